@@ -28,7 +28,7 @@ export interface LeaderSessionsOptions {
 /** A keepalive and the lease that it was granted. */
 interface Grant {
   readonly keepalive: WorkerKeepalive;
-  readonly lease: Pick<LeaseGrant, "leaseMs" | "term" | "index">;
+  readonly lease: Pick<LeaseGrant, "leaseMs" | "idleMs" | "term" | "index">;
   readonly permitMs: number | undefined;
 }
 
@@ -103,7 +103,9 @@ export class LeaderSessions implements WorkerSessions {
       return;
     }
     const { term, lastIndex } = this.#options;
-    const lease = { leaseMs: leader.grantLease(nodeId), term: term(), index: lastIndex() };
+    const leaseMs = leader.grantLease(nodeId);
+    const idleMs = keepalive.idle === true ? leader.workers.allowIdle(nodeId) : undefined;
+    const lease = { leaseMs, idleMs, term: term(), index: lastIndex() };
     const grant = { keepalive, lease, permitMs: leader.recall.grant(nodeId, permit) };
     this.#grants.set(session, grant);
     this.#send(session, grant);

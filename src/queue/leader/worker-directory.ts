@@ -20,6 +20,9 @@ import type { Loss } from "../task/attempt-ending.js";
 export const LEASE_MARGIN = 0.25;
 /** A worker with a long lease gets no new tasks after this long without a keepalive. */
 const OVERDUE_MS = 1_000;
+/** An idle worker may pause its keepalives for this share of its lease, up to the maximum. */
+const IDLE_LEASE_SHARE = 0.25;
+const MAX_IDLE_MS = 5_000;
 
 /** For attempts shorter than this, a node's throughput depends mainly on how fast its slots are refilled. */
 const SHORT_ATTEMPT_MS = 50;
@@ -52,6 +55,8 @@ export interface AttachedWorker extends Candidate {
   reachability: Reachability;
   /** The leader's monotonic time at the latest lease grant or attach. */
   lastGrantMs: number;
+  /** While it is idle, when its next keepalive is due. */
+  idleUntilMs?: number | undefined;
   /** Whether it starts every task under a permit. Undefined before its first lease in this term. */
   needsPermit?: boolean;
   /** When all its permits have certainly expired, on the same clock. */
@@ -115,6 +120,7 @@ export class WorkerDirectory {
       existing.reachability = "direct";
       existing.draining = draining;
       existing.lastGrantMs = nowMs;
+      existing.idleUntilMs = undefined;
       return existing;
     }
     const worker: AttachedWorker = {
@@ -171,12 +177,22 @@ export class WorkerDirectory {
     const worker = this.#workers.get(id);
     if (worker === undefined) return;
     worker.lastGrantMs = nowMs;
+    worker.idleUntilMs = undefined;
     worker.leased = true;
     worker.leaseMs = leaseMs;
     worker.overdue = false;
     worker.silent = false;
     worker.stalled = false;
     worker.reachability = "direct";
+  }
+
+  /** Returns how long the worker may wait after its latest grant. Undefined if it has tasks. */
+  allowIdle(id: string): number | undefined {
+    const worker = this.#workers.get(id);
+    if (worker === undefined || worker.running > 0) return undefined;
+    const idleMs = Math.min(MAX_IDLE_MS, Math.ceil(worker.leaseMs * IDLE_LEASE_SHARE));
+    worker.idleUntilMs = worker.lastGrantMs + idleMs;
+    return idleMs;
   }
 
   /** Records a probe result. A node that only peers can reach gets no work from this leader. */
@@ -198,8 +214,10 @@ export class WorkerDirectory {
   markSilent(nowMs: number, slackMs = 0): void {
     for (const worker of this.#workers.values()) {
       const hasExpired = this.isLost(worker.id, nowMs, worker.leaseMs);
-      const isLate =
-        worker.hello.leaseMs !== undefined && nowMs - worker.lastGrantMs > OVERDUE_MS + slackMs;
+      if (worker.idleUntilMs !== undefined && (worker.running > 0 || !worker.connected))
+        worker.idleUntilMs = Math.min(worker.idleUntilMs, nowMs);
+      const waitedMs = nowMs - (worker.idleUntilMs ?? worker.lastGrantMs);
+      const isLate = worker.hello.leaseMs !== undefined && waitedMs > OVERDUE_MS + slackMs;
       worker.overdue = hasExpired || isLate;
       worker.silent = hasExpired || (isLate && this.isLost(worker.id, nowMs));
       worker.stalled ||= worker.silent && worker.connected;

@@ -134,8 +134,9 @@ export class Consumer implements Holder {
     const interruptions = this.#interruptions;
     this.#openSlots();
     await this.#intake.whilePulling(() => this.#intake.waitForTask(timeoutMs));
-    // BullMQ fetches after every wait, even if it interrupted the wait in order to pause or close.
-    this.#shouldSkipFetch = interruptions !== this.#interruptions;
+    // BullMQ fetches after every wait, even if no job came or if it interrupted the wait in order to pause or close.
+    this.#shouldSkipFetch =
+      interruptions !== this.#interruptions || (this.#isAutomatic && !this.#intake.hasTask);
     return this.#intake.hasTask;
   }
 

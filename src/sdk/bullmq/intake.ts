@@ -22,6 +22,9 @@ import type { Session } from "./session.js";
 /** A task that BullMQ does not pull within this time returns to its queue. */
 const UNCLAIMED_TIMEOUT_MS = 100;
 const SESSION_BYTES = 8;
+/** Above this many workers in a process, their keepalives cost more than a slower start after an idle period. */
+const MAX_ALWAYS_ACTIVE = 8;
+const openIntakes = new Set<Intake>();
 
 export interface IntakeOptions {
   readonly name: string;
@@ -73,6 +76,7 @@ export class Intake {
 
   constructor(session: Session, options: IntakeOptions) {
     this.#options = options;
+    openIntakes.add(this);
     this.#reportsErrorsFromMs = performance.now() + session.timeoutMs;
     this.attached = new Promise((resolve) => (this.#onAttached = resolve));
     this.#opened = this.#open(session).catch((error: unknown) => options.onError(error as Error));
@@ -155,6 +159,7 @@ export class Intake {
   /** Resolves once the reports are durable or the wait for them has timed out. */
   async close(): Promise<void> {
     this.#isClosed = true;
+    openIntakes.delete(this);
     this.pause();
     this.interrupt();
     this.#stopUnclaimedTimer?.();
@@ -191,6 +196,7 @@ export class Intake {
       isReportAwaited: () => true,
       // BullMQ cannot stop a processor, so giving up a job early would only make it run twice.
       outlivesWitnesses: true,
+      mayIdle: () => openIntakes.size > MAX_ALWAYS_ACTIVE,
     });
     this.#worker.start();
   }

@@ -105,7 +105,7 @@ export class TimedLease {
   }
 
   start(): void {
-    this.#scheduleKeepalives(this.#options.leaseMs);
+    this.#scheduleKeepalives(keepaliveIntervalMs(this.#options.leaseMs));
   }
 
   stop(): void {
@@ -121,10 +121,17 @@ export class TimedLease {
     return this.#sequence;
   }
 
-  /** Returns false if the response is to a stale keepalive. */
-  recordGrant(sequence: number, leaseMs: number): boolean {
+  /**
+   * Returns false if the response is to a stale keepalive.
+   * @param intervalMs the time between keepalives from now on
+   */
+  recordGrant(
+    sequence: number,
+    leaseMs: number,
+    intervalMs = keepaliveIntervalMs(leaseMs),
+  ): boolean {
     if (!this.#lease.recordGrant(sequence, leaseMs)) return false;
-    if (this.#keepaliveTimer !== undefined) this.#scheduleKeepalives(leaseMs);
+    if (this.#keepaliveTimer !== undefined) this.#scheduleKeepalives(intervalMs);
     this.#notifyIfChanged();
     this.#armExpiryTimer();
     return true;
@@ -163,8 +170,7 @@ export class TimedLease {
     return this.#options.monotonicMs() - this.#lease.renewedAtMs();
   }
 
-  #scheduleKeepalives(leaseMs: number): void {
-    const intervalMs = keepaliveIntervalMs(leaseMs);
+  #scheduleKeepalives(intervalMs: number): void {
     if (intervalMs === this.#keepaliveIntervalMs) return;
     this.#keepaliveIntervalMs = intervalMs;
     clearInterval(this.#keepaliveTimer);

@@ -150,8 +150,8 @@ export class WorkerAgent {
     this.#outbox.resend();
   }
 
-  /** After a new hello, the leader assigns nothing until it has granted a lease again. */
-  helloSent(): void {
+  /** Requests a lease and a permit now, as a worker must after a new hello or after it was idle. */
+  renewLease(): void {
     this.#sendKeepalive();
   }
 
@@ -176,15 +176,16 @@ export class WorkerAgent {
    * given to others.
    */
   leaseGranted(grant: LeaseGrant): void {
-    const { sequence, leaseMs, index, recallIndex = 0 } = grant;
+    const { sequence, leaseMs, idleMs, index, recallIndex = 0 } = grant;
     this.#options.checkForStall?.();
     const wasHeld = this.#lease.check();
     // Apply the recall before the permit is renewed, even if the grant is a duplicate.
     if (this.#permit.recall(grant)) void this.#recall(recallIndex);
-    if (!this.#lease.recordGrant(sequence, leaseMs)) return;
+    if (!this.#lease.recordGrant(sequence, leaseMs, idleMs)) return;
     const nowMs = machineMs();
     this.#permit.recordGrant(grant, nowMs - this.#lease.ageMs(), nowMs);
-    this.executor.permit(this.#permit.expiresAtMs);
+    // An idle worker has no witnesses, so it must not start a task that could crash it.
+    this.executor.permit(idleMs === undefined ? this.#permit.expiresAtMs : 0);
     this.#options.onLease?.(this.#lease.remainingMs());
     if (!wasHeld) this.#awaiting.markStaleThrough(index);
     this.#awaiting.startAll();
@@ -360,6 +361,7 @@ export class WorkerAgent {
       sequence: this.#lease.nextKeepalive(),
       recalledIndex: this.#recalledIndex,
       permit: { permitMs: this.#permit.neededMs, runningTaskIds },
+      idle: this.#options.isIdle?.() === true || undefined,
     });
   }
 
@@ -436,6 +438,8 @@ export interface WorkerAgentOptions {
   readonly onLeaseChange?: (isHeld: boolean, running: number) => void;
   /** Whether a caller is waiting for a report to become durable, so that none may linger. Default: no. */
   readonly isReportAwaited?: (() => boolean) | undefined;
+  /** Whether to ask the leader for fewer keepalives. Default: no. */
+  readonly isIdle?: () => boolean;
   /** Calls `stalled()` immediately if the event loop has just stalled. Default: no stall detection. */
   readonly checkForStall?: () => void;
   /** Fetches definitions that are not in the recent log. Throws while Redis is down. */

@@ -22,7 +22,8 @@ export class WatchedAttempts extends HostedAttempts {
   readonly #send: (ping: Ping) => void;
   readonly #cell: SharedCell | undefined;
   readonly #onStuckChange: (() => void) | undefined;
-  readonly #timer = setInterval(() => this.#heartbeat(), HEARTBEAT_MS).unref();
+  /** Runs only while there are attempts or an unanswered ping. */
+  #timer: NodeJS.Timeout | undefined;
   /** Heartbeats since the unanswered ping. A freeze of the whole process adds one, however long it lasts. */
   #missedHeartbeats: number | undefined;
   #stuckReason: string | undefined;
@@ -54,6 +55,7 @@ export class WatchedAttempts extends HostedAttempts {
 
   override run(attempt: PlacedAttempt): Promise<AttemptResult> {
     const result = super.run(attempt);
+    this.#timer ??= setInterval(() => this.#heartbeat(), HEARTBEAT_MS).unref();
     this.#startDeadlineTimer.watch(attempt.assignment);
     return result;
   }
@@ -97,6 +99,9 @@ export class WatchedAttempts extends HostedAttempts {
     } else if (this.open.size > 0) {
       this.#missedHeartbeats = 0;
       this.#send({ kind: "ping" });
+    } else {
+      clearInterval(this.#timer);
+      this.#timer = undefined;
     }
   }
 

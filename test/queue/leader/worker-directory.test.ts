@@ -33,6 +33,31 @@ function freeSlots(directory: WorkerDirectory): number {
   return offer?.freeSlots ?? 0;
 }
 
+describe("an idle worker", () => {
+  function idleWorker(): WorkerDirectory {
+    const directory = new WorkerDirectory(LEASE_MS, 0, 0);
+    directory.attach({ ...hello, leaseMs: 60_000 }, 0, 0);
+    directory.recordGrant("n1", 0, 60_000);
+    expect(directory.allowIdle("n1")).toBe(5_000);
+    return directory;
+  }
+  const slotsAt = (directory: WorkerDirectory, timesMs: number[]) =>
+    timesMs.map((nowMs) => (directory.markSilent(nowMs), freeSlots(directory)));
+
+  test("gets tasks until its next keepalive is a second late", () => {
+    expect(slotsAt(idleWorker(), [3_000, 6_000, 6_001])).toEqual([4, 4, 0]);
+  });
+
+  test("must respond within a second of an assignment, and cannot stay idle", () => {
+    const directory = idleWorker();
+
+    directory.adjustRunning("n1", 1);
+
+    expect(slotsAt(directory, [2_000, 3_000, 3_001])).toEqual([3, 3, 0]);
+    expect(directory.allowIdle("n1")).toBeUndefined();
+  });
+});
+
 describe("the kind of a node's loss", () => {
   test("is `lapsed` while its stream is open, and otherwise `gone`", () => {
     const directory = new WorkerDirectory(LEASE_MS, 0, 0);

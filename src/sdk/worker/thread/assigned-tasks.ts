@@ -36,6 +36,10 @@ export class AssignedTasks {
     return this.#seenIndex;
   }
 
+  get size(): number {
+    return this.#tasks.size;
+  }
+
   get(taskId: string): RunningTask | undefined {
     return this.#tasks.get(taskId)?.running;
   }

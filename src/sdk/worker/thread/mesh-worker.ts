@@ -8,6 +8,7 @@ import type {
   ExternalWorkerHello,
   WorkerWelcome,
 } from "../../../gen/mesh/v1/external_worker_service.js";
+import type { LeaseGrant } from "../../../gen/mesh/v1/worker_service.js";
 import { MeshClient } from "../../../rpc/calls/mesh-client.js";
 import type { NodeDirectory } from "../../../rpc/calls/peers.js";
 import { HandlerCalls, type MeshAccess } from "../../../worker/agent/handler-calls.js";
@@ -37,6 +38,8 @@ import { FALLBACK_TYPE, MAX_PREFETCH } from "../../../contract/worker-protocol.j
 const CLOSE_GRACE_MS = 50;
 /** The first lease waits this long for a witness, because the first task may crash the process. */
 const FIRST_WITNESS_WAIT_MS = 200;
+/** A worker may become idle once it has had no task for this long. */
+const IDLE_AFTER_MS = 5_000;
 const REPORTED_STALL_MS = 1_000;
 const STUCK_LOG_INTERVAL_MS = 60_000;
 const STDERR_FD = 2;
@@ -57,6 +60,11 @@ export interface MeshWorkerOptions {
    * still alive may report this process as dead.
    */
   readonly outlivesWitnesses?: boolean;
+  /**
+   * Whether to close the presence streams and send fewer keepalives while there are no tasks. The next task then
+   * waits for a new witness and a permit. Default: no.
+   */
+  readonly mayIdle?: () => boolean;
 }
 
 type Availability = Pick<ExternalWorkerHello, "stuck" | "draining" | "paused" | "slots">;
@@ -71,7 +79,12 @@ export class MeshWorker {
   #agent: WorkerAgent | undefined;
   #stalls: StallWatch | undefined;
   #presence: PresenceStreams | undefined;
+  /** The worker's ID, if it uses crash detection. */
+  #witnessedId: string | undefined;
   #witnessReady = Promise.resolve();
+  #isIdle = false;
+  /** When its tasks or its capacity last changed. */
+  #activeAtMs = performance.now();
   #channel: LeaderChannel | undefined;
   /** Fixed by the first welcome that includes it, because nodes may have different defaults. */
   #longLeaseMs: number | undefined;
@@ -108,16 +121,18 @@ export class MeshWorker {
       onMessage: (message) => {
         switch (message.$case) {
           case "lease":
-            this.#agent?.leaseGranted(message.value);
+            this.#handleLease(message.value);
             this.#reportAttached();
             break;
           case "assignments": {
+            this.#markActive();
             const { tasks } = message.value;
             const changes = this.#tasks.recordAssigned(this.#name, tasks, Date.now());
             this.#agent?.entryApplied({ index: this.#tasks.seenIndex, changes });
             break;
           }
           case "endings": {
+            this.#markActive();
             const { index, attempts } = message.value;
             this.#agent?.entryApplied({ index, changes: this.#tasks.recordEnded(index, attempts) });
             options.onAttemptsEnded?.(attempts);
@@ -148,6 +163,7 @@ export class MeshWorker {
   /** The application's thread has already applied the new capacity. */
   setCapacity(capacity: Capacity): void {
     this.#capacity = capacity;
+    this.#markActive();
     this.#agent?.executor.resize(capacity.slots);
     this.#announceAvailability();
   }
@@ -188,7 +204,7 @@ export class MeshWorker {
   #announceAvailability(): void {
     if (isDeepStrictEqual(this.#availability, this.#announced)) return;
     this.#stream.resendHello();
-    this.#agent?.helloSent();
+    this.#agent?.renewLease();
   }
 
   /**
@@ -242,9 +258,8 @@ export class MeshWorker {
     this.#nodeIgnoresStuck = longLeaseMs === undefined;
     this.#announceAvailability();
     const agent = (this.#agent ??= this.#createAgent(leaseMs));
-    if (fastTakeover && this.#options.setting.fastTakeover && this.#presence === undefined) {
-      this.#witnessReady = this.#findWitnesses(workerId, agent);
-    }
+    if (fastTakeover && this.#options.setting.fastTakeover) this.#witnessedId = workerId;
+    this.#findWitnesses(agent.leaseRemainingMs === undefined ? FIRST_WITNESS_WAIT_MS : 0);
     this.#channel = channel;
     this.#pendingWorkerId = workerId;
     void this.#witnessReady.then(() => {
@@ -252,9 +267,37 @@ export class MeshWorker {
     });
   }
 
-  #findWitnesses(workerId: string, agent: WorkerAgent): Promise<void> {
-    return new Promise((resolve) => {
-      setTimeout(resolve, agent.leaseRemainingMs === undefined ? FIRST_WITNESS_WAIT_MS : 0);
+  get #wantsToIdle(): boolean {
+    const isUnused = this.#tasks.size === 0 && performance.now() - this.#activeAtMs > IDLE_AFTER_MS;
+    return isUnused && this.#options.mayIdle?.() === true;
+  }
+
+  #handleLease(grant: LeaseGrant): void {
+    // A task may have arrived since the keepalive was sent.
+    const idleMs = this.#wantsToIdle ? grant.idleMs : undefined;
+    if (idleMs !== undefined) {
+      this.#isIdle = true;
+      this.#stalls?.stop();
+      this.#presence?.stop();
+      this.#presence = undefined;
+    } else if (this.#isIdle) this.#markActive();
+    this.#agent?.leaseGranted({ ...grant, idleMs });
+  }
+
+  #markActive(): void {
+    this.#activeAtMs = performance.now();
+    if (!this.#isIdle || this.#draining) return;
+    this.#isIdle = false;
+    this.#stalls?.start();
+    this.#findWitnesses(FIRST_WITNESS_WAIT_MS);
+    void this.#witnessReady.then(() => this.#agent?.renewLease());
+  }
+
+  #findWitnesses(waitMs: number): void {
+    const workerId = this.#witnessedId;
+    if (workerId === undefined || this.#presence !== undefined || this.#isIdle) return;
+    this.#witnessReady = new Promise((resolve) => {
+      setTimeout(resolve, waitMs);
       this.#presence = new PresenceStreams({
         workerId,
         addresses: () => this.#stream.nodes,
@@ -262,7 +305,7 @@ export class MeshWorker {
         monotonicMs: () => performance.now(),
         onEstablished: resolve,
         onUncovered: () => {
-          if (this.#options.outlivesWitnesses !== true) agent.disconnected();
+          if (this.#options.outlivesWitnesses !== true) this.#agent?.disconnected();
         },
       });
     });
@@ -315,6 +358,7 @@ export class MeshWorker {
         if (!isHeld) this.#lease.set(0);
       },
       isReportAwaited: this.#options.isReportAwaited,
+      isIdle: () => this.#wantsToIdle,
       checkForStall: () => stalls.check(),
       // Assignments include their definitions.
       fetchDefinitions: () => Promise.resolve(new Map()),

@@ -100,6 +100,8 @@ interface Connection {
   deliveredBytes: number;
   /** The size of the message that the node is sending, if it announced one. */
   incomingBytes: number;
+  /** How long the worker may wait before its next keepalive, if it is idle. */
+  idleMs: number;
   hasProgressed: boolean;
 }
 
@@ -172,6 +174,7 @@ export class NodeStream {
       sentBytes: 0,
       deliveredBytes: 0,
       incomingBytes: 0,
+      idleMs: 0,
       hasProgressed: false,
     };
     this.#connection = connection;
@@ -227,6 +230,7 @@ export class NodeStream {
     if (message.$case === "lease") {
       this.#acknowledgeKeepalive(connection, message.value.sequence);
       this.#leaseMs = message.value.leaseMs;
+      connection.idleMs = message.value.idleMs ?? 0;
       if (ageMs > TIMEOUT_RESET_MS) this.#timeoutCount = 0;
       this.#startTimeout(connection);
     } else if (message.$case === "assignments" && connection.incomingBytes > 0) {
@@ -261,7 +265,7 @@ export class NodeStream {
     const factor = this.#rotation.isUnconfirmed(connection.node)
       ? 1 + this.#failures / 8
       : 2 ** this.#timeoutCount;
-    const timeoutMs = Math.min(MAX_TIMEOUT_MS, ms * factor);
+    const timeoutMs = connection.idleMs + Math.min(MAX_TIMEOUT_MS, ms * factor);
     this.#scheduleTimeoutStep(connection, timeoutMs / TIMEOUT_STEPS, 0);
   }
 
