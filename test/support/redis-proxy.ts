@@ -12,6 +12,7 @@ export class RedisProxy {
   /** Number of responses dropped so far. */
   lostResponses = 0;
   #responsesToLose = 0;
+  #textToMatch = "";
   readonly #sockets = new Set<Socket>();
 
   private constructor(server: Server, redis: RedisServer) {
@@ -35,8 +36,9 @@ export class RedisProxy {
     return `redis://127.0.0.1:${address.port}`;
   }
 
-  /** Lets the next `count` scripts run, but breaks the connection instead of responding. */
-  loseResponses(count: number): void {
+  /** Lets the next `count` scripts whose call contains `text` run, but breaks the connection instead of responding. */
+  loseResponses(count: number, text = ""): void {
+    this.#textToMatch = text;
     this.#responsesToLose += count;
   }
 
@@ -49,7 +51,8 @@ export class RedisProxy {
     const redis = connect({ host: "127.0.0.1", port: this.#redis.port });
     let isScriptInFlight = false;
     client.on("data", (chunk: Buffer) => {
-      isScriptInFlight ||= SCRIPT.test(chunk.toString("latin1"));
+      isScriptInFlight ||=
+        SCRIPT.test(chunk.toString("latin1")) && chunk.includes(this.#textToMatch);
       redis.write(chunk);
     });
     redis.on("data", (chunk: Buffer) => {

@@ -30,7 +30,7 @@ export interface TransactionQueueParts {
   readonly table: AssignmentTable;
   readonly speculativeState: Pick<SpeculativeState, "recordRelease">;
   readonly gates: Pick<QueueGates, "closedQueues">;
-  readonly pending: Pick<PendingSet, "remove" | "removeQueue">;
+  readonly pending: Pick<PendingSet, "remove" | "removeQueue" | "markListedMutable">;
   readonly affinity: Pick<Affinity, "drop">;
   readonly appliedIndex: () => number;
 }
@@ -53,7 +53,7 @@ export class TransactionQueue {
   readonly #parts: TransactionQueueParts;
   /** Limited by `FlowController`. */
   readonly #waiting: Waiter<TransactionCall>[] = [];
-  /** The entries that keep queues closed, in log order. */
+  /** The entries whose transactions Redis has not reported yet, in log order, with the queues that they close. */
   readonly #closing = new Map<number, Set<string>>();
   /** Queues whose changes were not reported, and the index at which they can be read from Redis again. */
   #stale: { readonly queues: Set<string>; index: number } | undefined;
@@ -84,7 +84,7 @@ export class TransactionQueue {
       entry.items += items;
       entry.bytes += bytes;
       call.position = entry.waiting.push(waiting) - 1;
-      for (const queue of closedQueues) this.#close(queue, entry.index);
+      this.#close(closedQueues, entry.index);
       for (const transaction of call.command.transactions)
         this.#endAttempt(transaction, entry.atMs);
       commands.push({ kind: { $case: "transact", value: call.command } });
@@ -120,6 +120,9 @@ export class TransactionQueue {
     for (const [index, queues] of this.#closing) {
       if (index > redisIndex) break;
       this.#closing.delete(index);
+      // A pending task can gain a variable or a child while its queue is open.
+      pending.markListedMutable();
+      if (queues.size === 0) continue;
       this.#stale = {
         queues: new Set([...(this.#stale?.queues ?? []), ...queues]),
         index: lastIndex,
@@ -156,9 +159,13 @@ export class TransactionQueue {
     });
   }
 
-  #close(queue: string, index: number): void {
-    this.#parts.gates.closedQueues.add(queue);
-    this.#closing.set(index, (this.#closing.get(index) ?? new Set<string>()).add(queue));
+  #close(queues: ReadonlySet<string>, index: number): void {
+    const closed = this.#closing.get(index) ?? new Set<string>();
+    this.#closing.set(index, closed);
+    for (const queue of queues) {
+      this.#parts.gates.closedQueues.add(queue);
+      closed.add(queue);
+    }
   }
 
   /** If the attempt cannot end here, its fence becomes 0, so that no node and no Redis applies the transaction. */

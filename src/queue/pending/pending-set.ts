@@ -128,6 +128,12 @@ export class PendingSet {
     for (const task of this.#context.byId.values()) if (task.queue === queue) this.remove(task.id);
   }
 
+  /** Makes the assignees of the listed tasks in memory read their definitions from Redis. */
+  markListedMutable(): void {
+    for (const task of this.#context.byId.values())
+      if (task.place !== undefined) Object.assign(task, { mutable: true });
+  }
+
   /**
    * Starts a round that picks the tasks to start now. It is invalid once anything else adds or removes a task.
    */
