@@ -144,25 +144,22 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   // Adding
 
   async addJob(job: JobJson, jobId: string, parentKeyOpts?: ParentKeyOpts): Promise<string> {
-    const [id = ""] = await this.#add([{ queue: this.#queue, job, jobId, parentKeyOpts }], false);
+    const [id = ""] = await this.#add([{ queue: this.#queue, job, jobId, parentKeyOpts }]);
     if (id instanceof Error) throw id;
     return id;
   }
 
   /** As on Redis, a job that was not added has its error code as its ID. */
   async addJobs(entries: Omit<NewJob, "queue">[]): Promise<string[]> {
-    const ids = await this.#add(
-      entries.map((entry) => ({ ...entry, queue: this.#queue })),
-      false,
-    );
+    const ids = await this.#add(entries.map((entry) => ({ queue: this.#queue, ...entry })));
     return ids.map((id) => (id instanceof Error ? codeOf(id) : id) as string);
   }
 
   async addFlow(entries: Parameters<IQueueBackend["addFlow"]>[0]): Result<"addFlow"> {
     const jobs = entries.map(({ jobData: job, prefix, queueName, ...node }) => ({
-      ...node,
       job,
       queue: this.#queue.sibling(queueName, prefix),
+      ...node,
     }));
     return (await this.#add(jobs, true)).map((id) => [null, id instanceof Error ? codeOf(id) : id]);
   }
@@ -720,7 +717,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     });
   }
 
-  #add(jobs: readonly NewJob[], isFlow: boolean): Promise<(string | Error)[]> {
+  #add(jobs: readonly NewJob[], isFlow = false): Promise<(string | Error)[]> {
     if (this.closing !== undefined) return Promise.reject(connectionClosed());
     const [first] = jobs;
     // What an earlier release has stored must be converted before a transaction can rely on it.

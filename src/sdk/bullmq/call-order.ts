@@ -11,7 +11,8 @@ export interface Call {
   readonly kind?: string;
 }
 
-interface CallInFlight extends Call {
+interface CallInFlight {
+  readonly call: Call;
   readonly turn: number;
   readonly done: Promise<unknown>;
 }
@@ -55,7 +56,7 @@ export class CallOrder {
     }
     const calls = this.#inFlight[call.mode];
     const forget = (): boolean => calls.delete(inFlight);
-    const inFlight = { ...call, turn: this.#currentTurn(), done: result.then(forget, forget) };
+    const inFlight = { call, turn: this.#currentTurn(), done: result.then(forget, forget) };
     calls.add(inFlight);
     return result;
   }
@@ -82,12 +83,11 @@ export class CallOrder {
    * Calls that are made together keep their order exactly. Across turns of the event loop, only calls that affect
    * each other do, because otherwise a steady mix of reads and writes would run one at a time.
    */
-  #mustFollow(call: Call, other: CallInFlight): boolean {
+  #mustFollow(call: Call, { call: other, turn }: CallInFlight): boolean {
     if (call.jobId !== undefined && call.jobId === other.jobId) return true;
     if (!this.#ordersUnrelatedJobs) return false;
     const isWide = call.jobId === undefined || other.jobId === undefined;
-    if (other.turn === this.#turn)
-      return isWide || call.kind === undefined || call.kind !== other.kind;
+    if (turn === this.#turn) return isWide || call.kind === undefined || call.kind !== other.kind;
     const isWidePlan = ({ mode, jobId }: Call): boolean => mode === "plan" && jobId === undefined;
     return isWidePlan(call) || isWidePlan(other) || (isWide && call.mode === "read");
   }

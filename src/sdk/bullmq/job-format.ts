@@ -20,6 +20,7 @@ export const UNNAMED_WORKER = "bullmq";
 export const ENVELOPE_VERSION = 2;
 
 const TEXT_RESULT_PREFIX = '{"bullmq:json":';
+const NO_ATTEMPTS: Attempts = { made: 0, started: 0, fence: 0, failedReason: undefined };
 const EMPTY_SUBMISSION = SubmitTaskRequest.decode(new Uint8Array());
 
 /** A cancelled task is a removed job, and a parked one is a job that deduplication has not added yet. */
@@ -132,16 +133,14 @@ export function encodeEnvelope(envelope: Envelope, data: string): string {
 
 /** Another client may omit fields, which get their defaults, or send the data without an envelope. */
 export function decodeEnvelope(text: string, createdAtMs: number): Pick<Job, "envelope" | "data"> {
-  const parsed = JSON.parse(text || "null") as Partial<
-    Envelope & { data: unknown; json: string }
-  > | null;
+  type Stored = Partial<Envelope & { data: unknown; json: string | undefined }>;
+  const parsed = JSON.parse(text || "null") as Stored | null;
   const isEnvelope =
     typeof parsed === "object" && parsed !== null && ("data" in parsed || "json" in parsed);
-  const { data, json, ...fields } = isEnvelope ? parsed : { data: parsed ?? {}, json: undefined };
-  return {
-    envelope: { name: "", opts: {}, timestamp: createdAtMs, ...fields },
-    data: json ?? JSON.stringify(data),
-  };
+  const stored: Stored = isEnvelope ? parsed : { data: parsed ?? {} };
+  const data = stored.json ?? JSON.stringify(stored.data);
+  stored.data = stored.json = undefined;
+  return { envelope: Object.assign({ name: "", opts: {}, timestamp: createdAtMs }, stored), data };
 }
 
 /** @param number the job ID that the task's ID encodes, if any */
@@ -261,7 +260,7 @@ export function countStalls({ task }: Job, afterFence = 0): number {
 /** Returns the stored counters plus the attempts that the mesh has recorded since. */
 export function attemptsOf(job: Job): Attempts {
   const { task, state, envelope, changes } = job;
-  const stored = changes.attempts ?? envelope.attempts ?? { made: 0, started: 0, fence: 0 };
+  const stored = changes.attempts ?? envelope.attempts ?? NO_ATTEMPTS;
   if (task.fence <= stored.fence) return stored;
   const isStarted = state === TaskState.RUNNING || isFinished(job);
   return {

@@ -270,19 +270,15 @@ function idsOf(
   { number, reports }: TransactionResult,
 ): (string | Error)[] {
   const byTag = new Map(reports.map(({ tag, value }) => [tag, value]));
-  let nextNumber = number;
-  return jobs
-    .map((job, position) => [job, position * OUTCOME.count] as const)
-    .reverse()
-    .map(([{ job, jobId }, tag]) => {
-      if (byTag.has(tag + OUTCOME.missingParent))
-        return missingParent(job.parentKey ?? "", "addJob");
-      const ownId = jobId || String(nextNumber);
-      nextNumber -= 1;
-      if (byTag.has(tag + OUTCOME.otherParent)) return parentNotReplaceable(job.parentKey ?? "");
-      return byTag.get(tag + OUTCOME.deduplicated) ?? ownId;
-    })
-    .reverse();
+  const unnumbered = reports.filter(({ tag }) => tag % OUTCOME.count === OUTCOME.missingParent);
+  let ownNumber = number - jobs.length + unnumbered.length;
+  return jobs.map(({ job, jobId }, position) => {
+    const tag = position * OUTCOME.count;
+    if (byTag.has(tag + OUTCOME.missingParent)) return missingParent(job.parentKey ?? "", "addJob");
+    ownNumber += 1;
+    if (byTag.has(tag + OUTCOME.otherParent)) return parentNotReplaceable(job.parentKey ?? "");
+    return byTag.get(tag + OUTCOME.deduplicated) ?? (jobId || String(ownNumber));
+  });
 }
 
 /** The parents that the jobs name, other than each other and those that this process is running. */
