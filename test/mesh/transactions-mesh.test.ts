@@ -184,6 +184,32 @@ test("a backlog larger than the leader's memory starts in the order of its ranks
   expect(received.map(({ taskId }) => taskId)).toEqual(pending.map(({ task }) => task?.id));
 });
 
+test("tasks with sort keys start first in their rank, in the byte order of the keys", async () => {
+  const long = "x".repeat(4_000);
+  const keys = ["", "\0", "é", long, `${long}a`, ...range(1, 25).map(String)].toReversed();
+  await run("sorted", [
+    change.list(700, { rank: 1, placement: placements.front }),
+    ...keys.map((key, n) => change.list(600 + n, { rank: 1, placement: placements.sorted(key) })),
+    change.list(701),
+  ]);
+
+  const received = work("sorted", 1, (task) => complete("sorted", task));
+
+  const expected = [701, ...keys.toSorted().map((key) => 600 + keys.indexOf(key)), 700];
+  await expect.poll(() => received.map(({ taskId }) => taskId)).toEqual(expected.map(idOf));
+});
+
+test("a worker learns that its task has variables, although Redis's response was lost", async () => {
+  await run("unreported", [change.list(800)]);
+  const variable = { queue: "", owner: taskRef(idOf(800)), key: "written-once" };
+
+  proxy.loseResponses(1, variable.key);
+  await run("unreported", [change.set(variable, "1")]);
+
+  const received = work("unreported", 1, (task) => complete("unreported", task));
+  await expect.poll(() => received.map(({ resumed }) => resumed)).toEqual([true]);
+});
+
 test.each<[string, number, () => unknown]>([
   ["no fault", 1_000, () => undefined],
   ["lost responses of Redis", 2_000, () => proxy.loseResponses(4)],

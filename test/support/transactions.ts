@@ -87,6 +87,7 @@ export const placements = {
   front: { kind: { $case: "front", value: true } } as Placement,
   back: { kind: { $case: "front", value: false } } as Placement,
   release: { kind: { $case: "release", value: true } } as Placement,
+  sorted: (value: string): Placement => ({ kind: { $case: "sortKey", value } }),
   at: (value: number): Placement => ({ kind: { $case: "runAtMs", value } }),
   park: (fields: Partial<Park> = {}): Placement => ({
     kind: { $case: "park", value: withDefaults(Park, fields) },

@@ -150,7 +150,7 @@ function assignmentOf(task: PendingTask): Assignment {
     lapses: task.lapses,
     resumed: task.resumed,
     mutable: task.mutable,
-    place: task.place?.toString(),
+    place: task.place,
     runAtMs: task.runAtMs,
     deadlineAtMs: task.deadlineAtMs,
     concurrencyKey: task.concurrencyKey,

@@ -15,7 +15,7 @@ import {
   TRANSACTION_LIMITS as LIMITS,
 } from "../../contract/input/transaction-limits.js";
 import { checkText, VARIABLE_LIMITS } from "../../contract/input/variable-rules.js";
-import type { LoggedTransaction } from "../../gen/mesh/v1/command.js";
+import type { Finish, LoggedTransaction } from "../../gen/mesh/v1/command.js";
 import { AttemptOutcome, type TaskDefinition, TaskState } from "../../gen/mesh/v1/task.js";
 import {
   type AttemptEnd,
@@ -126,12 +126,15 @@ class Definer {
       const value = { taskId, fence, reason: AttemptOutcome.SUSPENDED, cause: "", runAtMs: 0 };
       return { $case: "release", value };
     }
-    const times = { taskId, fence, startedAtMs, finishedAtMs: 0 };
+    const finish = (result: Finish["outcome"]): LoggedTransaction["ending"] => ({
+      $case: "finish",
+      value: { taskId, fence, startedAtMs, finishedAtMs: 0, outcome: result },
+    });
     if (outcome.$case === "completed") {
       const value = outcome.value || "null";
       this.#checkText("attempt.completed", value);
       requireThat(jsonFaultOf(value) === undefined, "attempt.completed", "must be valid JSON text");
-      return { $case: "finish", value: { ...times, outcome: { $case: "completed", value } } };
+      return finish({ $case: "completed", value });
     }
     const { name, message, stack } = outcome.value;
     const fits = Math.max(name.length, message.length, stack.length) <= LIMITS.errorLength;
@@ -139,7 +142,7 @@ class Definer {
     this.#footprint.bytes += name.length + message.length + stack.length;
     const value = { error: { name, message, stack }, timedOut: false, runAtMs: 0 };
     const $case = outcome.$case === "dead" ? "dead" : "retry";
-    return { $case: "finish", value: { ...times, outcome: { $case, value } } };
+    return finish({ $case, value });
   }
 
   #defineChanges(changes: readonly Change[], depth: number): Change[] {
@@ -287,6 +290,9 @@ class Definer {
     } else if (kind.$case === "park") {
       checkDuration(kind.value.delayMs, `${field}.park.delayMs`, 0);
       this.#checkText(`${field}.park.notice`, kind.value.notice);
+    } else if (kind.$case === "sortKey") {
+      requireThat(kind.value.length <= LIMITS.externalIdLength, `${field}.sortKey`, SORT_KEY_RULE);
+      this.#footprint.bytes += kind.value.length;
     }
   }
 
@@ -370,6 +376,7 @@ class Definer {
 
 const LISTING_RULE = "is required for a rank, a placement or a parentage";
 const EXTERNAL_ID_RULE = `must have 1 to ${LIMITS.externalIdLength} characters`;
+const SORT_KEY_RULE = `must have at most ${LIMITS.externalIdLength} characters`;
 const ERROR_RULE = `must have at most ${LIMITS.errorLength} characters in each field`;
 const RANK_RULE = `must be at most ${LIMITS.rank}`;
 

@@ -11,8 +11,8 @@ export interface StoredPendingTask {
   readonly priority: number;
   /** Position in submission order. Smaller is older. */
   readonly sequence: number;
-  /** Orders a listed task instead of its sequence. It is larger than any sequence; see listing.lua. */
-  readonly place?: bigint | undefined;
+  /** Digits that order a listed task instead of its sequence; see listing.lua. */
+  readonly place?: string | undefined;
   /** Attempts that count so far. */
   readonly attempts: number;
   readonly maxAttempts: number;
@@ -33,15 +33,18 @@ export interface StoredPendingTask {
   readonly deadlineAtMs: number;
 }
 
-/** A task's position in its line. Smaller starts first. */
-export type Place = number | bigint;
+/**
+ * A task's position in its line. Smaller starts first. Digits compare with each other as text, and with a sequence as
+ * a number, which is always larger.
+ */
+export type Place = number | string;
 
 export function placeOf(task: StoredPendingTask): Place {
   return task.place ?? task.sequence;
 }
 
 export function adjacentPlace(place: Place, step: 1 | -1): Place {
-  return typeof place === "bigint" ? place + BigInt(step) : place + step;
+  return typeof place === "string" ? String(BigInt(place) + BigInt(step)) : place + step;
 }
 
 /** A pending task whose backoff is known to be set. */
@@ -92,7 +95,7 @@ export function pendingFromRelease(
     queue: assignment.queue,
     priority: assignment.priority,
     sequence: assignment.sequence,
-    place: assignment.place === undefined ? undefined : BigInt(assignment.place),
+    place: assignment.place,
     attempts: assignment.attempt - 1,
     maxAttempts: assignment.maxAttempts,
     backoff: requireBackoff(assignment.taskId, assignment.backoff),

@@ -113,11 +113,11 @@ export function increment({ queue, key }: VariableRef, ttlMs?: number): Change {
 
 /** @param subject the task that supplies the values of `FROM_MESH`, other than the number */
 export function publish(queue: string, events: readonly JobEvent[], subject?: TaskRef): Change {
-  const uses = (marker: boolean): boolean =>
-    events.some((event) => Object.values(event).includes(marker));
-  const withResult = subject !== undefined && uses(FROM_MESH.result);
-  const withNumber = uses(FROM_MESH.number);
-  const value = { queue, text: JSON.stringify(events), subject, withResult, withNumber };
+  const text = JSON.stringify(events);
+  // A match inside a job's own text only requests a value that is not used.
+  const withResult = subject !== undefined && text.includes(`":${FROM_MESH.result}`);
+  const withNumber = text.includes(`":${FROM_MESH.number}`);
+  const value = { queue, text, subject, withResult, withNumber };
   return { kind: { $case: "publish", value } };
 }
 
@@ -129,6 +129,11 @@ export function report(tag: number, task?: TaskRef, variable?: VariableRef): Cha
 
 export function atEnd(isFront: boolean | undefined): Placement {
   return { kind: { $case: "front", value: isFront === true } };
+}
+
+/** BullMQ orders the jobs that it puts back at the front of one priority by their IDs. */
+export function pushedBack(jobId: string, priority: number): Placement {
+  return priority > 0 ? { kind: { $case: "sortKey", value: jobId } } : atEnd(true);
 }
 
 export function atTime(runAtMs: number): Placement {

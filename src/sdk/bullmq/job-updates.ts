@@ -3,7 +3,7 @@
 import type { JobProgress, RetryOptions } from "bullmq";
 import { TaskState } from "../../gen/mesh/v1/task.js";
 import type { Change, Condition, TaskRef } from "../../gen/mesh/v1/transaction.js";
-import { atEnd, atTime, edit, exists, when } from "./changes.js";
+import { atEnd, atTime, edit, exists, pushedBack, when } from "./changes.js";
 import { missingJob, missingParent, notInState } from "./errors.js";
 import {
   attemptsOf,
@@ -119,8 +119,9 @@ export function changePriority(
   isLifo: boolean,
 ): Promise<void> {
   const rank = queue.session.rankOf(priority);
+  const placement = isLifo ? pushedBack(jobId, priority) : atEnd(false);
   return changeJob(queue, jobId, "changePriority", ({ state }, ref) => [
-    edit(ref, { rank, placement: state === TaskState.PENDING ? atEnd(isLifo) : undefined }),
+    edit(ref, { rank, placement: state === TaskState.PENDING ? placement : undefined }),
     ...writeChanges(ref, { priority }),
   ]);
 }

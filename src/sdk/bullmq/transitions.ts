@@ -24,6 +24,7 @@ import {
   type JobEvent,
   not,
   publish,
+  pushedBack,
   RELEASED,
   when,
 } from "./changes.js";
@@ -154,7 +155,8 @@ export class Transitions {
   /** @param fields see `delay`. Such a job goes to the front of the queue. */
   async retry(isLifo: boolean, fields: FailureFields | undefined): Promise<void> {
     const { job } = this.held;
-    const placement = atEnd(fields === undefined || (isLifo && priorityOf(job) === 0));
+    const priority = priorityOf(job);
+    const placement = fields ? atEnd(isLifo && priority === 0) : pushedBack(job.id, priority);
     const event = { event: "waiting", jobId: job.id, prev: "active" };
     await this.#requeue(fields, [this.#place(placement), this.#queue.publish(event)], true);
   }

@@ -233,6 +233,7 @@ export class TransactionEncoder {
     const kind = placement?.kind;
     if (kind === undefined) w.boolean(false);
     else if (kind.$case === "runAtMs") w.array(2).number(PLACEMENT.runAtMs).number(kind.value);
+    else if (kind.$case === "sortKey") w.array(2).number(PLACEMENT.front).text(kind.value);
     else if (kind.$case !== "park") w.array(2).number(PLACEMENT[kind.$case]).boolean(kind.value);
     else {
       const { forChildren, held, delayMs, front, notice } = kind.value;

@@ -50,7 +50,7 @@ export function pendingTask(state: RunState): StoredPendingTask {
     queue: state.queue,
     priority: state.priority,
     sequence: state.sequence,
-    place: state.listing?.place ? BigInt(state.listing.place) : undefined,
+    place: state.listing?.place || undefined,
     attempts: state.attempts,
     maxAttempts: definition.maxAttempts,
     backoff: definition.backoff,

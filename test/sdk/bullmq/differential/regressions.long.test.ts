@@ -51,6 +51,43 @@ describe.for([
     expect(namesOf(await queue.getJobs())).toEqual(["new"]);
   });
 
+  test("jobs that move to the front of one priority start in the order of their IDs", async () => {
+    const queue = app.queue();
+    const ids = ["stays", "b", "a10", "c", "a2"];
+    const [, ...jobs] = await queue.addBulk(
+      ids.map((jobId) => ({ name: jobId, data: {}, opts: { jobId, priority: 5 } })),
+    );
+    for (const job of jobs) await job.changePriority({ priority: 5, lifo: true });
+
+    const started: string[] = [];
+    app.worker(async ({ name }) => started.push(name));
+
+    await expect.poll(() => started).toEqual(["a10", "a2", "b", "c", "stays"]);
+  });
+
+  test("many idle workers hold two connections each at most, and a crash after a wake-up is detected", async () => {
+    const names = range(12).map((n) => (n === 0 ? app.name : `${app.name}-${n}`));
+    // Redis notices a crash only when the lock expires. A mesh must not wait for that.
+    const locks = backend.mesh
+      ? { lockDuration: 300_000 }
+      : { lockDuration: 2_000, stalledInterval: 500 };
+    const remote = backend.remote("idle");
+    await Promise.all(names.map((name) => remote.request("work", name, locks, HOUR_MS)));
+    const isIdle = async () => (await remote.request<number>("openSockets")) <= 2 * names.length;
+    await waitFor("the workers are idle", isIdle, 60_000);
+    const queue = app.queue();
+
+    await queue.add("wake", {});
+    await expect.poll(() => remote.request("recorded", app.name)).toEqual(["wake"]);
+    // On a busy machine, a job can start before its worker has a witness.
+    await app.queue({}, names[1]).add("later", {}, { delay: OUTAGE_MS });
+    await expect.poll(() => remote.request("recorded", names[1])).toEqual(["later"]);
+    await backend.kill("idle");
+    app.worker(async () => undefined, locks);
+
+    await waitForCounts(queue, { completed: 1 });
+  });
+
   test("concurrent changes of two global limits both apply", async () => {
     const queue = app.queue();
 

@@ -57,6 +57,8 @@ const requests = {
 
   recorded: (name) => records.get(name),
 
+  openSockets: () => sockets.filter((socket) => !socket.destroyed).length,
+
   bytesRead: () => sockets.reduce((sum, socket) => sum + socket.bytesRead, 0),
 
   /** Adds batches of `size` jobs until the process is killed. Responds after the first batch. */

@@ -6,7 +6,7 @@
 -- A line groups the tasks that have the same lane ("<priority>:<queue>"), type and labels. Its name is these
 -- parts joined by \1; none of them contains a control character. <key> is the concurrency key. <place> orders
 -- tasks by submission: the sequence number, prefixed with its length, followed by the task ID. A listed task
--- has its own, longer number instead.
+-- has LISTED_MARK and its own digits instead.
 --- @include "options.lua"
 --- @include "listing.lua"
 local TYPE_TAG, LABEL_TAG, KEY_TAG = 18, 74, 362 -- protobuf tags of TaskDefinition
@@ -19,8 +19,10 @@ local function blocks_key(state)
     and (not awaits_children(state) or family_of(state, true)[KEY_HOLD] == KEEPS_KEY)
 end
 
-local function place_of(sequence)
-  return string.char(64 + #sequence) .. sequence
+-- Above the length prefix of any sequence. A listed task has at least 27 digits.
+local LISTED_MARK = 64 + 27
+local function place_of(digits)
+  return string.char(math.min(64 + #digits, LISTED_MARK)) .. digits
 end
 
 -- Returns the protobuf varint at a position, and the position after it.

@@ -8,7 +8,8 @@ end
 
 -- Returns the task ID of a member that consists of a name of this length, \0 and a place.
 local function task_id_of(member, length)
-  return string.sub(member, length + 3 + string.byte(member, length + 2) - 64)
+  local mark = string.byte(member, length + 2)
+  return string.sub(member, mark == LISTED_MARK and -TASK_ID_LENGTH or length + 3 + mark - 64)
 end
 
 -- Returns the ID of the oldest task that blocks the key, or nil. A waiting parent passes its turn

@@ -31,9 +31,14 @@ function listings.tick(entry)
   return entry[1], entry.ticks
 end
 
--- A place at the front or the back of a rank. The leading digit keeps its length fixed.
-function listings.place(rank, is_front, index, tick)
-  if is_front then return string.format("1%07d0%012d%06d", rank, 999999999999 - index, 999999 - tick) end
+-- A place in a rank: at its back, at its front, or before that if `front` is a sort key. Places compare as text, and
+-- none is a prefix of another.
+function listings.place(rank, front, index, tick)
+  if type(front) == "string" then
+    local digits = string.gsub(front, ".", function(char) return string.format("%03d", string.byte(char) + 1) end)
+    return string.format("1%07d0", rank) .. digits .. string.format("000%012d%06d", index, tick)
+  end
+  if front then return string.format("1%07d0%012d%06d", rank, 999999999999 - index, 999999 - tick) end
   return string.format("1%07d1%012d%06d", rank, index, tick)
 end
 

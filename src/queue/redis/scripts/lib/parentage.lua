@@ -88,6 +88,7 @@ function parentage.finished(entry, id)
   if parentage.is_ready(parent) or (not is_completed and policy >= WAKES_PARENT and park ~= 0) then
     parentage.wake(entry, parent_id)
   elseif not is_completed and policy == STARTS_PARENT and listings.state_of(parent) == IS_DELAYED then
+    parent.listing[SORT_KEY] = IS_WAITING_FOR_CHILDREN -- the previous state that watchers see
     parentage.start(entry, parent_id, 0, true)
   end
 end
