@@ -78,8 +78,8 @@ export class Consumer implements Holder {
     this.ready
       .then(() => queue.adoption.withAllJobs(() => Promise.resolve()))
       .catch(() => undefined);
-    const checkEveryMs = Math.min(lockDuration, stalledInterval) || MIN_LEASE_MS;
-    this.#lockCheck = setInterval(() => this.#checkLocks(), checkEveryMs).unref();
+    const everyMs = options.skipStalledCheck ? lockMs : Math.min(lockDuration, stalledInterval);
+    this.#lockCheck = setInterval(() => this.#checkLocks(), everyMs || MIN_LEASE_MS).unref();
   }
 
   runsOtherJob(job: HeldJob): boolean {
@@ -229,10 +229,6 @@ export class Consumer implements Holder {
       if (waitMs > 0)
         return await this.#handBack(held, UNSTARTED, false).then(() => [null, "", waitMs, 0]);
       if (stored !== undefined) held.restore(stored);
-      if (stored?.hasStalled === true && this.#stalledIds.length < MAX_STALLED_IDS) {
-        this.#stalledIds.push(held.job.id);
-        this.#onStalled?.();
-      }
     } catch (error) {
       await this.#handBack(held, `the job could not be started: ${String(error)}`, false);
     }
@@ -265,7 +261,11 @@ export class Consumer implements Holder {
     for (const [position, one] of batch.entries()) {
       const prepared = allRead.then(async (): Promise<Prepared> => {
         const stored = await reads[position];
-        return [stored, await limiter?.tryAcquire(stored?.job.changes.failure === undefined)];
+        const waitMs = await limiter?.tryAcquire(stored?.job.changes.failure === undefined);
+        if (stored?.hasStalled && !waitMs && this.#stalledIds.length < MAX_STALLED_IDS)
+          this.#stalledIds.push(stored.job.id);
+        if (this.#stalledIds.length > 0) this.#onStalled?.();
+        return [stored, waitMs];
       });
       // The task may be handed back before it is fetched.
       prepared.catch(() => undefined);

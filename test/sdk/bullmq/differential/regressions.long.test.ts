@@ -88,6 +88,23 @@ describe.for([
     await waitForCounts(queue, { completed: 1 });
   });
 
+  test("jobs that stall together are each reported before they complete", async () => {
+    const options = { concurrency: 3, lockDuration: 2_000, stalledInterval: 500 };
+    await app.queue().addBulk(range(3).map((data) => ({ name: "a", data })));
+    const remote = backend.remote("stalled");
+    await remote.request("work", app.name, options, HOUR_MS);
+    await expect.poll(() => remote.request("recorded", app.name)).toHaveLength(3);
+    await backend.kill("stalled");
+
+    const stalledIds = new Set<unknown>();
+    const wasReported: boolean[] = [];
+    const worker = app.worker(async () => undefined, { ...options, lockDuration: 60_000 });
+    worker.on("stalled", (id) => stalledIds.add(id));
+    worker.on("completed", ({ id }) => wasReported.push(stalledIds.has(id)));
+
+    await expect.poll(() => wasReported).toEqual([true, true, true]);
+  });
+
   test("concurrent changes of two global limits both apply", async () => {
     const queue = app.queue();
 
