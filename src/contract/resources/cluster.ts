@@ -161,7 +161,7 @@ const BALANCER = table<{ policy: string }>()({ policy: text.example("least-loade
 
 export const CLUSTER = table<
   wire.GetClusterResponse,
-  LeaderFields | "meshName" | "balancerPolicy" | "contradictions" | "slackMs"
+  LeaderFields | "meshName" | "balancerPolicy" | "contradictions" | "slackMs" | "maxDataBytes"
 >()({
   mesh: text.example("taskmesh").from((cluster) => cluster.meshName),
   meshId: taskId,

@@ -91,6 +91,7 @@ export function createClusterView(
   const cluster = new ClusterView({
     meshName: config.mesh,
     balancerPolicy: config.balancer.policy,
+    maxDataBytes: config.limits.bodyBytes,
     meshId,
     nodeId: id,
     raft,

@@ -25,6 +25,7 @@ export interface ClusterViewOptions {
   readonly meshId: string;
   readonly nodeId: string;
   readonly balancerPolicy: string;
+  readonly maxDataBytes: number;
   readonly raft: RaftNode;
   /** `leader` is undefined unless this node leads. */
   readonly leadership: { readonly leader: Pick<QueueLeader, "redisState" | "workers"> | undefined };
@@ -75,6 +76,7 @@ export class ClusterView implements ClusterReads {
       version: machine.version.active,
       slackMs: Math.round(raft.slackMs) || undefined,
       balancerPolicy: this.#options.balancerPolicy,
+      maxDataBytes: this.#options.maxDataBytes,
     };
   }
 

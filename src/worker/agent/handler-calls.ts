@@ -384,7 +384,9 @@ function childSubmissionOf(
   parent: RequestingTask,
   { type, dataJson, optionsJson, child }: ChildRequest,
 ) {
-  const { runAt, ...options } = JSON.parse(optionsJson, rejectNull) as SubmitOptions;
+  const { runAt, isDefined, ...options } = JSON.parse(optionsJson, rejectNull) as SubmitOptions & {
+    readonly isDefined?: true;
+  };
   const context = attemptContext(parent.traceparent, parent.taskId, parent.fence);
   const request = submissionOf(type, dataJson, {
     concurrencyKey: parent.concurrencyKey,
@@ -394,7 +396,13 @@ function childSubmissionOf(
     tracestate: parent.tracestate,
   });
   const id = childId(parent.taskId, type, child);
-  return { ...request, id, parent: parent.taskId, parentFence: parent.fence };
+  return {
+    ...request,
+    id,
+    parent: parent.taskId,
+    parentFence: parent.fence,
+    acceptsUnknownType: isDefined,
+  };
 }
 
 function toProblem(error: unknown): Problem {

@@ -54,7 +54,7 @@ export interface ChildRequest {
   readonly kind: "submit";
   readonly type: string;
   readonly dataJson: string;
-  /** `ChildOptions` without `key`. Dates are strings. */
+  /** `ChildOptions` without `key`, and with `isDefined` if the application defines the type. Dates are strings. */
   readonly optionsJson: string;
   /** Distinguishes the child from the handler's other children of its type. It is the same in every attempt. */
   readonly child: string;
