@@ -64,6 +64,11 @@ export function task(definition: TaskSchemas & TaskOptions = {}): TaskType {
     : { ...definition, defaults: Object.fromEntries(defaults) };
 }
 
+/** Whether the application defines the type, so that its tasks may wait for their first worker. */
+export function isDefined(types: TaskTypes | undefined, type: string): boolean {
+  return types !== undefined && Object.hasOwn(types, type);
+}
+
 /** Fills in omitted options. Anything but an object is returned for validation to reject. */
 export function withDefaults<Options>(type: TaskType | undefined, options: Options): Options {
   if (type?.defaults === undefined || typeof options !== "object" || options === null)

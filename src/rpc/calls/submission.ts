@@ -91,12 +91,14 @@ const BACKOFF_RULES: Rules<Backoff> = {
 
 /**
  * Builds the wire request for one submission, without an ID.
+ * @param isDefined whether the application defines the type, which the mesh then never rejects as unknown
  * @throws RefusedError "invalid_field"
  */
 export function submissionOf(
   type: string,
   data: string,
   rawOptions: SubmitOptions,
+  isDefined = false,
 ): SubmitTaskRequest {
   requireString("type", type);
   const options = withoutNulls(rawOptions);
@@ -110,7 +112,7 @@ export function submissionOf(
     validateOptions(RETENTION_RULES, withoutNulls(options.retention), "retention.");
   const carrier: TraceCarrier =
     options.traceparent === undefined ? activeTrace() : { traceparent: options.traceparent };
-  return submitRequest(options, {
+  const request = submitRequest(options, {
     type,
     data,
     runAtMs: options.runAt?.getTime(),
@@ -124,6 +126,8 @@ export function submissionOf(
     traceparent: carrier.traceparent,
     tracestate: options.tracestate ?? carrier.tracestate,
   });
+  if (isDefined) request.acceptsUnknownType = true;
+  return request;
 }
 
 /**

@@ -24,7 +24,7 @@ import type {
   SubmitOptions,
   TaskTypes,
 } from "../../contract/task-types/index.js";
-import { withDefaults } from "../../contract/task-types/define-tasks.js";
+import { isDefined, withDefaults } from "../../contract/task-types/define-tasks.js";
 import { waitForFinish, TaskHandle } from "./task-handle.js";
 import {
   atomicItemError,
@@ -516,6 +516,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
       type,
       await serializeTaskData(type, data, this.#types?.[type]),
       options,
+      isDefined(this.#types, type),
     );
     if (ticket !== undefined) await ticket.ready;
     const response = this.#mesh.submit(request, delivery);
@@ -552,7 +553,10 @@ export class Client<Types extends TaskTypes = TaskTypes> {
         let request: SubmitTaskRequest;
         try {
           const text = await serializeTaskData(one.type, one.data, this.#types?.[one.type]);
-          request = { ...submissionOf(one.type, text, one.options), id };
+          request = {
+            ...submissionOf(one.type, text, one.options, isDefined(this.#types, one.type)),
+            id,
+          };
         } catch (error) {
           failure = { error };
           throw error;

@@ -6,7 +6,7 @@ import { MisfirePolicy, type ScheduleState } from "../../gen/mesh/v1/schedule.js
 import type { PutScheduleRequest } from "../../gen/mesh/v1/schedule_service.js";
 import { SCHEDULE } from "../../contract/resources/schedule.js";
 import type { DataOf, TaskOptions, TaskTypes } from "../../contract/task-types/index.js";
-import { withDefaults } from "../../contract/task-types/define-tasks.js";
+import { isDefined, withDefaults } from "../../contract/task-types/define-tasks.js";
 import { TaskHandle } from "./task-handle.js";
 import { PAGE_ITEMS } from "./fixed-limits.js";
 import { CALL_RULES, type CallOptions, type OpenCalls } from "./open-calls.js";
@@ -298,10 +298,12 @@ export class Schedules<Types extends TaskTypes> {
       startAtMs: schedule.startAt?.getTime(),
       endAtMs: schedule.endAt?.getTime(),
       limit: schedule.limit,
-      task: submissionOf(type, text, {
-        ...withDefaults(this.#types?.[type], taskOptions),
-        traceparent: "",
-      }),
+      task: submissionOf(
+        type,
+        text,
+        { ...withDefaults(this.#types?.[type], taskOptions), traceparent: "" },
+        isDefined(this.#types, type),
+      ),
       paused: paused ?? false,
       resume: paused === false || undefined,
       misfire: MISFIRES[misfire],

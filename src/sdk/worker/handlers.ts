@@ -3,6 +3,7 @@ import { checkValue } from "../../contract/task-types/standard-schema.js";
 import {
   type DataOf,
   type HandledDataOf,
+  isDefined,
   type ReturnedOf,
   type TaskTypes,
   withDefaults,
@@ -116,24 +117,27 @@ export function wrapHandlers<Types extends TaskTypes>(
       throw new TypeError(`handlers.${type} must be a function`);
     }
     if (type === FALLBACK_TYPE) {
-      checked.set(type, withChildDefaults(withSchemasOfTask(handler, tasks), tasks));
+      checked.set(type, withChildDefinitions(withSchemasOfTask(handler, tasks), tasks));
       continue;
     }
     if (tasks !== undefined && !Object.hasOwn(tasks, type)) {
       throw new TypeError(`handlers.${type} is not defined in tasks`);
     }
-    checked.set(type, withChildDefaults(withSchemas(handler, tasks?.[type]), tasks));
+    checked.set(type, withChildDefinitions(withSchemas(handler, tasks?.[type]), tasks));
   }
   if (checked.size === 0) throw new TypeError("handlers must have at least one type");
   return checked;
 }
 
-function withChildDefaults(handler: TaskHandler, tasks: TaskTypes = {}): TaskHandler {
-  if (Object.values(tasks).every((type) => type.defaults === undefined)) return handler;
+function withChildDefinitions(handler: TaskHandler, tasks: TaskTypes | undefined): TaskHandler {
+  if (tasks === undefined) return handler;
   return (task, context) => {
     const originalSubmit = context.submit;
-    const submit: HandlerContext["submit"] = (type, data, options = {}) =>
-      originalSubmit(type, data, withDefaults(tasks[type], options));
+    const submit: HandlerContext["submit"] = (type, data, options = {}) => {
+      if (!isDefined(tasks, type) || !isObject(options)) return originalSubmit(type, data, options);
+      const resolved = { ...withDefaults(tasks[type], options), isDefined: true };
+      return originalSubmit(type, data, resolved);
+    };
     // Each attempt has its own context. A copy would read `signal`, which is created lazily.
     return handler(task, Object.assign(context, { submit }));
   };

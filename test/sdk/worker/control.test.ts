@@ -44,7 +44,9 @@ afterAll(async () => {
   rmSync(folder, { recursive: true, force: true });
 });
 
-async function startWorker(options: Pick<WorkerOptions, "handlers" | "concurrency" | "queues">) {
+async function startWorker(
+  options: Pick<WorkerOptions, "handlers" | "concurrency" | "queues" | "tasks">,
+) {
   const baseOptions = {
     stopOnSignals: false,
     stopGraceMs: 0,
@@ -83,6 +85,31 @@ async function listedWorkers(id: string | undefined) {
 
 const explain = async (id: string): Promise<string> =>
   JSON.stringify(await mesh.http.expectOk("GET", `/tasks/${id}/why`));
+
+test("a type that the application defines is accepted before any worker handles it", async () => {
+  const tasks = defineTasks({ undeployed: task(), deployed: task() });
+  const typed = createClient({ nodes, token: tokens.admin, tasks });
+  onTestFinished(() => typed.close());
+  const one = { type: "undeployed", data: 1, queue: "undeployed" } as const;
+  const options = { queue: one.queue };
+  await startWorker({
+    tasks,
+    handlers: { deployed: async (_, ctx) => (await ctx.submit(one.type, 1, options)).id },
+  });
+
+  const ids = [
+    (await typed.submit(one.type, 1, options)).id,
+    (await typed.submitMany([one]))[0]?.handle?.id,
+    (await typed.submitMany([one], { atomic: true }))[0]?.handle.id,
+    await (await typed.submit("deployed", 1)).result(),
+  ];
+  await typed.schedules.put("undeployed", { cron: "@yearly", paused: true, task: one });
+
+  for (const id of ids) expect(await client.cancel(String(id))).toMatchObject({ type: one.type });
+  await expect(typed.submit("toString" as "deployed", 1)).rejects.toMatchObject({
+    code: "unknown_type",
+  });
+});
 
 describe("pause", () => {
   test("no short task starts afterwards, and tasks that are handed back record no attempt", async () => {
