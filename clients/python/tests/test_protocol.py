@@ -1,6 +1,8 @@
 """What a worker sends to a scripted node when it is stuck or loses its lease."""
 
 import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from types import SimpleNamespace
 
@@ -8,6 +10,7 @@ import pytest
 from conftest import WorkerProcess, eventually
 from scripted_node import scripted_node
 
+from taskmesh import App, Worker, current_task
 from taskmesh.cover import SHORT_GRACE, Cover
 from taskmesh.presence import Presence, Slot
 
@@ -35,6 +38,41 @@ def test_a_blocked_loop_returns_unstarted_tasks_without_timing_them_out(node, tm
         eventually("the worker is no longer stuck", lambda: node.hello.stuck == "")
         assert node.report("blocker").result == '"finished"'
         assert worker.log.read_text().count("began") == 1
+
+
+@pytest.mark.parametrize("cause", ["shutdown", "timeout", "blocked"])
+def test_a_report_waits_until_the_coroutine_is_cancelled(node, monkeypatch, cause):
+    monkeypatch.setattr("taskmesh.worker.FINAL_REPORTS_TIMEOUT_SECONDS", 60)
+    monkeypatch.setattr("taskmesh.worker.ABORT_WAIT_SECONDS", 0 if cause == "blocked" else 600)
+    app, unblocked, started = App(), threading.Event(), []
+
+    @app.task
+    async def block():
+        started.append(current_task())
+        unblocked.wait(60)
+        await asyncio.Event().wait()
+
+    worker = Worker(app, stop_grace=0, fast_takeover=False)
+    with ThreadPoolExecutor(1) as thread:
+        thread.submit(asyncio.run, worker.run())
+        try:
+            worker._registered.result(60)
+            node.assign("task", "block", timeout_ms=int(cause == "timeout"))
+            eventually("the handler starts", lambda: started)
+            if cause != "timeout":
+                worker.stop()
+            if cause != "blocked":
+                eventually("the worker gives up the task", lambda: started[0].is_cancelled)
+                node.round_trips()
+                assert node.reports == {}
+                unblocked.set()
+            expected = "failure" if cause == "timeout" else "handed_back"
+            assert node.report("task").WhichOneof("outcome") == expected
+        finally:
+            unblocked.set()
+            node.end("task")
+            worker.stop()
+    app.close()
 
 
 def test_threads_that_ignore_their_timeout_make_the_worker_stuck(node, tmp_path):

@@ -9,6 +9,7 @@ import threading
 import time
 import traceback
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from typing import Any
 
@@ -49,6 +50,8 @@ Outcome = dict[str, Any]
 LEASE_EXPIRED = "the lease had run out"
 #: Returns a task without recording an attempt. The server matches this exact text.
 UNSTARTED = "unstarted"
+#: The attribute of an exception that holds text to store before its traceback.
+STACK_HEADER = "_taskmesh_stack_header"
 
 
 class UnusableResult(NonRetryableError):
@@ -72,6 +75,8 @@ class Attempt:
         self.report: TaskReport | None = None
         #: Set by a runner that can stop the handler.
         self.interrupt: Callable[[], None] | None = None
+        #: Set if `interrupt` takes effect later, and resolved then. The report waits for it.
+        self.pending_abort: Future[None] | None = None
         self.timeout: asyncio.TimerHandle | None = None
         #: A prefetched task must not start from this time on, by the monotonic clock.
         self.start_limit = math.inf
@@ -404,7 +409,8 @@ def outcome_of(error: BaseException) -> Outcome:
         return {"failure": failure("CancelledError", "the handler cancelled itself")}
     if isinstance(error, SystemExit):
         message = f"the handler called sys.exit({error.code})"
-        error = RuntimeError(message).with_traceback(error.__traceback__)
+        original, error = error, RuntimeError(message).with_traceback(error.__traceback__)
+        vars(error).update(vars(original))
     try:
         return {"failure": failure_of(error)}
     except Exception:
@@ -419,10 +425,11 @@ def failure_of(error: BaseException) -> TaskFailure:
         frame = frame.tb_next
     lines = traceback.format_exception(type(error), error, frame)
     message = "".join(traceback.format_exception_only(error)).partition(": ")[2].strip()
+    header = vars(error).get(STACK_HEADER, "")
     failed = failure(
         type(error).__name__,
         message_of(error) if isinstance(error, BaseExceptionGroup) else message,
-        stack="".join(lines)[-8_192:],
+        stack=header + "".join(lines)[len(header) - 8_192 :],
         retryable=not isinstance(error, NonRetryableError),
     )
     if (details := details_of(error)) is not None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any
 
@@ -28,13 +28,16 @@ class LoopRunner:
             own_task = asyncio.current_task()
             assert own_task is not None
 
-            def cancel() -> None:
+            def cancel(delivered: Future[None]) -> None:
                 if own_task.cancel():
                     attempt.current.saw_cancellation = True
+                # This runs after the wakeup that raises CancelledError in the handler.
+                self._loop.call_soon(delivered.set_result, None)
 
             def interrupt() -> None:
+                attempt.pending_abort = Future()
                 with suppress(RuntimeError):  # The application has closed its loop.
-                    self._loop.call_soon_threadsafe(cancel)
+                    self._loop.call_soon_threadsafe(cancel, attempt.pending_abort)
 
             attempt.interrupt = interrupt
             try:

@@ -86,6 +86,8 @@ RETURN_INTERVAL_SECONDS = 2.0
 MAX_STUCK_CHARACTERS = 256
 #: An ordered key waits this long at most for a handler that was stopped and has not returned.
 KEY_HOLD_SECONDS = 30.0
+#: A report waits this long at most for a blocked event loop to cancel its handler.
+ABORT_WAIT_SECONDS = 1.0
 #: The mesh counts hand-backs with exactly this reason, so a task that always stalls becomes dead.
 STALLED = "the node stood still for longer than its lease"
 #: The server matches this exact text.
@@ -684,14 +686,26 @@ class Worker:
         self._report(attempt.create_report(handed_back=reason))
 
     def _report(self, report: TaskReport) -> None:
-        self._unsent.append(report)
         self._attempts_changed.set()
+        attempt = self._attempts.get(report.task_id)
+        if attempt is not None and attempt.pending_abort is not None:
+            # The report lets the next owner start, so the handler must be aborted first.
+            release = self._report_aborted
+            attempt.pending_abort.add_done_callback(lambda _: self._mailbox.post(release, attempt))
+            self._background.loop.call_later(ABORT_WAIT_SECONDS, release, attempt)
+            return
+        self._unsent.append(report)
         if not self._slots.waiting:
             self._background.loop.call_soon(self._send_unsent)
         elif self._report_timer is None:
             self._report_timer = self._background.loop.call_later(
                 REPORT_BATCH_SECONDS, self._send_unsent
             )
+
+    def _report_aborted(self, attempt: Attempt) -> None:
+        was_waiting, attempt.pending_abort = attempt.pending_abort is not None, None
+        if was_waiting and attempt.report is not None and self._is_current(attempt):
+            self._report(attempt.report)
 
     def _send_unsent(self) -> None:
         if self._report_timer is not None:
@@ -705,7 +719,11 @@ class Worker:
         return attempt is not None and attempt.assigned.fence == report.fence
 
     def _resend_reports(self) -> None:
-        self._send_reports(one.report for one in self._attempts.values() if one.report is not None)
+        self._send_reports(
+            one.report
+            for one in self._attempts.values()
+            if one.report is not None and one.pending_abort is None
+        )
 
     def _send_reports(self, new_reports: Iterable[TaskReport] = ()) -> None:
         """Needs no lease: the leader accepts a report unless the log has ended its attempt."""
