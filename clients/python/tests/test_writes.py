@@ -319,6 +319,17 @@ def test_a_malformed_result_leaves_the_outcome_unknown() -> None:
     assert [error.code for error in outcomes] == ["outcome_unknown"] * 4
 
 
+# uWSGI forks in C, so neither Python's hooks nor the interpreter's own recovery run.
+UWSGI = """
+import ctypes, os, sys, threading, types
+master = os.getpid()
+sys.modules["uwsgi"] = types.SimpleNamespace(worker_id=lambda: int(os.getpid() != master))
+def fork():
+    assert threading.active_count() == 1
+    return ctypes.PyDLL(None).fork()
+os.fork = fork
+"""
+
 EXIT = """
 import os, sys
 import taskmesh.call_stream
@@ -334,7 +345,9 @@ app.submit("test", {})
 
 
 @pytest.mark.parametrize(
-    "prelude", ["", "from gevent import monkey; monkey.patch_all()"], ids=["threads", "gevent"]
+    "prelude",
+    ["", "from gevent import monkey; monkey.patch_all()", UWSGI],
+    ids=["threads", "gevent", "uwsgi"],
 )
 def test_a_process_forks_and_exits_with_an_open_stream(leader: Leader, prelude: str) -> None:
     command = [sys.executable, "-Wignore::DeprecationWarning", "-c", prelude + EXIT, leader.address]
@@ -359,3 +372,12 @@ def test_a_rate_limit_delays_the_calls_of_a_split_batch(leader, connect):
     leader.release()
 
     assert [one for one in outcomes.result(WAIT_SECONDS) if isinstance(one, Exception)] == []
+
+
+def test_only_declared_types_may_be_unknown_to_the_mesh(leader: Leader) -> None:
+    app = App(leader.address)
+    app.task(name="*")(lambda: None)
+    app.task(name="mail")(lambda: None).submit()
+    app.submit_many([Submission("mail"), Submission("mial")])
+    app.close()
+    assert [item.accepts_unknown_type for item in leader.items] == [True, True, False]

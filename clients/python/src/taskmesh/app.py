@@ -371,7 +371,7 @@ class App:
 
     @property
     def schedules(self) -> Schedules:
-        return Schedules(self.connection, self._result_type)
+        return Schedules(self.connection, self._result_type, self.tasks)
 
     def close(self) -> None:
         """Closes the connections and their thread, and cancels calls in flight. A later call
@@ -414,7 +414,9 @@ class App:
     def _outgoing(self, task: Submission) -> Outgoing:
         if not isinstance(task, Submission):
             raise invalid("tasks", "must hold Submissions, such as email.submission(to=...)")
-        return Outgoing(self.connection, self._client_chain, self._result_type, self._encode, task)
+        return Outgoing(
+            self.connection, self._client_chain, self._result_type, self._encode, self.tasks, task
+        )
 
     def _groups(self, tasks: Iterable[Submission], atomic: bool) -> Iterator[Group]:
         outgoing = map(self._outgoing, tasks)
@@ -509,7 +511,7 @@ class Task(Generic[P, R]):
 
         :raises TypeError: if the arguments do not match the function's signature
         """
-        return self.app.submit(self.name, self._data_of(args, kwargs), **self.options)
+        return self.app.submit(self.name, self._data_of(args, kwargs), **self._options_for(args))
 
     @overload
     async def asubmit(
@@ -518,11 +520,13 @@ class Task(Generic[P, R]):
     @overload
     async def asubmit(self, *args: P.args, **kwargs: P.kwargs) -> Handle[R]: ...
     async def asubmit(self, *args: Any, **kwargs: Any) -> Handle[Any]:
-        return await self.app.asubmit(self.name, self._data_of(args, kwargs), **self.options)
+        return await self.app.asubmit(
+            self.name, self._data_of(args, kwargs), **self._options_for(args)
+        )
 
     def submission(self, *args: P.args, **kwargs: P.kwargs) -> Submission:
         """Describes a call for `App.submit_many`."""
-        return Submission(self.name, self._data_of(args, kwargs), self.options.copy())
+        return Submission(self.name, self._data_of(args, kwargs), self._options_for(args).copy())
 
     def bind(self, data: Any) -> functools.partial[R]:
         """Binds a task's data to the function's parameters, restoring their annotated types.
@@ -596,6 +600,10 @@ class Task(Generic[P, R]):
         if change:
             warn_caller(f"{self.name}: {change.message}")
         return json.loads(text)
+
+    def _options_for(self, args: tuple[Any, ...]) -> Options:
+        """The options of a call with these positional arguments."""
+        return self.options
 
     def _data_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         self._signature.bind(*args, **kwargs)

@@ -11,7 +11,7 @@ import sys
 import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
-from concurrent.futures import Future
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -57,6 +57,9 @@ class BackgroundLoop:
             release()
 
         self.run(finish())
+        self._close_loop()
+
+    def _close_loop(self) -> None:
         self.loop.call_soon_threadsafe(self.loop.stop)
         wait_for(self._closed)
 
@@ -74,6 +77,74 @@ class BackgroundLoop:
     async def arun(self, work: Coroutine[Any, Any, T]) -> T:
         """Awaits the work from any other loop. Cancelling the call cancels the work."""
         return await asyncio.wrap_future(self.start(work))
+
+
+class OnDemandLoop(BackgroundLoop):
+    """Has a thread only while a call is in flight, or after `start`.
+
+    uWSGI forks without resetting the interpreter, so a worker would wait forever for a thread that
+    it did not inherit: for the GIL, or for the resolver's thread when it exits.
+    """
+
+    def __init__(self) -> None:
+        self.loop = asyncio.new_event_loop()
+        self._lock = threading.Lock()
+        self._thread: threading.Thread | None = None
+        self._calls = 0
+
+    def start(self, work: Coroutine[Any, Any, T]) -> Future[T]:
+        with self._lock:
+            self._calls += 1
+            if self._thread is None:
+                self._executor = ThreadPoolExecutor()
+                self.loop.set_default_executor(self._executor)
+                thread = threading.Thread(
+                    target=self.loop.run_forever, name="taskmesh", daemon=True
+                )
+                thread.start()
+                self._thread = thread
+        return super().start(work)
+
+    def run(self, work: Coroutine[Any, Any, T]) -> T:
+        try:
+            return super().run(work)
+        finally:
+            self._finish_call()
+
+    async def arun(self, work: Coroutine[Any, Any, T]) -> T:
+        try:
+            return await super().arun(work)
+        finally:
+            self._finish_call()
+
+    def _finish_call(self) -> None:
+        with self._lock:
+            self._calls -= 1
+            # Without a master, the process that loaded the application becomes a worker.
+            if self._calls == 0 and is_uwsgi_parent():
+                self._stop_thread()
+
+    def _stop_thread(self) -> None:
+        if self._thread is not None:
+            self.loop.call_soon_threadsafe(self.loop.stop)
+            self._thread.join()
+            self._executor.shutdown()
+            self._thread = None
+
+    def _close_loop(self) -> None:
+        with self._lock:
+            self._stop_thread()
+            self.loop.close()
+
+
+def create_loop() -> BackgroundLoop:
+    # Under gevent, a loop cannot move to another thread.
+    return OnDemandLoop() if is_uwsgi_parent() and not uses_gevent() else BackgroundLoop()
+
+
+def is_uwsgi_parent() -> bool:
+    worker_id = getattr(sys.modules.get("uwsgi"), "worker_id", None)
+    return worker_id is not None and worker_id() == 0
 
 
 class Mailbox:

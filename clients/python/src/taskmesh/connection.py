@@ -5,22 +5,32 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Coroutine, Iterable, Sequence
+from contextlib import suppress
 from typing import Any, TypeVar, cast
 
-from .background import BackgroundLoop
+from .background import BackgroundLoop, create_loop
 from .channel import Channels
 from .delivery import Delivery, current_delivery
-from .errors import TimedOutError
+from .errors import TaskmeshError, TimedOutError, invalid
 from .forks import PerProcess
+from .gen.cluster_service_pb2 import GetClusterRequest
 from .gen.steps_pb2 import StepWrite
 from .gen.task_pb2 import Task
 from .gen.task_service_pb2 import GetTaskRequest, SubmitTaskRequest, SubmitTaskResponse
 from .mesh import REQUIRED_VERSION, Mesh, not_upgraded
 from .node import Method
 from .transfer_clock import TransferClock
+from .validation import (
+    DEFAULT_DATA_LIMIT_BYTES,
+    MAX_DATA_LIMIT_BYTES,
+    MIN_DATA_LIMIT_BYTES,
+    validate,
+)
 from .writes import Writes
 
 T = TypeVar("T")
+
+DATA_LIMIT_TTL_SECONDS = 10.0
 
 
 class Connection:
@@ -40,12 +50,14 @@ class Connection:
         self._excludes_transfers = excludes_transfers
         self._transfers = PerProcess(TransferClock)
         self._mesh = PerProcess(lambda: Mesh(seeds, channels, self._transfers.get()))
-        self._background = PerProcess(BackgroundLoop)
+        self._background = PerProcess(create_loop)
         self.timeout = timeout
         #: The window for starting retries. The last try needs time to report its failure.
         self.retry_for = timeout - min(2.0, timeout / 2)
         self._writes = PerProcess(self._create_writes)
         self.seeds = frozenset(seeds)
+        self._data_limit_bytes = DEFAULT_DATA_LIMIT_BYTES
+        self._data_limit_expires_at = 0.0
 
     @property
     def mesh(self) -> Mesh:
@@ -72,6 +84,30 @@ class Connection:
 
     async def submit_atomic(self, tasks: Sequence[SubmitTaskRequest]) -> list[SubmitTaskResponse]:
         return await self._writes.get().submit_atomic(tasks)
+
+    def validate(self, task: SubmitTaskRequest) -> None:
+        """Raises the error with which the mesh would reject the task's fields."""
+        validate(task)
+        if (size_bytes := len(task.data.encode())) > MIN_DATA_LIMIT_BYTES:
+            self._check_data_size(size_bytes)
+
+    def _check_data_size(self, size_bytes: int) -> None:
+        """Applies the mesh's limit or, if no node responds, the last known one or the default."""
+        if size_bytes > self._data_limit_bytes or time.monotonic() >= self._data_limit_expires_at:
+            with suppress(TaskmeshError):
+                self._data_limit_bytes = self.run(self._read_data_limit())
+            self._data_limit_expires_at = time.monotonic() + DATA_LIMIT_TTL_SECONDS
+        if size_bytes > self._data_limit_bytes:
+            rule = f"must have at most {self._data_limit_bytes} bytes as JSON, not {size_bytes}"
+            raise invalid("data", f"{rule}: pass a reference, or raise limits.bodyBytes")
+
+    async def _read_data_limit(self) -> int:
+        request = GetClusterRequest(without_counts=True)
+        cluster = await self.mesh.call(
+            lambda node: node.cluster.GetCluster, lambda _: request, retry_for=0
+        )
+        # An older node does not report its limit.
+        return cluster.max_data_bytes or MAX_DATA_LIMIT_BYTES
 
     def after_submitting(self, ids: Iterable[str]) -> None:
         """Called on the submitter's thread, where the eager mode runs the new tasks."""
@@ -120,9 +156,9 @@ class Connection:
         """Like `run`. Cancelling the caller cancels the work."""
         return await self.background.arun(self.timed(work))
 
-    async def timed(self, work: Coroutine[Any, Any, T]) -> T:
+    async def timed(self, work: Coroutine[Any, Any, T], is_resend: bool = False) -> T:
         """Applies the timeout. Run it as a separate task in the background loop."""
-        delivery = Delivery()
+        delivery = Delivery(is_resend=is_resend)
         current_delivery.set(delivery)
         return await with_timeout(self.timeout, work, clock=self._clock, delivery=delivery)
 

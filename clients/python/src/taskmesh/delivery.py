@@ -13,6 +13,8 @@ class Delivery:
     #: Attempts that may have taken effect.
     attempts: int = 0
     has_timed_out: bool = False
+    #: Whether an earlier call may have stored the same submission.
+    is_resend: bool = False
 
     def count(self, change: int) -> None:
         """:param change: 1 when an attempt is sent, and -1 if its node certainly did nothing"""

@@ -125,6 +125,13 @@ def is_retryable(error: BaseException, retry_on: tuple[type[BaseException], ...]
     return all(isinstance(leaf, (RetryAfterError, *retry_on)) for leaf in leaves_of(error))
 
 
+def is_temporary(error: BaseException) -> bool:
+    """Whether the same call to the mesh may succeed later."""
+    return isinstance(error, UnavailableError) or (
+        isinstance(error, RefusedError) and error.retry_after is not None
+    )
+
+
 def message_of(error: BaseException) -> str:
     """A group's own message does not describe what failed, so this lists its members."""
     if isinstance(error, BaseExceptionGroup):

@@ -236,6 +236,9 @@ class MemoryMesh(Connection):
         is_sleep = first.kind == pb.STEP_KIND_SLEEP
         first.status = pb.STEP_STATUS_COMPLETED if is_sleep else pb.STEP_STATUS_TIMED_OUT
 
+    def validate(self, task: SubmitTaskRequest) -> None:
+        """The mesh's rules would reject the readable IDs of this one."""
+
     async def is_upgraded(self, version: int = 0) -> bool:
         return True
 

@@ -34,19 +34,25 @@ class PerProcess(Generic[T]):
     def __init__(self, create: Callable[[], T]) -> None:
         self._create = create
         # Inherited values stay referenced, so that their finalizers do not run in the child.
-        self._values: dict[int, T] = {}
-        self._locks: dict[int, threading.Lock] = {}
+        self._values: dict[tuple[int, int], T] = {}
+        self._locks: dict[tuple[int, int], threading.Lock] = {}
 
     def get(self) -> T:
-        if _fork_depth not in self._values:
-            with self._locks.setdefault(_fork_depth, threading.Lock()):
-                if _fork_depth not in self._values:
-                    self._values[_fork_depth] = self._create()
-        return self._values[_fork_depth]
+        process = _process_key()
+        if process not in self._values:
+            with self._locks.setdefault(process, threading.Lock()):
+                if process not in self._values:
+                    self._values[process] = self._create()
+        return self._values[process]
 
     def pop(self) -> T | None:
         """Forgets this process's value, and returns it if there was one."""
-        return self._values.pop(_fork_depth, None)
+        return self._values.pop(_process_key(), None)
+
+
+def _process_key() -> tuple[int, int]:
+    """A fork by native code skips the hook that counts the depth, and a PID can be reused."""
+    return _fork_depth, os.getpid()
 
 
 def _block_signals() -> None:

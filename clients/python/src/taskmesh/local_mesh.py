@@ -21,6 +21,7 @@ from .gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
 from .handle import FINISHED
 from .mesh import Mesh
 from .task_info import TaskInfo, time_of
+from .validation import DEFAULT_DATA_LIMIT_BYTES
 from .writes import new_id
 
 #: Older tasks are forgotten, so that a long-running process does not grow.
@@ -75,6 +76,9 @@ class LocalMesh(Connection):
             "this call needs a mesh, but the app is in the eager or capture mode; "
             "in a test, use the taskmesh_mesh fixture or TemporaryMesh"
         )
+
+    async def _read_data_limit(self) -> int:
+        return DEFAULT_DATA_LIMIT_BYTES
 
     def after_submitting(self, ids: Iterable[str]) -> None:
         if self._is_eager:

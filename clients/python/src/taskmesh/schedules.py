@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime, tzinfo
 from typing import Any, Literal, Unpack
@@ -155,8 +155,12 @@ class Schedules:
     """Each blocking method has an asyncio variant with the prefix `a`."""
 
     def __init__(
-        self, connection: Connection, result_types: Callable[[str], Any] = lambda _: Any
+        self,
+        connection: Connection,
+        result_types: Callable[[str], Any] = lambda _: Any,
+        declared_types: Container[str] = (),
     ) -> None:
+        self._declared_types = declared_types
         self._connection = connection
         self._result_types = result_types
 
@@ -293,9 +297,14 @@ class Schedules:
         response = await self._connection.read(lambda node: node.schedules.ListSchedules, request)
         return [Schedule.of(schedule) for schedule in response.schedules], response.next_after
 
+    def _declare_type(self, request: schedule_service_pb2.PutScheduleRequest) -> None:
+        if request.task.type in self._declared_types:
+            request.task.accepts_unknown_type = True
+
     async def _put(
         self, request: schedule_service_pb2.PutScheduleRequest
     ) -> schedule_service_pb2.PutScheduleResponse:
+        self._declare_type(request)
         if newer := _newer_field(request):
             await self._connection.require_version(newer, INTERVALS_VERSION)
         if request.task.HasField("concurrency_key"):
@@ -308,6 +317,8 @@ class Schedules:
     async def _sync(
         self, request: schedule_service_pb2.SyncSchedulesRequest
     ) -> schedule_service_pb2.SyncSchedulesResponse:
+        for put in request.schedules:
+            self._declare_type(put)
         await self._connection.require_version("sync", INTERVALS_VERSION)
         response: schedule_service_pb2.SyncSchedulesResponse = await self._connection.change(
             lambda node: node.schedules.SyncSchedules, request

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from contextlib import ExitStack
 from contextvars import Context, copy_context
 from functools import partial
@@ -38,10 +38,11 @@ class Outgoing:
         chain: Chain[Submission],
         result_types: ResultTypes,
         encode: Callable[[str, Any], str],
+        declared_types: Container[str],
         original: Submission,
     ) -> None:
         self._connection, self._chain, self._result_types = connection, chain, result_types
-        self._encode = encode
+        self._encode, self._declared_types = encode, declared_types
         # Middleware may edit the options, which the task's declaration shares.
         options = original.options.copy()
         if isinstance(metadata := options.get("metadata"), dict):
@@ -57,6 +58,8 @@ class Outgoing:
             self._request = submission_of(
                 task.type, task.data, task.options, partial(self._encode, task.type)
             )
+            if task.type in self._declared_types:
+                self._request.accepts_unknown_type = True
             if not isinstance(task.options.get("child"), bool | None):
                 raise invalid("child", "must be True or False; use key to name a child")
             link = parent_link(self._connection)

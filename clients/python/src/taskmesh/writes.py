@@ -116,7 +116,7 @@ class Writes:
         # The positions of the tasks in the request.
         sent = [index for index in range(len(tasks)) if index not in unsupported]
         # An earlier attempt of the parent may have submitted a child.
-        has_children = any(task.parent for task in tasks)
+        may_exist = any(task.parent for task in tasks) or any(one.is_resend for one in deliveries)
 
         def count(change: int) -> None:
             for index in sent:
@@ -129,7 +129,7 @@ class Writes:
                     raise withdrawn_error()
                 return SubmitTasksRequest(
                     items=[tasks[index] for index in sent],
-                    resend=sent_before or batch.was_sent or has_children,
+                    resend=sent_before or batch.was_sent or may_exist,
                     expires_at_ms=expires_at_ms,
                     brief=True,
                     without_data=True,
@@ -196,6 +196,11 @@ def new_id() -> str:
     milliseconds, microseconds = divmod(time.time_ns() // 1_000, 1_000)
     number = milliseconds << 80 | microseconds << 70 | secrets.randbits(70)
     return "".join(CROCKFORD[number >> shift & 31] for shift in range(125, -1, -5))
+
+
+def time_ms_of(id: str) -> int:
+    """When a ULID was generated."""
+    return sum(CROCKFORD.index(digit) << 5 * at for at, digit in enumerate(id.upper()[9::-1]))
 
 
 def _require_at_most(amount: int, maximum: int, unit: str) -> None:
