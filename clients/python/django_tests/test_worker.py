@@ -1,5 +1,6 @@
 """Runs `manage.py taskmesh_worker` in a separate process."""
 
+import asyncio
 import os
 from pathlib import Path
 from typing import Any
@@ -10,7 +11,9 @@ from conftest import eventually
 from django.db import connection
 from shop import tasks
 
+from taskmesh import ScheduleSpec
 from taskmesh.django import app
+from taskmesh.django.schedules import sync_schedules
 
 
 def drop_connections() -> None:
@@ -64,17 +67,62 @@ def test_schedules_follow_the_settings(start_worker: Any, settings: Any) -> None
     with start_worker(config={"SCHEDULES": schedules}) as worker:
         worker.logs("synced 2 schedules")
         stored = app.schedules.get("monthly")
-        assert (stored.queue, stored.timezone, stored.owner) == ("q", "Europe/Berlin", "settings")
+        assert (stored.queue, stored.timezone, stored.owner) == ("q", "Europe/Berlin", None)
         assert stored.next_at.weekday() == 0
         assert stored.next_at.day <= 7
         assert app.schedules.run("echo-often").result(60) == "((1,), {'a': 2})"
-    with start_worker(config={"SCHEDULES": {}}) as worker:
-        worker.logs("synced 0 schedules")
-        assert list(app.schedules.list()) == []
     schedules["monthly"]["schedule"] = "99 * * * *"
+    schedules["misspelled"] = {"task": "shop.tasks.ecoh", "schedule": 60}
+    schedules["renamed"] = schedules.pop("echo often")
     with start_worker(config={"SCHEDULES": schedules}) as worker:
-        assert worker.process.wait(60) == 1
-        worker.logs("monthly")
+        worker.logs("synced 1 schedules")
+        worker.logs("skipped a schedule", 2)
+        crons = {one.name: one.cron for one in app.schedules.list()}
+        assert crons == {"monthly": stored.cron, "renamed": ""}
+        assert tasks.cleanup.submit().result(60) == "shop"
+
+
+@pytest.fixture
+def sync(mesh: Any, settings: Any) -> Any:
+    """Syncs schedules that are given as name=task, and returns the stored types by name."""
+
+    def sync(owner: str | None = None, **declared: Any) -> dict[str, str]:
+        entries = {key: {"task": one.name, "schedule": "@yearly"} for key, one in declared.items()}
+        settings.TASKMESH = {**settings.TASKMESH, "SCHEDULES": entries, "SCHEDULE_OWNER": owner}
+        asyncio.run(sync_schedules())
+        return {one.name: one.type for one in app.schedules.list()}
+
+    settings.ROOT_URLCONF = "config.urls"
+    return sync
+
+
+def test_projects_with_one_package_name_keep_their_schedules(sync: Any, settings: Any) -> None:
+    first = sync(first=tasks.echo, nightly=tasks.cleanup)
+    settings.SECRET_KEY = "another project"
+    assert sync(second=tasks.echo, nightly=billing.cleanup) == first | {"second": tasks.echo.name}
+    assert sync() == first
+
+
+def test_only_its_own_project_deletes_the_schedule_of_a_removed_task(
+    sync: Any, monkeypatch: Any
+) -> None:
+    stored = sync(nightly=tasks.cleanup)
+    monkeypatch.delitem(app.tasks, tasks.cleanup.name)
+    with monkeypatch.context() as patch:
+        patch.setattr("settings.__file__", "/copy/settings.py")
+        assert sync() == stored
+    assert sync() == {}
+
+
+@pytest.mark.parametrize("owner", [None, "shop"])
+def test_schedules_of_an_older_release_are_adopted_if_listed(sync: Any, owner: str | None) -> None:
+    spec = ScheduleSpec("@monthly", tasks.cleanup.name)
+    app.schedules.sync("config", {"listed": spec, "foreign": spec})
+    app.schedules.pause("listed")
+    sync(owner, listed=tasks.cleanup)
+    adopted = app.schedules.get("listed")
+    assert (adopted.cron, adopted.paused, adopted.owner) == ("@yearly", True, owner or "config")
+    assert list(sync(owner)) == ["foreign"]
 
 
 def test_debug_reloads_changed_code_even_after_an_error(start_worker: Any, tmp_path: Path) -> None:

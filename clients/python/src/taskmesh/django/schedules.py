@@ -1,23 +1,38 @@
-"""Converts TASKMESH["SCHEDULES"], which has the format of Celery's beat_schedule."""
+"""Stores TASKMESH["SCHEDULES"], which has the format of Celery's beat_schedule."""
 
 from __future__ import annotations
 
+import asyncio
+import logging
+import os
 import re
-from collections.abc import Mapping
+import sys
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
 from typing import Any, cast
 from zoneinfo import ZoneInfo
 
 from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+from django.utils.crypto import salted_hmac
 
-from ..errors import TaskmeshError
+from ..errors import RefusedError, TaskmeshError
 from ..options import Options, submission_of
-from ..schedules import ScheduleSpec
+from ..schedules import Schedule, ScheduleSpec
+from ..validation import validate
 from .celery_options import translate
 from .conf import MAPPING, STRING, Rule, is_duration, problems_of
 from .registry import app, shortened
 from .unsupported import UnsupportedFeatureError
 
+logger = logging.getLogger("taskmesh")
+
 MAX_NAME_LENGTH = 63
+#: Metadata of a schedule's task that identifies the project that stored it.
+PROJECT = "django.project"
 
 
 def _is_time_zone(name: Any) -> bool:
@@ -47,10 +62,121 @@ RULES: dict[str, Rule] = {
 }
 
 
-def owner() -> str:
-    """Defaults to the project's package, so that projects can share a mesh."""
-    module = getattr(settings, "ROOT_URLCONF", None) or settings.SETTINGS_MODULE or "django"
-    return app.config.schedule_owner or _valid_name(str(module).partition(".")[0])
+@dataclass(frozen=True)
+class Project:
+    """The evidence that a stored schedule belongs to this project."""
+
+    #: SCHEDULE_OWNER, which is proof by itself.
+    owner: str | None
+    #: The default owner in older releases. It proves nothing: many projects are called `config`.
+    package: str
+    #: Digests of the secret key with the database's name, and with the path of the settings.
+    identity: str
+    location: str
+
+    @classmethod
+    def current(cls) -> Project:
+        module = getattr(settings, "ROOT_URLCONF", None) or settings.SETTINGS_MODULE or "django"
+        package = _valid_name(str(module).partition(".")[0])
+        database = settings.DATABASES.get("default", {}).get("NAME")
+        source = sys.modules.get(os.environ.get("DJANGO_SETTINGS_MODULE", "__main__"))
+        file = getattr(source, "__file__", None) or ""
+        identity, location = _digest(f"{package} {database}"), _digest(str(Path(file).absolute()))
+        return cls(app.config.schedule_owner or None, package, identity, location)
+
+    def mark(self, spec: ScheduleSpec) -> ScheduleSpec:
+        metadata = {
+            **(spec.options.get("metadata") or {}),
+            PROJECT: f"{self.identity}.{self.location}",
+        }
+        return replace(spec, options={**spec.options, "metadata": metadata})
+
+    def owns(self, stored: Schedule) -> bool:
+        if stored.owner is not None and stored.owner == self.owner:
+            return True
+        identity, _, location = stored.metadata.get(PROJECT, "").partition(".")
+        # Projects that were copied from one template may have the same identity.
+        is_same_code = stored.type in app.tasks or location == self.location
+        return self.may_own(stored) and identity == self.identity and is_same_code
+
+    def may_own(self, stored: Schedule) -> bool:
+        return stored.owner == self.package or (stored.owner is None and PROJECT in stored.metadata)
+
+    def may_replace(self, stored: Schedule, spec: ScheduleSpec) -> bool:
+        """A schedule survives an upgrade or a new secret key, because it submits the same task."""
+        queue = spec.options.get("queue") or "default"
+        is_same_task = (stored.type, stored.queue) == (spec.type, queue)
+        return self.owns(stored) or (self.may_own(stored) and is_same_task)
+
+
+def _digest(text: str) -> str:
+    secret = ""
+    with suppress(ImproperlyConfigured):
+        secret = settings.SECRET_KEY
+    return str(salted_hmac(PROJECT, text, secret, algorithm="sha256").hexdigest()[:16])
+
+
+async def sync_schedules() -> None:
+    """Logs and skips an invalid entry, whose stored version keeps running.
+
+    :raises TaskmeshError: if the mesh is unavailable, or rejects the listing
+    """
+    project = Project.current()
+    declared, problems = declared_schedules()
+    stored = {one.name: one async for one in app.schedules.list()}
+    specs: dict[str, ScheduleSpec] = {}
+    for name, spec in declared.items():
+        if name not in stored or project.may_replace(stored[name], spec):
+            specs[name] = project.mark(spec)
+        else:
+            remedy = "rename the entry, or delete the stored schedule"
+            problems.append(f"the name {name} may belong to another application; {remedy}")
+    count = 0
+    for name, spec in specs.items():
+        put = partial(
+            app.schedules.aput,
+            name,
+            spec.cron,
+            spec.type,
+            spec.data,
+            timezone=spec.timezone,
+            **spec.options,
+        )
+        count += await _apply(name, put, problems)
+    listed = {_valid_name(str(key)) for key in app.config.schedules or {}}
+    kept = []
+    for name in sorted(stored.keys() - listed):
+        if project.owns(stored[name]):
+            await _apply(name, partial(app.schedules.adelete, name), problems)
+        elif project.may_own(stored[name]):
+            kept.append(name)
+    if kept:
+        logger.warning("kept schedules that may belong to another project: %s", ", ".join(kept))
+    if project.owner is not None and not problems:
+        # Only a sync records the owner. It would also delete the schedule of a skipped entry.
+        sync = partial(app.schedules.async_, project.owner, specs, take_over=True)
+        await _apply("SCHEDULE_OWNER", sync, problems)
+    for problem in problems:
+        logger.error("skipped a schedule: %s", problem)
+    logger.info("synced %d schedules", count)
+
+
+async def _apply(
+    subject: str, change: Callable[[], Awaitable[object]], problems: list[str]
+) -> bool:
+    """Returns whether the mesh accepted the change."""
+    while True:
+        try:
+            await change()
+        except RefusedError as error:
+            if error.code == "rate_limited":
+                await asyncio.sleep(error.retry_after or 1)
+                continue
+            # Another worker may have deleted the schedule first.
+            if error.code != "not_found":
+                problems.append(f"{subject}: {error}")
+            return False
+        return True
 
 
 def declared_schedules() -> tuple[dict[str, ScheduleSpec], list[str]]:
@@ -71,17 +197,18 @@ def declared_schedules() -> tuple[dict[str, ScheduleSpec], list[str]]:
         else:
             try:
                 specs[name] = _spec_of(entry)
-            except (TaskmeshError, TypeError, UnsupportedFeatureError) as error:
+            except (TaskmeshError, TypeError, ValueError, UnsupportedFeatureError) as error:
                 problems.append(f"{path} is not valid: {error}")
     return specs, problems
 
 
 def _spec_of(entry: Mapping[str, Any]) -> ScheduleSpec:
     task = app.tasks[shortened(entry["task"])]
-    data = task._data_of(tuple(entry.get("args") or ()), dict(entry.get("kwargs") or {}))
-    options = translate("apply_async", entry.get("options") or {}, task.options)
+    args = tuple(entry.get("args") or ())
+    data = task._data_of(args, dict(entry.get("kwargs") or {}))
+    options = translate("apply_async", entry.get("options") or {}, task._options_for(args))
     options.pop("on_commit", None)
-    submission_of(task.name, data, cast(Options, options))
+    validate(submission_of(task.name, data, cast(Options, options)))
     return ScheduleSpec(
         entry["schedule"],
         task.name,

@@ -14,10 +14,11 @@ from django.core.management.base import BaseCommand, CommandError
 from django.db import connections
 from django.utils import autoreload
 
-from taskmesh import TaskmeshError, UnavailableError, Worker
+from taskmesh import TaskmeshError, Worker
 from taskmesh.cli import add_worker_arguments, exit_if_stuck, run_until_signal, worker_of
 from taskmesh.django.registry import app
-from taskmesh.django.schedules import declared_schedules, owner
+from taskmesh.django.schedules import sync_schedules
+from taskmesh.errors import is_temporary
 from taskmesh.pool_child import LOG_FORMAT
 
 logger = logging.getLogger("taskmesh")
@@ -52,6 +53,8 @@ class Command(BaseCommand):
             raise CommandError(str(error)) from error
 
     def _prepare(self, options: argparse.Namespace) -> Worker:
+        # An invalid schedule must not stop the worker. The sync logs it.
+        settings.SILENCED_SYSTEM_CHECKS = [*settings.SILENCED_SYSTEM_CHECKS, "taskmesh.E002"]
         self.check()
         app.autodiscover()
         worker = worker_of(app, options)
@@ -86,34 +89,24 @@ class Command(BaseCommand):
 
 
 async def _serve(worker: Worker, work: Coroutine[Any, Any, None]) -> None:
-    """Runs the worker, and stops it if the mesh rejects the schedules."""
     syncing = asyncio.create_task(_sync_schedules(worker))
     try:
         await work
     finally:
         syncing.cancel()
-    if syncing.done() and not syncing.cancelled():
-        syncing.result()
 
 
 async def _sync_schedules(worker: Worker) -> None:
     if app.config.schedules is None:
         return
-    try:
-        specs, problems = declared_schedules()
-        if problems:
-            raise CommandError("; ".join(problems))
-        # The mesh rejects a schedule until a worker has declared its type.
-        await asyncio.shield(asyncio.wrap_future(worker._registered))
-        while True:
-            try:
-                result = await app.schedules.async_(owner(), specs)
-            except UnavailableError as error:
-                logger.warning("the schedules are not synced yet: %s", error)
-                await asyncio.sleep(SYNC_RETRY_SECONDS)
-            else:
-                logger.info("synced %d schedules: %s", len(specs), result)
+    # A worker that the mesh rejects must not change the schedules.
+    await asyncio.shield(asyncio.wrap_future(worker._registered))
+    while True:
+        try:
+            return await sync_schedules()
+        except Exception as error:
+            if not is_temporary(error):
+                logger.exception("the schedules were not synced")
                 return
-    except Exception:
-        worker.stop()
-        raise
+            logger.warning("the schedules are not synced yet: %s", error)
+            await asyncio.sleep(SYNC_RETRY_SECONDS)
