@@ -24,8 +24,10 @@ def test_tasks_run_in_a_worker(start_worker: Any) -> None:
     with start_worker("--pool", "process"):
         with transaction.atomic():
             result = tasks.describe.using(priority=30, queue_name="mail").enqueue(1, id=2**63 + 1)
+            result.refresh()
+            assert result.status == "READY"
         assert finished(result).status == "SUCCESSFUL"
-        assert result.return_value[:3] == [1, 30, [1]]
+        assert result.return_value == [1, 30, [1], {"id": 2**63 + 1}]
         assert result.enqueued_at <= result.finished_at
         stored = tasks.describe.get_result(result.id)
         assert (stored.args, stored.kwargs, stored.attempts) == ([1], {"id": 2**63 + 1}, 1)
@@ -34,6 +36,9 @@ def test_tasks_run_in_a_worker(start_worker: Any) -> None:
         failed = finished(tasks.reject.enqueue("{"))
         assert (failed.status, failed.attempts) == ("FAILED", 1)
         assert [error.exception_class for error in failed.errors] == [json.JSONDecodeError]
+        for index, raised in enumerate(tasks.ERRORS):
+            (error,) = finished(tasks.raise_error.enqueue(index)).errors
+            assert error.exception_class is type(raised)
 
         run_after = datetime(2030, 1, 31, tzinfo=UTC)
         later = tasks.describe.get_result(tasks.describe.using(run_after=run_after).enqueue().id)
@@ -41,6 +46,14 @@ def test_tasks_run_in_a_worker(start_worker: Any) -> None:
         for id in ("unknown", "01ARZ3NDEKTSV4RRFFQ69G5FAV", tasks.cleanup.submit().id):
             with pytest.raises(django_tasks.exceptions.TaskResultDoesNotExist):
                 tasks.describe.get_result(id)
+
+
+def test_a_rolled_back_task_has_no_result(transactional_db: None) -> None:
+    with transaction.atomic():
+        result = tasks.describe.enqueue()
+        transaction.set_rollback(True)
+    with pytest.raises(django_tasks.exceptions.TaskResultDoesNotExist):
+        result.refresh()
 
 
 def test_priorities_keep_their_order() -> None:

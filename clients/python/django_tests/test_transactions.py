@@ -1,18 +1,27 @@
 """Submissions inside atomic()."""
 
+import json
+import socket
 import subprocess
+import sys
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from typing import Any
 
+import django
 import pytest
 from asgiref.sync import async_to_sync
-from conftest import environment
+from billing import tasks as billing
+from conftest import HERE, environment, eventually
 from django.db import connection, transaction
 from shop.models import Order
 from shop.tasks import cleanup, echo, note_of, submit_in_transaction
 
-from taskmesh import RefusedError, UnavailableError
-from taskmesh.django import app, submission_failed
+from taskmesh import Backoff, Debounce, RefusedError, Retention, UnavailableError
+from taskmesh.connection import Connection
+from taskmesh.django import app, submission_failed, task
+from taskmesh.gen.cluster_service_pb2 import GetClusterResponse
+from taskmesh.mesh import Mesh
 from taskmesh.testing import LocalMesh, capture
 
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
@@ -91,6 +100,160 @@ def test_a_failure_after_the_commit_is_reported(mesh: Any, caplog: Any) -> None:
         rejected.result()
 
 
+def nested(depth: int) -> Any:
+    return json.loads("[" * depth + "]" * depth)
+
+
+DAY = 86_400
+AHEAD = 3_660 * DAY
+#: An option, a value at its limit, and values beyond it.
+LIMITS = [
+    ("data", "é" * (2**19 - 1), "é" * 2**19, {1: 0, "1": 0}),
+    ("data", nested(100), nested(101)),
+    ("queue", "q" * 63, "q" * 64, "build:large", "q\n"),
+    ("priority", 9, 10),
+    ("max_attempts", 1_000, 1_001, 0),
+    ("timeout", DAY, DAY + 1),
+    ("delay", AHEAD, AHEAD + 1, -1),
+    ("deadline", AHEAD, AHEAD + 1, 0),
+    ("run_at", *(datetime(year, 1, 1, tzinfo=UTC) for year in (1970, 1969, 2999))),
+    ("backoff", Backoff(DAY, jitter=1), Backoff(DAY + 1), Backoff(1, jitter=2)),
+    ("unique_key", "😀" * 128, "😀" * 129, "a\0"),
+    ("idempotency_key", "", "\x85"),
+    ("concurrency_key", "k", ""),
+    ("requires", ["l" * 128] * 16, ["l"] * 17, ["l" * 129], [""]),
+    ("metadata", {"a": "v" * 256}, {"a": ""}, {"a b": 1}, {str(n): n for n in range(17)}),
+    ("after", [], ["first"]),
+    ("on_dependency_failure", None, "run"),
+    ("debounce", Debounce("k", 1, 1), Debounce("k", 2, 1), Debounce("", 1)),
+    ("retention", Retention(dead=AHEAD), Retention(dead=AHEAD + 1)),
+]
+CONFLICTS = [
+    {"delay": 5, "deadline": 5},
+    {"delay": 0, "run_at": datetime.now(UTC)},
+    {"delay": 0, "debounce": Debounce("k", 1)},
+]
+
+
+def test_what_the_mesh_rejects_raises_before_the_commit(mesh: Any) -> None:
+    with transaction.atomic():
+        accepted = [app.submit(cleanup.name, **{name: valid}) for name, valid, *_ in LIMITS]
+        for options in [{name: one} for name, _, *values in LIMITS for one in values] + CONFLICTS:
+            for on_commit in (True, False):
+                with pytest.raises(RefusedError) as rejection:
+                    app.submit(cleanup.name, on_commit=on_commit, **options)
+                assert rejection.value.code == "invalid_field"
+    assert {handle.info().type for handle in accepted} == {cleanup.name}
+
+
+@pytest.mark.parametrize("limit", [2_048, 2**21])
+def test_the_size_limit_is_that_of_the_mesh(mesh: Any, monkeypatch: Any, limit: int) -> None:
+    async def get_cluster(*_: Any, **__: Any) -> GetClusterResponse:
+        return GetClusterResponse(max_data_bytes=limit)
+
+    with monkeypatch.context() as patch, transaction.atomic():
+        patch.setattr(Mesh, "call", get_cluster)
+        app.submit(cleanup.name, "x" * (limit - 2))
+        with pytest.raises(RefusedError, match=f"at most {limit} bytes"):
+            app.submit(cleanup.name, "x" * (limit - 1))
+        transaction.set_rollback(True)
+
+
+def test_a_declared_task_waits_for_its_first_worker(mesh: Any) -> None:
+    undeployed = task(name="undeployed")(lambda: "deployed")
+    with transaction.atomic():
+        handle = undeployed.submit()
+    assert handle.info().status == "pending"
+    assert app.schedules.put("undeployed", "@yearly", undeployed.name).type == undeployed.name
+    with mesh.run(app):
+        assert handle.result(60) == "deployed"
+
+
+def test_a_failing_callback_drops_only_other_callbacks(captured: LocalMesh) -> None:
+    counts = []
+    with pytest.raises(ZeroDivisionError), transaction.atomic():
+        ids = [cleanup.submit().id]
+        transaction.on_commit(lambda: counts.append(len(captured.tasks)))
+        transaction.on_commit(lambda: 1 / 0)
+        ids += [cleanup.submit().id, echo.delay().id]
+        transaction.on_commit(counts.clear)
+        with transaction.atomic():
+            cleanup.submit()
+            transaction.set_rollback(True)
+    assert ([task.id for task in captured.tasks], counts) == (ids, [1])
+
+
+@pytest.mark.parametrize("code", ["overloaded", "outcome_unknown"])
+def test_a_temporary_failure_is_retried_in_order(mesh: Any, monkeypatch: Any, code: str) -> None:
+    submit, is_failing, sent, created = Connection.submit, True, [], []
+
+    async def unreliable(self: Connection, request: Any) -> Any:
+        fails = is_failing and request.data == '{"*args":[1]}'
+        if not (fails and code == "overloaded"):
+            response = await submit(self, request)
+            created.append(request.id)
+        if fails:
+            raise UnavailableError(code, "injected")
+        sent.append(request.id)
+        return response
+
+    monkeypatch.setattr(Connection, "submit", unreliable)
+    monkeypatch.setattr("taskmesh.django.deferred.RETRY_INTERVAL_SECONDS", 0.01)
+    with mesh.run(app):
+        with transaction.atomic():
+            results = [echo.apply_async([number], concurrency_key="k") for number in (1, 2)]
+        assert [one.state for one in results] == ["PENDING"] * 2
+        fences = {id: app.handle(id).wait(60).fence for id in set(created)}
+        is_failing = False
+        assert [one.get(60) for one in results] == ["((1,), {})", "((2,), {})"]
+        assert sent == [one.id for one in results]
+        assert {id: app.handle(id).info().fence for id in fences} == fences
+
+
+@pytest.mark.parametrize("error", [UnavailableError("no_node", "down"), OSError("unexpected")])
+def test_a_lasting_failure_is_signalled(captured: Any, monkeypatch: Any, error: Exception) -> None:
+    failures = []
+
+    def record(submission: Any, error: Exception, **_: Any) -> None:
+        failures.append((submission.id, error))
+
+    async def fail(_: Any) -> None:
+        raise error
+
+    submission_failed.connect(record)
+    monkeypatch.setattr(captured, "submit", fail)
+    monkeypatch.setattr("taskmesh.django.deferred.RETRY_INTERVAL_SECONDS", 0.01)
+    monkeypatch.setattr("taskmesh.django.deferred.RETRY_FOR_SECONDS", 0.1)
+    with transaction.atomic():
+        handle = cleanup.submit()
+    with pytest.raises(type(error), match=str(error)):
+        handle.result(60)
+    eventually("the signal is sent", lambda: failures)
+    assert failures == [(handle.id, error)]
+
+
+EXIT = """
+from django.db import transaction
+from taskmesh.django import app, deferred, submission_failed
+deferred.RETRY_FOR_SECONDS, deferred.RETRY_INTERVAL_SECONDS = 600, 0.01
+submission_failed.connect(lambda submission, **_: print("lost", submission.type), weak=False)
+with transaction.atomic():
+    app.submit("mail")
+"""
+
+
+def test_an_exiting_process_signals_what_it_could_not_send() -> None:
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        config = {"NODES": f"127.0.0.1:{closed.getsockname()[1]}", "TIMEOUT": 0.1}
+        variables = environment(
+            TEST_DATABASE=connection.settings_dict["NAME"], TEST_TASKMESH=json.dumps(config)
+        )
+        command = [sys.executable, "manage.py", "shell", "-v0", "-c", EXIT]
+        output = subprocess.check_output(command, cwd=HERE, env=variables, timeout=60)
+    assert output == b"lost mail\n"
+
+
 def test_a_handler_submits_a_committed_child_once(mesh: Any) -> None:
     with mesh.run(app):
         assert submit_in_transaction.submit().result(60) == ["shop"]
@@ -116,6 +279,13 @@ def test_the_outbox_receives_tasks_if_configured(
         assert cursor.fetchall() == [(result.id,)]
     with pytest.raises(UnavailableError, match="relay"):
         result.handle.info()
+    with pytest.raises(UnavailableError, match="has not reached the mesh"):
+        result.revoke()
+    if django.VERSION >= (6,):
+        with transaction.atomic():
+            enqueued = billing.describe.enqueue(7)
+        enqueued.refresh()
+        assert (enqueued.status, billing.describe.get_result(enqueued.id).args) == ("READY", [7])
     relay = [*command, "relay", "--nodes", settings.TASKMESH["NODES"][0]]
     with start_worker(), subprocess.Popen(relay, env=variables) as process:
         try:

@@ -20,3 +20,19 @@ if django.VERSION >= (6,):
         import json
 
         json.loads(text)
+
+    class Unprintable(Exception):
+        def __str__(self):
+            raise ValueError
+
+    ERRORS = [
+        ExceptionGroup("several", [KeyError()]),
+        ValueError("long" * 5_000),
+        OSError('remote:\n  File "other.py", line 1\nKeyError: 1'),
+        SystemExit(3),
+        Unprintable(),
+    ]
+
+    @django_task
+    def raise_error(index):
+        raise ERRORS[index]

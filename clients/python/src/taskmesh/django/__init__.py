@@ -8,8 +8,8 @@ from .celery_app import celery_app
 from .celery_result import AsyncResult
 from .celery_task import MaxRetriesExceededError, Retry, SharedTask, shared_task
 from .crontab import crontab
+from .deferred import submission_failed
 from .registry import DjangoTask, app, task
-from .transactions import submission_failed
 from .unsupported import UnsupportedFeatureError
 
 __all__ = [

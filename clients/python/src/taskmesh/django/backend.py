@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import functools
 import inspect
 import math
@@ -26,21 +27,26 @@ from django.utils import timezone
 from django.utils.json import normalize_json
 
 from ..app import EXTRA_ARGUMENTS
+from ..attempt import STACK_HEADER
 from ..current_task import CurrentTask, current_task
-from ..errors import TaskmeshError
 from ..options import Options
 from ..task_info import AttemptInfo, TaskInfo
+from ..values import MismatchError
 from .registry import DjangoOptions, app, shortened
-from .tagged_task import TaggedTask, untagged
+from .tagged_task import TaggedTask, tagged, untagged
 
 #: Metadata from which a worker or a reader rebuilds the Django task.
 BACKEND, PRIORITY = "django.backend", "django.priority"
+#: Starts a stored traceback, from whose text the class cannot be read reliably.
+CLASS_PREFIX = "Exception class: "
 STATUSES = {
     "running": TaskResultStatus.RUNNING,
     "completed": TaskResultStatus.SUCCESSFUL,
     "dead": TaskResultStatus.FAILED,
     "cancelled": TaskResultStatus.FAILED,
 }
+#: These stop or suspend a run without failing it.
+INTERRUPTIONS = (asyncio.CancelledError, GeneratorExit, KeyboardInterrupt)
 #: Each Django task has its own values for these.
 PER_TASK_OPTIONS = {"queue", "priority", "run_at", "delay"}
 
@@ -97,13 +103,9 @@ class TaskmeshBackend(BaseTaskBackend):
         return result
 
     def get_result(self, result_id: str) -> Any:
-        handle = app.handle(str(result_id))
-        try:
-            info = TaskInfo.of(app.connection.run(handle._get(0, linearizable=True)))
-        except TaskmeshError as error:
-            if error.code in ("not_found", "invalid_field", "gone"):
-                raise TaskResultDoesNotExist(result_id) from error
-            raise
+        info, _ = app._look_up(str(result_id))
+        if info is None:
+            raise TaskResultDoesNotExist(result_id)
         if info.type not in _declared:
             app.autodiscover()
         if info.type not in _declared:
@@ -125,7 +127,11 @@ class TaskmeshBackend(BaseTaskBackend):
             errors=[_error_of(one) for one in info.history if one.error or one.stack],
             worker_ids=[workers.get(at + 1) or info.worker_id or "" for at in range(info.attempts)],
         )
-        object.__setattr__(result, "_return_value", info.result)
+        try:
+            value = untagged(info.result)
+        except MismatchError:  # An older worker did not escape a dict that resembles a tag.
+            value = info.result
+        object.__setattr__(result, "_return_value", value)
         return result
 
 
@@ -177,7 +183,10 @@ def _to_project_time(time: datetime | None) -> Any:
 
 
 def _error_of(attempt: AttemptInfo) -> Any:
-    """A traceback names the exception's class in the first unindented line after its frames."""
+    header, _, trace = (attempt.stack or "").partition("\n")
+    if header.startswith(CLASS_PREFIX):
+        return TaskError(exception_class_path=header.removeprefix(CLASS_PREFIX), traceback=trace)
+    # The failure came from outside the function, or from an older worker.
     after_frames = (attempt.stack or "").rpartition('\n  File "')[2]
     found = re.search(r"^([\w.]+)(?::|$)", after_frames, re.MULTILINE)
     name = found[1] if found else "TimeoutError" if attempt.outcome == "timed_out" else "Exception"
@@ -209,11 +218,12 @@ class _Run:
         value = normalize_json(value)
         self._finish(TaskResultStatus.SUCCESSFUL)
         object.__setattr__(self.result, "_return_value", value)
-        return value
+        return tagged(value)
 
-    def fail(self, error: Exception) -> bool:
+    def fail(self, error: BaseException) -> bool:
         """Returns whether the task has finished, instead of waiting for a retry."""
         path = f"{type(error).__module__}.{type(error).__qualname__}"
+        vars(error)[STACK_HEADER] = f"{CLASS_PREFIX}{path}\n"
         trace = "".join(format_exception(error))
         self.result.errors.append(TaskError(exception_class_path=path, traceback=trace))
         self._finish(TaskResultStatus.FAILED)
@@ -229,7 +239,9 @@ def _handler_of(task: Any) -> Any:
         task_started.send(TaskmeshBackend, task_result=run.result)
         try:
             value = run.succeed(task.func(*run.args, **kwargs))
-        except Exception as error:
+        except INTERRUPTIONS:
+            raise
+        except BaseException as error:
             if run.fail(error):
                 task_finished.send_robust(TaskmeshBackend, task_result=run.result)
             raise
@@ -241,7 +253,9 @@ def _handler_of(task: Any) -> Any:
         await task_started.asend(TaskmeshBackend, task_result=run.result)
         try:
             value = run.succeed(await task.func(*run.args, **kwargs))
-        except Exception as error:
+        except INTERRUPTIONS:
+            raise
+        except BaseException as error:
             if run.fail(error):
                 await task_finished.asend_robust(TaskmeshBackend, task_result=run.result)
             raise

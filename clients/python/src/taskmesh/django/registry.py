@@ -26,17 +26,16 @@ from ..handle import Handle
 from ..local_mesh import LocalMesh
 from ..options import UNKNOWN_OPTION, Options, Submission
 from ..submitting import SubmissionOutcome
-from ..task_info import Duration
+from ..task_info import Duration, TaskInfo
+from ..validation import MAX_TYPE_LENGTH, TASK_ID
 from . import databases
 from .conf import Config, Mode, is_testing, read_config
-from .transactions import Deferred, open_transactions, write_to_outbox
+from .transactions import Deferred, open_transactions, unsent_task, write_to_outbox
 
 P = ParamSpec("P")
 R = TypeVar("R")
 T = TypeVar("T")
 D = TypeVar("D", bound=Task[..., Any])
-
-MAX_TYPE_LENGTH = 128
 
 
 class DjangoOptions(Options, total=False):
@@ -187,12 +186,35 @@ class DjangoApp(App):
     def _deferred_submitter(
         self, waiting: builtins.list[Any]
     ) -> Callable[[Submission], Handle[Any]]:
-        # No relay reads the outbox for a test's mesh or for a local mode.
-        has_relay = self._connection is self._default_connection and not self.connection.is_local
         for database in waiting:
-            if has_relay and database.alias == self.config.outbox:
+            if database.alias == self._outbox_alias:
                 return partial(write_to_outbox, self, database)
         return Deferred(self, waiting).add
+
+    @property
+    def _outbox_alias(self) -> str | None:
+        # No relay reads the outbox for a test's mesh or for a local mode.
+        has_relay = self._connection is self._default_connection and not self.connection.is_local
+        return self.config.outbox if has_relay else None
+
+    def _look_up(self, id: str) -> tuple[TaskInfo | None, bool]:
+        """Returns the task, if it exists, and whether it has reached the mesh."""
+        if not TASK_ID.fullmatch(id):
+            return None, False
+        stored = self._read(id)
+        if stored is None and (unsent := unsent_task(id, self._outbox_alias)):
+            return TaskInfo.of(unsent), False
+        # It may have reached the mesh between the two reads.
+        stored = stored or self._read(id)
+        return stored, stored is not None
+
+    def _read(self, id: str) -> TaskInfo | None:
+        try:
+            return TaskInfo.of(self.connection.run(self.handle(id)._get(0, linearizable=True)))
+        except TaskmeshError as error:
+            if error.code not in ("not_found", "gone"):
+                raise
+            return None
 
     def _pool_setup(self) -> Callable[[], object]:
         names = {alias: one["NAME"] for alias, one in connections.settings.items()}

@@ -2,28 +2,27 @@
 
 from __future__ import annotations
 
-import asyncio
-import logging
-from collections.abc import Sequence
+import json
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
+from functools import partial
 from typing import Any
+from weakref import WeakValueDictionary
 
 from django.db import connections
 from django.db.transaction import TransactionManagementError
-from django.dispatch import Signal
 
 from .. import outbox
 from ..app import App
-from ..connection import Connection
-from ..errors import RefusedError, TaskmeshError, UnavailableError, invalid
+from ..errors import RefusedError, UnavailableError, invalid
 from ..gen import task_pb2
 from ..handle import Handle
 from ..options import Submission
-from ..submitting import GROUP_SIZE, Outgoing
+from ..writes import time_ms_of
+from .deferred import DeferredHandle, DeferredTask, sender
 
-logger = logging.getLogger("taskmesh")
-
-#: Sent with `submission` and `error` if a task could not be submitted after its commit.
-submission_failed = Signal()
+#: By ID. A task disappears with its commit hook, or after its last retry.
+_deferred: WeakValueDictionary[str, DeferredTask] = WeakValueDictionary()
 
 
 def open_transactions(on_commit: object) -> list[Any]:
@@ -47,26 +46,32 @@ def open_transactions(on_commit: object) -> list[Any]:
     return found
 
 
-class DeferredHandle(Handle[Any]):
-    """Has its ID immediately. Its methods work once the transaction has committed."""
+class CommitHook(partial[None]):
+    """A callback that runs after the commit even if an earlier callback raises."""
 
-    def __init__(self, app: App, id: str) -> None:
-        super().__init__(app.connection, id, created=True, result_types=app._result_type)
-        self._error: TaskmeshError | None = RefusedError(
-            "not_committed",
-            f"task {id} does not exist: its transaction is still open or was rolled back; "
-            "use the handle after the commit, or submit with on_commit=False",
-        )
 
-    @property
-    def _connection(self) -> Connection:
-        if self._error is not None:
-            raise self._error
-        return self._target
+def after_commit(database: Any, callback: Callable[[], None]) -> None:
+    """Django drops the callback if the transaction or a savepoint is rolled back."""
+    # Django has no option for this. Moving the callback to the front instead would start the task
+    # before earlier callbacks that it may rely on.
+    run_hooks = database.run_and_clear_commit_hooks
+    if getattr(run_hooks, "func", None) is not _run_commit_hooks:
+        database.run_and_clear_commit_hooks = partial(_run_commit_hooks, database, run_hooks)
+    database.on_commit(CommitHook(callback))
 
-    @_connection.setter
-    def _connection(self, connection: Connection) -> None:
-        self._target = connection
+
+def _run_commit_hooks(database: Any, run_hooks: Callable[[], None]) -> None:
+    database.validate_no_atomic_block()
+    # Django removes each callback from this list before it calls it.
+    remaining = database.run_on_commit
+    try:
+        run_hooks()
+    except BaseException:
+        with ExitStack() as stack:
+            for _, callback, _ in reversed(remaining):
+                if isinstance(callback, CommitHook):
+                    stack.callback(callback)
+        raise
 
 
 class OutboxHandle(DeferredHandle):
@@ -85,7 +90,7 @@ class OutboxHandle(DeferredHandle):
 
 def write_to_outbox(app: App, database: Any, submission: Submission) -> Handle[Any]:
     handle = OutboxHandle(app, outbox.submit(database, submission, app=app))
-    database.on_commit(handle._commit)
+    after_commit(database, handle._commit)
     return handle
 
 
@@ -94,50 +99,57 @@ class Deferred:
 
     def __init__(self, app: App, databases: Sequence[Any]) -> None:
         self._app, self._connection = app, app.connection
-        self._tasks: list[tuple[Outgoing, DeferredHandle]] = []
+        self._tasks: list[DeferredTask] = []
         self._uncommitted = len(databases)
         for database in databases:
-            # Django drops the callback if the transaction or a savepoint is rolled back.
-            database.on_commit(self._committed)
+            after_commit(database, self._committed)
 
     def add(self, submission: Submission) -> Handle[Any]:
-        with self._app._outgoing(submission) as task:
-            handle = DeferredHandle(self._app, task.reserve_id())
-        self._tasks.append((task, handle))
+        with self._app._outgoing(submission) as outgoing:
+            self._connection.validate(outgoing._request)
+            handle = DeferredHandle(self._app, outgoing.reserve_id())
+        task = _deferred[handle.id] = DeferredTask(outgoing, handle)
+        self._tasks.append(task)
         return handle
 
     def _committed(self) -> None:
-        """A failure is not raised: it would skip later callbacks, and suggest a rollback."""
         self._uncommitted -= 1
-        if self._uncommitted != 0:
-            return
-        for start in range(0, len(self._tasks), GROUP_SIZE):
-            self._connection.background.run(self._send(self._tasks[start : start + GROUP_SIZE]))
-        for task, handle in self._tasks:
-            if handle._error is not None:
-                _report(task._submission, handle._error)
-        self._connection.after_submitting(handle.id for _, handle in self._tasks)
-
-    async def _send(self, tasks: Sequence[tuple[Outgoing, DeferredHandle]]) -> None:
-        await asyncio.gather(*(self._send_one(*one) for one in tasks))
-
-    async def _send_one(self, task: Outgoing, handle: DeferredHandle) -> None:
-        try:
-            sent = await self._connection.timed(task.send())
-        except TaskmeshError as error:
-            handle.created, handle._error = False, error
-        else:
-            handle.id, handle.created, handle.differs = sent.id, sent.created, sent.differs
-            handle._index, handle._error = sent._index, None
+        if self._uncommitted == 0:
+            tasks, self._tasks = self._tasks, []
+            sender.get().send(tasks)
+            self._connection.after_submitting(one.handle.id for one in tasks)
 
 
-def _report(submission: Submission, error: TaskmeshError) -> None:
-    logger.error(
-        "the transaction committed, but submitting %s %s failed: %s",
-        submission.type,
-        submission.id,
-        error,
-        exc_info=error,
-        extra={"task_id": submission.id, "task_type": submission.type},
-    )
-    submission_failed.send_robust(sender=None, submission=submission, error=error)
+def unsent_task(id: str, outbox_alias: str | None) -> task_pb2.Task | None:
+    """A task that waits in the outbox, or in this process for a commit or a retry."""
+    fields: dict[str, Any]
+    if (deferred := _deferred.get(id)) and deferred.handle.created:
+        names = ("type", "data", "queue", "metadata", "run_at_ms")
+        fields = {name: getattr(deferred.request, name) or None for name in names}
+    elif outbox_alias is None or not (fields := _outbox_row(id, outbox_alias)):
+        return None
+    fields.setdefault("status", task_pb2.TASK_STATUS_PENDING)
+    return task_pb2.Task(id=id, created_at_ms=time_ms_of(id), **fields)
+
+
+def _outbox_row(id: str, alias: str) -> dict[str, Any]:
+    with connections[alias].cursor() as cursor:
+        cursor.execute(
+            "SELECT type, data::text, options::text, status FROM taskmesh_outbox WHERE id = %s",
+            [id],
+        )
+        row = cursor.fetchone()
+    if row is None:
+        return {}
+    type, data, options_text, status = row
+    options = json.loads(options_text or "null") or {}
+    return {
+        "type": type,
+        "data": data,
+        "queue": options.get("queue"),
+        "metadata": options.get("metadata"),
+        "run_at_ms": run_at if isinstance(run_at := options.get("runAt"), int) else None,
+        "status": task_pb2.TASK_STATUS_DEAD
+        if status == "rejected"
+        else task_pb2.TASK_STATUS_PENDING,
+    }
