@@ -2,6 +2,7 @@
 
 import errno
 import functools
+import threading
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from typing import Any
@@ -9,6 +10,7 @@ from unittest import mock
 from uuid import uuid4
 
 import pytest
+from conftest import eventually
 from shop.tasks import autoretry, echo, fail, retry_until, spin
 
 from taskmesh import TaskFailedError
@@ -18,6 +20,7 @@ from taskmesh.django import (
     UnsupportedFeatureError,
     app,
     celery_app,
+    crontab,
     shared_task,
 )
 from taskmesh.testing import FakeContext, capture, eager
@@ -46,6 +49,78 @@ def test_a_task_is_retried_only_if_it_asks(running: None) -> None:
     assert result.get(60) == [result.id, 5]
 
 
+@shared_task(max_retries=2)
+def unbound(**options: Any) -> None:
+    unbound.retry(countdown=0, **options)
+
+
+def test_a_task_without_bind_can_retry(running: None) -> None:
+    results = unbound.delay(), unbound.delay(max_retries=4)
+    assert [one.handle.wait(60).attempts for one in results] == [3, 5]
+
+
+@pytest.mark.parametrize(
+    ("ending", "state"), [("return", "SUCCESS"), ("retry", "REVOKED"), ("raise", "REVOKED")]
+)
+def test_a_revoked_task_finishes_its_run_but_is_not_retried(
+    mesh: Any, transactional_db: None, ending: str, state: str
+) -> None:
+    revoked, runs = threading.Event(), []
+
+    @shared_task(bind=True)
+    def revocable(self: Any) -> None:
+        runs.append(self.request.retries)
+        revoked.wait(60)
+        if ending != "return" and len(runs) == 1:
+            raise self.retry(countdown=0) if ending == "retry" else Retry()
+
+    with mesh.run(app):
+        result = revocable.delay()
+        eventually("the task starts", lambda: runs)
+        result.revoke()
+        revoked.set()
+        result.handle.wait(60)
+        result.revoke(terminate=True)
+        assert (result.state, runs) == (state, [0])
+
+
+def test_an_unknown_id_is_pending_and_can_be_revoked(mesh: Any) -> None:
+    for result in map(AsyncResult, (str(uuid4()), "01ARZ3NDEKTSV4RRFFQ69G5FAV")):
+        result.revoke()
+        result.revoke(terminate=True)
+        assert result.state == "PENDING"
+
+
+def test_queued_positional_arguments_survive_a_rename() -> None:
+    before = shared_task(name="renamed")(lambda a, b, *more, c=0: None)
+    with capture(app) as captured:
+        before.delay(1, 2, c=3)
+        before.with_options(metadata={"order": 7}).submit(1, 2, 3)
+        app.submit_many([before.submission(1, 2)])
+        # Older clients store only the names, and older workers read only those.
+        app.submit("renamed", {"x": 2, "b": 1, "*args": [3]})
+        assert captured.tasks[0].data == {"a": 1, "b": 2, "c": 3}
+        shared_task(name="renamed")(lambda b, x, *more, c=0: [b, x, *more, c])
+        captured.run_all()
+    results = [task.result for task in captured.tasks]
+    assert results == [[1, 2, 3], [1, 2, 3, 0], [1, 2, 0], [1, 2, 3, 0]]
+
+
+@pytest.mark.parametrize(
+    ("fields", "expression"),
+    [
+        ({"hour": "22-6"}, "* 22-23,0-6 * * *"),
+        ({"hour": "12,21-6/4"}, "* 12,21,1,5 * * *"),
+        ({"day_of_week": "Friday-mon"}, "* * * * 5-6,0-1"),
+        ({"day_of_month": "28-3", "month_of_year": "nov-feb"}, "* * 28-31,1-3 11-12,1-2 *"),
+        ({"minute": "*/90", "day_of_week": "sun-sun"}, "0 * * * 0"),
+        ({"minute": "*/5", "day_of_week": "mon-fri"}, "*/5 * * * mon-fri"),
+    ],
+)
+def test_crontab_reads_ranges_as_celery_does(fields: dict[str, str], expression: str) -> None:
+    assert crontab(**fields) == expression
+
+
 def test_arguments_results_and_limits(running: None) -> None:
     args = (uuid4(), Decimal("1.10"), datetime.now(UTC), date.today(), b"\xff", 2**63 + 1)
     kwargs = {"args": [{"$type": "uuid", "$value": 1}], "self": None}
@@ -67,7 +142,7 @@ def test_apply_async_options_reach_the_task() -> None:
         assert echo.delay_on_commit(1) is None
     first, second, third = captured.tasks
     assert first.run_at == eta.replace(tzinfo=UTC)
-    assert (first.queue, first.priority, first.timeout, first.max_attempts) == ("mail", 9, 30, 1)
+    assert (first.queue, first.priority, first.timeout, first.max_attempts) == ("mail", 9, 30, 1000)
     assert second.run_at - second.created_at == timedelta(seconds=90)
     assert third.data == {"*args": [1]}
 

@@ -7,13 +7,16 @@ from typing import Any
 from ..errors import RefusedError, TaskFailedError, TaskmeshError
 from ..handle import Handle
 from ..task_info import TaskInfo
+from .deferred import not_submitted
 from .registry import app
 from .unsupported import unsupported_attribute, unsupported_option
 
-#: The name of the error of a task that has expired.
+#: The name of the error of a task that has expired, or was revoked while it ran.
 REVOKED = "TaskRevokedError"
+#: The event that tells a worker not to run the task again.
+REVOKE_EVENT = "celery.revoked"
 #: Celery reports PENDING for a task that it does not know.
-UNKNOWN_TASK_CODES = ("not_found", "not_committed", "not_relayed")
+UNKNOWN_TASK_CODES = ("not_found", "gone", "not_committed", "not_relayed", "not_submitted")
 
 
 class AsyncResult:
@@ -91,15 +94,22 @@ class AsyncResult:
         return self.state == "FAILURE"
 
     def revoke(self, terminate: bool = False, **options: Any) -> None:
-        """Cancels the task. One that is running continues, unless `terminate` is true."""
+        """Cancels the task. Without `terminate`, a running one continues but is not retried."""
         for option in options:
             raise unsupported_option("AsyncResult.revoke", option)
-        if terminate or self.handle.info().status != "running":
-            try:
+        task, is_on_mesh = app._look_up(self.id)
+        if task is None or task.status in ("completed", "dead", "cancelled"):
+            return
+        if not is_on_mesh:
+            raise not_submitted(self.id)
+        try:
+            if terminate or task.status != "running":
                 self.handle.cancel()
-            except RefusedError as error:
-                if error.code != "already_ended":
-                    raise
+            else:
+                self.handle.send_event(REVOKE_EVENT)
+        except RefusedError as error:
+            if error.code not in ("already_ended", "not_found", "gone"):
+                raise
 
     def forget(self) -> None:
         if self._task() is not None:

@@ -6,6 +6,7 @@ import inspect
 import random
 import socket
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -13,26 +14,28 @@ from functools import partial
 from types import MethodType
 from typing import Any, NoReturn, TypeVar, cast, overload
 
-from ..app import error_types
+from ..app import EXTRA_ARGUMENTS, error_types
 from ..attempt import MAX_RETRY_DELAY_SECONDS
 from ..current_task import CurrentTask, current_task
-from ..errors import NonRetryableError, RetryAfterError, invalid
+from ..errors import NonRetryableError, RetryAfterError, TaskmeshError, invalid
+from ..gen.steps_pb2 import ListTaskStepsRequest
 from ..handle import Handle
 from ..local_mesh import LocalMesh
 from ..options import Options, submission_of
 from ..soft_timeout import run_function_with_limit
+from ..validation import MAX_ATTEMPTS, MAX_METADATA, MAX_TEXT_LENGTH
+from ..values import MismatchError
 from .celery_options import IGNORE_RESULT, SOFT_TIME_LIMIT, expiry_of, to_aware_datetime, translate
-from .celery_result import AsyncResult
+from .celery_result import REVOKE_EVENT, AsyncResult
 from .registry import app, type_of
-from .tagged_task import TaggedTask
+from .tagged_task import TaggedTask, untagged
 from .unsupported import unsupported, unsupported_attribute, unsupported_option
 
 R = TypeVar("R")
 
-#: The mesh's limit. A bound task gets it, because each `retry` can name its own `max_retries`.
-MAX_ATTEMPTS = 1_000
-#: Additional attempts of a task with `reject_on_worker_lost`, for pool processes that die.
-REDELIVERIES = 3
+#: Metadata that lists the keys of the data that were passed by position. The data keeps the names,
+#: because older workers and edits rely on them.
+POSITIONAL = "celery.positional"
 #: The options that the worker applies, with Celery's defaults.
 DEFAULTS: dict[str, Any] = {
     "bind": False,
@@ -70,7 +73,7 @@ class MaxRetriesExceededError(Exception):
 
 
 class TaskRevokedError(NonRetryableError):
-    """The task expired before it started."""
+    """The task expired before it started, or was revoked before a retry."""
 
 
 @dataclass
@@ -144,16 +147,11 @@ class SharedTask(TaggedTask[..., R]):
         if self.reject_on_worker_lost and self.retry_on is not None:
             self.retry_on += (ChildProcessError,)
         if not has_native_retries:
-            self.options["max_attempts"] = self._attempts_needed(settings["bind"])
-
-    def _attempts_needed(self, is_bound: bool) -> int:
-        limit = self.retry_kwargs.get("max_retries", self.max_retries)
-        if limit is not None and not (isinstance(limit, int) and 0 <= limit < MAX_ATTEMPTS):
-            raise invalid("max_retries", f"must be 0 to {MAX_ATTEMPTS - 1}, or None")
-        if is_bound or (self.autoretry_for and limit is None):
-            return MAX_ATTEMPTS
-        retries = (limit or 0) if self.autoretry_for else 0
-        return min(MAX_ATTEMPTS, 1 + retries + REDELIVERIES * self.reject_on_worker_lost)
+            limit = self.retry_kwargs.get("max_retries", self.max_retries)
+            if limit is not None and not (isinstance(limit, int) and 0 <= limit < MAX_ATTEMPTS):
+                raise invalid("max_retries", f"must be 0 to {MAX_ATTEMPTS - 1}, or None")
+            # Any task can call `retry`, and each call can name its own `max_retries`.
+            self.options["max_attempts"] = MAX_ATTEMPTS
 
     def __getattr__(self, name: str) -> Any:
         raise unsupported_attribute("Task", name)
@@ -179,8 +177,8 @@ class SharedTask(TaggedTask[..., R]):
         kwargs: Mapping[str, Any] | None = None,
         **options: Any,
     ) -> AsyncResult:
-        native = translate("apply_async", options, self.options)
-        return AsyncResult(app.submit(self.name, self._data(args, kwargs), **native))
+        data, native = self._prepare("apply_async", args, kwargs, options)
+        return AsyncResult(app.submit(self.name, data, **native))
 
     def delay_on_commit(self, /, *args: Any, **kwargs: Any) -> None:
         self.apply_async_on_commit(args, kwargs)
@@ -201,9 +199,9 @@ class SharedTask(TaggedTask[..., R]):
         **options: Any,
     ) -> AsyncResult:
         """Runs the task and its retries in this process."""
-        native = translate("apply", options, self.options)
+        data, native = self._prepare("apply", args, kwargs, options)
         native.pop("on_commit", None)
-        request = submission_of(self.name, self._data(args, kwargs), cast(Options, native))
+        request = submission_of(self.name, data, cast(Options, native))
         local = LocalMesh(app, is_eager=True, propagate=throw)
         # The app's loop serves the handle, so that each call does not start a thread.
         local._background = app.connection._background
@@ -245,24 +243,58 @@ class SharedTask(TaggedTask[..., R]):
             raise exc or MaxRetriesExceededError(f"{self.name} has used its {limit} retries")
         if current.is_last_attempt:
             raise exc or MaxRetriesExceededError(
-                f"{self.name} has used its {current.max_attempts} attempts; "
-                f"a task with bind=True has {MAX_ATTEMPTS}"
+                f"{self.name} has used its {current.max_attempts} attempts"
             )
         if countdown is None and eta is not None:
             countdown = (to_aware_datetime("eta", eta) - datetime.now(UTC)).total_seconds()
         seconds = max(0, self.default_retry_delay if countdown is None else countdown)
         if seconds > MAX_RETRY_DELAY_SECONDS:
             raise unsupported("a retry delay of more than 24 hours", "submit a new task")
+        _raise_if_revoked(current)
         message = f"retry in {seconds:g} s" + (f": {exc!r}" if exc else "")
         raise Retry(message, exc, seconds) from exc
 
-    def _data(self, args: Iterable[Any] | None, kwargs: Mapping[str, Any] | None) -> dict[str, Any]:
+    def _prepare(
+        self,
+        call: str,
+        args: Iterable[Any] | None,
+        kwargs: Mapping[str, Any] | None,
+        options: Mapping[str, Any],
+    ) -> tuple[dict[str, Any], dict[str, Any]]:
+        """Returns the data and the native options."""
         if isinstance(args, str | Mapping):
             raise TypeError("args must be a list or tuple")
-        return self._data_of(tuple(args or ()), dict(kwargs or {}))
+        values = tuple(args or ())
+        native = self._with_positions(translate(call, options, self.options), values)
+        return self._data_of(values, dict(kwargs or {})), native
+
+    def _options_for(self, args: tuple[Any, ...]) -> Options:
+        return cast(Options, self._with_positions(dict(self.options), args))
+
+    def _with_positions(self, options: dict[str, Any], args: tuple[Any, ...]) -> dict[str, Any]:
+        names, metadata = ",".join(self._positional[: len(args)]), options.get("metadata") or {}
+        if 0 < len(names) <= MAX_TEXT_LENGTH and len(metadata) < MAX_METADATA:
+            return {**options, "metadata": {**metadata, POSITIONAL: names}}
+        return options
+
+    def _bind_as_called(self, current: CurrentTask) -> partial[R]:
+        """Passes positional arguments by position, whatever the parameters are called now."""
+        data, listed = current.data, current.metadata.get(POSITIONAL)
+        if isinstance(data, dict):
+            # After an edit, the names may no longer match the data. `bind` reports any mismatch.
+            with suppress(KeyError, TypeError, MismatchError):
+                kwargs = {key: untagged(value) for key, value in data.items()}
+                args = [kwargs.pop(name) for name in listed.split(",")] if listed else []
+                args = args + kwargs.pop(EXTRA_ARGUMENTS, [])
+                if listed or kwargs.keys().isdisjoint(self._positional[:1]):
+                    self._signature.bind(*args, **kwargs)
+                    return partial(self.function, *args, **kwargs)
+        return self.bind(data)
 
     def _call(self, current: CurrentTask) -> Any:
-        call = self.bind(current.data)
+        call = self._bind_as_called(current)
+        if current.attempt > 1 or (current._link and current._link.run.assigned.resumed):
+            _raise_if_revoked(current)
         expiry = expiry_of(current)
         if expiry is not None and expiry <= datetime.now(UTC):
             raise TaskRevokedError(f"the task expired at {expiry.isoformat()}")
@@ -301,6 +333,22 @@ class SharedTask(TaggedTask[..., R]):
                 delay = min(delay, self.retry_backoff_max)
                 options["countdown"] = random.uniform(0, delay) if self.retry_jitter else delay
             self.retry(exc=error, **options)
+
+
+def _raise_if_revoked(current: CurrentTask) -> None:
+    if current._link is None:
+        return
+    connection = current._link.run.connection
+    request = ListTaskStepsRequest(id=current.id, fence=current.fence)
+    # An error here would make the task dead, although it was probably not revoked.
+    with suppress(TaskmeshError):
+        while True:
+            page = connection.run(connection.read(lambda node: node.tasks.ListTaskSteps, request))
+            if any(step.name == REVOKE_EVENT for step in page.steps):
+                raise TaskRevokedError("the task was revoked")
+            if not page.next_cursor:
+                return
+            request.cursor = page.next_cursor
 
 
 @overload
