@@ -19,6 +19,8 @@ const NOBODY = { uid: 65_534, gid: 65_534 };
 export interface Postgres {
   /** The connection URL, without a database name. */
   readonly url: string;
+  /** The data directory, which also has the Unix socket. */
+  readonly folder: string;
   readonly pid: number;
   /** Sends SIGKILL to the server and all its processes. */
   kill(): Promise<void>;
@@ -70,6 +72,7 @@ export async function startPostgres(env: NodeJS.ProcessEnv = {}): Promise<Postgr
   let exit: Promise<unknown> | undefined;
   const server: Postgres = {
     url: `postgresql://postgres@127.0.0.1:${port}`,
+    folder,
     get pid() {
       return child?.pid ?? Number.NaN;
     },

@@ -1,28 +1,29 @@
 // Connections to PostgreSQL through the optional `pg` package. No message here contains the URL.
 import type { Client } from "pg";
 import { invalidField } from "../../rpc/calls/client-errors.js";
+import {
+  type ConnectionSettings,
+  parseConnectionString,
+  passwordOf,
+  type Server,
+  tlsOptionsOf,
+} from "./connection-string.js";
 import { LOCKS, OUTBOX_SQL } from "./schema.js";
 
-const CONNECT_TIMEOUT_MS = 10_000;
+const CONNECT_TIMEOUT_SECONDS = 10;
 /** Longer than the server's statement timeout, so it only ends a query whose response was lost. */
 const QUERY_TIMEOUT_MS = 30_000;
 const CLOSE_TIMEOUT_MS = 1_000;
 const UNDEFINED_TABLE = "42P01";
-
-/**
- * The driver treats any other string as a database name, and reads part of an unescaped password as the host.
- */
-const DATABASE_URL = /^postgres(ql)?:\/\/[^/?#]*(\/[^@?#]*)?(\?[^@#]*)?$/;
-const URL_RULE =
-  "must look like postgresql://user:password@host:5432/database; percent-encode /, ?, # and @ in each part";
+const IS_WRITABLE = "SELECT WHERE current_setting('transaction_read_only') = 'off'";
 
 export class Database {
   readonly #driver: typeof Client;
-  readonly #url: string;
+  readonly #settings: ConnectionSettings;
 
-  private constructor(driver: typeof Client, url: string) {
+  private constructor(driver: typeof Client, settings: ConnectionSettings) {
     this.#driver = driver;
-    this.#url = url;
+    this.#settings = settings;
   }
 
   /**
@@ -30,22 +31,61 @@ export class Database {
    * @throws RefusedError "invalid_field"; Error if `pg` is not installed
    */
   static async fromUrl(url: unknown, field = "databaseUrl"): Promise<Database> {
-    if (typeof url !== "string" || !DATABASE_URL.test(url)) throw invalidField(field, URL_RULE);
-    return new Database(await loadDriver(), url);
+    let settings: ConnectionSettings;
+    try {
+      settings = parseConnectionString(url);
+    } catch (error) {
+      throw invalidField(field, reasonOf(error));
+    }
+    return new Database(await loadDriver(), settings);
   }
 
-  /** @param onLost called if the connection fails while it is idle */
+  /**
+   * Connects to the first server that accepts writes.
+   * @param onLost called if the connection fails while it is idle
+   */
   async connect(onLost: () => void = () => undefined): Promise<Client> {
-    const client = new this.#driver({
-      connectionString: this.#url,
-      fallback_application_name: "taskmesh-outbox",
-      connectionTimeoutMillis: CONNECT_TIMEOUT_MS,
+    const reasons = new Set<string>();
+    for (const server of this.#settings.servers) {
+      for (const usesTls of server.tlsAttempts) {
+        try {
+          return await this.#connectTo(server, usesTls, onLost);
+        } catch (error) {
+          const reason = reasonOf(error);
+          reasons.add(reason);
+          // The driver's timeout has no code. A second attempt would double the time of a failover.
+          if (reason === "timeout expired") break;
+        }
+      }
+    }
+    throw new Error([...reasons].join("; "));
+  }
+
+  async #connectTo(server: Server, usesTls: boolean, onLost: () => void): Promise<Client> {
+    const { parameters, servers } = this.#settings;
+    const needsBinding = parameters.channel_binding === "require";
+    const config = {
+      host: server.address,
+      port: server.port,
+      user: parameters.user,
+      database: parameters.dbname,
+      password: () => passwordOf(parameters, server),
+      ssl: usesTls && tlsOptionsOf(parameters, server),
+      sslnegotiation: usesTls && parameters.sslnegotiation === "direct" ? "direct" : "postgres",
+      enableChannelBinding: needsBinding,
+      options: parameters.options,
+      application_name: parameters.application_name ?? "taskmesh-outbox",
+      connectionTimeoutMillis:
+        1_000 * Number(parameters.connect_timeout ?? CONNECT_TIMEOUT_SECONDS),
       query_timeout: QUERY_TIMEOUT_MS,
       keepAlive: true,
-    });
-    client.on("error", onLost);
+    } as const;
+    const client = new this.#driver(config).on("error", onLost);
+    if (needsBinding) requireChannelBinding(client, usesTls);
     try {
       await client.connect();
+      if (servers.length > 1 && (await client.query(IS_WRITABLE)).rowCount === 0)
+        throw new Error(`${server.name}:${server.port} is read-only`);
     } catch (error) {
       await disconnect(client);
       throw error;
@@ -67,6 +107,28 @@ export class Database {
     const lock = `SELECT pg_advisory_xact_lock(${LOCKS.init}, 0);\n`;
     await this.withConnection((client) => client.query(lock + OUTBOX_SQL));
   }
+}
+
+/**
+ * The driver can use channel binding, but cannot require it. This fails the connection before the driver responds
+ * to any other kind of authentication.
+ */
+function requireChannelBinding({ connection }: Client, usesTls: boolean): void {
+  const expected = ["authenticationSASL", "authenticationSASLContinue", "authenticationSASLFinal"];
+  connection.on("message", ({ name, mechanisms }: { name: string; mechanisms?: string[] }) => {
+    if (expected.length === 0 || name === "error") return;
+    if (
+      usesTls &&
+      name === expected.shift() &&
+      mechanisms?.includes("SCRAM-SHA-256-PLUS") !== false
+    )
+      return;
+    connection.stream.destroy();
+    connection.emit(
+      "error",
+      new Error("channel_binding=require needs TLS and SCRAM authentication"),
+    );
+  });
 }
 
 /** Rolls back any open transaction. It does not wait for a server that has stopped responding. */
