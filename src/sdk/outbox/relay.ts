@@ -5,7 +5,7 @@ import { Batch, type RelayMesh } from "./batch.js";
 import { type Database, disconnect, reasonOf } from "./database.js";
 import { metricsText } from "./metrics.js";
 import { CHANNEL } from "./schema.js";
-import { BatchTransaction, readBacklog, type Row, type RowStatus } from "./table.js";
+import { BatchTransaction, isFullBatch, readBacklog, type Row, type RowStatus } from "./table.js";
 
 export const POLL_MS = { min: 1, default: 250, max: 60_000 } as const;
 /** How long a call looks for a leader before the relay lets another relay try. */
@@ -13,6 +13,11 @@ export const MESH_RETRY_MS = 5_000;
 /** Not every commit notifies, so polling is fast after any activity and then backs off. */
 const FIRST_POLL_MS = 5;
 const POLL_GROWTH = 3;
+/**
+ * A batch costs the mesh several commits whatever its size, so a relay that keeps up with a busy table lets rows
+ * accumulate. Each row after the first postpones the next read, which leaves a quiet table unaffected.
+ */
+const LINGER_MS = { perRow: 4, max: 50 } as const;
 const RETRY_MS = { min: 100, max: 2_000 } as const;
 /** The delay after a pass over the waiting rows grows with the time that the pass took. */
 const SWEEP_DELAY = { minMs: 1_000, maxMs: 30_000, factor: 10 } as const;
@@ -49,6 +54,9 @@ export class RunningRelay {
   #relayed = 0;
   #isStopping = false;
   #isNotified = false;
+  #isListening = false;
+  /** The pause before the next read of new rows. */
+  #lingerMs = 0;
   #mustProbeMesh = false;
   #currentSleep: { readonly interrupt: () => void; readonly isIdle: boolean } | undefined;
   /** The failure that was logged last, until a batch succeeds. */
@@ -81,6 +89,8 @@ export class RunningRelay {
         this.#reportFailure(undefined);
         if (isBusy) {
           idleMs = FIRST_POLL_MS;
+          if (this.#lingerMs > 0)
+            await this.#sleep(Math.min(this.#lingerMs, this.#deps.pollMs), false);
         } else if (!this.#isNotified) {
           await this.#sleep(Math.min(idleMs, this.#deps.pollMs), true);
           idleMs = Math.min(idleMs * POLL_GROWTH, POLL_MS.max);
@@ -103,6 +113,9 @@ export class RunningRelay {
   async #step(): Promise<boolean> {
     if (this.#mustProbeMesh) await this.#probeMesh();
     const client = await this.#connect();
+    // Under load, notifications would only cost CPU time in PostgreSQL and here.
+    await this.#setListening(client, this.#deps.listen && this.#lingerMs < LINGER_MS.max);
+    this.#lingerMs = 0;
     // No position is kept for new rows, so a transaction that commits late cannot be skipped.
     const ready = await this.#relayBatch(client, "ready", FIRST_SEQ);
     if (ready.kind === "locked") return false;
@@ -124,9 +137,9 @@ export class RunningRelay {
   }
 
   async #relayBatch(client: Client, status: RowStatus, fromSeq: string): Promise<Progress> {
-    const transaction = await BatchTransaction.begin(client);
+    const transaction = await BatchTransaction.begin(client, status, fromSeq);
     if (transaction === undefined) return { kind: "locked" };
-    const rows = await transaction.read(status, fromSeq);
+    const { rows } = transaction;
     const batch = new Batch(this.#deps.mesh, rows);
     await batch.submit(transaction);
     await transaction.commit(batch.verdicts);
@@ -135,6 +148,8 @@ export class RunningRelay {
     const last = rows.at(-1);
     if (last === undefined) return { kind: "empty" };
     const undecided = rows.find((row) => !batch.verdicts.has(row));
+    if (status === "ready" && undecided === undefined && !isFullBatch(rows))
+      this.#lingerMs = Math.min((rows.length - 1) * LINGER_MS.perRow, LINGER_MS.max);
     return { kind: "rows", nextSeq: undecided?.seq ?? String(BigInt(last.seq) + 1n) };
   }
 
@@ -170,9 +185,15 @@ export class RunningRelay {
       this.#isNotified = true;
       if (this.#currentSleep?.isIdle === true) this.#currentSleep.interrupt();
     };
-    const client = (this.#client = await this.#deps.database.connect(wake));
-    if (this.#deps.listen) await client.on("notification", wake).query(`LISTEN ${CHANNEL}`);
-    return client;
+    this.#client = await this.#deps.database.connect(wake);
+    this.#isListening = false;
+    return this.#client.on("notification", wake);
+  }
+
+  async #setListening(client: Client, isListening: boolean): Promise<void> {
+    if (isListening === this.#isListening) return;
+    await client.query(`${isListening ? "LISTEN" : "UNLISTEN"} ${CHANNEL}`);
+    this.#isListening = isListening;
   }
 
   async #disconnect(): Promise<void> {

@@ -49,6 +49,8 @@ export interface Backlog {
 const KEY_LINE = `'key ' || coalesce(nullif(options->>'queue', ''), '${DEFAULT_QUEUE}') || ' ' || (options->>'concurrencyKey')`;
 const DEBOUNCE_LINE = `'debounce ' || type || ' ' || (options#>>'{debounce,key}')`;
 
+const TRY_LOCK = `pg_try_advisory_xact_lock(${LOCKS.relay}, 'taskmesh_outbox'::regclass::oid::integer)`;
+
 // The idle timeout releases the lock of a frozen relay. A commit that is lost in a crash only causes a resend,
 // so it need not wait for the disk. The table's statistics are always stale, so the planner is forced to use
 // its indexes.
@@ -56,11 +58,13 @@ const BEGIN = `BEGIN ISOLATION LEVEL READ COMMITTED;
 SET LOCAL idle_in_transaction_session_timeout = '30s'; SET LOCAL statement_timeout = '20s';
 SET LOCAL synchronous_commit = off;
 SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off;
-SELECT WHERE pg_try_advisory_xact_lock(${LOCKS.relay}, 'taskmesh_outbox'::regclass::oid::integer)`;
+SELECT WHERE ${TRY_LOCK}`;
 
 const ifFits = (column: string): string => `CASE WHEN bytes <= ${MAX_BYTES} THEN ${column} END`;
 
-const READ = `SELECT batch.seq::text, id, bytes,
+// This is a separate statement, so that its snapshot is taken after the lock. It tests the lock again only to
+// read nothing if another relay has it.
+const readSql = (status: RowStatus, fromSeq: bigint): string => `SELECT batch.seq::text, id, bytes,
   coalesce(${ifFits("type")}, '') AS type,
   coalesce(${ifFits("data::text")}, 'null') AS data,
   coalesce(${ifFits("options::text")}, 'null') AS options,
@@ -68,7 +72,8 @@ const READ = `SELECT batch.seq::text, id, bytes,
   floor((date_part('epoch', clock_timestamp()) - date_part('epoch', created_at)) * 1000) AS "ageMs"
 FROM (
   SELECT *, sum(bytes) OVER (ORDER BY seq) - bytes AS bytes_before FROM taskmesh_outbox
-  WHERE status = $1 AND seq >= $2 ORDER BY seq LIMIT ${BATCH_ROWS}
+  WHERE (SELECT ${TRY_LOCK}) AND status = '${status}' AND seq >= ${fromSeq}
+  ORDER BY seq LIMIT ${BATCH_ROWS}
 ) batch WHERE bytes_before < ${MAX_BYTES} ORDER BY batch.seq`;
 
 const BLOCKERS = `SELECT line, min(seq)::text AS seq
@@ -76,7 +81,8 @@ FROM taskmesh_outbox, LATERAL (VALUES (id::text), (${KEY_LINE}), (${DEBOUNCE_LIN
 WHERE status IN ('ready', 'waiting') AND seq < $1 AND seq <> ALL ($2::bigint[]) AND line = ANY ($3::text[])
 GROUP BY line`;
 
-const DELETE = "DELETE FROM taskmesh_outbox WHERE seq = ANY ($1::bigint[])";
+const deleteSql = (seqs: readonly string[]): string =>
+  `DELETE FROM taskmesh_outbox WHERE seq = ANY ('{${seqs.join()}}'::bigint[])`;
 
 const UPDATE_STATUS = `UPDATE taskmesh_outbox stored SET status = kept.status, error = kept.error
 FROM unnest($1::bigint[], $2::text[], $3::text[]) kept (seq, status, error)
@@ -87,25 +93,31 @@ const BACKLOG = `SELECT status, count(*)::float8 AS count,
   date_part('epoch', clock_timestamp()) - date_part('epoch', min(created_at)) AS age
 FROM taskmesh_outbox GROUP BY status`;
 
-/** The transaction of one batch. Only one relay at a time can hold one, which keeps rows in order. */
+/**
+ * The transaction of one batch. Only one relay at a time can hold one, which keeps rows in order. Statements
+ * without parameters can share a round trip, so a typical batch needs two.
+ */
 export class BatchTransaction {
+  readonly rows: readonly Row[];
   readonly #client: Client;
 
-  private constructor(client: Client) {
+  private constructor(client: Client, rows: readonly Row[]) {
     this.#client = client;
+    this.rows = rows;
   }
 
-  /** Returns undefined if another relay is working on a batch. */
-  static async begin(client: Client): Promise<BatchTransaction | undefined> {
+  /** Reads the next batch. Returns undefined if another relay is working on one. */
+  static async begin(
+    client: Client,
+    status: RowStatus,
+    fromSeq: string,
+  ): Promise<BatchTransaction | undefined> {
+    const sql = `${BEGIN};\n${readSql(status, BigInt(fromSeq))}`;
     // The driver returns a result for each statement, which its types do not reflect.
-    const results = [await client.query(BEGIN)].flat();
-    if (results.at(-1)?.rowCount === 1) return new BatchTransaction(client);
+    const [lock, batch] = [await client.query<Row>(sql)].flat().slice(-2);
+    if (lock?.rowCount === 1) return new BatchTransaction(client, batch?.rows ?? []);
     await client.query("ROLLBACK");
     return undefined;
-  }
-
-  async read(status: RowStatus, fromSeq: string): Promise<Row[]> {
-    return (await this.#client.query<Row>(READ, [status, fromSeq])).rows;
   }
 
   /** Returns the earliest blocker of each line that has one. */
@@ -127,11 +139,15 @@ export class BatchTransaction {
       retained.statuses.push(verdict.status);
       retained.errors.push(escapeForStorage(verdict.error));
     }
-    if (relayed.length > 0) await this.#client.query(DELETE, [relayed]);
     if (retained.seqs.length > 0)
       await this.#client.query(UPDATE_STATUS, [retained.seqs, retained.statuses, retained.errors]);
-    await this.#client.query("COMMIT");
+    await this.#client.query(relayed.length > 0 ? `${deleteSql(relayed)}; COMMIT` : "COMMIT");
   }
+}
+
+/** Whether the rows fill a batch, so that the table may have more. */
+export function isFullBatch(rows: readonly Row[]): boolean {
+  return rows.length >= BATCH_ROWS || rows.reduce((sum, { bytes }) => sum + bytes, 0) >= MAX_BYTES;
 }
 
 /** An error can quote a character that the database cannot store, which would fail the batch forever. */
