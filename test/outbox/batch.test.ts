@@ -5,6 +5,7 @@ import { SubmitTaskResponse } from "../../src/gen/mesh/v1/task_service.js";
 import { MeshRejection, unavailable } from "../../src/rpc/calls/mesh-rejection.js";
 import { createTaskIdGenerator } from "../../src/rpc/transport/task-ids.js";
 import { Batch, type RelayMesh } from "../../src/sdk/outbox/batch.js";
+import { submissionOfRow } from "../../src/sdk/outbox/row-submission.js";
 import type { Row } from "../../src/sdk/outbox/table.js";
 
 const newId = createTaskIdGenerator();
@@ -99,4 +100,32 @@ test.for([
 
   expect([...batch.verdicts.values()][0]?.status ?? "unchanged").toBe(status);
   expect(batch.failure !== undefined).toBe(status === "unchanged");
+});
+
+test.for<[object, object]>([
+  [
+    { delayMs: 7_000, deadlineMs: 9_000 },
+    { delayMs: 2_000, deadlineMs: 4_000 },
+  ],
+  [
+    { delayMs: 1_000, deadlineMs: 5_001 },
+    { delayMs: 0, deadlineMs: 1 },
+  ],
+  [{ deadlineMs: 0 }, { deadlineMs: 0 }],
+  [
+    { debounce: { key: "a", delayMs: 6_000, maxDelayMs: 8_000 } },
+    { debounce: { delayMs: 1_000, maxDelayMs: 3_000 } },
+  ],
+  [{ metadata: { "celery.expires_in": "2.5" } }, { metadata: { "celery.expires_in": "-2.500" } }],
+  [{ tracestate: "a=1" }, { tracestate: "a=1", acceptsUnknownType: undefined }],
+  [{ tracestate: "a=1,taskmesh=declared" }, { tracestate: "a=1", acceptsUnknownType: true }],
+  [{ tracestate: "taskmesh=declared" }, { tracestate: undefined, acceptsUnknownType: true }],
+])("after five seconds in the table, %j is submitted as %j", ([options, expected]) => {
+  const rows = rowsOf(["a"]).map((row) => ({
+    ...row,
+    options: JSON.stringify(options),
+    ageMs: 5_000,
+  }));
+
+  expect(rows.map((row) => submissionOfRow(row, true))).toMatchObject([expected]);
 });

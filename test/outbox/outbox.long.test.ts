@@ -195,6 +195,29 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     await expect(client.get(duplicate)).rejects.toMatchObject({ code: "not_found" });
   });
 
+  test("a deadline counts from the insert, and an overdue task dies without running", async () => {
+    const received = await startRecordingWorker("urgent");
+    const overdue = await insert("urgent", "1", { deadlineMs: 60_000, uniqueKey: "urgent" });
+    const inTime = await insert("urgent", "2", { deadlineMs: 7_200_000, uniqueKey: "urgent" });
+    await pool.query("UPDATE taskmesh_outbox SET created_at = created_at - interval '1 hour'");
+    await startTestRelay();
+    await waitUntilDrained();
+
+    expect(await client.wait(overdue)).toMatchObject({ status: "dead", attempts: 0 });
+    expect(await client.wait(inTime)).toMatchObject({ status: "completed" });
+    expect(received).toEqual([2]);
+  });
+
+  test("a debounced burst whose delay passed in the table runs once, immediately", async () => {
+    const received = await startRecordingWorker("reindex");
+    for (const data of ["1", "2", "3"])
+      await insert("reindex", data, { debounce: { key: "page", delayMs: 600_000 } });
+    await pool.query("UPDATE taskmesh_outbox SET created_at = created_at - interval '1 hour'");
+    await startTestRelay();
+
+    await expect.poll(() => received).toEqual([3]);
+  });
+
   test("a rejected row keeps its error, blocks nothing, and can be retried", async () => {
     const key = { queue: "ledger", concurrencyKey: "rejected" };
     const invalid = [
@@ -350,6 +373,21 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
       });
     });
 
+    test("a defined task waits for its worker in the mesh, and an undefined one in the table", async () => {
+      const id = await createOutbox({ tasks: defineTasks({ defined: task({}) }) }).submit(
+        pool,
+        "defined",
+        1,
+      );
+      const typo = await outbox.submit(pool, "constructor" as "process", data);
+      await startTestRelay();
+
+      await expect.poll(storedRows).toMatchObject([{ id: typo, status: "waiting" }]);
+      expect(await waitForTask(id)).toMatchObject({ status: "pending" });
+      await startRecordingWorker("defined");
+      expect(await client.wait(id)).toMatchObject({ status: "completed" });
+    });
+
     test("writes on a Drizzle transaction", async () => {
       const db = drizzle(pool);
       const failed = db.transaction(async (tx) => {
@@ -369,6 +407,11 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
       ["delayMs", () => outbox.submit(pool, "process", data, { delayMs: -1 })],
       ["priority", () => outbox.submit(pool, "process", data, { priority: 99 })],
       ["queue", () => outbox.submit(pool, "process", data, { queue: "a b" })],
+      ["uniqueKey", () => outbox.submit(pool, "process", data, { uniqueKey: "\0" })],
+      ["metadata.a", () => outbox.submit(pool, "process", data, { metadata: { a: "\0" } })],
+      ["traceparent", () => outbox.submit(pool, "process", data, { traceparent: "\0" })],
+      ["tracestate", () => outbox.submit(pool, "process", data, { tracestate: "\ud800" })],
+      ["data", () => outbox.submit(pool, "process", { text: "x".repeat(9_000_000) })],
       ["transaction", () => outbox.submit({} as never, "process", data)],
       ["tasks", () => outbox.submitMany(pool, [null as never])],
       ["pollMs", () => startTestRelay({ pollMs: 0 })],

@@ -7,7 +7,13 @@ import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
 import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
 import { isTransient } from "../../rpc/transport/call-outcome.js";
 import { submissionOfRow } from "./row-submission.js";
-import type { BatchTransaction, Blocker, Row, Verdict } from "./table.js";
+import {
+  type BatchTransaction,
+  type Blocker,
+  isFullBatch,
+  type Row,
+  type Verdict,
+} from "./table.js";
 
 /** No round starts after this long, so that a long line does not keep the transaction open. */
 const MAX_BATCH_MS = 1_000;
@@ -38,9 +44,11 @@ export class Batch {
   constructor(mesh: RelayMesh, rows: readonly Row[]) {
     this.#mesh = mesh;
     this.#rows = rows;
+    const lastOfBurst = new Map<string | null, Row>();
+    if (!isFullBatch(rows)) for (const row of rows) lastOfBurst.set(row.debounceLine, row);
     for (const row of rows) {
       try {
-        const request = submissionOfRow(row);
+        const request = submissionOfRow(row, lastOfBurst.get(row.debounceLine) === row);
         const lines = [row.keyLine, row.debounceLine].filter((line) => line !== null);
         this.#items.push({ row, request, lines });
       } catch (error) {

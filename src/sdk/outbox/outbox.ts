@@ -10,6 +10,8 @@ import { validateOptions, isArray, isObject } from "../../rpc/calls/option-rules
 import { serializeTaskData, submissionOf } from "../../rpc/calls/submission.js";
 import { createTaskIdGenerator } from "../../rpc/transport/task-ids.js";
 import type { Submission } from "../client/client.js";
+import { DECLARED_ENTRY } from "./schema.js";
+import { MAX_BYTES } from "./table.js";
 
 /** Runs SQL with `$1` parameters on the caller's transaction, as a client of `pg` does. */
 export interface Transaction {
@@ -38,11 +40,11 @@ export interface Outbox<Types extends TaskTypes = TaskTypes> {
   submitMany(transaction: Transaction, tasks: readonly Submission<Types>[]): Promise<string[]>;
 }
 
-/** Placeholder defaults for validation. The real defaults and the size limit are settings of the mesh. */
+/** Placeholder defaults for validation. The mesh has its own defaults, and can have a lower size limit. */
 const PLACEHOLDER_DEFAULTS: SubmissionDefaults = {
   maxAttempts: 1,
   backoff: { type: BackoffType.FIXED, delayMs: 1, maxMs: 1, jitter: 0 },
-  maxDataBytes: Infinity,
+  maxDataBytes: MAX_BYTES,
 };
 
 // All values are text, so that no driver encodes the JSON a second time.
@@ -58,13 +60,16 @@ export function createOutbox<const Types extends TaskTypes = TaskTypes>(
   const newId = createTaskIdGenerator();
 
   async function rowOf(type: string, value: unknown, submitOptions: SubmitOptions) {
-    const declared = options.tasks?.[type];
+    const declared = Object.hasOwn(options.tasks ?? {}, type) ? options.tasks?.[type] : undefined;
     const resolved = withDefaults(declared, submitOptions);
     const data = await serializeTaskData(type, value, declared);
     const request = submissionOf(type, data, resolved);
     const id = newId();
     validate(request, id);
-    const { traceparent, tracestate } = request;
+    const { traceparent } = request;
+    const tracestate = declared
+      ? [request.tracestate, DECLARED_ENTRY].filter(Boolean).join()
+      : request.tracestate;
     const stored = { ...resolved, traceparent: traceparent || undefined, tracestate };
     return { id, type, data, options: JSON.stringify(stored) };
   }
@@ -89,6 +94,12 @@ export function createOutbox<const Types extends TaskTypes = TaskTypes>(
 
 /** Applies the mesh's rules now, because the relay would reject the row only after the commit. */
 function validate(request: SubmitTaskRequest, id: string): void {
+  // The mesh accepts any text in these, but an error from PostgreSQL would abort the caller's transaction.
+  for (const field of ["traceparent", "tracestate"] as const) {
+    const text = request[field] ?? "";
+    if (text.includes("\0") || !text.isWellFormed())
+      throw invalidField(field, "must be well-formed Unicode without NUL characters");
+  }
   try {
     defineTask(request, id, Date.now(), PLACEHOLDER_DEFAULTS);
   } catch (error) {
