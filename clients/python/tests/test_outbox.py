@@ -17,7 +17,7 @@ import psycopg
 import pytest
 from conftest import eventually
 
-from taskmesh import App, Backoff, RefusedError, Submission, outbox
+from taskmesh import App, Backoff, Debounce, RefusedError, Submission, outbox
 from taskmesh.testing import TemporaryMesh
 
 ENVIRONMENT = {name: text for name, text in os.environ.items() if not name.startswith("TASKMESH_")}
@@ -103,16 +103,27 @@ def test_committed_rows_run_with_their_types_and_options(
 
     command = [*pytestconfig.getini("taskmesh_command"), "outbox", "relay", "--database-url", url]
     nodes = ["--nodes", ",".join(taskmesh_mesh.nodes)]
-    with taskmesh_mesh.run(app), subprocess.Popen([*command, *nodes], env=ENVIRONMENT) as relay:
+    with subprocess.Popen([*command, *nodes], env=ENVIRONMENT) as relay:
         try:
             eventually("the outbox is empty", lambda: not stored(connection))
         finally:
             relay.terminate()
+    # The rows declare their type, so the mesh accepted them before it had a worker.
+    with taskmesh_mesh.run(app):
         assert app.handle(first).result(timeout=60) == 2**60 + 6
         task = app.handle(second).info()
     assert (task.queue, task.priority, task.concurrency_key) == ("orders", 0, "7")
     assert (task.run_at, task.metadata) == (run_at, {"source": "shop"})
     assert (task.backoff.type, task.on_dependency_failure) == ("fixed", "run")
+
+
+def test_large_data_is_checked_against_the_limit_of_the_mesh(
+    connection: psycopg.Connection[Any], taskmesh_mesh: TemporaryMesh
+) -> None:
+    with taskmesh_mesh.run(app), pytest.raises(RefusedError, match="at most 1048576 bytes"):
+        outbox._submit_within_limit(connection, Submission("mail", "x" * 2_000_000), app)
+
+    assert stored(connection) == []
 
 
 def test_cursors_and_connections_without_execute_work(connection: psycopg.Connection[Any]) -> None:
@@ -141,9 +152,21 @@ def test_asynchronous_transactions(connection: psycopg.Connection[Any], url: str
 def test_bad_input_writes_nothing(connection: psycopg.Connection[Any]) -> None:
     with pytest.raises(TypeError, match="order"):
         outbox.submit(connection, confirm)
+    not_a_number = Backoff(delay=1, jitter=float("nan"))
+    text_options = ["unique_key", "idempotency_key", "concurrency_key", "requires", "after"]
+    text_options += ["traceparent", "tracestate"]
     for field, database, task in [
         ("delay", connection, Submission("mail", 1, {"delay": "soon"})),
         ("key", connection, Submission("mail", 1, {"key": "a"})),
+        ("type", connection, Submission("a\0")),
+        ("data", connection, Submission("mail", "x" * 9_000_000)),
+        ("queue", connection, Submission("mail", 1, {"queue": "build:large"})),
+        ("metadata", connection, Submission("mail", 1, {"metadata": {"\0": "a"}})),
+        ("metadata.a", connection, Submission("mail", 1, {"metadata": {"a": "\0"}})),
+        ("debounce.key", connection, Submission("mail", 1, {"debounce": Debounce("\0", 1)})),
+        ("backoff.jitter", connection, Submission("mail", 1, {"backoff": not_a_number})),
+        *((name, connection, Submission("mail", 1, {name: "a\0"})) for name in text_options),
+        ("unique_key", connection, Submission("mail", 1, {"unique_key": "\ud800"})),
         ("task", connection, "mail"),
         ("database", None, Submission("mail")),
     ]:

@@ -8,16 +8,18 @@ from __future__ import annotations
 import inspect
 import json
 import re
-from collections.abc import Awaitable, Iterator
-from contextlib import closing, contextmanager, nullcontext
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from functools import partial
 from typing import Any, ParamSpec, Protocol, overload
 
 from google.protobuf.message import Message
 
 from .app import App, Task
-from .errors import invalid
+from .errors import TaskmeshError, invalid
+from .gen.task_service_pb2 import SubmitTaskRequest
 from .options import Submission, child_key, submission_of
+from .validation import DEFAULT_DATA_LIMIT_BYTES, validate
 from .values import json_of
 from .writes import new_id
 
@@ -30,6 +32,9 @@ _INSERT = (
     "INSERT INTO taskmesh_outbox (id, type, data, options) "
     "VALUES (%s, %s, %s::text::json, %s::text::jsonb)"
 )
+# These two match DECLARED_ENTRY and MAX_BYTES in src/sdk/outbox.
+_DECLARED_ENTRY = "taskmesh=declared"
+_MAX_BYTES = 8 * 1_048_576
 
 
 class Cursor(Protocol):
@@ -64,13 +69,28 @@ def submit(database: Any, task: Any, /, *args: Any, **kwargs: Any) -> str:
     If one of its keys matches an existing task, no task gets that ID.
 
     :param task: a declared task followed by its arguments, or a `Submission`. For a `Submission`,
-        pass `app=` to apply that app's client middleware and argument types
+        pass `app=` to apply that app's task definitions and client middleware
     :raises RefusedError: "invalid_field", before anything is written
     """
+    return _write(database, _row_of(task, args, kwargs))
+
+
+def _submit_within_limit(database: Any, submission: Submission, app: App) -> str:
+    """For an app that is configured for the relay's mesh, and so can read its size limit."""
+
+    def read_limit_bytes() -> int:
+        with suppress(TaskmeshError):
+            return min(_MAX_BYTES, app.connection.run(app.connection._read_data_limit()))
+        return _MAX_BYTES
+
+    return _write(database, _row_of(submission, (), {"app": app}, read_limit_bytes))
+
+
+def _write(database: Any, prepared: AbstractContextManager[tuple[str, ...]]) -> str:
     if not hasattr(database, "execute") and not hasattr(database, "cursor"):
         raise invalid("database", "must be a DB-API connection or cursor")
     with (
-        _row_of(task, args, kwargs) as row,
+        prepared as row,
         nullcontext(database)
         if hasattr(database, "execute")
         else closing(database.cursor()) as executor,
@@ -98,7 +118,9 @@ async def asubmit(database: Any, task: Any, /, *args: Any, **kwargs: Any) -> str
 
 
 @contextmanager
-def _row_of(task: object, args: Any, kwargs: Any) -> Iterator[tuple[str, str, str, str]]:
+def _row_of(
+    task: object, args: Any, kwargs: Any, read_limit_bytes: Callable[[], int] = lambda: _MAX_BYTES
+) -> Iterator[tuple[str, str, str, str]]:
     """Yields the parameters of the INSERT, inside the app's client middleware."""
     app: App | None
     if isinstance(task, Task):
@@ -116,6 +138,9 @@ def _row_of(task: object, args: Any, kwargs: Any) -> Iterator[tuple[str, str, st
         encode = partial(app._encode, submission.type) if app else json_of
         request = submission_of(submission.type, submission.data, submission.options, encode)
         child_key(submission.options, is_child=False)
+        _validate(request, read_limit_bytes)
+        if app and request.type in app.tasks:
+            request.tracestate = ",".join(filter(None, [request.tracestate, _DECLARED_ENTRY]))
         fields = _json_of(request)
         if "runAtMs" in fields:
             fields["runAt"] = fields.pop("runAtMs")
@@ -123,6 +148,18 @@ def _row_of(task: object, args: Any, kwargs: Any) -> Iterator[tuple[str, str, st
         id = new_id()
         yield id, request.type, request.data, json.dumps(stored)
         submission.id = id
+
+
+def _validate(request: SubmitTaskRequest, read_limit_bytes: Callable[[], int]) -> None:
+    """Applies the mesh's rules now, because the relay would reject the row after the commit."""
+    size_bytes = len(request.data.encode())
+    if size_bytes > DEFAULT_DATA_LIMIT_BYTES and size_bytes > (limit := read_limit_bytes()):
+        raise invalid("data", f"must have at most {limit} bytes as JSON: pass a reference")
+    validate(request)
+    # The mesh accepts any text in these, but PostgreSQL would abort the caller's transaction.
+    for field in ("traceparent", "tracestate"):
+        if "\0" in getattr(request, field):
+            raise invalid(field, "must have no NUL characters")
 
 
 def _json_of(message: Message, is_nested: bool = False) -> dict[str, Any]:
