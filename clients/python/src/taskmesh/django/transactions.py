@@ -89,7 +89,7 @@ class OutboxHandle(DeferredHandle):
 
 
 def write_to_outbox(app: App, database: Any, submission: Submission) -> Handle[Any]:
-    handle = OutboxHandle(app, outbox.submit(database, submission, app=app))
+    handle = OutboxHandle(app, outbox._submit_within_limit(database, submission, app))
     after_commit(database, handle._commit)
     return handle
 
