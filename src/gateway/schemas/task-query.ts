@@ -64,9 +64,7 @@ const filterFields = {
   from: date.describe("Submitted at this date or later.").optional(),
   to: date.describe("Submitted before this date.").optional(),
   q: searchText
-    .describe(
-      "Match an id or key exactly, or else search `data`, `metadata`, `error` and keys for this text.",
-    )
+    .describe("Match an id, or search `data`, `metadata`, `error` and keys for this text.")
     .optional(),
   error: searchText.describe("Search `error` for this text.").optional(),
   group: plainText(64).describe("Filter by dead letter group.").optional(),

@@ -1,7 +1,7 @@
 // Tests searching, counting and grouping tasks.
 import { beforeEach, describe, expect, it } from "vitest";
 import { type TaskDefinition, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
-import type { TaskFilter } from "../../../src/queue/redis/search/task-filter.js";
+import { errorGroupOf, type TaskFilter } from "../../../src/queue/redis/search/task-filter.js";
 import {
   type AppliedLog,
   assign,
@@ -49,7 +49,7 @@ describe("a search", () => {
     ["the time of submission", { fromMs: AT_MS + 1, toMs: AT_MS + 60_001 }, ["other"]],
     ["a time range that has no tasks", { toMs: AT_MS }, []],
     ["an id", { text: "mail" }, ["mail"]],
-    ["an idempotency key", { text: "order-17" }, ["mail"]],
+    ["a key that another key contains", { text: "order-17" }, ["mail2", "mail"]],
     ["a unique key", { text: "report" }, ["large"]],
     ["part of a key", { text: "order-1" }, ["mail2", "mail"]],
     ["text in data, ignoring case", { text: "ann" }, ["mail"]],
@@ -80,6 +80,44 @@ describe("a search", () => {
       ["mail"],
       undefined,
     ]);
+  });
+});
+
+describe("a listing, a count and a bulk action", () => {
+  const ADDRESS = "ada@example.com";
+
+  async function expectSelected(filter: TaskFilter, ids: readonly string[]): Promise<void> {
+    const query = { ...filter, statuses: filter.statuses ?? [PENDING, DEAD, CANCELLED] };
+    const waitLimitMs = Infinity;
+    const page = await log.reader.bulk.page({
+      ...{ action: "drop", filter: query, withDescendants: false, isOrdered: () => false },
+      ...{ limit: 100, cursor: "", nowMs: 2 * AT_MS, waitLimitMs },
+    });
+    const { count } = await log.reader.count({ ...query, waitLimitMs });
+    expect([await search(filter), page.ids, count]).toEqual([ids, ids, ids.length]);
+  }
+
+  it.each(["idempotencyKey", "uniqueKey"])("match text that is also a task's %s", async (key) => {
+    const data = JSON.stringify({ to: ADDRESS });
+    await log.append(submit(definition("a", { data }), definition("b", { [key]: ADDRESS }), "c"));
+    await expectSelected({ text: ADDRESS }, ["b", "a"]);
+  });
+
+  it("match text however its JSON is escaped", async () => {
+    const forms = ['"zoë/😀"', String.raw`"zo\u00eb\/\uD83D\uDE00"`, '"zoe/😀"'];
+    await log.append(submit(...forms.map((data, i) => definition(`t${i}`, { data }))));
+    await expectSelected({ text: "Zoë/😀" }, ["t1", "t0"]);
+  });
+
+  it("match a task once if its queue is given twice", async () => {
+    await log.append(submit(definition("a", { queue: "post" })));
+    await expectSelected({ queues: ["post", "post"], statuses: [PENDING] }, ["a"]);
+  });
+
+  it("match only dead tasks by error group", async () => {
+    await log.append(submit("a"));
+    const errorGroup = errorGroupOf("process", { name: "", message: "", stack: "" });
+    await expectSelected({ errorGroup }, []);
   });
 });
 

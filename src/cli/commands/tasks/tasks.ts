@@ -197,7 +197,7 @@ function withTaskFilter(command: Command): Command {
     .option("--parent <id>", "filter by parent task")
     .option("--from <date>", "submitted at this time or later", dateTimeParser("--from"))
     .option("--to <date>", "submitted before this time", dateTimeParser("--to"))
-    .option("--search <text>", "match an ID or key, or search data, errors and keys for this text")
+    .option("--search <text>", "match an ID, or search data, errors and keys for this text")
     .option("--error <text>", "filter by error text")
     .option("--group <group>", "filter by dead-letter group (see taskmesh dead-letters groups)");
 }

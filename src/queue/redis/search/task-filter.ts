@@ -2,7 +2,7 @@
 // little as possible.
 import { createHash } from "node:crypto";
 import { messagePattern } from "../../../contract/error-groups.js";
-import { TaskError, type TaskStatus } from "../../../gen/mesh/v1/task.js";
+import { TaskError, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { decryptError, decryptDefinitionForSearch } from "../../../security/encryption/decrypt.js";
 import { CIPHERTEXT_PREFIX } from "../../../security/encryption/cipher.js";
 import type { Keyring } from "../../../security/encryption/keyring.js";
@@ -25,7 +25,7 @@ export interface TaskFilter {
   readonly fromMs?: number | undefined;
   /** Submitted before this time. */
   readonly toMs?: number | undefined;
-  /** A task ID or key. If none matches, text to find in the data, metadata, error or keys. */
+  /** A task ID, or text to find in the data, metadata, error or keys. */
   readonly text?: string | undefined;
   /** Text in the name, message or code of the error or of its causes. */
   readonly error?: string | undefined;
@@ -140,22 +140,26 @@ export class TaskMatcher {
   #matchesError(view: StateView): boolean {
     const { errorGroup = "" } = this.#filter;
     if (this.#error === undefined && errorGroup === "") return true;
+    if (errorGroup !== "" && view.status !== TaskStatus.DEAD) return false;
     if (this.#error !== undefined && !this.#isInError(this.#error, view)) return false;
     return errorGroup === "" || errorGroupOf(view.type, this.#errorOf(view)) === errorGroup;
   }
 
   #isInTask(text: TextPattern, view: StateView): boolean {
     const {
+      id,
+      debounce,
       data,
       idempotencyKey,
       uniqueKey,
       concurrencyKey = "",
       metadata,
     } = decryptDefinitionForSearch(view.definition, this.#keyring);
+    const keys = [idempotencyKey, uniqueKey, concurrencyKey, debounce?.key ?? ""];
     return (
-      [data, idempotencyKey, uniqueKey, concurrencyKey, ...Object.values(metadata)].some((field) =>
-        text.isIn(payloadText(field)),
-      ) || this.#isInError(text, view)
+      id === this.#filter.text ||
+      [data, ...keys, ...Object.values(metadata)].some((field) => text.isIn(payloadText(field))) ||
+      this.#isInError(text, view)
     );
   }
 
@@ -202,10 +206,9 @@ class TextPattern {
   readonly #bytesRegex: RegExp;
 
   constructor(text: string) {
-    // Data is JSON text, in which quotes and line breaks are escaped.
-    const forms = [...new Set([text, JSON.stringify(text).slice(1, -1)])];
-    this.#textRegex = alternativesOf(forms);
-    this.#bytesRegex = alternativesOf(forms.map((form) => Buffer.from(form).toString("latin1")));
+    const source = `${literalPattern(text)}|${Array.from(text, jsonPattern).join("")}`;
+    this.#textRegex = new RegExp(source);
+    this.#bytesRegex = new RegExp(Buffer.from(source).toString("latin1"));
   }
 
   isIn(text: string): boolean {
@@ -218,8 +221,17 @@ class TextPattern {
   }
 }
 
-function alternativesOf(forms: readonly string[]): RegExp {
-  return new RegExp(forms.map((form) => Array.from(form, characterPattern).join("")).join("|"));
+function literalPattern(text: string): string {
+  return Array.from(text, characterPattern).join("");
+}
+
+/** Matches a character in a JSON string. Encoders differ in what they escape, except for letters and digits. */
+function jsonPattern(character: string): string {
+  if (/\w/.test(character)) return characterPattern(character);
+  const escape = (unit: string): string => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`;
+  const forms = [JSON.stringify(character).slice(1, -1), character.split("").map(escape).join("")];
+  if (character === "/") forms.push("\\/");
+  return `(?:${[...new Set(forms)].map(literalPattern).join("|")})`;
 }
 
 function characterPattern(character: string): string {

@@ -82,7 +82,7 @@ export class TaskSearch {
 
   /** @throws RedisUnavailable */
   async run(query: SearchQuery, visit: Visitor): Promise<SearchResult> {
-    const { ids = [], text = "", after } = query;
+    const { ids = [] } = query;
     const keyCandidates = await this.#keyCandidates(query);
     if (keyCandidates !== undefined) {
       return this.#searchIds(
@@ -92,10 +92,6 @@ export class TaskSearch {
       );
     }
     if (ids.length > 0) return this.#searchIds(ids, query, visit);
-    // If the text is a task's ID or key, skip the scan.
-    const exactMatches = text === "" || after !== undefined ? [] : await this.#exactMatches(text);
-    if (exactMatches.length > 0)
-      return this.#searchIds(exactMatches, { ...query, text: undefined }, visit);
     const context = { redis: this.#redis, keys: this.#keys, store: this.#store };
     const [sources, range] = await Promise.all([
       sourcesOf(this.#redis, this.#keys, query),
@@ -155,10 +151,15 @@ export class TaskSearch {
       }
     }
     tasks.sort((a, b) => (order === "newest" ? b.sequence - a.sequence : a.sequence - b.sequence));
-    const checked = await this.#matchTasks(tasks, matcher);
-    const { visitedCount } = visitMatches(checked, visit);
-    const next = visitedCount < tasks.length ? checked[visitedCount - 1]?.sequence : undefined;
-    return { next, searched: visitedCount };
+    const deadlineMs = performance.now() + query.waitLimitMs;
+    let searched = 0;
+    while (searched < tasks.length) {
+      const step = tasks.slice(searched, searched + MAX_STEP_TASKS);
+      const { visitedCount, isFull } = visitMatches(await this.#matchTasks(step, matcher), visit);
+      searched += visitedCount;
+      if (isFull || performance.now() >= deadlineMs) break;
+    }
+    return { next: searched < tasks.length ? tasks[searched - 1]?.sequence : undefined, searched };
   }
 
   /**
@@ -216,26 +217,8 @@ export class TaskSearch {
     const ownerId = await callRedis(() => redis.get(this.#keys.unique(uniqueKey)));
     if (ownerId === null || (await callRedis(() => redis.zscore(index, ownerId))) !== null)
       return undefined;
-    return [ownerId, ...(await callRedis(() => redis.zrange(index, -MAX_STEP_TASKS, "-1")))];
+    return [ownerId, ...(await callRedis(() => redis.zrange(index, 0, "-1")))];
   }
-
-  /** The tasks that have the text as their ID or as a key. */
-  async #exactMatches(text: string): Promise<readonly string[]> {
-    const names = [this.#keys.idempotent(text), this.#keys.unique(text)];
-    const [byKey, byUnique] = await callRedis(() => this.#redis.mgetBuffer(names));
-    const ids = new Set([text]);
-    if (byKey) ids.add(asText(readPackedSequence(byKey)[1]));
-    if (byUnique) ids.add(byUnique.toString("utf8"));
-    const states = await this.#store.encodedStates([...ids]);
-    return [...ids].filter((id, i) => hasIdOrKey(id, states[i] ?? undefined, text));
-  }
-}
-
-/** A key may have passed to another task, or refer to a removed one. */
-function hasIdOrKey(id: string, state: Buffer | undefined, text: string): boolean {
-  if (state === undefined) return false;
-  const { idempotencyKey, uniqueKey } = new StateView(state).definition;
-  return [id, idempotencyKey, uniqueKey].includes(text);
 }
 
 /**
@@ -315,7 +298,7 @@ async function lanesOf(
 ): Promise<readonly string[]> {
   if (queues.length > 0) {
     const priorities = Array.from({ length: MAX_PRIORITY + 1 }, (_, priority) => priority);
-    return queues.flatMap((queue) =>
+    return [...new Set(queues)].flatMap((queue) =>
       priorities.map((priority) => keys.lane(laneName(queue, priority))),
     );
   }
