@@ -141,6 +141,15 @@ export class SegmentedLog {
     await this.#roll({ firstIndex, termBefore, restartsLog: false }, writes);
   }
 
+  /** Starts a new segment, unless the current one has no entry. Must not overlap with `append` or `reset`. */
+  async closeSegment(): Promise<void> {
+    const { lastIndex } = this;
+    if (this.#activeSegment().firstIndex > lastIndex) return;
+    const termBefore = this.term(lastIndex);
+    invariant(termBefore !== undefined, `the term of entry ${lastIndex} is not known`);
+    await this.#roll({ firstIndex: lastIndex + 1, termBefore, restartsLog: false }, []);
+  }
+
   /** Discards the log and restarts it after a snapshot. */
   async reset(snapshotIndex: number, snapshotTerm: number): Promise<void> {
     const start = { firstIndex: snapshotIndex + 1, termBefore: snapshotTerm, restartsLog: true };
@@ -154,7 +163,7 @@ export class SegmentedLog {
   async dropBefore(index: number): Promise<void> {
     const keepFrom = this.#segments.findLastIndex((segment) => segment.firstIndex <= index);
     const first = this.#segments[keepFrom];
-    if (first === undefined || keepFrom === 0) return;
+    if (first === undefined || keepFrom === 0) return this.#removal;
     this.#index.dropBefore(first.firstIndex);
     await this.#drop(this.#segments.slice(0, keepFrom));
   }

@@ -30,7 +30,7 @@ export class SnapshotStore {
   readonly #files: FileSystem;
   readonly #dir: string;
   #current: SnapshotFile | undefined;
-  #incoming: Draft | undefined;
+  #incoming: (Draft & { readonly index: number }) | undefined;
 
   private constructor(files: FileSystem, dir: string) {
     this.#files = files;
@@ -73,7 +73,7 @@ export class SnapshotStore {
   async putChunk({ meta, offset, data }: SnapshotChunk): Promise<void> {
     if (offset === 0) {
       await this.#discardIncoming();
-      this.#incoming = await this.#createDraft(INCOMING_FILE);
+      this.#incoming = { ...(await this.#createDraft(INCOMING_FILE)), index: meta.index };
     }
     const draft = this.#incoming;
     invariant(
@@ -81,6 +81,16 @@ export class SnapshotStore {
       `a chunk of snapshot ${meta.index} starts at ${offset}, but ${draft?.sizeBytes ?? 0} bytes are stored`,
     );
     await appendToDraft(draft, data);
+  }
+
+  /** Whether a transfer was interrupted and cannot resume, because the current snapshot is at least as new. */
+  get hasSupersededDraft(): boolean {
+    return this.#incoming !== undefined && this.#incoming.index <= (this.meta?.index ?? 0);
+  }
+
+  /** Must not overlap with `putChunk` or `install`. */
+  async discardSupersededDraft(): Promise<void> {
+    if (this.hasSupersededDraft) await this.#discardIncoming();
   }
 
   /** Makes the received chunks the current snapshot. Returns false if they do not match `meta`. */

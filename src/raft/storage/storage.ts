@@ -41,6 +41,8 @@ export class RaftStorage implements DurableLog {
   #terminalError: StorageFailure | StorageClosed | undefined;
   /** Serializes the replacement of snapshots. */
   #publishing: Promise<unknown> = Promise.resolve();
+  /** The last pending change to the end of the log. */
+  #appending: Promise<unknown> | undefined;
   readonly #inFlight = new Set<Promise<unknown>>();
   #isSaving = false;
 
@@ -167,7 +169,7 @@ export class RaftStorage implements DurableLog {
 
   /** @throws StorageFailure, StorageClosed */
   write(writes: readonly Write[]): Promise<readonly WriteOutcome[]> {
-    return this.#guarded(async () => {
+    return this.#inAppendOrder(async () => {
       const outcomes: WriteOutcome[] = [];
       let batch: LogRecords[] = [];
       for (const { hardState, entries, snapshotChunk } of writes) {
@@ -188,6 +190,18 @@ export class RaftStorage implements DurableLog {
   }
 
   /**
+   * Ends the current segment, so that `compact` can drop every entry so far. May be called during a write.
+   * @returns the index of the last entry
+   * @throws StorageFailure, StorageClosed
+   */
+  closeSegment(): Promise<LogIndex> {
+    return this.#inAppendOrder(async () => {
+      await this.#log.closeSegment();
+      return this.lastIndex();
+    });
+  }
+
+  /**
    * Drops whole segments up to `upTo`. Never drops entries after the snapshot or the newest `keepTailEntries`.
    * @throws StorageFailure, StorageClosed
    */
@@ -196,6 +210,8 @@ export class RaftStorage implements DurableLog {
       const covered = Math.min(upTo, this.#snapshots.meta?.index ?? 0);
       const last = Math.min(covered, this.#log.lastIndex - keepTailEntries);
       await this.#log.dropBefore(last + 1);
+      if (this.#snapshots.hasSupersededDraft)
+        await this.#inAppendOrder(() => this.#snapshots.discardSupersededDraft());
     });
   }
 
@@ -271,6 +287,19 @@ export class RaftStorage implements DurableLog {
       if (!(await this.#snapshots.install(meta))) return "snapshot-corrupt";
       if (this.#log.term(meta.index) !== meta.term) await this.#log.reset(meta.index, meta.term);
       return "durable";
+    });
+  }
+
+  /** Starts `work` immediately, or after the pending changes. If one of those fails, so does this. */
+  #inAppendOrder<Result>(work: () => Promise<Result>): Promise<Result> {
+    return this.#guarded(async () => {
+      const result = this.#appending?.then(work) ?? work();
+      this.#appending = result;
+      try {
+        return await result;
+      } finally {
+        if (this.#appending === result) this.#appending = undefined;
+      }
     });
   }
 

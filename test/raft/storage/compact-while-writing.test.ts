@@ -6,6 +6,7 @@ import { nodeFileSystem } from "../../../src/raft/storage/index.js";
 import {
   allEntries,
   chunksOf,
+  chunkWrites,
   describeEntry,
   entries,
   newFolder,
@@ -73,3 +74,40 @@ test("a segment is not deleted until the next one is on disk", async () => {
   const found = await withStorage(dir, (opened) => allEntries(opened).map(describeEntry));
   expect(found).toEqual(entries(5, 8).map(describeEntry));
 });
+
+test("a segment that is closed between two writes can be dropped without the second", async () => {
+  const dir = await newFolder();
+  const storage = await openNew(dir);
+  const [, closedAt] = await Promise.all([
+    storage.write([write({ entries: entries(1, 4) })]),
+    storage.closeSegment(),
+    storage.closeSegment(),
+    storage.write([write({ entries: entries(5, 8) })]),
+  ]);
+  await storage.saveSnapshot(snapshotMeta(4, 1, new Uint8Array()), chunksOf("state"));
+  await storage.compact(closedAt, 0);
+  await storage.close();
+
+  expect([closedAt, await segments(dir)]).toEqual([4, ["log-000000000002"]]);
+  const found = await withStorage(dir, (opened) => allEntries(opened).map(describeEntry));
+  expect(found).toEqual(entries(5, 8).map(describeEntry));
+});
+
+test.each([
+  { index: 4, isKept: false },
+  { index: 5, isKept: true },
+])(
+  "compaction keeps a partly received snapshot only if it is newer: %o",
+  async ({ index, isKept }) => {
+    const dir = await newFolder();
+    const storage = await openNew(dir);
+    const content = Buffer.alloc(600);
+    await storage.write(chunkWrites(snapshotMeta(index, 1, content), content, 300).slice(0, 1));
+    await storage.write([write({ entries: entries(1, 4) })]);
+    await storage.saveSnapshot(snapshotMeta(4, 1, new Uint8Array()), chunksOf("state"));
+    await storage.compact(logIndex(4), 0);
+    await storage.close();
+
+    expect((await readdir(dir)).includes("snapshot-incoming.part")).toBe(isKept);
+  },
+);
