@@ -16,7 +16,12 @@ import { deadLettersCommand } from "./commands/tasks/dead-letters.js";
 import { editCommands } from "./commands/tasks/edit.js";
 import { redisCommand } from "./commands/redis/redis.js";
 import { tokensCommand } from "./commands/security/tokens.js";
-import { transferCommand, drainCommand, verifyCommand } from "./commands/cluster/maintenance.js";
+import {
+  compactCommand,
+  transferCommand,
+  drainCommand,
+  verifyCommand,
+} from "./commands/cluster/maintenance.js";
 import { benchCommand } from "./commands/tasks/bench.js";
 import { certsCommand } from "./commands/security/certs.js";
 import { chaosCommand } from "./commands/cluster/chaos.js";
@@ -107,6 +112,7 @@ export function program(): Command {
     statusCommand(),
     probeCommand(),
     verifyCommand(),
+    compactCommand(),
     backupCommand(),
     recoverCommand(),
     configCommand(),

@@ -95,8 +95,8 @@ type CheckedRow<Name extends RpcName> = RpcRow & {
 
 /** For calls that wait for Redis to catch up, or for an election. */
 const SLOW_ATTEMPT_TIMEOUT_MS = 4_000;
-/** Verification reads every task. */
-const VERIFY_ATTEMPT_TIMEOUT_MS = 600_000;
+/** For calls that read every task. */
+const FULL_READ_TIMEOUT_MS = 600_000;
 
 /** The mesh version from which every node serves the streams that carry calls. */
 export const CALL_STREAMS_SINCE = 4;
@@ -370,8 +370,16 @@ export const RPCS = {
     right: "admin",
     scope: "none",
     runsOn: "leader",
-    tryMs: VERIFY_ATTEMPT_TIMEOUT_MS,
+    tryMs: FULL_READ_TIMEOUT_MS,
   },
+  compact: {
+    route: "POST /cluster/compact",
+    right: "admin",
+    scope: "none",
+    runsOn: "leader",
+    tryMs: FULL_READ_TIMEOUT_MS,
+  },
+  compactNode: { right: "admin", scope: "none", runsOn: "any", tryMs: FULL_READ_TIMEOUT_MS },
   watchCluster: { right: "read", scope: "none", runsOn: "any" },
   watchNode: { right: "read", scope: "none", runsOn: "any" },
 

@@ -38,6 +38,13 @@ function respond(line: string, requests: readonly RecordedRequest[]): readonly [
   if (line === "DELETE /dead-letters") return [200, { ids: ["a"], more: false }];
   if (line === "DELETE /tasks/01TASK") return [200, { id: "01TASK", status: "cancelled" }];
   if (line === "POST /tasks/01TASK/retry") return [200, { id: "01TASK", status: "pending" }];
+  if (line === "POST /cluster/compact") {
+    const members = [
+      { id: "n1", done: true },
+      { id: "n2", done: false, reason: "no response" },
+    ];
+    return [200, { done: false, index: 9, members, redisRewritten: true }];
+  }
   if (line === "POST /cluster/transfer") return [200, transferred];
   return [409, { title: "Conflict", detail: "it has ended", code: "already_ended" }];
 }
@@ -67,6 +74,14 @@ describe("taskmesh cancel and retry", () => {
       ...{ code: 1, stdout: "" },
       stderr: "taskmesh: Conflict: it has ended [already_ended] (409)\n",
     });
+  });
+});
+
+test("taskmesh compact fails and names the members that are not done", async () => {
+  expect(await run("compact")).toEqual({
+    code: 1,
+    stdout: "n1: done\nn2: no response\nRedis: append-only file rewritten\n",
+    stderr: "taskmesh: n2 may still hold deleted tasks: fix the cause and retry\n",
   });
 });
 

@@ -200,6 +200,20 @@ export const VERIFICATION = table<wire.VerifyResponse>()({
   contradictions: list(CONTRADICTION).describe("The first 100.").example([]),
 });
 
+const MEMBER_COMPACTION = table<wire.MemberCompaction>()({
+  id: nodeId,
+  done: flag.example(true),
+  reason: textOrNull.describe("Why the member is not done."),
+});
+
+export const COMPACTION = table<wire.CompactResponse>()({
+  done: flag.example(true).from((response) => response.members.every(({ done }) => done)),
+  index: count.describe("Covers the deletions up to this log index."),
+  members: list(MEMBER_COMPACTION),
+  redisRewritten: flag.describe("Whether Redis has rewritten its append-only file."),
+});
+
+export type CompactionJson = JsonOf<typeof COMPACTION>;
 export type WorkerJson = JsonOf<typeof WORKER>;
 export type WorkersJson = JsonOf<typeof WORKERS>;
 export type ClusterJson = JsonOf<typeof CLUSTER>;

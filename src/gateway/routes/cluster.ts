@@ -1,7 +1,13 @@
 // /workers, /cluster and /health. Health checks report a missing leader instead of waiting for one.
 import { z } from "zod";
 import { clientSignal } from "../http/client-signal.js";
-import { CLUSTER, VERIFICATION, WORKERS, WORKER } from "../../contract/resources/cluster.js";
+import {
+  CLUSTER,
+  COMPACTION,
+  VERIFICATION,
+  WORKERS,
+  WORKER,
+} from "../../contract/resources/cluster.js";
 import { validated } from "../http/validated.js";
 import { operationOf } from "../http/idempotency.js";
 import { healthReport } from "../overview/health.js";
@@ -66,6 +72,18 @@ export const clusterSection = {
         } finally {
           done();
         }
+      },
+    },
+    compact: {
+      summary: "Erase deleted tasks from disk",
+      description:
+        "Replaces every member's log with a snapshot, clears the event history and rewrites Redis's " +
+        "append-only file. `done` is false if a member could not do so.",
+      response: ({ schemaOf }) => schemaOf(COMPACTION),
+      errors: ["not_upgraded"],
+      handle: async ({ rpc, reply, context: { stopping } }) => {
+        const { signal, cleanup } = clientSignal(reply, stopping);
+        return COMPACTION.value(await rpc({}, { signal }).finally(cleanup));
       },
     },
     getHealth: {

@@ -145,6 +145,13 @@ export interface LeaderClusterOperations {
   verify(signal: AbortSignal): Promise<VerifyResponse>;
 }
 
+/** Erases deleted tasks from disk. */
+export interface Compaction {
+  /** Leader-only. Covers every member and Redis. */
+  compact(signal: AbortSignal): Promise<ResponseOf<"compact">>;
+  compactNode(request: RequestOf<"compactNode">): Promise<ResponseOf<"compactNode">>;
+}
+
 type SubmitOne = UnaryMethod<RequestOf<"submitTask">, ResponseOf<"submitTask">>;
 type SubmitMany = UnaryMethod<SubmitTasksRequest, ResponseOf<"submitTasks">>;
 
@@ -198,6 +205,7 @@ export function clusterHandlers(
   leader: LeaderClusterOperations,
   reads: ClusterReads,
   self: LocalNodeReads,
+  compaction: Compaction,
 ): Handlers<"cluster"> {
   return {
     getCluster: (request) => reads.cluster(request),
@@ -206,6 +214,8 @@ export function clusterHandlers(
     drainWorker: async (request) => ({ worker: await leader.drain(request) }),
     transferLeadership: (request) => leader.transfer(request),
     verify: (_, { signal }) => leader.verify(signal),
+    compact: (_, { signal }) => compaction.compact(signal),
+    compactNode: (request) => compaction.compactNode(request),
     watchCluster: (_, signal) => reads.watchCluster(signal),
     watchNode: (request, signal) => self.watch(request, signal),
   };

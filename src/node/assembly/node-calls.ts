@@ -23,12 +23,14 @@ import type { TaskFeed } from "../reads/task-feed.js";
 import { NodeTaskReads } from "../reads/task-reads.js";
 import { WorkerView } from "../reads/worker-view.js";
 import type { ExternalWorkers } from "../relay/external-workers.js";
+import { Erasure, type ErasureParts } from "../snapshots/erasure.js";
 import { committedLog } from "./committed-log.js";
 import type { Consensus } from "./node-consensus.js";
 import type { NodeParts } from "./node-parts.js";
 import { createPresenceService } from "./node-presence.js";
 import { type NodeServer, serveNode } from "./node-server.js";
 import type { NodeStatistics } from "./node-statistics.js";
+import { members } from "./raft-members.js";
 
 /** The node's lifecycle stage. */
 export interface NodeStage {
@@ -115,10 +117,28 @@ export function createClusterView(
   return cluster;
 }
 
+export function createErasure(
+  { id: nodeId, config, storage, redis, clocks, logger }: NodeParts,
+  { raft, machine, leadership, addressOf, logTime }: Consensus,
+  peers: ErasureParts["peers"],
+): Erasure {
+  return new Erasure({
+    ...{ nodeId, raft, storage, leadership, redis, peers, logger },
+    deadlineMs: config.retention.eraseWithinMs,
+    log: committedLog(storage, machine),
+    members: () =>
+      members(raft).map(({ id, address }) => ({ id, address: addressOf(id) ?? address })),
+    version: () => machine.version.active,
+    // A follower's log time omits the time between the last entry and its restart.
+    now: () => Math.max(logTime.clock.now(), leadership.leader === undefined ? clocks.wallMs() : 0),
+  });
+}
+
 interface ServedParts {
   readonly reads: NodeTaskReads;
   readonly cluster: ClusterView;
   readonly selfWatch: SelfWatch;
+  readonly erasure: Erasure;
   readonly health: NodeHealth;
   readonly membershipReconciler: MembershipReconciler;
   readonly agent: WorkerAgent;

@@ -2,13 +2,14 @@
 // tails events while there are watchers.
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { Redis } from "ioredis";
-import type { Config } from "../../platform/config/schema.js";
+import { type Config, MIN_EVENT_BYTES } from "../../platform/config/schema.js";
 import type { RedisConnectorClass } from "../../rpc/links/redis-connector.js";
 import { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import type { QueueOwner } from "../../queue/redis/apply/applied-value.js";
 import { unusableReason, RedisApplier } from "../../queue/redis/apply/applier.js";
 import { type AuditFinding, RedisAudit } from "../../queue/redis/audit.js";
 import type { RedisDumpOptions } from "../../queue/redis/dump.js";
+import { RedisErasure } from "../../queue/redis/erasure.js";
 import { EventReader } from "../../queue/redis/event-reader.js";
 import { EventTail } from "../../queue/redis/event-tail.js";
 import { RedisKeys } from "../../queue/redis/keys.js";
@@ -42,6 +43,14 @@ import type { RedisEndpoint } from "../../platform/redis/endpoint.js";
 /** How long one read of definitions waits for Redis to apply their assignment. */
 const DEFINITION_WAIT_MS = 1_000;
 
+/** The event stream uses at most this share of Redis's maxmemory. */
+const EVENTS_MEMORY_SHARE = 0.1;
+
+function eventByteLimit(configuredBytes: number, maxMemoryBytes: number): number {
+  const shareBytes = Math.floor(EVENTS_MEMORY_SHARE * maxMemoryBytes);
+  return Math.min(configuredBytes, Math.max(MIN_EVENT_BYTES, shareBytes));
+}
+
 export interface NodeRedisOptions {
   readonly config: Config;
   readonly nodeId: string;
@@ -60,6 +69,7 @@ export class NodeRedis {
   readonly queries: QueryReader;
   readonly applier: RedisApplier;
   readonly restorer: RedisRestorer;
+  readonly erasure: RedisErasure;
   readonly progress: ProgressWriter;
   readonly logWriter: LogWriter;
   readonly settings: SettingsWriter;
@@ -105,9 +115,11 @@ export class NodeRedis {
       redis: this.#writer.client,
       keys,
       maxEventRecords: config.events.maxEntries,
+      maxEventBytes: () => eventByteLimit(config.events.maxBytes, this.reader.maxMemoryBytes),
       owner,
     });
     this.restorer = new RedisRestorer(this.#writer.client, keys, owner);
+    this.erasure = new RedisErasure(this.#reader.client, keys);
     this.progress = new ProgressWriter(this.#writer.client, keys, keyring);
     this.logWriter = new LogWriter(this.#writer.client, keys, keyring);
     this.settings = new SettingsWriter(this.#writer.client, keys);

@@ -6,6 +6,7 @@ import { TaskFeed } from "../reads/task-feed.js";
 import type { ExternalWorkers } from "../relay/external-workers.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
 import {
+  createErasure,
   createHealth,
   createReads,
   type NodeStage,
@@ -63,7 +64,7 @@ export interface RunningNode {
 
 /** Starts the components, and resolves when the node is serving. */
 export async function runNode(parts: NodeParts): Promise<RunningNode> {
-  const { config, logger, redis, registry } = parts;
+  const { config, logger, redis } = parts;
   const stalls = createStallWatch(parts, () => link.resendHello());
   const reporter = createEventReporter(parts, () => consensus.raft);
   const consensus: Consensus = createConsensus(parts, { stalls, reporter });
@@ -91,23 +92,24 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   });
   const externalWorkers = createExternalWorkers(parts, consensus);
   const health = createHealth(parts, consensus, stage);
-  const onPossibleLeaderChange = (): void => {
+  onPossibleLeaderChange(parts, consensus, () => {
     health.update();
     link.follow();
     externalWorkers.follow();
-  };
-  leadership.onChange(onPossibleLeaderChange);
+  });
   leadership.onChange(() => membershipReconciler.check());
-  registry.watch.onChange(onPossibleLeaderChange);
-  raft.onMembership(onPossibleLeaderChange);
   redis.onConnected(() => leadership.leader?.redisConnected());
   followLog(parts, consensus, { agent, externalWorkers, feed, drain });
   const { events, reads } = createReads(parts, consensus, feed);
   const statistics = createStatistics(parts, consensus);
   const cluster = createClusterView(parts, consensus, statistics);
   const selfWatch = createSelfWatch(parts, consensus, { agent, stalls, reporter });
-  const served = { reads, cluster, selfWatch, health, agent, externalWorkers };
-  const server = await serveCalls(parts, consensus, { ...served, membershipReconciler });
+  const erasure = createErasure(parts, consensus, () => server.clients);
+  const served = { reads, erasure, cluster, selfWatch, health, agent, externalWorkers };
+  const server: NodeServer = await serveCalls(parts, consensus, {
+    ...served,
+    membershipReconciler,
+  });
   const metrics = await exportMetrics(parts, consensus, { statistics, agent, stalls }).catch(
     async (error: unknown) => {
       await server.close(0);
@@ -125,6 +127,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   const introduceTimer = setInterval(consensus.introduce, INTRODUCE_INTERVAL_MS);
   agent.start();
   stalls.start();
+  erasure.start();
   logger.info({ address: server.address, mesh: config.mesh }, "node is up");
   let stopping: Promise<void> | undefined;
   const stop = async (): Promise<void> => {
@@ -139,6 +142,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
     link.stop();
     membershipReconciler.stop();
     probes.stop();
+    erasure.stop();
     stopCrashDetection();
     clearInterval(introduceTimer);
     statistics.stop();
@@ -149,6 +153,17 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   };
   const reloadHandlers = async (): Promise<void> => parts.host?.reload();
   return { address: server.address, raft, reloadHandlers, stop: () => (stopping ??= stop()) };
+}
+
+/** Calls `listener` whenever the leader or its address may have changed. */
+function onPossibleLeaderChange(
+  { registry }: NodeParts,
+  { leadership, raft }: Consensus,
+  listener: () => void,
+): void {
+  leadership.onChange(listener);
+  registry.watch.onChange(listener);
+  raft.onMembership(listener);
 }
 
 interface LogFollowers {

@@ -22,6 +22,7 @@ import { createReflectionServices } from "../api/server/reflection-service.js";
 import { SubmissionForwarder } from "../api/forwarding/submission-forwarder.js";
 import {
   type ClusterReads,
+  type Compaction,
   type LocalNodeReads,
   type TaskReads,
   type TracedSubmissions,
@@ -84,6 +85,7 @@ export interface NodeServerOptions {
   readonly reads: TaskReads;
   readonly cluster: ClusterReads;
   readonly selfWatch: LocalNodeReads;
+  readonly erasure: Compaction;
   readonly sessions: LeaderSessions;
   readonly externalWorkers: ExternalWorkerBackend;
   readonly presence: PresenceService;
@@ -129,7 +131,7 @@ export async function serveNode(options: NodeServerOptions): Promise<NodeServer>
     serveOperations("tasks", taskHandlers(operations, reads, submissions, tracing), parts),
     serveOperations(
       "cluster",
-      clusterHandlers(operations, options.cluster, options.selfWatch),
+      clusterHandlers(operations, options.cluster, options.selfWatch, options.erasure),
       parts,
     ),
     serveOperations("schedules", options.schedules, parts),

@@ -170,6 +170,9 @@ const raft = z
   })
   .prefault({});
 
+/** Half of this holds the largest result, or a full record of the largest notices. */
+export const MIN_EVENT_BYTES = 5_242_880;
+
 const events = z
   .strictObject({
     maxEntries: z
@@ -180,6 +183,15 @@ const events = z
       .describe(
         "Approximate number of event records that Redis retains for reconnecting watchers. " +
           "Each holds up to 128 changes from one log entry (0.1 to 9 KB).",
+      ),
+    maxBytes: z
+      .int()
+      .min(MIN_EVENT_BYTES)
+      .max(68_719_476_736)
+      .default(134_217_728)
+      .describe(
+        "Approximate maximum size of the event records; the oldest are removed first. It is " +
+          "lowered to 10% of Redis's maxmemory, but not below 5 MiB.",
       ),
   })
   .prefault({});
@@ -215,6 +227,12 @@ const retention = z
     completed: retentionRule(3_600_000, 100_000),
     dead: retentionRule(7 * DAY_MS, 100_000),
     cancelled: retentionRule(DAY_MS, 100_000),
+    eraseWithinMs: milliseconds(1_000, 3_650 * DAY_MS)
+      .default(DAY_MS)
+      .describe(
+        "A deleted task leaves every node's log and snapshots, the event history and Redis's " +
+          "append-only file within this time.",
+      ),
   })
   .prefault({})
   .describe("Retention of finished tasks. Tasks beyond these limits are permanently deleted.");

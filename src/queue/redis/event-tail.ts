@@ -17,7 +17,7 @@ const MAX_BLOCK_MS = 1_000;
 const RECORDS_PER_READ = 256;
 /** Maximum buffered changes. A reader that is further behind reads from Redis. */
 const MAX_BUFFERED_CHANGES = 16_384;
-/** A notice counts as one additional change per this many characters. */
+/** A notice or result counts as one additional change per this many characters. */
 const NOTICE_LENGTH_PER_CHANGE = 256;
 /** Delay before retrying a failed read. */
 const RETRY_AFTER_MS = 200;
@@ -163,8 +163,9 @@ export class EventTail {
 
 function weightOf(record: EventRecord | undefined): number {
   let weight = 0;
-  for (const { notice = "" } of record?.changes ?? []) {
-    weight += 1 + Math.floor(notice.length / NOTICE_LENGTH_PER_CHANGE);
+  for (const { notice = "", details } of record?.changes ?? []) {
+    weight +=
+      1 + Math.floor((notice.length + (details?.result?.length ?? 0)) / NOTICE_LENGTH_PER_CHANGE);
   }
   return weight;
 }

@@ -91,6 +91,7 @@ export function queueKeyKinds(mesh: string): readonly KeyKind[] {
       "zset",
       "large records of the events, which are limited in total size",
     ),
+    kind(keys.erased, "string", "the time up to which deleted tasks are erased"),
     kind(keys.settings, "hash", "mesh settings, for recovery if all disks are lost"),
     kind(keys.appliedChannel, "channel", "publishes the applied index after each batch"),
     kind(keys.restoring, "hash", "a snapshot that is being loaded; nothing is applied meanwhile"),

@@ -47,6 +47,8 @@ export class RedisKeys {
   readonly idempotentUntil: string;
   /** Stream of task changes. See event-record.ts. */
   readonly events: string;
+  /** String: the log time up to which deleted tasks are erased. See erasure.ts. */
+  readonly erased: string;
   /** Hash: a copy of the mesh's settings, and its log index. See background-writes.ts. */
   readonly settings: string;
 
@@ -76,6 +78,7 @@ export class RedisKeys {
     this.staleBranches = `${this.prefix}stale-branches`;
     this.idempotentUntil = `${this.prefix}idempotent-until`;
     this.events = `${this.prefix}events`;
+    this.erased = `${this.prefix}erased`;
     this.settings = `${this.prefix}settings`;
   }
 

@@ -104,6 +104,8 @@ export interface FinishedTaskSet extends RetentionSet {
 export class TaskReader {
   readonly family: FamilyReader;
   readonly bulk: BulkSelector;
+  /** Redis's maxmemory as of the last call of `memory`. */
+  maxMemoryBytes = Infinity;
   readonly #redis: Redis;
   readonly #keys: RedisKeys;
   readonly #store: TaskStore;
@@ -392,7 +394,9 @@ export class TaskReader {
 
   /** Undefined if the server does not report its memory. */
   async memory(): Promise<RedisMemory | undefined> {
-    return readMemory(this.#redis);
+    const memory = await readMemory(this.#redis);
+    this.maxMemoryBytes = memory?.maxBytes ?? Infinity;
+    return memory;
   }
 
   /** The data other than tasks that retention can remove at `nowMs`. */

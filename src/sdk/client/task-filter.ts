@@ -39,7 +39,7 @@ export interface TaskFilter {
   readonly from?: Date | undefined;
   /** Submitted before this time. */
   readonly to?: Date | undefined;
-  /** Matches an id or key exactly, or else searches `data`, `error` and keys for this text. */
+  /** Matches an id, or searches `data`, `metadata`, `error` and keys for this text. */
   readonly text?: string | undefined;
   /** Searches `error` for this text. */
   readonly error?: string | undefined;

@@ -195,6 +195,7 @@ export async function startNode(
     drain: ({ id }) => Promise.reject(new QueueError("not_found", `no worker ${id}`)),
     verify: () => Promise.reject(new Error("the fake does not support verify")),
   };
+  const rejectCompaction = () => Promise.reject(new Error("the fake has no disk"));
   const parts = { forwarder, reads: queue, log };
   const health = new HealthService();
   const server = await createGrpcServer({
@@ -208,9 +209,14 @@ export async function startNode(
       ),
       serveOperations(
         "cluster",
-        clusterHandlers(workers, queue, {
-          watch: (known, signal) => queue.watchNode(known, signal),
-        }),
+        clusterHandlers(
+          workers,
+          queue,
+          {
+            watch: (known, signal) => queue.watchNode(known, signal),
+          },
+          { compact: rejectCompaction, compactNode: rejectCompaction },
+        ),
         parts,
       ),
       ...createReflectionServices(log),

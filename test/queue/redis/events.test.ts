@@ -6,6 +6,8 @@ import { RedisApplier } from "../../../src/queue/redis/apply/applier.js";
 import { RedisConnection } from "../../../src/platform/redis/connection.js";
 import { EventReader, EventsGone } from "../../../src/queue/redis/event-reader.js";
 import type { EventPosition, TaskChange } from "../../../src/queue/redis/records/event-record.js";
+import { RedisErasure } from "../../../src/queue/redis/erasure.js";
+import { variableWrite } from "../../support/variables.js";
 import { EventTail } from "../../../src/queue/redis/event-tail.js";
 import {
   type AppliedLog,
@@ -168,6 +170,42 @@ describe("the event stream", () => {
     const [first] = await changesFrom({ index: oldest, position: 0 });
     expect(first?.index).toBe(oldest);
     await expect(reader.read({ index: oldest - 1, position: 0 })).rejects.toThrow(EventsGone);
+  });
+
+  it.each([
+    { records: 1_500, notices: 1, length: 1_000 },
+    { records: 200, notices: 1, length: 15_000 },
+    { records: 10, notices: 20, length: 16_000 },
+  ])("is limited in size with %o", async ({ records, notices, length }) => {
+    const maxBytes = 1_000_000;
+    const applier = new RedisApplier({ redis, keys: log.keys, maxEventBytes: () => maxBytes });
+    const write = variableWrite({ notices: Array<string>(notices).fill("x".repeat(length)) });
+    const value = { writes: [{ id: "w", queue: "q", write }] };
+    await applier.apply(
+      Array.from({ length: records }, (_, i) => entry(i + 1, [{ $case: "writeVariables", value }])),
+    );
+
+    expect(await redis.call("MEMORY", "USAGE", log.keys.events, "SAMPLES", 0)).toBeLessThan(
+      maxBytes,
+    );
+    const retained = await changesFrom({ index: await reader.oldestIndex(), position: 0 });
+    expect(retained.length * length).toBeGreaterThan(maxBytes / 4);
+    expect(retained.at(-1)?.index).toBe(records);
+  });
+
+  it.each([3, 300])("keeps no bytes of an erased record that %i others follow", async (count) => {
+    await redis.config("SET", "rdbcompression", "no");
+    const ids = ["SECRET", ...Array.from({ length: count }, (_, i) => `t${i}`)];
+    const applier = new RedisApplier({ redis, keys: log.keys });
+    await applier.apply(ids.map((id, i) => entry(i + 1, [submit(id)])));
+    const holdsSecret = async () => (await redis.dumpBuffer(log.keys.events)).includes("SECRET");
+    expect(await holdsSecret()).toBe(true);
+
+    await new RedisErasure(redis, log.keys).erase(1, AT_MS, new AbortController().signal);
+
+    expect(await holdsSecret()).toBe(false);
+    const newest = await changesFrom({ index: count - 1, position: 0 });
+    expect(newest.map(({ id }) => id)).toEqual(ids.slice(-3));
   });
 
   it("is the same after a replay from the start", async () => {

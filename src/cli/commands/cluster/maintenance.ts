@@ -3,6 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { Command } from "commander";
 import type {
   ClusterJson,
+  CompactionJson,
   VerificationJson,
   WorkerJson,
   WorkersJson,
@@ -110,8 +111,8 @@ async function transfer(to: string | undefined, options: ClientOptions): Promise
 
 // `taskmesh verify`: checks that Redis, the assignment table and the log are consistent.
 
-/** Timeout of the audit. */
-const VERIFY_TIMEOUT_MS = 600_000;
+/** Timeout of the calls that read every task. */
+const FULL_READ_TIMEOUT_MS = 600_000;
 
 export function verifyCommand(): Command {
   return clientCommand(
@@ -124,7 +125,7 @@ async function verify(options: ClientOptions): Promise<void> {
   const result = await withProgress("reading every task", () =>
     gatewayOf(options).call<VerificationJson>("/cluster/verify", {
       method: "POST",
-      waitMs: VERIFY_TIMEOUT_MS,
+      waitMs: FULL_READ_TIMEOUT_MS,
     }),
   );
   const count = result.contradictionCount;
@@ -141,4 +142,35 @@ async function verify(options: ClientOptions): Promise<void> {
     if (count === 0) print(paint("green", "no inconsistencies"));
   }
   if (count > 0) throw new ExitError(`${count} inconsistencies`);
+}
+
+// `taskmesh compact`: erases deleted tasks from disk now, instead of by the deadline.
+
+export function compactCommand(): Command {
+  return clientCommand(
+    "compact",
+    "erase deleted tasks from every member's disk, and clear the event history",
+  ).action((options: ClientOptions) => compact(options));
+}
+
+async function compact(options: ClientOptions): Promise<void> {
+  const result = await withProgress("compacting every member", () =>
+    gatewayOf(options).call<CompactionJson>("/cluster/compact", {
+      method: "POST",
+      waitMs: FULL_READ_TIMEOUT_MS,
+    }),
+  );
+  const members = objectsOf(result.members);
+  if (options.json === true) printJson(result);
+  else {
+    for (const { id, done, reason } of members)
+      print(`${textOf(id)}: ${done ? "done" : paint("red", textOf(reason))}`);
+    const skipped = "files not rewritten, because appendonly is off or BGREWRITEAOF is denied";
+    print(`Redis: ${result.redisRewritten ? "append-only file rewritten" : skipped}`);
+    if (result.done)
+      print(paint("green", `every member is compacted up to entry ${textOf(result.index)}`));
+  }
+  if (result.done) return;
+  const ids = members.filter(({ done }) => !done).map(({ id }) => textOf(id));
+  throw new ExitError(`${ids.join(", ")} may still hold deleted tasks: fix the cause and retry`);
 }

@@ -44,6 +44,7 @@ const MAX_TEXT_PER_CALL = 4 * 1024 * 1024;
 
 /** Default length of the event stream, in records. See event-record.ts. */
 export const DEFAULT_MAX_EVENT_RECORDS = 10_000;
+const DEFAULT_MAX_EVENT_BYTES = 134_217_728;
 
 const applyScript = new RedisScript("apply.lua");
 
@@ -52,6 +53,8 @@ export interface RedisApplierOptions {
   readonly keys: RedisKeys;
   /** Approximate maximum length of the event stream, in records. Default 10,000. */
   readonly maxEventRecords?: number;
+  /** Approximate maximum size of the event stream. Default 128 MiB. */
+  readonly maxEventBytes?: () => number;
   /** The mesh whose log is applied, once it is known. Default: none. */
   readonly owner?: () => QueueOwner | undefined;
 }
@@ -61,13 +64,15 @@ export class RedisApplier {
   readonly #redis: Redis;
   readonly #keys: RedisKeys;
   readonly #maxEventRecords: number;
+  readonly #maxEventBytes: () => number;
   readonly #owner: () => QueueOwner | undefined;
   #isApplying = false;
 
-  constructor({ redis, keys, maxEventRecords, owner }: RedisApplierOptions) {
+  constructor({ redis, keys, maxEventRecords, maxEventBytes, owner }: RedisApplierOptions) {
     this.#redis = redis;
     this.#keys = keys;
     this.#maxEventRecords = maxEventRecords ?? DEFAULT_MAX_EVENT_RECORDS;
+    this.#maxEventBytes = maxEventBytes ?? (() => DEFAULT_MAX_EVENT_BYTES);
     this.#owner = owner ?? (() => undefined);
   }
 
@@ -145,7 +150,7 @@ export class RedisApplier {
       last.index,
       last.term,
       packed,
-      this.#maxEventRecords,
+      `${this.#maxEventRecords} ${this.#maxEventBytes()}`,
       ownerArgument(this.#owner()),
       ...payloads,
     ];

@@ -224,7 +224,7 @@ function writeTransact(
 
 function writeExpire(w: EntryWriter, expire: ExpireCommand): void {
   const { rules, limit, keyLimit = 0, maxEventRecords = 0 } = expire;
-  w.array(5)
+  w.array(6)
     .number(KIND.expire)
     .number(Math.min(limit, MAX_EXPIRED))
     .array(rules.length * 5);
@@ -237,6 +237,9 @@ function writeExpire(w: EntryWriter, expire: ExpireCommand): void {
       .number(changedThrough);
   }
   w.number(Math.min(keyLimit, MAX_EXPIRED)).number(maxEventRecords);
+  const { ids = [] } = expire.redacted ?? {};
+  w.array(ids.length);
+  for (const id of ids) w.text(operationKey(id));
 }
 
 function hasSuspension({ kind }: Command): boolean {

@@ -21,7 +21,7 @@ local REBUILT_KEY_TYPES = {
 local SETS = {
   ALL, DUE, LANES, IDEMPOTENT_UNTIL, DEADLINES, SETTLING, HELD, RELEASING, STALE_BRANCHES, COUNTING, COUNTED,
   DUMP, DUMP_IMAGES, DUMP_DATA, DUMP_KEYS, BACKLOG, BACKLOG_APPLIED, BACKLOG_REBUILD, KEY_ORDER, VARIABLES,
-  VARIABLE_COUNTS, VARIABLE_BYTES, LISTED, LARGE_EVENTS,
+  VARIABLE_COUNTS, VARIABLE_BYTES, LISTED,
 }
 for _, key in pairs(STATUS_INDEX) do SETS[#SETS + 1] = key end
 
@@ -74,6 +74,7 @@ if pass == "remove" and cursor == "0" then
   redis.call("UNLINK", unpack(SETS))
   delete_unless_type("zset", QUEUES)
   delete_unless_type("stream", EVENTS)
+  delete_unless_type("zset", LARGE_EVENTS)
 end
 local pattern = string.gsub(PREFIX, "[%*%?%[%]\\]", "\\%0") .. "*"
 local scanned = redis.call("SCAN", cursor, "MATCH", pattern, "COUNT", ARGV[3])

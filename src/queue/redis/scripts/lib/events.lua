@@ -31,8 +31,7 @@ local record_change, record_notice, append_events
 do
   local MAX_CHANGES = 128 -- per record
   local records, record, remaining = {}, nil, 0
-  -- Notices and results can be large, so the records above the first size are limited to the second in total.
-  local LARGE_RECORD_BYTES, MAX_LARGE_BYTES = 16384, 67108864
+  local RECORD_OVERHEAD_BYTES = 128 -- its ID, and its member of LARGE_EVENTS
   local ended_attempts, all_details = {}, {} -- by record number
   local byte, sub = string.byte, string.sub
   local run, run_size, run_status, run_attempts, run_worker, run_lane, run_type
@@ -86,20 +85,28 @@ do
   end
 
   -- Counts a large record, and trims the stream to the newest of them that fit.
-  local function limit_large_records(id, size)
+  local function limit_large_records(id, size, max_bytes)
     local total = size + (tonumber(redis.call("ZRANGE", LARGE_EVENTS, -1, -1, "WITHSCORES")[2]) or 0)
     redis.call("ZADD", LARGE_EVENTS, total, id)
-    local old = redis.call("ZRANGEBYSCORE", LARGE_EVENTS, "-inf", total - MAX_LARGE_BYTES)
-    if #old == 0 then return end
-    redis.call("XTRIM", EVENTS, "MINID", old[#old])
-    redis.call("ZREM", LARGE_EVENTS, unpack(old))
+    local excess = total - max_bytes
+    if excess <= 0 then return end
+    for _, old in ipairs(redis.call("ZRANGEBYSCORE", LARGE_EVENTS, "-inf", excess - 1)) do
+      redis.call("ZREM", LARGE_EVENTS, old)
+    end
+    -- The first member is now the newest record that does not fit.
+    local index, position = string.match(redis.call("ZRANGE", LARGE_EVENTS, 0, 0)[1], "(%d+)-(%d+)")
+    redis.call("XTRIM", EVENTS, "MINID", index .. "-" .. position + 1)
   end
 
   -- Appends the entry's changes to the stream. A record may already exist if Redis kept the stream and lost the
   -- rest. It is then identical, so the error is ignored.
-  function append_events(entry, max_records)
+  -- Half of the size limit is for large records, which are measured. The others are so small that the limit on
+  -- the number of records keeps them within the other half, so ordinary entries need no bookkeeping.
+  function append_events(entry, limits)
     local count = #records
     if count == 0 then return end
+    local max_records, max_bytes = string.match(limits, "(%d+) (%d+)")
+    local half = math.floor(max_bytes / 2)
     for n, event_record in ipairs(records) do
       event_record[1], event_record[2], event_record[3] = previous_event_index, entry[2], n == count
       local id = entry[1] .. "-" .. (n - 1) * MAX_CHANGES
@@ -111,8 +118,8 @@ do
       if reply.err and not string.find(reply.err, "equal or smaller", 1, true) then
         error(reply.err)
       end
-      local size = #fields[2] + #details
-      if size > LARGE_RECORD_BYTES and not reply.err then limit_large_records(id, size) end
+      local size = #fields[2] + #(fields[4] or "") + #(fields[6] or "")
+      if size > half / max_records and not reply.err then limit_large_records(id, size + RECORD_OVERHEAD_BYTES, half) end
     end
     previous_event_index, records, remaining, ended_attempts, all_details = entry[1], {}, 0, {}, {}
   end

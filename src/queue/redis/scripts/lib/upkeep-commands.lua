@@ -20,10 +20,18 @@ transitions[7] = promote
 -- skips a task whose dependents are not settled yet, because a snapshot needs that task to settle them.
 -- command: kind, limit, rules (status, finished before, maximum kept, suffix of the set in retention_of,
 --          last entry that may have changed a task or 0 for any),
---          expired idempotency keys to remove, event records to keep (0: all)
+--          expired idempotency keys to remove, event records to keep (0: all), keys of operations to redact
 local function expire(entry, command)
   if command[4] > 0 then remove_expired_keys(entry[2], command[4]) end
   if command[5] > 0 then redis.call("XTRIM", EVENTS, "MAXLEN", command[5]) end
+  for _, key in ipairs(command[6]) do
+    local stored = redis.call("GET", IDEMPOTENT .. key)
+    if stored then
+      -- A resend still has no effect, and reports that the task does not exist.
+      local until_ms, outcome = cmsgpack.unpack(stored)
+      store_key(key, cmsgpack.pack({ cmsgpack.unpack(outcome)[1], 0, "", "" }), entry[2], until_ms)
+    end
+  end
   flush() -- include the tasks that this batch has finished
   local remaining, rules = command[2], command[3]
   for i = 1, #rules, 5 do

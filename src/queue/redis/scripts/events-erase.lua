@@ -1,0 +1,17 @@
+-- Removes the events of the entries up to an index, including their bytes. An exact XTRIM only flags the records
+-- that share a node of the stream with a newer one, and Redis would still write them to its files.
+-- KEYS[1]  prefix of the mesh, see keys.lua
+-- ARGV[1]  the first index whose events may stay
+--- @include "allow-oom.lua"
+--- @include "keys.lua"
+local NODE_RECORDS = 100 -- the default of stream-node-max-entries
+redis.call("XTRIM", EVENTS, "MINID", ARGV[1])
+local length = redis.call("XLEN", EVENTS)
+if length > 2 * NODE_RECORDS then
+  -- Too many to copy, so the first node is dropped whole.
+  redis.call("XTRIM", EVENTS, "MAXLEN", "~", length - NODE_RECORDS)
+else
+  local records = redis.call("XRANGE", EVENTS, "-", "+")
+  redis.call("UNLINK", EVENTS)
+  for _, record in ipairs(records) do redis.call("XADD", EVENTS, record[1], unpack(record[2])) end
+end

@@ -1,0 +1,15 @@
+-- Finds the stored operation responses that contain a copy of a deleted task. See outcome_of in client-commands.lua.
+-- KEYS[1]  prefix of the mesh, see keys.lua
+-- ARGV[1]  cursor, "0" at the start
+-- Returns  {next cursor or "0", operation ID, …}
+--- @include "keys.lua"
+local cursor, members = unpack(redis.call("ZSCAN", IDEMPOTENT_UNTIL, ARGV[1], "MATCH", "\1*", "COUNT", 1000))
+local found = { cursor }
+for i = 1, #members, 2 do
+  local _, packed = cmsgpack.unpack(redis.call("GET", IDEMPOTENT .. members[i]))
+  local changed, _, state = unpack(cmsgpack.unpack(packed))
+  if state ~= "" and redis.call("EXISTS", STATE .. changed[1]) == 0 then
+    found[#found + 1] = string.sub(members[i], 2)
+  end
+end
+return found
