@@ -354,7 +354,8 @@ export class WorkerAgent {
       .possiblyRunning()
       .filter(
         (assignment) =>
-          assignment.concurrencyKey !== undefined && this.#permit.isRecalled(assignment),
+          (assignment.concurrencyKey !== undefined || assignment.hasOrderedKey === true) &&
+          this.#permit.isRecalled(assignment),
       )
       .map(({ taskId }) => taskId);
     this.#channel.sendKeepalive({

@@ -41,6 +41,9 @@ interface Frame {
  */
 const currentLevel = new AsyncLocalStorage<{ readonly run: HandlerRun; readonly level: number }>();
 
+/** What can change in a handler's argument while its task is suspended. Only a replay passes the new values. */
+const MUTABLE_FIELDS = ["attempt", "dataJson", "priority"] as const;
+
 export class HandlerRun {
   #attempt: RunAttempt;
   /**
@@ -104,6 +107,7 @@ export class HandlerRun {
     return (this.#lazySteps ??= new Steps({
       store: this.mesh,
       taskType: this.#attempt.assignment.type,
+      hasOrderedKey: this.#attempt.assignment.hasOrderedKey,
       plan: this.#plan,
       startedAtMs: this.#startedAtMs,
       isDraining: () => this.#attempt.stopOrder.isDraining,
@@ -150,10 +154,14 @@ export class HandlerRun {
     return this.#awaitedCalls.watch(this.#callOnce(label, makeCall));
   }
 
-  /** Moves the suspended run to a new attempt. Returns false if the task has moved on without it. */
+  /** Moves the suspended run to a new attempt. Returns false if the task was edited or has moved on without it. */
   async continueIn(attempt: RunAttempt): Promise<boolean> {
-    const { fence, attempt: attemptNumber } = this.#attempt.assignment;
-    if (attempt.assignment.attempt !== attemptNumber || this.#stopOrder.isRequested) return false;
+    const previous = this.#attempt.assignment;
+    const { fence } = previous;
+    const isOutdated = MUTABLE_FIELDS.some(
+      (field) => attempt.assignment[field] !== previous[field],
+    );
+    if (isOutdated || this.#stopOrder.isRequested) return false;
     const response = await attempt.listener.sendRequest({ kind: "steps" });
     if (response.kind !== "steps" || (response.suspendedFence ?? fence) !== fence) return false;
     if (response.steps.some((step) => step.fence > fence) || attempt.stopOrder.isRequested)

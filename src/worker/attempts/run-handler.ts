@@ -84,6 +84,7 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
     while (context.run.interruption?.kind === "restart") {
       const plan = { steps: await context.run.mesh.list(), paced: context.run.interruption.paced };
       context.close();
+      await context.run.usedSteps?.run.functions.waitForReturn();
       context = new AttemptContext(options, plan, wake);
       value = await callHandler(options, parseData(assignment), context);
     }
@@ -112,6 +113,9 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
     };
   } finally {
     context.close();
+    // The task stays running until this returns, which holds its key under any leader.
+    const returned = context.run.usedSteps?.run.functions.waitForReturn();
+    if (returned !== undefined) await returned;
   }
 }
 

@@ -23,6 +23,7 @@ export type Interruption =
 export interface RunOptions {
   readonly store: StepStore;
   readonly taskType: string;
+  readonly hasOrderedKey?: boolean | undefined;
   readonly plan: ReplayPlan | undefined;
   /** When the handler was called, by `monotonicMs`. */
   readonly startedAtMs: number;
@@ -75,7 +76,7 @@ export class RunState {
       return never();
     });
     this.failures = new StepFailures(this.log);
-    this.functions = new StepFunctions(() => store.signal);
+    this.functions = new StepFunctions(() => store.signal, options.hasOrderedKey === true);
     this.suspender = new Suspender(
       {
         onSuspended: (suspension, isResumable) => {
