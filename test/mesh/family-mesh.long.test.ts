@@ -392,6 +392,7 @@ test.each(["single", "bulk"])("a %s cancel with descendants starts none of them"
   for (const id of [child, grandchild])
     expect(await mesh.http.task(id)).toMatchObject({ status: "cancelled", history: [] });
   await mesh.http.expectOk("POST", `/tasks/${root}/retry?dependents=true`);
+  await mesh.http.expectOk("PATCH", `/tasks/${root}`, { delayMs: 0 });
   expect(await mesh.http.waitUntilFinished(grandchild)).toMatchObject({ status: "completed" });
 });
 

@@ -86,7 +86,8 @@ test("a duplicate forwarded late by an old leader has no effect", async () => {
   await cancelTask();
   await changeLeader();
   const retried = await mesh.http.expectOk<TaskView>("POST", `/tasks/${id}/retry`);
-  expect(retried.status).toBe("pending");
+  expect(retried.status).toBe("scheduled");
+  await mesh.http.expectOk("PATCH", `/tasks/${id}`, { delayMs: 0 });
   await mesh.http.waitUntilFinished(id);
 
   await cancelTask();

@@ -166,6 +166,7 @@ test("cancel cascades to descendants, and retry cascades to dependents", async (
   await client.cancel(parent.id, { descendants: true });
   expect(await client.wait(dependent.id)).toMatchObject({ status: "cancelled" });
   await client.retry(child, { dependents: true });
+  await client.edit(child, { delayMs: 0 });
 
   await expect.poll(() => client.get(dependent.id)).toMatchObject({ status: "completed" });
 });

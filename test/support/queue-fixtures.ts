@@ -67,6 +67,7 @@ export function taskDefinition(
     edited: undefined,
     queueRetention: undefined,
     countedByQueue: undefined,
+    matchedId: undefined,
     ...overrides,
   };
 }

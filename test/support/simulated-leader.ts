@@ -14,6 +14,7 @@ import {
   isPrefetched,
   type RunningTask,
 } from "../../src/contract/worker-protocol.js";
+import type { AbortedAttempts } from "../../src/queue/state/aborted-attempts.js";
 import { AssignmentTable } from "../../src/queue/state/assignment-table.js";
 import type { OperationResult } from "../../src/queue/leader/operations.js";
 import { pendingResponse, stepsOf } from "../../src/queue/state/operation-steps.js";
@@ -92,6 +93,8 @@ export class SimulatedLeader {
   prefetch = 0;
   /** Overrides for the next leader. */
   settings: Partial<LeaderSettings> = {};
+  /** If set, later leaders hold keys until the test confirms that their handlers have returned. */
+  aborted: AbortedAttempts | undefined;
   /** The mesh version. */
   version = SUPPORTED_VERSION;
   /** Lease expiry times as workers see them, by worker and by attempt. */
@@ -364,6 +367,7 @@ export class SimulatedLeader {
         this.operations.recordResponse(operationId, respond());
       }
       const applied = this.table.apply(entry.index, batch, this.version);
+      this.aborted?.apply(entry.index, batch, applied, this.version);
       this.violations.push(...this.#limitsChecker.violations(batch));
       return applied;
     });
@@ -452,6 +456,7 @@ export class SimulatedLeader {
       applier: this.redis,
       reader: this.redis,
       table: this.table,
+      aborted: this.aborted,
       schedules: this.#schedules,
       queues: this.queues,
       operations: this.operations,

@@ -212,6 +212,7 @@ export class TaskStates {
       case "pauseSchedule":
       case "syncSchedules":
       case "resolveOccurrences":
+      case "releaseHolds":
       case "drainNode":
       case "configureQueue":
       case "recordSteps":

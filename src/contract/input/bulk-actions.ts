@@ -6,6 +6,7 @@ export const BULK_SINCE = 4;
 const RETRY_AFTER_MS = 1_000;
 
 export const DESCENDANTS_RULE = "applies only to the action cancel: omit it";
+export const DEPENDENTS_RULE = "applies only to the action retry: omit it";
 
 export function bulkNotSupported(field: string): QueueError {
   const message = `${field} in this bulk action requires mesh version ${BULK_SINCE}: upgrade and start every node, or omit it`;

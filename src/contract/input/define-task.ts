@@ -130,6 +130,7 @@ export function defineTask(
     edited: undefined,
     queueRetention: undefined,
     countedByQueue: undefined,
+    matchedId: undefined,
     metadata: checkedMetadata(request.metadata),
     payloadHidden: undefined,
   } satisfies Complete<TaskDefinition>;

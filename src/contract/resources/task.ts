@@ -256,6 +256,7 @@ type NotSchedulable =
   | "edited"
   | "queueRetention"
   | "countedByQueue"
+  | "matchedId"
   | "onDependencyFailure"
   | "parent"
   | "joinsParent"

@@ -26,7 +26,9 @@ export interface FamilyChangesOptions extends TaskChangesOptions {
   readonly changes: TaskChanges;
 }
 
-interface RetryPlan {
+type RetryCall = Pick<RetryTaskRequest, "operation" | "within">;
+
+export interface RetryPlan {
   /** The relatives, in the order in which to retry them. */
   readonly ids: readonly string[];
   /** The log index up to which they were read. */
@@ -52,17 +54,28 @@ export class FamilyChanges {
 
   /** Retries the task itself last, so that nothing runs early and a repeated call can still find the rest. */
   retry(request: RetryTaskRequest): Promise<Task> {
+    return this.retryWithRelatives([request.id], request, ({ readAt }) =>
+      this.#options.changes.retry(request, readAt),
+    );
+  }
+
+  /** Retries the tasks that were cancelled with `roots`, and then calls `retryRoots`. */
+  retryWithRelatives<T>(
+    roots: readonly string[],
+    request: RetryCall,
+    retryRoots: (plan: RetryPlan) => Promise<T>,
+  ): Promise<T> {
     const { leadership, changes } = this.#options;
     return this.#deduplicate("dependents", request.operation, async () => {
       const { operations } = leadership.requireLeader();
-      const { ids, readAt } = await this.#planRetry(request);
-      for (let from = 0; from < ids.length; from += TASKS_PER_ENTRY) {
-        const chunk = ids.slice(from, from + TASKS_PER_ENTRY);
+      const plan = await this.#planRetry(roots, request);
+      for (let from = 0; from < plan.ids.length; from += TASKS_PER_ENTRY) {
+        const chunk = plan.ids.slice(from, from + TASKS_PER_ENTRY);
         await operations.runSubOperation(
-          changes.retryCommand(chunk, false, { descendantsReadAt: readAt, keepsDelays: true }),
+          changes.retryCommand(chunk, false, { descendantsReadAt: plan.readAt, keepsDelays: true }),
         );
       }
-      return changes.retry(request, readAt);
+      return retryRoots(plan);
     });
   }
 
@@ -152,20 +165,28 @@ export class FamilyChanges {
     return promise as Promise<T>;
   }
 
-  /** The relatives to retry. Empty if this call will not retry the task itself. */
-  async #planRetry({ id, operation, within }: RetryTaskRequest): Promise<RetryPlan> {
+  /** The relatives of those tasks that this call will retry. */
+  async #planRetry(ids: readonly string[], { operation, within }: RetryCall): Promise<RetryPlan> {
     const { leadership, reader, raft } = this.#options;
     while (leadership.requireLeader().operations.isNew(operation)) {
       const readAt = raft.status().commit;
-      const root = (await this.#readStates([id])).get(id);
-      if (root === undefined || !(await this.#isRetryable(root))) break;
-      const descendants = await this.#cancelledDescendants(id, root, within?.queues);
-      const causes = [id, ...descendants.ids, ...descendants.intact];
+      const roots = await this.#retryableAmong(ids);
+      if (roots.length === 0) break;
+      const trees: CancelledDescendants[] = [];
+      for (const [id, root] of roots)
+        trees.push(await this.#cancelledDescendants(id, root, within?.queues));
+      const descendants = trees.flatMap((tree) => tree.ids);
+      const causes = [
+        ...roots.map(([id]) => id),
+        ...descendants,
+        ...trees.flatMap(({ intact }) => intact),
+      ];
+      const oldest = Math.min(...roots.map(([, { sequence }]) => sequence));
       const dependents = await this.#read((index) =>
-        reader.family.cancelledBy(causes, root.sequence, index, within?.queues),
+        reader.family.cancelledBy(causes, oldest, index, within?.queues),
       );
-      if (descendants.isSettled && dependents.isComplete) {
-        return { ids: [...dependents.ids.toReversed(), ...descendants.ids], readAt };
+      if (trees.every(({ isSettled }) => isSettled) && dependents.isComplete) {
+        return { ids: [...new Set([...dependents.ids.toReversed(), ...descendants])], readAt };
       }
       await sleep(SETTLE_DELAY_MS);
     }
@@ -202,13 +223,19 @@ export class FamilyChanges {
     return { ids: generations.toReversed().flat(), intact, isSettled };
   }
 
-  async #isRetryable(state: RunState): Promise<boolean> {
-    if (state.status !== TaskStatus.DEAD && state.status !== TaskStatus.CANCELLED) return false;
-    const uniqueKey = uniqueKeyOf(definitionOf(state));
-    return (
-      uniqueKey === "" ||
-      (await this.#read(() => this.#options.reader.uniqueKeyOwners([uniqueKey]))).size === 0
+  /** Of several tasks with one unique key, only the first can be retried. */
+  async #retryableAmong(ids: readonly string[]): Promise<[string, RunState][]> {
+    const failed = [...(await this.#readStates(ids))].filter(
+      ([, { status, options }]) =>
+        (status === TaskStatus.DEAD || status === TaskStatus.CANCELLED) &&
+        options.isOutdated !== true,
     );
+    const keys = failed.map(([, state]) => uniqueKeyOf(definitionOf(state)));
+    const owners = await this.#read(() => this.#options.reader.uniqueKeyOwners(keys));
+    const isFree = keys.map(
+      (key, at) => key === "" || (!owners.has(key) && keys.indexOf(key) === at),
+    );
+    return failed.filter((_, at) => isFree[at]);
   }
 
   /**

@@ -87,6 +87,10 @@ export class TaskChanges {
         ? "another unfinished task"
         : `unfinished task ${uniqueKeyOwner}`;
     const state = await this.#stateOf(id);
+    if (state?.options.isOutdated === true) {
+      const message = `a later task had newer data for the debounce key of ${id}: retry that task, or submit a new one`;
+      throw new QueueError("not_retryable", message, { field: "debounce" });
+    }
     const field = state && definitionOf(state).debounce ? "debounce" : "uniqueKey";
     const key = field === "debounce" ? "debounce key" : field;
     const message = `${other} has the ${key} of ${id}: retry after it finishes`;
@@ -108,7 +112,7 @@ export class TaskChanges {
           $case: "edit",
           value: { taskIds: [id], ...values, dataOwner },
         }));
-    const { task, previousStatus } = await this.responseTo(known);
+    const { task, previousStatus, uniqueKeyOwner: keyHolder = id } = await this.responseTo(known);
     if (task !== undefined) return task;
     if (previousStatus === TaskStatus.UNSPECIFIED) throw notFound(id);
     if (isTerminal(previousStatus)) {
@@ -116,6 +120,10 @@ export class TaskChanges {
         "already_ended",
         `task ${id} is ${statusText(previousStatus)} and cannot be edited`,
       );
+    }
+    if (keyHolder !== id && values.data !== undefined) {
+      const message = `task ${keyHolder} follows ${id} with the same debounce key and runs last: edit its data instead`;
+      throw new QueueError("not_editable", message, { field: "data" });
     }
     const message =
       previousStatus === TaskStatus.RUNNING
@@ -142,7 +150,7 @@ export class TaskChanges {
 
   /**
    * For each failed debounced task, a newer task of its key that has completed. A retry would overwrite that
-   * task's work with older data.
+   * task's work with older data. Redis itself rejects that for tasks from mesh version 5 on.
    * @throws QueueError "redis_unavailable"
    */
   async successorsOf(ids: readonly string[]): Promise<ReadonlyMap<string, string>> {

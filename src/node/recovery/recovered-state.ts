@@ -79,6 +79,7 @@ async function replayTables({ snapshot, entries }: SurvivingState): Promise<Queu
   if (snapshot !== undefined) await machine.restore(snapshot, snapshot.read());
   for (const page of entries()) machine.apply(page);
   machine.table.restore([]);
+  machine.aborted.restore([]);
   // A suspended run may have continued in the lost mesh. Treat its worker as lost, so that the leader replays
   // it.
   const suspensions = machine.suspensions.toSnapshot(machine.lastAtMs);

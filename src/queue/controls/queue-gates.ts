@@ -1,7 +1,7 @@
 // Decides which queues may start a task, based on the leader's speculative state. It counts every proposed
 // command and assignment, committed or not. Each leader term has its own instance.
 import type { QueueRetention } from "../../gen/mesh/v1/queue.js";
-import type { ConfigureQueueCommand } from "../../gen/mesh/v1/command.js";
+import type { Assignment, ConfigureQueueCommand } from "../../gen/mesh/v1/command.js";
 import { timerDelayMs } from "../log-time/clocks.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import { QueueTable } from "../state/queue-table.js";
@@ -23,6 +23,8 @@ export interface KeyUsage extends Omit<QueueUsage, "paused"> {
   readonly isRateTableFull: boolean;
 }
 
+type DebouncedTask = Pick<Assignment, "queue" | "type" | "debounceKey">;
+
 /** The queue settings and limits that affect which pending task starts next. */
 export interface QueueGate {
   isPaused(queue: string): boolean;
@@ -34,6 +36,8 @@ export interface QueueGate {
   /** Like `opensAtMs`, but for the limits of one key. */
   keyOpensAtMs(queue: string, key: string, nowMs: number): number;
   isOrdered(queue: string): boolean;
+  /** Whether an aborted handler of the task's debounce key may still be running. */
+  isDebounceHeld(task: DebouncedTask): boolean;
   weightOf(queue: string): number;
   /** Records that an entry with time `atMs` assigned one of the queue's tasks. */
   recordStart(queue: string, atMs: number, key?: string): void;
@@ -50,6 +54,7 @@ export class QueueGates implements QueueGate {
    * time.
    */
   readonly #runningByKey = new HighChurnMap<string, number>();
+  readonly #debounceHolds = new Map<string, number>();
 
   /**
    * @param committed the table at the start of the term
@@ -153,6 +158,18 @@ export class QueueGates implements QueueGate {
     return addTo(this.#runningByKey, `${queue}:${key}`, -1) === this.#keyConcurrency(queue) - 1;
   }
 
+  holdDebounceKey(task: DebouncedTask): void {
+    addTo(this.#debounceHolds, debounceName(task), 1);
+  }
+
+  releaseDebounceKey(task: DebouncedTask): void {
+    addTo(this.#debounceHolds, debounceName(task), -1);
+  }
+
+  isDebounceHeld(task: DebouncedTask): boolean {
+    return task.debounceKey !== undefined && this.#debounceHolds.has(debounceName(task));
+  }
+
   /** Applies a command that is being proposed in an entry with time `atMs`. */
   configure(command: ConfigureQueueCommand, atMs: number): void {
     this.#speculative.configure(command, atMs);
@@ -168,6 +185,10 @@ export class QueueGates implements QueueGate {
     addTo(this.#runningByQueue, queue, delta);
     return key === undefined ? undefined : addTo(this.#runningByKey, `${queue}:${key}`, delta);
   }
+}
+
+function debounceName({ queue, type, debounceKey }: DebouncedTask): string {
+  return JSON.stringify([queue, type, debounceKey]);
 }
 
 function addTo(

@@ -1,7 +1,7 @@
 // Submits a batch as one Submit command, or rejects it as a whole.
 //
 // Redis applies a Submit item by item and cannot undo one, so everything that could reject an item is decided
-// before the proposal. An item that matches an existing task stays out of the log, and the items that depend on
+// before the proposal. An item that matches an existing task creates nothing, and the items that depend on
 // it wait for that task instead. This requires that Redis creates every new item that others depend on. The
 // leader therefore watches the log from the lookup of the keys to the proposal, and starts again if an entry may
 // have taken one of them.
@@ -12,7 +12,7 @@ import type { Change } from "../../gen/mesh/v1/transaction.js";
 import type { Command } from "../../gen/mesh/v1/command.js";
 import { OnDependencyFailure, type TaskDefinition, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskResult, SubmitTasksRequest } from "../../gen/mesh/v1/task_service.js";
-import { idempotencyKeyOf, uniqueKeyOf } from "../state/definition-rules.js";
+import { idempotencyKeyOf, keyRecordOf, uniqueKeyOf } from "../state/definition-rules.js";
 import {
   type CommitResult,
   type Deduplicator,
@@ -121,7 +121,7 @@ export class AtomicBatches {
     if (inFlight.size > 0) return Promise.allSettled(inFlight).then(() => undefined);
     const lookup = await this.#lookUp(request, items);
     if (items.some((item) => deduplicator.findInFlight(item) !== undefined)) return undefined;
-    const matches = this.#match(items, lookup);
+    const { matches, keyRecords } = this.#match(items, lookup);
     const existing = await this.#readExisting(request, items, matches);
 
     // Do not await between here and the proposal, so that no other submission can interleave.
@@ -133,7 +133,9 @@ export class AtomicBatches {
     const dependencies = tasks.flatMap(({ after }) => after.filter((id) => !newIds.has(id)));
     // Retention may have removed a dependency after it was looked up.
     if (dependencies.length > 0 && lastExpiry !== proposer.lastExpiry) return undefined;
-    const commit = await propose(tasks, { check: watch && (() => watch.check(dependencies)) });
+    const commit = await propose([...tasks, ...keyRecords], {
+      check: watch && (() => watch.check(dependencies)),
+    });
     return this.#respond(request, matches, tasks, existing, commit);
   }
 
@@ -159,22 +161,31 @@ export class AtomicBatches {
     return mergeLookups(lookups);
   }
 
-  #match(items: readonly TaskDefinition[], lookup: LookupResult): Match[] {
-    const { deduplicator, definitions } = this.#parts;
+  #match(
+    items: readonly TaskDefinition[],
+    lookup: LookupResult,
+  ): { matches: Match[]; keyRecords: TaskDefinition[] } {
+    const { deduplicator } = this.#parts;
     const firstByName = new Map<string, FirstMatch>();
-    return items.map((definition, position): Match => {
+    const keyRecords: TaskDefinition[] = [];
+    const recordKey = (item: TaskDefinition, holder: FirstMatch): void => {
+      if (item.idempotencyKey === "") return;
+      firstByName.set(idempotencyName(item), holder);
+      keyRecords.push(keyRecordOf(item, taskIdOf(holder)));
+    };
+    const matches = items.map((definition, position): Match => {
       const { id } = definition;
       const first = firstByName.get(id) ?? firstByName.get(idempotencyName(definition));
       if (first !== undefined) return { kind: "repeat", first };
-      // Redis no longer knows a task with a unique key that has finished and been removed. The recent log does.
-      const existing = definitions.hasFinished(id)
-        ? { id, definition: definitions.get(id), committed: Promise.resolve(undefined) }
-        : deduplicator.find(definition, lookup);
+      const existing = deduplicator.find(definition, lookup);
       // An adoption changes the parent, so the submission must enter the log.
       const mayRepeat = existing?.id !== id && definition.adoptsDuplicate !== true;
       const holder = mayRepeat ? firstByName.get(uniqueName(definition)) : undefined;
-      const isByKey = lookup.keys?.has(idempotencyKeyOf(definition)) === true;
-      if (holder !== undefined && !isByKey && existing?.definition === undefined) {
+      const idOfKey = lookup.keys?.get(idempotencyKeyOf(definition));
+      if (holder !== undefined && idOfKey === taskIdOf(holder))
+        return { kind: "repeat", first: holder };
+      if (holder !== undefined && idOfKey === undefined && existing?.definition === undefined) {
+        recordKey(definition, holder);
         return { kind: "repeat", first: holder };
       }
       const match: FirstMatch =
@@ -182,11 +193,13 @@ export class AtomicBatches {
           ? { kind: "new", position, definition }
           : { kind: "existing", position, existing };
       firstByName.set(id, match);
+      if (existing?.isKeyHolder === true) recordKey(definition, match);
       // In a resend, an item keeps the keys that it had when it was new, even if it has finished since.
       if ((existing?.id ?? id) === id)
         for (const key of keysOf(definition)) firstByName.set(key, match);
       return match;
     });
+    return { matches, keyRecords };
   }
 
   /** Reads the matched tasks before the proposal, because one that is gone rejects the batch. */
@@ -206,12 +219,16 @@ export class AtomicBatches {
       const isResent = existing.id === item.id && !neededIds.has(item.id);
       const isBrief = isResent && resend && brief === true && item.parent === "";
       const result = await responses
-        .forDuplicate(item, existing, isBrief)
+        .forDuplicate(item, existing, { isResend: isResent, isBrief })
         .catch((error: unknown) => {
           if (!isResent) throw error;
           // This batch was stored before. An error would claim that it was not.
           const definition = existing.definition ?? item;
-          return responses.forDuplicate(item, { ...existing, definition }, true);
+          return responses.forDuplicate(
+            item,
+            { ...existing, definition },
+            { isResend: true, isBrief: true },
+          );
         });
       const queue = result.outcome?.$case === "submitted" ? result.outcome.value.task?.queue : "";
       if (within === undefined || within.queues.includes(queue ?? "")) return result;
@@ -269,7 +286,7 @@ export class AtomicBatches {
       if (match === undefined) continue;
       const first = match.kind === "repeat" ? match.first : match;
       earlier.set(item.id, first);
-      verifiedIds.add(first.kind === "new" ? first.definition.id : first.existing.id);
+      verifiedIds.add(taskIdOf(first));
     }
     return tasks;
   }
@@ -347,6 +364,10 @@ function mergeLookups(lookups: readonly LookupResult[]): LookupResult {
     retainedMatches: mapOf((one) => one.retainedMatches),
     dependencies: mapOf((one) => one.dependencies),
   };
+}
+
+function taskIdOf(match: FirstMatch): string {
+  return match.kind === "new" ? match.definition.id : match.existing.id;
 }
 
 function asRepeat(result: SubmitTaskResult): SubmitTaskResult {

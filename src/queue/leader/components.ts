@@ -6,7 +6,11 @@ import { QueueControls } from "../controls/queue-controls.js";
 import { QueueGates } from "../controls/queue-gates.js";
 import { PendingSet } from "../pending/pending-set.js";
 import { Schedules } from "../schedules/schedules.js";
-import { PREFETCH_SINCE, START_PERMITS_SINCE } from "../state/mesh-version.js";
+import {
+  PREFETCH_SINCE,
+  REPLICATED_HOLDS_SINCE,
+  START_PERMITS_SINCE,
+} from "../state/mesh-version.js";
 import { Placements } from "../why/placements.js";
 import { WaitReasons } from "../why/wait-reasons.js";
 import { Admission } from "./admission.js";
@@ -82,10 +86,10 @@ export function createScheduler(parts: ResolvedLeaderParts, propose: () => void)
     gates,
     workers,
     monotonicMs,
-    onOpened: (queue, key) => {
-      pending.unblock(queue, key);
-      proposalTrigger.request();
-    },
+    pending,
+    proposalTrigger,
+    isReplicated: () => parts.aborted !== undefined && version() >= REPLICATED_HOLDS_SINCE,
+    propose: (attempts) => proposer.command({ $case: "releaseHolds", value: { attempts } }),
   });
   const speculativeState = new SpeculativeState({
     table,
@@ -124,7 +128,7 @@ export function createScheduler(parts: ResolvedLeaderParts, propose: () => void)
     appliedIndex: () => parts.committedLog.appliedIndex(),
   });
 
-  const proposer = new EntryProposer({
+  const proposer: EntryProposer = new EntryProposer({
     log,
     proposalTrigger,
     speculativeState,

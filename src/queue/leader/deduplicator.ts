@@ -2,6 +2,7 @@
 import type { Task, TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { QueueError } from "../../contract/errors.js";
 import { isRedisFailure } from "../redis/errors.js";
+import { resendKeys } from "../redis/keys.js";
 import type { DefinitionCache } from "../state/definition-cache.js";
 import { idempotencyKeyOf, mayMatchExisting, uniqueKeyOf } from "../state/definition-rules.js";
 import type { EntryProposer } from "./entry-proposer.js";
@@ -54,13 +55,15 @@ export interface ExistingTask {
   readonly definition: TaskDefinition | undefined;
   /** Whether the task was found in Redis. */
   readonly isStored?: boolean;
+  /** Whether only the unique key matched, so the submission's idempotency key is unused. */
+  readonly isKeyHolder?: boolean;
   /** Resolves once the task is committed. The value is undefined if it was already committed. */
   readonly committed: Promise<CommitResult | undefined>;
 }
 
 /** The results of looking up submissions in Redis. */
 export interface LookupResult {
-  /** The submitted IDs that exist in Redis. Undefined if Redis was needed and did not respond. */
+  /** The submitted IDs whose tasks exist or were recently removed. Undefined if Redis was needed and did not respond. */
   readonly storedIds: ReadonlySet<string> | undefined;
   /** Task IDs by idempotency key. Undefined if Redis was needed and did not respond. */
   readonly keys: ReadonlyMap<string, string> | undefined;
@@ -213,8 +216,11 @@ export class Deduplicator {
     const { definitions, speculativeState, now } = this.#parts;
     const byKey = idempotencyKey === "" ? undefined : definitions.getByKey(idempotencyKey, now());
     const definition = definitions.get(id) ?? byKey;
-    // Only Redis knows whether a submission with a unique or debounce key created a task.
-    if (definition !== undefined && !mayMatchExisting(definition)) {
+    // Only Redis knows whether a submission with a unique or debounce key created a task, until it finishes.
+    if (
+      definition !== undefined &&
+      (!mayMatchExisting(definition) || definitions.hasFinished(id))
+    ) {
       return { id: definition.id, definition, committed: COMMITTED };
     }
     // The definition may have been evicted, but a task in memory must still not be duplicated.
@@ -238,7 +244,12 @@ export class Deduplicator {
     // An adoption changes the parent, so the submission must enter the log.
     if (ownerId === undefined || (definition.adoptsDuplicate === true && ownerId !== id))
       return undefined;
-    return { id: ownerId, definition: undefined, committed: COMMITTED };
+    return {
+      id: ownerId,
+      definition: undefined,
+      committed: COMMITTED,
+      isKeyHolder: ownerId !== id,
+    };
   }
 
   /**
@@ -302,12 +313,23 @@ export class Deduplicator {
   }
 
   /**
-   * Looks up IDs that an earlier leader may have acknowledged. Without Redis, the recent log has to suffice. It
-   * covers far more time than a client's retries.
+   * Looks up IDs that an earlier leader may have acknowledged. Without Redis, the recent log has to suffice.
    */
   #storedIds(definitions: readonly TaskDefinition[]): Promise<ReadonlySet<string> | undefined> {
     const ids = definitions.map(({ id }) => id);
-    return this.#read(() => this.#parts.reader.existing(ids));
+    const { reader, now } = this.#parts;
+    return this.#read(async () => {
+      // The opposite order would miss a task that is removed between the reads.
+      const [existing, lists] = await Promise.all([
+        reader.existing(ids),
+        reader.idempotent([...new Set(ids.flatMap(resendKeys))], now()),
+      ]);
+      if (lists.size === 0) return existing;
+      const removed = ids.filter((id) =>
+        resendKeys(id).some((key) => lists.get(key)?.includes(id)),
+      );
+      return new Set([...existing, ...removed]);
+    });
   }
 
   /** Undefined if Redis was needed and did not respond. */

@@ -37,7 +37,11 @@ import type { WorkerDirectory } from "./worker-directory.js";
 import type { PrefetchCredit } from "./prefetch-credit.js";
 import { isDeferrable } from "../state/deferral.js";
 import { encodeBatch } from "../state/entry-codec.js";
-import { SUPPORTED_VERSION } from "../state/mesh-version.js";
+import {
+  REPLICATED_HOLDS_SINCE,
+  SUPPORTED_VERSION,
+  VERSIONED_ENTRIES_SINCE,
+} from "../state/mesh-version.js";
 import type { StepWrite } from "../../gen/mesh/v1/steps.js";
 
 /** Maximum uncommitted entries. Work that arrives in the meantime joins the next entry. */
@@ -261,7 +265,8 @@ export class EntryProposer {
       ...(transactions?.take(entry, true) ?? []),
     );
     if (commands.length === 0) return undefined;
-    const batch = { atMs, commands };
+    const version = this.#version >= VERSIONED_ENTRIES_SINCE ? this.#version : undefined;
+    const batch = { atMs, commands, version };
     this.#append(index, batch, { ...outgoing, waiting: [...outgoing.waiting, ...entry.waiting] });
     if (!this.#outgoing.isEmpty || transactions?.isEmpty === false) proposalTrigger.request();
     return {
@@ -303,6 +308,10 @@ export class EntryProposer {
     return this.#resultWait !== "none";
   }
 
+  get #version(): number {
+    return this.#parts.version?.() ?? SUPPORTED_VERSION;
+  }
+
   #endResultWait(next: "none" | "over"): void {
     if (typeof this.#resultWait !== "string") clearTimeout(this.#resultWait);
     this.#resultWait = next;
@@ -338,6 +347,10 @@ export class EntryProposer {
     const { credit, affinity } = this.#parts;
     const match = matchTasks(pending, workers, policy, limit, atMs, credit, affinity);
     const { assigns, overdue } = match;
+    // An older node would leave the key out of its snapshot, and the tables would diverge.
+    if (this.#version < REPLICATED_HOLDS_SINCE)
+      for (const one of assigns.flatMap(({ assignments }) => assignments))
+        one.debounceKey = undefined;
     this.#rateLimitAlarm.set(match.opensAtMs, now());
     if (assigns.length > 0) placements.record(index, atMs, policy.name, match);
     speculativeState.recordAssignments(assigns, overdue, index);
@@ -350,11 +363,8 @@ export class EntryProposer {
   }
 
   #append(index: number, plaintext: CommandBatch, { waiting, submits }: Outgoing): void {
-    const { log, keyring = EMPTY_KEYRING, version } = this.#parts;
-    const { data, batch } = encodeBatch(
-      encryptBatch(plaintext, keyring),
-      version?.() ?? SUPPORTED_VERSION,
-    );
+    const { log, keyring = EMPTY_KEYRING } = this.#parts;
+    const { data, batch } = encodeBatch(encryptBatch(plaintext, keyring), this.#version);
     const proposal = log.propose(data, batch);
     if (proposal.kind === "refused" || proposal.index !== index) {
       const reason = proposal.kind === "refused" ? proposal.reason : "the log moved";

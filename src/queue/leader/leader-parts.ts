@@ -2,6 +2,7 @@
 import type { QueueLimits } from "../../gen/mesh/v1/queue.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskResult } from "../../gen/mesh/v1/task_service.js";
+import type { AbortedAttempts } from "../state/aborted-attempts.js";
 import type { AssignmentTable } from "../state/assignment-table.js";
 import type { BacklogReader } from "./backlog.js";
 import type { BalancerSettings } from "../balancing/policies.js";
@@ -89,6 +90,8 @@ export interface LeaderParts {
   readonly types?: TypeTable;
   /** Default: resumed tasks have no affinity, and no suspension is provisional. */
   readonly suspensions?: ResumableSuspensions;
+  /** Default: key holds end with the term. */
+  readonly aborted?: AbortedAttempts | undefined;
   /** The time of the last entry before this term. Default: unknown. */
   readonly previousTermEndMs?: number;
   /** Fences up to this index are from before a recovery. Default: there was none. */

@@ -81,6 +81,7 @@ export class QueueLeader {
 
     this.workers = this.#scheduler.workers;
     this.holds = this.#scheduler.holds;
+    this.holds.inherit(parts.aborted?.toSnapshot() ?? [], parts.now());
     this.placements = this.#scheduler.placements;
     this.flowControl = this.#handlers.flowControl;
     this.submissions = this.#handlers.submissions;

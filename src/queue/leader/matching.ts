@@ -154,6 +154,7 @@ function assignmentOf(task: PendingTask): Assignment {
     runAtMs: task.runAtMs,
     deadlineAtMs: task.deadlineAtMs,
     concurrencyKey: task.concurrencyKey,
+    debounceKey: task.debounceKey,
     behindSlots: undefined,
   };
 }

@@ -66,54 +66,68 @@ export class SubmissionResponses {
     { index, resolvedIds }: CommitResult,
   ): Promise<SubmitTaskResult> {
     const id = resolvedIdOf(definition.id, resolvedIds);
-    return this.#forExisting(definition, index, {
-      id,
-      definition: undefined,
-      isStored: definition.adoptsDuplicate === true,
-    });
+    const isMerged = definition.debounce !== undefined && definition.idempotencyKey === "";
+    return this.#forExisting(
+      definition,
+      index,
+      { id, definition: undefined, isStored: true },
+      isMerged,
+    );
   }
 
   /**
    * The result for a task that already exists.
-   * @param isResend the caller only missed the first response, which the log can reproduce
+   * If `isResend`, the caller only missed the first response. The log can reproduce a brief one.
    * @throws QueueError "gone", "redis_unavailable", "outcome_unknown"
    */
   async forDuplicate(
     submitted: TaskDefinition,
     existing: ExistingTask,
-    isResend: boolean,
+    { isResend, isBrief }: { readonly isResend: boolean; readonly isBrief: boolean },
   ): Promise<SubmitTaskResult> {
     const { id, definition, isStored, committed } = existing;
     const commit = await committed;
     const resolvedId = resolvedIdOf(id, commit?.resolvedIds);
     // A task that was committed earlier is covered by the current applied index.
     const index = commit?.index ?? this.#parts.committedLog.appliedIndex();
-    if (isResend && resolvedId === submitted.id && definition !== undefined) {
+    const isOwn = isResend && resolvedId === submitted.id;
+    if (isOwn && isBrief && definition !== undefined) {
       const task = this.#fromLog(definition);
       return { outcome: { $case: "submitted", value: { task, created: false, index } } };
     }
-    return this.#forExisting(submitted, index, {
-      id: resolvedId,
-      definition: resolvedId === id ? definition : undefined,
-      isStored: isStored === true,
-    });
+    return this.#forExisting(
+      submitted,
+      index,
+      {
+        id: resolvedId,
+        definition: resolvedId === id ? definition : undefined,
+        isStored: isStored === true,
+      },
+      isOwn,
+    );
   }
 
   /**
    * The result for a task created by another submission, or by an earlier one with the same ID.
    *
    * @param index an index by which the task is committed
+   * @param isOwn this very submission created the task or was merged into it, so it succeeds even without a record
    */
   async #forExisting(
     submitted: TaskDefinition,
     index: number,
     existing: Pick<ExistingTask, "id" | "definition" | "isStored">,
+    isOwn: boolean,
   ): Promise<SubmitTaskResult> {
     const { definitions } = this.#parts;
     const stored = await this.#readAfterCatchUp(existing);
     // A task's record is written before its key and removed only after it finishes, so a missing record means
     // that the task was removed.
     if (stored === undefined && (existing.isStored || definitions.hasFinished(existing.id))) {
+      if (isOwn) {
+        const task = taskFromLog({ ...submitted, id: existing.id }, undefined, this.#parts.now());
+        return { outcome: { $case: "submitted", value: { task, created: false, index } } };
+      }
       throw new QueueError(
         "gone",
         `this was already submitted as task ${existing.id}, which has finished and been removed; use another key to run it again`,

@@ -17,8 +17,14 @@ import type {
 import { attemptFinishedError, expiredError, QueueError } from "../../contract/errors.js";
 import { approximateTaskBytes, ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
 import { isRedisFailure } from "../redis/errors.js";
-import { adaptToMeshVersion, mayMatchExisting, uniqueKeyOf } from "../state/definition-rules.js";
-import { SUPPORTED_VERSION } from "../state/mesh-version.js";
+import {
+  adaptToMeshVersion,
+  idempotencyKeyOf,
+  keyRecordOf,
+  mayMatchExisting,
+  uniqueKeyOf,
+} from "../state/definition-rules.js";
+import { SUPPORTED_VERSION, VERSIONED_ENTRIES_SINCE } from "../state/mesh-version.js";
 import {
   defineEdit,
   defineTask,
@@ -63,7 +69,7 @@ export interface SubmissionParts extends DeduplicatorParts, SubmissionResponsesP
 
 interface Item {
   readonly position: number;
-  readonly definition: TaskDefinition;
+  definition: TaskDefinition;
   existing: ExistingTask | undefined;
 }
 
@@ -313,6 +319,7 @@ export class Submissions {
   #deduplicate(items: readonly Item[], lookup: LookupResult, call: Call): Item[] {
     const deduplicator = this.#deduplicator;
     const { results, acceptedIds } = call;
+    const recordsKeys = (this.#parts.version?.() ?? SUPPORTED_VERSION) >= VERSIONED_ENTRIES_SINCE;
     return items.filter((item) => {
       const { definition } = item;
       item.existing = deduplicator.find(definition, lookup);
@@ -320,6 +327,10 @@ export class Submissions {
         item.existing === undefined
           ? deduplicator.rejectionOf(definition, lookup, acceptedIds)
           : undefined;
+      if (item.existing?.isKeyHolder === true && definition.idempotencyKey !== "" && recordsKeys) {
+        item.definition = keyRecordOf(definition, item.existing.id);
+        item.existing = undefined;
+      }
       if (rejection === undefined) acceptedIds.add(definition.id);
       else results[item.position] = this.#parts.toRejection(rejection);
       return rejection === undefined;
@@ -386,7 +397,11 @@ export class Submissions {
   async #readKeyOwner(task: TaskDefinition, index: number): Promise<string> {
     const { adoptsDuplicate, debounce } = task;
     const uniqueKey = uniqueKeyOf(task);
-    const { reader } = this.#parts;
+    const key = idempotencyKeyOf(task);
+    const { reader, now } = this.#parts;
+    const recorded = await reader.readAtIndex(index, () => reader.idempotent([key], now()));
+    const recordedId = recorded.get(key);
+    if (recordedId !== undefined) return recordedId;
     // The key's current owner may not be the task that was adopted or merged into. A resend reports the right
     // one.
     if (adoptsDuplicate === true || debounce !== undefined) throw outcomeUnknown();
@@ -403,11 +418,14 @@ export class Submissions {
     { request, results }: Call,
   ): Promise<void> {
     // A parent submits its children again in later attempts, and then needs their current state.
-    const isResend = request.resend && request.brief === true && definition.parent === "";
+    const isResend = request.resend && definition.parent === "";
     const response =
       existing === undefined
         ? this.#responses.forKeyConflict(definition, commit)
-        : this.#responses.forDuplicate(definition, existing, isResend);
+        : this.#responses.forDuplicate(definition, existing, {
+            isResend,
+            isBrief: request.brief === true,
+          });
     results[position] = await response.catch(this.#parts.toRejection);
   }
 }

@@ -175,6 +175,12 @@ export class PendingSet {
     }
   }
 
+  /** Reads a queue's lines again, to find pending tasks that were removed from memory. */
+  reloadQueue(queue: string): void {
+    this.needsListing = true;
+    for (const line of this.#levels.linesOf(queue)) line.isListed = false;
+  }
+
   /** Adds a line that has tasks in Redis. Returns false if the line stays only in Redis. */
   addListedLine(name: string): boolean {
     const id = parseLineName(name);

@@ -168,6 +168,9 @@ export class SchedulingRound {
       else if (isOverdue(choice.task, this.#parts.nowMs)) {
         this.#parts.take(choice.line, choice.task);
         this.#overdue.push(choice.task.id);
+      } else if (this.#parts.gate.isDebounceHeld(choice.task)) {
+        // It must not block its line. It is read from Redis again when the hold ends.
+        this.#parts.take(choice.line, choice.task);
       } else return choice;
     }
     return undefined;

@@ -67,7 +67,7 @@ export function queueKeyKinds(mesh: string): readonly KeyKind[] {
     kind(keys.idempotentUntil, "zset", "idempotency keys by expiry time"),
     ...transactionKeyKinds(prefixed),
     kind(keys.unique("<key>"), "string", "the unfinished task that has a unique key"),
-    kind(prefixed("debouncing:<key>"), "zset", "unfinished tasks of a debounce key, by sequence"),
+    kind(prefixed("debouncing:<key>"), "zset", "tasks of a debounce key that can still run"),
     kind(
       prefixed("keyed:<kind>:<key>"),
       "zset",

@@ -156,6 +156,15 @@ export function operationKey(operationId: string): string {
   return `\u0001${operationId}`;
 }
 
+/**
+ * The two idempotency keys that can list the ID of a recently removed task: that of its group, and its own if the
+ * group was full. See removal.lua.
+ */
+export function resendKeys(id: string): [string, string] {
+  const group = `\u0002${id.slice(0, 9)}`;
+  return [group, group + id];
+}
+
 /** The expiry time stored for a variable that never expires. */
 export const NEVER_EXPIRES_MS = Number.MAX_SAFE_INTEGER;
 

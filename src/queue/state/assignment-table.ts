@@ -123,6 +123,7 @@ export class AssignmentTable {
         case "pauseSchedule":
         case "syncSchedules":
         case "resolveOccurrences":
+        case "releaseHolds":
         case "drainNode":
         case "configureQueue":
         case "declareTypes":

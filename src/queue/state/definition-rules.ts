@@ -47,7 +47,7 @@ type KeyOwner = Pick<TaskDefinition, "keyScope" | "queue" | "type">;
 
 /**
  * A unique or idempotency key as it is stored. Keys, queues and types contain no control characters, and
- * operations and merged submissions use the prefixes 1 and 2.
+ * operations and resends use the prefixes 1 and 2.
  */
 export function scopedKey({ keyScope, queue, type }: KeyOwner, key: string): string {
   if (keyScope === undefined || key === "") return key;
@@ -60,6 +60,11 @@ export function uniqueKeyOf(task: TaskDefinition): string {
 
 export function idempotencyKeyOf(task: TaskDefinition): string {
   return scopedKey(task, task.idempotencyKey);
+}
+
+/** The submission that only makes its idempotency key refer to the task that its unique key has matched. */
+export function keyRecordOf(task: TaskDefinition, matchedId: string): TaskDefinition {
+  return { ...task, matchedId, data: "", metadata: {}, after: [], deadlineMs: 0 };
 }
 
 /**

@@ -50,6 +50,10 @@ export const ERROR_DETAILS_SINCE = 4;
 export const FALLBACK_SINCE = 4;
 /** From this version on, the log records that an external worker has announced its shutdown. */
 export const SHUTDOWNS_SINCE = 4;
+/** From this version on, each entry names its version, and Redis applies that version's rules. See state.lua. */
+export const VERSIONED_ENTRIES_SINCE = 5;
+/** From this version on, the keys of aborted handlers stay held across leader changes, and include debounce keys. */
+export const REPLICATED_HOLDS_SINCE = 5;
 export { BULK_SINCE } from "../../contract/input/bulk-actions.js";
 export { TASK_CONTROL_SINCE } from "../../contract/input/mesh-versions.js";
 export { KEYS_SINCE } from "../../contract/input/concurrency-keys.js";

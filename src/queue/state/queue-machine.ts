@@ -1,6 +1,7 @@
 // The queue's Raft state machine. Every node applies committed entries here in order, and listeners are
 // notified of the changes.
 import type { Command, CommandBatch, OperateCommand } from "../../gen/mesh/v1/command.js";
+import { AbortedAttempts } from "./aborted-attempts.js";
 import { AssignmentTable } from "./assignment-table.js";
 import type { QueueChange } from "../../contract/worker-protocol.js";
 import { QueueTable } from "./queue-table.js";
@@ -70,6 +71,7 @@ export class QueueMachine implements StateMachine {
   readonly schedules = new ScheduleTable();
   readonly drains = new DrainTable();
   readonly queues = new QueueTable();
+  readonly aborted = new AbortedAttempts(this.queues);
   readonly types = new TypeTable();
   readonly version = new MeshVersion();
   readonly operations = new OperationTable();
@@ -242,6 +244,7 @@ export class QueueMachine implements StateMachine {
       this.operations.recordResponse(operationId, buildResponse());
     }
     const changes = this.table.apply(index, batch, this.version.active);
+    this.aborted.apply(index, batch, changes, this.version.active);
     this.suspensions.apply(batch, changes, this.version.active);
     return changes;
   }

@@ -1,6 +1,7 @@
 // Lists the in-memory tables that snapshots contain. Add every new table here, or it is lost when a node
 // restores from a snapshot.
 import {
+  AbortedRecord,
   DrainedNode,
   KeyRatesRecord,
   NodeStatistics,
@@ -12,6 +13,7 @@ import {
 import { DeclaredType } from "../../gen/mesh/v1/command.js";
 import { QueueRecord } from "../../gen/mesh/v1/queue.js";
 import { ScheduleState } from "../../gen/mesh/v1/schedule.js";
+import type { AbortedAttempt, AbortedAttempts } from "./aborted-attempts.js";
 import type { AssignmentTable } from "./assignment-table.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import type { OperationTable } from "./operation-table.js";
@@ -49,8 +51,7 @@ function tableReader<T>(
   };
 }
 
-/** Every table, with its snapshot encoding. */
-export function replicatedTables(tables: {
+interface Tables {
   readonly table: AssignmentTable;
   readonly schedules: ScheduleTable;
   readonly drains: DrainTable;
@@ -60,8 +61,12 @@ export function replicatedTables(tables: {
   readonly statistics: WorkerStatistics;
   readonly version: MeshVersion;
   readonly suspensions: ResumableSuspensions;
+  readonly aborted: AbortedAttempts;
   readonly lastAtMs: number;
-}): readonly ReplicatedTable[] {
+}
+
+/** Every table, with its snapshot encoding. */
+export function replicatedTables(tables: Tables): readonly ReplicatedTable[] {
   const { table, schedules, drains, queues, types, operations, statistics, version } = tables;
   return [
     {
@@ -124,6 +129,13 @@ export function replicatedTables(tables: {
       read: tableReader(SuspensionRecord, (decoded) => tables.suspensions.restore(decoded)),
     },
     {
+      // Empty before REPLICATED_HOLDS_SINCE.
+      name: "aborted",
+      isSetting: false,
+      records: () => tables.aborted.toSnapshot().map((one) => AbortedRecord.encode(one).finish()),
+      read: tableReader({ decode: decodeAborted }, (decoded) => tables.aborted.restore(decoded)),
+    },
+    {
       name: "operations",
       isSetting: false,
       records: () => operations.toSnapshot().map((one) => OperationRecord.encode(one).finish()),
@@ -149,4 +161,10 @@ function decodeRunningTask(record: Uint8Array): RunningTask {
   const { assignment, ...rest } = RunningRecord.decode(record);
   if (assignment === undefined) throw new Error("a running task has no assignment");
   return { ...rest, assignment };
+}
+
+function decodeAborted(record: Uint8Array): AbortedAttempt {
+  const { running, index, atMs } = AbortedRecord.decode(record);
+  if (running?.assignment === undefined) throw new Error("an aborted attempt has no assignment");
+  return { running: { ...running, assignment: running.assignment }, index, atMs };
 }

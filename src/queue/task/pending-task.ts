@@ -20,6 +20,7 @@ export interface StoredPendingTask {
   readonly timeoutMs: number;
   readonly requires: readonly string[];
   readonly concurrencyKey?: string | undefined;
+  readonly debounceKey?: string | undefined;
   /** Number of node losses that the task may have caused. */
   readonly losses: number;
   /** Number of times that its lease expired while the node stayed alive. */
@@ -70,6 +71,7 @@ export function pendingFromDefinition(task: TaskDefinition, sequence: number): P
     timeoutMs: task.timeoutMs,
     requires: task.requires,
     concurrencyKey: task.concurrencyKey,
+    debounceKey: undefined,
     losses: 0,
     lapses: 0,
     resumed: undefined,
@@ -102,6 +104,7 @@ export function pendingFromRelease(
     timeoutMs: assignment.timeoutMs,
     requires: assignment.requires,
     concurrencyKey: assignment.concurrencyKey,
+    debounceKey: assignment.debounceKey,
     losses: assignment.losses + (reason === AttemptOutcome.LOST ? 1 : 0),
     lapses: assignment.lapses + (reason === AttemptOutcome.LAPSED ? 1 : 0),
     resumed: true,

@@ -19,7 +19,7 @@ export interface RedisSyncState {
 }
 
 export interface WaitReasonsParts {
-  readonly gates: Pick<QueueGates, "usageOf" | "keyUsageOf" | "isOrdered">;
+  readonly gates: Pick<QueueGates, "usageOf" | "keyUsageOf" | "isOrdered" | "isDebounceHeld">;
   readonly workers: { statuses(policy: SharePolicy): readonly NodeAvailability[] };
   readonly policy: SharePolicy;
   /** Whether the task is pending in the leader's memory, so that it can be assigned without Redis. */
@@ -54,6 +54,7 @@ type WaitingTask = Pick<
   | "schedule"
   | "history"
   | "concurrencyKey"
+  | "debounce"
   | "suspension"
   | "children"
 >;
@@ -72,6 +73,7 @@ export class WaitReasons {
     const reasons = [
       ...this.#queueReasons(task.queue),
       ...this.#keyReasons(task, context),
+      ...this.#debounceReasons(task),
       ...nodeReasons(this.#parts.workers.statuses(this.#parts.policy), task),
       ...this.#redisReasons(task.id, context),
     ];
@@ -115,6 +117,16 @@ export class WaitReasons {
       reasons.push(reason("queue_rate", message, { atMs: nextStartMs }));
     }
     return reasons;
+  }
+
+  #debounceReasons({ queue, type, debounce }: WaitingTask): Reason[] {
+    if (
+      debounce === undefined ||
+      !this.#parts.gates.isDebounceHeld({ queue, type, debounceKey: debounce.key })
+    )
+      return [];
+    const message = `a cancelled handler of its debounce key ${debounce.key} has not returned`;
+    return [reason("key_concurrency", message, { count: 1, limit: 1 })];
   }
 
   #keyReasons(

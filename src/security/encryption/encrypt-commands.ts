@@ -26,8 +26,15 @@ import {
 import type { Keyring } from "./keyring.js";
 import { payloadText } from "../../wire/payload.js";
 
-export function encryptBatch({ atMs, commands }: CommandBatch, keyring: Keyring): CommandBatch {
-  return { atMs, commands: commands.map(({ kind }) => ({ kind: encryptCommand(kind, keyring) })) };
+export function encryptBatch(
+  { atMs, commands, version }: CommandBatch,
+  keyring: Keyring,
+): CommandBatch {
+  return {
+    atMs,
+    commands: commands.map(({ kind }) => ({ kind: encryptCommand(kind, keyring) })),
+    version,
+  };
 }
 
 function encryptCommand(kind: Command["kind"], keyring: Keyring): Command["kind"] {
@@ -91,6 +98,7 @@ function encryptCommand(kind: Command["kind"], keyring: Keyring): Command["kind"
     case "expire":
     case "overdue":
     case "settle":
+    case "releaseHolds":
     case "drainNode":
     case "deleteSchedule":
     case "fireSchedule":

@@ -202,7 +202,7 @@ describe("a submission that is sent twice", () => {
     redis.ids.add(A);
     redis.keys.set("k", A);
 
-    expect(await submit([submission({ id: A })], true)).toEqual(["rejected gone"]);
+    expect(await submit([submission({ id: A })], true)).toEqual([`known ${A}`]);
     expect(await submit([submission({ id: B, idempotencyKey: "k" })])).toEqual(["rejected gone"]);
     expect(proposed).toEqual([]);
   });

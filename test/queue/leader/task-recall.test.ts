@@ -3,6 +3,7 @@ import { ulid } from "ulid";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { KEY_HOLD_MS, MAX_PERMIT_MS, PERMIT_MS } from "../../../src/contract/worker-protocol.js";
 import type { SubmitTaskRequest } from "../../../src/gen/mesh/v1/task_service.js";
+import { AbortedAttempts } from "../../../src/queue/state/aborted-attempts.js";
 import { submission, turns } from "../../support/queue-fixtures.js";
 import { SimulatedLeader } from "../../support/simulated-leader.js";
 
@@ -111,6 +112,19 @@ describe.each(["cancel", "deadline"])("after a %s, an ordered key", (cause) => {
     holds.handleConfirmation("n1", recall.index, []);
     await advance(0);
     expect(isRunning(next)).toBe(true);
+  });
+
+  test("stays held under a new leader, which logs its release", async () => {
+    simulation.aborted = new AbortedAttempts(simulation.queues);
+    const [, next] = await endFirstAttempt();
+    await simulation.changeLeader(0);
+    await advance(500);
+    expect(isRunning(next)).toBe(false);
+
+    simulation.leader.holds.handleConfirmation("n1", simulation.leader.recall.index, []);
+    await advance(0);
+    expect(isRunning(next)).toBe(true);
+    expect(simulation.aborted.toSnapshot()).toEqual([]);
   });
 
   test("is released at the time limit if the handler never returns", async () => {

@@ -24,6 +24,8 @@ export class AppliedLog {
   readonly applier: RedisApplier;
   readonly reader: TaskReader;
   readonly entries: CommittedEntry[] = [];
+  /** The mesh version that further entries name. */
+  version: number | undefined;
 
   constructor(redis: Redis, mesh: string) {
     this.keys = new RedisKeys(mesh);
@@ -42,15 +44,20 @@ export class AppliedLog {
    */
   async append(kinds: CommandKind | readonly CommandKind[], atMs = AT_MS): Promise<ApplyOutcome> {
     const list = Array.isArray(kinds) ? (kinds as readonly CommandKind[]) : [kinds as CommandKind];
-    const built = entry(this.lastIndex + 1, list, atMs);
+    const built = entry(this.lastIndex + 1, list, atMs, this.version);
     this.entries.push(built);
     const [outcome] = await this.applier.apply([built]);
     return outcome ?? emptyOutcome(built.index);
   }
 }
 
-export function entry(index: number, kinds: readonly CommandKind[], atMs = AT_MS): CommittedEntry {
-  return { index, term: 1, batch: { atMs, commands: kinds.map((kind) => ({ kind })) } };
+export function entry(
+  index: number,
+  kinds: readonly CommandKind[],
+  atMs = AT_MS,
+  version?: number,
+): CommittedEntry {
+  return { index, term: 1, batch: { atMs, commands: kinds.map((kind) => ({ kind })), version } };
 }
 
 export function emptyOutcome(index: number): ApplyOutcome {

@@ -10,6 +10,7 @@ import {
   completed,
   dead,
   definition,
+  drop,
   expire,
   failed,
   finish,
@@ -62,6 +63,21 @@ describe("debounce", () => {
     expect(promoted).toMatchObject([{ id: "a", mutable: true }]);
     expect(await task("a")).toMatchObject({ data: "2", status: PENDING });
   });
+
+  it.each([
+    [undefined, PENDING],
+    [5, DEAD],
+  ])(
+    "at version %s, a retry of data older than a removed task's gives status %i",
+    async (version, status) => {
+      log.version = version;
+      await submitDebounced("a", "1", 0);
+      await log.append(finish(dead("a", await start("a", 100))));
+      await submitDebounced("b", "2", 100);
+      await log.append([finish(dead("b", await start("b", 200))), drop("b"), retry("a")]);
+      expect(await task("a")).toMatchObject({ status });
+    },
+  );
 
   it("keeps other queues and types separate", async () => {
     await submitDebounced("a", "1", 0);
@@ -162,4 +178,22 @@ it("a task with its own retention is removed by that limit, once clients have ha
 
   await log.append(expire(10, { ...rule, ownAge: true, changedThrough: 2 }));
   expect(await task("own")).toBeUndefined();
+});
+
+describe.each([undefined, 5])("an entry of version %s", (version) => {
+  it("keeps the delay of a retried task from version 5 on", async () => {
+    log.version = version;
+    await log.append([submit(definition("a", { runAtMs: AT_MS + 500 })), cancel("a"), retry("a")]);
+    expect(await task("a")).toMatchObject(
+      version ? { status: SCHEDULED, runAtMs: AT_MS + 500 } : { status: PENDING },
+    );
+  });
+
+  it("records the idempotency key of a unique key's duplicate from version 5 on", async () => {
+    log.version = version;
+    await log.append(
+      submit(...["a", "b"].map((id) => definition(id, { uniqueKey: "u", idempotencyKey: id }))),
+    );
+    expect((await log.reader.idempotent(["b"], AT_MS)).get("b")).toBe(version && "a");
+  });
 });

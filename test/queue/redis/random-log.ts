@@ -281,10 +281,14 @@ export const randomLog = logOf(
     { weight: 3, arbitrary: editRecipe },
     { weight: 1, arbitrary: overrideRecipe },
   ),
+  4,
 );
 
-/** Generates whole logs from index 1. Some entries have no commands. */
-function logOf(command: fc.Arbitrary<Recipe>): fc.Arbitrary<readonly CommittedEntry[]> {
+/** Generates whole logs from index 1. Some entries have no commands. Those from `upgradeIndex` on have version 5. */
+function logOf(
+  command: fc.Arbitrary<Recipe>,
+  upgradeIndex = Infinity,
+): fc.Arbitrary<readonly CommittedEntry[]> {
   return fc
     .array(fc.record({ stepMs, recipes: fc.array(command, { maxLength: 3 }) }), {
       minLength: 5,
@@ -305,7 +309,7 @@ function logOf(command: fc.Arbitrary<Recipe>): fc.Arbitrary<readonly CommittedEn
         );
         return kinds.length === 0
           ? { index, term: 1, batch: undefined }
-          : entry(index, kinds, atMs);
+          : entry(index, kinds, atMs, index >= upgradeIndex ? 5 : undefined);
       });
     });
 }

@@ -2,6 +2,7 @@
 import type { Redis } from "ioredis";
 import { describe, expect, it } from "vitest";
 import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
+import { resendKeys } from "../../../src/queue/redis/keys.js";
 import {
   type AppliedLog,
   assign,
@@ -36,6 +37,23 @@ const rule = (status: TaskStatus, endedBeforeMs: number, maxCount = 1_000) => ({
   status,
   endedBeforeMs,
   maxCount,
+});
+
+it("the IDs of removed tasks share a key until it is full, and last two minutes", async () => {
+  log.version = 5;
+  const ids = Array.from({ length: 702 }, (_, n) => String(n).padStart(26, "0"));
+  await log.append([submit(...ids), cancel(...ids)]);
+  for (const limit of [350, 350, 2])
+    await log.append(expire(limit, rule(TaskStatus.CANCELLED, 0, 0)));
+  const listsAt = async (atMs: number) => [
+    ...(await log.reader.idempotent([...new Set(ids.flatMap(resendKeys))], atMs)).values(),
+  ];
+
+  expect(await listsAt(AT_MS + 119_999)).toEqual([
+    `${ids.slice(0, 700).join(" ")} `,
+    ...ids.slice(700),
+  ]);
+  expect(await listsAt(AT_MS + 120_000)).toEqual([]);
 });
 
 describe("drop", () => {

@@ -211,6 +211,25 @@ describe("the queue's state machine", () => {
   });
 });
 
+test.each([
+  [4, 0],
+  [5, 1],
+])("at version %i, a snapshot has %i aborted attempts", async (version, count) => {
+  const [source, target] = [new QueueMachine(), new QueueMachine()];
+  const assignments = [runningTask("a", 0, { debounceKey: "k" }).assignment];
+  source.apply([
+    entry(1, NOW_MS, { $case: "activateVersion", value: { version } }),
+    entry(2, NOW_MS, { $case: "assign", value: { nodeId: "n1", assignments } }),
+    entry(3, NOW_MS, { $case: "cancel", value: { taskIds: ["a"] } }),
+  ]);
+  await target.restore(snapshotMeta(3), snapshotOf(source.tableImage(), 3));
+  expect(target.aborted.toSnapshot()).toHaveLength(count);
+  expect(target.aborted.toSnapshot()).toEqual(source.aborted.toSnapshot());
+
+  target.apply([entry(4, NOW_MS + 30_000, submit("b"))]);
+  expect(target.aborted.toSnapshot()).toEqual([]);
+});
+
 function snapshotMeta(index: number): SnapshotMeta {
   const membership = { voters: [], outgoing: [], learners: [], learnersNext: [] };
   return { index: logIndex(index), term: term(2), membership, sizeBytes: 0, checksum: 0 };

@@ -2,11 +2,14 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
+import { ulid } from "ulid";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { type Client, connect } from "../../../src/sdk/client/index.js";
 import { createWorker, type Worker } from "../../../src/sdk/worker/index.js";
 import { updateKeyFile, newKey } from "../../../src/security/encryption/key-file.js";
 import { COMPACTING } from "../../support/compacting.js";
+import { callMesh } from "../../support/mesh-calls.js";
+import { submission } from "../../support/queue-fixtures.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 
 const HOUR_MS = 3_600_000;
@@ -43,6 +46,19 @@ beforeAll(async () => {
           await ctx.submit("failing", Number(data) - 1, { queue: "family", maxAttempts: 1 });
         await ctx.waitForChildren();
         throw new Error("failed");
+      },
+      slowStep: ({ data }, ctx) =>
+        ctx
+          .step("write", () => new Promise<void>((resolve) => gates.set(data, resolve)), {
+            timeoutMs: 1,
+          })
+          .catch(() => void gates.set(`${String(data)} timed out`, () => undefined)),
+      racing: async ({ data }, ctx) => {
+        await Promise.race([
+          ctx.waitForEvent("go"),
+          new Promise<void>((resolve) => gates.set(data, resolve)),
+        ]);
+        return data;
       },
       asleep: (_, ctx) => ctx.waitForEvent("go"),
       index: ({ data }) => {
@@ -89,6 +105,39 @@ describe("debounce", { timeout: 90_000 }, () => {
     expect(await client.get(followUp.id)).toMatchObject({ status: "scheduled" });
     finishFirst();
     (await waitForStart("next"))();
+  });
+
+  test("holds the follow-up until a cancelled handler returns, even under a new leader", async () => {
+    const options = { debounce: { key: "cancelled", delayMs: 0 } };
+    const first = await client.submit("gated", "cancelled", options);
+    const finishFirst = await waitForStart("cancelled");
+    const followUp = await client.submit("gated", "after cancel", options);
+    const expectHeld = async (bystander: string): Promise<void> => {
+      await client.submit("gated", bystander, { debounce: { key: bystander, delayMs: 0 } });
+      (await waitForStart(bystander))();
+      expect(await client.get(followUp.id)).toMatchObject({ fence: null });
+    };
+
+    await client.cancel(first.id);
+    await expectHeld("same leader");
+    const leader = await mesh.leader();
+    await mesh.http.expectOk("POST", "/cluster/transfer", {});
+    await vi.waitUntil(async () => (await mesh.leader()) !== leader);
+    await expectHeld("new leader");
+    finishFirst();
+    (await waitForStart("after cancel"))();
+  });
+
+  test("rejects an edit of the data that a follow-up would overwrite", async () => {
+    const options = { debounce: { key: "edited", delayMs: 0 } };
+    const { id } = await client.submit("asleep", 1, options);
+    await expect.poll(() => client.get(id)).toMatchObject({ status: "scheduled" });
+    await client.submit("asleep", 2, options);
+
+    await expect(client.edit(id, { data: 3 })).rejects.toMatchObject({
+      code: "not_editable",
+      field: "data",
+    });
   });
 
   test("does not retry old data after newer data has completed", async () => {
@@ -138,7 +187,66 @@ describe("debounce", { timeout: 90_000 }, () => {
   });
 });
 
+test("a suspended run that wakes after an edit gets the new data", async () => {
+  const task = await client.submit("racing", "before edit");
+  await expect.poll(() => client.get(task.id)).toMatchObject({ status: "scheduled" });
+  await client.edit(task.id, { data: "after edit" });
+  (await waitForStart("before edit"))();
+  await waitForStart("after edit");
+  await client.sendEvent(task.id, "go");
+
+  expect(await task.result()).toBe("after edit");
+});
+
+test.each([
+  ["no key", {}],
+  ["a unique key", { uniqueKey: "resent" }],
+  ["an idempotency key", { idempotencyKey: "resent" }],
+  ["a debounce key", { debounce: { key: "resent", delayMs: 0 } }],
+])("a resend with %s succeeds without recreating its deleted task", async (_, keys) => {
+  const id = ulid();
+  const items = [submission({ id, type: "echo", ...keys })];
+  await callMesh(mesh, "submitTasks", { items, resend: false });
+  await client.wait(id);
+  await client.delete(id);
+
+  const { results } = await callMesh(mesh, "submitTasks", { items, resend: true });
+
+  expect(results[0]?.outcome?.value).toMatchObject({ created: false, task: { id } });
+  await expect(client.get(id)).rejects.toMatchObject({ code: "not_found" });
+});
+
 describe("keys", { timeout: 60_000 }, () => {
+  test("stay held by a step that has timed out", async () => {
+    await mesh.http.expectOk("PUT", "/queues/slowStep", { perKey: { ordered: true } });
+    const options = { queue: "slowStep", concurrencyKey: "k" };
+    const first = await client.submit("slowStep", "step", options);
+    const next = await client.submit("echo", 1, options);
+    await waitForStart("step timed out");
+    await (await client.submit("echo", 1)).result();
+
+    expect(await client.get(first.id)).toMatchObject({ status: "running" });
+    (await waitForStart("step"))();
+    await next.result();
+  });
+
+  test.each([false, true])(
+    "record the idempotency key of a duplicate (atomic: %s)",
+    async (atomic) => {
+      const uniqueKey = `holder ${atomic}`;
+      const options = { uniqueKey, idempotencyKey: uniqueKey };
+      const { id } = await client.submit("echo", 1, { uniqueKey, delayMs: HOUR_MS });
+      await callMesh(mesh, "submitTasks", {
+        items: [submission({ type: "echo", ...options })],
+        resend: false,
+        atomic,
+      });
+      await client.cancel(id);
+
+      expect(await client.submit("echo", 1, options)).toMatchObject({ id, created: false });
+    },
+  );
+
   test("find a task even after it has finished, and select it for cancellation", async () => {
     const done = await client.submit("echo", 1, {
       uniqueKey: "order 1",

@@ -77,6 +77,7 @@ export function estimateTaskCount(batch: CommandBatch | undefined): number {
       case "pauseSchedule":
       case "syncSchedules":
       case "resolveOccurrences":
+      case "releaseHolds":
       case "drainNode":
       case "configureQueue":
       case "declareTypes":
@@ -98,6 +99,7 @@ export function changesRedis({ kind }: Command): boolean {
     case "pauseSchedule":
     case "syncSchedules":
     case "resolveOccurrences":
+    case "releaseHolds":
     case "drainNode":
     case "configureQueue":
     case "declareTypes":

@@ -103,7 +103,7 @@ export function encodeEntries(entries: readonly CommittedEntry[]): EncodedEntrie
 function writeEntry(writer: EntryWriter, index: number, batch: CommandBatch): void {
   const commands = batch.commands.filter(changesRedis);
   const count = commands.length + commands.filter(hasSuspension).length;
-  writer.array(3).number(index).number(batch.atMs).array(count);
+  writer.array(4).number(index).number(batch.atMs).array(count);
   // Sequences continue across all submissions in the entry. See taskSequence.
   let sequence = index * MAX_TASKS_PER_ENTRY;
   for (const command of commands) {
@@ -112,6 +112,7 @@ function writeEntry(writer: EntryWriter, index: number, batch: CommandBatch): vo
     else writeCommand(writer, command, sequence, batch.atMs);
     if (command.kind?.$case === "submit") sequence += command.kind.value.tasks.length;
   }
+  writer.number(batch.version ?? 0);
 }
 
 function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs: number): void {
@@ -185,6 +186,7 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
     case "pauseSchedule":
     case "syncSchedules":
     case "resolveOccurrences":
+    case "releaseHolds":
     case "drainNode":
     case "configureQueue":
     case "declareTypes":
@@ -383,9 +385,11 @@ function writeSubmitItem(writer: EntryWriter, task: TaskDefinition, sequence: nu
     .text(String(sequence))
     .number(task.runAtMs)
     .text(idempotencyKeyOf(task))
-    .message(TaskDefinition, stored)
-    .number(isStoredSeparately ? writer.payloads.push(task.data) : 0)
-    .string(encodeOptions(task));
+    .message(TaskDefinition, stored);
+  if (task.matchedId === undefined)
+    writer.number(isStoredSeparately ? writer.payloads.push(task.data) : 0);
+  else writer.text(task.matchedId);
+  writer.string(encodeOptions(task));
 }
 
 function writeFinishItem(writer: PackedWriter, item: Finish): void {

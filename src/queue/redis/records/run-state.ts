@@ -203,6 +203,8 @@ export interface TaskOptions {
   readonly waitsFor: readonly string[];
   /** Whether other tasks wait for this one. If it has finished, they have not all been updated yet. */
   readonly isAwaited?: boolean;
+  /** Whether its debounce key has had a newer task. Never set for a task from before mesh version 5. */
+  readonly isOutdated?: boolean;
   /** Undefined if the task has no children. */
   readonly children?: ChildCounts | undefined;
   /**
@@ -244,6 +246,8 @@ const FAMILY = {
 };
 /** Positions in the TREE array of options.lua. */
 const TREE = { owned: 3, shared: 4, branches: 5, omission: 7 };
+/** A DATA_AGE of options.lua. */
+const OUTDATED_DATA = 2;
 /** Omission reasons, indexed by the stored OMISSION value. */
 const OMISSIONS = [undefined, "out-of-scope", "too-many"] as const;
 
@@ -345,6 +349,7 @@ export function decodeOptions(bytes: Buffer): TaskOptions {
     deadlineAtMs: asNumber(fields[0]),
     waitsFor: asArray(fields[4]).map(asText),
     isAwaited: fields[3] === 1,
+    isOutdated: Array.isArray(fields[6]) && fields[6][2] === OUTDATED_DATA,
     children: childCountsOf(family),
     descendants: descendantCountsOf(family),
     omission: OMISSIONS[asNumber(asArray(family[FAMILY.tree] ?? [])[TREE.omission] ?? 0)],

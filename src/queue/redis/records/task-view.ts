@@ -57,6 +57,7 @@ export function pendingTask(state: RunState): StoredPendingTask {
     timeoutMs: definition.timeoutMs,
     requires: definition.requires,
     concurrencyKey: definition.concurrencyKey,
+    debounceKey: definition.debounce?.key,
     losses: state.losses,
     lapses: state.lapses,
     resumed: state.history.length > 0 || undefined,

@@ -3,7 +3,7 @@
 -- split into calls.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  index before the first entry   ARGV[2] index of the last entry   ARGV[3] its term
--- ARGV[4]  entries in MessagePack: {index, at_ms, {command, …}}; a command: {kind, …}
+-- ARGV[4]  entries in MessagePack: {index, at_ms, {command, …}, mesh version or 0}; a command: {kind, …}
 -- ARGV[5]  limits of the event stream: "<records> <bytes>"   ARGV[6] identity of the mesh, "-" for none
 -- ARGV[7…] large payloads, which submit commands refer to by position
 -- Returns  outcomes in MessagePack, or "" if there are none;

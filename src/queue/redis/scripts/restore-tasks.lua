@@ -8,7 +8,7 @@ local interrupted = advance_restore()
 if interrupted then return interrupted end
 local function restore_task(id, data, state)
   -- Remove the old copy, whose sequence and queue may differ.
-  if tasks[id] then remove_tasks({ id }, true) end
+  if tasks[id] then remove_tasks({ id }) end
   if #state[RESULT] > 1 and string.sub(state[RESULT], 1, 1) == STORED_SEPARATELY then
     redis.call("SET", RESULT_OF .. id, string.sub(state[RESULT], 2))
     state[RESULT] = STORED_SEPARATELY

@@ -70,9 +70,11 @@ local function rejoin_family(entry, id, state)
   if family[UNFINISHED_DEPENDENTS] > 0 then mark_awaited(entry, id) end
 end
 
--- Makes a finished task pending, with no attempts and no deadline. Returns false if another task has its key.
+-- Makes a finished task pending, with no attempts and no deadline. Returns false if another task has its key, or
+-- had newer data for it.
 function revive(entry, id, state)
-  if key_holder(state) then return false end
+  local debounce = shared_options[state[OPTIONS]][DEBOUNCE]
+  if key_holder(state) or (debounce and debounce[DATA_AGE] == OUTDATED_DATA) then return false end
   if state[STATUS] == COMPLETED and dump then save_data_image(id, state, true) end
   if state[RESULT] == STORED_SEPARATELY then redis.call("DEL", RESULT_OF .. id) end
   if state[OPTIONS] ~= "" then reset_options(id, state) end
@@ -135,8 +137,8 @@ local function retry(entry, command)
     previous_status[i] = state and state[STATUS] or 0
     local is_retryable = previous_status[i] == DEAD or (previous_status[i] == CANCELLED and not only_dead)
     local run_at = is_retryable and state[RUN_AT]
-    local keeps_delay = is_retryable and (keeps_delays or i > #command[2]) and run_at > entry[2]
-      and state[HISTORY] == "" and family_of(state, true)[BY_ANCESTOR] == 1
+    local keeps_delay = is_retryable and run_at > entry[2] and state[HISTORY] == ""
+      and (entry[ENTRY_VERSION] >= 5 or ((keeps_delays or i > #command[2]) and family_of(state, true)[BY_ANCESTOR] == 1))
     if is_retryable and revive(entry, id, state) then
       if keeps_delay then
         state[STATUS], state[RUN_AT] = SCHEDULED, run_at
@@ -182,7 +184,7 @@ local function drop(entry, command)
       removed[#removed + 1] = id
     end
   end
-  if #removed > 0 then remove_tasks(removed) end
+  if #removed > 0 then remove_tasks(removed, entry) end
   return removed
 end
 

@@ -5,8 +5,6 @@
 --- @include "flush.lua"
 --- @include "kept-keys.lua"
 local DATA_TAG, PRIORITY_TAG, EDITED_TAG = 26, 40, 392 -- protobuf tags of TaskDefinition
--- A merged submission has no task of its own, so its ID is kept for as long as clients resend it.
-local MERGED_PREFIX, MERGED_RETENTION_MS = "\2", 120000
 local WAKE_EVENT = "^taskmesh:wake:"
 
 local edits = {}
@@ -102,13 +100,16 @@ setmetatable(edits, { __index = function(_, name)
     local state = tasks[id]
     if not state or state[STATUS] == RUNNING or is_finished(state) then return false end
     if run_at >= 0 and state.suspension and has_waits(state.suspension) then return false end
+    -- A follow-up would run last, with older data.
+    local debounce = has_data and entry[ENTRY_VERSION] >= 5 and options_of(state)[DEBOUNCE]
+    if debounce and edits.newest_of(debounce[1]) ~= id then return false end
     edits.redefine(entry, id, source, has_data, position, priority)
     if run_at >= 0 then reschedule(entry, id, run_at) end
     report(entry, OUTCOME.PROMOTED, id)
     return true
   end
 
-  -- The newest unfinished task of a debounce key. The set may still list tasks that this batch finished.
+  -- The newest unfinished task of a debounce key. The set also lists some finished tasks.
   function edits.newest_of(key)
     local ids = redis.call("ZRANGE", DEBOUNCING .. key, 0, -1)
     load(ids)
@@ -118,17 +119,33 @@ setmetatable(edits, { __index = function(_, name)
     end
   end
 
+  -- Marks the data of the key's tasks as outdated, which prevents their retry after the newer task is removed too.
+  local function supersede(entry, key)
+    for _, id in ipairs(redis.call("ZRANGE", DEBOUNCING .. key, 0, -1)) do
+      local options = tasks[id] and tasks[id][STATUS] ~= COMPLETED and options_of(tasks[id])
+      if options and options[DEBOUNCE][DATA_AGE] == NEWEST_DATA then
+        options[DEBOUNCE][DATA_AGE] = OUTDATED_DATA
+        set_options(tasks[id], options)
+        touch(entry, id)
+      end
+    end
+  end
+
   -- Returns the task that a submission is merged into, or else nil and the options of its new task.
   -- A task that has started may have acted on its data, so a new task follows it. A pending task is not
   -- postponed, because the leader may already be assigning it.
   function edits.debounce(entry, options, id, sequence, run_at, definition, position)
     local key, at_ms = options[DEBOUNCE][1], entry[2]
-    local merged_into = task_of_key(MERGED_PREFIX .. id, at_ms)
+    local merged_into = task_of_key(RESEND_PREFIX .. id, at_ms)
     if merged_into then return merged_into end
     local newest = edits.newest_of(key)
     local state = newest and tasks[newest]
     if not state or state[FENCE] ~= 0 then
       options[CANCEL_ON_FAILURE], options[WAITS] = 0, { newest }
+      if entry[ENTRY_VERSION] >= 5 then
+        supersede(entry, key)
+        options[DEBOUNCE][DATA_AGE] = NEWEST_DATA
+      end
       redis.call("ZADD", DEBOUNCING .. key, sequence, id)
       return nil, cmsgpack.pack(options)
     end
@@ -138,7 +155,7 @@ setmetatable(edits, { __index = function(_, name)
       reschedule(entry, newest, latest > 0 and math.min(run_at, latest) or run_at)
       if state[STATUS] == PENDING then report(entry, OUTCOME.PROMOTED, newest) end
     end
-    store_key(MERGED_PREFIX .. id, newest, at_ms, at_ms + MERGED_RETENTION_MS)
+    store_key(RESEND_PREFIX .. id, newest, at_ms, at_ms + RESEND_WINDOW_MS)
     return newest
   end
 

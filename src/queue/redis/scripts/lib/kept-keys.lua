@@ -2,6 +2,9 @@
 -- operation's key to what the operation changed.
 --- @include "working-set.lua"
 --- @include "variable-index.lua"
+-- These keys recognize a resent submission that has no task: it was merged into another, or its task was removed.
+local RESEND_PREFIX, RESEND_WINDOW_MS = "\2", 120000
+
 local function task_of_key(key, at_ms)
   local stored = redis.call("GET", IDEMPOTENT .. key)
   if stored then

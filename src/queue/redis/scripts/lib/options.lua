@@ -33,7 +33,8 @@ local SHARED_WITH = 7 -- IDs of the adopters that count its branch
 local OMISSION = 8 -- absent, or why it could not adopt a child: a value below
 local OUT_OF_SCOPE, TOO_MANY = 1, 2
 -- Since mesh version 4, and absent or false for none:
-local DEBOUNCE = 7 -- {scoped key, the latest time to which it can be postponed or 0}
+local DEBOUNCE = 7 -- {scoped key, the latest time to which it can be postponed or 0, DATA_AGE}
+local DATA_AGE, NEWEST_DATA, OUTDATED_DATA = 3, 1, 2 -- whether its key has had a newer task; since mesh version 5
 local RETENTION = 8 -- {ms if completed, ms otherwise, 1 if its queue counts it}; -1 ms: the mesh's default
 -- With more WAITS than this a task is "wide", and WAITS may include finished tasks. See index_waits.
 local MAX_EXACT_WAITS = 100
@@ -209,7 +210,11 @@ local function index_options(id, state, before)
   -- A task from an earlier release is indexed when it finishes.
   if keyed and (not before or is_finished(state)) then redis.call("ZADD", keyed, state[SEQUENCE], id) end
   if is_finished(state) then
-    if debouncing then redis.call("ZREM", debouncing, id) end
+    if debouncing and state[STATUS] ~= COMPLETED and options[DEBOUNCE][DATA_AGE] == NEWEST_DATA then
+      redis.call("ZADD", debouncing, state[SEQUENCE], id) -- the key's next task must find it
+    elseif debouncing then
+      redis.call("ZREM", debouncing, id)
+    end
     -- A task restored from a snapshot may have dependents that are not settled yet.
     if not before and options[AWAITED] == 1 then
       redis.call("ZADD", SETTLING, state[STATUS] == COMPLETED and 1 or 0, id)

@@ -5,10 +5,12 @@
 -- depends on other tasks is decided only here, so the leader is notified if such a task is pending. A debounced
 -- submission may be merged into another task, see edits.lua.
 -- command: kind, items (id, lane, sequence, run at, idempotency key, definition,
---          position of its data among the payload arguments (0: in the definition), options as in a state),
+--          position of its data among the payload arguments (0: in the definition) or else the ID that the leader
+--          has matched it with, options as in a state),
 --          expiry of the idempotency keys, a transaction's function that completes a new state (optional)
 local function submit(entry, command)
   local at_ms, items, until_ms = entry[2], command[2], command[3]
+  local resolved_ids = {}
   for i = 1, #items, 8 do
     local id, run_at, key, data = items[i], items[i + 3], items[i + 4], items[i + 6]
     local options = items[i + 7]
@@ -17,14 +19,17 @@ local function submit(entry, command)
     local unique = unpacked and unpacked[UNIQUE_KEY] or ""
     local relations = unique ~= "" and unpacked[FAMILY] ~= 0 and unpacked[FAMILY]
     local adopts = relations and relations[PLACEMENT] and relations[PLACEMENT][4]
-    local existing = tasks[id] and id or (key ~= "" and task_of_key(key, at_ms))
+    local repeated = tasks[id] and id or (key ~= "" and task_of_key(key, at_ms))
+    local existing = repeated or (type(data) == "string" and (resolved_ids[data] or data))
       or (adopts and children.adopt(entry, relations[PARENT], id, items[i + 2], unique, relations[PLACEMENT][6]))
       or unique_key_holder(unique)
     if not existing and unpacked and unpacked[DEBOUNCE] then
       existing, options = edits.debounce(entry, unpacked, id, items[i + 2], run_at, items[i + 5], data)
-      if existing and key ~= "" then store_key(key, existing, at_ms, until_ms) end
     end
     if existing then
+      resolved_ids[id] = existing
+      local records_key = key ~= "" and not repeated and (unique == "" or entry[ENTRY_VERSION] >= 5)
+      if records_key then store_key(key, existing, at_ms, until_ms) end
       if not command[4] then report(entry, OUTCOME.DUPLICATES, { id, existing }) end
     else
       local status = run_at <= at_ms and PENDING or SCHEDULED

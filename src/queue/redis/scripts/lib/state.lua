@@ -27,6 +27,9 @@ local function unpack_state(value)
   return state
 end
 
+-- The position of an entry's mesh version. An entry always follows the rules of that version, so a replay of an older
+-- log reaches the same state.
+local ENTRY_VERSION = 4
 -- mesh.v1.TaskStatus
 local SCHEDULED, PENDING, RUNNING, COMPLETED, DEAD, CANCELLED = 1, 2, 3, 4, 6, 7
 -- mesh.v1.AttemptOutcome

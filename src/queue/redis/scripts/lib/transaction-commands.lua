@@ -247,7 +247,7 @@ changes[DELETE] = function(ref, cascades)
   if not id or state[STATUS] == RUNNING then return end
   local ids = {}
   release_task(ids, id, cascades)
-  remove_tasks(ids)
+  remove_tasks(ids, entry)
 end
 
 changes[TRIM] = function(digit, keep, age_ms, limit)
@@ -265,7 +265,7 @@ changes[TRIM] = function(digit, keep, age_ms, limit)
   for i, member in ipairs(selected) do selected[i] = string.sub(member, -TASK_ID_LENGTH) end
   load(selected)
   for _, id in ipairs(selected) do release_task(ids, id, false) end
-  remove_tasks(ids)
+  remove_tasks(ids, entry)
 end
 
 changes[SET] = function(ref, text, kind, link, until_ms, keeps_expiry)

@@ -51,7 +51,7 @@ local function expire(entry, command)
             if rules[i] ~= COMPLETED then release_relatives(entry, id, tasks[id]) end
           end
         end
-        if #removable > 0 then remove_tasks(removable) end
+        if #removable > 0 then remove_tasks(removable, entry) end
         remaining = remaining - #ids
       end
     end

@@ -1,0 +1,71 @@
+// The cancelled and overdue attempts whose handlers may still be running under an ordered or debounce key. Every node
+// keeps the list as it applies the log, so a new leader holds the same keys. See leader/key-holds.ts.
+import { KEY_HOLD_MS, type QueueChange, type RunningTask } from "../../contract/worker-protocol.js";
+import type { Assignment, CommandBatch } from "../../gen/mesh/v1/command.js";
+import { REPLICATED_HOLDS_SINCE } from "./mesh-version.js";
+import type { QueueTable } from "./queue-table.js";
+
+export interface AbortedAttempt {
+  readonly running: RunningTask;
+  /** The index and time of the entry that ended it. */
+  readonly index: number;
+  readonly atMs: number;
+}
+
+type OrderedQueues = Pick<QueueTable, "isOrdered">;
+
+/** The concurrency key of a task in an ordered queue. */
+export function orderedKeyOf(
+  { queue, concurrencyKey }: Assignment,
+  queues: OrderedQueues,
+): string | undefined {
+  return queues.isOrdered(queue) ? concurrencyKey : undefined;
+}
+
+export class AbortedAttempts {
+  readonly #queues: OrderedQueues;
+  /** By task ID, oldest first. None is older than KEY_HOLD_MS. */
+  readonly #attempts = new Map<string, AbortedAttempt>();
+
+  constructor(queues: OrderedQueues) {
+    this.#queues = queues;
+  }
+
+  /** @param changes what the batch did to the assignment table */
+  apply(
+    index: number,
+    { atMs, commands }: CommandBatch,
+    changes: readonly QueueChange[],
+    version: number,
+  ): void {
+    if (version < REPLICATED_HOLDS_SINCE) return;
+    for (const change of changes) {
+      if (change.kind !== "cancelled" && change.kind !== "overdue") continue;
+      const { running, taskId } = change;
+      if (running === undefined) continue;
+      const { assignment } = running;
+      if ((assignment.debounceKey ?? orderedKeyOf(assignment, this.#queues)) === undefined)
+        continue;
+      this.#attempts.delete(taskId);
+      this.#attempts.set(taskId, { running, index, atMs });
+    }
+    if (this.#attempts.size === 0) return;
+    for (const { kind } of commands) {
+      for (const { taskId, fence } of kind?.$case === "releaseHolds" ? kind.value.attempts : [])
+        if (this.#attempts.get(taskId)?.running.fence === fence) this.#attempts.delete(taskId);
+    }
+    for (const [taskId, attempt] of this.#attempts) {
+      if (attempt.atMs + KEY_HOLD_MS > atMs) break;
+      this.#attempts.delete(taskId);
+    }
+  }
+
+  toSnapshot(): AbortedAttempt[] {
+    return [...this.#attempts.values()];
+  }
+
+  restore(attempts: readonly AbortedAttempt[]): void {
+    this.#attempts.clear();
+    for (const one of attempts) this.#attempts.set(one.running.assignment.taskId, one);
+  }
+}
