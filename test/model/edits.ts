@@ -1,6 +1,10 @@
-// Commands that debounce, edit, find and delete tasks, and override their retention.
+// Commands that debounce, edit, find, delete and resend tasks, and override their retention.
 import fc from "fast-check";
+import { decodeTime } from "ulid";
 import { expect } from "vitest";
+import { callMesh } from "../support/mesh-calls.js";
+import { submission } from "../support/queue-fixtures.js";
+import { waitFor } from "../support/wait-for.js";
 import {
   taskChoice,
   command,
@@ -11,8 +15,12 @@ import {
   rarely,
   specOf,
 } from "./command.js";
-import { isFinished, type Spec } from "./reference.js";
+import { isFinished, type Spec, type Task } from "./reference.js";
 import { dataOf, HOUR_MS } from "./world.js";
+import { performAction, pickRunning, submit } from "./writes.js";
+
+/** Safely within the two minutes for which a submission may be resent. */
+const RESEND_MS = 90_000;
 
 const INDEPENDENT = {
   after: [],
@@ -111,9 +119,40 @@ export const EDITS = [
     },
   ),
   command("submitBrief", 1, { draft }, async (world, input) => {
-    const n = world.nextNumber();
-    const spec = { ...specOf(world, { ...input.draft, ...INDEPENDENT }), isBrief: true };
-    world.ids.set(n, (await world.expectOk("submitTask", { body: world.submission(n, spec) })).id);
-    world.model.submit(n, spec);
+    await submit(world, { ...input.draft, after: [], unserved: undefined }, { isBrief: true });
+  }),
+  command("editSuspended", 2, { at: taskChoice }, async (world, { at }) => {
+    const { model, worker } = world;
+    const task = pickRunning(world, at);
+    const run = task && worker.idle.get(task.n)?.run;
+    if (task === undefined || run === undefined || model.successors(task).length > 0) return;
+    const [version, path] = [world.nextNumber(), [world.id(task)]];
+    const name = `edit-${version}`;
+    await performAction(world, task, { kind: "event", name, isRaced: true });
+    await world.expectOk("editTask", { path, body: { data: dataOf(task.n, version) } });
+    Object.assign(task, { version, autopilot: "complete" });
+    worker.interrupt(run);
+    await waitFor(
+      "the run wakes its task",
+      async () => (await world.expectOk("getTask", { path })).status !== "scheduled",
+    );
+    await world.expectOk("sendEvent", { path: [...path, name], body: { version } });
+    model.sendEvent(task, name, { version });
+  }),
+  // The response to an earlier submission was lost. Whatever has happened since, its resend changes nothing.
+  command("resend", 4, { at: taskChoice, any: rarely(3, true) }, async (world, { at, any }) => {
+    const isResendable = (one: Task): boolean =>
+      one.parent === undefined && world.ids.has(one.n) && (any ?? one.isRemoved);
+    const task = pick(world.model.tasksIncludingRemoved().filter(isResendable), at);
+    if (task === undefined || Date.now() - decodeTime(world.id(task)) > RESEND_MS) return;
+    const { queue, uniqueKey = "", debounceKey: key } = task.spec;
+    const item = submission({
+      ...{ id: world.id(task), type: "scripted", data: JSON.stringify(dataOf(task.n)) },
+      ...{ queue, uniqueKey, debounce: key === undefined ? undefined : { key, delayMs: 0 } },
+    });
+    const { results } = await waitFor("the call succeeds", () =>
+      callMesh(world.mesh, "submitTasks", { items: [item], resend: true, brief: true }),
+    );
+    expect(results[0]?.outcome?.value).toMatchObject({ created: false, task: { id: item.id } });
   }),
 ];

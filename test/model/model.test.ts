@@ -11,6 +11,7 @@ import type { Command } from "./command.js";
 import { EDITS } from "./edits.js";
 import { FAULTS, NODES, RECOVERIES } from "./faults.js";
 import { inspectSettings, READS } from "./reads.js";
+import { SCHEDULING } from "./scheduling.js";
 import { ScriptedWorker } from "./scripted-worker.js";
 import { TRANSACTIONS } from "./transactions.js";
 import { World } from "./world.js";
@@ -27,6 +28,7 @@ const ALL_COMMANDS = [
   ...WRITES,
   ...EDITS,
   ...TRANSACTIONS,
+  ...SCHEDULING,
   ...BULK,
   ...READS,
   ...FAULTS,

@@ -28,8 +28,9 @@ export interface Spec {
 
 /** A handler's durable call. A replay repeats all of them. */
 export type Action =
-  | { readonly kind: "step" | "children" | "sleep" }
-  | { readonly kind: "event"; readonly name: string }
+  | { readonly kind: "step" | "sleep" }
+  | { readonly kind: "children"; readonly descendants?: true }
+  | { readonly kind: "event"; readonly name: string; readonly isRaced?: true }
   | { readonly kind: "child"; readonly spec: Spec; readonly n: number };
 
 export interface Task {
@@ -73,6 +74,8 @@ export interface QueueRules {
   paused: boolean;
   concurrency?: number;
   keyConcurrency?: number;
+  /** What remains of the burst of a rate limit that never refills. */
+  startsLeft?: number;
   readonly isOrdered: boolean;
 }
 
@@ -132,7 +135,7 @@ export class Reference {
     return isDelayed || isSuspended || waitsFor.length > 0 ? "scheduled" : "pending";
   }
 
-  childCounts({ children }: Task) {
+  childCounts({ children }: Pick<Task, "children">) {
     const count = (phase: string) => children.filter((n) => this.task(n).phase === phase).length;
     const [completed, dead, cancelled] = ["completed", "dead", "cancelled"].map(count);
     return { total: children.length, completed, dead, cancelled };
@@ -154,7 +157,7 @@ export class Reference {
     if (keyOwner === undefined && after.some(({ isRemoved }) => isRemoved)) return { status: 422 };
     if (parent?.children.includes(keyOwner?.n ?? n) === false)
       parent.children.push(keyOwner?.n ?? n);
-    if (keyOwner !== undefined) return { status: 200, task: keyOwner };
+    if (keyOwner !== undefined) return this.#match(spec, keyOwner);
     const task: Task = {
       ...{ n, spec, parent: parent?.n, children: [], actions: [], outcomes: [], events: new Map() },
       ...{ autopilot: spec.autopilot, phase: "waiting", attempts: 0, error: null },
@@ -167,6 +170,11 @@ export class Reference {
     if (failed !== undefined) this.#cancelDependent(task, failed);
     else if (spec.unserved === "overdue") this.#finish([task], "dead", "DeadlineExceeded");
     return { status: 201, task };
+  }
+
+  #match({ idempotencyKey }: Spec, task: Task): { status: number; task: Task } {
+    if (idempotencyKey !== undefined) this.#state.idempotencyKeys.set(idempotencyKey, task.n);
+    return { status: 200, task };
   }
 
   /**
@@ -190,7 +198,7 @@ export class Reference {
       );
       const { status, task } =
         holder !== undefined && !this.#state.idempotencyKeys.has(spec.idempotencyKey ?? "")
-          ? { status: 200, task: holder }
+          ? this.#match(spec, holder)
           : this.submit(n, { ...spec, after });
       const matchesFailedTask = spec.after
         .flatMap((one) => resolved.get(one) ?? [])
@@ -212,6 +220,14 @@ export class Reference {
   newestDebounced({ debounceKey }: Spec): Task | undefined {
     if (debounceKey === undefined) return undefined;
     return this.tasks((task) => task.spec.debounceKey === debounceKey && !isFinished(task)).at(-1);
+  }
+
+  /** The tasks with newer data for its debounce key, including removed ones. */
+  successors({ n, spec: { debounceKey } }: Task): Task[] {
+    if (debounceKey === undefined) return [];
+    return this.tasksIncludingRemoved().filter(
+      (other) => other.n > n && other.spec.debounceKey === debounceKey,
+    );
   }
 
   /** The task that a debounced submission would be merged into. */
@@ -242,6 +258,7 @@ export class Reference {
     const { version = task.version, priority = task.spec.priority, isDelayed } = changes;
     if (task.isRemoved) return 404;
     if (task.phase !== "waiting" || (task.isSuspended && isDelayed !== undefined)) return 409;
+    if (changes.version !== undefined && !this.successors(task).every(isFinished)) return 409;
     Object.assign(task, {
       version,
       spec: { ...task.spec, priority },
@@ -267,6 +284,7 @@ export class Reference {
     if (paused) return "queue_paused";
     if (unserved !== undefined) return "no_node_with_labels";
     if (running.length >= concurrency) return "queue_concurrency";
+    if (this.#rules(task).startsLeft === 0) return "queue_rate";
     if (this.isBlocked(task)) return "key_order";
     return runningWithKey >= (this.#rules(task).isOrdered ? 1 : keyConcurrency)
       ? "key_concurrency"
@@ -275,6 +293,8 @@ export class Reference {
 
   /** Starts a run, or continues one after a wait that was already satisfied. */
   start(task: Task): void {
+    const rules = this.#rules(task);
+    if (rules.startsLeft !== undefined) rules.startsLeft -= 1;
     Object.assign(task, { phase: "running", attempts: task.attempts + 1, hasRun: true });
   }
 
@@ -298,8 +318,17 @@ export class Reference {
   waitOutcome(task: Task): unknown {
     const action = task.actions[task.outcomes.length];
     if (action?.kind === "event") return task.events.get(action.name);
-    if (action?.kind !== "children" || this.#unfinishedChildren(task).length > 0) return undefined;
-    return this.childCounts(task);
+    if (action?.kind !== "children") return undefined;
+    const awaited = action.descendants
+      ? { children: this.descendants(task).map(({ n }) => n) }
+      : task;
+    return this.#unfinishedChildren(awaited).length > 0 ? undefined : this.childCounts(awaited);
+  }
+
+  /** Whether the task or an ancestor has a wait for all descendants. */
+  isInAwaitedTree({ actions, parent }: Task): boolean {
+    if (actions.some((action) => "descendants" in action)) return true;
+    return parent !== undefined && this.isInAwaitedTree(this.task(parent));
   }
 
   finishRun(task: Task, outcome: RunOutcome): void {
@@ -353,10 +382,7 @@ export class Reference {
 
   isRetryable(task: Task): boolean {
     const keyOwner = this.keyOwner(task.spec.uniqueKey) ?? this.newestDebounced(task.spec);
-    const { debounceKey } = task.spec;
-    const isSuperseded = this.tasks(({ n, phase }) => n > task.n && phase === "completed").some(
-      ({ spec }) => debounceKey !== undefined && spec.debounceKey === debounceKey,
-    );
+    const isSuperseded = this.successors(task).length > 0;
     return !task.isRemoved && hasFailed(task) && keyOwner === undefined && !isSuperseded;
   }
 
@@ -377,11 +403,9 @@ export class Reference {
   retry(tasks: readonly Task[], relatives: readonly Task[] = []): void {
     const retried = [...tasks, ...relatives].filter((task) => {
       if (!this.isRetryable(task)) return false;
-      const keepsDelay =
-        relatives.includes(task) && task.closed?.isCascaded === true && !task.hasRun;
       Object.assign(task, { phase: "waiting", attempts: 0, error: null, isSuspended: false });
       Object.assign(task, { closed: undefined, failedDependency: undefined });
-      task.isDelayed &&= keepsDelay;
+      task.isDelayed &&= !task.hasRun;
       return true;
     });
     for (const task of retried) {
@@ -454,7 +478,7 @@ export class Reference {
     return head;
   }
 
-  #unfinishedChildren({ children }: Task): Task[] {
+  #unfinishedChildren({ children }: Pick<Task, "children">): Task[] {
     return children.map((n) => this.task(n)).filter((child) => !isFinished(child));
   }
 

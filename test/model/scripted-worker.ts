@@ -28,6 +28,17 @@ export interface Script {
   instruction(task: Task, next: Action | { readonly kind: RunOutcome }): object;
 }
 
+/** Holds at every call of a handler, whether its run is new, replayed or continued in memory. */
+function expectNewestData({ n, version, priority }: InstructionRequest, model: Reference): void {
+  const task = model.task(n);
+  expect([version, priority], `the data and priority of ${n}`).toEqual([
+    task.version ?? n,
+    task.spec.priority,
+  ]);
+  const overwritten = model.successors(task).filter(({ hasRun }) => hasRun);
+  expect(overwritten, `${n} ran after newer data of its debounce key`).toEqual([]);
+}
+
 export class ScriptedWorker {
   readonly #nodes: readonly string[];
   #process: ChildProcess | undefined;
@@ -81,6 +92,7 @@ export class ScriptedWorker {
           `a committed step of ${message.n} ran again`,
         ).toBeUndefined();
       } else {
+        expectNewestData(message, script.model);
         if (message.position === 0) this.#onStarted(message, script);
         else this.#onReturned(message, script);
         this.idle.set(message.n, message);
@@ -102,19 +114,17 @@ export class ScriptedWorker {
       this.#process?.send({ run, instruction: script.instruction(task, next) });
   }
 
-  #onStarted(
-    { n, version, priority, id, fence }: InstructionRequest,
-    { model, ids }: Script,
-  ): void {
+  /** Makes a run that is suspended in a raced wait active, so that it wakes its task. */
+  interrupt(run: number): void {
+    this.#process?.send({ run, instruction: { kind: "interrupt" } });
+  }
+
+  #onStarted({ n, id, fence }: InstructionRequest, { model, ids }: Script): void {
     const task = model.task(n);
     expect(id, `the ID of ${n}`).toBe(ids.get(n) ?? id);
     ids.set(n, id);
     expect(this.idle.has(n), `${n} has two live handlers`).toBe(false);
     expect(model.obstacle(task), `${n} started despite an obstacle`).toBeUndefined();
-    expect([version, priority], `the data and priority of ${n}`).toEqual([
-      task.version ?? n,
-      task.spec.priority,
-    ]);
     expect(fence, `the fence of ${n}`).toBeGreaterThan(this.#fences.settled);
     this.#fences.highest = Math.max(this.#fences.highest, fence);
     model.start(task);

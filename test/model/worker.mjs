@@ -39,12 +39,19 @@ async function scripted({ id, data: { n, version }, priority }, ctx) {
         break;
       }
       case "children": {
-        const { total, completed, dead, cancelled } = await ctx.waitForChildren();
+        const { total, completed, dead, cancelled } = await ctx.waitForChildren({
+          descendants: instruction.descendants,
+        });
         previous = { total, completed, dead, cancelled };
         break;
       }
       case "event":
-        previous = await ctx.waitForEvent(instruction.name);
+        previous = await Promise.race([
+          ctx.waitForEvent(instruction.name),
+          // Stands for native I/O that finishes while the task is suspended.
+          ...(instruction.isRaced ? [new Promise((resolve) => waiting.set(run, resolve))] : []),
+        ]);
+        if (previous.kind === "interrupt") await ctx.step("interrupted", () => undefined);
         break;
       case "sleep":
         await ctx.sleep(name, HOUR_MS);

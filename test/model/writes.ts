@@ -25,14 +25,14 @@ interface StoredSchedule {
   readonly pausedByOperator?: boolean;
 }
 
-function pickRunning(world: World, at: number): Task | undefined {
+export function pickRunning(world: World, at: number): Task | undefined {
   return pick(
     world.model.tasks(({ phase }) => phase === "running"),
     at,
   );
 }
 
-async function performAction(world: World, task: Task, action: Action): Promise<void> {
+export async function performAction(world: World, task: Task, action: Action): Promise<void> {
   task.actions.push(action);
   world.worker.instruct(task, world);
   await world.settle();
@@ -45,7 +45,11 @@ function childSpec(world: World, parent: Task, taskDraft: Draft): Spec {
   const spec = specOf(world, { ...taskDraft, queue, idempotencyKey: undefined });
   const keyOwner = world.model.keyOwner(spec.uniqueKey);
   const mayAdopt =
-    queue !== "ordered" && keyOwner !== parent && (keyOwner?.children.length ?? 0) === 0;
+    // The model does not count the descendants of adopted tasks.
+    !world.model.isInAwaitedTree(parent) &&
+    queue !== "ordered" &&
+    keyOwner !== parent &&
+    (keyOwner?.children.length ?? 0) === 0;
   const siblings = world.model.tasks((one) => one.parent === parent.n);
   return {
     ...spec,
@@ -55,8 +59,12 @@ function childSpec(world: World, parent: Task, taskDraft: Draft): Spec {
   };
 }
 
-async function submit(world: World, taskDraft: Draft): Promise<Task | undefined> {
-  const [n, spec] = [world.nextNumber(), specOf(world, taskDraft)];
+export async function submit(
+  world: World,
+  taskDraft: Draft,
+  overrides: Partial<Spec> = {},
+): Promise<Task | undefined> {
+  const [n, spec] = [world.nextNumber(), { ...specOf(world, taskDraft), ...overrides }];
   const { status, body } = await world.call("submitTask", { body: world.submission(n, spec) });
   const expected = world.model.submit(n, spec);
   expect(status, JSON.stringify(body)).toBe(expected.status);
