@@ -9,6 +9,7 @@ import { Verdicts } from "../../../src/queue/leader/verdicts.js";
 import { DefinitionCache } from "../../../src/queue/state/definition-cache.js";
 import { QueueError } from "../../../src/contract/errors.js";
 import { RedisUnavailable } from "../../../src/queue/redis/errors.js";
+import { resendKeys } from "../../../src/queue/redis/keys.js";
 import { FlowController } from "../../../src/queue/leader/flow-controller.js";
 import { Submissions } from "../../../src/queue/leader/submissions.js";
 import { submissionsLeader } from "../../support/submissions-leader.js";
@@ -205,6 +206,15 @@ describe("a submission that is sent twice", () => {
     expect(await submit([submission({ id: A })], true)).toEqual([`known ${A}`]);
     expect(await submit([submission({ id: B, idempotencyKey: "k" })])).toEqual(["rejected gone"]);
     expect(proposed).toEqual([]);
+  });
+
+  test("to a leader with an empty cache is found among the IDs of removed tasks", async () => {
+    const { submit, commit, redis } = createFixture();
+    redis.keys.set(resendKeys(A)[0], `${A} `);
+    const results = submit([submission({ id: A, uniqueKey: "u" }), submission({ id: B })], true);
+    await commit();
+
+    expect(await results).toEqual([`known ${A}`, `created ${B}`]);
   });
 
   test("while it runs is never proposed, even with Redis down and its definition evicted", async () => {
