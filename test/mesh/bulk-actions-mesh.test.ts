@@ -141,6 +141,7 @@ test.each([
   [{ action: "retry", filter: {}, limit: 1_001 }, "limit"],
   [{ action: "retry", ids: [] }, "ids"],
   [{ action: "retry", filter: {}, descendants: true }, "descendants"],
+  [{ action: "cancel", filter: {}, dependents: true }, "dependents"],
   [{ action: "retry", filter: {}, cursor: "x" }, "cursor"],
 ])("%j is rejected and names %s", async (body, field) => {
   const response = await mesh.http.call<ProblemView>("POST", "/tasks/actions", body);

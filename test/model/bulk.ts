@@ -245,6 +245,26 @@ export const BULK = [
     },
   ),
   command(
+    "bulkRetryDependents",
+    2,
+    { choices: fc.array(taskChoice, { minLength: 1, maxLength: 3 }) },
+    async (world, { choices }) => {
+      const { model } = world;
+      const retryable = model.tasks((task) => model.isRetryable(task));
+      const roots = [...new Set(choices.flatMap((at) => pick(retryable, at) ?? []))];
+      const relatives = roots.flatMap((root) => model.cancelledWith(root));
+      const keys = [...new Set([...roots, ...relatives])].flatMap(
+        ({ spec }) => spec.uniqueKey ?? [],
+      );
+      // It is unspecified which of two relatives gets their unique key.
+      if (roots.length === 0 || new Set(keys).size < keys.length) return;
+      const body = { action: "retry", ids: roots.map((task) => world.id(task)), dependents: true };
+      const { count } = await world.expectOk("changeTasks", { body });
+      expect(count).toBe(roots.filter((task) => !relatives.includes(task)).length);
+      model.retry(roots, relatives);
+    },
+  ),
+  command(
     "deadLetters",
     3,
     { drops: fc.boolean(), queue: queueName, limit: pageSize },

@@ -132,14 +132,16 @@ def test_an_asyncio_timeout_cancels_a_step_with_options_immediately() -> None:
 
 
 @pytest.mark.parametrize("retry", ["short backoff", "long backoff", "loop", "attempt"])
+@pytest.mark.parametrize("ordered", [False, True])
 def test_a_retry_waits_for_the_call_that_timed_out(
-    retry: str, monkeypatch: pytest.MonkeyPatch
+    retry: str, ordered: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("taskmesh.run.MAX_DRAIN_SECONDS", 600)
+    monkeypatch.setattr("taskmesh.run.MAX_DRAIN_SECONDS", 0 if ordered else 600)
     is_awaited, events = threading.Event(), list[str]()
     has_overdue_call = Run.has_overdue_call
 
     def observed(run: Run, step: str | None = None) -> bool:
+        run.assigned.ordered = ordered
         if found := has_overdue_call(run, step):
             is_awaited.set()
         return found

@@ -38,7 +38,7 @@ import { z } from "zod";
 import type { TaskPage, SchemaKeys } from "../../contract/resources/responses.js";
 import { TaskRelation } from "../../gen/mesh/v1/task_family.js";
 import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
-import { DESCENDANTS_RULE } from "../../contract/input/bulk-actions.js";
+import { DEPENDENTS_RULE, DESCENDANTS_RULE } from "../../contract/input/bulk-actions.js";
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
 import type { Call, Section } from "./endpoint.js";
@@ -59,6 +59,12 @@ const taskActionBody = z.strictObject({
   descendants: z
     .boolean()
     .describe("With `cancel`: also cancel the unfinished descendants of each task.")
+    .optional(),
+  dependents: z
+    .boolean()
+    .describe(
+      "With `retry`: also retry the dependents and descendants that were cancelled with each task.",
+    )
     .optional(),
   dryRun: z.boolean().describe("Count the matching tasks without changing them.").optional(),
   limit: z.int().min(1).max(SEARCH_LIMITS.ids).optional(),
@@ -329,7 +335,7 @@ export const taskSection = {
 async function changeTasks({ rpc, mesh, request }: Call<"changeTasks">): Promise<object> {
   requireBody(request.body, "a JSON object");
   const parsed = validated(taskActionBody, request.body);
-  const { ids, descendants, limit = 0 } = parsed;
+  const { ids, descendants, dependents, limit = 0 } = parsed;
   const cursor = parsed.cursor ?? "";
   if (ids === undefined && parsed.filter === undefined) {
     const message = "send ids or a filter; {} matches every task";
@@ -337,6 +343,9 @@ async function changeTasks({ rpc, mesh, request }: Call<"changeTasks">): Promise
   }
   if (descendants === true && parsed.action !== "cancel") {
     throw invalidFields([{ field: "descendants", message: DESCENDANTS_RULE }]);
+  }
+  if (dependents === true && parsed.action !== "retry") {
+    throw invalidFields([{ field: "dependents", message: DEPENDENTS_RULE }]);
   }
   const action = actionByName[parsed.action];
   const filter = filterOf(parsed.filter ?? {}, ids);
@@ -348,7 +357,7 @@ async function changeTasks({ rpc, mesh, request }: Call<"changeTasks">): Promise
     });
     return { count, nextCursor: nextCursor || null, searched };
   }
-  const response = await rpc({ action, filter, limit, cursor, descendants });
+  const response = await rpc({ action, filter, limit, cursor, descendants, dependents });
   const { nextCursor } = response;
   return { count: response.ids.length, ids: response.ids, nextCursor: nextCursor || null };
 }

@@ -315,6 +315,7 @@ function openLeader(
     drains: machine.drains,
     types: machine.types,
     suspensions: machine.suspensions,
+    aborted: machine.aborted,
     previousTermEndMs: machine.lastAtMs,
     recoveredIndex: machine.recoveredIndex,
     definitions: machine.definitions,

@@ -1,10 +1,15 @@
 // Retries, cancels or deletes many tasks. The leader resolves the selection into IDs, so the command in the log
 // names each task. Redis skips those whose state has changed by the time it applies the command.
-import { notUpgraded, TASK_CONTROL_SINCE } from "../../contract/input/mesh-versions.js";
+import {
+  notUpgraded,
+  TASK_CONTROL_SINCE,
+  TRANSACTIONS_SINCE,
+} from "../../contract/input/mesh-versions.js";
 import { requireThat } from "../../contract/errors.js";
 import {
   BULK_SINCE,
   bulkNotSupported,
+  DEPENDENTS_RULE,
   DESCENDANTS_RULE,
 } from "../../contract/input/bulk-actions.js";
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
@@ -21,7 +26,7 @@ import type { IdPage } from "../../queue/redis/search/task-list.js";
 import type { RaftNode } from "../../raft/index.js";
 import { type ChangeableTasks, changeableBy, taskFilterOf } from "../reads/task-filter.js";
 import { toApiError } from "../reads/task-reads.js";
-import type { FamilyChanges } from "./family-changes.js";
+import type { FamilyChanges, RetryPlan } from "./family-changes.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
 import type { TaskChanges } from "./task-changes.js";
 
@@ -51,7 +56,7 @@ export class BulkChanges {
    *   rejection
    */
   async change(request: ChangeTasksRequest): Promise<ChangeTasksResponse> {
-    const { action, filter, operation, descendants = false } = request;
+    const { action, filter, operation, descendants = false, dependents = false } = request;
     const { leadership, changes, family, version } = this.#options;
     const { operations, recall } = leadership.requireLeader();
     const changeable = changeableBy(action, taskFilterOf(filter));
@@ -59,6 +64,9 @@ export class BulkChanges {
     requireThat(limit <= SEARCH_LIMITS.ids, "limit", `must be at most ${SEARCH_LIMITS.ids}`);
     requireThat(!descendants || action === TaskAction.CANCEL, "descendants", DESCENDANTS_RULE);
     if (descendants && version() < BULK_SINCE) throw bulkNotSupported("descendants");
+    requireThat(!dependents || action === TaskAction.RETRY, "dependents", DEPENDENTS_RULE);
+    if (dependents && version() < TRANSACTIONS_SINCE)
+      throw notUpgraded("dependents", TRANSACTIONS_SINCE);
     if (action === TaskAction.DELETE) {
       if (version() < TASK_CONTROL_SINCE) throw notUpgraded("action", TASK_CONTROL_SINCE);
       await changes.waitUntilSettled();
@@ -73,12 +81,11 @@ export class BulkChanges {
     const ids = found.filter((id) => !successors.has(id));
     // The next cursor is stored with the operation, so that a repeated call gets the same one.
     const note = Buffer.from(pass ? `${nextCursor} ${ids.length}` : nextCursor);
-    const { known } = await family.withFirstDescendants(
-      descendants ? ids : [],
-      "",
-      request.within?.queues,
-      () => operations.run(operation, commandOf(request, ids, changeable, changes), note),
-    );
+    const propose = (plan?: RetryPlan): ReturnType<typeof operations.run> =>
+      operations.run(operation, commandOf(request, ids, changeable, changes, plan), note);
+    const { known } = await (dependents
+      ? family.retryWithRelatives(ids, request, propose)
+      : family.withFirstDescendants(descendants ? ids : [], "", request.within?.queues, propose));
     const { changed } = await changes.responseTo(known);
     if (action === TaskAction.CANCEL) await recall.awaitCancelled(changed, known.index);
     if (descendants) await family.cancelDescendants(changed, request);
@@ -123,12 +130,15 @@ function commandOf(
   ids: readonly string[],
   { statuses }: ChangeableTasks,
   changes: TaskChanges,
+  plan: RetryPlan | undefined,
 ): NonNullable<Command["kind"]> {
-  const taskIds = [...ids];
+  // A task that was just retried as a relative may already have failed again.
+  const relatives = new Set(plan?.ids);
+  const taskIds = ids.filter((id) => !relatives.has(id));
   const root = descendants === true ? "" : undefined;
   if (action === TaskAction.CANCEL) return { $case: "cancel", value: { taskIds, root } };
   if (action === TaskAction.DROP) return { $case: "drop", value: { taskIds } };
   if (action === TaskAction.DELETE) return { $case: "drop", value: { taskIds, anyFinished: true } };
   const onlyDead = !statuses.includes(TaskStatus.CANCELLED);
-  return changes.retryCommand(taskIds, onlyDead);
+  return changes.retryCommand(taskIds, onlyDead, { descendantsReadAt: plan?.readAt });
 }

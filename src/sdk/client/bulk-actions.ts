@@ -23,19 +23,24 @@ export interface BulkCancelOptions extends BulkOptions {
   readonly descendants?: boolean | undefined;
 }
 
+export interface BulkRetryOptions extends BulkOptions {
+  /** Also retries the dependents and descendants that were cancelled with each task. They are not counted. */
+  readonly dependents?: boolean | undefined;
+}
+
 /** @returns the number of tasks that were changed */
 export async function changeTasks(
   { mesh, calls }: { readonly mesh: MeshCalls; readonly calls: OpenCalls },
   action: TaskAction,
   selection: TaskSelection,
-  options: BulkCancelOptions,
+  options: BulkCancelOptions & BulkRetryOptions,
 ): Promise<number> {
   if (isObject(selection) && Array.isArray(selection.ids) && selection.ids.length === 0) return 0;
   requireSelectors(selection);
-  validateOptions({ dryRun: FLAG, descendants: FLAG, ...CALL_RULES }, options);
+  validateOptions({ dryRun: FLAG, descendants: FLAG, dependents: FLAG, ...CALL_RULES }, options);
   const { ids = [], ...fields } = selection;
   validateOptions({ ids: STRINGS }, { ids });
-  const { dryRun, descendants, ...call } = options;
+  const { dryRun, descendants, dependents, ...call } = options;
   const selected = selectionOf(fields).filter;
   const remainingIds = [...new Set(ids)];
   let total = 0;
@@ -49,7 +54,7 @@ export async function changeTasks(
         if (dryRun === true) return mesh.call("countTasks", request, limits);
         const changed = await mesh.call(
           "changeTasks",
-          { ...request, limit: 0, descendants, operation },
+          { ...request, limit: 0, descendants, dependents, operation },
           limits,
         );
         return { count: changed.ids.length, nextCursor: changed.nextCursor };

@@ -8,6 +8,7 @@ import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
 import {
   type BulkCancelOptions,
   type BulkOptions,
+  type BulkRetryOptions,
   changeTasks,
   type TaskSelection,
 } from "./bulk-actions.js";
@@ -361,7 +362,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   }
 
   /** Retries the dead tasks that match, and cancelled ones if `ids` or `status` selects them. Returns their number. */
-  retryMany(selection: TaskSelection, options: BulkOptions = {}): Promise<number> {
+  retryMany(selection: TaskSelection, options: BulkRetryOptions = {}): Promise<number> {
     return this.#changeMany(TaskAction.RETRY, selection, options);
   }
 

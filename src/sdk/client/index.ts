@@ -25,7 +25,12 @@ export type {
   SubmitManyOptions,
   TaskEdit,
 } from "./client.js";
-export type { BulkCancelOptions, BulkOptions, TaskSelection } from "./bulk-actions.js";
+export type {
+  BulkCancelOptions,
+  BulkOptions,
+  BulkRetryOptions,
+  TaskSelection,
+} from "./bulk-actions.js";
 export type { Difference } from "../../contract/resources/duplicates.js";
 export {
   type ErrorCode,

@@ -328,13 +328,20 @@ class App:
         work = change_tasks(self.connection, "cancel", filters, dry_run, descendants)
         return await self.connection.background.arun(work)
 
-    def retry_many(self, *, dry_run: bool = False, **filters: Unpack[Selection]) -> int:
-        """Retries the dead tasks that match, and cancelled ones that `ids` or `status` select."""
-        work = change_tasks(self.connection, "retry", filters, dry_run)
+    def retry_many(
+        self, *, dry_run: bool = False, dependents: bool = False, **filters: Unpack[Selection]
+    ) -> int:
+        """Retries the dead tasks that match, and cancelled ones that `ids` or `status` select.
+
+        :param dependents: also retry the tasks that were cancelled with them, which are not counted
+        """
+        work = change_tasks(self.connection, "retry", filters, dry_run, dependents=dependents)
         return self.connection.background.run(work)
 
-    async def aretry_many(self, *, dry_run: bool = False, **filters: Unpack[Selection]) -> int:
-        work = change_tasks(self.connection, "retry", filters, dry_run)
+    async def aretry_many(
+        self, *, dry_run: bool = False, dependents: bool = False, **filters: Unpack[Selection]
+    ) -> int:
+        work = change_tasks(self.connection, "retry", filters, dry_run, dependents=dependents)
         return await self.connection.background.arun(work)
 
     def delete_many(self, *, dry_run: bool = False, **filters: Unpack[Selection]) -> int:

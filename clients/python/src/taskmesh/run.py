@@ -27,6 +27,8 @@ RETRY_SECONDS = 0.2
 TIMEOUT_SHARE = 0.9
 #: How long the SDK waits for a step's function that nothing awaits any more.
 MAX_DRAIN_SECONDS = 5.0
+#: An ordered key waits this long at most for a stopped handler or step that has not returned.
+KEY_HOLD_SECONDS = 30.0
 #: How often such functions are checked.
 DRAIN_SECONDS = 0.005
 
@@ -125,8 +127,10 @@ class Run:
 
     def has_steps_to_drain(self, since: float) -> bool:
         """Whether to keep the slot of a handler that ended at this time, by the monotonic clock."""
-        if not (self.open_steps or self.overdue_steps) or self.is_stopped():
+        if not (self.open_steps or self.overdue_steps):
             return False
+        if self.is_stopped():
+            return self.assigned.ordered and self.has_overdue_call()
         # A suspended task would have to repeat a step that it abandoned.
         return self.has_overdue_call() or any(
             self.suspension is not None or time.monotonic() < self.drain_limit(scope, since)
@@ -144,10 +148,14 @@ class Run:
             self.overdue_steps = [
                 one
                 for one in self.overdue_steps
-                if one.is_running()
-                and time.monotonic() < self.time_limit(one.deadline, MAX_DRAIN_SECONDS)
+                if one.is_running() and time.monotonic() < self._overdue_limit(one)
             ]
             return any(step in (None, one.step) for one in self.overdue_steps)
+
+    def _overdue_limit(self, scope: Scope) -> float:
+        if self.assigned.ordered:
+            return scope.deadline + KEY_HOLD_SECONDS
+        return self.time_limit(scope.deadline, MAX_DRAIN_SECONDS)
 
     @property
     def is_working(self) -> bool:

@@ -12,7 +12,7 @@ from .gen.task_selection_pb2 import ChangeTasksRequest, CountTasksRequest, TaskF
 from .gen.task_service_pb2 import ListTasksRequest
 from .handle import Handle
 from .listing import Listing, Page
-from .mesh import REQUIRED_VERSION, TASK_CONTROL_VERSION
+from .mesh import REQUIRED_VERSION, TASK_CONTROL_VERSION, TRANSACTIONS_VERSION
 from .options import KEY, as_sequence, wire_after, wire_text
 from .task_info import Key, Status, TaskInfo
 
@@ -131,6 +131,7 @@ async def change_tasks(
     selection: Mapping[str, Any],
     dry_run: bool,
     descendants: bool = False,
+    dependents: bool = False,
 ) -> int:
     """Returns the number of tasks that were changed. The time limit applies to each page."""
     if selection.get("ids") in ([], ()):
@@ -142,13 +143,15 @@ async def change_tasks(
         if action == "delete" or descendants:
             field = "descendants" if descendants else "delete_many"
             await connection.require_version(field, TASK_CONTROL_VERSION)
+        if dependents:
+            await connection.require_version("dependents", TRANSACTIONS_VERSION)
         name = f"TASK_ACTION_{action.upper()}"
         if dry_run:
             count = CountTasksRequest(action=name, filter=chunk, cursor=cursor)
             counted = await connection.read(lambda node: node.tasks.CountTasks, count)
             return counted.count, counted.next_cursor
         request = ChangeTasksRequest(
-            action=name, filter=chunk, cursor=cursor, descendants=descendants
+            action=name, filter=chunk, cursor=cursor, descendants=descendants, dependents=dependents
         )
         changed = await connection.change(lambda node: node.tasks.ChangeTasks, request)
         return len(changed.ids), changed.next_cursor

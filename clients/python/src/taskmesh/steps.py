@@ -348,7 +348,7 @@ class Steps:
         """Appends the markers that the end of the handler requires."""
         run = self._run
         with run.lock:
-            if error is None:
+            if error is None and not run.assigned.ordered:
                 run.overdue_steps.clear()
             if run.fatal_error is not None:
                 return

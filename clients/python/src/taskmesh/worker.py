@@ -59,6 +59,7 @@ from .pool import ProcessPool
 from .prefetch import MAX_TASKS, MAX_WAITING_BYTES, Permit
 from .presence import Presence
 from .report_window import MAX_RESETS, ReportWindow
+from .run import KEY_HOLD_SECONDS
 from .runners import MAX_CONCURRENCY, LoopRunner, ThreadRunner
 from .slots import Slots
 from .task_info import Duration, seconds_of
@@ -84,8 +85,6 @@ REPORT_BATCH_SECONDS = 0.005
 #: Older nodes keep assigning to a stuck worker, so returning tasks immediately would be a hot loop.
 RETURN_INTERVAL_SECONDS = 2.0
 MAX_STUCK_CHARACTERS = 256
-#: An ordered key waits this long at most for a handler that was stopped and has not returned.
-KEY_HOLD_SECONDS = 30.0
 #: A report waits this long at most for a blocked event loop to cancel its handler.
 ABORT_WAIT_SECONDS = 1.0
 #: The mesh counts hand-backs with exactly this reason, so a task that always stalls becomes dead.
@@ -778,7 +777,7 @@ class Worker:
 
 def may_hold_key(attempt: Attempt) -> bool:
     """Whether it has a key and its handler may be running."""
-    has_key = bool(attempt.assigned.concurrency_key)
+    has_key = bool(attempt.assigned.concurrency_key) or attempt.assigned.ordered
     return has_key and attempt.is_dispatched and attempt.outcome is None
 
 

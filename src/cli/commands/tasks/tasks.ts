@@ -29,6 +29,7 @@ interface TasksOptions extends ClientOptions, TaskFilterOptions {
   readonly limit?: number;
   readonly cursor?: string;
   readonly descendants?: boolean;
+  readonly dependents?: boolean;
   readonly yes?: boolean;
 }
 
@@ -41,12 +42,16 @@ export function tasksCommand(): Command {
     .option("--limit <count>", "tasks to list", integerParser("--limit", 1, 1_000))
     .option("--cursor <cursor>", "continue a previous listing or action")
     .option("--descendants", "with cancel: also cancel the unfinished descendants of each task")
+    .option("--dependents", "with retry: also retry the tasks that were cancelled with each task")
     .option("--yes", "perform the action; otherwise only count the matching tasks")
     .addHelpText("after", "\ndelete removes any finished task, and drop only dead ones.")
     .action((action: (typeof ACTIONS)[number], options: TasksOptions) => {
-      const { ids, limit, oldest, cursor, descendants, yes = false } = options;
+      const { ids, limit, oldest, cursor, descendants, dependents, yes = false } = options;
       if (descendants !== undefined && action !== "cancel") {
         throw new ExitError("--descendants applies only to cancel", exitCode.usage);
+      }
+      if (dependents !== undefined && action !== "retry") {
+        throw new ExitError("--dependents applies only to retry", exitCode.usage);
       }
       if (action === "list") return listTasks(options);
       if (limit !== undefined || oldest !== undefined) {
@@ -56,7 +61,7 @@ export function tasksCommand(): Command {
       if (ids === undefined && Object.keys(filter).length === 0) {
         throw new ExitError("select tasks with --ids or a filter such as --type", exitCode.usage);
       }
-      return changeTasks({ action, ids, filter, cursor, descendants }, yes, options);
+      return changeTasks({ action, ids, filter, cursor, descendants, dependents }, yes, options);
     });
 }
 
@@ -113,6 +118,7 @@ export interface TaskChange {
   readonly filter: Readonly<Record<string, string>>;
   readonly cursor: string | undefined;
   readonly descendants: boolean | undefined;
+  readonly dependents?: boolean | undefined;
 }
 
 /** @param isConfirmed false for a dry run, which only counts the tasks */
@@ -123,7 +129,8 @@ async function changeTasks(
 ): Promise<void> {
   const count = await applyToAllPages(gatewayOf(options), change, isConfirmed);
   const pastTense = PAST_TENSE[change.action];
-  const suffix = change.descendants === true ? ", with their descendants" : "";
+  const relatives = (["descendants", "dependents"] as const).find((name) => change[name] === true);
+  const suffix = relatives === undefined ? "" : `, with their ${relatives}`;
   if (options.json === true) printJson({ count, [pastTense]: isConfirmed });
   else if (isConfirmed) print(`${count} ${pastTense}${suffix}`);
   else print(`${count} would be ${pastTense}${suffix}: add --yes to confirm`);

@@ -278,7 +278,9 @@ async function changeTasks(
   const filtered = { ...request, filter };
   return callOperation(
     "changeTasks",
-    request.descendants === true ? withCallerScope(filtered, caller) : filtered,
+    request.descendants === true || request.dependents === true
+      ? withCallerScope(filtered, caller)
+      : filtered,
   );
 }
 
