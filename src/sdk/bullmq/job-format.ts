@@ -310,6 +310,7 @@ export function jobJsonOf(job: Job): JobJson {
     parentKey: parent.id && `${parent.queueKey}:${parent.id}`,
     repeatJobKey: envelope.scheduler,
     deduplicationId: opts.deduplication?.id,
+    debounceId: opts.deduplication?.id,
     deferredFailure: changes.failure,
   } as JobJson;
 }

@@ -33,10 +33,8 @@ const WHOLE_RANGE: TaskRange = {
   cursor: Buffer.alloc(0),
 };
 
-export interface Stored<Value> {
+export interface Stored<Value> extends Pick<Variable, "revision" | "ttlMs"> {
   readonly value: Value;
-  readonly revision: number;
-  readonly ttlMs: number | undefined;
 }
 
 /** Converts what release 0.2 and other clients have stored. See adoption.ts. */
@@ -283,13 +281,7 @@ export class MeshQueue {
 
   async read<Value>(ref: VariableRef): Promise<Stored<Value> | undefined> {
     const variable = await this.readText(ref);
-    return (
-      variable && {
-        value: JSON.parse(variable.value) as Value,
-        revision: variable.revision,
-        ttlMs: variable.ttlMs,
-      }
-    );
+    return variable && { ...variable, value: JSON.parse(variable.value) as Value };
   }
 
   /** The variables whose keys start with that of `prefix`. */

@@ -140,7 +140,9 @@ export class Transitions {
       ...writeChanges(this.#ref, { attempts, failure: undefined }),
       ...this.#finish(TaskState.DEAD, events, keep, fetchNext),
     ];
-    await this.#end({ $case: "dead", value: errorOf(attempts) }, changes, this.#startsOtherJob);
+    // Trimming a failed child wakes its parent.
+    const ordered = this.#startsOtherJob || changes.some(({ kind }) => kind?.$case === "trim");
+    await this.#end({ $case: "dead", value: errorOf(attempts) }, changes, ordered);
   }
 
   /** @param fields the details of a failure, or undefined if the attempt does not count */

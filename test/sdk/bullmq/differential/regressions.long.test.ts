@@ -13,6 +13,7 @@ import {
 } from "../application.js";
 import { Backend } from "./backends.js";
 import { runEpisode } from "./episodes.js";
+import { nextMillisecond } from "./processor.js";
 
 /** These durations are the faults themselves, not waits for an outcome. */
 const OUTAGE_MS = 2_000;
@@ -60,7 +61,7 @@ describe.for([
     for (const job of jobs) await job.changePriority({ priority: 5, lifo: true });
 
     const started: string[] = [];
-    app.worker(async ({ name }) => started.push(name));
+    app.worker(({ name }) => Promise.resolve(started.push(name)));
 
     await expect.poll(() => started).toEqual(["a10", "a2", "b", "c", "stays"]);
   });
@@ -83,7 +84,7 @@ describe.for([
     await app.queue({}, names[1]).add("later", {}, { delay: OUTAGE_MS });
     await expect.poll(() => remote.request("recorded", names[1])).toEqual(["later"]);
     await backend.kill("idle");
-    app.worker(async () => undefined, locks);
+    app.worker(() => Promise.resolve(), locks);
 
     await waitForCounts(queue, { completed: 1 });
   });
@@ -98,11 +99,28 @@ describe.for([
 
     const stalledIds = new Set<unknown>();
     const wasReported: boolean[] = [];
-    const worker = app.worker(async () => undefined, { ...options, lockDuration: 60_000 });
+    const worker = app.worker(() => Promise.resolve(), { ...options, lockDuration: 60_000 });
     worker.on("stalled", (id) => stalledIds.add(id));
     worker.on("completed", ({ id }) => wasReported.push(stalledIds.has(id)));
 
     await expect.poll(() => wasReported).toEqual([true, true, true]);
+  });
+
+  test("a parent whose failed child is trimmed starts before the waiting jobs", async () => {
+    const node = (name: string) => ({ name, queueName: app.name });
+    await app.flows().add({ ...node("parent"), children: [node("child")] });
+    const queue = app.queue();
+    await queue.add("trims", {}, { removeOnFail: 1 });
+    await queue.add("last", {});
+    const started: string[] = [];
+
+    app.worker(({ name }) => {
+      started.push(name);
+      nextMillisecond();
+      return Promise.reject(new Error("failed"));
+    });
+
+    await expect.poll(() => started).toEqual(["child", "trims", "parent", "last"]);
   });
 
   test("concurrent changes of two global limits both apply", async () => {
