@@ -11,6 +11,7 @@ import {
   dead,
   definition,
   finish,
+  retry,
   submit,
 } from "./applied-log.js";
 import { withFreshRedis } from "./fresh-redis.js";
@@ -101,6 +102,16 @@ describe("a listing, a count and a bulk action", () => {
     const data = JSON.stringify({ to: ADDRESS });
     await log.append(submit(definition("a", { data }), definition("b", { [key]: ADDRESS }), "c"));
     await expectSelected({ text: ADDRESS }, ["b", "a"]);
+  });
+
+  it("match text in the error of an earlier attempt", async () => {
+    await log.append(submit("a", "b"));
+    await log.append(assign(["a"]));
+    await log.append(finish(dead("a", 2, `550 ${ADDRESS}`)));
+    await log.append(retry("a"));
+    await log.append(assign(["a"]));
+    await log.append(finish(dead("a", 5, "timeout")));
+    await expectSelected({ text: ADDRESS }, ["a"]);
   });
 
   it("match text however its JSON is escaped", async () => {

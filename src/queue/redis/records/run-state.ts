@@ -166,7 +166,7 @@ function errorOf(stored: Buffer, history: readonly AttemptRecord[]): TaskError |
   return { ...error, stack: history.findLast(({ stack }) => stack !== "")?.stack ?? "" };
 }
 
-function historyOf(stored: Buffer): AttemptRecord[] {
+export function historyOf(stored: Buffer): AttemptRecord[] {
   if (stored.length === 0) return [];
   const history = asArray(readPacked(stored)).map(attemptOf);
   let nextStack = "";

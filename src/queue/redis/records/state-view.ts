@@ -1,9 +1,9 @@
 // Reads individual fields of a stored run state in place, for searches. Most scanned tasks do not match, and a
 // full decode takes ten times as long.
 import { BinaryReader } from "@bufbuild/protobuf/wire";
-import { TaskDefinition, type TaskStatus } from "../../../gen/mesh/v1/task.js";
+import { type AttemptRecord, TaskDefinition, type TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { parseLaneName } from "../keys.js";
-import { decodeOptions, type TaskOptions } from "./run-state.js";
+import { decodeOptions, historyOf, type TaskOptions } from "./run-state.js";
 import { FIELD } from "./state-layout.js";
 import { StateReader } from "./state-reader.js";
 import { storedStatus } from "./stored-enums.js";
@@ -72,6 +72,10 @@ export class StateView extends StateReader {
   /** The protobuf-encoded TaskError, or empty if there is none. */
   get error(): Buffer {
     return this.bytes(FIELD.ERROR);
+  }
+
+  get history(): readonly AttemptRecord[] {
+    return historyOf(this.bytes(FIELD.HISTORY));
   }
 
   get options(): TaskOptions {

@@ -3,7 +3,11 @@
 import { createHash } from "node:crypto";
 import { messagePattern } from "../../../contract/error-groups.js";
 import { TaskError, TaskStatus } from "../../../gen/mesh/v1/task.js";
-import { decryptError, decryptDefinitionForSearch } from "../../../security/encryption/decrypt.js";
+import {
+  decryptError,
+  decryptDefinitionForSearch,
+  decryptMessage,
+} from "../../../security/encryption/decrypt.js";
 import { CIPHERTEXT_PREFIX } from "../../../security/encryption/cipher.js";
 import type { Keyring } from "../../../security/encryption/keyring.js";
 import { StateView } from "../records/state-view.js";
@@ -25,7 +29,7 @@ export interface TaskFilter {
   readonly fromMs?: number | undefined;
   /** Submitted before this time. */
   readonly toMs?: number | undefined;
-  /** A task ID, or text to find in the data, metadata, error or keys. */
+  /** A task ID, or text to find in the data, metadata, keys or the error of any attempt. */
   readonly text?: string | undefined;
   /** Text in the name, message or code of the error or of its causes. */
   readonly error?: string | undefined;
@@ -159,7 +163,8 @@ export class TaskMatcher {
     return (
       id === this.#filter.text ||
       [data, ...keys, ...Object.values(metadata)].some((field) => text.isIn(payloadText(field))) ||
-      this.#isInError(text, view)
+      this.#isInError(text, view) ||
+      view.history.some(({ error }) => text.isIn(decryptMessage(id, error, this.#keyring)))
     );
   }
 
