@@ -107,6 +107,13 @@ describe("taskmesh dead-letters", () => {
     expect(JSON.parse(json.stdout)).toEqual(page);
   });
 
+  test("retries dead tasks with their dependents as a bulk action", async () => {
+    await run("dead-letters", "retry", "--queue", "mail", "--all", "--dependents");
+
+    const body = { action: "retry", dependents: true, filter: { status: "dead", queue: "mail" } };
+    expect(gateway.requests.map((one) => one.body)).toEqual([body, { ...body, cursor: "abc" }]);
+  });
+
   test("retries matching tasks, and every page with --all", async () => {
     const firstPage = await run("dead-letters", "retry", "--type", "mail", "--limit", "2");
     expect(firstPage.stdout).toBe(

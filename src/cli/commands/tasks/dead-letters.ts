@@ -40,11 +40,13 @@ interface DeadLetterOptions extends ClientOptions {
   readonly limit?: number;
   readonly cursor?: string;
   readonly all?: boolean;
+  readonly dependents?: boolean;
 }
 
 const PAST_TENSE = { retry: "retried", drop: "dropped" } as const;
 const ACTIONS = ["list", "groups", "retry", "drop"] as const;
 type Action = (typeof ACTIONS)[number];
+type ChangedPage = Pick<DeadLetterActionJson, "ids" | "nextCursor" | "more">;
 
 const COLUMNS: readonly (string | Column)[] = [
   "ID",
@@ -66,8 +68,11 @@ export function deadLettersCommand(): Command {
     .option("--limit <count>", "maximum number of tasks", integerParser("--limit", 1, MAX_PER_CALL))
     .option("--cursor <cursor>", "with list: continue from a previous page")
     .option("--all", "retry or drop all matching tasks")
+    .option("--dependents", "with retry: also retry the tasks that were cancelled with each task")
     .addHelpText("after", "\nretry and drop require --ids, a filter or --all.")
     .action((action: Action, options: DeadLetterOptions) => {
+      if (options.dependents !== undefined && action !== "retry")
+        throw new ExitError("--dependents applies only to retry", exitCode.usage);
       if (action === "retry" || action === "drop") return retryOrDrop(action, options);
       if (options.ids !== undefined || options.all !== undefined) {
         throw new ExitError("--ids and --all apply only to retry and drop", exitCode.usage);
@@ -114,7 +119,9 @@ async function retryOrDrop(action: "retry" | "drop", options: DeadLetterOptions)
   const progress = () => ({ text: `${ids.length.toLocaleString("en")} ${PAST_TENSE[action]}` });
   const hasMore = await withProgress(progress, async () => {
     for (let cursor: string | undefined; ;) {
-      const page = await call(gateway, action, { ...body, cursor });
+      const page = await (options.dependents === true
+        ? retryWithDependents(gateway, options, cursor)
+        : call(gateway, action, { ...body, cursor }));
       const changedIds = Array.isArray(page.ids) ? page.ids.map(textOf) : [];
       ids.push(...changedIds);
       cursor = textOf(page.nextCursor) || undefined;
@@ -130,6 +137,21 @@ function call(gateway: GatewayClient, action: "retry" | "drop", body: object) {
   return action === "retry"
     ? gateway.call<DeadLetterActionJson>("/dead-letters/retry", { method: "POST", body })
     : gateway.call<DeadLetterActionJson>("/dead-letters", { method: "DELETE", body });
+}
+
+/** Only the general bulk action restores dependents. */
+async function retryWithDependents(
+  gateway: GatewayClient,
+  { ids, type, queue, limit }: DeadLetterOptions,
+  cursor: string | undefined,
+): Promise<ChangedPage> {
+  const filter = { status: "dead", type, queue };
+  const body = { action: "retry", dependents: true, ids, filter, limit, cursor };
+  const page = await gateway.call<Omit<ChangedPage, "more">>("/tasks/actions", {
+    method: "POST",
+    body,
+  });
+  return { ...page, more: textOf(page.nextCursor) !== "" };
 }
 
 function selectionOf({ ids, type, queue, limit, cursor, all }: DeadLetterOptions): object {
