@@ -5,7 +5,7 @@ import { OPERATIONS } from "../../src/contract/operations.js";
 /** The gateway or the worker calls these on behalf of an operation that the model calls directly. */
 const INDIRECT = ["streamSubmissions", "recordSteps", "streamSteps", "countTasks", "watchTasks"];
 /** These are outside the model, and only their own tests cover them. */
-const UNMODELED = ["readVariables", "writeVariables", "appendTaskLog"];
+const UNMODELED = ["readVariables", "writeVariables", "appendTaskLog", "compact", "compactNode"];
 /** These neither read nor change a task, queue or schedule. */
 const UNRELATED = `getStatistics getMetrics listMetricsTargets watchCluster watchNode watchOverview
   getHealth getLiveness getReadiness listLinks setLink healLinks controlNode healAll

@@ -426,7 +426,8 @@ describe("limits", () => {
     for (let entry = 0; entry < 10; entry += 1) await mesh.run(range(8).map(() => notice));
 
     await expect(eventReader().read({ index: 1, position: 0 })).rejects.toThrow(EventsGone);
-    expect(await eventReader().oldestIndex()).toBe(2);
+    // Each entry has slightly more than 8 MiB, so seven fit.
+    expect(await eventReader().oldestIndex()).toBe(4);
   });
 
   it("limit what one call copies into its results and notices", async () => {
