@@ -430,7 +430,8 @@ test.each([1, 10])(
 
 test.for([
   [["b", "a", "c"], "completed", 3],
-  [["x", "a", "b"], "dead", 2],
+  [["x", "a", "b"], "completed", 3],
+  [["x", "a"], "dead", 2],
 ] as const)("a retry that submits %j instead of a and b is %s", async ([names, status, total]) => {
   const data = [["a", "b"], names];
   const { id } = await mesh.http.submit({ type: "shifting", data, maxAttempts: 2 });

@@ -26,6 +26,8 @@ export class ScriptedTask {
 
   #fence = 0;
 
+  constructor(readonly type = "job") {}
+
   /**
    * A run that became active after its suspension is continued by the next call. The suspension omits the wake
    * event.
@@ -39,7 +41,11 @@ export class ScriptedTask {
       stopOrder: this.order,
       maxResultBytes: 1_000,
       nowMs: Date.now,
-      assignment: assignmentOf("job", { taskId: this.#id, fence, resumed: this.steps.length > 0 }),
+      assignment: assignmentOf(this.type, {
+        taskId: this.#id,
+        fence,
+        resumed: this.steps.length > 0,
+      }),
       listener: {
         progress: vi.fn(),
         line: vi.fn(),

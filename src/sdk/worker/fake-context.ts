@@ -130,7 +130,7 @@ export function fakeContext({
       const child = { type, data: jsonRoundTrip(data), options };
       const { steps } = runs;
       return steps.request(`submit "${type}"`, () => {
-        const id = fakeChildren.submit(child, steps.run.functions.scope?.name, steps.run.isProbe);
+        const id = fakeChildren.submit(child, steps.run.functions.scope?.name);
         return () => Promise.resolve({ id });
       });
     },
@@ -194,13 +194,12 @@ class FakeChildren {
   }
 
   /** Returns the child's ID. */
-  submit(child: SubmittedChild, step: string | undefined, isProbe: boolean): string {
+  submit(child: SubmittedChild, step: string | undefined): string {
     const { key } = child.options;
     const group = JSON.stringify([child.type, key ?? [step]]);
     const position = key === undefined ? (this.#positions.get(group) ?? 0) + 1 : 0;
     this.#positions.set(group, position);
     const identity = `${group} ${position}`;
-    if (isProbe) return this.#ids.get(identity) ?? "";
     this.#types.set(identity, child.type);
     const id = this.#replayedIds.get(identity) ?? `child-${this.submitted.push(child)}`;
     this.#ids.set(identity, id);
@@ -223,7 +222,7 @@ class FakeChildren {
         ]),
       };
     };
-    return { check, wasCompleted: () => log.findMarker(name) !== undefined };
+    return { check };
   }
 }
 

@@ -1,9 +1,10 @@
 // Runs a handler against in-memory steps. It replays after each wait, as in a mesh, but waits take no time.
 import { AsyncLocalStorage } from "node:async_hooks";
 import { monotonicMs, setImmediate, startTimer } from "../../worker/attempts/real-time.js";
-import type { ReplayPlan } from "../../worker/attempts/replay.js";
-import type { Interruption } from "../../worker/attempts/run-state.js";
+import type { Interruption } from "../../worker/attempts/replay/run-state.js";
+import type { StoredStep } from "../../worker/attempts/step-log.js";
 import { type SettledOutcome, Steps, TaskSnoozed } from "../../worker/attempts/steps.js";
+import { enableTimerHook, observeTimers } from "../../worker/attempts/timer-hook.js";
 import type { MemorySteps } from "./memory-steps.js";
 
 /** How long the handler's own timers and I/O may take before simulated time moves on. */
@@ -13,8 +14,7 @@ const NATIVE_POLL_MS = 5;
 /** Keeps code that outlives a suspended run out of the replay, which has the same context. */
 const currentRun = new AsyncLocalStorage<{ readonly store: MemorySteps; readonly steps: Steps }>();
 
-type RunOutcome =
-  Interruption | (SettledOutcome & { readonly kind: "settled"; readonly steps: Steps });
+type RunOutcome = Interruption | (SettledOutcome & { readonly kind: "settled" });
 
 export class SimulatedRuns {
   readonly #store: MemorySteps;
@@ -29,7 +29,7 @@ export class SimulatedRuns {
     this.#onRun = onRun;
     // These steps serve a test that calls the handler directly. Nothing can replay that call, so it resumes in
     // place after each wait.
-    const steps: Steps = this.#createSteps({ steps: store.stored, paced: [] }, (interruption) => {
+    const steps: Steps = this.#createSteps(store.stored, (interruption) => {
       if (interruption.kind !== "suspended" || !interruption.isResumable) return;
       store.advance(interruption.suspension);
       steps.run.resume();
@@ -44,30 +44,21 @@ export class SimulatedRuns {
 
   /** Runs one attempt. */
   async attempt(code: () => unknown): Promise<unknown> {
-    for (let paced: readonly number[] = []; ;) {
-      const runOutcome = await this.#run(code, { steps: await this.#store.list(), paced });
+    for (;;) {
+      const stored = await this.#store.list();
+      const disableHook = enableTimerHook();
+      const runOutcome = await this.#run(code, stored).finally(disableHook);
       if (runOutcome.kind === "diverged") throw runOutcome.error;
-      if (runOutcome.kind === "settled") return this.#outcomeOf(runOutcome, code);
-      paced = runOutcome.kind === "restart" ? runOutcome.paced : [];
-      if (runOutcome.kind !== "suspended") continue;
+      if (runOutcome.kind === "settled") {
+        if (runOutcome.isThrown) throw runOutcome.value;
+        return runOutcome.value;
+      }
       if (!runOutcome.isResumable) throw new TaskSnoozed(runOutcome.suspension.snoozeMs ?? 0);
       this.#store.advance(runOutcome.suspension);
     }
   }
 
-  async #outcomeOf(
-    runOutcome: Extract<RunOutcome, { kind: "settled" }>,
-    code: () => unknown,
-  ): Promise<unknown> {
-    if (!runOutcome.isThrown) return runOutcome.value;
-    await runOutcome.steps.run.voidIndependentErrors(async (plan) => {
-      const probed = await this.#run(code, plan);
-      return probed.kind === "probed" && probed.isIndependent;
-    });
-    throw runOutcome.value;
-  }
-
-  #run(code: () => unknown, plan: ReplayPlan): Promise<RunOutcome> {
+  #run(code: () => unknown, stored: readonly StoredStep[]): Promise<RunOutcome> {
     const resourcesBefore = activeResources();
     return new Promise((resolve) => {
       let activityCount = 0;
@@ -91,16 +82,20 @@ export class SimulatedRuns {
         resolve(interruption);
       };
       const steps = this.#createSteps(
-        plan,
+        stored,
         (interruption) => void onInterrupted(interruption),
         () => (activityCount += 1),
       );
       this.#latestSteps = steps;
       this.#onRun();
       const finish = async (outcome: SettledOutcome): Promise<void> =>
-        resolve({ ...(await steps.finishHandler(outcome, true)), kind: "settled", steps });
+        resolve({ ...(await steps.finishHandler(outcome, true)), kind: "settled" });
       void new Promise((settle) =>
-        settle(currentRun.run({ store: this.#store, steps }, code)),
+        settle(
+          currentRun.run({ store: this.#store, steps }, () =>
+            observeTimers(steps.run.onTimer, code),
+          ),
+        ),
       ).then(
         (value) => finish({ isThrown: false, value }),
         (value: unknown) => finish({ isThrown: true, value }),
@@ -109,13 +104,12 @@ export class SimulatedRuns {
   }
 
   #createSteps(
-    plan: ReplayPlan,
+    steps: readonly StoredStep[],
     onInterrupted: (interruption: Interruption) => void,
     onActivity: () => void = () => undefined,
   ): Steps {
     return new Steps({
-      ...{ store: this.#store, taskType: this.#taskType, plan, onInterrupted, onActivity },
-      startedAtMs: monotonicMs(),
+      ...{ store: this.#store, taskType: this.#taskType, steps, onInterrupted, onActivity },
       isSimulated: true,
       isDraining: () => false,
     });

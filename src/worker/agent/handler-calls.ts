@@ -222,7 +222,7 @@ export class HandlerCalls {
       const page = await this.#listResults(parent, nextPage, SIBLINGS_PER_PAGE, signal);
       const read = async ({ id }: { id: string }): Promise<void> => {
         const child = await this.#findChild(parent, id, signal);
-        if (child !== null) siblings.push({ id, digest: child.digest });
+        if (child !== null) siblings.push({ id, ...child });
       };
       await Promise.all(page.results.filter((child) => child.type === type).map(read));
       cursor = page.nextCursor;

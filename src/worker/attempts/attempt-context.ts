@@ -15,7 +15,7 @@ import {
 } from "./log-line.js";
 import { builtins } from "./builtins.js";
 import { type Progress, progressOf } from "./progress.js";
-import type { ReplayPlan } from "./replay.js";
+import { observeTimers } from "./timer-hook.js";
 
 /** Minimum interval between progress reports, so that a handler cannot flood the node. */
 export const PROGRESS_INTERVAL_MS = 200;
@@ -58,7 +58,6 @@ export class AttemptContext {
   readonly context: HandlerContext;
   readonly run: HandlerRun;
   #options: AttemptContextOptions;
-  readonly #isProbe: boolean;
   #bufferedLines: LogLine[] | undefined;
   #logRateLimiter: LogRateLimiter | undefined;
   #isClosed = false;
@@ -72,12 +71,11 @@ export class AttemptContext {
   /** @param onActivity called when the suspended run shows activity and its task must be woken */
   constructor(
     options: AttemptContextOptions,
-    plan?: ReplayPlan,
+    observesTimers = false,
     onActivity?: (context: AttemptContext) => void,
   ) {
     this.#options = options;
-    this.#isProbe = plan?.probe !== undefined;
-    const run = (this.run = new HandlerRun(options, plan, {
+    const run = (this.run = new HandlerRun(options, observesTimers, {
       interrupted: ({ kind }) => Object.assign(this.context, { isSuspended: kind !== "diverged" }),
       onActivity: () => onActivity?.(this),
     }));
@@ -94,7 +92,7 @@ export class AttemptContext {
         error: (message, fields) => this.#writeLine("error", message, fields),
       },
       progress: (value) => {
-        this.#reportProgress(value);
+        observeTimers(undefined, () => this.#reportProgress(value));
       },
       retryAfter: (ms, message) => {
         throw new RetryAfterError(ms, message);
@@ -151,7 +149,7 @@ export class AttemptContext {
   }
 
   #isMuted(): boolean {
-    return this.#isClosed || this.#isProbe || this.#options.stopOrder.isRequested;
+    return this.#isClosed || this.#options.stopOrder.isRequested;
   }
 
   #writeLine(level: LogLevel, message: string, fields: unknown): void {

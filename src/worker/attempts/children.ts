@@ -1,8 +1,7 @@
 // Identifies, submits and waits for the children of one run of a handler.
+import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import type { ChildOptions } from "../../contract/task-types/index.js";
 import { warnAboutJsonLoss } from "../../contract/task-types/warnings.js";
-import { ChildEvidence, REJECTED_CHILD_MARKER } from "./child-evidence.js";
-import { ChildMatching, type Submission } from "./child-matching.js";
 import {
   AttemptAborted,
   type ChildCounts,
@@ -11,14 +10,23 @@ import {
   NonRetryableError,
   type TaskResult,
 } from "./handler.js";
-import { type ChildRequest, type MeshRequests, shortDigest } from "./mesh-requests.js";
+import {
+  type ChildRequest,
+  type MeshRequests,
+  shortDigest,
+  type Sibling,
+} from "./mesh-requests.js";
 import { DEFAULT_MAX_RESULT_BYTES, jsonText } from "./outcome.js";
-import { monotonicMs, startTimer } from "./real-time.js";
-import { renamedChildMessage, RenamedChildren } from "./renamed-children.js";
-import { maxWaitMs, ReplayDivergedError } from "./replay.js";
-import { never, type RunState } from "./run-state.js";
+import { isStep, ReplayDivergedError } from "./replay/calls.js";
+import {
+  ChildMatching,
+  type Placement,
+  REJECTED_CHILD_MARKER,
+  type Submission,
+} from "./replay/child-matching.js";
+import { never, type RunState } from "./replay/run-state.js";
 import type { StepScope } from "./step-function.js";
-import type { ChildrenWait, Positioned } from "./steps.js";
+import type { ChildrenWait, Positioned, Steps } from "./steps.js";
 
 /** The number of children without a key, by type. */
 type Positions = Record<string, number | undefined>;
@@ -42,11 +50,6 @@ interface Checkpoint extends Outcome {
   readonly data?: Digests | undefined;
   /** Digests of the keys since the previous wait. */
   readonly keys?: readonly string[] | undefined;
-  /**
-   * When the wait started, relative to the start of the handler. Set only if every earlier step had a stored
-   * outcome.
-   */
-  readonly aloneAfterMs?: number | undefined;
 }
 
 /** A call of `ctx.submit`. Its position is Infinity if it has a key. */
@@ -55,8 +58,6 @@ interface ChildCall extends Submission {
   readonly scope: StepScope | undefined;
 }
 
-/** Marks that a deploy removed a child before a finished wait, so the checkpoints' positions are wrong. */
-const REMOVED_CHILD_MARKER = "removed-child";
 /**
  * Maximum number of unfinished waits that get a marker, so that markers leave space for the task's other steps.
  */
@@ -70,11 +71,17 @@ const MAX_CHECKPOINT_KEYS = 50_000;
 const MAX_DIGESTS = 10_000;
 const DIGEST_LENGTH = 4;
 const COUNT_FIELDS = ["total", "completed", "dead", "cancelled"] as const;
+const SHIFTED =
+  "could skip a child or run it twice: this replay submits the children of that type with other data and at other " +
+  "positions than an earlier run did. Give an added child a { key }, or let such tasks finish on the earlier code";
+const RENAMED =
+  "could run a child twice: an earlier run submitted the same data with another key, or inside or outside another " +
+  "step. If it is a second child, submit it after the first. Otherwise, let such tasks finish on the earlier code";
 
 export class Children {
   readonly #mesh: MeshRequests;
+  readonly #steps: Steps;
   readonly #run: RunState;
-  readonly #renamedChildren: RenamedChildren;
   /** By step and type. */
   readonly #matchings = new Map<StepScope | undefined, Map<string, ChildMatching<ChildCall>>>();
   /** By name, the first call of each step that has submitted a child in this run. */
@@ -95,13 +102,19 @@ export class Children {
   /** False once a position may have no task of its own. */
   #arePositionsExact = true;
   #waitCount = 0;
-  /** Holds the submissions of steps until the next wait starts. */
-  #hold: { readonly released: Promise<void>; readonly release: () => void } | undefined;
+  /** The numbers of the finished waits before which this run has added a child. */
+  readonly #reopenedWaits = new Set<number>();
+  /** The searches for existing children that are in flight, and the IDs that calls have received. */
+  readonly #lookups = new Set<Promise<unknown>>();
+  readonly #claimedIds = new Set<string>();
+  /** The existing children, by type. */
+  readonly #siblings = new Map<string, Promise<readonly Sibling[]>>();
 
-  constructor(mesh: MeshRequests, run: RunState) {
-    this.#run = run;
+  constructor(mesh: MeshRequests, steps: Steps) {
+    this.#steps = steps;
+    this.#run = steps.run;
+    steps.run.checkChildren = (step) => this.#checkMatches(step);
     this.#mesh = mesh;
-    this.#renamedChildren = new RenamedChildren(mesh, run);
   }
 
   /** Assigns the child's identity, and returns the function that submits it. See `HandlerContext.submit`. */
@@ -126,24 +139,16 @@ export class Children {
     this.#arePositionsExact =
       wereExact && submitOptions.uniqueKey === undefined && !("idempotencyKey" in submitOptions);
     warnAboutJsonLoss(type, "data", data);
-    const deliveriesBefore = this.#run.calls.deliveries;
     const mayBeDeduplicated = submitOptions.uniqueKey !== undefined;
     const { dataJson } = request;
-    const call: ChildCall = {
-      request,
-      scope,
-      position,
-      deliveriesBefore,
-      dataJson,
-      mayBeDeduplicated,
-    };
+    const call: ChildCall = { request, scope, position, dataJson, mayBeDeduplicated };
     this.#hasChildSinceWait = true;
-    if (scope !== undefined) return () => this.#sendFromStep(call);
+    const wait = this.#waitCount + 1;
+    if (scope !== undefined) return () => this.#trackSubmission(this.#submit(call, wait));
     if (key === undefined) {
       if ((this.#digestCount += 1) > MAX_DIGESTS) this.#digests.clear();
       else this.#digests.set(type, (this.#digests.get(type) ?? "") + dataDigestOf(request));
     } else this.#keys.push(digestOf(request));
-    const wait = this.#waitCount + 1;
     return () => this.#trackSubmission(this.#send(call, wait));
   }
 
@@ -155,24 +160,27 @@ export class Children {
     this.#keys = [];
     const data = this.#digests.size === 0 ? undefined : Object.fromEntries(this.#digests);
     this.#digests.clear();
-    this.#hold?.release();
-    this.#hold = undefined;
-    const isOnlyOpenCall = this.#run.calls.open.size === 0 && !this.#run.failures.hasUnstoredError;
-    const afterMs = Math.round(monotonicMs() - this.#run.options.startedAtMs);
     let needsMarker = this.#hasChildSinceWait && number <= MAX_MARKED_WAITS;
     this.#hasChildSinceWait = false;
+    let reopening: Promise<void> | undefined;
     const check = async (): Promise<Positioned<FinishedChildren> | undefined> => {
       await Promise.allSettled(this.#submitting);
+      this.#checkMatches(undefined);
+      if (this.#run.isInterrupted) return undefined;
       const stored = this.#checkpoint(number);
-      if (stored === undefined && this.#run.isProbe) return undefined;
-      if (stored !== undefined && this.#lacksChildren(stored.value, calls)) {
-        await this.#run.log.appendMarker(REMOVED_CHILD_MARKER);
-        this.#run.restart();
-        return never();
-      }
-      const outcome = await (stored === undefined
+      const reopenedMarker = `reopened:${number}:${stored?.value.revision ?? 0}`;
+      const isReopened =
+        this.#reopenedWaits.has(number) || this.#run.log.findMarker(reopenedMarker) !== undefined;
+      let outcome = await (stored === undefined || isReopened
         ? this.#count(descendants)
         : this.#replay(stored));
+      if (stored !== undefined && isReopened) {
+        const isSame = outcome.total === stored.value.total;
+        if (!isSame) await (reopening ??= this.#tryAppendMarker(reopenedMarker));
+        outcome = isSame
+          ? await this.#replay(stored)
+          : { ...outcome, revision: (stored.value.revision ?? 0) + 1 };
+      }
       const { total, completed, dead, cancelled } = outcome;
       if (completed + dead + cancelled < total) {
         // The marker shows a replay which children came before this wait.
@@ -186,27 +194,19 @@ export class Children {
         ...outcome,
         keys,
         data: this.#arePositionsExact ? data : undefined,
-        aloneAfterMs: isOnlyOpenCall ? afterMs : undefined,
         [this.#arePositionsExact ? "positions" : "calls"]: calls,
       };
       const name = markerNameOf(number, outcome.revision);
       const position = await this.#run.log.appendMarker(name, JSON.stringify(checkpoint));
       return { value: this.#toFinishedChildren(outcome), position };
     };
-    return { check, wasCompleted: () => this.#checkpoint(number) !== undefined };
-  }
-
-  /** Whether this run has taken the IDs of children from a checkpoint that covers more of them. */
-  #lacksChildren({ positions = {} }: Checkpoint, calls: Positions): boolean {
-    const { log, isProbe } = this.#run;
-    if (isProbe || log.findMarker(REMOVED_CHILD_MARKER) !== undefined) return false;
-    return Object.entries(calls).some(([type, count = 0]) => count < (positions[type] ?? 0));
+    return { check };
   }
 
   /** Best effort. A missing marker only disables a check. */
   async #tryAppendMarker(name: string): Promise<void> {
-    const { log, isProbe } = this.#run;
-    if (isProbe || log.findMarker(name) !== undefined) return;
+    const { log } = this.#run;
+    if (log.findMarker(name) !== undefined) return;
     await log.appendMarker(name).catch(() => undefined);
   }
 
@@ -235,8 +235,10 @@ export class Children {
     if (stored.tree === undefined) return this.#recountChildren(stored);
     // Different counts could lead to another branch, which is safe only if the handler has not acted on the
     // stored ones.
-    const hasActed = this.#run.log.steps.slice(position + 1).some(({ fence }) => fence !== 0);
-    if (hasActed || this.#run.isProbe) return stored;
+    const hasActed = this.#run.log.steps
+      .slice(position + 1)
+      .some(({ fence, name }) => fence !== 0 && !name.startsWith(`${RESERVED_STEP_PREFIX}unused:`));
+    if (hasActed) return stored;
     const current = await this.#count(true);
     const isSame = COUNT_FIELDS.every((count) => current[count] === stored[count]);
     if (isSame || current.tree?.children !== stored.tree.children) return stored;
@@ -247,7 +249,7 @@ export class Children {
     this.#submitting.add(submission);
     try {
       const child = await submission;
-      this.#renamedChildren.claim(child.id);
+      if (this.#mesh.isResumed) this.#claimedIds.add(child.id);
       return child;
     } catch (error) {
       this.#arePositionsExact = false;
@@ -259,88 +261,101 @@ export class Children {
     }
   }
 
-  async #sendFromStep(call: ChildCall): Promise<ChildTask> {
-    const hold = this.#holdUntilNextWait(call.request);
-    // The submission is not tracked while it is held, because that would block an earlier wait.
-    if (hold !== undefined) await hold;
-    return this.#trackSubmission(this.#submit(call));
-  }
-
-  /**
-   * Delays a step's submission until this run reaches the next wait, if an earlier run finished that wait
-   * without the step. If the step belongs to a parallel branch, this run also reaches the wait without it.
-   * Otherwise a deploy has added the step, and the wait would not cover its child.
-   */
-  #holdUntilNextWait(request: ChildRequest): Promise<void> | undefined {
-    const run = this.#run;
-    if (!run.isInStep) return undefined;
-    if (this.#hold !== undefined) return this.#hold.released;
-    const checkpoint = this.#checkpoint(this.#waitCount + 1);
-    const afterMs = checkpoint?.value.aloneAfterMs;
-    if (checkpoint === undefined || afterMs === undefined) return undefined;
-    if (run.failures.isRetriedBefore(checkpoint.position)) return undefined;
-    const { signal } = this.#mesh;
-    let release = (): void => undefined;
-    const released = new Promise<void>((resolve) => {
-      const stopTimer = startTimer(maxWaitMs(afterMs), () => {
-        if (!run.suspender.hasFinished) void this.#diverge(addedBeforeWaitMessage(request));
-      });
-      release = () => {
-        stopTimer();
-        signal.removeEventListener("abort", release);
-        if (!run.isAbandoned) resolve();
-      };
-    });
-    signal.addEventListener("abort", release);
-    this.#hold = { released, release };
-    return released;
-  }
-
   /** @param wait the number of the next wait */
-  async #send(call: ChildCall, wait: number): Promise<ChildTask> {
+  #send(call: ChildCall, wait: number): Promise<ChildTask> {
     const { request, position } = call;
-    const { log, replay, isProbe } = this.#run;
-    const isCovered = coversCall(this.#checkpoint(wait)?.value, call);
     // Once children of this type are being matched, every call must be matched to its child.
-    const isMatched =
-      this.#matchings.get(undefined)?.has(request.type) === true ||
-      log.findMarker(REMOVED_CHILD_MARKER) !== undefined;
-    if (isProbe || (isCovered && !isMatched)) return this.#submitAt(call, position, true);
-    // With I/O in a parallel branch, the child may have come after the start of the wait.
-    const isParallel = replay.wasOpen({ key: `${wait} waitForChildren` });
-    if (!isParallel && this.#isNewBefore(wait, request, position))
-      return this.#diverge(addedBeforeWaitMessage(request));
-    return this.#submit(call);
+    const isMatched = this.#matchings.get(undefined)?.has(request.type) === true;
+    if (!isMatched && coversCall(this.#checkpoint(wait)?.value, call))
+      return this.#submitAt(call, position, true);
+    if (this.#isNewBefore(wait, request, position)) this.#reopenedWaits.add(wait);
+    return this.#submit(call, wait);
   }
 
-  async #submit(call: ChildCall): Promise<ChildTask> {
+  async #submit(call: ChildCall, wait: number): Promise<ChildTask> {
+    const lookup = this.#lookUp(call);
+    this.#lookups.add(lookup);
+    const found = await lookup.finally(() => this.#lookups.delete(lookup));
+    if (found === undefined) return this.#diverge(call, SHIFTED);
+    if (typeof found !== "number") return found;
+    const twin = this.#mayBeRenamed(call) ? await this.#claimTwin(call) : undefined;
+    if (twin === "ambiguous") return this.#diverge(call, RENAMED);
+    if (this.#run.isAbandoned) return abandonedResult(call);
+    if (twin === undefined && call.scope !== undefined) this.#reopenedWaits.add(wait);
+    return twin ?? this.#submitAt(call, found, false);
+  }
+
+  /** Returns the existing child, or the position for a new one, or undefined if that is ambiguous. */
+  async #lookUp(call: ChildCall): Promise<ChildTask | number | undefined> {
+    const { type, child } = call.request;
     const matching = this.#matchingFor(call);
-    if (matching === undefined) return this.#submitUnmatched(call);
-    const placement = await matching.place(call);
-    if (placement === undefined || this.#run.isAbandoned) return abandonedResult(call);
-    const { position, exists, displaced } = placement;
-    if (position !== call.position) this.#arePositionsExact = false;
-    if (displaced !== undefined) await this.#submitAt(displaced.call, displaced.position, false);
-    return exists ? this.#submitAt(call, position, true) : this.#submitNew(call, position);
+    const [existing] =
+      matching === undefined && this.#mayBeRenamed(call)
+        ? await this.#mesh.existing(type, [child])
+        : [];
+    const placement: Placement<ChildCall> | undefined = matching
+      ? await matching.place(call)
+      : { position: call.position, exists: Boolean(existing) };
+    if (placement?.position !== call.position) this.#arePositionsExact = false;
+    if (placement?.exists !== true) return placement?.position;
+    if (placement.displaced !== undefined) {
+      await this.#submitAt(placement.displaced.call, placement.displaced.position, false);
+      // The displaced call has received this child's ID. In the next run, it finds its own child.
+      if (call.scope === undefined) this.#steps.snoozeFor(0);
+      else this.#steps.snooze(0);
+    }
+    const task = await this.#submitAt(call, placement.position, true);
+    this.#claimedIds.add(task.id);
+    return task;
   }
 
-  async #submitUnmatched(call: ChildCall): Promise<ChildTask> {
-    const { request, position } = call;
-    if (!this.#mayBeRenamed(call)) return this.#mesh.submit(request);
-    const [child] = await this.#mesh.existing(request.type, [request.child]);
-    return child ? this.#submitAt(call, position, true) : this.#submitNew(call, position);
-  }
-
-  async #submitNew(call: ChildCall, position: number): Promise<ChildTask> {
-    if (!this.#mayBeRenamed(call) || !(await this.#renamedChildren.hasDuplicate(call.request)))
-      return this.#submitAt(call, position, false);
-    void this.#diverge(renamedChildMessage(call.request));
-    return abandonedResult(call);
+  #checkMatches(step: string | undefined): void {
+    for (const [scope, byType] of this.#matchings) {
+      const [type] = [...byType].find(([, matching]) => matching.isAmbiguous) ?? [];
+      if (scope?.name === step && type !== undefined && !this.#run.isInterrupted)
+        this.#run.diverge(new ReplayDivergedError(`ctx.submit("${type}") ${SHIFTED}`));
+    }
   }
 
   /** A submission with a unique key may have resolved to another task, which no lookup by identity finds. */
-  #mayBeRenamed(call: ChildCall): boolean {
-    return !call.mayBeDeduplicated && this.#renamedChildren.isBehindRecord;
+  #mayBeRenamed({ mayBeDeduplicated }: ChildCall): boolean {
+    return !mayBeDeduplicated && this.#run.calls.lastUnreached !== undefined;
+  }
+
+  /**
+   * A deploy can change a child's identity through its key or its step. It then looks new, but has the type and data
+   * of a child that no call has claimed. A renamed step takes over the children of its old name.
+   */
+  async #claimTwin({
+    request,
+    scope,
+    position,
+  }: ChildCall): Promise<ChildTask | "ambiguous" | undefined> {
+    const { type, dataJson } = request;
+    const { calls } = this.#run;
+    const reading = this.#siblings.get(type) ?? this.#mesh.siblings(type);
+    this.#siblings.set(type, reading);
+    reading.catch(() => this.#siblings.delete(type));
+    const [siblings] = await Promise.all([reading, Promise.allSettled(this.#lookups)]);
+    const digest = shortDigest(dataJson);
+    const twin = siblings.find((one) => one.digest === digest && !this.#claimedIds.has(one.id));
+    const { lastUnreached, lastDelivered } = calls;
+    if (twin === undefined || lastUnreached === undefined) return undefined;
+    for (const old of scope === undefined || position === Infinity ? [] : calls.recorded) {
+      if (!isStep(old) || calls.wasCalled(old.key) || old.atMs < twin.createdAtMs) continue;
+      const child = identityOf(old.step, position);
+      const { id } = await this.#mesh.submit({ ...request, child, exists: true });
+      if (
+        this.#claimedIds.has(id) ||
+        !siblings.some((one) => one.id === id && one.digest === digest)
+      )
+        continue;
+      this.#claimedIds.add(id);
+      return { id };
+    }
+    // A call that follows a newer outcome than the whole record is new, and the twin belongs to another branch.
+    const deliveredAtMs = lastDelivered && (lastDelivered.stored?.finishedAtMs ?? Infinity);
+    return (deliveredAtMs ?? 0) > lastUnreached.atMs ? undefined : "ambiguous";
   }
 
   #submitAt({ request, scope }: ChildCall, position: number, exists: boolean): Promise<ChildTask> {
@@ -354,7 +369,7 @@ export class Children {
     if (scope !== undefined && !this.#firstScopes.has(scope.name))
       this.#firstScopes.set(scope.name, scope);
     const isRetry = scope !== undefined && this.#firstScopes.get(scope.name) !== scope;
-    if (!this.#mesh.isResumed && !isRetry && this.#run.options.plan === undefined) return undefined;
+    if (!this.#mesh.isResumed && !isRetry) return undefined;
     const { type } = request;
     const byType = this.#matchings.get(scope) ?? new Map<string, ChildMatching<ChildCall>>();
     const matching =
@@ -367,15 +382,15 @@ export class Children {
             type,
             positions.map((childPosition) => identityOf(scope, childPosition)),
           ),
-        new ChildEvidence(this.#run, type, scope?.name),
+        scope === undefined ? this.#run : undefined,
       );
     this.#matchings.set(scope, byType.set(type, matching));
     return matching;
   }
 
-  #diverge(message: string): Promise<never> {
-    this.#run.diverge(new ReplayDivergedError(message));
-    return never();
+  #diverge(call: ChildCall, reason: string): Promise<never> {
+    this.#run.diverge(new ReplayDivergedError(`ctx.submit("${call.request.type}") ${reason}`));
+    return abandonedResult(call);
   }
 
   /** Whether the wait has finished without covering the child. */
@@ -429,7 +444,7 @@ function abandonedResult({ scope }: ChildCall): Promise<never> {
   return scope === undefined ? never() : Promise.reject(new AttemptAborted("superseded"));
 }
 
-function identityOf(scope: StepScope | undefined, position: number): string {
+function identityOf(scope: Pick<StepScope, "name"> | undefined, position: number): string {
   return scope === undefined ? `#${position}` : `step ${JSON.stringify(scope.name)} #${position}`;
 }
 
@@ -452,11 +467,4 @@ function markerNameOf(wait: number, revision = 0): string {
 
 function digestOf({ type, child }: ChildRequest): string {
   return shortDigest(`${type} ${child}`);
-}
-
-function addedBeforeWaitMessage({ type }: ChildRequest): string {
-  return (
-    `ctx.submit("${type}") adds a child before a waitForChildren that this task has already passed. ` +
-    "Move the call after that wait, restore a wait that the deploy removed, or let such tasks finish on the earlier code"
-  );
 }

@@ -7,10 +7,10 @@ import type { AttemptListener, TaskAssignment } from "./attempt.js";
 import type { AttemptAborted } from "./handler.js";
 import { MeshRequests } from "./mesh-requests.js";
 import { monotonicMs } from "./real-time.js";
-import type { ReplayPlan } from "./replay.js";
-import { type Interruption, never } from "./run-state.js";
+import { type Interruption, never } from "./replay/run-state.js";
 import { type SettledOutcome, Steps } from "./steps.js";
 import type { StopOrder } from "./stop-order.js";
+import { observeTimers, type TimerObserver } from "./timer-hook.js";
 
 /** The attempt that a run currently belongs to. */
 export interface RunAttempt {
@@ -51,7 +51,7 @@ export class HandlerRun {
    * to it.
    */
   readonly #stopOrder: StopOrder;
-  readonly #plan: ReplayPlan | undefined;
+  readonly #timerObserver: TimerObserver | undefined;
   readonly #listener: RunListener;
   readonly #startedAtMs = monotonicMs();
   #lazyMesh: MeshRequests | undefined;
@@ -65,6 +65,7 @@ export class HandlerRun {
   #interruption: Interruption | undefined;
   #hasReportedActivity = false;
   #hasRunningSteps = false;
+  #isClosed = false;
   /**
    * The results of the middleware's calls by label, and how many of those calls it has repeated in this
    * attempt.
@@ -72,10 +73,12 @@ export class HandlerRun {
   #middlewareCalls:
     Map<string, { readonly results: Promise<unknown>[]; repeated: number }> | undefined;
 
-  constructor(attempt: RunAttempt, plan: ReplayPlan | undefined, listener: RunListener) {
+  constructor(attempt: RunAttempt, observesTimers: boolean, listener: RunListener) {
     this.#attempt = attempt;
     this.#stopOrder = attempt.stopOrder;
-    this.#plan = plan;
+    if (observesTimers)
+      this.#timerObserver = (...timer) =>
+        this.#isClosed ? undefined : this.steps.run.onTimer(...timer);
     this.#listener = listener;
   }
 
@@ -89,7 +92,7 @@ export class HandlerRun {
     return this.#attempt.stopOrder === this.#stopOrder ? signal : this.#stopOrder.signal;
   }
 
-  /** Undefined if the handler has not used steps. */
+  /** Undefined if the handler has not used steps, children or observed timers. */
   get usedSteps(): Steps | undefined {
     return this.#lazySteps;
   }
@@ -97,7 +100,7 @@ export class HandlerRun {
   get mesh(): MeshRequests {
     return (this.#lazyMesh ??= new MeshRequests(
       this.#stopOrder,
-      (request) => this.#attempt.listener.sendRequest(request),
+      (request) => observeTimers(undefined, () => this.#attempt.listener.sendRequest(request)),
       this.#attempt.assignment.resumed === true,
       (request) => this.#lazySteps?.run.suspender.track(request) ?? request(),
     ));
@@ -108,8 +111,8 @@ export class HandlerRun {
       store: this.mesh,
       taskType: this.#attempt.assignment.type,
       hasOrderedKey: this.#attempt.assignment.hasOrderedKey,
-      plan: this.#plan,
-      startedAtMs: this.#startedAtMs,
+      timeoutMs: this.#attempt.assignment.timeoutMs || undefined,
+      unobservedSinceMs: this.#timerObserver === undefined ? this.#startedAtMs : undefined,
       isDraining: () => this.#attempt.stopOrder.isDraining,
       minLingerMs: () => this.#awaitedCalls?.lingerMs ?? 0,
       onInterrupted: (interruption) => {
@@ -126,7 +129,7 @@ export class HandlerRun {
   }
 
   get children(): Children {
-    return (this.#lazyChildren ??= new Children(this.mesh, this.steps.run));
+    return (this.#lazyChildren ??= new Children(this.mesh, this.steps));
   }
 
   /** Settles as `code` does, or resolves with undefined when the run is interrupted. */
@@ -180,6 +183,7 @@ export class HandlerRun {
   /** Called once the attempt has its outcome. */
   close(): void {
     if (this.#interruption?.kind === "suspended" && this.#interruption.isResumable) return;
+    this.#isClosed = true;
     this.#lazySteps?.run.close();
     if (this.#hasRunningSteps) this.#stopOrder.request("superseded");
   }
@@ -212,16 +216,13 @@ export class HandlerRun {
   async #runFrame(frame: Frame, code: () => unknown): Promise<void> {
     let outcome: SettledOutcome;
     try {
-      outcome = { isThrown: false, value: await code() };
+      outcome = { isThrown: false, value: await observeTimers(this.#timerObserver, code) };
     } catch (error) {
       outcome = { isThrown: true, value: error };
     }
     const isUnwinding = this.#interruptedFrame !== undefined && frame !== this.#interruptedFrame;
     if (this.#lazySteps !== undefined && !isUnwinding) {
-      const finished = await this.#lazySteps.finishHandler(
-        outcome,
-        frame.level === this.#handlerLevel,
-      );
+      const finished = await this.#lazySteps.finishHandler(outcome, frame.level === 0);
       this.#hasRunningSteps ||= finished.hasRunningSteps;
       outcome = finished;
       this.#lazySteps.run.suspender.hasFinished = frame.level === 0;

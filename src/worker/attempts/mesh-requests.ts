@@ -76,7 +76,7 @@ export interface ExistingChild {
   readonly createdAtMs: number;
 }
 
-export interface Sibling extends Pick<ExistingChild, "digest"> {
+export interface Sibling extends ExistingChild {
   readonly id: string;
 }
 

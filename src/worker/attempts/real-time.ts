@@ -3,6 +3,7 @@
 import { performance } from "node:perf_hooks";
 import timers from "node:timers";
 import { startTimeout, type Timers } from "./long-timeout.js";
+import { observeTimers } from "./timer-hook.js";
 
 /** Longer timers are unreferenced, so that a suspended run does not keep a stopped worker's process alive. */
 const MAX_REF_TIMER_MS = 15_000;
@@ -13,7 +14,7 @@ export const monotonicMs = performance.now.bind(performance);
 
 const REAL_TIMERS: Timers = {
   setTimeout: (fire, delayMs) => {
-    const timer = setTimeout(fire, delayMs);
+    const timer = observeTimers(undefined, () => setTimeout(fire, delayMs));
     return delayMs > MAX_REF_TIMER_MS ? timer.unref() : timer;
   },
   clearTimeout,

@@ -23,10 +23,10 @@ import {
 } from "./outcome.js";
 import type { TaskAssignment } from "./attempt.js";
 import type { PlacedAttempt } from "./handler-place.js";
-import type { ReplayPlan } from "./replay.js";
 import { ResumableRuns } from "./resumable-runs.js";
-import type { Interruption } from "./run-state.js";
+import type { Interruption } from "./replay/run-state.js";
 import { isLate, UNSTARTED_RESULT } from "./start-deadline.js";
+import { enableTimerHook } from "./timer-hook.js";
 
 /** Captured because handlers may replace JSON.parse. */
 const { parse } = JSON;
@@ -51,6 +51,9 @@ const unusableResultFailures = new WeakMap<object, TaskFailure>();
 
 const resumableRuns = new ResumableRuns<AttemptContext>();
 
+/** Whether any run of a task type has used steps in this thread. If none has, the type's timers are not observed. */
+const usesSteps = new Map<string, boolean>();
+
 /** The outcome of an aborted attempt. */
 const ABORTED_RESULT = handedBack("it was told to stop");
 
@@ -73,21 +76,16 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
   // A replay would restart the native timers of such a task, so its runs continue in place if they can.
   const hasNativeWork = assignment.resumed === true && resumableRuns.has(taskId);
   const suspendedContext = hasNativeWork ? resumableRuns.take(taskId) : undefined;
-  let context =
+  const mayUseSteps = usesSteps.get(type) ?? options.handler.length > 1;
+  const disableHook = mayUseSteps || assignment.resumed === true ? enableTimerHook() : undefined;
+  const context =
     suspendedContext !== undefined && (await suspendedContext.continueIn(options))
       ? suspendedContext
-      : new AttemptContext(options, undefined, wake);
+      : new AttemptContext(options, disableHook !== undefined, wake);
   try {
     // The task may have been cancelled during the wait above.
     if (suspendedContext !== undefined && stopOrder.isRequested) return ABORTED_RESULT;
-    let value = await callHandler(options, data, context);
-    while (context.run.interruption?.kind === "restart") {
-      const plan = { steps: await context.run.mesh.list(), paced: context.run.interruption.paced };
-      context.close();
-      await context.run.usedSteps?.run.functions.waitForReturn();
-      context = new AttemptContext(options, plan, wake);
-      value = await callHandler(options, parseData(assignment), context);
-    }
+    const value = await callHandler(options, data, context);
     // Serializing runs the user's toJSON and takes time, so skip it if the result will be discarded.
     if (stopOrder.voidsResult) return ABORTED_RESULT;
     const { interruption } = context.run;
@@ -97,6 +95,7 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
         resumableRuns.holdWeakly(taskId, assignment.fence, context);
       return { kind: "suspended", suspension: await suspensionOf(context, interruption) };
     }
+    if (mayUseSteps && assignment.resumed === true) await recordEarlyReturn(context);
     const result = resultOf(value, maxResultBytes);
     if (result.kind === "result") warnAboutJsonLoss(type, "result", value);
     return result;
@@ -106,13 +105,14 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
     const taskFailure = unusableResultFailures.get(error as object) ?? failureOf(error);
     const run = context.run.usedSteps?.run;
     if (run === undefined || run.isAbandoned) return { kind: "failure", failure: taskFailure };
-    await run.voidIndependentErrors((plan) => probe(options, plan)).catch(() => undefined);
     return {
       kind: "failure",
       failure: run.failures.isFinal(error) ? { ...taskFailure, retryable: false } : taskFailure,
     };
   } finally {
     context.close();
+    noteUseOfSteps(type, context.run.usedSteps?.run.hasSteps === true);
+    disableHook?.();
     // The task stays running until this returns, which holds its key under any leader.
     const returned = context.run.usedSteps?.run.functions.waitForReturn();
     if (returned !== undefined) await returned;
@@ -142,16 +142,21 @@ async function suspensionOf(
   });
 }
 
-/** Calls the handler without side effects. See `RunState.voidIndependentErrors`. */
-async function probe(options: RunHandlerOptions, plan: ReplayPlan): Promise<boolean> {
-  const context = new AttemptContext(options, plan);
-  await callHandler(options, parseData(options.assignment), context).catch(() => undefined);
-  context.close();
-  const { interruption } = context.run;
-  return interruption?.kind === "probed" && interruption.isIndependent;
+function noteUseOfSteps(type: string, hasSteps: boolean): void {
+  if (usesSteps.get(type) === true) return;
+  usesSteps.set(type, hasSteps);
+  // A suspended run can start timers at any time, so the hook stays enabled.
+  if (hasSteps) enableTimerHook();
 }
 
-/** Each call of the handler gets its own copy of the data, because the handler may modify it. */
+/** A replay that returns before its first call has not read the steps that it passed. */
+async function recordEarlyReturn({ run }: AttemptContext): Promise<void> {
+  const { log, calls } = run.steps.run;
+  if (log.isLoaded) return;
+  await log.load().catch(() => undefined);
+  await calls.recordUnused(true);
+}
+
 function parseData({ dataJson }: TaskAssignment): unknown {
   return dataJson === "" ? null : parse(dataJson);
 }

@@ -115,16 +115,33 @@ function toStoredError(
 
 export interface RestoredError {
   readonly error: unknown;
-  /**
-   * If the handler may have noticed a difference from the original so far, returns the reason and the remedy.
-   */
+  /** If the copy may differ from the original in a way that matters, returns the reason and the remedy. */
   readonly loss: () => string | undefined;
+  /** Like `loss`, but only once some code has looked at what is missing. */
+  readonly noticedLoss: () => string | undefined;
+  /** Call it after the SDK itself has inspected the error. */
+  readonly resetNoticed: () => void;
 }
 
 export function restoreError(json: string): RestoredError {
   let loss: string | undefined;
-  const error = fromStoredError(JSON.parse(json) as StoredError, (found) => (loss = found));
-  return { error, loss: () => loss };
+  let noticedLoss: string | undefined;
+  const notice = (found: string): string => (loss = noticedLoss = found);
+  const error = fromStoredError(JSON.parse(json) as StoredError, notice);
+  const resetNoticed = (): undefined => (noticedLoss = undefined);
+  resetNoticed();
+  if (loss === LOST_CLASS) {
+    // `instanceof` walks through this link of the prototype chain.
+    const link = new Proxy(Object.create(Object.getPrototypeOf(error) as object) as object, {
+      getPrototypeOf: (target) => ((noticedLoss ??= LOST_CLASS), Reflect.getPrototypeOf(target)),
+      get: (target, key, receiver): unknown => {
+        if (key === "constructor") noticedLoss ??= LOST_CLASS;
+        return Reflect.get(target, key, receiver);
+      },
+    });
+    Object.setPrototypeOf(error, link);
+  }
+  return { error, loss: () => loss, noticedLoss: () => noticedLoss, resetNoticed };
 }
 
 function fromStoredError(stored: StoredError, onLoss: (loss: string) => void): unknown {

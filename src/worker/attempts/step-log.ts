@@ -28,22 +28,37 @@ export interface StepStore {
 const FIRST_NEW_POSITION = 2 ** 24;
 
 export class StepLog {
+  isLoading = false;
   readonly #store: StepStore;
+  readonly #beforeAppend: () => void;
   #steps: readonly StoredStep[] | undefined;
   #byName: ReadonlyMap<string, StoredStep> = new Map();
   #loading: Promise<void> | undefined;
   #nextPosition = FIRST_NEW_POSITION;
+  #lastNumber = 0;
   #unsent: { readonly step: NewStep; readonly queuedAtMs: number }[] = [];
   #lastBatch: Promise<readonly PromiseSettledResult<void>[]> = Promise.resolve([]);
 
-  /** @param steps the stored steps, if they have already been read */
-  constructor(store: StepStore, steps?: readonly StoredStep[]) {
+  /**
+   * @param steps the stored steps, if they have already been read
+   * @param beforeAppend may append markers that must precede any other write
+   */
+  constructor(
+    store: StepStore,
+    steps: readonly StoredStep[] | undefined,
+    beforeAppend: () => void,
+  ) {
+    this.#beforeAppend = beforeAppend;
     this.#store = store;
     if (steps !== undefined || !store.isResumed) this.#setSteps(steps ?? []);
   }
 
   get isLoaded(): boolean {
     return this.#steps !== undefined;
+  }
+
+  get hasAppended(): boolean {
+    return this.#nextPosition > FIRST_NEW_POSITION;
   }
 
   /** The steps that earlier runs stored. Empty until `load` has resolved. */
@@ -87,6 +102,7 @@ export class StepLog {
    * only one batch of writes is in flight.
    */
   async append(step: NewStep): Promise<number> {
+    this.#beforeAppend();
     const position = (this.#nextPosition += 1);
     const index = this.#unsent.push({ step, queuedAtMs: monotonicMs() }) - 1;
     if (index === 0) {
@@ -110,6 +126,14 @@ export class StepLog {
     });
   }
 
+  /** Appends a marker whose name ends in a number that no earlier marker has. */
+  appendNumbered(prefix: string, value: string): Promise<number> {
+    let number = this.#lastNumber + 1;
+    while (this.findMarker(`${prefix}${number}`) !== undefined) number += 1;
+    this.#lastNumber = number;
+    return this.appendMarker(`${prefix}${number}`, value);
+  }
+
   /** The mesh derives a step's start from its duration, so that must include the wait for earlier writes. */
   #record(step: NewStep, queuedAtMs: number): Promise<void> {
     const { kind, durationMs = 0 } = step;
@@ -121,7 +145,9 @@ export class StepLog {
   }
 
   async #read(): Promise<void> {
-    if (!this.isLoaded) this.#setSteps(await this.#store.list());
+    if (this.isLoaded) return;
+    this.isLoading = true;
+    this.#setSteps(await this.#store.list().finally(() => (this.isLoading = false)));
   }
 
   #setSteps(steps: readonly StoredStep[]): void {

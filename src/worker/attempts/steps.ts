@@ -5,9 +5,9 @@ import { setTimeout as delay } from "node:timers/promises";
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { warnAboutJsonLoss } from "../../contract/task-types/warnings.js";
 import { StepKind, StepStatus } from "../../gen/mesh/v1/steps.js";
-import { type Call, labelFor } from "./call-record.js";
 import {
   type AsJson,
+  AttemptAborted,
   type ChildrenOptions,
   type EventOptions,
   NonRetryableError,
@@ -16,8 +16,8 @@ import {
 import type { WatchedWait } from "./open-waits.js";
 import { failureOf } from "./outcome.js";
 import { monotonicMs } from "./real-time.js";
-import { ReplayDivergedError } from "./replay.js";
-import { type Interruption, never, type RunOptions, RunState } from "./run-state.js";
+import { type Call, isStep, labelFor, ReplayDivergedError } from "./replay/calls.js";
+import { type Interruption, never, type RunOptions, RunState } from "./replay/run-state.js";
 import {
   calledTwiceError,
   validateDuration,
@@ -29,7 +29,7 @@ import {
   type StepPolicy,
   parseResult,
 } from "./step-arguments.js";
-import type { Failure } from "./step-failures.js";
+import type { Failure } from "./replay/step-failures.js";
 import type { StepFunction } from "./step-function.js";
 import { keyOf, type StoredStep } from "./step-log.js";
 
@@ -52,8 +52,6 @@ export interface Positioned<Value> {
 export interface ChildrenWait<Children> {
   /** Returns undefined while a child is unfinished. */
   readonly check: () => Promise<Positioned<Children> | undefined>;
-  /** Whether an earlier run has already completed this wait. */
-  readonly wasCompleted: () => boolean;
 }
 
 export interface SettledOutcome {
@@ -139,26 +137,21 @@ export class Steps {
     this.#requireBetweenSteps("waitForChildren");
     const descendants = includesDescendants(options);
     if (run.suspender.isEnding) return never();
-    const { check, wasCompleted } = start(descendants);
+    const { check } = start(descendants);
     const call = run.begin("waitForChildren");
-    const firstCheck: typeof check = () => {
-      call.isLive = !wasCompleted();
-      return check();
-    };
-    const { value, position } =
-      (await this.#sendInOrder(call, firstCheck)) ??
-      (await this.#watch({ children: true, descendants, check }));
-    await run.deliver({
-      call,
-      order: position,
-      position,
-      atMs: run.log.steps[position]?.finishedAtMs,
-    });
+    const { value, position } = await this.#sendInOrder(check)
+      .then((finished) => finished ?? this.#watch({ children: true, descendants, check }))
+      .catch((error: unknown) => {
+        run.finish(call);
+        throw error;
+      });
+    call.stored = run.log.steps[position];
+    await run.deliver(call, position);
     return value;
   }
 
   snooze(ms: number): never {
-    const error = new TaskSnoozed(this.#snoozeFor(validateDuration("ctx.snooze: ms", ms)));
+    const error = new TaskSnoozed(this.snoozeFor(validateDuration("ctx.snooze: ms", ms)));
     for (let { scope } = this.run.functions; scope !== undefined; scope = scope.parent)
       scope.snoozeError = error;
     throw error;
@@ -173,12 +166,8 @@ export class Steps {
     if (run.isInStep) return start()();
     if (run.isInterrupted) return never();
     const send = start();
-    const call = run.begin(label);
-    try {
-      return await this.#sendInOrder(call, send);
-    } finally {
-      run.calls.close(call);
-    }
+    run.beginRequest(label);
+    return this.#sendInOrder(send);
   }
 
   /**
@@ -188,47 +177,40 @@ export class Steps {
    */
   async finishHandler(
     outcome: SettledOutcome,
-    isHandler: boolean,
+    isOutermost: boolean,
   ): Promise<SettledOutcome & { readonly hasRunningSteps: boolean }> {
     const { run } = this;
-    if (run.isAbandoned || run.isProbe) return never();
-    if (run.suspender.snoozeMs === undefined) {
-      await run.suspender.ensureResumed();
-      try {
-        if (isHandler && !outcome.isThrown) await run.admitResult();
-      } catch (error) {
-        // The attempt was aborted, or its step log cannot be read.
-        return this.finishHandler({ isThrown: true, value: error }, isHandler);
-      }
-    }
+    if (run.isAbandoned) return never();
+    if (run.suspender.snoozeMs === undefined) await run.suspender.ensureResumed();
+    if (!outcome.isThrown && !run.isInterrupted) await run.checkResult();
+    if (this.run.isAbandoned) return never();
     const hasRunningSteps = !(await run.drain(outcome.isThrown || run.isInterrupted));
     if (run.isInterrupted) return never();
+    if (isOutermost) await run.calls.recordUnused(!outcome.isThrown);
     if (!outcome.isThrown) return { ...outcome, hasRunningSteps };
-    const missedCatch = run.failures.missedCatchError(outcome.value, (position) =>
-      run.hasUnreplayedAfter(position, (step) => this.#usedNames.has(keyOf(step))),
-    );
+    const missedCatch = run.failures.missedCatchError(outcome.value);
     if (missedCatch === undefined) await run.failures.voidUnhandled(outcome.value);
     return { isThrown: true, value: missedCatch ?? outcome.value, hasRunningSteps };
   }
 
-  async #sendInOrder<Value>(call: Call, send: () => Promise<Value>): Promise<Value> {
+  async #sendInOrder<Value>(send: () => Promise<Value>): Promise<Value> {
     const { run } = this;
     const value = await run.turns.request(async () => {
       await run.ready();
-      await run.admitRequest(call);
+      await run.recordRaces();
       return send();
     });
-    return run.isAbandoned ? never() : value;
+    return run.isInterrupted ? never() : value;
   }
 
   /** Suspends the run without using an attempt, once its steps have committed. Returns the delay. */
-  #snoozeFor(ms: number): number {
-    const { suspender, failures, isProbe } = this.run;
-    if (isProbe) return ms;
+  snoozeFor(ms: number): number {
+    const { suspender, failures, timers } = this.run;
     if (suspender.snoozeMs === undefined) {
-      void suspender.ensureResumed()?.then(() => this.#snoozeFor(ms));
+      void suspender.ensureResumed()?.then(() => this.snoozeFor(ms));
       if (suspender.isSuspended) return ms;
       suspender.snoozeMs = ms;
+      timers.close();
       void suspender.track(() => failures.voidUnhandled(undefined));
     }
     suspender.check();
@@ -245,7 +227,9 @@ export class Steps {
       if (!("error" in outcome)) return outcome.value;
       if (policy?.maxAttempts === undefined) throw outcome.error;
       const { retryable, retryAfterMs = policy.backoffMs(attempt) } = failureOf(outcome.error);
-      if (attempt >= policy.maxAttempts || !retryable || outcome.repeats !== undefined) {
+      outcome.resetNoticed?.();
+      const isAbandoned = this.run.failures.abandoned(name) !== undefined;
+      if (attempt >= policy.maxAttempts || !retryable || isAbandoned) {
         this.run.failures.markExhausted(outcome);
         throw outcome.error;
       }
@@ -267,44 +251,29 @@ export class Steps {
     if (run.suspender.isEnding) return never();
     const call = run.begin(labelFor({ kind: StepKind.RUN, name }));
     await run.ready();
-    const stored = run.failures.find(call, name) ?? run.log.find(StepKind.RUN, name);
-    if (stored !== undefined) run.replay.rejoined(stored.position);
-    const last = stored === undefined ? run.failures.lastReplayed(name) : undefined;
+    const failure = await run.failures.find(call, name);
+    const stored = (call.stored ??= run.log.find(StepKind.RUN, name));
+    const abandoned = stored === undefined ? run.failures.abandoned(name) : undefined;
     const outcome =
+      failure ??
       stored ??
-      (last && (await this.#repeatLastFailure(call, last))) ??
-      (await this.#execute(call, name, fn, policy));
-    const { position } = outcome;
-    await run.deliver({
-      call,
-      order: position,
-      position,
-      atMs: run.log.steps[position]?.finishedAtMs,
-      loss: "error" in outcome ? outcome.loss : undefined,
-    });
-    if ("error" in outcome) run.failures.markDelivered(outcome, run.turns.number);
+      (await (abandoned ? this.#repeat(abandoned) : this.#execute(call, name, fn, policy)));
+    await run.deliver(call, outcome.position);
+    if ("error" in outcome) outcome.turn = run.turns.number;
     return outcome;
   }
 
-  /**
-   * A retry helper may try more often in a replay. If the earlier run stopped retrying, the step fails again.
-   */
-  async #repeatLastFailure(call: Call, last: Failure): Promise<Failure | undefined> {
-    const { run } = this;
-    const { position, repeats = 0 } = last;
-    if (
-      repeats === 0 &&
-      !(await run.replay.isUnrecordedRetry(call, { call, order: position, position }))
-    )
-      return undefined;
-    if (repeats < MAX_REPEATS) return run.failures.repeat(call, last);
-    run.diverge(
+  /** A retry helper may try more often in a replay. If the earlier run stopped retrying, the step fails again. */
+  async #repeat(failure: Failure): Promise<Failure> {
+    failure.repeats = (failure.repeats ?? 0) + 1;
+    if (failure.repeats <= MAX_REPEATS) return failure;
+    this.run.diverge(
       new ReplayDivergedError(
-        `an earlier run gave up on ${call.label}, but this replay keeps calling it. ` +
-          "Limit its retries, or cancel the task and submit it again",
+        `an earlier run gave up on ${failure.call.label}, but this replay keeps calling it. ` +
+          "Limit its retries, or retry the task from that step",
       ),
     );
-    return never();
+    return await never();
   }
 
   async #execute(
@@ -314,13 +283,15 @@ export class Steps {
     policy: StepPolicy | undefined,
   ): Promise<Failure | Pick<StoredStep, "value" | "position">> {
     const { run } = this;
-    if (run.options.isDraining()) this.#snoozeFor(0);
-    await run.admit(call, run.failures.hasFailedBefore(name));
-    let startedAtMs = monotonicMs();
+    if (run.options.isDraining()) this.snoozeFor(0);
+    if (run.suspender.isEnding) return never();
+    await run.recordRaces();
+    const startedAtMs = monotonicMs();
     try {
-      await run.calls.written;
-      startedAtMs = monotonicMs();
       const { value, durationMs } = await this.#callFunction(name, fn, policy);
+      const wasAbandoned = run.isAbandoned;
+      run.checkChildren?.(name);
+      if (run.isAbandoned !== wasAbandoned) return await never();
       call.isSettling = true;
       return {
         value,
@@ -328,13 +299,15 @@ export class Steps {
       };
     } catch (error) {
       run.options.store.signal.throwIfAborted();
-      // The handler can no longer catch the error.
-      if (run.suspender.isEnding) return never();
-      call.isSettling = true;
       const durationMs = Math.round(monotonicMs() - startedAtMs);
+      if (this.run.suspender.isEnding) {
+        if (!(error instanceof AttemptAborted || run.isInterrupted))
+          await run.failures.storeVoided(name, error, durationMs);
+        return never();
+      }
+      call.isSettling = true;
       return await run.failures.store(call, name, error, durationMs).catch(() => {
-        run.failures.hasUnstoredError = true;
-        run.calls.close(call);
+        run.finish(call);
         throw error;
       });
     }
@@ -401,17 +374,13 @@ export class Steps {
     const stored = run.log.find(wait.kind, wait.name);
     let remainingMs = durationMs ?? Infinity;
     if (stored === undefined) {
-      await run.admit(call, false);
+      if (this.run.suspender.isEnding) return never();
       await run.log.append({ ...wait, value: "", durationMs });
     } else {
-      // An event that arrived before its wait was not recorded by a run.
-      if (stored.fence !== 0) run.replay.rejoined(stored.position);
-      else if (call.isUnprompted && !run.isProbe) await run.admit(call, true);
       const isFinished =
         stored.status !== StepStatus.WAITING ||
         run.log.findMarker(`order:${stored.position}`) !== undefined;
-      if (isFinished) return this.#finishWait(call, stored, false);
-      call.isLive = true;
+      if (isFinished) return this.#finishWait(call, (call.stored = stored));
       remainingMs = (stored.wakeAtMs ?? Infinity) - run.log.newestAtMs;
     }
     const step = await this.#watch({
@@ -423,19 +392,15 @@ export class Steps {
         return isDue || current?.status !== StepStatus.WAITING ? current : undefined;
       },
     });
-    return this.#finishWait(call, step, true);
+    return this.#finishWait(call, step);
   }
 
   #watch<Outcome>(wait: WatchedWait<Outcome>): Promise<Outcome> {
-    return this.run.isProbe || this.run.suspender.isEnding ? never() : this.run.waits.watch(wait);
+    return this.run.suspender.isEnding ? never() : this.run.waits.watch(wait);
   }
 
   /** A wait's position is that of its start, so a marker records its end if other calls were in progress. */
-  async #finishWait(
-    call: Call,
-    step: StoredStep,
-    isNew: boolean,
-  ): Promise<Pick<StoredStep, "status" | "value">> {
+  async #finishWait(call: Call, step: StoredStep): Promise<Pick<StoredStep, "status" | "value">> {
     const { run } = this;
     const name = `order:${step.position}`;
     const marker = run.log.findMarker(name);
@@ -443,33 +408,25 @@ export class Steps {
       marker === undefined ? step.status === StepStatus.WAITING : marker.value === TIMED_OUT;
     const outcome = hasTimedOut ? { status: StepStatus.TIMED_OUT, value: undefined } : step;
     if (marker !== undefined) {
-      const { position, finishedAtMs: atMs } = marker;
-      await run.deliver({ call, order: position, position, atMs });
+      await run.deliver(call, marker.position);
       return outcome;
     }
-    const isContested = isNew || call.isListed || run.replay.wasOpen(call);
-    const order = UNPOSITIONED_ORDER + (step.finishedAtMs ?? step.wakeAtMs ?? 0);
-    const position = isContested ? Infinity : step.position;
-    await run.turns.waitForTurn({
-      call,
-      order,
-      position,
-      atMs: undefined,
-    });
+    const { calls, timers } = run;
+    const deliveredBefore = calls.lastDelivered;
+    const finishedAtMs = step.finishedAtMs ?? step.wakeAtMs ?? 0;
+    await run.turns.waitForTurn(call, UNPOSITIONED_ORDER + finishedAtMs);
     if (run.isAbandoned) return never();
-    if (
-      !run.isProbe &&
-      (isContested || call.isListed || run.calls.open.size > 1 || run.calls.isOvertaken(call))
-    ) {
-      call.isLive = call.isSettling = true;
-      const markerPosition = await run.log.appendMarker(name, hasTimedOut ? TIMED_OUT : "");
-      await run.deliver({
-        call,
-        order: markerPosition,
-        position: isContested ? markerPosition : position,
-      });
+    const isAlone = calls.open.size === 1 && calls.lastDelivered === deliveredBefore;
+    if (isAlone && call.stored !== undefined && !timers.isListed(call)) run.finish(call);
+    else {
+      const overtaken = [...calls.open.values()].filter(
+        (one) => isStep(one) && !timers.isListed(one),
+      );
+      timers.recordOpen(overtaken.map(({ key }) => key));
+      call.stored = undefined;
+      call.isSettling = true;
+      await run.deliver(call, await run.log.appendMarker(name, hasTimedOut ? TIMED_OUT : ""));
     }
-    run.calls.close(call);
     return outcome;
   }
 

@@ -12,6 +12,8 @@ export interface OpenWait extends Partial<Suspension> {
 }
 
 export interface SuspenderListener {
+  /** Returns a write that must finish first, if there is one. */
+  beforeSuspending(): Promise<unknown> | undefined;
   onSuspended(suspension: Suspension, isResumable: boolean): void;
   /** Called when the suspended run makes a call, returns or throws. */
   onActivity(): void;
@@ -64,7 +66,7 @@ export class Suspender {
     return this.#inFlight + this.#running.size > 0;
   }
 
-  /** Whether the run keeps its slot until its handler awaits a call. See awaited-calls.ts. */
+  /** Whether the run keeps its slot until its handler awaits a call (awaited-calls.ts) or a timer fires. */
   get keepsSlot(): boolean {
     return !this.isEnding && this.minLingerMs() === Infinity;
   }
@@ -165,6 +167,8 @@ export class Suspender {
     if (suspension !== undefined && lingerMs > 0) {
       this.#stopLinger = startTimer(lingerMs, () => this.#suspendIfIdle(0));
     } else if (suspension !== undefined) {
+      const write = this.#listener.beforeSuspending();
+      if (write !== undefined) return void this.track(() => write);
       let resolve = (): void => undefined;
       this.#resumption = { promise: new Promise((settle) => (resolve = settle)), resolve };
       this.#listener.onSuspended(suspension, this.snoozeMs === undefined);

@@ -3,6 +3,7 @@ import { readFileSync } from "node:fs";
 import ts from "typescript";
 import { expect, test, vi } from "vitest";
 import { interpret } from "./interpreter.mjs";
+import { checkOrdinaryProgram } from "./ordinary-programs.js";
 import { checkProgram, checkStopped } from "./programs.js";
 
 vi.mock("../../../src/worker/attempts/real-time.js", () => import("./virtual-clock.js"));
@@ -28,6 +29,22 @@ test.for(["native", "ES2016"])(
 
     for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed += 1) {
       const violations = await checkProgram(seed, run);
+      if (violations.length > 0) failed.push(violations);
+    }
+
+    const shortest = failed.toSorted((a, b) => a.length - b.length).slice(0, 2);
+    expect(failed.length, [`${failed.length} failed`, ...shortest.flat()].join("\n")).toBe(0);
+  },
+);
+
+test(
+  "guards, changing lists and deploys neither fail nor delay a task",
+  { timeout: 600_000 },
+  async () => {
+    const failed: string[][] = [];
+
+    for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed += 1) {
+      const violations = await checkOrdinaryProgram(seed);
       if (violations.length > 0) failed.push(violations);
     }
 

@@ -2,7 +2,6 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { describe, expect, test, vi } from "vitest";
 import { type HandlerContext, StepTimeoutError } from "../../../src/worker/attempts/handler.js";
-import { StepKind } from "../../../src/gen/mesh/v1/steps.js";
 import { registerErrors } from "../../../src/worker/attempts/step-errors.js";
 import { type SimulatedHandler, SimulatedTask } from "./simulated-task.js";
 import { monotonicMs, sleep, startTimer } from "./virtual-clock.js";
@@ -203,9 +202,9 @@ describe("an error that loses its class in a replay", () => {
   });
 });
 
-describe("the marker of a call that follows a native timer", () => {
+describe("the marker of a native timer", () => {
   const markersOf = ({ records }: SimulatedTask) =>
-    records.filter(({ name }) => name.startsWith("taskmesh:call:"));
+    records.filter(({ name }) => name.startsWith("taskmesh:"));
 
   /** The timer wins, and the sleep forces a replay. */
   function refundTask(refund: (ctx: HandlerContext) => Promise<unknown>) {
@@ -217,20 +216,6 @@ describe("the marker of a call that follows a native timer", () => {
     });
   }
 
-  test("is stored even after 10,000 earlier markers", async () => {
-    const task = refundTask((ctx) => ctx.submit("refund"));
-    const earlier = { kind: StepKind.RUN, durationMs: 0, fence: 1, atMs: 0 };
-    task.records.push(
-      { ...earlier, name: "taskmesh:call:10000", value: '{"key":"1 results","arrivals":[]}' },
-      { ...earlier, name: "taskmesh:skipped:10000", value: "" },
-    );
-    // The first run does not read the record.
-    task.injectAt(1, "crash");
-
-    expect(await task.finish()).toMatchObject({ kind: "result" });
-    expect([...task.children.keys()]).toEqual(["refund #1"]);
-  });
-
   test.for<[string, (ctx: HandlerContext) => Promise<unknown>]>([
     ["step", (ctx) => ctx.step("refund", () => 1)],
     ["sleep", (ctx) => ctx.sleep("refund", 10)],
@@ -238,7 +223,7 @@ describe("the marker of a call that follows a native timer", () => {
   ])("fails the attempt if it cannot be stored, and a %s cannot catch that", async ([, refund]) => {
     const caught = vi.fn();
     const task = refundTask((ctx) => refund(ctx).catch(caught));
-    task.rejectWrite = ({ name }) => (name === "taskmesh:call:1" ? "no_leader" : undefined);
+    task.rejectWrite = ({ name }) => (name === "taskmesh:timers:1" ? "no_leader" : undefined);
 
     expect(await task.finish()).toMatchObject({ kind: "result" });
     expect(task.history[0]).toMatchObject({ failure: { retryable: true } });
@@ -246,30 +231,30 @@ describe("the marker of a call that follows a native timer", () => {
     expect([...task.children.keys()]).toEqual(["ship #1"]);
   });
 
-  test("names the call and the remedy if the task has reached its step limit", async () => {
+  test("names the remedy if the task has reached its step limit", async () => {
     const task = refundTask((ctx) => ctx.submit("refund"));
-    task.rejectWrite = ({ name }) => (name === "taskmesh:call:1" ? "too_many_items" : undefined);
+    task.rejectWrite = ({ name }) => (name === "taskmesh:timers:1" ? "too_many_items" : undefined);
 
     const outcome = await task.finish();
 
     expect(outcome).toHaveProperty("failure.retryable", false);
     expect(outcome).toHaveProperty(
       "failure.error.message",
-      expect.stringMatching(/submit "refund".*inside a step/),
+      expect.stringMatching(/native timer.*inside a step/),
     );
     expect(task.children.size).toBe(0);
   });
 
-  test("is not stored for a submission that overlaps only with other submissions", async () => {
-    const task = new SimulatedTask((ctx, { native }) =>
-      Promise.all([1, 2, 3, 4].map((ms) => native(ms).then(() => ctx.submit("child")))),
+  test("is not stored for calls that follow I/O", async () => {
+    const task = new SimulatedTask((ctx, { io }) =>
+      Promise.all([1, 2, 3, 4].map((ms) => io(ms).then(() => ctx.submit("child")))),
     );
 
     expect(await task.finish()).toMatchObject({ kind: "result" });
     expect(markersOf(task)).toEqual([]);
   });
 
-  test("is stored once for a batch of submissions that follows a caught error", async () => {
+  test("is not stored for a timer that has no rival", async () => {
     const task = new SimulatedTask(async (ctx, { native }) => {
       await ctx.step("cache", failsTimes(1)).catch(() => native(10));
       for (const child of [1, 2, 3]) await ctx.submit("child", child);
@@ -277,7 +262,10 @@ describe("the marker of a call that follows a native timer", () => {
     });
 
     expect(await task.finish()).toMatchObject({ kind: "result" });
-    expect(markersOf(task)).toHaveLength(1);
+    expect(markersOf(task).map(({ name }) => name)).toEqual([
+      "taskmesh:failed:1:cache",
+      "taskmesh:caught:1:cache",
+    ]);
   });
 });
 
@@ -440,7 +428,7 @@ describe("after a deploy", () => {
     expect(task.finishedAtMs).toBeLessThan(26_000);
   });
 
-  test("a step can be added to every round of a loop at the cost of one more replay", async () => {
+  test("a step can be added to every round of a loop without another replay", async () => {
     const { done, act } = stepRecorder();
     const rounds =
       (isAdded: boolean): SimulatedHandler =>
@@ -454,7 +442,7 @@ describe("after a deploy", () => {
 
     expect(await task.finish()).toMatchObject({ kind: "result" });
     expect(done).toHaveLength(20);
-    expect(task.calls).toBe(4);
+    expect(task.calls).toBe(3);
   });
 
   test("an abandoned step does not run again if it gets more attempts", async () => {
@@ -505,24 +493,16 @@ describe("after a deploy", () => {
       return { done, task: taskWithDeploy(version(true), version(false)) };
     }
 
-    test.for([500, 5_000])("the replay fails, with a pause of %i ms", async (pauseMs) => {
+    test.for([500, 5_000])("the other call wins, with a pause of %i ms", async (pauseMs) => {
       const { done, task } = raceTask(pauseMs);
 
-      expect(await task.finish()).toHaveProperty("failure.error.name", "ReplayDivergedError");
-      expect(done).toEqual(["pay a"]);
-    });
-
-    test("the replay also fails if the loser's result had to wait for an earlier write", async () => {
-      const { done, task } = raceTask(500);
-      task.outage = { fromMs: 50, toMs: 4_000, target: "responses" };
-
-      await task.finish();
-
-      expect(done).toHaveLength(1);
+      expect(await task.finish()).toMatchObject({ kind: "result" });
+      expect(done).toEqual(["pay a", "pay b"]);
+      expect(task.unused).toEqual(["a", "pay a"]);
     });
   });
 
-  test("a replay that would take the other branch of a race fails, and names the step", async () => {
+  test("a timer that won a race still wins if it has become longer", async () => {
     const { done, act } = stepRecorder();
     const withTimeout =
       (ms: number): SimulatedHandler =>
@@ -534,44 +514,187 @@ describe("after a deploy", () => {
         await act(ctx, isLate === true ? "refund" : "ship");
       };
 
-    const outcome = await taskWithDeploy(withTimeout(500), withTimeout(HOUR_MS)).finish();
+    const outcome = await taskWithDeploy(withTimeout(500), withTimeout(100_000)).finish();
 
-    expect(outcome).toHaveProperty(
-      "failure.error.message",
-      expect.stringContaining('step "refund"'),
-    );
+    expect(outcome).toMatchObject({ kind: "result" });
     expect(done).toEqual(["refund"]);
   });
 
-  test.for([
-    ["the same type", "resize", undefined],
-    ["another type", "scan", undefined],
-    ["a key", "resize", "new"],
-  ] as const)("a child of %s cannot be added before a finished wait", async ([, type, key]) => {
-    const parent: SimulatedHandler = (ctx) =>
-      ctx.submit("resize").then(() => ctx.waitForChildren());
-    const task = taskWithDeploy(parent, (ctx, process) =>
-      ctx.submit(type, null, { key }).then(() => parent(ctx, process)),
-    );
+  test.for<[string, SimulatedHandler]>([
+    ["the same type", (ctx) => ctx.submit("resize", 2)],
+    ["another type", (ctx) => ctx.submit("scan")],
+    ["a key", (ctx) => ctx.submit("resize", 2, { key: "new" })],
+    ["a new step", (ctx) => ctx.step("more", () => ctx.submit("resize", 2))],
+  ])("a child with %s reopens a finished wait", async ([, add]) => {
+    const completed: number[] = [];
+    const parent: SimulatedHandler = async (ctx) => {
+      await ctx.submit("resize", 1);
+      completed.push((await ctx.waitForChildren()).completed);
+    };
+    const task = taskWithDeploy(parent, async (ctx, process) => {
+      await add(ctx, process);
+      await parent(ctx, process);
+    });
 
-    expect(await task.finish()).toHaveProperty("failure.error.name", "ReplayDivergedError");
-    expect(task.children.size).toBe(1);
+    expect(await task.finish()).toMatchObject({ kind: "result" });
+    expect(completed).toEqual([1, 2, 2]);
+    expect(task.children.size).toBe(2);
   });
 
-  test.for([0, 50])(
-    "a new step cannot add a child before a finished wait, after %i ms of I/O",
-    async (ioMs) => {
-      const parent: SimulatedHandler = (ctx) => ctx.submit("pay").then(() => ctx.waitForChildren());
-      const task = taskWithDeploy(parent, async (ctx, process) => {
-        if (ioMs > 0) await process.native(ioMs);
-        await ctx.step("fee", () => ctx.submit("pay"));
-        await parent(ctx, process);
-      });
+  test.for([5_000, 15_000])(
+    "steps that beat a sleep of %i ms still do with one more",
+    async (limitMs) => {
+      const { done, act } = stepRecorder();
+      const version =
+        (names: string): SimulatedHandler =>
+        async (ctx) => {
+          const work = async () => {
+            for (const name of names) await act(ctx, name);
+            return "ship";
+          };
+          await act(ctx, (await Promise.race([work(), ctx.sleep("limit", limitMs)])) ?? "refund");
+        };
 
-      expect(await task.finish()).toHaveProperty("failure.error.name", "ReplayDivergedError");
-      expect([...task.children.keys()]).toEqual(["pay #1"]);
+      expect(await taskWithDeploy(version("ab"), version("xayb")).finish()).toMatchObject({
+        kind: "result",
+      });
+      expect(done).toEqual(["a", "b", "ship", "x", "y"]);
     },
   );
+
+  test.for(["xab", "xb", "ba"])(
+    "timers that beat parallel sequences of steps still beat %s",
+    async (changed) => {
+      const { done, act } = stepRecorder();
+      const items = changed === "ba" ? [1] : [1, 2, 3];
+      const version =
+        (names: string): SimulatedHandler =>
+        (ctx, { native, io }) =>
+          Promise.all(
+            items.map(async (item) => {
+              const work = async () => {
+                for (const name of names)
+                  await ctx.step(`${name}${item}`, () => io(name === "b" ? 2_000 : 10));
+                return "ship";
+              };
+              await act(ctx, `${(await Promise.race([work(), native(500)])) ?? "refund"} ${item}`);
+            }),
+          );
+
+      expect(await taskWithDeploy(version("ab"), version(changed)).finish()).toMatchObject({
+        kind: "result",
+      });
+      expect(done).toEqual(items.map((item) => `refund ${item}`));
+    },
+  );
+
+  test("a step can be added where an error of an unregistered class is caught", async () => {
+    class Unregistered extends Error {}
+    const { done, act } = stepRecorder();
+    const card = failsTimes(1, () => new Unregistered());
+    const version =
+      (names: string): SimulatedHandler =>
+      (ctx) =>
+        ctx.step("card", card).catch(async () => {
+          for (const name of names) await act(ctx, name);
+        });
+
+    expect(await taskWithDeploy(version("a"), version("xa")).finish()).toMatchObject({
+      kind: "result",
+    });
+    expect(done).toEqual(["a", "x"]);
+  });
+});
+
+describe("a replay does not keep its original pace for", () => {
+  test.for<[string, SimulatedHandler]>([
+    [
+      "timeouts that lost and were not cleared",
+      async (ctx, { native, io }) => {
+        for (let round = 0; round < 100; round += 1)
+          await Promise.race([ctx.step(`work ${round}`, () => io(310)), native(1_000)]);
+      },
+    ],
+    [
+      "a heartbeat",
+      async (ctx, { native, io }) => {
+        const state = { isDone: false };
+        void (async () => {
+          while (!state.isDone) await native(1_000);
+        })();
+        await ctx.step("work", () => io(31_000));
+        state.isDone = true;
+      },
+    ],
+  ])("%s", async ([, work]) => {
+    const task = new SimulatedTask(async (ctx, process) => {
+      const startMs = monotonicMs();
+      await work(ctx, process);
+      await ctx.sleep("nap", 10_000);
+      return monotonicMs() - startMs;
+    });
+
+    const { json } = (await task.finish()) as { json: string };
+    expect(Number(json)).toBeLessThan(1_100);
+  });
+});
+
+test("a timer that lost does not win while a replay waits for an earlier timer", async () => {
+  const task = new SimulatedTask(async (ctx, { native, io }) => {
+    const winners = [];
+    for (const [stepMs, limitMs] of [
+      [900, 1_000],
+      [300, 500],
+    ] as const)
+      winners.push(
+        await Promise.race([
+          ctx.step(`${stepMs}`, () => io(stepMs).then(() => "step")),
+          native(limitMs),
+        ]),
+      );
+    await ctx.sleep("nap", 10_000);
+    return winners;
+  });
+
+  expect(await task.finish()).toMatchObject({ json: '["step","step"]' });
+});
+
+test("a caught error stays caught if a replay fails before the fallback", async () => {
+  const card = failsTimes(1);
+  const task = new SimulatedTask(async (ctx) => {
+    await ctx.step("card", card).catch(() => {
+      if (ctx.fence === 2) throw new Error("the database is down");
+      return ctx.step("invoice", () => 1);
+    });
+    await ctx.sleep("nap", 1_000);
+  });
+
+  expect(await task.finish()).toMatchObject({ kind: "result" });
+  expect(card).toHaveBeenCalledOnce();
+});
+
+test("an error stays caught if its fallback follows a slower sibling", async () => {
+  const card = failsTimes(1);
+  const task = new SimulatedTask(async (ctx, { io }) => {
+    await Promise.allSettled([ctx.step("card", card), ctx.step("stock", () => io(500))]);
+    await ctx.step("invoice", () => 1);
+    if (ctx.attempt < 3) throw new Error("unrelated");
+  });
+
+  expect(await task.finish()).toMatchObject({ kind: "result" });
+  expect(card).toHaveBeenCalledOnce();
+  expect(task.calls).toBe(3);
+});
+
+test("a step's error is recorded after its sibling has failed the attempt", async () => {
+  const [a, b] = [failsTimes(1), failsTimes(1)];
+  const task = new SimulatedTask((ctx, { io }) =>
+    Promise.all([ctx.step("a", a), ctx.step("b", () => io(100).then(b))]),
+  );
+
+  expect(await task.finish()).toMatchObject({ json: '["ok","ok"]' });
+  expect(task.history).toHaveLength(2);
+  expect(task.records.map(({ name }) => name)).toContain("taskmesh:failed:1:b");
 });
 
 describe("a step can submit a child before a finished wait", () => {
@@ -666,15 +789,23 @@ describe("a parent that is still waiting for its children", () => {
       await ctx.waitForChildren();
     };
 
-  test.for(["in sequence", "with I/O", "with timestamps"])(
-    "fails if a deploy shifts the positions of children submitted %s",
+  test.for(["in sequence", "with I/O"])(
+    "accepts a child in front of others that it submits %s",
     async (mode) => {
       const task = waitingParent(payHandler("payout", mode), payHandler("fee payout", mode));
 
-      expect(await task.finish()).toHaveProperty("failure.error.name", "ReplayDivergedError");
-      expect([...task.children.keys()]).toEqual(["pay #1"]);
+      expect(await task.finish()).toMatchObject({ kind: "result" });
+      expect([...task.childData.values()]).toEqual(['"payout"', '"fee"']);
     },
   );
+
+  test("fails if a deploy shifts the positions of children with timestamps", async () => {
+    const mode = "with timestamps";
+    const task = waitingParent(payHandler("payout", mode), payHandler("fee payout", mode));
+
+    expect(await task.finish()).toHaveProperty("failure.error.name", "ReplayDivergedError");
+    expect([...task.children.keys()]).toEqual(["pay #1"]);
+  });
 
   test("accepts a child that a deploy adds after the others", async () => {
     const task = waitingParent(payHandler("payout"), payHandler("payout fee"));
@@ -809,4 +940,18 @@ test("a replayed error has the codes of its cause and its response", async () =>
 
   expect(seen).toEqual([0, 1].map(() => [402, true, "TimeoutError", DOMException.TIMEOUT_ERR]));
   expect(JSON.stringify(task.records)).not.toContain("secret");
+});
+
+test("many parallel races keep their winners", async () => {
+  const stepsMs = Array.from({ length: 1_000 }, (_, index) => (index % 2 === 0 ? 100 : 2_000));
+  const task = new SimulatedTask(async (ctx, { native, io }) => {
+    const race = (ms: number, index: number) =>
+      Promise.race([ctx.step(`${index}`, () => io(ms).then(() => ms)), native(500)]);
+    const winners = await Promise.all(stepsMs.map(race));
+    await ctx.sleep("nap", 10_000);
+    return winners;
+  });
+
+  const json = JSON.stringify(stepsMs.map((ms) => (ms < 500 ? ms : null)));
+  expect(await task.finish()).toMatchObject({ json });
 });

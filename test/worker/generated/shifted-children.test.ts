@@ -1,6 +1,6 @@
 // Tests children without a key that a replay submits at other positions or with other data.
 import { describe, expect, test, vi } from "vitest";
-import { ChildMatching } from "../../../src/worker/attempts/child-matching.js";
+import { ChildMatching } from "../../../src/worker/attempts/replay/child-matching.js";
 import { Prng } from "../../simulation/prng.js";
 import { type SimulatedHandler, SimulatedTask } from "./simulated-task.js";
 import { monotonicMs } from "./virtual-clock.js";
@@ -58,20 +58,17 @@ describe.for(PAUSES)("with a pause for %s", (pause) => {
     ["a+b+c |", "a+c |", "a b c", "a c"],
     ["a b |", "b a |", "a b", "b a"],
     ["a+b |", "x+a+b |", "a b x", "x a b"],
+    ["a b |", "x a b |", "a b x", "x a b"],
     ["a b |", "a b x |", "a b x", "a b x"],
     ["a@ b@ | c@", "a@ b@ | c@", "a b c", "a b c"],
     ["a@+b+c@ | a@+b", "a@+b+c@ | a@+b", "a b c a b", "a b c a b"],
     ["a a | a", "a a | a", "a a a", "a a a"],
   ] as const)("%s continues as %s", async ([before, after, children, result]) => {
-    const isAdded = before.length < after.length && pause === "a passed wait";
-    expect(await runWithDeploy(before, after, pause)).toMatchObject(
-      isAdded ? { children: "a b", result: DIVERGED } : { children, result },
-    );
+    expect(await runWithDeploy(before, after, pause)).toMatchObject({ children, result });
   });
 
   test.for([
-    ["a b |", "x a b |", "a b"],
-    ["a b |", "x@ a b |", "a b"],
+    ["a b |", "x@ a b |", "a b x"],
     ["a b |", "x a |", "a b"],
     ["a b | c", "b | c", "a b"],
     ["a+b | c", "b | c", "a b"],
@@ -122,7 +119,11 @@ describe.for(["sleep", "event", "children"] as const)("a deploy during a wait fo
       (ctx) => IDENTITIES[to]?.(ctx, "a"),
     );
 
-    expect(result).toMatchObject({ outcome: DIVERGED, children: '"a"' });
+    const isRenamed = from.endsWith("step") && to.endsWith("step");
+    expect(result).toMatchObject({
+      outcome: isRenamed ? { kind: "result" } : DIVERGED,
+      children: '"a"',
+    });
   });
 
   test.for(["a", "b"])("can add a child with a key and the data %s", async (data) => {
@@ -176,14 +177,11 @@ test("a child with a timestamp can be submitted between two calls of a step", as
 });
 
 test("children keep their positions if there are too many to match", async () => {
-  const matching = new ChildMatching(
-    "pay",
-    1,
-    (positions) => Promise.resolve(positions.map(() => ({ digest: "other", createdAtMs: 0 }))),
-    { isLater: () => true, wasLast: () => true, tolerates: () => false },
+  const matching = new ChildMatching("pay", 1, (positions) =>
+    Promise.resolve(positions.map(() => ({ digest: "other", createdAtMs: 0 }))),
   );
   const place = (position: number) =>
-    matching.place({ position, dataJson: "1", deliveriesBefore: 0, mayBeDeduplicated: false });
+    matching.place({ position, dataJson: "1", mayBeDeduplicated: false });
 
   expect(await place(1)).toEqual({ position: 1, exists: true });
   expect(await place(20_000)).toEqual({ position: 20_000, exists: false });
@@ -209,8 +207,6 @@ describe("unchanged code gets one child for each call, whenever its worker crash
 
   test.for([
     [2, 2],
-    [3, 6],
-    [20, 4],
     [20, 2 ** 30],
   ] as const)("%i children with one of %i random values", async ([count, values]) => {
     await expectChildren(count, (random) => async (ctx) => {

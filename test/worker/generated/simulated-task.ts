@@ -12,14 +12,23 @@ import { runHandler } from "../../../src/worker/attempts/run-handler.js";
 import type { NewStep, StoredStep } from "../../../src/worker/attempts/step-log.js";
 import { StopOrder } from "../../../src/worker/attempts/stop-order.js";
 import { assignmentOf } from "../support.js";
-import { monotonicMs as now, sleep, reset, runUntil, startTimer } from "./virtual-clock.js";
+import {
+  monotonicMs as now,
+  sleep,
+  reset,
+  runUntil,
+  startNativeTimer,
+  startTimer,
+} from "./virtual-clock.js";
 
 export type Fault = "crash" | "stall" | "shutdown" | "timeout" | "cancel";
 
 /** The worker's process, as a handler sees it. */
 export interface Process {
   readonly isAlive: boolean;
-  /** A native timer or I/O. It never resolves once the process has exited. */
+  /** Native I/O. It never resolves once the process has exited. */
+  readonly io: (ms: number) => Promise<void>;
+  /** The same for a native timer. */
   readonly native: (ms: number) => Promise<void>;
 }
 
@@ -37,6 +46,8 @@ class WorkerProcess implements Process {
   /** Suspended runs are stored by task ID and must not outlive their process, so each process uses a new ID. */
   readonly taskId = `task-${(processCount += 1)}`;
   readonly native = (ms: number): Promise<void> =>
+    new Promise((resolve) => startNativeTimer(ms, resolve, () => this.isAlive));
+  readonly io = (ms: number): Promise<void> =>
     new Promise((resolve) => startTimer(ms, () => this.isAlive && resolve()));
 }
 
@@ -58,6 +69,8 @@ export class SimulatedTask {
   readonly stopped = new Map<StopOrder, AttemptResult | undefined>();
   handler: SimulatedHandler;
   middleware: readonly WorkerMiddleware[] = [];
+  /** Whether every run goes to another worker, because the previous one has no free slot. */
+  hasBusyWorkers = false;
   /** The task counts as stuck after this much virtual time. */
   maxMs = 300_000;
   /** Returns the error code with which the mesh rejects a write, if it does. */
@@ -84,6 +97,12 @@ export class SimulatedTask {
     this.#assign();
     await runUntil(() => this.outcome !== undefined, this.maxMs);
     return this.outcome;
+  }
+
+  /** The names of the steps that the last replay passed without asking for them. */
+  get unused(): (string | undefined)[] {
+    const marker = this.records.findLast(({ name }) => name.startsWith("taskmesh:unused:"));
+    return (JSON.parse(marker?.value ?? "[]") as number[]).map((at) => this.records[at]?.name);
   }
 
   sendEventAt(atMs: number, name: string): void {
@@ -138,17 +157,18 @@ export class SimulatedTask {
     if (this.isCancelled) return;
     const running = (this.#running = { fence: (this.#fence += 1), order: new StopOrder() });
     const { fence, order } = running;
+    if (this.hasBusyWorkers) this.#process = new WorkerProcess();
     const process = this.#process;
     this.#startedAtMs = now();
     order.onRequested(() => running === this.#running && this.stopped.set(order, undefined));
     const { taskId } = process;
     const sendRequest = async (request: MeshRequest): Promise<MeshResponse> => {
-      if (!process.isAlive) await process.native(0);
+      if (!process.isAlive) await process.io(0);
       await sleep(HOP_MS);
       if (this.#isDown("requests")) await sleep((this.outage?.toMs ?? 0) - now());
       const response = this.#respond(request, running === this.#running);
       if (this.#isDown("responses")) await sleep((this.outage?.toMs ?? 0) - now());
-      await process.native(HOP_MS);
+      await process.io(HOP_MS);
       return response;
     };
     void runHandler({
@@ -166,12 +186,12 @@ export class SimulatedTask {
       }),
       listener: { progress: () => undefined, line: () => undefined, sendRequest },
       wake: (_, target) =>
-        void process.native(HOP_MS).then(() => this.#sendEvent(`taskmesh:wake:${target}`)),
+        void process.io(HOP_MS).then(() => this.#sendEvent(`taskmesh:wake:${target}`)),
       maxResultBytes: 1_000_000,
       nowMs: now,
     }).then(async (result) => {
       if (this.stopped.has(order)) this.stopped.set(order, result);
-      await process.native(HOP_MS);
+      await process.io(HOP_MS);
       if (running !== this.#running) return;
       this.#running = undefined;
       this.#report(result);
@@ -251,7 +271,11 @@ export class SimulatedTask {
     if (request.kind === "siblings") {
       const children = [...this.childData]
         .filter(([id]) => id.startsWith(`${request.type} `))
-        .map(([id, data]) => ({ id, digest: shortDigest(data) }));
+        .map(([id, data]) => ({
+          id,
+          digest: shortDigest(data),
+          createdAtMs: this.children.get(id) ?? 0,
+        }));
       return { kind: "siblings", children };
     }
     if (request.kind === "childCounts") {

@@ -1,4 +1,5 @@
 // Replaces src/worker/attempts/real-time.ts, so that hours pass in microseconds and every run repeats exactly.
+import { AsyncResource } from "node:async_hooks";
 import { setImmediate as nextTurn } from "node:timers/promises";
 
 interface Timer {
@@ -16,6 +17,17 @@ export function startTimer(delayMs: number, fire: () => void): () => void {
   const timer = { atMs: nowMs + Math.max(0, Math.ceil(delayMs)), fire };
   timers.splice(timers.findLastIndex(({ atMs }) => atMs > timer.atMs) + 1, 0, timer);
   return () => void (timers = timers.filter((other) => other !== timer));
+}
+
+/** Starts a timer that async hooks cannot tell from one of Node's. Returns the function that clears it. */
+export function startNativeTimer(delayMs: number, callback: () => void, isAlive: () => boolean) {
+  class Timeout extends AsyncResource {
+    declare _onTimeout: (() => void) | null;
+  }
+  Object.assign(Timeout.prototype, { _idleTimeout: delayMs, _onTimeout: callback });
+  const timeout = new Timeout("Timeout");
+  startTimer(delayMs, () => isAlive() && timeout.runInAsyncScope(() => timeout._onTimeout?.()));
+  return () => void (timeout._onTimeout = null);
 }
 
 export function setImmediate(fire: (value?: never) => void): void {

@@ -1,0 +1,296 @@
+// The state of one handler run, and the choice of the outcome that it receives next. A replay never waits for a
+// call, because a guard or a deploy may have removed it. See docs/internals/decisions/0030-invisible-suspension.md.
+import { StepKind, type Suspension } from "../../../gen/mesh/v1/steps.js";
+import { NonRetryableError } from "../handler.js";
+import { OpenWaits } from "../open-waits.js";
+import { monotonicMs, setImmediate } from "../real-time.js";
+import { StepFunctions } from "../step-function.js";
+import { StepLog, type StepStore, type StoredStep } from "../step-log.js";
+import { type OpenWait, Suspender } from "../suspender.js";
+import type { TimerObserver } from "../timer-hook.js";
+import { type Call, Calls, isStep } from "./calls.js";
+import { StepFailures } from "./step-failures.js";
+import { Timers } from "./timers.js";
+import { endOfMicrotasks, type Turn, Turns } from "./turns.js";
+
+/** How a run ends without its handler returning or throwing. */
+export type Interruption =
+  | { readonly kind: "suspended"; readonly suspension: Suspension; readonly isResumable: boolean }
+  | { readonly kind: "diverged"; readonly error: Error };
+
+export interface RunOptions {
+  readonly store: StepStore;
+  /** The stored steps, if they have already been read. */
+  readonly steps?: readonly StoredStep[];
+  readonly taskType: string;
+  readonly hasOrderedKey?: boolean | undefined;
+  /** The run's timeout. Default: none. */
+  readonly timeoutMs?: number | undefined;
+  /** When the handler was called, by `monotonicMs`. Set only if its timers are not observed. */
+  readonly unobservedSinceMs?: number | undefined;
+  /** In a unit test time is simulated, so an idle run is suspended immediately. */
+  readonly isSimulated?: boolean;
+  /** Minimum time that an idle run keeps its slot. Default: 0. */
+  readonly minLingerMs?: () => number;
+  /** Whether the worker is shutting down. */
+  readonly isDraining: () => boolean;
+  readonly onInterrupted: (interruption: Interruption) => void;
+  /** Called when the suspended run makes a call, returns or throws. */
+  readonly onActivity: () => void;
+}
+
+/** A replay keeps its slot for a timer up to this long, because another worker would start the timer again. */
+const MAX_KEPT_TIMER_MS = 60_000;
+/** The same for a parallel branch that may be doing I/O. */
+const IO_LINGER_MS = 1_000;
+/** A longer timer wakes its task itself. This is a fallback in case its worker has exited. */
+const TIMER_FALLBACK_MS = 10_000;
+
+export class RunState {
+  readonly options: RunOptions;
+  readonly log: StepLog;
+  readonly calls: Calls;
+  readonly turns = new Turns(() => this.#startTurn());
+  readonly timers: Timers;
+  readonly failures: StepFailures;
+  readonly functions: StepFunctions;
+  readonly suspender: Suspender;
+  readonly waits: OpenWaits;
+  /** Whether the handler has started a step or a wait. */
+  hasSteps = false;
+  /** Fails the attempt if the children of that step, or those outside steps, have not been matched safely. */
+  checkChildren: ((step?: string) => void) | undefined;
+  #racesWritten: Promise<unknown> | undefined;
+  #timerWait: OpenWait | undefined;
+  #isAbandoned = false;
+  #isRead = false;
+
+  constructor(options: RunOptions) {
+    const { store } = options;
+    this.options = options;
+    this.log = new StepLog(store, options.steps, () => void this.recordRaces());
+    this.calls = new Calls(this.log);
+    this.timers = new Timers(this.log, this.calls, this.turns);
+    this.failures = new StepFailures(this.log, this.calls, this.turns);
+    this.functions = new StepFunctions(() => store.signal, options.hasOrderedKey === true);
+    this.suspender = new Suspender(
+      {
+        beforeSuspending: () => {
+          this.checkChildren?.();
+          return this.#isAbandoned ? Promise.resolve() : this.calls.recordUnused(false);
+        },
+        onSuspended: (suspension, isResumable) => {
+          this.waits.stop();
+          options.onInterrupted({ kind: "suspended", suspension, isResumable });
+        },
+        onActivity: options.onActivity,
+      },
+      options.isSimulated !== true,
+      () => Math.max(this.#replayLingerMs, options.minLingerMs?.() ?? 0),
+    );
+    this.waits = new OpenWaits(store, this.suspender);
+  }
+
+  get isInStep(): boolean {
+    return this.functions.scope?.isRunning === true;
+  }
+
+  get isAbandoned(): boolean {
+    return this.#isAbandoned;
+  }
+
+  /** Whether the run will finish with a snooze or be abandoned, regardless of what its handler does. */
+  get isInterrupted(): boolean {
+    return this.#isAbandoned || this.suspender.snoozeMs !== undefined;
+  }
+
+  readonly onTimer: TimerObserver = (delayMs, isLibrary) =>
+    this.functions.scope !== undefined || this.suspender.isEnding
+      ? undefined
+      : this.timers.onTimer(delayMs, isLibrary());
+
+  /** Call it synchronously, when the handler makes a request whose response is not stored. */
+  beginRequest(label: string): Call {
+    const { turns, calls, suspender, options } = this;
+    const turnBefore = turns.number;
+    turns.enter();
+    const call = calls.begin(label, turns.number > 1 && !turns.isPrompted);
+    suspender.isAboutToWait = false;
+    if (suspender.isEnding) return call;
+    if (options.unobservedSinceMs !== undefined && this.hasSteps && turns.number > turnBefore)
+      this.#writeRace("call:", this.timers.unobserved.markerFor(call, options.unobservedSinceMs));
+    const divergence = this.failures.wrongBranchError(label);
+    this.failures.onCall(call);
+    if (divergence !== undefined) this.diverge(divergence);
+    return call;
+  }
+
+  /** Call it synchronously, when the handler starts a step or a wait. */
+  begin(label: string): Call {
+    const call = this.beginRequest(label);
+    this.hasSteps = true;
+    this.calls.open.set(call.key, call);
+    this.timers.onCall(call);
+    return call;
+  }
+
+  /** Resolves once the run has its task and its record. */
+  async ready(): Promise<void> {
+    await this.suspender.ensureResumed();
+    try {
+      await this.log.load();
+    } finally {
+      this.turns.schedule();
+    }
+    if (!this.#isRead) this.timers.read();
+    this.#isRead = true;
+    if (this.#isAbandoned) return never();
+  }
+
+  /** Resolves once the races so far are durable. No call may have an effect before that. */
+  recordRaces(): Promise<unknown> | undefined {
+    for (const value of this.timers.takeMarkers()) this.#writeRace("timers:", value);
+    return this.#racesWritten;
+  }
+
+  /** Resolves when the call's outcome may reach the handler. */
+  async deliver(call: Call, order: number): Promise<void> {
+    call.isSettling = true;
+    await this.turns.waitForTurn(call, order);
+    if (this.#isAbandoned) return never();
+    this.finish(call);
+  }
+
+  /** Records that the call's outcome reaches the handler now. */
+  finish(call: Call): void {
+    this.calls.open.delete(call.key);
+    this.calls.lastDelivered = call;
+    this.calls.deliveries += 1;
+    this.suspender.isAboutToWait = false;
+  }
+
+  /** Called when the task has been assigned to this suspended run again. */
+  resume(): void {
+    this.suspender.resume();
+    this.turns.schedule();
+    // Let the calls that woke the task run before the waits that have finished since then.
+    void this.suspender.track(async () => {
+      await new Promise((resolve) => setImmediate(resolve));
+      await this.waits.poll();
+    });
+  }
+
+  /** Called when the handler returns. Abandons the run if its result cannot be trusted. */
+  async checkResult(): Promise<void> {
+    const divergence = this.failures.wrongBranchError("the end of the handler");
+    // Lets the calls start that the handler did not await.
+    await endOfMicrotasks();
+    if (this.log.isLoading) await this.ready().then(endOfMicrotasks, () => undefined);
+    this.checkChildren?.();
+    if (divergence !== undefined) this.diverge(divergence);
+  }
+
+  /** See `Suspender.drain`. */
+  async drain(willRunAgain: boolean): Promise<boolean> {
+    this.suspender.hasFinished = true;
+    this.waits.clear();
+    this.timers.close();
+    this.functions.abortAll();
+    if (this.suspender.snoozeMs === undefined && !this.suspender.isBusy) return true;
+    return this.suspender.drain(willRunAgain);
+  }
+
+  /** Fails the attempt without the handler being able to catch the error. */
+  diverge(error: Error): void {
+    if (this.#isAbandoned) return;
+    this.#isAbandoned = true;
+    void (async () => {
+      await this.suspender.ensureResumed();
+      this.close();
+      await this.drain(true);
+      this.options.onInterrupted({ kind: "diverged", error });
+    })();
+  }
+
+  close(): void {
+    this.waits.clear();
+    this.timers.close();
+    this.suspender.close();
+  }
+
+  #startTurn(): void {
+    const { timers, turns, suspender } = this;
+    if (timers.advance()) return;
+    const next = turns.waiting.findLast(
+      (turn) => timers.blockerOf(turn) === undefined && !this.#waitsForAddedStep(turn),
+    );
+    if (this.#timerWait !== undefined) suspender.waits.delete(this.#timerWait);
+    const held = next === undefined ? turns.waiting.at(-1) : undefined;
+    const timer = held && timers.blockerOf(held);
+    if (timer !== undefined && this.options.isSimulated !== true) {
+      this.#timerWait = { snoozeMs: Math.ceil(timer.delayMs) + TIMER_FALLBACK_MS };
+      suspender.waits.add(this.#timerWait);
+    }
+    if (!suspender.isSuspended) turns.deliver(next);
+    else if (next !== undefined) void suspender.ensureResumed();
+    if (this.log.steps.length > 0) suspender.check();
+  }
+
+  /** A sleep or an event that lost to a sequence of steps must not win because a deploy has added to the sequence. */
+  #waitsForAddedStep({ call, order }: Turn): boolean {
+    const { calls, timers, turns } = this;
+    const { stored } = call;
+    if (stored === undefined || stored.kind === StepKind.RUN || calls.open.size < 2) return false;
+    // Several waits belong to parallel branches, which must not wait for each other's steps.
+    if (turns.waiting.some((turn) => turn.call !== call && !isStep(turn.call))) return false;
+    const previous = calls.recorded.findLast(({ step }) => step.position < order);
+    if (previous === undefined || previous.step.position < stored.position) return false;
+    // A listed step has lost to a wait or a timer before.
+    const steps = [...calls.open.values()].filter(isStep);
+    return (
+      !calls.wasCalled(previous.key) &&
+      steps.length > 0 &&
+      !steps.some((step) => timers.isListed(step))
+    );
+  }
+
+  /** A replay that has stored nothing may have been woken by the very timer or I/O that it now waits for. */
+  get #replayLingerMs(): number {
+    const { log, timers, calls, options } = this;
+    if (log.steps.length === 0 || options.isDraining()) return 0;
+    const maxMs = Math.min(MAX_KEPT_TIMER_MS, (options.timeoutMs ?? Infinity) / 2);
+    const awaited = [...timers.live].filter(
+      (timer) =>
+        this.turns.waiting.length > 0 ||
+        timer.orders.length > 0 ||
+        !(log.hasAppended || timer.isLibrary),
+    );
+    if (awaited.some(({ dueMs }) => dueMs - monotonicMs() <= maxMs)) return Infinity;
+    const mayDoIo = calls.lastUnreached !== undefined || calls.hasUnprompted;
+    return mayDoIo && !log.hasAppended ? IO_LINGER_MS : 0;
+  }
+
+  #writeRace(prefix: string, value: string): void {
+    const written = Promise.all([this.#racesWritten, this.log.appendNumbered(prefix, value)]);
+    this.#racesWritten = written.catch((cause: unknown) => {
+      this.options.store.signal.throwIfAborted();
+      // A replay could not follow anything that the handler did next, including its catch blocks.
+      this.diverge(cause instanceof NonRetryableError ? recordFullError(cause) : (cause as Error));
+      return never();
+    });
+    this.#racesWritten.catch(() => undefined);
+  }
+}
+
+function recordFullError(cause: Error): Error {
+  return new NonRetryableError(
+    `the task's step storage is too full to record a native timer: ${cause.message}. ` +
+      "Move loops with timers inside a step, or split the work into child tasks",
+    { cause },
+  );
+}
+
+/** A new promise each time, so that the abandoned handler can be garbage-collected. */
+export function never(): Promise<never> {
+  return new Promise(() => undefined);
+}

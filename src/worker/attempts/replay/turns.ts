@@ -1,0 +1,106 @@
+// Passes outcomes to the handler in an order that every replay repeats.
+//
+// Outcomes are delivered one per *turn*, which lasts until the handler's microtasks have run:
+// 1. Responses to requests, such as ctx.submit, in call order. They are not stored, so all else waits for them.
+// 2. The outcomes of the steps and waits that the handler has asked for, by their position in the task's steps.
+// A race therefore keeps its winner, and children of parallel branches keep their numbers.
+import { runInThisContext } from "node:vm";
+import type { Call } from "./calls.js";
+
+/** An outcome that waits to be delivered. */
+export interface Turn {
+  readonly call: Call;
+  readonly order: number;
+  readonly deliver: () => void;
+}
+
+/**
+ * Captured from the main context, because Jest can fake `process.nextTick` in its sandbox before this module
+ * loads.
+ */
+const nextTick = runInThisContext("process.nextTick") as (callback: () => void) => void;
+
+/** A tick that a microtask requests runs once the microtask queue is empty. */
+function afterMicrotasks(callback: () => void): void {
+  void Promise.resolve().then(() => nextTick(callback));
+}
+
+export function endOfMicrotasks(): Promise<void> {
+  return new Promise(afterMicrotasks);
+}
+
+export class Turns {
+  /** The next to be delivered is at the end. */
+  readonly waiting: Turn[] = [];
+  /** The number of turns so far. */
+  number = 0;
+  /** Whether an outcome started the current turn, rather than a native timer or I/O. */
+  isPrompted = false;
+  readonly #betweenTurns: () => void;
+  /** Requests that have a response, by their number. */
+  readonly #responses = new Map<number, () => void>();
+  #requestsMade = 0;
+  #requestsDelivered = 0;
+  #isScheduled = false;
+  #isInTurn = false;
+
+  /** @param betweenTurns is called when the next turn may start */
+  constructor(betweenTurns: () => void) {
+    this.#betweenTurns = betweenTurns;
+  }
+
+  /** Called when the handler is active. Starts a turn unless one is in progress. */
+  enter(isPrompted = false): void {
+    if (this.#isInTurn) return;
+    this.#isInTurn = true;
+    this.isPrompted = isPrompted;
+    this.number += 1;
+    this.schedule();
+  }
+
+  /** Settles as `work` does, after all earlier requests. */
+  async request<Value>(work: () => Promise<Value>): Promise<Value> {
+    const number = this.#requestsMade;
+    this.#requestsMade += 1;
+    try {
+      return await work();
+    } finally {
+      await new Promise<void>((deliver) => {
+        this.#responses.set(number, deliver);
+        this.schedule();
+      });
+    }
+  }
+
+  /** Resolves when the outcome may reach the handler. */
+  waitForTurn(call: Call, order: number): Promise<void> {
+    return new Promise((deliver) => {
+      const index = this.waiting.findIndex((turn) => turn.order <= order);
+      this.waiting.splice(index < 0 ? this.waiting.length : index, 0, { call, order, deliver });
+      this.schedule();
+    });
+  }
+
+  schedule(): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    afterMicrotasks(() => {
+      this.#isScheduled = this.#isInTurn = false;
+      this.#betweenTurns();
+    });
+  }
+
+  /** Delivers the next response, or `turn` if no request is in flight. */
+  deliver(turn: Turn | undefined): void {
+    if (this.#requestsDelivered < this.#requestsMade) {
+      this.#responses.get(this.#requestsDelivered)?.();
+      if (!this.#responses.delete(this.#requestsDelivered)) return;
+      this.#requestsDelivered += 1;
+    } else {
+      if (turn === undefined) return;
+      this.waiting.splice(this.waiting.lastIndexOf(turn), 1);
+      turn.deliver();
+    }
+    this.enter(true);
+  }
+}
