@@ -1,5 +1,5 @@
-// Durable steps: throughput compared with DBOS on PostgreSQL, a parent with many children, and the memory of
-// nodes and a worker with many sleeping jobs. npm run bench -- steps
+// Durable steps: throughput compared with DBOS on PostgreSQL, a replay, a parent with many children, and the
+// memory of nodes and a worker with many sleeping jobs. npm run bench -- steps
 import { spawn } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { Argument } from "commander";
@@ -34,7 +34,7 @@ const TASKMESH = "taskmesh";
 const MEMORY_LIMIT_MB = 350;
 const WORKER_PEAK = "worker, peak, MB";
 const APPLICATION = fileURLToPath(new URL("steps/application.mjs", import.meta.url));
-const CASES = { throughput, children, sleepers };
+const CASES = { throughput, replay, children, sleepers };
 type Case = keyof typeof CASES;
 /** The memory limit violations, which are reported after the results have been printed. */
 const limitViolations: string[] = [];
@@ -101,6 +101,14 @@ async function throughput(results: Results, options: Options): Promise<void> {
     for (const measurement of round % 2 === 0 ? measurements : measurements.toReversed())
       await measurement();
   }
+}
+
+async function replay(results: Results, options: Options): Promise<void> {
+  const workload = "1,000 committed steps, after a deploy that changes three";
+  await withMesh(options, async (nodes) => {
+    for (let round = 0; round < options.rounds; round += 1)
+      await runApplication(results, TASKMESH, workload, { mode: "replay", nodes, count: 1_000 });
+  });
 }
 
 async function children(results: Results, options: Options): Promise<void> {

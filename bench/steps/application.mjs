@@ -28,6 +28,7 @@ const SLEEPER_SLOTS = 500;
 const MODES = {
   steps: measureSteps,
   dbos: measureDbos,
+  replay: measureReplay,
   children: measureChildren,
   sleepers: startSleepers,
   submitSleepers,
@@ -93,6 +94,42 @@ function measureSteps() {
   return withWorker(jobs, (client) =>
     measureRate(async () => (await client.submit("job", null)).result()),
   );
+}
+
+/** Measures from the resumption of the queue to the result, on a new worker. */
+async function measureReplay() {
+  const names = Array.from({ length: count }, (_, index) => `step-${index}`);
+  const startWorker = async (/** @type {string[]} */ version) => {
+    let executed = 0;
+    const worker = createWorker({
+      nodes,
+      tasks: defineTasks({ deployed: task() }),
+      handlers: {
+        deployed: async (_, ctx) => {
+          for (const name of version) await ctx.step(name, () => (executed += 1));
+          await ctx.waitForEvent("go");
+          return executed;
+        },
+      },
+    });
+    await worker.start();
+    return worker;
+  };
+  const client = await connect({ nodes, timeoutMs: 60_000 });
+  const before = await startWorker(names);
+  const job = await client.submit("deployed", null, { maxAttempts: 1 });
+  while ((await client.get(job.id)).status !== "scheduled") await sleep(50);
+  await before.stop();
+  const changed = names.with(count / 2, "renamed").toSpliced(1, 1);
+  await client.queues.pause("default");
+  await client.sendEvent(job.id, "go", true);
+  const after = await startWorker([...changed, "added"]);
+  const startMs = performance.now();
+  await client.queues.resume("default");
+  assert.equal(await job.result(), 2);
+  const elapsedMs = performance.now() - startMs;
+  await Promise.all([client.close(), after.stop()]);
+  return { "replay, ms": elapsedMs };
 }
 
 function measureChildren() {
