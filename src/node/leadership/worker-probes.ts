@@ -70,6 +70,8 @@ export class WorkerProbes {
   /** Nodes with a probe in flight. */
   readonly #probing = new Set<string>();
   readonly #notBeforeMs = new Map<string, number>();
+  /** Nodes whose last probe reached them before their handlers had been aborted. */
+  readonly #unconfirmed = new WeakSet<AttachedWorker>();
 
   constructor(options: WorkerProbesOptions) {
     this.#options = options;
@@ -96,7 +98,8 @@ export class WorkerProbes {
         this.#probing.delete(worker.id);
         const { leaseMs, monotonicMs } = this.#options;
         const isLost = leader.workers.isLost(worker.id, monotonicMs());
-        const waitMs = isLost ? LOST_PROBE_INTERVAL_MS : DIRECT_TIMEOUT_LEASES * leaseMs;
+        const pauseMs = this.#unconfirmed.has(worker) ? 0 : DIRECT_TIMEOUT_LEASES * leaseMs;
+        const waitMs = isLost ? LOST_PROBE_INTERVAL_MS : pauseMs;
         this.#notBeforeMs.set(worker.id, monotonicMs() + waitMs);
       });
     }
@@ -148,13 +151,17 @@ export class WorkerProbes {
   async #probeWorker(leader: ProbingLeader, worker: AttachedWorker): Promise<void> {
     const { leaseMs, probe } = this.#options;
     const { lastGrantMs } = worker;
-    const direct = this.#buildRequest(worker, true);
-    const timeoutMs = DIRECT_TIMEOUT_LEASES * leaseMs;
-    const reply = await probe(worker.hello.address, direct, timeoutMs);
-    if (worker.lastGrantMs !== lastGrantMs) return;
-    if (reply.reached) {
-      this.#handleResponse(leader, worker, direct, reply, "direct");
-      return;
+    const isRepeat = this.#unconfirmed.delete(worker);
+    // The rest of the lease is too short to wait for another direct probe to time out.
+    if (!isRepeat || worker.reachability === "direct") {
+      const direct = this.#buildRequest(worker, true);
+      const timeoutMs = DIRECT_TIMEOUT_LEASES * leaseMs;
+      const reply = await probe(worker.hello.address, direct, timeoutMs);
+      if (worker.lastGrantMs !== lastGrantMs) return;
+      if (reply.reached) {
+        this.#handleResponse(leader, worker, direct, reply, "direct");
+        return;
+      }
     }
     const relayed = this.#buildRequest(worker, false);
     const responses = this.#chooseRelays(leader, worker).map(({ hello }) =>
@@ -203,6 +210,7 @@ export class WorkerProbes {
     // A response from another process with the same name proves nothing about the previous process.
     if (revocation === undefined || startedAtMs !== worker.hello.startedAtMs) return;
     if (!revoked) {
+      this.#unconfirmed.add(worker);
       leader.attempts.report(worker.id, reports);
       return;
     }

@@ -181,6 +181,18 @@ describe("a leader with a silent node", () => {
     expect(reported).toContain(reports[0]);
   });
 
+  test("repeats an unconfirmed revocation through the peers before the lease expires", async () => {
+    const { responders, sentProbes, reclaimed, advance } = createHarness();
+    let requests = 0;
+    responders.set("n3", (request) => ({ ...alive(request), revoked: ++requests > 3 }));
+
+    await advance(0.95 * LEASE_MS, "n2");
+
+    expect(reclaimed).toMatchObject([{ node: "n2" }]);
+    // Each direct probe would have to time out first.
+    expect(sentProbes.filter(({ at }) => at === "n2")).toHaveLength(1);
+  });
+
   test("assigns work to the node again once it has a lease", async () => {
     const { responders, advance, reachability, acceptsWork } = createHarness();
     responders.set("n3", alive);
