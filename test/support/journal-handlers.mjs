@@ -50,10 +50,15 @@ function journalFolder() {
   return configured;
 }
 
-/** @param {unknown} data */
-function msOf(data) {
-  const { ms } = /** @type {{ ms: number }} */ (data);
-  return ms;
+/**
+ * The duration of a run: `{ms}`, or `{slowMs}` on the node `{slowNode}`.
+ * @param {unknown} data
+ * @param {string} node
+ */
+function msOf(data, node) {
+  const { ms, slowNode, slowMs } =
+    /** @type {{ ms: number, slowNode?: string, slowMs: number }} */ (data);
+  return node === slowNode ? slowMs : ms;
 }
 
 /**
@@ -129,7 +134,7 @@ export function handlersOf(node) {
         record("aborted", task, context, context.signal.reason.reason);
       });
       const runningTimer = setInterval(() => record("running", task, context), RUNNING_EVENT_MS);
-      await delay(msOf(task.data), undefined, { signal: context.signal }).finally(() => {
+      await delay(msOf(task.data, node), undefined, { signal: context.signal }).finally(() => {
         clearInterval(runningTimer);
       });
       const fails = shouldFail(task);
@@ -182,7 +187,7 @@ export function handlersOf(node) {
         record("aborted", task, context, context.signal.reason.reason);
       });
       if (isFirstRun(task)) {
-        const untilMs = performance.now() + msOf(task.data);
+        const untilMs = performance.now() + msOf(task.data, node);
         while (performance.now() < untilMs);
         record("unblocked", task, context);
         await nextTurn();
@@ -200,14 +205,13 @@ export function handlersOf(node) {
         context.progress(percent);
         await delay(250);
       }
-      await delay(msOf(task.data), undefined, { signal: context.signal });
+      await delay(msOf(task.data, node), undefined, { signal: context.signal });
       return null;
     },
 
     /** Runs for `{ms}`, or for `{slowMs}` on the node `{slowNode}`. */
     uneven: async (/** @type {Task} */ task, /** @type {Context} */ { signal }) => {
-      const { slowNode, slowMs } = /** @type {{ slowNode: string, slowMs: number }} */ (task.data);
-      await delay(node === slowNode ? slowMs : msOf(task.data), undefined, { signal });
+      await delay(msOf(task.data, node), undefined, { signal });
       return null;
     },
 
@@ -233,7 +237,11 @@ export function handlersOf(node) {
         record("aborted", task, context, context.signal.reason.reason);
       });
       // Waits in steps, so that time spent frozen does not count.
-      for (let remainingMs = msOf(task.data); remainingMs > 0; remainingMs -= RUNNING_EVENT_MS)
+      for (
+        let remainingMs = msOf(task.data, node);
+        remainingMs > 0;
+        remainingMs -= RUNNING_EVENT_MS
+      )
         await delay(RUNNING_EVENT_MS);
       record("ended", task, context);
       return { pid: process.pid };

@@ -25,7 +25,8 @@ export function meshTests(optionsOrFactory: MeshOptions | (() => Promise<MeshOpt
   return (name, run) => {
     test(name, { timeout: TEST_TIMEOUT_MS }, async () => {
       const acknowledgedBefore = mesh.history.acknowledged().length;
-      await run(mesh);
+      // A failed test must not leave its faults to the next one.
+      await run(mesh).finally(() => mesh.stopFaultsAndLoads());
       const newViolations = (await mesh.violations()).filter(
         (violation) => !reported.has(violation),
       );

@@ -33,6 +33,8 @@ const SPARE_NODES = 3;
 /** Seed for packet loss. */
 const SEED = 1;
 
+/** Survives a stall of two seconds, which a busy machine can cause. */
+const LEASE_MS = 3_000;
 const CALL_TIMEOUT_MS = 30_000;
 
 const EMPTY_REQUEST = SubmitTaskRequest.decode(new Uint8Array());
@@ -96,6 +98,7 @@ export class TestMesh {
   /** Every node that was ever started. */
   readonly #knownIds = new Set<string>();
   readonly #stopping = new Map<string, Promise<void>>();
+  readonly #loads: BackgroundLoad[] = [];
   readonly #logger = createLogger({ log: SILENT });
   #gateway: RunningGateway | undefined;
 
@@ -133,7 +136,7 @@ export class TestMesh {
       retries: options.retries ?? {},
       retention: options.retention ?? {},
       tasks: options.tasks ?? {},
-      worker: { leaseMs: 1_500, stopGraceMs: 0, ...options.worker },
+      worker: { leaseMs: LEASE_MS, stopGraceMs: 0, ...options.worker },
     });
   }
 
@@ -325,7 +328,15 @@ export class TestMesh {
 
   /** Starts clients that submit until they are stopped. */
   load(task: Readonly<Record<string, unknown>> = { type: "note" }): BackgroundLoad {
-    return new BackgroundLoad(this.http, this.history, task);
+    const load = new BackgroundLoad(this.http, this.history, task);
+    this.#loads.push(load);
+    return load;
+  }
+
+  /** Heals all links, and stops the clients that `load` has started. */
+  async stopFaultsAndLoads(): Promise<void> {
+    this.faults.heal();
+    await Promise.all(this.#loads.splice(0).map((load) => load.stop()));
   }
 
   /** Submits `count` tasks over HTTP. Throws unless all are acknowledged. */
@@ -406,7 +417,7 @@ export class TestMesh {
   }
 
   async close(): Promise<void> {
-    this.faults.heal();
+    await this.stopFaultsAndLoads();
     await this.#gateway?.stop();
     await Promise.all([...this.nodes.keys()].map((id) => this.stopNode(id)));
     await Promise.all(this.#stopping.values());

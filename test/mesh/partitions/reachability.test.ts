@@ -4,11 +4,13 @@ import { describe, expect } from "vitest";
 import { meshTests } from "../../support/mesh-tests.js";
 import type { TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
+import { occupy } from "./busy-node.js";
 
-// Long enough for a busy machine to ask the peers before the lease expires, and to keep its leader.
+// The peers are asked after 0.85 leases, and the tasks lapse after 1.25. That interval and the election timeout
+// both outlast a stall of two seconds.
 const meshTest = meshTests({
   nodes: 3,
-  worker: { leaseMs: 3_000 },
+  worker: { leaseMs: 6_000 },
   raft: { electionTicks: 150 },
 });
 
@@ -20,15 +22,7 @@ async function busyFollower(mesh: TestMesh) {
   const follower = await mesh.follower();
   // A follower without a lease would get none of the tasks.
   await mesh.ready(3);
-  const tasks = await mesh.submitMany(9, { type: "hold", data: { ms: 6_000 } });
-  const taskIds = await waitFor("the follower has started some of the tasks", () => {
-    const ids = tasks.map(({ id }) => id);
-    const lines = mesh.journal
-      .lines()
-      .filter(({ node, id }) => node === follower && ids.includes(id));
-    return lines.length > 0 && lines.map(({ id }) => id);
-  });
-  return { follower, taskIds };
+  return { follower, taskIds: await occupy(mesh, follower, "hold", 20_000) };
 }
 
 /**

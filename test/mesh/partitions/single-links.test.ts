@@ -2,27 +2,28 @@
 import { ulid } from "ulid";
 import { describe, expect } from "vitest";
 import { meshTests } from "../../support/mesh-tests.js";
-import { waitFor } from "../../support/wait-for.js";
+import { occupy } from "./busy-node.js";
 
-const meshTest = meshTests({ nodes: 3 });
+describe("a link", () => {
+  const meshTest = meshTests({ nodes: 3 });
 
-describe("a link that is cut one way", () => {
-  meshTest("from the leader to both followers deposes the leader", async (mesh) => {
-    const oldLeader = await mesh.leader();
-    const followers = await mesh.followers();
-    const load = mesh.load();
+  meshTest(
+    "that is cut one way from the leader to both followers deposes the leader",
+    async (mesh) => {
+      const oldLeader = await mesh.leader();
+      const followers = await mesh.followers();
+      const load = mesh.load();
 
-    for (const follower of followers) mesh.faults.cutOneWay(oldLeader, follower);
+      for (const follower of followers) mesh.faults.cutOneWay(oldLeader, follower);
 
-    await mesh.leaderAmong(followers);
-    await mesh.waitForAcknowledgements(10);
-    expect(mesh.claimsToLead(oldLeader)).toBe(false);
-    await load.stop();
-  });
-});
+      await mesh.leaderAmong(followers);
+      await mesh.waitForAcknowledgements(10);
+      expect(mesh.claimsToLead(oldLeader)).toBe(false);
+      await load.stop();
+    },
+  );
 
-describe("a link that flaps", () => {
-  meshTest("between the leader and a follower loses nothing", async (mesh) => {
+  meshTest("that flaps between the leader and a follower loses nothing", async (mesh) => {
     const leader = await mesh.leader();
     const follower = await mesh.follower();
     const load = mesh.load({ type: "hold", data: { ms: 20 } });
@@ -35,10 +36,8 @@ describe("a link that flaps", () => {
 
     await load.stop();
   });
-});
 
-describe("a link that delays, drops and duplicates messages", () => {
-  meshTest("between all nodes loses nothing", async (mesh) => {
+  meshTest("that delays, drops and duplicates messages loses nothing", async (mesh) => {
     const load = mesh.load({ type: "hold", data: { ms: 20 } });
 
     for (const [a, b] of [
@@ -55,16 +54,13 @@ describe("a link that delays, drops and duplicates messages", () => {
 });
 
 describe("a deposed leader that still reaches Redis and clients", () => {
+  // The exact history requires that a stall does not cost the next owner its lease.
+  const meshTest = meshTests({ nodes: 3, worker: { leaseMs: 4_000 } });
+
   meshTest("acknowledges and writes nothing, and its tasks complete once", async (mesh) => {
     const oldLeader = await mesh.leader();
     const followers = await mesh.followers();
-    const tasks = await mesh.submitMany(9, { type: "stubborn", data: { ms: 1_500 } });
-    const oldLeaderTaskIds = await waitFor("the leader has started some of the tasks", () => {
-      const lines = mesh.journal.lines().filter(({ node, id }) => {
-        return node === oldLeader && tasks.some((task) => task.id === id);
-      });
-      return lines.length > 0 && lines.map(({ id }) => id);
-    });
+    const taskIds = await occupy(mesh, oldLeader, "stubborn", 5_000);
 
     mesh.faults.partition([oldLeader], followers);
     const lateId = ulid();
@@ -75,10 +71,9 @@ describe("a deposed leader that still reaches Redis and clients", () => {
     await mesh.leaderAmong(followers);
     await mesh.submitMany(10, { type: "note" });
 
-    for (const { id } of tasks) {
+    for (const id of taskIds) {
       const task = await mesh.http.waitUntilFinished(id);
       expect(task.status).toBe("completed");
-      if (!oldLeaderTaskIds.includes(id)) continue;
       expect(followers).toContain(task.workerId);
       expect(task.history.map(({ outcome }) => outcome)).toEqual(["lost", "completed"]);
     }

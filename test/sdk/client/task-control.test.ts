@@ -31,6 +31,8 @@ beforeAll(async () => {
     nodes,
     stopOnSignals: false,
     stopGraceMs: 0,
+    // An expired lease would abort the handlers that these tests keep running.
+    leaseMs: 30_000,
     log: () => undefined,
     handlers: {
       echo: ({ data, priority }) => ({ data, priority }),
