@@ -1,6 +1,5 @@
 // Programs that rely on what Redis provides implicitly: ordered calls, any JSON and any number of calls.
 import { isDeepStrictEqual } from "node:util";
-import { waitFor } from "../../support/wait-for.js";
 import { HOUR_MS, runAndRecordOrder, waitForCounts } from "./application.js";
 import type { Program } from "./program.js";
 
@@ -8,23 +7,19 @@ const NAMES = Array.from({ length: 30 }, (_, n) => `job-${n}`);
 
 export const IMPLICIT_PROGRAMS: readonly Program[] = [
   {
-    title: "add returns before a worker of the same process starts the job",
+    // The job can start before `add` returns, because the worker has its own connection.
+    title: "a caller gets the result of a job that an idle worker starts immediately",
     async run(app) {
-      const queue = app.queue();
-      const returned = new Set<string>();
-      const wasReturned: boolean[] = [];
-      const worker = app.worker(({ name }) =>
-        Promise.resolve(wasReturned.push(returned.has(name))),
-      );
-      await worker.waitUntilReady();
+      const [queue, events] = [app.queue(), await app.events()];
+      await app.worker(({ name }) => Promise.resolve(name)).waitUntilReady();
+      const results = [];
       for (const name of NAMES) {
-        await queue.add(name, {});
-        returned.add(name);
-        await waitFor("the job has started", () => wasReturned.length === returned.size);
+        const job = await queue.add(name, {});
+        results.push(await job.waitUntilFinished(events));
       }
-      return { early: wasReturned.filter((was) => !was).length };
+      return { results };
     },
-    expected: { early: 0 },
+    expected: { results: NAMES },
   },
   {
     title: "jobs with the same due time start in the order in which they were added",

@@ -30,7 +30,7 @@ import {
 } from "./observations.js";
 import { backoffStrategy, followPlan, nextMillisecond } from "./processor.js";
 
-/** The `due` step sets a delay of 1 ms, and gives the backend this long to notice that it has expired. */
+/** The `due` step sets a delay of 1 ms, which has expired after this long. */
 const DUE_MS = 100;
 const RELEASING_METHODS = /^moveTo/;
 
@@ -181,6 +181,13 @@ export class Interpreter {
         const changed = await (await this.#prepare([step.job, "changeDelay", 1], site))();
         // Redis moves a due job only when a worker fetches, so there is no condition to wait for.
         await sleep(DUE_MS);
+        if (this.backend.mesh !== undefined && changed === undefined) {
+          const id = this.#resolve(step.job, site) as string;
+          await waitFor(
+            "the job is due",
+            async () => (await site.queue.getJobState(id)) !== "delayed",
+          );
+        }
         const fetch: Call = ["worker", "getNextJob", "$token", { block: false }];
         // A worker that knows of a rate limit would not contact Redis.
         const worker = this.#worker(site.queue.name, this.program.workerOptions);
