@@ -15,6 +15,11 @@ import {
   StoredWorkflows,
   waitUntilSuspensionsAreFinal,
 } from "./stored-workflows.js";
+import {
+  expectHandlersToContinue,
+  type SuspendedHandler,
+  suspendHandlers,
+} from "./suspended-handlers.js";
 
 const SECRET = "Zoë 注文 🧾 ".repeat(100);
 const DAY_MS = 86_400_000;
@@ -37,6 +42,7 @@ describe.skipIf(!hasHistory).each(RELEASES)(
     const keyedTask = { type: "process", data: 1, delayMs: DAY_MS, idempotencyKey: "order-1" };
     let keyedId: string;
     const workflows: StoredWorkflows[] = [];
+    let handlers: SuspendedHandler[] = [];
     let shortSleepId: string | undefined;
     const savedFolder = () => path.join(mesh.folder, "saved");
 
@@ -102,6 +108,7 @@ describe.skipIf(!hasHistory).each(RELEASES)(
       mesh.configure(encryption);
       await mesh.startAll(oldBuild);
       const inLog = [...(await writeTasks()), ...(await writeWorkflows(oldBuild, "log"))];
+      if (isFormat3) handlers = await suspendHandlers(mesh, release);
       if (release.formatVersion >= 4) await waitUntilSuspensionsAreFinal();
       if (isFormat3) shortSleepId = await startShortSleep(mesh);
       const { commitIndex } = await http.cluster();
@@ -164,6 +171,7 @@ describe.skipIf(!hasHistory).each(RELEASES)(
       restoreDisks();
       await restoreRedis();
       await expectDataIntact();
+      if (isFormat3) await expectHandlersToContinue(mesh, handlers);
     });
 
     test("opens from snapshots and logs with an empty Redis", async () => {

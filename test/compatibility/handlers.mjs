@@ -1,0 +1,108 @@
+// Handlers that a release suspends and this build replays. Steps return the name of the build that ran them,
+// which is this program's argument. The expected results are in suspended-handlers.ts.
+import { setTimeout as sleep } from "node:timers/promises";
+import { createWorker } from "taskmesh/worker";
+
+const DAY_MS = 86_400_000;
+const build = String(process.argv[2]);
+const work = () => build;
+
+class Declined extends Error {
+  code = "declined";
+}
+
+/** Succeeds on this build, so that running it again changes the result. */
+function charge() {
+  if (build === "released") throw new Declined("the card was declined");
+  return build;
+}
+
+const codeOf = (/** @type {unknown} */ error) => /** @type {Declined} */ (error).code;
+
+/** @type {Record<string, (ctx: import("taskmesh/worker").HandlerContext) => Promise<unknown>>} */
+const HANDLERS = {
+  async child_after_error(ctx) {
+    try {
+      return await ctx.step("card", charge);
+    } catch (error) {
+      await ctx.submit("process", "reminder");
+      return codeOf(error);
+    }
+  },
+  async fallback_step(ctx) {
+    try {
+      return await ctx.step("card", charge);
+    } catch (error) {
+      return [codeOf(error), await ctx.step("invoice", work)];
+    }
+  },
+  async retry_helper(ctx) {
+    for (let failures = 0; ; failures++) {
+      try {
+        return [failures, await ctx.step("card", failures < 2 ? charge : work)];
+      } catch {
+        await ctx.sleep(`backoff ${failures}`, 10);
+      }
+    }
+  },
+  async timer_wins(ctx) {
+    let finish = () => {};
+    const finished = new Promise((resolve) => (finish = () => resolve("step")));
+    const slow = ctx.step("slow", () => finished);
+    const winner = await Promise.race([slow, sleep(200, "timer")]);
+    const next = await ctx.step(`after ${String(winner)}`, work);
+    finish();
+    await slow;
+    return [winner, next];
+  },
+  sleep_wins: (ctx) => race(ctx, "late", 10),
+  event_wins: (ctx) => race(ctx, "early", DAY_MS),
+  open_race: (ctx) => race(ctx, "late", DAY_MS),
+  pipelines: (ctx) =>
+    Promise.all(
+      [60, 0, 30].map(async (ms) => {
+        const fetched = await ctx.step(`fetch ${ms}`, () => sleep(ms, ms));
+        return ctx.step(`store ${ms}`, () => `${fetched} ${build}`);
+      }),
+    ),
+  async timestamped_children(ctx) {
+    for (const item of [1, 2, 3]) await ctx.submit("process", `${item} at ${Date.now()}`);
+    return ctx.step("submitted", work);
+  },
+  async finished_children(ctx) {
+    const counts = [];
+    for (const batch of [["a", "b"], ["c"]]) {
+      await Promise.all(batch.map((item) => ctx.submit("process", item)));
+      counts.push((await ctx.waitForChildren()).completed);
+    }
+    return counts;
+  },
+  async unfinished_children(ctx) {
+    for (const item of ["same", "same"]) await ctx.submit("process", item, { queue: "paused" });
+    return (await ctx.waitForChildren()).completed;
+  },
+};
+
+/**
+ * @param {import("taskmesh/worker").HandlerContext} ctx
+ * @param {string} event
+ * @param {number} sleepMs
+ */
+async function race(ctx, event, sleepMs) {
+  const winner = await Promise.race([
+    ctx.waitForEvent(event).then(() => "event"),
+    ctx.sleep("limit", sleepMs).then(() => "sleep"),
+  ]);
+  return [winner, await ctx.step(`after ${winner}`, work)];
+}
+
+await createWorker({
+  nodes: String(process.env["TASKMESH_NODES"]).split(","),
+  handlers: {
+    typescript: async ({ data }, ctx) => {
+      const outcome = await HANDLERS[/** @type {{ name: string }} */ (data).name]?.(ctx);
+      await ctx.waitForEvent("upgraded");
+      return { outcome, last: await ctx.step("last", work) };
+    },
+  },
+}).start();
