@@ -117,6 +117,14 @@ function shouldFail({ data, attempt }) {
 export function handlersOf(node) {
   /** @type {(event: string, task: Task, context: Context, reason?: string) => void} */
   const record = (event, task, context, reason) => writeEvent(node, event, task, context, reason);
+  /** @type {(task: Task, context: Context) => void} */
+  const recordAbort = (task, context) => {
+    const { signal } = context;
+    const onAbort = () => record("aborted", task, context, signal.reason.reason);
+    // An abort can arrive between the start of a handler and its first use of the signal.
+    if (signal.aborted) onAbort();
+    else signal.addEventListener("abort", onAbort);
+  };
   return {
     /** Records its start and finishes immediately. */
     note: (/** @type {Task} */ task, /** @type {Context} */ context) => {
@@ -130,9 +138,7 @@ export function handlersOf(node) {
      */
     hold: async (/** @type {Task} */ task, /** @type {Context} */ context) => {
       record("started", task, context);
-      context.signal.addEventListener("abort", () => {
-        record("aborted", task, context, context.signal.reason.reason);
-      });
+      recordAbort(task, context);
       const runningTimer = setInterval(() => record("running", task, context), RUNNING_EVENT_MS);
       await delay(msOf(task.data, node), undefined, { signal: context.signal }).finally(() => {
         clearInterval(runningTimer);
@@ -183,9 +189,7 @@ export function handlersOf(node) {
      */
     block: async (/** @type {Task} */ task, /** @type {Context} */ context) => {
       record("started", task, context);
-      context.signal.addEventListener("abort", () => {
-        record("aborted", task, context, context.signal.reason.reason);
-      });
+      recordAbort(task, context);
       if (isFirstRun(task)) {
         const untilMs = performance.now() + msOf(task.data, node);
         while (performance.now() < untilMs);
@@ -233,9 +237,7 @@ export function handlersOf(node) {
     /** Like `hold`, but ignores an abort, so that its result arrives too late. */
     stubborn: async (/** @type {Task} */ task, /** @type {Context} */ context) => {
       record("started", task, context);
-      context.signal.addEventListener("abort", () => {
-        record("aborted", task, context, context.signal.reason.reason);
-      });
+      recordAbort(task, context);
       // Waits in steps, so that time spent frozen does not count.
       for (
         let remainingMs = msOf(task.data, node);

@@ -19,7 +19,7 @@ export function meshTests(optionsOrFactory: MeshOptions | (() => Promise<MeshOpt
   beforeAll(async () => {
     const options =
       typeof optionsOrFactory === "function" ? await optionsOrFactory() : optionsOrFactory;
-    mesh = await startMesh({ ...options, worker: { leaseMs: 600, ...options.worker } });
+    mesh = await startMesh(options);
   }, START_TIMEOUT_MS);
   afterAll(() => mesh.close(), START_TIMEOUT_MS);
   return (name, run) => {

@@ -2,6 +2,7 @@
 import { describe, expect } from "vitest";
 import { meshTests } from "../../support/mesh-tests.js";
 import { waitFor } from "../../support/wait-for.js";
+import { occupy } from "./busy-node.js";
 
 const meshTest = meshTests({ nodes: 5, membership: { voters: 5 } });
 
@@ -10,11 +11,8 @@ describe("a leader in the minority", () => {
     const oldLeader = await mesh.leader();
     const [companion = "", ...majority] = await mesh.followers();
     const minority = [oldLeader, companion];
-    const longTasks = await mesh.submitMany(20, { type: "hold", data: { ms: 1_000 } });
-    await waitFor("both sides are running tasks", () => {
-      const nodes = new Set(mesh.journal.lines().map(({ node }) => node));
-      return minority.some((id) => nodes.has(id)) && majority.some((id) => nodes.has(id));
-    });
+    const taskIds = [];
+    for (const id of minority) taskIds.push(...(await occupy(mesh, id, "hold", 20_000)));
     const load = mesh.load();
 
     mesh.faults.partition(minority, majority);
@@ -22,11 +20,14 @@ describe("a leader in the minority", () => {
     await mesh.leaderAmong(majority);
     await mesh.waitForAcknowledgements(10);
     await waitFor("the old leader has stepped down", () => !mesh.claimsToLead(oldLeader));
+    for (const id of taskIds) {
+      const { status, workerId } = await mesh.http.waitUntilFinished(id);
+      expect(status).toBe("completed");
+      expect(majority).toContain(workerId);
+    }
 
     mesh.faults.heal();
     await mesh.waitForCommonLeader();
     await load.stop();
-    for (const { id } of longTasks)
-      expect((await mesh.http.waitUntilFinished(id)).status).toBe("completed");
   });
 });

@@ -5,7 +5,8 @@ import { meshTests } from "../../support/mesh-tests.js";
 import { occupy } from "./busy-node.js";
 
 describe("a link", () => {
-  const meshTest = meshTests({ nodes: 3 });
+  // Short enough to expire while the link is down.
+  const meshTest = meshTests({ nodes: 3, worker: { leaseMs: 600 } });
 
   meshTest(
     "that is cut one way from the leader to both followers deposes the leader",

@@ -3,6 +3,7 @@
 import { describe, expect } from "vitest";
 import { meshTests } from "../../support/mesh-tests.js";
 import { waitFor } from "../../support/wait-for.js";
+import { occupy } from "./busy-node.js";
 
 const LONG_ELECTION_TIMEOUT = { electionTicks: 150 };
 
@@ -13,12 +14,15 @@ describe("a link that is cut one way", () => {
     const leader = await mesh.leader();
     const follower = await mesh.follower();
     const term = mesh.termOf(leader);
+    const taskIds = await occupy(mesh, follower, "hold", 20_000);
     const load = mesh.load({ type: "hold", data: { ms: 50 } });
 
     mesh.faults.cutOneWay(follower, leader);
     await mesh.waitUntilLost(follower);
     await mesh.waitForAcknowledgements(20);
 
+    for (const id of taskIds)
+      expect((await mesh.http.waitUntilFinished(id)).workerId).not.toBe(follower);
     expect([mesh.currentLeader(), mesh.termOf(leader)]).toEqual([leader, term]);
     await load.stop();
   });
