@@ -28,7 +28,7 @@ export interface LeaderSessionsOptions {
 /** A keepalive and the lease that it was granted. */
 interface Grant {
   readonly keepalive: WorkerKeepalive;
-  readonly lease: Pick<LeaseGrant, "leaseMs" | "idleMs" | "term" | "index">;
+  readonly lease: Pick<LeaseGrant, "leaseMs" | "idleMs" | "hasTasks" | "term" | "index">;
   readonly permitMs: number | undefined;
 }
 
@@ -105,7 +105,15 @@ export class LeaderSessions implements WorkerSessions {
     const { term, lastIndex } = this.#options;
     const leaseMs = leader.grantLease(nodeId);
     const idleMs = keepalive.idle === true ? leader.workers.allowIdle(nodeId) : undefined;
-    const lease = { leaseMs, idleMs, term: term(), index: lastIndex() };
+    const worker = leader.workers.get(nodeId);
+    const hasTasks = (worker?.draining === true && worker.running > 0) || undefined;
+    const lease = {
+      leaseMs,
+      idleMs,
+      hasTasks,
+      term: term(),
+      index: lastIndex(),
+    };
     const grant = { keepalive, lease, permitMs: leader.recall.grant(nodeId, permit) };
     this.#grants.set(session, grant);
     this.#send(session, grant);

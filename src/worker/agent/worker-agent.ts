@@ -65,6 +65,8 @@ export class WorkerAgent {
   #permit = new StartPermit();
   /** The highest recall index for which no recalled task can start any more. */
   #recalledIndex = 0;
+  /** Set while `stop` waits for a grant without tasks, in response to this keepalive or a later one. */
+  #stopWait: { readonly sequence: number; readonly resolve: () => void } | undefined;
 
   constructor(options: WorkerAgentOptions) {
     this.#options = options;
@@ -119,12 +121,21 @@ export class WorkerAgent {
     await this.executor.stop(graceMs);
   }
 
-  /** Finishes or hands back running tasks, and waits for the log to acknowledge them. */
-  async stop(graceMs: number): Promise<void> {
+  /**
+   * Finishes or hands back running tasks, and waits for the log to acknowledge them. With `awaitsAssignments`, it
+   * also hands back the tasks that are still in flight. The worker must have announced that it is draining.
+   */
+  async stop(graceMs: number, { awaitsAssignments = false } = {}): Promise<void> {
     this.#wakes.beginStop();
     await this.executor.stop(graceMs);
     this.#awaiting.handBackAll("the node is stopping");
+    const deadlineMs = this.#options.monotonicMs() + STOP_ACK_TIMEOUT_MS;
+    const remainingMs = (): number => Math.max(0, deadlineMs - this.#options.monotonicMs());
     await this.#outbox.waitUntilAcknowledged(STOP_ACK_TIMEOUT_MS);
+    if (awaitsAssignments) {
+      await this.#waitUntilUnassigned(remainingMs());
+      await this.#outbox.waitUntilAcknowledged(remainingMs());
+    }
     this.#wakes.stop();
     this.#awaiting.stop();
     this.#lease.stop();
@@ -163,7 +174,9 @@ export class WorkerAgent {
 
   /** The stream to the leader ended. Its lease stays valid until it expires. */
   detached(channel: LeaderChannel): void {
-    if (this.#channel === channel) this.#channel = undefined;
+    if (this.#channel !== channel) return;
+    this.#channel = undefined;
+    this.#stopWait?.resolve();
   }
 
   /** The stream to `address` was reset by something other than the node. */
@@ -182,6 +195,8 @@ export class WorkerAgent {
     // Apply the recall before the permit is renewed, even if the grant is a duplicate.
     if (this.#permit.recall(grant)) void this.#recall(recallIndex);
     if (!this.#lease.recordGrant(sequence, leaseMs, idleMs)) return;
+    if (grant.hasTasks !== true && sequence >= (this.#stopWait?.sequence ?? Infinity))
+      this.#stopWait?.resolve();
     const nowMs = machineMs();
     this.#permit.recordGrant(grant, nowMs - this.#lease.ageMs(), nowMs);
     // An idle worker has no witnesses, so it must not start a task that could crash it.
@@ -348,8 +363,22 @@ export class WorkerAgent {
     this.#sendKeepalive();
   }
 
-  #sendKeepalive(): void {
-    if (this.#channel === undefined) return;
+  /** A task that arrived after the stream had closed would stay assigned until the lease expired. */
+  async #waitUntilUnassigned(timeoutMs: number): Promise<void> {
+    const sequence = this.#sendKeepalive();
+    if (sequence === undefined) return;
+    let timer: NodeJS.Timeout | undefined;
+    await new Promise<void>((resolve) => {
+      timer = setTimeout(resolve, timeoutMs);
+      this.#stopWait = { sequence, resolve };
+    });
+    clearTimeout(timer);
+  }
+
+  /** Returns the keepalive's sequence number, or undefined without a leader. */
+  #sendKeepalive(): number | undefined {
+    if (this.#channel === undefined) return undefined;
+    const sequence = this.#lease.nextKeepalive();
     const runningTaskIds = this.executor
       .possiblyRunning()
       .filter(
@@ -359,11 +388,12 @@ export class WorkerAgent {
       )
       .map(({ taskId }) => taskId);
     this.#channel.sendKeepalive({
-      sequence: this.#lease.nextKeepalive(),
+      sequence,
       recalledIndex: this.#recalledIndex,
       permit: { permitMs: this.#permit.neededMs, runningTaskIds },
       idle: this.#options.isIdle?.() === true || undefined,
     });
+    return sequence;
   }
 
   #abortAndHandBackAll(reason: string): void {

@@ -1,6 +1,7 @@
 // Runs BullMQ programs on Redis and on a mesh and compares the results, then tests behaviour specific to a
 // mesh.
 import { spawn } from "node:child_process";
+import { once } from "node:events";
 import { fileURLToPath } from "node:url";
 import { QueueEvents, setDefaultBackendFactory } from "bullmq";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
@@ -326,6 +327,24 @@ describe("only on a mesh", () => {
     });
 
     await waitForCounts(queue, { completed: 7, waiting: 23, active: 0 });
+  });
+
+  test("a worker that closes returns a job that is still on its way to it", async () => {
+    const app = newMeshApplication("in-flight");
+    const queue = app.queue();
+    const worker = app.worker(() => Promise.resolve());
+    await Promise.all([once(worker, "drained"), queue.count()]);
+    const leader = await mesh.leader();
+    // Delays the commit of the assignment.
+    for (const id of await mesh.followers()) mesh.faults.impair(leader, id, { delayMs: 80 });
+    onTestFinished(() => mesh.faults.heal());
+
+    const job = await queue.add("a", {}, { jobId: "own" });
+    await worker.close();
+
+    // This commits after any assignment to the closed worker.
+    await queue.add("later", {});
+    expect(["waiting", "completed"]).toContain(await job.getState());
   });
 
   // This test must run last, because it leaves the mesh with two nodes.

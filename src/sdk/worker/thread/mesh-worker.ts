@@ -176,7 +176,7 @@ export class MeshWorker {
     this.#draining = true;
     this.#stream.resendHello();
     this.#options.application.returnPrefetched();
-    await this.#agent?.stop(graceMs);
+    await this.#agent?.stop(graceMs, { awaitsAssignments: true });
     this.#stalls?.stop();
     this.#stream.stop();
     this.#presence?.stop();
