@@ -3,8 +3,10 @@
 import asyncio
 import json
 import math
+import re
 import selectors
 import sys
+import time
 from contextvars import Context
 from random import Random
 from types import SimpleNamespace
@@ -24,7 +26,14 @@ MAX_RUNS = 300
 MAX_FAULTS = 3
 #: A run that keeps its slot for this long is considered hung.
 MAX_RUN_SECONDS = 300
-TIMED_MODULES = "attempt call_record replay run step_function steps suspender turns"
+TIMED_MODULES = [
+    module
+    for name, module in sys.modules.items()
+    if re.match(r"taskmesh\.(attempt|call_record|replay|run|step|suspender|turns)", name)
+    and vars(module).get("time") is time
+]
+#: For each worker, the seconds that its other tasks add to an iteration of the event loop.
+WORKER_LOADS = (0, 0.0005, 0.02)
 
 
 class Retry(Exception):
@@ -34,11 +43,14 @@ class Retry(Exception):
 class Clock(selectors.SelectSelector):
     """Skips the time for which the event loop would block."""
 
-    now = 0.0
+    now = load = 0.0
+    #: The I/O in flight, and the time that has passed without any.
+    in_flight, idle_seconds = 0, 0.0
 
     def select(self, timeout: float | None = None) -> list[Any]:
         assert timeout is not None, "the handler hangs"
-        self.now += timeout
+        self.now += timeout + self.load
+        self.idle_seconds += 0 if self.in_flight else timeout
         return []
 
 
@@ -47,7 +59,11 @@ async def io(seconds: float) -> None:
     loop = asyncio.get_running_loop()
     ready = loop.create_future()
     loop.call_later(seconds, lambda: ready.done() or ready.set_result(None), context=Context())
-    await ready
+    Clock.in_flight += 1
+    try:
+        await ready
+    finally:
+        Clock.in_flight -= 1
 
 
 class InlineLoop:
@@ -133,6 +149,7 @@ class Simulation:
         self.random, self.clock, self.app = Random(seed), Clock(), App()
         self.mesh = SlowMesh(self.random, self.clock)
         self.max_faults = MAX_FAULTS
+        self.has_busy_workers = False
         #: How long each run has kept its slot, in seconds.
         self.runs: list[float] = []
 
@@ -145,10 +162,8 @@ class Simulation:
             pytest.MonkeyPatch.context() as patch,
             asyncio.Runner(loop_factory=lambda: loop) as runner,
         ):
-            for name in TIMED_MODULES.split():
-                clock = SimpleNamespace(monotonic=loop.time, time=loop.time)
-                if module := sys.modules.get(f"taskmesh.{name}"):
-                    patch.setattr(module, "time", clock, raising=False)
+            for module in TIMED_MODULES:
+                patch.setattr(module, "time", SimpleNamespace(monotonic=loop.time, time=loop.time))
             patch.setattr("taskmesh.steps.random", self.random, raising=False)
             patch.setattr("taskmesh.attempt.log_failure", lambda *_: None)
             return runner.run(self._until_finished(self.app.task(handler)))
@@ -156,6 +171,8 @@ class Simulation:
     async def _until_finished(self, task: Any) -> Any:
         faults, attempt = 0, 1
         for _ in range(MAX_RUNS):
+            if self.has_busy_workers:
+                self.clock.load = self.random.choice(WORKER_LOADS)
             self.mesh.fence += 1
             self.mesh._now_ms = math.floor(self.clock.now * 1000)
             assigned = TaskToRun(

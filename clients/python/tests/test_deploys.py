@@ -1,7 +1,7 @@
 """Deploys that change the children or waits that a task has passed."""
 
 import asyncio
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from itertools import count, permutations
 from typing import Any
 
@@ -18,7 +18,7 @@ def has_passed_wait(simulation: Simulation) -> bool:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_a_new_step_cannot_add_a_child(seed: int) -> None:
+def test_a_new_step_can_add_a_child(seed: int) -> None:
     simulation = Simulation(seed)
     app = simulation.app
 
@@ -28,11 +28,11 @@ def test_a_new_step_cannot_add_a_child(seed: int) -> None:
             await ctx.astep("fee", submit, app, "fee")
         await app.asubmit("pay")
         await ctx.await_for_children()
+        assert max(simulation.mesh._child_ends.values()) <= simulation.clock.now
         await ctx.asleep("pause", 60)
 
-    with pytest.raises(AssertionError, match="ReplayDivergedError"):
-        simulation.run(handler)
-    assert len(simulation.mesh._child_ends) == 1
+    simulation.run(handler)
+    assert len(simulation.mesh._child_ends) == 2
 
 
 IDENTITIES = {
@@ -55,7 +55,10 @@ def test_a_child_with_another_identity_does_not_run_twice(before, after, wait) -
         await IDENTITIES[after if next(runs) else before](simulation.app)
         await (ctx.asleep("pause", 60) if wait == "sleep" else ctx.await_for_children())
 
-    with pytest.raises(AssertionError, match="ReplayDivergedError"):
+    is_renamed = "step" in before and "step" in after
+    with (
+        nullcontext() if is_renamed else pytest.raises(AssertionError, match="ReplayDivergedError")
+    ):
         simulation.run(handler)
     assert len(simulation.mesh._child_ends) == 1
 
@@ -73,7 +76,7 @@ def test_steps_can_submit_the_same_child_again() -> None:
     assert len(simulation.mesh._child_ends) == 3
 
 
-def test_a_new_blocking_step_cannot_add_a_child() -> None:
+def test_a_new_blocking_step_can_add_a_child() -> None:
     app, context, passed = App(), FakeContext(), list[bool]()
 
     @app.task
@@ -86,9 +89,8 @@ def test_a_new_blocking_step_cannot_add_a_child() -> None:
         passed.append(True)
         ctx.sleep("pause", 60)
 
-    with pytest.raises(ReplayDivergedError):
-        context.run(handler)
-    assert [one.type for one in context.submitted] == ["pay"]
+    context.run(handler)
+    assert [one.type for one in context.submitted] == ["pay", "fee"]
 
 
 @pytest.mark.parametrize("seed", range(10))
@@ -140,12 +142,35 @@ def test_a_new_step_does_not_hide_a_new_child_from_the_next_attempt() -> None:
             ctx.step("price", int)
             app.submit("fee")
         app.submit("pay")
-        ctx.wait_for_children()
+        assert ctx.wait_for_children().total == 1 + len(context.sleeps)
         ctx.sleep("pause", 60)
 
     for _ in range(2):
-        with pytest.raises(ReplayDivergedError):
-            context.run(handler)
+        context.run(handler)
+
+
+def test_edited_data_adds_a_child_without_a_key() -> None:
+    app, context = App(), FakeContext()
+
+    @app.task
+    def handler(address: str) -> int:
+        app.submit("mail", address)
+        return current_task().wait_for_children().total
+
+    assert [context.run(handler, address) for address in "abbc"] == [1, 2, 2, 3]
+
+
+def test_an_added_step_does_not_silently_share_a_child() -> None:
+    app, context = App(), FakeContext()
+
+    @app.task
+    def handler() -> None:
+        for name in ["added", "old"] if context.sleeps else ["old"]:
+            current_task().step(name, lambda: app.submit("mail").id)
+        current_task().sleep("pause", 60)
+
+    with pytest.raises(ReplayDivergedError, match="calls both"):
+        context.run(handler)
 
 
 async def submit(app: App, type: str) -> str:

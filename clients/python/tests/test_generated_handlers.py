@@ -6,6 +6,7 @@ TASKMESH_PROGRAMS sets the number of programs, and TASKMESH_SEED the first seed.
 import asyncio
 import functools
 import itertools
+import json
 import os
 import types
 from collections import Counter
@@ -154,7 +155,7 @@ class Program:
         return run
 
     def _settled(self) -> Code:
-        """Like `_flaky`, but only a probe shows that the siblings' calls ignored the error."""
+        """Like `_flaky`, but only the next replay shows that the siblings' calls ignored the error."""
         parts = [self._step({}, 0.5), self._step({}, 0.3), self._sequence(1, {})]
 
         async def run() -> None:
@@ -237,7 +238,7 @@ class Program:
         return run
 
     def _contender(self, path: Path, may_hang: bool) -> Code:
-        kinds = [self._step, self._step, self._sleep, self._event, self._retried, self._io]
+        kinds = [self._step, self._step, self._sleep, self._event, self._retried]
         kinds += [self._never] * (2 if may_hang else 0)
         parts = [self._random.choice(kinds)(path) for _ in range(self._random.choice([1, 1, 2]))]
 
@@ -313,10 +314,107 @@ class Program:
         return self._decision(depth, path, decide)
 
 
+class ChangingProgram:
+    """An ordinary handler on busy workers. Its code and its database change between runs."""
+
+    def __init__(self, seed: int) -> None:
+        self.simulation, self._random = Simulation(seed), Random(-seed - 1)
+        self.simulation.has_busy_workers = True
+        self.violations: list[str] = []
+        self._done: set[str] = set()
+        self._asked: set[str] = set()
+        self._winners: dict[str, bool] = {}
+        self._stages, self._items = ["fetch", "store"], [0, 1, 2]
+        self._names = itertools.count(3)
+
+    def run(self) -> None:
+        simulation, choice = self.simulation, self._random.choice
+        work, is_parallel = choice([self._pipeline, self._limited, self._race]), choice([0, 1])
+        guard = choice([None, "item", "return"])
+
+        async def process(item: int) -> None:
+            if guard == "item":
+                await io(self._random.uniform(0, 0.1))
+                if f"item {item}" in self._done and choice([0, 1]):
+                    return
+            await work(item)
+            self._done.add(f"item {item}")
+
+        async def handler() -> None:
+            self._deploy()
+            if is_parallel:
+                await asyncio.gather(*map(process, self._items))
+            for item in () if is_parallel else self._items:
+                await process(item)
+                if guard == "return" and len(simulation.runs) > 1:
+                    return
+            for day in range(2):
+                await current_task().asleep(f"day {day}", 600)
+
+        simulation.run(handler)
+        assert simulation.clock.idle_seconds < 0.1, "the replay waited for nothing"
+        assert len(simulation.runs) <= 3 + simulation.max_faults, "a replay was repeated"
+        steps = list(simulation.mesh.steps.values())
+        markers = ["[]"] + [one.value for one in steps if one.name.startswith("taskmesh:unused:")]
+        unused = {steps[position].name for position in json.loads(markers[-1])}
+        assert unused & self._done == {one.name for one in steps} & self._done - self._asked
+
+    def _deploy(self) -> None:
+        self._asked.clear()
+        for values in (self._stages, self._items):
+            change = self._random.choice(["add", "rename", "remove", "reorder", None])
+            at = self._random.randrange(len(values))
+            if change == "reorder":
+                self._random.shuffle(values)
+            elif change == "remove" and len(values) > 1:
+                del values[at]
+            elif change:
+                values[at : at + (change == "rename")] = [next(self._names)]
+
+    async def _step(self, name: str, seconds: float = 0.1, check: Any = bool) -> None:
+        async def effect() -> None:
+            check()
+            if (STEP_KIND_RUN, name) in self.simulation.mesh.steps:
+                self.violations.append(f"step {name} ran after its commit")
+            await io(seconds * self._random.uniform(1, 2))
+            self._done.add(name)
+
+        self._asked.add(name)
+        await current_task().astep(name, effect)
+
+    async def _pipeline(self, item: int) -> None:
+        for stage in self._stages:
+            await self._step(f"{stage} {item}")
+
+    async def _decide(self, item: int, winner: bool) -> None:
+        def check() -> None:
+            if self._winners.setdefault(str(item), winner) != winner:
+                self.violations.append(f"race {item} has another winner")
+
+        await self._step(f"{winner} {item}", check=check)
+
+    async def _limited(self, item: int) -> None:
+        limit = self._random.uniform(0.1, 0.2) if item % 2 else self._random.uniform(100, 200)
+        time_limit = with_wait_for if item % 3 else with_timeout
+        has_won = await time_limit(self._step(f"check {item}"), limit)
+        assert has_won or item % 2, "a timer was taken for that of another item"
+        await self._decide(item, has_won)
+
+    async def _race(self, item: int) -> None:
+        """The event arrives during the first sleep, after the first items have won."""
+        self.simulation.mesh.arrivals[name := f"cancel {item}"] = 400
+        calls = [self._pipeline(item), current_task().await_for_event(name)]
+        tasks = list(map(asyncio.create_task, calls))
+        done, pending = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        for task in pending:
+            task.cancel()
+        await self._decide(item, tasks[0] in done)
+
+
 def test_suspension_and_replay_are_invisible() -> None:
     failures, first = {}, int(os.environ.get("TASKMESH_SEED", "0"))
-    for seed in range(first, first + int(os.environ.get("TASKMESH_PROGRAMS", "50"))):
-        program = Program(seed)
+    for seed in range(first, first + int(os.environ.get("TASKMESH_PROGRAMS", "80"))):
+        program = ChangingProgram(seed) if seed % 2 else Program(seed)
         try:
             program.run()
         except AssertionError as error:

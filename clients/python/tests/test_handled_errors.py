@@ -1,6 +1,7 @@
 """A replay must not undo what the handler did about a step's error."""
 
 import asyncio
+import json
 import time
 from contextlib import suppress
 from typing import Any
@@ -252,3 +253,25 @@ def test_an_error_that_lost_its_class_can_take_the_same_branch() -> None:
     with pytest.raises(Crash):
         run(handler, context := FakeContext())
     assert run(handler, context) == "sent"
+
+
+def test_every_failed_try_is_stored() -> None:
+    async def late() -> None:
+        await asyncio.sleep(1)
+        raise KeyError
+
+    async def handler() -> None:
+        ctx = current_task()
+        if ctx.attempt < 3:
+            await asyncio.gather(
+                ctx.astep("card", Mock(side_effect=Retry)), ctx.astep("late", late)
+            )
+
+    simulation, prefix = Simulation(0), "taskmesh:failed:"
+    simulation.max_faults = 0
+    simulation.run(handler)
+    assert {
+        name.removeprefix(prefix): json.loads(step.value)["name"]
+        for (_, name), step in simulation.mesh.steps.items()
+        if name.startswith(prefix)
+    } == {"1:card": "Retry", "1:late": "KeyError", "2:card": "Retry", "2:late": "KeyError"}

@@ -12,7 +12,7 @@ import pytest
 from conftest import eventually
 from simulation import Retry, Simulation, io
 
-from taskmesh import App, ReplayDivergedError, current_task
+from taskmesh import App, current_task
 from taskmesh.gen.steps_pb2 import STEP_KIND_EVENT, STEP_STATUS_COMPLETED
 from taskmesh.testing import FakeContext, Snoozed, TemporaryMesh
 
@@ -155,6 +155,28 @@ def test_a_timer_keeps_its_deadline_on_a_mesh(taskmesh_mesh: TemporaryMesh) -> N
     assert 3000 < remaining[0] < 3599.5
 
 
+@each_time_limit
+@pytest.mark.parametrize("seed", range(3))
+def test_a_timer_that_lost_does_not_fire_during_io_or_an_added_step(
+    time_limit: Any, seed: int
+) -> None:
+    simulation = Simulation(seed)
+    simulation.max_faults, simulation.mesh.arrivals["go"] = 0, 10
+
+    async def job() -> None:
+        await io(0.5)
+        await current_task().await_for_event("go")
+        await io(0.5)
+        if simulation.clock.now > 100:
+            await current_task().astep("added", io, 20)
+
+    async def handler() -> None:
+        assert await time_limit(job(), 100)
+        await current_task().asleep("pause", 600)
+
+    simulation.run(handler)
+
+
 def test_every_timeout_in_a_loop_is_counted() -> None:
     async def handler() -> int:
         days, approval = 0, asyncio.create_task(current_task().asleep("approval", 350))
@@ -260,7 +282,7 @@ def test_a_timer_that_won_fires_again_whatever_its_length() -> None:
     assert run(handler) is False
 
 
-def test_a_deploy_that_removes_the_winner_of_a_race_fails() -> None:
+def test_a_deploy_that_removes_the_winner_of_a_race_continues() -> None:
     refunded, has_limit = asyncio.Event(), Mock(side_effect=[True, False])
 
     async def handler() -> None:
@@ -271,9 +293,8 @@ def test_a_deploy_that_removes_the_winner_of_a_race_fails() -> None:
         await check
         await ctx.asleep("pause", 1)
 
-    with pytest.raises(ReplayDivergedError, match=r"step 'refund'.*step 'ship'"):
-        run(handler, context := FakeContext())
-    assert "ship" not in context.steps
+    run(handler, context := FakeContext())
+    assert "ship" in context.steps
 
 
 @pytest.mark.parametrize(("before", "after"), [("ab", "acb"), ("abc", "ac"), ("ab", "ba")])
@@ -340,8 +361,6 @@ def test_an_endless_background_task_does_not_keep_the_slot(is_timer: bool) -> No
 def test_a_timer_in_a_thread_keeps_its_win_over_a_step_that_finished_before_the_next(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("taskmesh.replay.THREAD_WAIT_LIMIT_SECONDS", 0)
-    monkeypatch.setattr("taskmesh.call_record.WAIT_LIMIT_SECONDS", 0)
     monkeypatch.setattr("taskmesh.steps.elapsed_ms", lambda _: 3_600_000)
     timed_out, ship = threading.Event(), Mock(return_value=None)
 
@@ -393,7 +412,6 @@ def test_a_retry_does_not_depend_on_sibling_threads(
     has_fallback: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("taskmesh.suspender.GRACE_SECONDS", 0.05 if has_fallback else 60)
-    monkeypatch.setattr("taskmesh.replay.THREAD_WAIT_LIMIT_SECONDS", 0)
     charge, has_failed = Mock(side_effect=[OSError(), "paid"]), threading.Event()
 
     def handler() -> None:

@@ -17,7 +17,6 @@ from taskmesh import (
     Backoff,
     NonRetryableError,
     RefusedError,
-    ReplayDivergedError,
     Step,
     StepTimeoutError,
     current_task,
@@ -197,8 +196,9 @@ def test_a_rejected_marker_fails_the_attempt_before_another_effect(
 
 
 @pytest.mark.parametrize("options", [{}, {"key": "new"}])
-def test_a_child_added_before_a_passed_wait_is_not_submitted(options: dict[str, Any]) -> None:
+def test_a_child_added_before_a_passed_wait_reopens_it(options: dict[str, Any]) -> None:
     app, is_deployed, after = App(), Mock(side_effect=[False, True]), Mock()
+    totals: list[int] = []
 
     @app.task
     def parent() -> None:
@@ -208,13 +208,14 @@ def test_a_child_added_before_a_passed_wait_is_not_submitted(options: dict[str, 
             except Exception:
                 current_task().step("fallback", after)
         app.submit("old", key="old")
-        current_task().wait_for_children()
+        totals.append(current_task().wait_for_children().total)
         current_task().snooze(1)
 
     context = FakeContext()
     with pytest.raises(Snoozed):
         context.run(parent)
-    with pytest.raises(ReplayDivergedError, match="'new' before a wait_for_children"):
+    with pytest.raises(Snoozed):
         context.run(parent)
-    assert [child.type for child in context.submitted] == ["old"]
+    assert [child.type for child in context.submitted] == ["old", "new"]
+    assert totals == [1, 2]
     after.assert_not_called()

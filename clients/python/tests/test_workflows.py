@@ -138,10 +138,11 @@ class TestWithWorker:
         assert sorted(child.data["amount"] for child in children) == [1, 2, 3, 4, 4]
         assert {(c.concurrency_key, c.metadata["by"]) for c in children} == {("7", "flaky_parent")}
 
-    def test_a_retry_cannot_add_a_child_before_a_passed_wait(self) -> None:
+    def test_a_retry_can_add_a_child_before_a_passed_wait(self) -> None:
         parent = tasks.changing_parent.submit(True)
-        assert "ReplayDivergedError" in parent.wait(60).error
-        assert sorted(child.data["amount"] for child in app.list(parent=parent.id)) == [1, 2, 2]
+        parent.result(60)
+        children = app.list(parent=parent.id, status="completed")
+        assert sorted(child.data["amount"] for child in children) == [1, 2, 2, 2, 3, 4]
 
     def test_a_retry_matches_children_by_their_arguments(self) -> None:
         parent = tasks.changing_parent.submit(False)

@@ -1,5 +1,7 @@
 """Python client and worker for taskmesh. See docs/guide/python.md."""
 
+import sys as _sys
+
 from .app import App, Task
 from .current_task import CurrentTask, current_task
 from .errors import (
@@ -81,3 +83,9 @@ __all__ = [
     "Worker",
     "current_task",
 ]
+
+# Earlier releases had these modules at the top level.
+for _name in ("branches", "call_record", "step_failures", "timeouts", "turns"):
+    globals()[_name] = _sys.modules[f"{__name__}.{_name}"] = _sys.modules[
+        f"{__name__}.replay.{_name}"
+    ]

@@ -31,7 +31,6 @@ from .gen.task_pb2 import TaskError
 from .gen.worker_service_pb2 import TaskFailure, TaskReport
 from .lease import Lease
 from .prefetch import Permit
-from .probe import aprobe, probe
 from .round_trip import FOR_ANY_READER, encode_as
 from .run import DRAIN_SECONDS, Run
 from .steps import Steps
@@ -259,12 +258,9 @@ async def call_coroutine(task: Task[..., Any], current: CurrentTask) -> str:
                 with suppress(asyncio.CancelledError):
                     await asyncio.sleep(DRAIN_SECONDS)
             if steps := link.steps_if_used:
-                with suppress(asyncio.CancelledError):
-                    if steps.needs_probe:
-                        await aprobe(current, lambda: task.bind(current.data)())
-                    with final_marker_flush(run, steps):
-                        if steps.log.needs_flush:
-                            await run.connection.background.arun(steps.log.flush_markers())
+                with suppress(asyncio.CancelledError), final_marker_flush(run, steps):
+                    if steps.log.needs_flush:
+                        await run.connection.background.arun(steps.log.flush_markers())
         finally:
             run.close()
 
@@ -285,8 +281,6 @@ def call_function(task: Task[..., Any], current: CurrentTask) -> str:
             while run.has_steps_to_drain(ended_at):
                 time.sleep(DRAIN_SECONDS)
             if steps := link.steps_if_used:
-                if steps.needs_probe:
-                    probe(current, lambda: task.bind(current.data)())
                 with final_marker_flush(run, steps):
                     if steps.log.needs_flush:
                         run.connection.background.run(steps.log.flush_markers())
@@ -297,6 +291,7 @@ def call_function(task: Task[..., Any], current: CurrentTask) -> str:
 @contextmanager
 def final_marker_flush(run: Run, steps: Steps) -> Iterator[None]:
     """Encloses the run's last write to the log."""
+    steps.store_remaining_failures()
     is_waiting = run.suspension is not None and not run.suspension.HasField("snooze_ms")
     if is_waiting and run.has_interrupted_thread:
         steps.suspender.plan_revisit()

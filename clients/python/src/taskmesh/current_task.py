@@ -10,7 +10,6 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
-from copy import copy
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
@@ -50,14 +49,6 @@ class Link:
         self._result_types = result_types
         self._steps: Steps | None = None
         self._family: Family | None = None
-        run.branches.start_sequencer = lambda: self.steps
-
-    def for_probe(self) -> Link:
-        assigned = copy(self.run.assigned)
-        assigned.resumed = True
-        run = Run(self.run.connection, assigned, self.run.is_stopped, bool)
-        run.is_probe, run.started_at = True, self.run.started_at
-        return Link(run, self._result_types)
 
     @property
     def steps(self) -> Steps:

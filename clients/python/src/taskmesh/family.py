@@ -5,15 +5,14 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import json
+import math
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, replace
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Literal, cast
 
-from .branches import Branch, digest
-from .call_record import Call
 from .connection import Connection
 from .errors import NonRetryableError, RefusedError, require_readable
 from .gen import task_pb2
@@ -27,9 +26,10 @@ from .gen.task_family_pb2 import (
 )
 from .gen.task_service_pb2 import GetTaskRequest, SubmitTaskRequest, SubmitTaskResponse
 from .listing import Listing, Page
-from .run import Run, current_branch, step_scope
-from .step_log import RESERVED_PREFIX, Stored
-from .steps import Steps, stored_value
+from .replay.branches import Branch, Call, digest
+from .run import Run, Scope, current_branch, step_scope
+from .step_log import RESERVED_PREFIX, RETHROWN_PREFIX, Stored
+from .steps import RENAMED_PREFIX, Steps, stored_value
 from .suspender import OpenWait
 from .task_info import ChildCounts, ErrorCause, Status, status_of
 from .values import json_of, restore
@@ -54,9 +54,8 @@ WAITING_SUFFIX = ":waiting"
 MAX_MARKED_WAITS = 100
 #: Limits the children whose data a replay compares with a new one.
 MAX_SIBLINGS = 10_000
-#: How long a parallel branch has to claim a child that looks renamed, and the polling interval.
-DUPLICATE_WAIT_SECONDS = 10.0
-DUPLICATE_POLL_SECONDS = 0.1
+#: Follows the name of a checkpoint that does not cover a child that was added before its wait.
+REOPENED_SUFFIX = ":reopened"
 
 
 @dataclass(frozen=True)
@@ -102,8 +101,9 @@ class SubmissionSite:
     #: The asyncio task or thread.
     caller: object
     branch: Branch
-    #: If set, the attempt fails with this message unless the child exists.
-    divergence: str
+    scope: Scope | None
+    #: What the ID of the child is derived from.
+    identity: str
 
     @property
     def checkpoint(self) -> str:
@@ -184,7 +184,7 @@ class Family:
         self._others: dict[str, tuple[set[str], str]] = {}
         #: The checkpoints before which unchanged code has no step left to run.
         self._sequential_checkpoints: set[str] = set()
-        #: The markers with NEXT_STEP_SUFFIX that this run has written.
+        #: The markers with NEXT_STEP_SUFFIX or REOPENED_SUFFIX that this run has written.
         self._written_markers: set[str] = set()
         #: In a replay: the IDs of the children that this run has submitted.
         self._claimed: set[str] = set()
@@ -206,19 +206,20 @@ class Family:
             task.concurrency_key = parent.concurrency_key
         scope = step_scope.get()
         is_in_step, is_open = scope is not None, scope in self._run.open_steps
-        divergence = ""
         if not is_in_step:
-            divergence = self._steps.submission(task.type, task.id)
+            self._steps.submission(task.type, task.id)
             with self._run.lock:
                 self._adopted.add(task.id[TIMESTAMP_LENGTH:])
+        call = scope.outermost.new_call if scope else None
         return SubmissionSite(
             self._waits,
             is_unnamed,
             is_in_step,
             scope.outermost.step if scope and scope.is_sequential and is_open else None,
             current_branch(),
-            self._run.branches.current(),
-            divergence,
+            call.branch if call else self._run.branches.current(),
+            scope,
+            identity,
         )
 
     def _identity(self, task: SubmitTaskRequest, key: str | None) -> tuple[str, bool]:
@@ -237,7 +238,7 @@ class Family:
         with self._waiting(descendants) as (wait, call):
             rank = self._rank_of(wait)
             if rank is None:
-                steps.replay.admit_blocking(call, is_started=True)
+                steps.replay.start(call)
             steps.prepare()
             children = self._run.run(self._check_finished(wait))
             children = children or steps.suspender.park_blocking(self._open_wait(wait))
@@ -247,12 +248,10 @@ class Family:
     async def await_(self, descendants: bool) -> Children:
         steps = self._steps
         await steps.aload()
-        # Checkpoints are numbered, so parallel branches must start their waits in the same order.
-        await steps.replay.await_call_order(self._label)
         with self._waiting(descendants) as (wait, call):
             rank = self._rank_of(wait)
             if rank is None:
-                await steps.replay.admit(call, is_started=True)
+                await steps.replay.admit(call)
             await steps.aprepare()
             children = await self._run.arun(self._check_finished(wait))
             children = children or await steps.suspender.park(self._open_wait(wait))
@@ -261,6 +260,8 @@ class Family:
 
     def _rank_of(self, wait: Wait) -> int | None:
         stored = self._log.find(wait.checkpoint)
+        for branch in self._run.branches.current().lineage():
+            branch.last_wait = stored.position if stored else branch.last_wait
         return stored.position if stored else None
 
     def _open_wait(self, wait: Wait) -> OpenWait:
@@ -283,6 +284,7 @@ class Family:
     def _next_wait(self, descendants: bool) -> Wait:
         with self._run.lock:
             while self._is_wait_removed(_checkpoint_after(self._waits)):
+                self._unclaimed_waits.pop(self._waits, None)
                 self._waits += 1
             limit = min(MAX_LISTED_PER_WAIT, self._listing_budget)
             listed = self._confirmed[:limit]
@@ -290,13 +292,29 @@ class Family:
             others = sorted(self._adopted.difference(listed)) if fits else None
             creators = digest(f"{len(listed)} {sorted(self._creators)}") if self._creators else ""
             branch = self._run.branches.current().key
-            is_alone = self._steps.replay.is_only_branch
-            checkpoint = _checkpoint_after(self._waits)
+            is_alone = self._steps.replay.is_alone
+            checkpoint = self._claim_checkpoint(branch)
             wait = Wait(checkpoint, descendants, listed, others, creators, branch, is_alone)
             self._listing_budget -= len(listed) + len(others or ())
             self._confirmed, self._adopted, self._creators = [], set(), set()
-            self._waits += 1
         return wait
+
+    @cached_property
+    def _unclaimed_waits(self) -> dict[int, str | None]:
+        """The branch of each stored checkpoint, by the number of waits before it."""
+        stored = self._log.with_prefix(f"{RESERVED_PREFIX}children:")
+        found = {int(n) - 1: json.loads(one.step.value) for n, one in stored if n.isdigit()}
+        return {waits: found[waits].get("branch") for waits in sorted(found)}
+
+    def _claim_checkpoint(self, branch: str) -> str:
+        """Parallel branches may reach their waits in another order than before."""
+        stored, unused = self._unclaimed_waits, self._waits
+        while unused in stored:
+            unused += 1
+        waits = next((n for n, owner in stored.items() if owner in (branch, None)), unused)
+        stored.pop(waits, None)
+        self._waits = max(self._waits, waits + 1)
+        return _checkpoint_after(waits)
 
     def _is_wait_removed(self, checkpoint: str) -> bool:
         """Whether a deploy has removed its wait, as a step with later children shows."""
@@ -313,28 +331,24 @@ class Family:
         self, connection: Connection, task: SubmitTaskRequest, site: SubmissionSite
     ) -> SubmitTaskResponse:
         """The response is empty for a child that is known to come from an earlier run."""
-        if self._run.is_probe:
-            return SubmitTaskResponse()
         # Another App has its own loop. Without the checkpoint, the mesh deduplicates the child.
         if self._run.assigned.resumed and connection is self._run.connection:
             with suppress(RefusedError):
                 await self._log.load()
                 self._read_checkpoint(site.checkpoint)
             while await self._follows_removed_wait(task, site):
+                self._unclaimed_waits.pop(site.waits, None)
                 site = replace(site, waits=site.waits + 1)
                 self._read_checkpoint(site.checkpoint)
                 with self._run.lock:
                     self._waits = max(self._waits, site.waits)
+            if task.id[TIMESTAMP_LENGTH:] not in self._listed.get(site.checkpoint, ()):
+                await self._match_unlisted(task, site)
         self._mark_step_after_wait(site)
         if self._log.needs_flush:
             await self._run.connection.background.arun(self._log.require_markers())
         response, suffix = SubmitTaskResponse(), task.id[TIMESTAMP_LENGTH:]
         if suffix not in self._listed.get(site.checkpoint, ()):
-            if site.divergence and isinstance(await self._get(task.id), RelatedResult):
-                self._run.diverge(site.divergence)
-            await self._require_not_before_passed_wait(task, site)
-            if connection is self._run.connection:
-                await self._require_not_renamed(task, site)
             try:
                 response = await connection.submit(task)
             except RefusedError as error:
@@ -350,11 +364,13 @@ class Family:
         return response
 
     def _read_checkpoint(self, name: str) -> None:
-        if name in self._listed or (stored := self._log.find(name)) is None:
+        if name in self._listed or (stored := self._latest_checkpoint(name)[0]) is None:
             return
         checkpoint = json.loads(stored.step.value)
         self._listed[name] = set(checkpoint.get("ids", ()))
-        if checkpoint.get("alone") and not self._steps.replay.is_retried_before(stored.position):
+        voided = self._log.with_prefix(RETHROWN_PREFIX)
+        is_retried = bool(voided) and voided[-1][1].position > stored.position
+        if checkpoint.get("alone") and not is_retried and not self._is_reopened(stored):
             self._sequential_checkpoints.add(name)
         if checkpoint.get("others") is not None:
             self._others[name] = set(checkpoint["others"]), checkpoint.get("branch", "")
@@ -373,6 +389,9 @@ class Family:
             return False
         if self._log.has_reached_next(self._log.position_of(name)):
             return True
+        if site.is_in_step:
+            marker = self._log.find(name + NEXT_STEP_SUFFIX)
+            return marker is not None and json.loads(marker.step.value) == site.sequential_step
         return not isinstance(await self._get(task.id), RelatedResult)
 
     def _mark_step_after_wait(self, site: SubmissionSite) -> None:
@@ -383,46 +402,75 @@ class Family:
                 self._written_markers.add(marker)
                 self._log.append_marker(marker, json_of(site.sequential_step))
 
-    async def _require_not_before_passed_wait(
-        self, task: SubmitTaskRequest, site: SubmissionSite
-    ) -> None:
-        """A finished wait would not cover a child that a deploy adds before it."""
-        if not self._is_new_before_wait(task, site):
-            return
-        # In the earlier run, a parallel branch may have submitted it after the wait began.
-        if isinstance(await self._get(task.id), RelatedResult):
-            self._run.diverge(
-                f"the handler submits a new child {task.type!r} before a wait_for_children that "
-                "this task has already passed, or it no longer calls that wait. Submit the child "
-                "after that wait, compute its arguments in a step, or let such tasks finish on "
-                "the earlier code"
-            )
-
-    async def _require_not_renamed(self, task: SubmitTaskRequest, site: SubmissionSite) -> None:
-        """A deploy that changes a child's key, or its step, makes it look like a new child."""
-        if task.unique_key or not self._is_behind_record(site):
+    async def _match_unlisted(self, task: SubmitTaskRequest, site: SubmissionSite) -> None:
+        """Handles a child that a deploy may have added, or given another identity."""
+        is_nested = site.scope is not None and site.scope.parent is not None
+        find = self._log.unreached_after if is_nested else self._steps.unused_after
+        ahead = find(site.branch.last_wait)
+        has_passed = self._log.has(site.checkpoint)
+        has_waited = self._waits == site.waits and self._log.has(site.checkpoint + WAITING_SUFFIX)
+        if not (ahead or has_passed or has_waited):
             return
         if not isinstance(await self._get(task.id), RelatedResult):
             return
-        duplicates = (await self._siblings_of(task.type)).get(_data_digest(task.data), [])
-        loop = asyncio.get_running_loop()
-        # The submission must not time out first, which would look like an outage.
-        deadline = loop.time() + min(DUPLICATE_WAIT_SECONDS, self._run.connection.timeout / 2)
-        while self._is_behind_record(site) and not self._claimed.issuperset(duplicates):
-            if loop.time() >= deadline:
-                self._run.diverge(
-                    f"the handler could run a child {task.type!r} twice: an earlier run submitted "
-                    "the same arguments with another key or other options, or inside or outside "
-                    "another step. If it is a second child, submit it after the first. Otherwise, "
-                    "let such tasks finish on the earlier code"
-                )
-            await asyncio.sleep(DUPLICATE_POLL_SECONDS)
+        siblings = {} if task.unique_key else await self._siblings_of(task.type)
+        twins = set(siblings.get(_data_digest(task.data), ())) - self._claimed
+        if twins and self._adopt_twin(task, site, twins, {one.step.name for one in ahead}):
+            return
+        is_exact = not site.is_in_step and site.checkpoint in self._others
+        if has_passed and (not is_exact or self._is_new_before_wait(task, site)):
+            for waits in list(self._unclaimed_waits):
+                stored, _ = self._latest_checkpoint(_checkpoint_after(waits))
+                if stored and waits >= site.waits and not self._is_reopened(stored):
+                    self._written_markers.add(marker := stored.step.name + REOPENED_SUFFIX)
+                    self._log.append_marker(marker)
 
-    def _is_behind_record(self, site: SubmissionSite) -> bool:
-        """Whether an earlier run got to a step or wait that this one has not reached."""
-        is_before_wait = self._waits == site.waits
-        has_waited = self._log.has(site.checkpoint + WAITING_SUFFIX)
-        return self._log.has_unreached or (is_before_wait and has_waited)
+    def _adopt_twin(
+        self, task: SubmitTaskRequest, site: SubmissionSite, twins: set[str], ahead: set[str]
+    ) -> bool:
+        """Takes the ID that the child had before its step was renamed. False for a second child.
+
+        :param twins: the unclaimed children with the same type and data
+        :param ahead: the stored steps that the replay has neither asked for nor passed
+        """
+        renamed, content = self._steps.renamed, input_digest(task)
+        step = site.scope.step if site.scope and site.identity.startswith("step ") else None
+        for name in self._log.step_names():
+            is_taken = name not in ahead or self._log.has_reached(renamed.get(name, ""))
+            for count in range(1, len(twins) + 1):
+                suffix = f"input {content} #{count}"
+                id = child_id(task.parent, task.type, f"step {json_of(name)} {suffix}")
+                if id not in twins and id not in self._claimed:
+                    break
+                if is_taken or (step and site.scope and not self._may_be_renamed(site.scope, name)):
+                    twins.discard(id)
+        for name in sorted(ahead) if step else ():
+            suffix = site.identity[site.identity.rindex("input ") :]
+            id = child_id(task.parent, task.type, f"step {json_of(name)} {suffix}")
+            if step and id in twins:
+                if renamed.get(name) != step:
+                    renamed[name] = step
+                    self._log.append_json(RENAMED_PREFIX, [name, step])
+                task.id = id
+                self._claimed.add(id)
+                return True
+        if twins:
+            self._run.diverge(
+                f"the handler could run a child {task.type!r} twice: an earlier run submitted "
+                "the same arguments with another key or other options, or inside or outside "
+                "a step. If it is a second child, submit it after the first. Otherwise, "
+                "let such tasks finish on the earlier code"
+            )
+        return False
+
+    def _may_be_renamed(self, scope: Scope, earlier: str) -> bool:
+        """A step that had started before the other one was stored is not its new name."""
+        start = "+" + digest(f"1 step {scope.outermost.step!r}")
+        return self._steps.replay.record.ranks.get(start, math.inf) > self._log.position_of(earlier)
+
+    def _is_reopened(self, checkpoint: Stored) -> bool:
+        marker = checkpoint.step.name + REOPENED_SUFFIX
+        return marker in self._written_markers or self._log.has(marker)
 
     async def _siblings_of(self, type: str) -> dict[str, list[str]]:
         async with self._reading_siblings:
@@ -458,8 +506,10 @@ class Family:
         stored, earlier = self._latest_checkpoint(wait.checkpoint)
         if stored is None or earlier is None:
             outcome = await self._count(wait.descendants)
+        elif self._is_reopened(stored):
+            outcome = replace(await self._count(wait.descendants), revision=earlier.revision + 1)
         elif earlier.tree is None:
-            outcome = WaitOutcome(await self._recount(earlier.counts))
+            outcome = replace(earlier, counts=await self._recount(earlier.counts))
         else:
             outcome = await self._recount_tree(earlier, stored)
         counts = outcome.counts
@@ -504,7 +554,7 @@ class Family:
     async def _recount_tree(self, earlier: WaitOutcome, stored: Stored) -> WaitOutcome:
         """New counts could change the handler's path, so they apply only if no call followed."""
         is_complete = earlier.counts.completed == earlier.counts.total
-        if is_complete or self._run.is_probe or self._log.has_calls_after(stored.position):
+        if is_complete or self._log.has_calls_after(stored.position):
             return earlier
         current = await self._count(descendants=True)
         has_same_children = earlier.tree and current.tree and current.tree[1] == earlier.tree[1]
@@ -514,7 +564,8 @@ class Family:
 
     async def _require_stable_children(self, wait: Wait) -> None:
         """A handler that submits a new child on every replay would never get past the wait."""
-        marker = f"{wait.checkpoint}:attempt:{self._run.assigned.attempt}:{wait.creators}"
+        task = self._run.assigned
+        marker = f"{wait.checkpoint}:attempt:{task.attempt}:{wait.creators}:{digest(task.data)}"
         if self._log.find(marker):
             raise NonRetryableError(
                 "each replay submits different children before wait_for_children; "

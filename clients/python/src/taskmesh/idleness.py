@@ -8,12 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import sys
+import threading
+import traceback
 from collections.abc import Collection, Iterator
 from inspect import isasyncgen, iscoroutine
 from types import FrameType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from .branches import Branches
+if TYPE_CHECKING:
+    from .replay.branches import Branch, Branches
 
 #: The attribute that holds what a coroutine, async generator or generator awaits, by prefix.
 AWAITED_ATTRIBUTES = {"cr": "await", "ag": "await", "gi": "yieldfrom"}
@@ -34,8 +38,6 @@ class Idleness:
         )
         #: Whether the handler appears unable to continue before some I/O has finished.
         self.needs_io = False
-        #: Whether any task awaits something other than a lock, event or queue.
-        self.has_io = not self.is_proven
         self._tasks, self._waits = branches.tasks, waits
         self._seen: set[asyncio.Future[Any]] = set()
         self._waiters: dict[asyncio.Future[Any], list[asyncio.Future[Any]]] = {}
@@ -80,17 +82,42 @@ class Idleness:
                 if _is_synchronizing(frames):
                     self._awaits_signal = True
                 else:
-                    self.has_io = True
                     self.needs_io |= is_required
 
 
-def is_in_io(task: Any, branches: Branches, waits: Collection[asyncio.Future[Any]]) -> bool:
-    """Whether the task is blocked, and not on one of the waits or on another task."""
-    waiter = getattr(task, "_fut_waiter", None)
-    if waiter is None or waiter.done():
+def awaited_from(branch: Branch, waits: Collection[Any] = ()) -> Iterator[tuple[Any, bool]]:
+    """Yields what the branch awaits, directly or not, and whether that is I/O or a timer."""
+    tasks, seen = branch.branches.tasks, set()
+    stack: list[Any] = [branch.task] if branch.task else list(filter(_is_main, tasks))
+    while stack:
+        if (future := stack.pop()) not in seen and future not in waits and not future.done():
+            seen.add(future)
+            frames = list(frames_of(future)) if future in tasks else []
+            stack += (children := _awaited_by(future, frames, tasks, waits))
+            yield future, not children and not _is_synchronizing(frames)
+
+
+def is_busy(branch: Branch, waits: Collection[Any]) -> bool:
+    return any(is_io for _, is_io in awaited_from(branch, waits))
+
+
+def is_blocked(thread: threading.Thread | None) -> bool:
+    """Whether the thread waits for other threads, without a timeout or a race."""
+    top = sys._current_frames().get((thread and thread.ident) or 0)
+    if top is None or _module(top) != "threading":
         return False
-    awaited = [waiter, *_awaited_by(task, list(frames_of(task)), branches.tasks, waits)]
-    return not any(one in waits or one in branches.tasks or _wrapped_by(one) for one in awaited)
+    return top.f_locals.get("timeout", 0) in (None, -1) and not any(
+        frame.f_code is threading.Thread.start.__code__
+        or _module(frame) == "taskmesh.background"
+        or (_module(frame) == "concurrent.futures._base" and _returns_first(frame))
+        for frame, _ in traceback.walk_stack(top)
+    )
+
+
+def race_of(task: Any) -> object:
+    """Identifies the `asyncio.wait` or `as_completed` that awaits the task, if any."""
+    callbacks = _callbacks(task)
+    return callbacks.get("_on_completion") or callbacks.get("_handle_completion")
 
 
 def _awaited_by(
@@ -177,8 +204,11 @@ def _is_synchronizing(frames: list[FrameType]) -> bool:
 
 
 def _is_race(frame: FrameType) -> bool:
-    is_wait = frame.f_code is asyncio.wait.__code__
-    return is_wait and frame.f_locals["return_when"] == asyncio.FIRST_COMPLETED
+    return frame.f_code is asyncio.wait.__code__ and _returns_first(frame)
+
+
+def _returns_first(frame: FrameType) -> bool:
+    return frame.f_locals.get("return_when") == asyncio.FIRST_COMPLETED
 
 
 def _is_sleeping(task: Any, frames: list[FrameType]) -> bool:

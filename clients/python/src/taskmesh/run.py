@@ -13,12 +13,12 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any, NoReturn, TypeVar
 
-from .branches import Branches, observe
 from .connection import Connection
 from .errors import NonRetryableError, RefusedError, ReplayDivergedError, UnavailableError
 from .gen.external_worker_service_pb2 import TaskToRun
 from .gen.steps_pb2 import Suspension
 from .mesh import REQUIRED_VERSION
+from .replay.branches import Branches, Call, observe
 
 T = TypeVar("T")
 
@@ -51,6 +51,8 @@ class Scope:
     branch: object = None
     #: Whether the handler itself awaits the step, and no earlier run had left it unfinished.
     is_sequential: bool = False
+    #: The handler's call, if no earlier run is known to have started it.
+    new_call: Call | None = None
     #: By the monotonic clock: when the step's own timeout expires, if it has one.
     deadline: float = -math.inf
     #: For a function that has timed out: whether it has yet to return.
@@ -115,8 +117,6 @@ class Run:
         self.is_snoozed = False
         #: Whether a thread made a call after another one had suspended the run.
         self.has_interrupted_thread = False
-        #: Whether the run must have no effects (see probe.py).
-        self.is_probe = False
         self.on_change: Callable[[], object] = bool
         self.on_exit: Callable[[], object] = bool
         self.is_stopped = is_stopped

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import json
 from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
@@ -11,7 +12,6 @@ from typing import NamedTuple
 from .errors import NonRetryableError, RefusedError, require_readable
 from .gen.steps_pb2 import (
     STEP_KIND_RUN,
-    STEP_STATUS_COMPLETED,
     STEP_STATUS_WAITING,
     ListTaskStepsRequest,
     Step,
@@ -20,11 +20,15 @@ from .gen.steps_pb2 import (
 )
 from .gen.task_service_pb2 import GetTaskRequest
 from .run import Run
-from .turns import END_OF_REPLAY
 
+#: Stored steps have lower positions, and those of this run have higher ones.
+END_OF_REPLAY = 2**20
 #: Starts the name of a marker, which is a step that the SDK records for itself.
 RESERVED_PREFIX = "taskmesh:"
 RECORD_PREFIX = f"{RESERVED_PREFIX}record:"
+FAILED_PREFIX = f"{RESERVED_PREFIX}failed:"
+RETHROWN_PREFIX = f"{RESERVED_PREFIX}rethrown:"
+UNUSED_PREFIX = f"{RESERVED_PREFIX}unused:"
 #: The sleeps that represent asyncio timers, and those after which a task is revisited.
 TIMER_PREFIX = f"{RESERVED_PREFIX}timer:"
 REVISIT_PREFIX = f"{RESERVED_PREFIX}revisit:"
@@ -55,8 +59,9 @@ class StepLog:
         self.newest_at_ms = 0
         #: When this run was assigned, by the same clock. It is read only if a timer needs it.
         self.assigned_at_ms: int | None = None
-        #: All writes of this run.
-        self.writes: list[Write] = []
+        #: The highest position that the handler has reached.
+        self.last_reached = -1
+        self._marker_numbers = itertools.count(1)
         self._positions = itertools.count(END_OF_REPLAY + 1)
         self._unsent: list[Write] = []
         self._markers: list[Write] = []
@@ -67,19 +72,15 @@ class StepLog:
     def find(self, name: str, kind: StepKind = STEP_KIND_RUN) -> Stored | None:
         """Returns what an earlier run stored. Requires `load`."""
         with self._run.lock:
-            self._unreached.pop((kind, name), None)
+            self.last_reached = max(self.last_reached, self._unreached.pop((kind, name), -1))
         return self._stored.get((kind, name))
 
     def has(self, name: str, kind: StepKind = STEP_KIND_RUN) -> bool:
         return (kind, name) in self._stored
 
-    def results(self) -> list[Stored]:
-        """The stored results of the handler's steps."""
-        return [
-            stored
-            for (kind, name), stored in self._stored.items()
-            if kind == STEP_KIND_RUN and not name.startswith(RESERVED_PREFIX)
-        ]
+    def step_names(self) -> list[str]:
+        names = (name for kind, name in self._stored if kind == STEP_KIND_RUN)
+        return [name for name in names if not name.startswith(RESERVED_PREFIX)]
 
     def with_prefix(self, prefix: str, kind: StepKind = STEP_KIND_RUN) -> list[tuple[str, Stored]]:
         """Returns the stored markers with this prefix, in order, and the rest of each name."""
@@ -98,11 +99,6 @@ class StepLog:
         """The later steps and waits that the handler has not reached, in order."""
         with self._run.lock:
             return [self._stored[key] for key, one in self._unreached.items() if one > position]
-
-    @property
-    def has_unreached(self) -> bool:
-        """Whether the handler has yet to reach a stored step or wait."""
-        return bool(self._unreached)
 
     def has_reached(self, name: str, kind: StepKind = STEP_KIND_RUN) -> bool:
         """Whether the handler has reached this stored step or wait."""
@@ -124,22 +120,13 @@ class StepLog:
         return any(
             one.position > position
             and one.step.fence
-            and not one.step.name.startswith(RECORD_PREFIX)
+            and not one.step.name.startswith((RECORD_PREFIX, UNUSED_PREFIX, RETHROWN_PREFIX))
+            and not self._is_voided_try(one.step)
             for one in self._stored.values()
         )
 
-    def copy_from(self, log: StepLog, writes: int, records: list[str]) -> None:
-        """Loads what another run has read, its first writes, and the records it has not stored."""
-        steps = [stored.step for stored in log._stored.values()]
-        for write in log.writes[:writes]:
-            kind, name = write.step.kind, write.step.name
-            if not log.has(name, kind):
-                status = STEP_STATUS_COMPLETED if kind == STEP_KIND_RUN else STEP_STATUS_WAITING
-                value, fence = write.step.value, write.step.fence
-                steps.append(Step(kind=kind, name=name, value=value, status=status, fence=fence))
-        for number, value in enumerate(records):
-            steps.append(Step(kind=STEP_KIND_RUN, name=f"{RECORD_PREFIX}{number}", value=value))
-        self._index(steps)
+    def _is_voided_try(self, step: Step) -> bool:
+        return self.has(RETHROWN_PREFIX + step.name.removeprefix(FAILED_PREFIX))
 
     def append(
         self,
@@ -160,7 +147,6 @@ class StepLog:
         )
         with self._run.lock:
             self._unsent.append(write := Write(step, next(self._positions)))
-            self.writes.append(write)
         return write
 
     def append_marker(
@@ -169,6 +155,11 @@ class StepLog:
         """Appends a marker that must be durable before the handler's next effect."""
         with self._run.lock:
             self._markers.append(self.append(name, value, duration_ms, kind))
+
+    def append_json(self, prefix: str, value: object) -> None:
+        """Appends a marker with a unique name."""
+        name = f"{prefix}{self._run.assigned.fence}:{next(self._marker_numbers)}"
+        self.append_marker(name, json.dumps(value, separators=(",", ":")))
 
     @property
     def needs_flush(self) -> bool:
@@ -259,8 +250,7 @@ class StepLog:
 
     async def _send(self, write: Write) -> None:
         try:
-            if not self._run.is_probe:
-                await self._run.retrying(partial(self._run.connection.record_step, write.step))
+            await self._run.retrying(partial(self._run.connection.record_step, write.step))
         except Exception as error:
             write.error = error
         write.is_finished = True

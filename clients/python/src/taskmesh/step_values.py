@@ -83,12 +83,12 @@ def step_result(name: str, text: str, annotation: Any) -> Any:
         raise NonRetryableError(f"step {name!r} cannot be restored: {error}") from None
 
 
-def error_json(error: Exception, **extra: str) -> str:
+def error_json(error: Exception, is_replayed: bool = True, /, **extra: str) -> str:
     stored = _describe(error, MAX_CAUSES) | extra
     copy = stored_error(json.dumps(stored))
     if not _is_exact(copy, error):
         stored["inexact"] = True
-    if (kind := type(copy)) is not type(error):
+    if is_replayed and (kind := type(copy)) is not type(error):
         warn_once(
             f"a replay will raise {kind.__name__} in place of {type(error).__qualname__}, which "
             "cannot be rebuilt; catch it inside the step, or raise a module-level exception class"

@@ -8,13 +8,11 @@ import math
 import random
 import re
 import time
-from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, nullcontext, suppress
+from functools import cached_property, partial
 from typing import Any
 
-from .branches import branch_scope, digest
-from .call_record import Call
 from .errors import NonRetryableError, warn_once
 from .gen.steps_pb2 import (
     STEP_KIND_EVENT,
@@ -27,15 +25,16 @@ from .gen.steps_pb2 import (
     Suspension,
 )
 from .gen.steps_pb2 import Step as StoredStep
-from .replay import Replay
+from .replay.branches import Call, branch_scope, digest
+from .replay.sequencer import Replay
+from .replay.step_failures import Failure, StepFailures
+from .replay.turns import UNRECORDED_RANK, Turn
 from .run import DRAIN_SECONDS, Interrupted, Run, Scope, current_branch, step_scope
-from .step_failures import Failure, StepFailures
 from .step_function import call_async, call_blocking
-from .step_log import RESERVED_PREFIX, StepLog, Stored, Write
+from .step_log import RESERVED_PREFIX, UNUSED_PREFIX, StepLog, Stored, Write
 from .step_options import Step, retry_delay_ms
 from .step_values import step_json, step_result
 from .suspender import OpenWait, ReadSteps, Suspender
-from .turns import UNRECORDED_RANK
 from .values import MismatchError, annotation_of, restore
 
 NAME = re.compile(r"[^\x00-\x1f\x7f-\x9f\ud800-\udfff]{1,256}")
@@ -49,6 +48,10 @@ SHORT_BACKOFF_MS = 1_000
 MAX_REPEATS = 1_000
 #: Each repetition takes this much longer, so that a retry loop with a time limit reaches it.
 REPEAT_DELAY_SECONDS = 0.001
+#: Other threads cannot be inspected, so they get this long to make their calls without an error.
+THREAD_ERROR_HOLD_SECONDS = 1.0
+#: Holds the earlier and the new name of a step whose children were matched.
+RENAMED_PREFIX = f"{RESERVED_PREFIX}renamed:"
 REPEATED_WAIT_REMEDY = (
     "to wait repeatedly, start await_for_event once, without a timeout, with asyncio.create_task, "
     "and race that task against asleep with asyncio.wait"
@@ -62,7 +65,7 @@ class Draining(Exception):
 
 
 class Steps:
-    """A nested step is not ordered and stores no error, because a replay skips it."""
+    """A nested step is not ordered and its errors are void, because a replay skips it."""
 
     def __init__(self, run: Run) -> None:
         self._run = run
@@ -74,12 +77,7 @@ class Steps:
         self.new_children: dict[object, str] = {}
         #: The branch that has used each name.
         self._used: dict[tuple[int, str], object] = {}
-        #: The number of writes that preceded the end of the handler.
-        self._writes_at_end = 0
-        self.needs_probe = self._has_failed = False
-        #: For a probe: the outcomes that it withholds, and the calls of the failed run.
-        self._withheld: set[str] = set()
-        self._unrepeated: Counter[str] = Counter()
+        self._has_failed = False
         self.replay.read()
 
     def step(self, step: Step, call: Callable[[], Any]) -> Any:
@@ -96,13 +94,13 @@ class Steps:
     def _run_with_retries(self, step: Step, call: Callable[[], Any]) -> Any:
         annotation, attempt = annotation_of(call, "return"), 1
         is_nested = step_scope.get() is not None
-        if not is_nested and (sticky := self.replay.sticky_error_blocking(step.name)):
+        if not is_nested and (sticky := self._sticky_error(step.name)):
             with self._run.working():
                 time.sleep(self._count_repeat(sticky))
             raise self._last_error(step, sticky)
         while isinstance(outcome := self._attempt(step, call, annotation), Failure):
             delay_ms = retry_delay_ms(step, attempt, outcome.error, random.random())
-            if delay_ms is None or (not is_nested and self.replay.sticky_error_blocking(step.name)):
+            if delay_ms is None or (not is_nested and self._sticky_error(step.name)):
                 raise self._last_error(step, outcome)
             name, delay_ms = self._backoff(step, outcome, delay_ms)
             if name:
@@ -117,13 +115,13 @@ class Steps:
     async def _arun_with_retries(self, step: Step, call: Callable[[], Any]) -> Any:
         annotation, attempt = annotation_of(call, "return"), 1
         is_nested = step_scope.get() is not None
-        if not is_nested and (sticky := await self.replay.sticky_error(step.name)):
+        if not is_nested and (sticky := self._sticky_error(step.name)):
             with self._run.working(), branch_scope(None):
                 await asyncio.sleep(self._count_repeat(sticky))
             raise self._last_error(step, sticky)
         while isinstance(outcome := await self._aattempt(step, call, annotation), Failure):
             delay_ms = retry_delay_ms(step, attempt, outcome.error, random.random())
-            if delay_ms is None or (not is_nested and await self.replay.sticky_error(step.name)):
+            if delay_ms is None or (not is_nested and self._sticky_error(step.name)):
                 raise self._last_error(step, outcome)
             name, delay_ms = self._backoff(step, outcome, delay_ms)
             if name:
@@ -140,33 +138,40 @@ class Steps:
         self.load()
         with self._run.working(), self._claimed(name) as call:
             outcome: Outcome | None = self._replay(name)
-            if not self._is_withheld(call, outcome):
-                if outcome is None:
-                    if call:
-                        self.replay.admit_blocking(call, is_started=False)
-                    with self._scope(name, call):
-                        while self._run.has_overdue_call(name):
-                            time.sleep(DRAIN_SECONDS)
-                            self._run.check()
-                        self.prepare()
-                        self._stop_if_draining(call)
-                        outcome = self._execute(step, function, annotation)
+            while call and isinstance(outcome, Failure) and outcome.stored.get("later"):
+                is_ready = partial(self.failures.is_independent, outcome)
+                self.replay.turns.block_until(is_ready, THREAD_ERROR_HOLD_SECONDS)
+                if not self._void_if_independent(outcome, call):
+                    break
+                outcome = self._replay(name)
+            if outcome is None:
                 if call:
-                    stored = outcome if isinstance(outcome, Stored) else None
-                    self.replay.deliver_blocking(call, _rank_of(outcome), stored)
-                return self._notify_received(outcome, call)
-        return self.suspender.park_blocking(OpenWait(Suspension()))  # type: ignore[no-any-return]
+                    self.replay.start(call)
+                with self._scope(name, call):
+                    while self._run.has_overdue_call(name):
+                        time.sleep(DRAIN_SECONDS)
+                        self._run.check()
+                    self.prepare()
+                    self._stop_if_draining(call)
+                    outcome = self._execute(step, function, annotation)
+            if call:
+                stored = outcome if isinstance(outcome, Stored) else None
+                self.replay.deliver_blocking(call, _rank_of(outcome), stored)
+            return self._notify_received(outcome, call)
 
     async def _aattempt(self, step: Step, function: Callable[[], Any], annotation: Any) -> Outcome:
         name = step.name
         await self.aload()
         with self._claimed(name) as call:
             outcome: Outcome | None = self._replay(name)
-            if self._is_withheld(call, outcome):
-                await self.suspender.park(OpenWait(Suspension()))
+            while call and isinstance(outcome, Failure) and outcome.stored.get("later"):
+                await self._withhold(outcome)
+                if not self._void_if_independent(outcome, call):
+                    break
+                outcome = self._replay(name)
             if outcome is None:
                 if call:
-                    await self.replay.admit(call, is_started=False)
+                    await self.replay.admit(call)
                 with self._scope(name, call) as scope:
                     while self._run.has_overdue_call(name):
                         await asyncio.sleep(DRAIN_SECONDS)
@@ -184,6 +189,32 @@ class Steps:
             if call:
                 await self.replay.deliver(call, _rank_of(outcome))
             return self._notify_received(outcome, call)
+
+    async def _withhold(self, failure: Failure) -> None:
+        """Lets the handler get as far as it can without the error."""
+        failures, root = self.failures, self._run.branches.root
+        turn = Turn(
+            failure.position or 0,
+            bool,
+            lambda: [] if failures.is_independent(failure) else [root],
+            is_barrier=True,
+        )
+        await self.replay.turns.wait(turn)
+
+    def _void_if_independent(self, failure: Failure, call: Call) -> bool:
+        with self._run.lock:
+            if is_independent := self.failures.is_independent(failure):
+                self.replay.void([call], None)
+                self.failures.void([failure])
+            return is_independent
+
+    def _sticky_error(self, name: str) -> Failure | None:
+        """Returns the stored error that takes the place of another call of the step."""
+        with self._run.lock:
+            if (failure := self.failures.abandoned(name)) is None:
+                return None
+            was_retried = self.replay.record.knows(self.replay.next_key(f"step {name!r}"))
+            return None if was_retried else failure
 
     def _stop_if_draining(self, call: Call | None) -> None:
         """Hands the task back before a step that the shutdown might interrupt."""
@@ -212,7 +243,8 @@ class Steps:
         if failure.call is None:  # The step is nested.
             return "", delay_ms
         is_replayed = bool(failure.id)
-        self.failures.on_call(failure.call.label)
+        with self._run.lock:
+            self.failures.on_call(failure.call.label)
         name = f"{RESERVED_PREFIX}backoff:{failure.id}"
         if self.log.find(name, STEP_KIND_SLEEP):
             return name, delay_ms
@@ -229,10 +261,9 @@ class Steps:
         with self._waiting(kind, name, is_internal) as call:
             stored = self._find(name, kind)
             if stored and (step := self._finished_wait(stored)):
-                self.replay.deliver_blocking(call, self._rank_of_end(stored), None)
+                self.replay.deliver_blocking(call, self._rank_of_end(stored), stored)
                 return step
-            if not self._run.is_probe:
-                self.replay.admit_blocking(call, is_started=stored is not None)
+            self.replay.start(call)
             self.prepare()
             if stored is None:
                 self._run.run(self.log.flush(self.log.append(name, "", duration_ms, kind)))
@@ -249,8 +280,7 @@ class Steps:
             if stored and (step := self._finished_wait(stored)):
                 await self.replay.deliver(call, self._rank_of_end(stored))
                 return step
-            if not self._run.is_probe:
-                await self.replay.admit(call, is_started=stored is not None)
+            await self.replay.admit(call)
             await self.aprepare()
             if stored is None:
                 await self._flush(self.log.append(name, "", duration_ms, kind))
@@ -301,26 +331,27 @@ class Steps:
     @contextmanager
     def call(self, label: str) -> Iterator[Call]:
         """Encloses a step or wait outside any step."""
-        with self._run.working():
+        with self._run.working(), self._run.lock:
             self._run.check()
             self.failures.on_call(label)
         with self.replay.call(label) as call:
-            self._count_call(label)
+            self.suspender.touch()
             try:
                 yield call
             finally:
                 self.suspender.touch()
 
-    def submission(self, type: str, id: str) -> str:
-        """The handler submits a child outside any step. See `Replay.submission` for the result."""
+    def submission(self, type: str, id: str) -> None:
+        """The handler submits a child outside any step."""
         if self._has_failed:
             # The record has ended, so the retry might not take this branch.
             raise Interrupted("the attempt has ended")
-        # The ID depends on the arguments, which may differ between runs.
-        self.failures.on_call(f"submit {type!r}")
-        divergence = self.replay.submission(label := f"submit {type!r} {id}")
-        self._count_call(label)
-        return divergence
+        with self._run.lock:
+            # The ID depends on the arguments, which may differ between runs.
+            self.failures.on_call(f"submit {type!r}")
+            self.replay.begin(f"submit {type!r} {id}")
+            self.replay.record.store()
+        self.suspender.touch()
 
     def load(self) -> None:
         """Reads what earlier runs have stored."""
@@ -352,44 +383,39 @@ class Steps:
                 run.overdue_steps.clear()
             if run.fatal_error is not None:
                 return
+            self._store_unused(has_returned=error is None)
             if run.suspension is not None and not run.is_snoozed:
                 self.failures.store()
-                self.replay.store()
+                self.replay.record.store()
             elif run.is_snoozed or isinstance(error, Exception):
                 self._has_failed = True
-                self._writes_at_end = len(self.log.writes)
                 cause = error if run.suspension is None and isinstance(error, Exception) else None
-                self.void(self.failures.unhandled(cause), error)
-                self.needs_probe = bool(self.failures.ambiguous)
+                failures = self.failures.unhandled(cause)
+                # Update the record first: it must never retain an error that has been voided.
+                self.replay.void([one.call for one in failures if one.call], error)
+                self.failures.void(failures)
 
-    def void(self, failures: list[Failure], error: BaseException | None = None) -> None:
-        # Update the record first: it must never retain an error that has been voided.
-        self.replay.void([one.call for one in failures if one.call], error)
-        self.failures.void(failures)
+    def store_remaining_failures(self) -> None:
+        """Stores, for display, the errors that no call of the handler has followed."""
+        with self._run.lock:
+            self.failures.void(self.failures.unstored.copy())
 
-    def start_probe(self, failed: Steps, withheld: list[Failure]) -> None:
-        self.log.copy_from(failed.log, failed._writes_at_end, list(failed.replay.record.unstored()))
-        self.replay.read()
-        self._withheld = {one.call.key for one in withheld if one.call}
-        self._unrepeated = failed.replay.record.counts.copy()
+    def unused_after(self, position: int) -> list[Stored]:
+        """The later steps and waits that the handler has not asked for, except nested steps."""
+        ranks, found = self.replay.record.ranks, self.log.unreached_after(position)
+        return [one for one in found if f"/{digest(one.step.name)}" not in ranks]
 
-    @property
-    def has_repeated_all_calls(self) -> bool:
-        return not self._unrepeated
+    @cached_property
+    def renamed(self) -> dict[str, str]:
+        """The new names of steps with children, by their earlier names. Requires `load`."""
+        return dict(json.loads(one.step.value) for _, one in self.log.with_prefix(RENAMED_PREFIX))
 
-    def _count_call(self, label: str) -> None:
-        self.suspender.touch()
-        if self._run.is_probe:
-            with self._run.lock:
-                self._unrepeated[label] -= 1
-                if self._unrepeated[label] <= 0:
-                    del self._unrepeated[label]
-                if not self._unrepeated:
-                    self._run.unwind()
-                    self._run.suspend(Suspension())
-
-    def _is_withheld(self, call: Call | None, outcome: Outcome | None) -> bool:
-        return self._run.is_probe and (outcome is None or (call and call.key) in self._withheld)
+    def _store_unused(self, has_returned: bool) -> None:
+        end = math.inf if has_returned else self.log.last_reached
+        unused = [one.position for one in self.unused_after(-1) if one.position < end]
+        markers = self.log.with_prefix(UNUSED_PREFIX)
+        if unused != (json.loads(markers[-1][1].step.value) if markers else []):
+            self.log.append_json(UNUSED_PREFIX, unused)
 
     async def _synchronize(self) -> None:
         await self.log.load()
@@ -403,7 +429,7 @@ class Steps:
                 self.log.flush(write := self.log.append(name, text, elapsed_ms(started_at)))
             )
         except Exception as error:
-            return Failure(name, error)
+            return self._new_failure(name, error)
         return write
 
     async def _aexecute(
@@ -414,8 +440,13 @@ class Steps:
             text = step_json(name, await call_async(self._run, step, call), annotation)
             await self._flush(write := self.log.append(name, text, elapsed_ms(started_at)))
         except Exception as error:
-            return Failure(name, error)
+            return self._new_failure(name, error)
         return write
+
+    def _new_failure(self, name: str, error: Exception) -> Failure:
+        with self._run.lock:
+            self.failures.unstored.append(failure := Failure(name, error))
+        return failure
 
     async def _shield_from_sibling_errors(
         self, execution: Coroutine[Any, Any, Outcome], scope: Scope
@@ -441,10 +472,20 @@ class Steps:
         return await self._run.arun(self.log.flush(write))
 
     def _replay(self, name: str) -> Failure | Stored | None:
-        return self.failures.find(name) or self._find(name, STEP_KIND_RUN)
+        if (STEP_KIND_RUN, new_name := self.renamed.get(name, "")) in self._used:
+            self._run.diverge(
+                f"step {new_name!r} submitted the same child as step {name!r} and was taken for "
+                "its new name, but the handler calls both. Give the second child other "
+                f"arguments, and rename step {new_name!r}"
+            )
+        with self._run.lock:
+            return self.failures.find(name) or self._find(name, STEP_KIND_RUN)
 
     def _find(self, name: str, kind: StepKind) -> Stored | None:
         stored = self.log.find(name, kind)
+        if stored and stored.step.fence and kind != STEP_KIND_RUN:
+            for branch in self._run.branches.current().lineage():
+                branch.last_wait = stored.position
         child = self.new_children.pop(current_branch(), None)
         # An event can be stored before any run has come this far.
         if child and stored and stored.step.fence:
@@ -456,10 +497,13 @@ class Steps:
 
     def _notify_received(self, outcome: Outcome, call: Call | None) -> Outcome:
         if call:
-            self.replay.on_received(outcome)
+            self.replay.follows_error = isinstance(outcome, Failure)
         if isinstance(outcome, Failure):
-            if call:
-                self.failures.on_received(outcome, call)
+            with self._run.lock:
+                if call:
+                    self.failures.on_received(outcome, call)
+                else:
+                    self.failures.void([outcome])
             # The step may be tried again.
             del self._used[STEP_KIND_RUN, outcome.step]
         return outcome
@@ -479,10 +523,16 @@ class Steps:
             with self._run.lock:
                 if call:
                     is_known = self.replay.record.knows(call.key)
-                    scope.is_sequential = self.replay.is_only_branch and not is_known
+                    scope.is_sequential = self.replay.is_alone and not is_known
+                    scope.new_call = None if is_known else call
                 elif scope.parent:
                     scope.is_sequential = scope.parent.is_sequential
-                    self.replay.record_retries()
+                    # A retry's nested steps would otherwise look like a fallback.
+                    outer = scope.outermost.new_call
+                    self.replay.record.add(
+                        f"/{digest(name)}", *([f"+{outer.key}"] if outer else [])
+                    )
+                    self.replay.record.store()
                 self._run.check()
                 self._run.open_steps.add(scope)
             token = step_scope.set(scope)

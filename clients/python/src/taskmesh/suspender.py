@@ -21,16 +21,15 @@ from contextvars import Context
 from dataclasses import dataclass
 from typing import Any
 
-from .branches import Timer
-from .call_record import SLOWDOWN_FACTOR
 from .gen.steps_pb2 import STEP_KIND_SLEEP, STEP_STATUS_WAITING, Suspension
 from .gen.steps_pb2 import Step as StoredStep
 from .idleness import Idleness
-from .replay import Replay
+from .replay.branches import Timer
+from .replay.sequencer import Replay
+from .replay.turns import POLL_SECONDS, call_when_idle
 from .run import Run, step_scope
 from .step_log import REVISIT_PREFIX, StepLog
 from .step_options import MAX_WAIT_MS
-from .turns import POLL_SECONDS, call_when_idle
 
 #: How long a suspension is postponed for a branch that might never finish.
 GRACE_SECONDS = 5.0
@@ -64,7 +63,7 @@ class Suspender:
         self._waits: dict[asyncio.Future[Any], OpenWait] = {}
         self._version = 0
         #: By the monotonic clock: since when the handler has not started or finished a call.
-        self._idle_since = self._created_at = time.monotonic()
+        self._idle_since = time.monotonic()
         self._watcher: asyncio.Task[None] | None = None
         self._watch_seconds = WATCH_SECONDS
         self._watch_at = math.inf
@@ -96,7 +95,7 @@ class Suspender:
         """Other threads cannot be inspected, so only the handler's own thread suspends immediately."""
         run = self._run
         is_handler_thread = threading.current_thread() is run.thread
-        if is_handler_thread and not run.is_probe and self._revisit_count() == 0:
+        if is_handler_thread and self._revisit_count() == 0:
             run.suspend(wait.suspension)
         with run.working(), run.lock:
             run.parked[wait] = wait.suspension
@@ -128,7 +127,7 @@ class Suspender:
 
     def _revisit_name(self, count: int) -> str:
         """The count restarts whenever the handler makes progress."""
-        return f"{REVISIT_PREFIX}{self._replay.record.counts.total()}:{count}"
+        return f"{REVISIT_PREFIX}{self._replay.counts.total()}:{count}"
 
     def _revisit_count(self) -> int:
         return next(n for n in itertools.count() if not self._has_finished(self._revisit_name(n)))
@@ -166,7 +165,8 @@ class Suspender:
                 return
             if run.suspension is None:
                 is_snooze = any(wait.HasField("snooze_ms") for wait in waits)
-                if not self._replay.turns.is_empty or not (is_snooze or self._prepare_suspension()):
+                has_turns = not (self._replay.turns.is_empty or self._replay.turns.is_postponed)
+                if has_turns or not (is_snooze or self._prepare_suspension()):
                     loop = asyncio.get_running_loop()
                     loop.call_later(POLL_SECONDS, self._check_soon, loop, self._version)
                     return
@@ -178,14 +178,11 @@ class Suspender:
         """Returns False if the run keeps its slot for now."""
         run, now = self._run, time.monotonic()
         idleness = Idleness(run.branches, self._waits)
-        timers = [one for one in run.branches.timers.values() if self._replay.may_fire(one)]
+        timers = list(run.branches.timers.values())
         is_busy = not idleness.is_proven or any(
             _seconds_until(one) <= SHORT_TIMER_SECONDS for one in timers
         )
         grace = IO_GRACE_SECONDS if idleness.needs_io else GRACE_SECONDS
-        if run.is_probe and idleness.has_io:
-            # A probe shares `started_at` with the failed run, and may need as long as that did.
-            grace = GRACE_SECONDS + (self._created_at - run.started_at) * SLOWDOWN_FACTOR
         if is_busy and now < self._grace_deadline(grace):
             return False
         if not idleness.is_proven:
@@ -199,7 +196,8 @@ class Suspender:
         # A polling loop would cost a replay for each round, so its timers back off.
         rounds = self._replay.idle_wakes
         for timer in timers:
-            name = self._replay.record.sleep_name_of(timer.key)
+            key = timer.sleep_key or next(reversed(timer.keys), timer.key)
+            name = self._replay.record.sleep_name_of(key)
             if sleep := self._log.find(name, STEP_KIND_SLEEP):
                 stored.append((float(sleep.step.wake_at_ms), name))
             else:
@@ -256,7 +254,7 @@ class Suspender:
         ended = []
         with suppress(Exception):
             for wait in sorted(waits, key=lambda wait: wait.due):
-                check = None if self._run.is_probe else wait.check
+                check = wait.check
                 if check and (outcome := await check(read, wait.due <= started_at)) is not None:
                     ended.append((wait, outcome))
         self._watch_seconds = max(WATCH_SECONDS, (time.monotonic() - started_at) / WATCH_SHARE)

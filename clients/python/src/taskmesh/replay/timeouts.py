@@ -10,9 +10,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from types import FrameType, TracebackType
 
-from .branches import Timer
-from .call_record import Call
-from .idleness import frames_of
+from ..idleness import frames_of
+from .branches import Call, Timer
 from .step_failures import sources_of
 
 #: Earlier timeouts count as handled.

@@ -1,8 +1,7 @@
 """Tracks the asyncio tasks and timers that a handler starts outside its steps.
 
-Each gets a key that is the same in every run, so that a replay can repeat the order in which
-timers fired and tasks finished. asyncio has no hook for timers, so `observe` wraps the methods of
-the handler's loop. Calls from any other context pass straight through.
+asyncio has no hook for timers, so `observe` wraps the methods of the handler's loop. Calls from any
+other context pass straight through.
 """
 
 from __future__ import annotations
@@ -10,62 +9,93 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import hashlib
+import math
 import sys
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from contextvars import Context, ContextVar, copy_context
 from itertools import islice
 from types import FrameType
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
-#: With more open tasks and timers than this, races among them alone are not recorded.
-MAX_UNLISTED = 1_000
+from ..idleness import race_of
+
+if TYPE_CHECKING:
+    from .sequencer import Replay
+
 MAX_NAME_PARTS = 20
-#: How many nested timeouts count their calls.
-MAX_TIMEOUTS = 20
+#: A larger race keeps its order only among the outcomes that the handler has asked for.
+MAX_RIVALS = 16
 
 _branch: ContextVar[Branch | None] = ContextVar("taskmesh_branch", default=None)
 
 
-class Sequencer(Protocol):
-    """Decides when the handler learns that a timer is due or a task has finished."""
+@dataclasses.dataclass(eq=False)
+class Call:
+    """A step, wait or submission outside any step."""
 
-    def timer_set(self, timer: Timer) -> None: ...
-    def timer_due(self, timer: Timer) -> None: ...
-    async def task_finished(self, branch: Branch) -> None: ...
-    def release(self) -> None: ...
+    #: Such as `step 'charge'`.
+    label: str
+    #: Identifies the call's outcome. It is the same in every run.
+    key: str
+    branch: Branch
+    #: Whether the handler had no other task, timer or open call when it made this call.
+    is_alone: bool
+    is_delivered: bool = False
+    rank: float = math.inf
+    #: The timers that it races against, by the function that set them.
+    timers: dict[str, set[str]] = dataclasses.field(default_factory=dict)
+    #: The entries of the races that its outcome has decided.
+    victories: list[str] = dataclasses.field(default_factory=list)
 
 
 class Branch:
     """The handler itself, or one of its asyncio tasks."""
 
-    def __init__(self, branches: Branches, parent: Branch | None = None, key: str = "") -> None:
-        self.branches, self.parent, self.key = branches, parent, key
+    def __init__(self, branches: Branches, parent: Branch | None = None, name: str = "") -> None:
+        self.branches, self.parent, self.name = branches, parent, name
+        self.key: str = parent.next_key(name) if parent else ""
         self.task: asyncio.Task[Any] | None = None
-        #: The open calls of this branch and its descendants.
-        self.open_calls = 0
-        #: Whether one of them was cancelled since this branch's last call.
-        self.has_cancelled = False
-        #: Whether its task has raised an exception.
-        self.has_failed = False
-        #: Whether an ancestor had an open or cancelled call when it started this branch.
-        self.follows_race: bool = parent is not None and parent.has_raced
-        #: Its pending timers other than sleeps, and those of its ancestors when they started it.
-        self.timeouts: dict[str, Timer] = {} if parent is None else parent.timeouts.copy()
+        self.children: dict[Branch, None] = {}
+        self.timers: dict[Timer, None] = {}
+        #: These include the calls of its descendants.
+        self.open_calls: dict[Call, None] = {}
+        self.last_call: Call | None = None
+        #: The rivals that beat it in an earlier run, and in this one before its first call.
+        self.winners: set[Branch] = set()
+        self.defeats: list[str] = []
+        #: How many tasks its parent had started before it, and how many it has started.
+        self.index: int = parent.started if parent else 0
+        self.started: int = 0
+        #: The position of the last stored wait that it or a descendant has reached.
+        self.last_wait: int = parent.last_wait if parent else -1
         self._counts: dict[str, int] = {}
 
-    @property
-    def has_raced(self) -> bool:
-        """Whether the branch continues without the outcome of a call that it has started."""
-        return self.open_calls > 0 or self.has_cancelled or self.follows_race
-
-    def lineage(self) -> Iterator[Branch]:
+    def lineage(self, while_awaited: bool = False) -> Iterator[Branch]:
         """This branch and its ancestors."""
         branch: Branch | None = self
         while branch is not None:
             yield branch
+            # One callback is that of `Branches.add`.
+            if while_awaited and len(getattr(branch.task, "_callbacks", None) or ()) < 2:
+                return
             branch = branch.parent
+
+    def rivals(self) -> list[Branch]:
+        """The unfinished siblings in the same `asyncio.wait` or `as_completed`."""
+        if self.parent is None or (race := race_of(self.task)) is None:
+            return []
+        found = (one for one in self.parent.children if race_of(one.task) == race)
+        rivals = [one for one in islice(found, MAX_RIVALS + 1) if one is not self]
+        return rivals if len(rivals) < MAX_RIVALS else []
+
+    def name_beside(self, rival: Branch) -> str:
+        """Unlike `key`, it stays the same if the handler skips an earlier race."""
+        return str(self.index - rival.index or self.name)
+
+    def latest_calls(self) -> list[Call]:
+        return list(islice(self.open_calls, MAX_RIVALS)) or list(filter(None, [self.last_call]))
 
     def next_key(self, name: str) -> str:
         """Counts by name, so that the tasks and timers of libraries do not shift other keys."""
@@ -74,6 +104,8 @@ class Branch:
 
 
 class Timer(asyncio.TimerHandle):
+    __hash__, __eq__ = object.__hash__, object.__eq__
+
     def __init__(
         self,
         branch: Branch,
@@ -87,28 +119,25 @@ class Timer(asyncio.TimerHandle):
         self.branch, self.loop = branch, loop
         #: The code that set the timer. The key omits the line, which a deploy would change.
         self.frame = _caller()
-        self.line = self.frame.f_lineno
-        self.key = branch.next_key(f"timer {self.frame.f_code.co_qualname}")
+        self.line, self.site = self.frame.f_lineno, self.frame.f_code.co_qualname
+        self.key = branch.next_key(f"timer {self.site}")
         self.is_sleep = getattr(callback, "__name__", "") == "_set_result_unless_cancelled"
         self.native: asyncio.Handle | None = None
-        self.is_finished = self.is_due = False
-        #: The number of calls that were made under this timeout.
-        self.calls = 0
-        if not self.is_sleep and len(branch.timeouts) < MAX_TIMEOUTS:
-            branch.timeouts[self.key] = self
+        self.is_finished = False
+        #: A further key for each call that it races against, with the contending branch.
+        self.keys: dict[str, tuple[Call, Branch]] = {}
+        #: From earlier runs: when it fired, the key of its durable sleep, and what beat it.
+        self.rank, self.sleep_key = math.inf, ""
+        self.winner: Branch | None = None
 
     def cancel(self) -> None:
-        unlisted = self.branch.branches.unlisted
-        # A timeout that lost to I/O must lose in a replay too, so the next marker lists it.
-        if self.is_sleep or len(unlisted) > MAX_UNLISTED:
-            unlisted.pop(self.key, None)
-        self.branch.branches.has_cancelled_timeout |= self.key in unlisted
+        if not self.is_finished and (replay := self.branch.branches.replay):
+            replay.timer_cancelled(self)
         self._finish()
         asyncio.Handle.cancel(self)
 
     def fire(self) -> None:
         if not self.is_finished:
-            self.branch.branches.unlisted.pop(self.key, None)
             self._finish()
             self._run()
 
@@ -121,15 +150,14 @@ class Timer(asyncio.TimerHandle):
                 self.native = self.loop.call_at(when, self.become_due)
 
     def become_due(self) -> None:
-        self.is_due = True
-        if (sequencer := self.branch.branches.sequencer_for(self)) is None:
+        if (replay := self.branch.branches.replay) is None:
             self.fire()
         else:
-            sequencer.timer_due(self)
+            replay.timer_due(self)
 
     def _finish(self) -> None:
         self.is_finished = True
-        self.branch.timeouts.pop(self.key, None)
+        self.branch.timers.pop(self, None)
         self.branch.branches.timers.pop(self.key, None)
         if self.native is not None:
             self.native.cancel()
@@ -142,27 +170,10 @@ class Branches:
         self.root = Branch(self)
         self.tasks: dict[asyncio.Task[Any], Branch] = {}
         self.timers: dict[str, Timer] = {}
-        #: The keys of the tasks, timers and open calls that the call record does not list yet.
-        self.unlisted: dict[str, None] = {}
-        #: Whether `unlisted` includes a cancelled timeout.
-        self.has_cancelled_timeout = False
-        self.sequencer: Sequencer | None = None
-        #: Sets `sequencer`, if the record is available.
-        self.start_sequencer: Callable[[], object] = bool
+        self.replay: Replay | None = None
         #: Timers that the handler's own loop had before it was observed.
         self.foreign_timers: list[asyncio.TimerHandle] = []
         self.is_closed = False
-
-    def may_decide_race(self, timer: Timer | None) -> bool:
-        """Whether this timer's firing, or with None a task's completion, may decide a race."""
-        if timer is None:
-            return len(self.tasks) > 2 or bool(self.timers)
-        return not timer.is_sleep or len(self.tasks) > 1 or len(self.timers) > 1
-
-    def sequencer_for(self, timer: Timer | None) -> Sequencer | None:
-        if self.sequencer is None and not self.is_closed and self.may_decide_race(timer):
-            self.start_sequencer()
-        return self.sequencer
 
     def enter(self) -> None:
         """Attributes the caller's tasks and timers to the handler, until `leave`."""
@@ -184,24 +195,21 @@ class Branches:
             for task in asyncio.all_tasks():
                 self.add(task, self.root)
 
-    def add(self, task: asyncio.Task[Any], branch: Branch) -> None:
+    def add(
+        self, task: asyncio.Task[Any], branch: Branch, close: Callable[[], object] = bool
+    ) -> None:
         def remove(_: object) -> None:
             del self.tasks[task]
-            if not task.cancelled() or len(self.unlisted) > MAX_UNLISTED:
-                self.unlisted.pop(branch.key, None)
+            close()
+            if branch.parent:
+                del branch.parent.children[branch]
 
         self.tasks[task] = branch
         task.add_done_callback(remove)
 
     def close(self) -> None:
         """Tasks that outlive the run, such as those of a connection pool, are left alone."""
-        if self.sequencer is not None:
-            self.sequencer.release()
-        self.is_closed, self.sequencer, self.start_sequencer = True, None, bool
-        for timer in list(self.timers.values()):
-            if timer.is_due:
-                with suppress(RuntimeError):  # The handler has closed its own loop.
-                    timer.loop.call_soon_threadsafe(timer.fire)
+        self.is_closed, self.replay = True, None
 
 
 @contextmanager
@@ -228,9 +236,9 @@ def observe(loop: Any) -> bool:
         branches = branch.branches
         with branch_scope(None):
             timer.native = call_at(when, timer.become_due)
-        branches.timers[timer.key], branches.unlisted[timer.key] = timer, None
-        if branches.sequencer is not None:
-            branches.sequencer.timer_set(timer)
+        branches.timers[timer.key], branch.timers[timer] = timer, None
+        if branches.replay is not None:
+            branches.replay.timer_set(timer)
         return timer
 
     def observed_call_later(delay: float, callback: Any, *args: Any, context: Any = None) -> Any:
@@ -242,15 +250,17 @@ def observe(loop: Any) -> bool:
         parent = _observed_branch(options.get("context"))
         if parent is None or not asyncio.iscoroutine(coro):
             return create_task(coro, **options)
-        name = _name_of(coro, _is_in_as_completed())
-        branch = Branch(parent.branches, parent, parent.next_key(f"task {name}"))
-        parent.branches.unlisted[branch.key] = None
+        is_unordered = _is_in_as_completed()
+        branch = Branch(parent.branches, parent, f"task {_name_of(coro, is_unordered)}")
+        parent.started += not is_unordered
+        parent.children[branch] = None
         wrapper: Any = _run_branch(branch, coro)
         wrapper.__qualname__ = getattr(coro, "__qualname__", "")
         task = branch.task = create_task(wrapper, **options)
         # A task that is cancelled before it starts never awaits its coroutine.
-        task.add_done_callback(lambda _: coro.close())
-        parent.branches.add(task, branch)
+        parent.branches.add(task, branch, coro.close)
+        if replay := parent.branches.replay:
+            replay.task_started(branch)
         return task
 
     loop.call_at, loop.call_later = observed_call_at, observed_call_later
@@ -270,18 +280,11 @@ def _observed_branch(context: Context | None) -> Branch | None:
 async def _run_branch(branch: Branch, coro: Coroutine[Any, Any, Any]) -> Any:
     _branch.set(branch)
     try:
-        result = await coro
-    except Exception:
-        branch.has_failed = True
-        await _finish(branch)
-        raise
-    await _finish(branch)
-    return result
-
-
-async def _finish(branch: Branch) -> None:
-    if (sequencer := branch.branches.sequencer_for(None)) is not None:
-        await sequencer.task_finished(branch)
+        return await coro
+    finally:
+        error, replay = sys.exception(), branch.branches.replay
+        if replay and isinstance(error, Exception | None):
+            replay.task_finished(branch, error is not None)
 
 
 def _name_of(value: Any, has_arguments: bool, depth: int = 4) -> str:
@@ -293,7 +296,7 @@ def _name_of(value: Any, has_arguments: bool, depth: int = 4) -> str:
         return ""
     if (frame := _frame_of(value)) is not None:
         package, arguments = frame.f_globals.get("__package__"), frame.f_locals
-        if package == __package__ and (name := arguments.get("name")) is not None:
+        if package == "taskmesh" and (name := arguments.get("name")) is not None:
             return f"{value.__qualname__}({getattr(name, 'name', name)})"
         parts = [one for one in arguments.values() if has_arguments or _frame_of(one)]
         return f"{value.__qualname__}{_name_of(parts, has_arguments, depth)}"
