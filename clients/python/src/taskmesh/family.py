@@ -335,6 +335,7 @@ class Family:
         if self._run.assigned.resumed and connection is self._run.connection:
             with suppress(RefusedError):
                 await self._log.load()
+                self._steps.replay.read()
                 self._read_checkpoint(site.checkpoint)
             while await self._follows_removed_wait(task, site):
                 self._unclaimed_waits.pop(site.waits, None)

@@ -84,6 +84,7 @@ class Suspender:
             run.check()
             self._waits[parked], run.parked[parked] = wait, wait.suspension
             self._watch()
+            self._replay.turns.schedule(parked.get_loop())
         try:
             return await parked
         finally:

@@ -85,7 +85,7 @@ class Turns:
             if self.is_empty:
                 self._progress_at = time.monotonic()
             heapq.heappush(self._heap, (turn.rank, next(self._numbers), turn))
-            self._schedule(turn.loop)
+            self.schedule(turn.loop)
 
     async def wait(self, turn: Turn) -> None:
         ready, deliver = turn.loop.create_future(), turn.deliver
@@ -111,7 +111,7 @@ class Turns:
                     return
             time.sleep(DRAIN_SECONDS)
 
-    def _schedule(self, loop: asyncio.AbstractEventLoop) -> None:
+    def schedule(self, loop: asyncio.AbstractEventLoop) -> None:
         with self._run.lock:
             version = self._version = self._version + 1
         call_when_idle(loop, lambda: version == self._version, self._advance)
@@ -128,7 +128,7 @@ class Turns:
                 return
         if turn.loop is loop:
             turn.deliver()
-        self._schedule(turn.loop)
+        self.schedule(turn.loop)
         self._run.notify_changed()
 
     def _next(self) -> Turn | None:
