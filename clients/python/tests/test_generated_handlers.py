@@ -324,6 +324,7 @@ class ChangingProgram:
         self._done: set[str] = set()
         self._asked: set[str] = set()
         self._winners: dict[str, bool] = {}
+        self._losing_stages: dict[int, set[Any]] = {}
         self._stages, self._items = ["fetch", "store"], [0, 1, 2]
         self._names = itertools.count(3)
 
@@ -408,6 +409,10 @@ class ChangingProgram:
         done, pending = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         for task in pending:
             task.cancel()
+        if tasks[0] not in done:
+            self._losing_stages.setdefault(item, set(self._stages))
+        elif self._losing_stages.get(item, set()) - set(self._stages):
+            return  # Without its later steps, the loser finishes first in the recorded order.
         await self._decide(item, tasks[0] in done)
 
 
