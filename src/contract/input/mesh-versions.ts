@@ -6,6 +6,8 @@ import { QueueError } from "../errors.js";
 export const TASK_CONTROL_SINCE = 4;
 /** From this mesh version on, batches can be atomic, and transactions and queries are available. */
 export const TRANSACTIONS_SINCE = 5;
+/** From this mesh version on, a task can be retried from a step. */
+export const FROM_STEP_SINCE = 5;
 
 /** A new mesh activates its version within this time. */
 const RETRY_AFTER_MS = 1_000;

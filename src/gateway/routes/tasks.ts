@@ -324,8 +324,13 @@ export const taskSection = {
       query: retryQuery,
       preHandler: requireNoBody,
       handle: async ({ rpc, params, request, reply }) => {
-        const dependents = validated(retryQuery, request.query).dependents === "true" || undefined;
-        const { task } = await rpc({ id: taskIdFrom(params.id), dependents });
+        const query = validated(retryQuery, request.query);
+        const dependents = query.dependents === "true" || undefined;
+        const { task } = await rpc({
+          id: taskIdFrom(params.id),
+          dependents,
+          fromStep: query.fromStep,
+        });
         return sendJson(reply, taskJson(requirePresent(task)));
       },
     },

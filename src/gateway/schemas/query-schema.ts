@@ -101,6 +101,7 @@ export const resultsQuery = z.strictObject({
 });
 
 export const retryQuery = z.strictObject({
+  fromStep: z.string().describe("Discard this step and all later ones.").optional(),
   dependents: z
     .enum(["true", "false"])
     .describe("Also retry the dependents and descendants that were cancelled with it.")

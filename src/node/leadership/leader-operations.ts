@@ -114,7 +114,9 @@ export class LeaderOperations
    * @throws QueueError "not_leader", "not_found", "not_retryable", "redis_unavailable"
    */
   retry(request: RetryTaskRequest): Promise<Task> {
-    return (request.dependents === true ? this.#family : this.#changes).retry(request);
+    return (
+      request.dependents === true && request.fromStep === undefined ? this.#family : this.#changes
+    ).retry(request);
   }
 
   edit(request: EditTaskRequest): Promise<Task> {

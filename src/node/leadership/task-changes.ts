@@ -14,12 +14,13 @@ import { QueueError } from "../../contract/errors.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import type { OperationResponse, OperationReader } from "../../queue/redis/operation-reader.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
-import { notUpgraded } from "../../contract/input/mesh-versions.js";
+import { FROM_STEP_SINCE, notUpgraded } from "../../contract/input/mesh-versions.js";
 import { isTerminal } from "../../contract/resources/task.js";
 import { definitionOf, type RunState } from "../../queue/redis/records/run-state.js";
 import { FIELD, inputContext } from "../../security/encryption/cipher.js";
 import { TASK_RELATIONS_SINCE, TASK_CONTROL_SINCE } from "../../queue/state/mesh-version.js";
 import type { KnownOperation } from "../../queue/state/operation-table.js";
+import { checkFromStep } from "../../queue/task/step-rules.js";
 import { asUnavailable } from "../reads/task-reads.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
 
@@ -68,11 +69,18 @@ export class TaskChanges {
   }
 
   /** @throws QueueError "not_found", "not_retryable", or an operation's rejection */
-  async retry({ id, operation }: RetryTaskRequest, descendantsReadAt?: number): Promise<Task> {
+  async retry(
+    { id, operation, fromStep, dependents }: RetryTaskRequest,
+    descendantsReadAt?: number,
+  ): Promise<Task> {
     const { operations } = this.#options.leadership.requireLeader();
+    if (fromStep !== undefined) {
+      if (this.#options.version() < FROM_STEP_SINCE) throw notUpgraded("fromStep", FROM_STEP_SINCE);
+      checkFromStep(fromStep, dependents);
+    }
     const successor = (await this.successorsOf([id])).get(id);
     const { known } = await (successor === undefined
-      ? operations.run(operation, this.retryCommand([id], false, { descendantsReadAt }))
+      ? operations.run(operation, this.retryCommand([id], false, { descendantsReadAt, fromStep }))
       : operations.reject(operation, supersededError(id, successor)));
     const { task, previousStatus, uniqueKeyOwner } = await this.responseTo(known);
     if (task !== undefined) return task;
@@ -90,6 +98,10 @@ export class TaskChanges {
     if (state?.options.isOutdated === true) {
       const message = `a later task had newer data for the debounce key of ${id}: retry that task, or submit a new one`;
       throw new QueueError("not_retryable", message, { field: "debounce" });
+    }
+    if (fromStep !== undefined && uniqueKeyOwner === undefined) {
+      const message = `task ${id} has no step ${JSON.stringify(fromStep)}: set fromStep to a step, sleep or wait that it has recorded`;
+      throw new QueueError("invalid_field", message, { field: "fromStep" });
     }
     const field = state && definitionOf(state).debounce ? "debounce" : "uniqueKey";
     const key = field === "debounce" ? "debounce key" : field;
@@ -208,7 +220,7 @@ export class TaskChanges {
   retryCommand(
     taskIds: string[],
     onlyDead: boolean,
-    family: Pick<RetryCommand, "descendantsReadAt" | "keepsDelays"> = {},
+    family: Pick<RetryCommand, "descendantsReadAt" | "keepsDelays" | "fromStep"> = {},
   ): NonNullable<Command["kind"]> {
     const awaitsDependencies = this.#options.version() >= TASK_RELATIONS_SINCE || undefined;
     return { $case: "retry", value: { taskIds, onlyDead, awaitsDependencies, ...family } };

@@ -48,6 +48,21 @@ export function checkNameAndValue(name: string, value: string): void {
   throw invalidValue(name, fault.isSyntax ? "is not valid JSON" : path + fault.problem);
 }
 
+/** @throws QueueError "invalid_field" */
+export function checkFromStep(name: string, dependents = false): void {
+  requireThat(isStepName(name), "fromStep", NAME_RULE);
+  requireThat(
+    !name.startsWith(RESERVED_STEP_PREFIX),
+    "fromStep",
+    `must not start with "${RESERVED_STEP_PREFIX}"`,
+  );
+  requireThat(
+    !dependents,
+    "fromStep",
+    "cannot be combined with dependents: retry those separately",
+  );
+}
+
 /** Whether the name has the form of `wakeEventOf`. */
 export function isWakeEvent(name: string): boolean {
   return WAKE_EVENT.test(name);

@@ -3,6 +3,7 @@
 import { BULK_SINCE } from "../../contract/input/bulk-actions.js";
 import { hasKeyLimits, KEYS_SINCE } from "../../contract/input/concurrency-keys.js";
 import {
+  FROM_STEP_SINCE,
   notUpgraded,
   TASK_CONTROL_SINCE,
   TRANSACTIONS_SINCE,
@@ -47,6 +48,7 @@ const TASK_CONTROL_CALLS: ReadonlySet<UnaryName> = new Set([
 export function requirementOf(name: UnaryName, request: object): Requirement | undefined {
   const { action, filter, task, limits, selection, dependents, descendants }: VersionedRequest =
     request;
+  if ("fromStep" in request && request.fromStep !== undefined) return ["fromStep", FROM_STEP_SINCE];
   if (TASK_CONTROL_CALLS.has(name)) return [name, TASK_CONTROL_SINCE];
   if (name === "transact" || name === "queryQueue") return [name, TRANSACTIONS_SINCE];
   if (name === "limitQueue" && (request as LimitQueueRequest).only !== undefined)

@@ -47,6 +47,7 @@ import {
   isObject,
   requireString,
   type Rules,
+  STRING,
   withoutNulls,
 } from "../../rpc/calls/option-rules.js";
 import { itemsOf } from "./pages.js";
@@ -105,6 +106,8 @@ export interface CancelOptions extends CallOptions {
 }
 
 export interface RetryOptions extends CallOptions {
+  /** Discards this step and all later ones. Children and events are kept. */
+  readonly fromStep?: string | undefined;
   /** Also retry the dependents and descendants that were cancelled with it. */
   readonly dependents?: boolean | undefined;
 }
@@ -311,12 +314,15 @@ export class Client<Types extends TaskTypes = TaskTypes> {
    *
    * @throws RefusedError "not_retryable"
    */
-  async retry(id: string, { dependents, ...call }: RetryOptions = {}): Promise<Task> {
-    validateOptions({ dependents: FLAG, ...CALL_RULES }, { dependents, ...call });
+  async retry(id: string, { dependents, fromStep, ...call }: RetryOptions = {}): Promise<Task> {
+    validateOptions(
+      { dependents: FLAG, fromStep: STRING, ...CALL_RULES },
+      { dependents, fromStep, ...call },
+    );
     requireString("id", id);
     const operation = newOperation(Date.now());
     const { task } = await this.#calls.run(call, ({ limits }) =>
-      this.#mesh.call("retryTask", { id, operation, dependents }, limits),
+      this.#mesh.call("retryTask", { id, operation, dependents, fromStep }, limits),
     );
     return taskFrom(requirePresent(task));
   }

@@ -308,3 +308,32 @@ test("reserved records have their own budgets, even after a restore", async () =
   });
   expect(await audit()).toEqual([]);
 });
+
+test("a retry from a step keeps earlier steps and events, and does not affect an open dump", async () => {
+  const retryFrom = (fromStep: string): CommandKind => ({
+    $case: "retry",
+    value: { taskIds: ["a"], onlyDead: false, fromStep },
+  });
+  await start("a");
+  await log.append([
+    record(step("x"), step("taskmesh:failed:1:y"), wait("ok"), event("ok"), step("y")),
+    cancel("a"),
+  ]);
+  const { index } = await log.append(retryFrom("unknown"));
+  expect((await taskOf(log, "a")).status).toBe(TaskStatus.CANCELLED);
+  const before = await stepsOf("a");
+  const dump = await RedisDump.begin({ redis, keys: log.keys });
+  await log.append(retryFrom("y"));
+  const after = await stepsOf("a");
+  expect(after).toMatchObject([{ name: "x" }, { name: "ok", value: "1" }, { fence: index + 1 }]);
+  expect(await audit()).toEqual([]);
+  const content: DumpPiece[] = [];
+  if (dump !== undefined) for await (const piece of dump.pieces()) content.push(piece);
+  await new RedisRestorer(redis, log.keys).restore(
+    { index, term: 1, content },
+    { foundIndex: log.lastIndex, leaderTerm: 1, signal },
+  );
+  expect(await stepsOf("a")).toEqual(before);
+  await log.applier.apply(log.entries.slice(index));
+  expect(await stepsOf("a")).toEqual(after);
+});

@@ -27,7 +27,7 @@ from .gen.task_service_pb2 import (
     RetryTaskRequest,
 )
 from .listing import Listing, Page
-from .mesh import TASK_CONTROL_VERSION
+from .mesh import FROM_STEP_VERSION, TASK_CONTROL_VERSION
 from .option_values import Priority, wire_priority, wire_run_at
 from .round_trip import FOR_ANY_READER, encode_as, fields_of
 from .task_info import Duration, Status, StepInfo, TaskInfo, milliseconds, seconds_of
@@ -112,16 +112,17 @@ class Handle(Generic[R]):
     async def acancel(self, *, descendants: bool = False) -> TaskInfo:
         return await self._connection.arun(self._cancel(descendants))
 
-    def retry(self, *, dependents: bool = False) -> TaskInfo:
+    def retry(self, *, dependents: bool = False, from_step: str | None = None) -> TaskInfo:
         """Runs a dead or cancelled task again. It keeps its steps.
 
         :param dependents: also retry the dependents and descendants that were cancelled with it
+        :param from_step: discard this step and all later ones; children and events are kept
         :raises RefusedError: "not_retryable"
         """
-        return self._connection.run(self._retry(dependents))
+        return self._connection.run(self._retry(dependents, from_step))
 
-    async def aretry(self, *, dependents: bool = False) -> TaskInfo:
-        return await self._connection.arun(self._retry(dependents))
+    async def aretry(self, *, dependents: bool = False, from_step: str | None = None) -> TaskInfo:
+        return await self._connection.arun(self._retry(dependents, from_step))
 
     def edit(
         self,
@@ -267,10 +268,12 @@ class Handle(Generic[R]):
         response = await self._connection.change(lambda node: node.tasks.CancelTask, request)
         return TaskInfo.of(response.task)
 
-    async def _retry(self, dependents: bool) -> TaskInfo:
+    async def _retry(self, dependents: bool, from_step: str | None) -> TaskInfo:
+        if from_step is not None:
+            await self._connection.require_version("from_step", FROM_STEP_VERSION)
         if dependents:
             await self._connection.require_version("dependents")
-        request = RetryTaskRequest(id=self.id, dependents=dependents)
+        request = RetryTaskRequest(id=self.id, dependents=dependents, from_step=from_step)
         response = await self._connection.change(lambda node: node.tasks.RetryTask, request)
         return TaskInfo.of(response.task)
 

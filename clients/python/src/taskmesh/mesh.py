@@ -42,6 +42,8 @@ STREAMS_VERSION = 4
 TASK_CONTROL_VERSION = 4
 #: The mesh version that introduced atomic batches.
 TRANSACTIONS_VERSION = 5
+#: The mesh version that can retry a task from a step.
+FROM_STEP_VERSION = 5
 
 TRY_TIMEOUT_SECONDS = 2.0
 MAX_TRY_TIMEOUT_SECONDS = 10.0

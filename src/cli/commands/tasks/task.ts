@@ -69,8 +69,18 @@ export function retryCommand(): Command {
   return clientCommand("retry", "retry a dead or cancelled task, resetting its attempt count")
     .argument("<id>", "task ID")
     .option("--dependents", "also retry the dependents and descendants that were cancelled with it")
-    .action((id: string, options: ClientOptions & { readonly dependents?: true }) =>
-      changeTask(id, "POST", options.dependents ? "/retry?dependents=true" : "/retry", options),
+    .option("--from-step <name>", "discard this step and all later ones")
+    .action(
+      (
+        id: string,
+        options: ClientOptions & { readonly dependents?: true; readonly fromStep?: string },
+      ) =>
+        changeTask(
+          id,
+          "POST",
+          `/retry${queryStringOf({ dependents: options.dependents && "true", fromStep: options.fromStep })}`,
+          options,
+        ),
     );
 }
 

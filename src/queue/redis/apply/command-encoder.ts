@@ -1,5 +1,6 @@
 // Encodes committed entries for the apply script, as nested MessagePack arrays with each command's items
 // flattened. The encoding depends only on the entry, never on this node's clock.
+import { createHash } from "node:crypto";
 import { isAscii } from "node:buffer";
 import type {
   Command,
@@ -316,13 +317,16 @@ function writeEditSource(
 }
 
 function writeRetryFlags(w: PackedWriter, command: RetryCommand): void {
-  const { onlyDead, awaitsDependencies, keepsDelays, descendantsReadAt } = command;
-  w.array(4)
+  const { onlyDead, awaitsDependencies, keepsDelays, descendantsReadAt, fromStep } = command;
+  w.array(fromStep === undefined ? 4 : 6)
     .boolean(onlyDead)
     .boolean(awaitsDependencies === true)
     .boolean(keepsDelays === true);
   if (descendantsReadAt === undefined) w.boolean(false);
   else w.text(String((descendantsReadAt + 1) * MAX_TASKS_PER_ENTRY));
+  // The markers of failed tries have the digest of a long name.
+  if (fromStep !== undefined)
+    w.text(fromStep).text(createHash("sha256").update(fromStep).digest("hex"));
 }
 
 function writeKeep(w: PackedWriter, { tasks }: KeepCommand): void {

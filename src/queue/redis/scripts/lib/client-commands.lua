@@ -123,13 +123,47 @@ local function with_late_children(requested_ids, from)
   return ids
 end
 
+-- The position of the first try, result or wait with this name, or nil.
+local function first_position(id, name, digest)
+  local failed, first = STEP_RUN .. ":taskmesh:failed:1:", nil
+  for _, found in ipairs(redis.call("HMGET", STEPS .. id, failed .. name, failed .. digest,
+    STEP_RUN .. ":" .. name, STEP_SLEEP .. ":" .. name, STEP_WAIT .. ":" .. name)) do
+    if found then first = math.min(first or math.huge, tonumber(found)) end
+  end
+  return first
+end
+
+-- Discards the records from a position on, except events and links to shared children.
+local function discard_steps(entry, id, from)
+  if dump then save_data_image(id, tasks[id], true) end
+  local usage, kept = { 0, 0, 0, 0 }, {}
+  for at = 1, steps.count(id) do
+    local record = cmsgpack.unpack(redis.call("HGET", STEPS .. id, at))
+    local kind = record[STEP_KIND]
+    if at < from then
+      steps.charge(usage, record)
+    else
+      redis.call("HDEL", STEPS .. id, at, kind .. ":" .. record[STEP_NAME])
+      if kind == STEP_EVENT or kind == STEP_LINK then kept[#kept + 1] = record end
+    end
+  end
+  -- A record with a newer fence keeps a worker from continuing a suspended run that it has in memory.
+  local name = string.format("taskmesh:retried:%.0f:%d", entry[1], from)
+  kept[#kept + 1] = { entry[1], entry[2], STEP_RUN, name, entry[1], 0, -1, "", 1 }
+  for _, record in ipairs(kept) do
+    steps.charge(usage, record)
+    steps.append(id, usage, record)
+  end
+end
+
 -- Retry: returns dead or cancelled tasks to their original queue position, with no attempts and no deadline.
 -- It skips a task if an unfinished one has its unique or debounce key. Reports for each: id, previous status
 -- (0: no such task), new state or "". Returns the IDs of the retried tasks.
 -- command: kind, items (id), {whether to skip cancelled tasks, whether to wait for dependencies,
---          whether descendants keep their delay, the first sequence that the leader has not read, or false}
+--          whether descendants keep their delay, the first sequence that the leader has not read, or false,
+--          the step to retry from and its digest (optional)}
 local function retry(entry, command)
-  local only_dead, awaits_dependencies, keeps_delays, unread_from = unpack(command[3])
+  local only_dead, awaits_dependencies, keeps_delays, unread_from, step, digest = unpack(command[3])
   local ids = unread_from and with_late_children(command[2], unread_from) or command[2]
   local changed, previous_status, is_retried = {}, {}, {}
   for i, id in ipairs(ids) do
@@ -139,7 +173,9 @@ local function retry(entry, command)
     local run_at = is_retryable and state[RUN_AT]
     local keeps_delay = is_retryable and run_at > entry[2] and state[HISTORY] == ""
       and (entry[ENTRY_VERSION] >= 5 or ((keeps_delays or i > #command[2]) and family_of(state, true)[BY_ANCESTOR] == 1))
-    if is_retryable and revive(entry, id, state) then
+    local cut = step and first_position(id, step, digest)
+    if is_retryable and (cut or not step) and revive(entry, id, state) then
+      if cut then discard_steps(entry, id, cut) end
       if keeps_delay then
         state[STATUS], state[RUN_AT] = SCHEDULED, run_at
         report(entry, OUTCOME.WAKE_TIMES, run_at)

@@ -6,11 +6,12 @@
 --                  four for reserved records, and by two for links
 -- A link (see adoption.lua) has a submitted ID as its name, the task that it resolves to as its value, and
 -- the submission's sequence in place of the fence, negated if it added no child. ADOPTED indexes the links.
--- Records never change, so the hash as of an earlier log index is a prefix of the current one.
+-- Records never change, so the hash as of an earlier log index is a prefix of the current one. Only a retry
+-- from a step removes records, and it saves a before-image.
 --- @include "keys.lua"
 local STEP_SLEEP, STEP_WAIT, STEP_EVENT = 2, 3, 4 -- mesh.v1.StepKind, and a delivered event
 local STEP_INDEX, STEP_AT, STEP_KIND, STEP_NAME, STEP_DURATION, STEP_VALUE = 1, 2, 3, 4, 7, 8
-local STEP_LINK = 5
+local STEP_RUN, STEP_LINK = 1, 5
 local STEP_FENCE, STEP_RESERVED = 5, 9
 local steps = {}
 
