@@ -2,6 +2,7 @@
 import {
   type ListTaskStepsResponse,
   type Step,
+  type StepFailure,
   StepKind,
   StepStatus,
 } from "../../gen/mesh/v1/steps.js";
@@ -50,15 +51,26 @@ export const STEP = table<Step>()({
     .nullable()
     .describe("When the sleep ends or the wait times out.")
     .from((step) => step.wakeAtMs),
+  unused: flag.describe("Set if a replay passed it without asking for it.").optional(false),
+});
+
+export const STEP_FAILURE = table<StepFailure>()({
+  name: text.example("charge"),
+  error: text.example("Error: card declined"),
+  attempt: count.example(1),
+  startedAt: time.from((failure) => failure.startedAtMs),
+  finishedAt: time.from((failure) => failure.finishedAtMs),
 });
 
 export const STEP_PAGE = table<ListTaskStepsResponse, "unopened" | "suspendedFence">()({
   steps: list(STEP),
+  failures: list(STEP_FAILURE).describe("The failed tries of steps.").optional(),
   nextCursor: cursor,
   payloadHidden: flag
     .describe("Set if the caller may not read the values, which then hold placeholders.")
     .optional(false),
 });
 
+export type StepFailureJson = JsonOf<typeof STEP_FAILURE>;
 export type StepJson = JsonOf<typeof STEP>;
 export type StepPageJson = JsonOf<typeof STEP_PAGE>;

@@ -1,6 +1,5 @@
 // Serves task reads on any node, from Redis at the requested freshness, or from the log if Redis is
 // unavailable.
-import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { TaskReads } from "../api/handlers.js";
 import type { Task } from "../../gen/mesh/v1/task.js";
@@ -46,6 +45,7 @@ import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.j
 import { taskFromLog } from "../../queue/task/task-from-log.js";
 import { NodeStopped, NoLeader, type RaftNode } from "../../raft/index.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
+import { publicPage } from "./step-listing.js";
 import { FinishWaiter } from "./finish-waiter.js";
 import type { TaskEvents } from "./task-events.js";
 import { changeableBy, listFilterOf, orderOf, taskFilterOf } from "./task-filter.js";
@@ -218,17 +218,19 @@ export class NodeTaskReads implements TaskReads {
     const isReplay = running?.fence === fence && running.assignment.resumed === true;
     const requiredIndex = isReplay ? fence : await this.#readIndex();
     await appliedWatch.waitFor(requiredIndex, CATCH_UP_TIMEOUT_MS);
-    const stored = await reader
-      .readAtIndex(requiredIndex, () => reader.getSteps(id, cursor))
-      .catch((error: unknown) => {
-        throw toApiError(error);
-      });
-    if (fence !== 0 && stored?.runningFence !== fence) throw attemptFinishedError(id, fence);
-    if (stored === undefined)
-      throw new QueueError("not_found", `there is no task ${id}`, { field: "id" });
-    if (fence !== 0) return { ...stored.page, suspendedFence: stored.suspendedFence };
-    const steps = stored.page.steps.filter(({ name }) => !name.startsWith(RESERVED_STEP_PREFIX));
-    return { ...stored.page, steps };
+    const read = async (at: string): Promise<ListTaskStepsResponse> => {
+      const stored = await reader
+        .readAtIndex(requiredIndex, () => reader.getSteps(id, at))
+        .catch((error: unknown) => {
+          throw toApiError(error);
+        });
+      if (fence !== 0 && stored?.runningFence !== fence) throw attemptFinishedError(id, fence);
+      if (stored === undefined)
+        throw new QueueError("not_found", `there is no task ${id}`, { field: "id" });
+      if (fence !== 0) return { ...stored.page, suspendedFence: stored.suspendedFence };
+      return stored.page;
+    };
+    return fence === 0 ? publicPage(cursor, read) : read(cursor);
   }
 
   /**

@@ -63,7 +63,7 @@ export async function readSteps(
   return {
     runningFence: asNumber(fence),
     suspendedFence: asNumber(suspendedFence),
-    page: { ...decryptSteps(id, steps, keyring), nextCursor },
+    page: { ...decryptSteps(id, steps, keyring), nextCursor, failures: [] },
   };
 }
 

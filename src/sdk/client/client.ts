@@ -1,6 +1,6 @@
 // The application client, which submits, awaits, finds and changes tasks.
 import { payload, type ValueOf } from "../../contract/resources/fields.js";
-import { STEP } from "../../contract/resources/step.js";
+import { STEP, STEP_FAILURE } from "../../contract/resources/step.js";
 import { POSITION_RULE, resolvePositions } from "../../contract/input/atomic-batch.js";
 import { PRIORITY_BY_WORD } from "../../contract/input/request-limits.js";
 import { differences, keyConflictWarning } from "../../contract/resources/duplicates.js";
@@ -99,6 +99,9 @@ export type SubmissionOutcome<Result = unknown> =
 
 /** A step, sleep or event of a task. */
 export type Step = ValueOf<typeof STEP>;
+
+/** A failed try of a step. */
+export type StepFailure = ValueOf<typeof STEP_FAILURE>;
 
 export interface CancelOptions extends CallOptions {
   /** Also cancels the task's children, recursively. The task itself may already have finished. */
@@ -420,6 +423,20 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     });
     for await (const step of stored) steps.push(STEP.value(step));
     return steps;
+  }
+
+  /** Returns the failed tries of a task's steps, oldest first. */
+  async stepFailures(id: string, call: CallOptions = {}): Promise<StepFailure[]> {
+    requireString("id", id);
+    const failures: StepFailure[] = [];
+    const stored = itemsOf(async (cursor) => {
+      const page = await this.#calls.run(call, ({ limits }) =>
+        this.#mesh.call("listTaskSteps", { id, fence: 0, cursor }, limits),
+      );
+      return { items: page.failures, next: page.nextCursor };
+    });
+    for await (const failure of stored) failures.push(STEP_FAILURE.value(failure));
+    return failures;
   }
 
   /** Iterates over matching tasks, newest first by default. Pages are fetched on demand. */

@@ -19,6 +19,7 @@ export type {
   ClientMiddleware,
   OutgoingTask,
   RetryOptions,
+  StepFailure,
   Step,
   Submission,
   SubmissionOutcome,

@@ -139,7 +139,7 @@ export class FakeQueue implements LeaderTaskOperations, TaskReads, ClusterReads 
     Promise.resolve({ count: this.storedTasks.size, nextCursor: "", searched: 0 });
   deadLetterGroups: TaskReads["deadLetterGroups"] = () =>
     Promise.resolve({ groups: [], nextCursor: "", searched: 0 });
-  steps: TaskReads["steps"] = () => Promise.resolve({ steps: [], nextCursor: "" });
+  steps: TaskReads["steps"] = () => Promise.resolve({ steps: [], failures: [], nextCursor: "" });
   recordSteps: LeaderTaskOperations["recordSteps"] = () => Promise.resolve({ rejected: [] });
   sendEvent: LeaderTaskOperations["sendEvent"] = () => Promise.resolve({ created: true });
   results: TaskReads["results"] = () =>

@@ -62,6 +62,7 @@ beforeAll(async () => {
         ]);
         return data;
       },
+      declined: (_, ctx) => ctx.step("charge", () => Promise.reject(new Error("declined"))),
       asleep: (_, ctx) => ctx.waitForEvent("go"),
       index: ({ data }) => {
         const { document, version } = data as { document: string; version: number };
@@ -465,3 +466,15 @@ test(
     expect(await mesh.http.expectOk("POST", "/cluster/verify")).toMatchObject({ consistent: true });
   },
 );
+
+test("a failed step is listed, and a retry from it discards its tries", async () => {
+  await expect.poll(() => mesh.http.supportsVersion(5)).toBe(true);
+  const { id } = await mesh.http.submit({ type: "declined", maxAttempts: 1 });
+  await mesh.http.waitUntilFinished(id);
+  const failures = [{ name: "charge", error: "Error: declined" }];
+  expect(await mesh.http.expectOk("GET", `/tasks/${id}/steps`)).toMatchObject({ failures });
+  await expect(client.retry(id, { fromStep: "ship" })).rejects.toThrow('has no step "ship"');
+  await mesh.http.expectOk("POST", `/tasks/${id}/retry?fromStep=charge`);
+  await mesh.http.waitUntilFinished(id);
+  expect(await client.stepFailures(id)).toMatchObject(failures);
+});

@@ -1,6 +1,6 @@
 // `taskmesh steps` and `taskmesh send-event`: inspect and wake a multi-step task.
 import type { Command } from "commander";
-import type { StepJson, StepPageJson } from "../../../contract/resources/step.js";
+import type { StepFailureJson, StepJson, StepPageJson } from "../../../contract/resources/step.js";
 import { objectsOf, queryStringOf, textOf } from "../../connect/gateway-client.js";
 import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import { truncate, print, printJson, printNextCursor, paintStatus } from "../../terminal/output.js";
@@ -12,6 +12,8 @@ interface StepsOptions extends ClientOptions {
 }
 
 const MAX_VALUE_CHARS = 60;
+const MAX_ERROR_CHARS = 200;
+const RECENT_FAILURES = 10;
 const COLUMNS: readonly (string | Column)[] = [
   { title: "NAME", minWidth: 10 },
   "KIND",
@@ -37,12 +39,42 @@ async function showSteps(id: string, options: StepsOptions): Promise<void> {
   const rows = objectsOf(page.steps).map((step) => [
     textOf(step.name),
     textOf(step.kind),
-    paintStatus(textOf(step.status)),
+    paintStatus(textOf(step.status)) + (step.unused === true ? " (unused)" : ""),
     textOf(step.startedAt),
     truncate(valueText(step), MAX_VALUE_CHARS),
   ]);
-  for (const line of rows.length === 0 ? ["no steps"] : table(COLUMNS, rows)) print(line);
+  const failures = objectsOf(page.failures ?? []);
+  if (rows.length > 0) for (const line of table(COLUMNS, rows)) print(line);
+  else if (failures.length === 0) print("no steps");
+  printFailures(failures);
   printNextCursor(textOf(page.nextCursor));
+}
+
+export async function showRecentFailures(id: string, options: ClientOptions): Promise<void> {
+  let failures: StepFailureJson[] = [];
+  let cursor: string | undefined;
+  do {
+    const path = `/tasks/${encodeURIComponent(id)}/steps${queryStringOf({ cursor })}`;
+    // A task can be shown while its steps cannot, such as during a Redis outage.
+    const page = await callGateway<StepPageJson>(gatewayOf(options), path).catch(() => undefined);
+    failures = [...failures, ...objectsOf(page?.failures ?? [])].slice(-RECENT_FAILURES);
+    cursor = page?.nextCursor ?? undefined;
+  } while (cursor !== undefined);
+  printFailures(failures);
+}
+
+function printFailures(failures: readonly StepFailureJson[]): void {
+  if (failures.length === 0) return;
+  const rows = failures.map(({ name, attempt, error }) => [
+    textOf(name),
+    textOf(attempt),
+    truncate(textOf(error), MAX_ERROR_CHARS),
+  ]);
+  for (const line of [
+    "",
+    ...table(["FAILED STEP", "ATTEMPT", { title: "ERROR", minWidth: 10 }], rows),
+  ])
+    print(line);
 }
 
 function valueText(step: StepJson): string {

@@ -17,6 +17,7 @@ import {
   integerParser,
 } from "../../context.js";
 import { print, printJson, paintStatus, paint, printNextCursor } from "../../terminal/output.js";
+import { showRecentFailures } from "./steps.js";
 import { taskDetails } from "./task-view.js";
 
 // `taskmesh task`: shows the details of one task.
@@ -47,6 +48,7 @@ async function showTask(id: string, options: TaskOptions): Promise<void> {
   const task = await callGateway<TaskJson>(gatewayOf(options), path, { waitMs: options.wait ?? 0 });
   if (options.json === true) printJson(task);
   else for (const line of taskDetails(task)) print(line);
+  if (options.json !== true) await showRecentFailures(id, options);
 }
 
 // `taskmesh cancel`: cancels a task.
@@ -185,6 +187,7 @@ async function why(id: string, options: ClientOptions): Promise<void> {
   );
   if (options.json === true) printJson(response);
   else for (const line of whyLines(response)) print(line);
+  if (options.json !== true) await showRecentFailures(id, options);
 }
 
 function whyLines(response: WhyJson): string[] {

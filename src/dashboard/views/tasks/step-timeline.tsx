@@ -2,7 +2,7 @@
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import type { TaskPage } from "../../../contract/resources/responses.js";
-import type { StepJson, StepPageJson } from "../../../contract/resources/step.js";
+import type { StepFailureJson, StepJson, StepPageJson } from "../../../contract/resources/step.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import { formatClock, formatSpan } from "../../components/age.js";
 import { formatNumber } from "../../components/figure.js";
@@ -46,6 +46,7 @@ export function StepTimeline({ task, nowMs }: StepTimelineProps) {
   ).data;
   const rows = [
     ...(page?.steps ?? []).map((step) => stepRow(step, task, nowMs)),
+    ...(page?.failures ?? []).map(failureRow),
     ...(childPage?.tasks ?? []).map(childRow),
     ...childWaitRows(task),
   ].sort((a, b) => a.startMs - b.startMs);
@@ -130,7 +131,7 @@ function stepRow(step: StepJson, task: TaskJson, nowMs: number): Row {
   return {
     key: `${kind} ${name}`,
     name,
-    kind: kind === "run" ? "step" : kind,
+    kind: (kind === "run" ? "step" : kind) + (step.unused === true ? ", unused" : ""),
     status,
     startMs: Date.parse(step.startedAt),
     endMs: parseTime(step.finishedAt ?? task.finishedAt),
@@ -140,6 +141,18 @@ function stepRow(step: StepJson, task: TaskJson, nowMs: number): Row {
       ) : (
         <Value task={task} value={step.value} />
       ),
+  };
+}
+
+function failureRow({ name, error, startedAt, finishedAt }: StepFailureJson, index: number): Row {
+  return {
+    key: `failure ${index}`,
+    name,
+    kind: "step",
+    status: "failed",
+    startMs: Date.parse(startedAt),
+    endMs: Date.parse(finishedAt),
+    detail: error,
   };
 }
 
