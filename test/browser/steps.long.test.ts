@@ -26,6 +26,10 @@ describe.skipIf(chromiumPath === undefined)("steps in a browser (needs chromium)
           await ctx.submit("sleep", { ms: HOUR_MS });
           await ctx.waitForEvent("approval", { timeoutMs: HOUR_MS });
         },
+        pay: async (_, ctx) => {
+          await ctx.step("reserve", () => 7);
+          await ctx.step("charge", () => Promise.reject(new Error("declined")));
+        },
         batch: async (_, ctx) => {
           await ctx.submit("sleep", { ms: HOUR_MS });
           await ctx.waitForChildren();
@@ -70,6 +74,13 @@ describe.skipIf(chromiumPath === undefined)("steps in a browser (needs chromium)
 
     await window.goTo(`tasks/${(await http.submit({ type: "batch" })).id}`);
     await waitForRow(/children wait.*waiting.*0 of 1 finished/);
+
+    const payment = await http.submit({ type: "pay", maxAttempts: 1 });
+    await window.goTo(`tasks/${payment.id}`);
+    await waitForRow(/charge step.*failed.*Error: declined.*Retry from here/);
+    await timeline.getByRole("button", { name: "Retry from here" }).last().click();
+    await page.getByRole("button", { name: "Discard and retry" }).click();
+    await expect.poll(async () => (await http.task(payment.id)).history).toHaveLength(2);
     await window.close();
   });
 

@@ -30,7 +30,7 @@ from .listing import Listing, Page
 from .mesh import FROM_STEP_VERSION, TASK_CONTROL_VERSION
 from .option_values import Priority, wire_priority, wire_run_at
 from .round_trip import FOR_ANY_READER, encode_as, fields_of
-from .task_info import Duration, Status, StepInfo, TaskInfo, milliseconds, seconds_of
+from .task_info import Duration, Status, StepFailure, StepInfo, TaskInfo, milliseconds, seconds_of
 from .values import MismatchError, json_of, restore
 
 __all__ = ["Handle", "Status", "TaskInfo"]
@@ -175,6 +175,10 @@ class Handle(Generic[R]):
         """The recorded steps, sleeps and events, oldest first. Supports `for` and `async for`."""
         return Listing(self._connection, self._steps_page)
 
+    def step_failures(self) -> Listing[StepFailure]:
+        """The failed tries of steps, oldest first. Supports `for` and `async for`."""
+        return Listing(self._connection, self._failures_page)
+
     def _result_of(self, task: task_pb2.Task) -> R:
         if task.status != task_pb2.TASK_STATUS_COMPLETED:
             raise TaskFailedError(TaskInfo.of(task))
@@ -292,3 +296,9 @@ class Handle(Generic[R]):
         request = ListTaskStepsRequest(id=self.id, cursor=cursor)
         page = await self._connection.read(lambda node: node.tasks.ListTaskSteps, request)
         return map(StepInfo.of, page.steps), page.next_cursor
+
+    async def _failures_page(self, cursor: str) -> Page[StepFailure]:
+        await self._connection.require_version("step_failures")
+        request = ListTaskStepsRequest(id=self.id, cursor=cursor)
+        page = await self._connection.read(lambda node: node.tasks.ListTaskSteps, request)
+        return map(StepFailure.of, page.failures), page.next_cursor

@@ -156,6 +156,22 @@ class SuspensionInfo:
 
 
 @dataclass(frozen=True)
+class StepFailure:
+    """A failed try of a step."""
+
+    name: str
+    error: str
+    attempt: int
+    started_at: datetime
+    finished_at: datetime
+
+    @classmethod
+    def of(cls, failure: steps_pb2.StepFailure) -> StepFailure:
+        times = time_of(failure.started_at_ms), time_of(failure.finished_at_ms)
+        return cls(failure.name, failure.error, failure.attempt, *times)
+
+
+@dataclass(frozen=True)
 class StepInfo:
     """A recorded step, sleep or event."""
 
@@ -172,11 +188,14 @@ class StepInfo:
     finished_at: datetime | None
     #: When the sleep ends or the wait times out.
     wake_at: datetime | None
+    #: Whether a replay passed it without asking for it.
+    unused: bool = False
 
     @classmethod
     def of(cls, step: steps_pb2.Step) -> StepInfo:
         return cls(
             name=step.name,
+            unused=step.unused,
             kind=steps_pb2.StepKind.Name(step.kind).removeprefix("STEP_KIND_").lower(),
             status=steps_pb2.StepStatus.Name(step.status).removeprefix("STEP_STATUS_").lower(),
             value=json.loads(step.value or "null"),

@@ -5,8 +5,10 @@ import type { TaskPage } from "../../../contract/resources/responses.js";
 import type { StepFailureJson, StepJson, StepPageJson } from "../../../contract/resources/step.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import { formatClock, formatSpan } from "../../components/age.js";
+import { requestConfirmation, runAndNotify } from "../../components/confirm.js";
 import { formatNumber } from "../../components/figure.js";
 import { StateMark, toneOf } from "../../components/state-mark.js";
+import { call } from "../../state/calls.js";
 import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
 import { JsonText, Section } from "./section.js";
@@ -18,6 +20,8 @@ interface Row {
   readonly key: string;
   readonly name: ComponentChildren;
   readonly kind: string;
+  /** The name to retry from, if the row has one. */
+  readonly step?: string | undefined;
   readonly status: string;
   readonly startMs: number;
   /** Null until it finishes. */
@@ -60,7 +64,7 @@ export function StepTimeline({ task, nowMs }: StepTimelineProps) {
     <Section title="Steps and children">
       <ol class="step-rows" tabIndex={0}>
         {rows.map((row) => (
-          <TimelineRow key={row.key} row={row} axis={axis} />
+          <TimelineRow key={row.key} row={row} axis={axis} task={task} />
         ))}
       </ol>
       <div class="task-actions">
@@ -97,8 +101,17 @@ function ChildCounts({ task, shown }: { readonly task: TaskJson; readonly shown:
   );
 }
 
-function TimelineRow({ row, axis }: { readonly row: Row; readonly axis: Axis }) {
-  const { name, kind, status, startMs, endMs, detail } = row;
+function TimelineRow({
+  row,
+  axis,
+  task,
+}: {
+  readonly task: TaskJson;
+  readonly row: Row;
+  readonly axis: Axis;
+}) {
+  const { name, kind, status, startMs, endMs, detail, step } = row;
+  const canRetry = task.status === "dead" || task.status === "cancelled";
   const durationMs = Math.max(0, (endMs ?? axis.toMs) - startMs);
   const percent = (ms: number): string => `${(100 * ms) / Math.max(1, axis.toMs - axis.fromMs)}%`;
   const start = new Date(startMs).toISOString();
@@ -118,8 +131,31 @@ function TimelineRow({ row, axis }: { readonly row: Row; readonly axis: Axis }) 
         />
       </span>
       <span class="figure">{formatSpan(durationMs)}</span>
-      <div class="data-text">{detail}</div>
+      <div class="data-text">
+        {detail}
+        {canRetry && step !== undefined ? (
+          <div>
+            <button type="button" onClick={() => void retryFrom(task.id, step)}>
+              Retry from here…
+            </button>
+          </div>
+        ) : null}
+      </div>
     </li>
+  );
+}
+
+async function retryFrom(id: string, step: string): Promise<void> {
+  const isConfirmed = await requestConfirmation({
+    title: `Retry from "${step}"?`,
+    consequence:
+      "This step and all later ones are discarded and run again. Children and received events are kept.",
+    action: "Discard and retry",
+  });
+  if (!isConfirmed) return;
+  await runAndNotify(
+    call("POST", `tasks/${id}/retry?fromStep=${encodeURIComponent(step)}`),
+    () => "Task retried.",
   );
 }
 
@@ -130,6 +166,7 @@ function stepRow(step: StepJson, task: TaskJson, nowMs: number): Row {
   const wakeVerb = kind === "sleep" ? "wakes" : "times out";
   return {
     key: `${kind} ${name}`,
+    step: step.fence === 0 ? undefined : name,
     name,
     kind: (kind === "run" ? "step" : kind) + (step.unused === true ? ", unused" : ""),
     status,
@@ -147,6 +184,7 @@ function stepRow(step: StepJson, task: TaskJson, nowMs: number): Row {
 function failureRow({ name, error, startedAt, finishedAt }: StepFailureJson, index: number): Row {
   return {
     key: `failure ${index}`,
+    step: name,
     name,
     kind: "step",
     status: "failed",
