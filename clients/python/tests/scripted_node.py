@@ -32,6 +32,8 @@ class Node(PresenceServiceServicer):
         self.permit, self.running, self.keepalives = None, [], 0
         #: The minimum round trip of a keepalive.
         self.delay_seconds = 0
+        #: A task that arrives only after the first grant to a draining worker.
+        self.in_flight = None
 
     def Work(self, requests, _):
         outbox = self.outbox = SimpleQueue()
@@ -45,7 +47,11 @@ class Node(PresenceServiceServicer):
                         lease = {"sequence": request.keepalive.sequence, "lease_ms": self.lease_ms}
                         time.sleep(self.delay_seconds)
                         lease |= {"recall_index": self.recall_index, "permit": self.permit}
+                        late = self.in_flight if self.hello.draining else None
+                        lease["has_tasks"] = late is not None and late not in self.reports
                         outbox.put(WorkResponse(lease=lease))
+                        if lease["has_tasks"]:
+                            self.assign(late, "ignore", seconds=0)
                         self.running = list(request.keepalive.permit.running_task_ids)
                         self.keepalives += 1
                         self.recalled_index = request.keepalive.recalled_index

@@ -325,3 +325,12 @@ def test_a_real_mesh_moves_tasks_from_behind_a_long_one(tmp_path):
 
     starts = started(first) + started(second)
     assert {starts.count(one.id) for one in [blocker, *handles]} == {1}
+
+
+def test_a_stopping_worker_returns_an_assignment_in_flight(node, start):
+    worker = start()
+    node.in_flight = "late"
+
+    worker.process.terminate()
+
+    assert node.report("late").handed_back

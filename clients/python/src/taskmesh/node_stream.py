@@ -110,7 +110,7 @@ class NodeStream:
         lease: Lease,
         hello: Callable[[int], ExternalWorkerHello],
         receive: Callable[[WorkResponse], None],
-        send_keepalive: Callable[[], None],
+        send_keepalive: Callable[[], object],
         on_reset: Callable[[str], None] = lambda _: None,
     ) -> None:
         self._seeds, self._channels, self._lease = seeds, channels, lease

@@ -196,6 +196,8 @@ class Worker:
         #: Tasks assigned up to this index may have been reassigned while no lease was held.
         self._stale_up_to_index = 0
         self._seen_index = 0
+        #: The latest keepalive whose grant reported no assigned tasks.
+        self._unassigned_sequence = 0
         self._mesh_id = ""
         self._welcome: WorkerWelcome | None = None
         #: Resolved once the leader knows the worker and its task types.
@@ -361,7 +363,15 @@ class Worker:
         for attempt in self._attempts.values():
             if attempt.is_running:
                 self._hand_back(attempt, "the worker stopped before the handler finished")
-        await self._wait_until(lambda: len(self._attempts) == 0, FINAL_REPORTS_TIMEOUT_SECONDS)
+        deadline = time.monotonic() + FINAL_REPORTS_TIMEOUT_SECONDS
+        await self._wait_until(lambda: not self._attempts, FINAL_REPORTS_TIMEOUT_SECONDS)
+        if self._stream.is_open:
+            # An assignment that is still in flight would stay here until the lease expired.
+            sequence = self._send_keepalive()
+            await self._wait_until(
+                lambda: not self._attempts and self._unassigned_sequence >= sequence,
+                deadline - time.monotonic(),
+            )
 
     async def _wait_until(self, condition: Callable[[], bool], seconds: float) -> None:
         with contextlib.suppress(TimeoutError):
@@ -443,6 +453,9 @@ class Worker:
         sent_at = self._lease.grant(grant.sequence, grant.lease_ms / 1000)
         if sent_at is None:
             return
+        if not grant.has_tasks:
+            self._unassigned_sequence = grant.sequence
+            self._attempts_changed.set()
         if grant.HasField("recall_index"):
             self._permit.renew(sent_at, time.monotonic(), grant.permit.permit_ms / 1000 or None)
         else:
@@ -733,7 +746,8 @@ class Worker:
         for batch in in_batches(reports):
             self._stream.send(reports=TaskReports(reports=batch))
 
-    def _send_keepalive(self) -> None:
+    def _send_keepalive(self) -> int:
+        """Returns its sequence number."""
         now = time.monotonic()
         self._abandoned = {
             one: since for one, since in self._abandoned.items() if now - since < KEY_HOLD_SECONDS
@@ -752,6 +766,7 @@ class Worker:
         )
         self._stream.send(keepalive=keepalive)
         self._send_progress_and_logs()
+        return keepalive.sequence
 
     def _send_progress_and_logs(self) -> None:
         if not self._stream.is_open:
