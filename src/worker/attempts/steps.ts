@@ -313,7 +313,7 @@ export class Steps {
     }
   }
 
-  /** A nested step is skipped along with its outer step, so it needs no turn and its errors are not stored. */
+  /** A nested step is skipped along with its outer step, so it needs no turn and its errors are not replayed. */
   async #runNested(
     name: string,
     fn: StepFunction,
@@ -336,6 +336,8 @@ export class Steps {
         await log.append({ kind: StepKind.RUN, name, value, durationMs });
         return value;
       } catch (error) {
+        if (!this.run.isInterrupted && !options.store.signal.aborted)
+          await this.run.failures.storeVoided(name, error, 0);
         const { retryable, retryAfterMs = policy?.backoffMs(attempt) } = failureOf(error);
         if (attempt >= (policy?.maxAttempts ?? 1) || !retryable || error instanceof TaskSnoozed)
           throw error;

@@ -955,3 +955,11 @@ test("many parallel races keep their winners", async () => {
   const json = JSON.stringify(stepsMs.map((ms) => (ms < 500 ? ms : null)));
   expect(await task.finish()).toMatchObject({ json });
 });
+
+test("each failed try of a nested step is recorded", async () => {
+  const inner = failsTimes(2);
+  const task = new SimulatedTask((ctx) => ctx.step("outer", () => ctx.step("inner", inner)));
+
+  expect(await task.finish()).toMatchObject({ json: '"ok"' });
+  expect(task.records.filter(({ name }) => /failed:\d:inner/.test(name))).toHaveLength(2);
+});

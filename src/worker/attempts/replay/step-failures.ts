@@ -205,9 +205,10 @@ export class StepFailures {
     await Promise.allSettled(writes);
   }
 
-  /** Stores an error that the handler can no longer catch, for operators to see. */
+  /** Stores an error that no replay needs, for operators to see. */
   async storeVoided(step: string, error: unknown, durationMs: number): Promise<void> {
-    const id = this.#nextId(step);
+    let id = this.#nextId(step);
+    while (this.#log.findMarker(`failed:${id}`) !== undefined) id = this.#nextId(step);
     await Promise.allSettled([
       this.#log.appendMarker(`failed:${id}`, serializeError(error), durationMs),
       this.#log.appendMarker(`rethrown:${id}`),
