@@ -76,6 +76,20 @@ def test_steps_can_submit_the_same_child_again() -> None:
     assert len(simulation.mesh._child_ends) == 3
 
 
+def test_a_guard_does_not_skip_an_equal_child_silently() -> None:
+    simulation, done = Simulation(1), set()
+
+    async def handler() -> None:
+        ctx = current_task()
+        for day in sorted({1, 2} - done):
+            await ctx.astep(f"remind {day}", submit, simulation.app, "remind")
+            done.add(day)
+            await ctx.asleep(f"day {day}", 60)
+
+    with pytest.raises(AssertionError, match="submitted the same arguments"):
+        simulation.run(handler)
+
+
 def test_a_new_blocking_step_can_add_a_child() -> None:
     app, context, passed = App(), FakeContext(), list[bool]()
 

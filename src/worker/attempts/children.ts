@@ -17,7 +17,7 @@ import {
   type Sibling,
 } from "./mesh-requests.js";
 import { DEFAULT_MAX_RESULT_BYTES, jsonText } from "./outcome.js";
-import { isStep, ReplayDivergedError } from "./replay/calls.js";
+import { isStep, type RecordedCall, ReplayDivergedError } from "./replay/calls.js";
 import {
   ChildMatching,
   type Placement,
@@ -107,13 +107,18 @@ export class Children {
   /** The searches for existing children that are in flight, and the IDs that calls have received. */
   readonly #lookups = new Set<Promise<unknown>>();
   readonly #claimedIds = new Set<string>();
+  /** The recorded steps whose children this run has taken over, with their new names. */
+  readonly #renamedSteps = new Map<RecordedCall, string | undefined>();
   /** The existing children, by type. */
   readonly #siblings = new Map<string, Promise<readonly Sibling[]>>();
 
   constructor(mesh: MeshRequests, steps: Steps) {
     this.#steps = steps;
     this.#run = steps.run;
-    steps.run.checkChildren = (step) => this.#checkMatches(step);
+    steps.run.checkChildren = (step) => {
+      this.#checkMatches(step);
+      if (step === undefined) this.#checkRenamedSteps();
+    };
     this.#mesh = mesh;
   }
 
@@ -309,6 +314,27 @@ export class Children {
     return task;
   }
 
+  /** A step was not renamed if the handler still calls it, and may not be if it skips the next wait too. */
+  #checkRenamedSteps(): void {
+    const { calls, isInterrupted } = this.#run;
+    for (const [old, name] of this.#renamedSteps) {
+      const wait = calls.recorded.find(
+        (one) => one.step.position > old.step.position && !isStep(one),
+      );
+      if (
+        !calls.wasCalled(old.key) &&
+        (isInterrupted || wait === undefined || calls.wasCalled(wait.key))
+      )
+        continue;
+      this.#run.diverge(
+        new NonRetryableError(
+          `step "${name}" submitted the same type and data as step "${old.step.name}", and received that step's child. ` +
+            `If it is that step's new name, retry the task. Otherwise give its child other data, and retry from "${name}"`,
+        ),
+      );
+    }
+  }
+
   #checkMatches(step: string | undefined): void {
     for (const [scope, byType] of this.#matchings) {
       const [type] = [...byType].find(([, matching]) => matching.isAmbiguous) ?? [];
@@ -351,6 +377,7 @@ export class Children {
       )
         continue;
       this.#claimedIds.add(id);
+      this.#renamedSteps.set(old, scope?.name);
       return { id };
     }
     // A call that follows a newer outcome than the whole record is new, and the twin belongs to another branch.

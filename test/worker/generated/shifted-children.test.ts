@@ -226,3 +226,22 @@ describe("unchanged code gets one child for each call, whenever its worker crash
       expect([...childData.values()].map((json) => nameOf(json)).toSorted()).toEqual(names);
   });
 });
+
+test.for([
+  ["is added before", "ba"],
+  ["follows a guard that skips", "b"],
+] as const)(
+  "an equal child is not skipped silently if its step %s the first",
+  async ([, names]) => {
+    const task = new SimulatedTask(async (ctx) => {
+      for (const name of ctx.fence === 1 ? "a" : names)
+        await ctx.step(name, () => ctx.submit("remind", {}));
+      await ctx.sleep(`after ${ctx.fence === 1 ? "a" : names.at(-1)}`, 1_000);
+    });
+
+    expect(await task.finish()).toHaveProperty(
+      "failure.error.message",
+      expect.stringContaining("received that step's child"),
+    );
+  },
+);

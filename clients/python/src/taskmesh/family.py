@@ -451,6 +451,7 @@ class Family:
             if step and id in twins:
                 if renamed.get(name) != step:
                     renamed[name] = step
+                    self._steps.newly_renamed.add(name)
                     self._log.append_json(RENAMED_PREFIX, [name, step])
                 task.id = id
                 self._claimed.add(id)

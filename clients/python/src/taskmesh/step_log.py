@@ -104,6 +104,14 @@ class StepLog:
         """Whether the handler has reached this stored step or wait."""
         return self.has(name, kind) and (kind, name) not in self._unreached
 
+    def has_skipped_wait_after(self, name: str) -> bool:
+        """Whether the handler has not reached the first sleep or event wait after this step."""
+        after = self.position_of(name)
+        for key, (step, position) in self._stored.items():
+            if position > after and step.fence and step.kind != STEP_KIND_RUN:
+                return key in self._unreached
+        return False
+
     def has_reached_next(self, position: int) -> bool:
         """Like `has_reached`, for the first step or wait after the position."""
         for step, step_position in self._stored.values():

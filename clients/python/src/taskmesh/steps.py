@@ -78,6 +78,8 @@ class Steps:
         #: The branch that has used each name.
         self._used: dict[tuple[int, str], object] = {}
         self._has_failed = False
+        #: The stored steps whose children this run has taken over.
+        self.newly_renamed: set[str] = set()
         self.replay.read()
 
     def step(self, step: Step, call: Callable[[], Any]) -> Any:
@@ -381,6 +383,8 @@ class Steps:
         with run.lock:
             if error is None and not run.assigned.ordered:
                 run.overdue_steps.clear()
+            if error is None or (run.suspension is not None and not run.is_snoozed):
+                run.fatal_error = run.fatal_error or self._doubtful_rename()
             if run.fatal_error is not None:
                 return
             self._store_unused(has_returned=error is None)
@@ -409,6 +413,17 @@ class Steps:
     def renamed(self) -> dict[str, str]:
         """The new names of steps with children, by their earlier names. Requires `load`."""
         return dict(json.loads(one.step.value) for _, one in self.log.with_prefix(RENAMED_PREFIX))
+
+    def _doubtful_rename(self) -> Exception | None:
+        """A guard, and not a deploy, may have removed a step if the next wait is missing too."""
+        for name in sorted(self.newly_renamed):
+            if self.log.has_skipped_wait_after(name):
+                return NonRetryableError(
+                    f"step {self.renamed[name]!r} submitted the same arguments as step {name!r}, "
+                    "and received that step's child. If it is that step's new name, retry the "
+                    "task. Otherwise give its child other arguments, and retry from that step"
+                )
+        return None
 
     def _store_unused(self, has_returned: bool) -> None:
         end = math.inf if has_returned else self.log.last_reached
