@@ -383,10 +383,12 @@ class Steps:
         with run.lock:
             if error is None and not run.assigned.ordered:
                 run.overdue_steps.clear()
-            if error is None or (run.suspension is not None and not run.is_snoozed):
-                run.fatal_error = run.fatal_error or self._doubtful_rename()
             if run.fatal_error is not None:
                 return
+            is_complete = error is None or (run.suspension is not None and not run.is_snoozed)
+            if is_complete and (doubt := self._doubtful_rename()):
+                run.fatal_error, run.suspension = doubt, None
+                raise doubt
             self._store_unused(has_returned=error is None)
             if run.suspension is not None and not run.is_snoozed:
                 self.failures.store()
