@@ -41,6 +41,7 @@ const OTHER: Required<Task> = {
   uniqueKey: "other",
   concurrencyKey: "other",
   keyScope: 2,
+  externalId: "job",
   debounce: { key: "other", delayMs: 1 },
   retention: { completedMs: 0 },
   after: ["other"],

@@ -239,6 +239,7 @@ export const TASK = table<Task, "unopened">()({
       task.after.length === 0 && task.debounce === undefined ? task.after : task.waitsFor,
     ),
   keyScope: KEY_SCOPE,
+  externalId: text.describe("The ID of the BullMQ or Celery job.").optional(),
   debounce: DEBOUNCE.optional(),
   retention: RETENTION,
   suspension: SUSPENSION.describe(
@@ -423,6 +424,7 @@ function canUseCachedJson(task: Task): boolean {
     task.idempotencyKey === "" &&
     task.uniqueKey === "" &&
     task.keyScope === undefined &&
+    task.externalId === undefined &&
     task.debounce === undefined &&
     task.retention === undefined &&
     task.history.length === 0 &&

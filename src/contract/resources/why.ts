@@ -65,6 +65,8 @@ export const WHY = table<WhyTaskResponse, "leaderId" | "term">()({
   id: taskId,
   status: STATUS.example("pending"),
   queue: text.example("mail"),
+  type: text.describe("Set with `externalId`.").optional(),
+  externalId: text.describe("The ID of the BullMQ or Celery job.").optional(),
   reasons: list(REASON).describe("Everything that blocks the task, or the reason for its state."),
   accepted: ACCEPTED.nullable().describe(
     "The log entry that accepted the task; null if no longer known.",

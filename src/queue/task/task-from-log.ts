@@ -42,6 +42,7 @@ export function assembleTask(definition: TaskDefinition, state: TaskState): Task
     schedule: definition.schedule,
     parent: definition.parent,
     children: state.children,
+    externalId: state.externalId,
     metadata: definition.metadata,
     concurrencyKey: definition.concurrencyKey,
     debounce: definition.debounce,

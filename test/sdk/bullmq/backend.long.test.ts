@@ -329,6 +329,21 @@ describe("only on a mesh", () => {
     await waitForCounts(queue, { completed: 7, waiting: 23, active: 0 });
   });
 
+  test("a job is shown under its own ID, and is found by it", async () => {
+    const queue = newMeshApplication("own-id").queue();
+    const { id: externalId = "" } = await queue.add("a", {}, { jobId: "invoice-1042" });
+
+    const { tasks } = await mesh.http.expectOk<{ tasks: { id: string }[] }>(
+      "GET",
+      `/tasks?q=${externalId}`,
+    );
+
+    expect(tasks).toMatchObject([{ externalId }]);
+    expect(await mesh.http.expectOk("GET", `/tasks/${tasks[0]?.id}/why`)).toMatchObject({
+      externalId,
+    });
+  });
+
   test("a worker that closes returns a job that is still on its way to it", async () => {
     const app = newMeshApplication("in-flight");
     const queue = app.queue();

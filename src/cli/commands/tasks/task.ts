@@ -191,8 +191,10 @@ async function why(id: string, options: ClientOptions): Promise<void> {
 }
 
 function whyLines(response: WhyJson): string[] {
+  const { type, externalId } = response;
+  const job = externalId === undefined ? "" : ` (${textOf(type)} ${textOf(externalId)})`;
   return [
-    `${textOf(response.id)} is ${paintStatus(textOf(response.status))}`,
+    `${textOf(response.id)}${job} is ${paintStatus(textOf(response.status))}`,
     ...objectsOf(response.reasons).map(reasonLine),
     ...objectsOf(response.attempts).flatMap(attemptLines),
   ];

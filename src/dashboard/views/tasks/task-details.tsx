@@ -187,6 +187,7 @@ function KeyFacts({ task }: { readonly task: TaskJson }) {
           <a href={hrefOf("tasks", null, { queue, concurrencyKey })}>{concurrencyKey}</a>
         </Fact>
       )}
+      <CopyableFact name="Job ID" text={task.externalId ?? null} />
       <CopyableFact name="Idempotency key" text={task.idempotencyKey} />
       {uniqueKey === null ? null : (
         <Fact name="Unique key">

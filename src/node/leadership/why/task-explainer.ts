@@ -88,7 +88,7 @@ export class TaskExplainer {
       redisIndex: appliedWatch.appliedIndex,
       ...queuePosition,
     };
-    const { status, queue } = task;
+    const { status, queue, type, externalId } = task;
     const sources = {
       workers: leader.workers,
       attempts: leader.attempts,
@@ -98,6 +98,7 @@ export class TaskExplainer {
       status === TaskStatus.RUNNING ? workerWaitReasons(task.workerId, task.type, sources) : [];
     return {
       ...{ id, status, queue, attempts },
+      ...(externalId !== undefined && { type, externalId }),
       reasons: isWaiting
         ? leader.waitReasons.of(task, context)
         : [...stateReasons(task, attempts, finishingEntry), ...ownerProblems],

@@ -129,7 +129,7 @@ export function definitionOf(state: RunState): TaskDefinition {
   return TaskDefinition.decode(state.definition);
 }
 
-function listingOf(stored: Packed): Listing {
+export function listingOf(stored: Packed): Listing {
   const [externalId, rank, sortKey, place, blockers, , parentage] = asArray(stored);
   return {
     externalId: asText(externalId),

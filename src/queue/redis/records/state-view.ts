@@ -3,7 +3,8 @@
 import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { type AttemptRecord, TaskDefinition, type TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { parseLaneName } from "../keys.js";
-import { decodeOptions, historyOf, type TaskOptions } from "./run-state.js";
+import { readPackedSequence } from "./message-pack.js";
+import { decodeOptions, historyOf, listingOf, type TaskOptions } from "./run-state.js";
 import { FIELD } from "./state-layout.js";
 import { StateReader } from "./state-reader.js";
 import { storedStatus } from "./stored-enums.js";
@@ -76,6 +77,12 @@ export class StateView extends StateReader {
 
   get history(): readonly AttemptRecord[] {
     return historyOf(this.bytes(FIELD.HISTORY));
+  }
+
+  get externalId(): string | undefined {
+    const trailer = this.trailer();
+    const [, listing] = trailer === undefined ? [] : readPackedSequence(trailer);
+    return listing === undefined ? undefined : listingOf(listing).externalId;
   }
 
   get options(): TaskOptions {

@@ -36,6 +36,7 @@ export function taskView(
         ? { ...state.suspension, blockingChildren: state.listing.blockers }
         : state.suspension,
     children: state.options.children,
+    externalId: state.listing?.externalId,
     deadlineAtMs: state.options.deadlineAtMs === 0 ? undefined : state.options.deadlineAtMs,
     waitsFor: state.status === TaskStatus.SCHEDULED ? [...state.options.waitsFor] : [],
   });

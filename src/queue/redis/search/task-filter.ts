@@ -101,7 +101,11 @@ export class TaskMatcher {
     const text = this.#text;
     if (text === undefined) return "yes";
     // Most tasks do not contain the text. Decode only those whose bytes do, or that are encrypted.
-    if (mayContain(bytes, text) && this.#isInTask(text, view)) return "yes";
+    if (
+      mayContain(bytes, text) &&
+      (this.#isInTask(text, view) || view.externalId === this.#filter.text)
+    )
+      return "yes";
     return view.hasData ? "no" : "by-data";
   }
 
