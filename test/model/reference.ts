@@ -393,9 +393,11 @@ export class Reference {
     const found = descendants.filter(
       ({ closed }) => closed?.isCascaded === true && [root.n, root.closed?.by].includes(closed.by),
     );
-    for (const task of this.tasks(({ phase }) => phase === "cancelled")) {
-      const isCaused = [...causes, ...found].some(({ n }) => n === task.failedDependency);
-      if (isCaused && !found.includes(task)) found.push(task);
+    const isCause = (n: number | undefined) => [...causes, ...found].some((one) => one.n === n);
+    for (const task of this.tasks((one) => !found.includes(one))) {
+      if (task.phase === "cancelled" && isCause(task.failedDependency)) found.push(task);
+      // A dependent that was retried alone still leads to those that were cancelled with it.
+      else if (task.phase === "waiting" && task.waitsFor.some(isCause)) causes.push(task);
     }
     return found;
   }
