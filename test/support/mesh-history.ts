@@ -55,10 +55,14 @@ export class MeshHistory {
     raft.onSoftState(record);
   }
 
-  /** Submits once over HTTP and records the outcome. The task's `data` must be an object. */
+  /**
+   * Submits over HTTP and records the outcome. The task's `data` must be an object.
+   * @param resends how often to send it again, as a new submission, if the mesh is overloaded
+   */
   async submit(
     http: MeshHttp,
     task: Readonly<Record<string, unknown>>,
+    resends = 0,
   ): Promise<TaskView | undefined> {
     this.#marks += 1;
     const mark = `mark-${this.#marks}`;
@@ -72,6 +76,7 @@ export class MeshHistory {
       const { code } = response.body;
       if (NOT_STORED_CODES.includes(code)) this.submissions.push({ kind: "refused", mark, code });
       else this.submissions.push({ kind: "unknown", mark, reason: `${response.status} ${code}` });
+      if (code === "overloaded" && resends > 0) return await this.submit(http, task, resends - 1);
     } catch (error) {
       this.submissions.push({ kind: "unknown", mark, reason: String(error) });
     }

@@ -35,6 +35,8 @@ const SEED = 1;
 
 /** Survives a stall of two seconds, which a busy machine can cause. */
 const LEASE_MS = 3_000;
+/** During an election on a busy machine, the gateway sheds the submissions that wait too long. */
+const MAX_RESENDS = 5;
 const CALL_TIMEOUT_MS = 30_000;
 
 const EMPTY_REQUEST = SubmitTaskRequest.decode(new Uint8Array());
@@ -344,7 +346,10 @@ export class TestMesh {
     count: number,
     task: Readonly<Record<string, unknown>>,
   ): Promise<readonly TaskView[]> {
-    const tasks = await Promise.all(Array.from({ length: count }, () => this.submit(task)));
+    const { history, http } = this;
+    const tasks = await Promise.all(
+      Array.from({ length: count }, () => history.submit(http, task, MAX_RESENDS)),
+    );
     return tasks.map((one) => {
       if (one !== undefined) return one;
       const last = this.history.submissions.findLast(({ kind }) => kind !== "acknowledged");

@@ -12,14 +12,14 @@ export async function occupy(
   type: "hold" | "stubborn",
   slowMs: number,
 ): Promise<string[]> {
-  const ids: string[] = [];
-  await waitFor(`${node} has started a task`, async () => {
-    const data = { ms: 0, slowNode: node, slowMs };
-    for (const { id } of await mesh.submitMany(9, { type, data })) {
-      const start = await waitFor("the task has started", () => mesh.journal.of(id, "started")[0]);
-      if (start.node === node) ids.push(id);
-    }
-    return ids.length > 0;
+  return await waitFor(`${node} has started a task`, async () => {
+    const tasks = await mesh.submitMany(9, { type, data: { ms: 0, slowNode: node, slowMs } });
+    // Others may be queued behind the slow ones, which would finish during a wait for them all.
+    const ids = await waitFor("the tasks have started", () => {
+      const starts = tasks.flatMap(({ id }) => mesh.journal.of(id, "started").slice(0, 1));
+      const slow = starts.filter((start) => start.node === node).map(({ id }) => id);
+      return (slow.length > 0 || starts.length === tasks.length) && slow;
+    });
+    return ids.length > 0 && ids;
   });
-  return ids;
 }

@@ -76,7 +76,11 @@ describe("a deposed leader that still reaches Redis and clients", () => {
       const task = await mesh.http.waitUntilFinished(id);
       expect(task.status).toBe("completed");
       expect(followers).toContain(task.workerId);
-      expect(task.history.map(({ outcome }) => outcome)).toEqual(["lost", "completed"]);
+      // On a busy machine, any node may return the task before it starts it.
+      expect(task.history.filter(({ outcome }) => outcome !== "handed_back")).toMatchObject([
+        { outcome: "lost", workerId: oldLeader },
+        { outcome: "completed" },
+      ]);
     }
     expect(await lateOutcome).toBe("refused");
     mesh.faults.heal();
