@@ -24,6 +24,7 @@ from .options import Submission
 from .queues import PerKey, Queue, QueueRetention, Rate
 from .schedules import Schedule, ScheduleSpec, SyncResult
 from .step_options import Step
+from .store import Store, Subscription
 from .task_info import (
     AttemptInfo,
     Backoff,
@@ -69,7 +70,9 @@ __all__ = [
     "StepFailure",
     "StepInfo",
     "StepTimeoutError",
+    "Store",
     "Submission",
+    "Subscription",
     "SuspensionInfo",
     "SyncResult",
     "Task",

@@ -41,6 +41,7 @@ from .round_trip import FOR_PYTHON, encode_as
 from .schedules import Schedules
 from .search import Selection, change_tasks, filter_of, list_tasks, strict_filter_of
 from .soft_timeout import run_coroutine_with_limit, run_function_with_limit
+from .store import Store
 from .submitting import GROUP_SIZE, AtomicGroup, Group, Outgoing, SubmissionOutcome
 from .task_info import Duration, Key, Status, TaskInfo, seconds_of
 from .tls import Tls
@@ -100,6 +101,8 @@ class App:
         #: The process in which those hooks have run.
         self._started_pid = 0
         self._connection = PerProcess(self._connect)
+        #: Transactions, queries, variables and notices.
+        self.store = Store(lambda: self.connection)
         self._workers: set[object] = set()
         self._test_nodes: tuple[str, ...] = ()
         self._test_connections: dict[tuple[str, ...], PerProcess[Connection]] = {}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Self
@@ -128,27 +128,36 @@ class Watch:
         self._request.from_index, self._request.from_position = first.index, first.position
 
     async def _follow(self, inbox: Inbox) -> None:
-        request = WatchTasksRequest(batched=True)
-        request.MergeFrom(self._request)
-
-        async def forward(message: WatchTasksResponse) -> None:
-            await inbox.put(message)
-            request.from_index, request.from_position = message.index, message.position
-
         try:
-            while True:
-                try:
-                    if node := await self._connection.mesh.reachable_node():
-                        await node.channel.follow(node.tasks.WatchTasks, request, forward)
-                except RpcError as failure:
-                    outcome, error = classify_failure(failure)
-                    if error.code == "events_gone":
-                        raise UnavailableError(error.code, str(error)) from failure
-                    if outcome is CallOutcome.REJECTED and not isinstance(error, UnavailableError):
-                        raise error from failure
-                await asyncio.sleep(RETRY_SECONDS)
+            await follow(self._connection, self._request, inbox.put)
         except Exception as fatal:
             await inbox.put(fatal)
+
+
+async def follow(
+    connection: Connection,
+    start: WatchTasksRequest,
+    on_batch: Callable[[WatchTasksResponse], Awaitable[None]],
+) -> None:
+    """Runs until it is cancelled, or fails with an error that no other node would avoid."""
+    request = WatchTasksRequest(batched=True)
+    request.MergeFrom(start)
+
+    async def forward(message: WatchTasksResponse) -> None:
+        await on_batch(message)
+        request.from_index, request.from_position = message.index, message.position
+
+    while True:
+        try:
+            if node := await connection.mesh.reachable_node():
+                await node.channel.follow(node.tasks.WatchTasks, request, forward)
+        except RpcError as failure:
+            outcome, error = classify_failure(failure)
+            if error.code == "events_gone":
+                raise UnavailableError(error.code, str(error)) from failure
+            if outcome is CallOutcome.REJECTED and not isinstance(error, UnavailableError):
+                raise error from failure
+        await asyncio.sleep(RETRY_SECONDS)
 
 
 #: Bounded, so that a slow reader slows the stream.
