@@ -1,0 +1,80 @@
+"""`App.store`, on which the transport and the result backend are built."""
+
+import os
+import uuid
+from collections.abc import Iterator
+from contextlib import closing
+from queue import SimpleQueue
+from typing import Any
+
+import pytest
+from grpclib.const import Status
+
+from taskmesh import App, RefusedError, Store
+from taskmesh.channel import RpcError
+from taskmesh.gen.query_pb2 import Query
+from taskmesh.gen.transaction_pb2 import TaskRef, Transaction, TransactRequest
+from taskmesh.node import Node
+
+
+@pytest.fixture
+def app() -> Iterator[App]:
+    with closing(App(os.environ["TASKMESH_NODES"], timeout=60)) as app:
+        yield app
+
+
+@pytest.fixture
+def queue() -> str:
+    return f"store-{uuid.uuid4().hex}"
+
+
+def test_a_resent_transaction_applies_once(
+    app: App, queue: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    call, losses = Node.call, [RpcError(Status.UNAVAILABLE, "lost")] * 2
+
+    async def lose_responses(node: Node, method: Any, request: Any, *rest: Any) -> Any:
+        response = await call(node, method, request, *rest)
+        if isinstance(request, TransactRequest) and losses:
+            raise losses.pop()
+        return response
+
+    monkeypatch.setattr(Node, "call", lose_responses)
+    increment = Transaction(queue=queue, changes=[{"increment": {"key": "n"}}])
+    started = [app.store.start(increment) for _ in range(300)]
+    assert [future.result().number for future in started] == list(range(1, 301))
+    assert losses == []
+    app.close()
+    assert app.store.transact(increment).number == 301
+
+
+def test_a_submission_keeps_its_external_id(app: App, queue: str) -> None:
+    change = Store.submit_change("digest", external_id="order-17", delay=3600)
+    app.store.transact(Transaction(queue=queue, changes=[change]))
+    (found,) = app.store.query(queue, [Query(task=TaskRef(id=change.submit.request.id))])
+    assert found.tasks[0].external_id == "order-17"
+
+
+def test_reads_span_pages(app: App, queue: str) -> None:
+    values = {f"k{number:04}": str(number) for number in range(1_100)}
+    changes = [Store.set_change(*pair) for pair in values.items()]
+    app.store.transact(Transaction(queue=queue, changes=changes))
+    assert app.store.scan(queue, "k") == values
+    assert app.store.get_many(queue, [*values, "missing"]) == [*values.values(), None]
+
+
+def test_a_subscription_resumes(app: App, queue: str) -> None:
+    received: SimpleQueue[object] = SimpleQueue()
+    with closing(app.store.subscribe(queue, received.put, received.put)):
+        app.store.transact(Transaction(queue=queue, changes=[Store.submit_change("not-a-notice")]))
+        for text in "abc":
+            app.store.publish(queue, text)
+            app.connection.background.loop.call_soon_threadsafe(app.connection.mesh.close)
+        assert [received.get(timeout=60) for _ in range(3)] == ["a", "b", "c"]
+
+
+def test_rejections_are_raised(app: App, queue: str) -> None:
+    with pytest.raises(RefusedError, match="ttl"):
+        app.store.set(queue, "key", "text", ttl=-1)
+    with pytest.raises(RefusedError, match="queue"):
+        app.store.subscribe("not a name", print, print)
