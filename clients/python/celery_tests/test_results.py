@@ -26,7 +26,7 @@ TIMEOUT = 60
 
 
 def new_app(**settings: Any) -> Celery:
-    url = f"{URL}?queue=results-{uuid.uuid4().hex}"
+    url = f"{URL}?timeout={TIMEOUT}&queue=results-{uuid.uuid4().hex}"
     app = Celery(broker="memory://", backend=url, set_as_current=False)
     app.conf.update(settings)
     return app
@@ -164,8 +164,10 @@ class Chord:
     def finish(self, *indexes: int, error: Exception | None = None) -> None:
         for index in indexes:
             request = Context(id=f"t{index}", group="g", group_index=index, chord=self.body)
-            state = "FAILURE" if error else "SUCCESS"
-            self.backend.on_chord_part_return(request, state, error or index)
+            if error:
+                self.backend.mark_as_failure(request.id, error, request=request)
+            else:
+                self.backend.mark_as_done(request.id, index, request)
 
 
 @pytest.fixture
@@ -182,7 +184,8 @@ def test_a_redelivered_header_task_counts_once(chord: Chord) -> None:
         list(pool.map(chord.finish, [1, 1, 1, 1, 0, 2, 1, 1]))
     chord.finish(0, 1, 2)
     assert chord.sent == [[0, 1, 2]]
-    assert list(chord.backend.store.scan(chord.backend.queue, "")) == ["chord-unlock-g/done"]
+    assert [task.result for task in chord.header] == [0, 1, 2]
+    assert list(chord.backend.store.scan(chord.backend.queue, "chord")) == ["chord-unlock-g/done"]
 
 
 def test_a_redelivery_sends_the_body_after_a_crash(

@@ -97,19 +97,38 @@ class Backend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         request: Any = None,
         **kwargs: Any,
     ) -> Any:
-        """A success is final, so a worker that has lost the task cannot overwrite it."""
         meta = self._get_result_meta(result, state, traceback, request)
-        key, text = self.get_key_for_task(task_id), self._text_of(task_id, meta)
-        ttl = self._failure_ttl if state == states.FAILURE else self.expires or None
-        self._write(
-            [
-                _exit_if(_exists(key), _missing(_replaceable(key))),
-                Store.set_change(key, text, ttl),
-                Store.set_change(_replaceable(key), None if state == states.SUCCESS else "1", ttl),
-                Store.publish_change(notice_of(key, text)),
-            ]
-        )
+        self._write([self._result_change(task_id, meta)])
         return result
+
+    def mark_as_done(
+        self,
+        task_id: Any,
+        result: Any,
+        request: Any = None,
+        store_result: bool = True,
+        state: str = states.SUCCESS,
+    ) -> None:
+        """Stores and counts the result of a chord's header task in one commit."""
+        is_part = request and request.chord and request.group
+        if is_part and store_result and not request.ignore_result:
+            meta = self._get_result_meta(self.encode_result(result, state), state, None, request)
+            self._add_part(request, state, result, self._result_change(task_id, meta))
+        else:
+            super().mark_as_done(task_id, result, request, store_result, state)
+
+    def _result_change(self, task_id: Any, meta: dict[str, Any]) -> pb.Change:
+        """A success is final, so a worker that has lost the task cannot overwrite it."""
+        key, text = self.get_key_for_task(task_id), self._text_of(task_id, meta)
+        state = meta["status"]
+        ttl = self._failure_ttl if state == states.FAILURE else self.expires or None
+        changes = [
+            _exit_if(_exists(key), _missing(_replaceable(key))),
+            Store.set_change(key, text, ttl),
+            Store.set_change(_replaceable(key), None if state == states.SUCCESS else "1", ttl),
+            Store.publish_change(notice_of(key, text)),
+        ]
+        return pb.Change(branch=pb.Branch(changes=changes))
 
     def _text_of(self, task_id: Any, meta: dict[str, Any]) -> str:
         """:raises EncodeError: which Celery records as the task's failure"""
@@ -144,8 +163,10 @@ class Backend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         self.store.transact(pb.Transaction(queue=self.queue, changes=[change]))
 
     def on_chord_part_return(self, request: Any, state: str, result: Any, **kwargs: Any) -> None:
-        if not request.group or not request.id:
-            return
+        if request.group and request.id:
+            self._add_part(request, state, result)
+
+    def _add_part(self, request: Any, state: str, result: Any, *others: pb.Change) -> None:
         keys = self._chord_keys(request.group)
         part = keys.part(request.group_index, request.id)
         meta = {"status": state, "result": self.encode_result(result, state)}
@@ -154,7 +175,7 @@ class Backend(BaseKeyValueStoreBackend, AsyncBackendMixin):
             conditions=[_missing(keys.done), _missing(part)], changes=[save, self._count(keys, 1)]
         )
         progress = [_report(keys.count), _report(keys.size)]
-        count, size = self._write([pb.Change(branch=once), *progress]).reports
+        count, size = self._write([*others, pb.Change(branch=once), *progress]).reports
         if not size.value or count.value != size.value:
             return
         claim = Store.set_change(keys.claim, "1", CLAIM_SECONDS)
@@ -176,7 +197,7 @@ class Backend(BaseKeyValueStoreBackend, AsyncBackendMixin):
             stage = "Callback"
             body.delay(values)
         except Exception as error:
-            logger.exception("Chord %r raised: %r", request.group, error)
+            logger.exception("chord %s failed", request.group)
             failure = ChordError(f"{stage} error: {error!r}")
             self.chord_error_from_stack(body, error if isinstance(error, ChordError) else failure)
         changes = [
