@@ -1,16 +1,19 @@
 """The result backend, called as Celery's clients and workers call it. It needs no worker."""
 
+import json
 import os
 import pickle
 import subprocess
 import sys
 import time
+import urllib.request
 import uuid
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
+import redis
 from celery import Celery, Signature
 from celery.app.task import Context
 from celery.exceptions import ChordError, TimeoutError
@@ -116,7 +119,7 @@ def test_a_wait_outlives_its_subscription(cause: str, monkeypatch: pytest.Monkey
     app = new_app()
     group = app.GroupResult("g", [app.AsyncResult("a")])
     with pytest.raises(TimeoutError):
-        group.get(timeout=0)
+        group.get(timeout=0.5)
     feed = app.backend.result_consumer._feed.get()
     if cause == "idle":
         monkeypatch.setattr(result_consumer, "IDLE_SECONDS", 0)
@@ -125,6 +128,7 @@ def test_a_wait_outlives_its_subscription(cause: str, monkeypatch: pytest.Monkey
     app.backend.mark_as_done("a", 1)
     eventually(lambda: not feed._is_open)
     assert group.get(TIMEOUT) == [1]
+    assert app.GroupResult("g", [app.AsyncResult("a")]).get(timeout=0) == [1]
 
 
 PROGRAM = """
@@ -214,6 +218,37 @@ def test_a_failed_header_task_fails_the_body(chord: Chord) -> None:
     with pytest.raises(ChordError, match="t1 raised KeyError"):
         chord.app.AsyncResult("body").get(TIMEOUT)
     assert chord.sent == []
+
+
+def http(path: str, body: object = None) -> Any:
+    token, data = os.environ["TASKMESH_TOKEN"], json.dumps(body).encode() if body else None
+    headers = {"authorization": f"Bearer {token}", "content-type": "application/json"}
+    request = urllib.request.Request(os.environ["TASKMESH_URL"] + path, data, headers)
+    with urllib.request.urlopen(request, timeout=TIMEOUT) as response:
+        return json.load(response)
+
+
+def test_a_chord_and_a_wait_survive_failures(chord: Chord) -> None:
+    def fail_and_finish() -> None:
+        leader = http("/cluster")["leader"]["id"]
+        http(f"/chaos/nodes/{leader}", {"action": "kill", "forMs": 1_000})
+        chord.finish(1)
+        redis.Redis.from_url(os.environ["TASKMESH_TEST_MESH_REDIS"]).flushall()
+        chord.finish(2)
+
+    chord.finish(0)
+    assert chord.header[2].get(2 * TIMEOUT, on_interval=in_turn(fail_and_finish)) == 2
+    assert chord.header[0].result == 0
+    assert chord.sent == [[0, 1, 2]]
+
+
+def test_a_token_needs_only_the_backends_queue() -> None:
+    app = new_app(result_backend_transport_options={"token": os.environ["TASKMESH_MAIL_TOKEN"]})
+    with pytest.raises(RefusedError, match=app.backend.queue):
+        app.backend.mark_as_done("a", 1)
+    backend, id = backend_module.Backend(app=app, url=f"{URL}?queue=mail"), str(uuid.uuid4())
+    finish = in_turn(lambda: backend.mark_as_done(id, 1))
+    assert app.AsyncResult(id, backend=backend).get(TIMEOUT, on_interval=finish) == 1
 
 
 def test_urls_and_options_merge() -> None:

@@ -8,7 +8,7 @@ import logging
 import time
 import zlib
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, TypeVar, cast
+from typing import Any, TypeVar
 
 from celery import maybe_signature, states
 from celery.backends.asynchronous import AsyncBackendMixin
@@ -16,7 +16,6 @@ from celery.backends.base import BaseKeyValueStoreBackend
 from celery.exceptions import ChordError
 from celery.result import ResultSet, allow_join_result
 from kombu.exceptions import EncodeError
-from kombu.utils.encoding import bytes_to_str, ensure_bytes
 from kombu.utils.functional import retry_over_time
 
 from ..errors import UnavailableError
@@ -49,7 +48,7 @@ class Backend(BaseKeyValueStoreBackend, AsyncBackendMixin):
     supports_native_join = True
     supports_result_compression = True
     supports_failure_expires = True
-    key_t = staticmethod(lambda key: str(bytes_to_str(key)))
+    key_t = staticmethod(lambda key: key.decode() if isinstance(key, bytes) else str(key))
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **{**kwargs, "expires_type": float})
@@ -250,7 +249,8 @@ class Backend(BaseKeyValueStoreBackend, AsyncBackendMixin):
             return next(pauses)
 
         policy = {"errback": pause_after, **self._retry_policy}
-        return cast(T, retry_over_time(call, UnavailableError, args, **policy))
+        retry: Callable[..., T] = retry_over_time
+        return retry(call, UnavailableError, args, **policy)
 
     def _ttl_of(self, setting: str) -> float | None:
         value = self.app.conf.get(setting)
@@ -281,7 +281,8 @@ def _shape_of(results: Iterable[Any]) -> list[Any]:
 def _pack(payload: str | bytes) -> str:
     if isinstance(payload, str) and len(payload) <= MAX_PLAIN_LENGTH:
         return PLAIN + payload
-    text = COMPRESSED + base64.b64encode(zlib.compress(ensure_bytes(payload))).decode()
+    data = payload.encode() if isinstance(payload, str) else payload
+    text = COMPRESSED + base64.b64encode(zlib.compress(data)).decode()
     if len(text) > MAX_VALUE_BYTES:
         raise EncodeError(
             f"the result has {len(text)} bytes after compression, and a taskmesh result_backend "
