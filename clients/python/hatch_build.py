@@ -8,6 +8,19 @@ from typing import Any
 from grpc_tools import protoc
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
+#: Patterns in the output of the pinned grpcio-tools, and their replacements.
+REWRITES = {
+    # The modules import each other by their .proto paths, but here they form one package.
+    r"^from mesh\.v1 ": "from . ",
+    # protoc rejects runtimes older than itself, but for proto3 it uses only protobuf 4's API.
+    r"^from google\.protobuf import runtime_version .*\n": "",
+    r"^_runtime_version\.Validate[^)]*\)\n": "",
+    # The stubs need a recent grpcio only for registered methods, which are an optimization.
+    r"(?s)^GRPC_GENERATED_VERSION = .*?^    \)\n": "",
+    r",\s+_registered_method=True": "",
+    r"^    server\.add_registered_method_handlers.*\n": "",
+}
+
 
 class GeneratedMessages(BuildHookInterface[Any]):
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
@@ -31,7 +44,8 @@ def generate(proto: Path, into: Path) -> None:
         if protoc.main(["protoc", f"--proto_path={proto}", *outputs, *files]) != 0:
             raise RuntimeError("protoc failed; see its output above")
         for file in Path(made).glob("mesh/v1/*.py*"):
-            # The modules import each other by their .proto paths, but here they form one package.
-            text = re.sub(r"^from mesh\.v1 ", "from . ", file.read_text(), flags=re.MULTILINE)
+            text = file.read_text()
+            for pattern, replacement in REWRITES.items():
+                text = re.sub(pattern, replacement, text, flags=re.MULTILINE)
             (into / file.name).write_text(text)
     (into / "__init__.py").write_text('"""Made from proto/ by hatch_build.py."""\n')

@@ -48,6 +48,14 @@ export class PythonPackage {
     await expectSuccess("env", "-C", this.#folder, ...variables, this.#python, "-m", ...args);
   }
 
+  /** Runs pytest with the oldest versions that the package allows of its dependencies. */
+  async testWithOldestDependencies(args: readonly string[]): Promise<void> {
+    const target = path.join(this.#root, "oldest");
+    rmSync(target, { recursive: true, force: true });
+    await this.run([...INSTALL, "--target", target, "-r", "requirements-oldest.txt"]);
+    await this.run([...PYTEST, ...args], [`PYTHONPATH=${target}`]);
+  }
+
   /** Runs pytest against a new mesh that requires a token. */
   async testWithMesh(args: readonly string[]): Promise<void> {
     const tokens = new TestTokens();

@@ -22,6 +22,12 @@ test("submits and runs tasks despite failures", { timeout: RUN_TIMEOUT_MS }, asy
   await python.testWithMesh(SLOW_TESTS.map((file) => `--ignore=${file}`));
 });
 
+test("works with its oldest dependencies", { timeout: RUN_TIMEOUT_MS }, async (context) => {
+  python.skipIfMissing(context);
+  const names = ["dependencies", "protocol", "released_tasks"];
+  await python.testWithOldestDependencies(names.map((name) => `tests/test_${name}.py`));
+});
+
 test("authenticates with a TLS certificate", { timeout: RUN_TIMEOUT_MS }, async (context) => {
   python.skipIfMissing(context);
   const identities = [{ role: "node", id: "n1" }, { role: "gateway" }, { role: "client" }] as const;

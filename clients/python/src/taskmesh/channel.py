@@ -38,8 +38,6 @@ CONNECT_SECONDS = 10.0
 #: A frozen node never confirms the shutdown, and calls on its connection wait for that.
 TLS_SHUTDOWN_SECONDS = 0.1
 
-CARDINALITIES = {(one.client_streaming, one.server_streaming): one for one in Cardinality}
-
 Stream = client.Stream[Any, Any]
 
 
@@ -135,13 +133,15 @@ class Channel(client.Channel):
             protocol.abort()
 
     @asynccontextmanager
-    async def _call(self, method: Any, timeout: float | None = None) -> AsyncIterator[Stream]:
+    async def _call(
+        self, method: Any, cardinality: Cardinality, timeout: float | None = None
+    ) -> AsyncIterator[Stream]:
         """:param timeout: sent to the node, but not enforced here
         :raises RpcError: unless the call ends with status OK
         """
         stream: Stream = self.request(
             f"/{method.containing_service.full_name}/{method.name}",
-            CARDINALITIES[method.client_streaming, method.server_streaming],
+            cardinality,
             GetMessageClass(method.input_type),
             GetMessageClass(method.output_type),
             metadata=self._headers,
@@ -164,12 +164,12 @@ class Channel(client.Channel):
 
     async def unary(self, method: Any, request: Any, timeout: float) -> Any:
         """:param timeout: excludes the time in which large messages are in transit"""
-        upload_seconds = request.ByteSize() / SLOW_LINK_BYTES_PER_SECOND
+        node_timeout = timeout + request.ByteSize() / SLOW_LINK_BYTES_PER_SECOND
 
         async def exchange() -> Any:
             response = None
             try:
-                async with self._call(method, timeout + upload_seconds) as stream:
+                async with self._call(method, Cardinality.UNARY_UNARY, node_timeout) as stream:
                     await stream.send_message(request, end=True)
                     response = await stream.recv_message()
             except RpcError as failure:
@@ -191,7 +191,7 @@ class Channel(client.Channel):
         """Reads a server stream until the node ends it, no faster than `receive` returns."""
 
         async def exchange() -> None:
-            async with self._call(method) as stream:
+            async with self._call(method, Cardinality.UNARY_STREAM) as stream:
                 await stream.send_message(request, end=True)
                 async for message in stream:
                     await receive(message)
@@ -219,7 +219,7 @@ class Channel(client.Channel):
                 await stream.end()
 
         async def exchange() -> None:
-            async with self._call(method) as stream:
+            async with self._call(method, Cardinality.STREAM_STREAM) as stream:
                 await stream.send_request()
                 writing = asyncio.create_task(write(stream))
                 try:
