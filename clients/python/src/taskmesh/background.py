@@ -11,7 +11,7 @@ import sys
 import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -64,10 +64,17 @@ class BackgroundLoop:
         wait_for(self._closed)
 
     def start(self, work: Coroutine[Any, Any, T]) -> Future[T]:
+        self._begin_call()
         return asyncio.run_coroutine_threadsafe(work, self.loop)
+
+    def _begin_call(self) -> None:
+        """Makes sure that the loop is running."""
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Blocks until the work is done. Ctrl+C cancels it."""
+        if not uses_gevent():
+            self._begin_call()
+            return run_from_thread(self.loop, work)
         future = self.start(work)
         try:
             return wait_for(future)
@@ -92,7 +99,7 @@ class OnDemandLoop(BackgroundLoop):
         self._thread: threading.Thread | None = None
         self._calls = 0
 
-    def start(self, work: Coroutine[Any, Any, T]) -> Future[T]:
+    def _begin_call(self) -> None:
         with self._lock:
             self._calls += 1
             if self._thread is None:
@@ -103,7 +110,6 @@ class OnDemandLoop(BackgroundLoop):
                 )
                 thread.start()
                 self._thread = thread
-        return super().start(work)
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         try:
@@ -135,6 +141,30 @@ class OnDemandLoop(BackgroundLoop):
         with self._lock:
             self._stop_thread()
             self.loop.close()
+
+
+def run_from_thread(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T]) -> T:
+    """Like `run_coroutine_threadsafe(...).result()`, without the cost of two chained futures."""
+    task: asyncio.Task[T] | None = None
+    running = threading.Lock()
+    running.acquire()
+
+    def start() -> None:
+        nonlocal task
+        task = loop.create_task(work)
+        task.add_done_callback(lambda _: running.release())
+
+    try:
+        loop.call_soon_threadsafe(start)
+        running.acquire()
+    except BaseException:
+        if not loop.is_closed():
+            loop.call_soon_threadsafe(lambda: task and task.cancel())
+        raise
+    assert task is not None
+    if task.cancelled():
+        raise CancelledError
+    return task.result()
 
 
 def create_loop() -> BackgroundLoop:

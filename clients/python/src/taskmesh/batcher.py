@@ -191,9 +191,8 @@ class Batcher(Generic[Item, Result]):
         self, writes: list[Write[Item, Result]], keys: set[str], is_split: bool
     ) -> None:
         waited = self._now() - writes[0].added_at if self._expires else 0.0
-        batch = Batch([write.item for write in writes], self._sender, self._retry_for - waited)
         try:
-            await self._send_or_split(writes, batch, is_split)
+            await self._send_or_split(writes, self._retry_for - waited, is_split)
         finally:
             self._keys_in_flight -= keys
             if call := asyncio.current_task():
@@ -202,11 +201,16 @@ class Batcher(Generic[Item, Result]):
             self._schedule()
 
     async def _send_or_split(
-        self, writes: list[Write[Item, Result]], batch: Batch[Item], is_split: bool
+        self,
+        writes: list[Write[Item, Result]],
+        retry_for: float,
+        is_split: bool,
+        was_sent: bool = False,
     ) -> None:
         """Settles the writes. If a proxy rejects them as too large, they are sent in halves."""
-        deadline = self._now() + batch.retry_for
-        batch = replace(batch, deliveries=[write.delivery for write in writes])
+        deadline = self._now() + retry_for
+        items, deliveries = [write.item for write in writes], [write.delivery for write in writes]
+        batch = Batch(items, self._sender, retry_for, was_sent, deliveries)
         try:
             response = await (self._send_with_rate_limit(batch) if is_split else self._send(batch))
             self._credit_bytes = response.credit_bytes or DEFAULT_CREDIT_BYTES
@@ -225,9 +229,7 @@ class Batcher(Generic[Item, Result]):
                 return
         middle = len(writes) // 2
         for half in (writes[:middle], writes[middle:]):
-            items = [write.item for write in half]
-            part = Batch(items, batch.sender, deadline - self._now(), was_sent=True)
-            await self._send_or_split(half, part, is_split=True)
+            await self._send_or_split(half, deadline - self._now(), is_split=True, was_sent=True)
 
     async def _send_with_rate_limit(self, batch: Batch[Item]) -> BatchResponse[Result]:
         """Waits out a rate limit, which counts calls: the caller did not ask for the split."""
