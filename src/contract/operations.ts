@@ -280,6 +280,7 @@ export const RPCS = {
     idempotentWrite: true,
     tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
   },
+  streamTransactions: { right: "operate", scope: "none", runsOn: "any", carries: "transact" },
   queryQueue: {
     right: "operate",
     scope: "queue",

@@ -6,6 +6,7 @@ import path from "node:path";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from "vitest";
 import type { TaskToRun } from "../../src/gen/mesh/v1/external_worker_service.js";
 import type { Query } from "../../src/gen/mesh/v1/query.js";
+import type { StreamTransactionsResponse } from "../../src/gen/mesh/v1/queue_service.js";
 import { TaskState } from "../../src/gen/mesh/v1/task.js";
 import { WatchTasksRequest, type WatchTasksResponse } from "../../src/gen/mesh/v1/task_service.js";
 import type { Change, Transaction } from "../../src/gen/mesh/v1/transaction.js";
@@ -308,6 +309,21 @@ test("a scoped token cannot name another queue in any reference", async () => {
     );
     await expect(read).rejects.toMatchObject({ code: "forbidden" });
   }
+});
+
+test("a stream of transactions applies its caller's role and scope", async () => {
+  const transactions = [transaction("mail", []), transaction("other", [])];
+  const request = { transactions, session: "", sequence: 0, settledThrough: 0 };
+  const stream = async (token: string) => {
+    const call = nodeAs(token).queues.streamTransactions();
+    call.end({ id: 7, request, timeoutMs: 0 });
+    return ((await call.toArray()) as StreamTransactionsResponse[]).find(({ id }) => id === 7);
+  };
+
+  expect((await stream(operatorToken))?.outcome?.value).toMatchObject({
+    results: [{ applied: true }, { rejected: { code: "forbidden" } }],
+  });
+  await expect(stream(readerToken)).rejects.toThrow("PERMISSION_DENIED");
 });
 
 test("payloads are encrypted, read back, and are hidden from a read-only watcher", async () => {

@@ -2,8 +2,15 @@ import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { OPERATIONS } from "../../src/contract/operations.js";
 
-/** The gateway or the worker calls these on behalf of an operation that the model calls directly. */
-const INDIRECT = ["streamSubmissions", "recordSteps", "streamSteps", "countTasks", "watchTasks"];
+/** The gateway or an SDK calls these on behalf of an operation that the model calls directly. */
+const INDIRECT = [
+  "streamSubmissions",
+  "recordSteps",
+  "streamSteps",
+  "streamTransactions",
+  "countTasks",
+  "watchTasks",
+];
 /** These are outside the model, and only their own tests cover them. */
 const UNMODELED = ["readVariables", "writeVariables", "appendTaskLog", "compact", "compactNode"];
 /** These neither read nor change a task, queue or schedule. */

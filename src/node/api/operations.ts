@@ -72,7 +72,7 @@ const DEFINITIONS: Readonly<Record<ServiceName, ServiceDefinition>> = {
 };
 
 /** The operations under flow control. */
-const FLOW_CONTROLLED = new Set(Object.values<RpcRow>(RPCS).map(({ carries }) => carries));
+const FLOW_CONTROLLED = new Set<UnaryName>(["submitTasks", "recordSteps"]);
 const MAX_SENDER_LENGTH = 64;
 /**
  * The limit on concurrent scans. More would only interleave, and delay everything else on the node and in

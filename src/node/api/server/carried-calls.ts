@@ -18,11 +18,12 @@ import { contextOf, type UnaryMethod } from "./unary-call.js";
  */
 const MAX_CALLS_IN_FLIGHT = 16;
 
-const CARRIERS: readonly CarrierName[] = ["streamSubmissions", "streamSteps"];
+const CARRIERS: readonly CarrierName[] = ["streamSubmissions", "streamSteps", "streamTransactions"];
+const METHODS = { ...SERVICES.tasks, ...SERVICES.queues };
 
 /** The path of the unary method that each stream carries, by the stream's path. */
 export const CARRIED_PATHS: ReadonlyMap<string, string> = new Map(
-  CARRIERS.map((name) => [SERVICES.tasks[name].path, SERVICES.tasks[RPCS[name].carries].path]),
+  CARRIERS.map((name) => [METHODS[name].path, METHODS[RPCS[name].carries].path]),
 );
 
 /** The server's access check sets `rejection` to fail one call and keep the stream. */
