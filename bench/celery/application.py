@@ -1,0 +1,67 @@
+"""The Celery application of the benchmark. Run as a script, it is the producer.
+
+Tasks append the time to the file BENCH_LOG, so that progress is measured without the broker.
+"""
+
+import json
+import os
+import sys
+import threading
+import time
+import warnings
+from concurrent.futures import ThreadPoolExecutor
+from functools import cache
+
+import taskmesh.celery  # noqa: F401
+from celery import Celery
+
+# Otherwise every worker in a container prints it.
+warnings.filterwarnings("ignore", ".*superuser privileges")
+
+app = Celery(broker=os.environ["CELERY_BROKER_URL"])
+app.conf.task_acks_late = os.environ.get("BENCH_ACKS_LATE") == "true"
+
+
+@cache
+def log_descriptor() -> int:
+    return os.open(os.environ["BENCH_LOG"], os.O_WRONLY | os.O_APPEND)
+
+
+def log_time() -> None:
+    os.write(log_descriptor(), b"%.3f\n" % (time.time() * 1000))
+
+
+@app.task(name="noop")
+def noop() -> None:
+    log_time()
+
+
+@app.task(name="sleep_10ms")
+def sleep_10ms() -> None:
+    time.sleep(0.01)
+    log_time()
+
+
+@app.task(name="hold", acks_late=True)
+def hold() -> None:
+    log_time()
+    threading.Event().wait()
+
+
+def submit(type: str, queue: str, tasks: int, threads: int) -> list[float]:
+    """Returns the duration of each call in milliseconds."""
+    task = app.tasks[type]
+
+    def call(_: int) -> float:
+        started_at = time.perf_counter()
+        # This is delay() with a queue.
+        task.apply_async(queue=queue)
+        return (time.perf_counter() - started_at) * 1000
+
+    with ThreadPoolExecutor(threads) as pool:
+        return list((map if threads == 1 else pool.map)(call, range(tasks)))
+
+
+if __name__ == "__main__":
+    for line in sys.stdin:
+        print(json.dumps(submit(**json.loads(line))), flush=True)

@@ -1,0 +1,140 @@
+// A Celery producer and its workers on one broker.
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { CACHE_FOLDER } from "../headline/environments.js";
+import { Program } from "../measuring/program.js";
+
+const folder = new URL(".", import.meta.url);
+/** Celery's default pool has ten connections. */
+const BACKLOG_THREADS = 10;
+/** The share of a backlog that a new worker runs before the clock starts. */
+const WARM_UP_SHARE = 0.1;
+/** Tasks log their own times, so polling can be rare. */
+const POLL_MS = 100;
+const TIMEOUT_MS = 120_000;
+
+export type TaskType = "noop" | "sleep_10ms" | "hold";
+
+export interface Settings {
+  readonly python: string;
+  readonly concurrency: number;
+  readonly acksLate?: true;
+}
+
+export interface Takeover {
+  readonly killedAtMs: number;
+  /** From the kill until the task started again. Undefined if it has not. */
+  seconds(): number | undefined;
+  stop(): Promise<void>;
+}
+
+export class Deployment {
+  readonly #settings: Settings;
+  readonly #env: NodeJS.ProcessEnv;
+  readonly #producer: Program;
+  readonly #workers: Program[] = [];
+  readonly #logs: string;
+  #queueCount = 0;
+
+  constructor(
+    readonly name: string,
+    brokerUrl: string,
+    settings: Settings,
+  ) {
+    this.#settings = settings;
+    this.#env = { CELERY_BROKER_URL: brokerUrl, BENCH_ACKS_LATE: String(settings.acksLate) };
+    this.#producer = new Program("producer", { folder, env: this.#env });
+    mkdirSync(CACHE_FOLDER, { recursive: true });
+    this.#logs = mkdtempSync(path.join(CACHE_FOLDER, "celery-"));
+  }
+
+  /** The duration of consecutive `delay()` calls, on a queue without workers. */
+  delaysMs(calls: number): Promise<readonly number[]> {
+    return this.#submit("noop", this.#newQueue(), calls);
+  }
+
+  /** The tasks per second with which one prefork worker drains a backlog. */
+  async throughput(type: TaskType, tasks: number): Promise<number> {
+    const queue = this.#newQueue();
+    await this.#submit(type, queue, tasks, BACKLOG_THREADS);
+    const worker = await this.#startWorker(queue, this.#settings.concurrency);
+    await this.#waitForTasks(queue, tasks);
+    await worker.stop();
+    const timesMs = this.#timesMs(queue).slice(tasks * WARM_UP_SHARE, tasks);
+    return (1_000 * (timesMs.length - 1)) / (Math.max(...timesMs) - Math.min(...timesMs));
+  }
+
+  /** Kills a worker in an `acks_late` task, while a second worker is idle. */
+  async killWorker(): Promise<Takeover> {
+    const [queue, probes] = [this.#newQueue(), this.#newQueue()];
+    await this.#submit("hold", queue, 1);
+    const victim = await this.#startWorker(queue, 1);
+    await this.#waitForTasks(queue, 1);
+    // Only the survivor consumes this task, which shows that it is ready.
+    await this.#submit("noop", probes, 1);
+    const survivor = await this.#startWorker(probes, 1, queue);
+    await this.#waitForTasks(probes, 1);
+    const killedAtMs = Date.now();
+    await victim.stop();
+    return {
+      killedAtMs,
+      seconds: () => {
+        const [, restartedAtMs] = this.#timesMs(probes);
+        return restartedAtMs === undefined ? undefined : (restartedAtMs - killedAtMs) / 1_000;
+      },
+      stop: () => survivor.stop(),
+    };
+  }
+
+  async stop(): Promise<void> {
+    await Promise.all([this.#producer, ...this.#workers].map((program) => program.stop()));
+    rmSync(this.#logs, { recursive: true });
+  }
+
+  /** Each measurement has its own queue, so that it inherits no unacknowledged tasks. */
+  #newQueue(): string {
+    this.#queueCount += 1;
+    const queue = `bench-${this.#queueCount}`;
+    writeFileSync(path.join(this.#logs, queue), "");
+    return queue;
+  }
+
+  async #submit(
+    type: TaskType,
+    queue: string,
+    tasks: number,
+    threads = 1,
+  ): Promise<readonly number[]> {
+    await this.#producer.run(this.#settings.python, "application.py");
+    return this.#producer.request({ type, queue, tasks, threads });
+  }
+
+  /** The worker logs all of its tasks under `queue`. */
+  async #startWorker(
+    queue: string,
+    concurrency: number,
+    ...otherQueues: readonly string[]
+  ): Promise<Program> {
+    const env = { ...this.#env, BENCH_LOG: path.join(this.#logs, queue) };
+    const worker = new Program("worker", { folder, env });
+    this.#workers.push(worker);
+    const command = ["-m", "celery", "-A", "application", "worker", "--without-mingle"];
+    const options = ["-n", queue, "-c", String(concurrency), "-Q", [queue, ...otherQueues].join()];
+    await worker.run(this.#settings.python, ...command, ...options);
+    return worker;
+  }
+
+  #timesMs(queue: string): readonly number[] {
+    return readFileSync(path.join(this.#logs, queue), "utf8").split("\n").slice(0, -1).map(Number);
+  }
+
+  async #waitForTasks(queue: string, tasks: number): Promise<void> {
+    const deadlineMs = Date.now() + TIMEOUT_MS;
+    for (let ran = 0; ran < tasks; ran = this.#timesMs(queue).length) {
+      if (Date.now() > deadlineMs)
+        throw new Error(`${this.name} ran only ${ran} of ${tasks} tasks`);
+      await sleep(POLL_MS);
+    }
+  }
+}
