@@ -125,9 +125,12 @@ class Attempt:
             if self.permit is not None and time.monotonic() >= self.permit.starts_until:
                 self.finish({"handed_back": UNSTARTED})
                 return False
-            self._started_at_ms, self._started_at = now_ms(), time.monotonic()
+            self.start_clock()
         self._on_begin(self)
         return True
+
+    def start_clock(self) -> None:
+        self._started_at_ms, self._started_at = now_ms(), time.monotonic()
 
     def process_start_limit(self) -> float:
         """The time after which a pool process must not start the handler."""

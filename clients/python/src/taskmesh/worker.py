@@ -125,8 +125,7 @@ class Worker:
         max_tasks_per_child: int | None = None,
         max_memory_per_child_mb: float | None = None,
     ) -> None:
-        if not app.tasks:
-            raise invalid("app.tasks", "is empty: import the modules that declare tasks")
+        types = self._types_of(app)
         if app.connection.is_local:
             raise invalid("app", "is in the eager or capture mode, which has no workers")
         if not isinstance(concurrency, int) or concurrency < 1:
@@ -155,7 +154,7 @@ class Worker:
             name=name,
             session=secrets.token_hex(8),
             slots=concurrency,
-            types=list(app.tasks),
+            types=types,
             labels=as_sequence(labels),
             queues=as_sequence(queues),
             host=socket.gethostname(),
@@ -164,7 +163,7 @@ class Worker:
             started_at_ms=now_ms(),
             long_lease_ms=round((lease or 0) * 1000),
             prefetch=MAX_TASKS if prefetch else None,
-            fallback=Fallback() if FALLBACK in app.tasks else None,
+            fallback=Fallback() if FALLBACK in types else None,
         )
         self._is_paused = self._is_stopping = False
         #: Whether the concurrency was lowered. The leader may still assign to the removed slots.
@@ -213,6 +212,11 @@ class Worker:
         self._pool: ProcessPool | None = None
         if pool == "process":
             self._pool = ProcessPool(app, self._lease, max_tasks_per_child, max_memory_per_child_mb)
+
+    def _types_of(self, app: App) -> list[str]:
+        if not app.tasks:
+            raise invalid("app.tasks", "is empty: import the modules that declare tasks")
+        return list(app.tasks)
 
     @property
     def has_stuck_threads(self) -> bool:

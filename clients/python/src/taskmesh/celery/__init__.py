@@ -1,0 +1,10 @@
+"""Importing this module lets Celery use `taskmesh://` URLs. See docs/guide/celery.md."""
+
+from celery.app.backends import BACKEND_ALIASES
+from kombu.transport import TRANSPORT_ALIASES
+
+from . import hooks
+
+TRANSPORT_ALIASES["taskmesh"] = "taskmesh.celery.transport:Transport"
+BACKEND_ALIASES["taskmesh"] = "taskmesh.celery.backend:Backend"
+hooks.install()

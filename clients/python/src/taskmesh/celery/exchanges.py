@@ -1,0 +1,139 @@
+"""What all of an application's processes share through the control queue: broadcasts and bindings.
+
+Broadcasts, events and replies are notices. Their queues exist only in the memory of the process
+that declared them, so nothing remains in the mesh when it exits.
+"""
+
+from __future__ import annotations
+
+import functools
+import json
+import logging
+import re
+import threading
+from collections import deque
+from collections.abc import Callable
+from concurrent.futures import Future
+from dataclasses import dataclass, field
+from typing import Any
+
+from ..app import App
+from ..errors import RefusedError, TaskmeshError, invalid, warn_once
+from ..forks import PerProcess
+from ..gen.transaction_pb2 import Transaction
+from ..store import Subscription
+
+logger = logging.getLogger(__package__)
+
+PREFIX = "kombu:"
+MAX_NOTICE_BYTES = 1_048_576
+#: Beyond this, a local queue drops its oldest message.
+MAX_LOCAL_MESSAGES = 100_000
+
+#: A routing key, its pattern if the exchange is a topic, and a queue.
+Binding = tuple[str, str | None, str]
+#: Marks a fanout exchange, whose type a publisher may not know.
+FANOUT: Binding = ("", None, "")
+
+
+@dataclass
+class LocalQueue:
+    #: Pairs of an exchange and a pattern for the routing key.
+    routes: frozenset[tuple[str, str]] = frozenset()
+    messages: deque[str] = field(default_factory=lambda: deque(maxlen=MAX_LOCAL_MESSAGES))
+    #: Wakes the connection that consumes it.
+    wake: Callable[[], None] = lambda: None
+
+
+class Exchanges:
+    def __init__(self, app: App, control_queue: str) -> None:
+        self._store, self._queue = app.store, control_queue
+        self.local: dict[str, LocalQueue] = {}
+        self._subscription: Subscription | None = None
+        self._lock = threading.Lock()
+        #: Set if the subscription has ended while there were local queues.
+        self.is_interrupted = False
+
+    def bind(self, exchange: str, binding: Binding, is_bound: bool = True) -> None:
+        key = _binding_prefix(exchange) + json.dumps(binding)
+        try:
+            self._store.set(self._queue, key, "1" if is_bound else None)
+        except RefusedError as error:
+            # Routing by queue name needs no shared binding.
+            if error.code != "forbidden":
+                raise
+
+    def bindings(self, exchange: str) -> list[Binding]:
+        prefix = _binding_prefix(exchange)
+        keys = self._store.scan(self._queue, prefix)
+        return [tuple(json.loads(key.removeprefix(prefix))) for key in keys]
+
+    def listen(self, queue: str, exchange: str, pattern: str) -> None:
+        self.local.setdefault(queue, LocalQueue()).routes |= {(exchange, pattern)}
+        self.subscribe()
+
+    def subscribe(self) -> None:
+        with self._lock:
+            try:
+                self._subscription = self._subscription or self._store.subscribe(
+                    self._queue, self._on_notice, self._on_interruption
+                )
+            except RefusedError as error:
+                if error.code != "forbidden":
+                    raise
+                self._warn(error)
+            self.is_interrupted = False
+
+    def forget(self, queue: str) -> None:
+        with self._lock:
+            self.local.pop(queue, None)
+            if not self.local and self._subscription is not None:
+                self._subscription.close()
+                self._subscription = None
+
+    def publish(self, exchange: str, routing_key: str, payload: str) -> Future[Any]:
+        text = f"{PREFIX}{json.dumps([exchange, routing_key])}\n{payload}"
+        if len(text) > MAX_NOTICE_BYTES:
+            rule = f"has {len(text)} bytes, but a broadcast, event or reply can have 1 MiB"
+            raise invalid("message", f"{rule}: pass a reference")
+        changes = [self._store.publish_change(text)]
+        return self._store.start(Transaction(queue=self._queue, changes=changes))
+
+    def log_failure(self, sent: Future[Any]) -> None:
+        if not sent.cancelled() and (error := sent.exception()):
+            self._warn(error)
+
+    def _warn(self, error: BaseException) -> None:
+        if isinstance(error, TaskmeshError) and error.code == "forbidden":
+            warn_once(
+                f"remote control and events are off: add the queue {self._queue} to the token, "
+                "or set the transport option control_queue to one of its queues"
+            )
+        else:
+            logger.warning("a broadcast, event or reply may have been lost: %s", error)
+
+    def _on_notice(self, text: str) -> None:
+        if not text.startswith(PREFIX):
+            return
+        head, _, payload = text.partition("\n")
+        exchange, key = json.loads(head.removeprefix(PREFIX))
+        for queue in list(self.local.values()):
+            if any(exchange == name and re.match(pattern, key) for name, pattern in queue.routes):
+                queue.messages.append(payload)
+                queue.wake()
+
+    def _on_interruption(self, error: Exception) -> None:
+        self._warn(error)
+        self._subscription, self.is_interrupted = None, True
+        for queue in list(self.local.values()):
+            queue.wake()
+
+
+@functools.cache
+def exchanges_of(app: App, control_queue: str) -> PerProcess[Exchanges]:
+    """Connections share it, because one may consume a reply queue that another has declared."""
+    return PerProcess(lambda: Exchanges(app, control_queue))
+
+
+def _binding_prefix(exchange: str) -> str:
+    return f"{PREFIX}{json.dumps(exchange)}:"

@@ -1,0 +1,147 @@
+"""Observes a Celery worker, because an acknowledgement does not reveal how a task finished."""
+
+from __future__ import annotations
+
+import functools
+import os
+from collections.abc import Callable
+from typing import Any
+
+from celery import signals
+from celery.exceptions import Ignore, Retry, TaskRevokedError, Terminated
+from kombu.utils.functional import maybe_list
+
+from ..errors import message_of
+from .transport import Channel, Message, Transport, celery_worker, unsettled
+
+MAX_RESULT_CHARACTERS = 1_024
+#: The mesh accepts 1,000 types from a worker, including the fallback.
+MAX_DECLARED_TYPES = 999
+
+
+def install() -> None:
+    signals.worker_init.connect(_on_worker_init)
+    signals.task_received.connect(_on_received)
+    signals.task_revoked.connect(_on_revoked)
+    signals.task_unknown.connect(_on_unknown)
+
+
+def _on_worker_init(sender: Any, **_: Any) -> None:
+    celery_worker.pid, celery_worker.name = os.getpid(), sender.hostname
+    # Only such a name can also be that of an example handler on the nodes.
+    names = [name for name in sender.app.tasks if name.replace("-", "").isalnum()]
+    celery_worker.types = names[:MAX_DECLARED_TYPES]
+    _extend_worker()
+
+
+@functools.cache
+def _extend_worker() -> None:
+    from celery.worker.consumer import Gossip, Mingle
+    from celery.worker.control import Panel
+
+    for step in (Gossip, Mingle):
+        step.compatible_transports = {*step.compatible_transports, Transport.driver_type}
+    original = Panel.data["revoke"]
+
+    @functools.wraps(original)
+    def revoke(state: Any, task_id: Any, *args: Any, **kwargs: Any) -> Any:
+        reply = original(state, task_id, *args, **kwargs)
+        channel = getattr(state.consumer.task_consumer, "channel", None)
+        # Workers forget revocations, so delayed tasks must reach them now to be discarded.
+        if isinstance(channel, Channel):
+            channel.deliver_delayed(maybe_list(task_id) or [])
+        return reply
+
+    Panel.data["revoke"] = revoke
+
+
+def _on_received(request: Any, **_: Any) -> None:
+    if isinstance(request.message, Message) and request.message.task is not None:
+        request.message.is_observed = True
+        request.__class__ = _observed(request.__class__)
+
+
+def _on_revoked(request: Any, expired: bool, terminated: bool, **_: Any) -> None:
+    if message := unsettled.get((request.properties or {}).get("delivery_tag", "")):
+        reason = "expired" if expired else "terminated" if terminated else "revoked"
+        message.settle().cancel("TaskRevokedError", reason)
+
+
+def _on_unknown(message: Any, name: str, **_: Any) -> None:
+    if isinstance(message, Message) and message.task is not None:
+        message.settle().fail("NotRegistered", f"the worker has not imported the task {name}")
+
+
+@functools.lru_cache(maxsize=1_024)
+def _observed(base: Any) -> type:
+    """Celery derives a class from `Task.Request` whose `on_success` does not call its base's, so
+    that extension point cannot see outcomes."""
+
+    class Request(base):
+        def execute_using_pool(self, *args: Any, **kwargs: Any) -> Any:
+            self._require_ownership()
+            return super().execute_using_pool(*args, **kwargs)
+
+        def on_accepted(self, pid: int, time_accepted: float) -> None:
+            # The thread pool has a queue of its own, and calls this just before the task.
+            if pid == os.getpid():
+                self._require_ownership()
+            self.message.has_started = True
+            self.message.task.start(redeliver=self.task.acks_late)
+            super().on_accepted(pid, time_accepted)
+
+        def on_success(self, outcome: Any, **kwargs: Any) -> Any:
+            has_failed, result, _ = outcome
+            if not has_failed:
+                text = None if result is None else str(result)[:MAX_RESULT_CHARACTERS]
+                self.message.settle().complete(text and text.encode(errors="replace").decode())
+            return super().on_success(outcome, **kwargs)
+
+        def on_failure(self, exc_info: Any, *args: Any, **kwargs: Any) -> Any:
+            try:
+                return super().on_failure(exc_info, *args, **kwargs)
+            finally:
+                self._report_failure(exc_info)
+
+        def on_timeout(self, soft: bool, timeout: float) -> None:
+            try:
+                super().on_timeout(soft, timeout)
+            finally:
+                if not soft and self.acknowledged:
+                    self.message.settle().fail("TimeLimitExceeded", f"it ran for {timeout} s")
+
+        def reject(self, requeue: bool = False) -> None:
+            if requeue and not self.acknowledged:
+                self.message.settle().release("Celery requeued it")
+            elif not self.message.has_started:
+                self.message.is_observed = False
+            super().reject(requeue=requeue)
+
+        def cancel(self, *args: Any, **kwargs: Any) -> None:
+            super().cancel(*args, **kwargs)
+            self.message.settle().release("the worker stopped before the task finished")
+
+        def _require_ownership(self) -> None:
+            if not self.message.task.is_owned:
+                from celery.worker.state import task_ready
+
+                task_ready(self)
+                self.message.settle().release("the worker lost it before starting it")
+                # The worker skips the request, and stores no result.
+                raise TaskRevokedError(self.id)
+
+        def _report_failure(self, exc_info: Any) -> None:
+            task, error = self.message.settle(), exc_info.exception
+            if type(error).__name__ == "ExceptionWithTraceback":
+                error = error.exc
+            if not self.acknowledged:
+                task.release("Celery did not acknowledge it")
+            elif isinstance(error, Ignore):
+                task.complete()
+            else:
+                # A retry is a new message, so this one must not become a dead letter.
+                is_cancelled = isinstance(error, Retry | Terminated)
+                report: Callable[..., None] = task.cancel if is_cancelled else task.fail
+                report(type(error).__name__, message_of(error), str(exc_info.traceback or ""))
+
+    return Request

@@ -1,0 +1,567 @@
+"""The kombu transport. A message in a queue is a task, which runs until the message is settled."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import selectors
+import socket
+import time
+import uuid
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import Future
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
+from importlib.metadata import version
+from typing import Any
+
+from celery._state import _get_active_apps
+from kombu.transport import virtual
+from kombu.utils.json import dumps, loads
+
+from ..background import wait_for
+from ..consumer import Consumer, HeldTask
+from ..errors import RefusedError, TaskmeshError, UnavailableError, converting, invalid, message_of
+from ..gen.query_pb2 import Query, TaskRange
+from ..gen.transaction_pb2 import (
+    Change,
+    EditChange,
+    Placement,
+    SetChange,
+    TaskRef,
+    Transaction,
+    VariableRef,
+)
+from ..mesh import TRANSACTIONS_VERSION
+from ..runners import MAX_CONCURRENCY
+from ..validation import CONTROL_CHARACTER, DEFAULT_DATA_LIMIT_BYTES, MAX_TYPE_LENGTH, NAME
+from .connection import DEFAULT_PORT, client_for, settings_of, without_token
+from .exchanges import FANOUT, Binding, Exchanges, exchanges_of
+
+OPTIONS = ("control_queue", "lease", "priority_order")
+#: Keeps messages from the mesh's other workers, which may have handlers of the same names.
+LABEL = "celery"
+#: With a Celery ID, the key of the variable that links to its delayed task.
+DELAYED = "kombu:eta:"
+#: Celery names the reply queues of `rpc://` with name-based UUIDs.
+REPLY_QUEUE = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[35][0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}")
+#: The event loop gets a turn after this long, because the solo pool runs tasks during delivery.
+DISPATCH_SECONDS = 0.005
+GET_POLL_SECONDS = 0.02
+#: How long `basic_get` waits for a pending message, which a queue's limits may hold back.
+GET_SECONDS = 5.0
+
+
+@dataclass
+class CeleryWorker:
+    """The Celery worker that this process, or its parent, runs."""
+
+    pid: int = 0
+    name: str = "kombu"
+    types: Sequence[str] = ()
+
+
+celery_worker = CeleryWorker()
+#: The messages that have been delivered in this process, by delivery tag.
+unsettled: dict[str, Message] = {}
+
+
+def mesh_name(name: str) -> str:
+    """The mesh's name for a queue. A digest keeps `a:b` and `a/b` apart."""
+    if NAME.fullmatch(name):
+        return name
+    return f"{_readable(name)}-{hashlib.sha256(name.encode()).hexdigest()[:8]}"
+
+
+def _readable(name: str) -> str:
+    return re.sub(r"[^A-Za-z0-9._-]", ".", name).lstrip("._-")[:54] or "x"
+
+
+class Message(virtual.Message):
+    #: None for a message of a local queue.
+    task: HeldTask | None = None
+    #: Whether the hooks settle it with its task's outcome, in place of the acknowledgement.
+    is_observed = False
+    has_started = False
+    #: Celery acknowledges a revoked task before it reports the revocation, so an acknowledgement
+    #: during delivery takes effect afterwards.
+    is_being_delivered = False
+    verdict: Callable[[HeldTask], None] | None = None
+    _decode_error: BaseException | None = None
+
+    def decode(self) -> Any:
+        try:
+            return super().decode()
+        except Exception as error:
+            self._decode_error = error
+            raise
+
+    def settle(self) -> HeldTask:
+        """Returns the task, to which the caller must report an outcome."""
+        assert self.task is not None
+        unsettled.pop(self.delivery_tag, None)
+        return self.task
+
+    def decide(self, report: Callable[[HeldTask], None]) -> None:
+        self.verdict = report
+        if not self.is_being_delivered and not self.is_observed:
+            error = self.errors[0][1] if self.errors else self._decode_error
+            if error is None or report is _requeue:
+                report(self.settle())
+            else:
+                self.settle().fail(type(error).__name__, message_of(error))
+
+
+def _requeue(task: HeldTask) -> None:
+    task.release("the consumer requeued it")
+
+
+def _reject(task: HeldTask) -> None:
+    task.fail("Rejected", "the consumer rejected the message")
+
+
+class Channel(virtual.Channel):
+    Message = Message
+    supports_fanout = True
+
+    def __init__(self, connection: Transport, **kwargs: Any) -> None:
+        super().__init__(connection, **kwargs)
+        self._transport, self._app = connection, connection.app
+        self._pid = os.getpid()
+        #: By queue: the consumer's callback, and whether it sends no acknowledgements.
+        self._receivers: dict[str, tuple[Callable[[Message], object], bool]] = {}
+        self._local_queues: set[str] = set()
+        self._limit = MAX_CONCURRENCY
+        self._consumer: Consumer | None = None
+        #: The queues of `_consumer`, by their names in the mesh.
+        self._consumed: dict[str, str] = {}
+        self._stopped: list[Consumer] = []
+        self._inbox: deque[HeldTask | Exception] = deque()
+        self._last_notice: Future[Any] | None = None
+
+    @property
+    def _exchanges(self) -> Exchanges:
+        return self._transport.exchanges.get()
+
+    # Routing
+
+    def _is_broadcast(self, exchange: str) -> bool:
+        kind = self.typeof(exchange).type
+        return kind == "fanout" or exchange.endswith(".pidbox") or self._has_events(exchange)
+
+    def _has_events(self, exchange: str) -> bool:
+        return self.typeof(exchange).type == "topic" and any(
+            app.configured and app.conf.event_exchange == exchange for app in _get_active_apps()
+        )
+
+    def _new_queue(self, queue: str, auto_delete: bool = False, **kwargs: Any) -> None:
+        if auto_delete and REPLY_QUEUE.fullmatch(queue):
+            self._exchanges.listen(queue, "", queue)
+
+    def queue_bind(
+        self, queue: str, exchange: str = "", routing_key: str = "", *args: Any, **kwargs: Any
+    ) -> None:
+        exchange = exchange or "amq.direct"
+        kind = self.typeof(exchange)
+        binding = kind.prepare_bind(queue, exchange, routing_key or "", None)
+        if self._is_broadcast(exchange):
+            pattern = "" if kind.type == "fanout" else _pattern_of(binding)
+            self._local_queues.add(queue)
+            self._exchanges.listen(queue, exchange, pattern)
+            if kind.type == "fanout" and not exchange.endswith(".pidbox"):
+                self._exchanges.bind(exchange, FANOUT)
+        elif (exchange, binding) not in self._transport.bindings:
+            self._exchanges.bind(exchange, binding)
+            self._transport.bindings.add((exchange, binding))
+
+    def queue_unbind(
+        self, queue: str, exchange: str = "", routing_key: str = "", *args: Any, **kwargs: Any
+    ) -> None:
+        binding = self.typeof(exchange).prepare_bind(queue, exchange, routing_key or "", None)
+        if local := self._exchanges.local.get(queue):
+            local.routes -= {(exchange, ""), (exchange, _pattern_of(binding))}
+        else:
+            self._exchanges.bind(exchange, binding, is_bound=False)
+            self._transport.bindings.discard((exchange, binding))
+
+    def queue_delete(
+        self, queue: str, if_unused: bool = False, if_empty: bool = False, **kwargs: Any
+    ) -> None:
+        if if_empty and self._size(queue):
+            return
+        self._purge(queue)
+        self._local_queues.discard(queue)
+        self._exchanges.forget(queue)
+        for exchange, (key, _, bound) in list(self._transport.bindings):
+            if bound == queue:
+                self.queue_unbind(queue, exchange, key)
+
+    def get_table(self, exchange: str) -> list[Binding]:
+        try:
+            return self._exchanges.bindings(exchange)
+        except RefusedError as error:
+            own = [binding for name, binding in self._transport.bindings if name == exchange]
+            if error.code != "forbidden" or not own:
+                raise
+            return own
+
+    def _size(self, queue: str) -> int:
+        if local := self._exchanges.local.get(queue):
+            return len(local.messages)
+        pending = Query(range=TaskRange(state="TASK_STATE_PENDING"))
+        try:
+            return self._app.store.query(mesh_name(queue), [pending])[0].count
+        except RefusedError as error:
+            # A local queue is declared before it is bound, and no token names it.
+            if error.code != "forbidden":
+                raise
+            return 0
+
+    def _purge(self, queue: str) -> int:
+        if local := self._exchanges.local.get(queue):
+            count = len(local.messages)
+            local.messages.clear()
+            return count
+        return self._app.cancel_many(queue=mesh_name(queue), status=["pending", "scheduled"])
+
+    # Publishing
+
+    def encode_body(self, body: Any, encoding: str | None = None) -> Any:
+        """Text stays readable in the dashboard."""
+        is_text = isinstance(body, str) and body.isascii()
+        return (body, "utf-8") if is_text else super().encode_body(body, encoding)
+
+    def basic_publish(self, message: Any, exchange: str, routing_key: str, **kwargs: Any) -> None:
+        self._inplace_augment_message(message, exchange, routing_key)
+        key = routing_key or ""
+        if not exchange:
+            if "task" not in message["headers"] and REPLY_QUEUE.fullmatch(key):
+                self._broadcast("", key, message)
+            else:
+                self._submit([key], message)
+        elif self._is_broadcast(exchange) or FANOUT in (table := self.get_table(exchange)):
+            self._broadcast(exchange, key, message)
+        elif queues := {one[2] for one in table if re.match(_pattern_of(one), key)}:
+            self._submit(sorted(queues), message)
+        elif self.deadletter_queue:
+            self._submit([self.deadletter_queue], message)
+
+    def _broadcast(self, exchange: str, routing_key: str, message: Any) -> None:
+        sent = self._exchanges.publish(exchange, routing_key, dumps(message))
+        # A worker's event loop must neither wait for commits nor restart because of an event.
+        is_worker = celery_worker.pid == os.getpid()
+        if is_worker and (exchange.endswith(".pidbox") or self._has_events(exchange)):
+            sent.add_done_callback(self._exchanges.log_failure)
+            self._last_notice = sent
+        else:
+            wait_for(sent)
+
+    def _submit(self, queues: Sequence[str], message: Any) -> None:
+        headers, data, changes = message["headers"], dumps(message), []
+        name = CONTROL_CHARACTER.sub(" ", str(headers.get("task") or "message"))
+        id = str(headers.get("id") or message["properties"]["delivery_tag"])
+        for queue in map(mesh_name, queues):
+            change = self._app.store.submit_change(name[:MAX_TYPE_LENGTH], external_id=id)
+            task = change.submit.request
+            task.queue, task.data, task.max_attempts, task.timeout_ms = queue, data, 1, 0
+            task.priority = self._get_message_priority(message, self._transport.is_lowest_first)
+            task.requires.append(LABEL)
+            changes.append(change)
+            if len(data) > DEFAULT_DATA_LIMIT_BYTES:
+                self._app.connection.validate(task)
+            if (delay_ms := _delay_ms(headers)) > 0:
+                task.delay_ms = delay_ms
+                variable = VariableRef(queue=queue, key=DELAYED + id)
+                link = TaskRef(queue=queue, id=task.id)
+                changes.append(Change(set=SetChange(variable=variable, link=link, ttl_ms=delay_ms)))
+        self._app.store.transact(Transaction(queue=mesh_name(queues[0]), changes=changes))
+
+    def deliver_delayed(self, ids: Iterable[str]) -> None:
+        """Moves the delayed tasks with these Celery IDs to the front of the consumed queues."""
+        tasks = [TaskRef(link=f"{DELAYED}{id}", states=["TASK_STATE_DELAYED"]) for id in ids]
+        front = Placement(front=True)
+        changes = [Change(edit=EditChange(task=task, placement=front)) for task in tasks]
+        for queue in self._consumed if changes else ():
+            sent = self._app.store.start(Transaction(queue=queue, changes=changes))
+            sent.add_done_callback(self._exchanges.log_failure)
+
+    # Consuming
+
+    def basic_consume(
+        self, queue: str, no_ack: bool, callback: Any, consumer_tag: str, **kwargs: Any
+    ) -> None:
+        self._tag_to_queue[consumer_tag] = queue
+        self._receivers[queue] = callback, no_ack
+        if local := self._exchanges.local.get(queue):
+            local.wake = self._transport.wake
+        else:
+            self._stop_consumer()
+            self._consumed[mesh_name(queue)] = queue
+        self._transport.wake()
+
+    def basic_cancel(self, consumer_tag: str) -> None:
+        queue = self._tag_to_queue.pop(consumer_tag, None)
+        if queue is not None and queue not in self._tag_to_queue.values():
+            del self._receivers[queue]
+            if self._consumed.pop(mesh_name(queue), None) is not None:
+                self._stop_consumer()
+                self._transport.wake()
+
+    def basic_qos(
+        self, prefetch_size: int = 0, prefetch_count: int = 0, *_: Any, **__: Any
+    ) -> None:
+        self._limit = prefetch_count or MAX_CONCURRENCY
+        if self._consumer is not None:
+            self._consumer.set_limit(self._limit)
+
+    def basic_get(self, queue: str, no_ack: bool = False, **kwargs: Any) -> Any:
+        if local := self._exchanges.local.get(queue):
+            return Message(loads(local.messages.popleft()), self) if local.messages else None
+        self._flush()
+        if not self._size(queue):
+            return None
+        inbox: deque[HeldTask | Exception] = deque()
+        consumer = self._start_consumer([mesh_name(queue)], inbox.append, 1)
+        deadline = time.monotonic() + GET_SECONDS
+        try:
+            while not inbox and time.monotonic() < deadline:
+                time.sleep(GET_POLL_SECONDS)
+        finally:
+            consumer.stop()
+            self._stopped.append(consumer)
+        return self._message_of(inbox[0], no_ack) if inbox else None
+
+    def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
+        if message := unsettled.get(delivery_tag):
+            message.decide(HeldTask.complete)
+
+    def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
+        if message := unsettled.get(delivery_tag):
+            message.decide(_requeue if requeue else _reject)
+
+    def basic_recover(self, requeue: bool = False) -> None:
+        """A task that has started keeps its lease, even if Celery replaces its connection."""
+        for message in list(unsettled.values()):
+            if message.channel is self and not message.has_started:
+                _requeue(message.settle())
+
+    def deliver_notice(self) -> bool:
+        exchanges = self._exchanges
+        if exchanges.is_interrupted:
+            exchanges.subscribe()
+        for queue, (callback, _) in self._receivers.items():
+            if (local := exchanges.local.get(queue)) and local.messages:
+                callback(Message(loads(local.messages.popleft()), self))
+                return True
+        return False
+
+    def deliver_task(self) -> bool:
+        # A session's queues are fixed, so it starts only after every `basic_consume`.
+        if self._consumer is None and self._consumed:
+            self._consumer = self._start_consumer(list(self._consumed), self._receive, self._limit)
+        while self._inbox:
+            task = self._inbox.popleft()
+            if isinstance(task, Exception):
+                self._stop_consumer()
+                raise task
+            callback, no_ack = self._receivers[self._consumed[task.queue]]
+            if message := self._message_of(task, no_ack):
+                message.is_being_delivered = True
+                try:
+                    callback(message)
+                finally:
+                    message.is_being_delivered = False
+                    if message.verdict is not None:
+                        message.decide(message.verdict)
+                return True
+        return False
+
+    def _receive(self, task: HeldTask | Exception) -> None:
+        self._inbox.append(task)
+        self._transport.wake()
+
+    def _message_of(self, task: HeldTask | Exception, no_ack: bool) -> Any:
+        if isinstance(task, Exception):
+            raise task
+        if not task.is_owned:
+            _requeue(task)
+            return None
+        try:
+            payload = loads(task.data)
+            payload["properties"]["delivery_tag"] = str(uuid.uuid4())
+            payload["properties"]["delivery_info"]["redelivered"] = task.is_redelivered
+            message = Message(payload, self)
+        except Exception:
+            task.fail("DecodeError", "its data is not a kombu message: use another queue for it")
+            return None
+        if no_ack:
+            task.complete()
+        else:
+            message.task, unsettled[message.delivery_tag] = task, message
+        return message
+
+    def _start_consumer(
+        self, queues: list[str], receive: Callable[[HeldTask | Exception], None], limit: int
+    ) -> Consumer:
+        # Requeued messages must be back in their places first.
+        self._flush()
+        return Consumer(
+            self._app,
+            queues,
+            receive,
+            receive,
+            limit=limit,
+            name=_readable(celery_worker.name),
+            labels=[LABEL],
+            types=celery_worker.types,
+            lease=self._transport.lease,
+        )
+
+    def _stop_consumer(self) -> None:
+        consumer, self._consumer = self._consumer, None
+        if consumer is not None:
+            consumer.stop()
+            self._stopped.append(consumer)
+        while self._inbox:
+            if isinstance(task := self._inbox.popleft(), HeldTask):
+                _requeue(task)
+
+    def _flush(self) -> None:
+        self._stopped = [consumer for consumer in self._stopped if not consumer.is_closed]
+        for consumer in self._stopped:
+            consumer.flush()
+
+    def close(self) -> None:
+        # A forked child must leave its parent's messages alone.
+        if not self.closed and self._pid == os.getpid():
+            self._stop_consumer()
+            self.basic_recover()
+            self._flush()
+            for queue in self._local_queues:
+                self._exchanges.forget(queue)
+            if self._last_notice is not None:
+                with suppress(TaskmeshError):
+                    wait_for(self._last_notice)
+        super().close()
+
+
+def _pattern_of(binding: Binding) -> str:
+    key, pattern, _ = binding
+    return pattern or rf"{re.escape(key)}\Z"
+
+
+def _delay_ms(headers: dict[str, Any]) -> int:
+    """An ETA without a time zone is left to the worker, which knows the application's."""
+    with suppress(KeyError, TypeError, ValueError):
+        eta = datetime.fromisoformat(headers["eta"])
+        if "task" in headers and eta.tzinfo is not None:
+            return round((eta.timestamp() - time.time()) * 1000)
+    return 0
+
+
+class Transport(virtual.Transport):
+    Channel = Channel
+    driver_type = driver_name = "taskmesh"
+    default_port = DEFAULT_PORT
+    can_parse_url = True
+    connection_errors = (*virtual.Transport.connection_errors, UnavailableError)
+    implements = virtual.Transport.implements.extend(
+        asynchronous=True, exchange_type=frozenset(["direct", "topic", "fanout"])
+    )
+
+    def __init__(self, client: Any, **kwargs: Any) -> None:
+        super().__init__(client, **kwargs)
+        settings = settings_of(client.alt or client.hostname, client.transport_options, OPTIONS)
+        self.app = client_for(settings)
+        if client.ssl and not any(name.startswith("tls") for name in settings):
+            raise invalid("broker_use_ssl", "is not supported: set the transport option tls")
+        control_queue = mesh_name(str(settings.get("control_queue", "celery")))
+        self.exchanges = exchanges_of(self.app, control_queue)
+        with converting("lease", lease := settings.get("lease"), "a number of seconds"):
+            self.lease = None if lease is None else float(lease)
+        order = settings.get("priority_order", "redis")
+        if order not in ("redis", "amqp"):
+            raise invalid("priority_order", 'must be "redis" (0 first) or "amqp" (9 first)')
+        self.is_lowest_first = order == "redis"
+        #: Those that this connection has declared, with their exchanges.
+        self.bindings: set[tuple[str, Binding]] = set()
+        #: The connection's thread writes to the second to wake the reader of the first.
+        self._sockets: tuple[socket.socket, socket.socket] | None = None
+        self._is_awake = False
+        self._hub: Any = None
+        self._pid = os.getpid()
+
+    def driver_version(self) -> str:
+        return version("taskmesh")
+
+    def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> str:
+        return uri if include_password else without_token(uri)
+
+    def establish_connection(self) -> Any:
+        connection = self.app.connection
+        connection.run(connection.require_version("the Celery transport", TRANSACTIONS_VERSION))
+        return super().establish_connection()
+
+    def close_connection(self, connection: Any) -> None:
+        super().close_connection(connection)
+        sockets, self._sockets = self._sockets, None
+        # A forked child shares the parent's poller.
+        if sockets and self._hub is not None and self._pid == os.getpid():
+            self._hub.remove(sockets[0])
+        for one in sockets or ():
+            one.close()
+
+    def register_with_event_loop(self, connection: Any, loop: Any) -> None:
+        self._hub = loop
+        loop.add_reader(self._reset_wakeup(), self._on_wakeup)
+        self.wake()
+
+    def drain_events(self, connection: Any, timeout: float | None = None) -> None:
+        deadline = None if timeout is None else time.monotonic() + timeout
+        while True:
+            reader = self._reset_wakeup()
+            if self._deliver_next():
+                # The event loop, if there is one, must see the remaining messages.
+                self.wake()
+                return
+            seconds = None if deadline is None else deadline - time.monotonic()
+            if seconds is not None and seconds <= 0:
+                raise TimeoutError
+            with selectors.DefaultSelector() as selector:
+                selector.register(reader, selectors.EVENT_READ)
+                selector.select(seconds)
+
+    def wake(self) -> None:
+        """Safe to call from any thread."""
+        if not self._is_awake and (sockets := self._sockets):
+            self._is_awake = True
+            with suppress(OSError):
+                sockets[1].send(b"\0")
+
+    def _reset_wakeup(self) -> socket.socket:
+        if self._sockets is None:
+            sockets = socket.socketpair()
+            for one in sockets:
+                one.setblocking(False)
+            self._sockets = sockets
+        with suppress(BlockingIOError):
+            self._sockets[0].recv(4_096)
+        self._is_awake = False
+        return self._sockets[0]
+
+    def _on_wakeup(self) -> None:
+        self._reset_wakeup()
+        deadline = time.monotonic() + DISPATCH_SECONDS
+        while self._deliver_next():
+            if time.monotonic() >= deadline:
+                self.wake()
+                return
+
+    def _deliver_next(self) -> bool:
+        """Notices come first, so that a revocation overtakes its task."""
+        return any(map(Channel.deliver_notice, self.channels)) or any(
+            map(Channel.deliver_task, self.channels)
+        )
