@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import sys
+import time
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
@@ -96,7 +97,7 @@ class Consumer:
 
 
 class HeldTask:
-    """A task that a `Consumer` has delivered. Its methods do not block, and work in any thread.
+    """A task that a `Consumer` has delivered. Its methods work in any thread.
 
     The first call of `complete`, `fail`, `cancel` or `release` settles it; later ones are ignored.
     """
@@ -116,16 +117,25 @@ class HeldTask:
         worker, attempt = self._worker, self._attempt
         return attempt in worker.unsettled and not attempt.is_stopped and worker._lease.is_held
 
-    def start(self, *, redeliver: bool = True) -> None:
-        """Starts the clock for its run time.
+    @property
+    def is_connected(self) -> bool:
+        """Whether the leader has responded recently, usually within 800 ms."""
+        return time.monotonic() < self._worker._permit.starts_until
 
-        :param redeliver: if false, losing this consumer makes the task dead instead of pending.
-            That applies once the mesh has committed it
-        """
+    def start(self) -> None:
+        """Starts the clock for its run time."""
         self._attempt.start_clock()
-        if not redeliver:
-            self._is_final = True
-            self._worker._mailbox.post(self._worker.forbid_redelivery, self._attempt)
+
+    def forbid_redelivery(self) -> bool:
+        """Losing this consumer then makes the task dead instead of pending. Blocks until that is
+        durable, and returns False if the task was lost first."""
+        self._is_final = self._worker._background.run(self._worker.record_final(self._attempt))
+        return self._is_final
+
+    def forbid_redelivery_soon(self) -> None:
+        """Like `forbid_redelivery`, but does not wait."""
+        self._is_final = True
+        self._worker._mailbox.post(self._worker.record_final_soon, self._attempt)
 
     def complete(self, result: Any = None) -> None:
         self._finish({"result": json_of(result)})
@@ -173,7 +183,7 @@ class _Relay(Worker):
         self._connection = app.connection
         self.unsettled: set[Attempt] = set()
         self._final: list[Attempt] = []
-        self._calls: set[asyncio.Task[None]] = set()
+        self._calls: set[asyncio.Task[object]] = set()
 
     async def serve(self, on_error: Callable[[Exception], object]) -> None:
         try:
@@ -181,12 +191,12 @@ class _Relay(Worker):
         except Exception as error:
             on_error(error)
 
-    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
+    def spawn(self, work: Coroutine[Any, Any, object]) -> None:
         call = asyncio.create_task(work)
         self._calls.add(call)
         call.add_done_callback(self._calls.discard)
 
-    def forbid_redelivery(self, attempt: Attempt) -> None:
+    def record_final_soon(self, attempt: Attempt) -> None:
         if not self._final:
             self._background.loop.call_later(FINAL_BATCH_SECONDS, self._record_final_steps)
         self._final.append(attempt)
@@ -252,20 +262,22 @@ class _Relay(Worker):
         attempts, self._final = self._final, []
         for attempt in attempts:
             if attempt.outcome is None:
-                self.spawn(self._record_final_step(attempt))
+                self.spawn(self.record_final(attempt))
 
-    async def _record_final_step(self, attempt: Attempt) -> None:
+    async def record_final(self, attempt: Attempt) -> bool:
         id, fence = attempt.assigned.task_id, attempt.assigned.fence
         step = StepWrite(task_id=id, fence=fence, kind="STEP_KIND_RUN", name=f"{FINAL_STEP}{fence}")
         # It is rejected if the attempt has ended.
         with suppress(TaskmeshError):
             await self._retrying(attempt, partial(self._connection.record_step, step))
+            return True
+        return False
 
     async def _retrying(self, attempt: Attempt, call: Callable[[], Awaitable[T]]) -> T:
         while True:
             try:
                 return await call()
             except TaskmeshError as error:
-                if not is_temporary(error) or not self._is_running(attempt):
+                if not is_temporary(error) or attempt.is_stopped or not self._is_running(attempt):
                     raise
             await asyncio.sleep(RETRY_SECONDS)

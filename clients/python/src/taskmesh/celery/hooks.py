@@ -78,16 +78,24 @@ def _observed(base: Any) -> type:
     that extension point cannot see outcomes."""
 
     class Request(base):
-        def execute_using_pool(self, *args: Any, **kwargs: Any) -> Any:
-            self._require_ownership()
-            return super().execute_using_pool(*args, **kwargs)
+        def execute_using_pool(self, pool: Any, **kwargs: Any) -> Any:
+            task = self.message.task
+            # Only the prefork pool calls `on_accepted` after the task has started.
+            self._is_prefork = pool.uses_semaphore
+            self._skip_unless(task.is_owned)
+            if self._is_prefork and not self.task.acks_late:
+                # Its acknowledgement must be able to reach the mesh.
+                self._skip_unless(task.is_connected)
+            return super().execute_using_pool(pool, **kwargs)
 
         def on_accepted(self, pid: int, time_accepted: float) -> None:
-            # The thread pool has a queue of its own, and calls this just before the task.
-            if pid == os.getpid():
-                self._require_ownership()
+            task, acks_late = self.message.task, self.task.acks_late
+            if not self._is_prefork:
+                self._skip_unless(task.is_owned and (acks_late or task.forbid_redelivery()))
+            elif not acks_late:
+                task.forbid_redelivery_soon()
             self.message.has_started = True
-            self.message.task.start(redeliver=self.task.acks_late)
+            task.start()
             super().on_accepted(pid, time_accepted)
 
         def on_success(self, outcome: Any, **kwargs: Any) -> Any:
@@ -121,12 +129,12 @@ def _observed(base: Any) -> type:
             super().cancel(*args, **kwargs)
             self.message.settle().release("the worker stopped before the task finished")
 
-        def _require_ownership(self) -> None:
-            if not self.message.task.is_owned:
+        def _skip_unless(self, may_start: bool) -> None:
+            if not may_start:
                 from celery.worker.state import task_ready
 
                 task_ready(self)
-                self.message.settle().release("the worker lost it before starting it")
+                self.message.settle().release("the worker lost contact before starting it")
                 # The worker skips the request, and stores no result.
                 raise TaskRevokedError(self.id)
 

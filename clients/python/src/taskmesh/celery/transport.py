@@ -22,6 +22,7 @@ from celery._state import _get_active_apps
 from kombu.transport import virtual
 from kombu.utils.json import dumps, loads
 
+from ..attempt import now_ms
 from ..background import wait_for
 from ..consumer import Consumer, HeldTask
 from ..errors import RefusedError, TaskmeshError, UnavailableError, converting, invalid, message_of
@@ -38,6 +39,7 @@ from ..gen.transaction_pb2 import (
 from ..mesh import TRANSACTIONS_VERSION
 from ..runners import MAX_CONCURRENCY
 from ..validation import CONTROL_CHARACTER, DEFAULT_DATA_LIMIT_BYTES, MAX_TYPE_LENGTH, NAME
+from ..worker import MAX_LEASE_SECONDS, MIN_LEASE_SECONDS
 from .connection import DEFAULT_PORT, client_for, settings_of, without_token
 from .exchanges import FANOUT, Binding, Exchanges, exchanges_of
 
@@ -272,8 +274,8 @@ class Channel(virtual.Channel):
             changes.append(change)
             if len(data) > DEFAULT_DATA_LIMIT_BYTES:
                 self._app.connection.validate(task)
-            if (delay_ms := _delay_ms(headers)) > 0:
-                task.delay_ms = delay_ms
+            if (delay_ms := (eta_ms := _eta_ms(headers)) - now_ms()) > 0:
+                task.run_at_ms = eta_ms
                 variable = VariableRef(queue=queue, key=DELAYED + id)
                 link = TaskRef(queue=queue, id=task.id)
                 changes.append(Change(set=SetChange(variable=variable, link=link, ttl_ms=delay_ms)))
@@ -453,12 +455,12 @@ def _pattern_of(binding: Binding) -> str:
     return pattern or rf"{re.escape(key)}\Z"
 
 
-def _delay_ms(headers: dict[str, Any]) -> int:
+def _eta_ms(headers: dict[str, Any]) -> int:
     """An ETA without a time zone is left to the worker, which knows the application's."""
     with suppress(KeyError, TypeError, ValueError):
         eta = datetime.fromisoformat(headers["eta"])
         if "task" in headers and eta.tzinfo is not None:
-            return round((eta.timestamp() - time.time()) * 1000)
+            return round(eta.timestamp() * 1000)
     return 0
 
 
@@ -480,8 +482,10 @@ class Transport(virtual.Transport):
             raise invalid("broker_use_ssl", "is not supported: set the transport option tls")
         control_queue = mesh_name(str(settings.get("control_queue", "celery")))
         self.exchanges = exchanges_of(self.app, control_queue)
-        with converting("lease", lease := settings.get("lease"), "a number of seconds"):
+        with converting("lease", lease := settings.get("lease"), "0.1 to 3600 seconds"):
             self.lease = None if lease is None else float(lease)
+            if self.lease is not None and not MIN_LEASE_SECONDS <= self.lease <= MAX_LEASE_SECONDS:
+                raise ValueError("out of range")
         order = settings.get("priority_order", "redis")
         if order not in ("redis", "amqp"):
             raise invalid("priority_order", 'must be "redis" (0 first) or "amqp" (9 first)')
