@@ -224,6 +224,9 @@ class _Relay(Worker):
     def _on_begin(self, attempt: Attempt) -> None:
         """Time limits are left to the framework."""
 
+    def _send_progress_and_logs(self) -> None:
+        """A held task has neither."""
+
     def _start(self, attempt: Attempt) -> None:
         attempt.is_dispatched, attempt.permit = True, self._permit
         if attempt.assigned.resumed:

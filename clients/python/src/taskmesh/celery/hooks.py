@@ -78,6 +78,8 @@ def _observed(base: Any) -> type:
     that extension point cannot see outcomes."""
 
     class Request(base):
+        _is_interrupted = False
+
         def execute_using_pool(self, pool: Any, **kwargs: Any) -> Any:
             task = self.message.task
             # Only the prefork pool calls `on_accepted` after the task has started.
@@ -99,8 +101,9 @@ def _observed(base: Any) -> type:
             super().on_accepted(pid, time_accepted)
 
         def on_success(self, outcome: Any, **kwargs: Any) -> Any:
-            has_failed, result, _ = outcome
-            if not has_failed:
+            has_failed, result, runtime = outcome
+            # The gevent pool reports a killed task as a success without a run time.
+            if not has_failed and not (self._is_interrupted and runtime is None):
                 text = None if result is None else str(result)[:MAX_RESULT_CHARACTERS]
                 self.message.settle().complete(text and text.encode(errors="replace").decode())
             return super().on_success(outcome, **kwargs)
@@ -125,7 +128,12 @@ def _observed(base: Any) -> type:
                 self.message.is_observed = False
             super().reject(requeue=requeue)
 
+        def terminate(self, *args: Any, **kwargs: Any) -> None:
+            self._is_interrupted = True
+            super().terminate(*args, **kwargs)
+
         def cancel(self, *args: Any, **kwargs: Any) -> None:
+            self._is_interrupted = True
             super().cancel(*args, **kwargs)
             self.message.settle().release("the worker stopped before the task finished")
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 import re
 import selectors
 import socket
 import time
-import uuid
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future
@@ -392,8 +392,9 @@ class Channel(virtual.Channel):
             _requeue(task)
             return None
         try:
-            payload = loads(task.data)
-            payload["properties"]["delivery_tag"] = str(uuid.uuid4())
+            # kombu's decoder is slower, and differs only for tagged values.
+            payload = (loads if '"__type__"' in task.data else json.loads)(task.data)
+            payload["properties"]["delivery_tag"] = f"{task.id}:{next(self._delivery_tags)}"
             payload["properties"]["delivery_info"]["redelivered"] = task.is_redelivered
             message = Message(payload, self)
         except Exception:

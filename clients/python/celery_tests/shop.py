@@ -1,0 +1,99 @@
+"""A Celery application that runs unchanged on Redis and on a mesh. Its tasks write to a journal."""
+
+import json
+import os
+import signal
+import time
+from pathlib import Path
+
+from celery import Celery, Task
+from celery.exceptions import Reject
+from kombu import Exchange, Queue
+from kombu.common import Broadcast
+
+import taskmesh.celery  # noqa: F401
+
+
+def create(broker, backend):
+    app = Celery("shop", broker=broker, backend=backend, set_as_current=False)
+    app.conf.update(
+        accept_content=["json", "pickle"],
+        task_queues=[
+            Queue("celery"),
+            Queue("build:large", routing_key="build:large"),
+            Queue("orders", Exchange("shop", type="topic"), "order.#"),
+            Broadcast("everyone"),
+        ],
+        beat_schedule={"tick": {"task": "shop.note", "schedule": 1, "args": ["tick"]}},
+        worker_proc_alive_timeout=60,
+        worker_lost_wait=1,
+    )
+    return app
+
+
+app = create(os.environ.get("SHOP_BROKER"), os.environ.get("SHOP_BACKEND"))
+
+
+def write(entry):
+    with open("journal", "a") as journal:
+        journal.write(json.dumps(entry) + "\n")
+
+
+class Audited(Task):
+    def on_failure(self, error, *_):
+        write(type(error).__name__)
+
+
+@app.task(base=Audited)
+def add(a, b):
+    return a + b
+
+
+# The nodes have an example handler of this name.
+@app.task(name="process")
+def total(numbers):
+    return sum(numbers)
+
+
+@app.task(acks_late=True)
+def note(entry, seconds=0):
+    time.sleep(seconds)
+    write(entry)
+
+
+@app.task(bind=True)
+def flaky(self):
+    if self.request.retries < 2:
+        raise self.retry(countdown=0.1)
+    return self.request.retries
+
+
+@app.task(bind=True)
+def route(self):
+    return self.request.delivery_info["routing_key"]
+
+
+@app.task(bind=True, acks_late=True)
+def requeue(self):
+    if not self.request.delivery_info["redelivered"]:
+        raise Reject(requeue=True)
+    return "redelivered"
+
+
+@app.task
+def crash(entry):
+    write(entry)
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+@app.task
+def hold(entry):
+    """Runs until a file of this name exists."""
+    write(entry)
+    while not Path(entry).exists():
+        time.sleep(0.02)
+
+
+@app.task(acks_late=True)
+def hold_late(entry):
+    hold(entry)

@@ -1,0 +1,317 @@
+"""Runs shop.py with Celery's own workers. test/languages/celery.long.test.ts starts the mesh."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.request
+from collections import Counter
+from contextlib import suppress
+from pathlib import Path
+
+import kombu
+import pytest
+import redis
+import shop
+from celery import chord, group
+
+from taskmesh import App, RefusedError, UnavailableError
+from taskmesh.gen.steps_pb2 import ListTaskStepsRequest
+
+WAIT_SECONDS = 90
+TOKEN = os.environ["TASKMESH_TOKEN"]
+mesh = App()
+
+
+def url_with(token):
+    return ";".join(f"taskmesh://:{token}@{node}" for node in mesh.nodes)
+
+
+def eventually(probe):
+    deadline = time.monotonic() + WAIT_SECONDS
+    while True:
+        with suppress(UnavailableError, OSError):
+            if value := probe():
+                return value
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+
+
+def http(method, path, body=None):
+    headers = {"content-type": "application/json", "authorization": f"Bearer {TOKEN}"}
+    data = body and json.dumps(body).encode()
+    request = urllib.request.Request(
+        os.environ["TASKMESH_URL"] + path, data, headers, method=method
+    )
+    with urllib.request.urlopen(request, timeout=30) as response:
+        return json.load(response)
+
+
+def task_of(result):
+    return eventually(lambda: mesh.find(text=result.id))
+
+
+def outcome_of(result):
+    eventually(lambda: task_of(result).status in ("completed", "dead", "cancelled"))
+    task = task_of(result)
+    return task.type, task.status, task.error and task.error.partition(":")[0]
+
+
+class Site:
+    """An application, with its processes and their directory."""
+
+    def __init__(self, folder, broker, backend):
+        self.folder, self.processes = folder, []
+        self.app = shop.create(broker, backend)
+        self.app.set_current()
+        path = os.pathsep.join([str(Path(__file__).parent), *sys.path])
+        self.env = {"SHOP_BROKER": broker, "SHOP_BACKEND": backend, "PYTHONPATH": path}
+        (folder / "journal").touch()
+
+    def start(self, *args):
+        process = subprocess.Popen(
+            [sys.executable, "-m", "celery", "-A", "shop", *args],
+            cwd=self.folder,
+            env={**os.environ, **self.env, "C_FORCE_ROOT": "1"},
+            process_group=0,
+        )
+        self.processes.append(process)
+        return process
+
+    def worker(self, *args):
+        return self.start("worker", "-c2", f"-nw{len(self.processes)}@test", *args)
+
+    def send(self, name, *args, **options):
+        return self.app.tasks[f"shop.{name}"].apply_async(args, **options)
+
+    def journal(self):
+        return [json.loads(line) for line in (self.folder / "journal").read_text().splitlines()]
+
+    def wait_for(self, *entries):
+        eventually(lambda: Counter(entries) <= Counter(self.journal()))
+
+
+def kill(process):
+    if process.poll() is None:
+        os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+
+
+@pytest.fixture(scope="module")
+def redis_url():
+    with tempfile.TemporaryDirectory() as folder:
+        path = Path(folder, "socket")
+        command = ["redis-server", "--port", "0", "--unixsocket", path, "--save", ""]
+        with subprocess.Popen(command, cwd=folder, stdout=subprocess.DEVNULL) as server:
+            eventually(path.exists)
+            yield f"redis+socket://{path}"
+            server.kill()
+
+
+@pytest.fixture
+def site(request, tmp_path, redis_url):
+    broker, backend = {
+        "redis": (redis_url, redis_url),
+        "mesh": (url_with(TOKEN), redis_url),
+        "rpc": (url_with(TOKEN), "rpc://"),
+        "scoped": (url_with(os.environ["TASKMESH_MAIL_TOKEN"]), "disabled"),
+    }[getattr(request, "param", "rpc")]
+    site = Site(tmp_path, broker, backend)
+    yield site
+    for process in site.processes:
+        kill(process)
+    mesh.cancel_many(queue="celery")
+
+
+@pytest.mark.parametrize("site", ["redis", "mesh"], indirect=True)
+def test_a_program_observes_the_same_on_both_brokers(site):
+    app, send = site.app, site.send
+    add, total = app.tasks["shop.add"], app.tasks["process"]
+
+    def get(result):
+        value = result.get(WAIT_SECONDS, propagate=False)
+        return type(value).__name__ if isinstance(value, Exception) else value
+
+    for priority in (9, 0, 6, 3):
+        send("note", priority, priority=priority)
+    expired = send("add", 1, 1, expires=0.001)
+    site.worker("-c1", "-E", "--prefetch-multiplier=1")
+    site.wait_for(0, 3, 6, 9)
+    assert site.journal() == [0, 3, 6, 9]
+    assert get(expired) == "TaskRevokedError"
+
+    assert get(send("add", "é", "\0")) == "é\0"
+    assert get(send("add", b"\xff", b"\0", serializer="pickle", compression="zlib")) == b"\xff\0"
+    assert get(send("add", 1, "")) == "TypeError"
+    site.wait_for("TypeError")
+    assert get(send("flaky")) == 2
+    assert get(send("requeue")) == "redelivered"
+    assert get((add.s(1, 2) | add.s(3)).delay()) == 6
+    assert get(group(add.s(n, n) for n in range(3)).delay()) == [0, 2, 4]
+    assert get(chord([add.s(n, n) for n in range(5)], total.s()).delay()) == 20
+    assert get(send("route", queue="build:large")) == "build:large"
+    assert get(send("route", queue="orders", routing_key="order.eu.paid")) == "order.eu.paid"
+    assert get(app.send_task("shop.missing")) == "NotRegistered"
+
+    held = send("hold", "held")
+    site.wait_for("held")
+    inspect = app.control.inspect(["w0@test"], timeout=WAIT_SECONDS)
+    assert [task["id"] for task in eventually(lambda: inspect.active()["w0@test"])] == [held.id]
+    held.revoke(terminate=True, signal="KILL")
+    assert get(held) == "TaskRevokedError"
+
+    app.control.add_consumer("later")
+    assert get(send("route", queue="later")) == "later"
+
+    site.worker("-Pthreads", "-Qeveryone,second")
+    assert get(send("route", queue="second")) == "second"
+    send("note", "all", queue="everyone", declare=[app.amqp.queues["everyone"].exchange])
+    site.wait_for("all", "all")
+
+    site.start("beat")
+    events = []
+    with app.connection() as connection:
+        receiver = app.events.Receiver(connection, {"task-received": events.append})
+        deadline = time.monotonic() + WAIT_SECONDS
+        for _ in receiver.itercapture(timeout=WAIT_SECONDS):
+            assert time.monotonic() < deadline
+            if any("tick" in event["args"] for event in events):
+                break
+    site.wait_for("tick")
+    names = [queue.name for queue in mesh.queues.list()]
+    assert not [name for name in names if "pidbox" in name or "celeryev" in name or "bcast" in name]
+
+
+def test_the_mesh_shows_each_outcome(site):
+    site.worker()
+    send = site.send
+    assert send("add", 1, 2).get(WAIT_SECONDS) == 3
+    delayed = send("add", 1, 2, countdown=30 * 86_400)
+    assert task_of(delayed).status == "scheduled"
+    delayed.revoke()
+    retried = send("flaky")
+    expected = {
+        delayed: ("shop.add", "cancelled", "TaskRevokedError"),
+        send("add", 1, 2): ("shop.add", "completed", None),
+        send("add", 1, ""): ("shop.add", "dead", "TypeError"),
+        send("add", 1, 2, expires=-1): ("shop.add", "cancelled", "TaskRevokedError"),
+        send("hold", "slow", time_limit=0.2): ("shop.hold", "dead", "TimeLimitExceeded"),
+        send("crash", "child"): ("shop.crash", "dead", "WorkerLostError"),
+        site.app.send_task("shop.missing"): ("shop.missing", "dead", "NotRegistered"),
+    }
+    assert {result: outcome_of(result) for result in expected} == expected
+    statuses = ["completed", "cancelled", "cancelled"]
+    eventually(lambda: [task.status for task in mesh.list(text=retried.id)] == statuses)
+
+
+@pytest.mark.parametrize("pool", ["prefork", "threads", "solo", "gevent"])
+def test_a_warm_shutdown_finishes_running_tasks_and_returns_the_others(site, pool):
+    worker = site.worker(f"--pool={pool}", "-c1", "--without-mingle")
+    assert outcome_of(site.send("add", 1, "")) == ("shop.add", "dead", "TypeError")
+    assert site.app.control.ping(timeout=WAIT_SECONDS, limit=1) == [{"w0@test": {"ok": "pong"}}]
+    running = site.send("hold", "running")
+    site.wait_for("running")
+    reserved = site.send("note", "reserved")
+    eventually(lambda: task_of(reserved).status == "running")
+    worker.terminate()
+    (site.folder / "running").touch()
+    assert worker.wait(WAIT_SECONDS) == 0
+    assert outcome_of(running) == ("shop.hold", "completed", None)
+    # Celery may start one more task before it handles the signal.
+    status = "completed" if "reserved" in site.journal() else "pending"
+    eventually(lambda: task_of(reserved).status == status)
+
+
+def test_a_killed_worker_loses_only_the_tasks_that_it_has_acknowledged(site):
+    first = site.worker("--without-mingle")
+    early, late = site.send("hold", "early"), site.send("hold_late", "late")
+    site.wait_for("early", "late")
+    reserved = site.send("add", 1, 2)
+    eventually(lambda: task_of(reserved).status == "running")
+    id, connection = task_of(early).id, mesh.connection
+    request = ListTaskStepsRequest(id=id, fence=http("GET", f"/tasks/{id}")["fence"])
+    eventually(
+        lambda: connection.run(connection.read(lambda n: n.tasks.ListTaskSteps, request)).steps
+    )
+    kill(first)
+    for name in ("early", "late"):
+        (site.folder / name).touch()
+    site.worker("--without-mingle")
+
+    assert outcome_of(early) == ("shop.hold", "dead", "WorkerLostError")
+    assert outcome_of(late) == ("shop.hold_late", "completed", None)
+    assert outcome_of(reserved) == ("shop.add", "completed", None)
+    assert sorted(site.journal()) == ["early", "late", "late"]
+
+    mesh.handle(id).retry()
+    site.wait_for("early", "early")
+
+
+def test_a_task_that_kills_its_worker_immediately_runs_once(site):
+    crash = site.send("crash", "once")
+    assert site.worker("-Psolo", "--without-mingle").wait(WAIT_SECONDS) == -signal.SIGKILL
+    site.worker("-Psolo", "--without-mingle")
+    assert outcome_of(crash) == ("shop.crash", "dead", "WorkerLostError")
+    assert site.journal() == ["once"]
+
+
+@pytest.mark.parametrize("site", ["scoped"], indirect=True)
+def test_a_token_for_one_queue_is_enough(site):
+    site.worker("-Qmail", "-E")
+    assert outcome_of(site.send("add", 1, 2, queue="mail")) == ("shop.add", "completed", None)
+    with pytest.raises(RefusedError, match="celery"):
+        site.send("add", 1, 2)
+
+
+@pytest.mark.parametrize("size", [1_100_000, 20_000_000])
+def test_an_oversized_message_names_the_setting(site, size):
+    with pytest.raises(RefusedError, match=r"limits\.bodyBytes"):
+        site.send("add", "x" * size, "")
+
+
+def test_kombu_gets_requeues_and_purges_in_the_order_of_amqp():
+    with kombu.Connection(url_with(TOKEN), transport_options={"priority_order": "amqp"}) as broker:
+        assert TOKEN not in broker.as_uri()
+        queue = broker.SimpleQueue("plain")
+        for priority in (1, 7, 4):
+            queue.put(priority, priority=priority)
+        queue.get_nowait().requeue()
+        message = queue.get_nowait()
+        assert (message.payload, message.delivery_info["redelivered"]) == (7, True)
+        message.ack()
+        assert (queue.qsize(), queue.clear(), queue.qsize()) == (2, 2, 0)
+
+
+@pytest.mark.parametrize("option", ["priority_order=up", "lease=long", "lease=0", "colour=red"])
+def test_an_invalid_option_is_named(option):
+    with pytest.raises(RefusedError, match=option.partition("=")[0]):
+        kombu.Connection(f"taskmesh://{mesh.nodes[0]}?{option}").connect()
+
+
+def test_no_late_task_is_lost_to_leader_kills_a_wiped_redis_or_killed_workers(site):
+    workers = [site.worker("--without-mingle") for _ in range(2)]
+
+    def kill_leader():
+        leader = eventually(lambda: http("GET", "/cluster")["leader"])["id"]
+        http("POST", f"/chaos/nodes/{leader}", {"action": "kill", "forMs": 1_000})
+
+    def wipe_redis():
+        redis.Redis.from_url(os.environ["TASKMESH_TEST_MESH_REDIS"]).flushall()
+
+    def kill_worker():
+        kill(workers.pop(0))
+        workers.append(site.worker("--without-mingle"))
+
+    faults = [kill_leader, kill_worker, wipe_redis, kill_worker, kill_leader]
+    for turn, fault in enumerate(faults):
+        first = 40 * turn
+        for number in range(first, first + 40):
+            if number == first + 30:
+                site.wait_for(first)
+                fault()
+            site.send("note", number, 0.1, countdown=number % 2 or None, ignore_result=True)
+    site.wait_for(*range(40 * len(faults)))
+    eventually(lambda: len(site.app.control.ping(timeout=3, limit=2)) == 2)
