@@ -31,6 +31,8 @@ def _on_worker_init(sender: Any, **_: Any) -> None:
     # Only such a name can also be that of an example handler on the nodes.
     names = [name for name in sender.app.tasks if name.replace("-", "").isalnum()]
     celery_worker.types = names[:MAX_DECLARED_TYPES]
+    has_extra = sender.prefetch_multiplier > 1 and not sender.app.conf.task_acks_late
+    celery_worker.extra_slots = sender.concurrency if has_extra else 0
     _extend_worker()
 
 

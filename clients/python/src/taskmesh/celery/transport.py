@@ -64,6 +64,8 @@ class CeleryWorker:
     pid: int = 0
     name: str = "kombu"
     types: Sequence[str] = ()
+    #: Added to the prefetch count, which does not cover running tasks that are acknowledged.
+    extra_slots: int = 0
 
 
 celery_worker = CeleryWorker()
@@ -315,7 +317,7 @@ class Channel(virtual.Channel):
     def basic_qos(
         self, prefetch_size: int = 0, prefetch_count: int = 0, *_: Any, **__: Any
     ) -> None:
-        self._limit = prefetch_count or MAX_CONCURRENCY
+        self._limit = (prefetch_count or MAX_CONCURRENCY) + celery_worker.extra_slots
         if self._consumer is not None:
             self._consumer.set_limit(self._limit)
 
