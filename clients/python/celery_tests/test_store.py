@@ -13,8 +13,8 @@ from grpclib.const import Status
 from taskmesh import App, RefusedError, Store
 from taskmesh.channel import RpcError
 from taskmesh.gen.query_pb2 import Query
-from taskmesh.gen.transaction_pb2 import TaskRef, Transaction, TransactRequest
-from taskmesh.node import Node
+from taskmesh.gen.transaction_pb2 import TaskRef, Transaction, TransactResponse
+from taskmesh.mesh import Mesh
 
 
 @pytest.fixture
@@ -31,15 +31,15 @@ def queue() -> str:
 def test_a_resent_transaction_applies_once(
     app: App, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    call, losses = Node.call, [RpcError(Status.UNAVAILABLE, "lost")] * 2
+    call, losses = Mesh._await_batch, [RpcError(Status.UNAVAILABLE, "lost")] * 2
 
-    async def lose_responses(node: Node, method: Any, request: Any, *rest: Any) -> Any:
-        response = await call(node, method, request, *rest)
-        if isinstance(request, TransactRequest) and losses:
+    async def lose_responses(*arguments: Any) -> Any:
+        response = await call(*arguments)
+        if isinstance(response, TransactResponse) and losses:
             raise losses.pop()
         return response
 
-    monkeypatch.setattr(Node, "call", lose_responses)
+    monkeypatch.setattr(Mesh, "_await_batch", lose_responses)
     increment = Transaction(queue=queue, changes=[{"increment": {"key": "n"}}])
     started = [app.store.start(increment) for _ in range(300)]
     assert [future.result().number for future in started] == list(range(1, 301))

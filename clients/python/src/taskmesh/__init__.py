@@ -3,6 +3,7 @@
 import sys as _sys
 
 from .app import App, Task
+from .consumer import Consumer, HeldTask
 from .current_task import CurrentTask, current_task
 from .errors import (
     InvalidEventError,
@@ -47,11 +48,13 @@ __all__ = [
     "Backoff",
     "ChildCounts",
     "Children",
+    "Consumer",
     "CurrentTask",
     "Debounce",
     "EndedAttempt",
     "ErrorCause",
     "Handle",
+    "HeldTask",
     "InvalidEventError",
     "Listing",
     "NonRetryableError",

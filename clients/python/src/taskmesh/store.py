@@ -222,7 +222,12 @@ class Session:
         )
         retry_for = min(batch.retry_for, MAX_RESEND_SECONDS)
         response = await _call(
-            self._connection, lambda node: node.queues.Transact, request, retry_for, is_write=True
+            self._connection,
+            lambda node: node.queues.Transact,
+            request,
+            retry_for,
+            is_write=True,
+            stream=lambda node: node.queues.StreamTransactions,
         )
         return BatchResponse(
             [error_of(r.rejected) if r.HasField("rejected") else r for r in response.results]
@@ -230,7 +235,12 @@ class Session:
 
 
 async def _call(
-    connection: Connection, method: Method, request: Any, retry_for: float, is_write: bool = False
+    connection: Connection,
+    method: Method,
+    request: Any,
+    retry_for: float,
+    is_write: bool = False,
+    stream: Method | None = None,
 ) -> Any:
     """Unlike `Mesh.call`, it also retries temporary rejections, as while Redis is rebuilt."""
     deadline, may_be_applied = time.monotonic() + retry_for, False
@@ -238,7 +248,11 @@ async def _call(
     while True:
         try:
             return await connection.mesh.call(
-                method, lambda _: request, retry_for=deadline - time.monotonic(), is_write=is_write
+                method,
+                lambda _: request,
+                retry_for=deadline - time.monotonic(),
+                is_write=is_write,
+                stream=stream,
             )
         except TaskmeshError as error:
             may_be_applied |= is_write and error.code == "outcome_unknown"
