@@ -236,7 +236,7 @@ class Channel(virtual.Channel):
     def encode_body(self, body: Any, encoding: str | None = None) -> Any:
         """Text stays readable in the dashboard."""
         is_text = isinstance(body, str) and body.isascii()
-        return (body, "utf-8") if is_text else super().encode_body(body, encoding)
+        return (body, None) if is_text else super().encode_body(body, encoding)
 
     def basic_publish(self, message: Any, exchange: str, routing_key: str, **kwargs: Any) -> None:
         self._inplace_augment_message(message, exchange, routing_key)
