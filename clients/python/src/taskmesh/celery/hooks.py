@@ -32,7 +32,9 @@ def _on_worker_init(sender: Any, **_: Any) -> None:
     names = [name for name in sender.app.tasks if name.replace("-", "").isalnum()]
     celery_worker.types = names[:MAX_DECLARED_TYPES]
     has_extra = sender.prefetch_multiplier > 1 and not sender.app.conf.task_acks_late
-    celery_worker.extra_slots = sender.concurrency if has_extra else 0
+    # Celery resolves `--concurrency auto` only after this signal.
+    concurrency = sender.concurrency if isinstance(sender.concurrency, int) else 0
+    celery_worker.extra_slots = concurrency if has_extra else 0
     _extend_worker()
 
 
