@@ -26,8 +26,8 @@ TOKEN = os.environ["TASKMESH_TOKEN"]
 mesh = App()
 
 
-def url_with(token):
-    return ";".join(f"taskmesh://:{token}@{node}" for node in mesh.nodes)
+def url_with(token, query=""):
+    return ";".join(f"taskmesh://:{token}@{node}{query}" for node in mesh.nodes)
 
 
 def eventually(probe):
@@ -118,6 +118,10 @@ def site(request, tmp_path, redis_url):
         "mesh": (url_with(TOKEN), redis_url),
         "rpc": (url_with(TOKEN), "rpc://"),
         "scoped": (url_with(os.environ["TASKMESH_MAIL_TOKEN"]), "disabled"),
+        "control": (
+            url_with(os.environ["TASKMESH_MAIL_TOKEN"], "?control_queue=mail"),
+            "disabled",
+        ),
     }[getattr(request, "param", "rpc")]
     site = Site(tmp_path, broker, backend)
     yield site
@@ -264,6 +268,26 @@ def test_a_token_for_one_queue_is_enough(site):
     assert outcome_of(site.send("add", 1, 2, queue="mail")) == ("shop.add", "completed", None)
     with pytest.raises(RefusedError, match="celery"):
         site.send("add", 1, 2)
+
+
+@pytest.mark.parametrize("site", ["control"], indirect=True)
+def test_a_worker_rejects_a_queue_outside_its_token_and_continues(site):
+    site.worker("-Qmail", "--without-mingle")
+    [reply] = eventually(lambda: site.app.control.add_consumer("other", reply=True, limit=1))
+    assert "other" in reply["w0@test"]["error"]
+    assert outcome_of(site.send("add", 1, 2, queue="mail")) == ("shop.add", "completed", None)
+
+
+def test_a_connection_waits_for_a_new_mesh_to_reach_its_version(monkeypatch):
+    responses = [True, True, False, False]
+
+    async def is_upgraded(*_):
+        return responses.pop()
+
+    monkeypatch.setattr("taskmesh.connection.Connection.is_upgraded", is_upgraded)
+    with kombu.Connection(url_with(TOKEN)) as broker:
+        broker.transport.establish_connection()
+    assert responses == []
 
 
 @pytest.mark.parametrize("size", [1_100_000, 20_000_000])

@@ -29,7 +29,10 @@ FINAL_STEP = "taskmesh:final:"
 #: These steps are collected for this long. A task that finishes meanwhile needs none.
 FINAL_BATCH_SECONDS = 0.005
 RETRY_SECONDS = 0.2
-LOST_MESSAGE = "its worker was lost after acknowledging it, so it was not delivered again"
+LOST_MESSAGE = (
+    "an earlier worker acknowledged it and was lost without reporting its outcome, so it was not "
+    "delivered again. It may have succeeded: check before you retry it"
+)
 
 
 class Consumer:

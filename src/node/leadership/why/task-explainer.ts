@@ -224,7 +224,7 @@ export function stateReasons(
     case TaskStatus.CANCELLED:
       return error?.name === "DependencyFailed"
         ? [reason("dependency_failed", error.message, { atMs, ...finishingEntry })]
-        : [reason("cancelled", "a client cancelled it", { atMs, ...finishingEntry })];
+        : [reason("cancelled", cancellationMessage(task), { atMs, ...finishingEntry })];
     case TaskStatus.UNSPECIFIED:
     case TaskStatus.SCHEDULED:
     case TaskStatus.PENDING:
@@ -232,4 +232,12 @@ export function stateReasons(
     case TaskStatus.UNRECOGNIZED:
       return [];
   }
+}
+
+/** A framework's worker cancels a job that it has retried as a new one or discarded, and records why. */
+function cancellationMessage({ externalId, history }: Task): string {
+  const error = externalId === undefined ? "" : (history.at(-1)?.error ?? "");
+  return error === ""
+    ? "a client cancelled it"
+    : `it was cancelled after its last attempt: ${error}`;
 }

@@ -56,7 +56,17 @@ def _extend_worker() -> None:
             channel.deliver_delayed(maybe_list(task_id) or [])
         return reply
 
-    Panel.data["revoke"] = revoke
+    original_add = Panel.data["add_consumer"]
+
+    @functools.wraps(original_add)
+    def add_consumer(state: Any, queue: str, *args: Any, **kwargs: Any) -> Any:
+        channel = getattr(state.consumer.task_consumer, "channel", None)
+        # Celery replies with this error. Later, a queue outside the token would stop the worker.
+        if isinstance(channel, Channel):
+            channel.count_pending(queue)
+        return original_add(state, queue, *args, **kwargs)
+
+    Panel.data.update(revoke=revoke, add_consumer=add_consumer)
 
 
 def _on_received(request: Any, **_: Any) -> None:

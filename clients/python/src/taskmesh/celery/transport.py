@@ -53,6 +53,7 @@ REPLY_QUEUE = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[35][0-9a-f]{3}-[0-9a-f]{4}-[
 #: The event loop gets a turn after this long, because the solo pool runs tasks during delivery.
 DISPATCH_SECONDS = 0.005
 GET_POLL_SECONDS = 0.02
+VERSION_POLL_SECONDS = 0.2
 #: How long `basic_get` waits for a pending message, which a queue's limits may hold back.
 GET_SECONDS = 5.0
 
@@ -212,12 +213,15 @@ class Channel(virtual.Channel):
                 raise
             return own
 
+    def count_pending(self, queue: str) -> int:
+        pending = Query(range=TaskRange(state="TASK_STATE_PENDING"))
+        return self._app.store.query(mesh_name(queue), [pending])[0].count
+
     def _size(self, queue: str) -> int:
         if local := self._exchanges.local.get(queue):
             return len(local.messages)
-        pending = Query(range=TaskRange(state="TASK_STATE_PENDING"))
         try:
-            return self._app.store.query(mesh_name(queue), [pending])[0].count
+            return self.count_pending(queue)
         except RefusedError as error:
             # A local queue is declared before it is bound, and no token names it.
             if error.code != "forbidden":
@@ -509,6 +513,12 @@ class Transport(virtual.Transport):
 
     def establish_connection(self) -> Any:
         connection = self.app.connection
+        # A new mesh reaches its version only after its first election.
+        deadline = time.monotonic() + connection.retry_for
+        while time.monotonic() < deadline:
+            if connection.run(connection.is_upgraded(TRANSACTIONS_VERSION)):
+                break
+            time.sleep(VERSION_POLL_SECONDS)
         connection.run(connection.require_version("the Celery transport", TRANSACTIONS_VERSION))
         return super().establish_connection()
 
