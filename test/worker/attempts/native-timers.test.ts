@@ -70,3 +70,20 @@ test("a library's idle timer is not recorded", async () => {
   expect(pool).toEqual([]);
   expect(task.steps.map(({ name }) => name)).toEqual(["work"]);
 });
+
+test("a timer that lost waits for its step in a replay, and then fires", async () => {
+  const handler: TaskHandler = async (_, ctx) => {
+    const isReplay = ctx.fence > 1;
+    const timer = delay(isReplay ? 1 : 600_000, "timer", { ref: false });
+    const step = ctx.step("check", () => "step");
+    // The timer is due before the steps have been read.
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5);
+    const winner = await Promise.race([timer, step]);
+    await ctx.sleep("nap", 1);
+    return [winner, await timer];
+  };
+
+  const result = await replay(new ScriptedTask(randomUUID()), handler);
+
+  expect(result).toMatchObject({ json: '["step","timer"]' });
+});

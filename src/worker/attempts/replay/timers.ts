@@ -52,6 +52,8 @@ export class Timers {
   /** The current turn's latest call, its timers, and those of them that no call has followed. */
   #turn: { call?: Call; timers: Timer[]; trailing: Timer[] } = { timers: [], trailing: [] };
   readonly #counts = new Map<string, number>();
+  /** The live timers that are due and wait for their turn. */
+  readonly #deferred = new Set<Timer>();
   readonly #keys = new Set<string>();
   readonly #firedDelays = new Set<number>();
   #unwritten: Entry[] = [];
@@ -107,7 +109,8 @@ export class Timers {
       onDue: (fire) => {
         timer.fire = fire;
         if (!this.live.has(timer)) fire();
-        else if (!this.#mustWait(timer)) this.#fire(timer);
+        else if (this.#mustWait(timer)) this.#deferred.add(timer);
+        else this.#fire(timer);
       },
       onCleared: () => this.#remove(timer),
     };
@@ -119,8 +122,7 @@ export class Timers {
     this.#turn = { timers: [], trailing: [] };
     for (const timer of timers) this.#name(timer);
     for (const timer of timers) if (this.live.has(timer)) this.#match(timer);
-    const next = [...this.live]
-      .filter(({ fire }) => fire !== undefined)
+    const next = [...this.#deferred]
       .sort((a, b) => (a.orders[0] ?? Infinity) - (b.orders[0] ?? Infinity) || a.dueMs - b.dueMs)
       .find((timer) => !this.#mustWait(timer));
     if (next !== undefined) this.#fire(next);
@@ -169,6 +171,7 @@ export class Timers {
     this.#unwritten = [];
     for (const { fire } of this.live) if (fire !== undefined) queueMicrotask(fire);
     this.live.clear();
+    this.#deferred.clear();
   }
 
   #name(timer: Timer): void {
@@ -259,7 +262,10 @@ export class Timers {
     this.#remove(timer);
     this.#turns.enter();
     const rivals = [...this.#calls.open.values()].filter(({ stored }) => stored === undefined);
-    const others = [...this.live];
+    // Timers keep their order by themselves unless a call is open or has finished between their starts.
+    const isContested =
+      rivals.length > 0 || timer.deliveries < this.#calls.deliveries || this.#listed.has(key);
+    const others = isContested ? [...this.live] : [];
     const twins = others.filter((other) => other.delayMs === delayMs);
     const unlisted = rivals.filter(
       (call) => call.isSettling === true || !this.#listed.has(call.key),
@@ -294,6 +300,7 @@ export class Timers {
   }
 
   #remove(timer: Timer): void {
+    this.#deferred.delete(timer);
     if (this.live.delete(timer)) this.#turns.schedule();
   }
 }
