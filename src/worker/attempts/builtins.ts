@@ -1,5 +1,6 @@
 // Built-ins that the runtime shares with handlers. A user module may replace them, as polyfills and fake timers
 // do, so the host keeps the originals.
+import { runInThisContext } from "node:vm";
 
 interface Builtins {
   setTimeout: (run: () => void, delayMs: number) => NodeJS.Timeout;
@@ -34,4 +35,13 @@ export function captureBuiltins(): void {
   builtins.elapsedMs = performance.now.bind(performance);
   builtins.nowMs = Date.now;
   builtins.machineNs = process.hrtime.bigint.bind(process.hrtime);
+}
+
+/** Captured from the main context, because Jest can fake them in its sandbox before this module loads. */
+const nextTick = runInThisContext("process.nextTick") as (callback: () => void) => void;
+const enqueueMicrotask = runInThisContext("queueMicrotask") as typeof queueMicrotask;
+
+/** A tick that a microtask requests runs once the microtask queue is empty. */
+export function afterMicrotasks(callback: () => void): void {
+  enqueueMicrotask(() => nextTick(callback));
 }

@@ -10,7 +10,12 @@ import { monotonicMs } from "./real-time.js";
 import { type Interruption, never } from "./replay/run-state.js";
 import { type SettledOutcome, Steps } from "./steps.js";
 import type { StopOrder } from "./stop-order.js";
-import { observeTimers, type TimerObserver } from "./timer-hook.js";
+import {
+  EarlyTimers,
+  observeTimers,
+  type TimerListener,
+  type TimerObserver,
+} from "./timer-hook.js";
 
 /** The attempt that a run currently belongs to. */
 export interface RunAttempt {
@@ -56,6 +61,7 @@ export class HandlerRun {
   readonly #startedAtMs = monotonicMs();
   #lazyMesh: MeshRequests | undefined;
   #lazySteps: Steps | undefined;
+  #earlyTimers: EarlyTimers | undefined;
   #lazyChildren: Children | undefined;
   /** Used only if there is middleware. */
   #awaitedCalls: AwaitedCalls | undefined;
@@ -77,8 +83,7 @@ export class HandlerRun {
     this.#attempt = attempt;
     this.#stopOrder = attempt.stopOrder;
     if (observesTimers)
-      this.#timerObserver = (...timer) =>
-        this.#isClosed ? undefined : this.steps.run.onTimer(...timer);
+      this.#timerObserver = (delayMs, isLibrary) => this.#onTimer(delayMs, isLibrary);
     this.#listener = listener;
   }
 
@@ -92,7 +97,7 @@ export class HandlerRun {
     return this.#attempt.stopOrder === this.#stopOrder ? signal : this.#stopOrder.signal;
   }
 
-  /** Undefined if the handler has not used steps, children or observed timers. */
+  /** Undefined if the handler has not used steps or children. */
   get usedSteps(): Steps | undefined {
     return this.#lazySteps;
   }
@@ -107,7 +112,8 @@ export class HandlerRun {
   }
 
   get steps(): Steps {
-    return (this.#lazySteps ??= new Steps({
+    if (this.#lazySteps !== undefined) return this.#lazySteps;
+    const { run } = (this.#lazySteps = new Steps({
       store: this.mesh,
       taskType: this.#attempt.assignment.type,
       hasOrderedKey: this.#attempt.assignment.hasOrderedKey,
@@ -126,6 +132,8 @@ export class HandlerRun {
         this.#hasReportedActivity = true;
       },
     }));
+    this.#earlyTimers?.handOver(run.onTimer, () => run.timers.advance());
+    return this.#lazySteps;
   }
 
   get children(): Children {
@@ -186,6 +194,12 @@ export class HandlerRun {
     this.#isClosed = true;
     this.#lazySteps?.run.close();
     if (this.#hasRunningSteps) this.#stopOrder.request("superseded");
+  }
+
+  #onTimer(delayMs: number, isLibrary: () => boolean): TimerListener | undefined {
+    if (this.#isClosed) return undefined;
+    if (this.#lazySteps !== undefined) return this.#lazySteps.run.onTimer(delayMs, isLibrary);
+    return (this.#earlyTimers ??= new EarlyTimers()).add(delayMs, isLibrary());
   }
 
   get #handlerLevel(): number {

@@ -52,7 +52,7 @@ const unusableResultFailures = new WeakMap<object, TaskFailure>();
 const resumableRuns = new ResumableRuns<AttemptContext>();
 
 /** Whether any run of a task type has used steps in this thread. If none has, the type's timers are not observed. */
-const usesSteps = new Map<string, boolean>();
+const usesSteps = Object.create(null) as Record<string, boolean | undefined>;
 
 /** The outcome of an aborted attempt. */
 const ABORTED_RESULT = handedBack("it was told to stop");
@@ -76,7 +76,7 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
   // A replay would restart the native timers of such a task, so its runs continue in place if they can.
   const hasNativeWork = assignment.resumed === true && resumableRuns.has(taskId);
   const suspendedContext = hasNativeWork ? resumableRuns.take(taskId) : undefined;
-  const mayUseSteps = usesSteps.get(type) ?? options.handler.length > 1;
+  const mayUseSteps = usesSteps[type] ?? options.handler.length > 1;
   const disableHook = mayUseSteps || assignment.resumed === true ? enableTimerHook() : undefined;
   const context =
     suspendedContext !== undefined && (await suspendedContext.continueIn(options))
@@ -143,8 +143,8 @@ async function suspensionOf(
 }
 
 function noteUseOfSteps(type: string, hasSteps: boolean): void {
-  if (usesSteps.get(type) === true) return;
-  usesSteps.set(type, hasSteps);
+  if (usesSteps[type] === true) return;
+  usesSteps[type] = hasSteps;
   // A suspended run can start timers at any time, so the hook stays enabled.
   if (hasSteps) enableTimerHook();
 }

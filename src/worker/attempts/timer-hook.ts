@@ -2,6 +2,7 @@
 // AbortSignal.timeout. An async hook slows every promise in the thread, so it is enabled only on demand.
 import { AsyncLocalStorage, AsyncResource, createHook } from "node:async_hooks";
 import { promiseHooks } from "node:v8";
+import { afterMicrotasks } from "./builtins.js";
 
 export interface TimerListener {
   /** The timer is due for the first time. `fire` runs its callback, and returns whether it settled a promise. */
@@ -47,6 +48,48 @@ export function observeTimers<Value>(
   return observers.getStore() === observer ? code() : observers.run(observer, code);
 }
 
+interface EarlyTimer {
+  readonly delayMs: number;
+  readonly isLibrary: boolean;
+  isInCurrentTurn: boolean;
+  listener?: TimerListener | undefined;
+}
+
+/**
+ * Holds the timers that a handler starts before its first call. Most handlers never make one, so this uses no
+ * built-ins that another handler may have replaced.
+ */
+export class EarlyTimers {
+  #live: Record<number, EarlyTimer> = {};
+  #count = 0;
+
+  add(delayMs: number, isLibrary: boolean): TimerListener {
+    const number = (this.#count += 1);
+    const timer: EarlyTimer = (this.#live[number] = { delayMs, isLibrary, isInCurrentTurn: true });
+    afterMicrotasks(() => (timer.isInCurrentTurn = false));
+    return {
+      onDue: (fire) => {
+        Reflect.deleteProperty(this.#live, number);
+        if (timer.listener === undefined) fire();
+        else timer.listener.onDue(fire);
+      },
+      onCleared: () => {
+        Reflect.deleteProperty(this.#live, number);
+        timer.listener?.onCleared();
+      },
+    };
+  }
+
+  /** Passes the live timers to `observer`. Those of earlier turns are each followed by `endTurn`. */
+  handOver(observer: TimerObserver, endTurn: () => void): void {
+    for (const timer of Object.values(this.#live)) {
+      timer.listener = observer(timer.delayMs, () => timer.isLibrary);
+      if (!timer.isInCurrentTurn) endTurn();
+    }
+    this.#live = {};
+  }
+}
+
 function init(_id: number, type: string, _triggerId: number, resource: object): void {
   if (type !== "Timeout") return;
   const timeout = resource as Timeout;
@@ -81,9 +124,13 @@ function isCalledByLibrary(): boolean {
   const { prepareStackTrace, stackTraceLimit } = Error as { [key in keyof typeof Error]: unknown };
   const trace: { stack?: unknown } = {};
   Reflect.set(Error, "stackTraceLimit", CALLER_DEPTH);
-  Reflect.set(Error, "prepareStackTrace", (_: Error, sites: NodeJS.CallSite[]) =>
-    sites.map((site) => site.getFileName()).find((file) => file && !TIMER_MODULE.test(file)),
-  );
+  Reflect.set(Error, "prepareStackTrace", (_: Error, sites: NodeJS.CallSite[]) => {
+    for (let depth = 0; depth < CALLER_DEPTH; depth += 1) {
+      const file = sites[depth]?.getFileName();
+      if (file && !TIMER_MODULE.test(file)) return file;
+    }
+    return "";
+  });
   Error.captureStackTrace(trace, init);
   const caller = String(trace.stack);
   Reflect.set(Error, "stackTraceLimit", stackTraceLimit);

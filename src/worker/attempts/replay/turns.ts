@@ -4,7 +4,7 @@
 // 1. Responses to requests, such as ctx.submit, in call order. They are not stored, so all else waits for them.
 // 2. The outcomes of the steps and waits that the handler has asked for, by their position in the task's steps.
 // A race therefore keeps its winner, and children of parallel branches keep their numbers.
-import { runInThisContext } from "node:vm";
+import { afterMicrotasks } from "../builtins.js";
 import type { Call } from "./calls.js";
 
 /** An outcome that waits to be delivered. */
@@ -12,17 +12,6 @@ export interface Turn {
   readonly call: Call;
   readonly order: number;
   readonly deliver: () => void;
-}
-
-/**
- * Captured from the main context, because Jest can fake `process.nextTick` in its sandbox before this module
- * loads.
- */
-const nextTick = runInThisContext("process.nextTick") as (callback: () => void) => void;
-
-/** A tick that a microtask requests runs once the microtask queue is empty. */
-function afterMicrotasks(callback: () => void): void {
-  void Promise.resolve().then(() => nextTick(callback));
 }
 
 export function endOfMicrotasks(): Promise<void> {
