@@ -19,6 +19,7 @@ local calls = {
   { "SCAN", "0", "MATCH", text, "COUNT", 1 }, { "RPUSH", list, "1" }, { "LRANGE", list, 0, -1 },
   { "LTRIM", list, 0, -1 }, { "HSET", hash, "field", "1" }, { "HSETNX", hash, "field", "1" },
   { "HGET", hash, "field" }, { "HMGET", hash, "field" }, { "HEXISTS", hash, "field" },
+  { "HDEL", hash, "field" },
   { "HINCRBY", hash, "count", 1 }, { "HLEN", hash }, { "HSCAN", hash, "0" }, { "SADD", set, "1" },
   { "SISMEMBER", set, "1" }, { "SMEMBERS", set }, { "SREM", set, "1" }, { "ZADD", sorted, 1, "1" },
   { "ZINCRBY", sorted, 1, "1" }, { "ZCARD", sorted }, { "ZSCORE", sorted, "1" }, { "ZRANK", sorted, "1" },
