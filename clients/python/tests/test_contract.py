@@ -65,6 +65,7 @@ def test_task_info_equals_the_http_response() -> None:
             "key_scope": None,
             "debounce": None,
             "retention": None,
+            "external_id": None,
             **pythonic(http("GET", f"/tasks/{id}")),
         }
         return expected["status"] == "completed" and asdict(app.handle(id).info()) == expected

@@ -267,6 +267,8 @@ class TaskInfo:
     retention: Retention | None = None
     #: The latest progress, if it is not a number from 0 to 100.
     progress_data: Any = field(default=None, hash=False)
+    #: The ID of the BullMQ or Celery job.
+    external_id: str | None = None
 
     @classmethod
     def of(cls, task: task_pb2.Task) -> TaskInfo:
@@ -301,6 +303,7 @@ class TaskInfo:
             metadata=dict(task.metadata),
             deadline_at=time_of(task.deadline_at_ms) if task.HasField("deadline_at_ms") else None,
             unique_key=task.unique_key or None,
+            external_id=task.external_id or None,
             after=tuple(task.after),
             on_dependency_failure=("run" if runs_anyway else "cancel") if task.after else None,
             waits_for=tuple(task.waits_for),
