@@ -209,7 +209,7 @@ class FakeChildren {
   /** As in a mesh, a replay does not see the children submitted after the wait. */
   wait(log: StepLog, descendants: boolean): ChildrenWait<FinishedChildren> {
     const name = `children:${(this.#waitCount += 1)}`;
-    const check = async (): Promise<Positioned<FinishedChildren>> => {
+    return async (): Promise<Positioned<FinishedChildren>> => {
       const marker = log.findMarker(name);
       const types = [...this.#types.values()].slice(0, Number(marker?.value ?? Infinity));
       const position = marker?.position ?? (await log.appendMarker(name, String(types.length)));
@@ -222,7 +222,6 @@ class FakeChildren {
         ]),
       };
     };
-    return { check };
   }
 }
 

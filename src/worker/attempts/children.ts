@@ -168,7 +168,7 @@ export class Children {
     let needsMarker = this.#hasChildSinceWait && number <= MAX_MARKED_WAITS;
     this.#hasChildSinceWait = false;
     let reopening: Promise<void> | undefined;
-    const check = async (): Promise<Positioned<FinishedChildren> | undefined> => {
+    return async (): Promise<Positioned<FinishedChildren> | undefined> => {
       await Promise.allSettled(this.#submitting);
       this.#checkMatches(undefined);
       if (this.#run.isInterrupted) return undefined;
@@ -205,7 +205,6 @@ export class Children {
       const position = await this.#run.log.appendMarker(name, JSON.stringify(checkpoint));
       return { value: this.#toFinishedChildren(outcome), position };
     };
-    return { check };
   }
 
   /** Best effort. A missing marker only disables a check. */
@@ -337,8 +336,9 @@ export class Children {
 
   #checkMatches(step: string | undefined): void {
     for (const [scope, byType] of this.#matchings) {
+      if (scope?.name !== step) continue;
       const [type] = [...byType].find(([, matching]) => matching.isAmbiguous) ?? [];
-      if (scope?.name === step && type !== undefined && !this.#run.isInterrupted)
+      if (type !== undefined && !this.#run.isInterrupted)
         this.#run.diverge(new ReplayDivergedError(`ctx.submit("${type}") ${SHIFTED}`));
     }
   }

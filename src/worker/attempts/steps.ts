@@ -48,11 +48,8 @@ export interface Positioned<Value> {
   readonly position: number;
 }
 
-/** One wait for children. */
-export interface ChildrenWait<Children> {
-  /** Returns undefined while a child is unfinished. */
-  readonly check: () => Promise<Positioned<Children> | undefined>;
-}
+/** Checks one wait for children. Returns undefined while a child is unfinished. */
+export type ChildrenWait<Children> = () => Promise<Positioned<Children> | undefined>;
 
 export interface SettledOutcome {
   readonly isThrown: boolean;
@@ -137,7 +134,7 @@ export class Steps {
     this.#requireBetweenSteps("waitForChildren");
     const descendants = includesDescendants(options);
     if (run.suspender.isEnding) return never();
-    const { check } = start(descendants);
+    const check = start(descendants);
     const call = run.begin("waitForChildren");
     const { value, position } = await this.#sendInOrder(check)
       .then((finished) => finished ?? this.#watch({ children: true, descendants, check }))
