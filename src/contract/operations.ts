@@ -395,6 +395,7 @@ export const OPERATIONS = {
   listDeadLetters: { route: "GET /dead-letters", right: "read" },
   watchEvents: { route: "GET /events", right: "read" },
   watchOverview: { route: "GET /overview", right: "read" },
+  updateQueue: { route: "PATCH /queues/:name", right: "operate", changes: true },
   getHealth: { route: "GET /health", right: "read" },
   getLiveness: { route: "GET /health/live", right: "public" },
   getReadiness: { route: "GET /health/ready", right: "public" },

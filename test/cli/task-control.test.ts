@@ -12,6 +12,7 @@ const RESPONSES: Readonly<Record<string, object>> = {
   "POST /tasks": { ...task, differs: ["type", "data"], warnings: ["set keyScope\u001b[2J"] },
   "POST /tasks/actions": { count: 2, nextCursor: null },
   "PUT /queues/mail": { name: "mail", retention },
+  "GET /queues/mail": { concurrency: 3, weight: 1, retention: { ...retention, deadMs: 60_000 } },
 };
 
 let gateway: FakeGateway;
@@ -66,8 +67,19 @@ test("queue set replaces, keeps or clears the retention", async () => {
   await run("queue set mail --clear-retention");
 
   expect(stdout).toContain("mail keeps completed: 1h; dead or cancelled: at most 0\n");
-  const bodies = gateway.requests.map(({ body }) => body);
+  const bodies = gateway.requests.flatMap(({ body }) => body ?? []);
   expect(bodies).toEqual([{ retention }, { weight: 2 }, { retention: null }]);
+});
+
+test("queue set prints what it removed, and queue update sends only its options", async () => {
+  const { stdout } = await run("queue set mail --keep-completed 1h");
+  await run("queue update mail --key-concurrency 2 --worker-wait 10m --clear rate key-rate");
+
+  expect(stdout).toContain("\nremoved --concurrency 3 --keep-dead 1m\n");
+  expect(requests().at(-1)).toEqual([
+    "PATCH /queues/mail",
+    { rate: null, perKey: { concurrency: 2, rate: null }, workerWaitMs: 600_000 },
+  ]);
 });
 
 test.each([

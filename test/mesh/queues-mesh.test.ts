@@ -201,3 +201,33 @@ describe("named queues", { timeout: 120_000 }, () => {
     expect([status, body.field]).toEqual([422, "name"]);
   });
 });
+
+test("concurrent updates each change one limit and keep the others", async () => {
+  const update = (body: object) => mesh.http.call("PATCH", "/queues/updated", body);
+  const rate = { count: 5, perMs: 1_000, burst: 2 };
+  const retention = { completedMs: 5, deadCount: 7 };
+  await putQueue("updated", { concurrency: 3, rate, weight: 2, perKey: { rate }, retention });
+
+  await Promise.all(
+    [
+      {},
+      { concurrency: null },
+      { workerWaitMs: 600_000 },
+      { perKey: { concurrency: 4 } },
+      { retention: { completedMs: null, deadMs: 0 } },
+    ].map(update),
+  );
+
+  expect((await update({ perKey: { ordered: true } })).status).toBe(422);
+  expect(await getQueue("updated")).toMatchObject({
+    concurrency: null,
+    rate,
+    weight: 2,
+    perKey: { concurrency: 4, rate, ordered: false },
+    retention: { completedMs: null, deadMs: 0, deadCount: 7 },
+  });
+  await putQueue("updated", {});
+  expect(await getQueue("updated")).toMatchObject({ rate: null, workerWaitMs: 600_000 });
+  await update({ workerWaitMs: null });
+  expect(await getQueue("updated")).not.toHaveProperty("workerWaitMs");
+});

@@ -381,8 +381,10 @@ export const WRITES = [
         : keyConcurrency === undefined
           ? null
           : { concurrency: keyConcurrency };
-      const body = { concurrency, rate, weight, perKey };
-      await world.expectOk("limitQueue", { path: [world.name(queue)], body });
+      const body = { concurrency, rate, perKey };
+      const path = [world.name(queue)];
+      await world.expectOk("limitQueue", { path, body });
+      await world.expectOk("updateQueue", { path, body: { weight } });
       Object.assign(rules, { concurrency, keyConcurrency });
       world.model.settings.set(`queues/${world.name(queue)}`, { rate, weight });
     },

@@ -86,6 +86,7 @@ export const QUEUE_LIMITS = {
   ratePerMs: DAY_MS,
   weight: 1_000,
   retainedTasks: 100_000_000,
+  workerWaitMs: 30 * DAY_MS,
 } as const;
 
 /** The range of lease durations that a worker can request. */

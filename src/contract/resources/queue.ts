@@ -53,6 +53,9 @@ export const QUEUE = table<
   weight: count.example(2),
   perKey: PER_KEY.nullable().describe("Limits that apply to each concurrency key."),
   retention: RETENTION.describe("Absent if only the limits of the mesh apply.").optional(),
+  workerWaitMs: count
+    .describe("How long due tasks may have no worker before that is reported. Absent: one minute.")
+    .optional(),
   counts: TASK_COUNTS.nullable().describe("Null while Redis is unavailable."),
 }).via((queue: Queue) => {
   const controls = requirePresent(queue.controls);
@@ -64,27 +67,51 @@ export type QueueJson = JsonOf<typeof QUEUE>;
 type Nullable<Fields> = { readonly [Name in keyof Fields]?: Fields[Name] | null | undefined };
 type RateInput = Pick<RateLimit, "count" | "perMs"> &
   Nullable<{ burst: number; fixedWindow: boolean }>;
-type LimitsInput = Nullable<{
+export type LimitsInput = Nullable<{
   concurrency: number;
   rate: RateInput;
   weight: number;
   perKey: Nullable<{ concurrency: number; rate: RateInput; ordered: boolean }>;
   retention: Nullable<Record<keyof QueueRetention, number>>;
+  workerWaitMs: number;
 }>;
 
-/** Encodes limits from HTTP, the SDK or the config. An omitted `perKey` or `retention` is kept; null removes it. */
+export const DEFAULT_WORKER_WAIT_MS = 60_000;
+
+/** The limits that can be changed without the others. */
+export const LIMIT_PATHS: readonly string[] = [
+  ...["concurrency", "rate", "weight", "workerWaitMs"],
+  ...["perKey", "perKey.concurrency", "perKey.rate", "perKey.ordered"],
+  ...["retention", "retention.completedMs", "retention.deadMs"],
+  ...["retention.completedCount", "retention.deadCount"],
+];
+
+/** The limits that `input` sets or removes, as `LimitQueueRequest.only`. */
+export function limitPathsOf(input: LimitsInput): string {
+  const pathsOf = (fields: object, prefix: string): string[] =>
+    Object.entries(fields).flatMap(([name, value]: [string, unknown]) => {
+      if (value === undefined) return [];
+      const isGroup = typeof value === "object" && value !== null && name !== "rate";
+      return isGroup ? pathsOf(value, `${name}.`) : prefix + name;
+    });
+  return pathsOf(input, "").join();
+}
+
+/** Encodes limits from HTTP, the SDK or the config. The last three are kept if omitted, and removed by null. */
 export function wireLimits({
   concurrency,
   rate,
   weight,
   perKey,
   retention,
+  workerWaitMs,
 }: LimitsInput): QueueLimits {
   const limits: QueueLimits = {
     concurrency: concurrency ?? 0,
     rate: wireRate(rate),
     weight: weight ?? 0,
   };
+  if (workerWaitMs !== undefined) limits.workerWaitMs = workerWaitMs ?? 0;
   if (perKey !== undefined) {
     limits.perKey = {
       concurrency: perKey?.concurrency ?? 0,

@@ -1,7 +1,8 @@
 // /queues: the settings and task counts of named queues.
 import { namedPageFrom, namedPageQuery } from "../schemas/query-schema.js";
 import { QUEUE } from "../../contract/resources/queue.js";
-import { limitsFrom, queueLimits } from "../schemas/queue-schema.js";
+import { limitsFrom, queueLimits, queueUpdate, updateFrom } from "../schemas/queue-schema.js";
+import { operationOf } from "../http/idempotency.js";
 import { requireBody } from "../http/request-body.js";
 import { invalidFields } from "../http/problem.js";
 import { z } from "zod";
@@ -35,7 +36,7 @@ export const queueSection = {
     limitQueue: {
       summary: "Set queue limits",
       description:
-        "Omitted limits are removed, except `perKey` and `retention`: send null to remove them. `retention` alone changes nothing else.",
+        "Omitted limits are removed, except `perKey`, `retention` and `workerWaitMs`: send null to remove them. `retention` alone changes nothing else.",
       errors: ["not_upgraded"],
       body: {
         schema: queueLimits,
@@ -61,6 +62,20 @@ export const queueSection = {
           }
         }
         const { queue } = await rpc(limits);
+        return QUEUE.value(requirePresent(queue));
+      },
+    },
+    updateQueue: {
+      summary: "Change some queue limits",
+      description:
+        "Omitted limits are kept, also within `perKey` and `retention`. Send null to remove one.",
+      errors: ["not_upgraded"],
+      body: { schema: queueUpdate, examples: { "Five at a time": { concurrency: 5 } } },
+      response: ({ queue }) => queue,
+      handle: async ({ mesh, request, params: { name } }) => {
+        requireBody(request.body, "a JSON object");
+        const update = { ...updateFrom(name, request.body), operation: operationOf(request) };
+        const { queue } = await mesh.call(update.only === "" ? "getQueue" : "limitQueue", update);
         return QUEUE.value(requirePresent(queue));
       },
     },

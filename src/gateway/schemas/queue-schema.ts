@@ -1,7 +1,7 @@
-// The request schema of PUT /queues/{name}, and its conversion to the wire format.
+// The request schema of PUT and PATCH /queues/{name}, and its conversion to the wire format.
 import { z } from "zod";
 import { ORDERED_CONCURRENCY_RULE } from "../../contract/input/concurrency-keys.js";
-import { wireLimits } from "../../contract/resources/queue.js";
+import { limitPathsOf, wireLimits } from "../../contract/resources/queue.js";
 import { QUEUE_LIMITS as MAX } from "../../contract/input/request-limits.js";
 import type { LimitQueueRequest } from "../../gen/mesh/v1/queue_service.js";
 import { ignoredField, repeatedName, requireSameName, validated } from "../http/validated.js";
@@ -79,6 +79,14 @@ export const queueLimits = z.strictObject({
       "Applies to tasks submitted from now on. Omit it to keep it, or send null to remove it.",
     )
     .nullish(),
+  workerWaitMs: z
+    .int()
+    .min(1)
+    .max(MAX.workerWaitMs)
+    .describe(
+      "How long due tasks may have no worker before that is reported. Omit it to keep it, or send null for one minute.",
+    )
+    .nullish(),
   name: repeatedName,
   paused: z
     .boolean()
@@ -86,6 +94,15 @@ export const queueLimits = z.strictObject({
     .nullish(),
   counts: ignoredField,
 });
+
+/** The body of PATCH /queues/{name}. */
+export const queueUpdate = queueLimits.omit({ name: true, paused: true, counts: true });
+
+/** @throws HttpProblem 422 naming every invalid field */
+export function updateFrom(name: string, body: unknown): LimitQueueRequest {
+  const limits = validated(queueUpdate, body);
+  return { name, limits: wireLimits(limits), only: limitPathsOf(limits) };
+}
 
 /** @throws HttpProblem 422 naming every invalid field */
 export function limitsFrom(

@@ -80,6 +80,9 @@ const queueLimits = z.strictObject({
     .describe("Share of task starts relative to a queue with weight 1."),
   perKey: perKey.optional().describe("Limits that apply to each concurrency key."),
   retention: retention.optional().describe("Retention of tasks submitted to the queue."),
+  workerWaitMs: milliseconds(1, MAX.workerWaitMs)
+    .describe("How long due tasks may have no worker before that is reported. Default: one minute.")
+    .optional(),
 });
 
 export const queues = z

@@ -17,16 +17,16 @@ import {
   type RateLimit,
 } from "../../gen/mesh/v1/queue.js";
 import { notUpgraded, TRANSACTIONS_SINCE } from "../../contract/input/mesh-versions.js";
-import { hasRetention, isRetentionOnly } from "../../contract/resources/queue.js";
+import { hasRetention, isRetentionOnly, LIMIT_PATHS } from "../../contract/resources/queue.js";
 import { KEYS_SINCE, SUPPORTED_VERSION, TASK_CONTROL_SINCE } from "../state/mesh-version.js";
 import { checkedRetention } from "../../contract/input/define-task.js";
 import {
-  SEPARATE_LIMITS,
   DEFAULT_WEIGHT,
   MAX_CONFIGURED_QUEUES,
   NO_LIMITS,
   type QueueTable,
   isEqualLimits,
+  mergeLimits,
 } from "../state/queue-table.js";
 
 /** The default burst covers this much time at the rate limit, because the log is written in batches. */
@@ -92,8 +92,10 @@ export class QueueControls {
       throw notUpgraded("only", TRANSACTIONS_SINCE);
     if (limits?.rate?.fixedWindow === true && this.#version() < TRANSACTIONS_SINCE)
       throw notUpgraded("rate.fixedWindow", TRANSACTIONS_SINCE);
-    const isKnown = only === undefined || SEPARATE_LIMITS.some((known) => known === only);
-    requireThat(isKnown, "only", `must be one of ${SEPARATE_LIMITS.join(", ")}`);
+    if (limits?.workerWaitMs && this.#version() < TRANSACTIONS_SINCE)
+      throw notUpgraded("workerWaitMs", TRANSACTIONS_SINCE);
+    const isKnown = only?.split(",").every((path) => LIMIT_PATHS.includes(path)) ?? true;
+    requireThat(isKnown, "only", `must name some of ${LIMIT_PATHS.join(", ")}`);
     if (hasKeyLimits(limits?.perKey) && this.#version() < KEYS_SINCE) {
       throw keysNotSupported("perKey");
     }
@@ -101,6 +103,9 @@ export class QueueControls {
       throw notUpgraded("retention", TASK_CONTROL_SINCE);
     }
     const resolved = resolvedLimits(limits);
+    // A changed limit must also suit those that are kept.
+    if (only?.includes("perKey."))
+      resolvedLimits(mergeLimits(this.#table.limitsOf(name), resolved, only));
     const changesRetentionOnly =
       limits !== undefined && only === undefined && isRetentionOnly(limits);
     // An older mesh version has no retention setting to remove.
@@ -158,18 +163,27 @@ function tableFullError(): QueueError {
  * @throws QueueError "invalid_field"
  */
 function resolvedLimits(limits: QueueLimits = NO_LIMITS): QueueLimits {
-  const { concurrency, rate } = limits;
+  const { concurrency, rate, workerWaitMs } = limits;
   const weight = limits.weight === 0 ? DEFAULT_WEIGHT : limits.weight;
   const isWithinLimit = concurrency <= MAX.concurrency;
   requireThat(isWithinLimit, "concurrency", `must be at most ${MAX.concurrency}`);
   requireThat(weight <= MAX.weight, "weight", `must be 1 to ${MAX.weight}`);
+  const isWaitWithinLimit = (workerWaitMs ?? 0) <= MAX.workerWaitMs;
+  requireThat(isWaitWithinLimit, "workerWaitMs", `must be at most ${MAX.workerWaitMs}`);
   const perKey = limits.perKey && resolvedPerKey(limits.perKey);
   const retention = checkedRetention(limits.retention);
   for (const field of ["completedCount", "deadCount"] as const) {
     const isCountWithinLimit = (retention?.[field] ?? 0) <= MAX.retainedTasks;
     requireThat(isCountWithinLimit, `retention.${field}`, `must be at most ${MAX.retainedTasks}`);
   }
-  return { concurrency, rate: rate && resolvedRate(rate, "rate"), weight, perKey, retention };
+  return {
+    concurrency,
+    rate: rate && resolvedRate(rate, "rate"),
+    weight,
+    perKey,
+    retention,
+    workerWaitMs,
+  };
 }
 
 function resolvedPerKey({ concurrency, rate, ordered }: PerKeyLimits): PerKeyLimits {
@@ -221,16 +235,18 @@ export function configuredChanges(
       ...configuredLimits,
       perKey: usesKeys ? configuredLimits.perKey : undefined,
       retention: usesRetention ? configuredLimits.retention : undefined,
+      workerWaitMs: version >= TRANSACTIONS_SINCE ? configuredLimits.workerWaitMs : undefined,
     });
     const previous = table.get(name)?.configured;
     if (previous !== undefined && isEqualLimits(previous, limits)) continue;
     // Keep a rule that was set only at run time.
     const perKey = limits.perKey ?? (previous?.perKey && NO_KEY_LIMITS);
     const retention = limits.retention ?? (previous?.retention && {});
+    const workerWaitMs = limits.workerWaitMs ?? (previous?.workerWaitMs && 0);
     changes.push({
       name,
       paused: undefined,
-      limits: { ...limits, perKey, retention },
+      limits: { ...limits, perKey, retention, workerWaitMs },
       configured: limits,
     });
   }
@@ -241,6 +257,7 @@ export function configuredChanges(
     const emptyRules = {
       perKey: configured.perKey && NO_KEY_LIMITS,
       retention: configured.retention && {},
+      workerWaitMs: configured.workerWaitMs && 0,
     };
     const remainingLimits = isUnchanged ? { ...NO_LIMITS, ...emptyRules } : undefined;
     changes.push({ name, paused: undefined, limits: remainingLimits, configured: UNCONFIGURED });

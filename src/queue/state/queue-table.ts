@@ -1,7 +1,7 @@
 // The settings of named queues. Every node holds the table in memory and changes it only by applying the log,
 // so pauses and rate limit state survive a leader change.
 import { hasRetention, isRetentionOnly } from "../../contract/resources/queue.js";
-import { hasKeyLimits } from "../../contract/input/concurrency-keys.js";
+import { hasKeyLimits, NO_KEY_LIMITS } from "../../contract/input/concurrency-keys.js";
 import type { CommandBatch, ConfigureQueueCommand } from "../../gen/mesh/v1/command.js";
 import type {
   QueueControls,
@@ -15,8 +15,6 @@ import { KeyRates } from "./key-rates.js";
 /** Beyond this limit, the leader rejects settings for a new queue, and applying them has no effect. */
 export const MAX_CONFIGURED_QUEUES = 10_000;
 export const DEFAULT_WEIGHT = 1;
-/** The limits that can be changed without the others. */
-export const SEPARATE_LIMITS = ["concurrency", "rate", "weight"] as const;
 export const NO_LIMITS: QueueLimits = { concurrency: 0, rate: undefined, weight: DEFAULT_WEIGHT };
 
 interface Entry {
@@ -24,22 +22,36 @@ interface Entry {
   rate: RateState;
 }
 
-/** Clients that predate per-key limits or retention omit them, so only an empty rule removes them. */
-function mergeLimits(
+/** Older clients omit the settings that they predate, so only an empty value removes those. */
+export function mergeLimits(
   before: QueueLimits,
   change: QueueLimits | undefined,
   only: string | undefined,
 ): QueueLimits {
   if (change === undefined) return before;
-  const field = SEPARATE_LIMITS.find((known) => known === only);
-  if (field !== undefined) return { ...before, [field]: change[field] };
-  const perKey = change.perKey ?? before.perKey;
-  const retention = change.retention ?? before.retention;
-  return {
+  const { perKey, retention, workerWaitMs, ...others } = only
+    ?.split(",")
+    .reduce((limits, path) => withLimit(limits, change, path), before) ?? {
     ...(isRetentionOnly(change) ? before : change),
+    perKey: change.perKey ?? before.perKey,
+    retention: change.retention ?? before.retention,
+    workerWaitMs: change.workerWaitMs ?? before.workerWaitMs,
+  };
+  return {
+    ...others,
     perKey: hasKeyLimits(perKey) ? perKey : undefined,
     retention: hasRetention(retention) ? retention : undefined,
+    workerWaitMs: workerWaitMs || undefined,
   };
+}
+
+/** @param path one of `LIMIT_PATHS` */
+function withLimit(limits: QueueLimits, change: QueueLimits, path: string): QueueLimits {
+  const [name, field] = path.split(".") as ["perKey" | "retention", string?];
+  if (field === undefined) return { ...limits, [name]: change[name] };
+  const empty = name === "perKey" ? NO_KEY_LIMITS : {};
+  const values: Record<string, unknown> = { ...(change[name] ?? empty) };
+  return { ...limits, [name]: { ...(limits[name] ?? empty), [field]: values[field] } };
 }
 
 export class QueueTable {
@@ -173,6 +185,7 @@ export function isEqualLimits(a: QueueLimits, b: QueueLimits): boolean {
   return (
     a.concurrency === b.concurrency &&
     a.weight === b.weight &&
+    a.workerWaitMs === b.workerWaitMs &&
     a.retention?.completedMs === b.retention?.completedMs &&
     a.retention?.deadMs === b.retention?.deadMs &&
     a.retention?.completedCount === b.retention?.completedCount &&

@@ -53,6 +53,7 @@ export function requirementOf(name: UnaryName, request: object): Requirement | u
   if (name === "transact" || name === "queryQueue") return [name, TRANSACTIONS_SINCE];
   if (name === "limitQueue" && (request as LimitQueueRequest).only !== undefined)
     return ["only", TRANSACTIONS_SINCE];
+  if (limits?.workerWaitMs) return ["workerWaitMs", TRANSACTIONS_SINCE];
   if (name === "changeTasks" && dependents === true) return ["dependents", TRANSACTIONS_SINCE];
   if (name === "runSchedule" || name === "syncSchedules") return [name, INTERVALS_SINCE];
   const scheduleField = name === "putSchedule" ? intervalFieldOf(request) : undefined;

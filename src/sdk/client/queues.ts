@@ -38,6 +38,8 @@ export interface QueueLimits {
   readonly perKey?: PerKeyLimits | null | undefined;
   /** Applies to tasks submitted from now on. Omit it to keep the current one, or pass null to remove it. */
   readonly retention?: QueueRetention | null | undefined;
+  /** How long due tasks may have no worker before that is reported. Omit it to keep it, or pass null for one minute. */
+  readonly workerWaitMs?: number | null | undefined;
 }
 
 /** How long, and how many, finished tasks a queue keeps. The limits for dead tasks also apply to cancelled ones. */
@@ -68,6 +70,8 @@ export interface Queue {
   readonly perKey: (Pick<Queue, "concurrency" | "rate"> & { readonly ordered: boolean }) | null;
   /** Absent if only the limits of the mesh apply. */
   readonly retention?: Readonly<Record<keyof QueueRetention, number | null>>;
+  /** Absent if it is the default of one minute. */
+  readonly workerWaitMs?: number;
   /** Task counts by state; null while Redis is unavailable. */
   readonly counts: QueueCounts | null;
 }
@@ -91,6 +95,7 @@ const LIMIT_RULES: Rules<QueueLimits> = {
   weight: UINT32,
   perKey: REMOVABLE,
   retention: REMOVABLE,
+  workerWaitMs: UINT32,
 };
 const RETENTION_RULES: Rules<QueueRetention> = {
   completedMs: DURATION,
@@ -138,7 +143,7 @@ export class Queues {
   }
 
   /**
-   * Replaces the limits of the queue, but keeps `perKey` and `retention` if they are omitted.
+   * Replaces the limits of the queue, but keeps `perKey`, `retention` and `workerWaitMs` if they are omitted.
    * `{ retention }` alone changes nothing else.
    */
   async limit(name: string, limits: QueueLimits, options: CallOptions = {}): Promise<Queue> {

@@ -1,7 +1,7 @@
 // `taskmesh queues` and `taskmesh queue`: show and change the counts and settings of named queues.
-import { Argument, type Command } from "commander";
+import { Argument, type Command, Option } from "commander";
 import { QUEUE_LIMITS } from "../../../contract/input/request-limits.js";
-import { retentionText } from "../../../contract/option-text.js";
+import { durationText, retentionText } from "../../../contract/option-text.js";
 import type { QueueJson } from "../../../contract/resources/queue.js";
 import type { QueuePage } from "../../../contract/resources/responses.js";
 import {
@@ -47,10 +47,27 @@ interface QueueOptions extends ClientOptions {
   readonly keepCompletedCount?: number;
   readonly keepDeadCount?: number;
   readonly clearRetention?: boolean;
+  readonly workerWait?: number;
+  readonly clear?: readonly LimitOption[];
 }
 
-const ACTIONS = ["show", "pause", "resume", "set"] as const;
+const ACTIONS = ["show", "pause", "resume", "update", "set"] as const;
 type Action = (typeof ACTIONS)[number];
+/** Where each option's limit is in a queue's JSON. */
+const LIMIT_OF_OPTION = {
+  concurrency: "concurrency",
+  rate: "rate",
+  weight: "weight",
+  "worker-wait": "workerWaitMs",
+  "key-concurrency": "perKey.concurrency",
+  "key-rate": "perKey.rate",
+  "key-ordered": "perKey.ordered",
+  "keep-completed": "retention.completedMs",
+  "keep-dead": "retention.deadMs",
+  "keep-completed-count": "retention.completedCount",
+  "keep-dead-count": "retention.deadCount",
+} as const;
+type LimitOption = keyof typeof LIMIT_OF_OPTION;
 const COLUMNS: readonly (string | Column)[] = [
   { title: "QUEUE", minWidth: 7 },
   "STATE",
@@ -73,68 +90,74 @@ export function queuesCommand(): Command {
 }
 
 export function queueCommand(): Command {
-  return clientCommand("queue", "show, pause or resume a queue, or set its limits")
+  return clientCommand("queue", "show, pause or resume a queue, or change its limits")
     .addArgument(new Argument("<action>", "action to perform").choices(ACTIONS))
     .argument("<queue>", "queue name")
     .option(
       "--concurrency <count>",
-      "with set: maximum concurrent tasks across the mesh",
+      "maximum concurrent tasks across the mesh",
       integerParser("--concurrency", 1, 1_000_000),
     )
-    .option(
-      "--rate <count/time>",
-      "with set: rate limit on task starts, such as 10/s or 100/min",
-      (text) => rate("--rate", text),
+    .option("--rate <count/time>", "rate limit on task starts, such as 10/s or 100/min", (text) =>
+      rate("--rate", text),
     )
     .option(
       "--burst <count>",
-      "with set and --rate: maximum burst of starts after an idle period",
+      "with --rate: maximum burst of starts after an idle period",
       integerParser("--burst", 1, 1_000_000),
     )
     .option(
       "--weight <weight>",
-      "with set: weight relative to other queues",
+      "weight relative to other queues",
       integerParser("--weight", 1, 1_000),
     )
     .option(
       "--key-concurrency <count>",
-      "with set: maximum concurrent tasks per concurrency key",
+      "maximum concurrent tasks per concurrency key",
       integerParser("--key-concurrency", 1, 1_000_000),
     )
-    .option("--key-rate <count/time>", "with set: rate limit per key", (text) =>
-      rate("--key-rate", text),
-    )
+    .option("--key-rate <count/time>", "rate limit per key", (text) => rate("--key-rate", text))
     .option(
       "--key-burst <count>",
-      "with set and --key-rate: maximum burst per key",
+      "with --key-rate: maximum burst per key",
       integerParser("--key-burst", 1, 1_000_000),
     )
-    .option("--key-ordered", "with set: run each key's tasks one at a time, in submission order")
-    .option("--clear-key-limits", "with set: remove the per-key limits")
+    .option("--key-ordered", "run each key's tasks one at a time, in submission order")
+    .option("--clear-key-limits", "remove the per-key limits")
     .option(
       "--keep-completed <time>",
-      "with set: how long to keep completed tasks",
+      "how long to keep completed tasks",
       durationParser("--keep-completed"),
     )
     .option(
       "--keep-dead <time>",
-      "with set: how long to keep dead and cancelled tasks",
+      "how long to keep dead and cancelled tasks",
       durationParser("--keep-dead"),
     )
     .option(
       "--keep-completed-count <count>",
-      "with set: maximum number of completed tasks to keep",
+      "maximum number of completed tasks to keep",
       integerParser("--keep-completed-count", 0, QUEUE_LIMITS.retainedTasks),
     )
     .option(
       "--keep-dead-count <count>",
-      "with set: maximum number of dead tasks to keep, and of cancelled tasks",
+      "maximum number of dead tasks to keep, and of cancelled tasks",
       integerParser("--keep-dead-count", 0, QUEUE_LIMITS.retainedTasks),
     )
-    .option("--clear-retention", "with set: remove the queue's retention")
+    .option("--clear-retention", "remove the queue's retention")
+    .option(
+      "--worker-wait <time>",
+      "how long due tasks may have no worker before that is reported (default: 1m)",
+      durationParser("--worker-wait"),
+    )
+    .addOption(
+      new Option("--clear <limits...>", "remove these limits").choices(
+        Object.keys(LIMIT_OF_OPTION),
+      ),
+    )
     .addHelpText(
       "after",
-      "\nset clears every queue-wide limit that you do not specify. It keeps the per-key\nlimits unless you give a --key option, which replaces all of them. The same goes\nfor the retention and the --keep options, which apply to tasks submitted later.\nOn their own, they change no other limit.",
+      "\nupdate changes only the limits that you specify.\n\nset also clears the concurrency, rate and weight if you omit them, and prints\nwhat it removed. It keeps the per-key limits unless you give a --key option,\nwhich replaces all of them. The same goes for the retention and the --keep\noptions, which apply to tasks submitted later and change no other limit.",
     )
     .action((action: Action, name: string, options: QueueOptions) => queue(action, name, options));
 }
@@ -161,9 +184,38 @@ async function list(options: ListOptions): Promise<void> {
 async function queue(action: Action, name: string, options: QueueOptions): Promise<void> {
   const path = `/queues/${encodeURIComponent(name)}`;
   const gateway = gatewayOf(options);
-  const response = await callGateway<QueueJson>(gateway, ...requestOf(action, path, options));
+  const request = requestOf(action, path, options);
+  const before = action === "set" ? await callGateway<QueueJson>(gateway, path) : undefined;
+  const response = await callGateway<QueueJson>(gateway, ...request);
   if (options.json === true) printJson(response);
   else for (const line of queueTable([response])) print(line);
+  const kept = optionsOf(response);
+  const removed = [...optionsOf(before ?? {})].filter(([option]) => !kept.has(option));
+  if (removed.length === 0) return;
+  const flags = removed.map(([option, value]) => `--${option} ${value}`.trim()).join(" ");
+  const removal = `removed ${flags}\nto restore: taskmesh queue update ${name} ${flags}`;
+  if (options.json === true) process.stderr.write(`${removal}\n`);
+  else for (const line of ["", ...removal.split("\n")]) print(line);
+}
+
+/** The limits that differ from their defaults, as the values of their options. */
+function optionsOf(queueJson: object): Map<string, string> {
+  const options = new Map<string, string>();
+  for (const [option, path] of Object.entries(LIMIT_OF_OPTION)) {
+    const value = path
+      .split(".")
+      .reduce<unknown>(
+        (outer, name) => (outer as Record<string, unknown> | null)?.[name],
+        queueJson,
+      );
+    if (value === true) options.set(option, "");
+    else if (typeof value === "object" && value !== null) {
+      const { burst, ...limit } = value as NonNullable<QueueJson["rate"]>;
+      options.set(option, `${rateText(limit)} --${option.replace("rate", "burst")} ${burst}`);
+    } else if (typeof value === "number" && (option !== "weight" || value !== 1))
+      options.set(option, path.endsWith("Ms") ? durationText(value) : String(value));
+  }
+  return options;
 }
 
 function requestOf(
@@ -172,13 +224,29 @@ function requestOf(
   options: QueueOptions,
 ): Parameters<GatewayClient["call"]> {
   const { concurrency, rate: requestedRate, burst, weight } = options;
-  const perKey = perKeyOf(options);
-  const retention = retentionOf(options);
-  const hasSettings = [concurrency, requestedRate, burst, weight, perKey, retention].some(
-    (value) => value !== undefined,
-  );
-  if (hasSettings && action !== "set") {
-    throw new ExitError(`${action} does not accept limits: use taskmesh queue set`, exitCode.usage);
+  const body: Record<string, unknown> = {
+    concurrency,
+    rate: requestedRate && { ...requestedRate, burst },
+    weight,
+    perKey: perKeyOf(options),
+    retention: retentionOf(options),
+    workerWaitMs: options.workerWait,
+  };
+  for (const option of options.clear ?? []) {
+    if (action !== "update" || optionsOf(body).has(option))
+      throw new ExitError(`--clear ${option} needs update, without --${option}`, exitCode.usage);
+    const [name = "", field] = LIMIT_OF_OPTION[option].split(".");
+    if (body[name] !== null)
+      body[name] = field ? { ...(body[name] as object), [field]: null } : null;
+  }
+  const hasSettings = [burst, ...Object.values(body)].some((value) => value !== undefined);
+  if (!hasSettings && action === "update")
+    throw new ExitError("update needs a limit, such as --concurrency 5", exitCode.usage);
+  if (hasSettings && action !== "set" && action !== "update") {
+    throw new ExitError(
+      `${action} does not accept limits: use taskmesh queue set or update`,
+      exitCode.usage,
+    );
   }
   if (burst !== undefined && requestedRate === undefined) {
     throw new ExitError("--burst needs --rate", exitCode.usage);
@@ -189,16 +257,10 @@ function requestOf(
     case "pause":
     case "resume":
       return [`${path}/${action}`, { method: "POST" }];
-    case "set": {
-      const body = {
-        concurrency,
-        rate: requestedRate && { ...requestedRate, burst },
-        weight,
-        perKey,
-        retention,
-      };
+    case "set":
       return [path, { method: "PUT", body }];
-    }
+    case "update":
+      return [path, { method: "PATCH", body }];
   }
 }
 
@@ -244,9 +306,12 @@ function retentionOf(options: QueueOptions): object | null | undefined {
 
 /** Per-key limits and retention follow the table, which has no room for them in 80 columns. */
 function queueTable(queues: readonly QueueJson[]): string[] {
-  const rules = queues.flatMap(({ name, perKey, retention }) => [
+  const rules = queues.flatMap(({ name, perKey, retention, workerWaitMs }) => [
     ...(perKey ? [`${textOf(name)} per key: ${perKeyText(perKey)}`] : []),
     ...(retention ? [`${textOf(name)} keeps ${retentionText(retention)}`] : []),
+    ...(workerWaitMs
+      ? [`${textOf(name)} may have no worker for ${durationText(workerWaitMs)}`]
+      : []),
   ]);
   return [...table(COLUMNS, queues.map(queueRow)), ...(rules.length > 0 ? ["", ...rules] : [])];
 }
