@@ -1,6 +1,6 @@
 // Helpers shared by all commands: common options, option parsers, configuration and the gateway client.
 import { Command } from "commander";
-import { parseInstant } from "../contract/input/date-time.js";
+import { parseInstant, parseTime } from "../contract/input/date-time.js";
 import type { Override } from "../platform/config/environment.js";
 import { type LoadedConfig, loadConfig } from "../platform/config/load.js";
 import { ExitError, exitCode } from "./exit.js";
@@ -130,11 +130,15 @@ export function durationParser(flag: string): (text: string) => number {
   };
 }
 
-/** Validates a date option such as `2030-01-31T12:00:00Z`, and returns the text unchanged. */
-export function dateTimeParser(flag: string): (text: string) => string {
+/** Validates a time option. A duration such as `8h` becomes a date, so that every page of a call uses the same one. */
+export function dateTimeParser(
+  flag: string,
+  direction: "past" | "future" = "future",
+): (text: string) => string {
   return (text) => {
-    const parsed = parseInstant(text);
-    if (parsed.kind === "time") return text;
+    if (parseInstant(text).kind === "time") return text;
+    const parsed = parseTime(text, direction, Date.now());
+    if (parsed.kind === "time") return new Date(parsed.atMs).toISOString();
     throw new ExitError(`${flag} ${text}: it ${parsed.reason}`, exitCode.usage);
   };
 }

@@ -1,5 +1,6 @@
 // Parses dates for every text input. It accepts RFC 3339, plus offsets without a colon (+0100, +01) and times
 // without seconds.
+import { isBareNumber, parseDurationMs } from "./duration.js";
 
 /** The range of valid years. */
 const FIRST_YEAR = 1970;
@@ -88,6 +89,23 @@ export function parseInstant(value: string | number): ParsedDateTime {
   return Number.isInteger(atMs) && atMs >= 0 && atMs < Date.UTC(LAST_YEAR + 1, 0)
     ? { kind: "time", atMs }
     : invalid(INSTANT_RULE);
+}
+
+/** Like `parseInstant`, but also accepts a duration such as `8h`, which counts from `nowMs`. */
+export function parseTime(
+  text: string,
+  direction: "past" | "future",
+  nowMs: number,
+): ParsedDateTime {
+  const durationMs = isBareNumber(text) ? undefined : parseDurationMs(text, "ms");
+  if (durationMs !== undefined)
+    return parseInstant(
+      direction === "past" ? Math.max(0, nowMs - durationMs) : nowMs + durationMs,
+    );
+  const parsed = parseInstant(text);
+  return parsed.kind === "refused" && parsed.reason.endsWith(EXAMPLE)
+    ? invalid(`${parsed.reason}, or a duration such as 8h`)
+    : parsed;
 }
 
 function isStartOfMonth(atMs: number): boolean {

@@ -4,7 +4,7 @@ import { statusByName } from "../../contract/resources/task.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import { type TaskFilter, TaskOrder } from "../../gen/mesh/v1/task_selection.js";
 import type { ListTasksRequest } from "../../gen/mesh/v1/task_service.js";
-import { parseInstant } from "../../contract/input/date-time.js";
+import { parseTime } from "../../contract/input/date-time.js";
 import { SEARCH_LIMITS, SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import { fieldMessage, validated } from "../http/validated.js";
 import { name, pageQuery, plainText, workerId } from "./query-schema.js";
@@ -39,9 +39,14 @@ const types = listOf(type, (text) => {
     : [...new Set([text, ...text.split(","), ...splitList(text)])];
 });
 
-const date = z.string().transform((text, context) => {
+/** A date, or a duration before now such as `8h`, as milliseconds since the epoch. */
+export const pastTime = z.string().transform((text, context) => {
   // An unescaped "+" before the offset arrives as a space.
-  const parsed = parseInstant(text.replace(/(?<=:\d\d(?:\.\d+)?) (?=\d\d:?\d\d$)/, "+"));
+  const parsed = parseTime(
+    text.replace(/(?<=:\d\d(?:\.\d+)?) (?=\d\d:?\d\d$)/, "+"),
+    "past",
+    Date.now(),
+  );
   if (parsed.kind === "time") return parsed.atMs;
   context.addIssue({ code: "custom", message: parsed.reason });
   return z.NEVER;
@@ -61,8 +66,10 @@ const filterFields = {
     .describe("Find the task that this key returns. A scoped key also needs its `queue` or `type`.")
     .optional(),
   parent: plainText(64).describe("Filter by the ID of the parent task.").optional(),
-  from: date.describe("Submitted at this date or later.").optional(),
-  to: date.describe("Submitted before this date.").optional(),
+  from: pastTime
+    .describe("Submitted at this time or later. `8h` means eight hours ago.")
+    .optional(),
+  to: pastTime.describe("Submitted before this time.").optional(),
   q: searchText
     .describe("Match an id, or search `data`, `metadata`, `error` and keys for this text.")
     .optional(),

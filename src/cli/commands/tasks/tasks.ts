@@ -202,8 +202,8 @@ function withTaskFilter(command: Command): Command {
       "filter by idempotency key; a scoped key also needs --type or --queue",
     )
     .option("--parent <id>", "filter by parent task")
-    .option("--from <date>", "submitted at this time or later", dateTimeParser("--from"))
-    .option("--to <date>", "submitted before this time", dateTimeParser("--to"))
+    .option("--from <date>", "submitted at this time or later", dateTimeParser("--from", "past"))
+    .option("--to <date>", "submitted before this time", dateTimeParser("--to", "past"))
     .option("--search <text>", "match an ID, or search data, errors and keys for this text")
     .option("--error <text>", "filter by error text")
     .option("--group <group>", "filter by dead-letter group (see taskmesh dead-letters groups)");
