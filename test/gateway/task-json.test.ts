@@ -42,6 +42,8 @@ const OTHER: Required<Task> = {
   concurrencyKey: "other",
   keyScope: 2,
   externalId: "job",
+  job: { framework: "bullmq", id: "21", name: "invoice", data: "1" },
+  waitingFor: "retry",
   debounce: { key: "other", delayMs: 1 },
   retention: { completedMs: 0 },
   after: ["other"],

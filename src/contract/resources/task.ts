@@ -8,6 +8,7 @@ import {
   type Debounce,
   type ErrorCause,
   ErrorRelation,
+  type Job,
   KeyScope,
   OnDependencyFailure,
   type Task,
@@ -194,6 +195,33 @@ const KEY_SCOPE = literal("queue", "type")
   .via<KeyScope>((scope) => (scope === KeyScope.QUEUE ? "queue" : "type"))
   .optional();
 
+/** Why a task is scheduled. */
+export const WAIT_REASONS = [
+  "delay",
+  "retry",
+  "sleep",
+  "event",
+  "children",
+  "dependencies",
+] as const;
+export type WaitReason = (typeof WAIT_REASONS)[number];
+
+const WAITING_FOR = literal(...WAIT_REASONS)
+  .describe("Why the task is `scheduled`.")
+  .via<string>((reason) => reason as WaitReason)
+  .optional();
+
+const JOB_IDENTITY = {
+  framework: text.describe("`bullmq` or `celery`.").example("bullmq"),
+  id: text.example("21"),
+  name: text.example("invoice"),
+};
+
+const JOB = table<Job, "exhausted">()({
+  ...JOB_IDENTITY,
+  data: payload.describe("Without the envelope. For Celery: `args` and `kwargs`."),
+});
+
 export const TASK = table<Task, "unopened">()({
   id: taskId,
   type: text.example("process"),
@@ -240,6 +268,8 @@ export const TASK = table<Task, "unopened">()({
     ),
   keyScope: KEY_SCOPE,
   externalId: text.describe("The ID of the BullMQ or Celery job.").optional(),
+  job: JOB.describe("Set for a BullMQ or Celery job.").optional(),
+  waitingFor: WAITING_FOR,
   debounce: DEBOUNCE.optional(),
   retention: RETENTION,
   suspension: SUSPENSION.describe(
@@ -247,6 +277,47 @@ export const TASK = table<Task, "unopened">()({
   ).optional(),
   payloadHidden,
 });
+
+/** A task in a flow, without its payloads. */
+export const TREE_TASK = table<Task, keyof Task>()({
+  id: taskId,
+  type: text.example("process"),
+  queue: text.example("default"),
+  status: STATUS.example("completed"),
+  waitingFor: WAITING_FOR,
+  job: table<Job, "exhausted" | "data">()(JOB_IDENTITY).optional(),
+  error: ERROR.nullable().example(null),
+  parent: textOrNull,
+  children: CHILD_COUNTS.nullable().example(null),
+});
+
+/** A flow in depth-first order. `omitted` counts the children of a task that are not listed. */
+export interface TaskTreeJson {
+  readonly tasks: readonly (JsonOf<typeof TREE_TASK> & { depth: number; omitted: number })[];
+}
+
+export interface WaitCountsJson {
+  readonly waitingFor: Readonly<Record<WaitReason, number>>;
+  readonly nextCursor: string | null;
+}
+
+/** A job scheduler of BullMQ. */
+export interface JobSchedulerJson {
+  readonly queue: string;
+  readonly id: string;
+  readonly name: string;
+  readonly cron: string | null;
+  readonly everyMs: number | null;
+  readonly timeZone: string | null;
+  readonly iterations: number;
+  readonly nextRunAt: string;
+  readonly nextJobId: string;
+}
+
+export interface JobSchedulerPage {
+  readonly schedulers: readonly JobSchedulerJson[];
+  readonly nextCursor: string | null;
+}
 
 type SetPerOccurrence =
   "id" | "createdAtMs" | "runAtMs" | "schedule" | "traceparent" | "tracestate";
@@ -366,10 +437,11 @@ export function deathReason({
   attempts,
   maxAttempts,
   history,
-}: Pick<Task, "error" | "attempts" | "maxAttempts" | "history">): DeathReason {
+  job,
+}: Pick<Task, "error" | "attempts" | "maxAttempts" | "history" | "job">): DeathReason {
   if (error?.name === "DeadlineExceeded") return "deadline_exceeded";
   if (error?.name === "NodeLost") return "node_lost";
-  if (attempts < maxAttempts) return "not_retryable";
+  if (attempts < maxAttempts && job?.exhausted !== true) return "not_retryable";
   return history.at(-1)?.outcome === AttemptOutcome.TIMED_OUT ? "timed_out" : "attempts_exhausted";
 }
 
@@ -425,6 +497,7 @@ function canUseCachedJson(task: Task): boolean {
     task.uniqueKey === "" &&
     task.keyScope === undefined &&
     task.externalId === undefined &&
+    task.job === undefined &&
     task.debounce === undefined &&
     task.retention === undefined &&
     task.history.length === 0 &&
@@ -443,6 +516,7 @@ function hasSameTail(one: Task, other: Task): boolean {
     one.workerId === other.workerId &&
     one.fence === other.fence &&
     one.status === other.status &&
+    one.waitingFor === other.waitingFor &&
     one.attempts === other.attempts &&
     one.maxAttempts === other.maxAttempts &&
     one.priority === other.priority &&

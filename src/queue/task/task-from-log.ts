@@ -48,7 +48,7 @@ export function assembleTask(definition: TaskDefinition, state: TaskState): Task
     debounce: definition.debounce,
     retention: definition.retention,
     keyScope: definition.keyScope,
-  } satisfies Complete<Omit<Task, "unopened" | "payloadHidden">>;
+  } satisfies Complete<Omit<Task, "job" | "waitingFor" | "unopened" | "payloadHidden">>;
 }
 
 /** The task right after its submission, or while it runs. */
