@@ -61,16 +61,22 @@ export class Series {
     dead: new Column(),
     oldestWaitingMs: new Column(),
   };
-  readonly #counts = { submitted: new Column(), completed: new Column(), failed: new Column() };
+  readonly #counts = {
+    submitted: new Column(),
+    completed: new Column(),
+    failed: new Column(),
+    died: new Column(),
+  };
   readonly #waitingMs = new QuantileColumns();
   readonly #runningMs = new QuantileColumns();
 
   /** Records the counts of a step. An undefined tally means that they are unknown. */
   close(step: number, tally: TaskTally | undefined): void {
-    const { submitted, completed, failed } = this.#counts;
+    const { submitted, completed, failed, died } = this.#counts;
     submitted.set(step, tally?.counts.submitted ?? NaN);
     completed.set(step, tally?.counts.completed ?? NaN);
     failed.set(step, tally?.counts.failed ?? NaN);
+    died.set(step, tally?.counts.dead ?? NaN);
     this.#waitingMs.set(step, (q) => tally?.waitTimes.quantileMs(q) ?? NaN);
     this.#runningMs.set(step, (q) => tally?.runTimes.quantileMs(q) ?? NaN);
   }
@@ -88,7 +94,7 @@ export class Series {
   /** The steps from `from` up to, but excluding, `to`. */
   read(name: string, from: number, to: number): TaskSeries {
     const { pending, running, scheduled, dead, oldestWaitingMs } = this.#depths;
-    const { submitted, completed, failed } = this.#counts;
+    const { submitted, completed, failed, died } = this.#counts;
     return {
       name,
       pending: pending.read(from, to),
@@ -99,6 +105,7 @@ export class Series {
       submitted: submitted.read(from, to),
       completed: completed.read(from, to),
       failed: failed.read(from, to),
+      died: died.read(from, to),
       waitingMs: this.#waitingMs.read(from, to),
       runningMs: this.#runningMs.read(from, to),
     };
