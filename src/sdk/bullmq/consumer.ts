@@ -19,7 +19,7 @@ import { readableName } from "./names.js";
  */
 const AUTOMATIC_TOKEN = /^[\da-f-]{36}:\d+$/;
 const MIN_LEASE_MS = 5_000;
-/** How long a fetch waits for a pending task to arrive, and how often it checks that the queue still has one. */
+/** How long BullMQ's loop waits for a pending task to arrive, and how often it checks that the queue still has one. */
 const FETCH_TIMEOUT_MS = 2_000;
 const RECHECK_MS = 50;
 /** How long a fetch waits for a task that may have been assigned to this worker already. */
@@ -196,7 +196,8 @@ export class Consumer implements Holder {
     const isDone = (): boolean => intake.hasTask || isInterrupted();
     while (!intake.isAttached && !isDone())
       await intake.waitForTask(FETCH_TIMEOUT_MS, intake.attached);
-    const deadlineMs = monotonicMs() + FETCH_TIMEOUT_MS;
+    const timeoutMs = this.#isAutomatic ? FETCH_TIMEOUT_MS : this.#queue.session.timeoutMs;
+    const deadlineMs = monotonicMs() + timeoutMs;
     while (!isDone() && monotonicMs() < deadlineMs) {
       if (this.#hasBacklog) await intake.waitForTask(RECHECK_MS);
       if (isDone()) break;
@@ -204,9 +205,10 @@ export class Consumer implements Holder {
       const check = this.#queue.status().then((status) => {
         ({ running, limitedForMs } = status);
         this.#hasBacklog =
-          status.pending > 0 && !status.paused && !status.isMaxed && limitedForMs === 0;
+          status.pending !== 0 && !status.paused && !status.isMaxed && limitedForMs === 0;
       });
-      await intake.waitForTask(FETCH_TIMEOUT_MS, check);
+      await intake.waitForTask(timeoutMs, check);
+      if (!this.#isAutomatic && !isDone()) await check;
       if (isDone() || this.#hasBacklog) continue;
       // BullMQ starts the jobs that it has fetched only after this returns.
       if (running > this.#held.size && !(this.#isAutomatic && this.#held.size > 0))

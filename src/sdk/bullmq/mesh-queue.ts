@@ -51,7 +51,8 @@ export interface Adopter {
 
 interface QueueStatus extends Pick<QueueLimits, "concurrency" | "rate"> {
   readonly paused: boolean;
-  readonly pending: number;
+  /** Undefined while Redis is unavailable. */
+  readonly pending: number | undefined;
   readonly running: number;
   readonly isMaxed: boolean;
   /** How long the global rate limit stays reached. */
@@ -202,7 +203,7 @@ export class MeshQueue {
   async status(): Promise<QueueStatus> {
     const request = { name: this.meshName, linearizable: true };
     const { queue, nowMs = 0, nextStartMs = nowMs } = await this.session.call("getQueue", request);
-    const { counts: { pending = 0, running = 0 } = {}, controls } = requirePresent(queue);
+    const { counts: { pending, running = 0 } = {}, controls } = requirePresent(queue);
     const { paused, limits: { concurrency = 0, rate } = {} } = requirePresent(controls);
     const isMaxed = concurrency > 0 && running >= concurrency;
     return {

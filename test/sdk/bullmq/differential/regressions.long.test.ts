@@ -326,6 +326,19 @@ describe.for([
     expect(started).toBe(names.length);
   });
 
+  test("getNextJob waits out an outage instead of reporting an empty queue", async () => {
+    const queue = app.queue();
+    const worker = app.worker(null);
+    await worker.waitUntilReady();
+    await queue.add("waiting", {});
+
+    const restart = backend.restartRedis(2 * OUTAGE_MS);
+    await sleep(200);
+    const [job] = await Promise.all([worker.getNextJob("token", { block: false }), restart]);
+
+    expect(job?.name).toBe("waiting");
+  });
+
   test("a job keeps its lock while all servers restart", async () => {
     const queue = app.queue();
     const finish = gate();
