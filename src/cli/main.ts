@@ -12,6 +12,7 @@ import {
   whyCommand,
 } from "./commands/tasks/task.js";
 import { configCommand } from "./commands/cluster/config.js";
+import { jobSchedulersCommand } from "./commands/tasks/job-schedulers.js";
 import { deadLettersCommand } from "./commands/tasks/dead-letters.js";
 import { editCommands } from "./commands/tasks/edit.js";
 import { redisCommand } from "./commands/redis/redis.js";
@@ -96,6 +97,7 @@ export function program(): Command {
     retryCommand(),
     ...editCommands(),
     deadLettersCommand(),
+    jobSchedulersCommand(),
     whyCommand(),
     stepsCommand(),
     sendEventCommand(),

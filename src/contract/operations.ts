@@ -392,6 +392,9 @@ export const RPCS = {
 /** Every operation: the RPCs, and the routes that have no RPC of their own. */
 export const OPERATIONS = {
   ...RPCS,
+  countWaitingTasks: { route: "GET /tasks/waiting", right: "read" },
+  getTaskTree: { route: "GET /tasks/:id/tree", right: "read" },
+  listJobSchedulers: { route: "GET /job-schedulers", right: "operate" },
   listDeadLetters: { route: "GET /dead-letters", right: "read" },
   watchEvents: { route: "GET /events", right: "read" },
   watchOverview: { route: "GET /overview", right: "read" },

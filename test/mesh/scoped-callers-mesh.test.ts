@@ -58,6 +58,7 @@ describe("a token scoped to the mail queue", () => {
       ["GET", "/tasks/{id}"],
       ["GET", "/tasks/{id}?wait=10s"],
       ["GET", "/tasks/{id}/why"],
+      ["GET", "/tasks/{id}/tree"],
       ["GET", "/tasks/{id}/steps"],
       ["POST", "/tasks/{id}/events/approval"],
       ["GET", "/tasks/{id}/logs"],

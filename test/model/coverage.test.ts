@@ -12,7 +12,16 @@ const INDIRECT = [
   "watchTasks",
 ];
 /** These are outside the model, and only their own tests cover them. */
-const UNMODELED = ["readVariables", "writeVariables", "appendTaskLog", "compact", "compactNode"];
+const UNMODELED = [
+  "countWaitingTasks",
+  "getTaskTree",
+  "listJobSchedulers",
+  "readVariables",
+  "writeVariables",
+  "appendTaskLog",
+  "compact",
+  "compactNode",
+];
 /** These neither read nor change a task, queue or schedule. */
 const UNRELATED = `getStatistics getMetrics listMetricsTargets watchCluster watchNode watchOverview
   getHealth getLiveness getReadiness listLinks setLink healLinks controlNode healAll

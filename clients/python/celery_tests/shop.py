@@ -97,3 +97,9 @@ def hold(entry):
 @app.task(acks_late=True)
 def hold_late(entry):
     hold(entry)
+
+
+@app.task(bind=True, max_retries=1)
+def doomed(self, entry):
+    write(f"{entry} {self.request.retries}")
+    raise self.retry(countdown=3600)

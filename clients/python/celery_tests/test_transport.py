@@ -18,7 +18,7 @@ import redis
 import shop
 from celery import chord, group
 
-from taskmesh import App, RefusedError, UnavailableError
+from taskmesh import App, JobInfo, RefusedError, UnavailableError
 from taskmesh.gen.steps_pb2 import ListTaskStepsRequest
 
 WAIT_SECONDS = 90
@@ -252,6 +252,18 @@ def test_a_killed_worker_loses_only_the_tasks_that_it_has_acknowledged(site):
 
     mesh.handle(id).retry()
     site.wait_for("early", "early")
+
+
+def test_an_operator_finds_edits_and_retries_a_job(site):
+    site.worker("-Psolo", "--without-mingle")
+    id = site.send("doomed", "first").id
+    retry = eventually(lambda: mesh.find(job_id=id, waiting_for="retry"))
+    assert retry.job == JobInfo("celery", id, "shop.doomed", {"args": ["first"], "kwargs": {}})
+    http("PATCH", f"/tasks/{retry.id}", {"data": {"args": ["é"], "kwargs": {}}, "delayMs": 0})
+    eventually(lambda: mesh.find(job_id=id, finished_since=retry.created_at, status="dead"))
+    assert mesh.retry_many(job_id=id) == 1
+    eventually(lambda: len(site.journal()) == 3)
+    assert site.journal() == ["first 0", "é 1", "é 0"]
 
 
 def test_a_task_that_kills_its_worker_immediately_runs_once(site):

@@ -66,6 +66,8 @@ def test_task_info_equals_the_http_response() -> None:
             "debounce": None,
             "retention": None,
             "external_id": None,
+            "job": None,
+            "waiting_for": None,
             **pythonic(http("GET", f"/tasks/{id}")),
         }
         return expected["status"] == "completed" and asdict(app.handle(id).info()) == expected

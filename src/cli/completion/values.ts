@@ -1,4 +1,5 @@
 // Completion values, either fixed or fetched from the gateway.
+import { WAIT_REASONS } from "../../contract/resources/task.js";
 import type { WorkerJson, WorkersJson } from "../../contract/resources/cluster.js";
 import type { QueueJson } from "../../contract/resources/queue.js";
 import type { QueuePage, SchedulePage, TaskPage } from "../../contract/resources/responses.js";
@@ -91,6 +92,7 @@ const SOURCES: Readonly<Record<string, Source>> = {
   config: fixedSource(":files"),
   folder: fixedSource(":folders"),
   status: fixedSource("scheduled", "pending", "running", "completed", "dead", "cancelled"),
+  "waiting-for": fixedSource(...WAIT_REASONS),
   priority: fixedSource("high", "normal", "low"),
   node: nodeSource,
   worker: nodeSource,

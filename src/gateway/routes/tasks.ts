@@ -7,6 +7,7 @@ import {
   pageSuffixJson,
   taskJson,
   isTerminal,
+  WAIT_REASONS,
 } from "../../contract/resources/task.js";
 import { rejectSubmissionQuery, requireNoBody, validated } from "../http/validated.js";
 import {
@@ -31,7 +32,14 @@ import {
   taskEdit,
 } from "../submissions/submission-schema.js";
 import { submittedJson } from "../submissions/submission-json.js";
-import { listRequestFrom, filterBody, filterOf, listQuery } from "../schemas/task-query.js";
+import {
+  listRequestFrom,
+  filterBody,
+  filterOf,
+  groupsQuery,
+  groupsRequestFrom,
+  listQuery,
+} from "../schemas/task-query.js";
 import { WHY } from "../../contract/resources/why.js";
 import { pathPrefix } from "../http/public-address.js";
 import { z } from "zod";
@@ -42,6 +50,7 @@ import { DEPENDENTS_RULE, DESCENDANTS_RULE } from "../../contract/input/bulk-act
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
 import type { Call, Section } from "./endpoint.js";
+import { flowEndpoints } from "./flows.js";
 import { STEP_PAGE } from "../../contract/resources/step.js";
 
 const actionByName = {
@@ -166,6 +175,26 @@ export const taskSection = {
         );
       },
     },
+    countWaitingTasks: {
+      summary: "Count scheduled tasks by reason",
+      description: "Each call scans for up to 500 ms. Sum the pages until `nextCursor` is null.",
+      query: groupsQuery,
+      response: ({ count, nextCursor }) =>
+        z.object({
+          waitingFor: z.object(Object.fromEntries(WAIT_REASONS.map((reason) => [reason, count]))),
+          nextCursor,
+        }),
+      errors: ["invalid_cursor", "not_upgraded"],
+      handle: async ({ mesh, request }) => {
+        const { filter, cursor } = groupsRequestFrom(request.query);
+        filter.waitingFor ??= { reasons: [...WAIT_REASONS] };
+        // Every scheduled task can be cancelled, so this action excludes none.
+        const page = await mesh.call("countTasks", { action: TaskAction.CANCEL, filter, cursor });
+        const waitingFor = Object.fromEntries(WAIT_REASONS.map((reason) => [reason, 0]));
+        for (const { reason, count } of page.waitingFor) waitingFor[reason] = count;
+        return { waitingFor, nextCursor: page.nextCursor || null };
+      },
+    },
     changeTasks: {
       summary: "Retry, cancel or delete many tasks",
       description:
@@ -276,9 +305,11 @@ export const taskSection = {
         return sendJson(reply, TASK_RESULTS.json(page));
       },
     },
+    ...flowEndpoints,
     editTask: {
       summary: "Edit a task that is waiting",
-      description: "Changes the given fields of a task that is neither running nor finished.",
+      description:
+        "Changes the given fields of a task that is neither running nor finished. For a job, `data` can be its own data or its whole envelope.",
       body: {
         schema: taskEdit,
         examples: { "Start it now, with high priority": { delayMs: 0, priority: "high" } },

@@ -1,11 +1,12 @@
 // Parses task filters from a query string or a body: status, type, queue, node, time, text and error.
 import { z } from "zod";
-import { statusByName } from "../../contract/resources/task.js";
+import { statusByName, WAIT_REASONS } from "../../contract/resources/task.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import { type TaskFilter, TaskOrder } from "../../gen/mesh/v1/task_selection.js";
 import type { ListTasksRequest } from "../../gen/mesh/v1/task_service.js";
 import { parseTime } from "../../contract/input/date-time.js";
 import { SEARCH_LIMITS, SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
+import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
 import { fieldMessage, validated } from "../http/validated.js";
 import { name, pageQuery, plainText, workerId } from "./query-schema.js";
 import { splitList } from "../../contract/input/text-rule.js";
@@ -70,6 +71,17 @@ const filterFields = {
     .describe("Submitted at this time or later. `8h` means eight hours ago.")
     .optional(),
   to: pastTime.describe("Submitted before this time.").optional(),
+  finishedFrom: pastTime.describe("Finished at this time or later.").optional(),
+  finishedTo: pastTime.describe("Finished before this time.").optional(),
+  waitingFor: listOf(z.enum(WAIT_REASONS))
+    .describe(`Filter scheduled tasks by reason: ${WAIT_REASONS.join(", ")}.`)
+    .optional(),
+  jobId: z
+    .string()
+    .min(1)
+    .max(TRANSACTION_LIMITS.externalIdLength)
+    .describe("Find the BullMQ or Celery jobs with exactly this ID.")
+    .optional(),
   q: searchText
     .describe("Match an id, or search `data`, `metadata`, `error` and keys for this text.")
     .optional(),
@@ -88,7 +100,7 @@ const order = z.enum(["newest", "oldest"]).describe("Sort order, by submission t
 export const deadLettersQuery = z.strictObject({ ...filterFields, ...pageQuery, order });
 /** The query of GET /tasks. */
 export const listQuery = deadLettersQuery.extend({ status: filterBody.shape.status });
-/** The query of GET /dead-letters/groups. */
+/** The query of GET /dead-letters/groups and GET /tasks/waiting. */
 export const groupsQuery = z.strictObject({ ...filterFields, cursor: pageQuery.cursor });
 
 /** @throws HttpProblem 422 */
@@ -102,7 +114,7 @@ export function deadLettersRequestFrom(query: unknown): ListTasksRequest {
 }
 
 /**
- * Parses the query for grouping dead tasks by type and error.
+ * Parses the query for grouping dead or scheduled tasks.
  * @throws HttpProblem 422
  */
 export function groupsRequestFrom(query: unknown) {
@@ -134,6 +146,10 @@ export function filterOf(
     parent: parsed.parent,
     fromMs: parsed.from,
     toMs: parsed.to,
+    finishedFromMs: parsed.finishedFrom,
+    finishedToMs: parsed.finishedTo,
+    waitingFor: parsed.waitingFor && { reasons: parsed.waitingFor },
+    jobId: parsed.jobId,
     text: parsed.q ?? "",
     error: parsed.error ?? "",
     errorGroup: parsed.group ?? "",

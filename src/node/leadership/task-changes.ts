@@ -15,6 +15,7 @@ import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-wa
 import type { OperationResponse, OperationReader } from "../../queue/redis/operation-reader.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 import { FROM_STEP_SINCE, notUpgraded } from "../../contract/input/mesh-versions.js";
+import { editedJob, frameworkOf } from "../../contract/jobs.js";
 import { isTerminal } from "../../contract/resources/task.js";
 import { definitionOf, type RunState } from "../../queue/redis/records/run-state.js";
 import { FIELD, inputContext } from "../../security/encryption/cipher.js";
@@ -114,8 +115,13 @@ export class TaskChanges {
     const { id, operation } = request;
     const { operations, submissions } = this.#options.leadership.requireLeader();
     this.#requireVersion("editTask");
-    const values = submissions.defineEdit(request);
+    let values = submissions.defineEdit(request);
     const state = await this.#stateOf(id);
+    if (request.data !== undefined && state && frameworkOf(definitionOf(state))) {
+      const current = await this.#read((reader) => reader.getTask(id));
+      if (current?.job !== undefined)
+        values = submissions.defineEdit({ ...request, data: editedJob(current, request.data) });
+    }
     const dataOwner = state && inputContext(definitionOf(state), FIELD.data).owner;
     const rejection = state && pastDeadlineError(state, request, values.runAtMs);
     const { known } = await (dataOwner === undefined || rejection !== undefined

@@ -4,6 +4,8 @@ import { timestampMs } from "../../contract/input/date-time.js";
 import { isName, isUlid, NAME_RULE } from "../../contract/input/identifiers.js";
 import { SEARCH_LIMITS, SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import { isPlain, PLAIN_RULE } from "../../contract/input/text-rule.js";
+import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
+import { WAIT_REASONS } from "../../contract/resources/task.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import {
   TaskFilter as FilterMessage,
@@ -61,8 +63,23 @@ export function taskFilterOf(requested: FilterMessage | undefined): TaskFilter {
     requireThat(value.length <= textLength, field, `must have at most ${textLength} characters`);
     requireThat(isPlain(value), field, PLAIN_RULE);
   }
+  const waitingFor = rest.waitingFor && [...new Set(rest.waitingFor.reasons)];
+  const areKnown = waitingFor?.every((one) => WAIT_REASONS.some((reason) => reason === one));
+  requireThat(
+    areKnown !== false && waitingFor?.length !== 0,
+    "waitingFor",
+    `must be one or more of ${WAIT_REASONS.join(", ")}`,
+  );
+  const { externalIdLength } = TRANSACTION_LIMITS;
+  const { length } = rest.jobId ?? " ";
+  requireThat(
+    length > 0 && length <= externalIdLength,
+    "jobId",
+    `must have 1 to ${externalIdLength} characters`,
+  );
   return {
     ...rest,
+    waitingFor,
     types,
     queues,
     workerIds,
@@ -74,6 +91,8 @@ export function taskFilterOf(requested: FilterMessage | undefined): TaskFilter {
     statuses: statuses.map((status) => (status === TaskStatus.FAILED ? TaskStatus.DEAD : status)),
     fromMs: rest.fromMs && timestampMs(rest.fromMs),
     toMs: rest.toMs && timestampMs(rest.toMs),
+    finishedFromMs: rest.finishedFromMs && timestampMs(rest.finishedFromMs),
+    finishedToMs: rest.finishedToMs && timestampMs(rest.finishedToMs),
   };
 }
 

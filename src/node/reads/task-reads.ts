@@ -141,14 +141,20 @@ export class NodeTaskReads implements TaskReads {
   async count(request: CountTasksRequest): Promise<CountTasksResponse> {
     const filter = changeableBy(request.action, taskFilterOf(request.filter));
     await this.#catchUp();
-    const { count, nextCursor, searched } = await this.#search((reader) =>
+    const {
+      count,
+      waitingFor = [],
+      nextCursor,
+      searched,
+    } = await this.#search((reader) =>
       reader.count({
         ...filter,
         cursor: listCursorOf(request.cursor) || undefined,
         waitLimitMs: COUNT_TIMEOUT_MS,
       }),
     );
-    return { count, nextCursor: nextCursor ?? "", searched };
+    const reasons = Array.from(waitingFor, ([reason, tasks]) => ({ reason, count: tasks }));
+    return { count, waitingFor: reasons, nextCursor: nextCursor ?? "", searched };
   }
 
   /**

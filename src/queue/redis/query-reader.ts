@@ -74,7 +74,10 @@ export class QueryReader {
     const own = pages
       .flatMap(({ found }) => found)
       .filter(({ state }) => state.queue === request.name);
-    const stored = await this.#store.tasks(new Map(own.map(({ id, state }) => [id, state])));
+    const stored = await this.#store.tasks(
+      new Map(own.map(({ id, state }) => [id, state])),
+      "without-jobs",
+    );
     const tasks = new Map(stored.map((task) => [task.id, task]));
     const variablesOf = (list: Packed | undefined) =>
       decodeVariables(asArray(list).map(asBytes), nowMs, this.#keyring);

@@ -1,9 +1,15 @@
 // Reads the stored parts of tasks by ID: states, definitions with their data, and whole tasks.
 import type { Redis } from "ioredis";
-import { OnDependencyFailure, type Task, type TaskDefinition } from "../../gen/mesh/v1/task.js";
+import { frameworkOf, JOB_VARIABLES, jobOf } from "../../contract/jobs.js";
+import {
+  OnDependencyFailure,
+  TaskStatus,
+  type Task,
+  type TaskDefinition,
+} from "../../gen/mesh/v1/task.js";
 import { decryptTask } from "../../security/encryption/decrypt.js";
-import type { Keyring } from "../../security/encryption/keyring.js";
-import type { RedisKeys } from "./keys.js";
+import { DecryptionError, type Keyring } from "../../security/encryption/keyring.js";
+import { type RedisKeys, variableKey } from "./keys.js";
 import {
   decodeRunState,
   definitionOf,
@@ -13,24 +19,19 @@ import {
 import { taskView } from "./records/task-view.js";
 import { callRedis } from "./errors.js";
 import { runPipeline } from "./pipeline.js";
+import { decodeVariables } from "./variable-reader.js";
 
 /** Limits one MGET, because Redis blocks other clients while it runs. */
 const MAX_KEYS_PER_READ = 1_000;
 /** Maximum data that `firstData` reads in one call. */
 const MAX_DATA_BYTES = 2 * 1024 * 1024;
 
-type DetailLevel = "whole" | "without-stacks";
+type DetailLevel = "whole" | "without-stacks" | "without-jobs";
 
 /** Progress by task ID, as progress.lua stores it. */
 type StoredProgress = ReadonlyMap<string, Buffer | null | undefined>;
 
-/** The dependencies needed to read tasks. */
-export interface TaskReaderOptions {
-  readonly redis: Redis;
-  readonly keys: RedisKeys;
-  /** By default, encrypted values stay encrypted. */
-  readonly keyring?: Keyring | undefined;
-}
+export type { TaskReaderOptions } from "./variable-reader.js";
 
 export class TaskStore {
   readonly #redis: Redis;
@@ -147,10 +148,35 @@ export class TaskStore {
         if (view.waitsFor.length > MAX_EXACT_WAITS)
           view.waitsFor = await this.#unfinishedDependencies(view);
         const task = { ...view, ...progressOf(progressById.get(id), state.fence) };
-        tasks.push(decryptTask(detail === "whole" ? task : withoutStacks(task), this.#keyring));
+        tasks.push(
+          decryptTask(detail === "without-stacks" ? withoutStacks(task) : task, this.#keyring),
+        );
       }
     }
+    const jobs = detail === "without-jobs" ? [] : tasks.filter(frameworkOf);
+    if (jobs.length > 0) await Promise.all(jobs.map((task) => this.#addJob(task)));
     return tasks;
+  }
+
+  async #addJob(task: Task): Promise<void> {
+    if (task.unopened !== undefined) return;
+    // Only a BullMQ job that has started has variables, and its counters matter only once it is dead.
+    const names =
+      task.fence > 0 && frameworkOf(task) === "bullmq"
+        ? JOB_VARIABLES.slice(0, task.status === TaskStatus.DEAD ? 2 : 1)
+        : [];
+    const keys = names.map((name) => variableKey(task.queue, task.id, name));
+    const stored = await this.#read(keys.map((key) => this.#keys.idempotent(key)));
+    try {
+      const values = keys.map((key, i) =>
+        stored[i]
+          ? decodeVariables([Buffer.from(key), stored[i]], 0, this.#keyring)[0]?.value
+          : undefined,
+      );
+      task.job = jobOf(task, values);
+    } catch (error) {
+      if (!(error instanceof DecryptionError)) throw error;
+    }
   }
 
   async #unfinishedDependencies({ waitsFor, onDependencyFailure }: Task): Promise<string[]> {

@@ -14,7 +14,14 @@ import {
   readPackedSequence,
 } from "./records/message-pack.js";
 import { RedisScript } from "./script.js";
-import type { TaskReaderOptions } from "./task-store.js";
+
+/** The dependencies needed to read tasks and their variables. */
+export interface TaskReaderOptions {
+  readonly redis: Redis;
+  readonly keys: RedisKeys;
+  /** By default, encrypted values stay encrypted. */
+  readonly keyring?: Keyring | undefined;
+}
 
 const MAX_RESPONSE_BYTES = 2 * 1_048_576;
 

@@ -1,6 +1,14 @@
 // Builds a task from its definition in the log and its current state.
 import type { Complete } from "../../contract/resources/fields.js";
-import { type Task, type TaskDefinition, TaskStatus } from "../../gen/mesh/v1/task.js";
+import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
+import { frameworkOf, PARENT_DELAY_MS, RETRIES_KEY } from "../../contract/jobs.js";
+import type { WaitReason } from "../../contract/resources/task.js";
+import {
+  AttemptOutcome,
+  type Task,
+  type TaskDefinition,
+  TaskStatus,
+} from "../../gen/mesh/v1/task.js";
 import { deadlineAtMs } from "../state/definition-rules.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import { payloadText } from "../../wire/payload.js";
@@ -43,12 +51,36 @@ export function assembleTask(definition: TaskDefinition, state: TaskState): Task
     parent: definition.parent,
     children: state.children,
     externalId: state.externalId,
+    waitingFor: state.status === TaskStatus.SCHEDULED ? waitReasonOf(definition, state) : undefined,
     metadata: definition.metadata,
     concurrencyKey: definition.concurrencyKey,
     debounce: definition.debounce,
     retention: definition.retention,
     keyScope: definition.keyScope,
-  } satisfies Complete<Omit<Task, "job" | "waitingFor" | "unopened" | "payloadHidden">>;
+  } satisfies Complete<Omit<Task, "job" | "unopened" | "payloadHidden">>;
+}
+
+/** Why a task is scheduled. Among parallel waits, those that time alone does not end take precedence. */
+function waitReasonOf(definition: TaskDefinition, state: TaskState): WaitReason {
+  const { suspension, waitsFor, history, error } = state;
+  if (waitsFor.length > 0) return "dependencies";
+  if (suspension !== undefined) {
+    const { children, events, sleeps, wakeAtMs } = suspension;
+    if (children) return "children";
+    if (events.length > 0) return "event";
+    if (sleeps.some((name) => name.startsWith(`${RESERVED_STEP_PREFIX}backoff:`))) return "retry";
+    if (sleeps.length > 0) return "sleep";
+    // It is parked until a transaction releases it.
+    if (wakeAtMs === undefined) return "event";
+  }
+  const isUnlistedJob = state.externalId === undefined && frameworkOf(definition) === "bullmq";
+  if (isUnlistedJob && state.runAtMs - definition.createdAtMs > PARENT_DELAY_MS) return "children";
+  const outcome = history.at(-1)?.outcome;
+  if (outcome === undefined) return RETRIES_KEY in definition.metadata ? "retry" : "delay";
+  if (outcome === AttemptOutcome.LOST || outcome === AttemptOutcome.LAPSED) return "retry";
+  const hasFailed = outcome === AttemptOutcome.FAILED || outcome === AttemptOutcome.TIMED_OUT;
+  // A manual retry clears the error, and has no backoff.
+  return hasFailed && error !== undefined ? "retry" : "delay";
 }
 
 /** The task right after its submission, or while it runs. */

@@ -55,6 +55,9 @@ export function requirementOf(name: UnaryName, request: object): Requirement | u
     return ["only", TRANSACTIONS_SINCE];
   if (limits?.workerWaitMs) return ["workerWaitMs", TRANSACTIONS_SINCE];
   if (name === "changeTasks" && dependents === true) return ["dependents", TRANSACTIONS_SINCE];
+  for (const key of ["waitingFor", "jobId", "finishedFromMs", "finishedToMs"] as const) {
+    if (filter?.[key] !== undefined) return [key.replace(/Ms$/, ""), TRANSACTIONS_SINCE];
+  }
   if (name === "runSchedule" || name === "syncSchedules") return [name, INTERVALS_SINCE];
   const scheduleField = name === "putSchedule" ? intervalFieldOf(request) : undefined;
   if (scheduleField !== undefined) return [scheduleField, INTERVALS_SINCE];

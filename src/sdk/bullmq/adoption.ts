@@ -3,6 +3,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
+import { PARENT_DELAY_MS } from "../../contract/jobs.js";
 import { type Task, TaskState, TaskStatus } from "../../gen/mesh/v1/task.js";
 import { TaskFilter } from "../../gen/mesh/v1/task_selection.js";
 import { ListTasksRequest } from "../../gen/mesh/v1/task_service.js";
@@ -45,8 +46,6 @@ const PAGE_SIZE = TRANSACTION_LIMITS.queries;
 const FLOW_POLLS = { count: 40, intervalMs: 50 };
 
 // How release 0.2 stored flows and deduplication IDs.
-/** A waiting parent was scheduled further ahead than this. */
-const PARENT_DELAY_MS = 3_285 * 86_400_000;
 /** A variable of the queue, for each waiting parent. */
 const WAITING_PREFIX = "waiting/";
 /** A variable of the queue, for each deduplication ID: {id, taskId}. */

@@ -4,6 +4,7 @@ import type { JobJson, JobProgress, JobsOptions, JobState, ParentKeys } from "bu
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
+import { RETRIES_KEY } from "../../contract/jobs.js";
 import type { FoundTask } from "../../gen/mesh/v1/query.js";
 import { AttemptOutcome, KeyScope, type Task, TaskState } from "../../gen/mesh/v1/task.js";
 import { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
@@ -98,7 +99,7 @@ export interface Job extends Pick<
     Task,
     "id" | "fence" | "history" | "workerId" | "startedAtMs" | "finishedAtMs" | "result" | "error"
   > &
-    Partial<Pick<Task, "priority" | "runAtMs" | "createdAtMs" | "retention" | "children">>;
+    Partial<Task>;
   readonly envelope: Envelope;
   /** JSON text. */
   readonly data: string;
@@ -152,14 +153,8 @@ export function jobOf(found: FoundTask, number: string | undefined): Job {
   const changes = Object.fromEntries(
     found.variables.map(({ key, value }) => [key.slice(CHANGES_PREFIX.length), JSON.parse(value)]),
   ) as JobChanges;
-  return {
-    ...found,
-    id: found.externalId ?? envelope.id ?? number ?? task.id,
-    task,
-    envelope,
-    data,
-    changes,
-  };
+  const id = found.externalId ?? envelope.id ?? number ?? task.id;
+  return { ...found, id, task, envelope, data, changes };
 }
 
 /** An undefined value deletes its variable. */
@@ -226,6 +221,7 @@ export function submissionOf(
     priority: MAX_PRIORITY,
     maxAttempts: Math.min(Math.max(1, Math.ceil(envelope.opts.attempts ?? 1) || 1), attempts),
     retention: { completedMs: ageOf(removeOnComplete), deadMs: ageOf(removeOnFail) },
+    metadata: envelope.attempts?.made ? { [RETRIES_KEY]: String(envelope.attempts.made) } : {},
     acceptsUnknownType: true,
     uniqueKey: isKeyed ? jobKeyOf(envelope.id ?? "") : "",
     keyScope: isKeyed ? KeyScope.QUEUE : undefined,
@@ -260,9 +256,16 @@ export function countStalls({ task }: Job, afterFence = 0): number {
 /** Returns the stored counters plus the attempts that the mesh has recorded since. */
 export function attemptsOf(job: Job): Attempts {
   const { task, state, envelope, changes } = job;
-  const stored = changes.attempts ?? envelope.attempts ?? NO_ATTEMPTS;
+  let stored = changes.attempts ?? envelope.attempts ?? NO_ATTEMPTS;
+  const isStarted = task.fence > stored.fence && (state === TaskState.RUNNING || isFinished(job));
+  // The mesh no longer counts a failure that BullMQ has not retried, so an operator has reset the attempts.
+  if (stored.failedReason !== undefined && task.attempts === Number(isStarted)) {
+    const { fence, retriedAfter = 0 } = stored;
+    const since = task.history.filter((one) => one.fence > retriedAfter && one.fence <= fence);
+    if (since.some(({ outcome }) => outcome === AttemptOutcome.FAILED))
+      stored = { ...stored, ...NO_ATTEMPTS, fence, retriedAfter: fence };
+  }
   if (task.fence <= stored.fence) return stored;
-  const isStarted = state === TaskState.RUNNING || isFinished(job);
   return {
     ...stored,
     made: stored.made + Number(isFinished(job)),

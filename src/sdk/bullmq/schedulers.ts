@@ -1,6 +1,7 @@
 // BullMQ's job schedulers. As in BullMQ, a scheduler always has one delayed job, and the worker that starts it
 // adds the next. A variable holds the template and the time of that job, and changes in the same transaction.
 import type { JobsOptions, RepeatableOptions } from "bullmq";
+import { SCHEDULER_PREFIX } from "../../contract/jobs.js";
 import { TaskState } from "../../gen/mesh/v1/task.js";
 import type { Change, Condition, VariableRef } from "../../gen/mesh/v1/transaction.js";
 import {
@@ -20,7 +21,6 @@ import { type MeshQueue, prefixQuery, type Stored } from "./mesh-queue.js";
 import { COUNTER_KEY, keyOf } from "./names.js";
 import { checkOptions, draftOf } from "./producer.js";
 
-const SCHEDULER_PREFIX = "scheduler/";
 /** How many later slots BullMQ tries if the next one already has a job. */
 const MAX_SLOTS = 32;
 

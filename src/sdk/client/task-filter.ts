@@ -1,6 +1,6 @@
 // Task filters for listings: by state, type, queue, node, time and text.
 import { invalidField } from "../../rpc/calls/client-errors.js";
-import { statusByName } from "../../contract/resources/task.js";
+import { statusByName, WAIT_REASONS } from "../../contract/resources/task.js";
 import { type TaskFilter as WireFilter, TaskOrder } from "../../gen/mesh/v1/task_selection.js";
 import {
   validateOptions,
@@ -39,6 +39,15 @@ export interface TaskFilter {
   readonly from?: Date | undefined;
   /** Submitted before this time. */
   readonly to?: Date | undefined;
+  /** Finished at this time or later. */
+  readonly finishedFrom?: Date | undefined;
+  /** Finished before this time. */
+  readonly finishedTo?: Date | undefined;
+  /** Selects scheduled tasks by what they wait for. */
+  readonly waitingFor?:
+    OneOrMore<"delay" | "retry" | "sleep" | "event" | "children" | "dependencies"> | undefined;
+  /** The exact ID of a BullMQ or Celery job. */
+  readonly jobId?: string | undefined;
   /** Matches an id, or searches `data`, `metadata`, `error` and keys for this text. */
   readonly text?: string | undefined;
   /** Searches `error` for this text. */
@@ -72,6 +81,13 @@ const RULES: Rules<TaskFilter> = {
   parent: STRING,
   from: TIME,
   to: TIME,
+  finishedFrom: TIME,
+  finishedTo: TIME,
+  waitingFor: [
+    allMatch((value) => WAIT_REASONS.some((reason) => reason === value)),
+    `must be one of ${WAIT_REASONS.join(", ")}`,
+  ],
+  jobId: STRING,
   text: STRING,
   error: STRING,
   order: [isOneOf(ORDERS), 'must be "newest" or "oldest"'],
@@ -87,6 +103,7 @@ export function selectionOf(input: TaskFilter): {
 } {
   const filter = withoutNulls(input);
   validateOptions(RULES, filter);
+  const reasons = listOf(filter.waitingFor);
   return {
     filter: {
       statuses: listOf(filter.status).map((name) => statusByName[name]),
@@ -100,6 +117,10 @@ export function selectionOf(input: TaskFilter): {
       parent: filter.parent,
       fromMs: filter.from?.getTime(),
       toMs: filter.to?.getTime(),
+      finishedFromMs: filter.finishedFrom?.getTime(),
+      finishedToMs: filter.finishedTo?.getTime(),
+      waitingFor: reasons.length === 0 ? undefined : { reasons },
+      jobId: filter.jobId,
       text: filter.text ?? "",
       error: filter.error ?? "",
       errorGroup: "",

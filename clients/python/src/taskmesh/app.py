@@ -43,7 +43,7 @@ from .search import Selection, change_tasks, filter_of, list_tasks, strict_filte
 from .soft_timeout import run_coroutine_with_limit, run_function_with_limit
 from .store import Store
 from .submitting import GROUP_SIZE, AtomicGroup, Group, Outgoing, SubmissionOutcome
-from .task_info import Duration, Key, Status, TaskInfo, seconds_of
+from .task_info import Duration, Key, Status, TaskInfo, WaitReason, seconds_of
 from .tls import Tls
 from .values import MismatchError, annotation_of, json_of, native_json, restore
 from .watch import Watch
@@ -279,6 +279,10 @@ class App:
         error: str = "",
         since: datetime | None = None,
         until: datetime | None = None,
+        finished_since: datetime | None = None,
+        finished_until: datetime | None = None,
+        waiting_for: WaitReason | Sequence[WaitReason] = (),
+        job_id: Key | None = None,
         order: Literal["newest", "oldest"] = "newest",
     ) -> Listing[TaskInfo]:
         """Lists tasks that match every filter. Supports `for` and `async for`.
@@ -287,6 +291,8 @@ class App:
         :param parent: the ID of the task that submitted them
         :param error: text to find in the error
         :param since: the earliest submission time; `until` is exclusive
+        :param waiting_for: selects scheduled tasks by reason
+        :param job_id: the exact ID of a BullMQ or Celery job
         """
         filters = {
             "status": status,
@@ -302,6 +308,10 @@ class App:
             "error": error,
             "since": since,
             "until": until,
+            "finished_since": finished_since,
+            "finished_until": finished_until,
+            "waiting_for": waiting_for,
+            "job_id": job_id,
         }
         return list_tasks(self.connection, filter_of(filters), order)
 

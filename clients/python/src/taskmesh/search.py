@@ -14,7 +14,7 @@ from .handle import Handle
 from .listing import Listing, Page
 from .mesh import REQUIRED_VERSION, TASK_CONTROL_VERSION, TRANSACTIONS_VERSION
 from .options import KEY, as_sequence, wire_after, wire_text
-from .task_info import Key, Status, TaskInfo
+from .task_info import Key, Status, TaskInfo, WaitReason
 
 PAGE_SIZE = 100
 MAX_IDS = 1_000
@@ -37,6 +37,10 @@ class Selection(TypedDict, total=False):
     parent: str
     since: datetime
     until: datetime
+    finished_since: datetime
+    finished_until: datetime
+    waiting_for: WaitReason | Sequence[WaitReason]
+    job_id: Key
 
 
 def _epoch_ms(time: datetime) -> int:
@@ -64,6 +68,14 @@ FILTERS: dict[str, tuple[str, Callable[[Any], Any], str]] = {
     "parent": ("parent", lambda id: id, "a task ID"),
     "since": ("from_ms", _epoch_ms, "a datetime"),
     "until": ("to_ms", _epoch_ms, "a datetime"),
+    "finished_since": ("finished_from_ms", _epoch_ms, "a datetime"),
+    "finished_until": ("finished_to_ms", _epoch_ms, "a datetime"),
+    "waiting_for": (
+        "waiting_for",
+        lambda reasons: {"reasons": as_sequence(reasons)} if reasons else None,
+        STRINGS,
+    ),
+    "job_id": ("job_id", wire_text, KEY),
 }
 #: Older nodes ignore these filters, and would select more tasks.
 FILTER_VERSIONS = {
@@ -72,6 +84,10 @@ FILTER_VERSIONS = {
     "unique_key": TASK_CONTROL_VERSION,
     "debounce_key": TASK_CONTROL_VERSION,
     "idempotency_key": TASK_CONTROL_VERSION,
+    "finished_since": TRANSACTIONS_VERSION,
+    "finished_until": TRANSACTIONS_VERSION,
+    "waiting_for": TRANSACTIONS_VERSION,
+    "job_id": TRANSACTIONS_VERSION,
 }
 
 
@@ -100,7 +116,7 @@ def strict_filter_of(selection: Mapping[str, Any]) -> TaskFilter:
 
 async def _require_versions(connection: Connection, task_filter: TaskFilter) -> None:
     for name, version in FILTER_VERSIONS.items():
-        if task_filter.HasField(name):
+        if task_filter.HasField(FILTERS[name][0]):
             await connection.require_version(name, version)
 
 

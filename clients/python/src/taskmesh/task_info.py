@@ -12,6 +12,7 @@ from uuid import UUID
 from .gen import steps_pb2, task_pb2
 
 Status = Literal["scheduled", "pending", "running", "completed", "failed", "dead", "cancelled"]
+WaitReason = Literal["delay", "retry", "sleep", "event", "children", "dependencies"]
 
 #: Numbers are seconds.
 Duration = float | timedelta
@@ -208,6 +209,21 @@ class StepInfo:
 
 
 @dataclass(frozen=True)
+class JobInfo:
+    """A BullMQ or Celery job, as its framework shows it."""
+
+    framework: str
+    id: str
+    name: str
+    #: Without the envelope. For Celery: `args` and `kwargs`.
+    data: Any = field(hash=False)
+
+    @classmethod
+    def of(cls, job: task_pb2.Job) -> JobInfo:
+        return cls(job.framework, job.id, job.name, json.loads(job.data))
+
+
+@dataclass(frozen=True)
 class TaskInfo:
     """A snapshot of a task."""
 
@@ -269,6 +285,9 @@ class TaskInfo:
     progress_data: Any = field(default=None, hash=False)
     #: The ID of the BullMQ or Celery job.
     external_id: str | None = None
+    job: JobInfo | None = None
+    #: Why the task is scheduled.
+    waiting_for: WaitReason | None = None
 
     @classmethod
     def of(cls, task: task_pb2.Task) -> TaskInfo:
@@ -304,6 +323,8 @@ class TaskInfo:
             deadline_at=time_of(task.deadline_at_ms) if task.HasField("deadline_at_ms") else None,
             unique_key=task.unique_key or None,
             external_id=task.external_id or None,
+            job=JobInfo.of(task.job) if task.HasField("job") else None,
+            waiting_for=cast(WaitReason, task.waiting_for) if task.waiting_for else None,
             after=tuple(task.after),
             on_dependency_failure=("run" if runs_anyway else "cancel") if task.after else None,
             waits_for=tuple(task.waits_for),

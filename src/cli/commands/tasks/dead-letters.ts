@@ -29,6 +29,7 @@ import { exitCode, ExitError } from "../../exit.js";
 import { truncate, print, printJson, printNextCursor } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
 import { type Column, table, relativeTime } from "../../terminal/table.js";
+import { nameOf, tableWithJobs } from "./task-view.js";
 
 /** Maximum tasks per call, which is also the gateway's default. */
 const MAX_PER_CALL = 1_000;
@@ -96,14 +97,14 @@ async function list(options: DeadLetterOptions): Promise<void> {
     print("no dead letters");
     return;
   }
-  for (const line of table(COLUMNS, letters.map(deadLetterRow))) print(line);
+  for (const line of tableWithJobs(COLUMNS, letters.map(deadLetterRow), letters)) print(line);
   printNextCursor(textOf(response.nextCursor));
 }
 
 function deadLetterRow(letter: DeadLetterJson): string[] {
   return [
     textOf(letter.id),
-    textOf(letter.type),
+    nameOf(letter),
     textOf(letter.queue),
     textOf(letter.reason),
     `${textOf(letter.attempts)}/${textOf(letter.maxAttempts)}`,

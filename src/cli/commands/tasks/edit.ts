@@ -34,7 +34,7 @@ export function editCommands(): readonly Command[] {
         durationParser("--delay"),
       )
       .addOption(
-        new Option("--run-at <time>", "new start time in ISO 8601, such as 2030-01-31T12:00+01:00")
+        new Option("--run-at <time>", "new start time, such as 2030-01-31T12:00+01:00 or 8h")
           .argParser(dateTimeParser("--run-at"))
           .conflicts("delay"),
       )

@@ -1,6 +1,6 @@
 // Formats tasks for the terminal.
-import type { AttemptJson, TaskJson } from "../../../contract/resources/task.js";
-import { errorLines } from "../../../contract/error-text.js";
+import type { TaskJson, TaskTreeJson } from "../../../contract/resources/task.js";
+import { errorLines, errorSummary } from "../../../contract/error-text.js";
 import { debounceText, retentionText } from "../../../contract/option-text.js";
 import { attemptErrorText } from "../../../contract/worker-protocol.js";
 import { objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
@@ -9,8 +9,8 @@ import { type Column, table, relativeTime, timeOfDay } from "../../terminal/tabl
 
 const MAX_CELL_LENGTH = 40;
 
-/** Fields that are not listed with the others. The history gets a table, and warnings go to standard error. */
-const OMITTED_FIELDS = ["history", "warnings"];
+/** Fields that are not listed with the others. The error comes first, the history gets a table, and warnings go to standard error. */
+const OMITTED_FIELDS = ["error", "job", "history", "warnings"];
 
 const TASK_COLUMNS: readonly (string | Column)[] = [
   "ID",
@@ -35,20 +35,66 @@ const ATTEMPT_COLUMNS: readonly (string | Column)[] = [
 export function taskTable(tasks: readonly TaskJson[]): string[] {
   const rows = tasks.map((task) => [
     textOf(task.id),
-    truncate(textOf(task.type), MAX_CELL_LENGTH),
-    paintStatus(textOf(task.status)),
+    truncate(nameOf(task), MAX_CELL_LENGTH),
+    statusOf(task),
     truncate(textOf(task.queue), MAX_CELL_LENGTH),
     textOf(task.priority),
     `${textOf(task.attempts)}/${textOf(task.maxAttempts)}`,
     textOf(task.workerId),
     textOf(task.createdAt),
   ]);
-  return table(TASK_COLUMNS, rows);
+  return tableWithJobs(TASK_COLUMNS, rows, tasks);
+}
+
+/** Adds a column of job IDs after the first one, if any of the tasks is a job. */
+export function tableWithJobs(
+  columns: readonly (string | Column)[],
+  rows: readonly string[][],
+  tasks: readonly TaskJson[],
+): string[] {
+  if (tasks.every(({ job }) => job === undefined)) return table(columns, rows);
+  return table(
+    columns.toSpliced(1, 0, { title: "JOB", minWidth: 8 }),
+    rows.map((row, i) => row.toSpliced(1, 0, truncate(textOf(tasks[i]?.job?.id), MAX_CELL_LENGTH))),
+  );
+}
+
+type TreeTask = TaskTreeJson["tasks"][number];
+
+export function nameOf({ job, type }: Pick<TreeTask, "job" | "type">): string {
+  return textOf(job?.name) || textOf(type);
+}
+
+function statusOf({ status, waitingFor }: Pick<TreeTask, "status" | "waitingFor">): string {
+  return paintStatus(textOf(status)) + (waitingFor === undefined ? "" : ` (${textOf(waitingFor)})`);
+}
+
+export function treeLines({ tasks }: TaskTreeJson): string[] {
+  const indents = [""];
+  return tasks.map((task, i) => {
+    const { depth, job, error, omitted } = task;
+    const hasSibling = tasks.find((next, j) => j > i && next.depth <= depth)?.depth === depth;
+    const [branch, indent] = depth === 0 ? ["", ""] : hasSibling ? ["├─ ", "│  "] : ["└─ ", "   "];
+    indents[depth + 1] = `${indents[depth]}${indent}`;
+    const cells = [
+      textOf(task.id),
+      `${indents[depth]}${branch}${nameOf(task)}`,
+      statusOf(task),
+      job ? `${textOf(task.queue)} #${textOf(job.id)}` : textOf(task.queue),
+      error && truncate(textOf(errorSummary(error)).replaceAll("\n", " "), 2 * MAX_CELL_LENGTH),
+      omitted > 0 && `(${omitted} more: taskmesh tasks --parent ${textOf(task.id)})`,
+    ];
+    return cells.filter(Boolean).join("  ");
+  });
 }
 
 /** Formats every known field of one task. */
 export function taskDetails(task: TaskJson): string[] {
-  const fields = Object.entries(task).filter(
+  const { job } = task;
+  const shown = job
+    ? { name: job.name, jobId: job.id, ...task, data: textOf(job.data), externalId: "" }
+    : task;
+  const fields = Object.entries(shown).filter(
     ([name, value]) => !OMITTED_FIELDS.includes(name) && textOf(value) !== "",
   );
   const { debounce, retention } = task;
@@ -59,12 +105,11 @@ export function taskDetails(task: TaskJson): string[] {
     progressData: textOf(task.progressData),
   };
   const rows = fields.map(([name, value]) => [name, formatted[name] ?? valueText(value)] as const);
-  return [...formatPairs(rows), ...causeLines(task), ...historyLines(task)];
+  return [...failureLines(task), ...formatPairs(rows), ...historyLines(task)];
 }
 
-function causeLines({ error }: TaskJson): string[] {
-  if (error?.code === undefined && error?.causes === undefined) return [];
-  return ["", ...errorLines(error).map(textOf)];
+function failureLines(task: TaskJson): string[] {
+  return task.error ? [...errorLines(task.error).map(textOf), ...stackLines(task), ""] : [];
 }
 
 function historyLines(task: TaskJson): string[] {
@@ -78,12 +123,12 @@ function historyLines(task: TaskJson): string[] {
     textOf(attempt.startedAt),
     truncate(textOf(attemptErrorText(attempt)), MAX_CELL_LENGTH),
   ]);
-  return ["", ...table(ATTEMPT_COLUMNS, rows), ...stackLines(attempts)];
+  return ["", ...table(ATTEMPT_COLUMNS, rows), ...(task.error ? [] : stackLines(task))];
 }
 
 /** The stack trace of the last attempt that has one. */
-function stackLines(attempts: readonly AttemptJson[]): string[] {
-  const failed = attempts.findLast((attempt) => textOf(attempt.stack) !== "");
+function stackLines({ history }: TaskJson): string[] {
+  const failed = objectsOf(history).findLast((attempt) => textOf(attempt.stack) !== "");
   if (failed === undefined) return [];
   const lines = textOf(failed.stack).split("\n");
   return ["", `attempt ${textOf(failed.attempt)} failed with`, ...lines];

@@ -1,6 +1,12 @@
 // Commands for a single task.
 import type { Command } from "commander";
-import type { TaskJson, TaskLogJson, TaskResultsJson } from "../../../contract/resources/task.js";
+import { isUlid } from "../../../contract/input/identifiers.js";
+import type {
+  TaskTreeJson,
+  TaskJson,
+  TaskLogJson,
+  TaskResultsJson,
+} from "../../../contract/resources/task.js";
 import type { ReasonJson, WhyJson } from "../../../contract/resources/why.js";
 import {
   queryStringOf,
@@ -16,27 +22,53 @@ import {
   gatewayOf,
   integerParser,
 } from "../../context.js";
+import { exitCode, ExitError } from "../../exit.js";
 import { print, printJson, paintStatus, paint, printNextCursor } from "../../terminal/output.js";
 import { showRecentFailures } from "./steps.js";
-import { taskDetails } from "./task-view.js";
+import { taskDetails, taskTable, treeLines } from "./task-view.js";
+import { findTasks } from "./tasks.js";
 
 // `taskmesh task`: shows the details of one task.
 
 interface TaskOptions extends ClientOptions {
+  readonly tree?: boolean;
   readonly wait?: number;
   readonly linearizable?: boolean;
 }
 
 export function taskCommand(): Command {
   return clientCommand("task", "show one task")
-    .argument("<id>", "task ID")
+    .argument("<id>", "task ID, or the ID of a BullMQ or Celery job")
+    .option("--tree", "show its whole flow as a tree")
     .option(
       "--wait <time>",
       "wait up to this long for the task to finish",
       durationParser("--wait"),
     )
     .option("--linearizable", "see every change acknowledged before this call")
-    .action((id: string, options: TaskOptions) => showTask(id, options));
+    .action(async (id: string, options: TaskOptions) =>
+      (options.tree === true ? showTree : showTask)(await taskIdOf(id, options), options),
+    );
+}
+
+/** The retries of a Celery job share its ID, so this returns the newest task. */
+async function taskIdOf(id: string, options: ClientOptions): Promise<string> {
+  if (isUlid(id.toUpperCase())) return id;
+  const { tasks } = await findTasks({ ...options, jobId: id });
+  if (new Set(tasks.map(({ queue }) => queue)).size <= 1) return tasks[0]?.id ?? id;
+  const lines = [`several queues have a job ${id}: use one of these task IDs`, ...taskTable(tasks)];
+  throw new ExitError(lines.join("\n"), exitCode.usage);
+}
+
+async function showTree(id: string, options: TaskOptions): Promise<void> {
+  if (options.wait !== undefined || options.linearizable !== undefined)
+    throw new ExitError("--tree cannot be combined with --wait or --linearizable", exitCode.usage);
+  const tree = await callGateway<TaskTreeJson>(
+    gatewayOf(options),
+    `/tasks/${encodeURIComponent(id)}/tree`,
+  );
+  if (options.json === true) printJson(tree);
+  else for (const line of treeLines(tree)) print(line);
 }
 
 async function showTask(id: string, options: TaskOptions): Promise<void> {

@@ -1,7 +1,11 @@
 // `taskmesh tasks`: lists the tasks that match a filter, or retries, cancels or deletes them in bulk.
 import { Argument, type Command } from "commander";
 import type { ActionPage, TaskPage } from "../../../contract/resources/responses.js";
-import type { TaskJson } from "../../../contract/resources/task.js";
+import {
+  type TaskJson,
+  WAIT_REASONS,
+  type WaitCountsJson,
+} from "../../../contract/resources/task.js";
 import {
   objectsOf,
   queryStringOf,
@@ -16,12 +20,12 @@ import {
   dateTimeParser,
 } from "../../context.js";
 import { exitCode, ExitError } from "../../exit.js";
-import { print, printJson, printNextCursor } from "../../terminal/output.js";
+import { formatPairs, print, printJson, printNextCursor } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
 import { taskTable } from "./task-view.js";
 
 const DEFAULT_LIMIT = 50;
-const ACTIONS = ["list", "retry", "cancel", "delete", "drop"] as const;
+const ACTIONS = ["list", "retry", "cancel", "delete", "drop", "waiting"] as const;
 
 interface TasksOptions extends ClientOptions, TaskFilterOptions {
   readonly ids?: readonly string[];
@@ -44,7 +48,10 @@ export function tasksCommand(): Command {
     .option("--descendants", "with cancel: also cancel the unfinished descendants of each task")
     .option("--dependents", "with retry: also retry the tasks that were cancelled with each task")
     .option("--yes", "perform the action; otherwise only count the matching tasks")
-    .addHelpText("after", "\ndelete removes any finished task, and drop only dead ones.")
+    .addHelpText(
+      "after",
+      "\ndelete removes any finished task, and drop only dead ones.\nwaiting counts the scheduled tasks by reason.",
+    )
     .action((action: (typeof ACTIONS)[number], options: TasksOptions) => {
       const { ids, limit, oldest, cursor, descendants, dependents, yes = false } = options;
       if (descendants !== undefined && action !== "cancel") {
@@ -53,10 +60,17 @@ export function tasksCommand(): Command {
       if (dependents !== undefined && action !== "retry") {
         throw new ExitError("--dependents applies only to retry", exitCode.usage);
       }
+      if ((action === "list" || action === "waiting") && (ids !== undefined || yes)) {
+        throw new ExitError(
+          "--ids and --yes apply only to retry, cancel, delete and drop",
+          exitCode.usage,
+        );
+      }
       if (action === "list") return listTasks(options);
       if (limit !== undefined || oldest !== undefined) {
         throw new ExitError("--limit and --oldest apply only to list", exitCode.usage);
       }
+      if (action === "waiting") return countWaiting(options);
       const filter = filterOf(options);
       if (ids === undefined && Object.keys(filter).length === 0) {
         throw new ExitError("select tasks with --ids or a filter such as --type", exitCode.usage);
@@ -65,14 +79,28 @@ export function tasksCommand(): Command {
     });
 }
 
-async function listTasks(options: TasksOptions): Promise<void> {
-  const { ids, yes, oldest, limit = DEFAULT_LIMIT } = options;
-  if (ids !== undefined || yes !== undefined) {
-    throw new ExitError(
-      "--ids and --yes apply only to retry, cancel, delete and drop",
-      exitCode.usage,
+async function countWaiting(options: TasksOptions): Promise<void> {
+  if (options.status !== undefined)
+    throw new ExitError("waiting counts only scheduled tasks: omit --status", exitCode.usage);
+  const waitingFor: Record<string, number> = {};
+  const gateway = gatewayOf(options);
+  let { cursor } = options;
+  do {
+    const page = await gateway.call<WaitCountsJson>(
+      `/tasks/waiting${queryStringOf({ ...filterOf(options), cursor })}`,
     );
-  }
+    for (const reason of WAIT_REASONS)
+      waitingFor[reason] = (waitingFor[reason] ?? 0) + page.waitingFor[reason];
+    cursor = page.nextCursor ?? undefined;
+  } while (cursor !== undefined);
+  const rows = WAIT_REASONS.map((reason) => [reason, textOf(waitingFor[reason])] as const);
+  if (options.json === true) printJson({ waitingFor });
+  else for (const line of formatPairs(rows)) print(line);
+}
+
+/** Reads pages until it has enough tasks. */
+export async function findTasks(options: TasksOptions): Promise<TaskPage> {
+  const { oldest, limit = DEFAULT_LIMIT } = options;
   const gateway = gatewayOf(options);
   const tasks: TaskJson[] = [];
   let [cursor, searched] = [options.cursor, 0];
@@ -90,16 +118,19 @@ async function listTasks(options: TasksOptions): Promise<void> {
       // A long search returns early with a cursor.
     } while (cursor !== undefined && tasks.length < limit);
   });
-  if (options.json === true) {
-    printJson({ tasks, nextCursor: cursor ?? null, searched });
-    return;
+  return { tasks, nextCursor: cursor ?? null, searched };
+}
+
+async function listTasks(options: TasksOptions): Promise<void> {
+  const page = await findTasks(options);
+  const rank = ({ job }: TaskJson): number =>
+    job !== undefined && job.id === options.search ? 0 : 1;
+  if (options.json === true) printJson(page);
+  else if (page.tasks.length === 0) print("no tasks");
+  else {
+    for (const line of taskTable(page.tasks.toSorted((a, b) => rank(a) - rank(b)))) print(line);
+    printNextCursor(page.nextCursor ?? "");
   }
-  if (tasks.length === 0) {
-    print("no tasks");
-    return;
-  }
-  for (const line of taskTable(tasks)) print(line);
-  printNextCursor(cursor ?? "");
 }
 
 // Bulk actions: count the matching tasks, or change them page by page.
@@ -171,26 +202,34 @@ async function applyToPage(
 
 // Task filter options. They mirror the parameters of GET /tasks.
 
-export interface TaskFilterOptions {
-  readonly status?: string;
-  readonly type?: string;
-  readonly queue?: string;
-  readonly worker?: string;
-  readonly concurrencyKey?: string;
-  readonly uniqueKey?: string;
-  readonly debounceKey?: string;
-  readonly idempotencyKey?: string;
-  readonly parent?: string;
-  readonly from?: string;
-  readonly to?: string;
-  readonly search?: string;
-  readonly error?: string;
-  readonly group?: string;
-}
+const FILTERS = [
+  "status",
+  "type",
+  "queue",
+  "worker",
+  "concurrencyKey",
+  "uniqueKey",
+  "debounceKey",
+  "idempotencyKey",
+  "parent",
+  "from",
+  "to",
+  "finishedFrom",
+  "finishedTo",
+  "waitingFor",
+  "jobId",
+  "error",
+  "group",
+  "search",
+] as const;
+
+export type TaskFilterOptions = Readonly<Partial<Record<(typeof FILTERS)[number], string>>>;
 
 function withTaskFilter(command: Command): Command {
   return command
     .option("--status <list>", "scheduled, pending, running, completed, dead, cancelled")
+    .option("--waiting-for <list>", `scheduled for: ${WAIT_REASONS.join(", ")}`)
+    .option("--job-id <job>", "filter by the exact ID of a BullMQ or Celery job")
     .option("--type <list>", "filter by task types (comma-separated)")
     .option("--queue <list>", "filter by queues (comma-separated)")
     .option("--worker <list>", "filter by the worker of the latest attempt (comma-separated)")
@@ -202,34 +241,32 @@ function withTaskFilter(command: Command): Command {
       "filter by idempotency key; a scoped key also needs --type or --queue",
     )
     .option("--parent <id>", "filter by parent task")
-    .option("--from <date>", "submitted at this time or later", dateTimeParser("--from", "past"))
+    .option(
+      "--from <date>",
+      "submitted at this time or later; 8h means eight hours ago",
+      dateTimeParser("--from", "past"),
+    )
     .option("--to <date>", "submitted before this time", dateTimeParser("--to", "past"))
+    .option(
+      "--finished-from <date>",
+      "finished at this time or later",
+      dateTimeParser("--finished-from", "past"),
+    )
+    .option(
+      "--finished-to <date>",
+      "finished before this time",
+      dateTimeParser("--finished-to", "past"),
+    )
     .option("--search <text>", "match an ID, or search data, errors and keys for this text")
     .option("--error <text>", "filter by error text")
     .option("--group <group>", "filter by dead-letter group (see taskmesh dead-letters groups)");
 }
 
 /** Converts the options to the gateway's filter parameters. */
-function filterOf({ search, ...options }: TaskFilterOptions): Record<string, string> {
-  const { status, type, queue, worker, concurrencyKey, parent, from, to, error, group } = options;
-  const { uniqueKey, debounceKey, idempotencyKey } = options;
-  const parameters = {
-    status,
-    type,
-    queue,
-    worker,
-    concurrencyKey,
-    uniqueKey,
-    debounceKey,
-    idempotencyKey,
-    parent,
-    from,
-    to,
-    error,
-    group,
-    q: search,
-  };
+function filterOf(options: TaskFilterOptions): Record<string, string> {
   return Object.fromEntries(
-    Object.entries(parameters).filter((entry): entry is [string, string] => entry[1] !== undefined),
+    FILTERS.flatMap((name) =>
+      options[name] === undefined ? [] : [[name === "search" ? "q" : name, options[name]]],
+    ),
   );
 }

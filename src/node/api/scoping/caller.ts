@@ -164,7 +164,7 @@ export class ScopedCaller {
     const copy = Object.fromEntries(
       Object.entries(value).map(([key, one]) => [key, this.#withoutPayloads(one)]),
     );
-    const { data, queue, result, progressData } = copy;
+    const { data, queue, result, progressData, job } = copy;
     if (typeof data !== "string" || typeof queue !== "string" || this.canReadPayloads(queue))
       return copy;
     return {
@@ -172,6 +172,7 @@ export class ScopedCaller {
       data: HIDDEN_PAYLOAD,
       ...(result === undefined ? {} : { result: HIDDEN_PAYLOAD }),
       ...(progressData === undefined ? {} : { progressData: HIDDEN_PAYLOAD }),
+      ...(job === undefined ? {} : { job: { ...job, data: HIDDEN_PAYLOAD } }),
       metadata: {},
       payloadHidden: true,
     };

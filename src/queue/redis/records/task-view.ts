@@ -7,7 +7,7 @@ import {
 } from "../../../gen/mesh/v1/task.js";
 import type { StoredPendingTask } from "../../task/pending-task.js";
 import { assembleTask } from "../../task/task-from-log.js";
-import { definitionOf, type RunState } from "./run-state.js";
+import { decodeRunState, definitionOf, type RunState } from "./run-state.js";
 
 /** A task shows only this many of its most recent attempts. */
 const MAX_HISTORY = 20;
@@ -40,6 +40,12 @@ export function taskView(
     deadlineAtMs: state.options.deadlineAtMs === 0 ? undefined : state.options.deadlineAtMs,
     waitsFor: state.status === TaskStatus.SCHEDULED ? [...state.options.waitsFor] : [],
   });
+}
+
+/** The `waitingFor` of a stored state, or "" if the task is not scheduled. */
+export function storedWaitReason(bytes: Buffer): string {
+  const state = decodeRunState(bytes);
+  return taskView(state, definitionOf(state), undefined).waitingFor ?? "";
 }
 
 /** A pending task as the leader needs it. */

@@ -2,7 +2,8 @@
 // little as possible.
 import { createHash } from "node:crypto";
 import { messagePattern } from "../../../contract/error-groups.js";
-import { TaskError, TaskStatus } from "../../../gen/mesh/v1/task.js";
+import { frameworkOf, jobOf, RETRIES_KEY } from "../../../contract/jobs.js";
+import { type TaskDefinition, TaskError, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import {
   decryptError,
   decryptDefinitionForSearch,
@@ -11,6 +12,7 @@ import {
 import { CIPHERTEXT_PREFIX } from "../../../security/encryption/cipher.js";
 import type { Keyring } from "../../../security/encryption/keyring.js";
 import { StateView } from "../records/state-view.js";
+import { storedWaitReason } from "../records/task-view.js";
 import { payloadText } from "../../../wire/payload.js";
 
 /** Selects tasks that match every field that is set. A non-empty list matches any of its values. */
@@ -29,6 +31,11 @@ export interface TaskFilter {
   readonly fromMs?: number | undefined;
   /** Submitted before this time. */
   readonly toMs?: number | undefined;
+  readonly finishedFromMs?: number | undefined;
+  readonly finishedToMs?: number | undefined;
+  readonly waitingFor?: readonly string[] | undefined;
+  /** The ID of a job, or an external ID. */
+  readonly jobId?: string | undefined;
   /** A task ID, or text to find in the data, metadata, keys or the error of any attempt. */
   readonly text?: string | undefined;
   /** Text in the name, message or code of the error or of its causes. */
@@ -51,6 +58,10 @@ const FIELDS = Object.keys({
   parent: true,
   fromMs: true,
   toMs: true,
+  finishedFromMs: true,
+  finishedToMs: true,
+  waitingFor: true,
+  jobId: true,
   text: true,
   error: true,
   errorGroup: true,
@@ -70,7 +81,7 @@ export function filtersByKey({ uniqueKey, debounceKey, idempotencyKey }: TaskFil
   return (uniqueKey ?? debounceKey ?? idempotencyKey) !== undefined;
 }
 
-/** "by-data": the task matches only if its separately stored data contains the text. */
+/** "by-data": the task matches or not depending on its separately stored data. */
 export type Match = "yes" | "no" | "by-data";
 
 export class TaskMatcher {
@@ -81,6 +92,8 @@ export class TaskMatcher {
   readonly #workerIds: ReadonlySet<string> | undefined;
   readonly #error: TextPattern | undefined;
   readonly #text: TextPattern | undefined;
+  /** Set if the text is a number. It does not match part of a longer one. */
+  readonly #number: Pick<TextPattern, "isIn"> | undefined;
   readonly #keyring: Keyring;
 
   constructor(filter: TaskFilter, keyring: Keyring) {
@@ -92,31 +105,37 @@ export class TaskMatcher {
     this.#workerIds = setOf(filter.workerIds);
     this.#error = patternOf(filter.error);
     this.#text = patternOf(filter.text);
-  }
-
-  /** @param bytes the task's stored state */
-  match(bytes: Buffer): Match {
-    const view = new StateView(bytes);
-    if (!this.#matchesFields(view) || !this.#matchesError(view)) return "no";
-    const text = this.#text;
-    if (text === undefined) return "yes";
-    // Most tasks do not contain the text. Decode only those whose bytes do, or that are encrypted.
-    if (
-      mayContain(bytes, text) &&
-      (this.#isInTask(text, view) || view.externalId === this.#filter.text)
-    )
-      return "yes";
-    return view.hasData ? "no" : "by-data";
+    const word = /^\d+$/.test(filter.text ?? "") && new RegExp(`(?<!\\d)${filter.text}(?!\\d)`);
+    this.#number = word ? { isIn: (text) => word.test(text) } : undefined;
   }
 
   /**
-   * Whether separately stored data contains the text.
    * @param bytes the task's stored state
+   * @param data its separately stored data, after "by-data"
    */
-  matchData(bytes: Buffer, data: string): boolean {
-    const { definition } = new StateView(bytes);
-    const decrypted = decryptDefinitionForSearch({ ...definition, data }, this.#keyring);
-    return this.#text?.isIn(payloadText(decrypted.data)) === true;
+  match(bytes: Buffer, data?: string): Match {
+    const view = new StateView(bytes);
+    if (!this.#matchesFields(view) || !this.#matchesError(view)) return "no";
+    const { waitingFor = [], jobId } = this.#filter;
+    if (waitingFor.length > 0 && !waitingFor.includes(storedWaitReason(bytes))) return "no";
+    if (jobId !== undefined && view.externalId !== jobId) {
+      // A job that is not listed has its ID only in its envelope.
+      if (view.externalId !== undefined || frameworkOf(view.definition) === undefined) return "no";
+      if (data === undefined && !view.hasData) return "by-data";
+      if (jobOf(this.#definitionOf(view, data))?.id !== jobId) return "no";
+    }
+    const text = this.#text;
+    if (text === undefined) return "yes";
+    // Most tasks do not contain the text. Decode only those whose bytes do, or that are encrypted.
+    if ((data !== undefined || mayContain(bytes, text)) && this.#isInTask(text, view, data))
+      return "yes";
+    return view.hasData || data !== undefined ? "no" : "by-data";
+  }
+
+  #definitionOf({ definition }: StateView, data?: string): TaskDefinition & { data: string } {
+    const stored = { ...definition, data: data ?? definition.data };
+    const decrypted = decryptDefinitionForSearch(stored, this.#keyring);
+    return { ...decrypted, data: payloadText(decrypted.data) };
   }
 
   #matchesFields(view: StateView): boolean {
@@ -128,6 +147,13 @@ export class TaskMatcher {
     if (parent !== undefined && view.parent !== parent) return false;
     if (concurrencyKey !== undefined && view.concurrencyKey !== concurrencyKey) return false;
     if (filtersByKey(this.#filter) && !this.#matchesKeys(view)) return false;
+    const { finishedFromMs, finishedToMs } = this.#filter;
+    if ((finishedFromMs ?? finishedToMs) !== undefined) {
+      // An unfinished task has the time 0.
+      const atMs = view.finishedAtMs;
+      if (atMs < Math.max(1, finishedFromMs ?? 0) || atMs >= (finishedToMs ?? Infinity))
+        return false;
+    }
     if (fromMs === undefined && toMs === undefined) return true;
     const { createdAtMs } = view;
     return createdAtMs >= (fromMs ?? 0) && createdAtMs < (toMs ?? Infinity);
@@ -153,7 +179,8 @@ export class TaskMatcher {
     return errorGroup === "" || errorGroupOf(view.type, this.#errorOf(view)) === errorGroup;
   }
 
-  #isInTask(text: TextPattern, view: StateView): boolean {
+  #isInTask(text: TextPattern, view: StateView, storedData: string | undefined): boolean {
+    const definition = this.#definitionOf(view, storedData);
     const {
       id,
       debounce,
@@ -162,13 +189,26 @@ export class TaskMatcher {
       uniqueKey,
       concurrencyKey = "",
       metadata,
-    } = decryptDefinitionForSearch(view.definition, this.#keyring);
+    } = definition;
+    if (id === this.#filter.text || view.externalId === this.#filter.text) return true;
+    const isInHistory = (pattern: Pick<TextPattern, "isIn">): boolean =>
+      view.history.some(({ error }) => pattern.isIn(decryptMessage(id, error, this.#keyring)));
+    // The timestamps, options and UUIDs of an envelope contain almost every short number.
+    if (this.#number !== undefined && frameworkOf(definition) !== undefined) {
+      if (data === "") return false;
+      const job = jobOf(definition);
+      if (job !== undefined) {
+        const isInId = !/^[\da-f-]{36}$/.test(job.id) && job.id !== id && this.#number.isIn(job.id);
+        const values = Object.values({ ...metadata, [RETRIES_KEY]: "" });
+        const own = [job.name, job.data, idempotencyKey, concurrencyKey, ...values].join(" ");
+        return isInId || this.#number.isIn(own) || isInHistory(this.#number);
+      }
+    }
     const keys = [idempotencyKey, uniqueKey, concurrencyKey, debounce?.key ?? ""];
     return (
-      id === this.#filter.text ||
-      [data, ...keys, ...Object.values(metadata)].some((field) => text.isIn(payloadText(field))) ||
+      [data, ...keys, ...Object.values(metadata)].some((field) => text.isIn(field)) ||
       this.#isInError(text, view) ||
-      view.history.some(({ error }) => text.isIn(decryptMessage(id, error, this.#keyring)))
+      isInHistory(text)
     );
   }
 

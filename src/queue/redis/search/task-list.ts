@@ -6,6 +6,7 @@ import { InvalidCursor } from "../errors.js";
 import type { RedisKeys } from "../keys.js";
 import { runPipeline } from "../pipeline.js";
 import { decodeRunState, type RunState } from "../records/run-state.js";
+import { storedWaitReason } from "../records/task-view.js";
 import type { TaskStore } from "../task-store.js";
 import type { Order } from "./sequence-index.js";
 import { type TaskFilter, hasOtherFilters } from "./task-filter.js";
@@ -97,7 +98,8 @@ async function readPage(
   for (let start = 0; start < entries.length; start += TASKS_PER_READ) {
     const batch = new Map(entries.slice(start, start + TASKS_PER_READ));
     for (const task of await store.tasks(batch, "without-stacks")) {
-      textLength += approximateTaskBytes(task) + (task.result?.length ?? 0);
+      textLength +=
+        approximateTaskBytes(task) + (task.result?.length ?? 0) + (task.job?.data.length ?? 0);
       const last = tasks.at(-1);
       if (last !== undefined && textLength > MAX_PAGE_TEXT_LENGTH) {
         const sequence = states.get(last.id)?.sequence ?? 0;
@@ -146,6 +148,8 @@ export interface CountQuery extends TaskFilter {
 
 export interface TaskCount {
   readonly count: number;
+  /** By reason, if the filter has `waitingFor`. */
+  readonly waitingFor?: ReadonlyMap<string, number> | undefined;
   /** Undefined once all are counted. */
   readonly nextCursor: string | undefined;
   /** Number of tasks scanned. */
@@ -172,11 +176,16 @@ export async function countTasks(
   let count = after === undefined ? await sizeOf(context, countedBySize, query.queues) : 0;
   if (countedByScan.length === 0) return { count, nextCursor: undefined, searched: 0 };
   const scanQuery = { ...query, statuses: countedByScan, after };
-  const { next, searched } = await context.search.run(scanQuery, () => {
+  const waitingFor = query.waitingFor && new Map<string, number>();
+  const { next, searched } = await context.search.run(scanQuery, (_, state) => {
+    if (waitingFor !== undefined) {
+      const reason = storedWaitReason(state);
+      waitingFor.set(reason, (waitingFor.get(reason) ?? 0) + 1);
+    }
     count += 1;
     return true;
   });
-  return { count, nextCursor: cursorOf(next), searched };
+  return { count, waitingFor, nextCursor: cursorOf(next), searched };
 }
 
 async function sizeOf(

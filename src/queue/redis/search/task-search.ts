@@ -95,7 +95,8 @@ export class TaskSearch {
     const context = { redis: this.#redis, keys: this.#keys, store: this.#store };
     const [sources, range] = await Promise.all([
       sourcesOf(this.#redis, this.#keys, query),
-      sequenceRangeOf(context, query),
+      // A task is submitted before it finishes.
+      sequenceRangeOf(context, { ...query, toMs: query.toMs ?? query.finishedToMs }),
     ]);
     if (sources.length === 0) return { next: undefined, searched: 0 };
     const { above, below } = query.within ?? FULL_RANGE;
@@ -179,7 +180,7 @@ export class TaskSearch {
         const text = data?.get(task.id);
         const state = states[i];
         if (text === undefined || !state) break;
-        isMatch = matcher.matchData(state, text);
+        isMatch = matcher.match(state, text) === "yes";
       }
       checked.push({ ...task, state: isMatch ? (states[i] ?? undefined) : undefined });
     }
@@ -256,13 +257,20 @@ export async function sourcesOf(
     parent,
     uniqueKey,
     debounceKey,
+    waitingFor = [],
+    finishedFromMs,
+    finishedToMs,
   }: TaskFilter,
 ): Promise<readonly string[]> {
   if (uniqueKey !== undefined) return [keys.keyed("unique", uniqueKey)];
   if (debounceKey !== undefined) return [keys.keyed("debounce", debounceKey)];
   if (parent !== undefined) return [keys.children(parent)];
+  if (waitingFor.length > 0) return [keys.scheduled];
   if (statuses.length === 0 && errorGroup !== "") return [keys.dead];
-  if (statuses.length === 0 && error === "") return [keys.all];
+  if (statuses.length === 0 && error === "")
+    return (finishedFromMs ?? finishedToMs) === undefined
+      ? [keys.all]
+      : [keys.completed, keys.dead, keys.cancelled];
   const wantedStatuses = statuses.length === 0 ? MAY_HAVE_ERROR : [...new Set(statuses)];
   const lanes = wantedStatuses.includes(TaskStatus.PENDING)
     ? await lanesOf(redis, keys, queues)

@@ -27,6 +27,7 @@ from ..background import wait_for
 from ..consumer import Consumer, HeldTask
 from ..errors import RefusedError, TaskmeshError, UnavailableError, converting, invalid, message_of
 from ..gen.query_pb2 import Query, TaskRange
+from ..gen.task_pb2 import ATTEMPT_OUTCOME_CANCELLED, ATTEMPT_OUTCOME_FAILED
 from ..gen.transaction_pb2 import (
     Change,
     EditChange,
@@ -46,6 +47,8 @@ from .exchanges import FANOUT, Binding, Exchanges, exchanges_of
 OPTIONS = ("control_queue", "lease", "priority_order")
 #: Keeps messages from the mesh's other workers, which may have handlers of the same names.
 LABEL = "celery"
+#: The metadata key by which the mesh recognizes a delayed task as a retry.
+RETRIES = "taskmesh.retries"
 #: With a Celery ID, the key of the variable that links to its delayed task.
 DELAYED = "kombu:eta:"
 #: Celery names the reply queues of `rpc://` with name-based UUIDs.
@@ -277,6 +280,8 @@ class Channel(virtual.Channel):
             task.queue, task.data, task.max_attempts, task.timeout_ms = queue, data, 1, 0
             task.priority = self._get_message_priority(message, self._transport.is_lowest_first)
             task.requires.append(LABEL)
+            if headers.get("retries"):
+                task.metadata[RETRIES] = str(headers["retries"])
             changes.append(change)
             if len(data) > DEFAULT_DATA_LIMIT_BYTES:
                 self._app.connection.validate(task)
@@ -402,7 +407,13 @@ class Channel(virtual.Channel):
             payload = (loads if '"__type__"' in task.data else json.loads)(task.data)
             payload["properties"]["delivery_tag"] = f"{task.id}:{next(self._delivery_tags)}"
             payload["properties"]["delivery_info"]["redelivered"] = task.is_redelivered
+            headers = payload.get("headers") or {}
+            if task.is_redelivered and headers.get("retries") and self._was_retried(task):
+                headers["retries"] = 0
             message = Message(payload, self)
+        except TaskmeshError:
+            _requeue(task)
+            return None
         except Exception:
             task.fail("DecodeError", "its data is not a kombu message: use another queue for it")
             return None
@@ -411,6 +422,12 @@ class Channel(virtual.Channel):
         else:
             message.task, unsettled[message.delivery_tag] = task, message
         return message
+
+    def _was_retried(self, task: HeldTask) -> bool:
+        """A task has one attempt, so only an operator's retry runs it again after a failure."""
+        [result] = self._app.store.query(task.queue, [Query(task=TaskRef(id=task.id))])
+        final = (ATTEMPT_OUTCOME_FAILED, ATTEMPT_OUTCOME_CANCELLED)
+        return any(one.outcome in final for found in result.tasks for one in found.task.history)
 
     def _start_consumer(
         self, queues: list[str], receive: Callable[[HeldTask | Exception], None], limit: int

@@ -94,6 +94,11 @@ setmetatable(edits, { __index = function(_, name)
     if has_data or priority >= 0 then edits.mark_edited(entry, id) end
   end
 
+  local function is_bullmq_job(state)
+    local _, at = varint_at(state[DEFINITION], field_span(state[DEFINITION], 18) + 1) -- the tag of its type
+    return string.sub(state[DEFINITION], at, at + 6) == "bullmq:"
+  end
+
   -- Returns whether the task was changed. The leader has evicted the task from memory, and is notified
   -- if it is pending afterwards.
   function edits.edit(entry, id, source, has_data, position, priority, run_at)
@@ -104,6 +109,11 @@ setmetatable(edits, { __index = function(_, name)
     local debounce = has_data and entry[ENTRY_VERSION] >= 5 and options_of(state)[DEBOUNCE]
     if debounce and edits.newest_of(debounce[1]) ~= id then return false end
     edits.redefine(entry, id, source, has_data, position, priority)
+    if has_data and entry[ENTRY_VERSION] >= 5 and is_bullmq_job(state) then
+      -- The data that a BullMQ job stored while it was active would hide the edit. See contract/jobs.ts.
+      local key = VARIABLE_MARK .. queue_of(state[LANE]) .. VARIABLE_MARK .. id .. VARIABLE_MARK .. "job/data"
+      if variable_of(key, entry[2]) then delete_key(key) end
+    end
     if run_at >= 0 then reschedule(entry, id, run_at) end
     report(entry, OUTCOME.PROMOTED, id)
     return true

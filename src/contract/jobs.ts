@@ -1,0 +1,167 @@
+// Reads and rewrites the envelopes in which BullMQ and Celery store a job as a task's data. The dashboard loads this
+// file too. Any client can submit such a task, so no field of an envelope is trusted.
+import type { Job, Task } from "../gen/mesh/v1/task.js";
+import { requireThat } from "./errors.js";
+
+type Fields = Readonly<Record<string, unknown>>;
+type TaskKind = { readonly type: string; readonly requires: readonly string[] };
+
+/** Release 0.2 scheduled a waiting BullMQ parent further ahead than this. */
+export const PARENT_DELAY_MS = 3_285 * 86_400_000;
+/** The metadata key of a task that continues a job after this many failed attempts elsewhere. */
+export const RETRIES_KEY = "taskmesh.retries";
+/** The variables of a BullMQ job that replace parts of its envelope. */
+export const JOB_VARIABLES = ["job/data", "job/attempts"] as const;
+export const SCHEDULER_PREFIX = "scheduler/";
+
+/** The options and headers that tie a job to its ID, its time or other jobs. */
+const UNCOPIED =
+  /^(jobId|parent|delay|timestamp|prevMillis|repeat.*|deduplication|.+OnFailure|telemetry|eta|expires|group.*|parent_id)$/;
+
+export function frameworkOf({ type, requires }: TaskKind): "bullmq" | "celery" | undefined {
+  if (type.startsWith("bullmq:")) return "bullmq";
+  return requires.includes("celery") ? "celery" : undefined;
+}
+
+/** @param variables the values of `JOB_VARIABLES` */
+export function jobOf(
+  task: TaskKind & Pick<Task, "id" | "data" | "externalId" | "maxAttempts">,
+  [newData, attempts]: readonly (string | undefined)[] = [],
+): Job | undefined {
+  const framework = frameworkOf(task);
+  const stored = framework && tryParse(task.data);
+  if (framework === undefined || stored === undefined) return undefined;
+  const idOr = (id: unknown): string => task.externalId ?? (typeof id === "string" ? id : task.id);
+  if (framework === "celery") {
+    const headers = fieldsOf(fieldsOf(stored)["headers"]);
+    if (typeof headers["task"] !== "string") return undefined;
+    const [args, kwargs] = celeryBody(fieldsOf(stored)) ?? [
+      headers["argsrepr"],
+      headers["kwargsrepr"],
+    ];
+    return {
+      framework,
+      id: idOr(headers["id"]),
+      name: task.type,
+      data: JSON.stringify({ args, kwargs }),
+    };
+  }
+  const { id, name, data, json } = bullmqEnvelope(stored);
+  const text = [newData, json].find((one): one is string => tryParse(one) !== undefined);
+  return {
+    framework,
+    id: idOr(id),
+    name: typeof name === "string" ? name : "",
+    data: text ?? JSON.stringify(data ?? null),
+    exhausted: Number(fieldsOf(tryParse(attempts))["made"]) >= task.maxAttempts || undefined,
+  };
+}
+
+/**
+ * The task's data after an edit of a job.
+ * @param edit JSON text: the job's own data, or a whole envelope
+ * @throws QueueError "invalid_field"
+ */
+export function editedJob(task: TaskKind & Pick<Task, "data">, edit: string): string {
+  const [stored, data = null] = [tryParse(task.data), tryParse(edit)];
+  const fields = fieldsOf(data);
+  if (frameworkOf(task) === "celery")
+    return "headers" in fields ? edit : JSON.stringify(withArguments(fieldsOf(stored), data));
+  const envelope = bullmqEnvelope(stored);
+  const isWhole =
+    bullmqEnvelope(data) === data &&
+    ("opts" in fields || (envelope === stored && fields["name"] === envelope["name"]));
+  return isWhole ? edit : JSON.stringify({ ...envelope, json: undefined, data });
+}
+
+/**
+ * The data of a new task that runs a job again under a new ID, outside its flow or scheduler.
+ * @param task with its data parsed
+ * @param data the new job's own data
+ * @throws QueueError "invalid_field"
+ */
+export function copyOfJob(task: TaskKind & { readonly data: unknown }, data: unknown): Fields {
+  const copied = (fields: unknown): Fields =>
+    Object.fromEntries(Object.entries(fieldsOf(fields)).filter(([key]) => !UNCOPIED.test(key)));
+  if (frameworkOf(task) === "bullmq") {
+    const { name, opts } = bullmqEnvelope(task.data);
+    return { name, opts: copied(opts), data };
+  }
+  // A browser has randomUUID only on HTTPS and localhost.
+  const id = "xxxxxxxx-xxxx-4xxx-8xxx-xxxxxxxxxxxx".replaceAll("x", () =>
+    Math.floor(Math.random() * 16).toString(16),
+  );
+  const message = withArguments(fieldsOf(task.data), data, {});
+  return {
+    ...message,
+    headers: { ...copied(message["headers"]), id, root_id: id, retries: 0 },
+    properties: { ...fieldsOf(message["properties"]), correlation_id: id },
+  };
+}
+
+/** Another client may send the data without an envelope. */
+function bullmqEnvelope(stored: unknown): Fields {
+  const fields = fieldsOf(stored);
+  return "data" in fields || "json" in fields ? fields : { data: stored ?? {} };
+}
+
+/** The args, kwargs and workflow of a message. Undefined unless they are JSON that JavaScript reads exactly. */
+function celeryBody({ body, properties }: Fields): readonly unknown[] | undefined {
+  if (typeof body !== "string") return undefined;
+  try {
+    const text =
+      fieldsOf(properties)["body_encoding"] === "base64"
+        ? new TextDecoder().decode(Uint8Array.from(atob(body), (byte) => byte.charCodeAt(0)))
+        : body;
+    const value: unknown = JSON.parse(text, (_, one: unknown) => {
+      if (Number.isInteger(one) && !Number.isSafeInteger(one)) throw new RangeError("inexact");
+      return one;
+    });
+    return Array.isArray(value) ? value : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+function withArguments(message: Fields, data: unknown, workflow?: Fields): Fields {
+  const body = celeryBody(message);
+  const { args, kwargs, ...others } = fieldsOf(data);
+  requireThat(
+    body !== undefined,
+    "data",
+    "cannot replace arguments that are not plain JSON: send a new task from Celery",
+  );
+  requireThat(
+    Array.isArray(args) && fieldsOf(kwargs) === kwargs && Object.keys(others).length === 0,
+    "data",
+    'of a Celery job must have the form {"args": [], "kwargs": {}}',
+  );
+  // Like the transport, keep a text body in ASCII.
+  const text = JSON.stringify([args, kwargs, workflow ?? body?.[2]]).replaceAll(
+    /[\u0080-\uffff]/g,
+    (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`,
+  );
+  // Workers log these, and the application may have masked secrets in the old ones.
+  const reprs = { argsrepr: "(...)", kwargsrepr: "{...}" };
+  return {
+    ...message,
+    body: text,
+    headers: { ...fieldsOf(message["headers"]), ...reprs },
+    properties: { ...fieldsOf(message["properties"]), body_encoding: null },
+  };
+}
+
+function fieldsOf(value: unknown): Fields {
+  return typeof value === "object" && value !== null && !Array.isArray(value)
+    ? (value as Fields)
+    : {};
+}
+
+/** Undefined if the value is not JSON text. */
+export function tryParse(text: unknown): unknown {
+  try {
+    return typeof text === "string" ? JSON.parse(text) : undefined;
+  } catch {
+    return undefined;
+  }
+}

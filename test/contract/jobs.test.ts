@@ -1,0 +1,57 @@
+import { expect, test } from "vitest";
+import { copyOfJob, editedJob, jobOf } from "../../src/contract/jobs.js";
+
+const CELERY = { id: "task", type: "shop.add", requires: ["celery"], maxAttempts: 1 };
+const headers = {
+  task: "shop.add",
+  id: "own",
+  retries: 2,
+  group: "g",
+  argsrepr: "(1,)",
+  kwargsrepr: "{}",
+};
+
+function message(body: string): object {
+  return {
+    headers,
+    body: Buffer.from(body).toString("base64"),
+    properties: { body_encoding: "base64" },
+  };
+}
+
+test.each(["\u0080pickle", "[[9007199254740993], {}, {}]"])(
+  "the Celery body %s is shown as its repr, and cannot be edited",
+  (body) => {
+    const task = { ...CELERY, data: JSON.stringify(message(body)) };
+    expect(jobOf(task)?.data).toBe('{"args":"(1,)","kwargs":"{}"}');
+    expect(() => editedJob(task, '{"args":[],"kwargs":{}}')).toThrow("not plain JSON");
+  },
+);
+
+test("an edit keeps a Celery job in its workflow, and a copy leaves it", () => {
+  const data = message('[["é"], {}, {"chord": 1}]');
+  const [task, own] = [
+    { ...CELERY, data: JSON.stringify(data) },
+    { args: [2], kwargs: {} },
+  ];
+  expect(jobOf(task)).toMatchObject({ id: "own", data: '{"args":["é"],"kwargs":{}}' });
+  expect(JSON.parse(editedJob(task, JSON.stringify(own)))).toMatchObject({
+    body: '[[2],{},{"chord":1}]',
+    headers: { id: "own", group: "g" },
+  });
+  expect(() => editedJob(task, "[2]")).toThrow("must have the form");
+  const copy = copyOfJob({ ...CELERY, data }, own);
+  expect(copy).toMatchObject({ body: "[[2],{},{}]", headers: { retries: 0 } });
+  expect(JSON.stringify(copy)).not.toMatch(/"own"|"group"/);
+});
+
+test.each([
+  ['{"json":"9007199254740993"}', "9007199254740993"],
+  ['{"json":"}","name":7}', "null"],
+  ['{"name":"Ada"}', '{"name":"Ada"}'],
+])("the BullMQ task data %s is the job data %s", (data, expected) => {
+  expect(jobOf({ ...CELERY, type: "bullmq:mail", data })).toMatchObject({
+    name: "",
+    data: expected,
+  });
+});

@@ -1,0 +1,185 @@
+// Tests what an operator sees of scheduled tasks, jobs and flows, and how jobs are retried, edited and copied.
+import { setDefaultBackendFactory, UnrecoverableError } from "bullmq";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { copyOfJob, PARENT_DELAY_MS } from "../../src/contract/jobs.js";
+import type { DeadLetterPage, TaskPage } from "../../src/contract/resources/responses.js";
+import type { TaskJson, TaskTreeJson } from "../../src/contract/resources/task.js";
+import { taskmeshBackend } from "../../src/sdk/bullmq/index.js";
+import { HIDDEN_PAYLOAD } from "../../src/security/access/grants.js";
+import { buildCli, cli } from "../cli/built-cli.js";
+import { Application, HOUR_MS, waitForCounts } from "../sdk/bullmq/application.js";
+import { startMesh, type TestMesh } from "../support/start-mesh.js";
+import { TestTokens } from "../support/tokens.js";
+import { waitFor } from "../support/wait-for.js";
+
+const tokens = new TestTokens();
+const viewer = tokens.add("viewer", "read:billing");
+let mesh: TestMesh;
+beforeAll(async () => {
+  buildCli();
+  mesh = await startMesh({ nodes: 1, tokens, access: { hidePayloads: true } });
+  setDefaultBackendFactory(taskmeshBackend({ nodes: [mesh.addressOf("n1")], token: tokens.admin }));
+}, 300_000);
+afterAll(async () => {
+  setDefaultBackendFactory(undefined);
+  await mesh.close();
+  tokens.remove();
+});
+
+function application(queue: string): Application {
+  const app = new Application(queue, { host: "127.0.0.1", port: mesh.redis.port });
+  onTestFinished(() => app.close());
+  return app;
+}
+const list = async (query: string): Promise<readonly TaskJson[]> =>
+  (await mesh.http.expectOk<TaskPage>("GET", `/tasks?${query}`)).tasks;
+const find = (query: string): Promise<TaskJson> =>
+  waitFor(query, async () => (await list(query))[0] ?? false);
+async function run(...args: string[]): Promise<string> {
+  const { stdout, stderr } = await cli([...args, "--url", mesh.http.url], {
+    TASKMESH_TOKEN: tokens.admin,
+  });
+  return stdout + stderr;
+}
+
+test("a job is shown under its name and ID, and is found by that ID", async () => {
+  const data = { cents: 1_210, note: "x".repeat(20_000) };
+  await application("billing")
+    .queue()
+    .addBulk(Array.from({ length: 22 }, () => ({ name: "invoice", data, opts: { attempts: 21 } })));
+  const job = { framework: "bullmq", id: "21", name: "invoice", data };
+  for (const query of ["jobId=21", "q=21"])
+    expect(await list(query)).toMatchObject([{ type: "bullmq:billing", data: { data }, job }]);
+  expect(await list("q=1210")).toHaveLength(22);
+  expect(await run("tasks", "--search", "21", "--from", "8h")).toMatch(/ 21 +invoice +pending/);
+
+  const headers = { authorization: `Bearer ${viewer}` };
+  expect(await (await fetch(`${mesh.http.url}/tasks?jobId=21`, { headers })).json()).toMatchObject({
+    tasks: [{ job: { ...job, data: JSON.parse(HIDDEN_PAYLOAD) as unknown } }],
+  });
+});
+
+test("scheduled tasks are counted, listed and cancelled by reason", async () => {
+  const app = application("waits");
+  app.worker(() => Promise.reject(new Error("down")));
+  await app.queue().add("backoff", {}, { attempts: 2, backoff: HOUR_MS });
+  await app.queue().add("later", {}, { delay: HOUR_MS });
+  const { id } = await find("queue=waits&waitingFor=retry");
+  await mesh.http.submit({
+    type: "process",
+    queue: "waits",
+    after: [id],
+    onDependencyFailure: "cancel",
+  });
+  // A waiting parent as release 0.2 stored it.
+  const data = { id: "old", name: "parent", data: {} };
+  await mesh.http.submit({
+    type: "bullmq:waits",
+    queue: "waits",
+    data,
+    delayMs: PARENT_DELAY_MS + HOUR_MS,
+  });
+
+  expect(JSON.parse(await run("tasks", "waiting", "--queue", "waits", "--json"))).toEqual({
+    waitingFor: { delay: 1, retry: 1, sleep: 0, event: 0, children: 1, dependencies: 1 },
+  });
+  expect(await list("jobId=old")).toMatchObject([{ waitingFor: "children" }]);
+  const filter = { queue: "waits", waitingFor: "delay" };
+  await mesh.http.expectOk("POST", "/tasks/actions", { action: "cancel", filter });
+  expect(await list("queue=waits&finishedFrom=8h")).toMatchObject([{ job: { name: "later" } }]);
+  expect(await list("queue=waits&status=scheduled,cancelled&finishedTo=8h")).toEqual([]);
+  for (const query of ["waitingFor=godot", "finishedFrom=8", "jobId="])
+    expect((await mesh.http.call("GET", `/tasks?${query}`)).status).toBe(422);
+});
+
+test("an operator's retry resets a job's attempts, and BullMQ's own does not", async () => {
+  const app = application("retries");
+  const [queue, made] = [app.queue(), [] as number[]];
+  app.worker(({ attemptsMade, name }) => {
+    made.push(attemptsMade);
+    return Promise.reject(name === "fatal" ? new UnrecoverableError() : new Error("declined"));
+  });
+  const job = await queue.add("charge", {}, { attempts: 3, jobId: "charge-1" });
+  const outcome = async (failed = 1): Promise<unknown[]> => {
+    await waitForCounts(queue, { failed });
+    const page = await mesh.http.expectOk<DeadLetterPage>("GET", "/dead-letters?queue=retries");
+    return [...made.splice(0), page.deadLetters[0]?.reason];
+  };
+  await outcome();
+  const { id } = await find("jobId=charge-1");
+  for (const [path, body] of [
+    [`/tasks/${id}/retry`, undefined],
+    ["/tasks/actions", { action: "retry", ids: [id] }],
+    ["/dead-letters/retry", { ids: [id] }],
+  ] as const) {
+    await mesh.http.expectOk("POST", path, body);
+    expect(await outcome()).toEqual([0, 1, 2, "attempts_exhausted"]);
+    await job.retry();
+    expect(await outcome()).toEqual([3, "attempts_exhausted"]);
+  }
+  await queue.add("fatal", {}, { attempts: 3 });
+  expect(await outcome(2)).toEqual([0, "not_retryable"]);
+  expect(await run("task", "charge-1")).toMatch(/^Error: declined\n.* at .*\nname +charge\n/s);
+});
+
+test("an edit replaces the data that a job stored, and a copy is a new job", async () => {
+  const app = application("edits");
+  app.worker(async (job) => {
+    if (job.data !== "first") return [job.name, job.id, job.data];
+    await job.updateData("second");
+    throw new Error("again");
+  });
+  await app.queue().add("step", "first", { jobId: "own", attempts: 2, backoff: HOUR_MS });
+  const task = await find("jobId=own&waitingFor=retry");
+  expect(task.job?.data).toBe("second");
+  const path = `/tasks/${task.id}`;
+  expect(await mesh.http.expectOk("PATCH", path, { data: task.data })).toMatchObject({
+    job: { data: "first" },
+  });
+  await mesh.http.expectOk("PATCH", path, { data: { data: 3 }, delayMs: 0 });
+  expect((await mesh.http.waitUntilFinished(task.id)).result).toEqual(["step", "own", { data: 3 }]);
+
+  const { id } = await mesh.http.submit({
+    type: task.type,
+    queue: "edits",
+    data: copyOfJob(task, 4),
+  });
+  expect((await mesh.http.waitUntilFinished(id)).result).toEqual(["step", id, 4]);
+});
+
+test("a tree starts at the root, and shows the dead child of a wide flow", async () => {
+  const app = application("broken");
+  const pages = Array.from({ length: 105 }, () => ({ name: "page", queueName: "flow" }));
+  const children = [
+    {
+      name: "render",
+      queueName: "flow",
+      children: [...pages, { name: "cover", queueName: "broken" }],
+    },
+    { name: "index", queueName: "flow", opts: { jobId: "index" } },
+  ];
+  await app.flows().add({ name: "book", queueName: "flow", children });
+  app.worker(() => Promise.reject(new Error("no ink")));
+  await find("queue=broken&status=dead");
+
+  const { id } = await find("jobId=index");
+  const { tasks } = await mesh.http.expectOk<TaskTreeJson>("GET", `/tasks/${id}/tree`);
+  expect(tasks.filter(({ job }) => job?.name !== "page")).toMatchObject([
+    { depth: 0, job: { name: "book" }, waitingFor: "children", omitted: 0 },
+    { depth: 1, job: { name: "render" }, omitted: 6 },
+    { depth: 2, job: { name: "cover" }, error: { message: "no ink" } },
+    { depth: 1, id },
+  ]);
+  expect(await run("task", id, "--tree")).toContain("│  ├─ cover  dead");
+});
+
+test("job schedulers are listed with their next job", async () => {
+  const repeat = { pattern: "0 3 1 1 *", tz: "Europe/Rome" };
+  const next = await application("reports")
+    .queue()
+    .upsertJobScheduler("yearly", repeat, { name: "report" });
+  expect(await mesh.http.expectOk("GET", "/job-schedulers?queue=reports")).toMatchObject({
+    schedulers: [{ id: "yearly", cron: repeat.pattern, everyMs: null, nextJobId: next.id }],
+  });
+  expect(await run("job-schedulers")).toMatch(/reports +yearly +report +0 3 1 1 \* Europe\/Rome/);
+});
