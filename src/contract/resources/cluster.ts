@@ -1,4 +1,5 @@
 // The public fields of workers and of the cluster.
+import { Departure, type WorkerRecord } from "../../gen/mesh/v1/attention.js";
 import type { BlockingType } from "../../gen/mesh/v1/blocking_type.js";
 import type * as wire from "../../gen/mesh/v1/cluster_service.js";
 import { NodeRole, WorkerReachability, WorkerState } from "../../gen/mesh/v1/cluster_service.js";
@@ -106,8 +107,40 @@ const LOG_TIME = table<wire.LogTime, "reasons">()({
   refusedJumps: count,
 }).nullable();
 
-export const WORKERS = table<wire.ListWorkersResponse>()({
+export const DEPARTED_WORKER = table<WorkerRecord, "availableAtMs">()({
+  id: text.example("worker~2780a727"),
+  host: text.example("box"),
+  pid: count.example(4711),
+  types: texts.describe("The first 100, followed by `*` if it handled others."),
+  queues: texts,
+  labels: texts,
+  departure: enumeration({
+    [Departure.UNSPECIFIED]: "missing",
+    [Departure.STOPPED]: "stopped",
+    [Departure.DISCONNECTED]: "disconnected",
+    [Departure.UNRESPONSIVE]: "unresponsive",
+    [Departure.MISSING]: "missing",
+    [Departure.UNRECOGNIZED]: "missing",
+  }).example("stopped"),
+  leftAt: time.from((worker) => worker.leftAtMs),
+});
+
+/** Each follows the worker's name in a sentence. */
+export const DEPARTURE_TEXTS: Readonly<Record<DepartedWorkerJson["departure"], string>> = {
+  stopped: "shut down",
+  disconnected: "crashed or lost its connection",
+  unresponsive: "stopped responding",
+  missing: "did not reconnect after a leader change",
+};
+
+export const WORKERS = table<wire.ListWorkersResponse, "coverage">()({
   workers: list(WORKER),
+  departed: list(DEPARTED_WORKER)
+    .describe("External workers that left in the last day, newest first; at most 1,000.")
+    .from(({ coverage }) => coverage?.departed ?? []),
+  types: texts
+    .describe("The task types that current and earlier workers have declared.")
+    .from(({ coverage }) => coverage?.types ?? []),
   logTime: LOG_TIME.describe("The clock that timestamps log entries."),
 });
 
@@ -215,6 +248,7 @@ export const COMPACTION = table<wire.CompactResponse>()({
 
 export type CompactionJson = JsonOf<typeof COMPACTION>;
 export type WorkerJson = JsonOf<typeof WORKER>;
+export type DepartedWorkerJson = JsonOf<typeof DEPARTED_WORKER>;
 export type WorkersJson = JsonOf<typeof WORKERS>;
 export type ClusterJson = JsonOf<typeof CLUSTER>;
 export type VerificationJson = JsonOf<typeof VERIFICATION>;

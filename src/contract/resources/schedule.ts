@@ -1,14 +1,23 @@
 // The public fields of a schedule.
-import { MisfirePolicy, type Schedule, type ScheduleState } from "../../gen/mesh/v1/schedule.js";
+import {
+  MisfirePolicy,
+  RunOutcome,
+  type Schedule,
+  type ScheduleRun,
+  type ScheduleState,
+} from "../../gen/mesh/v1/schedule.js";
 import type { SyncSchedulesResponse } from "../../gen/mesh/v1/schedule_service.js";
 import { scheduleWarnings } from "../input/cron-dialects.js";
 import {
   count,
+  enumeration,
   flag,
   type JsonOf,
+  list,
   literal,
   requirePresent,
   table,
+  taskId,
   text,
   textOrNull,
   texts,
@@ -16,9 +25,33 @@ import {
 } from "./fields.js";
 import { TASK_TEMPLATE } from "./task.js";
 
+const RUN = table<ScheduleRun>()({
+  taskId: taskId.describe("Retention may have removed the task."),
+  at: time.describe("When it was due.").from((run) => run.atMs),
+  outcome: enumeration({
+    [RunOutcome.UNSPECIFIED]: "waiting",
+    [RunOutcome.WAITING]: "waiting",
+    [RunOutcome.RUNNING]: "running",
+    [RunOutcome.RETRYING]: "retrying",
+    [RunOutcome.COMPLETED]: "completed",
+    [RunOutcome.DEAD]: "dead",
+    [RunOutcome.CANCELLED]: "cancelled",
+    [RunOutcome.UNRECOGNIZED]: "waiting",
+  }),
+  finishedAt: time.nullable().from((run) => run.finishedAtMs),
+});
+
+/** The dead runs that no completed run follows. Both lists are newest first. */
+export function failedRuns(runs: readonly ScheduleRun[] = []): ScheduleRun[] {
+  const end = runs.findIndex(({ outcome }) => outcome === RunOutcome.COMPLETED);
+  return runs
+    .slice(0, end < 0 ? undefined : end)
+    .filter(({ outcome }) => outcome === RunOutcome.DEAD);
+}
+
 export const SCHEDULE = table<
   Schedule & ScheduleState,
-  "schedule" | "unresolved" | "originMs" | "towardLimit"
+  "schedule" | "unresolved" | "originMs" | "towardLimit" | "recent"
 >()({
   name: text.example("nightly"),
   cron: textOrNull.describe("Null if `everyMs` is set.").example("30 2 * * *"),
@@ -59,6 +92,12 @@ export const SCHEDULE = table<
   lastSkippedAt: time.nullable().from((state) => state.lastSkippedAtMs),
   fired: count.describe("Number of occurrences, including skipped ones."),
   skipped: count.describe("Occurrences that created no task because the `uniqueKey` was held."),
+  failing: flag
+    .describe("A run is dead, and no later run has completed.")
+    .from(({ recent }) => failedRuns(recent?.runs).length > 0),
+  runs: list(RUN)
+    .describe("The last 10 finished runs and up to 10 unfinished ones, newest first.")
+    .from(({ recent }) => recent?.runs ?? []),
   revision: count.example(1),
   createdAt: time.from((state) => state.createdAtMs),
   updatedAt: time.from((state) => state.updatedAtMs),

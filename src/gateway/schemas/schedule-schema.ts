@@ -83,6 +83,8 @@ export const schedule = z.strictObject({
   lastTaskId: ignoredField,
   lastTaskAt: ignoredField,
   lastSkippedAt: ignoredField,
+  failing: ignoredField,
+  runs: ignoredField,
   fired: ignoredField,
   skipped: ignoredField,
   revision: ignoredField,

@@ -343,6 +343,12 @@ function withSchedulePath(name: string, error: unknown): unknown {
 }
 
 function scheduleFrom(state: ScheduleState): Schedule {
-  const { revision: _revision, warnings: _warnings, ...schedule } = SCHEDULE.value(state);
+  const {
+    revision: _revision,
+    warnings: _warnings,
+    failing: _failing,
+    runs: _runs,
+    ...schedule
+  } = SCHEDULE.value(state);
   return { ...schedule, cron: schedule.cron ?? "" };
 }
