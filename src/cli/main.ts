@@ -43,7 +43,7 @@ import { recoverCommand } from "./commands/cluster/recover.js";
 import { scenarioCommand } from "./scenario/command.js";
 import { queueCommand, queuesCommand } from "./commands/tasks/queues.js";
 import { scheduleCommand, schedulesCommand } from "./commands/tasks/schedules.js";
-import { statusCommand, workersCommand } from "./commands/cluster/status.js";
+import { attentionCommand, statusCommand, workersCommand } from "./commands/cluster/status.js";
 import { sendEventCommand, stepsCommand } from "./commands/tasks/steps.js";
 import { submitCommand } from "./commands/tasks/submit.js";
 import { tasksCommand } from "./commands/tasks/tasks.js";
@@ -112,6 +112,7 @@ export function program(): Command {
     drainCommand(),
     transferCommand(),
     statusCommand(),
+    attentionCommand(),
     probeCommand(),
     verifyCommand(),
     compactCommand(),

@@ -350,6 +350,13 @@ export const RPCS = {
     runsOn: "leader-preferred",
   },
   listWorkers: { route: "GET /workers", right: "read", scope: "custom", runsOn: "leader" },
+  getAttention: {
+    route: "GET /attention",
+    right: "read",
+    scope: "custom",
+    runsOn: "leader",
+    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
+  },
   drainWorker: {
     route: "POST /workers/:id/drain",
     right: "admin",

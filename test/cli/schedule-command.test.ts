@@ -104,7 +104,7 @@ describe("taskmesh schedule", { timeout: 120_000 }, () => {
 
     const { stdout } = await run("schedules");
 
-    expect(stdout).toMatch(/LAST RUN +RUNS +SKIPPED/);
-    expect(stdout).toMatch(/^skipping .* 1 +[1-9]\d*$/m);
+    expect(stdout).toMatch(/LAST RUN +RUNS +SKIPPED +OUTCOME/);
+    expect(stdout).toMatch(/^skipping .* 1 +[1-9]\d* +waiting$/m);
   });
 });

@@ -21,6 +21,7 @@ const UNMODELED = [
   "appendTaskLog",
   "compact",
   "compactNode",
+  "getAttention",
 ];
 /** These neither read nor change a task, queue or schedule. */
 const UNRELATED = `getStatistics getMetrics listMetricsTargets watchCluster watchNode watchOverview

@@ -220,6 +220,7 @@ export class TaskStates {
       case "transact":
       case "keep":
       case "edit":
+      case "recordWorkers":
       case "declareTypes":
       case "activateVersion":
       case "transfer":

@@ -7,6 +7,8 @@ import {
   type Vote,
   VoteRefusal,
 } from "../../gen/mesh/v1/node_watch.js";
+import { DEPARTURE_TEXTS, DEPARTED_WORKER } from "../../contract/resources/cluster.js";
+import type { WorkerRecord } from "../../gen/mesh/v1/attention.js";
 import type { Finding } from "./differences.js";
 import type { EventDescription } from "../../contract/resources/overview.js";
 
@@ -105,6 +107,13 @@ export function describeLinkChange(rule: LinkRule, isBidirectional = false): Eve
     section: null,
     facts,
   };
+}
+
+export function describeDeparture(record: WorkerRecord): EventDescription {
+  const { id, host, pid, departure } = DEPARTED_WORKER.value(record);
+  const text = `Worker ${id} (pid ${pid} on ${host}) ${DEPARTURE_TEXTS[departure]}`;
+  const facts = { kind: "departed", id, departure };
+  return { kind: "process", text, concept: "health-checks", section: null, facts };
 }
 
 /** Describes a change that the gateway found by comparing two frames. */

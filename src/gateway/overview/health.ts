@@ -9,6 +9,8 @@ import {
 import { COUNTS, LEADER, REDIS } from "../../contract/resources/cluster.js";
 import type { HealthReport, HealthStatus } from "../../contract/resources/overview.js";
 
+const MAX_NAMED_QUEUES = 10;
+
 export interface HealthInput {
   /** Undefined if no node responded. */
   readonly cluster: GetClusterResponse | undefined;
@@ -18,6 +20,8 @@ export interface HealthInput {
   readonly registryError: string | undefined;
   /** A current or upcoming problem with the gateway's certificate. */
   readonly certificateProblem?: string | undefined;
+  /** Set if the result is shown to callers who may not access every queue in `leader`. */
+  readonly hidesQueues?: boolean | undefined;
 }
 
 /** A problem, with a stable code and a message. */
@@ -34,6 +38,7 @@ export interface HealthFinding {
     | "handlers"
     | "certificate"
     | "no-worker"
+    | "tasks-unserved"
     | "workers-unknown";
   readonly message: string;
 }
@@ -45,7 +50,7 @@ export interface HealthAssessment {
 }
 
 /**
- * Unhealthy means that tasks cannot be submitted. Degraded means that something is wrong but work continues.
+ * Unhealthy means that tasks cannot be submitted. Degraded means that something is wrong but tasks are accepted.
  */
 export function assessHealth(input: HealthInput): HealthAssessment {
   const { cluster, leader, registryError, certificateProblem } = input;
@@ -96,6 +101,7 @@ export function assessHealth(input: HealthInput): HealthAssessment {
     if (fatal.length === 0)
       addDegraded("workers-unknown", "the leader did not return its list of workers");
   } else if (countActive(workers) === 0) addDegraded("no-worker", "no worker is accepting tasks");
+  for (const message of unservedMessages(input)) addDegraded("tasks-unserved", message);
   const status = fatal.length > 0 ? "unhealthy" : degraded.length > 0 ? "degraded" : "healthy";
   return { status, findings: [...fatal, ...degraded] };
 }
@@ -116,6 +122,17 @@ export function healthReport(input: HealthInput): HealthReport {
     queues: COUNTS.value(cluster?.counts),
     reasons: findings.map(({ message }) => message),
   };
+}
+
+function unservedMessages({ leader, hidesQueues }: HealthInput): string[] {
+  const unserved = leader?.coverage?.unserved ?? [];
+  const named = unserved
+    .slice(0, hidesQueues === true ? 0 : MAX_NAMED_QUEUES)
+    .map(({ message }) => message);
+  const others = unserved.slice(named.length).reduce((sum, { count }) => sum + count, 0);
+  if (others === 0) return named;
+  const subject = `${others} ${named.length > 0 ? "more " : ""}pending`;
+  return [...named, `${subject} ${others === 1 ? "task has" : "tasks have"} no worker`];
 }
 
 function countActive(workers: readonly Worker[]): number {

@@ -11,7 +11,7 @@ import { buildFrame, type FollowedNode, leadershipOf } from "./build-frame.js";
 import { differences, type Finding } from "./differences.js";
 import type { FrameContent, EventContent, Rates } from "../../contract/resources/overview.js";
 import { type ReceivedEvent, NodeFollower } from "./node-follower.js";
-import { describeFinding } from "./event-descriptions.js";
+import { describeDeparture, describeFinding } from "./event-descriptions.js";
 import { ClusterPoller, type PollResult } from "./cluster-poller.js";
 import { Timeline, ReorderBuffer } from "./timeline.js";
 
@@ -48,6 +48,8 @@ export class Overview {
   /** When each process was frozen, killed or released, in milliseconds since the epoch. */
   readonly #faultChangesAtMs = new Map<string, number>();
   #lastFrame: FrameContent | undefined;
+  /** The log time of the newest worker departure that has an event. */
+  #lastDepartureMs = 0;
   #publishedFingerprint = "";
   #publishedAtMs = Number.NEGATIVE_INFINITY;
   #pollTimer: NodeJS.Timeout | undefined;
@@ -144,6 +146,12 @@ export class Overview {
       this.#reorderBuffer.add(eventOf(finding, frame, this.#faultChangesAtMs));
     }
     this.#faultChangesAtMs.clear();
+    const { atMs, term } = frame;
+    const departed = this.#poller.latest?.leader?.coverage?.departed ?? [];
+    for (const record of departed.filter((one) => one.leftAtMs > this.#lastDepartureMs).reverse()) {
+      this.#reorderBuffer.add({ atMs, term, nodeId: null, ...describeDeparture(record) });
+      this.#lastDepartureMs = record.leftAtMs;
+    }
     this.#lastFrame = frame;
     const fingerprint = contentFingerprintOf(frame);
     const nowMs = performance.now();

@@ -1,6 +1,7 @@
-// /workers, /cluster and /health. Health checks report a missing leader instead of waiting for one.
+// /workers, /cluster, /attention and /health. Health checks report a missing leader instead of waiting for one.
 import { z } from "zod";
 import { clientSignal } from "../http/client-signal.js";
+import { ATTENTION, PROBLEM_KINDS } from "../../contract/resources/attention.js";
 import {
   CLUSTER,
   COMPACTION,
@@ -17,6 +18,7 @@ import { requirePresent } from "../../rpc/calls/responses.js";
 import type { Section } from "./endpoint.js";
 
 const RETRY_AFTER_MS = 1_000;
+const MAX_PROBLEMS_PER_KIND = 50;
 
 const transferBody = z.strictObject({ to: z.string().min(1).max(256).optional() });
 
@@ -28,7 +30,7 @@ export const clusterSection = {
       summary: "List workers",
       response: ({ workers }) => workers,
       handle: async ({ rpc }) => {
-        return WORKERS.value(await rpc({}));
+        return WORKERS.value(await rpc({ history: true }));
       },
     },
     drainWorker: {
@@ -84,6 +86,20 @@ export const clusterSection = {
       handle: async ({ rpc, reply, context: { stopping } }) => {
         const { signal, cleanup } = clientSignal(reply, stopping);
         return COMPACTION.value(await rpc({}, { signal }).finally(cleanup));
+      },
+    },
+    getAttention: {
+      summary: "List what needs attention",
+      description: "The problems that keep work from getting done, and a summary of each queue.",
+      response: ({ schemaOf }) => schemaOf(ATTENTION),
+      errors: ["not_upgraded"],
+      handle: async ({ rpc }) => {
+        const response = await rpc({});
+        const problems = PROBLEM_KINDS.flatMap((kind) =>
+          response.problems.filter((one) => one.kind === kind).slice(0, MAX_PROBLEMS_PER_KIND),
+        );
+        const omitted = response.problems.length - problems.length;
+        return ATTENTION.value({ ...response, problems, omitted });
       },
     },
     getHealth: {

@@ -138,7 +138,8 @@ export interface LocalNodeReads {
 
 /** Leader-only operations. Only the leader knows every worker. */
 export interface LeaderClusterOperations {
-  workers(): Promise<ListWorkersResponse>;
+  workers(request: RequestOf<"listWorkers">): Promise<ListWorkersResponse>;
+  attention(): Promise<ResponseOf<"getAttention">>;
   transfer(request: TransferLeadershipRequest): Promise<TransferLeadershipResponse>;
   drain(request: DrainWorkerRequest): Promise<Worker>;
   /** Checks that Redis, the assignment table and the log are consistent. */
@@ -210,7 +211,8 @@ export function clusterHandlers(
   return {
     getCluster: (request) => reads.cluster(request),
     getStatistics: (request) => reads.statistics(request),
-    listWorkers: () => leader.workers(),
+    listWorkers: (request) => leader.workers(request),
+    getAttention: () => leader.attention(),
     drainWorker: async (request) => ({ worker: await leader.drain(request) }),
     transferLeadership: (request) => leader.transfer(request),
     verify: (_, { signal }) => leader.verify(signal),

@@ -137,6 +137,7 @@ export function createErasure(
 interface ServedParts {
   readonly reads: NodeTaskReads;
   readonly cluster: ClusterView;
+  readonly statistics: NodeStatistics;
   readonly selfWatch: SelfWatch;
   readonly erasure: Erasure;
   readonly health: NodeHealth;
@@ -148,7 +149,7 @@ interface ServedParts {
 export function serveCalls(
   parts: NodeParts,
   consensus: Consensus,
-  { membershipReconciler, agent, health, ...served }: ServedParts,
+  { membershipReconciler, agent, health, statistics, ...served }: ServedParts,
 ): Promise<NodeServer> {
   const { config, id, port, meshId, redis, links, certificates, access, instruments, logger } =
     parts;
@@ -165,6 +166,11 @@ export function serveCalls(
     workers,
     logTime: () => logTime.clock.state(),
     membershipReconciler,
+    attention: {
+      ...{ machine, reader, keyring: parts.keyring, depths: statistics.depths },
+      statistics: (request) => statistics.read(request),
+      now: () => logTime.clock.now(),
+    },
     audit: createAudit(parts, consensus),
     explainer: createTaskExplainer(parts, consensus, served.reads),
     onAcknowledged: (durationMs) => instruments?.recordSubmitLatency(durationMs),
@@ -188,7 +194,7 @@ export function serveCalls(
     onClockReading: (peer, reading) => {
       if (!incarnations.isReplaced(peer)) logTime.exchange.receive(peer.nodeId, reading);
     },
-    schedules: scheduleHandlers(leadership, parts.keyring),
+    schedules: scheduleHandlers(leadership, parts.keyring, machine.scheduleRuns),
     queues: createQueueHandlers(parts, consensus, served.reads),
     ...served,
     health: health.service,

@@ -314,6 +314,7 @@ function openLeader(
     operations: machine.operations,
     drains: machine.drains,
     types: machine.types,
+    workerTable: machine.workers,
     suspensions: machine.suspensions,
     aborted: machine.aborted,
     previousTermEndMs: machine.lastAtMs,

@@ -108,6 +108,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   const served = { reads, erasure, cluster, selfWatch, health, agent, externalWorkers };
   const server: NodeServer = await serveCalls(parts, consensus, {
     ...served,
+    statistics,
     membershipReconciler,
   });
   const metrics = await exportMetrics(parts, consensus, { statistics, agent, stalls }).catch(

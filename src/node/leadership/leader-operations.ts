@@ -1,7 +1,9 @@
 // The leader's handlers for client calls: submissions, cancellations, retries and cluster administration.
 import { QueueError } from "../../contract/errors.js";
+import type { GetAttentionResponse } from "../../gen/mesh/v1/attention.js";
 import {
   type DrainWorkerRequest,
+  type ListWorkersRequest,
   type ListWorkersResponse,
   type TransferLeadershipRequest,
   type TransferLeadershipResponse,
@@ -39,6 +41,7 @@ import type { LeaderAdmissions } from "../api/peers/membership-service.js";
 import type { LeaderClusterOperations, LeaderTaskOperations } from "../api/handlers.js";
 import type { MembershipReconciler } from "../membership/membership-reconciler.js";
 import type { WorkerView } from "../reads/worker-view.js";
+import { Attention, type AttentionParts } from "./attention/attention.js";
 import type { Audit } from "./audit.js";
 import { BulkChanges } from "./bulk-changes.js";
 import { FamilyChanges } from "./family-changes.js";
@@ -63,6 +66,7 @@ export interface LeaderOperationsOptions {
   readonly logTime: () => LogTimeState | undefined;
   readonly membershipReconciler: MembershipReconciler;
   readonly audit: Audit;
+  readonly attention: AttentionParts;
   readonly explainer: TaskExplainer;
   /** Called with the latency of each submit call. */
   readonly onAcknowledged: (durationMs: number) => void;
@@ -75,6 +79,7 @@ export class LeaderOperations
   readonly bulk: BulkChanges;
   readonly #changes: TaskChanges;
   readonly #family: FamilyChanges;
+  readonly #attentionByLeader = new WeakMap<object, Attention>();
   /** The leadership transfer in progress. */
   #transfer: Promise<TransferLeadershipResponse> | undefined;
 
@@ -148,11 +153,25 @@ export class LeaderOperations
    * Lists the members by ID, then the external workers, along with log time.
    * @throws QueueError "not_leader"
    */
-  workers(): Promise<ListWorkersResponse> {
+  async workers({ history = false }: ListWorkersRequest): Promise<ListWorkersResponse> {
     const { leadership, workers, logTime } = this.#options;
+    const coverage = await this.#attention().coverage(history);
     leadership.requireLeader();
     const allWorkers = [...workers.list(), ...workers.external()];
-    return Promise.resolve({ workers: allWorkers, logTime: logTimeMessage(logTime()) });
+    return { workers: allWorkers, logTime: logTimeMessage(logTime()), coverage };
+  }
+
+  /** @throws QueueError "not_leader", "redis_unavailable" */
+  attention(): Promise<GetAttentionResponse> {
+    return this.#attention().report();
+  }
+
+  #attention(): Attention {
+    const leader = this.#options.leadership.requireLeader();
+    const attention =
+      this.#attentionByLeader.get(leader) ?? new Attention(this.#options.attention, leader);
+    this.#attentionByLeader.set(leader, attention);
+    return attention;
   }
 
   /**

@@ -5,30 +5,35 @@ import { decryptSchedule, decryptTask } from "../../security/encryption/decrypt.
 import { queueErrorFrom } from "../../rpc/transport/status.js";
 import type { Keyring } from "../../security/encryption/keyring.js";
 import type { Schedules } from "../../queue/schedules/schedules.js";
+import type { ScheduleRunTable } from "../../queue/state/schedule-runs.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
 
 /** Every handler throws QueueError "not_leader" on another node. */
 export function scheduleHandlers(
   leadership: LeadershipTracker,
   keyring: Keyring,
+  runs: ScheduleRunTable,
 ): Handlers<"schedules"> {
   const schedules = (): Schedules => leadership.requireLeader().schedules;
-  const decrypt = (state: ScheduleState): ScheduleState => decryptSchedule(state, keyring);
+  const describe = (state: ScheduleState): ScheduleState => ({
+    ...decryptSchedule(state, keyring),
+    recent: runs.of(state.schedule?.name ?? ""),
+  });
   return {
     listSchedules: (request) => {
       const page = schedules().list(request);
-      return { schedules: page.schedules.map(decrypt), nextAfter: page.nextAfter };
+      return { schedules: page.schedules.map(describe), nextAfter: page.nextAfter };
     },
-    getSchedule: ({ name }) => ({ schedule: decrypt(schedules().get(name)) }),
+    getSchedule: ({ name }) => ({ schedule: describe(schedules().get(name)) }),
     putSchedule: async (request) => {
       const { schedule, ...response } = await schedules().put(request);
-      return { ...response, schedule: schedule && decrypt(schedule) };
+      return { ...response, schedule: schedule && describe(schedule) };
     },
     pauseSchedule: async (request) => ({
-      schedule: decrypt(await schedules().setPaused(request, true)),
+      schedule: describe(await schedules().setPaused(request, true)),
     }),
     resumeSchedule: async (request) => ({
-      schedule: decrypt(await schedules().setPaused(request, false)),
+      schedule: describe(await schedules().setPaused(request, false)),
     }),
     runSchedule: async (request) => {
       const { outcome } = await schedules().run(request);
@@ -39,6 +44,6 @@ export function scheduleHandlers(
       return { ...response, task: task && decryptTask(task, keyring) };
     },
     syncSchedules: (request) => schedules().sync(request),
-    deleteSchedule: async (request) => ({ schedule: decrypt(await schedules().delete(request)) }),
+    deleteSchedule: async (request) => ({ schedule: describe(await schedules().delete(request)) }),
   };
 }

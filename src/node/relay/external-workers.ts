@@ -170,6 +170,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
       concurrency: slots,
       prefetch: hello.prefetch,
       paused,
+      throttledMs: hello.throttledMs,
       fallback,
       stalls: 0,
       longestStallMs: 0,

@@ -71,6 +71,11 @@ export class KnownTypes {
     return [fallbackRecord(), fallbackRecord(queue)].some((name) => recorded?.has(name) === true);
   }
 
+  /** The sorted types of current and earlier workers. */
+  names(): readonly string[] {
+    return this.#currentCatalog().types;
+  }
+
   /** Explains why a type is rejected, and lists the known types. */
   rejectionMessage(type: string): string {
     const catalog = this.#currentCatalog();

@@ -11,6 +11,7 @@ import type { OperationTable } from "../state/operation-table.js";
 import type { DefinitionCache } from "../state/definition-cache.js";
 import type { DrainTable } from "../state/drain-table.js";
 import type { TypeTable } from "../state/type-table.js";
+import type { WorkerTable } from "../state/worker-table.js";
 import type { DeadlineReader } from "./deadline-monitor.js";
 import type { DependencyReader } from "./dependency-resolver.js";
 import type { CommandLog } from "./entry-proposer.js";
@@ -88,6 +89,8 @@ export interface LeaderParts {
   readonly drains?: DrainTable;
   /** Default: types are not remembered. */
   readonly types?: TypeTable;
+  /** Default: workers are not remembered. */
+  readonly workerTable?: WorkerTable;
   /** Default: resumed tasks have no affinity, and no suspension is provisional. */
   readonly suspensions?: ResumableSuspensions;
   /** Default: key holds end with the term. */

@@ -30,6 +30,7 @@ import {
 import { type LeaderParts, type ResolvedLeaderParts, withDefaults } from "./leader-parts.js";
 import type { SyncState } from "./redis-sync.js";
 import type { AttachedWorker } from "./worker-directory.js";
+import { WorkerRoster } from "./worker-roster.js";
 
 /** Interval of the periodic checks, such as for expired leases. */
 const SWEEP_INTERVAL_MS = 100;
@@ -39,6 +40,8 @@ export type { LeaderLogger, LeaderParts, LeaderReader, LeaderSettings } from "./
 export class QueueLeader {
   // The components that the node calls directly.
   readonly workers: Scheduler["workers"];
+  readonly roster: WorkerRoster;
+  readonly types: RequestHandlers["types"];
   readonly holds: Scheduler["holds"];
   readonly placements: Scheduler["placements"];
   readonly flowControl: RequestHandlers["flowControl"];
@@ -80,6 +83,8 @@ export class QueueLeader {
     this.#supervisor = createSupervisor(this.#parts, this.#scheduler, this.#handlers);
 
     this.workers = this.#scheduler.workers;
+    this.roster = new WorkerRoster({ ...this.#parts, ...this.#scheduler });
+    this.types = this.#handlers.types;
     this.holds = this.#scheduler.holds;
     this.holds.inherit(parts.aborted?.toSnapshot() ?? [], parts.now());
     this.placements = this.#scheduler.placements;
@@ -155,6 +160,7 @@ export class QueueLeader {
     const worker = this.workers.attach(hello, speculativeState.runningOn(nodeId), monotonicMs());
     if (isNew) logger.info({ worker: nodeId, concurrency }, "worker attached");
     this.#recordShutdown(worker);
+    this.roster.track(worker);
     typeRecorder?.record(hello);
     this.workers.retireExamples((type) => typeRecorder?.isExternal(type) === true);
     types.onWorkerAttached();
@@ -223,6 +229,7 @@ export class QueueLeader {
 
   #sweep(): void {
     this.#releaseExpiredLeases();
+    this.roster.sweep();
     this.recall.sweep();
     this.holds.sweep();
     this.#supervisor.recoverer.sweep();

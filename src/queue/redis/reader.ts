@@ -65,6 +65,7 @@ export const MAX_HEAD_TASKS = 4_096;
 
 const pendingHeadScript = new RedisScript("pending-head.lua");
 const linesScript = new RedisScript("backlog-lines.lua");
+const lineSizesScript = new RedisScript("backlog-sizes.lua");
 const readLineScript = new RedisScript("backlog-read.lua");
 const fullQueuesScript = new RedisScript("variables-full.lua");
 const keyHeadsScript = new RedisScript("backlog-heads.lua");
@@ -212,6 +213,14 @@ export class TaskReader {
     const names = (await this.#run(linesScript, [after, limit])) as Buffer[] | null;
     return names?.map((name) => name.toString("utf8")) ?? "indexing";
   }
+
+  /** The size of each line, and the earlier due time of its first and last task. */
+  async lineSizes(lines: readonly string[]): Promise<[pending: number, dueAtMs: number][]> {
+    return (await this.#run(lineSizesScript, lines)) as [number, number][];
+  }
+
+  /** Passes the stored state of each matching task to a visitor. */
+  readonly scan: TaskSearch["run"] = (query, visit) => this.#search.run(query, visit);
 
   /** The queues whose variables have reached a limit. */
   async queuesOverQuota(limits: {

@@ -126,6 +126,7 @@ export class AssignmentTable {
         case "releaseHolds":
         case "drainNode":
         case "configureQueue":
+        case "recordWorkers":
         case "declareTypes":
         case "activateVersion":
         case "transfer":

@@ -8,8 +8,9 @@ import { QueueTable } from "./queue-table.js";
 import { DefinitionCache } from "./definition-cache.js";
 import { changedTasksOf } from "./definition-rules.js";
 import { DrainTable } from "./drain-table.js";
-import { FULL_SNAPSHOTS_SINCE, MeshVersion } from "./mesh-version.js";
+import { FULL_SNAPSHOTS_SINCE, MeshVersion, RUN_HISTORY_SINCE } from "./mesh-version.js";
 import { committedEntry, type CommittedEntry } from "./committed-entry.js";
+import { ScheduleRunTable } from "./schedule-runs.js";
 import { ScheduleTable } from "./schedule-table.js";
 import {
   type Entry,
@@ -32,6 +33,7 @@ import { ResumableSuspensions } from "./resumable-suspensions.js";
 import { readTables, RECOVERED_FORMAT, tableFrames } from "./snapshot-format.js";
 import { TypeTable } from "./type-table.js";
 import { WorkerStatistics } from "./worker-stats.js";
+import { WorkerTable } from "./worker-table.js";
 
 /** Cache limit for the definitions that assignees and deduplication need. */
 const MAX_DEFINITION_BYTES = 24 * 1024 * 1024;
@@ -69,6 +71,8 @@ export class QueueMachine implements StateMachine {
   readonly table = new AssignmentTable();
   readonly suspensions = new ResumableSuspensions(this.table);
   readonly schedules = new ScheduleTable();
+  readonly scheduleRuns = new ScheduleRunTable(this.schedules);
+  readonly workers = new WorkerTable();
   readonly drains = new DrainTable();
   readonly queues = new QueueTable();
   readonly aborted = new AbortedAttempts(this.queues);
@@ -240,11 +244,13 @@ export class QueueMachine implements StateMachine {
     this.drains.apply(batch);
     this.queues.apply(batch);
     this.types.apply(batch);
+    this.workers.apply(batch);
     if (operationId !== undefined && buildResponse !== undefined) {
       this.operations.recordResponse(operationId, buildResponse());
     }
     const changes = this.table.apply(index, batch, this.version.active);
     this.aborted.apply(index, batch, changes, this.version.active);
+    if (this.version.active >= RUN_HISTORY_SINCE) this.scheduleRuns.apply(batch, changes);
     this.suspensions.apply(batch, changes, this.version.active);
     return changes;
   }

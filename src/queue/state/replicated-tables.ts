@@ -10,9 +10,10 @@ import {
   SuspensionRecord,
   VersionRecord,
 } from "../../gen/mesh/v1/snapshot.js";
+import { WorkerRecord } from "../../gen/mesh/v1/attention.js";
 import { DeclaredType } from "../../gen/mesh/v1/command.js";
 import { QueueRecord } from "../../gen/mesh/v1/queue.js";
-import { ScheduleState } from "../../gen/mesh/v1/schedule.js";
+import { ScheduleRuns, ScheduleState } from "../../gen/mesh/v1/schedule.js";
 import type { AbortedAttempt, AbortedAttempts } from "./aborted-attempts.js";
 import type { AssignmentTable } from "./assignment-table.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
@@ -21,9 +22,11 @@ import type { QueueTable } from "./queue-table.js";
 import type { DrainTable } from "./drain-table.js";
 import { type MeshVersion, requireSupported } from "./mesh-version.js";
 import type { ResumableSuspensions } from "./resumable-suspensions.js";
+import type { ScheduleRunTable } from "./schedule-runs.js";
 import type { ScheduleTable } from "./schedule-table.js";
 import type { TypeTable } from "./type-table.js";
 import type { WorkerStatistics } from "./worker-stats.js";
+import type { WorkerTable } from "./worker-table.js";
 
 /** A table that changes only by applying the log, and encodes its own records. */
 export interface ReplicatedTable {
@@ -54,6 +57,8 @@ function tableReader<T>(
 interface Tables {
   readonly table: AssignmentTable;
   readonly schedules: ScheduleTable;
+  readonly scheduleRuns: ScheduleRunTable;
+  readonly workers: WorkerTable;
   readonly drains: DrainTable;
   readonly queues: QueueTable;
   readonly types: TypeTable;
@@ -134,6 +139,20 @@ export function replicatedTables(tables: Tables): readonly ReplicatedTable[] {
       isSetting: false,
       records: () => tables.aborted.toSnapshot().map((one) => AbortedRecord.encode(one).finish()),
       read: tableReader({ decode: decodeAborted }, (decoded) => tables.aborted.restore(decoded)),
+    },
+    {
+      // This table and the next are empty before RUN_HISTORY_SINCE.
+      name: "workers",
+      isSetting: false,
+      records: () => tables.workers.toSnapshot().map((one) => WorkerRecord.encode(one).finish()),
+      read: tableReader(WorkerRecord, (decoded) => tables.workers.restore(decoded)),
+    },
+    {
+      name: "schedule-runs",
+      isSetting: false,
+      records: () =>
+        tables.scheduleRuns.toSnapshot().map((one) => ScheduleRuns.encode(one).finish()),
+      read: tableReader(ScheduleRuns, (decoded) => tables.scheduleRuns.restore(decoded)),
     },
     {
       name: "operations",

@@ -246,7 +246,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
         0,
         await attempt.held.retry(() => windowTtlMs(this.#queue, undefined)),
       );
-      if (waitMs > 0) attempt.held.consumer.pauseIntake();
+      if (waitMs > 0) attempt.held.consumer.pauseIntake(waitMs);
       await attempt.retry(true, undefined);
       return waitMs;
     });

@@ -99,7 +99,7 @@ export class Consumer implements Holder {
     const limiter = this.#limiter;
     const mayBeLimited = (): boolean => limiter?.mayBeFull === true && !this.#intake.hasTask;
     let attempt: Attempt | undefined;
-    let waitMs: number;
+    let waitMs = 0;
     try {
       waitMs = mayBeLimited() ? await (limiter?.waitMs() ?? 0) : 0;
       if (waitMs > 0) return [null, "", waitMs, 0];
@@ -108,7 +108,7 @@ export class Consumer implements Holder {
         waitMs = await this.#intake.whilePulling(() => this.#awaitTask(isInterrupted));
       attempt = this.#intake.start();
     } finally {
-      if (!this.#isAutomatic || mayBeLimited()) this.#intake.pause();
+      if (!this.#isAutomatic || mayBeLimited()) this.#intake.pause(waitMs);
     }
     return attempt === undefined
       ? [null, "", waitMs, 0]
@@ -141,8 +141,8 @@ export class Consumer implements Holder {
   }
 
   /** Stops accepting jobs until the next fetch, because BullMQ is about to pause or to wait for the limiter. */
-  pauseIntake(): void {
-    this.#intake.pause();
+  pauseIntake(waitMs?: number): void {
+    this.#intake.pause(waitMs);
     this.#intake.interrupt();
   }
 
@@ -227,7 +227,8 @@ export class Consumer implements Holder {
     try {
       const preparation = this.#prepare(attempt.assignment);
       const [stored, waitMs = 0] = preparation ? await intake.whilePulling(() => preparation) : [];
-      if (waitMs > 0 || (this.#limiter?.mayBeFull === true && !intake.hasTask)) intake.pause();
+      if (waitMs > 0 || (this.#limiter?.mayBeFull === true && !intake.hasTask))
+        intake.pause(waitMs);
       if (waitMs > 0)
         return await this.#handBack(held, UNSTARTED, false).then(() => [null, "", waitMs, 0]);
       if (stored !== undefined) held.restore(stored);

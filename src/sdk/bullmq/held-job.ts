@@ -16,7 +16,7 @@ export interface Holder {
   /** Ignores the jobs whose end has been sent. */
   runsOtherJob(held: HeldJob): boolean;
   forget(held: HeldJob): void;
-  pauseIntake(): void;
+  pauseIntake(waitMs?: number): void;
   recordMetric(outcome: "completed" | "failed", atMs: number): Promise<unknown> | undefined;
 }
 

@@ -21,6 +21,8 @@ import type { Session } from "./session.js";
 
 /** A task that BullMQ does not pull within this time returns to its queue. */
 const UNCLAIMED_TIMEOUT_MS = 100;
+/** Shorter waits for a rate limit are not worth a message. */
+const THROTTLE_MS = { min: 1_000, max: 2 ** 31 };
 const SESSION_BYTES = 8;
 /** Above this many workers in a process, their keepalives cost more than a slower start after an idle period. */
 const MAX_ALWAYS_ACTIVE = 8;
@@ -103,9 +105,16 @@ export class Intake {
     });
   }
 
-  /** Stops accepting tasks, and hands back those that have not started. */
-  pause(): void {
-    this.#setCapacity({ ...this.#capacity, isPaused: true });
+  /**
+   * Stops accepting tasks, and hands back those that have not started.
+   * @param waitMs how long a rate limit blocks, during which the mesh does not report a missing worker
+   */
+  pause(waitMs = 0): void {
+    const throttledMs =
+      waitMs < THROTTLE_MS.min
+        ? this.#capacity.throttledMs
+        : Math.min(Math.ceil(waitMs), THROTTLE_MS.max);
+    this.#setCapacity({ ...this.#capacity, isPaused: true, throttledMs });
     for (const [number] of [...this.#runner.waiting]) this.#runner.handBack(number, UNSTARTED);
   }
 
@@ -202,8 +211,13 @@ export class Intake {
   }
 
   #setCapacity(capacity: Capacity): void {
-    const { slots, isPaused } = this.#capacity;
-    if (capacity.slots === slots && capacity.isPaused === isPaused) return;
+    const { slots, isPaused, throttledMs } = this.#capacity;
+    if (
+      capacity.slots === slots &&
+      capacity.isPaused === isPaused &&
+      capacity.throttledMs === throttledMs
+    )
+      return;
     this.#capacity = capacity;
     this.#worker?.setCapacity(capacity);
   }

@@ -27,6 +27,8 @@ export type FromApplication =
 export interface Capacity {
   readonly slots: number;
   readonly isPaused: boolean;
+  /** If it is paused for a rate limit: how long that lasts. */
+  readonly throttledMs?: number | undefined;
 }
 
 export interface SaidLine {

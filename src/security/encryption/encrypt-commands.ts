@@ -104,6 +104,7 @@ function encryptCommand(kind: Command["kind"], keyring: Keyring): Command["kind"
     case "fireSchedule":
     case "pauseSchedule":
     case "resolveOccurrences":
+    case "recordWorkers":
     case "declareTypes":
     case "activateVersion":
     case "transfer":

@@ -191,6 +191,7 @@ export async function startNode(
   const forwarder = new Forwarder({ leadership, clients, ...options });
   const workers: LeaderClusterOperations = {
     workers: () => Promise.resolve({ workers: [], logTime: undefined }),
+    attention: () => Promise.resolve({ problems: [], queues: [], partial: false }),
     transfer: ({ to }) => Promise.resolve({ leaderId: to, term: 2 }),
     drain: ({ id }) => Promise.reject(new QueueError("not_found", `no worker ${id}`)),
     verify: () => Promise.reject(new Error("the fake does not support verify")),

@@ -76,6 +76,7 @@ export class TaskModel {
       case "transact":
       case "keep":
       case "edit":
+      case "recordWorkers":
       case "declareTypes":
       case "activateVersion":
       case "transfer":

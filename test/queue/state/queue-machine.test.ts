@@ -2,6 +2,8 @@
 // notifications.
 import { describe, expect, test } from "vitest";
 import { CommandBatch } from "../../../src/gen/mesh/v1/command.js";
+import { RunOutcome, Schedule } from "../../../src/gen/mesh/v1/schedule.js";
+import { replicatedTables } from "../../../src/queue/state/replicated-tables.js";
 import {
   type AppliedEntry,
   QueueMachine,
@@ -250,3 +252,71 @@ async function* snapshotOf(
     yield bytes.subarray(at, at + 7);
   }
 }
+
+describe("the runs of a schedule", () => {
+  function start(version = 5) {
+    const machine = new QueueMachine();
+    const apply = (...kinds: CommandKind[]): void =>
+      machine.apply([entry(machine.appliedIndex + 1, NOW_MS, ...kinds)]);
+    const schedule = { ...Schedule.decode(new Uint8Array()), name: "s" };
+    apply(
+      { $case: "activateVersion", value: { version } },
+      { $case: "putSchedule", value: { schedule } },
+    );
+    const fire = (taskId: string, unresolved = false): void =>
+      apply(
+        { $case: "submit", value: { tasks: [{ ...taskDefinition(taskId), schedule: "s" }] } },
+        {
+          $case: "fireSchedule",
+          value: { name: "s", revision: 1, firedAtMs: 1, taskId, unresolved },
+        },
+      );
+    const complete = (taskId: string): void => {
+      apply(assign(taskId));
+      const finish = { taskId, fence: machine.appliedIndex, startedAtMs: 0, finishedAtMs: 0 };
+      apply({
+        $case: "finish",
+        value: { outcomes: [{ ...finish, outcome: { $case: "completed", value: "1" } }] },
+      });
+    };
+    const runs = (): string[] =>
+      machine.scheduleRuns.of("s").runs.map((run) => `${run.taskId} ${RunOutcome[run.outcome]}`);
+    return { machine, apply, fire, complete, runs };
+  }
+
+  test("follow their tasks across a snapshot, omit skips and end with the schedule", () => {
+    const { machine, apply, fire, complete, runs } = start();
+    for (const id of ["a", "b", "c"]) fire(id, id !== "a");
+    for (const table of replicatedTables(machine)) table.read(table.records())();
+    complete("b");
+    const resolutions = ["b", "c"].map((taskId) => ({
+      schedule: "s",
+      taskId,
+      skipped: taskId === "c",
+    }));
+    apply({ $case: "resolveOccurrences", value: { resolutions } });
+    apply({ $case: "overdue", value: { taskIds: ["a", "b"] } });
+    expect(runs()).toEqual(["b COMPLETED", "a DEAD"]);
+    complete("a");
+    expect(runs()).toEqual(["b COMPLETED", "a COMPLETED"]);
+    apply({ $case: "deleteSchedule", value: { name: "s" } });
+    expect(machine.scheduleRuns.toSnapshot()).toEqual([]);
+  });
+
+  test("are limited, and record outcomes even if each run spans many occurrences", () => {
+    const { fire, complete, runs } = start();
+    for (let at = 0; at < 200; at += 1) {
+      if (at >= 30) complete(String(at - 30));
+      fire(String(at));
+    }
+    expect(runs()).toHaveLength(20);
+    expect(runs()[0]).toBe("199 WAITING");
+    expect(runs().filter((run) => /^1\d\d COMPLETED/.test(run))).toHaveLength(10);
+  });
+
+  test("are not recorded while older nodes may read the snapshots", () => {
+    const { machine, fire } = start(4);
+    fire("a");
+    expect(machine.scheduleRuns.toSnapshot()).toEqual([]);
+  });
+});

@@ -1,13 +1,30 @@
 // `taskmesh status`: shows health, workers and queues, once or continuously.
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Command } from "commander";
-import type { WorkerJson, WorkersJson } from "../../../contract/resources/cluster.js";
+import type {
+  AttentionJson,
+  QueueSummaryJson,
+  WorkProblemJson,
+} from "../../../contract/resources/attention.js";
+import {
+  type DepartedWorkerJson,
+  DEPARTURE_TEXTS,
+  type WorkerJson,
+  type WorkersJson,
+} from "../../../contract/resources/cluster.js";
 import type { HealthReport } from "../../../contract/resources/overview.js";
 import { type GatewayClient, objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
 import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import { ExitError, exitLineOf } from "../../exit.js";
-import { formatPairs, print, printError, printJson, paintStatus } from "../../terminal/output.js";
-import { table, type Column } from "../../terminal/table.js";
+import {
+  formatPairs,
+  print,
+  printError,
+  printJson,
+  paintStatus,
+  truncate,
+} from "../../terminal/output.js";
+import { formatDuration, relativeTime, table, type Column } from "../../terminal/table.js";
 
 interface StatusOptions extends ClientOptions {
   readonly watch?: boolean;
@@ -121,13 +138,43 @@ const COLUMNS: readonly (string | Column)[] = [
 ];
 
 export function workersCommand(): Command {
-  return clientCommand("workers", "list the nodes and what they run").action(
+  return clientCommand("workers", "list the workers, and those that left in the last day").action(
     async (options: ClientOptions) => {
       const response = await callGateway<WorkersJson>(gatewayOf(options), "/workers");
       if (options.json === true) printJson(response);
-      else for (const line of workerTable(objectsOf(response.workers))) print(line);
+      else {
+        for (const line of workerTable(objectsOf(response.workers))) print(line);
+        for (const line of departureLines(objectsOf(response.departed))) print(line);
+      }
     },
   );
+}
+
+const MAX_LISTED_DEPARTURES = 20;
+
+function departureLines(departed: readonly DepartedWorkerJson[]): string[] {
+  if (departed.length === 0) return [];
+  const rows = departed
+    .slice(0, MAX_LISTED_DEPARTURES)
+    .map(({ id, leftAt, departure, types, host, pid }) =>
+      [
+        id,
+        `${relativeTime(leftAt)} ago`,
+        DEPARTURE_TEXTS[departure],
+        truncate(types.join(), 40),
+        host,
+        pid,
+      ].map(textOf),
+    );
+  const columns = [
+    "DEPARTED",
+    "LEFT",
+    "HOW",
+    { title: "TYPES", minWidth: 6 },
+    ...COLUMNS.slice(-2),
+  ];
+  const more = departed.length - rows.length;
+  return ["", ...table(columns, rows), ...(more > 0 ? [`and ${more} more; --json lists all`] : [])];
 }
 
 export function workerTable(workers: readonly WorkerJson[]): string[] {
@@ -148,3 +195,66 @@ export function workerTable(workers: readonly WorkerJson[]): string[] {
 
 /** The leader knows neither the slots nor the PID of a node that has been silent since before the election. */
 const orUnknown = (value: unknown): string => (value === 0 ? "?" : textOf(value));
+
+// `taskmesh attention`: lists the problems with the work, and summarizes each queue.
+
+export function attentionCommand(): Command {
+  return clientCommand(
+    "attention",
+    "show what needs attention, and how each queue is doing",
+  ).action(async (options: ClientOptions) => {
+    const response = await callGateway<AttentionJson>(gatewayOf(options), "/attention");
+    if (options.json === true) printJson(response);
+    else for (const line of attentionLines(response)) print(line);
+  });
+}
+
+function attentionLines({ problems, omitted, partial, queues }: AttentionJson): string[] {
+  const lines = formatPairs(objectsOf(problems).flatMap(problemRows));
+  if (lines.length === 0) lines.push("nothing needs attention");
+  if (omitted > 0) lines.push(`and ${omitted} more`);
+  if (partial) lines.push("only the newest dead tasks were examined");
+  const rows = objectsOf(queues).map(summaryRow);
+  const columns = ["PENDING", "OLDEST", "RUNNING", "WORKERS", "DONE/S", "FAILING", "DRAINS IN"];
+  return rows.length === 0
+    ? lines
+    : [...lines, "", ...table([{ title: "QUEUE", minWidth: 8 }, ...columns], rows)];
+}
+
+/** The problem, and the command that shows its cause. */
+function problemRows({
+  kind,
+  message,
+  since,
+  taskId,
+  schedule,
+  filter,
+}: WorkProblemJson): [string, string][] {
+  const flags = Object.entries(filter).map(([name, value]) => {
+    const word = /^[\w.:-]+$/.test(value) ? value : `'${value.replaceAll("'", "'\\''")}'`;
+    return `--${name.replace(/[A-Z]/g, "-$&").toLowerCase()} ${word}`;
+  });
+  let command = `tasks ${flags.sort().join(" ")}`;
+  if (schedule !== null) command = `schedule ${schedule}`;
+  else if (taskId !== null)
+    command = kind === "stuck-flow" ? `tasks --parent ${taskId} --status dead` : `task ${taskId}`;
+  return [
+    [textOf(kind), textOf(since === null ? message : `${message} (for ${relativeTime(since)})`)],
+    ["", textOf(`see: taskmesh ${command}`)],
+  ];
+}
+
+function summaryRow(queue: QueueSummaryJson): string[] {
+  const { name, pending, running, workers, failureRate, drainMs } = queue;
+  const drain = drainMs === null ? "not draining" : formatDuration(drainMs);
+  return [
+    name,
+    pending,
+    pending === 0 ? "" : formatDuration(queue.oldestWaitingMs),
+    running,
+    workers,
+    Number(queue.completedPerSecond.toPrecision(2)),
+    failureRate === null ? "" : `${Math.round(failureRate * 100)}%`,
+    queue.paused ? "paused" : pending === 0 ? "" : drain,
+  ].map(textOf);
+}

@@ -24,7 +24,14 @@ import {
   queryStringOf,
   textOf,
 } from "../../connect/gateway-client.js";
-import { formatPairs, print, printJson, printNextCursor } from "../../terminal/output.js";
+import {
+  formatPairs,
+  paint,
+  paintStatus,
+  print,
+  printJson,
+  printNextCursor,
+} from "../../terminal/output.js";
 import { type Column, table, relativeTime } from "../../terminal/table.js";
 import { parseData } from "./submit.js";
 import { taskDetails } from "./task-view.js";
@@ -90,6 +97,7 @@ const COLUMNS: readonly (string | Column)[] = [
   { title: "LAST RUN", narrow: { title: "LAST", cell: relativeTime } },
   "RUNS",
   "SKIPPED",
+  "OUTCOME",
 ];
 
 export function schedulesCommand(): Command {
@@ -218,6 +226,7 @@ function scheduleRow(one: ScheduleJson): string[] {
     textOf(skipped === 0 ? one.lastFiredAt : one.lastTaskAt),
     textOf(one.fired - skipped),
     textOf(skipped),
+    one.failing ? paint("red", "failing") : paintStatus(textOf(objectsOf(one.runs)[0]?.outcome)),
   ];
 }
 
@@ -236,9 +245,16 @@ async function schedule(name: string, options: ScheduleOptions): Promise<void> {
   if (options.json === true) printJson(response);
   else {
     const rows = Object.entries(response)
-      .filter(([key]) => key !== "warnings")
+      .filter(([key]) => key !== "warnings" && key !== "runs")
       .map(([key, value]) => [key, textOf(value)] as const);
     for (const line of formatPairs(rows)) print(line);
+    const runs = objectsOf(response.runs).map(({ at, outcome, taskId }) => [
+      textOf(at),
+      paintStatus(textOf(outcome)),
+      textOf(taskId),
+    ]);
+    if (runs.length > 0)
+      for (const line of ["", ...table(["RUN", "OUTCOME", "TASK"], runs)]) print(line);
   }
 }
 

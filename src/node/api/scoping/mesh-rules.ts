@@ -1,5 +1,4 @@
 // Scoping rules for mesh.v1.QueueService, ScheduleService and ClusterService.
-import { NodeRole } from "../../../gen/mesh/v1/cluster_service.js";
 import type { ScheduleState } from "../../../gen/mesh/v1/schedule.js";
 import { QueueError } from "../../../contract/errors.js";
 import type { ScopedCaller, CallOperation, ScopeRules } from "./caller.js";
@@ -99,13 +98,23 @@ export const MESH_RULES = {
   },
   listWorkers: async (request, caller, callOperation) => {
     const response = await callOperation("listWorkers", request);
-    const workers = response.workers
-      .filter(({ role, queues }) => role !== NodeRole.EXTERNAL || servesCaller(queues, caller))
-      .map((worker) => ({
-        ...worker,
-        queues: worker.queues.filter((one) => caller.canAccess(one)),
-      }));
-    return { ...response, workers };
+    if (caller.queues === undefined) return response;
+    const { coverage } = response;
+    const workers = visibleWorkers(response.workers, caller);
+    if (coverage === undefined) return { ...response, workers };
+    const departed = visibleWorkers(coverage.departed, caller);
+    const visibleTypes = new Set([...workers, ...departed].flatMap(({ types }) => types));
+    const types = coverage.types.filter((type) => visibleTypes.has(type));
+    const unserved = coverage.unserved.filter(({ queue }) => caller.canAccess(queue));
+    return { ...response, workers, coverage: { departed, types, unserved } };
+  },
+  getAttention: async (request, caller, callOperation) => {
+    const { problems, queues, partial } = await callOperation("getAttention", request);
+    return {
+      problems: problems.filter(({ queue }) => caller.canAccess(queue)),
+      queues: queues.filter(({ name }) => caller.canAccess(name)),
+      partial,
+    };
   },
   getStatistics: async (request, caller, callOperation) => {
     const response = await callOperation("getStatistics", request);
@@ -120,8 +129,11 @@ export const MESH_RULES = {
 } satisfies Partial<ScopeRules>;
 
 /** A worker that names no queue serves all. */
-function servesCaller(queues: readonly string[], caller: ScopedCaller): boolean {
-  return queues.length === 0 || queues.some((queue) => caller.canAccess(queue));
+function visibleWorkers<T extends { queues: string[] }>(workers: T[], caller: ScopedCaller): T[] {
+  return workers.flatMap((worker) => {
+    const queues = worker.queues.filter((queue) => caller.canAccess(queue));
+    return queues.length > 0 || worker.queues.length === 0 ? { ...worker, queues } : [];
+  });
 }
 
 function isVisibleTo({ schedule }: ScheduleState, caller: ScopedCaller): boolean {

@@ -80,6 +80,7 @@ export function estimateTaskCount(batch: CommandBatch | undefined): number {
       case "releaseHolds":
       case "drainNode":
       case "configureQueue":
+      case "recordWorkers":
       case "declareTypes":
       case "activateVersion":
       case "transfer":
@@ -102,6 +103,7 @@ export function changesRedis({ kind }: Command): boolean {
     case "releaseHolds":
     case "drainNode":
     case "configureQueue":
+    case "recordWorkers":
     case "declareTypes":
     case "activateVersion":
     case "transfer":

@@ -190,6 +190,7 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
     case "releaseHolds":
     case "drainNode":
     case "configureQueue":
+    case "recordWorkers":
     case "declareTypes":
     case "activateVersion":
     case "transfer":

@@ -67,7 +67,10 @@ export interface MeshWorkerOptions {
   readonly mayIdle?: () => boolean;
 }
 
-type Availability = Pick<ExternalWorkerHello, "stuck" | "draining" | "paused" | "slots">;
+type Availability = Pick<
+  ExternalWorkerHello,
+  "stuck" | "draining" | "paused" | "slots" | "throttledMs"
+>;
 
 export class MeshWorker {
   readonly #options: MeshWorkerOptions;
@@ -196,9 +199,9 @@ export class MeshWorker {
    */
   get #availability(): Availability {
     const { stuck } = this.#options.application;
-    const { slots, isPaused } = this.#capacity;
+    const { slots, isPaused, throttledMs } = this.#capacity;
     const draining = this.#draining || isPaused || (stuck !== undefined && this.#nodeIgnoresStuck);
-    return { stuck, draining, paused: isPaused && !this.#draining, slots };
+    return { stuck, draining, paused: isPaused && !this.#draining, slots, throttledMs };
   }
 
   #announceAvailability(): void {
