@@ -38,13 +38,28 @@ describe("the statistics", () => {
     ]);
   });
 
-  it.each(["window=2h", "window=soon", "queue=%20", "type=", "step=1"])(
-    "are rejected for %s, naming the field",
-    async (query) => {
-      const response = await mesh.app.inject(`/statistics?${query}`);
+  it("report a node that ignores the range, instead of returning its last hour", async () => {
+    const response = await mesh.app.inject("/statistics?from=8h");
 
-      expect(response.statusCode).toBe(422);
-      expect(response.json()).toMatchObject({ field: query.split("=")[0] });
-    },
-  );
+    expect(response.statusCode).toBe(503);
+    expect(response.json()).toMatchObject({ code: "not_upgraded" });
+  });
+
+  it.each([
+    "window=2h",
+    "window=soon",
+    "queue=%20",
+    "type=",
+    "step=1",
+    "from=soon",
+    "from=1h&to=2h",
+    "to=1h",
+    "step=1s&from=1h",
+    "points=0&from=1h",
+  ])("are rejected for %s, naming the field", async (query) => {
+    const response = await mesh.app.inject(`/statistics?${query}`);
+
+    expect(response.statusCode).toBe(422);
+    expect(response.json()).toMatchObject({ field: query.split("=")[0] });
+  });
 });

@@ -81,6 +81,28 @@ describe("the metrics of a mesh", () => {
     expect(nodesWithCounts).toHaveLength(1);
   });
 
+  test("report the backlog of a queue that appears after many others", async () => {
+    const others = Array.from({ length: 60 }, (_, at) => ({ type: "process", queue: `q${at}` }));
+    await mesh.http.expectOk("POST", "/tasks/batch", others);
+    await mesh.http.expectOk("POST", "/queues/words/pause");
+    await mesh.http.expectOk(
+      "POST",
+      "/tasks/batch",
+      Array(20).fill({ type: "process", queue: "words" }),
+    );
+    const queue = { queue: "words" };
+
+    const metrics = await waitFor("the queue has its own series", async () =>
+      (await nodeMetrics()).find(
+        (one) => sumOf(one, "taskmesh_tasks", { ...queue, state: "pending" }) === 20,
+      ),
+    );
+    await mesh.http.expectOk("POST", "/queues/words/resume");
+
+    expect(sumOf(metrics, "taskmesh_oldest_waiting_seconds", queue)).toBeGreaterThan(0);
+    expect(await sumOverNodes("taskmesh_tasks_submitted_total", queue)).toBe(20);
+  });
+
   test("match the documentation exactly", async () => {
     const exported = [...(await nodeMetrics()), parseMetrics(await gatewayText())].flatMap(
       (all) => [...all],

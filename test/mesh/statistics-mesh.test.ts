@@ -1,5 +1,6 @@
-// Tests the last hour's statistics on a real mesh. Every node has them, regardless of which one leads.
+// Tests the statistics and their history on a real mesh. Every node has them, regardless of which one leads.
 import { afterAll, beforeAll, expect, test } from "vitest";
+import type { StatisticsJson } from "../../src/contract/resources/statistics.js";
 import type { GetStatisticsResponse } from "../../src/gen/mesh/v1/statistics.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
@@ -76,4 +77,42 @@ test("statistics survive a leader failure, and a restarted node rebuilds them fr
     },
     REPORT_TIMEOUT_MS,
   );
+}, 180_000);
+
+test("the history counts each task once across a failover and a restart from snapshots", async () => {
+  const submit = () =>
+    mesh.http.expectOk(
+      "POST",
+      "/tasks/batch",
+      Array(TASKS).fill({ type: "process", queue: "held" }),
+    );
+  const ids = [...mesh.nodes.keys()];
+  await mesh.http.expectOk("POST", "/queues/held/pause");
+  await submit();
+  const leader = await mesh.leader();
+  mesh.kill(leader);
+  await submit();
+  await mesh.restart(leader);
+  await mesh.ready(ids.length);
+  await Promise.all([...mesh.nodes.values()].map(({ raft }) => raft.takeSnapshot()));
+  await Promise.all(ids.map((id) => mesh.stopNode(id)));
+  await Promise.all(ids.map((id) => mesh.startNode(id)));
+  await mesh.ready(ids.length);
+  await submit();
+
+  const { queues, types } = await waitFor(
+    "the history has the whole backlog",
+    async () => {
+      const history = await mesh.http.expectOk<StatisticsJson>(
+        "GET",
+        "/statistics?from=1h&breakdown=true",
+      );
+      const { pending = [], submitted = [] } = history.queues["held"] ?? {};
+      return pending[0] === 3 * TASKS && Number(submitted[0]) >= 3 * TASKS && history;
+    },
+    REPORT_TIMEOUT_MS,
+  );
+
+  expect(queues["held"]?.submitted).toEqual([3 * TASKS]);
+  expect(types["process"]?.pending).toEqual([3 * TASKS]);
 }, 180_000);

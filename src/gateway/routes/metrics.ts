@@ -1,12 +1,10 @@
 // /metrics serves the gateway's metrics, and /metrics/targets lists the nodes, which serve their own.
-// /statistics returns the last hour of task statistics for charts.
 import type { FastifyInstance } from "fastify";
 import { orUndefined } from "../../rpc/calls/mesh-rejection.js";
 import { Metrics } from "../../platform/telemetry/metrics.js";
 import { MetricsTargets } from "./metrics-targets.js";
-import { statisticsRequestFrom, statisticsQuery } from "../schemas/query-schema.js";
+import { statisticsEndpoints } from "./statistics.js";
 import type { RouteContext } from "./context.js";
-import { STATISTICS } from "../../contract/resources/statistics.js";
 import { z } from "zod";
 import { routeOf, type Section } from "./endpoint.js";
 
@@ -14,13 +12,7 @@ export const metricsSection = {
   title: "Measurements",
   description: "Statistics for charts and metrics for Prometheus.",
   endpoints: {
-    getStatistics: {
-      summary: "Read task statistics for the last hour",
-      query: statisticsQuery,
-      response: ({ statistics }) => statistics,
-      handle: async ({ rpc, request }) =>
-        STATISTICS.value(await rpc(statisticsRequestFrom(request.query))),
-    },
+    ...statisticsEndpoints,
     getMetrics: {
       summary: "Read the metrics of this gateway",
       description: "Prometheus text format. Each node serves its own metrics on a separate port.",

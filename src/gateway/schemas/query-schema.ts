@@ -4,19 +4,16 @@ import { WORKER_ID, WORKER_ID_RULE, NAME, NAME_RULE } from "../../contract/input
 import { isPlain, PLAIN_RULE, splitList } from "../../contract/input/text-rule.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import type { ListTaskLogsRequest } from "../../gen/mesh/v1/task_log.js";
-import type { GetStatisticsRequest } from "../../gen/mesh/v1/statistics.js";
 import type { GetTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { invalidFields } from "../http/problem.js";
 import type { WatchRequest } from "../../rpc/calls/task-watch.js";
 import { validated } from "../http/validated.js";
 import { DURATION_RULE, parseDurationMs } from "../../contract/input/duration.js";
 
-const HOUR_MS = 3_600_000;
-
 const CURSOR_DESCRIPTION = "`nextCursor` from the previous page.";
 
 /** An integer in a query string, from `min` to `max`. */
-function wholeNumber(min: number, max?: number): z.ZodType<number> {
+export function wholeNumber(min: number, max?: number): z.ZodType<number> {
   const rule =
     max === undefined ? "must be a whole number" : `must be a whole number from ${min} to ${max}`;
   return z
@@ -53,20 +50,6 @@ export const namedPageQuery = z.strictObject({
 
 export const batchQuery = z.strictObject({
   atomic: z.enum(["true", "false"]).describe("Store all of the tasks or none.").optional(),
-});
-
-export const statisticsQuery = z.strictObject({
-  window: z
-    .string()
-    .describe("Time range, such as `10m`. The default and maximum is `1h`.")
-    .optional(),
-  queue: name.describe("Filter by queue.").optional(),
-  type: plainText(SUBMISSION_LIMITS.typeLength).describe("Filter by type.").optional(),
-  current: z.enum(["true", "false"]).describe("End with the step that is in progress.").optional(),
-  step: z
-    .enum(["10s", "1s"])
-    .describe("Step length. The default is `10s`; `1s` covers only the last 6 minutes.")
-    .optional(),
 });
 
 export const logsQuery = z.strictObject({
@@ -158,18 +141,6 @@ export function logsRequestFrom(id: string, query: unknown): ListTaskLogsRequest
   return { id, attempt: attempt ?? 0, limit: limit ?? 0, cursor: cursor ?? "" };
 }
 
-/** @throws HttpProblem 422 */
-export function statisticsRequestFrom(query: unknown): GetStatisticsRequest {
-  const { window = "1h", queue = "", type = "", current, step } = validated(statisticsQuery, query);
-  return {
-    windowMs: parseDurationParam("window", window, HOUR_MS),
-    queue,
-    type,
-    current: current === undefined ? undefined : current === "true",
-    fine: step === "1s" || undefined,
-  };
-}
-
 export interface LongPollRequest {
   readonly request: GetTaskRequest;
   /** The URL that continues the wait, if the requested wait exceeds the limit for one read. */
@@ -196,7 +167,7 @@ export function getRequestFrom(id: string, query: unknown, maxWaitMs: number): L
   };
 }
 
-function parseDurationParam(field: string, text: string, maxMs: number): number {
+export function parseDurationParam(field: string, text: string, maxMs: number): number {
   const ms = parseDurationMs(text, "s");
   if (ms === undefined) {
     throw invalidFields([{ field, message: DURATION_RULE }]);

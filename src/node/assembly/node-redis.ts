@@ -25,6 +25,7 @@ import { TaskReader } from "../../queue/redis/reader.js";
 import { RedisRestorer } from "../../queue/redis/restorer.js";
 import { QueryReader } from "../../queue/redis/query-reader.js";
 import { VariableReader } from "../../queue/redis/variable-reader.js";
+import { HistoryStore } from "../../queue/statistics/history-store.js";
 import {
   checkCommandAccess,
   checkChannelAccess,
@@ -45,6 +46,7 @@ const DEFINITION_WAIT_MS = 1_000;
 
 /** The event stream uses at most this share of Redis's maxmemory. */
 const EVENTS_MEMORY_SHARE = 0.1;
+const HISTORY_MEMORY_SHARE = 0.1;
 
 function eventByteLimit(configuredBytes: number, maxMemoryBytes: number): number {
   const shareBytes = Math.floor(EVENTS_MEMORY_SHARE * maxMemoryBytes);
@@ -67,6 +69,7 @@ export class NodeRedis {
   readonly queues: QueueReader;
   readonly variables: VariableReader;
   readonly queries: QueryReader;
+  readonly history: HistoryStore;
   readonly applier: RedisApplier;
   readonly restorer: RedisRestorer;
   readonly erasure: RedisErasure;
@@ -111,6 +114,9 @@ export class NodeRedis {
     this.queues = new QueueReader(this.#reader.client, keys);
     this.variables = new VariableReader(readerOptions);
     this.queries = new QueryReader(readerOptions);
+    this.history = new HistoryStore(this.#reader.client, keys.prefix, () =>
+      Math.min(config.history.maxBytes, HISTORY_MEMORY_SHARE * this.reader.maxMemoryBytes),
+    );
     this.applier = new RedisApplier({
       redis: this.#writer.client,
       keys,

@@ -33,7 +33,7 @@ import {
 import type { NodeParts } from "./node-parts.js";
 import { startCrashDetection } from "./node-presence.js";
 import type { NodeServer } from "./node-server.js";
-import { createStatistics } from "./node-statistics.js";
+import { createStatistics, type NodeStatistics } from "./node-statistics.js";
 import { createExternalWorkers } from "./node-relay.js";
 import { createEventReporter } from "./event-reporter.js";
 import { takeoverFailure } from "./name-conflict.js";
@@ -150,7 +150,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
     await metrics?.close();
     stalls.stop();
     await transferLeadership(consensus);
-    await shutDown(parts, consensus, server);
+    await shutDown(parts, consensus, server, statistics);
   };
   const reloadHandlers = async (): Promise<void> => parts.host?.reload();
   return { address: server.address, raft, reloadHandlers, stop: () => (stopping ??= stop()) };
@@ -233,10 +233,12 @@ async function shutDown(
   { writer, registry, redis, storage, spans, certificates, access, keys }: NodeParts,
   { leadership, raft, links, notices }: Consensus,
   server: NodeServer,
+  statistics: NodeStatistics,
 ): Promise<void> {
   await writer.stop();
   await leadership.stop();
   await raft.stop();
+  await statistics.flush();
   notices.stop();
   links.close();
   await server.close(CLOSE_GRACE_MS);

@@ -2,6 +2,8 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { GetStatisticsRequest, GetStatisticsResponse } from "../../gen/mesh/v1/statistics.js";
 import { isRedisFailure } from "../../queue/redis/errors.js";
+import { QueueError } from "../../contract/errors.js";
+import { HistoryRecorder } from "../../queue/statistics/history-recorder.js";
 import { FINE_STEP_MS, STEP_MS } from "../../queue/statistics/task-series.js";
 import { type TaskDepths, TaskStatistics } from "../../queue/statistics/task-statistics.js";
 import { TaskDepthReader } from "../reads/task-depths.js";
@@ -14,24 +16,26 @@ const CURRENT_DEPTHS_TIMEOUT_MS = 500;
 const COUNT_INTERVAL_PER_QUEUE_MS = 90;
 /** Short enough that every coarse step gets a count. */
 const MAX_COUNT_INTERVAL_MS = STEP_MS - FINE_STEP_MS;
+/** How long a stopping node waits for Redis to store its last counts. */
+const FLUSH_TIMEOUT_MS = 1_000;
 
 export interface NodeStatistics {
   readonly tasks: TaskStatistics;
   readonly depths: TaskDepthReader;
   read(request: GetStatisticsRequest): Promise<GetStatisticsResponse>;
   stop(): void;
+  /** Saves the last counts, which a snapshot could hide from the next start. Call after Raft has stopped. */
+  flush(): Promise<void>;
 }
 
 /** Must be called before Raft starts, so that it sees every entry. */
-export function createStatistics(
-  { redis, logger }: NodeParts,
-  { machine, raft, logTime }: Consensus,
-): NodeStatistics {
+export function createStatistics(parts: NodeParts, consensus: Consensus): NodeStatistics {
+  const { redis, logger } = parts;
+  const { machine, raft, logTime } = consensus;
   const tasks = new TaskStatistics((id) => machine.definitions.get(id));
   const now = (): number => logTime.clock.now();
   const depths = new TaskDepthReader({
     ...{ reader: redis.reader, queues: redis.queues, table: machine.table, now },
-    hasQueue: (name) => tasks.hasQueue(name),
     redisIndex: () => redis.appliedWatch.appliedIndex,
     logIndex: () => machine.appliedIndex,
   });
@@ -40,6 +44,10 @@ export function createStatistics(
   raft.onSoftState(({ role, term }) => {
     if (role === "leader") ledTerms.add(term);
   });
+  const history =
+    parts.config.history.maxBytes > 0
+      ? recordHistory(parts, consensus, tasks, ledTerms)
+      : undefined;
   machine.onApplied(({ changes, term }) => {
     for (const ledTerm of ledTerms) if (ledTerm < term) ledTerms.delete(ledTerm);
     tasks.recordApplied(changes, machine.lastAtMs, ledTerms.has(term));
@@ -48,6 +56,7 @@ export function createStatistics(
   const replayDeadlineMs = performance.now() + STEP_MS;
   let isReplayed = false;
   let nextCountAtMs = 0;
+  let taskDepths: TaskDepths | undefined;
   const sample = async (): Promise<void> => {
     const startMs = performance.now();
     // Advancing to the present during the replay would count old entries in the current step.
@@ -55,34 +64,20 @@ export function createStatistics(
     isReplayed ||= (leader !== undefined && applied >= commit) || startMs >= replayDeadlineMs;
     if (!isReplayed) return;
     tasks.sample(undefined, now());
+    history?.tick(taskDepths);
     if (startMs < nextCountAtMs) return;
     nextCountAtMs = startMs + MAX_COUNT_INTERVAL_MS;
     try {
-      const taskDepths = await depths.read();
+      taskDepths = await depths.read();
       tasks.sample(taskDepths, now());
       nextCountAtMs = Math.min(
         nextCountAtMs,
         startMs + taskDepths.queues.size * COUNT_INTERVAL_PER_QUEUE_MS,
       );
     } catch (error) {
-      // The sample is left empty.
+      taskDepths = undefined;
       if (!isRedisFailure(error)) logger.error({ err: error }, "failed to count tasks");
     }
-  };
-  /** Shared by concurrent requests. */
-  let pendingRead: Promise<TaskDepths | undefined> | undefined;
-  const read: NodeStatistics["read"] = async (request) => {
-    if (request.current !== true) return tasks.read(request);
-    // The periodic sample logs unexpected errors.
-    pendingRead ??= depths
-      .read()
-      .catch(() => undefined)
-      .finally(() => (pendingRead = undefined));
-    const currentDepths = await Promise.race([
-      pendingRead,
-      sleep(CURRENT_DEPTHS_TIMEOUT_MS, undefined, { ref: false }),
-    ]);
-    return tasks.readCurrent(request, currentDepths, now());
   };
   let timer: NodeJS.Timeout | undefined;
   let isStopped = false;
@@ -97,5 +92,91 @@ export function createStatistics(
     isStopped = true;
     clearTimeout(timer);
   };
-  return { tasks, depths, read, stop };
+  const read = createReader(parts, { tasks, depths }, now);
+  return { tasks, depths, read, stop, flush: async () => history?.flush() };
+}
+
+function createReader(
+  { redis }: NodeParts,
+  { tasks, depths }: Pick<NodeStatistics, "tasks" | "depths">,
+  now: () => number,
+): NodeStatistics["read"] {
+  /** Shared by concurrent requests. */
+  let pendingRead: Promise<TaskDepths | undefined> | undefined;
+  return async (request) => {
+    if (request.range !== undefined) {
+      return redis.history.read(request.range, request, now()).catch((cause: unknown) => {
+        if (!isRedisFailure(cause)) throw cause;
+        throw new QueueError("redis_unavailable", "the history is in Redis, which is unavailable", {
+          cause,
+        });
+      });
+    }
+    if (request.current !== true) return tasks.read(request);
+    // The periodic sample logs unexpected errors.
+    pendingRead ??= depths
+      .read()
+      .catch(() => undefined)
+      .finally(() => (pendingRead = undefined));
+    const currentDepths = await Promise.race([
+      pendingRead,
+      sleep(CURRENT_DEPTHS_TIMEOUT_MS, undefined, { ref: false }),
+    ]);
+    return tasks.readCurrent(request, currentDepths, now());
+  };
+}
+
+interface HistoryHooks extends Pick<NodeStatistics, "flush"> {
+  /** Saves the finished steps in the background, once per step. */
+  tick(latestDepths: TaskDepths | undefined): void;
+}
+
+/** Must subscribe to the log before `tasks` does. */
+function recordHistory(
+  { redis, logger }: NodeParts,
+  { machine, raft, leadership, logTime: { clock } }: Consensus,
+  tasks: TaskStatistics,
+  ledTerms: ReadonlySet<number>,
+): HistoryHooks {
+  const recorder = new HistoryRecorder(tasks, redis.history);
+  const currentStep = (): number => Math.floor(clock.now() / STEP_MS);
+  let appliedTerm = 0;
+  let savedStep = 0;
+  let hasLed = false;
+  let isSaving = false;
+  machine.onApplied(({ index, term }) => {
+    appliedTerm = term;
+    hasLed ||= ledTerms.has(term);
+    recorder.beginEntry(index, term, machine.lastAtMs);
+  });
+  machine.onRestored(() => recorder.close(Infinity));
+  const save = async (untilMs: number, depths?: TaskDepths): Promise<void> => {
+    if (depths !== undefined)
+      recorder.sample(depths, await redis.queues.pendingByType(), untilMs - STEP_MS);
+    // Only the leader of a term can know that the term has no further entries.
+    if (ledTerms.has(appliedTerm) && machine.appliedIndex === raft.lastIndex)
+      recorder.close(untilMs);
+    await recorder.save(clock.now());
+  };
+  const onError = (error: unknown): void => {
+    // The frames are kept for the next attempt.
+    if (!isRedisFailure(error)) logger.error({ err: error }, "failed to save the history");
+  };
+  return {
+    tick: (depths) => {
+      if (isSaving || savedStep === currentStep()) return;
+      isSaving = true;
+      savedStep = currentStep();
+      const work =
+        leadership.leader === undefined ? recorder.dropSaved() : save(clock.now(), depths);
+      void work.catch(onError).finally(() => (isSaving = false));
+    },
+    flush: async () => {
+      if (!hasLed) return;
+      await Promise.race([
+        save(Infinity).catch(onError),
+        sleep(FLUSH_TIMEOUT_MS, undefined, { ref: false }),
+      ]);
+    },
+  };
 }

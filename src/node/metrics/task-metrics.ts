@@ -28,7 +28,7 @@ const HELP: Readonly<Record<Outcome, string>> = {
 const STATES = ["pending", "running", "scheduled", "dead"] as const;
 
 export interface TaskMetricsParts {
-  readonly statistics: Pick<TaskStatistics, "leaderTotals">;
+  readonly statistics: Pick<TaskStatistics, "leaderTotals" | "leaderTimes">;
   /** The counts for this scrape. Undefined if this node does not lead or Redis is unavailable. */
   readonly depths: () => TaskDepths | undefined;
   /** Whether a live node handles the type. */
@@ -56,7 +56,7 @@ export function addTaskMetrics(metrics: Metrics, parts: TaskMetricsParts): void 
   const series = function* (
     durationsOf: (tally: TaskTally) => DurationHistogram,
   ): Iterable<BucketedSeries<"queue" | "type">> {
-    for (const { queue, type, tally } of statistics.leaderTotals()) {
+    for (const { queue, type, tally } of statistics.leaderTimes()) {
       const durations = durationsOf(tally);
       yield {
         labels: { queue, type },

@@ -3,7 +3,7 @@
 import type { AssignmentTable } from "../../queue/state/assignment-table.js";
 import type { QueueReader } from "../../queue/redis/queue-reader.js";
 import type { PendingLane, TaskReader } from "../../queue/redis/reader.js";
-import { MAX_QUEUES, OTHER } from "../../queue/statistics/tally-table.js";
+import { OTHER } from "../../queue/statistics/tally-table.js";
 import type { TaskDepth } from "../../queue/statistics/task-series.js";
 import type { TaskDepths } from "../../queue/statistics/task-statistics.js";
 
@@ -12,13 +12,17 @@ import type { TaskDepths } from "../../queue/statistics/task-statistics.js";
  * waited longer.
  */
 const HEAD_TASKS = 8;
+/** Maximum number of queues that are reported by name. */
+const MAX_QUEUES = 10_000;
+/** Queues or lanes per round trip, so that neither Redis nor the event loop is blocked for long. */
+const PAGE_SIZE = 250;
+/** With more queues, a read could outlast a scrape. Callers then get the previous one. */
+const MAX_AWAITED_QUEUES = 1_000;
 
 export interface DepthsOptions {
   readonly reader: Pick<TaskReader, "counts" | "pendingQueues" | "pendingHead">;
-  readonly queues: Pick<QueueReader, "counts">;
+  readonly queues: Pick<QueueReader, "scheduledAndDead">;
   readonly table: Pick<AssignmentTable, "tasks" | "awaitingSlot">;
-  /** Whether the queue already has its own series. */
-  readonly hasQueue: (name: string) => boolean;
   /** The last log index that Redis is known to reflect. */
   readonly redisIndex: () => number;
   /** This node's applied index. */
@@ -53,6 +57,7 @@ interface QueueHead {
 export class TaskDepthReader {
   readonly #options: DepthsOptions;
   #stored: StoredDepths | undefined;
+  #isRefreshing = false;
 
   constructor(options: DepthsOptions) {
     this.#options = options;
@@ -60,12 +65,8 @@ export class TaskDepthReader {
 
   /** The current depths. Redis is read only if it has changed. @throws RedisUnavailable */
   async read(): Promise<TaskDepths> {
-    const { table, now, redisIndex, logIndex } = this.#options;
-    const index = redisIndex();
-    // Also read if Redis is behind. Otherwise the stale counts would be used throughout an outage.
-    if (this.#stored?.index !== index || index < logIndex())
-      this.#stored = { index, ...(await this.#readFromRedis()) };
-    const { all, queues } = this.#stored;
+    const { table, now } = this.#options;
+    const { all, queues } = await this.#storedDepths();
     const runningByQueue = new Map<string, number>();
     const runningByType = new Map<string, number>();
     let total = 0;
@@ -105,26 +106,44 @@ export class TaskDepthReader {
     };
   }
 
+  async #storedDepths(): Promise<StoredDepths> {
+    const index = this.#options.redisIndex();
+    const stored = this.#stored;
+    // Also read if Redis is behind. Otherwise the stale counts would be used throughout an outage.
+    if (stored?.index === index && index >= this.#options.logIndex()) return stored;
+    const refresh = async (): Promise<StoredDepths> =>
+      (this.#stored = { index, ...(await this.#readFromRedis()) });
+    if (stored === undefined || stored.queues.size <= MAX_AWAITED_QUEUES) return refresh();
+    if (this.#isRefreshing) return stored;
+    this.#isRefreshing = true;
+    // After a failure, the next caller waits for its own read and gets the error.
+    void refresh()
+      .catch(() => (this.#stored = undefined))
+      .finally(() => (this.#isRefreshing = false));
+    return stored;
+  }
+
   async #readFromRedis(): Promise<Omit<StoredDepths, "index">> {
-    const { reader, queues, hasQueue } = this.#options;
+    const { reader, queues, table } = this.#options;
     const [total, lanes] = await Promise.all([reader.counts(), reader.pendingQueues()]);
-    // With too many queues, prefer those that already have a series, then those with the most pending tasks.
-    const seriesRank = ({ name }: { readonly name: string }): number => Number(hasQueue(name));
-    const isReportable = ({ name }: { readonly name: string }): boolean =>
-      name !== OTHER || total.queues.length <= MAX_QUEUES;
-    const names = total.queues
-      .filter(isReportable)
-      .sort((a, b) => seriesRank(b) - seriesRank(a) || b.pending - a.pending)
-      .slice(0, MAX_QUEUES)
-      .map(({ name }) => name);
+    // With too many queues, prefer those that need workers.
+    const running = new Set(Array.from(table.tasks(), ({ assignment }) => assignment.queue));
+    const named = total.queues
+      .filter(({ name }) => name !== OTHER || total.queues.length <= MAX_QUEUES)
+      .sort(
+        (a, b) =>
+          b.pending - a.pending || Number(running.has(b.name)) - Number(running.has(a.name)),
+      )
+      .slice(0, MAX_QUEUES);
+    const names = named.map(({ name }) => name);
     const reported = new Set(names);
     const [counts, heads] = await Promise.all([
-      queues.counts(names),
+      inPages(names, (page) => queues.scheduledAndDead(page)),
       this.#readHeads(lanes.filter(({ queue }) => reported.has(queue))),
     ]);
     const stored = new Map(
-      counts.map(({ scheduled, pending, dead }, position): [string, StoredDepth] => {
-        const name = names[position] ?? OTHER;
+      named.map(({ name, pending }, position): [string, StoredDepth] => {
+        const { scheduled = 0, dead = 0 } = counts[position] ?? {};
         const head = heads.get(name);
         const headTypes = [...(head?.types ?? [])];
         return [name, { scheduled, pending, dead, oldestMs: head?.oldestMs, headTypes }];
@@ -141,9 +160,11 @@ export class TaskDepthReader {
   async #readHeads(lanes: readonly PendingLane[]): Promise<ReadonlyMap<string, QueueHead>> {
     const found = new Map<string, QueueHead>();
     const { reader } = this.#options;
-    const heads = await Promise.all(
-      lanes.map(({ queue, priority }) =>
-        reader.pendingHead({ queue, priority, limit: HEAD_TASKS }),
+    const heads = await inPages(lanes, (page) =>
+      Promise.all(
+        page.map(({ queue, priority }) =>
+          reader.pendingHead({ queue, priority, limit: HEAD_TASKS }),
+        ),
       ),
     );
     for (const { queue, type, runAtMs } of heads.flat()) {
@@ -152,6 +173,16 @@ export class TaskDepthReader {
     }
     return found;
   }
+}
+
+async function inPages<Item, Result>(
+  items: readonly Item[],
+  read: (page: readonly Item[]) => Promise<readonly Result[]>,
+): Promise<Result[]> {
+  const results: Result[] = [];
+  for (let at = 0; at < items.length; at += PAGE_SIZE)
+    results.push(...(await read(items.slice(at, at + PAGE_SIZE))));
+  return results;
 }
 
 /** The totals minus the queues that are reported by name. */

@@ -196,6 +196,20 @@ const events = z
   })
   .prefault({});
 
+const history = z
+  .strictObject({
+    maxBytes: z
+      .int()
+      .min(0)
+      .max(68_719_476_736)
+      .default(134_217_728)
+      .describe(
+        "Approximate maximum size of the 30 days of statistics in Redis; detail is removed " +
+          "first. It is lowered to 10% of Redis's maxmemory. 0 stops recording.",
+      ),
+  })
+  .prefault({});
+
 const DAY_MS = 86_400_000;
 
 const retentionRule = (maxAgeMs: number, maxCount: number) =>
@@ -304,6 +318,7 @@ export const incompleteConfigSchema = z.strictObject({
   retries,
   limits,
   events,
+  history,
   retention,
   tasks,
   queue,

@@ -7,9 +7,11 @@ import { TaskTally } from "./task-tally.js";
 /** The label for all names beyond a limit. */
 export const OTHER = "other";
 /** Maximum number of queues that are counted separately. */
-export const MAX_QUEUES = 50;
+export const MAX_COUNTED_QUEUES = 2_000;
 /** Maximum number of queue and type pairs. Further types are counted as `other`. */
-const MAX_ROWS = 200;
+const MAX_ROWS = 4_000;
+/** Maximum number of pairs with their own histogram metrics, which take 30 series each. */
+const MAX_TIMED_ROWS = 200;
 /** A row that has been idle for this long can be evicted. */
 const IDLE_MS = 3_600_000;
 /** Minimum interval between scans for idle rows. */
@@ -32,6 +34,9 @@ interface Row extends TaskLabels {
 export class TallyTable {
   readonly #labelsOf: (taskId: string) => TaskLabels | undefined;
   readonly #rows = new Map<string, Map<string, Row>>();
+  readonly #timedRows = new Set<Row>();
+  /** The leader totals of all rows that are not in `#timedRows`. */
+  readonly #untimedTotals = new TaskTally();
   #size = 0;
   #atMs = 0;
   #nextSweepMs = 0;
@@ -56,6 +61,7 @@ export class TallyTable {
       if (row.recent.isEmpty) continue;
       onTally(row, row.recent);
       if (wasLeader) row.leaderTotals.addAll(row.recent);
+      if (wasLeader && !this.#timedRows.has(row)) this.#untimedTotals.addAll(row.recent);
       row.recent.clear();
     }
   }
@@ -64,6 +70,14 @@ export class TallyTable {
   *leaderTotals(): Iterable<TaskLabels & { readonly tally: TaskTally }> {
     for (const { queue, type, leaderTotals } of this.#allRows())
       yield { queue, type, tally: leaderTotals };
+  }
+
+  /** Like `leaderTotals`, within the lower limit for histograms. */
+  *leaderTimes(): Iterable<TaskLabels & { readonly tally: TaskTally }> {
+    for (const { queue, type, leaderTotals } of this.#timedRows)
+      yield { queue, type, tally: leaderTotals };
+    if (!this.#untimedTotals.isEmpty)
+      yield { queue: OTHER, type: OTHER, tally: this.#untimedTotals };
   }
 
   #count(change: QueueChange): void {
@@ -119,8 +133,8 @@ export class TallyTable {
 
   /** The row for a queue or type that is new or beyond the limit. */
   #addRow(labels: TaskLabels): Row {
-    if (this.#rows.size >= MAX_QUEUES || this.#size >= MAX_ROWS) this.#evictIdle();
-    const hasOwnLabel = this.#rows.has(labels.queue) || this.#rows.size < MAX_QUEUES;
+    if (this.#size >= MAX_TIMED_ROWS) this.#evictIdle();
+    const hasOwnLabel = this.#rows.has(labels.queue) || this.#rows.size < MAX_COUNTED_QUEUES;
     const queue = hasOwnLabel ? labels.queue : OTHER;
     const rowsByType = this.#rows.get(queue) ?? new Map<string, Row>();
     this.#rows.set(queue, rowsByType);
@@ -135,6 +149,8 @@ export class TallyTable {
       atMs: this.#atMs,
     };
     rowsByType.set(type, row);
+    if (this.#timedRows.size < MAX_TIMED_ROWS && (queue !== OTHER || type !== OTHER))
+      this.#timedRows.add(row);
     this.#size += 1;
     return row;
   }
@@ -144,9 +160,10 @@ export class TallyTable {
     if (this.#atMs < this.#nextSweepMs) return;
     this.#nextSweepMs = this.#atMs + SWEEP_INTERVAL_MS;
     for (const [queue, rowsByType] of this.#rows) {
-      for (const [type, { atMs, recent }] of rowsByType) {
-        if (atMs > this.#atMs - IDLE_MS || !recent.isEmpty) continue;
+      for (const [type, row] of rowsByType) {
+        if (row.atMs > this.#atMs - IDLE_MS || !row.recent.isEmpty) continue;
         rowsByType.delete(type);
+        this.#timedRows.delete(row);
         this.#size -= 1;
       }
       if (rowsByType.size === 0) this.#rows.delete(queue);

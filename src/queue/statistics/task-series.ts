@@ -20,6 +20,17 @@ export interface TaskDepth {
   readonly headTypes?: readonly string[];
 }
 
+/** The depth of two queues together. */
+export function combinedDepth(a: TaskDepth, b: TaskDepth = {}): TaskDepth {
+  return {
+    pending: (a.pending ?? 0) + (b.pending ?? 0),
+    running: (a.running ?? 0) + (b.running ?? 0),
+    scheduled: (a.scheduled ?? 0) + (b.scheduled ?? 0),
+    dead: (a.dead ?? 0) + (b.dead ?? 0),
+    oldestWaitingMs: Math.max(a.oldestWaitingMs ?? 0, b.oldestWaitingMs ?? 0),
+  };
+}
+
 /** One number per step, NaN if unknown. */
 class Column {
   readonly #values = new Float32Array(STEPS).fill(NaN);

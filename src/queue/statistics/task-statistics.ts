@@ -7,11 +7,19 @@ import type {
   TaskSeries,
 } from "../../gen/mesh/v1/statistics.js";
 import type { QueueChange } from "../../contract/worker-protocol.js";
-import { MAX_QUEUES, OTHER, type TaskLabels, TallyTable } from "./tally-table.js";
-import { FINE_STEP_MS, Series, STEP_MS, STEPS, type TaskDepth } from "./task-series.js";
+import { OTHER, type TaskLabels, TallyTable } from "./tally-table.js";
+import {
+  combinedDepth,
+  FINE_STEP_MS,
+  Series,
+  STEP_MS,
+  STEPS,
+  type TaskDepth,
+} from "./task-series.js";
 import { TaskTally } from "./task-tally.js";
 
-/** Maximum number of types with their own series. */
+/** Maximum numbers of queues and types with their own series in memory. */
+export const MAX_QUEUES = 50;
 const MAX_TYPES = 50;
 
 /** Task counts at one moment. */
@@ -33,10 +41,12 @@ interface TrackedSeries {
 const EMPTY_TALLY = new TaskTally();
 
 export class TaskStatistics {
+  /** Receives every count once. */
+  onCollected: ((labels: TaskLabels, tally: TaskTally) => void) | undefined;
   readonly #table: TallyTable;
-  readonly #coarse = new History(STEP_MS, () => this.#collect());
-  readonly #fine = new History(FINE_STEP_MS, () => this.#collect());
-  readonly #histories = [this.#coarse, this.#fine];
+  readonly #coarse = new LiveWindow(STEP_MS, () => this.collect());
+  readonly #fine = new LiveWindow(FINE_STEP_MS, () => this.collect());
+  readonly #windows = [this.#coarse, this.#fine];
   /** Whether the table's uncollected counts are from terms in which this node led. */
   #wasLeader = false;
 
@@ -51,9 +61,9 @@ export class TaskStatistics {
    * @param wasLeader whether this node proposed it as leader, so that no other node includes it in its totals
    */
   recordApplied(changes: readonly QueueChange[], atMs: number, wasLeader = false): void {
-    if (atMs > 0) for (const history of this.#histories) history.advanceTo(atMs);
+    if (atMs > 0) for (const window of this.#windows) window.advanceTo(atMs);
     if (wasLeader !== this.#wasLeader) {
-      this.#collect();
+      this.collect();
       this.#wasLeader = wasLeader;
     }
     this.#table.count(changes, atMs);
@@ -61,28 +71,29 @@ export class TaskStatistics {
 
   /** Skips to `atMs` after a snapshot has replaced this node's state. The steps in between are unknown. */
   skipTo(atMs: number): void {
-    for (const history of this.#histories) history.skipTo(atMs);
+    for (const window of this.#windows) window.skipTo(atMs);
   }
 
   /** Advances to `nowMs` and records the task counts, if there are any. */
   sample(depths: TaskDepths | undefined, nowMs: number): void {
-    for (const history of this.#histories) history.sample(depths, nowMs);
-  }
-
-  /** Whether the queue has its own series. */
-  hasQueue(name: string): boolean {
-    return this.#coarse.hasQueue(name);
+    for (const window of this.#windows) window.sample(depths, nowMs);
   }
 
   /** Totals for the terms in which this node led. Summed over all nodes, they count each task once. */
   leaderTotals(): Iterable<TaskLabels & { readonly tally: TaskTally }> {
-    this.#collect();
+    this.collect();
     return this.#table.leaderTotals();
+  }
+
+  /** Like `leaderTotals`, within the lower limit for histograms. */
+  leaderTimes(): Iterable<TaskLabels & { readonly tally: TaskTally }> {
+    this.collect();
+    return this.#table.leaderTimes();
   }
 
   /** The finished steps, oldest first. */
   read(request: GetStatisticsRequest): GetStatisticsResponse {
-    return this.#historyFor(request).read(request);
+    return this.#windowFor(request).read(request);
   }
 
   /** Like `read`, but ends with the step in progress. Its values are replaced when it closes. */
@@ -91,22 +102,24 @@ export class TaskStatistics {
     depths: TaskDepths | undefined,
     nowMs: number,
   ): GetStatisticsResponse {
-    return this.#historyFor(request).readCurrent(request, depths, nowMs);
+    return this.#windowFor(request).readCurrent(request, depths, nowMs);
   }
 
-  #historyFor({ fine }: GetStatisticsRequest): History {
+  #windowFor({ fine }: GetStatisticsRequest): LiveWindow {
     return fine === true ? this.#fine : this.#coarse;
   }
 
-  #collect(): void {
+  /** Passes on the counts of the entries that were applied since the last call. */
+  collect(): void {
     this.#table.collect(this.#wasLeader, (labels, tally) => {
-      for (const history of this.#histories) history.add(labels, tally);
+      for (const window of this.#windows) window.add(labels, tally);
+      this.onCollected?.(labels, tally);
     });
   }
 }
 
 /** All series at one resolution. */
-class History {
+class LiveWindow {
   readonly #all: TrackedSeries = {
     series: new Series(),
     currentTally: new TaskTally(),
@@ -151,12 +164,16 @@ class History {
 
   #recordDepths(depths: TaskDepths, step: number): void {
     this.#all.series.sample(step, depths.all);
+    const sums = new Map<TrackedSeries, TaskDepth>();
     for (const [name, depth] of depths.queues) {
       const { pending = 0, running = 0, scheduled = 0 } = depth;
       const isIdle = pending + running + scheduled === 0;
-      const tracked = isIdle ? this.#queues.get(name) : this.#track(this.#queues, name, MAX_QUEUES);
-      tracked?.series.sample(step, depth);
+      const tracked = isIdle
+        ? (this.#queues.get(name) ?? this.#queues.get(OTHER))
+        : this.#track(this.#queues, name, MAX_QUEUES);
+      if (tracked !== undefined) sums.set(tracked, combinedDepth(depth, sums.get(tracked)));
     }
+    for (const [{ series }, sum] of sums) series.sample(step, sum);
     const running = new Map<string, number>();
     for (const [type, count] of depths.runningByType) {
       const name = this.#types.has(type) ? type : OTHER;
@@ -165,10 +182,6 @@ class History {
     for (const [name, { series }] of this.#types) {
       series.sample(step, { running: running.get(name) ?? 0 });
     }
-  }
-
-  hasQueue(name: string): boolean {
-    return this.#queues.has(name);
   }
 
   read(request: GetStatisticsRequest): GetStatisticsResponse {

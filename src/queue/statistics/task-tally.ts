@@ -54,7 +54,7 @@ const BUCKETS = BUCKETS_PER_DOUBLING * DOUBLINGS + 1;
 
 export class DurationHistogram {
   /** Bucket `i` counts durations above 2^((i − 1) / 8) ms and up to 2^(i / 8) ms. */
-  readonly #counts = new Float64Array(BUCKETS);
+  readonly #counts = new Map<number, number>();
   #count = 0;
   #sumMs = 0;
 
@@ -70,23 +70,37 @@ export class DurationHistogram {
   add(ms: number): void {
     const bucket =
       ms <= 1 ? 0 : Math.min(Math.ceil(Math.log2(ms) * BUCKETS_PER_DOUBLING), BUCKETS - 1);
-    this.#counts[bucket] = (this.#counts[bucket] ?? 0) + 1;
-    this.#count += 1;
+    this.#addTo(bucket, 1);
     this.#sumMs += Math.max(0, ms);
   }
 
   addAll(other: DurationHistogram): void {
     if (other.#count === 0) return;
-    for (const [bucket, count] of other.#counts.entries()) {
-      if (count > 0) this.#counts[bucket] = (this.#counts[bucket] ?? 0) + count;
-    }
-    this.#count += other.#count;
+    for (const [bucket, count] of other.#counts) this.#addTo(bucket, count);
     this.#sumMs += other.#sumMs;
+  }
+
+  /** Alternating bucket numbers and counts. The history stores these, so the buckets must not change. */
+  buckets(): number[] {
+    const buckets: number[] = [];
+    for (const [bucket, count] of this.#counts) buckets.push(bucket, count);
+    return buckets;
+  }
+
+  /** Adds the result of `buckets`, which does not include the sum. */
+  addBuckets(buckets: readonly number[]): void {
+    for (let at = 0; at < buckets.length; at += 2)
+      this.#addTo(buckets[at] ?? 0, buckets[at + 1] ?? 0);
+  }
+
+  #addTo(bucket: number, count: number): void {
+    this.#counts.set(bucket, (this.#counts.get(bucket) ?? 0) + count);
+    this.#count += count;
   }
 
   clear(): void {
     if (this.#count === 0) return;
-    this.#counts.fill(0);
+    this.#counts.clear();
     this.#count = 0;
     this.#sumMs = 0;
   }
@@ -98,7 +112,8 @@ export class DurationHistogram {
   quantileMs(q: number): number {
     if (this.#count === 0) return NaN;
     let remaining = Math.ceil(this.#count * q);
-    const bucket = this.#counts.findIndex((count) => (remaining -= count) <= 0);
+    const ascending = Uint8Array.from(this.#counts.keys()).sort();
+    const bucket = ascending.find((one) => (remaining -= this.#counts.get(one) ?? 0) <= 0) ?? 0;
     // The midpoint of the bucket.
     return Math.round(2 ** ((bucket - 0.5) / BUCKETS_PER_DOUBLING));
   }
@@ -106,7 +121,8 @@ export class DurationHistogram {
   /** The number of durations of at most 2^`power` ms. */
   countUpTo(power: number): number {
     let sum = 0;
-    for (const count of this.#counts.subarray(0, power * BUCKETS_PER_DOUBLING + 1)) sum += count;
+    for (const [bucket, count] of this.#counts)
+      if (bucket <= power * BUCKETS_PER_DOUBLING) sum += count;
     return sum;
   }
 }

@@ -3,9 +3,9 @@ import { describe, expect, test } from "vitest";
 import type { Finish } from "../../../src/gen/mesh/v1/command.js";
 import { AttemptOutcome } from "../../../src/gen/mesh/v1/task.js";
 import type { QueueChange } from "../../../src/contract/worker-protocol.js";
-import { MAX_QUEUES, OTHER } from "../../../src/queue/statistics/tally-table.js";
+import { MAX_COUNTED_QUEUES, OTHER } from "../../../src/queue/statistics/tally-table.js";
 import { STEP_MS } from "../../../src/queue/statistics/task-series.js";
-import { TaskStatistics } from "../../../src/queue/statistics/task-statistics.js";
+import { MAX_QUEUES, TaskStatistics } from "../../../src/queue/statistics/task-statistics.js";
 import { NOW_MS, runningTask, taskDefinition } from "../../support/queue-fixtures.js";
 
 const ALL = { windowMs: 0, queue: "", type: "" };
@@ -149,21 +149,23 @@ describe("task statistics", () => {
 
   test("track a limited number of queues, and evict one that is idle for an hour", () => {
     const statistics = createStatistics();
-    const names = Array.from({ length: MAX_QUEUES + 3 }, (_, at) => `q${at}`);
+    const names = Array.from({ length: MAX_COUNTED_QUEUES + 3 }, (_, at) => `q${at}`);
     statistics.recordApplied(
       names.map((name) => submitted(name)),
       NOW_MS + 1,
       true,
     );
 
+    const timed = [...statistics.leaderTimes()].map(({ tally }) => tally.counts.submitted);
     const labels = [...statistics.leaderTotals()].map(({ queue }) => queue);
     statistics.recordApplied([], NOW_MS + STEP_MS);
     const { queues } = statistics.read(ALL);
     statistics.recordApplied([submitted("later")], NOW_MS + 3_700_000, true);
 
-    expect(labels).toEqual([...names.slice(0, MAX_QUEUES), OTHER]);
+    expect(labels).toEqual([...names.slice(0, MAX_COUNTED_QUEUES), OTHER]);
     expect(queues.at(-1)).toMatchObject({ name: OTHER });
-    expect(queues.at(-1)?.submitted.at(-1)).toBe(3);
+    expect(queues.at(-1)?.submitted.at(-1)).toBe(names.length - MAX_QUEUES);
+    expect(timed).toEqual([...Array<number>(200).fill(1), names.length - 200]);
     expect([...statistics.leaderTotals()].map(({ queue }) => queue)).toEqual(["later"]);
   });
 });
