@@ -41,7 +41,7 @@ class Cell {
       waitTimes: this.tally.waitTimes.buckets(),
       runTimes: this.tally.runTimes.buckets(),
     };
-    return Buffer.from(HistoryRecord.encode(record).finish());
+    return HistoryRecord.encode(record).finishPooled();
   }
 
   #raisePeaks(values: readonly number[]): void {

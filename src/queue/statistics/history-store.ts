@@ -99,12 +99,15 @@ export class HistoryStore {
       CATALOG,
       [...catalog].filter(([name, value]) => before.get(name) !== value),
     );
-    const args = [
+    const args: (string | number | Buffer)[] = [
       revision,
       // Deletions come first, because a full Redis rejects a script that starts by adding data.
       ...evicted.flatMap((key) => [key, 0]),
-      ...[...writes].flatMap(([key, fields]) => [key, fields.length, ...fields.flat()]),
     ];
+    for (const [key, fields] of writes) {
+      args.push(key, fields.length);
+      for (const [name, value] of fields) args.push(name, value);
+    }
     return (await callRedis(() => writeScript.run(this.#redis, this.#prefix, args))) === 1;
   }
 
@@ -166,7 +169,7 @@ export class HistoryStore {
   async #merge(key: string, added: readonly Frame[], catalog: Catalog): Promise<Fields> {
     const sum = new Frame(0);
     for (const { cells } of added) for (const [series, cell] of cells) sum.cell(series).add(cell);
-    const stored = await this.#readFields(key, [...sum.cells.keys()]);
+    const stored = await this.#readFields(key, catalog.has(key) ? [...sum.cells.keys()] : []);
     const fields: Fields = [];
     for (const [series, cell] of sum.cells) {
       const previous = stored.get(series);
@@ -193,7 +196,9 @@ export class HistoryStore {
   async #readFields(key: string, names: readonly string[]): Promise<Map<string, Buffer>> {
     if (names.length === 0) return new Map();
     const values = await callRedis(() => this.#redis.hmgetBuffer(this.#prefix + key, ...names));
-    return new Map(names.flatMap((name, at) => (values[at] ? [[name, values[at]]] : [])));
+    const fields = new Map<string, Buffer>();
+    for (const [at, name] of names.entries()) if (values[at]) fields.set(name, values[at]);
+    return fields;
   }
 
   async #readHash(key: string): Promise<Map<string, Buffer>> {

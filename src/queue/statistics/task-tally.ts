@@ -25,7 +25,15 @@ export class TaskTally {
   }
 
   addAll(other: TaskTally): void {
-    for (const outcome of OUTCOMES) this.counts[outcome] += other.counts[outcome];
+    // Runs several times per queue and second, so it avoids the slower access by a variable key.
+    this.counts.submitted += other.counts.submitted;
+    this.counts.started += other.counts.started;
+    this.counts.completed += other.counts.completed;
+    this.counts.failed += other.counts.failed;
+    this.counts.retried += other.counts.retried;
+    this.counts.dead += other.counts.dead;
+    this.counts.lapsed += other.counts.lapsed;
+    this.counts.lost += other.counts.lost;
     this.waitTimes.addAll(other.waitTimes);
     this.runTimes.addAll(other.runTimes);
   }
@@ -39,8 +47,14 @@ export class TaskTally {
 
 function zeroCounts(): Record<Outcome, number> {
   return {
-    ...{ submitted: 0, started: 0, completed: 0, failed: 0 },
-    ...{ retried: 0, dead: 0, lapsed: 0, lost: 0 },
+    submitted: 0,
+    started: 0,
+    completed: 0,
+    failed: 0,
+    retried: 0,
+    dead: 0,
+    lapsed: 0,
+    lost: 0,
   };
 }
 
@@ -76,7 +90,7 @@ export class DurationHistogram {
 
   addAll(other: DurationHistogram): void {
     if (other.#count === 0) return;
-    for (const [bucket, count] of other.#counts) this.#addTo(bucket, count);
+    other.#counts.forEach((count, bucket) => this.#addTo(bucket, count));
     this.#sumMs += other.#sumMs;
   }
 
