@@ -31,6 +31,7 @@ import { describeError, exitCode, exitCodeOf, ExitError } from "./exit.js";
 import { mayBeGarbled } from "../contract/input/text-rule.js";
 import { eventsCommand } from "./commands/tasks/events.js";
 import { gatewayCommand } from "./commands/cluster/gateway.js";
+import { historyCommand } from "./commands/tasks/history.js";
 import { importCommand } from "./import/command.js";
 import { keysCommand } from "./commands/security/keys.js";
 import { nodeCommand } from "./commands/cluster/node.js";
@@ -104,6 +105,7 @@ export function program(): Command {
     logsCommand(),
     resultsCommand(),
     eventsCommand(),
+    historyCommand(),
     queuesCommand(),
     queueCommand(),
     schedulesCommand(),

@@ -7,6 +7,7 @@ import type {
   RateLimit,
 } from "../../gen/mesh/v1/queue.js";
 import type { Queue, QueueTaskCounts } from "../../gen/mesh/v1/queue_service.js";
+import { QUEUE_LIMITS } from "../input/request-limits.js";
 import { count, flag, type JsonOf, requirePresent, table, text } from "./fields.js";
 
 export const COUNT_ROWS = {
@@ -148,6 +149,11 @@ export function isRetentionOnly({
   const setsOtherLimits =
     concurrency > 0 || weight > 0 || rate !== undefined || perKey !== undefined;
   return retention !== undefined && !setsOtherLimits;
+}
+
+/** Covers 100 ms at the rate limit, because the log is written in batches. */
+export function defaultBurst(rate: Pick<RateLimit, "count" | "perMs">): number {
+  return Math.min(QUEUE_LIMITS.rateCount, Math.max(1, Math.floor((rate.count * 100) / rate.perMs)));
 }
 
 function wireRate(rate: LimitsInput["rate"]): RateLimit | undefined {

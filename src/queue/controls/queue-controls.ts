@@ -17,7 +17,12 @@ import {
   type RateLimit,
 } from "../../gen/mesh/v1/queue.js";
 import { notUpgraded, TRANSACTIONS_SINCE } from "../../contract/input/mesh-versions.js";
-import { hasRetention, isRetentionOnly, LIMIT_PATHS } from "../../contract/resources/queue.js";
+import {
+  defaultBurst,
+  hasRetention,
+  isRetentionOnly,
+  LIMIT_PATHS,
+} from "../../contract/resources/queue.js";
 import { KEYS_SINCE, SUPPORTED_VERSION, TASK_CONTROL_SINCE } from "../state/mesh-version.js";
 import { checkedRetention } from "../../contract/input/define-task.js";
 import {
@@ -29,8 +34,6 @@ import {
   mergeLimits,
 } from "../state/queue-table.js";
 
-/** The default burst covers this much time at the rate limit, because the log is written in batches. */
-const BURST_MS = 100;
 /** Maximum changes waiting for the log. */
 const MAX_CHANGES_IN_FLIGHT = 256;
 const RETRY_AFTER_MS = 1_000;
@@ -211,8 +214,7 @@ function resolvedRate({ count, perMs, burst, fixedWindow }: RateLimit, field: st
   );
   requireThat(burst <= MAX.rateCount, `${field}.burst`, `must be 1 to ${MAX.rateCount}`);
   if (fixedWindow === true) return { count, perMs, burst: count, fixedWindow };
-  const defaultBurst = Math.min(MAX.rateCount, Math.max(1, Math.floor((count * BURST_MS) / perMs)));
-  return { count, perMs, burst: burst === 0 ? defaultBurst : burst };
+  return { count, perMs, burst: burst === 0 ? defaultBurst({ count, perMs }) : burst };
 }
 
 // Queue limits from the configuration are written to the log only when the configuration changes. Until then,

@@ -91,6 +91,7 @@ export function queueKeyKinds(mesh: string): readonly KeyKind[] {
       "zset",
       "large records of the events, which are limited in total size",
     ),
+    ...historyKeyKinds(prefixed),
     kind(keys.erased, "string", "the time up to which deleted tasks are erased"),
     kind(keys.settings, "hash", "mesh settings, for recovery if all disks are lost"),
     kind(keys.appliedChannel, "channel", "publishes the applied index after each batch"),
@@ -129,6 +130,13 @@ function transactionKeyKinds(prefixed: (name: string) => string): KeyKind[] {
       "zset",
       "listed tasks by queue, state and order, and by the parent that they block",
     ),
+  ];
+}
+
+function historyKeyKinds(prefixed: (name: string) => string): KeyKind[] {
+  return [
+    kind(prefixed("history"), "hash", "sizes and log position of the statistics history"),
+    kind(prefixed("history:<step>:<time>"), "hash", "one step of statistics, by queue and type"),
   ];
 }
 
