@@ -48,7 +48,7 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
     const { page } = window;
     await page.getByRole("link", { name: "Submit a task" }).click();
     await page.getByRole("combobox", { name: "Type", exact: true }).selectOption("mail");
-    const data = page.getByLabel("Data");
+    const data = page.getByLabel("Data, as JSON");
     await waitFor("the form offers the last task's data as an example", async () =>
       (await data.inputValue()).includes('"ada"'),
     );
@@ -61,7 +61,8 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
 
     const history = page.getByRole("list", { name: "Task history" });
     await history.getByRole("heading", { name: "Completed" }).waitFor();
-    await history
+    await page.getByText("positions in the replicated log").click();
+    await page
       .getByText(/^term \d+, index \d+$/)
       .first()
       .waitFor();
@@ -100,6 +101,40 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
     await page.goBack();
     await page.getByText(`There is no task ${id}`).waitFor();
     await window.close();
+  });
+
+  test("a retry is listed, opens with its stack trace, and is copied with all its options", async () => {
+    const { http, folder } = fixture.mesh;
+    const options = {
+      type: "mail",
+      data: { to: "copied", downWhile: folder },
+      queue: "billing",
+      priority: 0,
+      maxAttempts: 7,
+      timeoutMs: 90_500,
+      backoff: { type: "fixed", delayMs: 600_000, maxMs: 600_000, jitter: 0 },
+      concurrencyKey: " tenant ",
+      metadata: { order: "1042" },
+      retention: { completedMs: 0, deadMs: 0 },
+    };
+    const { id } = await http.submit({ ...options, idempotencyKey: "once", uniqueKey: "one" });
+    await waitFor("it has failed", async () => (await http.task(id)).status === "scheduled");
+    const window = await fixture.browser.open("tasks");
+    const { page } = window;
+
+    await page.getByRole("button", { name: /^retry ?1$/ }).click();
+    await page.getByText("1 found", { exact: true }).waitFor();
+    await page.getByRole("link", { name: id }).click();
+    await page.getByRole("region", { name: "Error" }).getByText("mail-handlers.mjs").waitFor();
+    await page.getByRole("link", { name: "Submit a copy" }).click();
+    await page.getByRole("button", { name: "Submit" }).click();
+    await page.waitForURL(/tasks\/\w{26}$/);
+
+    const copy = await http.task(page.url().slice(-26));
+    expect(copy).toMatchObject(options);
+    expect(copy.id).not.toBe(id);
+    await window.close();
+    for (const one of [id, copy.id]) await http.expectOk("DELETE", `/tasks/${one}`);
   });
 
   test("the finished tasks of a key are deleted together", async () => {

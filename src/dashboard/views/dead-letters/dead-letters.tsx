@@ -152,7 +152,9 @@ function Group({ group, children }: GroupProps) {
       <p class="error-text">{errorLines(group.error).join("\n")}</p>
       <Facts>
         <Fact name="Latest task">
-          <a href={hrefOf("tasks", lastTaskId)}>{lastTaskId}</a>
+          <a href={hrefOf("tasks", lastTaskId)}>
+            {task?.job ? `${task.job.name} ${task.job.id}` : lastTaskId}
+          </a>
         </Fact>
         {task === undefined ? null : (
           <>
@@ -160,7 +162,7 @@ function Group({ group, children }: GroupProps) {
               <a href={hrefOf("queues", task.queue)}>{task.queue}</a>
             </Fact>
             <Fact name="Attempts">
-              {task.attempts} of {task.maxAttempts}
+              {task.job ? task.attempts : `${task.attempts} of ${task.maxAttempts}`}
               {workerId === null ? "" : `, the last on ${workerId}`}
             </Fact>
           </>

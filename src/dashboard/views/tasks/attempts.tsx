@@ -4,7 +4,6 @@ import type { AttemptJson, TaskJson } from "../../../contract/resources/task.js"
 import type { WhyJson } from "../../../contract/resources/why.js";
 import { attemptErrorText } from "../../../contract/worker-protocol.js";
 import { formatSentence } from "./task-history.js";
-import { Figure } from "../../components/figure.js";
 import { hrefOf } from "../../state/route.js";
 import { processOf } from "../workers/external.js";
 import { Section } from "./section.js";
@@ -21,13 +20,12 @@ export function Attempts({ task: { history }, why, workers }: AttemptsProps) {
   return (
     <Section title="Attempts">
       <ol class="attempts">
-        {attempts.map((one, at) => (
+        {attempts.map((one) => (
           <Attempt
             key={one.fence}
             why={one}
             finishedAttempt={history.find(({ fence }) => fence === one.fence)}
             process={processOf(workers.find(({ id }) => id === one.workerId))}
-            isOpen={at === 0}
           />
         ))}
       </ol>
@@ -41,11 +39,10 @@ interface AttemptProps {
   readonly finishedAttempt: AttemptJson | undefined;
   /** Host and PID of an external worker that is still connected; otherwise empty. */
   readonly process: string;
-  readonly isOpen: boolean;
 }
 
-function Attempt({ why, finishedAttempt, process, isOpen }: AttemptProps) {
-  const { attempt, workerId, fence, placed } = why;
+function Attempt({ why, finishedAttempt, process }: AttemptProps) {
+  const { attempt, workerId, placed } = why;
   const error =
     finishedAttempt === undefined
       ? null
@@ -54,12 +51,12 @@ function Attempt({ why, finishedAttempt, process, isOpen }: AttemptProps) {
     <li>
       <h3>
         Attempt {attempt} on <a href={hrefOf("workers", workerId)}>{workerId}</a>
-        {process === "" ? "" : ` (${process})`}, fence <Figure value={fence} />
+        {process === "" ? "" : ` (${process})`}
       </h3>
       {placed === null ? null : <p class="aside">{formatSentence(placed)}</p>}
       {why.ended === null || error !== null ? null : <p>{formatSentence(why.ended)}</p>}
       {error === null ? null : (
-        <details open={isOpen}>
+        <details>
           <summary>{finishedAttempt?.outcome.replaceAll("_", " ")}</summary>
           <pre tabIndex={0}>{error}</pre>
         </details>

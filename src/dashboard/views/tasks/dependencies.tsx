@@ -1,11 +1,13 @@
-// Shows a task's dependencies as a tree.
+// Shows a task's dependencies and its flow as trees.
 import { useSignal } from "@preact/signals";
-import type { TaskJson } from "../../../contract/resources/task.js";
+import { errorSummary } from "../../../contract/error-text.js";
+import type { TaskJson, TaskTreeJson } from "../../../contract/resources/task.js";
 import { Copyable } from "../../components/copyable.js";
 import { StateMark } from "../../components/state-mark.js";
 import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
 import { Section } from "./section.js";
+import { nameOf } from "./submission.js";
 
 /** Levels expanded automatically. Each task in the tree costs a gateway call. */
 const OPEN_LEVELS = 3;
@@ -72,9 +74,52 @@ function Dependency({ id, level }: { readonly id: string; readonly level: number
   }
   return (
     <li>
-      <StateMark state={task.status} /> <a href={hrefOf("tasks", id)}>{task.type}</a>{" "}
-      <Copyable text={id} />
+      <StateMark state={task.status} /> <TaskLink task={task} />
       {task.after.length === 0 ? null : <Branch ids={task.after} level={level + 1} />}
     </li>
+  );
+}
+
+/** The task's ancestors and all their descendants. */
+export function Flow({ id }: { readonly id: string }) {
+  const tasks = useResponse<TaskTreeJson>(`tasks/${id}/tree`, SLOW_REFRESH).data?.tasks ?? [];
+  if (tasks.length < 2) return null;
+  return (
+    <Section title="Flow">
+      <ul class="flow">
+        {tasks.map(({ depth, omitted, error, ...task }) => (
+          <li
+            key={task.id}
+            aria-level={depth + 1}
+            aria-current={task.id === id}
+            style={{ marginLeft: `min(${depth * 1.25}rem, 50%)` }}
+          >
+            <StateMark state={task.status} /> <TaskLink task={task} />{" "}
+            <span class="aside">
+              in {task.queue}
+              {task.waitingFor && `, waiting for ${task.waitingFor}`}
+            </span>{" "}
+            {error && task.status !== "completed" ? (
+              <span class="error-text">{errorSummary(error)}</span>
+            ) : null}{" "}
+            {omitted > 0 ? (
+              <a href={hrefOf("tasks", null, { parent: task.id })}>{omitted} more children</a>
+            ) : null}
+          </li>
+        ))}
+      </ul>
+    </Section>
+  );
+}
+
+function TaskLink({
+  task,
+}: {
+  readonly task: Pick<TaskTreeJson["tasks"][0], "id" | "type" | "job">;
+}) {
+  return (
+    <a href={hrefOf("tasks", task.id)}>
+      {nameOf(task)} <code>{task.job?.id ?? task.id}</code>
+    </a>
   );
 }

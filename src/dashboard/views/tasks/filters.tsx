@@ -1,8 +1,11 @@
 // The task list's filters. All of them are stored in the URL, including the text of the navigation's search
 // field.
 import { useSignal } from "@preact/signals";
+import { useMemo } from "preact/hooks";
+import { parseTime } from "../../../contract/input/date-time.js";
 import type { Frame } from "../../../contract/resources/overview.js";
 import type { QueuePage } from "../../../contract/resources/responses.js";
+import { WAIT_REASONS, type WaitCountsJson } from "../../../contract/resources/task.js";
 import type { TaskFilter } from "../../state/calls.js";
 import { formatNumber } from "../../components/figure.js";
 import { StateMark } from "../../components/state-mark.js";
@@ -16,9 +19,10 @@ import { useTypes } from "./types.js";
 
 const STATES = ["scheduled", "pending", "running", "completed", "dead", "cancelled"] as const;
 /** The queues offered in the dropdown. Any other can be set in the URL. */
-const QUEUES_PATH = "queues?limit=200";
+const QUEUES_PATH = "queues?limit=1000";
 
 const KEY_TITLES = {
+  jobId: "Job ID",
   concurrencyKey: "Concurrency key",
   uniqueKey: "Unique key",
   debounceKey: "Debounce key",
@@ -36,11 +40,14 @@ export function Filters({ frame }: { readonly frame: Frame }) {
   }).data;
   // Collapsed by default, because on a phone the filters would push the list off the screen.
   const isOpen = useSignal(
-    Object.keys(filter).some((name) => !["status", "q", "group", "parent"].includes(name)),
+    Object.keys(filter).some(
+      (name) => !["status", "waitingFor", "q", "group", "parent"].includes(name),
+    ),
   );
   return (
     <form class="filters" aria-label="Filters" onSubmit={(event) => event.preventDefault()}>
       <StateFilter frame={frame} />
+      {frame.counts?.scheduled || filter.waitingFor ? <WaitFilter /> : null}
       <button
         type="button"
         class="quiet more-filters"
@@ -62,7 +69,8 @@ export function Filters({ frame }: { readonly frame: Frame }) {
           options={[...frame.nodes, ...externalWorkers].map(({ id }) => id)}
           notes={new Map(externalWorkers.map((worker) => [worker.id, processOf(worker)]))}
         />
-        <TimeFilter />
+        <TimeFilter title="Submitted" names={["from", "to"]} />
+        <TimeFilter title="Finished" names={["finishedFrom", "finishedTo"]} />
         <label>
           Error contains
           <input
@@ -101,7 +109,7 @@ function KeyFilter({ name }: { readonly name: keyof typeof KEY_TITLES }) {
       <input
         type="search"
         size={12}
-        maxLength={256}
+        maxLength={name === "jobId" ? undefined : 256}
         ref={field}
         onChange={({ currentTarget }) => setFilter(name, currentTarget.value)}
       />
@@ -116,7 +124,7 @@ function StateFilter({ frame: { counts } }: { readonly frame: Frame }) {
     const next = selected.includes(state)
       ? selected.filter((one) => one !== state)
       : [...selected, state];
-    setFilter("status", next.join(","));
+    setParams({ status: next.join(",") || null, waitingFor: null });
   };
   return (
     <div class="state-filter" role="group" aria-label="State">
@@ -129,6 +137,33 @@ function StateFilter({ frame: { counts } }: { readonly frame: Frame }) {
         >
           <StateMark state={state} />
           {counts === null ? null : <span class="figure">{formatNumber(counts[state])}</span>}
+        </button>
+      ))}
+    </div>
+  );
+}
+
+/** Splits the scheduled tasks by what they wait for. The counts are lower limits if one scan cannot cover them all. */
+function WaitFilter() {
+  const { waitingFor } = currentFilter();
+  const { data } = useResponse<WaitCountsJson>("tasks/waiting", { minIntervalMs: 10_000 });
+  return (
+    <div class="state-filter" role="group" aria-label="Waiting for">
+      <span class="aside">Waiting for</span>
+      {WAIT_REASONS.filter(
+        (one) => one === waitingFor || data?.nextCursor || data?.waitingFor[one],
+      ).map((one) => (
+        <button
+          key={one}
+          type="button"
+          aria-pressed={one === waitingFor}
+          onClick={() => setParams({ status: null, waitingFor: one === waitingFor ? null : one })}
+        >
+          {one}
+          <span class="figure">
+            {data && formatNumber(data.waitingFor[one])}
+            {data?.nextCursor ? "+" : ""}
+          </span>
         </button>
       ))}
     </div>
@@ -204,6 +239,9 @@ const FILTER_NAMES = [
   ...KEY_NAMES,
   "from",
   "to",
+  "finishedFrom",
+  "finishedTo",
+  "waitingFor",
   "q",
   "error",
   "group",
@@ -233,7 +271,7 @@ export function currentOrder(): Order {
   return currentRoute().params["order"] === "oldest" ? "oldest" : "newest";
 }
 
-// Filters by submission time: a recent span, or a custom range.
+// Filters by submission or finish time: a recent span, or a custom range.
 
 const SPANS = [
   { title: "last 5 minutes", ms: 300_000 },
@@ -241,18 +279,23 @@ const SPANS = [
   { title: "last day", ms: 86_400_000 },
 ] as const;
 
-function TimeFilter() {
-  const { from, to } = currentFilter();
+interface TimeFilterProps {
+  readonly title: string;
+  readonly names: readonly [from: keyof TaskFilter, to: keyof TaskFilter];
+}
+
+function TimeFilter({ title: label, names: [fromName, toName] }: TimeFilterProps) {
+  const { [fromName]: from, [toName]: to } = currentFilter();
   const isSet = from !== undefined || to !== undefined;
   const choose = (value: string): void => {
     const ms = Number(value);
     const since = value === "" ? null : new Date(endMs.peek() - ms).toISOString();
-    setParams({ from: since, to: null });
+    setParams({ [fromName]: since, [toName]: null });
   };
   return (
     <>
       <label>
-        Submitted
+        {label}
         <select
           value={isSet ? "between" : ""}
           onChange={({ currentTarget }) => choose(currentTarget.value)}
@@ -268,8 +311,8 @@ function TimeFilter() {
       </label>
       {isSet ? (
         <>
-          <TimeField name="from" title="from" value={from} />
-          <TimeField name="to" title="to" value={to} />
+          <TimeField name={fromName} title="from" value={from} />
+          <TimeField name={toName} title="to" value={to} />
         </>
       ) : null}
     </>
@@ -277,14 +320,14 @@ function TimeFilter() {
 }
 
 interface TimeFieldProps {
-  readonly name: "from" | "to";
+  readonly name: keyof TaskFilter;
   readonly title: string;
-  /** ISO 8601, as in the URL. */
+  /** ISO 8601 or a duration, as in the URL. */
   readonly value: string | undefined;
 }
 
 function TimeField({ name, title, value }: TimeFieldProps) {
-  const field = useSyncedInput(localTime(value));
+  const field = useSyncedInput(useMemo(() => localTime(value), [value]));
   const change = (local: string): void => {
     const atMs = Date.parse(local);
     setParams({ [name]: Number.isNaN(atMs) ? null : new Date(atMs).toISOString() });
@@ -303,9 +346,10 @@ function TimeField({ name, title, value }: TimeFieldProps) {
 }
 
 /** Formats for a `datetime-local` input: local time without a zone. */
-function localTime(iso: string | undefined): string {
-  const atMs = Date.parse(iso ?? "");
-  if (Number.isNaN(atMs)) return "";
+function localTime(text: string | undefined): string {
+  const parsed = parseTime(text ?? "", "past", Date.now());
+  if (parsed.kind !== "time") return "";
+  const { atMs } = parsed;
   const zoneOffsetMs = new Date(atMs).getTimezoneOffset() * 60_000;
   return new Date(atMs - zoneOffsetMs).toISOString().slice(0, 19);
 }

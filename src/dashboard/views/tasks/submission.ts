@@ -1,4 +1,7 @@
-// Builds the body of `POST /tasks` from the submit form's fields.
+// Builds the body of `POST /tasks` from the submit form's fields, and those fields from a task.
+import { copyOfJob } from "../../../contract/jobs.js";
+import { durationText } from "../../../contract/option-text.js";
+import type { TaskJson } from "../../../contract/resources/task.js";
 import { parseDurationField, fieldText, parseJsonField } from "../form-fields.js";
 
 /**
@@ -45,8 +48,60 @@ export const OPTIONS = [
     hint: "as configured; 0, 1h, 30d",
     isDuration: true,
   },
-  { name: "after", title: "Runs after", hint: "comma-separated task IDs" },
+  { name: "after", title: "Runs after", hint: "comma-separated task IDs", isList: true },
+  {
+    name: "onDependencyFailure",
+    title: "If one of those fails",
+    hint: "default: cancel",
+    choices: ["cancel", "run"],
+  },
+  { name: "deadlineMs", title: "Deadline", hint: "none; from now: 1h", isDuration: true },
+  { name: "requires", title: "Required labels", hint: "comma-separated", isList: true },
+  { name: "backoff", title: "Backoff", hint: '{"type":"fixed","delayMs":500}', isJson: true },
+  { name: "metadata", title: "Metadata", hint: '{"order":"1042"}', isJson: true },
 ] as const;
+
+type Option = (typeof OPTIONS)[number];
+
+/** A BullMQ or Celery job has a name and data of its own. */
+export function nameOf({
+  type,
+  job,
+}: {
+  type: string;
+  job?: { name: string } | undefined;
+}): string {
+  return job?.name || type;
+}
+
+export function dataOf(task: TaskJson): unknown {
+  return (task.job ?? task).data;
+}
+
+/**
+ * The text of a field in a copy of the task. A copy starts now, and lacks the keys that would return the original
+ * instead.
+ */
+export function copiedText(task: TaskJson, option: Option): string {
+  const copy = {
+    ...task,
+    idempotencyKey: null,
+    deadlineMs: task.deadlineAt && Date.parse(task.deadlineAt) - Date.parse(task.createdAt),
+    after: task.after.filter((id) => task.waitsFor.includes(id)),
+    ...(task.finishedAt === null && { uniqueKey: null, debounce: null }),
+    ...(task.job && { uniqueKey: null, metadata: null }),
+    ...(task.payloadHidden && { metadata: null }),
+  };
+  if (option.name === "onDependencyFailure" && copy.after.length === 0) return "";
+  if (option.name === "keyScope" && copy.uniqueKey === null) return "";
+  const value = option.name
+    .split(".")
+    .reduce<unknown>((outer, name) => (outer as Record<string, unknown> | null)?.[name], copy);
+  if (value === null || value === undefined) return "";
+  if ("isDuration" in option) return durationText(value as number);
+  if (Array.isArray(value)) return value.join(", ");
+  return typeof value === "string" ? value : JSON.stringify(value).replace(/^{}$/, "");
+}
 
 /** Example data for the built-in types, used if no such task was submitted yet. */
 export const EXAMPLES: Readonly<Record<string, unknown>> = {
@@ -57,25 +112,29 @@ export const EXAMPLES: Readonly<Record<string, unknown>> = {
 };
 
 /** @throws Error with a user-facing message if the data is not valid JSON */
-export function submissionOf(fields: FormData): Record<string, unknown> {
+export function submissionOf(fields: FormData, original?: TaskJson): Record<string, unknown> {
   const textOf = (name: string): string => fieldText(fields, name);
+  const data = parseJsonField("data", textOf("data"));
   const body: Record<string, unknown> = {
     type: textOf("type"),
-    data: parseJsonField("data", textOf("data")),
+    data: original?.job ? copyOfJob(original, data) : data,
   };
   for (const option of OPTIONS) {
     const text = textOf(option.name);
     if (text === "") continue;
     const [outer = "", inner] = option.name.split(".");
-    const value = valueOf(option, text);
+    // Spaces are part of a key.
+    const copied = original && copiedText(original, option);
+    const value = valueOf(option, copied?.trim() === text ? copied : text);
     body[outer] =
       inner === undefined ? value : { ...(body[outer] as object | undefined), [inner]: value };
   }
   return body;
 }
 
-function valueOf(option: (typeof OPTIONS)[number], text: string): unknown {
-  if (option.name === "after") return text.split(/[\s,]+/).filter((id) => id !== "");
+function valueOf(option: Option, text: string): unknown {
+  if ("isJson" in option) return parseJsonField(option.name, text);
+  if ("isList" in option) return text.split(/[\s,]+/).filter((id) => id !== "");
   if ("isDuration" in option) return parseDurationField(option.title, text);
   // Send a non-number unchanged: the gateway's error names the field and the fix.
   const isNumber = "isNumber" in option || option.name === "priority";

@@ -1,4 +1,4 @@
-// The form that submits a task. It offers the types that live workers handle, and prefills the data from the
+// The form that submits a task. It offers the types that workers have declared, and prefills the data from the
 // latest task of that type.
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
@@ -13,7 +13,7 @@ import { call, reasonOf } from "../../state/calls.js";
 import { currentRoute, goTo, hrefOf, setParams } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { formatSentence } from "./task-history.js";
-import { EXAMPLES, OPTIONS, submissionOf } from "./submission.js";
+import { copiedText, dataOf, EXAMPLES, OPTIONS, submissionOf } from "./submission.js";
 import { useTypes } from "./types.js";
 
 export function SubmitForm({ snapshot }: { readonly snapshot: Snapshot }) {
@@ -50,14 +50,19 @@ export function SubmitForm({ snapshot }: { readonly snapshot: Snapshot }) {
 interface FormProps {
   readonly type: string;
   readonly types: readonly string[];
-  /** The ID of a task whose data prefills the form. */
+  /** The ID of a task that prefills the form. */
   readonly copyFromId: string | null;
 }
 
 function Form({ type, types, copyFromId }: FormProps) {
   const problem = useSignal<string | null>(null);
   const isSending = useSignal(false);
-  const data = useExample(type, copyFromId);
+  const { form, original } = usePrefill(
+    type,
+    copyFromId,
+    (error) => (problem.value = reasonOf(error)),
+  );
+  const isLoading = copyFromId !== null && original === undefined;
   const submit = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault();
     if (isSending.peek()) return;
@@ -65,7 +70,7 @@ function Form({ type, types, copyFromId }: FormProps) {
     problem.value = null;
     try {
       const fields = new FormData(event.currentTarget as HTMLFormElement);
-      const task = await call<SubmittedTaskJson>("POST", "tasks", submissionOf(fields));
+      const task = await call<SubmittedTaskJson>("POST", "tasks", submissionOf(fields, original));
       const warnings = submissionWarnings(task).map((message) => formatSentence({ message }));
       if (warnings.length > 0) showError(warnings.join(" "));
       goTo("tasks", task.id);
@@ -75,7 +80,7 @@ function Form({ type, types, copyFromId }: FormProps) {
     isSending.value = false;
   };
   return (
-    <form class="submit" onSubmit={(event) => void submit(event)}>
+    <form ref={form} class="submit" onSubmit={(event) => void submit(event)}>
       <label>
         Type
         <select
@@ -90,9 +95,9 @@ function Form({ type, types, copyFromId }: FormProps) {
       </label>
       <label>
         Data, as JSON
-        <textarea ref={data} name="data" rows={8} spellcheck={false} />
+        <textarea name="data" rows={8} spellcheck={false} />
       </label>
-      <details>
+      <details open={copyFromId !== null || undefined}>
         <summary>Queue, priority, time, keys and retention</summary>
         <div class="options">
           {OPTIONS.map((option) => (
@@ -102,7 +107,7 @@ function Form({ type, types, copyFromId }: FormProps) {
       </details>
       {problem.value === null ? null : <p role="alert">{problem.value}</p>}
       <div class="submit-line">
-        <button type="submit" disabled={isSending.value}>
+        <button type="submit" disabled={isSending.value || isLoading}>
           Submit
         </button>
         <a href={hrefOf("tasks")}>Back to the list</a>
@@ -130,40 +135,44 @@ function OptionField({ option }: { readonly option: (typeof OPTIONS)[number] }) 
   );
 }
 
-/** Prefills the field with the type's latest data, unless the user has edited it. */
-function useExample(type: string, copyFromId: string | null) {
-  const field = useRef<HTMLTextAreaElement>(null);
-  const example = useRef("");
+/**
+ * Prefills the form from the task to copy, or only its data from the type's latest task. It keeps what the user has
+ * typed.
+ */
+function usePrefill(type: string, copyFromId: string | null, onError: (error: unknown) => void) {
+  const form = useRef<HTMLFormElement>(null);
+  const original = useSignal<TaskJson | undefined>(undefined);
+  const prefilled = useRef(new Map<string, string>());
   useEffect(() => {
     const abortController = new AbortController();
-    const show = (data: unknown): void => {
-      const textarea = field.current;
-      if (textarea === null || textarea.value !== example.current) return;
-      example.current = JSON.stringify(data, null, 2);
-      textarea.value = example.current;
+    const fill = (name: string, text: string): void => {
+      const field = form.current?.elements.namedItem(name) as HTMLInputElement | undefined;
+      if (field?.value !== (prefilled.current.get(name) ?? "")) return;
+      prefilled.current.set(name, (field.value = text));
     };
-    fetchExample(type, copyFromId, abortController.signal).then(show, () => undefined);
+    const show = (task: TaskJson | undefined): void => {
+      const isReadable = task !== undefined && task.payloadHidden !== true;
+      fill("data", JSON.stringify(isReadable ? dataOf(task) : (EXAMPLES[type] ?? null), null, 2));
+      // A job runs only with its envelope, and in its own queue.
+      const copied = copyFromId !== null || task?.job ? task : undefined;
+      for (const option of OPTIONS) fill(option.name, copied ? copiedText(copied, option) : "");
+      original.value = copied;
+    };
+    original.value = undefined;
+    fetchExample(type, copyFromId, abortController.signal).then(show, (error: unknown) => {
+      if (copyFromId !== null && !abortController.signal.aborted) onError(error);
+    });
     return () => abortController.abort();
   }, [type, copyFromId]);
-  return field;
+  return { form, original: original.value };
 }
 
 async function fetchExample(
   type: string,
-  copyFromId: string | null,
+  id: string | null,
   signal: AbortSignal,
-): Promise<unknown> {
-  const task =
-    copyFromId === null ? await fetchLatestTask(type, signal) : await fetchTask(copyFromId, signal);
-  return task === undefined || task.payloadHidden === true ? (EXAMPLES[type] ?? null) : task.data;
-}
-
-function fetchTask(id: string, signal: AbortSignal): Promise<TaskJson> {
-  return call<TaskJson>("GET", `tasks/${encodeURIComponent(id)}`, undefined, signal);
-}
-
-async function fetchLatestTask(type: string, signal: AbortSignal): Promise<TaskJson | undefined> {
+): Promise<TaskJson | undefined> {
+  if (id !== null) return call("GET", `tasks/${encodeURIComponent(id)}`, undefined, signal);
   const path = `tasks?${new URLSearchParams({ type, limit: "1" }).toString()}`;
-  const { tasks } = await call<TaskPage>("GET", path, undefined, signal);
-  return tasks[0];
+  return (await call<TaskPage>("GET", path, undefined, signal)).tasks[0];
 }

@@ -13,10 +13,11 @@ import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { Attempts } from "./attempts.js";
-import { Dependencies } from "./dependencies.js";
+import { Dependencies, Flow } from "./dependencies.js";
 import { JsonText, Section } from "./section.js";
 import { StepTimeline } from "./step-timeline.js";
 import { historyOf, TaskHistory, formatSentence } from "./task-history.js";
+import { dataOf, nameOf } from "./submission.js";
 import { TaskActions } from "./task-actions.js";
 
 export interface TaskDetailsProps {
@@ -33,22 +34,29 @@ export function TaskDetails({ id, snapshot }: TaskDetailsProps) {
   return (
     <article class="view task">
       <div class="title-line">
-        <h1>{task.type}</h1>
+        <h1>{nameOf(task)}</h1>
+        {task.job === undefined ? null : (
+          <span>
+            job <Copyable text={task.job.id} />
+          </span>
+        )}
         <StateMark state={task.status} />
         <Copyable text={task.id} />
         {canAct ? <TaskActions task={task} /> : null}
       </div>
+      <LastError task={task} />
       <div class="why" role="status" aria-label="Status explanation">
         {why.data?.reasons.map((reason) => (
           <p key={reason.code}>{formatSentence(reason)}</p>
         ))}
         {why.data === undefined && why.problem !== null ? <p>{why.problem}</p> : null}
       </div>
+      {task.parent === null && task.children === null ? null : <Flow id={id} />}
       <StepTimeline task={task} nowMs={snapshot.nowMs} />
       <TaskHistory entries={historyOf(task, why.data, snapshot.nowMs)} />
       <div class="parts">
         <Section title="Data">
-          <Payload task={task} value={task.data} />
+          <Payload task={task} value={dataOf(task)} />
         </Section>
         {task.progressData === undefined ? null : (
           <Section title="Progress">
@@ -60,19 +68,49 @@ export function TaskDetails({ id, snapshot }: TaskDetailsProps) {
             <Payload task={task} value={task.result} />
           </Section>
         ) : null}
-        {task.error?.code === undefined && task.error?.causes === undefined ? null : (
-          <Section title="Error">
-            <pre class="json" tabIndex={0}>
-              {errorLines(task.error).join("\n")}
-            </pre>
-          </Section>
-        )}
         <Attempts task={task} why={why.data} workers={snapshot.frame.workers ?? []} />
         <TaskLog path={`${path}/logs`} />
         <Dependencies task={task} />
         <Settings task={task} traceId={why.data?.accepted?.traceId ?? null} />
       </div>
+      {why.data === undefined ? null : <LogPositions why={why.data} />}
     </article>
+  );
+}
+
+/** The error of a task that has died or will be retried. */
+function LastError({ task: { error, status, history } }: { readonly task: TaskJson }) {
+  if (error === null || status === "completed") return null;
+  // A deadline or a cancellation has no stack trace, and that of an earlier attempt would mislead.
+  const stack = history.findLast((attempt) =>
+    attempt.error?.includes(error.message.slice(0, 100)),
+  )?.stack;
+  return (
+    <section class="last-error" aria-label="Error">
+      <p class="error-text">{errorLines(error).join("\n")}</p>
+      {stack ? <pre tabIndex={0}>{stack}</pre> : null}
+    </section>
+  );
+}
+
+function LogPositions({ why: { accepted, attempts, reasons } }: { readonly why: WhyJson }) {
+  const [last] = reasons;
+  const inTerm = (term: number | null | undefined): string => (term ? `term ${term}, ` : "");
+  return (
+    <details>
+      <summary>Details: positions in the replicated log</summary>
+      <Facts>
+        {accepted && (
+          <Fact name="Accepted">{`${inTerm(accepted.term)}index ${accepted.index}`}</Fact>
+        )}
+        {attempts.map(({ attempt, fence, term }) => (
+          <Fact key={fence} name={`Attempt ${attempt}`}>{`${inTerm(term)}fence ${fence}`}</Fact>
+        ))}
+        {last?.index === undefined ? null : (
+          <Fact name="Last change">{`${inTerm(last.term)}index ${last.index}`}</Fact>
+        )}
+      </Facts>
+    </details>
   );
 }
 
@@ -146,11 +184,18 @@ function Settings({ task, traceId }: SettingsProps) {
         <Fact name="Queue">
           <a href={hrefOf("queues", queue)}>{queue}</a>
         </Fact>
-        <Fact name="Priority">{priority} of 9</Fact>
-        <Fact name="Attempts">
-          at most {maxAttempts}
-          {backoff === null ? null : `, ${backoffText(backoff)}`}
-        </Fact>
+        {/* A job's framework orders and retries it. */}
+        {task.job ? (
+          <Fact name="Framework">{task.job.framework}</Fact>
+        ) : (
+          <>
+            <Fact name="Priority">{priority} of 9</Fact>
+            <Fact name="Attempts">
+              at most {maxAttempts}
+              {backoff === null ? null : `, ${backoffText(backoff)}`}
+            </Fact>
+          </>
+        )}
         {timeoutMs === null ? null : <Fact name="Timeout">{formatSpan(timeoutMs)} an attempt</Fact>}
         <TimeFact name="Not before" at={task.status === "scheduled" ? task.runAt : null} />
         <TimeFact name="Deadline" at={task.deadlineAt} />
@@ -187,7 +232,7 @@ function KeyFacts({ task }: { readonly task: TaskJson }) {
           <a href={hrefOf("tasks", null, { queue, concurrencyKey })}>{concurrencyKey}</a>
         </Fact>
       )}
-      <CopyableFact name="Job ID" text={task.externalId ?? null} />
+      <CopyableFact name="Job ID" text={task.job ? null : (task.externalId ?? null)} />
       <CopyableFact name="Idempotency key" text={task.idempotencyKey} />
       {uniqueKey === null ? null : (
         <Fact name="Unique key">

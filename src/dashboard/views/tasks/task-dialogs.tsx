@@ -7,6 +7,7 @@ import { showNotice } from "../../components/confirm.js";
 import { refetchAll } from "../../state/responses.js";
 import { call, reasonOf } from "../../state/calls.js";
 import { parseDurationField, fieldText, parseJsonField } from "../form-fields.js";
+import { dataOf } from "./submission.js";
 
 export interface TaskDialogProps {
   readonly task: TaskJson;
@@ -15,7 +16,7 @@ export interface TaskDialogProps {
 
 export function EditDialog({ task: latest, onClose }: TaskDialogProps) {
   const [task] = useState(latest);
-  const [data] = useState(() => JSON.stringify(task.data, null, 2));
+  const [data] = useState(() => JSON.stringify(dataOf(task), null, 2));
   // Only changed fields are sent: a debounced submission may have replaced the data meanwhile.
   const save = async (fields: FormData): Promise<string> => {
     const [text, priority, delay, runAt] = ["data", "priority", "delay", "runAt"].map((name) =>

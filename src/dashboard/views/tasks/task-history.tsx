@@ -36,35 +36,22 @@ export function historyOf(
   why: WhyJson | undefined,
   nowMs: number,
 ): readonly HistoryEntry[] {
-  const entries = [acceptanceEntry(task, why)];
   let waitingSinceMs = Date.parse(task.createdAt);
+  const entries: HistoryEntry[] = [
+    { state: null, title: "Accepted", atMs: waitingSinceMs, precedingWait: null, lines: [] },
+  ];
   for (const finishedAttempt of task.history) {
-    const explanation = why?.attempts.find(({ fence }) => fence === finishedAttempt.fence);
     const startMs = Date.parse(
       finishedAttempt.startedAt ?? finishedAttempt.finishedAt ?? task.createdAt,
     );
-    entries.push(
-      attemptEntry(finishedAttempt, explanation, { startMs, waitedMs: startMs - waitingSinceMs }),
-    );
+    entries.push(attemptEntry(finishedAttempt, { startMs, waitedMs: startMs - waitingSinceMs }));
     waitingSinceMs = Date.parse(finishedAttempt.finishedAt ?? task.createdAt);
   }
   return [...entries, finalEntry(task, why, { waitingSinceMs, nowMs })];
 }
 
-function acceptanceEntry({ createdAt }: TaskJson, why: WhyJson | undefined): HistoryEntry {
-  const entry = why?.accepted ?? null;
-  return {
-    state: null,
-    title: "Accepted",
-    atMs: Date.parse(createdAt),
-    precedingWait: null,
-    lines: entry === null ? [] : [logPositionText(entry), "stored on a majority of the nodes"],
-  };
-}
-
 function attemptEntry(
-  { attempt: attemptNumber, workerId, fence, outcome, startedAt, finishedAt, error }: AttemptJson,
-  why: WhyJson["attempts"][number] | undefined,
+  { attempt: attemptNumber, workerId, outcome, startedAt, finishedAt, error }: AttemptJson,
   { startMs, waitedMs }: { readonly startMs: number; readonly waitedMs: number },
 ): HistoryEntry {
   const ranMs = Date.parse(finishedAt ?? "") - Date.parse(startedAt ?? "");
@@ -75,11 +62,7 @@ function attemptEntry(
     title: `Attempt ${attemptNumber} on ${workerId ?? "a worker"}`,
     atMs: startMs,
     precedingWait: waitText(waitedMs),
-    lines: [
-      fenceText(fence, why?.term),
-      `${outcomeText}${durationSuffix}`,
-      ...firstLine(attemptErrorText({ outcome, error })),
-    ],
+    lines: [`${outcomeText}${durationSuffix}`, ...firstLine(attemptErrorText({ outcome, error }))],
   };
 }
 
@@ -93,18 +76,13 @@ function finalEntry(
   const reason = why?.reasons[0];
   if (status === "running") {
     const startMs = Date.parse(startedAt ?? task.createdAt);
-    const term = why?.attempts.find(({ fence }) => fence === task.fence)?.term;
     const progress = task.progress === null ? [] : [`${formatNumber(task.progress)}% done`];
     return {
       state: status,
       title: `Attempt ${task.attempts} on ${task.workerId ?? "a worker"}`,
       atMs: startMs,
       precedingWait: waitText(startMs - waitingSinceMs),
-      lines: [
-        fenceText(task.fence, term),
-        `running for ${formatSpan(nowMs - startMs)}`,
-        ...progress,
-      ],
+      lines: [`running for ${formatSpan(nowMs - startMs)}`, ...progress],
     };
   }
   if (finishedAt === null) {
@@ -119,31 +97,8 @@ function finalEntry(
     title: title ?? status,
     atMs: endMs,
     precedingWait: waitText(endMs - waitingSinceMs),
-    lines: [
-      ...logPositionLines(reason),
-      `${formatSpan(endMs - Date.parse(task.createdAt))} in total`,
-    ],
+    lines: [`${formatSpan(endMs - Date.parse(task.createdAt))} in total`],
   };
-}
-
-function logPositionLines(reason: ReasonJson | undefined): readonly string[] {
-  const { index, term = null } = reason ?? {};
-  return index === undefined ? [] : [logPositionText({ index, term })];
-}
-
-function logPositionText({
-  index,
-  term,
-}: {
-  readonly index: number;
-  readonly term: number | null;
-}) {
-  return `${term === null ? "" : `term ${term}, `}index ${formatNumber(index)}`;
-}
-
-function fenceText(fence: number | null, term: number | null | undefined): string {
-  const termSuffix = term === null || term === undefined ? "" : `, term ${term}`;
-  return fence === null ? "no fence yet" : `fence ${formatNumber(fence)}${termSuffix}`;
 }
 
 function waitText(ms: number): string | null {

@@ -5,7 +5,6 @@ import type { TaskPage } from "../../../contract/resources/responses.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import type { Snapshot } from "../../state/history.js";
 import { formatClock, Age, formatSpan } from "../../components/age.js";
-import { Copyable } from "../../components/copyable.js";
 import { curl, Empty } from "../../components/empty.js";
 import { formatNumber } from "../../components/figure.js";
 import { StateMark } from "../../components/state-mark.js";
@@ -18,6 +17,7 @@ import { canDo } from "../../state/session.js";
 import { newestFrame } from "../../state/store.js";
 import { currentFilter, currentOrder, isFiltered, NO_FILTER, Filters } from "./filters.js";
 import { type Selection, SelectionBar } from "./selection-bar.js";
+import { dataOf, nameOf } from "./submission.js";
 import { type SearchState, INITIAL_STATE, type Order, TaskSearch } from "./task-search.js";
 
 const KEYS = [{ keys: "n", description: "submit a task", run: () => goTo("tasks", "new") }];
@@ -115,11 +115,15 @@ function NoTasks({ results: { isSearching, problem } }: { readonly results: Sear
 const MAX_TEXT_LENGTH = 240;
 
 const COLUMNS: readonly Column<TaskJson>[] = [
-  { title: "State", width: "11ch", cell: ({ status }) => <StateMark state={status} /> },
+  {
+    title: "State",
+    width: "13ch",
+    cell: ({ status, waitingFor = status }) => <StateMark state={status}>{waitingFor}</StateMark>,
+  },
   {
     title: "Type",
     width: "minmax(7ch, 1fr)",
-    cell: ({ type }) => <span title={type}>{type}</span>,
+    cell: (task) => <span title={task.type}>{nameOf(task)}</span>,
   },
   { title: "Error or data", width: "minmax(8ch, 3fr)", cell: errorOrDataCell },
   { title: "Queue", width: "minmax(6ch, 10ch)", isHiddenOnPhone: true, cell: ({ queue }) => queue },
@@ -134,13 +138,20 @@ const COLUMNS: readonly Column<TaskJson>[] = [
     width: "8ch",
     align: "end",
     isHiddenOnPhone: true,
-    cell: ({ attempts, maxAttempts }) => (
-      <span class="figure">
-        {attempts} of {maxAttempts}
-      </span>
+    cell: ({ attempts, maxAttempts, job }) => (
+      <span class="figure">{job ? attempts : `${attempts} of ${maxAttempts}`}</span>
     ),
   },
-  { title: "ID", width: "23ch", isHiddenOnPhone: true, cell: ({ id }) => <Copyable text={id} /> },
+  {
+    title: "ID",
+    width: "23ch",
+    isHiddenOnPhone: true,
+    cell: ({ id, job }) => (
+      <a href={hrefOf("tasks", id)} tabIndex={-1}>
+        <code>{job?.id ?? id}</code>
+      </a>
+    ),
+  },
 ];
 
 /** @param nowMs the displayed time */
@@ -163,9 +174,10 @@ function columnsAt(nowMs: number): readonly Column<TaskJson>[] {
   ];
 }
 
-function errorOrDataCell({ status, error, data }: TaskJson) {
+function errorOrDataCell(task: TaskJson) {
+  const { status, error } = task;
   if (error === null || status === "completed") {
-    return <span class="data-text">{JSON.stringify(data).slice(0, MAX_TEXT_LENGTH)}</span>;
+    return <span class="data-text">{JSON.stringify(dataOf(task)).slice(0, MAX_TEXT_LENGTH)}</span>;
   }
   // Omit the uninformative name "Error".
   const name = error.name === "Error" ? "" : `${error.name}: `;

@@ -1,4 +1,4 @@
-// The task types that live workers handle.
+// The task types that current and earlier workers have declared.
 import type { WorkersJson } from "../../../contract/resources/cluster.js";
 import { useResponse } from "../../state/responses.js";
 
@@ -7,10 +7,5 @@ const SLOW_REFRESH = { minIntervalMs: 5_000 };
 
 /** In alphabetical order. Empty until loaded. */
 export function useTypes(): readonly string[] {
-  const workers = useResponse<WorkersJson>("workers", SLOW_REFRESH).data?.workers ?? [];
-  const liveWorkers = workers.filter(({ state }) => state !== "lost");
-  // "*" stands for a fallback handler and is not a type.
-  return [...new Set(liveWorkers.flatMap(({ types }) => types))]
-    .filter((type) => type !== "*")
-    .sort();
+  return useResponse<WorkersJson>("workers", SLOW_REFRESH).data?.types ?? [];
 }
