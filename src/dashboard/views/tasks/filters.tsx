@@ -5,7 +5,7 @@ import { useMemo } from "preact/hooks";
 import { parseTime } from "../../../contract/input/date-time.js";
 import type { Frame } from "../../../contract/resources/overview.js";
 import type { QueuePage } from "../../../contract/resources/responses.js";
-import { WAIT_REASONS, type WaitCountsJson } from "../../../contract/resources/task.js";
+import type { WaitCountsJson } from "../../../contract/resources/task.js";
 import type { TaskFilter } from "../../state/calls.js";
 import { formatNumber } from "../../components/figure.js";
 import { StateMark } from "../../components/state-mark.js";
@@ -150,22 +150,22 @@ function WaitFilter() {
   return (
     <div class="state-filter" role="group" aria-label="Waiting for">
       <span class="aside">Waiting for</span>
-      {WAIT_REASONS.filter(
-        (one) => one === waitingFor || data?.nextCursor || data?.waitingFor[one],
-      ).map((one) => (
-        <button
-          key={one}
-          type="button"
-          aria-pressed={one === waitingFor}
-          onClick={() => setParams({ status: null, waitingFor: one === waitingFor ? null : one })}
-        >
-          {one}
-          <span class="figure">
-            {data && formatNumber(data.waitingFor[one])}
-            {data?.nextCursor ? "+" : ""}
-          </span>
-        </button>
-      ))}
+      {Object.entries(data?.waitingFor ?? {})
+        .filter(([one, count]) => count > 0 || one === waitingFor || data?.nextCursor)
+        .map(([one, count]) => (
+          <button
+            key={one}
+            type="button"
+            aria-pressed={one === waitingFor}
+            onClick={() => setParams({ status: null, waitingFor: one === waitingFor ? null : one })}
+          >
+            {one}
+            <span class="figure">
+              {formatNumber(count)}
+              {data?.nextCursor ? "+" : ""}
+            </span>
+          </button>
+        ))}
     </div>
   );
 }
