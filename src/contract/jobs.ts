@@ -74,6 +74,13 @@ export function editedJob(task: TaskKind & Pick<Task, "data">, edit: string): st
   return isWhole ? edit : JSON.stringify({ ...envelope, json: undefined, data });
 }
 
+/** A Celery worker holds a message until its ETA, so that must move with the task's start time. */
+export function withEta(data: string, atMs: number): string {
+  const message = fieldsOf(tryParse(data));
+  const headers = { ...fieldsOf(message["headers"]), eta: new Date(atMs).toISOString() };
+  return JSON.stringify({ ...message, headers });
+}
+
 /**
  * The data of a new task that runs a job again under a new ID, outside its flow or scheduler.
  * @param task with its data parsed

@@ -15,7 +15,7 @@ import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-wa
 import type { OperationResponse, OperationReader } from "../../queue/redis/operation-reader.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 import { FROM_STEP_SINCE, notUpgraded } from "../../contract/input/mesh-versions.js";
-import { editedJob, frameworkOf } from "../../contract/jobs.js";
+import { editedJob, frameworkOf, withEta } from "../../contract/jobs.js";
 import { isTerminal } from "../../contract/resources/task.js";
 import { definitionOf, type RunState } from "../../queue/redis/records/run-state.js";
 import { FIELD, inputContext } from "../../security/encryption/cipher.js";
@@ -117,10 +117,15 @@ export class TaskChanges {
     this.#requireVersion("editTask");
     let values = submissions.defineEdit(request);
     const state = await this.#stateOf(id);
-    if (request.data !== undefined && state && frameworkOf(definitionOf(state))) {
+    const framework = state && frameworkOf(definitionOf(state));
+    const etaMs = framework === "celery" ? values.runAtMs : undefined;
+    if (framework !== undefined && (request.data ?? etaMs) !== undefined) {
       const current = await this.#read((reader) => reader.getTask(id));
-      if (current?.job !== undefined)
-        values = submissions.defineEdit({ ...request, data: editedJob(current, request.data) });
+      if (current?.job !== undefined) {
+        const edited = request.data === undefined ? current.data : editedJob(current, request.data);
+        const data = etaMs === undefined ? edited : withEta(edited, etaMs);
+        values = { ...values, data: submissions.defineEdit({ ...request, data }).data };
+      }
     }
     const dataOwner = state && inputContext(definitionOf(state), FIELD.data).owner;
     const rejection = state && pastDeadlineError(state, request, values.runAtMs);
