@@ -1,10 +1,9 @@
 // Completion values, either fixed or fetched from the gateway.
-import { WAIT_REASONS } from "../../contract/resources/task.js";
 import type { WorkerJson, WorkersJson } from "../../contract/resources/cluster.js";
 import type { QueueJson } from "../../contract/resources/queue.js";
 import type { QueuePage, SchedulePage, TaskPage } from "../../contract/resources/responses.js";
 import type { ScheduleJson } from "../../contract/resources/schedule.js";
-import type { TaskJson } from "../../contract/resources/task.js";
+import { type TaskJson, WAIT_REASONS } from "../../contract/resources/task.js";
 import { gatewayOf } from "../context.js";
 import { exitLineOf } from "../exit.js";
 import { type GatewayClient, objectsOf, textOf } from "../connect/gateway-client.js";

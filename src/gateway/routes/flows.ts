@@ -46,7 +46,9 @@ export const flowEndpoints = {
       "100 children of each, preferring dead and unfinished ones. `omitted` counts the other children.",
     response: ({ schemaOf, count }) => {
       const { shape } = schemaOf(TREE_TASK) as unknown as z.ZodObject;
-      return z.object({ tasks: z.array(z.object({ ...shape, depth: count, omitted: count })) });
+      const examples = [{ ...(TREE_TASK.sample as object), depth: 0, omitted: 0 }];
+      const task = z.object({ ...shape, depth: count, omitted: count }).meta({ examples });
+      return z.object({ tasks: z.array(task) });
     },
     errors: ["not_found"],
     handle: async ({ mesh, params }) => ({ tasks: await treeOf(mesh, taskIdFrom(params.id)) }),
@@ -56,16 +58,17 @@ export const flowEndpoints = {
     description: "A page covers 50 queues and may be empty. Continue until `nextCursor` is null.",
     query: schedulersQuery,
     response: ({ nextCursor, count, date }) => {
+      const text = (example: string): z.ZodString => z.string().meta({ examples: [example] });
       const scheduler = z.object({
-        queue: z.string(),
-        id: z.string(),
-        name: z.string(),
+        queue: text("mail"),
+        id: text("daily"),
+        name: text("digest"),
         cron: z.string().nullable(),
         everyMs: z.number().nullable(),
         timeZone: z.string().nullable(),
         iterations: count.describe("The jobs that it has added, including the next one."),
         nextRunAt: date,
-        nextJobId: z.string(),
+        nextJobId: text("repeat:daily:1896091200000"),
       }) satisfies SchemaKeys<JobSchedulerJson>;
       return z.object({ schedulers: z.array(scheduler), nextCursor });
     },
