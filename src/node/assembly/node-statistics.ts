@@ -46,7 +46,7 @@ export function createStatistics(parts: NodeParts, consensus: Consensus): NodeSt
   });
   const history =
     parts.config.history.maxBytes > 0
-      ? recordHistory(parts, consensus, tasks, ledTerms)
+      ? recordHistory(parts, consensus, { tasks, depths }, ledTerms)
       : undefined;
   machine.onApplied(({ changes, term }) => {
     for (const ledTerm of ledTerms) if (ledTerm < term) ledTerms.delete(ledTerm);
@@ -135,7 +135,7 @@ interface HistoryHooks extends Pick<NodeStatistics, "flush"> {
 function recordHistory(
   { redis, logger }: NodeParts,
   { machine, raft, leadership, logTime: { clock } }: Consensus,
-  tasks: TaskStatistics,
+  { tasks, depths: reader }: Pick<NodeStatistics, "tasks" | "depths">,
   ledTerms: ReadonlySet<number>,
 ): HistoryHooks {
   const recorder = new HistoryRecorder(tasks, redis.history);
@@ -152,7 +152,7 @@ function recordHistory(
   machine.onRestored(() => recorder.close(Infinity));
   const save = async (untilMs: number, depths?: TaskDepths): Promise<void> => {
     if (depths !== undefined)
-      recorder.sample(depths, await redis.queues.pendingByType(), untilMs - STEP_MS);
+      recorder.sample(depths, await reader.pendingByType(), untilMs - STEP_MS);
     // Only the leader of a term can know that the term has no further entries.
     if (ledTerms.has(appliedTerm) && machine.appliedIndex === raft.lastIndex)
       recorder.close(untilMs);

@@ -3,6 +3,7 @@
 import type { AssignmentTable } from "../../queue/state/assignment-table.js";
 import type { QueueReader } from "../../queue/redis/queue-reader.js";
 import type { PendingLane, TaskReader } from "../../queue/redis/reader.js";
+import { parseLineName } from "../../queue/task/backlog-query.js";
 import { OTHER } from "../../queue/statistics/tally-table.js";
 import type { TaskDepth } from "../../queue/statistics/task-series.js";
 import type { TaskDepths } from "../../queue/statistics/task-statistics.js";
@@ -14,13 +15,18 @@ import type { TaskDepths } from "../../queue/statistics/task-statistics.js";
 const HEAD_TASKS = 8;
 /** Maximum number of queues that are reported by name. */
 const MAX_QUEUES = 10_000;
-/** Queues or lanes per round trip, so that neither Redis nor the event loop is blocked for long. */
+/** Maximum number of lines that are counted by type. */
+const MAX_LINES = 20_000;
+/** Queues, lanes or lines per round trip, so that neither Redis nor the event loop is blocked for long. */
 const PAGE_SIZE = 250;
 /** With more queues, a read could outlast a scrape. Callers then get the previous one. */
 const MAX_AWAITED_QUEUES = 1_000;
 
 export interface DepthsOptions {
-  readonly reader: Pick<TaskReader, "counts" | "pendingQueues" | "pendingHead">;
+  readonly reader: Pick<
+    TaskReader,
+    "counts" | "pendingQueues" | "pendingHead" | "pendingLines" | "lineSizes"
+  >;
   readonly queues: Pick<QueueReader, "scheduledAndDead">;
   readonly table: Pick<AssignmentTable, "tasks" | "awaitingSlot">;
   /** The last log index that Redis is known to reflect. */
@@ -104,6 +110,22 @@ export class TaskDepthReader {
       ),
       runningByType,
     };
+  }
+
+  /** Counts the pending tasks of each type, over all queues. @throws RedisUnavailable */
+  async pendingByType(): Promise<ReadonlyMap<string, number>> {
+    const { reader } = this.#options;
+    const counts = new Map<string, number>();
+    let after: string | undefined = "";
+    for (let counted = 0; after !== undefined && counted < MAX_LINES; counted += PAGE_SIZE) {
+      const lines: readonly string[] | "indexing" = await reader.pendingLines(after, PAGE_SIZE);
+      if (lines === "indexing" || lines.length === 0) break;
+      const sizes = await reader.lineSizes(lines);
+      for (const [at, { type }] of lines.map(parseLineName).entries())
+        counts.set(type, (counts.get(type) ?? 0) + (sizes[at]?.[0] ?? 0));
+      after = lines[PAGE_SIZE - 1];
+    }
+    return counts;
   }
 
   async #storedDepths(): Promise<StoredDepths> {
