@@ -5,12 +5,6 @@ import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { laneName, type RedisKeys } from "./keys.js";
 import { runPipeline } from "./pipeline.js";
 import { callRedis } from "./errors.js";
-import { RedisScript } from "./script.js";
-import { parseLineName } from "../task/backlog-query.js";
-
-const lineSizesScript = new RedisScript("backlog-counts.lua");
-const LINES_PER_PAGE = 500;
-const MAX_COUNTED_LINES = 20_000;
 
 /** A queue's task counts by status. Running tasks are counted in the assignment table. */
 export interface StoredQueueCounts {
@@ -50,25 +44,6 @@ export class QueueReader {
       scheduled: countOf(scores, TaskStatus.SCHEDULED),
       dead: countOf(scores, TaskStatus.DEAD),
     }));
-  }
-
-  /** Counts the pending tasks of each type, over all queues. */
-  async pendingByType(): Promise<ReadonlyMap<string, number>> {
-    const counts = new Map<string, number>();
-    let line = "";
-    for (let counted = 0; counted < MAX_COUNTED_LINES; counted += LINES_PER_PAGE) {
-      const args = [line, LINES_PER_PAGE];
-      const page = (await callRedis(() =>
-        lineSizesScript.run(this.#redis, this.#keys.prefix, args),
-      )) as [Buffer, number][];
-      for (const [name, size] of page) {
-        line = name.toString();
-        const { type } = parseLineName(line);
-        counts.set(type, (counts.get(type) ?? 0) + size);
-      }
-      if (page.length < LINES_PER_PAGE) break;
-    }
-    return counts;
   }
 
   /**

@@ -1,0 +1,102 @@
+// Throughput cost of the history, and load time of the Overview with 500 queues and 30 days. Requires Chromium.
+// BENCH_ROUNDS sets the number of rounds, and BENCH_QUEUES the number of queues that the load is spread over.
+// npm run bench -- history
+import { print } from "../src/cli/terminal/output.js";
+import { RESOLUTIONS } from "../src/queue/statistics/history-store.js";
+import { STEP_MS } from "../src/queue/statistics/task-series.js";
+import { DashboardBrowser } from "../test/browser/dashboard-page.js";
+import type { BatchView } from "../test/support/mesh-http.js";
+import type { MeshProcess } from "../test/support/mesh-process.js";
+import { seedHistory } from "../test/support/seed-history.js";
+import { type MeshPair, withMeshPair } from "./measuring/mesh-pair.js";
+import { ratiosOf, spreadOf } from "./measuring/statistics.js";
+
+const ROUNDS = Number(process.env["BENCH_ROUNDS"] ?? 4);
+const QUEUES = Array.from({ length: 500 }, (_, at) => `queue-${at}`);
+const BUSY_QUEUES = Number(process.env["BENCH_QUEUES"] ?? QUEUES.length);
+const PAGE_LOADS = 5;
+
+await withMeshPair([{}, { config: { history: { maxBytes: 0 } } }], async (meshes) => {
+  for (const mesh of meshes) await mesh.waitUntilHealthy();
+  if (ROUNDS > 0) await printThroughput(meshes);
+  await meshes[1].signal("SIGTERM");
+  await fillHistory(meshes[0]);
+  await printLoadTime(meshes[0]);
+});
+
+async function printThroughput(meshes: MeshPair): Promise<void> {
+  // A turn is one step of load. It ends just after the leader has saved that step, and the save is timed with it.
+  const turnEndMs = (): number => (Math.round(Date.now() / STEP_MS) + 1) * STEP_MS + 1_000;
+  await Promise.all(meshes.map((mesh) => tasksPerSecond(mesh, turnEndMs())));
+  const rates: readonly [number[], number[]] = [[], []];
+  for (let round = 0; round < ROUNDS; round += 1) {
+    for (const at of round % 2 === 0 ? ([0, 1] as const) : ([1, 0] as const))
+      rates[at].push(await tasksPerSecond(meshes[at], turnEndMs()));
+  }
+  const [withHistory, without] = rates.map((samples) => spreadOf(samples).median.toFixed(0));
+  const ratios = ratiosOf(...rates);
+  print(`tasks/s over ${BUSY_QUEUES} queues: ${withHistory} with history, ${without} without`);
+  print(
+    `ratio of each round: ${ratios.map((ratio) => ratio.toFixed(3)).join(" ")}; median ${spreadOf(ratios).median.toFixed(3)}`,
+  );
+}
+
+async function tasksPerSecond(mesh: MeshProcess, untilMs: number): Promise<number> {
+  const startMs = Date.now();
+  // The load after the end of the step uses one queue, so that its save hardly slows the other mesh's turn.
+  const queues = (): number => (Date.now() < untilMs - 1_500 ? BUSY_QUEUES : 1);
+  let tasks = 0;
+  const produce = async (): Promise<void> => {
+    for (; Date.now() < untilMs; tasks += QUEUES.length) await runBatch(mesh, queues());
+  };
+  await Promise.all([produce(), produce()]);
+  return (1_000 * tasks) / (Date.now() - startMs);
+}
+
+async function runBatch({ http }: MeshProcess, queues: number): Promise<void> {
+  const items = QUEUES.map((_, at) => ({ type: "process", queue: QUEUES[at % queues] }));
+  const { results } = await http.expectOk<BatchView>("POST", "/tasks/batch", items);
+  await http.waitUntilFinished(results.at(-1)?.task?.id ?? "");
+}
+
+/** Gives every queue activity in every step of every resolution. */
+async function fillHistory(mesh: MeshProcess): Promise<void> {
+  const nowMs = Date.now();
+  let ageMs = STEP_MS;
+  for (const { stepMs, keepMs } of RESOLUTIONS) {
+    const times: number[] = [];
+    for (; ageMs < keepMs; ageMs += stepMs) times.push(nowMs - ageMs);
+    const activity = { type: "process", submitted: 100, completed: 100, failed: 1, pending: 5 };
+    const activities = times.flatMap((atMs, at) =>
+      QUEUES.map((queue) => ({ ...activity, atMs, queue, waitMs: at, runMs: 10 * at })),
+    );
+    await seedHistory(mesh.redis().url, "taskmesh", activities);
+  }
+  await runBatch(mesh, QUEUES.length);
+  for (const query of ["from=24h", "from=30d&queue=queue-7", "from=30d&breakdown=true"]) {
+    const startMs = performance.now();
+    await mesh.http.expectOk("GET", `/statistics?${query}`);
+    print(`GET /statistics?${query}: ${(performance.now() - startMs).toFixed(0)} ms`);
+  }
+}
+
+async function printLoadTime(mesh: MeshProcess): Promise<void> {
+  const browser = await DashboardBrowser.start(mesh.http.url);
+  try {
+    const times: number[] = [];
+    for (let load = 0; load < PAGE_LOADS; load += 1) {
+      const window = await browser.openBlank();
+      const { page } = window;
+      const chart = page.waitForResponse(/statistics\?.*from=/);
+      await Promise.all([chart, page.goto(`${mesh.http.url}/#/overview`)]);
+      await page.waitForFunction(`document.querySelector("main")?.textContent.includes("queue-")`);
+      times.push(await page.evaluate<number>("performance.now()"));
+      await window.close();
+    }
+    print(
+      `Overview loads: ${times.map(Math.round).join(" ")} ms; median ${spreadOf(times).median.toFixed(0)} ms`,
+    );
+  } finally {
+    await browser.close();
+  }
+}
