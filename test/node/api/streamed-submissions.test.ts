@@ -146,7 +146,7 @@ test("concurrent searches are limited, and rejected if they wait too long", asyn
   const finishSearches: (() => void)[] = [];
   node.queue.count = () =>
     new Promise((resolve) =>
-      finishSearches.push(() => resolve({ count: 0, nextCursor: "", searched: 0 })),
+      finishSearches.push(() => resolve({ count: 0, waitingFor: [], nextCursor: "", searched: 0 })),
     );
   const count = (options: { deadline?: number } = {}) =>
     call(

@@ -136,7 +136,7 @@ export class FakeQueue implements LeaderTaskOperations, TaskReads, ClusterReads 
   list: TaskReads["list"] = () =>
     Promise.resolve({ tasks: [...this.storedTasks.values()], nextCursor: "", searched: 0 });
   count: TaskReads["count"] = () =>
-    Promise.resolve({ count: this.storedTasks.size, nextCursor: "", searched: 0 });
+    Promise.resolve({ count: this.storedTasks.size, waitingFor: [], nextCursor: "", searched: 0 });
   deadLetterGroups: TaskReads["deadLetterGroups"] = () =>
     Promise.resolve({ groups: [], nextCursor: "", searched: 0 });
   steps: TaskReads["steps"] = () => Promise.resolve({ steps: [], failures: [], nextCursor: "" });
