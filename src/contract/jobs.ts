@@ -107,7 +107,7 @@ export function copyOfJob(task: TaskKind & { readonly data: unknown }, data: unk
 }
 
 /** Another client may send the data without an envelope. */
-function bullmqEnvelope(stored: unknown): Fields {
+export function bullmqEnvelope(stored: unknown): Fields {
   const fields = fieldsOf(stored);
   return "data" in fields || "json" in fields ? fields : { data: stored ?? {} };
 }

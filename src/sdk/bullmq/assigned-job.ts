@@ -19,13 +19,8 @@ export function assignedJob(queue: MeshQueue, assignment: TaskAssignment): Job {
   const { taskId, fence, dataJson, createdAtMs = Date.now() } = assignment;
   const { envelope, data } = decodeEnvelope(dataJson, createdAtMs);
   const id = envelope.id ?? queue.taskIds.jobIdOf(taskId) ?? taskId;
-  const task = {
-    id: taskId,
-    fence,
-    history: [],
-    workerId: UNNAMED_WORKER,
-    startedAtMs: Date.now(),
-  };
+  const startedAtMs = Date.now();
+  const task = { id: taskId, fence, history: [], workerId: UNNAMED_WORKER, startedAtMs };
   const listing = { state: TaskState.RUNNING, rank: 0, revision: 0, blockers: 0, blocks: false };
   return { id, task, envelope, data, changes: {}, ...listing };
 }

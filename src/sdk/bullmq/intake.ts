@@ -212,12 +212,8 @@ export class Intake {
 
   #setCapacity(capacity: Capacity): void {
     const { slots, isPaused, throttledMs } = this.#capacity;
-    if (
-      capacity.slots === slots &&
-      capacity.isPaused === isPaused &&
-      capacity.throttledMs === throttledMs
-    )
-      return;
+    const hasSameSlots = capacity.slots === slots && capacity.isPaused === isPaused;
+    if (hasSameSlots && capacity.throttledMs === throttledMs) return;
     this.#capacity = capacity;
     this.#worker?.setCapacity(capacity);
   }

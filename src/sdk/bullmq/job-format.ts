@@ -4,7 +4,7 @@ import type { JobJson, JobProgress, JobsOptions, JobState, ParentKeys } from "bu
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
-import { RETRIES_KEY } from "../../contract/jobs.js";
+import { bullmqEnvelope, RETRIES_KEY } from "../../contract/jobs.js";
 import type { FoundTask } from "../../gen/mesh/v1/query.js";
 import { AttemptOutcome, KeyScope, type Task, TaskState } from "../../gen/mesh/v1/task.js";
 import { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
@@ -135,10 +135,7 @@ export function encodeEnvelope(envelope: Envelope, data: string): string {
 /** Another client may omit fields, which get their defaults, or send the data without an envelope. */
 export function decodeEnvelope(text: string, createdAtMs: number): Pick<Job, "envelope" | "data"> {
   type Stored = Partial<Envelope & { data: unknown; json: string | undefined }>;
-  const parsed = JSON.parse(text || "null") as Stored | null;
-  const isEnvelope =
-    typeof parsed === "object" && parsed !== null && ("data" in parsed || "json" in parsed);
-  const stored: Stored = isEnvelope ? parsed : { data: parsed ?? {} };
+  const stored = bullmqEnvelope(JSON.parse(text || "null")) as Stored;
   const data = stored.json ?? JSON.stringify(stored.data);
   stored.data = stored.json = undefined;
   return { envelope: Object.assign({ name: "", opts: {}, timestamp: createdAtMs }, stored), data };

@@ -267,12 +267,8 @@ export class Transitions {
 
   async #end(outcome: AttemptEnd["outcome"], changes: Change[], ordered: boolean): Promise<void> {
     const { id, task } = this.held.job;
-    const attempt = {
-      taskId: task.id,
-      fence: task.fence,
-      startedAtMs: task.startedAtMs ?? 0,
-      outcome,
-    };
+    const { fence, startedAtMs = 0 } = task;
+    const attempt = { taskId: task.id, fence, startedAtMs, outcome };
     const { applied } = await this.held.end(
       this.#queue.transact(changes, { attempt, ordered }, true),
     );
