@@ -105,10 +105,9 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   const cluster = createClusterView(parts, consensus, statistics);
   const selfWatch = createSelfWatch(parts, consensus, { agent, stalls, reporter });
   const erasure = createErasure(parts, consensus, () => server.clients);
-  const served = { reads, erasure, cluster, selfWatch, health, agent, externalWorkers };
+  const served = { reads, erasure, cluster, selfWatch, health, agent, externalWorkers, statistics };
   const server: NodeServer = await serveCalls(parts, consensus, {
     ...served,
-    statistics,
     membershipReconciler,
   });
   const metrics = await exportMetrics(parts, consensus, { statistics, agent, stalls }).catch(

@@ -54,6 +54,17 @@ function tableReader<T>(
   };
 }
 
+/** For a table whose records are protobuf messages already. */
+function storedAs<T>(
+  codec: { encode(record: T): { finish(): Uint8Array }; decode(record: Uint8Array): T },
+  table: NoInfer<{ toSnapshot(): readonly T[]; restore(records: readonly T[]): void }>,
+): Pick<ReplicatedTable, "records" | "read"> {
+  return {
+    records: () => table.toSnapshot().map((one) => codec.encode(one).finish()),
+    read: tableReader(codec, (decoded) => table.restore(decoded)),
+  };
+}
+
 interface Tables {
   readonly table: AssignmentTable;
   readonly schedules: ScheduleTable;
@@ -91,38 +102,13 @@ export function replicatedTables(tables: Tables): readonly ReplicatedTable[] {
       records: () => table.toSnapshot().map((one) => RunningRecord.encode(one).finish()),
       read: tableReader({ decode: decodeRunningTask }, (decoded) => table.restore(decoded)),
     },
-    {
-      name: "schedules",
-      isSetting: true,
-      records: () => schedules.toSnapshot().map((one) => ScheduleState.encode(one).finish()),
-      read: tableReader(ScheduleState, (decoded) => schedules.restore(decoded)),
-    },
-    {
-      name: "drains",
-      isSetting: true,
-      records: () => drains.toSnapshot().map((one) => DrainedNode.encode(one).finish()),
-      read: tableReader(DrainedNode, (decoded) => drains.restore(decoded)),
-    },
-    {
-      name: "queues",
-      isSetting: true,
-      records: () => queues.toSnapshot().map((one) => QueueRecord.encode(one).finish()),
-      read: tableReader(QueueRecord, (decoded) => queues.restore(decoded)),
-    },
-    {
-      // Empty before TYPES_SINCE. An empty table writes no frame, so older nodes never see its name.
-      name: "types",
-      isSetting: true,
-      records: () => types.toSnapshot().map((one) => DeclaredType.encode(one).finish()),
-      read: tableReader(DeclaredType, (decoded) => types.restore(decoded)),
-    },
-    {
-      // Empty before KEYS_SINCE.
-      name: "key-rates",
-      isSetting: false,
-      records: () => queues.keyRates.toSnapshot().map((one) => KeyRatesRecord.encode(one).finish()),
-      read: tableReader(KeyRatesRecord, (decoded) => queues.keyRates.restore(decoded)),
-    },
+    { name: "schedules", isSetting: true, ...storedAs(ScheduleState, schedules) },
+    { name: "drains", isSetting: true, ...storedAs(DrainedNode, drains) },
+    { name: "queues", isSetting: true, ...storedAs(QueueRecord, queues) },
+    // Empty before TYPES_SINCE. An empty table writes no frame, so older nodes never see its name.
+    { name: "types", isSetting: true, ...storedAs(DeclaredType, types) },
+    // Empty before KEYS_SINCE.
+    { name: "key-rates", isSetting: false, ...storedAs(KeyRatesRecord, queues.keyRates) },
     {
       // Empty before SUSPENSION_SNAPSHOTS_SINCE.
       name: "suspensions",
@@ -140,26 +126,10 @@ export function replicatedTables(tables: Tables): readonly ReplicatedTable[] {
       records: () => tables.aborted.toSnapshot().map((one) => AbortedRecord.encode(one).finish()),
       read: tableReader({ decode: decodeAborted }, (decoded) => tables.aborted.restore(decoded)),
     },
-    {
-      // This table and the next are empty before RUN_HISTORY_SINCE.
-      name: "workers",
-      isSetting: false,
-      records: () => tables.workers.toSnapshot().map((one) => WorkerRecord.encode(one).finish()),
-      read: tableReader(WorkerRecord, (decoded) => tables.workers.restore(decoded)),
-    },
-    {
-      name: "schedule-runs",
-      isSetting: false,
-      records: () =>
-        tables.scheduleRuns.toSnapshot().map((one) => ScheduleRuns.encode(one).finish()),
-      read: tableReader(ScheduleRuns, (decoded) => tables.scheduleRuns.restore(decoded)),
-    },
-    {
-      name: "operations",
-      isSetting: false,
-      records: () => operations.toSnapshot().map((one) => OperationRecord.encode(one).finish()),
-      read: tableReader(OperationRecord, (decoded) => operations.restore(decoded)),
-    },
+    // This table and the next are empty before RUN_HISTORY_SINCE.
+    { name: "workers", isSetting: false, ...storedAs(WorkerRecord, tables.workers) },
+    { name: "schedule-runs", isSetting: false, ...storedAs(ScheduleRuns, tables.scheduleRuns) },
+    { name: "operations", isSetting: false, ...storedAs(OperationRecord, operations) },
     {
       name: "statistics",
       isSetting: false,
