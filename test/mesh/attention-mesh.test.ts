@@ -129,7 +129,7 @@ test("a BullMQ flow with a dead child is reported, and a worker at its rate limi
     limiter,
   });
   const [flows, queue] = [new FlowProducer(options), new Queue("control", options)];
-  onTestFinished(async () => void (await Promise.all([flows.close(), queue.close()])));
+  for (const one of [flows, queue]) onTestFinished(() => one.close());
   await worker.waitUntilReady();
   const children = ["a", "b"].map((name) => ({ name, queueName: "parts" }));
   await flows.add({ name: "order", queueName: "orders", children });

@@ -220,7 +220,9 @@ describe("run now", { timeout: 90_000 }, () => {
     const handle = await client.schedules.run("manual");
     expect(handle.id).not.toBe(first.task.id);
     expect(await handle.result()).toEqual({ output: "Processed: x" });
-    expect(await getSchedule("manual")).toEqual(stored);
+    const after = await getSchedule("manual");
+    expect(after.runs.map(({ taskId }) => taskId)).toEqual([handle.id, first.task.id]);
+    expect({ ...after, runs: [] }).toEqual(stored);
   });
 
   test("returns the task that holds the unique key", async () => {
