@@ -173,8 +173,8 @@ test("the reports survive a restart, and end when a worker returns", async () =>
   mesh.kill("n1");
   await mesh.restart("n1");
 
-  const { since } = await problem("no-worker", "mail");
-  expect(Date.parse(since ?? "")).toBeLessThan(restartedAtMs);
+  const first = await waitFor("a leader reports", () => problems("no-worker", "mail"));
+  expect(Date.parse(first[0]?.since ?? "")).toBeLessThan(restartedAtMs);
   expect(await departureOf("mail")).toBe("disconnected");
   expect((await get<WorkersJson>("/workers")).types).toContain("send");
   expect((await get<ScheduleJson>("/schedules/report")).failing).toBe(true);

@@ -54,6 +54,11 @@ test("schedules and child tasks may use a type whose worker has stopped", async 
   await deploy({ parent: (_task, context) => context.submit("invoice", null) });
 
   await runTask("parent");
+  // A child without a worker would degrade the health that later tests wait for.
+  await mesh.http.expectOk("POST", "/tasks/actions", {
+    action: "cancel",
+    filter: { type: "invoice" },
+  });
   await mesh.http.expectOk("PUT", "/schedules/yearly", {
     cron: "0 0 1 1 *",
     task: { type: "invoice" },

@@ -19,9 +19,11 @@ import { assessQueue, DAY_MS, deadTaskProblems, scheduleProblems } from "./probl
 import { isEligible, UnservedTasks, workerWaitMsOf } from "./unserved-tasks.js";
 
 /** A result is reused for this multiple of the time that it took to read, within these limits. */
-const REUSE = { factor: 20, minMs: 500, maxMs: 10_000 };
+const REUSE = { factor: 10, minMs: 500, maxMs: 5_000 };
 /** Health checks use the previous scan if Redis takes longer. */
 const SCAN_WAIT_MS = 100;
+/** Nodes are not in the worker table, so a new leader gives them this long to attach. */
+const NODE_ATTACH_MS = 1_500;
 const MINUTE_MS = 60_000;
 /** The most unserved queues and types in a list of workers. */
 const MAX_UNSERVED = 2_000;
@@ -47,12 +49,7 @@ export class Attention {
   readonly #leader: QueueLeader;
   readonly #unserved: UnservedTasks;
   readonly #scanLines = shared(() => this.#unserved.scan());
-  /** @throws QueueError "redis_unavailable" */
-  readonly report = shared(() =>
-    this.#report().catch((error: unknown) => {
-      throw asUnavailable(error);
-    }),
-  );
+  readonly #sharedReport = shared(() => this.#report());
 
   constructor(parts: AttentionParts, leader: QueueLeader) {
     this.#parts = parts;
@@ -60,10 +57,19 @@ export class Attention {
     this.#unserved = new UnservedTasks({ ...parts, roster: leader.roster });
   }
 
+  /** @throws QueueError "redis_unavailable" */
+  async report(): Promise<GetAttentionResponse> {
+    if (this.#readyInMs > 0) await sleep(this.#readyInMs);
+    return this.#sharedReport().catch((error: unknown) => {
+      throw asUnavailable(error);
+    });
+  }
+
   /** Works without Redis. */
   async coverage(withHistory: boolean): Promise<WorkerCoverage> {
     const { machine, now } = this.#parts;
-    await Promise.race([this.#scanLines(), sleep(SCAN_WAIT_MS, undefined, { ref: false })]).catch(
+    const scan = this.#readyInMs > 0 ? Promise.resolve() : this.#scanLines();
+    await Promise.race([scan, sleep(SCAN_WAIT_MS, undefined, { ref: false })]).catch(
       (error: unknown) => {
         if (!isRedisFailure(error)) throw error;
       },
@@ -78,6 +84,10 @@ export class Attention {
         .reverse(),
       types: withHistory ? this.#leader.types.names().filter((type) => type !== FALLBACK_TYPE) : [],
     };
+  }
+
+  get #readyInMs(): number {
+    return this.#leader.roster.termStartMs + NODE_ATTACH_MS - this.#parts.now();
   }
 
   async #report(): Promise<GetAttentionResponse> {

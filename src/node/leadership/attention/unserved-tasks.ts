@@ -12,8 +12,6 @@ import { countText, type Problem, ProblemGroups } from "./problems.js";
 
 const PAGE_SIZE = 500;
 const MAX_LINES = 20_000;
-/** Nodes are not in the worker table, so a new leader gives them this long to attach. */
-const NODE_ATTACH_MS = 1_500;
 
 export interface UnservedParts {
   readonly roster: WorkerRoster;
@@ -87,11 +85,9 @@ export class UnservedTasks {
     }
     this.#sinceMs = sinceByLine;
     this.#scannedAtMs = nowMs;
-    if (nowMs >= roster.termStartMs + NODE_ATTACH_MS) {
-      this.problems = groups
-        .describe(({ message, count }) => `${message}: ${countText(count, "task")} pending`)
-        .sort((a, b) => b.count - a.count);
-    }
+    this.problems = groups
+      .describe(({ message, count }) => `${message}: ${countText(count, "task")} pending`)
+      .sort((a, b) => b.count - a.count);
     return lines;
   }
 
