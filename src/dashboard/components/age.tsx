@@ -27,6 +27,12 @@ export function formatClock(atMs: number): string {
   return `${twoDigits(at.getHours())}:${twoDigits(at.getMinutes())}:${seconds}`;
 }
 
+/** Formats a time as "2030-01-31 03:12:08", in the browser's time zone. */
+export function formatDateTime(atMs: number): string {
+  const localMs = atMs - new Date(atMs).getTimezoneOffset() * 60_000;
+  return new Date(localMs).toISOString().slice(0, 19).replace("T", " ");
+}
+
 export interface AgeProps {
   readonly atMs: number;
   /** `nowMs` of the displayed snapshot. */

@@ -1,11 +1,12 @@
 // A time series line chart (uPlot). The legend shows the latest values, or those under the pointer. All charts
-// on a page share one cursor.
+// on a page share one cursor. A mouse, a finger or the keyboard selects a time range.
 import { useSignal } from "@preact/signals";
+import type { JSX } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import uPlot from "uplot";
 import "uplot/dist/uPlot.min.css";
 import { theme } from "../state/theme.js";
-import { formatClock } from "./age.js";
+import { formatClock, formatDateTime } from "./age.js";
 import "./chart.css";
 
 export interface Line {
@@ -23,14 +24,25 @@ export interface ChartProps {
   readonly lines: readonly Line[];
   /** The time of each value. */
   readonly timesMs: readonly number[];
+  /** The start of the time axis. */
+  readonly fromMs: number;
   /** Lower limit for the top of the y-axis, so that small values look small. */
   readonly minScaleMax: number;
   /** Formats a value: "1.2 s". */
   readonly format: (value: number) => string;
+  /** Called with the first and last selected step. */
+  readonly onSelect: (first: number, last: number) => void;
 }
 
 const HEIGHT_PX = 130;
-const AXIS_PX = 46;
+const AXIS_PX = 52;
+/** A shorter drag is a click, which selects the steps within this distance. */
+const CLICK_RADIUS_PX = 6;
+const TICK_SECONDS = [
+  ...[1, 2, 5, 10, 15, 30].flatMap((count) => [count, count * 60]),
+  ...[1, 2, 3, 6, 12, 24, 48, 120, 240, 360].map((hours) => hours * 3_600),
+].sort((a, b) => a - b);
+const DAY_FORMAT = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short" });
 /** Values at most this far apart are joined by a line. */
 const MAX_BRIDGED_MS = 10_000;
 
@@ -38,8 +50,10 @@ export function Chart(props: ChartProps) {
   const { title, lines, timesMs, format } = props;
   const figure = useRef<HTMLElement>(null);
   const hoveredStep = useSignal<number | null>(null);
-  usePlot(figure, props, (step) => (hoveredStep.value = step));
+  const plot = usePlot(figure, props, (step) => (hoveredStep.value = step));
   const step = hoveredStep.value ?? Math.max(0, (lines[0]?.values.length ?? 0) - 1);
+  const handlers = useSelection(plot, step, props);
+  const time = formatDateTime(timesMs[step] ?? 0);
   const textOf = ({ values }: Line): string => {
     const value =
       hoveredStep.value === null ? values.findLast((one) => one !== null) : values[step];
@@ -49,9 +63,7 @@ export function Chart(props: ChartProps) {
     <figure class="chart" ref={figure} aria-label={title}>
       <figcaption>
         <h3>{title}</h3>
-        <time class="figure">
-          {hoveredStep.value === null ? "" : formatClock(timesMs[step] ?? 0).slice(0, 8)}
-        </time>
+        <time class="figure">{hoveredStep.value === null ? "" : time}</time>
         <ul>
           {lines.map((line) => (
             <li key={line.name}>
@@ -63,9 +75,92 @@ export function Chart(props: ChartProps) {
           ))}
         </ul>
       </figcaption>
-      <div class="plot" aria-hidden="true" />
+      <div
+        class="plot"
+        role="slider"
+        tabIndex={0}
+        aria-label="Time: arrow keys move, Shift selects, Enter zooms"
+        aria-valuemin={0}
+        aria-valuemax={timesMs.length - 1}
+        aria-valuenow={step}
+        aria-valuetext={[time, ...lines.map((line) => `${line.name} ${textOf(line)}`)].join(", ")}
+        {...handlers}
+      />
     </figure>
   );
+}
+
+type PlotRef = { readonly current: uPlot | null };
+
+/** The plot's event handlers. uPlot's own selection supports only a mouse. */
+function useSelection(
+  plot: PlotRef,
+  step: number,
+  { timesMs, onSelect }: ChartProps,
+): Pick<
+  JSX.IntrinsicElements["div"],
+  `onPointer${"Down" | "Move" | "Up" | "Cancel"}` | "onKeyDown" | "onBlur"
+> {
+  const anchorPx = useRef<number | null>(null);
+  const pointerPx = ({ clientX }: PointerEvent): number => {
+    const { left = 0, width = 0 } = plot.current?.over.getBoundingClientRect() ?? {};
+    return Math.max(0, Math.min(width, clientX - left));
+  };
+  const stepPx = (at: number): number => {
+    const atMs = timesMs[Math.max(0, Math.min(timesMs.length - 1, at))] ?? 0;
+    return plot.current?.valToPos(atMs / 1_000, "x") ?? 0;
+  };
+  const moveTo = (px: number): void => {
+    const fromPx = anchorPx.current ?? px;
+    const [left, width] = [Math.min(fromPx, px), Math.abs(fromPx - px)];
+    plot.current?.setCursor({ left: px, top: 0 });
+    plot.current?.setSelect({ left, width, top: 0, height: plot.current.over.clientHeight });
+  };
+  const cancel = (): void => {
+    anchorPx.current = null;
+    moveTo(-10);
+  };
+  const select = (px: number, radiusPx: number): void => {
+    const fromPx = anchorPx.current ?? px;
+    const marginPx = Math.abs(fromPx - px) < radiusPx ? radiusPx : 0;
+    const stepAt = (at: number): number => plot.current?.posToIdx(at) ?? 0;
+    onSelect(stepAt(Math.min(fromPx, px) - marginPx), stepAt(Math.max(fromPx, px) + marginPx));
+    cancel();
+  };
+  return {
+    onPointerDown: (event) => {
+      if (event.button !== 0) return;
+      event.currentTarget.setPointerCapture(event.pointerId);
+      anchorPx.current = pointerPx(event);
+    },
+    onPointerMove: (event) => {
+      if (anchorPx.current !== null) moveTo(pointerPx(event));
+    },
+    onPointerUp: (event) => {
+      if (anchorPx.current !== null) select(pointerPx(event), CLICK_RADIUS_PX);
+    },
+    onPointerCancel: cancel,
+    onBlur: cancel,
+    onKeyDown: (event) => {
+      if (event.ctrlKey || event.metaKey || event.altKey) return;
+      const page = Math.ceil(timesMs.length / 12);
+      const distance = {
+        ArrowLeft: -1,
+        ArrowRight: 1,
+        PageDown: -page,
+        PageUp: page,
+        Home: -Infinity,
+        End: Infinity,
+      }[event.key];
+      if (distance !== undefined) {
+        anchorPx.current = event.shiftKey ? (anchorPx.current ?? stepPx(step)) : null;
+        moveTo(stepPx(step + distance));
+      } else if (event.key === "Enter") select(stepPx(step), 0);
+      else if (event.key === "Escape") cancel();
+      else return;
+      event.preventDefault();
+    },
+  };
 }
 
 type Data = uPlot.AlignedData;
@@ -75,7 +170,7 @@ function usePlot(
   figure: { readonly current: HTMLElement | null },
   props: ChartProps,
   onHover: (step: number | null) => void,
-): void {
+): PlotRef {
   const plot = useRef<uPlot | null>(null);
   const currentProps = useRef(props);
   currentProps.current = props;
@@ -105,6 +200,7 @@ function usePlot(
     };
   }, [names]);
   useEffect(() => plot.current?.setData(dataOf(props)), [props.lines, props.timesMs]);
+  return plot;
 }
 
 /** uPlot's times are in seconds. */
@@ -167,6 +263,9 @@ function optionsFor(
       y: false,
     },
     scales: {
+      x: {
+        range: () => [currentProps().fromMs / 1_000, (currentProps().timesMs.at(-1) ?? 0) / 1_000],
+      },
       y: { range: (_plot, _min, max) => [0, Math.max(currentProps().minScaleMax, max * 1.08)] },
     },
     axes: [
@@ -174,10 +273,15 @@ function optionsFor(
         ...axis,
         size: 22,
         space: 70,
-        incrs: [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1_800, 3_600],
+        incrs: TICK_SECONDS,
         grid: { show: false },
         values: (_plot, times, _axis, _space, everySeconds) =>
-          times.map((time) => formatClock(time * 1_000).slice(0, everySeconds < 60 ? 8 : 5)),
+          times.map((time) => {
+            const clock = formatClock(time * 1_000).slice(0, everySeconds < 60 ? 8 : 5);
+            return clock === "00:00" || everySeconds >= 86_400
+              ? DAY_FORMAT.format(time * 1_000)
+              : clock;
+          }),
       },
       {
         ...axis,

@@ -28,6 +28,7 @@ const MARK_BY_STATE: Readonly<Record<string, MarkName>> = {
   abandoned: "cancelled",
   active: "done",
   paused: "waiting",
+  retrying: "failed",
   stuck: "failed",
   draining: "waiting",
   drained: "cancelled",

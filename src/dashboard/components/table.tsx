@@ -4,6 +4,7 @@
 import { type Signal, useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useId, useLayoutEffect, useRef } from "preact/hooks";
+import { formatNumber } from "./figure.js";
 import { slotsOf } from "./row-slots.js";
 
 export interface Column<Row> {
@@ -17,6 +18,25 @@ export interface Column<Row> {
   /** Hidden on phone-sized screens. */
   readonly isHiddenOnPhone?: boolean;
   readonly cell: (row: Row) => ComponentChildren;
+}
+
+/** A right-aligned column of figures. Null is shown as a dash. */
+export function numberColumn<Row>(
+  title: string,
+  valueOf: (row: Row) => number | null,
+  { format = formatNumber, isHiddenOnPhone = false } = {},
+): Column<Row> {
+  const cell = (row: Row): ComponentChildren => {
+    const value = valueOf(row);
+    return <span class="figure">{value === null ? "–" : format(value)}</span>;
+  };
+  return {
+    title,
+    width: `max(${Math.max(7, title.length)}ch, 9%)`,
+    align: "end",
+    isHiddenOnPhone,
+    cell,
+  };
 }
 
 export interface TableProps<Row> {
@@ -117,9 +137,9 @@ export function Table<Row>(latest: TableProps<Row>) {
               data-active={index === activeIndex}
               data-opens={props.onOpen !== undefined}
               style={{ top: `${index * ROW_PX}px` }}
-              onClick={() => {
+              onClick={({ target }) => {
                 activeKey.value = key;
-                props.onOpen?.(row);
+                if ((target as Element).closest("a, button") === null) props.onOpen?.(row);
               }}
             >
               <Cells columns={columns} row={row} />

@@ -16,6 +16,7 @@ import { cycleTheme, theme } from "../state/theme.js";
 import { DeadLetters } from "../views/dead-letters/dead-letters.js";
 import { HealthView } from "../views/health/health.js";
 import { MeshView } from "../views/mesh/mesh.js";
+import { Overview } from "../views/overview/overview.js";
 import { Queues } from "../views/queues/queues.js";
 import { Schedules } from "../views/schedules/schedules.js";
 import { Tasks } from "../views/tasks/tasks.js";
@@ -40,6 +41,7 @@ export interface View {
 }
 
 const VIEWS: readonly View[] = [
+  { name: "overview", title: "Overview", key: "o", component: Overview },
   { name: "mesh", title: "Mesh", key: "m", component: MeshView },
   { name: "tasks", title: "Tasks", key: "t", component: Tasks },
   { name: "queues", title: "Queues", key: "q", component: Queues },
@@ -154,7 +156,9 @@ export function Shell() {
           <CurrentView key={currentRoute().view} snapshot={snapshot} />
         )}
       </main>
-      {snapshot === undefined ? null : <Timeline snapshot={snapshot} />}
+      {snapshot === undefined || currentRoute().view !== "mesh" ? null : (
+        <Timeline snapshot={snapshot} />
+      )}
       <Dialogs />
       <ShortcutList />
     </>

@@ -1,4 +1,4 @@
-// The timeline below every view. It shows the leaders and events of the last ten minutes, and navigates to any
+// The timeline below the Mesh view. It shows the leaders and events of the last ten minutes, and navigates to any
 // time in them.
 import type { OverviewEvent } from "../../contract/resources/overview.js";
 import { formatClock } from "../components/age.js";

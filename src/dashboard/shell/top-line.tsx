@@ -5,14 +5,13 @@ import type { Snapshot } from "../state/history.js";
 import { formatClock, formatDuration } from "../components/age.js";
 import { Figure } from "../components/figure.js";
 import { StateMark } from "../components/state-mark.js";
-import { seekTo } from "../state/playback.js";
 import { hrefOf } from "../state/route.js";
-import { freshness } from "../state/store.js";
+import { freshness, openRecording } from "../state/store.js";
 
 export function TopLine({ snapshot }: { readonly snapshot: Snapshot | undefined }) {
   return (
     <header class="top-line">
-      <a class="brand" href={hrefOf("mesh")}>
+      <a class="brand" href={hrefOf("overview")}>
         taskmesh
       </a>
       {snapshot === undefined ? (
@@ -58,7 +57,7 @@ function TimeIndicator({ snapshot }: { readonly snapshot: Snapshot }) {
   const { isConnected, silentForMs } = freshness.value;
   if (snapshot.isPast) {
     return (
-      <button type="button" class="when past" onClick={() => seekTo(null)}>
+      <button type="button" class="when past" onClick={() => openRecording(undefined)}>
         as of {formatClock(snapshot.nowMs)} · back to now
       </button>
     );

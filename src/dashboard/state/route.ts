@@ -11,7 +11,6 @@ export interface Route {
   readonly params: Readonly<Record<string, string>>;
 }
 
-const DEFAULT_VIEW = "mesh";
 const TIME_PARAM = "at";
 
 const current = signal(parseRoute(location.hash));
@@ -63,11 +62,10 @@ function parseRoute(hash: string): Route {
   const [path = "", query = ""] = hash.replace(/^#\/?/, "").split("?", 2);
   const [view = "", ...rest] = path.split("/").map(safeDecode);
   const id = rest.join("/");
-  return {
-    view: view === "" ? DEFAULT_VIEW : view,
-    id: id === "" ? null : id,
-    params: Object.fromEntries(new URLSearchParams(query)),
-  };
+  const params = Object.fromEntries(new URLSearchParams(query));
+  // A link to a replayed moment or a concept page may omit the view.
+  const defaultView = TIME_PARAM in params || "learn" in params ? "mesh" : "overview";
+  return { view: view || defaultView, id: id === "" ? null : id, params };
 }
 
 function formatRoute({ view, id, params }: Route): string {

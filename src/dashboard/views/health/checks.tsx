@@ -10,6 +10,9 @@ const MAX_CLOCK_OFFSET_MS = 60_000;
 /** A lag of fewer entries is normal. */
 const MAX_REDIS_LAG = 10_000;
 
+/** The health code for due tasks that no worker can run. */
+export const UNSERVED_CODE = "tasks-unserved";
+
 interface Check {
   readonly name: string;
   readonly isHealthy: boolean;
@@ -69,14 +72,20 @@ function votersCheck({ nodes }: Frame): Check {
   return { name: "Voters", isHealthy: reachable === voterNodes.length, detail };
 }
 
-function workersCheck({ nodes }: Frame): Check {
-  const active = nodes.filter(({ state }) => state === "active");
+function workersCheck({ nodes, workers = [], health }: Frame): Check {
+  if (health.reasons.some(({ code }) => code === UNSERVED_CODE)) {
+    const detail = <a href={hrefOf("workers")}>some tasks have no worker that can run them</a>;
+    return { name: "Workers", isHealthy: false, detail };
+  }
+  const active = [...nodes, ...workers.filter(({ paused }) => !paused)].filter(
+    ({ state }) => state === "active",
+  );
   const sum = (pick: (node: (typeof active)[number]) => number): number =>
     active.reduce((total, node) => total + pick(node), 0);
   const detail = (
     <>
-      {active.length} {active.length === 1 ? "node accepts" : "nodes accept"} tasks;{" "}
-      <Figure value={sum(({ running }) => running)} /> of{" "}
+      {active.length} {active.length === 1 ? "worker accepts" : "workers accept"} tasks, including
+      nodes; <Figure value={sum(({ running }) => running)} /> of{" "}
       <Figure value={sum(({ concurrency }) => concurrency)} /> slots are in use
     </>
   );

@@ -3,7 +3,7 @@ import type { Frame } from "../../../contract/resources/overview.js";
 import type { Snapshot } from "../../state/history.js";
 import { Copyable } from "../../components/copyable.js";
 import { StateMark } from "../../components/state-mark.js";
-import { Checks } from "./checks.js";
+import { Checks, UNSERVED_CODE } from "./checks.js";
 import "./health.css";
 
 const STATUS_TITLES: Readonly<Record<Frame["health"]["status"], string>> = {
@@ -114,6 +114,12 @@ const REMEDIES: Readonly<Record<string, Remedy>> = {
     meaning: "Tasks are accepted, but no worker is available to run them.",
     remedy: "Start a node that is not drained.",
     command: "npx taskmesh node --id n4 --port 50054",
+  },
+  [UNSERVED_CODE]: {
+    meaning: "These tasks are due, but no available worker handles their queue, type and labels.",
+    remedy:
+      "Start a worker for them. The Workers view shows how earlier ones left. If the queue scales to zero on purpose, allow it more time:",
+    command: "npx taskmesh queue update QUEUE --worker-wait 10m",
   },
   "workers-unknown": {
     meaning: "The worker list is unavailable. This is normal during an election.",

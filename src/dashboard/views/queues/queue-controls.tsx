@@ -1,7 +1,11 @@
 // Shows and edits a queue's concurrency, rate limit, weight and retention.
 import { useSignal } from "@preact/signals";
 import { durationText, retentionText } from "../../../contract/option-text.js";
-import type { QueueJson } from "../../../contract/resources/queue.js";
+import {
+  DEFAULT_WORKER_WAIT_MS,
+  defaultBurst,
+  type QueueJson,
+} from "../../../contract/resources/queue.js";
 import type { Snapshot } from "../../state/history.js";
 import { runAndNotify } from "../../components/confirm.js";
 import { Fact, Facts } from "../../components/facts.js";
@@ -15,6 +19,8 @@ import { parseDurationField, fieldText } from "../form-fields.js";
 import { pauseOrResume } from "./queue.js";
 
 type Rate = NonNullable<QueueJson["rate"]>;
+
+const WORKER_WAIT_LABEL = "Report a missing worker after";
 
 export interface QueueControlsProps {
   readonly queue: QueueJson;
@@ -41,6 +47,9 @@ export function QueueControls({ queue, snapshot }: QueueControlsProps) {
         <Fact name="Rate limit">{rate === null ? "no limit" : rateText(rate)}</Fact>
         <Fact name="Weight">{formatNumber(weight)}</Fact>
         <Fact name="Per key">{perKey === null ? "no limit" : perKeyText(perKey)}</Fact>
+        <Fact name="Missing worker">
+          reported after {durationText(queue.workerWaitMs ?? DEFAULT_WORKER_WAIT_MS)}
+        </Fact>
         <Fact name="Retention">
           {retentionText(queue.retention) || "as configured for the mesh"}
         </Fact>
@@ -93,7 +102,21 @@ function LimitsForm({ queue, onClose }: LimitsFormProps) {
         <legend>Whole queue</legend>
         <Field label="Concurrency" name="concurrency" value={concurrency} hint="no limit" />
         <RateFields name="rate" rate={rate} />
+        <label>
+          <input
+            type="checkbox"
+            name="rate.fixedWindow"
+            defaultChecked={rate?.fixedWindow ?? false}
+          />{" "}
+          Fixed window
+        </label>
         <Field label="Weight" name="weight" value={weight} hint="1" />
+        <DurationField
+          label={WORKER_WAIT_LABEL}
+          name="workerWaitMs"
+          value={queue.workerWaitMs ?? null}
+          hint={durationText(DEFAULT_WORKER_WAIT_MS)}
+        />
       </fieldset>
       <fieldset class="controls">
         <legend>Per key</legend>
@@ -131,15 +154,12 @@ function RetentionFields({ retention }: { readonly retention: QueueJson["retenti
         const ms = retention?.[`${status}Ms`] ?? null;
         return (
           <div key={status} class="retained" role="group" aria-label={title}>
-            <label>
-              {title}: keep for{" "}
-              <input
-                name={`${status}Ms`}
-                defaultValue={ms === null ? "" : durationText(ms)}
-                placeholder="1h, 30d"
-                autocomplete="off"
-              />
-            </label>
+            <DurationField
+              label={`${title}: keep for`}
+              name={`${status}Ms`}
+              value={ms}
+              hint="1h, 30d"
+            />
             <Field
               label="at most"
               name={`${status}Count`}
@@ -155,6 +175,9 @@ function RetentionFields({ retention }: { readonly retention: QueueJson["retenti
 }
 
 function RateFields({ name, rate }: { readonly name: string; readonly rate: Rate | null }) {
+  // A burst that was derived from the rate must follow a change of the rate.
+  const hasOwnBurst =
+    rate !== null && rate.fixedWindow !== true && rate.burst !== defaultBurst(rate);
   return (
     <>
       <Field
@@ -169,6 +192,12 @@ function RateFields({ name, rate }: { readonly name: string; readonly rate: Rate
         value={rate === null ? 1 : rate.perMs / 1_000}
         hint="1"
         step="0.001"
+      />
+      <Field
+        label="Burst"
+        name={`${name}.burst`}
+        value={hasOwnBurst ? rate.burst : null}
+        hint="automatic"
       />
     </>
   );
@@ -201,29 +230,39 @@ function Field({ label, name, value, hint, step = "1", min = step }: FieldProps)
   );
 }
 
+function DurationField({ label, name, value, hint }: FieldProps) {
+  const text = value === null ? "" : durationText(value);
+  return (
+    <label>
+      {label} <input name={name} defaultValue={text} placeholder={hint} autocomplete="off" />
+    </label>
+  );
+}
+
 async function saveLimits(fields: FormData, queue: QueueJson): Promise<void> {
   await call("PUT", `queues/${encodeURIComponent(queue.name)}`, limitsOf(fields, queue));
 }
 
-/** Builds the body of `PUT /queues/{name}`. `burst` has no field, and is kept if the rate is unchanged. */
-function limitsOf(
-  fields: FormData,
-  { rate, perKey, retention: storedRetention }: QueueJson,
-): object {
+/** Builds the body of `PUT /queues/{name}`. */
+function limitsOf(fields: FormData, { retention: storedRetention }: QueueJson): object {
   const numberOf = (name: string): number | null => {
     const text = fields.get(name);
     return typeof text === "string" && text !== "" ? Number(text) : null;
   };
-  const rateOf = (name: string, current: Rate | null): object | null => {
+  const rateOf = (name: string): object | null => {
     const count = numberOf(`${name}.count`);
     if (count === null) return null;
     const perMs = Math.round((numberOf(`${name}.seconds`) ?? 1) * 1_000);
-    return current?.count === count && current.perMs === perMs ? current : { count, perMs };
+    const fixedWindow = fields.has(`${name}.fixedWindow`) || undefined;
+    return { count, perMs, burst: numberOf(`${name}.burst`), fixedWindow };
   };
-  const [completedMs, deadMs] = RETENTION_STATUSES.map(({ status, title }) => {
-    const text = fieldText(fields, `${status}Ms`);
-    return text === "" ? null : parseDurationField(`“${title}: keep for”`, text);
-  });
+  const durationOf = (name: string, label: string): number | null => {
+    const text = fieldText(fields, name);
+    return text === "" ? null : parseDurationField(`“${label}”`, text);
+  };
+  const [completedMs, deadMs] = RETENTION_STATUSES.map(({ status, title }) =>
+    durationOf(`${status}Ms`, `${title}: keep for`),
+  );
   const retention = {
     completedMs,
     deadMs,
@@ -234,11 +273,12 @@ function limitsOf(
     // Omitting an unchanged retention keeps it, and lets a mesh below version 4 accept the other limits.
     retention: retentionText(retention) === retentionText(storedRetention) ? undefined : retention,
     concurrency: numberOf("concurrency"),
-    rate: rateOf("rate", rate),
+    rate: rateOf("rate"),
+    workerWaitMs: durationOf("workerWaitMs", WORKER_WAIT_LABEL),
     weight: numberOf("weight"),
     perKey: {
       concurrency: numberOf("perKey.concurrency"),
-      rate: rateOf("perKey.rate", perKey?.rate ?? null),
+      rate: rateOf("perKey.rate"),
       ordered: fields.has("perKey.ordered"),
     },
   };

@@ -1,20 +1,25 @@
-// The table of queues, with their current counts and throughput.
+// The table of queues, with their current counts and throughput, and what scheduled tasks wait for.
 import type { QueueJson } from "../../../contract/resources/queue.js";
 import type { SeriesJson } from "../../../contract/resources/statistics.js";
+import type { WaitCountsJson } from "../../../contract/resources/task.js";
 import type { Snapshot } from "../../state/history.js";
 import { Empty, curl } from "../../components/empty.js";
 import { Figure, formatNumber } from "../../components/figure.js";
 import { formatSpan } from "../../components/age.js";
 import { StateMark } from "../../components/state-mark.js";
-import { type Column, Table } from "../../components/table.js";
-import { goTo } from "../../state/route.js";
+import { type Column, numberColumn, Table } from "../../components/table.js";
+import { useResponse } from "../../state/responses.js";
+import { goTo, hrefOf } from "../../state/route.js";
 import { canDo, hasRight } from "../../state/session.js";
 import { MAX_PAGE_SIZE, pauseOrResume, useQueues } from "./queue.js";
 import { latestValue, useRecentStatistics } from "./statistics.js";
+import { rangeParams } from "./time-range.js";
 
 interface Row extends QueueJson {
   readonly recent: SeriesJson | undefined;
 }
+
+const WIDE = { isHiddenOnPhone: true };
 
 const COLUMNS: readonly Column<Row>[] = [
   { title: "Queue", width: "minmax(8ch, 1fr)", cell: ({ name }) => name },
@@ -23,7 +28,7 @@ const COLUMNS: readonly Column<Row>[] = [
     width: "9ch",
     cell: ({ paused }) => (paused ? <StateMark state="waiting">paused</StateMark> : "open"),
   },
-  countColumn("Pending", ({ counts }) => counts?.pending ?? null),
+  numberColumn("Pending", ({ counts }) => counts?.pending ?? null),
   {
     title: "Running",
     width: "11ch",
@@ -40,36 +45,37 @@ const COLUMNS: readonly Column<Row>[] = [
       </>
     ),
   },
-  { ...countColumn("Scheduled", ({ counts }) => counts?.scheduled ?? null), isHiddenOnPhone: true },
-  { ...countColumn("Dead", ({ counts }) => counts?.dead ?? null), isHiddenOnPhone: true },
-  {
-    title: "Oldest task",
-    width: "11ch",
-    align: "end",
-    isHiddenOnPhone: true,
-    cell: ({ recent }) => <Duration ms={latestValue(recent?.oldestWaitingMs)} />,
-  },
-  {
-    ...countColumn("Submitted/s", ({ recent }) => latestValue(recent?.submittedPerSecond)),
-    isHiddenOnPhone: true,
-  },
-  {
-    ...countColumn("Completed/s", ({ recent }) => latestValue(recent?.completedPerSecond)),
-    isHiddenOnPhone: true,
-  },
+  numberColumn("Scheduled", ({ counts }) => counts?.scheduled ?? null, WIDE),
+  numberColumn("Dead", ({ counts }) => counts?.dead ?? null, WIDE),
+  numberColumn("Oldest task", ({ recent }) => latestValue(recent?.oldestWaitingMs), {
+    ...WIDE,
+    format: formatSpan,
+  }),
+  numberColumn("Submitted/s", ({ recent }) => latestValue(recent?.submittedPerSecond), WIDE),
+  numberColumn("Completed/s", ({ recent }) => latestValue(recent?.completedPerSecond), WIDE),
 ];
 
-function countColumn(title: string, valueOf: (row: Row) => number | null): Column<Row> {
-  return {
-    title,
-    width: "11ch",
-    align: "end",
-    cell: (row) => <Figure value={valueOf(row)} />,
-  };
-}
-
-function Duration({ ms }: { readonly ms: number | null }) {
-  return <span class="figure">{ms === null ? "–" : formatSpan(ms)}</span>;
+/** Counts the scheduled tasks of one queue or of all by wait reason. Each response is a scan. */
+export function WaitCounts({ queue }: { readonly queue: string | null }) {
+  const path = `tasks/waiting${queue === null ? "" : `?queue=${encodeURIComponent(queue)}`}`;
+  const { data } = useResponse<WaitCountsJson>(path, { minIntervalMs: 10_000 });
+  const counts = Object.entries(data?.waitingFor ?? {}).filter(
+    ([, count]) => count > 0 || data?.nextCursor !== null,
+  );
+  return counts.length === 0 ? null : (
+    <p class="heading note">
+      <span class="aside">Scheduled tasks wait for</span>
+      {counts.map(([waitingFor, count]) => (
+        <a
+          key={waitingFor}
+          href={hrefOf("tasks", null, { status: "scheduled", queue, waitingFor })}
+        >
+          {waitingFor}: {formatNumber(count)}
+          {data?.nextCursor === null ? "" : "+"}
+        </a>
+      ))}
+    </p>
+  );
 }
 
 export function QueueTable({ snapshot }: { readonly snapshot: Snapshot }) {
@@ -84,7 +90,7 @@ export function QueueTable({ snapshot }: { readonly snapshot: Snapshot }) {
         columns={canAct ? [...COLUMNS, PAUSE_COLUMN] : COLUMNS}
         rows={queues.map((queue) => ({ ...queue, recent: recent.queues[queue.name] }))}
         keyOf={({ name }) => name}
-        onOpen={({ name }) => goTo("queues", name)}
+        onOpen={({ name }) => goTo("queues", name, rangeParams())}
         empty={
           <Empty command={curl("POST", "tasks", { type: "process", data: "hi", queue: "mail" })}>
             No queues yet. Submitting a task creates its queue.

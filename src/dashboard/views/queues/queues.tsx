@@ -1,34 +1,31 @@
-// The queues view: the current state, last hour and settings of each queue or task type.
+// The queues view: the current state, history and settings of each queue or task type.
 import type { SeriesJson } from "../../../contract/resources/statistics.js";
 import type { Snapshot } from "../../state/history.js";
 import { formatSpan } from "../../components/age.js";
 import { Empty } from "../../components/empty.js";
-import { Figure } from "../../components/figure.js";
-import { type Column, Table } from "../../components/table.js";
+import { type Column, numberColumn, Table } from "../../components/table.js";
 import { currentRoute, hrefOf, goTo } from "../../state/route.js";
 import { Charts } from "./charts.js";
 import { QueueControls } from "./queue-controls.js";
-import { QueueTable } from "./queue-table.js";
+import { QueueTable, WaitCounts } from "./queue-table.js";
 import { useQueues } from "./queue.js";
-import { type Scope, latestValue, useRecentStatistics, type Values } from "./statistics.js";
+import { type Scope, latestValue, useRecentStatistics } from "./statistics.js";
+import { rangeParams } from "./time-range.js";
 import "./queues.css";
-
-const RANGE_MINUTES = [1, 5, 15, 60] as const;
 
 export function Queues({ snapshot }: { readonly snapshot: Snapshot }) {
   const { id, params } = currentRoute();
   const isByType = params["by"] === "type";
-  const minutes = RANGE_MINUTES.find((one) => `${one}m` === params["range"]) ?? 60;
   const scope: Scope =
     id === null ? { kind: "all" } : { kind: isByType ? "type" : "queue", name: id };
   return (
     <section class="view queues">
       <div class="heading">
         <h1>Queues</h1>
-        <a href={hrefOf("queues")} aria-current={!isByType}>
+        <a href={hrefOf("queues", null, rangeParams())} aria-current={!isByType}>
           by queue
         </a>
-        <a href={hrefOf("queues", null, { by: "type" })} aria-current={isByType}>
+        <a href={hrefOf("queues", null, { by: "type", ...rangeParams() })} aria-current={isByType}>
           by type
         </a>
       </div>
@@ -37,30 +34,14 @@ export function Queues({ snapshot }: { readonly snapshot: Snapshot }) {
         <div class="heading">
           <h2 id="scope">{scope.kind === "all" ? "All tasks" : scope.name}</h2>
           {scope.kind === "all" ? null : (
-            <a href={hrefOf("queues", null, isByType ? { by: "type" } : {})}>show all tasks</a>
+            <a href={hrefOf("queues", null, params)}>show all tasks</a>
           )}
           {scope.kind === "all" ? null : (
             <a href={hrefOf("tasks", null, { [scope.kind]: scope.name })}>list its tasks</a>
           )}
-          <span class="range" role="group" aria-label="Time range">
-            {RANGE_MINUTES.map((one) => (
-              <a
-                key={one}
-                href={hrefOf("queues", id, { ...params, range: `${one}m` })}
-                aria-current={one === minutes}
-              >
-                {one} min
-              </a>
-            ))}
-          </span>
         </div>
         {scope.kind === "queue" ? <SelectedQueue name={scope.name} snapshot={snapshot} /> : null}
-        <Charts
-          key={JSON.stringify(scope)}
-          rangeMs={minutes * 60_000}
-          scope={scope}
-          snapshot={snapshot}
-        />
+        <Charts key={JSON.stringify(scope)} defaultFrom="1h" scope={scope} snapshot={snapshot} />
       </section>
     </section>
   );
@@ -73,7 +54,12 @@ function SelectedQueue({ name, snapshot }: { readonly name: string; readonly sna
   if (queue === undefined) {
     return <Empty>There is no queue “{name}”. Submitting a task to it creates it.</Empty>;
   }
-  return <QueueControls key={name} queue={queue} snapshot={snapshot} />;
+  return (
+    <>
+      <QueueControls key={name} queue={queue} snapshot={snapshot} />
+      {queue.counts?.scheduled ? <WaitCounts queue={name} /> : null}
+    </>
+  );
 }
 
 // The table of task types submitted or run within the last hour, with their current statistics.
@@ -83,40 +69,21 @@ interface Row {
   readonly series: SeriesJson;
 }
 
+const WIDE = { isHiddenOnPhone: true };
+const WIDE_SPAN = { ...WIDE, format: formatSpan };
+
 const COLUMNS: readonly Column<Row>[] = [
   { title: "Type", width: "minmax(8ch, 1fr)", cell: ({ type }) => type },
-  numberColumn("Running", ({ running }) => running),
-  {
-    ...numberColumn("Submitted/s", ({ submittedPerSecond }) => submittedPerSecond),
-    isHiddenOnPhone: true,
-  },
-  numberColumn("Completed/s", ({ completedPerSecond }) => completedPerSecond),
-  { ...numberColumn("Failed/s", ({ failedPerSecond }) => failedPerSecond), isHiddenOnPhone: true },
-  { ...durationColumn("Wait p50", ({ waitingMs }) => waitingMs.p50), isHiddenOnPhone: true },
-  { ...durationColumn("Run p50", ({ runningMs }) => runningMs.p50), isHiddenOnPhone: true },
-  durationColumn("Run p99", ({ runningMs }) => runningMs.p99),
+  numberColumn("Running", ({ series }) => latestValue(series.running)),
+  numberColumn("Submitted/s", ({ series }) => latestValue(series.submittedPerSecond), WIDE),
+  numberColumn("Completed/s", ({ series }) => latestValue(series.completedPerSecond)),
+  numberColumn("Failed/s", ({ series }) => latestValue(series.failedPerSecond), WIDE),
+  numberColumn("Wait p50", ({ series }) => latestValue(series.waitingMs.p50), WIDE_SPAN),
+  numberColumn("Run p50", ({ series }) => latestValue(series.runningMs.p50), WIDE_SPAN),
+  numberColumn("Run p99", ({ series }) => latestValue(series.runningMs.p99), {
+    format: formatSpan,
+  }),
 ];
-
-function numberColumn(title: string, valuesOf: (series: SeriesJson) => Values): Column<Row> {
-  return {
-    title,
-    width: "12ch",
-    align: "end",
-    cell: ({ series }) => <Figure value={latestValue(valuesOf(series))} />,
-  };
-}
-
-function durationColumn(title: string, valuesOf: (series: SeriesJson) => Values): Column<Row> {
-  return {
-    title,
-    width: "11ch",
-    align: "end",
-    cell: ({ series }) => {
-      const ms = latestValue(valuesOf(series));
-      return <span class="figure">{ms === null ? "–" : formatSpan(ms)}</span>;
-    },
-  };
-}
 
 function TypeTable() {
   const { types } = useRecentStatistics();
@@ -127,7 +94,7 @@ function TypeTable() {
       columns={COLUMNS}
       rows={rows.sort((a, b) => a.type.localeCompare(b.type))}
       keyOf={({ type }) => type}
-      onOpen={({ type }) => goTo("queues", type, { by: "type" })}
+      onOpen={({ type }) => goTo("queues", type, { by: "type", ...rangeParams() })}
       empty={<Empty>No task was submitted or run within the last hour.</Empty>}
     />
   );

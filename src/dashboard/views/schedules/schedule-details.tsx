@@ -1,6 +1,8 @@
-// Shows a schedule's task and timing, with actions to run, pause, edit and delete it.
+// Shows a schedule's recent runs, task and timing, with actions to run, pause, edit and delete it.
 import { useSignal } from "@preact/signals";
 import type { ScheduleJson } from "../../../contract/resources/schedule.js";
+import type { TaskJson } from "../../../contract/resources/task.js";
+import { errorSummary } from "../../../contract/error-text.js";
 import { formatExactDuration } from "../../../contract/input/duration.js";
 import type { Snapshot } from "../../state/history.js";
 import { Age } from "../../components/age.js";
@@ -8,6 +10,8 @@ import { requestConfirmation, runAndNotify } from "../../components/confirm.js";
 import { Fact, Facts } from "../../components/facts.js";
 import { formatNumber } from "../../components/figure.js";
 import { useScrollIntoView } from "../../components/scroll-into-view.js";
+import { StateMark } from "../../components/state-mark.js";
+import { useResponse } from "../../state/responses.js";
 import { goTo, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { dateFormatFor, Occurrences } from "./occurrences.js";
@@ -52,6 +56,7 @@ export function ScheduleDetails({ schedule, snapshot }: ScheduleDetailsProps) {
         ) : null}
       </div>
       <div class="parts">
+        <RecentRuns schedule={schedule} snapshot={snapshot} />
         <section>
           <h3>{finished ? "Finished" : paused ? "Next runs, if resumed" : "Next runs"}</h3>
           <Occurrences
@@ -67,7 +72,7 @@ export function ScheduleDetails({ schedule, snapshot }: ScheduleDetailsProps) {
             {paused ? (
               <Fact name="Paused">{pausedByOperator ? "by an operator" : "by its definition"}</Fact>
             ) : null}
-            {lastTaskId === null ? null : (
+            {lastTaskId === null || schedule.runs.length > 0 ? null : (
               <Fact name="Last task">
                 <a href={hrefOf("tasks", lastTaskId)}>{lastTaskId}</a>
               </Fact>
@@ -85,6 +90,29 @@ export function ScheduleDetails({ schedule, snapshot }: ScheduleDetailsProps) {
           <pre tabIndex={0}>{JSON.stringify(withoutNulls(task), null, 2)}</pre>
         </section>
       </div>
+    </section>
+  );
+}
+
+function RecentRuns({ schedule: { runs, failing }, snapshot }: ScheduleDetailsProps) {
+  const dead = failing ? runs.find(({ outcome }) => outcome === "dead") : undefined;
+  const error = useResponse<TaskJson>(dead ? `tasks/${dead.taskId}` : null).data?.error;
+  if (runs.length === 0) return null;
+  return (
+    <section aria-labelledby="runs">
+      <h3 id="runs">Recent runs</h3>
+      {error ? <p class="error-text">{errorSummary(error)}</p> : null}
+      <ol class="occurrences">
+        {runs.map(({ taskId, at, outcome }) => (
+          <li key={taskId}>
+            <StateMark state={outcome} />
+            <a class="figure" href={hrefOf("tasks", taskId)}>
+              {taskId}
+            </a>
+            <Age atMs={Date.parse(at)} nowMs={snapshot.nowMs} ago />
+          </li>
+        ))}
+      </ol>
     </section>
   );
 }

@@ -14,6 +14,7 @@ import {
   type TimingText,
   timingText,
 } from "./timing-fields.js";
+import { fieldText } from "../form-fields.js";
 import { parseFormJson } from "../form-json.js";
 
 export interface ScheduleFormProps {
@@ -34,12 +35,12 @@ export function ScheduleForm({ schedule, nowMs, onClose }: ScheduleFormProps) {
   const save = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault();
     const fields = new FormData(event.currentTarget as HTMLFormElement);
-    const name = schedule?.name ?? textOf(fields, "name");
+    const name = schedule?.name ?? fieldText(fields, "name");
     try {
       if (schedule === undefined) await requireUnusedName(name);
       await putSchedule(name, {
         ...timing(),
-        task: parseTemplate(textOf(fields, "task")),
+        task: parseTemplate(fieldText(fields, "task")),
         paused: schedule?.paused || undefined,
         misfire: misfire.value,
       });
@@ -161,11 +162,6 @@ function MisfireField({
       </select>
     </label>
   );
-}
-
-function textOf(fields: FormData, name: string): string {
-  const value = fields.get(name);
-  return typeof value === "string" ? value.trim() : "";
 }
 
 /** @throws Error if a new schedule would overwrite an existing one, or that cannot be checked */

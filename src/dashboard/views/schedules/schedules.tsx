@@ -1,16 +1,17 @@
-// The schedules view: the list, the selected schedule, and the form for a new one.
+// The schedules view: the list, the selected schedule, the form for a new one, and BullMQ's job schedulers.
 import type { SchedulePage } from "../../../contract/resources/responses.js";
 import type { ScheduleJson } from "../../../contract/resources/schedule.js";
+import type { JobSchedulerJson, JobSchedulerPage } from "../../../contract/resources/task.js";
 import { formatExactDuration } from "../../../contract/input/duration.js";
 import type { Snapshot } from "../../state/history.js";
 import { Age, formatDuration } from "../../components/age.js";
 import { curl, Empty } from "../../components/empty.js";
-import { Figure, formatNumber } from "../../components/figure.js";
+import { formatNumber } from "../../components/figure.js";
 import { StateMark } from "../../components/state-mark.js";
-import { type Column, Table } from "../../components/table.js";
+import { type Column, numberColumn, Table } from "../../components/table.js";
 import { useResponse } from "../../state/responses.js";
 import { currentRoute, goTo, hrefOf } from "../../state/route.js";
-import { canDo } from "../../state/session.js";
+import { canDo, hasRight } from "../../state/session.js";
 import { ScheduleDetails } from "./schedule-details.js";
 import { ScheduleForm } from "./schedule-form.js";
 import "./schedules.css";
@@ -54,6 +55,7 @@ export function Schedules({ snapshot }: { readonly snapshot: Snapshot }) {
       {selected === undefined || isNew ? null : (
         <ScheduleDetails key={selected.name} schedule={selected} snapshot={snapshot} />
       )}
+      {hasRight("operate") ? <JobSchedulers nowMs={snapshot.nowMs} /> : null}
     </section>
   );
 }
@@ -64,23 +66,37 @@ function goToSchedule(name: string | null): void {
   goTo("schedules", name);
 }
 
+const REPEATS_COLUMN: Column<Pick<ScheduleJson, "cron" | "everyMs">> = {
+  title: "Repeats",
+  width: "minmax(10ch, 0.7fr)",
+  cell: ({ cron, everyMs }) =>
+    everyMs === null ? <code>{cron}</code> : `every ${formatExactDuration(everyMs)}`,
+};
+
 function columnsAt(nowMs: number): readonly Column<ScheduleJson>[] {
   return [
     { title: "Schedule", width: "minmax(8ch, 1fr)", cell: ({ name }) => name },
     {
       title: "State",
       width: "11ch",
-      cell: ({ paused, finished }) => {
+      cell: ({ paused, finished, failing }) => {
+        if (failing && !paused) return <StateMark state="failed">failing</StateMark>;
         if (finished) return <StateMark state="done">finished</StateMark>;
         return paused ? <StateMark state="waiting">paused</StateMark> : "on";
       },
     },
     {
-      title: "Repeats",
-      width: "minmax(10ch, 18ch)",
-      cell: ({ cron, everyMs }) =>
-        everyMs === null ? <code>{cron}</code> : `every ${formatExactDuration(everyMs)}`,
+      title: "Recent runs",
+      width: "15ch",
+      isHiddenOnPhone: true,
+      cell: ({ runs }) =>
+        runs.slice(0, 10).map(({ taskId, outcome }) => (
+          <StateMark key={taskId} state={outcome}>
+            <span class="unseen">{outcome} </span>
+          </StateMark>
+        )),
     },
+    REPEATS_COLUMN,
     { title: "Time zone", width: "16ch", isHiddenOnPhone: true, cell: ({ timezone }) => timezone },
     {
       title: "Type",
@@ -106,19 +122,48 @@ function columnsAt(nowMs: number): readonly Column<ScheduleJson>[] {
       cell: ({ lastTaskAt }) =>
         lastTaskAt === null ? "–" : <Age atMs={Date.parse(lastTaskAt)} nowMs={nowMs} ago />,
     },
-    {
-      title: "Submitted",
-      width: "9ch",
-      align: "end",
-      isHiddenOnPhone: true,
-      cell: ({ fired, skipped }) => <Figure value={fired - skipped} />,
-    },
-    {
-      title: "Skipped",
-      width: "8ch",
-      align: "end",
-      isHiddenOnPhone: true,
-      cell: ({ skipped }) => <Figure value={skipped} />,
-    },
+    numberColumn("Submitted", ({ fired, skipped }) => fired - skipped, { isHiddenOnPhone: true }),
+    numberColumn("Skipped", ({ skipped }) => skipped, { isHiddenOnPhone: true }),
   ];
+}
+
+/** Renders nothing if there are none. A row opens the scheduler's next job. */
+function JobSchedulers({ nowMs }: { readonly nowMs: number }) {
+  const { cursor } = currentRoute().params;
+  const path = `job-schedulers${cursor === undefined ? "" : `?cursor=${encodeURIComponent(cursor)}`}`;
+  const { schedulers = [], nextCursor = null } =
+    useResponse<JobSchedulerPage>(path, { minIntervalMs: 5_000 }).data ?? {};
+  if (schedulers.length === 0 && nextCursor === null) return null;
+  const columns: readonly Column<JobSchedulerJson>[] = [
+    { title: "Scheduler", width: "minmax(8ch, 1fr)", cell: ({ id }) => id },
+    { title: "Queue", width: "minmax(8ch, 0.7fr)", cell: ({ queue }) => queue },
+    { title: "Job name", width: "1fr", isHiddenOnPhone: true, cell: ({ name }) => name },
+    REPEATS_COLUMN,
+    {
+      title: "Time zone",
+      width: "16ch",
+      isHiddenOnPhone: true,
+      cell: ({ timeZone }) => timeZone ?? "–",
+    },
+    numberColumn("Next in", ({ nextRunAt }) => Date.parse(nextRunAt) - nowMs, {
+      format: formatDuration,
+    }),
+    numberColumn("Jobs added", ({ iterations }) => iterations, { isHiddenOnPhone: true }),
+  ];
+  return (
+    <section aria-labelledby="job-schedulers">
+      <h2 id="job-schedulers">BullMQ job schedulers</h2>
+      <Table
+        label="BullMQ job schedulers"
+        columns={columns}
+        rows={schedulers}
+        keyOf={({ queue, id }) => `${queue}/${id}`}
+        onOpen={({ queue, nextJobId }) => goTo("tasks", null, { queue, jobId: nextJobId })}
+        empty={null}
+      />
+      {nextCursor === null ? null : (
+        <a href={hrefOf("schedules", null, { cursor: nextCursor })}>Next page</a>
+      )}
+    </section>
+  );
 }

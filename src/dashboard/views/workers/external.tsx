@@ -15,7 +15,7 @@ export function externalWorkersOf({ workers = [] }: Frame): readonly FrameWorker
 }
 
 /** Describes the worker's process, such as "box, PID 4711". Parts that it did not report are omitted. */
-export function processOf(worker: FrameWorker | undefined): string {
+export function processOf(worker: Pick<FrameWorker, "host" | "pid"> | undefined): string {
   const { host = "", pid = 0 } = worker ?? {};
   return [host, pid === 0 ? "" : `PID ${pid}`].filter(Boolean).join(", ");
 }

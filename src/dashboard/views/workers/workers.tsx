@@ -1,9 +1,14 @@
 // The workers view: each worker's slots, lease and totals, with an action to drain it. It is the model for
 // other views (docs/internals/dashboard.md).
-import type { WorkerJson, WorkersJson } from "../../../contract/resources/cluster.js";
+import {
+  type DepartedWorkerJson,
+  DEPARTURE_TEXTS,
+  type WorkerJson,
+  type WorkersJson,
+} from "../../../contract/resources/cluster.js";
 import type { FrameNode } from "../../../contract/resources/overview.js";
 import type { Snapshot } from "../../state/history.js";
-import { formatSpan } from "../../components/age.js";
+import { Age, formatSpan } from "../../components/age.js";
 import { requestConfirmation, runAndNotify } from "../../components/confirm.js";
 import { Copyable } from "../../components/copyable.js";
 import { Empty } from "../../components/empty.js";
@@ -12,7 +17,7 @@ import { StateMark } from "../../components/state-mark.js";
 import { type Column, Table } from "../../components/table.js";
 import { useResponse } from "../../state/responses.js";
 import { call } from "../../state/calls.js";
-import { currentRoute, goTo } from "../../state/route.js";
+import { currentRoute, goTo, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { ExternalWorkerFacts, processOf, stateOf } from "./external.js";
 import { WorkerProblems } from "./worker-problems.js";
@@ -81,13 +86,16 @@ const COLUMNS: readonly Column<FrameNode>[] = [
 
 export function Workers({ snapshot }: { readonly snapshot: Snapshot }) {
   const { nodes } = snapshot.frame;
-  const { id: selectedId } = currentRoute();
+  const { id: selectedId, params } = currentRoute();
+  const isFiltered = "queue" in params;
   const node = nodes.find(({ id }) => id === selectedId);
   const canAct = canDo(snapshot, "admin");
   return (
-    <section class="view">
+    <section class="view workers">
       <h1>Workers</h1>
       <WorkerProblems />
+      {isFiltered ? <DepartedWorkers nowMs={snapshot.nowMs} /> : null}
+      <h2>Nodes</h2>
       <Table
         label="Workers"
         columns={canAct ? [...COLUMNS, DRAIN_COLUMN] : COLUMNS}
@@ -102,6 +110,7 @@ export function Workers({ snapshot }: { readonly snapshot: Snapshot }) {
       />
       {node === undefined ? null : <WorkerDetails node={node} />}
       <ExternalWorkers selectedId={selectedId} />
+      {isFiltered ? null : <DepartedWorkers nowMs={snapshot.nowMs} />}
     </section>
   );
 }
@@ -183,5 +192,70 @@ function ExternalWorkers({ selectedId }: { readonly selectedId: string | null })
         />
       </section>
     </>
+  );
+}
+
+function departedColumns(nowMs: number): readonly Column<DepartedWorkerJson>[] {
+  const wide = { width: "minmax(10ch, 1fr)", isHiddenOnPhone: true };
+  return [
+    { title: "Worker", width: "minmax(7ch, 1fr)", cell: ({ id }) => id },
+    {
+      title: "How it left",
+      width: "minmax(26ch, 1.5fr)",
+      cell: ({ departure }) => (
+        <StateMark state={departure === "stopped" ? "drained" : "lost"}>
+          {DEPARTURE_TEXTS[departure]}
+        </StateMark>
+      ),
+    },
+    {
+      title: "Left",
+      width: "10ch",
+      cell: ({ leftAt }) => <Age atMs={Date.parse(leftAt)} nowMs={nowMs} ago />,
+    },
+    { title: "Process", ...wide, cell: processOf },
+    { title: "Queues", ...wide, cell: ({ queues }) => queues.join(", ") || "all" },
+    { title: "Task types", ...wide, cell: ({ types }) => types.join(", ") },
+  ];
+}
+
+/** The workers that left in the last day. The URL can select one, or those of a queue and type. */
+function DepartedWorkers({ nowMs }: { readonly nowMs: number }) {
+  const departed = useResponse<WorkersJson>("workers").data?.departed;
+  if (departed === undefined) return null;
+  const {
+    id: selectedId,
+    params: { queue, type },
+  } = currentRoute();
+  const selected = departed.filter(({ id }) => id === selectedId);
+  const matching = departed
+    .filter(({ queues }) => queue === undefined || queues.length === 0 || queues.includes(queue))
+    .filter(({ types }) => type === undefined || types.includes(type) || types.includes("*"));
+  return (
+    <section aria-labelledby="departed">
+      <div class="heading">
+        <h2 id="departed">
+          Departed workers{queue && ` of queue ${queue}`}
+          {type && `, type ${type}`}
+        </h2>
+        {queue === undefined && selected.length === 0 ? null : (
+          <a href={hrefOf("workers")}>show all</a>
+        )}
+      </div>
+      <Table
+        label="Departed workers"
+        columns={departedColumns(nowMs)}
+        rows={selected.length > 0 ? selected : matching}
+        keyOf={({ id, leftAt }) => id + leftAt}
+        onOpen={({ id }) => goTo("tasks", null, { worker: id })}
+        empty={
+          <Empty>
+            None left in the last day.
+            {queue &&
+              " Check that a worker for these tasks was started, is not paused, and has the labels that they require."}
+          </Empty>
+        }
+      />
+    </section>
   );
 }

@@ -1,0 +1,214 @@
+// The landing page: what needs attention, each queue's progress, and the last day.
+import { useSignal } from "@preact/signals";
+import type {
+  AttentionJson,
+  QueueSummaryJson,
+  WorkProblemJson,
+} from "../../../contract/resources/attention.js";
+import type { Snapshot } from "../../state/history.js";
+import { Age, formatDuration } from "../../components/age.js";
+import { curl, Empty } from "../../components/empty.js";
+import { formatNumber } from "../../components/figure.js";
+import { StateMark } from "../../components/state-mark.js";
+import { type Column, numberColumn, Table } from "../../components/table.js";
+import { useResponse } from "../../state/responses.js";
+import { currentRoute, goTo, hrefOf, setParams } from "../../state/route.js";
+import { UNSERVED_CODE } from "../health/checks.js";
+import { Charts } from "../queues/charts.js";
+import { WaitCounts } from "../queues/queue-table.js";
+import "./overview.css";
+
+/** Keeps one kind of problem from pushing the others off the screen. */
+const SHOWN_PER_KIND = 3;
+
+export function Overview({ snapshot }: { readonly snapshot: Snapshot }) {
+  const { data, problem } = useResponse<AttentionJson>("attention", { minIntervalMs: 2_000 });
+  return (
+    <section class="view overview">
+      <h1 class="unseen">Overview</h1>
+      <Problems attention={data} failure={problem} snapshot={snapshot} />
+      {data === undefined ? null : <QueueSummaries {...data} />}
+      <section aria-labelledby="activity">
+        <h2 id="activity">Activity</h2>
+        <Charts scope={{ kind: "all" }} snapshot={snapshot} defaultFrom="24h" maxCharts={2} />
+      </section>
+    </section>
+  );
+}
+
+interface ProblemsProps {
+  readonly attention: AttentionJson | undefined;
+  /** Why `attention` is missing or stale. */
+  readonly failure: string | null;
+  readonly snapshot: Snapshot;
+}
+
+function Problems({ attention, failure, snapshot: { frame, nowMs, isPast } }: ProblemsProps) {
+  const showsAll = useSignal(false);
+  const { problems = [], omitted = 0, partial = false } = attention ?? {};
+  const listsUnserved = problems.some(({ kind }) => kind === "no-worker");
+  const reasons = frame.health.reasons.filter(
+    ({ code }) => code !== UNSERVED_CODE || !listsUnserved,
+  );
+  const shown = problems.filter(
+    ({ kind }, at) => showsAll.value || problems[at - SHOWN_PER_KIND]?.kind !== kind,
+  );
+  return (
+    <section aria-labelledby="attention">
+      <h2 id="attention">Needs attention</h2>
+      <ul class="problems">
+        {reasons.map(({ message }) => (
+          <li key={message}>
+            <StateMark state={frame.health.status}>Mesh health</StateMark>
+            <a href={hrefOf("health")}>{message}</a>
+          </li>
+        ))}
+        {shown.map((problem, at) => {
+          const { title, state, href } = causeOf(problem);
+          return (
+            <li key={at}>
+              <StateMark state={state}>{title}</StateMark>
+              <a href={href}>{problem.message}</a>
+              <span class="aside">
+                {problem.since === null ? null : (
+                  <>
+                    began <Age atMs={Date.parse(problem.since)} nowMs={nowMs} ago /> ·{" "}
+                  </>
+                )}
+                <a href={hrefOf("tasks", null, problem.filter)}>list tasks</a>
+              </span>
+            </li>
+          );
+        })}
+      </ul>
+      {shown.length < problems.length ? (
+        <button type="button" onClick={() => (showsAll.value = true)}>
+          Show {problems.length - shown.length} more
+        </button>
+      ) : (
+        omitted > 0 && <p class="aside">{formatNumber(omitted)} more are not listed.</p>
+      )}
+      {failure !== null ? (
+        <p class="error-text">The queues cannot be checked now: {failure}</p>
+      ) : attention === undefined ? (
+        <p class="aside">
+          {isPast ? "The queues were not recorded at this time." : "Checking the queues…"}
+        </p>
+      ) : (
+        reasons.length + problems.length === 0 && (
+          <p>
+            <StateMark state="done">Nothing right now.</StateMark>{" "}
+            <span class="aside">
+              Missing workers, growing backlogs, new errors, failing schedules and stuck flows
+              appear here.
+            </span>
+          </p>
+        )
+      )}
+      {partial ? <p class="aside">Only the newest dead tasks were checked.</p> : null}
+    </section>
+  );
+}
+
+/** A problem's label, and the page that shows its cause. */
+function causeOf({
+  kind,
+  queue,
+  type,
+  filter,
+  taskId,
+  schedule,
+}: WorkProblemJson): Readonly<Record<"title" | "state" | "href", string>> {
+  const taskHref = hrefOf("tasks", taskId, taskId === null ? filter : {});
+  switch (kind) {
+    case "no-worker":
+      return { title: "No worker", state: "dead", href: hrefOf("workers", null, { queue, type }) };
+    case "growing-backlog":
+      return { title: "Growing backlog", state: "waiting", href: hrefOf("queues", queue) };
+    case "new-errors":
+      return { title: "New error", state: "failed", href: taskHref };
+    case "failing-queue":
+      return { title: "Failing queue", state: "failed", href: taskHref };
+    case "failing-schedule":
+      return { title: "Failing schedule", state: "failed", href: hrefOf("schedules", schedule) };
+    case "stuck-flow":
+      return { title: "Stuck flow", state: "waiting", href: taskHref };
+  }
+}
+
+type Row = QueueSummaryJson & { readonly problem: WorkProblemJson | undefined };
+
+const COLUMNS: readonly Column<Row>[] = [
+  {
+    title: "Queue",
+    width: "minmax(8ch, 1fr)",
+    cell: ({ name, paused, problem }) => (
+      <>
+        {problem === undefined ? (
+          name
+        ) : (
+          <StateMark state={causeOf(problem).state}>{name}</StateMark>
+        )}{" "}
+        {paused ? <StateMark state="paused" /> : null}
+      </>
+    ),
+  },
+  numberColumn("Pending", (row) => row.pending),
+  numberColumn("Oldest", (row) => (row.pending === 0 ? null : row.oldestWaitingMs), {
+    format: formatDuration,
+  }),
+  numberColumn("Running", (row) => row.running, { isHiddenOnPhone: true }),
+  numberColumn("Workers", (row) => row.workers),
+  numberColumn("Completed/s", (row) => row.completedPerSecond, { isHiddenOnPhone: true }),
+  numberColumn("Failing", (row) => row.failureRate, {
+    format: (share) => `${formatNumber(share * 100)}%`,
+  }),
+  numberColumn("Dead", (row) => row.dead, { isHiddenOnPhone: true }),
+  numberColumn("Time to drain", (row) => (row.pending === 0 ? null : (row.drainMs ?? Infinity)), {
+    format: (ms) => (ms === Infinity ? "not draining" : formatDuration(ms)),
+    isHiddenOnPhone: true,
+  }),
+];
+
+function QueueSummaries({ queues, problems }: AttentionJson) {
+  const text = currentRoute().params["queue"] ?? "";
+  const mostUrgent = new Map(problems.toReversed().map((problem) => [problem.queue, problem]));
+  const rows = queues
+    .filter(({ name }) => name.toLowerCase().includes(text.trim().toLowerCase()))
+    .map((queue) => ({ ...queue, problem: mostUrgent.get(queue.name) }))
+    .sort((a, b) => Number(mostUrgent.has(b.name)) - Number(mostUrgent.has(a.name)));
+  return (
+    <section aria-labelledby="queues">
+      <div class="heading">
+        <h2 id="queues">Queues</h2>
+        <span class="aside spring">
+          {formatNumber(rows.length)} listed, with rates over 5 minutes
+        </span>
+        <input
+          type="search"
+          aria-label="Find a queue"
+          placeholder="Find a queue"
+          value={text}
+          onInput={({ currentTarget }) => setParams({ queue: currentTarget.value || null })}
+        />
+      </div>
+      <Table
+        label="Queues"
+        columns={COLUMNS}
+        rows={rows}
+        keyOf={({ name }) => name}
+        onOpen={({ name }) => goTo("queues", name)}
+        empty={
+          text === "" ? (
+            <Empty command={curl("POST", "tasks", { type: "process", data: "hi" })}>
+              No tasks yet. <a href={hrefOf("tasks", "new")}>Submit one</a>, or run this command:
+            </Empty>
+          ) : (
+            <Empty>No queue’s name contains “{text}”.</Empty>
+          )
+        }
+      />
+      {queues.some(({ scheduled }) => scheduled > 0) ? <WaitCounts queue={null} /> : null}
+    </section>
+  );
+}
