@@ -71,6 +71,11 @@ describe.skipIf(chromiumPath === undefined)("the mesh in a browser (needs chromi
 
     await page.getByRole("button", { name: "Close the recording" }).click();
     await page.getByText("live", { exact: true }).waitFor();
+
+    await page.getByLabel("Open recording").setInputFiles(file);
+    await page.getByRole("link", { name: "Overview" }).click();
+    await page.getByRole("button", { name: "back to now" }).click();
+    await page.getByText("live", { exact: true }).waitFor();
     await window.close();
   }, 120_000);
 

@@ -95,6 +95,7 @@ describe.skipIf(chromiumPath === undefined)(
       const rate = { count: 10, perMs: 2_000, burst: 7 };
       const limits = {
         perKey: { rate, ordered: true },
+        workerWaitMs: 90_000,
         retention: { completedMs: 5_400_001, deadCount: 0 },
       };
       await expect.poll(() => fixture.mesh.http.supportsVersion(SUPPORTED_VERSION)).toBe(true);
@@ -126,6 +127,29 @@ describe.skipIf(chromiumPath === undefined)(
       });
       await window.close();
     }, 60_000);
+
+    test.for([
+      ["window", { fixedWindow: true }, { fixedWindow: true }],
+      ["burst", { burst: 7 }, { burst: 7 }],
+      ["pace", {}, { burst: 2 }],
+    ] as const)("changing a rate limit keeps its %s", async ([name, before, after]) => {
+      const { http } = fixture.mesh;
+      const rate = { count: 500, perMs: 1_000, ...before };
+      await http.expectOk("PUT", `/queues/${name}`, { rate });
+      const window = await fixture.browser.open(`queues/${name}`);
+      const { page } = window;
+
+      await page.getByRole("button", { name: "Change limits" }).click();
+      await page.getByLabel("Rate limit").first().fill("20");
+      await page.getByLabel("Report a missing worker").fill("10m");
+      await page.getByRole("button", { name: "Save", exact: true }).click();
+
+      await page.getByText("reported after 10m").waitFor();
+      expect(await http.expectOk("GET", `/queues/${name}`)).toMatchObject({
+        rate: { count: 20, ...after },
+      });
+      await window.close();
+    });
 
     test("a task links to the other tasks of its key", async () => {
       const task = { type: "process", data: "", queue: "tenants" };

@@ -7,13 +7,15 @@ import { beforeAll, describe, expect, test } from "vitest";
 import { packageRoot } from "../cli/built-cli.js";
 import type { MeshProcess } from "../support/mesh-process.js";
 import { chromiumPath, useDashboard } from "./dashboard-page.js";
+import { stageIncidents } from "./incidents.js";
 
 const VIEWS = [
+  "overview",
   "mesh",
   "mesh/n2?learn=pre-vote",
   "tasks",
-  "queues",
-  "schedules",
+  "queues?from=5m",
+  "schedules/backup",
   "workers/n1",
   "dead-letters",
   "health",
@@ -35,7 +37,7 @@ const savesImages = process.env["KEEP_IMAGES"] === "true";
 
 describe.skipIf(chromiumPath === undefined)("every view (needs chromium)", () => {
   const fixture = useDashboard({ config: { chaos: { enabled: true } } });
-  beforeAll(() => createSampleData(fixture.mesh), 60_000);
+  beforeAll(() => createSampleData(fixture.mesh), 120_000);
 
   test.for(Object.entries(APPEARANCES))(
     "renders without accessibility violations: %s",
@@ -45,6 +47,10 @@ describe.skipIf(chromiumPath === undefined)("every view (needs chromium)", () =>
       const violations: string[] = [];
       for (const view of VIEWS) {
         await window.goTo(view);
+        if (/^(overview|queues)/.test(view)) {
+          await window.page.getByRole("grid").waitFor();
+          await window.page.getByRole("figure").first().waitFor();
+        }
         violations.push(
           ...(await window.accessibilityViolations(rules)).map(
             (violation) => `${view}: ${violation}`,
@@ -70,7 +76,9 @@ describe.skipIf(chromiumPath === undefined)("every view (needs chromium)", () =>
 });
 
 /** Creates sample data for every view. */
-async function createSampleData({ http }: MeshProcess): Promise<void> {
+async function createSampleData(mesh: MeshProcess): Promise<void> {
+  const { http } = mesh;
+  await stageIncidents(mesh);
   const tasks = [
     ...Array.from({ length: 40 }, (_, at) => ({ type: "process", data: `letter ${at}` })),
     ...Array.from({ length: 12 }, () => ({
@@ -89,11 +97,11 @@ async function createSampleData({ http }: MeshProcess): Promise<void> {
     const backlog = Array.from({ length: 700 }, (_, at) => ({
       type: "sleep",
       data: { ms: 400 + ((at * 37) % 900) },
-      queue: "mail",
+      queue: "images",
     }));
     await http.expectOk("POST", "/tasks/batch", backlog);
     await http.waitUntilFinished(
-      (await http.submit({ type: "process", data: "last", queue: "mail" })).id,
+      (await http.submit({ type: "process", data: "last", queue: "images" })).id,
     );
   }
   await http.expectOk("POST", "/cluster/transfer");
