@@ -125,14 +125,6 @@ export const DEPARTED_WORKER = table<WorkerRecord, "availableAtMs">()({
   leftAt: time.from((worker) => worker.leftAtMs),
 });
 
-/** Each follows the worker's name in a sentence. */
-export const DEPARTURE_TEXTS: Readonly<Record<DepartedWorkerJson["departure"], string>> = {
-  stopped: "shut down",
-  disconnected: "crashed or lost its connection",
-  unresponsive: "stopped responding",
-  missing: "did not reconnect after a leader change",
-};
-
 export const WORKERS = table<wire.ListWorkersResponse, "coverage">()({
   workers: list(WORKER),
   departed: list(DEPARTED_WORKER)

@@ -1,5 +1,5 @@
 // The responses of `GET /health` and `GET /overview`, which the gateway assembles itself.
-import type { ClusterJson, WorkerJson } from "./cluster.js";
+import type { ClusterJson, DepartedWorkerJson, WorkerJson } from "./cluster.js";
 import type { QueueJson } from "./queue.js";
 
 export type HealthStatus = "healthy" | "degraded" | "unhealthy";
@@ -72,6 +72,14 @@ export type FrameWorker = Pick<
   | "completed"
   | "failed"
 >;
+
+/** Each follows the worker's name in a sentence. */
+export const DEPARTURE_TEXTS: Readonly<Record<DepartedWorkerJson["departure"], string>> = {
+  stopped: "shut down",
+  disconnected: "crashed or lost its connection",
+  unresponsive: "stopped responding",
+  missing: "did not reconnect after a leader change",
+};
 
 export interface FrameLink {
   readonly from: string;

@@ -7,10 +7,10 @@ import {
   type Vote,
   VoteRefusal,
 } from "../../gen/mesh/v1/node_watch.js";
-import { DEPARTURE_TEXTS, DEPARTED_WORKER } from "../../contract/resources/cluster.js";
+import { DEPARTED_WORKER } from "../../contract/resources/cluster.js";
+import { DEPARTURE_TEXTS, type EventDescription } from "../../contract/resources/overview.js";
 import type { WorkerRecord } from "../../gen/mesh/v1/attention.js";
 import type { Finding } from "./differences.js";
-import type { EventDescription } from "../../contract/resources/overview.js";
 
 /** Describes an event that a node reported. Undefined for a kind from a newer version. */
 export function describeNodeEvent(

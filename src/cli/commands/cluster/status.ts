@@ -8,11 +8,10 @@ import type {
 } from "../../../contract/resources/attention.js";
 import {
   type DepartedWorkerJson,
-  DEPARTURE_TEXTS,
   type WorkerJson,
   type WorkersJson,
 } from "../../../contract/resources/cluster.js";
-import type { HealthReport } from "../../../contract/resources/overview.js";
+import { DEPARTURE_TEXTS, type HealthReport } from "../../../contract/resources/overview.js";
 import { type GatewayClient, objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
 import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import { ExitError, exitLineOf } from "../../exit.js";

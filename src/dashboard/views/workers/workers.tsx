@@ -1,12 +1,11 @@
 // The workers view: each worker's slots, lease and totals, with an action to drain it. It is the model for
 // other views (docs/internals/dashboard.md).
-import {
-  type DepartedWorkerJson,
-  DEPARTURE_TEXTS,
-  type WorkerJson,
-  type WorkersJson,
+import type {
+  DepartedWorkerJson,
+  WorkerJson,
+  WorkersJson,
 } from "../../../contract/resources/cluster.js";
-import type { FrameNode } from "../../../contract/resources/overview.js";
+import { DEPARTURE_TEXTS, type FrameNode } from "../../../contract/resources/overview.js";
 import type { Snapshot } from "../../state/history.js";
 import { Age, formatSpan } from "../../components/age.js";
 import { requestConfirmation, runAndNotify } from "../../components/confirm.js";
