@@ -28,14 +28,16 @@ describe.skipIf(chromiumPath === undefined)("incidents in a browser (needs chrom
       .first()
       .click();
   const dayChart = (): Locator => page.getByRole("figure", { name: "Tasks per 10m" });
-  const busiestType = (): Locator =>
-    page.getByRole("grid", { name: "Totals by type" }).getByRole("row").nth(1);
+  const typeTotals = (): Locator =>
+    page.getByRole("grid", { name: "Totals by type" }).getByRole("row");
   const param = (name: string): string | null =>
     new URLSearchParams(page.url().split("?")[1]).get(name);
 
   async function pointAt(hoursAgo: number): Promise<{ x: number; y: number }> {
     const plot = dayChart().locator(".u-over");
     await page.getByRole("link", { name: "children: 1" }).waitFor();
+    await typeTotals().first().waitFor({ state: "detached" });
+    await page.locator(".charts[aria-busy=false]").waitFor();
     await plot.scrollIntoViewIfNeeded();
     const { x = 0, y = 0, width = 0 } = (await plot.boundingBox()) ?? {};
     return { x: x + width * (1 - hoursAgo / 24), y: y + 30 };
@@ -94,7 +96,7 @@ describe.skipIf(chromiumPath === undefined)("incidents in a browser (needs chrom
     const { x, y } = await pointAt(8);
     await page.mouse.click(x, y);
 
-    expect(await busiestType().innerText()).toMatch(/^import-csv\s+9,000\s+9,000\s+2,400/);
+    expect(await typeTotals().nth(1).innerText()).toMatch(/^import-csv\s+9,000\s+9,000\s+2,400/);
     const range = [param("from"), param("to")];
     await page.getByRole("link", { name: "finished" }).click();
     await page
@@ -121,7 +123,7 @@ describe.skipIf(chromiumPath === undefined)("incidents in a browser (needs chrom
         await dayChart().getByRole("slider").press(key);
     }
 
-    await busiestType().getByText("import-csv").waitFor();
+    await typeTotals().getByText("import-csv").waitFor();
     const spanMs = Date.parse(param("to") ?? "") - Date.parse(param("from") ?? "");
     expect(spanMs / HOUR_MS).toBeCloseTo(2.3, 0);
   });
@@ -137,7 +139,7 @@ describe.skipIf(chromiumPath === undefined)("incidents in a browser (needs chrom
     await page.getByRole("alert").getByText("“To” must be").waitFor();
     expect(param("from")).toBe("2020-01-31T06:30:00.000Z");
     await show("9h", "7h");
-    await busiestType().getByText("import-csv").waitFor();
+    await typeTotals().getByText("import-csv").waitFor();
   });
 
   test("a wait reason and a job scheduler link to their jobs", async () => {

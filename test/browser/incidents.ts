@@ -27,7 +27,7 @@ export async function stageIncidents(mesh: MeshProcess): Promise<void> {
 
   const program = path.join(import.meta.dirname, "shop-application.mjs");
   const application = spawn(process.execPath, [program, `127.0.0.1:${String(mesh.ports[1])}`], {
-    stdio: ["ignore", "ignore", "inherit"],
+    stdio: "ignore",
   });
   const exited = once(application, "exit");
   try {

@@ -35,7 +35,8 @@ export interface ChartProps {
 }
 
 const HEIGHT_PX = 130;
-const AXIS_PX = 52;
+const AXIS_PX = 46;
+const AXIS_CHAR_PX = 7;
 /** A shorter drag is a click, which selects the steps within this distance. */
 const CLICK_RADIUS_PX = 6;
 const TICK_SECONDS = [
@@ -285,7 +286,8 @@ function optionsFor(
       },
       {
         ...axis,
-        size: AXIS_PX,
+        size: (_plot, labels: string[] | null) =>
+          Math.max(AXIS_PX, ...(labels ?? []).map(({ length }) => (length + 1) * AXIS_CHAR_PX)),
         space: 34,
         grid: { stroke: colourOf(".plot"), width: 1 },
         values: (_plot, values) => values.map((value) => currentProps().format(value)),

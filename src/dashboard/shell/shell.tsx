@@ -151,10 +151,8 @@ export function Shell() {
       <TopLine snapshot={snapshot} />
       <Navigation />
       {snapshot === undefined ? null : <ChaosBar snapshot={snapshot} />}
-      <main id="main" tabIndex={-1}>
-        {snapshot === undefined ? null : (
-          <CurrentView key={currentRoute().view} snapshot={snapshot} />
-        )}
+      <main key={currentRoute().view} id="main" tabIndex={-1}>
+        {snapshot === undefined ? null : <CurrentView snapshot={snapshot} />}
       </main>
       {snapshot === undefined || currentRoute().view !== "mesh" ? null : (
         <Timeline snapshot={snapshot} />

@@ -5,7 +5,7 @@ import type { Snapshot } from "../state/history.js";
 import { formatClock, formatDuration } from "../components/age.js";
 import { Figure } from "../components/figure.js";
 import { StateMark } from "../components/state-mark.js";
-import { hrefOf } from "../state/route.js";
+import { currentRoute, hrefOf } from "../state/route.js";
 import { freshness, openRecording } from "../state/store.js";
 
 export function TopLine({ snapshot }: { readonly snapshot: Snapshot | undefined }) {
@@ -28,12 +28,23 @@ export function TopLine({ snapshot }: { readonly snapshot: Snapshot | undefined 
             </StateMark>
           </a>
           <dl class="pulse">
-            <dt>leader</dt>
-            <dd>{snapshot.frame.leaderId ?? "none"}</dd>
-            <dt>term</dt>
-            <dd>
-              <Figure value={snapshot.frame.term} />
-            </dd>
+            {currentRoute().view === "mesh" ? (
+              <>
+                <dt>leader</dt>
+                <dd>{snapshot.frame.leaderId ?? "none"}</dd>
+                <dt>term</dt>
+                <dd>
+                  <Figure value={snapshot.frame.term} />
+                </dd>
+              </>
+            ) : (
+              <>
+                <dt>pending</dt>
+                <dd>
+                  <Figure value={snapshot.frame.counts?.pending ?? null} />
+                </dd>
+              </>
+            )}
             <dt>completed</dt>
             <dd>
               <Figure value={snapshot.frame.rates.completedPerSecond} unit="/s" width={5} />

@@ -74,7 +74,7 @@ function votersCheck({ nodes }: Frame): Check {
 
 function workersCheck({ nodes, workers = [], health }: Frame): Check {
   if (health.reasons.some(({ code }) => code === UNSERVED_CODE)) {
-    const detail = <a href={hrefOf("workers")}>some tasks have no worker that can run them</a>;
+    const detail = <a href={hrefOf("overview")}>see which queues and types have no worker</a>;
     return { name: "Workers", isHealthy: false, detail };
   }
   const active = [...nodes, ...workers.filter(({ paused }) => !paused)].filter(

@@ -162,6 +162,7 @@ const COLUMNS: readonly Column<Row>[] = [
   numberColumn("Completed/s", (row) => row.completedPerSecond, { isHiddenOnPhone: true }),
   numberColumn("Failing", (row) => row.failureRate, {
     format: (share) => `${formatNumber(share * 100)}%`,
+    isHiddenOnPhone: true,
   }),
   numberColumn("Dead", (row) => row.dead, { isHiddenOnPhone: true }),
   numberColumn("Time to drain", (row) => (row.pending === 0 ? null : (row.drainMs ?? Infinity)), {
@@ -181,9 +182,7 @@ function QueueSummaries({ queues, problems }: AttentionJson) {
     <section aria-labelledby="queues">
       <div class="heading">
         <h2 id="queues">Queues</h2>
-        <span class="aside spring">
-          {formatNumber(rows.length)} listed, with rates over 5 minutes
-        </span>
+        <span class="aside spring">{formatNumber(rows.length)}</span>
         <input
           type="search"
           aria-label="Find a queue"

@@ -4,6 +4,7 @@ import { parseDurationMs } from "../../../contract/input/duration.js";
 import type { SeriesJson, StatisticsJson } from "../../../contract/resources/statistics.js";
 import { formatDateTime, formatSpan } from "../../components/age.js";
 import { Empty } from "../../components/empty.js";
+import { useScrollIntoView } from "../../components/scroll-into-view.js";
 import { useSyncedInput } from "../../components/synced-input.js";
 import { type Column, numberColumn, Table } from "../../components/table.js";
 import { useResponse } from "../../state/responses.js";
@@ -137,10 +138,11 @@ function activityOf([, { submitted, completed, failed, died }]: Row): number {
 function Totals({ range: { query } }: Pick<RangeProps, "range">) {
   const path = `statistics?breakdown=true&${new URLSearchParams(query).toString()}`;
   const { data, problem } = useResponse<StatisticsJson>(path, HISTORY_OPTIONS);
+  const sectionRef = useScrollIntoView(data === undefined ? "" : path);
   if (data === undefined) return problem === null ? null : <Empty>{problem}</Empty>;
   const toMs = data.fromMs + (data.currentMs ?? data.stepMs);
   return (
-    <section class="note" aria-labelledby="totals">
+    <section class="note" aria-labelledby="totals" ref={sectionRef}>
       <div class="heading">
         <h3 id="totals">Totals of all tasks</h3>
         <span class="aside">

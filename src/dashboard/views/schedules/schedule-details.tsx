@@ -106,7 +106,7 @@ function RecentRuns({ schedule: { runs, failing }, snapshot }: ScheduleDetailsPr
         {runs.map(({ taskId, at, outcome }) => (
           <li key={taskId}>
             <StateMark state={outcome} />
-            <a class="figure" href={hrefOf("tasks", taskId)}>
+            <a class="figure cell" href={hrefOf("tasks", taskId)}>
               {taskId}
             </a>
             <Age atMs={Date.parse(at)} nowMs={snapshot.nowMs} ago />

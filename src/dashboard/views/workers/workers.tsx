@@ -208,9 +208,9 @@ function departedColumns(nowMs: number): readonly Column<DepartedWorkerJson>[] {
       ),
     },
     {
-      title: "Left",
-      width: "10ch",
-      cell: ({ leftAt }) => <Age atMs={Date.parse(leftAt)} nowMs={nowMs} ago />,
+      title: "Gone for",
+      width: "7ch",
+      cell: ({ leftAt }) => <Age atMs={Date.parse(leftAt)} nowMs={nowMs} />,
     },
     { title: "Process", ...wide, cell: processOf },
     { title: "Queues", ...wide, cell: ({ queues }) => queues.join(", ") || "all" },
