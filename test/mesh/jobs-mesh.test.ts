@@ -183,3 +183,13 @@ test("job schedulers are listed with their next job", async () => {
   });
   expect(await run("job-schedulers")).toMatch(/reports +yearly +report +0 3 1 1 \* Europe\/Rome/);
 });
+
+test("the response to a change has the task's data, however large", async () => {
+  const data = "x".repeat(20_000);
+  const { id } = await mesh.http.submit({ type: "process", data, delayMs: HOUR_MS });
+
+  const edited = await mesh.http.expectOk<TaskJson>("PATCH", `/tasks/${id}`, { priority: 1 });
+  const cancelled = await mesh.http.expectOk<TaskJson>("DELETE", `/tasks/${id}`);
+
+  expect([edited.data === data, cancelled.data === data]).toEqual([true, true]);
+});

@@ -76,12 +76,13 @@ export class TaskStore {
   async definitions(states: ReadonlyMap<string, RunState>): Promise<Map<string, TaskDefinition>> {
     const definitions = new Map<string, TaskDefinition>();
     for (const [id, state] of states) definitions.set(id, definitionOf(state));
-    const storedSeparately = [...definitions.values()].filter(({ data }) => data === "");
-    const values = await this.#read(storedSeparately.map(({ id }) => this.#keys.data(id)));
-    storedSeparately.forEach((definition, i) => {
+    const storedSeparately = [...definitions].filter(([, { data }]) => data === "");
+    const values = await this.#read(storedSeparately.map(([, { id }]) => this.#keys.data(id)));
+    storedSeparately.forEach(([key, definition], i) => {
       const data = values[i]?.toString("utf8");
-      if (data === undefined) definitions.delete(definition.id);
-      else definitions.set(definition.id, { ...definition, data });
+      if (data !== undefined) definitions.set(key, { ...definition, data });
+      // An operation's copy of a state has an empty key, and outlives the task.
+      else if (key !== "") definitions.delete(key);
     });
     return definitions;
   }
