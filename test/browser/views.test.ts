@@ -26,9 +26,11 @@ interface Appearance extends BrowserContextOptions {
   readonly rules?: readonly string[];
 }
 
+const DESKTOP = { width: 1280, height: 1000 };
+
 const APPEARANCES: Readonly<Record<string, Appearance>> = {
-  light: { colorScheme: "light" },
-  dark: { colorScheme: "dark", rules: ["color-contrast"] },
+  light: { colorScheme: "light", viewport: DESKTOP },
+  dark: { colorScheme: "dark", viewport: DESKTOP, rules: ["color-contrast"] },
   phone: { colorScheme: "light", viewport: { width: 390, height: 844 } },
 };
 
@@ -64,6 +66,10 @@ describe.skipIf(chromiumPath === undefined)("every view (needs chromium)", () =>
           path: path.join(imagesFolder, `${file}-${appearance}.png`),
         });
       }
+      await window.goTo("overview");
+      await window.page.getByRole("link", { name: "dead child" }).click();
+      await window.page.getByRole("region", { name: "Flow" }).getByText("render-pdf").waitFor();
+      violations.push(...(await window.accessibilityViolations(rules)));
       const uncheckedViews = (await window.views()).filter(
         (name) => !VIEWS.some((view) => view.startsWith(name)),
       );
@@ -78,6 +84,7 @@ describe.skipIf(chromiumPath === undefined)("every view (needs chromium)", () =>
 /** Creates sample data for every view. */
 async function createSampleData(mesh: MeshProcess): Promise<void> {
   const { http } = mesh;
+  await http.expectOk("POST", "/cluster/transfer");
   await stageIncidents(mesh);
   const tasks = [
     ...Array.from({ length: 40 }, (_, at) => ({ type: "process", data: `letter ${at}` })),
@@ -104,5 +111,4 @@ async function createSampleData(mesh: MeshProcess): Promise<void> {
       (await http.submit({ type: "process", data: "last", queue: "images" })).id,
     );
   }
-  await http.expectOk("POST", "/cluster/transfer");
 }

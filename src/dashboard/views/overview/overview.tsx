@@ -63,10 +63,10 @@ function Problems({ attention, failure, snapshot: { frame, nowMs, isPast } }: Pr
             <a href={hrefOf("health")}>{message}</a>
           </li>
         ))}
-        {shown.map((problem, at) => {
+        {shown.map((problem) => {
           const { title, state, href } = causeOf(problem);
           return (
-            <li key={at}>
+            <li key={JSON.stringify([problem.kind, problem.filter, problem.schedule])}>
               <StateMark state={state}>{title}</StateMark>
               <a href={href}>{problem.message}</a>
               <span class="aside">

@@ -86,7 +86,7 @@ export function Flow({ id }: { readonly id: string }) {
   if (tasks.length < 2) return null;
   return (
     <Section title="Flow">
-      <ul class="flow">
+      <ul class="task-tree">
         {tasks.map(({ depth, omitted, error, ...task }) => (
           <li
             key={task.id}

@@ -12,6 +12,7 @@ import { call } from "../../state/calls.js";
 import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
 import { JsonText, Section } from "./section.js";
+import { nameOf } from "./submission.js";
 
 const MAX_CHILDREN = 20;
 const MAX_PREVIEW_CHARS = 80;
@@ -212,10 +213,10 @@ function childWaitRows({ suspension, children, history, createdAt }: TaskJson): 
 }
 
 function childRow(child: TaskJson): Row {
-  const { id, type, status, error } = child;
+  const { id, status, error } = child;
   return {
     key: id,
-    name: <a href={hrefOf("tasks", id)}>{type}</a>,
+    name: <a href={hrefOf("tasks", id)}>{nameOf(child)}</a>,
     kind: "child",
     status,
     startMs: Date.parse(child.createdAt),
