@@ -87,12 +87,15 @@ export function withEta(data: string, atMs: number): string {
  * @param data the new job's own data
  * @throws QueueError "invalid_field"
  */
-export function copyOfJob(task: TaskKind & { readonly data: unknown }, data: unknown): Fields {
+export function copyOfJob(
+  task: TaskKind & { readonly data: unknown; readonly maxAttempts?: unknown },
+  data: unknown,
+): Fields {
   const copied = (fields: unknown): Fields =>
     Object.fromEntries(Object.entries(fieldsOf(fields)).filter(([key]) => !UNCOPIED.test(key)));
   if (frameworkOf(task) === "bullmq") {
     const { name, opts } = bullmqEnvelope(task.data);
-    return { name, opts: copied(opts), data };
+    return { name, opts: { ...copied(opts), attempts: task.maxAttempts }, data };
   }
   // A browser has randomUUID only on HTTPS and localhost.
   const id = "xxxxxxxx-xxxx-4xxx-8xxx-xxxxxxxxxxxx".replaceAll("x", () =>
@@ -104,6 +107,14 @@ export function copyOfJob(task: TaskKind & { readonly data: unknown }, data: unk
     headers: { ...copied(message["headers"]), id, root_id: id, retries: 0 },
     properties: { ...fieldsOf(message["properties"]), correlation_id: id },
   };
+}
+
+/**
+ * The options by which BullMQ orders and retries a job, instead of the task's priority and backoff.
+ * @param task with its data parsed
+ */
+export function bullmqOptionsOf(task: TaskKind & { readonly data: unknown }): Fields | undefined {
+  return frameworkOf(task) === "bullmq" ? fieldsOf(bullmqEnvelope(task.data)["opts"]) : undefined;
 }
 
 /** Another client may send the data without an envelope. */

@@ -43,11 +43,13 @@ class Application {
   }
 
   queue(name: string): Queue {
-    return this.#track(new this.#library.Queue(name, OPTIONS, this.#factory));
+    return this.#track(new this.#library.Queue(name, OPTIONS, this.#factory)) as Queue;
   }
 
   flows(): bullmq.FlowProducer {
-    return this.#track(new this.#library.FlowProducer(OPTIONS, this.#factory));
+    return this.#track(
+      new this.#library.FlowProducer(OPTIONS, this.#factory),
+    ) as bullmq.FlowProducer;
   }
 
   worker(name: string, processor: Processor | null, options?: Partial<WorkerOptions>) {

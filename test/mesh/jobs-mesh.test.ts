@@ -120,6 +120,16 @@ test("an operator's retry resets a job's attempts, and BullMQ's own does not", a
   await queue.add("fatal", {}, { attempts: 3 });
   expect(await outcome(2)).toEqual([0, "not_retryable"]);
   expect(await run("task", "charge-1")).toMatch(/^Error: declined\n.* at .*\nname +charge\n/s);
+  expect(await run("retry", "charge-1")).toContain(`${id} is `);
+  expect((await outcome(2)).slice(0, 3)).toEqual([0, 1, 2]);
+  const copy = { ...(await find("jobId=charge-1")), maxAttempts: 1 };
+  await mesh.http.submit({
+    type: copy.type,
+    queue: "retries",
+    data: copyOfJob(copy, {}),
+    maxAttempts: 1,
+  });
+  expect(await outcome(3)).toEqual([0, "attempts_exhausted"]);
 });
 
 test("an edit replaces the data that a job stored, and a copy is a new job", async () => {
@@ -182,6 +192,25 @@ test("job schedulers are listed with their next job", async () => {
     schedulers: [{ id: "yearly", cron: repeat.pattern, everyMs: null, nextJobId: next.id }],
   });
   expect(await run("job-schedulers")).toMatch(/reports +yearly +report +0 3 1 1 \* Europe\/Rome/);
+});
+
+test("a failing job scheduler is listed behind many other queues", async () => {
+  const fillers = Array.from({ length: 60 }, (_, at) => ({
+    type: "process",
+    queue: `q${at}`,
+    data: "",
+  }));
+  await mesh.http.expectOk("POST", "/tasks/batch", fillers);
+  const app = application("zeta");
+  app.worker(() => Promise.reject(new Error("no disk")));
+  await app.queue().upsertJobScheduler("backup", { pattern: "0 3 1 1 *", immediately: true });
+  const { id: taskId } = await find("queue=zeta&status=dead");
+
+  const page = await mesh.http.expectOk<{ schedulers: object[] }>("GET", "/job-schedulers");
+  expect(page.schedulers.at(-1)).toMatchObject({
+    failing: true,
+    runs: [{ taskId, outcome: "dead" }],
+  });
 });
 
 test("the response to a change has the task's data, however large", async () => {

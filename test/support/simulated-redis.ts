@@ -109,7 +109,9 @@ export class SimulatedRedis implements Applier, LeaderReader {
       };
       const keys = scan === undefined ? [] : namesAfter(all.map(keyOf), scan.afterKey, scan.limit);
       return {
-        flows: flows.map(({ key, afterSequence, limit }) => page(key, afterSequence, limit)),
+        flows: flows.map(({ key, afterSequence, limit }) =>
+          page(key, afterSequence as number, limit),
+        ),
         scanned: keys.map((key) => {
           const first = page(key, -1, 1);
           const heads = first.tasks.filter(

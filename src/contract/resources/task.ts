@@ -312,6 +312,9 @@ export interface JobSchedulerJson {
   readonly iterations: number;
   readonly nextRunAt: string;
   readonly nextJobId: string;
+  /** Its latest finished jobs that have not been removed, newest first. */
+  readonly runs: readonly { readonly taskId: string; readonly outcome: string }[];
+  readonly failing: boolean;
 }
 
 export interface JobSchedulerPage {

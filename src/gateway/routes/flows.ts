@@ -4,7 +4,7 @@ import { SCHEDULER_PREFIX, tryParse } from "../../contract/jobs.js";
 import { requirePresent, type ValueOf } from "../../contract/resources/fields.js";
 import { QUEUE } from "../../contract/resources/queue.js";
 import type { SchemaKeys } from "../../contract/resources/responses.js";
-import { type JobSchedulerJson, TREE_TASK } from "../../contract/resources/task.js";
+import { type JobSchedulerJson, statusName, TREE_TASK } from "../../contract/resources/task.js";
 import { GetTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
 import { validated } from "../http/validated.js";
@@ -19,7 +19,7 @@ type TreeTask = ValueOf<typeof TREE_TASK>;
 const TREE_LIMITS = { ancestors: 100, children: 100, tasks: 1_000, listCalls: 200 };
 /** If a task has too many children to show, those that can block it come first. */
 const STATUS_ORDER = ["dead", "scheduled,pending,running", "cancelled,completed"];
-const QUEUES_PER_PAGE = 50;
+const SCHEDULER_LIMITS = { queuesPerCall: 50, calls: 20, runs: 10, searchedJobs: 1_000 };
 
 const schedulersQuery = z.strictObject({
   queue: name.describe("Filter by queue.").optional(),
@@ -36,6 +36,11 @@ const storedScheduler = z.object({
     every: z.coerce.number().nullish(),
     tz: z.string().nullish(),
   }),
+});
+
+const scheduledJob = z.object({
+  scheduler: z.string(),
+  opts: z.object({ repeat: z.object({ count: z.int() }) }),
 });
 
 export const flowEndpoints = {
@@ -55,7 +60,8 @@ export const flowEndpoints = {
   },
   listJobSchedulers: {
     summary: "List BullMQ's job schedulers",
-    description: "A page covers 50 queues and may be empty. Continue until `nextCursor` is null.",
+    description:
+      "A page covers 1,000 queues and may be empty. Continue until `nextCursor` is null.",
     query: schedulersQuery,
     response: ({ nextCursor, count, date }) => {
       const text = (example: string): z.ZodString => z.string().meta({ examples: [example] });
@@ -69,24 +75,36 @@ export const flowEndpoints = {
         iterations: count.describe("The jobs that it has added, including the next one."),
         nextRunAt: date,
         nextJobId: text("repeat:daily:1896091200000"),
+        runs: z
+          .array(z.object({ taskId: text("01J9Z3M5X8K2T4V6W7Y0ABCDEF"), outcome: text("dead") }))
+          .describe("Up to 10 finished jobs that have not been removed, newest first."),
+        failing: z.boolean().describe("Its latest finished job has died."),
       }) satisfies SchemaKeys<JobSchedulerJson>;
       return z.object({ schedulers: z.array(scheduler), nextCursor });
     },
     errors: ["not_upgraded"],
     handle: async ({ mesh, request }) => {
-      const { queue, cursor: after = "" } = validated(schedulersQuery, request.query);
+      const { queue, cursor = "" } = validated(schedulersQuery, request.query);
       if (queue !== undefined)
-        return { schedulers: await schedulersOf(mesh, queue), nextCursor: null };
-      const { queues, nextAfter } = await mesh.call("listQueues", {
-        limit: QUEUES_PER_PAGE,
-        after,
-      });
-      // A token may read more queues than it may operate.
-      const lists = queues.map((one) =>
-        schedulersOf(mesh, QUEUE.value(one).name).catch(ignoring("forbidden")),
-      );
-      const schedulers = (await Promise.all(lists)).flatMap((list) => list ?? []);
-      return { schedulers, nextCursor: nextAfter || null };
+        return {
+          schedulers: await withRuns(mesh, await schedulersOf(mesh, queue)),
+          nextCursor: null,
+        };
+      const schedulers: JobSchedulerJson[] = [];
+      let [after, calls] = [cursor, 0];
+      do {
+        const page = await mesh.call("listQueues", {
+          limit: SCHEDULER_LIMITS.queuesPerCall,
+          after,
+        });
+        // A token may read more queues than it may operate.
+        const lists = page.queues.map((one) =>
+          schedulersOf(mesh, QUEUE.value(one).name).catch(ignoring("forbidden")),
+        );
+        for (const one of (await Promise.all(lists)).flat()) if (one) schedulers.push(one);
+        after = page.nextAfter;
+      } while (after !== "" && (calls += 1) < SCHEDULER_LIMITS.calls);
+      return { schedulers: await withRuns(mesh, schedulers), nextCursor: after || null };
     },
   },
 } satisfies Partial<Endpoints>;
@@ -169,9 +187,36 @@ async function schedulersOf(mesh: CallerMesh, queue: string): Promise<JobSchedul
         iterations: iteration,
         nextRunAt: new Date(nextAtMs).toISOString(),
         nextJobId: `repeat:${id}:${nextAtMs}`,
+        runs: [],
+        failing: false,
       });
     }
     after = page?.nextAfter;
   }
   return schedulers;
+}
+
+/** Finds the runs in one page of a search, so a rare scheduler in a busy queue may have none. */
+async function withRuns(
+  mesh: CallerMesh,
+  schedulers: readonly JobSchedulerJson[],
+): Promise<JobSchedulerJson[]> {
+  if (schedulers.length === 0) return [];
+  const request = listRequestFrom({ status: "completed,dead", q: "repeat:" });
+  const { tasks } = await mesh.call("listTasks", {
+    ...request,
+    limit: SCHEDULER_LIMITS.searchedJobs,
+  });
+  const jobs = tasks.map((task) => ({ task, ...scheduledJob.safeParse(tryParse(task.data)).data }));
+  return schedulers.map((scheduler) => {
+    const own = jobs.filter(
+      (job) => job.scheduler === scheduler.id && job.task.queue === scheduler.queue,
+    );
+    const runs = own
+      .slice(0, SCHEDULER_LIMITS.runs)
+      .map(({ task }) => ({ taskId: task.id, outcome: statusName[task.status] }));
+    // Later jobs may have completed and been removed. The last two iterations can be waiting and running.
+    const isLatest = (own[0]?.opts?.repeat.count ?? 0) >= scheduler.iterations - 2;
+    return { ...scheduler, runs, failing: isLatest && runs[0]?.outcome === "dead" };
+  });
 }

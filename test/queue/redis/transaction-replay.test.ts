@@ -69,7 +69,15 @@ class LogGenerator {
   }
 
   #id = (): string => idOf(this.below(TASKS));
-  #ref = () => taskRef(this.#pick(this.#id(), this.#id(), { link: "link" }, { uniqueKey: "u" }));
+  #ref = () =>
+    taskRef(
+      this.#pick<Parameters<typeof taskRef>[0]>(
+        this.#id(),
+        this.#id(),
+        { link: "link" },
+        { uniqueKey: "u" },
+      ),
+    );
   #variable = () => ({ key: this.#pick("a", "n", "link"), owner: this.#maybe(this.#ref()) });
   #json = (): string => this.#pick(LARGE, `[${LARGE}]`, String(this.below(100)));
 
@@ -91,7 +99,12 @@ class LogGenerator {
       }
       this.#fences.delete(id);
       const { completed, dead, failed } = outcomes;
-      const outcome = this.#pick(completed(this.#json()), completed(LARGE), dead("d"), failed("f"));
+      const outcome = this.#pick<ReturnType<typeof completed | typeof dead | typeof failed>>(
+        completed(this.#json()),
+        completed(LARGE),
+        dead("d"),
+        failed("f"),
+      );
       const end = ending(id, fence, this.below(8) === 0 ? undefined : outcome);
       return call([transaction(QUEUE, this.#changes(), end)]);
     };

@@ -208,10 +208,17 @@ export function attentionCommand(): Command {
   });
 }
 
+/** Keeps one kind of problem from pushing the others off the screen. */
+const SHOWN_PER_KIND = 5;
+
 function attentionLines({ problems, omitted, partial, queues }: AttentionJson): string[] {
-  const lines = formatPairs(objectsOf(problems).flatMap(problemRows));
+  const shown = objectsOf(problems).filter(
+    ({ kind }, at, all) => all[at - SHOWN_PER_KIND]?.kind !== kind,
+  );
+  const hidden = objectsOf(problems).length - shown.length + omitted;
+  const lines = formatPairs(shown.flatMap(problemRows));
   if (lines.length === 0) lines.push("nothing needs attention");
-  if (omitted > 0) lines.push(`and ${omitted} more`);
+  if (hidden > 0) lines.push(`and ${hidden} more: see --json`);
   if (partial) lines.push("only the newest dead tasks were examined");
   const rows = objectsOf(queues).map(summaryRow);
   const columns = ["PENDING", "OLDEST", "RUNNING", "WORKERS", "DONE/S", "FAILING", "DRAINS IN"];

@@ -3,16 +3,15 @@ import { type Command, Option } from "commander";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import { textOf } from "../../connect/gateway-client.js";
 import {
-  callGateway,
   clientCommand,
   type ClientOptions,
   dateTimeParser,
   durationParser,
-  gatewayOf,
 } from "../../context.js";
 import { exitCode, ExitError } from "../../exit.js";
 import { print, printJson } from "../../terminal/output.js";
 import { parseData, parsePriority } from "./submit.js";
+import { callTask, ID_HELP } from "./task-call.js";
 import { taskDetails } from "./task-view.js";
 
 interface EditOptions extends ClientOptions {
@@ -25,7 +24,7 @@ interface EditOptions extends ClientOptions {
 export function editCommands(): readonly Command[] {
   return [
     clientCommand("edit", "change the data, priority or start time of a waiting task")
-      .argument("<id>", "task ID")
+      .argument("<id>", ID_HELP)
       .option("--data <data>", "new data as JSON; anything else is sent as a string")
       .option("--priority <priority>", "high, normal, low or 0 to 9 (9 first)")
       .option(
@@ -40,7 +39,7 @@ export function editCommands(): readonly Command[] {
       )
       .action(editTask),
     clientCommand("delete", "delete a finished task with its data, result, steps and logs")
-      .argument("<id>", "task ID")
+      .argument("<id>", ID_HELP)
       .addHelpText("after", "\nTo delete many tasks, use taskmesh tasks delete.")
       .action(deleteTask),
   ];
@@ -57,15 +56,14 @@ async function editTask(id: string, options: EditOptions): Promise<void> {
     delayMs: delay,
     runAt,
   };
-  const path = `/tasks/${encodeURIComponent(id)}`;
-  const task = await callGateway<TaskJson>(gatewayOf(options), path, { method: "PATCH", body });
+  const task = await callTask<TaskJson>(options, id, "", { method: "PATCH", body });
   if (options.json === true) printJson(task);
-  else for (const line of taskDetails(task)) print(line);
+  // The error of an earlier attempt would look like the result of the edit.
+  else for (const line of taskDetails({ ...task, error: null })) print(line);
 }
 
 async function deleteTask(id: string, options: ClientOptions): Promise<void> {
-  const path = `/tasks/${encodeURIComponent(id)}/delete`;
-  const deleted = await callGateway<{ readonly id: string }>(gatewayOf(options), path, {
+  const deleted = await callTask<{ readonly id: string }>(options, id, "/delete", {
     method: "POST",
   });
   if (options.json === true) printJson(deleted);

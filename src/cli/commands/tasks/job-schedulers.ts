@@ -7,7 +7,7 @@ import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../..
 import { print, printJson } from "../../terminal/output.js";
 import { table } from "../../terminal/table.js";
 
-const COLUMNS = ["QUEUE", "ID", "NAME", "WHEN", "JOBS", "NEXT"];
+const COLUMNS = ["QUEUE", "ID", "NAME", "WHEN", "JOBS", "NEXT", "OUTCOME"];
 
 export function jobSchedulersCommand(): Command {
   return clientCommand("job-schedulers", "list the job schedulers of BullMQ")
@@ -32,5 +32,12 @@ async function listSchedulers(options: ClientOptions & { readonly queue?: string
 
 function rowOf({ cron, everyMs, timeZone, ...one }: JobSchedulerJson): string[] {
   const when = everyMs ? `every ${formatExactDuration(everyMs)}` : `${cron} ${timeZone ?? ""}`;
-  return [one.queue, one.id, one.name, when.trim(), one.iterations, one.nextRunAt].map(textOf);
+  const dead = one.runs.filter(({ outcome }) => outcome === "dead").length;
+  const outcome =
+    one.runs.length === 0
+      ? ""
+      : `${one.failing ? "failing: " : ""}${dead} of ${one.runs.length} dead`;
+  return [one.queue, one.id, one.name, when.trim(), one.iterations, one.nextRunAt, outcome].map(
+    textOf,
+  );
 }

@@ -1,6 +1,7 @@
 // Formats tasks for the terminal.
 import type { TaskJson, TaskTreeJson } from "../../../contract/resources/task.js";
 import { errorLines, errorSummary } from "../../../contract/error-text.js";
+import { bullmqOptionsOf } from "../../../contract/jobs.js";
 import { debounceText, retentionText } from "../../../contract/option-text.js";
 import { attemptErrorText } from "../../../contract/worker-protocol.js";
 import { objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
@@ -38,7 +39,7 @@ export function taskTable(tasks: readonly TaskJson[]): string[] {
     truncate(nameOf(task), MAX_CELL_LENGTH),
     statusOf(task),
     truncate(textOf(task.queue), MAX_CELL_LENGTH),
-    textOf(task.priority),
+    task.job?.framework === "bullmq" ? "" : textOf(task.priority),
     `${textOf(task.attempts)}/${textOf(task.maxAttempts)}`,
     textOf(task.workerId),
     textOf(task.createdAt),
@@ -91,8 +92,16 @@ export function treeLines({ tasks }: TaskTreeJson): string[] {
 /** Formats every known field of one task. */
 export function taskDetails(task: TaskJson): string[] {
   const { job } = task;
+  const options = job && bullmqOptionsOf(task);
   const shown = job
-    ? { name: job.name, jobId: job.id, ...task, data: textOf(job.data), externalId: "" }
+    ? {
+        name: job.name,
+        jobId: job.id,
+        ...task,
+        data: textOf(job.data),
+        externalId: "",
+        ...(options && { options, priority: "", backoff: "" }),
+      }
     : task;
   const fields = Object.entries(shown).filter(
     ([name, value]) => !OMITTED_FIELDS.includes(name) && textOf(value) !== "",

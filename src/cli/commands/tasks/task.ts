@@ -1,6 +1,5 @@
 // Commands for a single task.
 import type { Command } from "commander";
-import { isUlid } from "../../../contract/input/identifiers.js";
 import type {
   TaskTreeJson,
   TaskJson,
@@ -14,19 +13,12 @@ import {
   textOf,
   objectsOf,
 } from "../../connect/gateway-client.js";
-import {
-  callGateway,
-  clientCommand,
-  type ClientOptions,
-  durationParser,
-  gatewayOf,
-  integerParser,
-} from "../../context.js";
+import { clientCommand, type ClientOptions, durationParser, integerParser } from "../../context.js";
 import { exitCode, ExitError } from "../../exit.js";
 import { print, printJson, paintStatus, paint, printNextCursor } from "../../terminal/output.js";
 import { showRecentFailures } from "./steps.js";
-import { taskDetails, taskTable, treeLines } from "./task-view.js";
-import { findTasks } from "./tasks.js";
+import { callTask, ID_HELP } from "./task-call.js";
+import { taskDetails, treeLines } from "./task-view.js";
 
 // `taskmesh task`: shows the details of one task.
 
@@ -38,7 +30,7 @@ interface TaskOptions extends ClientOptions {
 
 export function taskCommand(): Command {
   return clientCommand("task", "show one task")
-    .argument("<id>", "task ID, or the ID of a BullMQ or Celery job")
+    .argument("<id>", ID_HELP)
     .option("--tree", "show its whole flow as a tree")
     .option(
       "--wait <time>",
@@ -46,27 +38,15 @@ export function taskCommand(): Command {
       durationParser("--wait"),
     )
     .option("--linearizable", "see every change acknowledged before this call")
-    .action(async (id: string, options: TaskOptions) =>
-      (options.tree === true ? showTree : showTask)(await taskIdOf(id, options), options),
+    .action((id: string, options: TaskOptions) =>
+      (options.tree === true ? showTree : showTask)(id, options),
     );
-}
-
-/** The retries of a Celery job share its ID, so this returns the newest task. */
-async function taskIdOf(id: string, options: ClientOptions): Promise<string> {
-  if (isUlid(id.toUpperCase())) return id;
-  const { tasks } = await findTasks({ ...options, jobId: id });
-  if (new Set(tasks.map(({ queue }) => queue)).size <= 1) return tasks[0]?.id ?? id;
-  const lines = [`several queues have a job ${id}: use one of these task IDs`, ...taskTable(tasks)];
-  throw new ExitError(lines.join("\n"), exitCode.usage);
 }
 
 async function showTree(id: string, options: TaskOptions): Promise<void> {
   if (options.wait !== undefined || options.linearizable !== undefined)
     throw new ExitError("--tree cannot be combined with --wait or --linearizable", exitCode.usage);
-  const tree = await callGateway<TaskTreeJson>(
-    gatewayOf(options),
-    `/tasks/${encodeURIComponent(id)}/tree`,
-  );
+  const tree = await callTask<TaskTreeJson>(options, id, "/tree");
   if (options.json === true) printJson(tree);
   else for (const line of treeLines(tree)) print(line);
 }
@@ -76,11 +56,10 @@ async function showTask(id: string, options: TaskOptions): Promise<void> {
     wait: options.wait === undefined ? undefined : `${options.wait}ms`,
     consistency: options.linearizable === true ? "linearizable" : undefined,
   });
-  const path = `/tasks/${encodeURIComponent(id)}${search}`;
-  const task = await callGateway<TaskJson>(gatewayOf(options), path, { waitMs: options.wait ?? 0 });
+  const task = await callTask<TaskJson>(options, id, search, { waitMs: options.wait ?? 0 });
   if (options.json === true) printJson(task);
   else for (const line of taskDetails(task)) print(line);
-  if (options.json !== true) await showRecentFailures(id, options);
+  if (options.json !== true) await showRecentFailures(task.id, options);
 }
 
 // `taskmesh cancel`: cancels a task.
@@ -90,7 +69,7 @@ export function cancelCommand(): Command {
     "cancel",
     "cancel a task: a pending task never runs, and a running task is signaled to stop",
   )
-    .argument("<id>", "task ID")
+    .argument("<id>", ID_HELP)
     .option("--descendants", "also cancel its unfinished descendants")
     .action((id: string, options: ClientOptions & { readonly descendants?: true }) =>
       changeTask(id, "DELETE", options.descendants ? "?descendants=true" : "", options),
@@ -101,7 +80,7 @@ export function cancelCommand(): Command {
 
 export function retryCommand(): Command {
   return clientCommand("retry", "retry a dead or cancelled task, resetting its attempt count")
-    .argument("<id>", "task ID")
+    .argument("<id>", ID_HELP)
     .option("--dependents", "also retry the dependents and descendants that were cancelled with it")
     .option("--from-step <name>", "discard this step and all later ones")
     .action(
@@ -129,8 +108,7 @@ async function changeTask(
   pathSuffix: string,
   options: ClientOptions,
 ): Promise<void> {
-  const path = `/tasks/${encodeURIComponent(id)}${pathSuffix}`;
-  const task = await callGateway<TaskJson>(gatewayOf(options), path, { method });
+  const task = await callTask<TaskJson>(options, id, pathSuffix, { method });
   if (options.json === true) printJson(task);
   else print(`${textOf(task.id)} is ${paintStatus(textOf(task.status))}`);
 }
@@ -143,7 +121,7 @@ interface ResultsOptions extends ClientOptions {
 
 export function resultsCommand(): Command {
   return clientCommand("results", "show the results of a task's children")
-    .argument("<id>", "task ID")
+    .argument("<id>", ID_HELP)
     .option("--dependencies", "show the results of its dependencies instead")
     .option("--limit <count>", "results to show", integerParser("--limit", 1, 1_000))
     .option("--cursor <cursor>", "continue from a previous page")
@@ -153,8 +131,7 @@ export function resultsCommand(): Command {
 async function showResults(id: string, options: ResultsOptions): Promise<void> {
   const { dependencies, limit, cursor } = options;
   const search = queryStringOf({ of: dependencies && "dependencies", limit, cursor });
-  const path = `/tasks/${encodeURIComponent(id)}/results${search}`;
-  const page = await callGateway<TaskResultsJson>(gatewayOf(options), path);
+  const page = await callTask<TaskResultsJson>(options, id, `/results${search}`);
   if (options.json === true) {
     printJson(page);
     return;
@@ -177,7 +154,7 @@ interface LogsOptions extends ClientOptions {
 
 export function logsCommand(): Command {
   return clientCommand("logs", "show a task's handler logs, oldest first")
-    .argument("<id>", "task ID")
+    .argument("<id>", ID_HELP)
     .option("--attempt <number>", "show only this attempt", integerParser("--attempt", 1, 1_000))
     .option("--limit <count>", "lines to show", integerParser("--limit", 1, 1_000))
     .option("--cursor <cursor>", "continue from a previous page")
@@ -186,8 +163,11 @@ export function logsCommand(): Command {
 
 async function showLogs(id: string, options: LogsOptions): Promise<void> {
   const { attempt, limit, cursor } = options;
-  const path = `/tasks/${encodeURIComponent(id)}/logs${queryStringOf({ attempt, limit, cursor })}`;
-  const response = await callGateway<TaskLogJson>(gatewayOf(options), path);
+  const response = await callTask<TaskLogJson>(
+    options,
+    id,
+    `/logs${queryStringOf({ attempt, limit, cursor })}`,
+  );
   if (options.json === true) {
     printJson(response);
     return;
@@ -208,18 +188,15 @@ function lineText(line: TaskLogJson["lines"][number]): string {
 
 export function whyCommand(): Command {
   return clientCommand("why", "explain why a task is waiting, where it ran and how it finished")
-    .argument("<id>", "task ID")
+    .argument("<id>", ID_HELP)
     .action((id: string, options: ClientOptions) => why(id, options));
 }
 
 async function why(id: string, options: ClientOptions): Promise<void> {
-  const response = await callGateway<WhyJson>(
-    gatewayOf(options),
-    `/tasks/${encodeURIComponent(id)}/why`,
-  );
+  const response = await callTask<WhyJson>(options, id, "/why");
   if (options.json === true) printJson(response);
   else for (const line of whyLines(response)) print(line);
-  if (options.json !== true) await showRecentFailures(id, options);
+  if (options.json !== true) await showRecentFailures(response.id, options);
 }
 
 function whyLines(response: WhyJson): string[] {

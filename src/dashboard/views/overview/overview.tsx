@@ -177,7 +177,7 @@ function QueueSummaries({ queues, problems }: AttentionJson) {
   const rows = queues
     .filter(({ name }) => name.toLowerCase().includes(text.trim().toLowerCase()))
     .map((queue) => ({ ...queue, problem: mostUrgent.get(queue.name) }))
-    .sort((a, b) => Number(mostUrgent.has(b.name)) - Number(mostUrgent.has(a.name)));
+    .sort((a, b) => (b.problem?.count ?? 0) - (a.problem?.count ?? 0));
   return (
     <section aria-labelledby="queues">
       <div class="heading">

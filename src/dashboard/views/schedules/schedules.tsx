@@ -73,6 +73,18 @@ const REPEATS_COLUMN: Column<Pick<ScheduleJson, "cron" | "everyMs">> = {
     everyMs === null ? <code>{cron}</code> : `every ${formatExactDuration(everyMs)}`,
 };
 
+const RUNS_COLUMN: Column<Pick<JobSchedulerJson, "runs">> = {
+  title: "Recent runs",
+  width: "15ch",
+  isHiddenOnPhone: true,
+  cell: ({ runs }) =>
+    runs.slice(0, 10).map(({ taskId, outcome }) => (
+      <StateMark key={taskId} state={outcome}>
+        <span class="unseen">{outcome} </span>
+      </StateMark>
+    )),
+};
+
 function columnsAt(nowMs: number): readonly Column<ScheduleJson>[] {
   return [
     { title: "Schedule", width: "minmax(8ch, 1fr)", cell: ({ name }) => name },
@@ -85,17 +97,7 @@ function columnsAt(nowMs: number): readonly Column<ScheduleJson>[] {
         return paused ? <StateMark state="waiting">paused</StateMark> : "on";
       },
     },
-    {
-      title: "Recent runs",
-      width: "15ch",
-      isHiddenOnPhone: true,
-      cell: ({ runs }) =>
-        runs.slice(0, 10).map(({ taskId, outcome }) => (
-          <StateMark key={taskId} state={outcome}>
-            <span class="unseen">{outcome} </span>
-          </StateMark>
-        )),
-    },
+    RUNS_COLUMN,
     REPEATS_COLUMN,
     { title: "Time zone", width: "16ch", isHiddenOnPhone: true, cell: ({ timezone }) => timezone },
     {
@@ -127,7 +129,7 @@ function columnsAt(nowMs: number): readonly Column<ScheduleJson>[] {
   ];
 }
 
-/** Renders nothing if there are none. A row opens the scheduler's next job. */
+/** Renders nothing if there are none. A row lists the scheduler's jobs. */
 function JobSchedulers({ nowMs }: { readonly nowMs: number }) {
   const { cursor } = currentRoute().params;
   const path = `job-schedulers${cursor === undefined ? "" : `?cursor=${encodeURIComponent(cursor)}`}`;
@@ -135,7 +137,13 @@ function JobSchedulers({ nowMs }: { readonly nowMs: number }) {
     useResponse<JobSchedulerPage>(path, { minIntervalMs: 5_000 }).data ?? {};
   if (schedulers.length === 0 && nextCursor === null) return null;
   const columns: readonly Column<JobSchedulerJson>[] = [
-    { title: "Scheduler", width: "minmax(8ch, 1fr)", cell: ({ id }) => id },
+    {
+      title: "Scheduler",
+      width: "minmax(8ch, 1fr)",
+      cell: ({ id, failing }) =>
+        failing ? <StateMark state="failed">{id} is failing</StateMark> : id,
+    },
+    RUNS_COLUMN,
     { title: "Queue", width: "minmax(8ch, 0.7fr)", cell: ({ queue }) => queue },
     { title: "Job name", width: "1fr", isHiddenOnPhone: true, cell: ({ name }) => name },
     REPEATS_COLUMN,
@@ -158,7 +166,7 @@ function JobSchedulers({ nowMs }: { readonly nowMs: number }) {
         columns={columns}
         rows={schedulers}
         keyOf={({ queue, id }) => `${queue}/${id}`}
-        onOpen={({ queue, nextJobId }) => goTo("tasks", null, { queue, jobId: nextJobId })}
+        onOpen={({ queue, id }) => goTo("tasks", null, { queue, q: `repeat:${id}:` })}
         empty={null}
       />
       {nextCursor === null ? null : (

@@ -117,7 +117,7 @@ export function submissionOf(fields: FormData, original?: TaskJson): Record<stri
   const data = parseJsonField("data", textOf("data"));
   const body: Record<string, unknown> = {
     type: textOf("type"),
-    data: original?.job ? copyOfJob(original, data) : data,
+    data,
   };
   for (const option of OPTIONS) {
     const text = textOf(option.name);
@@ -129,6 +129,8 @@ export function submissionOf(fields: FormData, original?: TaskJson): Record<stri
     body[outer] =
       inner === undefined ? value : { ...(body[outer] as object | undefined), [inner]: value };
   }
+  if (original?.job)
+    body["data"] = copyOfJob({ ...original, maxAttempts: body["maxAttempts"] }, data);
   return body;
 }
 

@@ -101,7 +101,11 @@ function Form({ type, types, copyFromId }: FormProps) {
         <summary>Queue, priority, time, keys and retention</summary>
         <div class="options">
           {OPTIONS.map((option) => (
-            <OptionField key={option.name} option={option} />
+            <OptionField
+              key={option.name}
+              option={option}
+              isFixed={original?.job !== undefined && !JOB_OPTIONS.has(option.name)}
+            />
           ))}
         </div>
       </details>
@@ -116,10 +120,18 @@ function Form({ type, types, copyFromId }: FormProps) {
   );
 }
 
-function OptionField({ option }: { readonly option: (typeof OPTIONS)[number] }) {
+/** A job's copy keeps its other options, which its framework interprets. */
+const JOB_OPTIONS = new Set(["delayMs", "maxAttempts"]);
+
+interface OptionFieldProps {
+  readonly option: (typeof OPTIONS)[number];
+  readonly isFixed: boolean;
+}
+
+function OptionField({ option, isFixed }: OptionFieldProps) {
   const { name, title, hint } = option;
   return (
-    <label>
+    <label style={isFixed ? { display: "none" } : {}}>
       {title}
       {"choices" in option ? (
         <select name={name}>

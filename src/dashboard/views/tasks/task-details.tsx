@@ -1,5 +1,6 @@
 // The task page: why the task is in its state, its history and all its details.
 import { errorLines } from "../../../contract/error-text.js";
+import { bullmqOptionsOf } from "../../../contract/jobs.js";
 import { debounceText, retentionText } from "../../../contract/option-text.js";
 import type { TaskJson, TaskLogJson } from "../../../contract/resources/task.js";
 import type { WhyJson } from "../../../contract/resources/why.js";
@@ -186,7 +187,9 @@ function Settings({ task, traceId }: SettingsProps) {
         </Fact>
         {/* A job's framework orders and retries it. */}
         {task.job ? (
-          <Fact name="Framework">{task.job.framework}</Fact>
+          <Fact name="Framework">
+            {task.job.framework} <code>{JSON.stringify(bullmqOptionsOf(task), null, 1)}</code>
+          </Fact>
         ) : (
           <>
             <Fact name="Priority">{priority} of 9</Fact>

@@ -132,7 +132,7 @@ export function TaskHistory({ entries }: { readonly entries: readonly HistoryEnt
 /** Formats the message as a sentence. */
 export function formatSentence({ message }: Pick<ReasonJson, "message">): string {
   const text = message.trim();
-  // Node IDs stay lowercase, even at the start of a sentence.
-  const first = /^n\d/.test(text) ? text.slice(0, 1) : text.slice(0, 1).toUpperCase();
+  // Worker IDs stay lowercase, even at the start of a sentence.
+  const first = /^(n\d|\S+~)/.test(text) ? text.slice(0, 1) : text.slice(0, 1).toUpperCase();
   return `${first}${text.slice(1)}${/[.!?]$/.test(text) ? "" : "."}`;
 }

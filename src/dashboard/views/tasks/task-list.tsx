@@ -129,7 +129,7 @@ const COLUMNS: readonly Column<TaskJson>[] = [
   { title: "Queue", width: "minmax(6ch, 10ch)", isHiddenOnPhone: true, cell: ({ queue }) => queue },
   {
     title: "Worker",
-    width: "8ch",
+    width: "minmax(8ch, 1fr)",
     isHiddenOnPhone: true,
     cell: ({ workerId }) => <span title={workerId ?? undefined}>{workerId}</span>,
   },
@@ -168,6 +168,7 @@ function columnsAt(nowMs: number): readonly Column<TaskJson>[] {
     {
       title: "Age",
       width: "7ch",
+      isHiddenOnPhone: true,
       align: "end",
       cell: ({ createdAt }) => <Age atMs={Date.parse(createdAt)} nowMs={nowMs} />,
     },

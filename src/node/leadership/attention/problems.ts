@@ -9,6 +9,7 @@ import { decodeRunState, definitionOf } from "../../../queue/redis/records/run-s
 import { StateView } from "../../../queue/redis/records/state-view.js";
 import { errorGroupKey, errorGroupOf } from "../../../queue/redis/search/task-filter.js";
 import type { QueueMachine } from "../../../queue/state/queue-machine.js";
+import { MAX_RUNS } from "../../../queue/state/schedule-runs.js";
 import { decryptError } from "../../../security/encryption/decrypt.js";
 import type { Keyring } from "../../../security/encryption/keyring.js";
 
@@ -16,6 +17,7 @@ export const DAY_MS = 86_400_000;
 const DEAD_SCAN = { statuses: [TaskStatus.DEAD], maxSearched: 10_000, waitLimitMs: 300 };
 const MAX_BLOCKED_PARENTS = 1_000;
 const MAX_ERROR_GROUPS = 1_000;
+const MIN_BACKLOG = 10;
 const MAX_ERROR_LENGTH = 200;
 /** A queue is failing if at least this many recent attempts failed, and at least this share. */
 const FAILING = { attempts: 10, share: 0.5 };
@@ -55,7 +57,8 @@ export function scheduleProblems(
       kind: "failing-schedule",
       message: `schedule ${name} is failing: its last ${failed.length === 1 ? "run" : `${failed.length} runs`} died`,
       ...{ queue, type, schedule: name, taskId: latest.taskId, count: failed.length },
-      sinceMs: failed.at(-1)?.finishedAtMs,
+      // Earlier failures may have been evicted.
+      sinceMs: failed.length < MAX_RUNS ? failed.at(-1)?.finishedAtMs : undefined,
       filter: { status: "dead", queue, type },
     };
   });
@@ -134,7 +137,7 @@ export function assessQueue(
   const [latest = 0, previous = Infinity, earlier = 0] = peaks.toReversed();
   const isGrowing = Math.max(latest, pending) > previous && pending > earlier;
   const problems: Problem[] = [];
-  if (isGrowing && !paused && oldestWaitingMs >= waitMs) {
+  if (isGrowing && pending >= MIN_BACKLOG && !paused && oldestWaitingMs >= waitMs) {
     const message = `the backlog of queue ${queue} has grown from ${earlier} to ${countText(pending, "task")}`;
     const filter = { status: "pending", queue };
     problems.push({ kind: "growing-backlog", message, queue, count: pending, filter });
