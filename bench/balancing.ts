@@ -8,6 +8,7 @@ import { matchTasks } from "../src/queue/leader/matching.js";
 import { WorkerDirectory } from "../src/queue/leader/worker-directory.js";
 import { seededRandom } from "../src/rpc/links/link-table.js";
 import { NOW_MS, pendingTask, taskReport, workerHello } from "../test/support/queue-fixtures.js";
+import { spreadOf } from "./measuring/statistics.js";
 
 const NODES = 20;
 const SLOTS = 32;
@@ -52,9 +53,8 @@ function measureCostNs(name: PolicyName, freeSlotsPerPass: number): number {
 
 for (const name of POLICY_NAMES) {
   for (const freeSlotsPerPass of [1, 10, 100, 640]) {
-    // Take the fastest run, because other load on the machine can only add time.
     const runs = Array.from({ length: RUNS }, () => measureCostNs(name, freeSlotsPerPass));
-    const ns = Math.round(Math.min(...runs));
+    const ns = Math.round(spreadOf(runs).median);
     process.stdout.write(
       `${name.padEnd(20)} ${`${freeSlotsPerPass}`.padStart(4)} per turn  ${`${ns}`.padStart(6)} ns\n`,
     );

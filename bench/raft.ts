@@ -37,8 +37,7 @@ function printLine(text: string): void {
   process.stdout.write(`${text}\n`);
 }
 
-/** The best round for each in-flight count. Other load on the machine can only lower a result. */
-const best = new Map<ClusterName, Map<number, Measurement>>();
+const results: (Measurement & { name: ClusterName; inFlight: number })[] = [];
 
 const versionCheck = spawnSync("etcd", ["--version"], { encoding: "utf8" });
 const version =
@@ -76,7 +75,7 @@ async function run(name: ClusterName, round: number): Promise<void> {
       };
       const measurement = await cluster.measure(load);
       printLine(`round ${round}  ${name.padEnd(24)} ${formatResult(inFlight, measurement)}`);
-      recordBest(name, inFlight, measurement);
+      results.push({ ...measurement, name, inFlight });
     }
   } finally {
     await cluster.stop();
@@ -84,11 +83,10 @@ async function run(name: ClusterName, round: number): Promise<void> {
   }
 }
 
-function recordBest(name: ClusterName, inFlight: number, measurement: Measurement): void {
-  const bestByInFlight = best.get(name) ?? new Map<number, Measurement>();
-  best.set(name, bestByInFlight);
-  if (measurement.perSecond > (bestByInFlight.get(inFlight)?.perSecond ?? 0))
-    bestByInFlight.set(inFlight, measurement);
+/** The round with the median throughput. */
+function medianOf(name: ClusterName, inFlight: number): Measurement | undefined {
+  const rounds = results.filter((one) => one.name === name && one.inFlight === inFlight);
+  return rounds.toSorted((a, b) => b.perSecond - a.perSecond)[Math.floor(rounds.length / 2)];
 }
 
 function formatResult(inFlight: number, { perSecond, p50Ms, p99Ms }: Measurement): string {
@@ -102,11 +100,11 @@ function formatResult(inFlight: number, { perSecond, p50Ms, p99Ms }: Measurement
 }
 
 function printSummary(): void {
-  printLine(`\nBest of ${ROUNDS} rounds of ${MEASURE_MS / 1_000} s each, interleaved:`);
+  printLine(`\nMedian of ${ROUNDS} rounds of ${MEASURE_MS / 1_000} s each, interleaved:`);
   for (const inFlight of IN_FLIGHT) {
-    const etcd = best.get("etcd")?.get(inFlight);
+    const etcd = medianOf("etcd", inFlight);
     for (const name of names) {
-      const measurement = best.get(name)?.get(inFlight);
+      const measurement = medianOf(name, inFlight);
       if (measurement === undefined) continue;
       const ratio =
         etcd === undefined ? "" : `${(measurement.perSecond / etcd.perSecond).toFixed(2)} × etcd`;
