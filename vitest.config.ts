@@ -5,24 +5,23 @@ import { join, sep } from "node:path";
 import { configDefaults, defineConfig } from "vitest/config";
 import { BaseSequencer, type TestSpecification } from "vitest/node";
 
-/**
- * Each takes from half a minute to several minutes. They cover code that rarely changes, or that smaller tests
- * also cover.
- */
+/** These start many processes or meshes, or take more than about 10 s. `npm test` keeps a sample of each kind. */
 const LONG_TESTS = [
   "test/**/*.long.test.ts",
-  "test/cli/{recover-command,up}.test.ts",
+  "test/{browser,fuzz}/**",
+  "test/mesh/!(tasks-mesh|harness-mesh).test.ts",
+  "test/mesh/*/!(halves).test.ts",
+  "test/process/!(leader-crash).test.ts",
+  "test/cli/{*-command,*-commands,command-line,progress,up}.test.ts",
   "test/deploy/{containers,machines,pods,redis-group,secured-containers,secured-pods}.test.ts",
-  "test/mesh/{draining,growing,snapshots}-mesh.test.ts",
-  "test/mesh/partitions/changes.test.ts",
-  "test/node/recovery/recovery-mesh.test.ts",
-  "test/mesh/redis/{failover,faults}.test.ts",
-  "test/process/{chaos-nodes,events,external-workers,scenarios,tracing,up,upgrade}.test.ts",
-  "test/process/{node-failures,redis-failures}.test.ts",
-  "test/torture/{histories,torture}.test.ts",
-  "test/browser/{takeover,views,queues-and-schedules}.test.ts",
+  "test/gateway/{failover,slow-clients}.test.ts",
   "test/languages/python.test.ts",
-  "test/mesh/{authorization-table,statistics-mesh}.test.ts",
+  "test/node/{presence/crash-detection,recovery/recovery-mesh}.test.ts",
+  "test/raft/storage/directory-lock.test.ts",
+  "test/sdk/{client/task-control,worker/control}.test.ts",
+  "test/simulation/checkers.test.ts",
+  "test/torture/{histories,torture}.test.ts",
+  "test/worker/{host/handler-host,host/hostile-handlers,resumable-runtimes,typescript/typescript}.test.ts",
 ];
 const includesLongTests = process.env["TASKMESH_ALL_TESTS"] === "true";
 

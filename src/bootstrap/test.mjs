@@ -40,13 +40,14 @@ const CHECKS = [
   {
     name: "format",
     script: "node_modules/prettier/bin/prettier.cjs",
-    args: ["--check", "--log-level=warn", "."],
+    args: ["--check", "--cache", "--log-level=warn", "."],
   },
   {
     name: "import directions",
     script: "node_modules/dependency-cruiser/bin/dependency-cruise.mjs",
     args: ["--config", ".dependency-cruiser.cjs", "--output-type", "err", "src"],
   },
+  { name: "unused code", script: "node_modules/knip/bin/knip.js", args: ["--no-progress"] },
   { name: "wire format", script: BUF, args: ["lint"] },
 ];
 
