@@ -23,6 +23,7 @@ const LAYERS = {
     ["assembly"],
     ["leadership", "recovery", "metrics", "tracing", "relay", "presence", "snapshots"],
     ["reads", "membership"],
+    ["context"],
     ["transport"],
     ["api"],
   ],

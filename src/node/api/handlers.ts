@@ -86,6 +86,7 @@ export interface LeaderTaskOperations {
   submit(request: SubmitTasksRequest, timeoutMs: number): Promise<SubmitTaskResult[]>;
   /** How much a sender should keep in flight; undefined if this node does not lead. */
   creditBytes(sender: string | undefined): number | undefined;
+  /** Aborts the task if it is running. Like `retry`, it resolves once Redis reflects the change. */
   cancel(request: CancelTaskRequest): Promise<Task>;
   retry(request: RetryTaskRequest): Promise<Task>;
   edit(request: RequestOf<"editTask">): Promise<Task>;

@@ -14,6 +14,7 @@ import type { ClientPool } from "../../rpc/transport/client-pool.js";
 import { problemFrom } from "../../rpc/transport/status.js";
 import type { StallWatch } from "../../worker/agent/stall-watch.js";
 import { probe } from "../api/peers/liveness-service.js";
+import type { NodeContext } from "../context/node-context.js";
 import { LeaderSessions } from "../leadership/leader-sessions.js";
 import { leaderSettings } from "../leadership/leader-settings.js";
 import { LeadershipTracker } from "../leadership/leadership-tracker.js";
@@ -22,7 +23,6 @@ import { SettingsMirror } from "../leadership/settings-mirror.js";
 import { VersionActivator } from "../leadership/version-activator.js";
 import { WorkerProbes } from "../leadership/worker-probes.js";
 import { Incarnations } from "../membership/incarnations.js";
-import { MembershipReconciler } from "../membership/membership-reconciler.js";
 import {
   QueueSnapshots,
   takeRequestedSnapshots,
@@ -33,10 +33,10 @@ import { PeerLinks } from "../transport/peer-links.js";
 import { committedLog } from "./committed-log.js";
 import { exitProcess } from "./errors.js";
 import { NodeAddresses } from "./node-addresses.js";
-import { createLogTime, type NodeLogTime } from "./node-log-time.js";
+import { createLogTime } from "./node-log-time.js";
 import type { NodeParts } from "./node-parts.js";
 import type { EventReporter } from "./event-reporter.js";
-import { members, voters } from "./raft-members.js";
+import { members } from "./raft-members.js";
 
 /**
  * Peers elect a new leader after one election timeout, so a leader treats its role as unconfirmed after a stall
@@ -44,15 +44,9 @@ import { members, voters } from "./raft-members.js";
  */
 const STALL_THRESHOLD_DIVISOR = 2;
 
-export interface Consensus {
-  readonly raft: RaftNode;
-  readonly machine: QueueMachine;
-  readonly links: PeerLinks;
+/** The shared context, and the components that only the wiring uses. */
+export interface Consensus extends NodeContext {
   readonly notices: CommitNotices;
-  readonly sessions: LeaderSessions;
-  readonly leadership: LeadershipTracker;
-  /** A node's announced address, or else the one in the membership. */
-  readonly addressOf: (id: string) => string | undefined;
   /** Called when a peer announces its address. */
   readonly onIntroduction: (peer: Introduction) => void;
   /** Announces this node's address to the members, if it knows no leader. */
@@ -64,7 +58,6 @@ export interface Consensus {
   /** This node's identity on calls and streams to others. */
   readonly caller: Caller;
   readonly incarnations: Incarnations;
-  readonly logTime: NodeLogTime;
 }
 
 /** Observers that must exist before Raft does. */
@@ -95,10 +88,7 @@ export function createConsensus(
   const nodeIdAt = (address: string): string | undefined => addresses.nodeIdAt(address);
   const self = { nodeId: parts.id, incarnation: storage.identity?.incarnation ?? 0 };
   const caller = { mesh: config.mesh, meshId: () => meshId, node: self };
-  const logTime = createLogTime(parts, machine, {
-    voters: () => voters(raft),
-    all: () => members(raft),
-  });
+  const logTime = createLogTime(parts, machine, () => raft);
   const now = (): number => logTime.clock.now();
   const links = createLinks(parts, {
     ...{ caller, self, incarnations, addressOf, logTime },
@@ -132,12 +122,7 @@ export function createConsensus(
     emptyCommand: () => CommandBatch.encode({ atMs: now(), commands: [] }).finish(),
     openLeader: (startIndex, onLost) => {
       logTime.clock.startLeading();
-      return openLeader(
-        parts,
-        { raft, machine, sessions, notices, settings, now },
-        startIndex,
-        onLost,
-      );
+      return openLeader(parts, consensus, settings, startIndex, onLost);
     },
   });
   leadership.onChange(() => {
@@ -158,11 +143,15 @@ export function createConsensus(
   const introduce = (): void => {
     if (raft.softState.leader === undefined) links.introduce(members(raft).map(({ id }) => id));
   };
-  return {
-    ...{ raft, machine, links, notices, sessions, leadership, addressOf, peerCredentials },
-    ...{ logTime, onIntroduction, introduce, caller, incarnations },
+  const consensus: Consensus = {
+    ...parts,
+    ...{ raft, machine, links, localLinks, notices, sessions, leadership, addressOf },
+    ...{ logTime, now, onIntroduction, introduce, caller, incarnations, peerCredentials },
+    version: () => machine.version.active,
+    termAt: (index) => storage.term(logIndex(index)),
     knownNodes: () => addresses.all(),
   };
+  return consensus;
 }
 
 type LinkDependencies = Pick<Consensus, "caller" | "incarnations" | "addressOf" | "logTime"> & {
@@ -212,24 +201,6 @@ function mirrorSettings(
   return settings;
 }
 
-export function createMembershipReconciler(
-  { config, meshId, registry, logger }: NodeParts,
-  { raft, leadership, machine, links }: Consensus,
-): MembershipReconciler {
-  return new MembershipReconciler({
-    meshId,
-    raft,
-    registry: registry.watch,
-    drains: machine.drains,
-    version: machine.version,
-    isConnected: (peer) => links.isConnected(peer),
-    workers: () => leadership.leader?.workers,
-    rules: config.nodes,
-    electionTimeoutMs: config.raft.electionTicks * config.raft.tickMs,
-    logger,
-  });
-}
-
 export function createProbes(
   { config, id, meshId, logger }: NodeParts,
   { raft, leadership, sessions }: Consensus,
@@ -252,20 +223,16 @@ export function createProbes(
   });
 }
 
-type LeaderDependencies = Pick<Consensus, "raft" | "machine" | "sessions" | "notices"> & {
-  readonly settings: SettingsMirror;
-  readonly now: () => number;
-};
-
 function openLeader(
   { config, clocks, storage, redis, instruments, logger, keyring, spans }: NodeParts,
-  { raft, machine, sessions, notices, settings, now }: LeaderDependencies,
+  { raft, machine, sessions, notices, now, termAt }: Consensus,
+  settings: SettingsMirror,
   startIndex: number,
   onLost: (reason: string) => void,
 ): QueueLeader {
   const ownLog = {
     lastIndex: () => raft.lastIndex,
-    termAt: (index: number) => storage.term(logIndex(index)),
+    termAt,
     confirmLeadership: () => raft.readIndex(),
   };
   const redisApplier = withRollbackCheck(redis.applier, ownLog, exitProcess);

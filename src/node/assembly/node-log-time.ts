@@ -1,26 +1,22 @@
 // Connects a node's log clock to its log, the other voters' clocks and the leadership.
 import { LogClock, type ClockEvent, formatDuration } from "../../queue/log-time/log-clock.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
-import type { Member } from "../../raft/index.js";
+import type { RaftNode } from "../../raft/index.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
+import type { NodeContext } from "../context/node-context.js";
 import { ClockExchange } from "../transport/clock-exchange.js";
 import type { NodeParts } from "./node-parts.js";
+import { voters, members } from "./raft-members.js";
 
-export interface NodeLogTime {
-  readonly clock: LogClock;
-  readonly exchange: ClockExchange;
-}
-
-/** @param members returns the voters, and all members */
 export function createLogTime(
   { id, clocks, instruments, logger }: NodeParts,
   machine: QueueMachine,
-  members: { readonly voters: () => readonly Member[]; readonly all: () => readonly Member[] },
-): NodeLogTime {
+  raft: () => RaftNode,
+): NodeContext["logTime"] {
   const clock = new LogClock({
     nodeId: id,
     clocks,
-    voters: () => members.voters().map(({ id }) => id),
+    voters: () => voters(raft()).map(({ id }) => id),
     onEvent: (event) => logClockEvent(logger, event),
   });
   const onApplied = (): void => clock.recordTimestamp(machine.lastAtMs);
@@ -29,7 +25,7 @@ export function createLogTime(
   const exchange = new ClockExchange({
     clocks,
     random: Math.random,
-    isMember: (nodeId) => members.all().some(({ id: memberId }) => memberId === nodeId),
+    isMember: (nodeId) => members(raft()).some(({ id: memberId }) => memberId === nodeId),
     onSample: (nodeId, sample) => {
       clock.recordPeerSample(nodeId, sample);
       instruments?.recordRoundTrip(nodeId, sample.roundTripMs);

@@ -2,25 +2,15 @@
 // way: a command is proposed, committed and applied, and then its changes are published.
 import type { RaftNode } from "../../raft/index.js";
 import { detachedContext } from "../api/forwarding/forwarding.js";
+import { MembershipReconciler } from "../membership/membership-reconciler.js";
+import { ClusterView } from "../reads/cluster-view.js";
 import { TaskFeed } from "../reads/task-feed.js";
 import type { ExternalWorkers } from "../relay/external-workers.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
-import {
-  createErasure,
-  createHealth,
-  createReads,
-  type NodeStage,
-  serveCalls,
-  createClusterView,
-} from "./node-calls.js";
+import { createErasure, createHealth, createReads, type NodeStage } from "./node-calls.js";
 import { isEncrypted } from "../../security/encryption/cipher.js";
 import { createSelfWatch } from "./event-log-wiring.js";
-import {
-  type Consensus,
-  createConsensus,
-  createMembershipReconciler,
-  createProbes,
-} from "./node-consensus.js";
+import { type Consensus, createConsensus, createProbes } from "./node-consensus.js";
 import { exitProcess } from "./errors.js";
 import { exportMetrics } from "./metrics-export.js";
 import {
@@ -32,7 +22,7 @@ import {
 } from "./node-worker.js";
 import type { NodeParts } from "./node-parts.js";
 import { startCrashDetection } from "./node-presence.js";
-import type { NodeServer } from "./node-server.js";
+import { type NodeServer, serveNode } from "./node-server.js";
 import { createStatistics, type NodeStatistics } from "./node-statistics.js";
 import { createExternalWorkers } from "./node-relay.js";
 import { createEventReporter } from "./event-reporter.js";
@@ -79,7 +69,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
     submit: (item, signal) =>
       server.submissions.submitOne(item, { ...detachedContext(Infinity), signal }),
   });
-  const membershipReconciler = createMembershipReconciler(parts, consensus);
+  const membershipReconciler = new MembershipReconciler(consensus);
   const stage: NodeStage = { isUp: false, isDraining: false, isStopping: false };
   const link = createLeaderLink(parts, consensus, agent, () => ({
     draining: stage.isDraining,
@@ -91,7 +81,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
     link.resendHello();
   });
   const externalWorkers = createExternalWorkers(parts, consensus);
-  const health = createHealth(parts, consensus, stage);
+  const health = createHealth(consensus, stage);
   onPossibleLeaderChange(parts, consensus, () => {
     health.update();
     link.follow();
@@ -100,13 +90,13 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   leadership.onChange(() => membershipReconciler.check());
   redis.onConnected(() => leadership.leader?.redisConnected());
   followLog(parts, consensus, { agent, externalWorkers, feed, drain });
-  const { events, reads } = createReads(parts, consensus, feed);
-  const statistics = createStatistics(parts, consensus);
-  const cluster = createClusterView(parts, consensus, statistics);
+  const { events, reads } = createReads(consensus, feed);
+  const statistics = createStatistics(consensus);
+  const cluster = new ClusterView(consensus, (request) => statistics.read(request));
   const selfWatch = createSelfWatch(parts, consensus, { agent, stalls, reporter });
   const erasure = createErasure(parts, consensus, () => server.clients);
   const served = { reads, erasure, cluster, selfWatch, health, agent, externalWorkers, statistics };
-  const server: NodeServer = await serveCalls(parts, consensus, {
+  const server: NodeServer = await serveNode(parts, consensus, {
     ...served,
     membershipReconciler,
   });

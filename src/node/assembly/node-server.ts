@@ -1,113 +1,69 @@
 // The gRPC server of a node: every service that it offers to clients, peers and workers.
+import type { UnaryName, RequestOf, ResponseOf } from "../../contract/operations.js";
 import type { SendEventRequest, SendEventResponse } from "../../gen/mesh/v1/steps.js";
-import type { ChannelCredentials } from "@grpc/grpc-js";
+import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
 import type { CallGateOptions } from "../api/server/call-gate.js";
-import { type CallListener, createGrpcServer, type GrpcServer } from "../api/server/server.js";
+import { createGrpcServer, type GrpcServer } from "../api/server/server.js";
 import {
-  type Caller,
   type CallingNode,
   withReceiverCheck,
   type Receiver,
+  type ServiceBinding,
 } from "../../rpc/transport/caller-identity.js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
 import { chaosHandlers } from "../api/chaos-service.js";
 import { detachedContext, Forwarder } from "../api/forwarding/forwarding.js";
 import type { HealthService } from "../api/server/health-service.js";
-import type { LinkControl } from "../../rpc/links/link-control.js";
+import { LinkControl } from "../../rpc/links/link-control.js";
 import { createLivenessService } from "../api/peers/liveness-service.js";
 import { createMembershipService, type LeaderAdmissions } from "../api/peers/membership-service.js";
-import type { PresenceService } from "../api/workers/presence-service.js";
 import { createRaftService } from "../api/peers/raft-service.js";
 import { createReflectionServices } from "../api/server/reflection-service.js";
 import { SubmissionForwarder } from "../api/forwarding/submission-forwarder.js";
 import {
-  type ClusterReads,
   type Compaction,
   type LocalNodeReads,
-  type TaskReads,
-  type TracedSubmissions,
   clusterHandlers,
   type Handlers,
   taskHandlers,
+  type LeaderTaskOperations,
 } from "../api/handlers.js";
 import {
   createExternalWorkerService,
   type ExternalWorkerBackend,
 } from "../api/workers/external-worker-service.js";
 import { createWorkerAttachService } from "../api/workers/worker-attach-service.js";
-import {
-  LivenessServiceService,
-  type ProbeRequest,
-  type ProbeResponse,
-} from "../../gen/mesh/v1/liveness_service.js";
+import type { ProbeRequest, ProbeResponse } from "../../gen/mesh/v1/liveness_service.js";
 import { MembershipServiceService } from "../../gen/mesh/v1/membership_service.js";
-import {
-  type ClockReading,
-  type Introduction,
-  RaftServiceService,
-} from "../../gen/raft/v1/raft.js";
-import { nodeId, type RaftNode } from "../../raft/index.js";
-import type { Logger } from "../../platform/telemetry/logger.js";
-import type { CertificateWatch } from "../../security/tls/certificate-watch.js";
-import type { LeaderOperations } from "../leadership/leader-operations.js";
-import type { LeaderSessions } from "../leadership/leader-sessions.js";
-import type { LeadershipTracker } from "../leadership/leadership-tracker.js";
-import type { Incarnations } from "../membership/incarnations.js";
+import { RaftServiceService } from "../../gen/raft/v1/raft.js";
+import { nodeId } from "../../raft/index.js";
+import { LeaderOperations, leaderTaskOperations } from "../leadership/leader-operations.js";
+import { queueHandlers } from "../leadership/leader-queues.js";
+import { scheduleHandlers } from "../leadership/leader-schedules.js";
+import { variableHandlers } from "../leadership/leader-variables.js";
+import type { MembershipReconciler } from "../membership/membership-reconciler.js";
+import type { ClusterView } from "../reads/cluster-view.js";
+import type { NodeTaskReads } from "../reads/task-reads.js";
 import { decodeAndValidateExchange } from "../transport/raft-codec.js";
 import { serveOperations } from "../api/operations.js";
 import type { RecordStepsRequest, RecordStepsResponse } from "../../gen/mesh/v1/task_service.js";
 import { DEFAULT_CALL_TIMEOUT_MS } from "../../rpc/transport/fixed-limits.js";
 import { stubOf } from "../../rpc/transport/unary-client.js";
+import type { Consensus } from "./node-consensus.js";
+import type { NodeParts } from "./node-parts.js";
+import { createPresenceService } from "./node-presence.js";
+import type { NodeStatistics } from "./node-statistics.js";
 
-export interface NodeServerOptions {
-  readonly host: string;
-  readonly port: number;
-  readonly id: string;
-  /** Name of the mesh. */
-  readonly mesh: string;
-  readonly meshId: string;
-  /** Meshes that this one replaced in a disaster recovery. */
-  readonly supersedes: readonly string[];
-  /** This node's identity on calls to others. */
-  readonly caller: Caller;
-  readonly raft: RaftNode;
-  readonly leadership: LeadershipTracker;
-  readonly operations: LeaderOperations;
-  readonly schedules: Handlers<"schedules">;
-  readonly queues: Handlers<"queues">;
-  readonly admissions: LeaderAdmissions;
-  /** Called when a peer announces its address. */
-  readonly onIntroduction: (peer: Introduction) => void;
-  /** The current incarnation of each member. */
-  readonly incarnations: Incarnations;
-  /** Called when a peer reports its clock. */
-  readonly onClockReading: (peer: Introduction, reading: ClockReading) => void;
-  readonly reads: TaskReads;
-  readonly cluster: ClusterReads;
+interface ServedParts {
+  readonly reads: NodeTaskReads;
+  readonly cluster: ClusterView;
+  readonly statistics: NodeStatistics;
   readonly selfWatch: LocalNodeReads;
   readonly erasure: Compaction;
-  readonly sessions: LeaderSessions;
+  readonly health: { readonly service: HealthService };
+  readonly membershipReconciler: MembershipReconciler;
+  readonly agent: WorkerAgent;
   readonly externalWorkers: ExternalWorkerBackend;
-  readonly presence: PresenceService;
-  readonly health: HealthService;
-  /** Called with the status of each finished call. */
-  readonly onCall: CallListener | undefined;
-  /** Responds to the leader's liveness probe. */
-  readonly respondToProbe: (request: ProbeRequest) => Promise<ProbeResponse>;
-  readonly addressOf: (nodeId: string) => string | undefined;
-  /** Undefined if link fault injection is disabled. */
-  readonly chaos: LinkControl | undefined;
-  readonly logger: Logger;
-  /** Log time, milliseconds since the epoch. */
-  readonly now: () => number;
-  /** Undefined without TLS. */
-  readonly certificates: CertificateWatch | undefined;
-  /** Undefined if all calls are allowed. */
-  readonly gate: CallGateOptions | undefined;
-  /** For forwarded calls. Default: no TLS. */
-  readonly peerCredentials: ChannelCredentials | undefined;
-  /** Set if tracing is on. */
-  readonly tracing: TracedSubmissions | undefined;
 }
 
 export interface NodeServer extends GrpcServer {
@@ -120,81 +76,66 @@ export interface NodeServer extends GrpcServer {
 }
 
 /** Listens; throws PortTaken or BindFailed. */
-export async function serveNode(options: NodeServerOptions): Promise<NodeServer> {
-  const { operations, reads, leadership, tracing, logger: log } = options;
-  const { admissions, caller, chaos, incarnations } = options;
-  const clients = new ClientPool({ credentials: options.peerCredentials, caller });
-  const forwarder = new Forwarder({ leadership, clients, now: options.now });
-  const submissions = new SubmissionForwarder(operations, forwarder);
-  const parts = { forwarder, reads, log };
+export async function serveNode(
+  parts: NodeParts,
+  node: Consensus,
+  served: ServedParts,
+): Promise<NodeServer> {
+  const { config, id, port, certificates, access, instruments, spans, logger: log } = parts;
+  const { leadership, sessions, caller, localLinks, now } = node;
+  const { reads, cluster, selfWatch, erasure } = served;
+  const tasks = leaderTaskOperations(node, reads, (ms) => instruments?.recordSubmitLatency(ms));
+  const operations = new LeaderOperations({
+    ...node,
+    workers: cluster.workers,
+    statistics: cluster.statistics,
+    depths: served.statistics.depths,
+  });
+  const presence = createPresenceService(parts, node, served.agent);
+  const chaos =
+    localLinks &&
+    new LinkControl({
+      self: id,
+      table: localLinks.table,
+      nodes: node.knownNodes,
+      credentials: access.channel(),
+    });
+  const clients = new ClientPool({ credentials: node.peerCredentials, caller });
+  const forwarder = new Forwarder({ leadership, clients, now });
+  const submissions = new SubmissionForwarder(tasks, forwarder);
+  const routing = { forwarder, reads, log };
   const services = [
-    serveOperations("tasks", taskHandlers(operations, reads, submissions, tracing), parts),
-    serveOperations(
-      "cluster",
-      clusterHandlers(operations, options.cluster, options.selfWatch, options.erasure),
-      parts,
-    ),
-    serveOperations("schedules", options.schedules, parts),
-    serveOperations("queues", options.queues, parts),
-    serveOperations("chaos", chaosHandlers(chaos, options.id), parts),
-    {
-      definition: MembershipServiceService,
-      implementation: createMembershipService({
-        meshId: options.meshId,
-        admissions,
-        forwarder,
-        log,
-      }),
-    },
-    {
-      definition: LivenessServiceService,
-      implementation: createLivenessService({
-        meshId: options.meshId,
-        nodeId: options.id,
-        reply: options.respondToProbe,
-        addressOf: options.addressOf,
-        clients,
-        log,
-      }),
-    },
-    createWorkerAttachService({ leadership, sessions: options.sessions, log }),
-    createExternalWorkerService({ workers: options.externalWorkers, log }),
-    options.presence.toService(),
-    {
-      definition: RaftServiceService,
-      implementation: createRaftService({
-        meshId: () => options.meshId,
-        onIntroduction: options.onIntroduction,
-        onClockReading: options.onClockReading,
-        onLoopDelay: (peer, delayMs) => options.raft.reportLoopDelay(nodeId(peer.nodeId), delayMs),
-        receive: (messages, sender) => {
-          options.raft.receive(
-            incarnations.filterMessages(sender, decodeAndValidateExchange(messages)),
-          );
-        },
-        log,
-      }),
-    },
+    serveOperations("tasks", taskHandlers(tasks, reads, submissions, spans?.calls), routing),
+    serveOperations("cluster", clusterHandlers(operations, cluster, selfWatch, erasure), routing),
+    serveOperations("schedules", scheduleHandlers(node), routing),
+    serveOperations("queues", createQueueHandlers(node, reads), routing),
+    serveOperations("chaos", chaosHandlers(chaos, id), routing),
+    membershipService(node, served.membershipReconciler, forwarder),
+    createLivenessService(node, clients, (probe) => respondToProbe(parts, node, served, probe)),
+    createWorkerAttachService({ leadership, sessions, log }),
+    createExternalWorkerService({ workers: served.externalWorkers, log }),
+    presence.toService(),
+    raftService(node),
     ...createReflectionServices(log),
   ];
-  const receiver = receiverOf(options);
+  const receiver = receiverOf(node);
   const server = await createGrpcServer({
-    host: options.host,
-    port: options.port,
+    host: config.nodes.host,
+    port,
     services: services.map((service) => withReceiverCheck(service, receiver, log)),
-    extensions: [(grpc) => options.health.addToServer(grpc)],
-    onCall: options.onCall,
-    certificates: options.certificates,
-    gate: options.gate,
+    extensions: [(grpc) => served.health.service.addToServer(grpc)],
+    onCall: instruments && ((path, code) => instruments.recordCall(path, code)),
+    certificates,
+    gate: callGateOptions(parts),
   });
   return {
     ...server,
     clients,
     submissions,
-    ...stepCalls(options, forwarder),
+    ...stepCalls(tasks, forwarder),
     close: (graceMs) => {
       chaos?.close();
-      options.presence.stop();
+      presence.stop();
       return server.close(graceMs);
     },
   };
@@ -202,36 +143,88 @@ export async function serveNode(options: NodeServerOptions): Promise<NodeServer>
 
 /** The calls with which this node's own handlers reach the leader. */
 function stepCalls(
-  { operations }: NodeServerOptions,
+  tasks: LeaderTaskOperations,
   forwarder: Forwarder,
 ): Pick<NodeServer, "recordSteps" | "sendEvent"> {
+  const onLeader = <Name extends UnaryName>(
+    name: Name,
+    request: RequestOf<Name>,
+    local: (request: RequestOf<Name>) => Promise<ResponseOf<Name>>,
+  ): Promise<ResponseOf<Name>> =>
+    forwarder.run(
+      { request, repeat: "same", local, stub: stubOf(name) },
+      detachedContext(Infinity),
+    );
   return {
     recordSteps: (request) =>
-      forwarder.run(
-        {
-          request,
-          repeat: "same",
-          local: (localRequest) => operations.recordSteps(localRequest, DEFAULT_CALL_TIMEOUT_MS),
-          stub: stubOf("recordSteps"),
-        },
-        detachedContext(Infinity),
-      ),
-    sendEvent: (request) =>
-      forwarder.run(
-        {
-          request,
-          repeat: "same",
-          local: (localRequest) => operations.sendEvent(localRequest),
-          stub: stubOf("sendEvent"),
-        },
-        detachedContext(Infinity),
-      ),
+      onLeader("recordSteps", request, (one) => tasks.recordSteps(one, DEFAULT_CALL_TIMEOUT_MS)),
+    sendEvent: (request) => onLeader("sendEvent", request, (one) => tasks.sendEvent(one)),
   };
 }
 
-function receiverOf(options: NodeServerOptions): Receiver {
-  const { mesh, meshId, id, supersedes, caller, incarnations } = options;
-  const { incarnation = 0 } = caller.node ?? {};
+function createQueueHandlers(node: Consensus, reads: NodeTaskReads): Handlers<"queues"> {
+  const { reader, variables, queries } = node.redis;
+  const waitForAcknowledged = (): Promise<number> => reads.waitForAcknowledged();
+  return {
+    ...queueHandlers(node, waitForAcknowledged),
+    ...variableHandlers({ ...node, reader, variables, queries, waitForAcknowledged }),
+  };
+}
+
+function membershipService(
+  { meshId, leadership, logger: log }: Consensus,
+  reconciler: MembershipReconciler,
+  forwarder: Forwarder,
+): ServiceBinding {
+  const join: LeaderAdmissions["join"] = async ({ nodeId: id, ...request }) => {
+    leadership.requireLeader();
+    return reconciler.join({ id, ...request });
+  };
+  const implementation = createMembershipService({ meshId, admissions: { join }, forwarder, log });
+  return { definition: MembershipServiceService, implementation };
+}
+
+function raftService(node: Consensus): ServiceBinding {
+  const { raft, incarnations, logTime } = node;
+  const implementation = createRaftService({
+    meshId: () => node.meshId,
+    onIntroduction: node.onIntroduction,
+    onClockReading: (peer, reading) => {
+      if (!incarnations.isReplaced(peer)) logTime.exchange.receive(peer.nodeId, reading);
+    },
+    onLoopDelay: (peer, delayMs) => raft.reportLoopDelay(nodeId(peer.nodeId), delayMs),
+    receive: (messages, sender) =>
+      raft.receive(incarnations.filterMessages(sender, decodeAndValidateExchange(messages))),
+    log: node.logger,
+  });
+  return { definition: RaftServiceService, implementation };
+}
+
+async function respondToProbe(
+  { description: { startedAtMs } }: NodeParts,
+  { raft }: Consensus,
+  { agent }: ServedParts,
+  { revocation, startedAtMs: targetStartedAtMs }: ProbeRequest,
+): Promise<ProbeResponse> {
+  const isTarget = targetStartedAtMs === 0 || targetStartedAtMs === startedAtMs;
+  const shouldRevoke =
+    isTarget && revocation !== undefined && revocation.term >= raft.softState.term;
+  if (!shouldRevoke) return { reached: true, revoked: false, startedAtMs, reports: [] };
+  const { isConfirmed, reports } = await agent.revoked(revocation.index);
+  return { reached: true, revoked: isConfirmed, startedAtMs, reports: [...reports] };
+}
+
+/** Undefined if there is neither authentication nor an audit log. */
+function callGateOptions({ config, access, certificates }: NodeParts): CallGateOptions | undefined {
+  const { tokens, rateLimiter, audit } = access;
+  const certified = certificates !== undefined;
+  if (tokens === undefined && audit === undefined && !certified) return undefined;
+  const { hidePayloads: hidesPayloads } = config.access;
+  return { mesh: config.mesh, certified, tokens, rateLimiter, audit, hidesPayloads };
+}
+
+function receiverOf({ config, meshId, id, storage, incarnations }: Consensus): Receiver {
+  const { supersedes = [], incarnation = 0 } = storage.identity ?? {};
   const isReplaced = (node: CallingNode): boolean => incarnations.isReplaced(node);
-  return { mesh, meshId, nodeId: id, supersedes, incarnation, isReplaced };
+  return { mesh: config.mesh, meshId, nodeId: id, supersedes, incarnation, isReplaced };
 }

@@ -6,9 +6,8 @@ import { QueueError } from "../../contract/errors.js";
 import { HistoryRecorder } from "../../queue/statistics/history-recorder.js";
 import { FINE_STEP_MS, STEP_MS } from "../../queue/statistics/task-series.js";
 import { type TaskDepths, TaskStatistics } from "../../queue/statistics/task-statistics.js";
+import type { NodeContext } from "../context/node-context.js";
 import { TaskDepthReader } from "../reads/task-depths.js";
-import type { Consensus } from "./node-consensus.js";
-import type { NodeParts } from "./node-parts.js";
 
 /** If Redis takes longer, the step in progress is returned without fresh task counts. */
 const CURRENT_DEPTHS_TIMEOUT_MS = 500;
@@ -29,25 +28,17 @@ export interface NodeStatistics {
 }
 
 /** Must be called before Raft starts, so that it sees every entry. */
-export function createStatistics(parts: NodeParts, consensus: Consensus): NodeStatistics {
-  const { redis, logger } = parts;
-  const { machine, raft, logTime } = consensus;
+export function createStatistics(node: NodeContext): NodeStatistics {
+  const { config, machine, raft, now, logger } = node;
   const tasks = new TaskStatistics((id) => machine.definitions.get(id));
-  const now = (): number => logTime.clock.now();
-  const depths = new TaskDepthReader({
-    ...{ reader: redis.reader, queues: redis.queues, table: machine.table, now },
-    redisIndex: () => redis.appliedWatch.appliedIndex,
-    logIndex: () => machine.appliedIndex,
-  });
+  const depths = new TaskDepthReader(node);
   /** Terms that this node led and whose entries may still be applied. */
   const ledTerms = new Set<number>();
   raft.onSoftState(({ role, term }) => {
     if (role === "leader") ledTerms.add(term);
   });
   const history =
-    parts.config.history.maxBytes > 0
-      ? recordHistory(parts, consensus, { tasks, depths }, ledTerms)
-      : undefined;
+    config.history.maxBytes > 0 ? recordHistory(node, { tasks, depths }, ledTerms) : undefined;
   machine.onApplied(({ changes, term }) => {
     for (const ledTerm of ledTerms) if (ledTerm < term) ledTerms.delete(ledTerm);
     tasks.recordApplied(changes, machine.lastAtMs, ledTerms.has(term));
@@ -92,14 +83,13 @@ export function createStatistics(parts: NodeParts, consensus: Consensus): NodeSt
     isStopped = true;
     clearTimeout(timer);
   };
-  const read = createReader(parts, { tasks, depths }, now);
+  const read = createReader(node, { tasks, depths });
   return { tasks, depths, read, stop, flush: async () => history?.flush() };
 }
 
 function createReader(
-  { redis }: NodeParts,
+  { redis, now }: NodeContext,
   { tasks, depths }: Pick<NodeStatistics, "tasks" | "depths">,
-  now: () => number,
 ): NodeStatistics["read"] {
   /** Shared by concurrent requests. */
   let pendingRead: Promise<TaskDepths | undefined> | undefined;
@@ -133,13 +123,12 @@ interface HistoryHooks extends Pick<NodeStatistics, "flush"> {
 
 /** Must subscribe to the log before `tasks` does. */
 function recordHistory(
-  { redis, logger }: NodeParts,
-  { machine, raft, leadership, logTime: { clock } }: Consensus,
+  { redis, logger, machine, raft, leadership, now }: NodeContext,
   { tasks, depths: reader }: Pick<NodeStatistics, "tasks" | "depths">,
   ledTerms: ReadonlySet<number>,
 ): HistoryHooks {
   const recorder = new HistoryRecorder(tasks, redis.history);
-  const currentStep = (): number => Math.floor(clock.now() / STEP_MS);
+  const currentStep = (): number => Math.floor(now() / STEP_MS);
   let appliedTerm = 0;
   let savedStep = 0;
   let hasLed = false;
@@ -156,7 +145,7 @@ function recordHistory(
     // Only the leader of a term can know that the term has no further entries.
     if (ledTerms.has(appliedTerm) && machine.appliedIndex === raft.lastIndex)
       recorder.close(untilMs);
-    await recorder.save(clock.now());
+    await recorder.save(now());
   };
   const onError = (error: unknown): void => {
     // The frames are kept for the next attempt.
@@ -167,8 +156,7 @@ function recordHistory(
       if (isSaving || savedStep === currentStep()) return;
       isSaving = true;
       savedStep = currentStep();
-      const work =
-        leadership.leader === undefined ? recorder.dropSaved() : save(clock.now(), depths);
+      const work = leadership.leader === undefined ? recorder.dropSaved() : save(now(), depths);
       void work.catch(onError).finally(() => (isSaving = false));
     },
     flush: async () => {

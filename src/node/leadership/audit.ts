@@ -1,13 +1,14 @@
 // Checks Redis, the assignment table and the log for consistency, and reports every contradiction.
 import type { VerifyResponse } from "../../gen/mesh/v1/cluster_service.js";
-import type { AssignmentTable } from "../../queue/state/assignment-table.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import { QueueError } from "../../contract/errors.js";
-import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import { CountingLost } from "../../queue/redis/errors.js";
-import type { AuditFinding, RedisAudit, StoredRunningTask } from "../../queue/redis/audit.js";
-import { SnapshotReplaced } from "../../raft/index.js";
-import type { LogAudit } from "./log-audit.js";
+import type { AuditFinding, StoredRunningTask } from "../../queue/redis/audit.js";
+import { readFrames, currentContent } from "../../queue/state/snapshot-format.js";
+import { SnapshotReplaced, SnapshotContent } from "../../raft/index.js";
+import { committedLog } from "../assembly/committed-log.js";
+import type { NodeContext } from "../context/node-context.js";
+import { LogAudit } from "./log-audit.js";
 import { asUnavailable } from "../reads/task-reads.js";
 
 /** Contradictions beyond this limit are only counted. */
@@ -16,26 +17,12 @@ const MAX_REPORTED_FINDINGS = 100;
 const CATCH_UP_TIMEOUT_MS = 10_000;
 const RETRY_AFTER_MS = 5_000;
 
-export interface AuditParts {
-  readonly table: AssignmentTable;
-  /** Last entry that the table reflects. */
-  readonly appliedIndex: () => number;
-  readonly appliedWatch: AppliedIndexWatch;
-  readonly appliedEntry: () => Promise<{ readonly index: number; readonly term: number }>;
-  /** The term of a log entry. Undefined if it is compacted or does not exist yet. */
-  readonly termAt: (index: number) => number | undefined;
-  readonly commitIndex: () => number;
-  readonly logAudit: Pick<LogAudit, "run">;
-  /** Creates an audit of Redis, which must reflect the log up to at least `minIndex`. */
-  readonly redisAudit: (minIndex: number, onFinding: (finding: AuditFinding) => void) => RedisAudit;
-}
-
 export class Audit {
-  readonly #parts: AuditParts;
+  readonly #node: NodeContext;
   #isRunning = false;
 
-  constructor(parts: AuditParts) {
-    this.#parts = parts;
+  constructor(node: NodeContext) {
+    this.#node = node;
   }
 
   /** @throws QueueError "overloaded" while another audit is in progress, "redis_unavailable" */
@@ -68,23 +55,18 @@ export class Audit {
       count += 1;
       if (contradictions.length < MAX_REPORTED_FINDINGS) contradictions.push(finding);
     };
-    const tableIndex = this.#parts.appliedIndex();
+    const tableIndex = this.#node.machine.appliedIndex;
     const assigned = new Map<string, RunningTask>();
-    for (const running of this.#parts.table.tasks())
+    for (const running of this.#node.machine.table.tasks())
       assigned.set(running.assignment.taskId, running);
-    if (!(await this.#parts.appliedWatch.waitFor(tableIndex, CATCH_UP_TIMEOUT_MS))) {
-      throw new QueueError(
-        "redis_unavailable",
-        "Redis is not in sync with the log: verify it later",
-        {
-          retryAfterMs: RETRY_AFTER_MS,
-        },
-      );
+    if (!(await this.#node.redis.appliedWatch.waitFor(tableIndex, CATCH_UP_TIMEOUT_MS))) {
+      const message = "Redis is not in sync with the log: verify it later";
+      throw new QueueError("redis_unavailable", message, { retryAfterMs: RETRY_AFTER_MS });
     }
-    const audit = this.#parts.redisAudit(tableIndex, report);
+    const audit = this.#node.redis.audit(tableIndex, report);
     const { tasks, running } = await audit.checkAll(signal);
     await audit.checkCounts(signal);
-    await this.#parts.logAudit.run(tableIndex, report, signal);
+    await createLogAudit(this.#node).run(tableIndex, report, signal);
     // An attempt that started or ended after the table was read is not a contradiction.
     for (const storedTask of running) {
       if (storedTask.changedIndex > tableIndex) continue;
@@ -101,7 +83,7 @@ export class Audit {
       assignments: assigned.size,
       tableIndex,
       redisIndex,
-      contradictions: contradictions.map((finding) => ({ ...finding })),
+      contradictions,
       contradictionCount: count,
       tookMs: Math.round(performance.now() - startedMs),
     };
@@ -115,14 +97,14 @@ export class Audit {
   ): Promise<void> {
     const stored = new Map<string, StoredRunningTask>();
     // The full scan has already reported any findings about their sets.
-    const audit = this.#parts.redisAudit(tableIndex, () => undefined);
+    const audit = this.#node.redis.audit(tableIndex, () => undefined);
     for (const storedTask of await audit.checkTasks("", [...assigned.keys()]))
       stored.set(storedTask.taskId, storedTask);
     for (const [taskId, owner] of assigned) {
       const storedTask = stored.get(taskId);
       if (storedTask !== undefined && storedTask.fence >= owner.fence) continue;
       // If Redis shows the attempt as ended, so must the table, which is never behind Redis.
-      if (this.#parts.table.get(taskId)?.fence !== owner.fence) continue;
+      if (this.#node.machine.table.get(taskId)?.fence !== owner.fence) continue;
       const text =
         storedTask === undefined ? "is not running in Redis" : differenceText(owner, storedTask);
       report({ taskId, text: `is run by ${owner.nodeId} (fence ${owner.fence}), and ${text}` });
@@ -130,9 +112,9 @@ export class Audit {
   }
 
   async #checkAppliedEntry(report: (finding: AuditFinding) => void): Promise<number> {
-    const { index, term } = await this.#parts.appliedEntry();
-    const logTerm = this.#parts.termAt(index);
-    if (index > this.#parts.commitIndex()) {
+    const { index, term } = await this.#node.redis.applier.appliedEntry();
+    const logTerm = this.#node.termAt(index);
+    if (index > this.#node.raft.status().commit) {
       report({ taskId: "", text: `Redis has applied entry ${index}, which is not committed` });
     } else if (logTerm !== undefined && logTerm !== term) {
       const text = `Redis has applied entry ${index} with term ${term}, but the log has term ${logTerm}`;
@@ -159,4 +141,19 @@ function runText({ nodeId, fence }: StoredRunningTask): string {
 
 function differenceText(owner: RunningTask, storedTask: StoredRunningTask): string {
   return `${runText(storedTask)}, on ${owner.nodeId} (fence ${owner.fence}) in the assignment table`;
+}
+
+/** Audits Redis against this node's own snapshot and log. */
+function createLogAudit({ redis, storage, machine }: NodeContext): LogAudit {
+  return new LogAudit({
+    log: committedLog(storage, machine),
+    reader: redis.reader,
+    logTimeMs: () => machine.lastAtMs,
+    snapshot: (signal) => {
+      const meta = storage.snapshot();
+      if (meta === undefined) return undefined;
+      const frames = readFrames(new SnapshotContent(storage, meta, signal));
+      return { index: meta.index, content: currentContent(frames) };
+    },
+  });
 }

@@ -13,140 +13,78 @@ import {
   NodeRole,
   WorkerState,
 } from "../../gen/mesh/v1/cluster_service.js";
-import type { JoinMeshRequest, JoinMeshResponse } from "../../gen/mesh/v1/membership_service.js";
-import type { Task } from "../../gen/mesh/v1/task.js";
-import type {
-  CancelTaskRequest,
-  DeleteTaskRequest,
-  EditTaskRequest,
-  RecordStepsRequest,
-  RecordStepsResponse,
-  RetryTaskRequest,
-  SubmitTaskResult,
-  SubmitTasksRequest,
-} from "../../gen/mesh/v1/task_service.js";
-import type { WhyTaskRequest, WhyTaskResponse } from "../../gen/mesh/v1/task_why.js";
 import { type LogTimeState, logTimeReasons } from "../../queue/log-time/log-clock.js";
-import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
-import type { OperationReader } from "../../queue/redis/operation-reader.js";
-import type { TaskReader } from "../../queue/redis/reader.js";
-import {
-  nodeId,
-  NodeStopped,
-  ProposalRefused,
-  type RaftNode,
-  TransferFailed,
-} from "../../raft/index.js";
-import type { LeaderAdmissions } from "../api/peers/membership-service.js";
-import type { LeaderClusterOperations, LeaderTaskOperations } from "../api/handlers.js";
-import type { MembershipReconciler } from "../membership/membership-reconciler.js";
+import { nodeId, NodeStopped, ProposalRefused, TransferFailed } from "../../raft/index.js";
+import type { LeaderClusterOperations, LeaderTaskOperations, TaskReads } from "../api/handlers.js";
+import type { NodeContext } from "../context/node-context.js";
 import type { WorkerView } from "../reads/worker-view.js";
 import { Attention, type AttentionParts } from "./attention/attention.js";
-import type { Audit } from "./audit.js";
+import { Audit } from "./audit.js";
 import { BulkChanges } from "./bulk-changes.js";
 import { FamilyChanges } from "./family-changes.js";
-import type { LeadershipTracker } from "./leadership-tracker.js";
 import { TaskChanges } from "./task-changes.js";
-import type { TaskExplainer } from "./why/task-explainer.js";
-import type { SendEventRequest, SendEventResponse } from "../../gen/mesh/v1/steps.js";
+import { TaskExplainer } from "./why/task-explainer.js";
 import { problemFrom } from "../../rpc/transport/status.js";
 
 const RETRY_AFTER_MS = 1_000;
 
-export interface LeaderOperationsOptions {
-  readonly raft: RaftNode;
-  readonly leadership: LeadershipTracker;
-  readonly reader: TaskReader;
-  readonly operationReader: OperationReader;
-  readonly appliedWatch: AppliedIndexWatch;
-  readonly workers: WorkerView;
-  /** The active mesh version. */
-  readonly version: () => number;
-  /** Undefined while this node does not lead. */
-  readonly logTime: () => LogTimeState | undefined;
-  readonly membershipReconciler: MembershipReconciler;
-  readonly audit: Audit;
-  readonly attention: AttentionParts;
-  readonly explainer: TaskExplainer;
-  /** Called with the latency of each submit call. */
-  readonly onAcknowledged: (durationMs: number) => void;
+/** @param onAcknowledged called with the latency of each submit call */
+export function leaderTaskOperations(
+  node: NodeContext,
+  reads: TaskReads,
+  onAcknowledged: (durationMs: number) => void,
+): LeaderTaskOperations {
+  const { raft, leadership, version } = node;
+  const { reader, operations: operationReader, appliedWatch } = node.redis;
+  const options = { raft, leadership, version, reader, operationReader, appliedWatch };
+  const changes = new TaskChanges({ ...options, slackMs: () => raft.slackMs });
+  const family = new FamilyChanges({ ...options, changes });
+  const explainer = new TaskExplainer(node, reads);
+  const creditBytes = (sender: string | undefined): number | undefined =>
+    leadership.leader?.flowControl.creditBytes(sender);
+  return {
+    submit: async (request, timeoutMs) => {
+      const startedAtMs = performance.now();
+      const results = await leadership.requireLeader().submissions.submit(request, timeoutMs);
+      onAcknowledged(performance.now() - startedAtMs);
+      return results;
+    },
+    creditBytes,
+    cancel: (request) => (request.descendants === true ? family : changes).cancel(request),
+    retry: (request) => {
+      const includesFamily = request.dependents === true && request.fromStep === undefined;
+      return (includesFamily ? family : changes).retry(request);
+    },
+    edit: (request) => changes.edit(request),
+    delete: (request) => changes.delete(request),
+    why: (request, signal) => explainer.explain(request, signal),
+    recordSteps: async (request, timeoutMs) => {
+      const errors = await leadership.requireLeader().steps.record(request, timeoutMs);
+      const rejected = errors.flatMap((error, position) =>
+        error === undefined ? [] : { position, problem: problemFrom(error) },
+      );
+      return { rejected, creditBytes: creditBytes(request.sender) };
+    },
+    sendEvent: async (request) => leadership.requireLeader().steps.sendEvent(request),
+    bulk: new BulkChanges({ ...options, changes, family }),
+  };
 }
 
-export class LeaderOperations
-  implements LeaderTaskOperations, LeaderClusterOperations, LeaderAdmissions
-{
+export interface LeaderOperationsOptions
+  extends NodeContext, Pick<AttentionParts, "depths" | "statistics"> {
+  readonly workers: WorkerView;
+}
+
+export class LeaderOperations implements LeaderClusterOperations {
   readonly #options: LeaderOperationsOptions;
-  readonly bulk: BulkChanges;
-  readonly #changes: TaskChanges;
-  readonly #family: FamilyChanges;
+  readonly #audit: Audit;
   readonly #attentionByLeader = new WeakMap<object, Attention>();
   /** The leadership transfer in progress. */
   #transfer: Promise<TransferLeadershipResponse> | undefined;
 
   constructor(options: LeaderOperationsOptions) {
     this.#options = options;
-    this.#changes = new TaskChanges({ ...options, slackMs: () => options.raft.slackMs });
-    this.#family = new FamilyChanges({ ...options, changes: this.#changes });
-    this.bulk = new BulkChanges({ ...options, changes: this.#changes, family: this.#family });
-  }
-
-  /**
-   * Returns a result for each item, in order. Items are accepted or rejected individually.
-   * @throws QueueError "not_leader"
-   */
-  async submit(request: SubmitTasksRequest, timeoutMs: number): Promise<SubmitTaskResult[]> {
-    const { leadership, onAcknowledged } = this.#options;
-    const startedAtMs = performance.now();
-    const results = await leadership.requireLeader().submissions.submit(request, timeoutMs);
-    onAcknowledged(performance.now() - startedAtMs);
-    return results;
-  }
-
-  creditBytes(sender: string | undefined): number | undefined {
-    return this.#options.leadership.leader?.flowControl.creditBytes(sender);
-  }
-
-  /**
-   * Cancels a task, aborting it if it is running. Resolves once Redis reflects the change.
-   * @throws QueueError "not_leader", "not_found", "already_ended", "redis_unavailable"
-   */
-  cancel(request: CancelTaskRequest): Promise<Task> {
-    return (request.descendants === true ? this.#family : this.#changes).cancel(request);
-  }
-
-  /**
-   * Retries a dead or cancelled task. Resolves once Redis reflects the change.
-   * @throws QueueError "not_leader", "not_found", "not_retryable", "redis_unavailable"
-   */
-  retry(request: RetryTaskRequest): Promise<Task> {
-    return (
-      request.dependents === true && request.fromStep === undefined ? this.#family : this.#changes
-    ).retry(request);
-  }
-
-  edit(request: EditTaskRequest): Promise<Task> {
-    return this.#changes.edit(request);
-  }
-
-  delete(request: DeleteTaskRequest): Promise<void> {
-    return this.#changes.delete(request);
-  }
-
-  /** @throws QueueError "not_leader", "not_found", or "redis_unavailable" if only Redis knows the task */
-  why(request: WhyTaskRequest, signal: AbortSignal): Promise<WhyTaskResponse> {
-    return this.#options.explainer.explain(request, signal);
-  }
-
-  async recordSteps(request: RecordStepsRequest, timeoutMs: number): Promise<RecordStepsResponse> {
-    const errors = await this.#options.leadership.requireLeader().steps.record(request, timeoutMs);
-    const rejected = errors.flatMap((error, position) =>
-      error === undefined ? [] : { position, problem: problemFrom(error) },
-    );
-    return { rejected, creditBytes: this.creditBytes(request.sender) };
-  }
-
-  async sendEvent(request: SendEventRequest): Promise<SendEventResponse> {
-    return this.#options.leadership.requireLeader().steps.sendEvent(request);
+    this.#audit = new Audit(options);
   }
 
   /**
@@ -158,7 +96,7 @@ export class LeaderOperations
     const coverage = await this.#attention().coverage(history);
     leadership.requireLeader();
     const allWorkers = [...workers.list(), ...workers.external()];
-    return { workers: allWorkers, logTime: logTimeMessage(logTime()), coverage };
+    return { workers: allWorkers, logTime: logTimeMessage(logTime.clock.state()), coverage };
   }
 
   /** @throws QueueError "not_leader", "redis_unavailable" */
@@ -169,7 +107,8 @@ export class LeaderOperations
   #attention(): Attention {
     const leader = this.#options.leadership.requireLeader();
     const attention =
-      this.#attentionByLeader.get(leader) ?? new Attention(this.#options.attention, leader);
+      this.#attentionByLeader.get(leader) ??
+      new Attention({ ...this.#options, reader: this.#options.redis.reader }, leader);
     this.#attentionByLeader.set(leader, attention);
     return attention;
   }
@@ -255,16 +194,7 @@ export class LeaderOperations
    */
   async verify(signal: AbortSignal): Promise<VerifyResponse> {
     this.#options.leadership.requireLeader();
-    return this.#options.audit.run(signal);
-  }
-
-  /**
-   * Admits a node, or returns the reason why not.
-   * @throws QueueError "not_leader"
-   */
-  async join({ nodeId: id, ...joinRequest }: JoinMeshRequest): Promise<JoinMeshResponse> {
-    this.#options.leadership.requireLeader();
-    return this.#options.membershipReconciler.join({ id, ...joinRequest });
+    return this.#audit.run(signal);
   }
 }
 
@@ -288,14 +218,10 @@ function transferRejection(reason: string, to: string): QueueError {
   switch (reason) {
     case "not-leader":
       return new QueueError("not_leader", "this node is not the leader");
-    case "already-transferring":
-      return new QueueError(
-        "no_leader",
-        "a leadership transfer is already in progress: try again",
-        {
-          retryAfterMs: RETRY_AFTER_MS,
-        },
-      );
+    case "already-transferring": {
+      const message = "a leadership transfer is already in progress: try again";
+      return new QueueError("no_leader", message, { retryAfterMs: RETRY_AFTER_MS });
+    }
     case "already-leader":
       return invalidTarget(`${to} is already the leader: choose another voter`);
     case "not-a-voter":

@@ -3,21 +3,19 @@ import type { Handlers } from "../api/handlers.js";
 import type { ScheduleState } from "../../gen/mesh/v1/schedule.js";
 import { decryptSchedule, decryptTask } from "../../security/encryption/decrypt.js";
 import { queueErrorFrom } from "../../rpc/transport/status.js";
-import type { Keyring } from "../../security/encryption/keyring.js";
 import type { Schedules } from "../../queue/schedules/schedules.js";
-import type { ScheduleRunTable } from "../../queue/state/schedule-runs.js";
-import type { LeadershipTracker } from "./leadership-tracker.js";
+import type { NodeContext } from "../context/node-context.js";
 
 /** Every handler throws QueueError "not_leader" on another node. */
-export function scheduleHandlers(
-  leadership: LeadershipTracker,
-  keyring: Keyring,
-  runs: ScheduleRunTable,
-): Handlers<"schedules"> {
+export function scheduleHandlers({
+  leadership,
+  keyring,
+  machine,
+}: NodeContext): Handlers<"schedules"> {
   const schedules = (): Schedules => leadership.requireLeader().schedules;
   const describe = (state: ScheduleState): ScheduleState => ({
     ...decryptSchedule(state, keyring),
-    recent: runs.of(state.schedule?.name ?? ""),
+    recent: machine.scheduleRuns.of(state.schedule?.name ?? ""),
   });
   return {
     listSchedules: (request) => {

@@ -1,25 +1,20 @@
 // While this node leads, maintains the membership. New nodes become learners, and learners replace missing,
 // dead or drained voters. membership-plan.ts decides the changes, and this module makes them one at a time.
-import type { RegistryView } from "../../platform/discovery/registry-watch.js";
 import type { JoinMeshResponse } from "../../gen/mesh/v1/membership_service.js";
-import type { DrainTable } from "../../queue/state/drain-table.js";
-import { FIRST_VERSION, type MeshVersion } from "../../queue/state/mesh-version.js";
-import type { AttachedWorker } from "../../queue/leader/worker-directory.js";
+import { FIRST_VERSION } from "../../queue/state/mesh-version.js";
 import {
   type Member,
   nodeId,
   NodeStopped,
   ProposalLost,
   ProposalRefused,
-  type RaftNode,
   type RaftStatus,
 } from "../../raft/index.js";
-import type { Logger } from "../../platform/telemetry/logger.js";
+import type { NodeContext } from "../context/node-context.js";
 import { type JoinRequest, JoinRequests } from "./join-requests.js";
 import { type MemberState, MemberWatch } from "./member-watch.js";
 import {
   type MemberView,
-  type MembershipRules,
   type MembershipView,
   type MembershipStep,
   planMembership,
@@ -42,37 +37,24 @@ const LEADER_STATE: MemberState = {
   caughtUp: true,
 };
 
-export interface MembershipReconcilerOptions {
-  readonly meshId: string;
-  readonly raft: RaftNode;
-  readonly registry: RegistryView;
-  readonly drains: DrainTable;
-  readonly version: Pick<MeshVersion, "active">;
-  /** Whether messages can be sent to the member. */
-  readonly isConnected: (id: string) => boolean;
-  /** Workers as the leader knows them; undefined while this node's leader is not open. */
-  readonly workers: () => { get(id: string): AttachedWorker | undefined } | undefined;
-  readonly rules: Omit<MembershipRules, "steadyMs">;
-  /** Minimum time without a leader before an election. */
-  readonly electionTimeoutMs: number;
-  readonly logger: Logger;
-}
-
 export class MembershipReconciler {
-  readonly #options: MembershipReconcilerOptions;
+  readonly #node: NodeContext;
   readonly #stopWatching: () => void;
   readonly #timer: NodeJS.Timeout;
+  /** Minimum time without a leader before an election. */
+  readonly #electionTimeoutMs: number;
   readonly #pollIntervalMs: number;
   readonly #joins = new JoinRequests();
   #watch: { readonly term: number; readonly members: MemberWatch } | undefined;
   #polledAtMs = performance.now();
   #isChanging = false;
 
-  constructor(options: MembershipReconcilerOptions) {
-    this.#options = options;
-    this.#pollIntervalMs = options.electionTimeoutMs / POLLS_PER_TIMEOUT;
+  constructor(node: NodeContext) {
+    this.#node = node;
+    this.#electionTimeoutMs = node.config.raft.electionTicks * node.config.raft.tickMs;
+    this.#pollIntervalMs = this.#electionTimeoutMs / POLLS_PER_TIMEOUT;
     this.#timer = setInterval(() => this.#poll(), this.#pollIntervalMs);
-    this.#stopWatching = options.registry.onChange(() => this.check());
+    this.#stopWatching = node.registry.watch.onChange(() => this.check());
   }
 
   /**
@@ -80,11 +62,11 @@ export class MembershipReconciler {
    * learner, or after a timeout with the obstacle.
    */
   async join(request: JoinRequest & { readonly speaks: number }): Promise<JoinMeshResponse> {
-    const { version, raft } = this.#options;
+    const { version, raft } = this.#node;
     const speaks = Math.max(FIRST_VERSION, request.speaks);
-    if (speaks < version.active) {
+    if (speaks < version()) {
       const reason =
-        `the mesh uses version ${version.active}, but ${request.id} supports only up to ` +
+        `the mesh uses version ${version()}, but ${request.id} supports only up to ` +
         `${speaks}: upgrade the node`;
       return { admitted: false, reason, incarnation: 0 };
     }
@@ -92,13 +74,10 @@ export class MembershipReconciler {
     this.check();
     const reason = await admission;
     const admitted = raft.status().membership.learners.find(({ id }) => id === nodeId(request.id));
-    return reason === undefined && admitted !== undefined
-      ? { admitted: true, reason: "", incarnation: admitted.incarnation ?? 0 }
-      : {
-          admitted: false,
-          reason: reason ?? "the node was removed after admission",
-          incarnation: 0,
-        };
+    if (reason !== undefined) return { admitted: false, reason, incarnation: 0 };
+    if (admitted === undefined)
+      return { admitted: false, reason: "the node was removed after admission", incarnation: 0 };
+    return { admitted: true, reason: "", incarnation: admitted.incarnation ?? 0 };
   }
 
   /** Call when the registry, the leader or the drains may have changed. */
@@ -106,9 +85,8 @@ export class MembershipReconciler {
     if (this.#isChanging) return;
     const view = this.#view();
     if (view === undefined) return;
-    const { rules, electionTimeoutMs } = this.#options;
-    const steadyMs = STEADY_TIMEOUTS * electionTimeoutMs;
-    const step = planMembership(view, { ...rules, steadyMs });
+    const steadyMs = STEADY_TIMEOUTS * this.#electionTimeoutMs;
+    const step = planMembership(view, { ...this.#node.config.nodes, steadyMs });
     if (step === undefined) return;
     this.#isChanging = true;
     void this.#applyStep(step).then((isApplied) => {
@@ -128,7 +106,7 @@ export class MembershipReconciler {
     const nowMs = performance.now();
     const elapsedMs = Math.min(nowMs - this.#polledAtMs, MAX_MISSED_POLLS * this.#pollIntervalMs);
     this.#polledAtMs = nowMs;
-    const status = this.#options.raft.status();
+    const status = this.#node.raft.status();
     if (status.role !== "leader") {
       this.#watch = undefined;
       return;
@@ -138,11 +116,10 @@ export class MembershipReconciler {
   }
 
   #memberWatch(term: number): MemberWatch {
-    const { electionTimeoutMs } = this.#options;
     if (this.#watch?.term !== term) {
       const watchOptions = {
-        aliveWithinMs: SILENT_TIMEOUTS * electionTimeoutMs,
-        roundMs: electionTimeoutMs,
+        aliveWithinMs: SILENT_TIMEOUTS * this.#electionTimeoutMs,
+        roundMs: this.#electionTimeoutMs,
       };
       this.#watch = { term, members: new MemberWatch(watchOptions) };
     }
@@ -151,9 +128,9 @@ export class MembershipReconciler {
 
   /** Undefined if this node is not an open leader, or the last change is still in progress. */
   #view(): MembershipView | undefined {
-    const { raft, meshId, registry, drains } = this.#options;
+    const { raft, meshId, registry, machine, leadership } = this.#node;
     // An open leader has applied everything committed before its term, including drains.
-    if (this.#options.workers() === undefined) return undefined;
+    if (leadership.leader === undefined) return undefined;
     const status = raft.status();
     const { voters, learners, outgoing } = status.membership;
     if (status.role !== "leader" || outgoing.length > 0 || status.membershipIndex > status.commit) {
@@ -165,9 +142,9 @@ export class MembershipReconciler {
     ];
     const memberIds = new Set(members.map(({ id }) => id));
     const nonMembers = new Map<string, NonMember>();
-    for (const record of registry.records()) {
+    for (const record of registry.watch.records()) {
       const { id, address, incarnation = 0 } = record;
-      if (record.meshId !== meshId || drains.isDrained(id, record.startedAtMs)) continue;
+      if (record.meshId !== meshId || machine.drains.isDrained(id, record.startedAtMs)) continue;
       nonMembers.set(id, { id, address, incarnation });
     }
     // The membership index increases with each change, so it distinguishes a new log from earlier ones with the
@@ -188,20 +165,20 @@ export class MembershipReconciler {
     voter: boolean,
     status: RaftStatus,
   ): MemberView {
-    const { registry, meshId, drains } = this.#options;
-    const record = registry.get(id);
+    const { registry, meshId, machine, leadership } = this.#node;
+    const record = registry.watch.get(id);
     const registered = record?.meshId === meshId && (record.incarnation ?? 0) >= incarnation;
-    const worker = this.#options.workers()?.get(id);
+    const worker = leadership.leader?.workers.get(id);
     const hello = worker?.connected === true ? worker.hello : undefined;
     const startedAtMs = hello?.startedAtMs ?? (registered ? record.startedAtMs : undefined);
-    const isRecordCurrent = registered && registry.redisReachable;
+    const isRecordCurrent = registered && registry.watch.redisReachable;
     return {
       id,
       address,
       incarnation,
       voter,
       ...(id === status.id ? LEADER_STATE : this.#stateOf(id, status.term)),
-      draining: drains.isDrained(id, startedAtMs),
+      draining: machine.drains.isDrained(id, startedAtMs),
       registered,
       announcedAddress: hello?.address ?? (isRecordCurrent ? record.address : undefined),
       lostState: this.#joins.has(id),
@@ -211,11 +188,11 @@ export class MembershipReconciler {
   /** A broken connection reveals an exited process sooner than silence does. */
   #stateOf(id: string, term: number): MemberState {
     const state = this.#memberWatch(term).stateOf(id);
-    return { ...state, alive: state.alive && this.#options.isConnected(id) };
+    return { ...state, alive: state.alive && this.#node.links.isConnected(id) };
   }
 
   async #applyStep({ reason, ids, changes }: MembershipStep): Promise<boolean> {
-    const { raft, logger } = this.#options;
+    const { raft, logger } = this.#node;
     try {
       const logIndex = await raft.changeMembership(changes);
       logger.info({ reason, members: ids, logIndex }, "the membership changed");
@@ -235,7 +212,7 @@ export class MembershipReconciler {
 
   /** Why a process under this name cannot join yet. */
   #describeObstacle(id: string): string {
-    const { membership, role, term } = this.#options.raft.status();
+    const { membership, role, term } = this.#node.raft.status();
     const includesId = (members: readonly { readonly id: string }[]): boolean =>
       members.some((member) => member.id === nodeId(id));
     if (role !== "leader") return "the contacted node is no longer the leader";

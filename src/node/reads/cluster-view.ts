@@ -8,75 +8,52 @@ import {
   WatchClusterResponse,
   WorkerState,
 } from "../../gen/mesh/v1/cluster_service.js";
-import type { GetStatisticsRequest, GetStatisticsResponse } from "../../gen/mesh/v1/statistics.js";
-import type { RedisConnectionState } from "../../platform/redis/connection.js";
-import type { QueueLeader } from "../../queue/leader/leader.js";
-import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
-import { isRedisFailure } from "../../queue/redis/errors.js";
-import type { TaskReader } from "../../queue/redis/reader.js";
-import type { QueueMachine } from "../../queue/state/queue-machine.js";
-import type { Member, RaftNode, RaftStatus } from "../../raft/index.js";
+import type { Member, RaftStatus } from "../../raft/index.js";
 import type { ClusterReads } from "../api/handlers.js";
-import type { PeerLinks } from "../transport/peer-links.js";
-import type { WorkerView } from "./worker-view.js";
-
-export interface ClusterViewOptions {
-  readonly meshName: string;
-  readonly meshId: string;
-  readonly nodeId: string;
-  readonly balancerPolicy: string;
-  readonly maxDataBytes: number;
-  readonly raft: RaftNode;
-  /** `leader` is undefined unless this node leads. */
-  readonly leadership: { readonly leader: Pick<QueueLeader, "redisState" | "workers"> | undefined };
-  readonly machine: Pick<QueueMachine, "table" | "queues" | "version">;
-  readonly links: PeerLinks;
-  /** Whether the link to a node has an injected fault. */
-  readonly isImpaired: (nodeId: string) => boolean;
-  readonly workers: WorkerView;
-  readonly redis: { readonly state: RedisConnectionState };
-  /** Why Redis rejected this node's last heartbeat, if it did. */
-  readonly registryRejection: () => string | undefined;
-  readonly reader: TaskReader;
-  readonly statistics: { read(request: GetStatisticsRequest): Promise<GetStatisticsResponse> };
-  readonly appliedWatch: AppliedIndexWatch;
-  readonly addressOf: (nodeId: string) => string | undefined;
-}
+import type { NodeContext } from "../context/node-context.js";
+import { unlessUnavailable } from "./task-reads.js";
+import { WorkerView } from "./worker-view.js";
 
 export class ClusterView implements ClusterReads {
-  readonly #options: ClusterViewOptions;
+  readonly #node: NodeContext;
+  readonly workers: WorkerView;
   /** Notifies watchers. Call its `notify` after any change. */
   readonly changes = new ClusterWatch(() => this.#state());
 
-  constructor(options: ClusterViewOptions) {
-    this.#options = options;
-  }
-
-  get workers(): WorkerView {
-    return this.#options.workers;
+  constructor(
+    node: NodeContext,
+    readonly statistics: ClusterReads["statistics"],
+  ) {
+    this.#node = node;
+    this.workers = new WorkerView(node);
+    const refresh = (): void => this.changes.notify();
+    node.leadership.onChange(refresh);
+    node.raft.onMembership(refresh);
+    node.registry.watch.onChange(refresh);
+    node.redis.onChange(refresh);
   }
 
   /** The current view of the mesh. Task counts are omitted while Redis is unavailable. */
   async cluster({ withoutCounts }: GetClusterRequest): Promise<GetClusterResponse> {
-    const { meshName, meshId, raft, machine, appliedWatch } = this.#options;
+    const { config, meshId, raft, machine, redis } = this.#node;
     const status = raft.status();
-    const counts = withoutCounts ? undefined : await this.#counts();
+    const counts = withoutCounts ? undefined : await unlessUnavailable(this.#counts());
     return {
-      meshName,
+      meshName: config.mesh,
       meshId,
       ...this.#summary(),
       lastIndex: status.lastIndex,
       commitIndex: status.commit,
       appliedIndex: status.applied,
-      redisAppliedIndex: appliedWatch.appliedIndex,
+      redisAppliedIndex: redis.appliedWatch.appliedIndex,
       members: this.#members(status),
       links: this.#links(),
       counts,
       contradictions: machine.table.conflict === undefined ? [] : [machine.table.conflict],
       version: machine.version.active,
       slackMs: Math.round(raft.slackMs) || undefined,
-      balancerPolicy: this.#options.balancerPolicy,
-      maxDataBytes: this.#options.maxDataBytes,
+      balancerPolicy: config.balancer.policy,
+      maxDataBytes: config.limits.bodyBytes,
     };
   }
 
@@ -85,16 +62,10 @@ export class ClusterView implements ClusterReads {
     return this.changes.watch(signal);
   }
 
-  /** Task statistics for the last hour, as far as this node knows them. */
-  statistics(request: GetStatisticsRequest): Promise<GetStatisticsResponse> {
-    return this.#options.statistics.read(request);
-  }
-
   #state(): WatchClusterResponse {
-    const { workers, leadership } = this.#options;
     // Only the leader knows the state of the workers.
-    const isLeader = leadership.leader !== undefined;
-    const members = workers.list().map(({ id, address, role, state }) => ({
+    const isLeader = this.#node.leadership.leader !== undefined;
+    const members = this.workers.list().map(({ id, address, role, state }) => ({
       id,
       address,
       role,
@@ -105,7 +76,7 @@ export class ClusterView implements ClusterReads {
 
   /** The leader and the state of Redis. */
   #summary() {
-    const { nodeId, raft, redis, addressOf } = this.#options;
+    const { id: nodeId, raft, redis, addressOf } = this.#node;
     const { term, leader: leaderId = "" } = raft.softState;
     const { connected, error } = redis.state;
     return {
@@ -119,46 +90,40 @@ export class ClusterView implements ClusterReads {
 
   #redisError(connected: boolean, error: string | undefined): string {
     if (!connected) return error ?? "not connected";
-    const redisState = this.#options.leadership.leader?.redisState;
+    const redisState = this.#node.leadership.leader?.redisState;
     if (redisState !== undefined && redisState.kind !== "in-sync") return redisState.reason;
-    return this.#options.registryRejection() ?? "";
+    return this.#node.writer.lastErrorReply ?? "";
   }
 
-  /** Undefined while Redis is unavailable. */
-  async #counts(): Promise<TaskCounts | undefined> {
-    try {
-      const { queues, ...counts } = await this.#options.reader.counts();
-      const { table, queues: controls } = this.#options.machine;
-      // Redis stores prefetched tasks as running. Those without a slot are shown as pending.
-      const waiting = table.awaitingSlot();
-      const prefetched = new Map<string, number>();
-      for (const {
-        assignment: { queue },
-      } of waiting)
-        prefetched.set(queue, (prefetched.get(queue) ?? 0) + 1);
-      // Redis may also trail the table, and still count tasks that have finished.
-      const limit =
-        waiting.size > 0 ? table.size - waiting.size : Math.max(table.size, this.#totalSlots());
-      const running = Math.min(counts.running, limit);
-      return {
-        ...counts,
-        running,
-        pending: counts.pending + counts.running - running,
-        queues: queues.map(({ name, pending }) => ({
-          name,
-          pending: pending + (prefetched.get(name) ?? 0),
-          paused: controls.isPaused(name),
-        })),
-      };
-    } catch (error) {
-      if (!isRedisFailure(error)) throw error;
-      return undefined;
-    }
+  async #counts(): Promise<TaskCounts> {
+    const { queues, ...counts } = await this.#node.redis.reader.counts();
+    const { table, queues: controls } = this.#node.machine;
+    // Redis stores prefetched tasks as running. Those without a slot are shown as pending.
+    const waiting = table.awaitingSlot();
+    const prefetched = new Map<string, number>();
+    for (const {
+      assignment: { queue },
+    } of waiting)
+      prefetched.set(queue, (prefetched.get(queue) ?? 0) + 1);
+    // Redis may also trail the table, and still count tasks that have finished.
+    const limit =
+      waiting.size > 0 ? table.size - waiting.size : Math.max(table.size, this.#totalSlots());
+    const running = Math.min(counts.running, limit);
+    return {
+      ...counts,
+      running,
+      pending: counts.pending + counts.running - running,
+      queues: queues.map(({ name, pending }) => ({
+        name,
+        pending: pending + (prefetched.get(name) ?? 0),
+        paused: controls.isPaused(name),
+      })),
+    };
   }
 
   /** The total slots of all workers, which only the leader knows. */
   #totalSlots(): number {
-    const workers = this.#options.leadership.leader?.workers;
+    const workers = this.#node.leadership.leader?.workers;
     if (workers === undefined) return Infinity;
     return [...workers.all()].reduce((sum, { hello }) => sum + hello.concurrency, 0);
   }
@@ -172,13 +137,13 @@ export class ClusterView implements ClusterReads {
   }
 
   #member({ id, address }: Member, voter: boolean, status: RaftStatus): ClusterMember {
-    const { nodeId, links, workers, addressOf, leadership } = this.#options;
+    const { id: nodeId, links, addressOf, leadership } = this.#node;
     const peer = status.peers.find((candidate) => candidate.id === id);
     const isSelf = id === nodeId;
     return {
       id,
       address: addressOf(id) ?? address,
-      role: workers.roleOf(id),
+      role: this.workers.roleOf(id),
       voter,
       matchIndex: isSelf ? status.lastIndex : (peer?.match ?? 0),
       reachable: isReachable({
@@ -191,14 +156,11 @@ export class ClusterView implements ClusterReads {
   }
 
   #links(): Link[] {
-    const { nodeId, links, isImpaired } = this.#options;
+    const { id: nodeId, links, localLinks } = this.#node;
     return links.status().map((link) => ({
       from: nodeId,
-      to: link.to,
-      connected: link.connected,
-      impaired: isImpaired(link.to),
-      sentMessages: link.sentMessages,
-      droppedMessages: link.droppedMessages,
+      ...link,
+      impaired: localLinks?.isImpaired(link.to) ?? false,
     }));
   }
 }

@@ -1,12 +1,11 @@
 // Reads task counts by state, queue and type, and the age of the oldest waiting task. It uses counts that Redis
 // and the assignment table already keep, so the cost does not grow with the backlog.
-import type { AssignmentTable } from "../../queue/state/assignment-table.js";
-import type { QueueReader } from "../../queue/redis/queue-reader.js";
-import type { PendingLane, TaskReader } from "../../queue/redis/reader.js";
+import type { PendingLane } from "../../queue/redis/reader.js";
 import { parseLineName } from "../../queue/task/backlog-query.js";
 import { OTHER } from "../../queue/statistics/tally-table.js";
 import type { TaskDepth } from "../../queue/statistics/task-series.js";
 import type { TaskDepths } from "../../queue/statistics/task-statistics.js";
+import type { NodeContext } from "../context/node-context.js";
 
 /**
  * Tasks inspected at the head of each lane. A retry that has just come due can be ahead of tasks that have
@@ -21,21 +20,6 @@ const MAX_LINES = 20_000;
 const PAGE_SIZE = 250;
 /** With more queues, a read could outlast a scrape. Callers then get the previous one. */
 const MAX_AWAITED_QUEUES = 1_000;
-
-export interface DepthsOptions {
-  readonly reader: Pick<
-    TaskReader,
-    "counts" | "pendingQueues" | "pendingHead" | "pendingLines" | "lineSizes"
-  >;
-  readonly queues: Pick<QueueReader, "scheduledAndDead">;
-  readonly table: Pick<AssignmentTable, "tasks" | "awaitingSlot">;
-  /** The last log index that Redis is known to reflect. */
-  readonly redisIndex: () => number;
-  /** This node's applied index. */
-  readonly logIndex: () => number;
-  /** Log time, milliseconds since the epoch. */
-  readonly now: () => number;
-}
 
 /** Counts from Redis as of a log index. */
 interface StoredDepths {
@@ -61,17 +45,17 @@ interface QueueHead {
 }
 
 export class TaskDepthReader {
-  readonly #options: DepthsOptions;
+  readonly #node: NodeContext;
   #stored: StoredDepths | undefined;
   #isRefreshing = false;
 
-  constructor(options: DepthsOptions) {
-    this.#options = options;
+  constructor(node: NodeContext) {
+    this.#node = node;
   }
 
   /** The current depths. Redis is read only if it has changed. @throws RedisUnavailable */
   async read(): Promise<TaskDepths> {
-    const { table, now } = this.#options;
+    const { table } = this.#node.machine;
     const { all, queues } = await this.#storedDepths();
     const runningByQueue = new Map<string, number>();
     const runningByType = new Map<string, number>();
@@ -89,7 +73,7 @@ export class TaskDepthReader {
       runningByQueue.set(queue, (runningByQueue.get(queue) ?? 0) + 1);
       runningByType.set(assignment.type, (runningByType.get(assignment.type) ?? 0) + 1);
     }
-    const nowMs = now();
+    const nowMs = this.#node.now();
     const depthOf = (stored: StoredDepth, runningCount: number, prefetched = 0): TaskDepth => {
       const { oldestMs, ...counts } = stored;
       const oldestWaitingMs = oldestMs === undefined ? 0 : Math.max(0, nowMs - oldestMs);
@@ -114,7 +98,7 @@ export class TaskDepthReader {
 
   /** Counts the pending tasks of each type, over all queues. @throws RedisUnavailable */
   async pendingByType(): Promise<ReadonlyMap<string, number>> {
-    const { reader } = this.#options;
+    const { reader } = this.#node.redis;
     const counts = new Map<string, number>();
     let after: string | undefined = "";
     for (let counted = 0; after !== undefined && counted < MAX_LINES; counted += PAGE_SIZE) {
@@ -129,10 +113,10 @@ export class TaskDepthReader {
   }
 
   async #storedDepths(): Promise<StoredDepths> {
-    const index = this.#options.redisIndex();
+    const index = this.#node.redis.appliedWatch.appliedIndex;
     const stored = this.#stored;
     // Also read if Redis is behind. Otherwise the stale counts would be used throughout an outage.
-    if (stored?.index === index && index >= this.#options.logIndex()) return stored;
+    if (stored?.index === index && index >= this.#node.machine.appliedIndex) return stored;
     const refresh = async (): Promise<StoredDepths> =>
       (this.#stored = { index, ...(await this.#readFromRedis()) });
     if (stored === undefined || stored.queues.size <= MAX_AWAITED_QUEUES) return refresh();
@@ -146,7 +130,8 @@ export class TaskDepthReader {
   }
 
   async #readFromRedis(): Promise<Omit<StoredDepths, "index">> {
-    const { reader, queues, table } = this.#options;
+    const { reader, queues } = this.#node.redis;
+    const { table } = this.#node.machine;
     const [total, lanes] = await Promise.all([reader.counts(), reader.pendingQueues()]);
     // With too many queues, prefer those that need workers.
     const running = new Set(Array.from(table.tasks(), ({ assignment }) => assignment.queue));
@@ -181,7 +166,7 @@ export class TaskDepthReader {
 
   async #readHeads(lanes: readonly PendingLane[]): Promise<ReadonlyMap<string, QueueHead>> {
     const found = new Map<string, QueueHead>();
-    const { reader } = this.#options;
+    const { reader } = this.#node.redis;
     const heads = await inPages(lanes, (page) =>
       Promise.all(
         page.map(({ queue, priority }) =>

@@ -419,3 +419,11 @@ export function asUnavailable(error: unknown): unknown {
     cause: error,
   });
 }
+
+/** Resolves with undefined if Redis is unavailable or rejects the read. */
+export function unlessUnavailable<T>(read: Promise<T>): Promise<T | undefined> {
+  return read.catch((error: unknown) => {
+    if (!isRedisFailure(error)) throw error;
+    return undefined;
+  });
+}

@@ -7,10 +7,8 @@ import {
   WorkerState,
 } from "../../gen/mesh/v1/cluster_service.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
-import type { QueueLeader } from "../../queue/leader/leader.js";
 import type { AttachedWorker, Reachability } from "../../queue/leader/worker-directory.js";
-import type { RaftNode } from "../../raft/index.js";
-import type { QueueMachine } from "../../queue/state/queue-machine.js";
+import type { NodeContext } from "../context/node-context.js";
 
 const { UNSPECIFIED, DIRECT, THROUGH_PEERS, NONE } = WorkerReachability;
 const REACHABILITY: Readonly<Record<Reachability, WorkerReachability>> = {
@@ -19,25 +17,15 @@ const REACHABILITY: Readonly<Record<Reachability, WorkerReachability>> = {
   none: NONE,
 };
 
-export interface WorkerViewOptions {
-  readonly raft: RaftNode;
-  /** `leader` is undefined unless this node leads. */
-  readonly leadership: { readonly leader: Pick<QueueLeader, "workers" | "attempts"> | undefined };
-  readonly machine: QueueMachine;
-  readonly addressOf: (nodeId: string) => string | undefined;
-  /** How far a node's clock is ahead of real time, if known. */
-  readonly clockAheadMs: (nodeId: string) => number | undefined;
-}
-
 export class WorkerView {
-  readonly #options: WorkerViewOptions;
-  constructor(options: WorkerViewOptions) {
-    this.#options = options;
+  readonly #node: NodeContext;
+  constructor(node: NodeContext) {
+    this.#node = node;
   }
 
   /** Every member, sorted by ID. Fields that only the leader knows are blank on other nodes. */
   list(): Worker[] {
-    const { raft, leadership } = this.#options;
+    const { raft, leadership } = this.#node;
     const { membership } = raft.status();
     const ids = [...membership.voters, ...membership.learners].map(({ id }) => String(id));
     const workers = leadership.leader?.workers;
@@ -46,7 +34,7 @@ export class WorkerView {
 
   /** The external workers, sorted by ID. Empty unless this node leads. */
   external(): Worker[] {
-    const { leadership, machine } = this.#options;
+    const { leadership, machine } = this.#node;
     const workers = leadership.leader?.workers;
     if (workers === undefined) return [];
     // A worker that has been silent since before the election is known only by its tasks.
@@ -58,9 +46,9 @@ export class WorkerView {
   }
 
   #describe(id: string, attached: AttachedWorker | undefined): Worker {
-    const { machine, addressOf, clockAheadMs } = this.#options;
+    const { machine, addressOf, logTime } = this.#node;
     const hello = attached?.hello;
-    const attempts = this.#options.leadership.leader?.attempts;
+    const attempts = this.#node.leadership.leader?.attempts;
     return {
       id,
       address: hello?.address ?? addressOf(id) ?? "",
@@ -83,7 +71,7 @@ export class WorkerView {
       certificateTrouble: hello?.certificateTrouble ?? "",
       blockingTypes: hello?.blockingTypes ?? [],
       reachability: attached === undefined ? UNSPECIFIED : REACHABILITY[attached.reachability],
-      clockAheadMs: clockAheadMs(id),
+      clockAheadMs: logTime.clock.clockAheadMs(id),
       attachedBy: hello?.attachedBy ?? "",
       queues: hello?.queues ?? [],
       paused: hello?.paused,
@@ -92,7 +80,7 @@ export class WorkerView {
   }
 
   #stateOf(id: string, attached: AttachedWorker | undefined): WorkerState {
-    const { raft, leadership, machine } = this.#options;
+    const { raft, leadership, machine } = this.#node;
     if (this.hasCommittedDrain(id)) {
       const { voters, outgoing } = raft.status().membership;
       const isVoter = [...voters, ...outgoing].some((member) => member.id === id);
@@ -107,19 +95,19 @@ export class WorkerView {
 
   /** Whether a drain of the node has been committed. */
   hasCommittedDrain(id: string): boolean {
-    const { leadership, machine } = this.#options;
+    const { leadership, machine } = this.#node;
     return machine.drains.isDrained(id, leadership.leader?.workers.get(id)?.hello.startedAtMs);
   }
 
   /** The start time of the process with this ID, or 0 if none is known. */
   startedAtMsOf(id: string): number {
-    return this.#options.leadership.leader?.workers.get(id)?.hello.startedAtMs ?? 0;
+    return this.#node.leadership.leader?.workers.get(id)?.hello.startedAtMs ?? 0;
   }
 
   /** Role of a member, as this node knows it. */
   roleOf(id: string): NodeRole {
     if (isExternalWorker(id)) return NodeRole.EXTERNAL;
-    const { raft } = this.#options;
+    const { raft } = this.#node;
     const { membership } = raft.status();
     if (membership.learners.some((member) => member.id === id)) return NodeRole.LEARNER;
     return raft.softState.leader === id ? NodeRole.LEADER : NodeRole.FOLLOWER;

@@ -1,15 +1,17 @@
 // Implements mesh.v1.LivenessService. A node confirms that it is alive, or probes another node (the indirect
 // probe of SWIM, Das et al. 2002, §3.1).
-import type {
-  LivenessServiceServer,
-  ProbeRequest,
-  ProbeResponse,
+import {
+  type LivenessServiceServer,
+  type ProbeRequest,
+  type ProbeResponse,
+  LivenessServiceService,
 } from "../../../gen/mesh/v1/liveness_service.js";
-import { QueueError } from "../../../contract/errors.js";
+import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
 import type { ClientPool } from "../../../rpc/transport/client-pool.js";
 import type { TransportLogger } from "../../../rpc/transport/status.js";
 import { unaryHandler } from "../server/unary-call.js";
 import { callUnary } from "../../../rpc/transport/unary-client.js";
+import { requireSameMesh } from "./membership-service.js";
 
 /** Maximum timeout of a forwarded probe, whatever the caller's deadline. */
 const MAX_PROBE_TIMEOUT_MS = 5_000;
@@ -25,32 +27,29 @@ export const NOT_REACHED: ProbeResponse = {
 
 export interface LivenessServiceOptions {
   readonly meshId: string;
-  readonly nodeId: string;
-  /** Builds this node's own response. */
-  readonly reply: (request: ProbeRequest) => Promise<ProbeResponse>;
+  readonly id: string;
   readonly addressOf: (nodeId: string) => string | undefined;
-  readonly clients: ClientPool;
-  readonly log: TransportLogger;
+  readonly logger: TransportLogger;
 }
 
-/** Responds for this node, or probes another one on the leader's behalf. */
-export function createLivenessService(options: LivenessServiceOptions): LivenessServiceServer {
-  const { meshId, nodeId, reply, addressOf, clients, log } = options;
-  return {
+/** Responds for this node with `reply`, or probes another one on the leader's behalf. */
+export function createLivenessService(
+  { meshId, id, addressOf, logger }: LivenessServiceOptions,
+  clients: ClientPool,
+  reply: (request: ProbeRequest) => Promise<ProbeResponse>,
+): ServiceBinding {
+  const implementation: LivenessServiceServer = {
     probe: unaryHandler(async (request, { deadlineMs }) => {
-      if (request.meshId !== meshId) {
-        throw new QueueError("invalid_field", `this node belongs to mesh ${meshId}`, {
-          field: "mesh_id",
-        });
-      }
-      if (request.nodeId === nodeId) return reply(request);
+      requireSameMesh(request.meshId, meshId);
+      if (request.nodeId === id) return reply(request);
       const address = request.direct ? undefined : addressOf(request.nodeId);
       if (address === undefined) return NOT_REACHED;
       const remainingMs =
         Math.min(MAX_PROBE_TIMEOUT_MS, deadlineMs - Date.now()) * (1 - RESPONSE_TIME_SHARE);
       return probe(clients, address, { ...request, direct: true }, remainingMs);
-    }, log),
+    }, logger),
   };
+  return { definition: LivenessServiceService, implementation };
 }
 
 /** Never rejects. A failed call counts as not reached. */

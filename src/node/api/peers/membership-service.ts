@@ -33,7 +33,8 @@ export function createMembershipService(
   const { admissions, forwarder, log } = options;
   return {
     joinMesh: unaryHandler((request, context) => {
-      validateJoinRequest(request, options.meshId);
+      requireSameMesh(request.meshId, options.meshId);
+      validateJoinRequest(request);
       // A forwarding node has already checked the name.
       if (hopsOf(context.metadata) === 0) requireCertifiedName(context.metadata, request.nodeId);
       return forwarder.run(
@@ -49,15 +50,12 @@ export function createMembershipService(
   };
 }
 
-function validateJoinRequest(
-  { nodeId, address, meshId, process }: JoinMeshRequest,
-  localMeshId: string,
-): void {
-  if (meshId !== localMeshId) {
-    throw new QueueError("invalid_field", `this node belongs to mesh ${localMeshId}`, {
-      field: "mesh_id",
-    });
-  }
+export function requireSameMesh(requested: string, own: string): void {
+  if (requested === own) return;
+  throw new QueueError("invalid_field", `this node belongs to mesh ${own}`, { field: "mesh_id" });
+}
+
+function validateJoinRequest({ nodeId, address, process }: JoinMeshRequest): void {
   const fields = { node_id: nodeId, address, process };
   for (const [field, value] of Object.entries(fields)) {
     const hasValidLength = value !== "" && value.length <= MAX_NAME_LENGTH;

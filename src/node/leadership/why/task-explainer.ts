@@ -8,43 +8,22 @@ import type {
   Reason,
 } from "../../../gen/mesh/v1/task_why.js";
 import { isSampled, parseTraceparent } from "../../../platform/tracing/trace-context.js";
+import { isTypeOnHold } from "../../../queue/balancing/policy.js";
 import type { QueueLeader } from "../../../queue/leader/leader.js";
-import { workerWaitReasons } from "../../../queue/leader/worker-diagnostics.js";
-import type { AppliedIndexWatch } from "../../../queue/redis/apply/applied-index-watch.js";
-import { isRedisFailure } from "../../../queue/redis/errors.js";
-import type { EventReader } from "../../../queue/redis/event-reader.js";
-import type { QueueReader } from "../../../queue/redis/queue-reader.js";
-import type { TaskReader } from "../../../queue/redis/reader.js";
 import { definitionOf } from "../../../queue/redis/records/run-state.js";
 import { submissionIndex } from "../../../queue/state/committed-entry.js";
-import type { QueueMachine } from "../../../queue/state/queue-machine.js";
 import { isTerminal } from "../../../queue/task/attempt-ending.js";
+import { isRestarting } from "../../../queue/why/node-reasons.js";
 import type { WaitContext } from "../../../queue/why/wait-reasons.js";
 import { reason } from "../../../queue/why/reason.js";
-import type { RaftNode } from "../../../raft/index.js";
 import { deathReason, type DeathReason } from "../../../contract/resources/task.js";
-import type { NodeTaskReads } from "../../reads/task-reads.js";
+import type { TaskReads } from "../../api/handlers.js";
+import type { NodeContext } from "../../context/node-context.js";
+import { unlessUnavailable } from "../../reads/task-reads.js";
 import { explainAttempts } from "./attempts.js";
 
 /** How long to wait for Redis to catch up before reporting it as behind. */
 const CATCH_UP_TIMEOUT_MS = 500;
-
-export interface TaskExplainerParts {
-  readonly nodeId: string;
-  readonly leadership: {
-    /** @throws QueueError "not_leader" */
-    requireLeader(): Pick<QueueLeader, "placements" | "attempts" | "waitReasons" | "workers">;
-  };
-  readonly raft: Pick<RaftNode, "status">;
-  readonly machine: Pick<QueueMachine, "table" | "drains" | "appliedIndex">;
-  readonly reads: Pick<NodeTaskReads, "get">;
-  readonly reader: Pick<TaskReader, "getStates" | "keyHeads">;
-  readonly queues: Pick<QueueReader, "tasksAhead">;
-  readonly events: Pick<EventReader, "statusAt">;
-  readonly appliedWatch: AppliedIndexWatch;
-  /** The term of a log entry. Undefined if it has been compacted. */
-  readonly termAt: (index: number) => number | undefined;
-}
 
 /** The entry that finished a task, or 0 if it is unknown. */
 interface FinishingEntry {
@@ -55,9 +34,12 @@ interface FinishingEntry {
 const UNKNOWN_ENTRY: FinishingEntry = { index: 0, term: 0 };
 
 export class TaskExplainer {
-  readonly #parts: TaskExplainerParts;
-  constructor(parts: TaskExplainerParts) {
-    this.#parts = parts;
+  readonly #node: NodeContext;
+  readonly #reads: TaskReads;
+
+  constructor(node: NodeContext, reads: TaskReads) {
+    this.#node = node;
+    this.#reads = reads;
   }
 
   /**
@@ -66,9 +48,9 @@ export class TaskExplainer {
    * @throws QueueError "not_leader", "not_found", or "redis_unavailable" if only Redis knows the task
    */
   async explain({ id }: WhyTaskRequest, signal: AbortSignal): Promise<WhyTaskResponse> {
-    const { nodeId, leadership, raft, machine, appliedWatch, termAt } = this.#parts;
+    const { id: nodeId, leadership, raft, machine, redis, termAt } = this.#node;
     const leader = leadership.requireLeader();
-    await appliedWatch.waitFor(machine.appliedIndex, CATCH_UP_TIMEOUT_MS);
+    await redis.appliedWatch.waitFor(machine.appliedIndex, CATCH_UP_TIMEOUT_MS);
     const found = await this.#readTask(id, signal);
     const finishingEntry = isTerminal(found.status)
       ? await this.#finishingEntry(found)
@@ -85,17 +67,12 @@ export class TaskExplainer {
     const isWaiting = task.status === TaskStatus.PENDING || task.status === TaskStatus.SCHEDULED;
     const context = {
       appliedIndex: machine.appliedIndex,
-      redisIndex: appliedWatch.appliedIndex,
+      redisIndex: redis.appliedWatch.appliedIndex,
       ...queuePosition,
     };
     const { status, queue, type, externalId } = task;
-    const sources = {
-      workers: leader.workers,
-      attempts: leader.attempts,
-      nowMs: performance.now(),
-    };
     const ownerProblems =
-      status === TaskStatus.RUNNING ? workerWaitReasons(task.workerId, task.type, sources) : [];
+      status === TaskStatus.RUNNING ? workerWaitReasons(task.workerId, task.type, leader) : [];
     return {
       ...{ id, status, queue, attempts },
       ...(externalId !== undefined && { type, externalId }),
@@ -106,24 +83,24 @@ export class TaskExplainer {
       term,
       commitIndex: commit,
       redisAppliedIndex: context.redisIndex,
-      accepted: await this.#unlessUnavailable(() => this.#acceptance(id)),
+      accepted: await unlessUnavailable(this.#acceptance(id)),
     };
   }
 
   async #acceptance(id: string): Promise<AcceptedWhy | undefined> {
-    const state = (await this.#parts.reader.getStates([id])).get(id);
+    const state = (await this.#node.redis.reader.getStates([id])).get(id);
     if (state === undefined) return undefined;
     const index = submissionIndex(state.sequence);
     const { traceparent } = definitionOf(state);
     const traceId = isSampled(traceparent) ? (parseTraceparent(traceparent)?.traceId ?? "") : "";
-    return { index, term: this.#parts.termAt(index) ?? 0, traceId };
+    return { index, term: this.#node.termAt(index) ?? 0, traceId };
   }
 
   /** The task from Redis, updated with a newer assignment from the assignment table. */
   async #readTask(id: string, signal: AbortSignal): Promise<Task> {
     const request = { id, waitMs: 0, linearizable: false, minIndex: 0 };
-    const task = await this.#parts.reads.get(request, signal);
-    const running = this.#parts.machine.table.get(id);
+    const task = await this.#reads.get(request, signal);
+    const running = this.#node.machine.table.get(id);
     if (running === undefined || task.fence >= running.fence) return task;
     const { nodeId: workerId, fence, assignedAtMs: startedAtMs, assignment } = running;
     const attempts = assignment.attempt;
@@ -136,12 +113,12 @@ export class TaskExplainer {
     priority,
     concurrencyKey: key,
   }: Task): Promise<Pick<WaitContext, "ahead" | "keyHeadId">> {
-    const { queues, reader } = this.#parts;
+    const { queues, reader } = this.#node.redis;
     if (key === undefined) {
-      return { ahead: await this.#unlessUnavailable(() => queues.tasksAhead(id, queue, priority)) };
+      return { ahead: await unlessUnavailable(queues.tasksAhead(id, queue, priority)) };
     }
     // Keys are served round-robin, so the position in the queue does not predict the wait.
-    const heads = await this.#unlessUnavailable(() => reader.keyHeads([{ queue, key }]));
+    const heads = await unlessUnavailable(reader.keyHeads([{ queue, key }]));
     return { ahead: undefined, keyHeadId: heads?.[0]?.task.id };
   }
 
@@ -152,25 +129,16 @@ export class TaskExplainer {
     const index =
       attemptEndIndex > 0
         ? attemptEndIndex
-        : ((await this.#unlessUnavailable(() => this.#finishIndex(id, status))) ?? 0);
-    return { index, term: index === 0 ? 0 : (this.#parts.termAt(index) ?? 0) };
+        : ((await unlessUnavailable(this.#finishIndex(id, status))) ?? 0);
+    return { index, term: index === 0 ? 0 : (this.#node.termAt(index) ?? 0) };
   }
 
   async #finishIndex(id: string, status: TaskStatus): Promise<number> {
-    const { reader, events } = this.#parts;
+    const { reader, eventReader } = this.#node.redis;
     // A later entry may also have changed the task, to settle its dependents. Only the event shows that it
     // finished there.
     const changedIndex = (await reader.getStates([id])).get(id)?.changedIndex ?? 0;
-    return (await events.statusAt(changedIndex, id)) === status ? changedIndex : 0;
-  }
-
-  async #unlessUnavailable<T>(read: () => Promise<T>): Promise<T | undefined> {
-    try {
-      return await read();
-    } catch (error) {
-      if (isRedisFailure(error)) return undefined;
-      throw error;
-    }
+    return (await eventReader.statusAt(changedIndex, id)) === status ? changedIndex : 0;
   }
 }
 
@@ -196,9 +164,10 @@ const DEATH_MESSAGES: Readonly<Record<DeathReason, string>> = {
 export function stateReasons(
   task: Task,
   attempts: readonly AttemptWhy[],
-  finishingEntry: { readonly index: number; readonly term: number },
+  finishingEntry: FinishingEntry,
 ): Reason[] {
   const { status, workerId, finishedAtMs: atMs, error } = task;
+  const finish = { atMs, ...finishingEntry };
   switch (status) {
     case TaskStatus.RUNNING: {
       const { fence: index = 0, term = 0 } = attempts.at(-1) ?? {};
@@ -206,25 +175,15 @@ export function stateReasons(
       return [reason("running", message, { atMs: task.startedAtMs, index, term })];
     }
     case TaskStatus.COMPLETED:
-      return [
-        reason("completed", `attempt ${task.attempts} completed on ${workerId}`, {
-          atMs,
-          ...finishingEntry,
-        }),
-      ];
+      return [reason("completed", `attempt ${task.attempts} completed on ${workerId}`, finish)];
     case TaskStatus.DEAD: {
       const code = deathReason(task);
-      return [
-        reason(code, `${DEATH_MESSAGES[code]}: ${error?.message ?? ""}`, {
-          atMs,
-          ...finishingEntry,
-        }),
-      ];
+      return [reason(code, `${DEATH_MESSAGES[code]}: ${error?.message ?? ""}`, finish)];
     }
     case TaskStatus.CANCELLED:
       return error?.name === "DependencyFailed"
-        ? [reason("dependency_failed", error.message, { atMs, ...finishingEntry })]
-        : [reason("cancelled", cancellationMessage(task), { atMs, ...finishingEntry })];
+        ? [reason("dependency_failed", error.message, finish)]
+        : [reason("cancelled", cancellationMessage(task), finish)];
     case TaskStatus.UNSPECIFIED:
     case TaskStatus.SCHEDULED:
     case TaskStatus.PENDING:
@@ -240,4 +199,18 @@ function cancellationMessage({ externalId, history }: Task): string {
   return error === ""
     ? "a client cancelled it"
     : `it was cancelled after its last attempt: ${error}`;
+}
+
+/** Explains why a running task may not be making progress: its worker is unresponsive or stuck. */
+function workerWaitReasons(id: string, type: string, { attempts, workers }: QueueLeader): Reason[] {
+  const remainingMs = attempts.releaseInMs(id, performance.now());
+  if (remainingMs !== undefined) {
+    const message =
+      `${id} is not responding but may still be running the task; unless it recovers, ` +
+      `the task is released within ${Math.max(1, Math.ceil(remainingMs / 1_000))} s`;
+    return [reason("worker_silent", message)];
+  }
+  const hello = workers.get(id)?.hello;
+  if (hello === undefined || !isTypeOnHold(hello, type) || isRestarting(hello)) return [];
+  return [reason("worker_stuck", `${id} is stuck: ${hello.handlerTrouble}`)];
 }
