@@ -1,40 +1,27 @@
 // Wires up a node's reports about itself: its event log and its current status.
 import { REDIS_PEER } from "../../rpc/links/link-rule.js";
 import { wireRule } from "../../rpc/links/link-rule-codec.js";
+import type { NodeContext } from "../context/node-context.js";
 import { type NodeEventLog, memberChanges } from "../reads/self/node-event-log.js";
-import { buildNodeStatus, SelfWatch, TaskTotalsCounter } from "../reads/self/self-watch.js";
+import { buildNodeStatus, SelfWatch, countChanges } from "../reads/self/self-watch.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
-import type { Consensus } from "./node-consensus.js";
 import type { NodeParts } from "./node-parts.js";
 import type { EventReporter } from "./event-reporter.js";
 import type { StallWatch } from "../../worker/agent/stall-watch.js";
 
 /** Subscribes the event log to membership and link changes, and connects the status to its sources. */
 export function createSelfWatch(
-  parts: NodeParts,
-  consensus: Consensus,
+  { description }: NodeParts,
+  consensus: NodeContext,
   { agent, stalls, reporter }: StatusSources,
 ): SelfWatch {
-  const { id, description, storage } = parts;
-  const { raft, machine, links, logTime } = consensus;
-  const totals = new TaskTotalsCounter();
-  machine.onApplied(({ changes }) => totals.count(changes));
-  recordMemberChanges(reporter.nodeEventLog, consensus);
-  recordLinkChanges(reporter.nodeEventLog, parts, consensus);
-  const { address, concurrency, pid, labels } = description;
-  const statusSources = {
-    self: { id, address, concurrency, pid, labels },
-    ...{ raft, machine, links },
-    firstIndex: () => storage.firstIndex(),
-    silentMs: reporter.silentMs,
-    leaseLeftMs: () => agent.leaseRemainingMs,
-    stalls: () => stalls.counts().stalls,
-    roundTripMs: (peer: string) => logTime.exchange.roundTripMs(peer),
-    rules: () =>
-      (parts.links?.table.rules() ?? []).filter(({ from, to }) => from === id || to === id),
-    totals: () => totals.current(),
-  };
-  return new SelfWatch(reporter.nodeEventLog, () => buildNodeStatus(statusSources));
+  const { nodeEventLog, silentMs } = reporter;
+  const totals = { submitted: 0, started: 0, completed: 0, failed: 0 };
+  consensus.machine.onApplied(({ changes }) => countChanges(totals, changes));
+  recordMemberChanges(nodeEventLog, consensus);
+  recordLinkChanges(nodeEventLog, consensus);
+  const sources = { description, agent, stalls, silentMs, totals };
+  return new SelfWatch(nodeEventLog, () => buildNodeStatus(consensus, sources));
 }
 
 interface StatusSources {
@@ -44,7 +31,7 @@ interface StatusSources {
 }
 
 /** Only the leader records membership changes. The other nodes learn of them from its log. */
-function recordMemberChanges(nodeEventLog: NodeEventLog, { raft }: Consensus): void {
+function recordMemberChanges(nodeEventLog: NodeEventLog, { raft }: NodeContext): void {
   let previous = raft.status().membership;
   raft.onMembership((membership) => {
     const changes = memberChanges(previous, membership);
@@ -58,10 +45,9 @@ function recordMemberChanges(nodeEventLog: NodeEventLog, { raft }: Consensus): v
 /** Each rule is recorded once, by its source node. If the source is Redis, the destination records it. */
 function recordLinkChanges(
   nodeEventLog: NodeEventLog,
-  { id, links }: NodeParts,
-  { raft }: Consensus,
+  { id, localLinks, raft }: NodeContext,
 ): void {
-  links?.table.onRule((rule) => {
+  localLinks?.table.onRule((rule) => {
     const isRecordedHere = rule.from === id || (rule.from === REDIS_PEER && rule.to === id);
     if (!isRecordedHere) return;
     const value = { rule: wireRule(rule) };

@@ -10,12 +10,9 @@ const KIB = 1024;
 
 export class Instruments {
   readonly metrics = new Metrics();
-  readonly #fsync = this.metrics.histogram(
-    {
-      name: "taskmesh_raft_fsync_seconds",
-      help: "Time to sync a log append to disk.",
-    },
-    exponentialBuckets(0.001, 14),
+  readonly #fsync = this.#latency(
+    "taskmesh_raft_fsync_seconds",
+    "Time to sync a log append to disk.",
   );
   readonly #append = this.metrics.histogram(
     {
@@ -24,12 +21,9 @@ export class Instruments {
     },
     exponentialBuckets(KIB / 4, 16),
   );
-  readonly #commit = this.metrics.histogram(
-    {
-      name: "taskmesh_raft_commit_seconds",
-      help: "Time from proposing an entry to applying it on the leader.",
-    },
-    exponentialBuckets(0.001, 14),
+  readonly #commit = this.#latency(
+    "taskmesh_raft_commit_seconds",
+    "Time from proposing an entry to applying it on the leader.",
   );
   readonly #roundTrip = this.metrics.histogram(
     {
@@ -39,19 +33,13 @@ export class Instruments {
     },
     exponentialBuckets(0.0001, 16),
   );
-  readonly #submission = this.metrics.histogram(
-    {
-      name: "taskmesh_submit_seconds",
-      help: "Time for the leader to acknowledge a submit call.",
-    },
-    exponentialBuckets(0.001, 14),
+  readonly #submission = this.#latency(
+    "taskmesh_submit_seconds",
+    "Time for the leader to acknowledge a submit call.",
   );
-  readonly #redisApply = this.metrics.histogram(
-    {
-      name: "taskmesh_redis_apply_seconds",
-      help: "How long Redis took to apply a batch of committed entries.",
-    },
-    exponentialBuckets(0.001, 14),
+  readonly #redisApply = this.#latency(
+    "taskmesh_redis_apply_seconds",
+    "How long Redis took to apply a batch of committed entries.",
   );
   readonly #calls = this.metrics.counter({
     name: "taskmesh_grpc_calls_total",
@@ -85,6 +73,10 @@ export class Instruments {
       },
       () => this.#failed,
     );
+  }
+
+  #latency(name: string, help: string) {
+    return this.metrics.histogram({ name, help }, exponentialBuckets(0.001, 14));
   }
 
   /** Records a log sync. */

@@ -1,17 +1,14 @@
 // Raft metrics of one node: leadership, log indexes and disk usage.
-import type { RaftNode, RaftStatus, RaftStorage } from "../../raft/index.js";
+import type { RaftNode, RaftStatus } from "../../raft/index.js";
 import type { Metrics } from "../../platform/telemetry/metrics.js";
+import type { NodeContext } from "../context/node-context.js";
 
-export interface RaftMetricsParts {
-  readonly raft: Pick<RaftNode, "status" | "softState" | "onSoftState" | "snapshotIndex">;
-  readonly storage: Pick<RaftStorage, "snapshot" | "sizeBytes" | "firstIndex" | "lastIndex">;
-  /** Free space on the log's disk, if known. */
-  readonly freeBytes: () => number | undefined;
-}
-
-/** Adds the metrics of Raft and its storage. */
-export function addRaftMetrics(metrics: Metrics, parts: RaftMetricsParts): void {
-  const { raft, storage, freeBytes } = parts;
+/** Adds the metrics of Raft and its storage. @param freeBytes free space on the log's disk, if known */
+export function addRaftMetrics(
+  metrics: Metrics,
+  { raft, storage }: NodeContext,
+  freeBytes: () => number | undefined,
+): void {
   addLeadership(metrics, raft);
   addVoters(metrics, raft);
   addIndexes(metrics, raft);
@@ -38,7 +35,7 @@ export function addRaftMetrics(metrics: Metrics, parts: RaftMetricsParts): void 
   );
 }
 
-function addLeadership(metrics: Metrics, raft: RaftMetricsParts["raft"]): void {
+function addLeadership(metrics: Metrics, raft: RaftNode): void {
   let changes = 0;
   let lastLeader = raft.softState.leader;
   raft.onSoftState(({ leader }) => {
@@ -66,7 +63,7 @@ function addLeadership(metrics: Metrics, raft: RaftMetricsParts["raft"]): void {
   );
 }
 
-function addVoters(metrics: Metrics, raft: RaftMetricsParts["raft"]): void {
+function addVoters(metrics: Metrics, raft: RaftNode): void {
   /** Only the leader receives responses from all voters. */
   const ifLeader = (read: (status: RaftStatus) => number) => () => {
     const status = raft.status();
@@ -88,7 +85,7 @@ function addVoters(metrics: Metrics, raft: RaftMetricsParts["raft"]): void {
   );
 }
 
-function addIndexes(metrics: Metrics, raft: RaftMetricsParts["raft"]): void {
+function addIndexes(metrics: Metrics, raft: RaftNode): void {
   const indexes: readonly [string, string, (status: RaftStatus) => number][] = [
     ["last", "Newest entry of this node's log.", ({ lastIndex }) => lastIndex],
     ["durable", "Newest entry that is on this node's disk.", (status) => status.persistedIndex],
@@ -99,15 +96,4 @@ function addIndexes(metrics: Metrics, raft: RaftMetricsParts["raft"]): void {
   for (const [name, help, read] of indexes) {
     metrics.gauge({ name: `taskmesh_raft_${name}_index`, help }, () => read(raft.status()));
   }
-}
-
-/** How far Redis is behind the log, in entries and bytes. */
-export function redisLag(
-  storage: Pick<RaftStorage, "sizeBytes">,
-  appliedIndex: number,
-  redisIndex: number,
-): { readonly entries: number; readonly bytes: number } {
-  const entries = Math.max(0, appliedIndex - redisIndex);
-  const bytes = storage.sizeBytes(redisIndex + 1, appliedIndex + 1);
-  return { entries, bytes };
 }

@@ -10,10 +10,12 @@ import {
   type TaskTotals,
 } from "../../../gen/mesh/v1/node_watch.js";
 import { type QueueChange, attemptStartedBy } from "../../../contract/worker-protocol.js";
-import type { QueueMachine } from "../../../queue/state/queue-machine.js";
-import type { RaftNode, RaftStatus, Role } from "../../../raft/index.js";
+import type { NodeRecord } from "../../../platform/discovery/records.js";
+import type { RaftStatus, Role } from "../../../raft/index.js";
 import { wireActiveRule } from "../../../rpc/links/link-rule-codec.js";
-import type { PeerLinks } from "../../transport/peer-links.js";
+import type { StallWatch } from "../../../worker/agent/stall-watch.js";
+import type { WorkerAgent } from "../../../worker/agent/worker-agent.js";
+import type { NodeContext } from "../../context/node-context.js";
 import type { NodeEventLog } from "./node-event-log.js";
 
 /** Poll interval. */
@@ -74,25 +76,12 @@ export class SelfWatch {
 
 // Builds this node's own status: Raft, log, lease, work and links.
 
-type ActiveRule = Parameters<typeof wireActiveRule>[0];
-
 export interface NodeStatusParts {
-  /** Constant for the lifetime of the process. */
-  readonly self: Pick<NodeStanding, "id" | "address" | "concurrency" | "pid"> & {
-    readonly labels: readonly string[];
-  };
-  readonly raft: Pick<RaftNode, "status" | "snapshotIndex">;
-  /** Oldest entry of the log. */
-  readonly firstIndex: () => number;
+  readonly description: Pick<NodeRecord, "address" | "concurrency" | "pid" | "labels">;
+  readonly agent: WorkerAgent;
+  readonly stalls: StallWatch;
   readonly silentMs: (ticks: number | undefined) => number | undefined;
-  readonly leaseLeftMs: () => number | undefined;
-  readonly machine: Pick<QueueMachine, "table" | "statistics">;
-  readonly stalls: () => number;
-  readonly links: Pick<PeerLinks, "status">;
-  readonly roundTripMs: (peer: string) => number | undefined;
-  /** Fault injection rules on this node's links. */
-  readonly rules: () => readonly ActiveRule[];
-  readonly totals: () => TaskTotals;
+  readonly totals: TaskTotals;
 }
 
 const ROLES: Readonly<Record<Role, RaftRole>> = {
@@ -102,14 +91,19 @@ const ROLES: Readonly<Record<Role, RaftRole>> = {
   leader: RaftRole.LEADER,
 };
 
-export function buildNodeStatus(parts: NodeStatusParts): NodeStanding {
-  const { self, raft, machine } = parts;
+export function buildNodeStatus(node: NodeContext, parts: NodeStatusParts): NodeStanding {
+  const { id, raft, machine, storage, localLinks } = node;
+  const { address, concurrency, pid, labels } = parts.description;
+  const rules = localLinks?.table.rules() ?? [];
   const status = raft.status();
-  const leaseLeftMs = parts.leaseLeftMs();
+  const leaseLeftMs = parts.agent.leaseRemainingMs;
   const silentMs = parts.silentMs(status.ticksSinceLeaderContact);
   return {
-    ...self,
-    labels: [...self.labels],
+    id,
+    address,
+    concurrency,
+    pid,
+    labels: [...labels],
     role: roleOf(status),
     term: status.term,
     votedFor: status.vote ?? "",
@@ -117,19 +111,19 @@ export function buildNodeStatus(parts: NodeStatusParts): NodeStanding {
     heardLeaderMsAgo: silentMs,
     leaseLeftMs: leaseLeftMs === undefined ? undefined : Math.ceil(leaseLeftMs),
     log: {
-      first: parts.firstIndex(),
+      first: storage.firstIndex(),
       last: status.lastIndex,
       durable: status.persistedIndex,
       commit: status.commit,
       applied: status.applied,
       snapshot: raft.snapshotIndex,
     },
-    running: machine.table.busySlotsOf(self.id),
-    ...machine.statistics.of(self.id),
-    stalls: parts.stalls(),
-    links: linksOf(parts, status),
-    rules: parts.rules().map(wireActiveRule),
-    totals: parts.totals(),
+    running: machine.table.busySlotsOf(id),
+    ...machine.statistics.of(id),
+    stalls: parts.stalls.counts().stalls,
+    links: linksOf(node, status),
+    rules: rules.filter(({ from, to }) => from === id || to === id).map(wireActiveRule),
+    totals: { ...parts.totals },
   };
 }
 
@@ -149,35 +143,23 @@ function roleOf({ id, role, membership }: RaftStatus): RaftRole {
   return isLearner && role === "follower" ? RaftRole.LEARNER : ROLES[role];
 }
 
-function linksOf({ links, roundTripMs }: NodeStatusParts, { peers }: RaftStatus): NodeLink[] {
+function linksOf({ links, logTime }: NodeContext, { peers }: RaftStatus): NodeLink[] {
   return links.status().map(({ to, connected }) => ({
     to,
     connected,
-    roundTripMs: connected ? roundTripMs(to) : undefined,
+    roundTripMs: connected ? logTime.exchange.roundTripMs(to) : undefined,
     matchIndex: peers.find(({ id }) => id === to)?.match,
   }));
 }
 
-// Counts the tasks in the log entries that this process has applied. Readers compute rates from the
-// differences.
-
-export class TaskTotalsCounter {
-  readonly #totals = { submitted: 0, started: 0, completed: 0, failed: 0 };
-
-  /** Counts the changes of an entry. */
-  count(changes: readonly QueueChange[]): void {
-    const totals = this.#totals;
-    for (const change of changes) {
-      if (attemptStartedBy(change) !== undefined) totals.started += 1;
-      if (change.kind === "submitted") totals.submitted += 1;
-      else if (change.kind === "finished") {
-        if (change.finish.outcome?.$case === "completed") totals.completed += 1;
-        else totals.failed += 1;
-      }
+/** Adds the changes of an applied entry to this process's totals. Readers compute rates from the differences. */
+export function countChanges(totals: TaskTotals, changes: readonly QueueChange[]): void {
+  for (const change of changes) {
+    if (attemptStartedBy(change) !== undefined) totals.started += 1;
+    if (change.kind === "submitted") totals.submitted += 1;
+    else if (change.kind === "finished") {
+      if (change.finish.outcome?.$case === "completed") totals.completed += 1;
+      else totals.failed += 1;
     }
-  }
-
-  current(): TaskTotals {
-    return { ...this.#totals };
   }
 }
