@@ -154,8 +154,8 @@ export interface Compaction {
   compactNode(request: RequestOf<"compactNode">): Promise<ResponseOf<"compactNode">>;
 }
 
-type SubmitOne = UnaryMethod<RequestOf<"submitTask">, ResponseOf<"submitTask">>;
-type SubmitMany = UnaryMethod<SubmitTasksRequest, ResponseOf<"submitTasks">>;
+export type SubmitOne = UnaryMethod<RequestOf<"submitTask">, ResponseOf<"submitTask">>;
+export type SubmitMany = UnaryMethod<SubmitTasksRequest, ResponseOf<"submitTasks">>;
 
 /** Adds tracing to client submissions. */
 export interface TracedSubmissions {

@@ -6,6 +6,7 @@ import type { Introduction } from "../../gen/raft/v1/raft.js";
 import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
 import { MeshMismatch } from "../../platform/discovery/errors.js";
 import { QueueLeader } from "../../queue/leader/leader.js";
+import type { Applier } from "../../queue/leader/redis-sync.js";
 import { isDeferrable } from "../../queue/state/deferral.js";
 import { QueueMachine } from "../../queue/state/queue-machine.js";
 import { logIndex, nodeId, RaftNode, type RaftNodeOptions } from "../../raft/index.js";
@@ -236,7 +237,13 @@ function openLeader(
     confirmLeadership: () => raft.readIndex(),
   };
   const redisApplier = withRollbackCheck(redis.applier, ownLog, exitProcess);
-  const applier = spans?.withSpans(redisApplier) ?? redisApplier;
+  const apply: Applier["apply"] = async (entries) => {
+    const startedAtMs = performance.now();
+    const outcomes = await redisApplier.apply(entries);
+    spans?.entries.appliedToRedis(entries.at(-1)?.index ?? 0);
+    instruments?.recordRedisApply(performance.now() - startedAtMs);
+    return outcomes;
+  };
   /** The nodes that run or relay the tasks that an entry assigns. */
   const assigneesOf = ({ commands }: CommandBatch): string[] =>
     commands.flatMap(({ kind }) => {
@@ -256,14 +263,14 @@ function openLeader(
         if (proposal.kind === "accepted") {
           const { index, term } = proposal;
           machine.recordProposed({ index, term, batch });
-          spans?.proposed({ index, term, batch });
+          spans?.entries.proposed({ index, term, batch });
           if (isDeferrable(batch)) notices.markDeferrable(index, assigneesOf(batch));
         }
         return proposal;
       },
     },
     committedLog: committedLog(storage, machine),
-    applier: instruments?.withTiming(applier) ?? applier,
+    applier: { ...redisApplier, apply },
     snapshots: new RedisRestore({
       storage,
       restorer: redis.restorer,
@@ -292,7 +299,7 @@ function openLeader(
     slackMs: () => raft.slackMs,
     mayReleaseTasks: () => !sessions.isUnconfirmed,
     traceOf: spans && ((task) => spans.traceScheduled(task)),
-    onStep: spans && ((step) => spans.recordStep(step)),
+    onStep: spans && ((step) => spans.attempts.recordStep(step)),
     version: () => machine.version.active,
     random: Math.random,
     keyring,
@@ -333,7 +340,7 @@ function createRaft(
       everyBytes: raft.snapshotEveryBytes,
       keepEntries: raft.keepEntries,
     },
-    ...(spans && { onPersisted: (index) => spans.persisted(index) }),
+    ...(spans && { onPersisted: (index) => spans.entries.persisted(index) }),
     onSnapshotFailed: (error) => logger.warn({ err: error }, "snapshot failed; will retry"),
     onFatal: exitProcess,
   });

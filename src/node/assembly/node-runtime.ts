@@ -178,7 +178,7 @@ function followLog(
     spans?.applied(entry, leadership.leader !== undefined);
   });
   leadership.onChange(() => {
-    if (leadership.leader === undefined) spans?.steppedDown();
+    if (leadership.leader === undefined) spans?.entries.steppedDown();
   });
   const startupSnapshotIndex = storage.snapshot()?.index;
   const startupIndex = storage.lastIndex();

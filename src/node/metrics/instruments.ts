@@ -1,5 +1,4 @@
 // Metrics that a node records as events happen: once per sync, entry, call or batch, but never per task.
-import type { Applier } from "../../queue/leader/redis-sync.js";
 import { OTHER } from "../../queue/statistics/tally-table.js";
 import type { Proposal } from "../../raft/index.js";
 import { exponentialBuckets, Metrics } from "../../platform/telemetry/metrics.js";
@@ -124,17 +123,8 @@ export class Instruments {
     );
   }
 
-  /** Wraps the applier to time each batch that Redis applies. */
-  withTiming(applier: Applier): Applier {
-    return {
-      appliedIndex: () => applier.appliedIndex(),
-      checkPermissions: () => applier.checkPermissions(),
-      apply: async (entries) => {
-        const startedAtMs = performance.now();
-        const outcomes = await applier.apply(entries);
-        this.#redisApply.observe((performance.now() - startedAtMs) / 1_000);
-        return outcomes;
-      },
-    };
+  /** Records how long Redis took to apply a batch. */
+  recordRedisApply(durationMs: number): void {
+    this.#redisApply.observe(durationMs / 1_000);
   }
 }

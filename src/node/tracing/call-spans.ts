@@ -2,14 +2,9 @@
 // trace context comes from the metadata, unless a task has its own.
 import { ROOT_CONTEXT, type Span, SpanKind } from "@opentelemetry/api";
 import { isMeshCaller } from "../../rpc/transport/caller-identity.js";
-import type { TracedSubmissions } from "../api/handlers.js";
-import type { CallContext, UnaryMethod } from "../api/server/unary-call.js";
-import type {
-  SubmitTaskRequest,
-  SubmitTaskResponse,
-  SubmitTasksRequest,
-  SubmitTasksResponse,
-} from "../../gen/mesh/v1/task_service.js";
+import type { TracedSubmissions, SubmitOne, SubmitMany } from "../api/handlers.js";
+import type { CallContext } from "../api/server/unary-call.js";
+import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { QueueError } from "../../contract/errors.js";
 import { beginSend, endSend, failSend, failSpan } from "../../platform/tracing/send-spans.js";
 import { rpcAttributes, spanAttribute, type Tracing } from "../../platform/tracing/tracing.js";
@@ -26,9 +21,7 @@ export class CallSpans implements TracedSubmissions {
   }
 
   /** Wraps the single-task submit method with spans for direct client calls. */
-  submitOne(
-    submit: UnaryMethod<SubmitTaskRequest, SubmitTaskResponse>,
-  ): UnaryMethod<SubmitTaskRequest, SubmitTaskResponse> {
+  submitOne(submit: SubmitOne): SubmitOne {
     return (request, context) =>
       this.#withSpan("SubmitTask", context, async (carrier) => {
         const { item, span } = beginSend(this.#tracing, withTrace(request, carrier));
@@ -45,9 +38,7 @@ export class CallSpans implements TracedSubmissions {
   }
 
   /** Wraps the batch submit method with spans for direct client calls. */
-  submitMany(
-    submit: UnaryMethod<SubmitTasksRequest, SubmitTasksResponse>,
-  ): UnaryMethod<SubmitTasksRequest, SubmitTasksResponse> {
+  submitMany(submit: SubmitMany): SubmitMany {
     return (request, context) =>
       this.#withSpan("SubmitTasks", context, async (carrier) => {
         const sends = request.items.map((item) =>

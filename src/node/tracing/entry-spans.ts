@@ -1,7 +1,7 @@
 // Creates the leader's spans for log entries. An entry that submits, assigns or ends a traced task adds three
 // spans to its trace. `raft commit` lasts from the proposal until a majority has the entry, `raft persist`
 // until it is on the leader's disk, and `redis apply` from the commit until Redis has applied it.
-import type { Attributes, Context, Span } from "@opentelemetry/api";
+import type { Span } from "@opentelemetry/api";
 import type { Command, CommandBatch } from "../../gen/mesh/v1/command.js";
 import { failSpan } from "../../platform/tracing/send-spans.js";
 import { spanAttribute, type Tracing } from "../../platform/tracing/tracing.js";
@@ -21,11 +21,10 @@ export interface ProposedEntry {
 
 /** The spans of an entry in one trace. */
 interface TraceSpans {
-  readonly parent: Context;
-  readonly attributes: Attributes;
+  readonly start: (name: string) => Span;
   readonly commit: Span;
   readonly persist: Span;
-  apply: Span | undefined;
+  apply?: Span;
 }
 
 interface TracedCommands {
@@ -57,11 +56,8 @@ export class EntrySpans {
     const commands = new Map<string, TracedCommands>();
     for (const command of batch.commands) this.#collectCommand(command, commands);
     if (commands.size === 0 || this.#entries.size >= MAX_ENTRIES) return;
-    const traces: TraceSpans[] = [];
-    for (const { task, names } of commands.values()) {
-      if (traces.length === MAX_TRACES_PER_ENTRY) break;
-      traces.push(this.#startTraceSpans(index, term, task, names));
-    }
+    const traced = [...commands.values()].slice(0, MAX_TRACES_PER_ENTRY);
+    const traces = traced.map((one) => this.#startTraceSpans(index, term, one));
     const stage = { isPersisted: false, isCommitted: false, isInRedis: false };
     this.#entries.set(index, { term, traces, ...stage });
   }
@@ -85,7 +81,7 @@ export class EntrySpans {
     entry.isCommitted = true;
     for (const trace of entry.traces) {
       trace.commit.end();
-      trace.apply = this.#startSpan("redis apply", trace);
+      trace.apply = trace.start("redis apply");
     }
   }
 
@@ -143,31 +139,15 @@ export class EntrySpans {
     }
   }
 
-  #startTraceSpans(
-    index: number,
-    term: number,
-    task: TracedTask,
-    names: readonly string[],
-  ): TraceSpans {
+  #startTraceSpans(index: number, term: number, { task, names }: TracedCommands): TraceSpans {
     const attributes = {
       [spanAttribute.index]: index,
       [spanAttribute.term]: term,
-      [spanAttribute.commands]: [...names],
+      [spanAttribute.commands]: names,
     };
-    const spanOptions = { parent: contextOf(task, "remote"), attributes };
-    const commit = this.#startSpan("raft commit", spanOptions);
-    return {
-      ...spanOptions,
-      commit,
-      persist: this.#startSpan("raft persist", spanOptions),
-      apply: undefined,
-    };
-  }
-
-  #startSpan(
-    name: string,
-    { parent, attributes }: Pick<TraceSpans, "parent" | "attributes">,
-  ): Span {
-    return this.#tracing.tracer.startSpan(name, { attributes }, parent);
+    const parent = contextOf(task, "remote");
+    const start = (name: string): Span =>
+      this.#tracing.tracer.startSpan(name, { attributes }, parent);
+    return { start, commit: start("raft commit"), persist: start("raft persist") };
   }
 }

@@ -1,7 +1,6 @@
 // The entry point for a node's task spans. The node's wiring passes it events from Raft, the log and Redis, so
 // none of those depends on tracing.
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
-import type { Applier } from "../../queue/leader/redis-sync.js";
 import type { AppliedEntry } from "../../queue/state/queue-machine.js";
 import { logField, type Logger } from "../../platform/telemetry/logger.js";
 import { traceScheduledSend } from "../../platform/tracing/send-spans.js";
@@ -10,9 +9,8 @@ import type { Tracing } from "../../platform/tracing/tracing.js";
 import type { TaskAssignment } from "../../worker/attempts/attempt.js";
 import { AttemptSpans } from "./attempt-spans.js";
 import { CallSpans } from "./call-spans.js";
-import { EntrySpans, type ProposedEntry } from "./entry-spans.js";
+import { EntrySpans } from "./entry-spans.js";
 import { TracedTasks } from "./traced-tasks.js";
-import type { StepWrite } from "../../gen/mesh/v1/steps.js";
 
 type TracedAttempt = Pick<TaskAssignment, "traceparent" | "taskId" | "fence">;
 
@@ -27,62 +25,29 @@ export class NodeSpans {
   readonly #tracing: Tracing;
   readonly #startupIndex: number;
   readonly #tasks = new TracedTasks();
-  readonly #attempts: AttemptSpans;
-  readonly #entries: EntrySpans;
+  readonly attempts: AttemptSpans;
+  readonly entries: EntrySpans;
 
   constructor(tracing: Tracing, { nodeId, startupIndex }: NodeSpansOptions) {
     this.#tracing = tracing;
     this.#startupIndex = startupIndex;
     this.calls = new CallSpans(tracing);
-    this.#attempts = new AttemptSpans(tracing, nodeId, this.#tasks);
-    this.#entries = new EntrySpans(tracing, this.#tasks);
-  }
-
-  /** Call when this leader has proposed an entry. */
-  proposed(entry: ProposedEntry): void {
-    this.#entries.proposed(entry);
-  }
-
-  /** Call when this node's log is on disk up to `index`. */
-  persisted(index: number): void {
-    this.#entries.persisted(index);
+    this.attempts = new AttemptSpans(tracing, nodeId, this.#tasks);
+    this.entries = new EntrySpans(tracing, this.#tasks);
   }
 
   /** Call when an entry is applied on this node. @param isLeader whether this node leads */
   applied({ index, term, changes }: AppliedEntry, isLeader: boolean): void {
-    this.#entries.committed(index, term);
+    this.entries.committed(index, term);
     const isNew = index > this.#startupIndex;
     for (const change of changes) {
-      if (isNew || change.kind === "submitted") this.#attempts.onChange(change, isLeader);
+      if (isNew || change.kind === "submitted") this.attempts.onChange(change, isLeader);
     }
-  }
-
-  /** Wraps the applier so that it ends the `redis apply` spans. */
-  withSpans(applier: Applier): Applier {
-    return {
-      appliedIndex: () => applier.appliedIndex(),
-      checkPermissions: () => applier.checkPermissions(),
-      apply: async (entries) => {
-        const outcomes = await applier.apply(entries);
-        this.#entries.appliedToRedis(entries.at(-1)?.index ?? 0);
-        return outcomes;
-      },
-    };
   }
 
   /** Traces a schedule's submission. Returns its traceparent, which is empty if it is not traced. */
   traceScheduled(task: TaskDefinition): string {
     return traceScheduledSend(this.#tracing, task);
-  }
-
-  /** Call when this leader has stored a step. */
-  recordStep(step: StepWrite): void {
-    this.#attempts.recordStep(step);
-  }
-
-  /** Call when this node steps down. */
-  steppedDown(): void {
-    this.#entries.steppedDown();
   }
 
   /** Registers tasks that were read from Redis, whose submission may be long past. */
