@@ -66,15 +66,6 @@ export class BidiStream<Request, Response> {
     if (!this.#isClosed) this.#call.write(response, this.#onWritten);
   }
 
-  /** Reads nothing more until `resume`. */
-  pause(): void {
-    this.#call.pause();
-  }
-
-  resume(): void {
-    this.#call.resume();
-  }
-
   /** Ends the stream with status OK, unless it has already ended. */
   finish(): void {
     if (this.#markClosed()) this.#call.end();

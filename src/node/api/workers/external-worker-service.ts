@@ -72,90 +72,62 @@ export interface ExternalWorkerServiceOptions {
 
 export function createExternalWorkerService(options: ExternalWorkerServiceOptions): ServiceBinding {
   const implementation: ExternalWorkerServiceServer = {
-    work: (call) => new WorkStream(call, options).start(),
+    work: (call) => serveWorker(call, options),
   };
   const definition = limitRequestSize(ExternalWorkerServiceService, MAX_WORK_MESSAGE_BYTES);
   return { definition, implementation };
 }
 
-class WorkStream implements WorkerConnection {
-  readonly #stream: BidiStream<WorkRequest, WorkResponse>;
-  readonly #workers: ExternalWorkerBackend;
-  /** Queues that the worker may serve. */
-  readonly #allowedQueues: QueueScope;
-  #relay: WorkerRelay | undefined;
+function serveWorker(
+  call: ServerDuplexStream<WorkRequest, WorkResponse>,
+  { workers, log }: ExternalWorkerServiceOptions,
+): void {
+  const stream = new BidiStream(call, log);
+  const allowed = callerScopeOf(call.metadata)?.queues ?? "all";
+  const connection: WorkerConnection = {
+    get isSending() {
+      return stream.isSending;
+    },
+    canServe: (queue) => allowed === "all" || allowed.has(queue),
+    send: (kind) => stream.send({ kind }),
+    pause: () => call.pause(),
+    resume: () => call.resume(),
+    close: (reason) => stream.reject(reason),
+  };
+  let relay: WorkerRelay | undefined;
+  stream.listen("an external worker's", {
+    onMessage: ({ kind }) => {
+      // Ignore message kinds from a later version.
+      if (kind === undefined) return;
+      if (kind.$case === "hello") {
+        checkWorkerHello(kind.value);
+        kind.value.queues = queuesFor(kind.value.queues, allowed);
+      }
+      if (relay !== undefined) {
+        relay.onMessage(kind);
+        return;
+      }
+      if (kind.$case !== "hello") {
+        const message = "the first message of a stream must be a hello";
+        throw new QueueError("invalid_field", message, { field: "hello" });
+      }
+      const newRelay = workers.connect(kind.value, connection);
+      // It may have been closed meanwhile.
+      if (stream.isClosed) newRelay.onStreamEnd();
+      else relay = newRelay;
+    },
+    onWritten: () => relay?.onWritten(),
+    onClose: () => relay?.onStreamEnd(),
+  });
+}
 
-  constructor(
-    call: ServerDuplexStream<WorkRequest, WorkResponse>,
-    { workers, log }: ExternalWorkerServiceOptions,
-  ) {
-    this.#stream = new BidiStream(call, log);
-    this.#workers = workers;
-    this.#allowedQueues = callerScopeOf(call.metadata)?.queues ?? "all";
-  }
-
-  start(): void {
-    this.#stream.listen("an external worker's", {
-      onMessage: (request) => this.#receive(request),
-      onWritten: () => this.#relay?.onWritten(),
-      onClose: () => this.#relay?.onStreamEnd(),
-    });
-  }
-
-  get isSending(): boolean {
-    return this.#stream.isSending;
-  }
-
-  canServe(queue: string): boolean {
-    return this.#allowedQueues === "all" || this.#allowedQueues.has(queue);
-  }
-
-  send(message: ToWorker): void {
-    this.#stream.send({ kind: message });
-  }
-
-  pause(): void {
-    this.#stream.pause();
-  }
-
-  resume(): void {
-    this.#stream.resume();
-  }
-
-  close(reason: QueueError): void {
-    this.#stream.reject(reason);
-  }
-
-  #receive({ kind }: WorkRequest): void {
-    // Ignore message kinds from a later version.
-    if (kind === undefined) return;
-    if (kind.$case === "hello") {
-      checkWorkerHello(kind.value);
-      kind.value.queues = this.#queuesFor(kind.value.queues);
-    }
-    if (this.#relay !== undefined) {
-      this.#relay.onMessage(kind);
-      return;
-    }
-    if (kind.$case !== "hello") {
-      const message = "the first message of a stream must be a hello";
-      throw new QueueError("invalid_field", message, { field: "hello" });
-    }
-    const relay = this.#workers.connect(kind.value, this);
-    // It may have been closed meanwhile.
-    if (this.#stream.isClosed) relay.onStreamEnd();
-    else this.#relay = relay;
-  }
-
-  /** The requested queues. A worker that requests all of them gets those in its scope. */
-  #queuesFor(requested: string[]): string[] {
-    const allowed = this.#allowedQueues;
-    if (allowed === "all") return requested;
-    const forbidden = requested.find((queue) => !allowed.has(queue));
-    if (forbidden === undefined) return requested.length === 0 ? [...allowed] : requested;
-    const message = `the worker may serve ${[...allowed].join(", ")}, but not ${forbidden}`;
-    throw new QueueError("forbidden", message, { field: "hello.queues" });
-  }
+/** The requested queues. A worker that requests all of them gets those in its scope. */
+function queuesFor(requested: string[], allowed: QueueScope): string[] {
+  if (allowed === "all") return requested;
+  const forbidden = requested.find((queue) => !allowed.has(queue));
+  if (forbidden === undefined) return requested.length === 0 ? [...allowed] : requested;
+  const message = `the worker may serve ${[...allowed].join(", ")}, but not ${forbidden}`;
+  throw new QueueError("forbidden", message, { field: "hello.queues" });
 }
 
 // Validates an external worker's hello, which is untrusted input.

@@ -1,6 +1,5 @@
 // Implements mesh.v1.WorkerService. Each node's stream to the leader becomes a worker session.
 import type { ServerDuplexStream } from "@grpc/grpc-js";
-
 import {
   type AttachRequest,
   type AttachResponse,
@@ -64,11 +63,7 @@ export interface WorkerAttachOptions {
 
 /** Serves Attach while this node leads, and ends every stream when it steps down. */
 export function createWorkerAttachService(options: WorkerAttachOptions): ServiceBinding {
-  const implementation: WorkerServiceServer = {
-    attach: (call) => {
-      new AttachedStream(call, options).start();
-    },
-  };
+  const implementation: WorkerServiceServer = { attach: (call) => serveAttach(call, options) };
   const maxBytes = options.maxMessageBytes ?? MAX_ATTACH_MESSAGE_BYTES;
   return { definition: limitRequestSize(WorkerServiceService, maxBytes), implementation };
 }
@@ -98,86 +93,54 @@ export function deliverToSession(
   }
 }
 
-class AttachedStream {
-  readonly #call: ServerDuplexStream<AttachRequest, AttachResponse>;
-  readonly #stream: BidiStream<AttachRequest, AttachResponse>;
-  readonly #options: WorkerAttachOptions;
-  #session: WorkerSession | undefined;
-  #unsubscribe: (() => void) | undefined;
+function serveAttach(
+  call: ServerDuplexStream<AttachRequest, AttachResponse>,
+  { leadership, sessions, log }: WorkerAttachOptions,
+): void {
+  const stream = new BidiStream(call, log);
+  const close = (reason: string): void => stream.reject(new QueueError("not_leader", reason));
+  const closeUnlessLeader = (): void => {
+    if (leadership.leadership().kind !== "self") close("this node is not the leader");
+  };
+  closeUnlessLeader();
+  if (stream.isClosed) return;
+  const unsubscribe = leadership.onChange(closeUnlessLeader);
 
-  constructor(
-    call: ServerDuplexStream<AttachRequest, AttachResponse>,
-    options: WorkerAttachOptions,
-  ) {
-    this.#call = call;
-    this.#stream = new BidiStream(call, options.log);
-    this.#options = options;
-  }
-
-  start(): void {
-    if (!this.#isLeader()) {
-      this.#stream.reject(notLeaderError());
-      return;
-    }
-    this.#unsubscribe = this.#options.leadership.onChange(() => {
-      if (!this.#isLeader()) this.#stream.reject(notLeaderError());
-    });
-    this.#stream.listen("a worker's", {
-      onMessage: (request) => this.#receive(request),
-      onClose: () => {
-        this.#unsubscribe?.();
-        if (this.#session !== undefined) this.#options.sessions.detached(this.#session);
-      },
-    });
-  }
-
-  #receive({ kind }: AttachRequest): void {
-    const { sessions } = this.#options;
-    const session = this.#session;
-    // Ignore message kinds from a later version.
-    if (kind === undefined) return;
-    if (session === undefined) {
-      if (kind.$case !== "hello" || kind.value.nodeId === "") {
-        throw new QueueError("invalid_field", "the first message must be a hello with a node id", {
-          field: "hello.node_id",
-        });
+  let session: WorkerSession | undefined;
+  const sendLease: WorkerSession["sendLease"] = (sequence, lease) => {
+    if (!stream.isFull) stream.send({ kind: { $case: "lease", value: { sequence, ...lease } } });
+  };
+  const attach = (hello: WorkerHello): void => {
+    const { nodeId, attachedBy } = hello;
+    // An external worker is represented by the node that relays it.
+    requireCertifiedName(call.metadata, isExternalWorker(nodeId) ? attachedBy : nodeId);
+    const newSession = { nodeId, hello, sendLease, close };
+    sessions.attached(newSession);
+    // `detached` must now be called. The receiver may already have closed the session.
+    if (stream.isClosed) sessions.detached(newSession);
+    else session = newSession;
+  };
+  stream.listen("a worker's", {
+    onMessage: ({ kind }) => {
+      // Ignore message kinds from a later version.
+      if (kind === undefined) return;
+      if (session === undefined) {
+        if (kind.$case !== "hello" || kind.value.nodeId === "")
+          throw nodeIdError("the first message must be a hello with a node id");
+        attach(kind.value);
+        return;
       }
-      const { nodeId, attachedBy } = kind.value;
-      // An external worker is represented by the node that relays it.
-      requireCertifiedName(this.#call.metadata, isExternalWorker(nodeId) ? attachedBy : nodeId);
-      const newSession = this.#createSession(kind.value);
-      sessions.attached(newSession);
-      // `detached` must now be called. The receiver may already have closed the session.
-      if (this.#stream.isClosed) sessions.detached(newSession);
-      else this.#session = newSession;
-      return;
-    }
-    if (kind.$case === "hello" && kind.value.nodeId !== session.nodeId) {
-      throw new QueueError("invalid_field", "a stream cannot change its node id", {
-        field: "hello.node_id",
-      });
-    }
-    deliverToSession(sessions, session, kind);
-  }
-
-  #createSession(hello: WorkerHello): WorkerSession {
-    return {
-      nodeId: hello.nodeId,
-      hello,
-      sendLease: (sequence, lease) => {
-        if (this.#stream.isFull) return;
-        this.#stream.send({ kind: { $case: "lease", value: { sequence, ...lease } } });
-      },
-      close: (reason) => {
-        this.#stream.reject(new QueueError("not_leader", reason));
-      },
-    };
-  }
-
-  #isLeader(): boolean {
-    return this.#options.leadership.leadership().kind === "self";
-  }
+      if (kind.$case === "hello" && kind.value.nodeId !== session.nodeId)
+        throw nodeIdError("a stream cannot change its node id");
+      deliverToSession(sessions, session, kind);
+    },
+    onClose: () => {
+      unsubscribe();
+      if (session !== undefined) sessions.detached(session);
+    },
+  });
 }
 
-const notLeaderError = (): QueueError =>
-  new QueueError("not_leader", "this node is not the leader");
+function nodeIdError(message: string): QueueError {
+  return new QueueError("invalid_field", message, { field: "hello.node_id" });
+}
