@@ -2,7 +2,7 @@
 import { checkPeer, InvalidLinkRule, noImpairment } from "../../rpc/links/link-rule.js";
 import { CHAOS_DISABLED } from "../../rpc/links/link-table.js";
 import { QueueError } from "../../contract/errors.js";
-import type { LinkControl, LinkPair, LinkChangeResult } from "../../rpc/links/link-control.js";
+import type { LinkControl, LinkPair } from "../../rpc/links/link-control.js";
 import { invalidRuleError, internalRule, wireRule } from "../../rpc/links/link-rule-codec.js";
 import type { Handlers } from "./handlers.js";
 
@@ -19,7 +19,7 @@ export function chaosHandlers(control: LinkControl | undefined, nodeId: string):
   return {
     setLink: ({ rule = wireRule(noImpairment("", "")), both, hereOnly }) =>
       withControl(async (links) => {
-        if (!hereOnly) return responseOf(await links.set(internalRule(rule), both));
+        if (!hereOnly) return links.set(internalRule(rule), both);
         links.setLocal(internalRule(rule), both);
         return { at: [nodeId], unreachable: [] };
       }),
@@ -27,7 +27,7 @@ export function chaosHandlers(control: LinkControl | undefined, nodeId: string):
     healLinks: ({ hereOnly, ...pair }) =>
       withControl(async (links) => {
         const selected = selectedPair(pair);
-        if (!hereOnly) return responseOf(await links.heal(selected));
+        if (!hereOnly) return links.heal(selected);
         links.healLocal(selected);
         return { at: [nodeId], unreachable: [] };
       }),
@@ -39,8 +39,4 @@ function selectedPair({ from, to, both }: LinkPair): LinkPair | undefined {
   checkPeer("from", from);
   checkPeer("to", to);
   return { from, to, both };
-}
-
-function responseOf({ at, unreachable }: LinkChangeResult) {
-  return { at, unreachable };
 }

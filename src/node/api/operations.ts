@@ -121,7 +121,7 @@ export function serveOperations<Service extends ServiceName>(
         return Promise.resolve(unscoped[name](request, context));
       const caller = new ScopedCaller(scope, findTask);
       const callOperation: CallOperation = async (operationName, scoped) =>
-        await unscoped[operationName](caller.scopeOperationId(scoped) as Request, context);
+        await unscoped[operationName](caller.scopeOperationId(scoped), context);
       return rule(request, caller, callOperation).then((response) => caller.redact(response));
     };
   }
@@ -160,12 +160,8 @@ function withSender(request: Request, { peer }: CallContext): Request {
 
 function withScanLimit(handler: Unary, slots: WeightedSemaphore): Unary {
   return async (request, context) => {
-    if (
-      !(await slots.acquire(
-        1,
-        Math.min(timeLeftMs(context), DEFAULT_CALL_TIMEOUT_MS) * SCAN_WAIT_FRACTION,
-      ))
-    ) {
+    const waitMs = Math.min(timeLeftMs(context), DEFAULT_CALL_TIMEOUT_MS) * SCAN_WAIT_FRACTION;
+    if (!(await slots.acquire(1, waitMs))) {
       throw new QueueError("overloaded", "too many searches are waiting", { retryAfterMs: 1_000 });
     }
     try {

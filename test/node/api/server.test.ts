@@ -1,10 +1,8 @@
 import { execFile } from "node:child_process";
 import { connect } from "node:http2";
 import { promisify } from "node:util";
-
 import { credentials } from "@grpc/grpc-js";
 import { describe, expect, test, vi } from "vitest";
-
 import { BindFailed, PortTaken } from "../../../src/rpc/transport/errors.js";
 import { HEALTH_SERVICES } from "../../../src/node/api/server/health-service.js";
 import { createGrpcServer } from "../../../src/node/api/server/server.js";
@@ -110,8 +108,8 @@ describe("health", () => {
     watchStream.on("error", () => undefined);
     watchStream.on("data", ({ status }: HealthCheckResponse) => seen.push(status));
     await vi.waitFor(() => expect(seen).toHaveLength(1));
-    node.health.setAllServing(true);
-    node.health.setAllServing(true);
+    for (const name of HEALTH_SERVICES) node.health.setServing(name, true);
+    for (const name of HEALTH_SERVICES) node.health.setServing(name, true);
     node.health.setServing("mesh.v1.TaskService", false);
     const { NOT_SERVING, SERVING } = ServingStatus;
     await vi.waitFor(() => expect(seen).toEqual([NOT_SERVING, SERVING, NOT_SERVING]));

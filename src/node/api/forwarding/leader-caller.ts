@@ -107,19 +107,13 @@ export class LeaderCaller {
   ): Promise<boolean> {
     const { leadership, connectTimeoutMs } = this.#options;
     const connectDeadlineMs = Math.min(deadlineMs, Date.now() + connectTimeoutMs);
-    return new Promise((resolve, reject) => {
-      const unsubscribe = leadership.onChange(() => {
-        if (hasLeaderChanged(leadership, leader)) finish(false);
+    let unsubscribe: (() => void) | undefined;
+    return new Promise<boolean>((resolve, reject) => {
+      unsubscribe = leadership.onChange(() => {
+        if (hasLeaderChanged(leadership, leader)) resolve(false);
       });
-      const finish = (connected: boolean): void => {
-        unsubscribe();
-        resolve(connected);
-      };
-      waitForConnection(peer, connectDeadlineMs).then(finish, (error: unknown) => {
-        unsubscribe();
-        reject(error instanceof Error ? error : new Error(String(error)));
-      });
-    });
+      waitForConnection(peer, connectDeadlineMs).then(resolve, reject);
+    }).finally(unsubscribe);
   }
 }
 
@@ -134,7 +128,7 @@ export function hopsOf(metadata: Metadata): number {
 export type KnownLeader = Exclude<Leadership, { kind: "unknown" }>;
 
 /** When a caller that found no leader should try again. */
-export const NO_LEADER_RETRY_AFTER_MS = 1_000;
+const NO_LEADER_RETRY_AFTER_MS = 1_000;
 
 export const noLeaderError = (cause?: unknown): QueueError =>
   new QueueError("no_leader", "no leader with a quorum was found in time", {
@@ -165,10 +159,6 @@ function waitForLeadershipChange(
   signal: AbortSignal,
 ): Promise<void> {
   return new Promise((resolve) => {
-    if (signal.aborted) {
-      resolve();
-      return;
-    }
     const finish = (): void => {
       clearTimeout(timer);
       unsubscribe();

@@ -32,16 +32,14 @@ interface SingleSubmission {
 export class SubmissionForwarder {
   readonly #operations: LeaderTaskOperations;
   readonly #forwarder: Forwarder;
-  readonly #maxItems: number;
   readonly #newId = createTaskIdGenerator();
   /** Items that share a call must agree on whether they may have been sent before. */
   readonly #firstSendBatcher = this.#createBatcher(false);
   readonly #resendBatcher = this.#createBatcher(true);
 
-  constructor(operations: LeaderTaskOperations, forwarder: Forwarder, maxItems = MAX_SUBMIT_ITEMS) {
+  constructor(operations: LeaderTaskOperations, forwarder: Forwarder) {
     this.#operations = operations;
     this.#forwarder = forwarder;
-    this.#maxItems = maxItems;
   }
 
   /** Submits one task. Throws if it is rejected. */
@@ -76,10 +74,10 @@ export class SubmissionForwarder {
     request: SubmitTasksRequest,
     context: CallContext,
   ): Promise<SubmitTasksResponse> {
-    if (request.items.length > this.#maxItems) {
+    if (request.items.length > MAX_SUBMIT_ITEMS) {
       throw new QueueError(
         "too_many_items",
-        `the batch has ${request.items.length} items; the maximum is ${this.#maxItems}`,
+        `the batch has ${request.items.length} items; the maximum is ${MAX_SUBMIT_ITEMS}`,
         { field: "items" },
       );
     }
@@ -114,10 +112,8 @@ export class SubmissionForwarder {
     throw error instanceof MeshRejection ? (queueErrorFrom(error.problem) ?? error) : error;
   }
 
-  async #submit(
-    { items, resend, expiresAtMs, brief, sender, withoutData, atomic, within }: SubmitTasksRequest,
-    context: CallContext,
-  ): Promise<SubmitTasksResponse> {
+  async #submit(received: SubmitTasksRequest, context: CallContext): Promise<SubmitTasksResponse> {
+    const { items, expiresAtMs, brief, sender, atomic } = received;
     const generatedIds = new Set<string>();
     const itemsWithIds = items.map((item) => {
       if (item.id !== "") return item;
@@ -130,14 +126,10 @@ export class SubmissionForwarder {
         {
           // A caller that does not know the IDs needs full tasks in the response.
           request: {
+            ...received,
             items: itemsWithIds,
-            resend,
             expiresAtMs,
             brief: brief && generatedIds.size === 0,
-            sender,
-            withoutData,
-            atomic,
-            within,
           },
           forResend: (request) => ({ ...request, resend: true }),
           repeat: "same",

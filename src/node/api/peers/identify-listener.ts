@@ -1,9 +1,9 @@
 // Identifies the process that is listening at an address, before an action that is unsafe alongside a live
 // process.
 import { connect } from "node:net";
-import { Metadata } from "@grpc/grpc-js";
 import { parseHostPort } from "../../../contract/input/host-port.js";
 import { type ClientPool, waitForConnection } from "../../../rpc/transport/client-pool.js";
+import { callUnary } from "../../../rpc/transport/unary-client.js";
 
 const CONNECT_TIMEOUT_MS = 1_500;
 const RESPONSE_TIMEOUT_MS = 2_000;
@@ -27,18 +27,11 @@ export async function identifyListener(
       ? { kind: "silent", reason: "it accepts connections but does not respond" }
       : { kind: "nobody" };
   }
-  return new Promise((resolve) => {
-    const callOptions = { deadline: Date.now() + RESPONSE_TIMEOUT_MS };
-    peer.cluster.getCluster(
-      { withoutCounts: true },
-      new Metadata(),
-      callOptions,
-      (error, response) => {
-        if (error !== null) resolve({ kind: "silent", reason: error.details });
-        else resolve({ kind: "node", nodeId: response.nodeId, meshId: response.meshId });
-      },
-    );
-  });
+  const stub = peer.cluster.getCluster.bind(peer.cluster);
+  const callOptions = { deadlineMs: Date.now() + RESPONSE_TIMEOUT_MS };
+  const result = await callUnary(stub, { withoutCounts: true }, callOptions);
+  if (result.error !== null) return { kind: "silent", reason: result.error.details };
+  return { kind: "node", nodeId: result.response.nodeId, meshId: result.response.meshId };
 }
 
 function acceptsConnections(address: string): Promise<boolean> {

@@ -127,6 +127,12 @@ export class ScopedCaller {
     return matchesNothing ? undefined : { ...filter, queues: [...queues] };
   }
 
+  /** Restricts the request's `within` to the caller's queues. */
+  restrict<T extends { readonly within?: { queues: string[] } | undefined }>(request: T): T {
+    const queues = (request.within?.queues ?? this.queues)?.filter((one) => this.canAccess(one));
+    return { ...request, within: queues && { queues } };
+  }
+
   /** Whether the caller may read the data and results of the queue's tasks. */
   canReadPayloads(queue: string): boolean {
     return includesQueue(this.#scope.payloads, queue);
@@ -136,10 +142,10 @@ export class ScopedCaller {
    * Scopes the request's operation ID to the caller's queues. Otherwise, reusing another caller's ID would
    * return that caller's response.
    */
-  scopeOperationId(request: unknown): unknown {
+  scopeOperationId<T extends { readonly operation?: Operation | undefined }>(request: T): T {
     const { queues } = this;
-    if (queues === undefined || !hasOperation(request)) return request;
     const { operation } = request;
+    if (queues === undefined || operation === undefined) return request;
     // Leave an invalid ID for the usual validation to reject.
     if (!isOperationId(operation.id)) return request;
     const scopedId = JSON.stringify([operation.id, queues.toSorted()]);
@@ -179,17 +185,11 @@ export class ScopedCaller {
   }
 }
 
-function hasOperation(request: unknown): request is { readonly operation: Operation } {
-  return typeof request === "object" && request !== null && "operation" in request
-    ? request.operation !== undefined
-    : false;
-}
-
 function includesQueue(scope: QueueScope, queue: string): boolean {
   return scope === "all" || scope.has(queue === "" ? DEFAULT_QUEUE : queue);
 }
 
-/** Identical to the error for a task that does not exist. */
-function taskNotFound(id: string): QueueError {
+/** A hidden task gets the same error as one that does not exist. */
+export function taskNotFound(id: string): QueueError {
   return new QueueError("not_found", `there is no task ${id}`, { field: "id" });
 }

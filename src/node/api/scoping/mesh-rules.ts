@@ -22,12 +22,7 @@ export const MESH_RULES = {
     };
   },
   // The leader rejects each transaction separately, because one call carries those of many callers.
-  transact: (request, caller, callOperation) => {
-    const queues = (request.within?.queues ?? caller.queues)?.filter((one) =>
-      caller.canAccess(one),
-    );
-    return callOperation("transact", { ...request, within: queues && { queues } });
-  },
+  transact: (request, caller, callOperation) => callOperation("transact", caller.restrict(request)),
   putSchedule: async (request, caller, callOperation) => {
     caller.requireQueue(request.task?.queue ?? "", "task.queue");
     const { name } = request;
@@ -62,16 +57,11 @@ export const MESH_RULES = {
     for (const { name, task } of request.schedules) {
       caller.requireQueue(task?.queue ?? "", `schedules.${name}.task.queue`);
     }
-    const queues = (request.within?.queues ?? caller.queues)?.filter((one) =>
-      caller.canAccess(one),
-    );
-    return callOperation("syncSchedules", { ...request, within: queues && { queues } });
+    return callOperation("syncSchedules", caller.restrict(request));
   },
   deleteSchedule: async (request, caller, callOperation) => {
     // A schedule that is already deleted is passed through, so that a resend gets its original response.
-    const existing = await findSchedule(request.name, callOperation);
-    if (existing !== undefined && !isVisibleTo(existing, caller))
-      throw scheduleNotFound(request.name);
+    await requireSchedule(request.name, caller, callOperation);
     return callOperation("deleteSchedule", request);
   },
   listSchedules: async (request, caller, callOperation) => {
@@ -158,9 +148,6 @@ async function requireSchedule(
   callOperation: CallOperation,
 ): Promise<void> {
   const existing = await findSchedule(name, callOperation);
-  if (existing !== undefined && !isVisibleTo(existing, caller)) throw scheduleNotFound(name);
-}
-
-function scheduleNotFound(name: string): QueueError {
-  return new QueueError("not_found", `there is no schedule ${name}`, { field: "name" });
+  if (existing !== undefined && !isVisibleTo(existing, caller))
+    throw new QueueError("not_found", `there is no schedule ${name}`, { field: "name" });
 }

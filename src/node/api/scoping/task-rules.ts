@@ -2,11 +2,7 @@
 import { QueueError } from "../../../contract/errors.js";
 import { itemError, positionIn } from "../../../contract/input/atomic-batch.js";
 import { SUBMISSION_LIMITS } from "../../../contract/input/request-limits.js";
-import {
-  type QueueScope,
-  type RelatedResult,
-  TaskRelation,
-} from "../../../gen/mesh/v1/task_family.js";
+import { type RelatedResult, TaskRelation } from "../../../gen/mesh/v1/task_family.js";
 import { removedTaskResult } from "../../../queue/redis/family-reader.js";
 import { HIDDEN_PAYLOAD } from "../../../security/access/grants.js";
 import {
@@ -35,12 +31,16 @@ export const TASK_RULES = {
       if (!(error instanceof QueueError) || caller.queues === undefined) throw error;
       if (error.code === "gone") throw goneError(request);
       const message = restoreIds(error.message);
-      throw message === error.message ? error : dependencyError(message);
+      throw message === error.message
+        ? error
+        : new QueueError("invalid_field", message, { field: "after" });
     }
   },
   submitTasks: async (request, caller, callOperation) => {
     if (request.atomic === true) return submitAtomic(request, caller, callOperation);
-    const checked = await Promise.all(request.items.map((item) => scopeOrReject(item, caller)));
+    const checked = await Promise.all(
+      request.items.map((item) => scopeSubmission(item, caller).catch(rejectedResult)),
+    );
     const accepted = checked.filter((one) => "item" in one);
     const items = accepted.map(({ item }) => item);
     // Scoping needs the full task to decide what the caller may see.
@@ -88,7 +88,7 @@ export const TASK_RULES = {
     if (request.id !== "") await caller.requireTask(request.id);
     return callOperation(
       "cancelTask",
-      request.descendants === true ? withCallerScope(request, caller) : request,
+      request.descendants === true ? caller.restrict(request) : request,
     );
   },
   retryTask: async (request, caller, callOperation) => {
@@ -96,7 +96,7 @@ export const TASK_RULES = {
     try {
       return await callOperation(
         "retryTask",
-        request.dependents === true ? withCallerScope(request, caller) : request,
+        request.dependents === true ? caller.restrict(request) : request,
       );
     } catch (error) {
       const isKeyTaken = error instanceof QueueError && error.field === "uniqueKey";
@@ -129,16 +129,6 @@ export const TASK_RULES = {
   },
 } satisfies Partial<ScopeRules>;
 
-function withCallerScope<Request extends { readonly within?: QueueScope | undefined }>(
-  request: Request,
-  caller: ScopedCaller,
-): Request {
-  const queues = (request.within?.queues ?? caller.queues)?.filter((queue) =>
-    caller.canAccess(queue),
-  );
-  return { ...request, within: queues && { queues } };
-}
-
 const NO_RESULT: SubmitTaskResult = { outcome: undefined };
 
 /**
@@ -155,7 +145,7 @@ async function scopeSubmission(
     item.parent !== "" && caller.queues !== undefined && (await caller.isHidden(item.parent));
   if (isParentHidden) return maskHiddenDependencies({ ...item, detached: true }, caller);
   const mayAdopt = item.parent !== "" && item.uniqueKey !== "";
-  return maskHiddenDependencies(mayAdopt ? withCallerScope(item, caller) : item, caller);
+  return maskHiddenDependencies(mayAdopt ? caller.restrict(item) : item, caller);
 }
 
 /** One item that the caller may not submit rejects the batch. The leader checks the tasks that its keys match. */
@@ -173,7 +163,7 @@ async function submitAtomic(
   });
   const items = scoped.map(({ item }) => item);
   try {
-    const forwarded = withCallerScope({ ...request, items, brief: false }, caller);
+    const forwarded = caller.restrict({ ...request, items, brief: false });
     const response = await callOperation("submitTasks", forwarded);
     const results = response.results.map((result, at) => scopeResult(result, scoped[at], caller));
     return { ...response, results };
@@ -187,21 +177,6 @@ async function submitAtomic(
     const { code, message, field = "", retryAfterMs } = error;
     throw new QueueError(code, submission.restoreIds(message), { field, retryAfterMs });
   }
-}
-
-async function scopeOrReject(
-  item: SubmitTaskRequest,
-  caller: ScopedCaller,
-): Promise<ScopedSubmission | SubmitTaskResult> {
-  try {
-    return await scopeSubmission(item, caller);
-  } catch (error) {
-    return rejectedResult(error);
-  }
-}
-
-function dependencyError(message: string): QueueError {
-  return new QueueError("invalid_field", message, { field: "after" });
 }
 
 function rejectedResult(error: unknown): SubmitTaskResult {
@@ -279,7 +254,7 @@ async function changeTasks(
   return callOperation(
     "changeTasks",
     request.descendants === true || request.dependents === true
-      ? withCallerScope(filtered, caller)
+      ? caller.restrict(filtered)
       : filtered,
   );
 }

@@ -15,13 +15,10 @@ export interface CallerScope {
 
 /** Must be called for every admitted call. */
 export function setCallerScope(metadata: Metadata, { queues, payloads }: CallerScope): void {
-  for (const [key, allowed] of [
-    [QUEUES_KEY, queues],
-    [PAYLOADS_KEY, payloads],
-  ] as const) {
-    metadata.remove(key);
-    if (allowed !== "all") metadata.set(key, [...allowed].join(","));
-  }
+  metadata.remove(QUEUES_KEY);
+  metadata.remove(PAYLOADS_KEY);
+  if (queues !== "all") metadata.set(QUEUES_KEY, [...queues].join(","));
+  if (payloads !== "all") metadata.set(PAYLOADS_KEY, [...payloads].join(","));
 }
 
 /** Undefined if the caller is unrestricted. */

@@ -37,11 +37,6 @@ export class HealthService {
     this.#health.setStatus(service, serving ? "SERVING" : "NOT_SERVING");
   }
 
-  /** Sets every service, for example when the node starts or stops. */
-  setAllServing(serving: boolean): void {
-    for (const name of HEALTH_SERVICES) this.setServing(name, serving);
-  }
-
   /** Must be called before the server listens. */
   addToServer(server: Server): void {
     this.#health.addToServer(server);

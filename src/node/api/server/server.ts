@@ -3,7 +3,6 @@ import type { Http2Server } from "node:http2";
 import {
   Server,
   ServerCredentials,
-  type ServerOptions,
   ServerInterceptingCall,
   type ServerInterceptor,
   status,
@@ -35,8 +34,6 @@ export interface GrpcServerOptions {
   readonly certificates?: CertificateWatch | undefined;
   /** Authenticates and authorizes calls. Default: all calls are allowed. */
   readonly gate?: CallGateOptions | undefined;
-  /** Default 64 MiB. */
-  readonly maxMessageBytes?: number;
   /** Called with the status of each finished call. */
   readonly onCall?: CallListener | undefined;
 }
@@ -57,7 +54,13 @@ export interface GrpcServer {
 export async function createGrpcServer(options: GrpcServerOptions): Promise<GrpcServer> {
   const { host, certificates, gate, onCall } = options;
   const server = new Server({
-    ...serverOptions(options.maxMessageBytes ?? MAX_MESSAGE_BYTES),
+    "grpc.max_receive_message_length": MAX_MESSAGE_BYTES,
+    "grpc.max_send_message_length": MAX_MESSAGE_BYTES,
+    // Frees the resources of a peer that vanished without closing its connection.
+    "grpc.keepalive_time_ms": 10_000,
+    "grpc.keepalive_timeout_ms": PING_TIMEOUT_MS,
+    // A channel between nodes carries long-lived streams alongside calls.
+    "grpc.max_concurrent_streams": 10_000,
     interceptors: [
       ...(onCall === undefined ? [] : [callCounter(onCall)]),
       // After the counter, so that rejected calls are counted.
@@ -81,18 +84,6 @@ export async function createGrpcServer(options: GrpcServerOptions): Promise<Grpc
     port,
     address: joinHostPort(host, port),
     close: (graceMs = DEFAULT_SHUTDOWN_GRACE_MS) => (closing ??= shutDown(server, graceMs)),
-  };
-}
-
-function serverOptions(maxMessageBytes: number): ServerOptions {
-  return {
-    "grpc.max_receive_message_length": maxMessageBytes,
-    "grpc.max_send_message_length": maxMessageBytes,
-    // Frees the resources of a peer that vanished without closing its connection.
-    "grpc.keepalive_time_ms": 10_000,
-    "grpc.keepalive_timeout_ms": PING_TIMEOUT_MS,
-    // A channel between nodes carries long-lived streams alongside calls.
-    "grpc.max_concurrent_streams": 10_000,
   };
 }
 

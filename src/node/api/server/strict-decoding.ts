@@ -30,37 +30,17 @@ class UndecodableRequest {
  * limit.
  */
 export function withStrictDecoding({ definition, implementation }: ServiceBinding): ServiceBinding {
-  const served = Object.entries(definition).map(([name, method]) => {
+  const methods = { ...definition };
+  const handlers = { ...implementation };
+  for (const [name, method] of Object.entries(definition)) {
     const handler = implementation[name];
-    const decode = strictDeserializer(method.requestDeserialize, SUBMISSION_METHODS.has(name));
-    if (handler === undefined) return { name, method, handler };
-    if (method.requestStream) {
-      const requestDeserialize = catchTooManyRecords(decode);
-      return {
-        name,
-        method: { ...method, requestDeserialize },
-        handler: guardStreamHandler(handler),
-      };
-    }
-    const requestDeserialize = (encoded: Buffer): unknown => {
-      try {
-        return decode(encoded);
-      } catch (error) {
-        return new UndecodableRequest(error instanceof Error ? error.message : "it is malformed");
-      }
-    };
-    return {
-      name,
-      method: { ...method, requestDeserialize },
-      handler: guardSingleRequestHandler(handler),
-    };
-  });
-  return {
-    definition: Object.fromEntries(served.map(({ name, method }) => [name, method])),
-    implementation: Object.fromEntries(
-      served.flatMap(({ name, handler }) => (handler === undefined ? [] : [[name, handler]])),
-    ),
-  };
+    if (handler === undefined) continue;
+    const guard = method.requestStream ? guardStreamHandler : guardSingleRequestHandler;
+    const requestDeserialize = strictDeserializer(method, SUBMISSION_METHODS.has(name));
+    methods[name] = { ...method, requestDeserialize };
+    handlers[name] = guard(handler);
+  }
+  return { definition: methods, implementation: handlers };
 }
 
 const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
@@ -73,22 +53,17 @@ function decodeStrictly(bytes: Uint8Array): string {
   }
 }
 
-type Deserialize = (encoded: Buffer) => unknown;
-
-function strictDeserializer(deserialize: Deserialize, sharesPayloads: boolean): Deserialize {
-  return (encoded) => {
-    const reader = new MeteredReader(encoded, decodeStrictly);
-    return deserialize((sharesPayloads ? reader.sharingPayloads() : reader) as unknown as Buffer);
-  };
-}
-
-function catchTooManyRecords(decode: Deserialize): Deserialize {
-  return (encoded) => {
+function strictDeserializer(
+  { requestDeserialize: deserialize, requestStream }: ServiceDefinition[string],
+  sharesPayloads: boolean,
+): (encoded: Buffer) => unknown {
+  return (encoded): unknown => {
     try {
-      return decode(encoded);
+      const reader = new MeteredReader(encoded, decodeStrictly);
+      return deserialize((sharesPayloads ? reader.sharingPayloads() : reader) as unknown as Buffer);
     } catch (error) {
-      if (error instanceof TooManyRecords) return new UndecodableRequest(error.message);
-      throw error;
+      if (requestStream && !(error instanceof TooManyRecords)) throw error;
+      return new UndecodableRequest(error instanceof Error ? error.message : "it is malformed");
     }
   };
 }
@@ -148,20 +123,13 @@ export function limitRequestSize(
   definition: ServiceDefinition,
   maxBytes: number,
 ): ServiceDefinition {
-  return Object.fromEntries(
-    Object.entries(definition).map(([name, method]) => [
-      name,
-      {
-        ...method,
-        requestDeserialize: (encoded: Buffer): unknown => {
-          if (encoded.length > maxBytes) {
-            throw new RangeError(
-              `the message is ${encoded.length} bytes; the maximum is ${maxBytes}`,
-            );
-          }
-          return method.requestDeserialize(encoded);
-        },
-      },
-    ]),
-  );
+  const limited = { ...definition };
+  for (const [name, method] of Object.entries(definition)) {
+    const requestDeserialize = (encoded: Buffer): unknown => {
+      if (encoded.length <= maxBytes) return method.requestDeserialize(encoded);
+      throw new RangeError(`the message is ${encoded.length} bytes; the maximum is ${maxBytes}`);
+    };
+    limited[name] = { ...method, requestDeserialize };
+  }
+  return limited;
 }
