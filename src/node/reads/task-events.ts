@@ -45,7 +45,7 @@ export interface TaskEventsOptions {
 export class TaskEvents {
   readonly #options: TaskEventsOptions;
   readonly #closing = new AbortController();
-  readonly #turnBudget = new TurnBudget(CHANGES_PER_TURN);
+  readonly #turnBudget = new TurnBudget();
   #watchCount = 0;
 
   constructor(options: TaskEventsOptions) {
@@ -120,7 +120,7 @@ export class TaskEvents {
     while (!stopSignal.aborted) {
       const { records, retryMs } = await this.#read(next, reported === undefined, pages);
       if (reported === undefined) {
-        if (request.batched) yield progressMessage(next);
+        if (request.batched) yield message(next, []);
         reported = next;
         reportedAtMs = performance.now();
       }
@@ -145,7 +145,7 @@ export class TaskEvents {
         isBefore(reported, next) &&
         performance.now() - reportedAtMs >= PROGRESS_INTERVAL_MS
       ) {
-        yield progressMessage(next);
+        yield message(next, []);
         reported = next;
         reportedAtMs = performance.now();
       }
@@ -206,11 +206,6 @@ function batchMessage(record: EventRecord, changes: TaskChange[]): WatchTasksRes
   return isFullRecord ? fullRecordMessage(record) : message(record.next, changes);
 }
 
-/** A message with only the watch's position. */
-function progressMessage(next: EventPosition): WatchTasksResponse {
-  return message(next, []);
-}
-
 function message(next: EventPosition, changes: TaskChange[]): WatchTasksResponse {
   return { ...EMPTY_MESSAGE, ...next, changes };
 }
@@ -249,15 +244,8 @@ class EventPages {
 // between.
 
 class TurnBudget {
-  readonly #perTurn: number;
-  #remaining: number;
+  #remaining = CHANGES_PER_TURN;
   #pendingRefill: Promise<void> | undefined;
-
-  /** @param perTurn the budget of one turn, in the caller's units */
-  constructor(perTurn: number) {
-    this.#perTurn = perTurn;
-    this.#remaining = perTurn;
-  }
 
   /** Resolves in the first turn with budget left. The work may exceed what is left. */
   async take(work: number): Promise<void> {
@@ -268,7 +256,7 @@ class TurnBudget {
 
   #refill(): Promise<void> {
     this.#pendingRefill ??= nextTurn().then(() => {
-      this.#remaining = this.#perTurn;
+      this.#remaining = CHANGES_PER_TURN;
       this.#pendingRefill = undefined;
     });
     return this.#pendingRefill;

@@ -30,9 +30,9 @@ export class TaskFeed {
   onApplied({ index, changes }: AppliedEntry): void {
     if (this.#waiterCount === 0) return;
     for (const change of changes) {
-      if (change.kind === "settled") this.#notifyDependent(index);
+      if (change.kind === "settled") notify(this.#dependentWaiters, index);
       const id = finishedTaskId(change);
-      if (id !== undefined) this.#notify(id, index);
+      if (id !== undefined) notify(this.#waiters.get(id), index);
     }
   }
 
@@ -41,8 +41,7 @@ export class TaskFeed {
    * notified.
    */
   onRestored(index: number): void {
-    for (const waiters of [...this.#waiters.values()])
-      for (const waiter of [...waiters]) waiter(index);
+    for (const waiters of [...this.#waiters.values()]) notify(waiters, index);
   }
 
   /**
@@ -90,14 +89,6 @@ export class TaskFeed {
     this.#waiterCount -= 1;
     if (waiters.size === 0) this.#waiters.delete(id);
   }
-
-  #notifyDependent(index: number): void {
-    for (const waiter of [...this.#dependentWaiters]) waiter(index);
-  }
-
-  #notify(id: string, index: number): void {
-    for (const waiter of [...(this.#waiters.get(id) ?? [])]) waiter(index);
-  }
 }
 
 /** The ID of the task that a change finishes, if any. */
@@ -115,4 +106,8 @@ function finishedTaskId(change: QueueChange): string | undefined {
     case "settled":
       return undefined;
   }
+}
+
+function notify(waiters: ReadonlySet<Waiter> | undefined, index: number): void {
+  for (const waiter of [...(waiters ?? [])]) waiter(index);
 }

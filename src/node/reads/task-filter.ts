@@ -98,17 +98,9 @@ export function taskFilterOf(requested: FilterMessage | undefined): TaskFilter {
 
 /** @throws QueueError "invalid_field" */
 export function orderOf(order: TaskOrder): Order {
-  switch (order) {
-    case TaskOrder.UNSPECIFIED:
-    case TaskOrder.NEWEST:
-      return "newest";
-    case TaskOrder.OLDEST:
-      return "oldest";
-    case TaskOrder.UNRECOGNIZED:
-      break;
-  }
-  requireThat(false, "order", `${order} is not a valid mesh.v1.TaskOrder`);
-  return "newest";
+  const isKnown = [TaskOrder.UNSPECIFIED, TaskOrder.NEWEST, TaskOrder.OLDEST].includes(order);
+  requireThat(isKnown, "order", `${order} is not a valid mesh.v1.TaskOrder`);
+  return order === TaskOrder.OLDEST ? "oldest" : "newest";
 }
 
 /** Empty text and UNSPECIFIED mean that the field is not set. */
@@ -127,11 +119,20 @@ function requireKnownStatus(status: TaskStatus): void {
 
 const { SCHEDULED, PENDING, RUNNING, COMPLETED, DEAD, CANCELLED } = TaskStatus;
 
+const STATUSES_BY_ACTION = new Map<TaskAction, readonly TaskStatus[]>([
+  [TaskAction.RETRY, [DEAD, CANCELLED]],
+  [TaskAction.CANCEL, [SCHEDULED, PENDING, RUNNING]],
+  [TaskAction.DROP, [DEAD]],
+  [TaskAction.DELETE, [COMPLETED, DEAD, CANCELLED]],
+]);
+
 export type ChangeableTasks = TaskFilter & { readonly statuses: readonly TaskStatus[] };
 
 /** @throws QueueError "invalid_field" */
 export function changeableBy(action: TaskAction, filter: TaskFilter): ChangeableTasks {
-  const applicable = statusesOf(action);
+  const applicable = STATUSES_BY_ACTION.get(action) ?? [];
+  const actionRule = "must be one of mesh.v1.TaskAction: retry, cancel, drop or delete";
+  requireThat(applicable.length > 0, "action", actionRule);
   const { statuses = [], ids = [] } = filter;
   if (statuses.length === 0) {
     // Cancelled tasks were stopped deliberately, so they are retried only if selected explicitly.
@@ -146,24 +147,6 @@ export function changeableBy(action: TaskAction, filter: TaskFilter): Changeable
     `matches no status that this action applies to: ${names}`,
   );
   return { ...filter, statuses: selected };
-}
-
-function statusesOf(action: TaskAction): readonly TaskStatus[] {
-  switch (action) {
-    case TaskAction.RETRY:
-      return [DEAD, CANCELLED];
-    case TaskAction.CANCEL:
-      return [SCHEDULED, PENDING, RUNNING];
-    case TaskAction.DROP:
-      return [DEAD];
-    case TaskAction.DELETE:
-      return [COMPLETED, DEAD, CANCELLED];
-    case TaskAction.UNSPECIFIED:
-    case TaskAction.UNRECOGNIZED:
-      break;
-  }
-  requireThat(false, "action", "must be one of mesh.v1.TaskAction: retry, cancel, drop or delete");
-  return [];
 }
 
 /**

@@ -45,6 +45,7 @@ import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.j
 import { taskFromLog } from "../../queue/task/task-from-log.js";
 import { NodeStopped, NoLeader, type RaftNode } from "../../raft/index.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
+import { taskNotFound } from "../api/scoping/caller.js";
 import { publicPage } from "./step-listing.js";
 import { FinishWaiter } from "./finish-waiter.js";
 import type { TaskEvents } from "./task-events.js";
@@ -104,11 +105,7 @@ export class NodeTaskReads implements TaskReads {
    */
   async get(request: GetTaskRequest, signal: AbortSignal): Promise<Task> {
     const { maxWaitMs } = this.#options;
-    if (request.waitMs > maxWaitMs) {
-      throw new QueueError("invalid_field", `wait must be at most ${maxWaitMs} ms`, {
-        field: "wait",
-      });
-    }
+    requireThat(request.waitMs <= maxWaitMs, "wait", `must be at most ${maxWaitMs} ms`);
     const readIndex = request.linearizable ? await this.#readIndex() : 0;
     const requiredIndex = Math.max(readIndex, request.minIndex);
     if (request.waitMs === 0) {
@@ -129,7 +126,7 @@ export class NodeTaskReads implements TaskReads {
     // A lookup by key must behave like a read by ID, which also finds a task that was just submitted.
     else if (filtersByKey(query)) await this.#catchUp();
     const { tasks, nextCursor, searched } = await this.#search((reader) =>
-      reader.list({ ...query, cursor: cursorOf(request) }),
+      reader.list({ ...query, cursor: request.cursor || undefined }),
     );
     return { tasks: [...tasks], nextCursor: nextCursor ?? "", searched };
   }
@@ -166,7 +163,7 @@ export class NodeTaskReads implements TaskReads {
     const { groups, nextCursor, searched } = await this.#search((reader) =>
       reader.deadLetterGroups({
         ...filter,
-        cursor: cursorOf(request),
+        cursor: request.cursor || undefined,
         waitLimitMs: COUNT_TIMEOUT_MS,
       }),
     );
@@ -181,15 +178,8 @@ export class NodeTaskReads implements TaskReads {
     const { id, attempt, cursor } = request;
     const limit = pageLimit(request.limit, MAX_PAGE_SIZE);
     await this.#find(id, 0, performance.now() + CATCH_UP_TIMEOUT_MS);
-    try {
-      return await this.#options.logs.read(id, {
-        attempt: attempt === 0 ? undefined : attempt,
-        limit,
-        cursor,
-      });
-    } catch (error) {
-      throw toApiError(error);
-    }
+    const query = { attempt: attempt === 0 ? undefined : attempt, limit, cursor };
+    return this.#options.logs.read(id, query).catch(throwApiError);
   }
 
   /** @throws QueueError "not_found", "invalid_field", "redis_unavailable" */
@@ -205,12 +195,8 @@ export class NodeTaskReads implements TaskReads {
     );
     const { attempts } = await this.#find(id, 0, performance.now() + CATCH_UP_TIMEOUT_MS);
     const line = { atMs: Math.floor(now()), attempt: attempts, level: "info", fields: "" };
-    try {
-      const lines = messages.map((message) => ({ ...line, message }));
-      return { count: await logWriter.append(id, lines, keep) };
-    } catch (error) {
-      throw asUnavailable(error);
-    }
+    const lines = messages.map((message) => ({ ...line, message }));
+    return { count: await logWriter.append(id, lines, keep).catch(throwApiError) };
   }
 
   /**
@@ -225,14 +211,9 @@ export class NodeTaskReads implements TaskReads {
     const requiredIndex = isReplay ? fence : await this.#readIndex();
     await appliedWatch.waitFor(requiredIndex, CATCH_UP_TIMEOUT_MS);
     const read = async (at: string): Promise<ListTaskStepsResponse> => {
-      const stored = await reader
-        .readAtIndex(requiredIndex, () => reader.getSteps(id, at))
-        .catch((error: unknown) => {
-          throw toApiError(error);
-        });
+      const stored = await this.#readAt(requiredIndex, () => reader.getSteps(id, at));
       if (fence !== 0 && stored?.runningFence !== fence) throw attemptFinishedError(id, fence);
-      if (stored === undefined)
-        throw new QueueError("not_found", `there is no task ${id}`, { field: "id" });
+      if (stored === undefined) throw taskNotFound(id);
       if (fence !== 0) return { ...stored.page, suspendedFence: stored.suspendedFence };
       return stored.page;
     };
@@ -251,19 +232,15 @@ export class NodeTaskReads implements TaskReads {
     const read = async (requiredIndex: number): Promise<ListTaskResultsResponse | undefined> => {
       const { appliedWatch, reader } = this.#options;
       await appliedWatch.waitFor(requiredIndex, CATCH_UP_TIMEOUT_MS);
-      try {
-        const page = await reader.readAtIndex(requiredIndex, () => reader.family.results(query));
-        // A page takes several reads. If Redis was wiped between them, results would seem to be gone.
-        return await reader.readAtIndex(requiredIndex, () => Promise.resolve(page));
-      } catch (error) {
-        throw toApiError(error);
-      }
+      const page = await this.#readAt(requiredIndex, () => reader.family.results(query));
+      // A page takes several reads. If Redis was wiped between them, results would seem to be gone.
+      return this.#readAt(requiredIndex, () => Promise.resolve(page));
     };
     const page =
       (await read(Math.max(minIndex, this.#options.machine.appliedIndex))) ??
       (await read(await this.#readIndex()));
     if (page !== undefined) return page;
-    throw new QueueError("not_found", `there is no task ${id}`, { field: "id" });
+    throw taskNotFound(id);
   }
 
   /**
@@ -307,11 +284,11 @@ export class NodeTaskReads implements TaskReads {
     const { reader, appliedWatch, machine } = this.#options;
     await appliedWatch.waitFor(machine.appliedIndex, LIST_CATCH_UP_TIMEOUT_MS);
     const requiredIndex = Math.min(appliedWatch.highestIndex, machine.appliedIndex);
-    try {
-      return await reader.readAtIndex(requiredIndex, () => read(reader));
-    } catch (error) {
-      throw toApiError(error);
-    }
+    return this.#readAt(requiredIndex, () => read(reader));
+  }
+
+  #readAt<T>(index: number, read: () => Promise<T>): Promise<T> {
+    return this.#options.reader.readAtIndex(index, read).catch(throwApiError);
   }
 
   /**
@@ -339,7 +316,7 @@ export class NodeTaskReads implements TaskReads {
       if (fromLog !== undefined) return fromLog;
       throw asUnavailable(error);
     }
-    throw new QueueError("not_found", `there is no task ${id}`, { field: "id" });
+    throw taskNotFound(id);
   }
 
   /**
@@ -390,13 +367,13 @@ export class NodeTaskReads implements TaskReads {
   }
 }
 
-function cursorOf({ cursor }: { readonly cursor: string }): string | undefined {
-  return cursor === "" ? undefined : cursor;
-}
-
 function pageLimit(requested: number, defaultLimit: number): number {
   if (requested <= MAX_PAGE_SIZE) return requested === 0 ? defaultLimit : requested;
   throw new QueueError("invalid_field", `limit must be 1 to ${MAX_PAGE_SIZE}`, { field: "limit" });
+}
+
+function throwApiError(error: unknown): never {
+  throw toApiError(error);
 }
 
 /** Converts an error from reading a page into an API error. */
