@@ -31,20 +31,13 @@ export async function requireNameUnused(
   { id, meshId, address, hasMoved = false, channel }: NodeIdentity,
   addresses: readonly (string | undefined)[],
 ): Promise<void> {
-  const clients = new ClientPool({ credentials: channel });
-  try {
-    for (const knownAddress of new Set(addresses)) {
-      if (knownAddress === undefined || (knownAddress === address && !hasMoved)) continue;
-      const listener = await identifyListener(clients, knownAddress);
-      if (listener.kind !== "node" || listener.nodeId !== id || listener.meshId !== meshId)
-        continue;
-      throw new NodeFailure(
-        `another process is running as ${id} at ${knownAddress}: stop it, or use a different ID; ` +
-          "to run a separate mesh, use a different mesh name or Redis",
-      );
-    }
-  } finally {
-    clients.close();
+  for (const knownAddress of new Set(addresses)) {
+    if (knownAddress === undefined || (knownAddress === address && !hasMoved)) continue;
+    if (!(await respondsAs({ id, meshId }, knownAddress, channel))) continue;
+    throw new NodeFailure(
+      `another process is running as ${id} at ${knownAddress}: stop it, or use a different ID; ` +
+        "to run a separate mesh, use a different mesh name or Redis",
+    );
   }
 }
 
@@ -66,17 +59,19 @@ export async function takeoverFailure(
       ? other.address > own.address
       : other.startedAtMs > own.startedAtMs;
   if (!isLater || other.address === own.address) return undefined;
-  const clients = new ClientPool({ credentials: channel });
-  try {
-    const listener = await identifyListener(clients, other.address);
-    if (listener.kind !== "node" || listener.nodeId !== own.id || listener.meshId !== own.meshId) {
-      return undefined;
-    }
-    return new NodeFailure(
-      `exiting because another process started as ${own.id} at ${other.address} while ` +
-        "this one was unresponsive. Give each node its own ID and data directory",
-    );
-  } finally {
-    clients.close();
-  }
+  if (!(await respondsAs(own, other.address, channel))) return undefined;
+  return new NodeFailure(
+    `exiting because another process started as ${own.id} at ${other.address} while ` +
+      "this one was unresponsive. Give each node its own ID and data directory",
+  );
+}
+
+async function respondsAs(
+  { id, meshId }: Pick<Registration, "id" | "meshId">,
+  address: string,
+  credentials: ChannelCredentials | undefined,
+): Promise<boolean> {
+  const clients = new ClientPool({ credentials });
+  const listener = await identifyListener(clients, address).finally(() => clients.close());
+  return listener.kind === "node" && listener.nodeId === id && listener.meshId === meshId;
 }

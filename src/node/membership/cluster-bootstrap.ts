@@ -13,7 +13,7 @@ import { reasonOf } from "../../rpc/transport/call-outcome.js";
 import type { ClientPool } from "../../rpc/transport/client-pool.js";
 import { callUnary } from "../../rpc/transport/unary-client.js";
 
-interface MemberAddress {
+export interface MemberAddress {
   readonly id: string;
   readonly address: string;
 }
@@ -107,15 +107,9 @@ function bootstrapMembership(members: readonly MemberAddress[], voters: number):
 const CALL_TIMEOUT_MS = 5_000;
 const LOG_INTERVAL_MS = 5_000;
 
-export interface JoinMeshOptions {
-  readonly id: string;
-  /** host:port at which it will serve. */
-  readonly address: string;
+interface JoinMeshOptions extends Omit<BootstrapOptions, "registry"> {
   readonly meshId: string;
-  readonly registry: Pick<RegistryView, "records" | "formation">;
-  readonly clients: ClientPool;
-  readonly logger: Logger;
-  readonly signal: AbortSignal;
+  readonly registry: RegistryView;
 }
 
 /**

@@ -255,7 +255,7 @@ export function votersAfter(
   const voters = new Set(before);
   for (const change of changes) {
     if (change.kind === "add-voter") voters.add(change.member.id);
-    else voters.delete(change.kind === "remove" ? change.id : change.member.id);
+    else voters.delete(idOf(change));
   }
   return [...voters];
 }

@@ -1,9 +1,10 @@
 // The backup file format: a compressed tar archive of a data directory's files. It starts with a manifest that
 // identifies the node and the extent of its log.
-import { open, readdir, rename, rm, writeFile } from "node:fs/promises";
+import { readdir, rename, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import * as tar from "tar";
 import { z } from "zod";
+import { fsyncPath } from "./disks.js";
 import { RecoveryRefused, rejectionFrom } from "./errors.js";
 
 /** Increment when an older release could not restore the new format. */
@@ -43,7 +44,7 @@ export async function packBackup(
       MANIFEST_FILE,
       ...names,
     ]);
-    await syncFile(tempFile);
+    await fsyncPath(tempFile);
     await rename(tempFile, file);
   } catch (error) {
     await rm(tempFile, { force: true });
@@ -108,13 +109,4 @@ function parseManifest(file: string, text: string): BackupManifest {
     );
   }
   return parsed.data;
-}
-
-async function syncFile(file: string): Promise<void> {
-  const handle = await open(file, "r");
-  try {
-    await handle.sync();
-  } finally {
-    await handle.close();
-  }
 }

@@ -116,7 +116,7 @@ async function requireEmpty(folder: string): Promise<void> {
   );
 }
 
-async function fsyncPath(file: string): Promise<void> {
+export async function fsyncPath(file: string): Promise<void> {
   const handle = await open(file, "r");
   try {
     await handle.sync();

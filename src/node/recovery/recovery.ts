@@ -16,6 +16,7 @@ import {
 } from "../../raft/index.js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
 import { identifyListener } from "../api/peers/identify-listener.js";
+import type { MemberAddress } from "../membership/cluster-bootstrap.js";
 import { type BackupManifest, readManifest, unpackBackup } from "./backup-file.js";
 import { listDisks, objectionOf, StagedFolder } from "./disks.js";
 import { RecoveryRefused, rejectionFrom } from "./errors.js";
@@ -288,11 +289,6 @@ async function queryRedis(
 
 // Checks whether other members are alive before a recovery. In a split brain, each mesh would acknowledge
 // writes that the other lacks.
-
-interface MemberAddress {
-  readonly id: string;
-  readonly address: string;
-}
 
 export interface ProbedMember extends MemberAddress {
   /** A clause for messages, such as "does not respond". */

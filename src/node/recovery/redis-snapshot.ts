@@ -41,8 +41,7 @@ export async function snapshotFromRedis(
     for await (const piece of dump.pieces()) {
       if (piece.kind === "keys") {
         totals.keys += piece.keys.length;
-        const copiedKeys = piece.keys.map((key) => ({ ...key }));
-        yield encodeFrame({ $case: "keys", value: { keys: copiedKeys } });
+        yield encodeFrame({ $case: "keys", value: { keys: [...piece.keys] } });
         continue;
       }
       totals.tasks += piece.tasks.length;
@@ -57,8 +56,7 @@ export async function snapshotFromRedis(
         );
         if (runState.status === TaskStatus.RUNNING) totals.running += 1;
       }
-      const tasks = piece.tasks.map((task) => ({ ...task }));
-      yield encodeFrame({ $case: "tasks", value: { tasks } });
+      yield encodeFrame({ $case: "tasks", value: { tasks: [...piece.tasks] } });
     }
     yield encodeFrame({ $case: "end", value: { tasks: totals.tasks, keys: totals.keys } });
   }, body);

@@ -15,7 +15,7 @@ import type { AppliedEntry, QueueMachine } from "../../queue/state/queue-machine
 import { ExternalWorker, type ExternalWorkerOptions } from "./external-worker.js";
 
 /** Maximum streams per node. A rejected worker tries the next node. */
-export const MAX_EXTERNAL_WORKERS = 1_000;
+const MAX_EXTERNAL_WORKERS = 1_000;
 /** Retry delay for a rejected worker. */
 const RETRY_AFTER_MS = 1_000;
 
@@ -154,19 +154,17 @@ export class ExternalWorkers implements ExternalWorkerBackend {
     return {
       nodeId: id,
       attachedBy: nodeId,
-      ...{
-        address,
-        meshId,
-        attachment,
-        types,
-        labels,
-        queues,
-        host,
-        pid,
-        version,
-        draining,
-        startedAtMs,
-      },
+      address,
+      meshId,
+      attachment,
+      types,
+      labels,
+      queues,
+      host,
+      pid,
+      version,
+      draining,
+      startedAtMs,
       concurrency: slots,
       prefetch: hello.prefetch,
       paused,

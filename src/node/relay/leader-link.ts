@@ -69,8 +69,7 @@ interface ConnectionListener {
 interface Attachment {
   readonly leader: string;
   readonly channel: LinkChannel;
-  sendHello(hello: WorkerHello): void;
-  close(): void;
+  readonly connection: Connection;
 }
 
 export class LeaderLink {
@@ -87,7 +86,8 @@ export class LeaderLink {
   follow(): void {
     if (this.#isStopped) return;
     const leadership = this.#options.leadership();
-    const leader = leaderKey(leadership);
+    const leader =
+      leadership.kind === "other" ? `${leadership.id}@${leadership.address}` : leadership.kind;
     if (this.#attachment !== undefined && this.#attachment.leader === leader) return;
     this.#close();
     if (leadership.kind === "unknown") return;
@@ -98,7 +98,7 @@ export class LeaderLink {
 
   /** Sends the updated hello to the leader. */
   resendHello(): void {
-    this.#attachment?.sendHello(this.#options.hello());
+    this.#attachment?.connection.send({ $case: "hello", value: this.#options.hello() });
   }
 
   /** Closes the stream to the leader permanently. */
@@ -113,7 +113,7 @@ export class LeaderLink {
     this.#attachment = undefined;
     if (attachment === undefined) return;
     this.#options.agent.detached(attachment.channel);
-    attachment.close();
+    attachment.connection.close();
   }
 
   #attachTo(leader: string, target: Exclude<Leadership, { kind: "unknown" }>): Attachment {
@@ -147,12 +147,7 @@ export class LeaderLink {
       },
     };
     send({ $case: "hello", value: this.#options.hello() });
-    return {
-      leader,
-      channel,
-      sendHello: (hello) => send({ $case: "hello", value: hello }),
-      close: () => connection.close(),
-    };
+    return { leader, channel, connection };
   }
 
   #disconnectAndRetry(): void {
@@ -230,15 +225,4 @@ function connectLocally(sessions: WorkerSessions, listener: ConnectionListener):
       }),
     close: () => defer(disconnect),
   };
-}
-
-function leaderKey(leadership: Leadership): string {
-  switch (leadership.kind) {
-    case "self":
-      return "self";
-    case "other":
-      return `${leadership.id}@${leadership.address}`;
-    case "unknown":
-      return "";
-  }
 }

@@ -144,11 +144,11 @@ class PeerLink {
 
   send(outgoing: readonly Message[]): void {
     const messages = this.#options.applyFaults?.(this.#peer, outgoing) ?? outgoing;
-    if (messages !== outgoing) this.#countDropped(Math.max(0, outgoing.length - messages.length));
+    this.#droppedCount += Math.max(0, outgoing.length - messages.length);
     if (messages.length === 0) return;
     const stream = this.#open();
     if (stream === undefined || this.#queue.bytes > MAX_QUEUED_BYTES) {
-      this.#countDropped(messages.length);
+      this.#droppedCount += messages.length;
       return;
     }
     const { meshId, clockFor } = this.#options;
@@ -266,10 +266,6 @@ class PeerLink {
     this.#isConnected = false;
     this.#queue = { bytes: 0 };
     this.#notBeforeMs = 0;
-  }
-
-  #countDropped(count: number): void {
-    this.#droppedCount += count;
   }
 }
 

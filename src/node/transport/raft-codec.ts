@@ -63,30 +63,22 @@ export function decodeAndValidateExchange(messages: readonly RaftMessage[]): rea
   return received;
 }
 
-export function encodeMessage(message: Message): RaftMessage {
+function encodeMessage(message: Message): RaftMessage {
   const { from, to, term: termNumber, admittedAt = 0 } = message;
   return { from, to, term: termNumber, admittedAt, kind: encodeKind(message) };
 }
 
 type WireKind = NonNullable<RaftMessage["kind"]>;
 
+/** A message that already has the wire fields is its own value, because serialization ignores the others. */
 function encodeKind(message: Message): WireKind {
   switch (message.kind) {
-    case "vote-request": {
-      const { preVote, lastLogIndex, lastLogTerm, transfer } = message;
-      return {
-        $case: "voteRequest",
-        value: { preVote, lastLogIndex, lastLogTerm, transfer },
-      };
-    }
-    case "vote-response": {
-      const { preVote, granted, offersLog } = message;
-      return { $case: "voteResponse", value: { preVote, granted, offersLog } };
-    }
-    case "catch-up-request": {
-      const { prevLogIndex, prevLogTerm } = message;
-      return { $case: "catchUpRequest", value: { prevLogIndex, prevLogTerm } };
-    }
+    case "vote-request":
+      return { $case: "voteRequest", value: message };
+    case "vote-response":
+      return { $case: "voteResponse", value: message };
+    case "catch-up-request":
+      return { $case: "catchUpRequest", value: message };
     case "catch-up-response": {
       const { prevLogIndex, prevLogTerm } = message;
       const result = encodeCatchUpResult(message.result);
@@ -105,20 +97,13 @@ function encodeKind(message: Message): WireKind {
     case "append-response":
       return { $case: "appendResponse", value: { result: encodeAppendResult(message.result) } };
     case "heartbeat":
-      return {
-        $case: "heartbeat",
-        value: { commit: message.commit, readRound: message.readRound },
-      };
-    case "heartbeat-response": {
-      const { readRound, leadershipPriority } = message;
-      return { $case: "heartbeatResponse", value: { readRound, leadershipPriority } };
-    }
+      return { $case: "heartbeat", value: message };
+    case "heartbeat-response":
+      return { $case: "heartbeatResponse", value: message };
     case "snapshot-chunk": {
-      const { meta, offset, data, done } = message;
-      return {
-        $case: "snapshotChunk",
-        value: { meta: encodeSnapshotMeta(meta), offset, data: Buffer.from(data), done },
-      };
+      const { offset, data, done } = message;
+      const meta = { ...message.meta, membership: encodeMembership(message.meta.membership) };
+      return { $case: "snapshotChunk", value: { meta, offset, data: Buffer.from(data), done } };
     }
     case "snapshot-response":
       return {
@@ -128,12 +113,9 @@ function encodeKind(message: Message): WireKind {
     case "timeout-now":
       return { $case: "timeoutNow", value: {} };
     case "read-index-request":
-      return { $case: "readIndexRequest", value: { requestId: message.requestId } };
+      return { $case: "readIndexRequest", value: message };
     case "read-index-response":
-      return {
-        $case: "readIndexResponse",
-        value: { requestId: message.requestId, readIndex: message.readIndex },
-      };
+      return { $case: "readIndexResponse", value: message };
   }
 }
 
@@ -183,15 +165,8 @@ export function decodeMessage(message: RaftMessage): Message {
     case "heartbeatResponse":
       return { ...envelope, kind: "heartbeat-response", ...kind.value };
     case "snapshotChunk": {
-      const { meta, offset, data, done } = kind.value;
-      return {
-        ...envelope,
-        kind: "snapshot-chunk",
-        meta: decodeSnapshotMeta(meta),
-        offset,
-        data,
-        done,
-      };
+      const meta = decodeSnapshotMeta(kind.value.meta);
+      return { ...envelope, kind: "snapshot-chunk", ...kind.value, meta };
     }
     case "snapshotResponse":
       return {
@@ -248,25 +223,13 @@ function decodeSnapshotResult({ result }: SnapshotResponse): SnapshotResult {
   }
 }
 
-/** Encodes the snapshot metadata that is sent with each chunk. */
-function encodeSnapshotMeta(meta: SnapshotMeta): WireSnapshotMeta {
-  const { index, term: termNumber, membership, sizeBytes, checksum } = meta;
-  return { index, term: termNumber, membership: encodeMembership(membership), sizeBytes, checksum };
-}
-
 /** @throws MalformedRaftMessage */
 function decodeSnapshotMeta(meta: WireSnapshotMeta | undefined): SnapshotMeta {
   if (meta?.membership === undefined) {
     throw new MalformedRaftMessage("a snapshot chunk has no description");
   }
-  const { sizeBytes, checksum } = meta;
-  return {
-    index: logIndex(meta.index),
-    term: term(meta.term),
-    membership: decodeMembership(meta.membership),
-    sizeBytes,
-    checksum,
-  };
+  const membership = decodeMembership(meta.membership);
+  return { ...meta, index: logIndex(meta.index), term: term(meta.term), membership };
 }
 
 function encodeMembership(membership: Membership): WireMembership {
