@@ -1,7 +1,7 @@
 // Selects the least loaded node from a heap, in O(log n) per task.
-import type { FairShare } from "../controls/queue-gates.js";
+import { FairShare } from "../controls/queue-gates.js";
 import { MinHeap } from "../pending/min-heap.js";
-import type { Candidate, SlotOffer, Selection } from "./policy.js";
+import type { Candidate, SlotOffer, TaskRequirements, BalancerPolicy } from "./policy.js";
 
 /** A node's ranking parameters for tasks with the same requirements. */
 interface Ranking {
@@ -40,11 +40,6 @@ export class RankedNode {
   }
 }
 
-/** Ranks a node by its slots only. */
-export function rankBySlots(offer: SlotOffer, type: string): RankedNode {
-  return new RankedNode(offer, type, rankingBySlots(offer, 0));
-}
-
 /** Ranks a node by its slots within `rank`. */
 export function rankingBySlots({ worker }: SlotOffer, rank: number): Ranking {
   return { rank, capacity: worker.hello.concurrency, tieBreakWeight: 1 };
@@ -56,37 +51,39 @@ export function shareOfSlots({ hello, serviceTimes }: Candidate): number {
 }
 
 /** Picks the least loaded node. Ties are broken round-robin, so that a light load is also spread. */
-export class LoadSelection implements Selection {
-  readonly #share: FairShare;
-  readonly #heap: MinHeap<RankedNode>;
-
-  /** @param share the round-robin state by node ID, kept across selections */
-  constructor(nodes: readonly RankedNode[], share: FairShare) {
-    this.#share = share;
-    for (const node of nodes) {
+export function selectByLoad(
+  rankingOf: (offer: SlotOffer, requirements: TaskRequirements) => Ranking,
+): BalancerPolicy["select"] {
+  /** The round-robin state by node ID, kept across selections. */
+  const share = new FairShare();
+  return (requirements, offers) => {
+    const nodes = offers.map((offer) => {
+      const node = new RankedNode(offer, requirements.type, rankingOf(offer, requirements));
       node.load = node.currentLoad();
-      node.pass = share.passOf(node.offer.worker.id);
-    }
-    this.#heap = new MinHeap(nodes, isBefore);
-  }
+      node.pass = share.passOf(offer.worker.id);
+      return node;
+    });
+    const heap = new MinHeap(nodes, isBefore);
+    return { next: () => leastLoaded(heap, share) };
+  };
+}
 
-  /** @throws Error if no offer has a free slot, which is a bug in the caller */
-  next(): SlotOffer {
-    for (let first = this.#heap.first(); first !== undefined; first = this.#heap.first()) {
-      // Loads only grow during a turn, so if the first node's load is current, it is the least loaded.
-      const load = first.currentLoad();
-      if (first.offer.freeSlots === 0) this.#heap.removeFirst();
-      else if (load !== first.load) {
-        first.load = load;
-        this.#heap.fixFirst();
-      } else {
-        this.#share.recordTurn(first.offer.worker.id, first.weight);
-        first.pass = this.#share.passOf(first.offer.worker.id);
-        return first.offer;
-      }
+/** @throws Error if no offer has a free slot, which is a bug in the caller */
+function leastLoaded(heap: MinHeap<RankedNode>, share: FairShare): SlotOffer {
+  for (let first = heap.first(); first !== undefined; first = heap.first()) {
+    // Loads only grow during a turn, so if the first node's load is current, it is the least loaded.
+    const load = first.currentLoad();
+    if (first.offer.freeSlots === 0) heap.removeFirst();
+    else if (load !== first.load) {
+      first.load = load;
+      heap.fixFirst();
+    } else {
+      share.recordTurn(first.offer.worker.id, first.weight);
+      first.pass = share.passOf(first.offer.worker.id);
+      return first.offer;
     }
-    throw new Error("no offer has a free slot");
   }
+  throw new Error("no offer has a free slot");
 }
 
 function isBefore(a: RankedNode, b: RankedNode): boolean {

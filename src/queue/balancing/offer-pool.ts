@@ -27,18 +27,11 @@ class OfferPool {
   readonly #byRequirements = new Map<string, CandidateGroup>();
   /** A cache of `#byRequirements`, keyed by array identity. Each line passes the same array every time. */
   readonly #byLabelArray = new Map<Line["requires"], CandidateGroup>();
-  #freeSlots = 0;
 
   /** @param offers each with a free slot */
   constructor(offers: readonly SlotOffer[], policy: BalancerPolicy) {
     this.#offers = offers;
     this.#policy = policy;
-    for (const { freeSlots } of offers) this.#freeSlots += freeSlots;
-  }
-
-  /** Total free slots left in this turn. */
-  get freeSlots(): number {
-    return this.#freeSlots;
   }
 
   /** Whether a node with a free slot can run such a task. */
@@ -55,7 +48,6 @@ class OfferPool {
     );
     const offer = group.selection.next();
     offer.freeSlots -= 1;
-    this.#freeSlots -= 1;
     return offer.worker;
   }
 

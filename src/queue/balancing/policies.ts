@@ -1,20 +1,6 @@
 // The built-in load balancing policies.
-import { FairShare } from "../controls/queue-gates.js";
-import {
-  rankBySlots,
-  LoadSelection,
-  shareOfSlots,
-  RankedNode,
-  rankingBySlots,
-} from "./load-selection.js";
-import type {
-  BalancerPolicy,
-  PolicyName,
-  TaskRequirements,
-  SlotOffer,
-  Selection,
-  Candidate,
-} from "./policy.js";
+import { shareOfSlots, RankedNode, rankingBySlots, selectByLoad } from "./load-selection.js";
+import type { BalancerPolicy, PolicyName, SlotOffer, Selection, Candidate } from "./policy.js";
 
 // Settings that select and configure a policy.
 
@@ -33,85 +19,53 @@ export interface BalancerSettings {
 export function createPolicy(settings: BalancerSettings, random: () => number): BalancerPolicy {
   switch (settings.policy) {
     case "least-loaded":
-      return new LeastLoadedPolicy();
+      return leastLoadedPolicy();
     case "power-of-two-choices":
-      return new PowerOfTwoChoicesPolicy(random);
+      return powerOfTwoChoicesPolicy(random);
     case "weighted":
-      return new WeightedPolicy(settings.weights);
+      return weightedPolicy(settings.weights);
     case "label-aware":
-      return new LabelAwarePolicy(settings.affinity);
+      return labelAwarePolicy(settings.affinity);
   }
 }
 
 // The default policy. It picks the node that would finish its work first, based on slot utilization and recent
 // service time.
 
-export class LeastLoadedPolicy implements BalancerPolicy {
-  readonly name = "least-loaded";
-  readonly shareOf = shareOfSlots;
-  readonly #roundRobin = new FairShare();
-
-  select({ type }: TaskRequirements, offers: readonly SlotOffer[]): Selection {
-    return new LoadSelection(
-      offers.map((offer) => rankBySlots(offer, type)),
-      this.#roundRobin,
-    );
-  }
+export function leastLoadedPolicy(): BalancerPolicy {
+  const select = selectByLoad((offer) => rankingBySlots(offer, 0));
+  return { name: "least-loaded", select, shareOf: shareOfSlots };
 }
 
 // Distributes work by configured weights instead of slot counts. Service time counts as in the other policies.
 
-class WeightedPolicy implements BalancerPolicy {
-  readonly #weights: ReadonlyMap<string, number>;
-  readonly name = "weighted";
-  readonly #roundRobin = new FairShare();
-
-  /** @param weights positive weights by node ID or label */
-  constructor(weights: ReadonlyMap<string, number>) {
-    this.#weights = weights;
-  }
-
-  select({ type }: TaskRequirements, offers: readonly SlotOffer[]): Selection {
-    const nodes = offers.map((offer) => {
-      const weight = this.#weightOf(offer.worker);
-      return new RankedNode(offer, type, { rank: 0, capacity: weight, tieBreakWeight: weight });
-    });
-    return new LoadSelection(nodes, this.#roundRobin);
-  }
-
-  /** Based on the node's weight and speed. */
-  shareOf(worker: Candidate): number {
-    return this.#weightOf(worker) / worker.serviceTimes.overall;
-  }
-
+function weightedPolicy(weights: BalancerSettings["weights"]): BalancerPolicy {
   /** The node's own weight, or else the highest weight among its labels, or else 1. */
-  #weightOf({ id, hello }: Candidate): number {
-    const nodeWeight = this.#weights.get(id);
+  const weightOf = ({ id, hello }: Candidate): number => {
+    const nodeWeight = weights.get(id);
     if (nodeWeight !== undefined) return nodeWeight;
-    const labelWeights = hello.labels.flatMap((label) => this.#weights.get(label) ?? []);
+    const labelWeights = hello.labels.flatMap((label) => weights.get(label) ?? []);
     return labelWeights.length === 0 ? 1 : Math.max(...labelWeights);
-  }
+  };
+  return {
+    name: "weighted",
+    select: selectByLoad(({ worker }) => {
+      const weight = weightOf(worker);
+      return { rank: 0, capacity: weight, tieBreakWeight: weight };
+    }),
+    shareOf: (worker) => weightOf(worker) / worker.serviceTimes.overall,
+  };
 }
 
 // Picks the less loaded of two random nodes (Mitzenmacher, "The Power of Two Choices in Randomized Load
 // Balancing", 2001). The cost of a choice does not depend on the number of nodes.
 
-class PowerOfTwoChoicesPolicy implements BalancerPolicy {
-  readonly #random: () => number;
-  readonly name = "power-of-two-choices";
-  readonly shareOf = shareOfSlots;
-
-  /** @param random in [0, 1) */
-  constructor(random: () => number) {
-    this.#random = random;
-  }
-
-  select({ type }: TaskRequirements, offers: readonly SlotOffer[]): Selection {
-    return new TwoChoices(
-      offers.map((offer) => rankBySlots(offer, type)),
-      this.#random,
-    );
-  }
+function powerOfTwoChoicesPolicy(random: () => number): BalancerPolicy {
+  const select: BalancerPolicy["select"] = ({ type }, offers) => {
+    const nodes = offers.map((offer) => new RankedNode(offer, type, rankingBySlots(offer, 0)));
+    return new TwoChoices(nodes, random);
+  };
+  return { name: "power-of-two-choices", select, shareOf: shareOfSlots };
 }
 
 class TwoChoices implements Selection {
@@ -169,37 +123,17 @@ class TwoChoices implements Selection {
 /** Larger than any label count, so a type's preferred nodes rank ahead of all others. */
 const NON_PREFERRED_PENALTY = 1_000;
 
-class LabelAwarePolicy implements BalancerPolicy {
-  readonly #affinity: ReadonlyMap<string, readonly string[]>;
-  readonly name = "label-aware";
-  readonly #roundRobin = new FairShare();
-
-  /** @param affinity preferred node labels by task type */
-  constructor(affinity: ReadonlyMap<string, readonly string[]>) {
-    this.#affinity = affinity;
-  }
-
-  select(requirements: TaskRequirements, offers: readonly SlotOffer[]): Selection {
-    const nodes = offers.map((offer) => {
-      const ranking = rankingBySlots(offer, this.#rankOf(offer, requirements));
-      return new RankedNode(offer, requirements.type, ranking);
-    });
-    return new LoadSelection(nodes, this.#roundRobin);
-  }
-
-  /** Shares are not enforced, because this policy deliberately gives less work to a node that it keeps free. */
-  shareOf(): undefined {
-    return undefined;
-  }
-
-  #rankOf({ worker }: SlotOffer, { type, requires }: TaskRequirements): number {
-    const preferredLabels = this.#affinity.get(type) ?? [];
-    const { labels } = worker.hello;
+function labelAwarePolicy(affinity: BalancerSettings["affinity"]): BalancerPolicy {
+  const select = selectByLoad((offer, { type, requires }) => {
+    const preferredLabels = affinity.get(type) ?? [];
+    const { labels } = offer.worker.hello;
     const extraLabels = labels.filter(
       (label) => !requires.includes(label) && !preferredLabels.includes(label),
     );
     const isPreferred =
       preferredLabels.length === 0 || preferredLabels.some((label) => labels.includes(label));
-    return extraLabels.length + (isPreferred ? 0 : NON_PREFERRED_PENALTY);
-  }
+    return rankingBySlots(offer, extraLabels.length + (isPreferred ? 0 : NON_PREFERRED_PENALTY));
+  });
+  // Shares are not enforced, because this policy deliberately gives less work to a node that it keeps free.
+  return { name: "label-aware", select, shareOf: () => undefined };
 }

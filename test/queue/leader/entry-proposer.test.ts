@@ -5,7 +5,7 @@ import type { CommandBatch, Release } from "../../../src/gen/mesh/v1/command.js"
 import { AttemptOutcome } from "../../../src/gen/mesh/v1/task.js";
 import { stepsOf } from "../../../src/queue/state/operation-steps.js";
 import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
-import { LeastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
+import { leastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
 import { QueueGates } from "../../../src/queue/controls/queue-gates.js";
 import { CoalescingTrigger } from "../../../src/queue/leader/coalescing-trigger.js";
 import { EntryProposer } from "../../../src/queue/leader/entry-proposer.js";
@@ -48,7 +48,7 @@ function createProposer() {
   const proposalTrigger = new CoalescingTrigger(() => void proposer.propose());
   const proposer: EntryProposer = new EntryProposer({
     ...{ log, speculativeState, pending, workers, promotions, proposalTrigger },
-    policy: new LeastLoadedPolicy(),
+    policy: leastLoadedPolicy(),
     placements: new Placements(),
     now: () => NOW_MS,
     onLost: (reason) => lost.push(reason),

@@ -1,7 +1,8 @@
 // Tests scheduling: order, balancing across nodes, leases and due times.
 import fc from "fast-check";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import { LeastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
+import { leastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
+import type { BalancerPolicy } from "../../../src/queue/balancing/policy.js";
 import { Fifo } from "../../../src/queue/pending/fifo.js";
 import { PendingSet } from "../../../src/queue/pending/pending-set.js";
 import { PromotionClock } from "../../../src/queue/leader/promotion-clock.js";
@@ -25,7 +26,7 @@ function workersWithSlots(...concurrencies: number[]): WorkerDirectory {
 function assign(...[pending, workers, policy, limit]: AssignArgs) {
   return matchTasks(pending, workers, policy, limit, NOW_MS).assigns;
 }
-type AssignArgs = [PendingSet, WorkerDirectory, LeastLoadedPolicy, number];
+type AssignArgs = [PendingSet, WorkerDirectory, BalancerPolicy, number];
 
 describe("the scheduler", () => {
   test.each([
@@ -33,7 +34,7 @@ describe("the scheduler", () => {
     ["unequal nodes", [4, 8, 16]],
   ])("spreads a light load over %s evenly, to within 20%", (_label, concurrencies) => {
     const workers = workersWithSlots(...concurrencies);
-    const policy = new LeastLoadedPolicy();
+    const policy = leastLoadedPolicy();
     const pending = new PendingSet();
     const assignedCounts = new Map<string, number>();
     let index = 0;
@@ -61,12 +62,12 @@ describe("the scheduler", () => {
     const pending = new PendingSet();
     for (let at = 1; at <= 100; at += 1) pending.add(pendingTask(`t${at}`, at), at);
 
-    const assigns = assign(pending, workers, new LeastLoadedPolicy(), 1_000);
+    const assigns = assign(pending, workers, leastLoadedPolicy(), 1_000);
 
     const slots = assigns.map(({ nodeId, assignments }) => `${nodeId} ${assignments.length}`);
     expect(slots.sort()).toEqual(["n1 4", "n2 8", "n3 16"]);
     expect(pending.size).toBe(72);
-    expect(assign(pending, workers, new LeastLoadedPolicy(), 1_000)).toEqual([]);
+    expect(assign(pending, workers, leastLoadedPolicy(), 1_000)).toEqual([]);
   });
 
   test("assigns a task only to a node that has its type and all its labels", () => {
@@ -78,7 +79,7 @@ describe("the scheduler", () => {
     pending.add(pendingTask("a", 1, { requires: ["gpu", "eu"] }), 1);
     pending.add(pendingTask("b", 2, { requires: ["gpu", "us"] }), 2);
 
-    const assigns = assign(pending, workers, new LeastLoadedPolicy(), 10);
+    const assigns = assign(pending, workers, leastLoadedPolicy(), 10);
 
     expect(assigns.map(({ nodeId }) => nodeId)).toEqual(["gpu"]);
     expect(pending.get("b")).toBeDefined();
@@ -91,7 +92,7 @@ describe("the scheduler", () => {
     const pending = new PendingSet();
     pending.add(pendingTask("a", 1), 1);
 
-    expect(assign(pending, workers, new LeastLoadedPolicy(), 10)).toEqual([]);
+    expect(assign(pending, workers, leastLoadedPolicy(), 10)).toEqual([]);
   });
 });
 

@@ -6,7 +6,7 @@ import { expect, test } from "vitest";
 import type { Finish, OperateCommand, Release } from "../../../src/gen/mesh/v1/command.js";
 import { AttemptOutcome, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import type { QueueChange } from "../../../src/contract/worker-protocol.js";
-import { LeastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
+import { leastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
 import { QueueGates } from "../../../src/queue/controls/queue-gates.js";
 import { matchTasks } from "../../../src/queue/leader/matching.js";
 import { commandsOf, type Outgoing } from "../../../src/queue/leader/outgoing-commands.js";
@@ -213,7 +213,7 @@ class Harness {
   }
 
   #assign(): CommandKind[] {
-    const policy = new LeastLoadedPolicy();
+    const policy = leastLoadedPolicy();
     const decision = matchTasks(this.#pending, this.#workers, policy, IDS.length, this.#nowMs);
     this.#speculative.recordAssignments(
       decision.assigns,

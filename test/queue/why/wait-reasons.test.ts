@@ -1,7 +1,7 @@
 // Tests that a waiting task reports every reason that applies, with its details, and no other reason.
 import { describe, expect, test } from "vitest";
 import { AttemptOutcome, Task, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
-import { LeastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
+import { leastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
 import { QueueGates } from "../../../src/queue/controls/queue-gates.js";
 import type { SyncState } from "../../../src/queue/leader/redis-sync.js";
 import { WaitReasons, type WaitContext } from "../../../src/queue/why/wait-reasons.js";
@@ -23,7 +23,7 @@ function createFixture() {
   const waitReasons = new WaitReasons({
     gates,
     workers,
-    policy: new LeastLoadedPolicy(),
+    policy: leastLoadedPolicy(),
     isInMemory: () => view.inMemory,
     claimedAt: () => view.claimedAt,
     redis: () => view,
