@@ -5,7 +5,7 @@
 // or once its lease has certainly expired.
 import type { ProbeRequest, ProbeResponse } from "../../gen/mesh/v1/liveness_service.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
-import type { TaskReport } from "../../gen/mesh/v1/worker_service.js";
+import type { QueueLeader } from "../../queue/leader/leader.js";
 import type {
   AttachedWorker,
   Reachability,
@@ -31,10 +31,7 @@ const LOST_PROBE_INTERVAL_MS = 1_000;
 /** The part of the leader that probing needs. */
 export interface ProbingLeader {
   readonly workers: Pick<WorkerDirectory, "all" | "get" | "setReachability" | "isLost">;
-  readonly attempts: {
-    report(nodeId: string, reports: readonly TaskReport[]): void;
-    handleRevocation(nodeId: string, index: number, reports: readonly TaskReport[]): number;
-  };
+  readonly attempts: Pick<QueueLeader["attempts"], "report" | "handleRevocation">;
 }
 
 export interface WorkerProbesOptions {

@@ -25,25 +25,7 @@ export interface KeyUsage extends Omit<QueueUsage, "paused"> {
 
 type DebouncedTask = Pick<Assignment, "queue" | "type" | "debounceKey">;
 
-/** The queue settings and limits that affect which pending task starts next. */
-export interface QueueGate {
-  isPaused(queue: string): boolean;
-  /**
-   * The earliest time at which the queue may start a task. 0 means now. Infinity means not until one of its
-   * tasks finishes or its settings change.
-   */
-  opensAtMs(queue: string): number;
-  /** Like `opensAtMs`, but for the limits of one key. */
-  keyOpensAtMs(queue: string, key: string, nowMs: number): number;
-  isOrdered(queue: string): boolean;
-  /** Whether an aborted handler of the task's debounce key may still be running. */
-  isDebounceHeld(task: DebouncedTask): boolean;
-  weightOf(queue: string): number;
-  /** Records that an entry with time `atMs` assigned one of the queue's tasks. */
-  recordStart(queue: string, atMs: number, key?: string): void;
-}
-
-export class QueueGates implements QueueGate {
+export class QueueGates {
   /** The queues whose pending tasks a transaction in flight may change. See leader/transaction-queue.ts. */
   readonly closedQueues = new Set<string>();
   readonly #speculative = new QueueTable();
@@ -72,6 +54,10 @@ export class QueueGates implements QueueGate {
     return this.#speculative.isPaused(queue);
   }
 
+  /**
+   * The earliest time at which the queue may start a task. 0 means now. Infinity means not until one of its
+   * tasks finishes or its settings change.
+   */
   opensAtMs(queue: string): number {
     if (this.closedQueues.has(queue)) return Infinity;
     const controls = this.#speculative.get(queue);
@@ -100,6 +86,7 @@ export class QueueGates implements QueueGate {
     return this.#speculative.isOrdered(queue);
   }
 
+  /** Like `opensAtMs`, but for the limits of one key. */
   keyOpensAtMs(queue: string, key: string, nowMs: number): number {
     if (key === NO_KEY || this.#speculative.limitsOf(queue).perKey === undefined) return 0;
     const { running, concurrency, nextStartMs } = this.keyUsageOf(queue, key, nowMs);
@@ -138,6 +125,7 @@ export class QueueGates implements QueueGate {
     return this.#runningByQueue.get(queue) ?? 0;
   }
 
+  /** Records that an entry with time `atMs` assigned one of the queue's tasks. */
   recordStart(queue: string, atMs: number, key?: string): void {
     this.#adjustCounts(queue, key, 1);
     this.#speculative.recordStart(queue, atMs, key);
@@ -166,6 +154,7 @@ export class QueueGates implements QueueGate {
     addTo(this.#debounceHolds, debounceName(task), -1);
   }
 
+  /** Whether an aborted handler of the task's debounce key may still be running. */
   isDebounceHeld(task: DebouncedTask): boolean {
     return task.debounceKey !== undefined && this.#debounceHolds.has(debounceName(task));
   }

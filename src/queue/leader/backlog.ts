@@ -3,13 +3,8 @@
 import { PAUSE_PER_SKIP_MS } from "../pending/line-loader.js";
 import type { Line } from "../pending/line.js";
 import type { PendingSet } from "../pending/pending-set.js";
-import {
-  type KeyHead,
-  keyOf,
-  type LinePage,
-  type LineQuery,
-  type QueueKey,
-} from "../task/backlog-query.js";
+import type { TaskReader } from "../redis/reader.js";
+import { keyOf, type QueueKey } from "../task/backlog-query.js";
 import { pendingFromRedis } from "../task/pending-task.js";
 import type { CoalescingTrigger } from "./coalescing-trigger.js";
 import type { SpeculativeState } from "./speculative-state.js";
@@ -26,18 +21,10 @@ const ROUND_TRIP_COST = 100;
  */
 const UNSERVED_CHECK_MS = 500;
 
-export interface BacklogReader {
-  /** Runs `read`. Throws RedisUnavailable if Redis does not reflect the log up to `index`. */
-  readAtIndex<T>(index: number, read: () => Promise<T>): Promise<T>;
-  /**
-   * Returns the next page of line names. If the backlog index is incomplete, builds part of it and returns
-   * "indexing".
-   */
-  pendingLines(after: string, limit: number): Promise<readonly string[] | "indexing">;
-  readLine(query: LineQuery): Promise<LinePage>;
-  /** Returns the oldest unfinished task of each key. Keys without one are omitted. */
-  keyHeads(keys: readonly QueueKey[]): Promise<readonly KeyHead[]>;
-}
+export type BacklogReader = Pick<
+  TaskReader,
+  "readAtIndex" | "pendingLines" | "readLine" | "keyHeads"
+>;
 
 export interface BacklogParts {
   readonly pending: PendingSet;

@@ -14,11 +14,6 @@ const RETRY_AFTER_MS = 1_000;
 /** Minimum time between checks, because the previous proposal may not be in the table yet. */
 const MIN_WAIT_MS = 5;
 
-export interface DeadlineReader {
-  /** Rejects while Redis is unavailable. */
-  deadlines(nowMs: number, limit: number): Promise<StoredDeadlines>;
-}
-
 export interface DeadlineMonitorParts {
   /** Milliseconds since the epoch. */
   readonly now: () => number;

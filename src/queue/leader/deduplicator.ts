@@ -1,24 +1,18 @@
 // Detects duplicate submissions. It checks those in flight, then the recent log, and then Redis if necessary.
-import type { Task, TaskDefinition } from "../../gen/mesh/v1/task.js";
+import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { QueueError } from "../../contract/errors.js";
 import { isRedisFailure } from "../redis/errors.js";
 import { resendKeys } from "../redis/keys.js";
+import type { TaskReader } from "../redis/reader.js";
 import type { DefinitionCache } from "../state/definition-cache.js";
 import { idempotencyKeyOf, mayMatchExisting, uniqueKeyOf } from "../state/definition-rules.js";
 import type { EntryProposer } from "./entry-proposer.js";
 import type { SpeculativeState } from "./speculative-state.js";
 
-export interface SubmissionReader {
-  /** Runs `read`. Throws RedisUnavailable if Redis does not reflect the log up to `index`. */
-  readAtIndex<T>(index: number, read: () => Promise<T>): Promise<T>;
-  /** The unfinished task that holds each unique key. */
-  uniqueKeyOwners(uniqueKeys: readonly string[]): Promise<ReadonlyMap<string, string>>;
-  /** For each submission ID, the newest task with the same unique key, finished or not. */
-  newestWithKey(tasks: readonly TaskDefinition[]): Promise<ReadonlyMap<string, string>>;
-  getTask(id: string): Promise<Task | undefined>;
-  existing(ids: readonly string[]): Promise<ReadonlySet<string>>;
-  idempotent(keys: readonly string[], atMs: number): Promise<ReadonlyMap<string, string>>;
-}
+export type SubmissionReader = Pick<
+  TaskReader,
+  "readAtIndex" | "uniqueKeyOwners" | "newestWithKey" | "getTask" | "existing" | "idempotent"
+>;
 
 /** Reports how much of the log Redis has applied. */
 export interface ReadableRedis {
@@ -156,17 +150,13 @@ export class Deduplicator {
       isResend && unknown.length > 0 ? this.#storedIds(unknown) : new Set<string>(),
       this.#readIfAny(
         distinctKeys((task) => [idempotencyKeyOf(task)]),
-        new Map<string, string>(),
         (keys) => reader.idempotent(keys, now()),
       ),
       this.#readIfAny(
         distinctKeys((task) => [uniqueKeyOf(task)]),
-        new Map<string, string>(),
         (keys) => reader.uniqueKeyOwners(keys),
       ),
-      this.#readIfAny(matchingFinished, new Map<string, string>(), (tasks) =>
-        reader.newestWithKey(tasks),
-      ),
+      this.#readIfAny(matchingFinished, (tasks) => reader.newestWithKey(tasks)),
       this.#checkDependencies(distinctKeys(({ after }) => after)),
     ]);
     return { storedIds, keys, uniqueKeyOwners, retainedMatches, dependencies };
@@ -333,12 +323,11 @@ export class Deduplicator {
   }
 
   /** Undefined if Redis was needed and did not respond. */
-  async #readIfAny<Name, T>(
+  async #readIfAny<Name>(
     names: readonly Name[],
-    empty: T,
-    read: (names: readonly Name[]) => Promise<T>,
-  ): Promise<T | undefined> {
-    return names.length === 0 ? empty : this.#read(() => read(names));
+    read: (names: readonly Name[]) => Promise<ReadonlyMap<string, string>>,
+  ): Promise<ReadonlyMap<string, string> | undefined> {
+    return names.length === 0 ? new Map() : this.#read(() => read(names));
   }
 
   /** Undefined if Redis is unavailable or has lost writes. */

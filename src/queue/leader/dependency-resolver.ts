@@ -1,6 +1,7 @@
 // When a task finishes, its dependents must be unblocked or cancelled. Redis reports that such work remains,
 // and this class proposes Settle commands for it, one at a time.
 import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
+import type { TaskReader } from "../redis/reader.js";
 import type { EntryProposer } from "./entry-proposer.js";
 import type { PromotionClock } from "./promotion-clock.js";
 
@@ -9,13 +10,7 @@ const RETRY_AFTER_MS = 1_000;
 /** Maximum tasks per Settle command. A full command takes a few milliseconds of Redis time. */
 const MAX_SETTLED_PER_ENTRY = 500;
 
-export interface DependencyReader {
-  /** Runs `read`. Rejects if Redis does not reflect the log up to `index`. */
-  readAtIndex<T>(index: number, read: () => Promise<T>): Promise<T>;
-  /** Whether any finished task still has dependents waiting for it. */
-  isSettling(): Promise<boolean>;
-  nextScheduledAtMs(): Promise<number | undefined>;
-}
+export type DependencyReader = Pick<TaskReader, "readAtIndex" | "isSettling" | "nextScheduledAtMs">;
 
 export interface DependencyResolverParts {
   readonly reader: DependencyReader;

@@ -2,6 +2,7 @@
 import type { QueueLimits } from "../../gen/mesh/v1/queue.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskResult } from "../../gen/mesh/v1/task_service.js";
+import type { TaskReader } from "../redis/reader.js";
 import type { AbortedAttempts } from "../state/aborted-attempts.js";
 import type { AssignmentTable } from "../state/assignment-table.js";
 import type { BacklogReader } from "./backlog.js";
@@ -12,10 +13,8 @@ import type { DefinitionCache } from "../state/definition-cache.js";
 import type { DrainTable } from "../state/drain-table.js";
 import type { TypeTable } from "../state/type-table.js";
 import type { WorkerTable } from "../state/worker-table.js";
-import type { DeadlineReader } from "./deadline-monitor.js";
 import type { DependencyReader } from "./dependency-resolver.js";
 import type { CommandLog } from "./entry-proposer.js";
-import type { MemoryReader } from "./memory-monitor.js";
 import type { PendingLimits } from "../pending/pending-set.js";
 import type { AttemptLines, AttemptProgress } from "../redis/apply/background-writes.js";
 import type { Applier, CommittedLog, SnapshotRestorer } from "./redis-sync.js";
@@ -59,11 +58,10 @@ export interface LeaderReader
   extends
     BacklogReader,
     SubmissionReader,
-    DeadlineReader,
     DependencyReader,
     RetentionReader,
     QuotaReader,
-    MemoryReader {}
+    Pick<TaskReader, "deadlines" | "memory"> {}
 
 export interface LeaderLogger {
   info(fields: object, message: string): void;

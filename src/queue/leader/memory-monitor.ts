@@ -1,6 +1,7 @@
 // Tracks how full Redis is. Committed entries are applied even above maxmemory, because the entries that free
 // memory come later in the log. The limit is enforced on new submissions instead, before they enter the log.
 import type { RedisMemory } from "../redis/memory.js";
+import type { TaskReader } from "../redis/reader.js";
 import type { MeteredLog } from "./metered-log.js";
 
 const REFRESH_INTERVAL_MS = 1_000;
@@ -10,14 +11,10 @@ const REFRESH_INTERVAL_MS = 1_000;
  */
 const REFRESH_AFTER_BYTES = 262_144;
 
-export interface MemoryReader {
-  memory(): Promise<RedisMemory | undefined>;
-}
-
 type LogBytes = Pick<MeteredLog, "appliedBytes" | "unappliedBytes">;
 
 export class MemoryMonitor {
-  readonly #reader: MemoryReader;
+  readonly #reader: Pick<TaskReader, "memory">;
   readonly #log: LogBytes;
   #latest: RedisMemory | undefined;
   /** The log's `appliedBytes` that `#latest` includes. */
@@ -25,7 +22,7 @@ export class MemoryMonitor {
   #isReading = false;
   #timer: NodeJS.Timeout | undefined;
 
-  constructor(reader: MemoryReader, log: LogBytes) {
+  constructor(reader: Pick<TaskReader, "memory">, log: LogBytes) {
     this.#reader = reader;
     this.#log = log;
   }

@@ -2,9 +2,10 @@
 // reads the result and writes it to the log, which updates the schedule table on every node. Until then the
 // table lists the occurrence as unresolved, so the next leader can resolve it. That leader never received the
 // outcome, which is why the result is read from Redis.
-import type { Command } from "../../gen/mesh/v1/command.js";
 import { isRedisFailure } from "../redis/errors.js";
+import type { TaskReader } from "../redis/reader.js";
 import type { ScheduleTable } from "../state/schedule-table.js";
+import type { EntryProposer } from "./entry-proposer.js";
 import type { Verdicts } from "./verdicts.js";
 
 /** Limits the size of one log entry. */
@@ -12,14 +13,8 @@ const MAX_RESOLUTIONS_PER_COMMAND = 500;
 
 export interface OccurrenceResolverParts {
   readonly table: Pick<ScheduleTable, "withUnresolved">;
-  readonly reader: {
-    readAtIndex<T>(index: number, read: () => Promise<T>): Promise<T>;
-    existing(ids: readonly string[]): Promise<ReadonlySet<string>>;
-  };
-  readonly proposer: {
-    readonly lastIndex: number;
-    command(kind: NonNullable<Command["kind"]>): Promise<number>;
-  };
+  readonly reader: Pick<TaskReader, "readAtIndex" | "existing">;
+  readonly proposer: Pick<EntryProposer, "lastIndex" | "command">;
   readonly verdicts: Pick<Verdicts, "of">;
   readonly isInSync: () => boolean;
 }

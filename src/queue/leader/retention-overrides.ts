@@ -8,7 +8,7 @@ import { retentionSuffix } from "../redis/keys.js";
 import type { FinishedTaskSet } from "../redis/reader.js";
 
 /** The time that a waiting client has to read a result. It exceeds the pauses between a client's reads. */
-export const READ_GRACE_MS = 2_000;
+const READ_GRACE_MS = 2_000;
 
 /** The log index that Redis had applied at a given time. */
 interface Sample {

@@ -7,9 +7,9 @@ export const MAX_STEP_MS = 60_000;
  * How long a jump must persist if a majority shows it. All nodes may have slept, or may share one machine's
  * clock.
  */
-export const MAJORITY_JUMP_DELAY_MS = 10_000;
+const MAJORITY_JUMP_DELAY_MS = 10_000;
 /** How long a jump must persist if no majority can confirm it. */
-export const UNCONFIRMED_JUMP_DELAY_MS = 60_000;
+const UNCONFIRMED_JUMP_DELAY_MS = 60_000;
 
 /** The voters' clock offsets. */
 export interface ClockView {

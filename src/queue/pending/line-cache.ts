@@ -3,7 +3,7 @@
 //
 // Redis lags behind the leader's proposals. An evicted task therefore stays in a buffer until Redis has applied
 // its entry, and every read is merged with that buffer.
-import type { QueueGate } from "../controls/queue-gates.js";
+import type { QueueGates } from "../controls/queue-gates.js";
 import { type FlowPage, keyOf, NO_KEY } from "../task/backlog-query.js";
 import {
   adjacentPlace,
@@ -21,7 +21,7 @@ const MIN_FLOW_CAPACITY = 2;
 
 /** The state that all lines of a leader share. */
 export interface LineContext extends TicketCounter {
-  readonly gate: QueueGate;
+  readonly gate: QueueGates;
   /** The tasks in memory, by ID. */
   readonly byId: Map<string, PendingTask>;
   /** See `PendingLimits.lowWater`. */

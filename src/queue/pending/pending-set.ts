@@ -3,7 +3,7 @@
 //
 // Tasks are grouped into lines, one for each combination of queue, priority, type and labels (line.ts).
 // A line has one flow for each concurrency key (flow.ts). A task's sequence is its position in submission order.
-import { type QueueGate, QueueGates } from "../controls/queue-gates.js";
+import { QueueGates } from "../controls/queue-gates.js";
 import { submissionIndex } from "../state/committed-entry.js";
 import { keyOf, type LineId, lineName, parseLineName } from "../task/backlog-query.js";
 import type { PendingTask } from "../task/pending-task.js";
@@ -34,7 +34,7 @@ export const PENDING_LIMITS: PendingLimits = {
 export interface PendingSetOptions {
   readonly limits?: PendingLimits | undefined;
   /** Default: no queue has limits. */
-  readonly gate?: QueueGate | undefined;
+  readonly gate?: QueueGates | undefined;
   /**
    * After waiting this long, a task gets a share of the starts that would go to higher priorities. Default 0,
    * which disables aging.

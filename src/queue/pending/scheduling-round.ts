@@ -1,7 +1,7 @@
 // One round of scheduling, which picks the tasks for one log entry. The order is: the highest priority first;
 // within a priority, queues by weight; within a queue, keys in round robin; within a key, the oldest task.
 // Anything that cannot start now is skipped.
-import { FairShare, type QueueGate } from "../controls/queue-gates.js";
+import { FairShare, type QueueGates } from "../controls/queue-gates.js";
 import { keyOf } from "../task/backlog-query.js";
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { isOverdue } from "../state/assignment-rules.js";
@@ -84,7 +84,7 @@ export class PriorityLevels {
 
 export interface SchedulingRoundParts {
   readonly levels: PriorityLevels;
-  readonly gate: QueueGate;
+  readonly gate: QueueGates;
   readonly nowMs: number;
   /** Removes the task from the pending set. */
   readonly take: (line: Line, task: PendingTask) => void;

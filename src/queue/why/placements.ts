@@ -5,9 +5,9 @@ import type { CandidateHello, SlotOffer, PolicyName } from "../balancing/policy.
 import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 
 /** Maximum number of entries kept. */
-export const MAX_PLACEMENTS = 1_000;
+const MAX_PLACEMENTS = 1_000;
 /** Maximum number of nodes across all entries, so a large mesh keeps fewer entries. */
-export const MAX_CONSIDERED = 20_000;
+const MAX_CONSIDERED = 20_000;
 
 /** A node that had a free slot at the time of the assignment. */
 export interface ConsideredWorker {

@@ -42,23 +42,6 @@ export interface WaitContext {
   readonly keyHeadId?: string | undefined;
 }
 
-type WaitingTask = Pick<
-  Task,
-  | "id"
-  | "type"
-  | "queue"
-  | "status"
-  | "requires"
-  | "runAtMs"
-  | "waitsFor"
-  | "schedule"
-  | "history"
-  | "concurrencyKey"
-  | "debounce"
-  | "suspension"
-  | "children"
->;
-
 export class WaitReasons {
   readonly #parts: WaitReasonsParts;
   constructor(parts: WaitReasonsParts) {
@@ -66,7 +49,7 @@ export class WaitReasons {
   }
 
   /** Returns at least one reason for a pending or scheduled task. */
-  of(task: WaitingTask, context: WaitContext): Reason[] {
+  of(task: Task, context: WaitContext): Reason[] {
     if (task.status === TaskStatus.SCHEDULED) return this.#scheduledReasons(task, context);
     const claimedAt = this.#parts.claimedAt(task.id);
     if (claimedAt !== undefined) return [beingAssignedReason(claimedAt, context.appliedIndex)];
@@ -84,7 +67,7 @@ export class WaitReasons {
     ];
   }
 
-  #scheduledReasons(task: WaitingTask, context: WaitContext): Reason[] {
+  #scheduledReasons(task: Task, context: WaitContext): Reason[] {
     const reasons: Reason[] = [];
     if (task.waitsFor.length > 0) {
       const message = `it is waiting for ${listText(task.waitsFor, (id) => id)} to finish`;
@@ -119,7 +102,7 @@ export class WaitReasons {
     return reasons;
   }
 
-  #debounceReasons({ queue, type, debounce }: WaitingTask): Reason[] {
+  #debounceReasons({ queue, type, debounce }: Task): Reason[] {
     if (
       debounce === undefined ||
       !this.#parts.gates.isDebounceHeld({ queue, type, debounceKey: debounce.key })
@@ -129,10 +112,7 @@ export class WaitReasons {
     return [reason("key_concurrency", message, { count: 1, limit: 1 })];
   }
 
-  #keyReasons(
-    { id, queue, concurrencyKey: key }: WaitingTask,
-    { keyHeadId = id }: WaitContext,
-  ): Reason[] {
+  #keyReasons({ id, queue, concurrencyKey: key }: Task, { keyHeadId = id }: WaitContext): Reason[] {
     if (key === undefined) return [];
     const { gates, now } = this.#parts;
     const { running, concurrency, nextStartMs, isRateTableFull } = gates.keyUsageOf(
@@ -239,7 +219,7 @@ const OUTCOMES_WITH_BACKOFF: ReadonlySet<AttemptOutcome> = new Set([
   AttemptOutcome.LAPSED,
 ]);
 
-function notDueReason({ runAtMs, history, schedule }: WaitingTask): Reason {
+function notDueReason({ runAtMs, history, schedule }: Task): Reason {
   const last = history.at(-1);
   if (last !== undefined && OUTCOMES_WITH_BACKOFF.has(last.outcome)) {
     const message = `attempt ${last.attempt} did not complete, and its backoff lasts until ${timeText(runAtMs)}`;
