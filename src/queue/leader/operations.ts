@@ -55,9 +55,7 @@ export class Operations {
     kind: NonNullable<Command["kind"]>,
     note: Uint8Array = Buffer.alloc(0),
   ): Promise<OperationResult> {
-    const result = await this.#propose(operation, { kind }, note);
-    if (result.known.refused) throw rejectionOf(result.known);
-    return result;
+    return this.#propose(operation, { kind }, note);
   }
 
   /**
@@ -69,9 +67,7 @@ export class Operations {
     const { code, message, field = "" } = error;
     const problem = { code, message, field, httpStatus: 0, retryAfterMs: 0, logTimeMs: 0 };
     const note = Problem.encode(problem).finish();
-    const result = await this.#propose(operation, undefined, note);
-    if (result.known.refused) throw rejectionOf(result.known);
-    return result;
+    return this.#propose(operation, undefined, note);
   }
 
   /** The log time. No committed entry has a later one. */
@@ -114,14 +110,15 @@ export class Operations {
         "this Idempotency-Key or operation.id was already used for a different request: use another one";
       throw new QueueError("key_reused", message);
     }
+    if (known.refused) throw rejectionOf(known);
     return { known, isFirst: known.index === index };
   }
 }
 
 /** @throws QueueError "invalid_field", "expired" */
 function validate(operation: Operation | undefined, nowMs: number): Operation {
-  requireThat(operation !== undefined, "operation", "is missing");
-  if (operation === undefined) throw new Error("unreachable: the operation is missing");
+  if (operation === undefined)
+    throw new QueueError("invalid_field", "operation is missing", { field: "operation" });
   const { id, expiresAtMs, fingerprint } = operation;
   requireThat(isOperationId(id), "operation.id", OPERATION_ID_RULE);
   const isValidLength = fingerprint.length <= MAX_FINGERPRINT_LENGTH;

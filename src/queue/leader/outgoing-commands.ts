@@ -145,13 +145,13 @@ export class OutgoingCommands {
     const maxCount = Math.min(maxSubmits, MAX_SUBMITS);
     const submitted = this.#submissions.take(maxCount, MAX_TEXT_LENGTH, taskLength);
     const steps = this.#steps.take(MAX_STEPS, MAX_TEXT_LENGTH, stepLength);
-    const fires = this.#takeFires();
+    const fires = takeWithin(this.#fires, MAX_FIRES, ({ task }) => taskLength(task));
     const operations = this.#takeOperations();
     const others = this.#others.splice(0, MAX_OTHER_COMMANDS);
     return {
       submits: [...submitted.items, ...fires.map(({ task }) => task)],
       steps: steps.items,
-      finishes: this.#takeFinishes(),
+      finishes: takeWithin(this.#finishes, MAX_ATTEMPT_ENDS, finishLength),
       releases: takeWithin(this.#releases, MAX_ATTEMPT_ENDS, releaseLength),
       operations: operations.map(({ value }) => value),
       fires: fires.map(({ command }) => command),
@@ -175,14 +175,6 @@ export class OutgoingCommands {
     this.#fires = [];
     this.#finishes = [];
     this.#releases = [];
-  }
-
-  #takeFires(): Fire[] {
-    return takeWithin(this.#fires, MAX_FIRES, ({ task }) => taskLength(task));
-  }
-
-  #takeFinishes(): Finish[] {
-    return takeWithin(this.#finishes, MAX_ATTEMPT_ENDS, finishLength);
   }
 
   /**

@@ -73,7 +73,6 @@ export class RedisSync {
   readonly #snapshots: SnapshotRestorer | undefined;
   readonly #detector = new DivergenceDetector();
   #redisIndex: number | undefined;
-  #stopped = false;
   #isReadRequested = false;
   /** Entries from `index` onward are not applied until the timer fires or something else wakes the loop. */
   #deferred: { readonly index: number; readonly timer: NodeJS.Timeout } | undefined;
@@ -94,18 +93,12 @@ export class RedisSync {
     this.#snapshots = snapshots;
   }
 
-  /** Undefined until Redis has responded. */
-  get redisIndex(): number | undefined {
-    return this.#redisIndex;
-  }
-
   start(): void {
     this.#loop ??= this.#run();
   }
 
   /** Resolves once the call in flight has finished. */
   async stop(): Promise<void> {
-    this.#stopped = true;
     this.#stopping.abort();
     this.wake();
     this.retryNow();
@@ -139,7 +132,7 @@ export class RedisSync {
   }
 
   async #run(): Promise<void> {
-    while (!this.#stopped) {
+    while (!this.#stopping.signal.aborted) {
       try {
         await this.#step();
       } catch (error) {
@@ -156,7 +149,7 @@ export class RedisSync {
     const last = this.#log.appliedIndex();
     if (found < 0 || this.#detector.divergence !== undefined) return this.#restore(found);
     if (next > last + 1) {
-      return this.#reportStuck(`Redis reflects entry ${found}, the log ends at ${last}`);
+      return this.#retryLater("stuck", `Redis reflects entry ${found}, the log ends at ${last}`);
     }
     if (next < this.#log.firstIndex()) {
       return this.#restore(found);
@@ -198,7 +191,7 @@ export class RedisSync {
   /** Restores a Redis that was wiped, is behind the start of the log, is partially updated or has diverged. */
   async #restore(found: number): Promise<void> {
     if (this.#snapshots === undefined) {
-      return this.#reportStuck(`Redis reflects entry ${found}, the log begins past it`);
+      return this.#retryLater("stuck", `Redis reflects entry ${found}, the log begins past it`);
     }
     const { divergence, backoffMs } = this.#detector;
     const state = found < 0 ? "partially updated" : `at entry ${found}, before the log's first`;
@@ -209,7 +202,7 @@ export class RedisSync {
     await this.#applier.checkPermissions();
     this.#detector.recordRestoreStart(this.#log.appliedIndex());
     if (backoffMs > 0) await this.#waitForRetry(backoffMs);
-    if (this.#stopped) return;
+    if (this.#stopping.signal.aborted) return;
     this.#redisIndex = undefined;
     await this.#snapshots.restore(found, this.#stopping.signal);
     this.#detector.recordRestoreEnd();
@@ -226,9 +219,7 @@ export class RedisSync {
       this.#events.onState({ kind: "in-sync" });
     }
     if (await this.#events.onProgress(this.#redisIndex ?? 0, outcomes)) return;
-    this.#redisIndex = undefined;
-    this.#events.onState({ kind: "waiting", reason: "Redis was not read" });
-    await this.#waitForRetry();
+    await this.#retryLater("waiting", "Redis was not read");
   }
 
   async #recover(error: unknown): Promise<void> {
@@ -240,32 +231,27 @@ export class RedisSync {
       await this.#events.onProgress(0, error.outcomes);
       return;
     }
-    if (error instanceof RedisRefused) return this.#reportStuck(error.message);
-    if (error instanceof RestoreInterrupted) {
-      this.#redisIndex = undefined;
-      this.#events.onState({ kind: "waiting", reason: error.message });
-      return this.#waitForRetry();
-    }
+    if (error instanceof RedisRefused) return this.#retryLater("stuck", error.message);
+    if (error instanceof RestoreInterrupted) return this.#retryLater("waiting", error.message);
     if (!(error instanceof RedisUnavailable)) return this.#reportUnexpected(error);
     if (error.outcomes.length > 0) {
       await this.#events.onProgress(this.#redisIndex ?? 0, error.outcomes);
     }
     // The last batch may have been applied anyway, so read the applied index before resending.
-    this.#redisIndex = undefined;
-    this.#events.onState({ kind: "waiting", reason: error.message });
-    await this.#waitForRetry();
+    await this.#retryLater("waiting", error.message);
   }
 
   /** Reports an unexpected error and retries. It is not thrown, because nothing awaits the loop. */
   #reportUnexpected(error: unknown): Promise<void> {
-    if (this.#stopped) return Promise.resolve();
+    if (this.#stopping.signal.aborted) return Promise.resolve();
     const text = error instanceof Error ? `${error.name}: ${error.message}` : String(error);
-    return this.#reportStuck(`bringing Redis up to date failed: ${text}`);
+    return this.#retryLater("stuck", `bringing Redis up to date failed: ${text}`);
   }
 
-  #reportStuck(reason: string): Promise<void> {
-    this.#events.onState({ kind: "stuck", reason });
+  /** Reports the problem and waits. The next step reads the applied index again. */
+  #retryLater(kind: "waiting" | "stuck", reason: string): Promise<void> {
     this.#redisIndex = undefined;
+    this.#events.onState({ kind, reason });
     return this.#waitForRetry();
   }
 
@@ -282,7 +268,7 @@ export class RedisSync {
   }
 
   #waitForWork(): Promise<"woken" | "idle"> {
-    if (this.#stopped) return Promise.resolve("woken");
+    if (this.#stopping.signal.aborted) return Promise.resolve("woken");
     return new Promise((resolve) => {
       const finish = (cause: "woken" | "idle"): void => {
         clearTimeout(timer);
@@ -295,7 +281,7 @@ export class RedisSync {
   }
 
   #waitForRetry(delayMs = RETRY_AFTER_MS): Promise<void> {
-    if (this.#stopped) return Promise.resolve();
+    if (this.#stopping.signal.aborted) return Promise.resolve();
     return new Promise((resolve) => {
       const timer = setTimeout(() => this.retryNow(), delayMs);
       this.#endRetryDelay = () => {

@@ -39,12 +39,10 @@ export class SpeculativeState {
   /** Running tasks whose end is proposed. Their slots count as free. Bounded by the slot count. */
   readonly #endingTaskIds = new Set<string>();
   /**
-   * The entry index of each proposed assignment, in log order, until Redis applies it. Bounded by the limit on
-   * unapplied bytes.
+   * The entry index and task deadline of each proposed assignment, in log order, until Redis applies it.
+   * Bounded by the limit on unapplied bytes.
    */
-  readonly #claimed = new Map<string, number>();
-  /** The deadlines of the tasks in `#claimed` that have one. */
-  readonly #claimedDeadlines = new Map<string, number>();
+  readonly #claimed = new Map<string, { readonly index: number; readonly deadlineAtMs: number }>();
   /** Proposed operations that Redis has not applied yet. Bounded by Admission. */
   readonly #proposedOperations = new Map<
     string,
@@ -98,7 +96,7 @@ export class SpeculativeState {
 
   /** Index of the entry that assigns the task, until Redis applies it. */
   claimedAt(id: string): number | undefined {
-    return this.#claimed.get(id);
+    return this.#claimed.get(id)?.index;
   }
 
   /** Whether the last action of the entry at `index` on this task is to cancel it. */
@@ -109,7 +107,7 @@ export class SpeculativeState {
 
   /** Whether the task is running, or an entry after `index` assigns, cancels or edits it. */
   isTakenSince(id: string, index: number): boolean {
-    const claimedAt = this.#claimed.get(id) ?? 0;
+    const claimedAt = this.#claimed.get(id)?.index ?? 0;
     const cancelledAt = this.#proposedCancels.get(id)?.index ?? 0;
     const editedAt = this.#proposedEdits.get(id) ?? 0;
     return (
@@ -185,10 +183,8 @@ export class SpeculativeState {
     for (const id of overdue) this.#proposedCancels.set(id, { index });
     for (const { assignments } of assigns) {
       for (const { taskId, deadlineAtMs } of assignments) {
-        if (deadlineAtMs > 0) this.#claimedDeadlines.set(taskId, deadlineAtMs);
-        else this.#claimedDeadlines.delete(taskId);
         this.#claimed.delete(taskId);
-        this.#claimed.set(taskId, index);
+        this.#claimed.set(taskId, { index, deadlineAtMs });
       }
     }
   }
@@ -224,10 +220,9 @@ export class SpeculativeState {
    * @returns whether that included a promotion, in which case the caller should read the next due time
    */
   redisReached(index: number): boolean {
-    for (const [id, entryIndex] of this.#claimed) {
-      if (entryIndex > index) break;
+    for (const [id, claim] of this.#claimed) {
+      if (claim.index > index) break;
       this.#claimed.delete(id);
-      this.#claimedDeadlines.delete(id);
     }
     for (const [id, proposal] of this.#proposedOperations) {
       if (proposal.index > index) break;
@@ -317,8 +312,7 @@ export class SpeculativeState {
     const { table, pending } = this.#parts;
     const task = table.get(id)?.assignment ?? pending.get(id);
     if (task !== undefined) return task.deadlineAtMs;
-    if (!this.#claimed.has(id) || this.#proposedEdits.has(id)) return undefined;
-    return this.#claimedDeadlines.get(id) ?? 0;
+    return this.#proposedEdits.has(id) ? undefined : this.#claimed.get(id)?.deadlineAtMs;
   }
 
   /** Returns false if there is no attempt to end, or its end is already proposed. */

@@ -108,35 +108,25 @@ export class WorkerDirectory {
   /** @param running the number of the node's tasks in the assignment table */
   attach(hello: WorkerHello, running: number, nowMs: number): AttachedWorker {
     const existing = this.#workers.get(hello.nodeId);
-    const draining = hello.draining && hello.paused !== true;
-    const isFallbackFor = this.#fallbackOf(hello);
-    if (existing !== undefined) {
-      existing.hello = hello;
-      existing.isFallbackFor = isFallbackFor;
-      existing.connected = true;
-      existing.leased = false;
-      existing.overdue = false;
-      existing.silent = false;
-      existing.reachability = "direct";
-      existing.draining = draining;
-      existing.lastGrantMs = nowMs;
-      existing.idleUntilMs = undefined;
-      return existing;
-    }
-    const worker: AttachedWorker = {
-      id: hello.nodeId,
+    const attachment = {
       hello,
-      isFallbackFor,
+      isFallbackFor: this.#fallbackOf(hello),
       connected: true,
       leased: false,
       overdue: false,
       silent: false,
+      reachability: "direct",
+      draining: hello.draining && hello.paused !== true,
+      lastGrantMs: nowMs,
+      idleUntilMs: undefined,
+    } satisfies Partial<AttachedWorker>;
+    if (existing !== undefined) return Object.assign(existing, attachment);
+    const worker: AttachedWorker = {
+      id: hello.nodeId,
+      ...attachment,
       stalled: false,
       leaseMs: this.#leaseMs,
-      reachability: "direct",
-      lastGrantMs: nowMs,
       running,
-      draining,
       recentAssignments: 0,
       meanAttemptMs: SHORT_ATTEMPT_MS,
       updatesSinceReport: 0,
