@@ -16,12 +16,7 @@ import { UserModuleError } from "../../worker/attempts/errors.js";
 /** An error that the user can fix. Thrown by startNode, and by a running node that cannot continue. */
 export class NodeFailure extends Error {
   override readonly name = "NodeFailure";
-  readonly exitLine: string;
-
-  constructor(exitLine: string, options?: { readonly cause: unknown }) {
-    super(exitLine, options);
-    this.exitLine = exitLine;
-  }
+  readonly exitLine = this.message;
 }
 
 /** Converts an expected error to a NodeFailure, and returns any other unchanged. */

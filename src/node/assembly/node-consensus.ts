@@ -20,7 +20,7 @@ import { LeaderSessions } from "../leadership/leader-sessions.js";
 import { leaderSettings } from "../leadership/leader-settings.js";
 import { LeadershipTracker } from "../leadership/leadership-tracker.js";
 import { withRollbackCheck } from "../leadership/rolled-back-log.js";
-import { SettingsMirror } from "../leadership/settings-mirror.js";
+import { mirrorSettings } from "../leadership/settings-mirror.js";
 import { VersionActivator } from "../leadership/version-activator.js";
 import { WorkerProbes } from "../leadership/worker-probes.js";
 import { Incarnations } from "../membership/incarnations.js";
@@ -112,9 +112,8 @@ export function createConsensus(
     onHello: () => versions.check(),
     checkForStall: () => stalls.check(),
   });
-  stalls.onStall(electionTimeoutMs(parts) / STALL_THRESHOLD_DIVISOR, () =>
-    sessions.markUnconfirmed(),
-  );
+  const electionTimeoutMs = config.raft.electionTicks * config.raft.tickMs;
+  stalls.onStall(electionTimeoutMs / STALL_THRESHOLD_DIVISOR, () => sessions.markUnconfirmed());
   const leadership: LeadershipTracker = new LeadershipTracker({
     raft,
     sessions,
@@ -123,13 +122,13 @@ export function createConsensus(
     emptyCommand: () => CommandBatch.encode({ atMs: now(), commands: [] }).finish(),
     openLeader: (startIndex, onLost) => {
       logTime.clock.startLeading();
-      return openLeader(parts, consensus, settings, startIndex, onLost);
+      return openLeader(parts, consensus, writeSettings, startIndex, onLost);
     },
   });
   leadership.onChange(() => {
     if (leadership.leader === undefined) logTime.clock.stopLeading();
   });
-  const settings: SettingsMirror = mirrorSettings(parts, machine, leadership);
+  const writeSettings: () => void = mirrorSettings({ machine, leadership, redis });
   const versions = new VersionActivator({
     raft,
     leader: () => leadership.leader,
@@ -184,24 +183,6 @@ function createLinks(
   });
 }
 
-function mirrorSettings(
-  { redis }: NodeParts,
-  machine: QueueMachine,
-  leadership: LeadershipTracker,
-): SettingsMirror {
-  const settings = new SettingsMirror({
-    settings: () => machine.settings(),
-    isLeader: () => leadership.leader !== undefined,
-    store: (all) => redis.settings.enqueue(all),
-  });
-  machine.onApplied(({ changesSettings }) => {
-    if (changesSettings) settings.scheduleWrite();
-  });
-  leadership.onChange(() => settings.scheduleWrite());
-  redis.onConnected(() => settings.scheduleWrite());
-  return settings;
-}
-
 export function createProbes(
   { config, id, meshId, logger }: NodeParts,
   { raft, leadership, sessions }: Consensus,
@@ -227,7 +208,7 @@ export function createProbes(
 function openLeader(
   { config, clocks, storage, redis, instruments, logger, keyring, spans }: NodeParts,
   { raft, machine, sessions, notices, now, termAt }: Consensus,
-  settings: SettingsMirror,
+  onRestored: () => void,
   startIndex: number,
   onLost: (reason: string) => void,
 ): QueueLeader {
@@ -276,7 +257,7 @@ function openLeader(
       restorer: redis.restorer,
       applier: redis.applier,
       leaderTerm: () => raft.softState.term,
-      onRestored: () => settings.scheduleWrite(),
+      onRestored,
       logger,
     }),
     reader: redis.reader,
@@ -308,10 +289,6 @@ function openLeader(
     onLost,
   });
   return leader;
-}
-
-function electionTimeoutMs({ config }: NodeParts): number {
-  return config.raft.electionTicks * config.raft.tickMs;
 }
 
 // Connects a node's Raft to its storage and links, with the configured timing and limits.

@@ -174,7 +174,6 @@ const POLL_INTERVAL_MS = 200;
 class ClusterWatch {
   readonly #state: () => WatchClusterResponse;
   readonly #waiters = new Set<() => void>();
-  #timer: NodeJS.Timeout | undefined;
   #isClosed = false;
 
   /** @param state returns the current state */
@@ -211,15 +210,12 @@ class ClusterWatch {
       const wake = (): void => {
         this.#waiters.delete(wake);
         signal.removeEventListener("abort", wake);
-        if (this.#waiters.size === 0) {
-          clearInterval(this.#timer);
-          this.#timer = undefined;
-        }
+        clearTimeout(timer);
         resolve();
       };
       this.#waiters.add(wake);
       signal.addEventListener("abort", wake, { once: true });
-      this.#timer ??= setInterval(() => this.notify(), POLL_INTERVAL_MS);
+      const timer = setTimeout(wake, POLL_INTERVAL_MS);
     });
   }
 }

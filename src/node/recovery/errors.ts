@@ -3,12 +3,7 @@
 /** Thrown if continuing would lose or damage data. Nothing was changed. */
 export class RecoveryRefused extends Error {
   override readonly name = "RecoveryRefused";
-  readonly exitLine: string;
-
-  constructor(exitLine: string, options?: { readonly cause: unknown }) {
-    super(exitLine, options);
-    this.exitLine = exitLine;
-  }
+  readonly exitLine = this.message;
 }
 
 /** Wraps a file system error with the action that failed, and returns other errors unchanged. */

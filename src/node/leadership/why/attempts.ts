@@ -31,27 +31,19 @@ export interface AttemptSources {
 
 /** The ended attempts, oldest first, followed by the running one. */
 export function explainAttempts(task: Task, sources: AttemptSources): AttemptWhy[] {
-  const endedAttempts = task.history.map((record) => explainAttempt(task, record, sources, record));
-  if (task.status !== TaskStatus.RUNNING) return endedAttempts;
-  const { attempts, workerId, fence } = task;
-  const running = { attempt: attempts, workerId, fence };
-  return [...endedAttempts, explainAttempt(task, running, sources, undefined)];
-}
-
-function explainAttempt(
-  task: Task,
-  { attempt, workerId, fence }: Pick<AttemptRecord, "attempt" | "workerId" | "fence">,
-  sources: AttemptSources,
-  record: AttemptRecord | undefined,
-): AttemptWhy {
-  return {
-    attempt,
-    workerId,
-    fence,
-    term: sources.termAt(fence) ?? 0,
-    placed: placementReason(task, workerId, sources.placementOf(fence)),
-    ended: record && explainEnding(record, sources),
+  const explain = (
+    attempt: number,
+    { workerId, fence }: Task | AttemptRecord,
+    ended?: Reason,
+  ): AttemptWhy => {
+    const placed = placementReason(task, workerId, sources.placementOf(fence));
+    return { attempt, workerId, fence, term: sources.termAt(fence) ?? 0, placed, ended };
   };
+  const attempts = task.history.map((one) =>
+    explain(one.attempt, one, explainEnding(one, sources)),
+  );
+  if (task.status === TaskStatus.RUNNING) attempts.push(explain(task.attempts, task));
+  return attempts;
 }
 
 function placementReason(
