@@ -26,7 +26,7 @@ export interface KeyUsage extends Omit<QueueUsage, "paused"> {
 type DebouncedTask = Pick<Assignment, "queue" | "type" | "debounceKey">;
 
 export class QueueGates {
-  /** The queues whose pending tasks a transaction in flight may change. See leader/transaction-queue.ts. */
+  /** The queues whose pending tasks a transaction in flight may change. See leader/scheduler/transaction-queue.ts. */
   readonly closedQueues = new Set<string>();
   readonly #speculative = new QueueTable();
   /** Running tasks by queue, excluding those whose end is proposed. Zero counts are removed. */

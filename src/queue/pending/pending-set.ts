@@ -1,8 +1,8 @@
 // The pending tasks in the leader's memory: a cache of the backlog in Redis, within one shared budget.
-// scheduling-round.ts decides their order, and leader/backlog.ts refills the cache.
+// scheduling-round.ts decides their order, and leader/redis-pipeline/backlog.ts refills the cache.
 //
 // Tasks are grouped into lines, one for each combination of queue, priority, type and labels (line.ts).
-// A line has one flow for each concurrency key (flow.ts). A task's sequence is its position in submission order.
+// A line has one flow for each concurrency key (round-robin.ts). A task's sequence is its position in submission order.
 import { QueueGates } from "../controls/queue-gates.js";
 import { submissionIndex } from "../state/committed-entry.js";
 import { keyOf, type LineId, lineName, parseLineName } from "../task/backlog-query.js";
