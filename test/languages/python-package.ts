@@ -32,7 +32,8 @@ export class PythonPackage {
     this.#root = path.join(packageRoot, "node_modules/.cache/taskmesh-python", name);
     this.#folder = path.join(this.#root, "clients/python");
     this.#python = path.join(this.#root, "venv/bin/python");
-    beforeAll(() => this.#install(), INSTALL_TIMEOUT_MS);
+    if (process.env["TASKMESH_TEST_WITHOUT_PYTHON"] === "true") this.#missing = "Python";
+    else beforeAll(() => this.#install(), INSTALL_TIMEOUT_MS);
   }
 
   get interpreter(): string {
