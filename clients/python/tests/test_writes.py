@@ -285,17 +285,6 @@ def test_streams_require_mesh_version_4(leader: Leader, connect: Connect, versio
     assert (type(rejected), rejected.code, recorded) == (RefusedError, "already_ended", None)
 
 
-def test_an_older_mesh_receives_only_tasks_without_a_key(leader: Leader, connect: Connect) -> None:
-    leader.version = 2
-
-    outcomes = write(connect(), task(concurrency_key="a"), plain := task())
-
-    error, response = outcomes.result(WAIT_SECONDS)
-    assert (error.code, error.field) == ("not_upgraded", "concurrency_key")
-    assert response.task.id == plain.id
-    assert leader.items == [plain]
-
-
 @pytest.mark.parametrize(
     ("version", "code", "call_count"), [(4, "not_upgraded", 0), (5, "outcome_unknown", 1)]
 )

@@ -600,11 +600,8 @@ class Family:
         return map(self._result_of, page.results), page.next_cursor
 
     async def _dependencies_page(self, cursor: str) -> Page[TaskResult]:
-        run = self._run
-        if await run.retrying(run.connection.is_upgraded):
-            page = await self._list(relation=TASK_RELATION_DEPENDENCIES, cursor=cursor)
-            return map(self._result_of, page.results), page.next_cursor
-        return map(self._result_of, [await self._get(id) for id in run.assigned.after]), ""
+        page = await self._list(relation=TASK_RELATION_DEPENDENCIES, cursor=cursor)
+        return map(self._result_of, page.results), page.next_cursor
 
     async def _list(self, **fields: Any) -> Any:
         run = self._run
@@ -624,7 +621,7 @@ class Family:
                 raise
             return RelatedResult(id=id)
 
-    def _result_of(self, task: RelatedResult | task_pb2.Task) -> TaskResult:
+    def _result_of(self, task: RelatedResult) -> TaskResult:
         """Runs lazily in the handler's thread, because restoring calls application code."""
         if task.status == task_pb2.TASK_STATUS_UNSPECIFIED:
             return TaskResult(task.id, "gone")

@@ -27,7 +27,7 @@ from .gen.task_service_pb2 import (
     RetryTaskRequest,
 )
 from .listing import Listing, Page
-from .mesh import FROM_STEP_VERSION, TASK_CONTROL_VERSION
+from .mesh import FROM_STEP_VERSION
 from .option_values import Priority, wire_priority, wire_run_at
 from .round_trip import FOR_ANY_READER, encode_as, fields_of
 from .task_info import Duration, Status, StepFailure, StepInfo, TaskInfo, milliseconds, seconds_of
@@ -222,12 +222,10 @@ class Handle(Generic[R]):
         return request
 
     async def _edit(self, request: EditTaskRequest) -> TaskInfo:
-        await self._connection.require_version("edit", TASK_CONTROL_VERSION)
         response = await self._connection.change(lambda node: node.tasks.EditTask, request)
         return TaskInfo.of(response.task)
 
     async def _delete(self) -> None:
-        await self._connection.require_version("delete", TASK_CONTROL_VERSION)
         request = DeleteTaskRequest(id=self.id)
         await self._connection.change(lambda node: node.tasks.DeleteTask, request)
 
@@ -266,8 +264,6 @@ class Handle(Generic[R]):
         return await self._connection.get_task(self.id, wait, self._index, linearizable)
 
     async def _cancel(self, descendants: bool) -> TaskInfo:
-        if descendants:
-            await self._connection.require_version("descendants")
         request = CancelTaskRequest(id=self.id, descendants=descendants)
         response = await self._connection.change(lambda node: node.tasks.CancelTask, request)
         return TaskInfo.of(response.task)
@@ -275,14 +271,11 @@ class Handle(Generic[R]):
     async def _retry(self, dependents: bool, from_step: str | None) -> TaskInfo:
         if from_step is not None:
             await self._connection.require_version("from_step", FROM_STEP_VERSION)
-        if dependents:
-            await self._connection.require_version("dependents")
         request = RetryTaskRequest(id=self.id, dependents=dependents, from_step=from_step)
         response = await self._connection.change(lambda node: node.tasks.RetryTask, request)
         return TaskInfo.of(response.task)
 
     async def _send_event(self, request: SendEventRequest) -> bool:
-        await self._connection.require_version("send_event")
         response = await self._connection.mesh.call(
             lambda node: node.tasks.SendEvent,
             lambda _: request,
@@ -292,13 +285,11 @@ class Handle(Generic[R]):
         return bool(response.created)
 
     async def _steps_page(self, cursor: str) -> Page[StepInfo]:
-        await self._connection.require_version("steps")
         request = ListTaskStepsRequest(id=self.id, cursor=cursor)
         page = await self._connection.read(lambda node: node.tasks.ListTaskSteps, request)
         return map(StepInfo.of, page.steps), page.next_cursor
 
     async def _failures_page(self, cursor: str) -> Page[StepFailure]:
-        await self._connection.require_version("step_failures")
         request = ListTaskStepsRequest(id=self.id, cursor=cursor)
         page = await self._connection.read(lambda node: node.tasks.ListTaskSteps, request)
         return map(StepFailure.of, page.failures), page.next_cursor

@@ -9,7 +9,6 @@ from .connection import Connection
 from .errors import converting, invalid
 from .gen import queue_pb2, queue_service_pb2
 from .listing import Listing, Page
-from .mesh import TASK_CONTROL_VERSION
 from .options import optional_ms
 from .task_info import Duration, milliseconds, optional_seconds
 
@@ -192,10 +191,6 @@ class Queues:
                     dead_count=retention.dead_count,
                 )
                 limits.MergeFrom(queue_pb2.QueueLimits(retention=rule))
-        if retention not in (None, QueueRetention()):
-            await self._connection.require_version("retention", TASK_CONTROL_VERSION)
-        if per_key not in (None, PerKey()):
-            await self._connection.require_version("per_key")
         request = queue_service_pb2.LimitQueueRequest(name=name, limits=limits)
         response = await self._connection.change(lambda node: node.queues.LimitQueue, request)
         return Queue.of(response.queue)

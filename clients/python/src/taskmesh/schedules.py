@@ -10,7 +10,7 @@ from typing import Any, Literal, Unpack
 
 from .connection import Connection
 from .errors import RefusedError, converting, invalid
-from .gen import schedule_pb2, schedule_service_pb2, task_pb2
+from .gen import schedule_pb2, schedule_service_pb2
 from .handle import Handle
 from .listing import Listing, Page
 from .option_values import warn_caller
@@ -18,8 +18,6 @@ from .options import Options, child_key, submission_of
 from .task_info import KEY_SCOPES, Backoff, Duration, Retention, backoff_of, milliseconds, time_of
 
 PAGE_SIZE = 100
-#: The mesh version that intervals, bounds, `run`, `sync` and ":" in names require.
-INTERVALS_VERSION = 4
 
 
 @dataclass(frozen=True)
@@ -305,10 +303,6 @@ class Schedules:
         self, request: schedule_service_pb2.PutScheduleRequest
     ) -> schedule_service_pb2.PutScheduleResponse:
         self._declare_type(request)
-        if newer := _newer_field(request):
-            await self._connection.require_version(newer, INTERVALS_VERSION)
-        if request.task.HasField("concurrency_key"):
-            await self._connection.require_version("concurrency_key")
         response: schedule_service_pb2.PutScheduleResponse = await self._connection.change(
             lambda node: node.schedules.PutSchedule, request
         )
@@ -319,7 +313,6 @@ class Schedules:
     ) -> schedule_service_pb2.SyncSchedulesResponse:
         for put in request.schedules:
             self._declare_type(put)
-        await self._connection.require_version("sync", INTERVALS_VERSION)
         response: schedule_service_pb2.SyncSchedulesResponse = await self._connection.change(
             lambda node: node.schedules.SyncSchedules, request
         )
@@ -327,7 +320,6 @@ class Schedules:
 
     async def _run(self, name: str) -> Handle[Any]:
         request = schedule_service_pb2.RunScheduleRequest(name=name)
-        await self._connection.require_version("run", INTERVALS_VERSION)
         response = await self._connection.change(lambda node: node.schedules.RunSchedule, request)
         return Handle(
             self._connection, response.task.id, response.created, response.index, self._result_types
@@ -398,20 +390,6 @@ def _wire_time(field: str, time: datetime | None) -> int | None:
         if time.utcoffset() is None:
             raise ValueError("no time zone")
         return round(time.timestamp() * 1000)
-
-
-def _newer_field(request: schedule_service_pb2.PutScheduleRequest) -> str | None:
-    """The first field that requires INTERVALS_VERSION. An older node would ignore it."""
-    is_set = {
-        "every": request.HasField("every_ms"),
-        "start_at": request.HasField("start_at_ms"),
-        "end_at": request.HasField("end_at_ms"),
-        "limit": request.HasField("limit"),
-        "name": ":" in request.name,
-        "retention": request.task.HasField("retention"),
-        "key_scope": request.task.key_scope > task_pb2.KEY_SCOPE_MESH,
-    }
-    return next((name for name, value in is_set.items() if value), None)
 
 
 def _sync_request(

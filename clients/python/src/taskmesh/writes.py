@@ -7,7 +7,6 @@ import secrets
 import time
 import uuid
 from collections.abc import Callable, Sequence
-from typing import Literal
 
 from .batcher import Batch, Batcher, BatchResponse
 from .delivery import current_delivery
@@ -21,18 +20,11 @@ from .gen.task_service_pb2 import (
     SubmitTasksRequest,
     SubmitTasksResponse,
 )
-from .mesh import REQUIRED_VERSION, TASK_CONTROL_VERSION, TRANSACTIONS_VERSION, Mesh, not_upgraded
+from .mesh import TRANSACTIONS_VERSION, Mesh, not_upgraded
 from .outcomes import error_of, outcome_unknown
 
 #: The timeout of a submission's first attempt if the mesh has no streams. It doubles with each.
 FIRST_TRY_SECONDS = 1.5
-
-OPTION_VERSIONS: dict[Literal["concurrency_key", "debounce", "retention", "key_scope"], int] = {
-    "concurrency_key": REQUIRED_VERSION,
-    "debounce": TASK_CONTROL_VERSION,
-    "retention": TASK_CONTROL_VERSION,
-    "key_scope": TASK_CONTROL_VERSION,
-}
 
 #: The limits of an atomic batch. The mesh also counts options toward the size.
 MAX_ATOMIC_ITEMS, MAX_ATOMIC_BYTES = 10_000, 8 * 1_048_576
@@ -112,9 +104,8 @@ class Writes:
     ) -> BatchResponse[SubmitTaskResponse]:
         deadline = time.monotonic() + batch.retry_for
         tasks, deliveries = batch.items, batch.deliveries
-        unsupported = await self._unsupported(tasks, batch.retry_for)
         # The positions of the tasks in the request.
-        sent = [index for index in range(len(tasks)) if index not in unsupported]
+        sent = list(range(len(tasks)))
         # An earlier attempt of the parent may have submitted a child.
         may_exist = any(task.parent for task in tasks) or any(one.is_resend for one in deliveries)
 
@@ -147,25 +138,14 @@ class Writes:
             )
             return response
 
-        response = await self._mesh.with_log_time_expiry(send) if sent else SubmitTasksResponse()
+        response = await self._mesh.with_log_time_expiry(send)
         outcomes = outcomes_of([tasks[index] for index in sent], response.results)
         if len(sent) < len(tasks):
-            known = {**unsupported, **dict(zip(sent, outcomes, strict=True))}
+            known = dict(zip(sent, outcomes, strict=True))
             outcomes = [
                 known[index] if index in known else withdrawn_error() for index in range(len(tasks))
             ]
         return BatchResponse(outcomes, response.credit_bytes)
-
-    async def _unsupported(
-        self, tasks: Sequence[SubmitTaskRequest], retry_for: float
-    ) -> dict[int, Exception]:
-        """By position: the errors of tasks with an option that an older node would ignore."""
-        errors: dict[int, Exception] = {}
-        for field, version in OPTION_VERSIONS.items():
-            positions = [index for index, task in enumerate(tasks) if task.HasField(field)]
-            if positions and not await self._mesh.is_upgraded(retry_for, version):
-                errors |= {index: not_upgraded(field, version) for index in positions}
-        return errors
 
     async def _send_steps(self, batch: Batch[StepWrite]) -> BatchResponse[None]:
         request = RecordStepsRequest(steps=batch.items, sender=batch.sender)
