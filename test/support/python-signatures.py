@@ -6,6 +6,7 @@ It parses the source instead of importing it, so it needs neither the package's 
 import ast
 import re
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 MODULES = ["taskmesh", "taskmesh.testing", "taskmesh.outbox", "taskmesh.django"]
@@ -80,7 +81,7 @@ class Module:
     def members(self, node: ast.ClassDef, indent: str) -> list[str]:
         fields: dict[str, list[str]] = {}
         methods: list[str] = []
-        for member in node.body:
+        for member in with_variants(node.body):
             name = name_of(member)
             if name is None or (name.startswith("_") and name not in PUBLIC_DUNDERS):
                 continue
@@ -122,6 +123,19 @@ class Module:
         while self.lines[start - 1].lstrip().startswith("#:"):
             start -= 1
         return self.lines[start : node.lineno - 1]
+
+
+def with_variants(members: list[ast.stmt]) -> Iterator[ast.stmt]:
+    """Replaces each `get, aget = variants(_get)` with the two methods that it defines."""
+    by_name = {name_of(member): member for member in members}
+    for member in members:
+        match member:
+            case ast.Assign([ast.Tuple([blocking, asynchronous])], ast.Call(ast.Name("variants"), [source])):
+                fields = vars(by_name[source.id])
+                yield ast.FunctionDef(**fields | {"name": blocking.id})
+                yield ast.AsyncFunctionDef(**fields | {"name": asynchronous.id, "body": [ast.Pass()]})
+            case _:
+                yield member
 
 
 def target_of(node: ast.stmt) -> ast.expr | None:

@@ -32,6 +32,7 @@ from .option_values import Priority, wire_priority, wire_run_at
 from .round_trip import FOR_ANY_READER, encode_as, fields_of
 from .task_info import Duration, Status, StepFailure, StepInfo, TaskInfo, milliseconds, seconds_of
 from .values import MismatchError, json_of, restore
+from .variants import variants
 
 __all__ = ["Handle", "Status", "TaskInfo"]
 
@@ -95,34 +96,37 @@ class Handle(Generic[R]):
     async def await_(self, timeout: Duration | None = None) -> TaskInfo:
         return TaskInfo.of(await self._connection.background.arun(self._wait_with_timeout(timeout)))
 
-    def info(self) -> TaskInfo:
-        return self._connection.run(self._info())
+    async def _info(self) -> TaskInfo:
+        return TaskInfo.of(await self._get(0))
 
-    async def ainfo(self) -> TaskInfo:
-        return await self._connection.arun(self._info())
+    info, ainfo = variants(_info)
 
-    def cancel(self, *, descendants: bool = False) -> TaskInfo:
+    async def _cancel(self, *, descendants: bool = False) -> TaskInfo:
         """Cancels the task. A running handler is signalled to stop.
 
         :param descendants: also cancel its children, their children and so on
         :raises RefusedError: "already_ended"
         """
-        return self._connection.run(self._cancel(descendants))
+        request = CancelTaskRequest(id=self.id, descendants=descendants)
+        response = await self._connection.change(lambda node: node.tasks.CancelTask, request)
+        return TaskInfo.of(response.task)
 
-    async def acancel(self, *, descendants: bool = False) -> TaskInfo:
-        return await self._connection.arun(self._cancel(descendants))
+    cancel, acancel = variants(_cancel)
 
-    def retry(self, *, dependents: bool = False, from_step: str | None = None) -> TaskInfo:
+    async def _retry(self, *, dependents: bool = False, from_step: str | None = None) -> TaskInfo:
         """Runs a dead or cancelled task again. It keeps its steps.
 
         :param dependents: also retry the dependents and descendants that were cancelled with it
         :param from_step: discard this step and all later ones; children and events are kept
         :raises RefusedError: "not_retryable"
         """
-        return self._connection.run(self._retry(dependents, from_step))
+        if from_step is not None:
+            await self._connection.require_version("from_step", FROM_STEP_VERSION)
+        request = RetryTaskRequest(id=self.id, dependents=dependents, from_step=from_step)
+        response = await self._connection.change(lambda node: node.tasks.RetryTask, request)
+        return TaskInfo.of(response.task)
 
-    async def aretry(self, *, dependents: bool = False, from_step: str | None = None) -> TaskInfo:
-        return await self._connection.arun(self._retry(dependents, from_step))
+    retry, aretry = variants(_retry)
 
     def edit(
         self,
@@ -151,15 +155,15 @@ class Handle(Generic[R]):
         request = self._edit_request(data, priority, delay, run_at)
         return await self._connection.arun(self._edit(request))
 
-    def delete(self) -> None:
+    async def _delete(self) -> None:
         """Permanently deletes a finished task with its result, steps and logs.
 
         :raises RefusedError: "not_deletable"
         """
-        self._connection.run(self._delete())
+        request = DeleteTaskRequest(id=self.id)
+        await self._connection.change(lambda node: node.tasks.DeleteTask, request)
 
-    async def adelete(self) -> None:
-        await self._connection.arun(self._delete())
+    delete, adelete = variants(_delete)
 
     def send_event(self, name: str, value: Any = None) -> bool:
         """Delivers a value to `wait_for_event`, even if the task is not waiting yet.
@@ -225,10 +229,6 @@ class Handle(Generic[R]):
         response = await self._connection.change(lambda node: node.tasks.EditTask, request)
         return TaskInfo.of(response.task)
 
-    async def _delete(self) -> None:
-        request = DeleteTaskRequest(id=self.id)
-        await self._connection.change(lambda node: node.tasks.DeleteTask, request)
-
     async def _wait_with_timeout(self, timeout: Duration | None) -> task_pb2.Task:
         seconds = None if timeout is None else seconds_of(timeout)
         timeout_detail = f"task {self.id} was not cancelled and may still finish"
@@ -257,23 +257,8 @@ class Handle(Generic[R]):
                 pass
             await asyncio.sleep(POLL_SECONDS)
 
-    async def _info(self) -> TaskInfo:
-        return TaskInfo.of(await self._get(0))
-
     async def _get(self, wait: float, linearizable: bool = False) -> task_pb2.Task:
         return await self._connection.get_task(self.id, wait, self._index, linearizable)
-
-    async def _cancel(self, descendants: bool) -> TaskInfo:
-        request = CancelTaskRequest(id=self.id, descendants=descendants)
-        response = await self._connection.change(lambda node: node.tasks.CancelTask, request)
-        return TaskInfo.of(response.task)
-
-    async def _retry(self, dependents: bool, from_step: str | None) -> TaskInfo:
-        if from_step is not None:
-            await self._connection.require_version("from_step", FROM_STEP_VERSION)
-        request = RetryTaskRequest(id=self.id, dependents=dependents, from_step=from_step)
-        response = await self._connection.change(lambda node: node.tasks.RetryTask, request)
-        return TaskInfo.of(response.task)
 
     async def _send_event(self, request: SendEventRequest) -> bool:
         response = await self._connection.mesh.call(

@@ -11,6 +11,7 @@ from .gen import queue_pb2, queue_service_pb2
 from .listing import Listing, Page
 from .options import optional_ms
 from .task_info import Duration, milliseconds, optional_seconds
+from .variants import variants
 
 PAGE_SIZE = 100
 STATES = ("scheduled", "pending", "running", "completed", "dead", "cancelled")
@@ -103,13 +104,14 @@ class Queues:
         """Sorted by name: `for queue in app.queues.list()`, or `async for`."""
         return Listing(self._connection, self._page)
 
-    def get(self, name: str) -> Queue:
-        return self._connection.run(self._get(name))
+    async def _get(self, name: str) -> Queue:
+        request = queue_service_pb2.GetQueueRequest(name=name)
+        response = await self._connection.read(lambda node: node.queues.GetQueue, request)
+        return Queue.of(response.queue)
 
-    async def aget(self, name: str) -> Queue:
-        return await self._connection.arun(self._get(name))
+    get, aget = variants(_get)
 
-    def limit(
+    async def _limit(
         self,
         name: str,
         *,
@@ -125,56 +127,6 @@ class Queues:
         :param retention: likewise; it applies to tasks that are submitted from now on. If it is
             the only argument, the other limits are kept.
         """
-        return self._connection.run(
-            self._limit(name, concurrency, rate, weight, per_key, retention)
-        )
-
-    async def alimit(
-        self,
-        name: str,
-        *,
-        concurrency: int = 0,
-        rate: Rate | None = None,
-        weight: int | None = None,
-        per_key: PerKey | None = None,
-        retention: QueueRetention | None = None,
-    ) -> Queue:
-        return await self._connection.arun(
-            self._limit(name, concurrency, rate, weight, per_key, retention)
-        )
-
-    def pause(self, name: str) -> Queue:
-        """Stops the queue from starting tasks. Running tasks continue."""
-        return self._connection.run(self._pause(name))
-
-    async def apause(self, name: str) -> Queue:
-        return await self._connection.arun(self._pause(name))
-
-    def resume(self, name: str) -> Queue:
-        return self._connection.run(self._resume(name))
-
-    async def aresume(self, name: str) -> Queue:
-        return await self._connection.arun(self._resume(name))
-
-    async def _page(self, after: str) -> Page[Queue]:
-        request = queue_service_pb2.ListQueuesRequest(limit=PAGE_SIZE, after=after)
-        response = await self._connection.read(lambda node: node.queues.ListQueues, request)
-        return [Queue.of(queue) for queue in response.queues], response.next_after
-
-    async def _get(self, name: str) -> Queue:
-        request = queue_service_pb2.GetQueueRequest(name=name)
-        response = await self._connection.read(lambda node: node.queues.GetQueue, request)
-        return Queue.of(response.queue)
-
-    async def _limit(
-        self,
-        name: str,
-        concurrency: int,
-        rate: Rate | None,
-        weight: int | None,
-        per_key: PerKey | None,
-        retention: QueueRetention | None,
-    ) -> Queue:
         limits = queue_pb2.QueueLimits(per_key=_wire_per_key(per_key))
         with converting("concurrency", concurrency, "a positive integer, or 0 for no limit"):
             limits.MergeFrom(queue_pb2.QueueLimits(concurrency=concurrency))
@@ -195,15 +147,27 @@ class Queues:
         response = await self._connection.change(lambda node: node.queues.LimitQueue, request)
         return Queue.of(response.queue)
 
+    limit, alimit = variants(_limit)
+
     async def _pause(self, name: str) -> Queue:
+        """Stops the queue from starting tasks. Running tasks continue."""
         request = queue_service_pb2.PauseQueueRequest(name=name)
         response = await self._connection.change(lambda node: node.queues.PauseQueue, request)
         return Queue.of(response.queue)
+
+    pause, apause = variants(_pause)
 
     async def _resume(self, name: str) -> Queue:
         request = queue_service_pb2.ResumeQueueRequest(name=name)
         response = await self._connection.change(lambda node: node.queues.ResumeQueue, request)
         return Queue.of(response.queue)
+
+    resume, aresume = variants(_resume)
+
+    async def _page(self, after: str) -> Page[Queue]:
+        request = queue_service_pb2.ListQueuesRequest(limit=PAGE_SIZE, after=after)
+        response = await self._connection.read(lambda node: node.queues.ListQueues, request)
+        return [Queue.of(queue) for queue in response.queues], response.next_after
 
 
 def _rate_of(limits: queue_pb2.QueueLimits | queue_pb2.PerKeyLimits) -> Rate | None:

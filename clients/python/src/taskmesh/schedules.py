@@ -16,6 +16,7 @@ from .listing import Listing, Page
 from .option_values import warn_caller
 from .options import Options, child_key, submission_of
 from .task_info import KEY_SCOPES, Backoff, Duration, Retention, backoff_of, milliseconds, time_of
+from .variants import variants
 
 PAGE_SIZE = 100
 
@@ -253,42 +254,50 @@ class Schedules:
         request = _sync_request(owner, schedules, take_over)
         return _sync_result(await self._connection.arun(self._sync(request)))
 
-    def run(self, name: str) -> Handle[Any]:
+    async def _run(self, name: str) -> Handle[Any]:
         """Submits the task now, even if the schedule is paused or finished. This is not an occurrence.
 
         If another task holds the `unique_key`, the handle refers to that task.
         """
-        return self._connection.run(self._run(name))
+        request = schedule_service_pb2.RunScheduleRequest(name=name)
+        response = await self._connection.change(lambda node: node.schedules.RunSchedule, request)
+        return Handle(
+            self._connection, response.task.id, response.created, response.index, self._result_types
+        )
 
-    async def arun(self, name: str) -> Handle[Any]:
-        return await self._connection.arun(self._run(name))
+    run, arun = variants(_run)
 
-    def get(self, name: str) -> Schedule:
-        return self._connection.run(self._get(name))
+    async def _get(self, name: str) -> Schedule:
+        request = schedule_service_pb2.GetScheduleRequest(name=name)
+        response = await self._connection.read(lambda node: node.schedules.GetSchedule, request)
+        return Schedule.of(response.schedule)
 
-    async def aget(self, name: str) -> Schedule:
-        return await self._connection.arun(self._get(name))
+    get, aget = variants(_get)
 
-    def pause(self, name: str) -> Schedule:
+    async def _pause(self, name: str) -> Schedule:
         """Pauses the schedule until `resume`, or a `put` with `paused=False`."""
-        return self._connection.run(self._pause(name))
+        request = schedule_service_pb2.PauseScheduleRequest(name=name)
+        response = await self._connection.change(lambda node: node.schedules.PauseSchedule, request)
+        return Schedule.of(response.schedule)
 
-    async def apause(self, name: str) -> Schedule:
-        return await self._connection.arun(self._pause(name))
+    pause, apause = variants(_pause)
 
-    def resume(self, name: str) -> Schedule:
+    async def _resume(self, name: str) -> Schedule:
         """Ends any pause. Occurrences that fell within it are not submitted."""
-        return self._connection.run(self._resume(name))
+        request = schedule_service_pb2.ResumeScheduleRequest(name=name)
+        response = await self._connection.change(
+            lambda node: node.schedules.ResumeSchedule, request
+        )
+        return Schedule.of(response.schedule)
 
-    async def aresume(self, name: str) -> Schedule:
-        return await self._connection.arun(self._resume(name))
+    resume, aresume = variants(_resume)
 
-    def delete(self, name: str) -> None:
+    async def _delete(self, name: str) -> None:
         """Deletes the schedule, but not the tasks that it submitted."""
-        self._connection.run(self._delete(name))
+        request = schedule_service_pb2.DeleteScheduleRequest(name=name)
+        await self._connection.change(lambda node: node.schedules.DeleteSchedule, request)
 
-    async def adelete(self, name: str) -> None:
-        await self._connection.arun(self._delete(name))
+    delete, adelete = variants(_delete)
 
     async def _page(self, after: str) -> Page[Schedule]:
         request = schedule_service_pb2.ListSchedulesRequest(limit=PAGE_SIZE, after=after)
@@ -317,34 +326,6 @@ class Schedules:
             lambda node: node.schedules.SyncSchedules, request
         )
         return response
-
-    async def _run(self, name: str) -> Handle[Any]:
-        request = schedule_service_pb2.RunScheduleRequest(name=name)
-        response = await self._connection.change(lambda node: node.schedules.RunSchedule, request)
-        return Handle(
-            self._connection, response.task.id, response.created, response.index, self._result_types
-        )
-
-    async def _get(self, name: str) -> Schedule:
-        request = schedule_service_pb2.GetScheduleRequest(name=name)
-        response = await self._connection.read(lambda node: node.schedules.GetSchedule, request)
-        return Schedule.of(response.schedule)
-
-    async def _pause(self, name: str) -> Schedule:
-        request = schedule_service_pb2.PauseScheduleRequest(name=name)
-        response = await self._connection.change(lambda node: node.schedules.PauseSchedule, request)
-        return Schedule.of(response.schedule)
-
-    async def _resume(self, name: str) -> Schedule:
-        request = schedule_service_pb2.ResumeScheduleRequest(name=name)
-        response = await self._connection.change(
-            lambda node: node.schedules.ResumeSchedule, request
-        )
-        return Schedule.of(response.schedule)
-
-    async def _delete(self, name: str) -> None:
-        request = schedule_service_pb2.DeleteScheduleRequest(name=name)
-        await self._connection.change(lambda node: node.schedules.DeleteSchedule, request)
 
 
 def _request(name: str, spec: ScheduleSpec) -> schedule_service_pb2.PutScheduleRequest:
