@@ -39,7 +39,7 @@ from .options import UNKNOWN_OPTION, Options, Submission, as_sequence
 from .queues import Queues
 from .round_trip import FOR_PYTHON, encode_as
 from .schedules import Schedules
-from .search import Selection, change_tasks, filter_of, list_tasks, strict_filter_of
+from .search import FILTERS, Selection, change_tasks, filter_of, list_tasks, strict_filter_of
 from .soft_timeout import run_coroutine_with_limit, run_function_with_limit
 from .store import Store
 from .submitting import GROUP_SIZE, AtomicGroup, Group, Outgoing, SubmissionOutcome
@@ -294,25 +294,7 @@ class App:
         :param waiting_for: selects scheduled tasks by reason
         :param job_id: the exact ID of a BullMQ or Celery job
         """
-        filters = {
-            "status": status,
-            "type": type,
-            "queue": queue,
-            "text": text,
-            "concurrency_key": concurrency_key,
-            "unique_key": unique_key,
-            "debounce_key": debounce_key,
-            "idempotency_key": idempotency_key,
-            "parent": parent,
-            "worker": worker,
-            "error": error,
-            "since": since,
-            "until": until,
-            "finished_since": finished_since,
-            "finished_until": finished_until,
-            "waiting_for": waiting_for,
-            "job_id": job_id,
-        }
+        filters = {name: value for name, value in locals().items() if name in FILTERS}
         return list_tasks(self.connection, filter_of(filters), order)
 
     def find(self, **filters: Unpack[Selection]) -> TaskInfo | None:

@@ -114,17 +114,10 @@ class Mesh:
         """
         if on_delivery is None and is_write and (delivery := current_delivery.get()):
             on_delivery = delivery.count
-        deadline, lost_responses, heartbeat_timeout = (
-            self._clock.now() + retry_for,
-            0,
-            HEARTBEAT_TIMEOUT_SECONDS,
-        )
-        backoff, try_timeout, was_sent, may_be_applied = (
-            FIRST_BACKOFF_SECONDS,
-            first_try_seconds,
-            False,
-            False,
-        )
+        deadline, lost_responses = self._clock.now() + retry_for, 0
+        heartbeat_timeout, try_timeout = HEARTBEAT_TIMEOUT_SECONDS, first_try_seconds
+        backoff = FIRST_BACKOFF_SECONDS
+        was_sent = may_be_applied = False
         error: TaskmeshError = no_node(f"cannot connect to {', '.join(self._nodes)}")
         while True:
             await self._refresh_leader()
@@ -148,12 +141,9 @@ class Mesh:
                         return await self._resend(node, method, message, deadline)
                 except HeartbeatTimeout:
                     # The next stream may lead to another node. A unary call has no heartbeats.
-                    was_sent, may_be_applied, heartbeat_timeout, self._leader = (
-                        True,
-                        is_write,
-                        2 * heartbeat_timeout,
-                        None,
-                    )
+                    was_sent, may_be_applied = True, is_write
+                    heartbeat_timeout *= 2
+                    self._leader = None
                     break
                 except RpcError as failure:
                     self._record_proxy_timeout(failure, time.monotonic() - sent_at)

@@ -81,6 +81,13 @@ class Submission:
             pairs = self.options["metadata"] = dict(pairs or {})
         return pairs
 
+    def _copy(self) -> Submission:
+        """Middleware may edit the options, which the task's declaration shares."""
+        options = self.options.copy()
+        if isinstance(metadata := options.get("metadata"), dict):
+            options["metadata"] = metadata.copy()
+        return Submission(self.type, self.data, options)
+
 
 def as_sequence(values: str | Sequence[str]) -> Sequence[str]:
     """A single string is one item, not a sequence of characters."""

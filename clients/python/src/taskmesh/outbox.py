@@ -129,11 +129,7 @@ def _row_of(
         app, original = kwargs.get("app"), task
     else:
         raise invalid("task", "must be a declared task and its arguments, or a Submission")
-    # Middleware may edit the options, which the task's declaration shares.
-    options = original.options.copy()
-    if isinstance(metadata := options.get("metadata"), dict):
-        options["metadata"] = metadata.copy()
-    submission = Submission(original.type, original.data, options)
+    submission = original._copy()
     with app._client_chain.around(submission) if app else nullcontext():
         encode = partial(app._encode, submission.type) if app else json_of
         request = submission_of(submission.type, submission.data, submission.options, encode)

@@ -304,28 +304,18 @@ class Schedules:
         response = await self._connection.read(lambda node: node.schedules.ListSchedules, request)
         return [Schedule.of(schedule) for schedule in response.schedules], response.next_after
 
+    async def _put(self, request: schedule_service_pb2.PutScheduleRequest) -> Any:
+        self._declare_type(request)
+        return await self._connection.change(lambda node: node.schedules.PutSchedule, request)
+
+    async def _sync(self, request: schedule_service_pb2.SyncSchedulesRequest) -> Any:
+        for put in request.schedules:
+            self._declare_type(put)
+        return await self._connection.change(lambda node: node.schedules.SyncSchedules, request)
+
     def _declare_type(self, request: schedule_service_pb2.PutScheduleRequest) -> None:
         if request.task.type in self._declared_types:
             request.task.accepts_unknown_type = True
-
-    async def _put(
-        self, request: schedule_service_pb2.PutScheduleRequest
-    ) -> schedule_service_pb2.PutScheduleResponse:
-        self._declare_type(request)
-        response: schedule_service_pb2.PutScheduleResponse = await self._connection.change(
-            lambda node: node.schedules.PutSchedule, request
-        )
-        return response
-
-    async def _sync(
-        self, request: schedule_service_pb2.SyncSchedulesRequest
-    ) -> schedule_service_pb2.SyncSchedulesResponse:
-        for put in request.schedules:
-            self._declare_type(put)
-        response: schedule_service_pb2.SyncSchedulesResponse = await self._connection.change(
-            lambda node: node.schedules.SyncSchedules, request
-        )
-        return response
 
 
 def _request(name: str, spec: ScheduleSpec) -> schedule_service_pb2.PutScheduleRequest:

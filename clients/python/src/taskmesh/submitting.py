@@ -8,7 +8,6 @@ from collections.abc import Callable, Container, Sequence
 from contextlib import ExitStack
 from contextvars import Context, copy_context
 from functools import partial
-from types import TracebackType
 from typing import Any, Self
 
 from .connection import Connection
@@ -43,11 +42,7 @@ class Outgoing:
     ) -> None:
         self._connection, self._chain, self._result_types = connection, chain, result_types
         self._encode, self._declared_types = encode, declared_types
-        # Middleware may edit the options, which the task's declaration shares.
-        options = original.options.copy()
-        if isinstance(metadata := options.get("metadata"), dict):
-            options["metadata"] = metadata.copy()
-        self._submission = Submission(original.type, original.data, options)
+        self._submission = original._copy()
         self._warning: str | None = None
         self._is_atomic = False
 
@@ -74,13 +69,8 @@ class Outgoing:
             self._stack = stack.pop_all()
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        self._stack.__exit__(kind, error, trace)
+    def __exit__(self, *error: object) -> None:
+        self._stack.__exit__(*error)
         if self._warning is not None:
             warn_caller(self._warning)
 
@@ -163,13 +153,8 @@ class Group:
             self._stack = stack.pop_all()
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        self._stack.__exit__(kind, error, trace)
+    def __exit__(self, *error: object) -> None:
+        self._stack.__exit__(*error)
 
     async def send(self) -> list[SubmissionOutcome]:
         await asyncio.gather(*map(self._send_one, self._entered))
