@@ -184,6 +184,7 @@ class _Relay(Worker):
         super().__init__(app, stop_grace=math.inf, **options)
         self._coroutines = LoopRunner(self._background.loop)
         self._connection = app.connection
+        self._reporter.has_progress_and_logs = False
         self.unsettled: set[Attempt] = set()
         self._final: list[Attempt] = []
         self._calls: set[asyncio.Task[object]] = set()
@@ -226,9 +227,6 @@ class _Relay(Worker):
 
     def _on_begin(self, attempt: Attempt) -> None:
         """Time limits are left to the framework."""
-
-    def _send_progress_and_logs(self) -> None:
-        """A held task has neither."""
 
     def _start(self, attempt: Attempt) -> None:
         attempt.is_dispatched, attempt.permit = True, self._permit

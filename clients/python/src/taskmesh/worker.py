@@ -11,11 +11,11 @@ import secrets
 import socket
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from functools import partial
 from importlib.metadata import version
-from typing import Any, Literal, TypeVar
+from typing import Literal
 
 from . import forks
 from .app import FALLBACK, App
@@ -40,39 +40,24 @@ from .gen.external_worker_service_pb2 import (
     WorkerWelcome,
     WorkResponse,
 )
-from .gen.worker_service_pb2 import (
-    Fallback,
-    LeaseGrant,
-    PermitRequest,
-    TaskLog,
-    TaskLogs,
-    TaskProgress,
-    TaskProgresses,
-    TaskReport,
-    TaskReports,
-    WorkerKeepalive,
-)
+from .gen.worker_service_pb2 import Fallback, LeaseGrant, PermitRequest, TaskReport, WorkerKeepalive
 from .lease import Lease
 from .node_stream import NodeStream
 from .options import as_sequence
 from .pool import ProcessPool
 from .prefetch import MAX_TASKS, MAX_WAITING_BYTES, Permit
 from .presence import Presence
-from .report_window import MAX_RESETS, ReportWindow
+from .report_window import MAX_RESETS
+from .reporter import Reporter
 from .run import KEY_HOLD_SECONDS
 from .runners import MAX_CONCURRENCY, LoopRunner, ThreadRunner
 from .slots import Slots
 from .task_info import Duration, seconds_of
 
-T = TypeVar("T", TaskLog, TaskProgress, TaskReport)
-
 logger = logging.getLogger(__package__)
 
 #: How long the mesh may take to confirm the last reports, in seconds.
 FINAL_REPORTS_TIMEOUT_SECONDS = 3.0
-#: Small, so that a stream that a proxy resets still delivers some. A larger item is sent alone.
-MAX_MESSAGE_BYTES = 65_536
-MAX_LINES_PER_LOG = 100
 #: The GIL switch interval, in seconds. A lease renewal acquires the GIL several times, each time
 #: behind every CPU-bound thread. With Python's default of 5 ms, ten such threads expire the lease.
 GIL_SWITCH_INTERVAL_SECONDS = 0.0005
@@ -80,8 +65,6 @@ MIN_LEASE_SECONDS, MAX_LEASE_SECONDS = 0.1, 3600
 #: How long the first tasks wait for a presence stream, without which a crash would go unnoticed.
 FIRST_WITNESS_SECONDS = 1.0
 CHECK_SECONDS = 0.25
-#: How long reports are collected while tasks wait for a slot. Larger batches cost the mesh less.
-REPORT_BATCH_SECONDS = 0.005
 #: Older nodes keep assigning to a stuck worker, so returning tasks immediately would be a hot loop.
 RETURN_INTERVAL_SECONDS = 2.0
 MAX_STUCK_CHARACTERS = 256
@@ -189,9 +172,7 @@ class Worker:
         self._start_limit_timer: asyncio.TimerHandle | None = None
         #: Prefetched tasks are rejected until the log ends this attempt, as they would overtake it.
         self._last_returned: Attempt | None = None
-        self._report_timer: asyncio.TimerHandle | None = None
-        self._unsent: list[TaskReport] = []
-        self._window = ReportWindow()
+        self._reporter = Reporter(self._background.loop, self._stream, self._attempts)
         #: Tasks assigned up to this index may have been reassigned while no lease was held.
         self._stale_up_to_index = 0
         self._seen_index = 0
@@ -428,14 +409,14 @@ class Worker:
                 self._check_lease,
             )
         self._send_keepalive()
-        self._window.clear()
-        self._resend_reports()
+        self._reporter.window.clear()
+        self._reporter.resend_reports()
 
     def _on_stream_reset(self, address: str) -> None:
         """Replaces an undeliverable report with a retryable failure, as the proxy's limit may be
         raised.
         """
-        attempt = self._attempts.get(self._window.on_stream_reset() or "")
+        attempt = self._attempts.get(self._reporter.window.on_stream_reset() or "")
         if attempt is None or (report := attempt.report) is None:
             return
         message = (
@@ -480,7 +461,7 @@ class Worker:
                 self._registered.set_result(None)
         if not was_held:
             self._stale_up_to_index = max(self._stale_up_to_index, grant.index)
-            self._resend_reports()
+            self._reporter.resend_reports()
         self._start_waiting()
 
     def _recall(self, grant: LeaseGrant) -> None:
@@ -508,8 +489,8 @@ class Worker:
                 return
             self._abandon(known)
             del self._attempts[task.task_id]
-            self._window.forget(task.task_id)
-            self._send_reports()
+            self._reporter.window.forget(task.task_id)
+            self._reporter.send_reports()
         post: Callable[..., None] = self._mailbox.post
         attempt = Attempt(
             task, self._lease, partial(post, self._on_begin), partial(post, self._on_finish)
@@ -657,9 +638,9 @@ class Worker:
             attempt = self._attempts.get(ending.task_id)
             if attempt is not None and attempt.assigned.fence == ending.fence:
                 del self._attempts[ending.task_id]
-                self._window.forget(ending.task_id)
+                self._reporter.window.forget(ending.task_id)
                 self._abandon(attempt)
-        self._send_reports()
+        self._reporter.send_reports()
         self._start_waiting()
         self._attempts_changed.set()
 
@@ -710,45 +691,12 @@ class Worker:
             attempt.pending_abort.add_done_callback(lambda _: self._mailbox.post(release, attempt))
             self._background.loop.call_later(ABORT_WAIT_SECONDS, release, attempt)
             return
-        self._unsent.append(report)
-        if not self._slots.waiting:
-            self._background.loop.call_soon(self._send_unsent)
-        elif self._report_timer is None:
-            self._report_timer = self._background.loop.call_later(
-                REPORT_BATCH_SECONDS, self._send_unsent
-            )
+        self._reporter.add(report, may_wait=bool(self._slots.waiting))
 
     def _report_aborted(self, attempt: Attempt) -> None:
         was_waiting, attempt.pending_abort = attempt.pending_abort is not None, None
         if was_waiting and attempt.report is not None and self._is_current(attempt):
             self._report(attempt.report)
-
-    def _send_unsent(self) -> None:
-        if self._report_timer is not None:
-            self._report_timer.cancel()
-            self._report_timer = None
-        unsent, self._unsent = self._unsent, []
-        self._send_reports(report for report in unsent if self._is_unconfirmed(report))
-
-    def _is_unconfirmed(self, report: TaskReport) -> bool:
-        attempt = self._attempts.get(report.task_id)
-        return attempt is not None and attempt.assigned.fence == report.fence
-
-    def _resend_reports(self) -> None:
-        self._send_reports(
-            one.report
-            for one in self._attempts.values()
-            if one.report is not None and one.pending_abort is None
-        )
-
-    def _send_reports(self, new_reports: Iterable[TaskReport] = ()) -> None:
-        """Needs no lease: the leader accepts a report unless the log has ended its attempt."""
-        reports = self._window.admit(new_reports)
-        if reports:
-            # Send progress and logs first, because the mesh ignores them after the report.
-            self._send_progress_and_logs()
-        for batch in in_batches(reports):
-            self._stream.send(reports=TaskReports(reports=batch))
 
     def _send_keepalive(self) -> int:
         """Returns its sequence number."""
@@ -769,46 +717,11 @@ class Worker:
             ),
         )
         self._stream.send(keepalive=keepalive)
-        self._send_progress_and_logs()
+        self._reporter.send_progress_and_logs()
         return keepalive.sequence
-
-    def _send_progress_and_logs(self) -> None:
-        if not self._stream.is_open:
-            return
-        progress, logs = [], []
-        for id, attempt in self._attempts.items():
-            current = attempt.current
-            latest = current._take_progress()
-            if latest is None and not current.lines:
-                continue
-            key: dict[str, Any] = {"task_id": id, "fence": attempt.assigned.fence}
-            if latest is not None:
-                progress.append(TaskProgress(**key, percent=latest.percent, data=latest.data))
-            while current.lines:
-                count = min(len(current.lines), MAX_LINES_PER_LOG)
-                lines = [current.lines.popleft() for _ in range(count)]
-                logs.append(TaskLog(**key, lines=lines))
-        for progress_batch in in_batches(progress):
-            self._stream.send(progress=TaskProgresses(tasks=progress_batch))
-        for log_batch in in_batches(logs):
-            self._stream.send(logs=TaskLogs(tasks=log_batch))
 
 
 def may_hold_key(attempt: Attempt) -> bool:
     """Whether it has a key and its handler may be running."""
     has_key = bool(attempt.assigned.concurrency_key) or attempt.assigned.ordered
     return has_key and attempt.is_dispatched and attempt.outcome is None
-
-
-def in_batches(items: Iterable[T]) -> Iterator[list[T]]:
-    """Splits the items into groups that each fit in one message."""
-    batch: list[T] = []
-    size = 0
-    for item in items:
-        size += item.ByteSize() + 8
-        if batch and size > MAX_MESSAGE_BYTES:
-            yield batch
-            batch, size = [], item.ByteSize()
-        batch.append(item)
-    if batch:
-        yield batch
