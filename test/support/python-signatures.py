@@ -12,16 +12,16 @@ from pathlib import Path
 MODULES = ["taskmesh", "taskmesh.testing", "taskmesh.outbox", "taskmesh.django"]
 #: Types that appear in signatures but are not exported, with the module that defines each.
 UNEXPORTED = {
-    "Options": "taskmesh.options",
-    "Selection": "taskmesh.search",
-    "Queues": "taskmesh.queues",
-    "Schedules": "taskmesh.schedules",
+    "Options": "taskmesh.client.options",
+    "Selection": "taskmesh.client.search",
+    "Queues": "taskmesh.client.queues",
+    "Schedules": "taskmesh.client.schedules",
     "Duration": "taskmesh.task_info",
-    "ErrorTypes": "taskmesh.app",
+    "ErrorTypes": "taskmesh.client.app",
     "Key": "taskmesh.task_info",
-    "Priority": "taskmesh.option_values",
+    "Priority": "taskmesh.client.option_values",
     "Status": "taskmesh.task_info",
-    "SubmissionOutcome": "taskmesh.submitting",
+    "SubmissionOutcome": "taskmesh.client.submitting",
 }
 #: A member whose signature names one of these types is only for the package's own use.
 INTERNAL_TYPE = re.compile(

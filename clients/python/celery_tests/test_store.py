@@ -11,10 +11,10 @@ import pytest
 from grpclib.const import Status
 
 from taskmesh import App, RefusedError, Store
-from taskmesh.channel import RpcError
 from taskmesh.gen.query_pb2 import Query
 from taskmesh.gen.transaction_pb2 import TaskRef, Transaction, TransactResponse
-from taskmesh.mesh import Mesh
+from taskmesh.transport.channel import RpcError
+from taskmesh.transport.mesh import Mesh
 
 
 @pytest.fixture

@@ -18,11 +18,11 @@ from shop.models import Order
 from shop.tasks import cleanup, echo, note_of, submit_in_transaction
 
 from taskmesh import Backoff, Debounce, RefusedError, Retention, UnavailableError
-from taskmesh.connection import Connection
 from taskmesh.django import app, submission_failed, task
 from taskmesh.gen.cluster_service_pb2 import GetClusterResponse
-from taskmesh.mesh import Mesh
 from taskmesh.testing import LocalMesh, capture
+from taskmesh.transport.connection import Connection
+from taskmesh.transport.mesh import Mesh
 
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
 

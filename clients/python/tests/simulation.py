@@ -15,12 +15,12 @@ from typing import Any
 import pytest
 
 from taskmesh import App
-from taskmesh.attempt import current_task_of, prepare_coroutine, run_coroutine
 from taskmesh.fake_context import MemoryMesh
-from taskmesh.forks import PerProcess
 from taskmesh.gen import steps_pb2 as pb
 from taskmesh.gen import task_pb2
 from taskmesh.gen.external_worker_service_pb2 import TaskToRun
+from taskmesh.transport.forks import PerProcess
+from taskmesh.worker.attempt import current_task_of, prepare_coroutine, run_coroutine
 
 MAX_RUNS = 300
 MAX_FAULTS = 3

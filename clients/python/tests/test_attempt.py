@@ -4,9 +4,9 @@ import time
 
 import pytest
 
-from taskmesh.attempt import Attempt
 from taskmesh.gen.external_worker_service_pb2 import TaskToRun
-from taskmesh.lease import Lease
+from taskmesh.worker.attempt import Attempt
+from taskmesh.worker.lease import Lease
 
 
 def test_the_reported_duration_ignores_a_wall_clock_change(

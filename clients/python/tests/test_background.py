@@ -7,7 +7,7 @@ from concurrent.futures import CancelledError, ThreadPoolExecutor
 
 import pytest
 
-from taskmesh.background import BackgroundLoop
+from taskmesh.transport.background import BackgroundLoop
 
 WAIT_SECONDS = 30
 

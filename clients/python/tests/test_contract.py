@@ -14,9 +14,9 @@ from handlers import app
 
 import taskmesh
 from taskmesh import Backoff, TaskInfo
+from taskmesh.client.options import WIRE_FIELDS, Options
 from taskmesh.gen import task_pb2
 from taskmesh.gen.task_service_pb2 import SubmitTaskRequest
-from taskmesh.options import WIRE_FIELDS, Options
 
 
 def pythonic(value: Any, name: str = "") -> Any:
@@ -94,16 +94,33 @@ def test_every_submission_field_has_an_option() -> None:
     assert sent == wire_fields - without_option
 
 
-def test_imports_form_no_cycle() -> None:
+def imports_by_module() -> dict[str, set[str]]:
     """Imports inside functions and under TYPE_CHECKING count too."""
-    imports = {
-        file.stem: {
-            node.module or alias.name
+    root, imports = Path(taskmesh.__file__).parent, {}
+    for file in root.rglob("*.py"):
+        path = file.relative_to(root).with_suffix("").parts
+        imports[".".join(path).removesuffix(".__init__")] = {
+            ".".join([*path[: -node.level], node.module or alias.name])
             for node in ast.walk(ast.parse(file.read_text()))
-            if isinstance(node, ast.ImportFrom) and node.level == 1
+            if isinstance(node, ast.ImportFrom) and node.level > 0
             for alias in node.names
         }
-        for file in Path(taskmesh.__file__).parent.glob("*.py")
+    return imports
+
+
+def test_imports_form_no_cycle() -> None:
+    # Some modules of these packages name each other in annotations.
+    exempt = ("celery.", "django.", "steps.replay.")
+    imports = {
+        name: used for name, used in imports_by_module().items() if not name.startswith(exempt)
     }
     order = list(TopologicalSorter(imports).static_order())
-    assert order.index("errors") < order.index("handle")
+    assert order.index("errors") < order.index("client.handle")
+
+
+def test_a_package_imports_only_those_below_it() -> None:
+    layers = ["transport", "steps", "client", "worker"]
+    for name, used in imports_by_module().items():
+        if (layer := name.partition(".")[0]) in layers:
+            above = layers[layers.index(layer) + 1 :]
+            assert [one for one in used if one.partition(".")[0] in above] == [], name

@@ -9,8 +9,8 @@ from conftest import eventually
 from handlers import app
 
 from taskmesh import ErrorCause, TaskFailedError
-from taskmesh.attempt import failure_of
-from taskmesh.error_details import MAX_CAUSES, MAX_MESSAGE_LENGTH, details_of
+from taskmesh.worker.attempt import failure_of
+from taskmesh.worker.error_details import MAX_CAUSES, MAX_MESSAGE_LENGTH, details_of
 
 
 def causes_of(error: BaseException) -> list[tuple[str, int, str, str]]:

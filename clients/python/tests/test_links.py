@@ -10,9 +10,9 @@ from conftest import eventually
 from scripted_leader import Leader
 
 from taskmesh import App, TimedOutError, channel
-from taskmesh.channel import Channels, RpcError, Service
 from taskmesh.gen import task_service_pb2 as messages
-from taskmesh.http2 import PING_TIMEOUT_MESSAGE, Download
+from taskmesh.transport.channel import Channels, RpcError, Service
+from taskmesh.transport.http2 import PING_TIMEOUT_MESSAGE, Download
 
 WAIT_SECONDS = 30
 BYTES_PER_SECOND = 128_000

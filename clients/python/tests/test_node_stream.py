@@ -10,7 +10,6 @@ from typing import Any
 
 import grpc
 
-from taskmesh.channel import Channels
 from taskmesh.gen.external_worker_service_pb2 import (
     ExternalWorkerHello,
     WorkerWelcome,
@@ -22,8 +21,9 @@ from taskmesh.gen.external_worker_service_pb2_grpc import (
     add_ExternalWorkerServiceServicer_to_server,
 )
 from taskmesh.gen.worker_service_pb2 import LeaseGrant, WorkerKeepalive
-from taskmesh.lease import Lease
-from taskmesh.node_stream import NodeStream
+from taskmesh.transport.channel import Channels
+from taskmesh.worker.lease import Lease
+from taskmesh.worker.node_stream import NodeStream
 
 LEASE_MS = 200
 #: In seconds. Longer than the worker's initial timeout of half a lease.

@@ -9,8 +9,8 @@ import pytest
 from handlers import add, app, trace_state
 
 from taskmesh import RefusedError
-from taskmesh.current_task import CurrentTask, running
-from taskmesh.options import Options, submission_of
+from taskmesh.client.options import Options, submission_of
+from taskmesh.steps.current_task import CurrentTask, running
 
 pytestmark = [pytest.mark.usefixtures("worker"), pytest.mark.filterwarnings("error::UserWarning")]
 

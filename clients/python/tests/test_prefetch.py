@@ -13,12 +13,12 @@ from handlers import wait_for_file
 from scripted_node import scripted_node
 
 from taskmesh import App
-from taskmesh.attempt import Attempt
 from taskmesh.gen.external_worker_service_pb2 import TaskToRun
-from taskmesh.lease import Lease
-from taskmesh.prefetch import Permit
-from taskmesh.runners import LoopRunner
-from taskmesh.step_log import StepLog
+from taskmesh.steps.step_log import StepLog
+from taskmesh.worker.attempt import Attempt
+from taskmesh.worker.lease import Lease
+from taskmesh.worker.prefetch import Permit
+from taskmesh.worker.runners import LoopRunner
 
 each_runner = pytest.mark.parametrize(
     ("pool", "sleep"),

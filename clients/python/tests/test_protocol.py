@@ -11,8 +11,8 @@ from conftest import WorkerProcess, eventually
 from scripted_node import scripted_node
 
 from taskmesh import App, Worker, current_task
-from taskmesh.cover import SHORT_GRACE, Cover
-from taskmesh.presence import Presence, Slot
+from taskmesh.worker.cover import SHORT_GRACE, Cover
+from taskmesh.worker.presence import Presence, Slot
 
 
 @pytest.fixture

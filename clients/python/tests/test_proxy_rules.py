@@ -1,9 +1,9 @@
 """The worker's rules for proxies, from docs/reference/worker-protocol.md."""
 
-from taskmesh.cover import LONG_GRACE, SHORT_GRACE, Cover
 from taskmesh.gen.worker_service_pb2 import TaskReport
-from taskmesh.report_window import MAX_RESETS, ReportWindow
-from taskmesh.rotation import Rotation
+from taskmesh.worker.cover import LONG_GRACE, SHORT_GRACE, Cover
+from taskmesh.worker.report_window import MAX_RESETS, ReportWindow
+from taskmesh.worker.rotation import Rotation
 
 
 def test_a_proxied_stream_has_a_longer_grace_period_and_exposure() -> None:

@@ -13,12 +13,12 @@ import pytest
 from simulation import Simulation
 
 from taskmesh import App, InvalidEventError, NonRetryableError, RetryAfterError, current_task
-from taskmesh.attempt import failure_of
 from taskmesh.errors import warn_once
 from taskmesh.gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_RUN
-from taskmesh.step_failures import sources_of
-from taskmesh.step_values import error_json, stored_error
+from taskmesh.steps.replay.step_failures import sources_of
+from taskmesh.steps.step_values import error_json, stored_error
 from taskmesh.testing import FakeContext, Snoozed
+from taskmesh.worker.attempt import failure_of
 
 
 class Declined(Exception):

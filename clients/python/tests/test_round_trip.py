@@ -15,9 +15,9 @@ from pydantic import BaseModel, Field, HttpUrl
 from test_values import BIG, ID, Pair, Row, Size
 
 from taskmesh import App, NonRetryableError
-from taskmesh.attempt import result_of
-from taskmesh.step_values import step_json, step_result
+from taskmesh.steps.step_values import step_json, step_result
 from taskmesh.values import Match, MismatchError, restore
+from taskmesh.worker.attempt import result_of
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 T = TypeVar("T")

@@ -22,7 +22,7 @@ from taskmesh import (
     current_task,
 )
 from taskmesh.fake_context import MemoryMesh
-from taskmesh.run import Run
+from taskmesh.steps.run import Run
 from taskmesh.testing import FakeContext, Snoozed, TemporaryMesh
 
 

@@ -18,7 +18,7 @@ from taskmesh import (
     StepTimeoutError,
     current_task,
 )
-from taskmesh.step_options import retry_delay_ms
+from taskmesh.steps.step_options import retry_delay_ms
 from taskmesh.testing import FakeContext, TemporaryMesh
 
 

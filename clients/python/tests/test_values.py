@@ -16,7 +16,7 @@ import pytest
 from pydantic import BaseModel, Field, SecretStr
 
 from taskmesh import App, NonRetryableError, RefusedError, RetryAfterError, TimedOutError, Worker
-from taskmesh.options import submission_of
+from taskmesh.client.options import submission_of
 from taskmesh.values import json_of, restore
 
 if TYPE_CHECKING:

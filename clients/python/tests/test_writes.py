@@ -13,13 +13,13 @@ from conftest import eventually
 from scripted_leader import Leader
 
 from taskmesh import App, RefusedError, Submission, UnavailableError
-from taskmesh.batcher import ITEM_CREDIT_BYTES, MAX_CALLS_IN_FLIGHT
-from taskmesh.channel import Channels
-from taskmesh.connection import Connection, with_timeout
-from taskmesh.delivery import Delivery, current_delivery
 from taskmesh.gen.steps_pb2 import StepWrite
 from taskmesh.gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResult
-from taskmesh.writes import outcomes_of
+from taskmesh.transport.batcher import ITEM_CREDIT_BYTES, MAX_CALLS_IN_FLIGHT
+from taskmesh.transport.channel import Channels
+from taskmesh.transport.connection import Connection, with_timeout
+from taskmesh.transport.delivery import Delivery, current_delivery
+from taskmesh.transport.writes import outcomes_of
 
 WAIT_SECONDS = 30
 

@@ -1,10 +1,13 @@
 """Python client and worker for taskmesh. See docs/guide/python.md."""
 
-import sys as _sys
-
-from .app import App, Task
-from .consumer import Consumer, HeldTask
-from .current_task import CurrentTask, current_task
+from . import _released_paths
+from .client.app import App, Task
+from .client.handle import Handle
+from .client.options import Submission
+from .client.queues import PerKey, Queue, QueueRetention, Rate
+from .client.schedules import Schedule, ScheduleSpec, SyncResult
+from .client.store import Store, Subscription
+from .client.watch import EndedAttempt, TaskChange, Watch
 from .errors import (
     InvalidEventError,
     NonRetryableError,
@@ -18,14 +21,10 @@ from .errors import (
     TimedOutError,
     UnavailableError,
 )
-from .family import Children, TaskResult
-from .handle import Handle
 from .listing import Listing
-from .options import Submission
-from .queues import PerKey, Queue, QueueRetention, Rate
-from .schedules import Schedule, ScheduleSpec, SyncResult
-from .step_options import Step
-from .store import Store, Subscription
+from .steps.current_task import CurrentTask, current_task
+from .steps.family import Children, TaskResult
+from .steps.step_options import Step
 from .task_info import (
     AttemptInfo,
     Backoff,
@@ -39,9 +38,9 @@ from .task_info import (
     SuspensionInfo,
     TaskInfo,
 )
-from .tls import Tls
-from .watch import EndedAttempt, TaskChange, Watch
+from .transport.tls import Tls
 from .worker import Worker
+from .worker.consumer import Consumer, HeldTask
 
 __all__ = [
     "App",
@@ -94,8 +93,4 @@ __all__ = [
     "current_task",
 ]
 
-# Earlier releases had these modules at the top level.
-for _name in ("branches", "call_record", "step_failures", "timeouts", "turns"):
-    globals()[_name] = _sys.modules[f"{__name__}.{_name}"] = _sys.modules[
-        f"{__name__}.replay.{_name}"
-    ]
+_released_paths.register()

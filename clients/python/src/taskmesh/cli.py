@@ -12,10 +12,10 @@ import signal
 import sys
 import time
 
-from .app import App
+from .client.app import App
 from .errors import TaskmeshError
-from .pool_child import LOG_FORMAT
 from .worker import Worker
+from .worker.pool_child import LOG_FORMAT
 
 NODE_COMMAND = "taskmesh-js"
 # Signals closer together count as one: a wrapper relays the Ctrl+C that the terminal also sent here.
@@ -52,7 +52,7 @@ def worker_of(app: App, options: argparse.Namespace) -> Worker:
 
 def exit_if_stuck(worker: Worker, code: int = 1) -> None:
     if worker.has_stuck_threads:
-        logging.getLogger(__package__).warning(
+        logging.getLogger("taskmesh").warning(
             "exiting while cancelled tasks are still running in threads"
         )
         logging.shutdown()

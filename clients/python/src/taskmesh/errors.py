@@ -145,7 +145,7 @@ def message_of(error: BaseException) -> str:
 
 @functools.lru_cache(maxsize=1024)
 def warn_once(message: str) -> None:
-    logging.getLogger(__package__).warning("%s", message)
+    logging.getLogger("taskmesh").warning("%s", message)
 
 
 def invalid(field: str, rule: str) -> RefusedError:

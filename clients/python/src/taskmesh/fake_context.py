@@ -9,13 +9,9 @@ from collections.abc import Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, ParamSpec, TypeVar, overload
 
-from .app import Task
-from .attempt import call_coroutine, call_function, current_task_of, now_ms, start_run
-from .channel import Channels
-from .connection import Connection
-from .current_task import CurrentTask
+from .client.app import Task
+from .client.options import Submission
 from .errors import RefusedError
-from .forks import PerProcess
 from .gen import steps_pb2 as pb
 from .gen.external_worker_service_pb2 import TaskToRun
 from .gen.task_family_pb2 import (
@@ -31,13 +27,17 @@ from .gen.task_service_pb2 import (
     SubmitTaskRequest,
     SubmitTaskResponse,
 )
-from .mesh import Mesh
-from .node import Method
-from .options import Submission
-from .progress import Progress
-from .step_log import RESERVED_PREFIX, REVISIT_PREFIX, TIMER_PREFIX
-from .step_values import step_json, step_result
+from .steps.current_task import CurrentTask
+from .steps.progress import Progress
+from .steps.step_log import RESERVED_PREFIX, REVISIT_PREFIX, TIMER_PREFIX
+from .steps.step_values import step_json, step_result
+from .transport.channel import Channels
+from .transport.connection import Connection
+from .transport.forks import PerProcess
+from .transport.mesh import Mesh
+from .transport.node import Method
 from .values import json_of, restore
+from .worker.attempt import call_coroutine, call_function, current_task_of, now_ms, start_run
 
 P = ParamSpec("P")
 R = TypeVar("R")

@@ -9,20 +9,20 @@ from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from typing import Any
 
-from .app import FALLBACK, App, Task
-from .attempt import failure_of, now_ms, result_of
-from .channel import Channels
-from .connection import Connection
-from .current_task import CurrentTask, running
+from .client.app import FALLBACK, App, Task
+from .client.handle import FINISHED
 from .errors import RefusedError
-from .forks import PerProcess
 from .gen import task_pb2 as pb
 from .gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
-from .handle import FINISHED
-from .mesh import Mesh
+from .steps.current_task import CurrentTask, running
 from .task_info import TaskInfo, time_of
+from .transport.channel import Channels
+from .transport.connection import Connection
+from .transport.forks import PerProcess
+from .transport.mesh import Mesh
+from .transport.writes import new_id
 from .validation import DEFAULT_DATA_LIMIT_BYTES
-from .writes import new_id
+from .worker.attempt import failure_of, now_ms, result_of
 
 #: Older tasks are forgotten, so that a long-running process does not grow.
 MAX_TASKS = 10_000

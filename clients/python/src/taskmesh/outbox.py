@@ -15,13 +15,13 @@ from typing import Any, ParamSpec, Protocol, overload
 
 from google.protobuf.message import Message
 
-from .app import App, Task
+from .client.app import App, Task
+from .client.options import Submission, child_key, submission_of
 from .errors import TaskmeshError, invalid
 from .gen.task_service_pb2 import SubmitTaskRequest
-from .options import Submission, child_key, submission_of
+from .transport.writes import new_id
 from .validation import DEFAULT_DATA_LIMIT_BYTES, validate
 from .values import json_of
-from .writes import new_id
 
 __all__ = ["asubmit", "submit"]
 

@@ -19,8 +19,8 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Self
 
-from .app import App
 from .cli import NODE_COMMAND
+from .client.app import App
 from .errors import RefusedError
 from .fake_context import FakeContext, Snoozed
 from .gen.task_selection_pb2 import CountTasksRequest

@@ -22,7 +22,7 @@ from types import NoneType, SimpleNamespace, UnionType
 from typing import Any, get_args, get_origin
 from uuid import UUID
 
-logger = logging.getLogger(__package__)
+logger = logging.getLogger("taskmesh")
 
 MAX_SAFE_INTEGER = 2**53 - 1
 LONG_INTEGER = re.compile(r"-?[0-9]{16,}")

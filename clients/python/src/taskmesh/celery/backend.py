@@ -18,9 +18,9 @@ from celery.result import ResultSet, allow_join_result
 from kombu.exceptions import EncodeError
 from kombu.utils.functional import retry_over_time
 
+from ..client.store import Store
 from ..errors import UnavailableError
 from ..gen import transaction_pb2 as pb
-from ..store import Store
 from .connection import client_for, settings_of, without_token
 from .result_consumer import ResultConsumer, notice_of
 

@@ -11,9 +11,9 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
-from ..app import App, nodes_from_environment, positive_seconds
+from ..client.app import App, nodes_from_environment, positive_seconds
 from ..errors import converting, invalid
-from ..tls import Tls
+from ..transport.tls import Tls
 
 DEFAULT_PORT = 50051
 TLS_FILES = ("tls_ca", "tls_certificate", "tls_key")

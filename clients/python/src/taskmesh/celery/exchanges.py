@@ -17,11 +17,11 @@ from concurrent.futures import Future
 from dataclasses import dataclass, field
 from typing import Any
 
-from ..app import App
+from ..client.app import App
+from ..client.store import Subscription
 from ..errors import RefusedError, TaskmeshError, invalid, warn_once
-from ..forks import PerProcess
 from ..gen.transaction_pb2 import Transaction
-from ..store import Subscription
+from ..transport.forks import PerProcess
 
 logger = logging.getLogger(__package__)
 

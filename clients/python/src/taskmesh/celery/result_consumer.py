@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING, Any
 from celery.backends.asynchronous import BaseResultConsumer
 from celery.result import ResultSet
 
-from ..background import uses_gevent
+from ..client.store import Store, Subscription
 from ..errors import UnavailableError
-from ..forks import PerProcess
-from ..store import Store, Subscription
+from ..transport.background import uses_gevent
+from ..transport.forks import PerProcess
 
 if TYPE_CHECKING:
     from .backend import Backend

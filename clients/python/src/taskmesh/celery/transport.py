@@ -22,9 +22,6 @@ from celery._state import _get_active_apps
 from kombu.transport import virtual
 from kombu.utils.json import dumps, loads
 
-from ..attempt import now_ms
-from ..background import wait_for
-from ..consumer import Consumer, HeldTask
 from ..errors import RefusedError, TaskmeshError, UnavailableError, converting, invalid, message_of
 from ..gen.query_pb2 import Query, TaskRange
 from ..gen.task_pb2 import ATTEMPT_OUTCOME_CANCELLED, ATTEMPT_OUTCOME_FAILED
@@ -37,10 +34,13 @@ from ..gen.transaction_pb2 import (
     Transaction,
     VariableRef,
 )
-from ..mesh import TRANSACTIONS_VERSION
-from ..runners import MAX_CONCURRENCY
+from ..transport.background import wait_for
+from ..transport.mesh import TRANSACTIONS_VERSION
 from ..validation import CONTROL_CHARACTER, DEFAULT_DATA_LIMIT_BYTES, MAX_TYPE_LENGTH, NAME
 from ..worker import MAX_LEASE_SECONDS, MIN_LEASE_SECONDS
+from ..worker.attempt import now_ms
+from ..worker.consumer import Consumer, HeldTask
+from ..worker.runners import MAX_CONCURRENCY
 from .connection import DEFAULT_PORT, client_for, settings_of, without_token
 from .exchanges import FANOUT, Binding, Exchanges, exchanges_of
 

@@ -26,12 +26,12 @@ from django.tasks.signals import task_enqueued, task_finished, task_started
 from django.utils import timezone
 from django.utils.json import normalize_json
 
-from ..app import EXTRA_ARGUMENTS
-from ..attempt import STACK_HEADER
-from ..current_task import CurrentTask, current_task
-from ..options import Options
+from ..client.app import EXTRA_ARGUMENTS
+from ..client.options import Options
+from ..steps.current_task import CurrentTask, current_task
 from ..task_info import AttemptInfo, TaskInfo
 from ..values import MismatchError
+from ..worker.attempt import STACK_HEADER
 from .registry import DjangoOptions, app, shortened
 from .tagged_task import TaggedTask, tagged, untagged
 

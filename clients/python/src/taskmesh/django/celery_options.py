@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from ..app import positive_seconds
-from ..current_task import CurrentTask
+from ..client.app import positive_seconds
 from ..errors import converting, invalid
+from ..steps.current_task import CurrentTask
 from ..task_info import seconds_of
 from .registry import DjangoOptions
 from .unsupported import unsupported_option

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from ..client.handle import Handle
 from ..errors import RefusedError, TaskFailedError, TaskmeshError
-from ..handle import Handle
 from ..task_info import TaskInfo
 from .deferred import not_submitted
 from .registry import app

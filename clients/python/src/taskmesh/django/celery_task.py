@@ -14,17 +14,17 @@ from functools import partial
 from types import MethodType
 from typing import Any, NoReturn, TypeVar, cast, overload
 
-from ..app import EXTRA_ARGUMENTS, error_types
-from ..attempt import MAX_RETRY_DELAY_SECONDS
-from ..current_task import CurrentTask, current_task
+from ..client.app import EXTRA_ARGUMENTS, error_types
+from ..client.handle import Handle
+from ..client.options import Options, submission_of
 from ..errors import NonRetryableError, RetryAfterError, TaskmeshError, invalid
 from ..gen.steps_pb2 import ListTaskStepsRequest
-from ..handle import Handle
 from ..local_mesh import LocalMesh
-from ..options import Options, submission_of
 from ..soft_timeout import run_function_with_limit
+from ..steps.current_task import CurrentTask, current_task
 from ..validation import MAX_ATTEMPTS, MAX_METADATA, MAX_TEXT_LENGTH
 from ..values import MismatchError
+from ..worker.attempt import MAX_RETRY_DELAY_SECONDS
 from .celery_options import IGNORE_RESULT, SOFT_TIME_LIMIT, expiry_of, to_aware_datetime, translate
 from .celery_result import REVOKE_EVENT, AsyncResult
 from .registry import app, type_of

@@ -15,7 +15,7 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 
 from ..task_info import Duration, seconds_of
-from ..tls import Tls
+from ..transport.tls import Tls
 
 Mode = Literal["mesh", "eager", "capture"]
 

@@ -12,14 +12,14 @@ from collections.abc import Sequence
 from django.db import connections
 from django.dispatch import Signal
 
-from ..app import App
-from ..connection import Connection
-from ..current_task import current_task
+from ..client.app import App
+from ..client.handle import POLL_SECONDS, Handle
+from ..client.submitting import GROUP_SIZE, Outgoing
 from ..errors import RefusedError, TaskmeshError, UnavailableError, is_temporary
-from ..forks import PerProcess
 from ..gen import task_pb2
-from ..handle import POLL_SECONDS, Handle
-from ..submitting import GROUP_SIZE, Outgoing
+from ..steps.current_task import current_task
+from ..transport.connection import Connection
+from ..transport.forks import PerProcess
 
 logger = logging.getLogger("taskmesh")
 

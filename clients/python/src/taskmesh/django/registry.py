@@ -18,15 +18,15 @@ from django.apps import apps
 from django.db import connections
 from django.utils.module_loading import autodiscover_modules
 
-from ..app import App, ErrorTypes, Task
-from ..connection import Connection
+from ..client.app import App, ErrorTypes, Task
+from ..client.handle import Handle
+from ..client.options import UNKNOWN_OPTION, Options, Submission
+from ..client.submitting import SubmissionOutcome
 from ..errors import TaskmeshError, invalid
-from ..forks import PerProcess
-from ..handle import Handle
 from ..local_mesh import LocalMesh
-from ..options import UNKNOWN_OPTION, Options, Submission
-from ..submitting import SubmissionOutcome
 from ..task_info import Duration, TaskInfo
+from ..transport.connection import Connection
+from ..transport.forks import PerProcess
 from ..validation import MAX_TYPE_LENGTH, TASK_ID
 from . import databases
 from .conf import Config, Mode, is_testing, read_config

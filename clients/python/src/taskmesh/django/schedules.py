@@ -19,9 +19,9 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.crypto import salted_hmac
 
+from ..client.options import Options, submission_of
+from ..client.schedules import Schedule, ScheduleSpec
 from ..errors import RefusedError, TaskmeshError
-from ..options import Options, submission_of
-from ..schedules import Schedule, ScheduleSpec
 from ..validation import validate
 from .celery_options import translate
 from .conf import MAPPING, STRING, Rule, is_duration, problems_of

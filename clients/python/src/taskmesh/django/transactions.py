@@ -13,12 +13,12 @@ from django.db import connections
 from django.db.transaction import TransactionManagementError
 
 from .. import outbox
-from ..app import App
+from ..client.app import App
+from ..client.handle import Handle
+from ..client.options import Submission
 from ..errors import RefusedError, UnavailableError, invalid
 from ..gen import task_pb2
-from ..handle import Handle
-from ..options import Submission
-from ..writes import time_ms_of
+from ..transport.writes import time_ms_of
 from .deferred import DeferredHandle, DeferredTask, sender
 
 #: By ID. A task disappears with its commit hook, or after its last retry.

@@ -19,7 +19,7 @@ from taskmesh.cli import add_worker_arguments, exit_if_stuck, run_until_signal, 
 from taskmesh.django.registry import app
 from taskmesh.django.schedules import sync_schedules
 from taskmesh.errors import is_temporary
-from taskmesh.pool_child import LOG_FORMAT
+from taskmesh.worker.pool_child import LOG_FORMAT
 
 logger = logging.getLogger("taskmesh")
 

@@ -1,0 +1,1 @@
+"""Declares and submits tasks, and manages tasks, queues and schedules."""

@@ -1,0 +1,633 @@
+"""The application's connection to a mesh and its task declarations."""
+
+from __future__ import annotations
+
+import asyncio
+import builtins
+import copy
+import functools
+import inspect
+import json
+import os
+import threading
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    contextmanager,
+    nullcontext,
+)
+from contextvars import copy_context
+from datetime import datetime
+from itertools import islice, takewhile
+from pathlib import Path
+from types import GenericAlias
+from typing import Any, Generic, Literal, ParamSpec, TypeVar, Unpack, cast, overload
+
+from ..errors import NonRetryableError, converting, invalid
+from ..gen.task_service_pb2 import WatchTasksRequest
+from ..listing import Listing
+from ..round_trip import FOR_PYTHON, encode_as
+from ..soft_timeout import run_coroutine_with_limit, run_function_with_limit
+from ..steps.current_task import CurrentTask
+from ..task_info import Duration, Key, Status, TaskInfo, WaitReason, seconds_of
+from ..transport.channel import Channels
+from ..transport.connection import Connection
+from ..transport.forks import PerProcess
+from ..transport.tls import Tls
+from ..values import MismatchError, annotation_of, json_of, native_json, restore
+from .handle import Handle
+from .middleware import Chain
+from .option_values import warn_caller
+from .options import UNKNOWN_OPTION, Options, Submission, as_sequence
+from .queues import Queues
+from .schedules import Schedules
+from .search import FILTERS, Selection, change_tasks, filter_of, list_tasks, strict_filter_of
+from .store import Store
+from .submitting import GROUP_SIZE, AtomicGroup, Group, Outgoing, SubmissionOutcome
+from .watch import Watch
+
+P = ParamSpec("P")
+R = TypeVar("R")
+T = TypeVar("T")
+WorkerMiddleware = Callable[[CurrentTask], Iterator[None]]
+ClientMiddleware = Callable[[Submission], Iterator[None]]
+ErrorTypes = type[BaseException] | Sequence[type[BaseException]]
+
+
+def nodes_from_environment() -> list[str]:
+    """The addresses in `TASKMESH_NODES`. A plain number there is the node count of `taskmesh up`."""
+    text = os.environ.get("TASKMESH_NODES", "").strip()
+    addresses = [] if text.isdigit() else text.replace(",", " ").split()
+    return addresses or ["localhost:50051"]
+
+
+DEFAULT_TIMEOUT_SECONDS = 10.0
+#: The name of the task that runs every type that has no task of its own.
+FALLBACK = "*"
+#: The key of the data that holds the values of a function's `*args`.
+EXTRA_ARGUMENTS = "*args"
+
+
+class App:
+    """A connection to a mesh and a registry of tasks.
+
+    :param nodes: gRPC addresses (host:port) of one or more nodes; the rest are discovered.
+        Default: the comma-separated `TASKMESH_NODES`, or localhost:50051
+    :param token: the access token, if the mesh requires one. Default: `TASKMESH_TOKEN`
+    :param insecure: allow sending the token to other machines without TLS
+    :param timeout: time limit for each call, in seconds; `Handle.result` has its own. The default
+        is 10, not counting the time in which large values are in transit
+    :param tls: the directory created by `taskmesh certs`, or a `Tls` with the file paths
+
+    It connects on first use, and again in each forked child.
+    """
+
+    def __init__(
+        self,
+        nodes: str | Sequence[str] = (),
+        *,
+        token: str | None = None,
+        insecure: bool = False,
+        timeout: Duration | None = None,
+        tls: Tls | str | Path | None = None,
+    ) -> None:
+        self._configure(nodes, token, insecure, timeout, tls)
+        self.tasks: dict[str, Task[..., Any]] = {}
+        self._worker_chain: Chain[CurrentTask] = Chain()
+        self._client_chain: Chain[Submission] = Chain()
+        self._process_hooks: list[Callable[[], object]] = []
+        #: The process in which those hooks have run.
+        self._started_pid = 0
+        self._connection = PerProcess(self._connect)
+        #: Transactions, queries, variables and notices.
+        self.store = Store(lambda: self.connection)
+        self._workers: set[object] = set()
+        self._test_nodes: tuple[str, ...] = ()
+        self._test_connections: dict[tuple[str, ...], PerProcess[Connection]] = {}
+
+    def _configure(
+        self,
+        nodes: str | Sequence[str],
+        token: str | None,
+        insecure: bool,
+        timeout: Duration | None,
+        tls: Tls | str | Path | None,
+    ) -> None:
+        if not nodes:
+            nodes = nodes_from_environment()
+        if isinstance(nodes, str) and not nodes.startswith(("ipv4:", "ipv6:", "unix")):
+            nodes = nodes.replace(",", " ").split()
+        self.nodes = (nodes,) if isinstance(nodes, str) else tuple(nodes)
+        token = token or os.environ.get("TASKMESH_TOKEN") or None
+        self.channels = Channels(None if tls is None else Tls.of(tls), token, insecure)
+        self.timeout = DEFAULT_TIMEOUT_SECONDS if timeout is None else seconds_of(timeout)
+        self._has_default_timeout = timeout is None
+
+    @overload
+    def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
+    @overload
+    def task(
+        self,
+        /,
+        *,
+        name: str = ...,
+        retry_on: ErrorTypes | None = ...,
+        soft_timeout: Duration | None = ...,
+        **options: Unpack[Options],
+    ) -> Callable[[Callable[P, R]], Task[P, R]]: ...
+    def task(
+        self,
+        function: Callable[..., Any] | None = None,
+        /,
+        *,
+        name: str = "",
+        retry_on: ErrorTypes | None = None,
+        soft_timeout: Duration | None = None,
+        **options: Any,
+    ) -> Any:
+        """Declares a task: `@app.task`, or `@app.task(queue="mail", max_attempts=5)`.
+
+        :param name: the task type; defaults to the function's name. "*" takes all other types
+        :param retry_on: retry only these exceptions and `RetryAfterError`; default: all
+        :param soft_timeout: raise `SoftTimeoutError` in a handler that runs for this long
+        """
+        if isinstance(function, str):
+            raise TypeError(f"pass the name as a keyword: @app.task(name={function!r})")
+        for option in options.keys() - Options.__annotations__.keys():
+            warn_caller(f"{option} {UNKNOWN_OPTION}")
+
+        def declare(function: Callable[P, R]) -> Task[P, R]:
+            task = Task(
+                self,
+                name or function.__name__,
+                function,
+                cast(Options, options),
+                retry_on,
+                soft_timeout,
+            )
+            if self.tasks.setdefault(task.name, task) is not task:
+                raise ValueError(f"task {task.name!r} is already declared; pass another name=")
+            return task
+
+        return declare if function is None else declare(function)
+
+    def worker_middleware(self, middleware: WorkerMiddleware) -> WorkerMiddleware:
+        """Registers a generator that wraps every handler. The handler runs at its `yield`, which
+        raises the handler's exception. Middleware can replace the exception, but not suppress it.
+        """
+        self._worker_chain.add(middleware)
+        return middleware
+
+    def client_middleware(self, middleware: ClientMiddleware) -> ClientMiddleware:
+        """Registers a generator that wraps every submission, and may edit it before `yield`."""
+        self._client_chain.add(middleware)
+        return middleware
+
+    def on_process_start(self, hook: Callable[[], T]) -> Callable[[], T]:
+        """Registers a function that runs once in a worker's process, and in each pool process,
+        before the first task."""
+        if inspect.iscoroutinefunction(hook) or not callable(hook):
+            raise TypeError("a process-start hook must be a plain `def` without parameters")
+        self._process_hooks.append(hook)
+        return hook
+
+    def submit(self, name: str, data: Any = None, **options: Unpack[Options]) -> Handle[Any]:
+        """Submits a task that is declared elsewhere, in any language. In a handler, the task is a
+        child, which a retry does not submit again.
+
+        :param data: a JSON value. A Python handler receives an object as keyword arguments
+        """
+        with self._outgoing(Submission(name, data, options)) as task:
+            handle = self.connection.run(task.send())
+        self.connection.after_submitting([handle.id])
+        return handle
+
+    async def asubmit(self, name: str, data: Any = None, **options: Unpack[Options]) -> Handle[Any]:
+        with self._outgoing(Submission(name, data, options)) as task:
+            handle = await self.connection.arun(task.send())
+        await self.connection.aafter_submitting([handle.id])
+        return handle
+
+    @overload
+    def submit_many(
+        self, tasks: Iterable[Submission], *, atomic: Literal[True]
+    ) -> builtins.list[Handle[Any]]: ...
+
+    @overload
+    def submit_many(
+        self, tasks: Iterable[Submission], *, atomic: bool = False
+    ) -> builtins.list[SubmissionOutcome]: ...
+
+    def submit_many(
+        self, tasks: Iterable[Submission], *, atomic: bool = False
+    ) -> builtins.list[Any]:
+        """Submits tasks in batches. Returns a Handle or a TaskmeshError for each, in order.
+
+        :param atomic: stores all of the tasks, up to 10,000, or raises an error that names the
+            rejected one. An integer in `after` is then the position of an earlier task
+        """
+        outcomes: list[SubmissionOutcome] = []
+        for group in self._groups(tasks, atomic):
+            with group:
+                outcomes += self.connection.background.run(group.send())
+        self.connection.after_submitting(one.id for one in outcomes if isinstance(one, Handle))
+        return outcomes
+
+    @overload
+    async def asubmit_many(
+        self, tasks: Iterable[Submission], *, atomic: Literal[True]
+    ) -> builtins.list[Handle[Any]]: ...
+
+    @overload
+    async def asubmit_many(
+        self, tasks: Iterable[Submission], *, atomic: bool = False
+    ) -> builtins.list[SubmissionOutcome]: ...
+
+    async def asubmit_many(
+        self, tasks: Iterable[Submission], *, atomic: bool = False
+    ) -> builtins.list[Any]:
+        outcomes: list[SubmissionOutcome] = []
+        for group in self._groups(tasks, atomic):
+            with group:
+                outcomes += await self.connection.background.arun(group.send())
+        await self.connection.aafter_submitting(
+            one.id for one in outcomes if isinstance(one, Handle)
+        )
+        return outcomes
+
+    def handle(self, id: str) -> Handle[Any]:
+        """Returns a handle for an existing task."""
+        if not isinstance(id, str):
+            raise invalid("id", f"must be a task ID as a string, not {id!r}")
+        return Handle(self.connection, id, result_types=self._result_type)
+
+    def list(
+        self,
+        *,
+        status: Status | Sequence[Status] = (),
+        type: str | Sequence[str] = (),
+        queue: str | Sequence[str] = (),
+        text: str = "",
+        concurrency_key: Key | None = None,
+        unique_key: Key | None = None,
+        debounce_key: Key | None = None,
+        idempotency_key: Key | None = None,
+        parent: str | None = None,
+        worker: str | Sequence[str] = (),
+        error: str = "",
+        since: datetime | None = None,
+        until: datetime | None = None,
+        finished_since: datetime | None = None,
+        finished_until: datetime | None = None,
+        waiting_for: WaitReason | Sequence[WaitReason] = (),
+        job_id: Key | None = None,
+        order: Literal["newest", "oldest"] = "newest",
+    ) -> Listing[TaskInfo]:
+        """Lists tasks that match every filter. Supports `for` and `async for`.
+
+        :param text: a task ID, a key, or text to find in data, metadata and errors
+        :param parent: the ID of the task that submitted them
+        :param error: text to find in the error
+        :param since: the earliest submission time; `until` is exclusive
+        :param waiting_for: selects scheduled tasks by reason
+        :param job_id: the exact ID of a BullMQ or Celery job
+        """
+        filters = {name: value for name, value in locals().items() if name in FILTERS}
+        return list_tasks(self.connection, filter_of(filters), order)
+
+    def find(self, **filters: Unpack[Selection]) -> TaskInfo | None:
+        """Returns the newest task that matches, such as `unique_key="order-17"`, if any."""
+        return next(iter(list_tasks(self.connection, strict_filter_of(filters), page_size=1)), None)
+
+    async def afind(self, **filters: Unpack[Selection]) -> TaskInfo | None:
+        return await anext(
+            aiter(list_tasks(self.connection, strict_filter_of(filters), page_size=1)), None
+        )
+
+    def cancel_many(
+        self, *, dry_run: bool = False, descendants: bool = False, **filters: Unpack[Selection]
+    ) -> int:
+        """Cancels the unfinished tasks that match, and returns their number.
+
+        :param dry_run: only count them
+        :param descendants: also cancel their unfinished descendants, which are not counted
+        """
+        work = change_tasks(self.connection, "cancel", filters, dry_run, descendants)
+        return self.connection.background.run(work)
+
+    async def acancel_many(
+        self, *, dry_run: bool = False, descendants: bool = False, **filters: Unpack[Selection]
+    ) -> int:
+        work = change_tasks(self.connection, "cancel", filters, dry_run, descendants)
+        return await self.connection.background.arun(work)
+
+    def retry_many(
+        self, *, dry_run: bool = False, dependents: bool = False, **filters: Unpack[Selection]
+    ) -> int:
+        """Retries the dead tasks that match, and cancelled ones that `ids` or `status` select.
+
+        :param dependents: also retry the tasks that were cancelled with them, which are not counted
+        """
+        work = change_tasks(self.connection, "retry", filters, dry_run, dependents=dependents)
+        return self.connection.background.run(work)
+
+    async def aretry_many(
+        self, *, dry_run: bool = False, dependents: bool = False, **filters: Unpack[Selection]
+    ) -> int:
+        work = change_tasks(self.connection, "retry", filters, dry_run, dependents=dependents)
+        return await self.connection.background.arun(work)
+
+    def delete_many(self, *, dry_run: bool = False, **filters: Unpack[Selection]) -> int:
+        """Deletes the finished tasks that match, except those that another task still needs."""
+        work = change_tasks(self.connection, "delete", filters, dry_run)
+        return self.connection.background.run(work)
+
+    async def adelete_many(self, *, dry_run: bool = False, **filters: Unpack[Selection]) -> int:
+        work = change_tasks(self.connection, "delete", filters, dry_run)
+        return await self.connection.background.arun(work)
+
+    def watch(
+        self,
+        *,
+        ids: Sequence[str] = (),
+        type: str = "",
+        queue: str = "",
+        last_event_id: str | None = None,
+    ) -> Watch:
+        """Streams task changes, once each and in order. Supports `for` and `async for`.
+
+        :param last_event_id: resume after the change with this `event_id`; default: start now
+        """
+        request = WatchTasksRequest()
+        filters: dict[str, Any] = {"ids": as_sequence(ids), "type": type, "queue": queue}
+        for name, value in filters.items():
+            with converting(name, value, "a list of task IDs" if name == "ids" else "a string"):
+                request.MergeFrom(WatchTasksRequest(**{name: value}))
+        return Watch(self.connection, request, last_event_id)
+
+    @property
+    def queues(self) -> Queues:
+        return Queues(self.connection)
+
+    @property
+    def schedules(self) -> Schedules:
+        return Schedules(self.connection, self._result_type, self.tasks)
+
+    def close(self) -> None:
+        """Closes the connections and their thread, and cancels calls in flight. A later call
+        connects again."""
+        if self._workers:
+            raise RuntimeError("stop the app's Worker before calling close()")
+        self.connection.close()
+
+    def _start_process(self) -> None:
+        if self._started_pid != os.getpid():
+            for hook in self._process_hooks:
+                hook()
+            self._started_pid = os.getpid()
+
+    # The next five methods let a framework integration take part in running tasks.
+
+    def _pool_setup(self) -> Callable[[], object] | None:
+        """A picklable function that a pool process calls before it imports the tasks."""
+        return None
+
+    def _function_scope(self) -> AbstractContextManager[None]:
+        """Encloses a worker's run of a `def` task, including its middleware."""
+        return nullcontext()
+
+    def _coroutine_scope(self) -> AbstractAsyncContextManager[None]:
+        return nullcontext()
+
+    def _run_blocking(self, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        """Runs a coroutine from blocking code, whose thread may already have an event loop."""
+        with ThreadPoolExecutor(1) as thread:
+            context = copy_context()
+            return thread.submit(lambda: context.run(asyncio.run, function())).result()
+
+    async def _run_in_thread(self, function: Callable[[], T]) -> T:
+        return await asyncio.to_thread(function)
+
+    def _handler(self, type: str) -> Task[..., Any]:
+        return self.tasks.get(type) or self.tasks[FALLBACK]
+
+    def _outgoing(self, task: Submission) -> Outgoing:
+        if not isinstance(task, Submission):
+            raise invalid("tasks", "must hold Submissions, such as email.submission(to=...)")
+        return Outgoing(
+            self.connection, self._client_chain, self._result_type, self._encode, self.tasks, task
+        )
+
+    def _groups(self, tasks: Iterable[Submission], atomic: bool) -> Iterator[Group]:
+        outgoing = map(self._outgoing, tasks)
+        if atomic:
+            yield AtomicGroup(list(outgoing), self.connection)
+            return
+        while group := list(islice(outgoing, GROUP_SIZE)):
+            yield Group(group, self.connection)
+
+    def _encode(self, name: str, data: Any) -> str:
+        task = self.tasks.get(name)
+        if task is None or not isinstance(data, dict):
+            return json_of(data)
+        return native_json(data) or json_of(
+            {key: task._argument_as_json(key, value) for key, value in data.items()}
+        )
+
+    def _result_type(self, name: str) -> Any:
+        task = self.tasks.get(name)
+        return Any if task is None else task._annotation("return")
+
+    @contextmanager
+    def _redirected(self, nodes: Sequence[str]) -> Iterator[None]:
+        """Connects to a test mesh, which has no TLS or tokens, for the duration of the block."""
+        saved = self.nodes, self.channels, self._connection, self._test_nodes
+        self.nodes = self._test_nodes = tuple(nodes)
+        self.channels = Channels()
+        if self.nodes not in self._test_connections:
+            self._test_connections[self.nodes] = PerProcess(self._connect)
+        self._connection = self._test_connections[self.nodes]
+        try:
+            yield
+        finally:
+            self.nodes, self.channels, self._connection, self._test_nodes = saved
+
+    def _connect(self) -> Connection:
+        is_default = self._has_default_timeout and self.timeout == DEFAULT_TIMEOUT_SECONDS
+        return Connection(self.nodes, self.channels, self.timeout, excludes_transfers=is_default)
+
+    @property
+    def connection(self) -> Connection:
+        """The connection of the current process."""
+        return self._connection.get()
+
+
+class Task(Generic[P, R]):
+    """A function that workers run. Calling it directly runs it locally."""
+
+    def __init__(
+        self,
+        app: App,
+        name: str,
+        function: Callable[P, R],
+        options: Options,
+        retry_on: ErrorTypes | None = None,
+        soft_timeout: Duration | None = None,
+    ) -> None:
+        functools.update_wrapper(self, function)
+        self.app = app
+        self.name = name
+        self.function = function
+        self.options = options
+        self.is_async = inspect.iscoroutinefunction(function)
+        self.retry_on = None if retry_on is None else error_types("retry_on", retry_on)
+        self.soft_timeout = positive_seconds("soft_timeout", soft_timeout)
+        self._signature = self._signature_of(function)
+        # Resolved on first use, because they may name classes that are defined later.
+        self._annotation = functools.cache(functools.partial(annotation_of, function))
+        #: Annotations by key of the last data. Binding is slow, and the keys rarely change.
+        self._last_types: dict[str, Any] | None = None
+        parameters = self._signature.parameters.values()
+        self._positional = [one.name for one in parameters if one.kind < one.VAR_POSITIONAL]
+        self._positional_only = sum(one.kind is one.POSITIONAL_ONLY for one in parameters)
+
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
+        return self.function(*args, **kwargs)
+
+    def with_options(self, **options: Unpack[Options]) -> Task[P, R]:
+        """Returns a copy with other options: `email.with_options(delay=60).submit(to=…)`."""
+        task = copy.copy(self)
+        task.options = {**self.options, **options}
+        return task
+
+    @overload
+    def submit(
+        self: Task[P, Coroutine[Any, Any, T]], *args: P.args, **kwargs: P.kwargs
+    ) -> Handle[T]: ...
+    @overload
+    def submit(self, *args: P.args, **kwargs: P.kwargs) -> Handle[R]: ...
+    def submit(self, *args: Any, **kwargs: Any) -> Handle[Any]:
+        """Submits the task. Returns once a majority of the nodes have synced it to disk.
+
+        :raises TypeError: if the arguments do not match the function's signature
+        """
+        return self.app.submit(self.name, self._data_of(args, kwargs), **self._options_for(args))
+
+    @overload
+    async def asubmit(
+        self: Task[P, Coroutine[Any, Any, T]], *args: P.args, **kwargs: P.kwargs
+    ) -> Handle[T]: ...
+    @overload
+    async def asubmit(self, *args: P.args, **kwargs: P.kwargs) -> Handle[R]: ...
+    async def asubmit(self, *args: Any, **kwargs: Any) -> Handle[Any]:
+        return await self.app.asubmit(
+            self.name, self._data_of(args, kwargs), **self._options_for(args)
+        )
+
+    def submission(self, *args: P.args, **kwargs: P.kwargs) -> Submission:
+        """Describes a call for `App.submit_many`."""
+        return Submission(self.name, self._data_of(args, kwargs), self._options_for(args).copy())
+
+    def bind(self, data: Any) -> functools.partial[R]:
+        """Binds a task's data to the function's parameters, restoring their annotated types.
+
+        :raises NonRetryableError: if the data does not match the signature
+        """
+        try:
+            if data is None or isinstance(data, dict):
+                args, kwargs = self._split_arguments(self._restore_arguments(data or {}))
+                return functools.partial(self.function, *args, **kwargs)
+            (name,) = self._signature.bind(data).arguments
+            return functools.partial(self.function, restore(data, self._annotation(name), name))
+        except (TypeError, MismatchError) as error:
+            raise NonRetryableError(f"the task's data does not fit {self.name}: {error}") from None
+
+    def _call(self, current: CurrentTask) -> Any:
+        """Calls a `def` handler with the data of the running task."""
+        call = self.bind(current.data)
+        return (
+            call()
+            if self.soft_timeout is None
+            else run_function_with_limit(self.soft_timeout, call)
+        )
+
+    async def _acall(self, current: CurrentTask) -> Any:
+        work: Any = self.bind(current.data)()
+        return await (
+            work if self.soft_timeout is None else run_coroutine_with_limit(self.soft_timeout, work)
+        )
+
+    def _signature_of(self, function: Callable[..., Any]) -> inspect.Signature:
+        return inspect.signature(function)
+
+    def _split_arguments(self, data: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
+        """Passes by position only the arguments that cannot be passed by keyword."""
+        if not self._positional_only and EXTRA_ARGUMENTS not in data:
+            return [], data
+        kwargs = data.copy()
+        extra = kwargs.pop(EXTRA_ARGUMENTS, [])
+        if not isinstance(extra, list):
+            raise TypeError(f"{EXTRA_ARGUMENTS} must be an array")
+        names = self._positional if extra else self._positional[: self._positional_only]
+        args = [kwargs.pop(name) for name in list(takewhile(kwargs.__contains__, names))]
+        if extra and len(args) < len(names):
+            raise TypeError(f"missing a required argument: {names[len(args)]!r}")
+        return args + extra, kwargs
+
+    def _restore_arguments(self, data: dict[str, Any]) -> dict[str, Any]:
+        types = self._last_types
+        if types is None or types.keys() != data.keys():
+            args, kwargs = self._split_arguments(data)
+            self._signature.bind(*args, **kwargs)
+            types = {key: self._parameter_type(key) for key in data}
+            self._last_types = types
+        return {key: restore(value, types[key], key) for key, value in data.items()}
+
+    def _parameter_type(self, key: str) -> Any:
+        for name, parameter in self._signature.parameters.items():
+            if parameter.kind is parameter.VAR_POSITIONAL:
+                if key == EXTRA_ARGUMENTS:
+                    return GenericAlias(list, self._annotation(name))
+            elif name == key or parameter.kind is parameter.VAR_KEYWORD:
+                return self._annotation(name)
+        return Any
+
+    def _argument_as_json(self, key: str, value: Any) -> Any:
+        """:raises ValueError: if the handler would receive another value"""
+        text, change = encode_as(value, self._parameter_type(key), f"data.{key}", FOR_PYTHON)
+        if change and change.is_loss:
+            raise MismatchError(change.message)
+        if change:
+            warn_caller(f"{self.name}: {change.message}")
+        return json.loads(text)
+
+    def _options_for(self, args: tuple[Any, ...]) -> Options:
+        """The options of a call with these positional arguments."""
+        return self.options
+
+    def _data_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
+        self._signature.bind(*args, **kwargs)
+        data = dict(zip(self._positional, args, strict=False))
+        if extra := args[len(self._positional) :]:
+            data[EXTRA_ARGUMENTS] = list(extra)
+        for key in kwargs.keys() & {EXTRA_ARGUMENTS, *self._positional[: self._positional_only]}:
+            raise TypeError(f"{self.name}: the keyword {key!r} also names a positional argument")
+        return data | kwargs
+
+
+def error_types(field: str, value: Any) -> tuple[type[BaseException], ...]:
+    types = tuple(value) if isinstance(value, list | tuple | set | frozenset) else (value,)
+    if not all(isinstance(one, type) and issubclass(one, BaseException) for one in types):
+        raise invalid(field, f"must be exception classes, such as (OSError,), not {value!r}")
+    return types
+
+
+def positive_seconds(field: str, duration: Duration | None) -> float | None:
+    if duration is None:
+        return None
+    with converting(field, duration, "a positive number of seconds, or a timedelta"):
+        if not 0 < seconds_of(duration) <= threading.TIMEOUT_MAX:
+            raise ValueError("out of range")
+        return seconds_of(duration)

@@ -1,0 +1,280 @@
+"""The status and result of a submitted task."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import datetime
+from typing import Any, Generic, Literal, TypeVar, cast
+
+from ..errors import (
+    RefusedError,
+    TaskFailedError,
+    UnavailableError,
+    converting,
+    invalid,
+    require_readable,
+)
+from ..gen import task_pb2
+from ..gen.steps_pb2 import ListTaskStepsRequest, SendEventRequest
+from ..gen.task_service_pb2 import (
+    CancelTaskRequest,
+    DeleteTaskRequest,
+    EditTaskRequest,
+    RetryTaskRequest,
+)
+from ..listing import Listing, Page
+from ..round_trip import FOR_ANY_READER, encode_as, fields_of
+from ..task_info import Duration, Status, StepFailure, StepInfo, TaskInfo, milliseconds, seconds_of
+from ..transport.connection import Connection, with_timeout
+from ..transport.mesh import FROM_STEP_VERSION
+from ..values import MismatchError, json_of, restore
+from .option_values import Priority, wire_priority, wire_run_at
+from .variants import variants
+
+__all__ = ["Handle", "Status", "TaskInfo"]
+
+R = TypeVar("R")
+Difference = Literal["type", "queue", "data"]
+
+#: How long one read waits for a task to finish before it is repeated.
+LONG_POLL_SECONDS = 20.0
+MIN_LONG_POLL_SECONDS = 1.0
+#: The delay between reads if the nodes allow no waiting or are unreachable.
+POLL_SECONDS = 0.25
+FINISHED = (
+    task_pb2.TASK_STATUS_COMPLETED,
+    task_pb2.TASK_STATUS_DEAD,
+    task_pb2.TASK_STATUS_CANCELLED,
+)
+
+
+class Handle(Generic[R]):
+    """Each blocking method has an asyncio variant with the prefix `a`."""
+
+    def __init__(
+        self,
+        connection: Connection,
+        id: str,
+        created: bool = False,
+        index: int = 0,
+        result_types: Callable[[str], Any] = lambda _: Any,
+        differs: tuple[Difference, ...] = (),
+    ) -> None:
+        self._connection = connection
+        self.id = id
+        #: False if the submission was deduplicated; the handle then refers to the existing task.
+        self.created = created
+        #: The fields in which that existing task differs from the submission.
+        self.differs = differs
+        #: A read at this log index or later sees the task.
+        self._index = index
+        self._result_types = result_types
+
+    def __repr__(self) -> str:
+        return f"<Handle {self.id}>"
+
+    def result(self, timeout: Duration | None = None) -> R:
+        """Waits for the handler's return value, for at most `timeout` seconds if given.
+
+        :raises TaskFailedError: if the task is dead or was cancelled
+        :raises TimeoutError: if the wait times out, which does not cancel the task
+        """
+        return self._result_of(self._connection.background.run(self._wait_with_timeout(timeout)))
+
+    async def aresult(self, timeout: Duration | None = None) -> R:
+        return self._result_of(
+            await self._connection.background.arun(self._wait_with_timeout(timeout))
+        )
+
+    def wait(self, timeout: Duration | None = None) -> TaskInfo:
+        """Waits until the task has finished with any outcome."""
+        return TaskInfo.of(self._connection.background.run(self._wait_with_timeout(timeout)))
+
+    async def await_(self, timeout: Duration | None = None) -> TaskInfo:
+        return TaskInfo.of(await self._connection.background.arun(self._wait_with_timeout(timeout)))
+
+    async def _info(self) -> TaskInfo:
+        return TaskInfo.of(await self._get(0))
+
+    info, ainfo = variants(_info)
+
+    async def _cancel(self, *, descendants: bool = False) -> TaskInfo:
+        """Cancels the task. A running handler is signalled to stop.
+
+        :param descendants: also cancel its children, their children and so on
+        :raises RefusedError: "already_ended"
+        """
+        request = CancelTaskRequest(id=self.id, descendants=descendants)
+        response = await self._connection.change(lambda node: node.tasks.CancelTask, request)
+        return TaskInfo.of(response.task)
+
+    cancel, acancel = variants(_cancel)
+
+    async def _retry(self, *, dependents: bool = False, from_step: str | None = None) -> TaskInfo:
+        """Runs a dead or cancelled task again. It keeps its steps.
+
+        :param dependents: also retry the dependents and descendants that were cancelled with it
+        :param from_step: discard this step and all later ones; children and events are kept
+        :raises RefusedError: "not_retryable"
+        """
+        if from_step is not None:
+            await self._connection.require_version("from_step", FROM_STEP_VERSION)
+        request = RetryTaskRequest(id=self.id, dependents=dependents, from_step=from_step)
+        response = await self._connection.change(lambda node: node.tasks.RetryTask, request)
+        return TaskInfo.of(response.task)
+
+    retry, aretry = variants(_retry)
+
+    def edit(
+        self,
+        *,
+        data: Any = ...,
+        priority: Priority | None = None,
+        delay: Duration | None = None,
+        run_at: datetime | None = None,
+    ) -> TaskInfo:
+        """Changes the given fields of a task that is neither running nor finished.
+
+        :param data: replaces all data; for a Python task, a dict of its arguments by name
+        :param delay: counted from now
+        :raises RefusedError: "not_editable", "already_ended"
+        """
+        return self._connection.run(self._edit(self._edit_request(data, priority, delay, run_at)))
+
+    async def aedit(
+        self,
+        *,
+        data: Any = ...,
+        priority: Priority | None = None,
+        delay: Duration | None = None,
+        run_at: datetime | None = None,
+    ) -> TaskInfo:
+        request = self._edit_request(data, priority, delay, run_at)
+        return await self._connection.arun(self._edit(request))
+
+    async def _delete(self) -> None:
+        """Permanently deletes a finished task with its result, steps and logs.
+
+        :raises RefusedError: "not_deletable"
+        """
+        request = DeleteTaskRequest(id=self.id)
+        await self._connection.change(lambda node: node.tasks.DeleteTask, request)
+
+    delete, adelete = variants(_delete)
+
+    def send_event(self, name: str, value: Any = None) -> bool:
+        """Delivers a value to `wait_for_event`, even if the task is not waiting yet.
+
+        :returns: False if the task already has an event of this name, whose value is kept
+        """
+        return self._connection.run(self._send_event(self._event_request(name, value)))
+
+    async def asend_event(self, name: str, value: Any = None) -> bool:
+        return await self._connection.arun(self._send_event(self._event_request(name, value)))
+
+    def steps(self) -> Listing[StepInfo]:
+        """The recorded steps, sleeps and events, oldest first. Supports `for` and `async for`."""
+        return Listing(self._connection, self._steps_page)
+
+    def step_failures(self) -> Listing[StepFailure]:
+        """The failed tries of steps, oldest first. Supports `for` and `async for`."""
+        return Listing(self._connection, self._failures_page)
+
+    def _result_of(self, task: task_pb2.Task) -> R:
+        if task.status != task_pb2.TASK_STATUS_COMPLETED:
+            raise TaskFailedError(TaskInfo.of(task))
+        require_readable(task, f"the result of task {self.id}")
+        annotation = self._result_types(task.type)
+        try:
+            return cast(R, restore(json.loads(task.result or "null"), annotation, "result"))
+        except MismatchError as error:
+            rule = f"of task {self.id} does not match the return annotation: {error}"
+            raise invalid("result", rule) from error
+
+    def _event_request(self, name: str, value: Any) -> SendEventRequest:
+        try:
+            # The receiver's type is unknown, but a value's own class must be able to restore it.
+            text, change = encode_as(value, type(value), "value", FOR_ANY_READER)
+            if change and change.is_loss and fields_of(value) is not None:
+                raise MismatchError(change.message)
+        except ValueError as error:
+            raise invalid("value", f"cannot be sent: {error}") from error
+        with converting("name", name, "a string"):
+            return SendEventRequest(id=self.id, name=name, value=text)
+
+    def _edit_request(
+        self, data: Any, priority: Priority | None, delay: Duration | None, run_at: datetime | None
+    ) -> EditTaskRequest:
+        request = EditTaskRequest(id=self.id)
+        if data is not ...:
+            try:
+                request.data = json_of(data)
+            except ValueError as error:
+                raise invalid("data", f"cannot be sent: {error}") from error
+        if priority is not None:
+            with converting("priority", priority, '0 to 9, "high", "normal" or "low"'):
+                request.priority = wire_priority(priority)
+        if delay is not None:
+            with converting("delay", delay, "seconds or a timedelta"):
+                request.delay_ms = milliseconds(delay)
+        if run_at is not None:
+            with converting("run_at", run_at, "a datetime"):
+                request.run_at_ms = wire_run_at(run_at)
+        return request
+
+    async def _edit(self, request: EditTaskRequest) -> TaskInfo:
+        response = await self._connection.change(lambda node: node.tasks.EditTask, request)
+        return TaskInfo.of(response.task)
+
+    async def _wait_with_timeout(self, timeout: Duration | None) -> task_pb2.Task:
+        seconds = None if timeout is None else seconds_of(timeout)
+        timeout_detail = f"task {self.id} was not cancelled and may still finish"
+        return await with_timeout(seconds, self._poll_until_finished(), timeout_detail)
+
+    async def _poll_until_finished(self) -> task_pb2.Task:
+        wait = LONG_POLL_SECONDS
+        while True:
+            try:
+                task = await self._get(wait)
+                if task.status in (task_pb2.TASK_STATUS_DEAD, task_pb2.TASK_STATUS_CANCELLED):
+                    # A node that lags may not have seen a retry yet.
+                    with suppress(UnavailableError):
+                        task = await self._get(0, linearizable=True)
+                if task.status in FINISHED:
+                    return task
+                if wait > 0:
+                    continue
+            except RefusedError as error:
+                if error.field != "wait":
+                    raise
+                # The wait exceeds the nodes' limit.
+                wait = wait / 2 if wait > MIN_LONG_POLL_SECONDS else 0
+                continue
+            except UnavailableError:
+                pass
+            await asyncio.sleep(POLL_SECONDS)
+
+    async def _get(self, wait: float, linearizable: bool = False) -> task_pb2.Task:
+        return await self._connection.get_task(self.id, wait, self._index, linearizable)
+
+    async def _send_event(self, request: SendEventRequest) -> bool:
+        response = await self._connection.mesh.call(
+            lambda node: node.tasks.SendEvent,
+            lambda _: request,
+            retry_for=self._connection.retry_for,
+            is_write=True,
+        )
+        return bool(response.created)
+
+    async def _steps_page(self, cursor: str) -> Page[StepInfo]:
+        request = ListTaskStepsRequest(id=self.id, cursor=cursor)
+        page = await self._connection.read(lambda node: node.tasks.ListTaskSteps, request)
+        return map(StepInfo.of, page.steps), page.next_cursor
+
+    async def _failures_page(self, cursor: str) -> Page[StepFailure]:
+        request = ListTaskStepsRequest(id=self.id, cursor=cursor)
+        page = await self._connection.read(lambda node: node.tasks.ListTaskSteps, request)
+        return map(StepFailure.of, page.failures), page.next_cursor

@@ -1,0 +1,221 @@
+"""Task options and their conversion to a submission."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any, Literal, TypedDict
+
+from ..errors import converting, invalid
+from ..gen import task_pb2
+from ..gen.task_service_pb2 import SubmitTaskRequest
+from ..steps.current_task import current_task
+from ..task_info import Backoff, Debounce, Duration, Key, Retention, milliseconds
+from ..values import json_of
+from .handle import Handle
+from .option_values import Priority, wire_priority, wire_run_at
+
+
+class Options(TypedDict, total=False):
+    """The task options of docs/reference/http-api.md, with Python types for times."""
+
+    queue: str
+    #: 9 runs first.
+    priority: Priority
+    max_attempts: int
+    backoff: Backoff
+    #: Time limit for one attempt.
+    timeout: Duration
+    #: Time limit for the whole task, counted from submission.
+    deadline: Duration
+    #: Labels that a worker must have.
+    requires: Sequence[str]
+    #: The earliest start, as a delay or as a time.
+    delay: Duration
+    run_at: datetime
+    #: Submissions with the same key return the same task for 24 hours.
+    idempotency_key: Key
+    #: Submissions with the same key return the same task until it finishes.
+    unique_key: Key
+    #: Which tasks share `unique_key` and `idempotency_key`.
+    key_scope: Literal["mesh", "queue", "type"]
+    #: Replaces the data of the key's waiting task and postpones it.
+    debounce: Debounce
+    #: How long the task is kept after it finishes.
+    retention: Retention
+    #: A tenant or account. Keys in a queue take turns, and its per-key limits apply to each.
+    concurrency_key: Key
+    #: Handles or IDs of tasks that must finish first. In an atomic `submit_many`, an integer is
+    #: the position of an earlier task.
+    after: Handle[Any] | Sequence[str | int | Handle[Any]]
+    #: What happens to this task if a dependency does not complete.
+    on_dependency_failure: Literal["cancel", "run"]
+    #: Searchable string pairs stored with the task.
+    metadata: Mapping[str, Key]
+    #: W3C trace context; defaults to that of the current task.
+    traceparent: str
+    #: W3C tracestate. It is inherited from the current task unless `traceparent` is given.
+    tracestate: str
+    #: Identifies a child among those of its type, in place of its arguments. Only in a handler.
+    key: Key
+    #: If false, a handler submits an independent task each time it runs.
+    child: bool
+
+
+@dataclass
+class Submission:
+    """A task to submit, as `submit_many` takes it and client middleware receives it."""
+
+    type: str
+    data: Any = None
+    options: Options = field(default_factory=Options)
+    #: Middleware can read the task's ID here after its `yield`.
+    id: str | None = field(default=None, init=False)
+
+    @property
+    def metadata(self) -> dict[str, Key]:
+        """The `metadata` option, for middleware to edit."""
+        pairs = self.options.get("metadata")
+        if not isinstance(pairs, dict):
+            pairs = self.options["metadata"] = dict(pairs or {})
+        return pairs
+
+    def _copy(self) -> Submission:
+        """Middleware may edit the options, which the task's declaration shares."""
+        options = self.options.copy()
+        if isinstance(metadata := options.get("metadata"), dict):
+            options["metadata"] = metadata.copy()
+        return Submission(self.type, self.data, options)
+
+
+def as_sequence(values: str | Sequence[str]) -> Sequence[str]:
+    """A single string is one item, not a sequence of characters."""
+    return (values,) if isinstance(values, str) and values else values
+
+
+def wire_text(value: Key) -> str:
+    if isinstance(value, bytes):
+        return value.decode()
+    if isinstance(value, bool) or not isinstance(value, Key):
+        raise TypeError("not a string")
+    return value if isinstance(value, str) else str(value)
+
+
+def wire_after(after: Any) -> list[str]:
+    tasks = [after] if isinstance(after, Handle) else as_sequence(after)
+    return [task.id if isinstance(task, Handle) else task for task in tasks]
+
+
+def wire_backoff(backoff: Backoff) -> task_pb2.Backoff:
+    return task_pb2.Backoff(
+        type=f"BACKOFF_TYPE_{backoff.type.upper()}",
+        delay_ms=milliseconds(backoff.delay),
+        max_ms=milliseconds(backoff.max),
+        jitter=backoff.jitter,
+    )
+
+
+def optional_ms(duration: Duration | None) -> int | None:
+    return None if duration is None else milliseconds(duration)
+
+
+def wire_debounce(debounce: Debounce) -> task_pb2.Debounce:
+    return task_pb2.Debounce(
+        key=wire_text(debounce.key),
+        delay_ms=milliseconds(debounce.delay),
+        max_delay_ms=optional_ms(debounce.max_delay),
+    )
+
+
+def wire_retention(retention: Retention) -> task_pb2.TaskRetention:
+    if not isinstance(retention, Retention):
+        raise TypeError("not a Retention")
+    return task_pb2.TaskRetention(
+        completed_ms=optional_ms(retention.completed), dead_ms=optional_ms(retention.dead)
+    )
+
+
+DURATION = "seconds or a timedelta"
+KEY = "a string, an integer or a UUID"
+#: For each option: its field in the request, its conversion and the values that it accepts.
+WIRE_FIELDS: dict[str, tuple[str, Callable[[Any], Any], str]] = {
+    "queue": ("queue", wire_text, "a string"),
+    "priority": (
+        "priority",
+        wire_priority,
+        '0 to 9, "high", "normal" or "low"',
+    ),
+    "max_attempts": ("max_attempts", lambda count: count, "a positive integer"),
+    "backoff": ("backoff", wire_backoff, 'a Backoff, such as Backoff(delay=1, type="fixed")'),
+    "timeout": ("timeout_ms", milliseconds, DURATION),
+    "deadline": ("deadline_ms", milliseconds, DURATION),
+    "requires": ("requires", as_sequence, "a list of labels"),
+    "delay": ("delay_ms", milliseconds, f"{DURATION}, or run_at for a datetime"),
+    "run_at": ("run_at_ms", wire_run_at, "a datetime, or delay for a duration"),
+    "idempotency_key": ("idempotency_key", wire_text, KEY),
+    "unique_key": ("unique_key", wire_text, KEY),
+    "key_scope": (
+        "key_scope",
+        lambda scope: f"KEY_SCOPE_{scope.upper()}",
+        '"mesh", "queue" or "type"',
+    ),
+    "debounce": ("debounce", wire_debounce, 'a Debounce, such as Debounce("page-1", delay=2)'),
+    "retention": ("retention", wire_retention, "a Retention, such as Retention(completed=60)"),
+    "concurrency_key": ("concurrency_key", wire_text, KEY),
+    "after": ("after", wire_after, "a list of handles or task IDs"),
+    "on_dependency_failure": (
+        "on_dependency_failure",
+        lambda choice: f"ON_DEPENDENCY_FAILURE_{choice.upper()}",
+        '"cancel" or "run"',
+    ),
+    "metadata": (
+        "metadata",
+        lambda pairs: {name: wire_text(value) for name, value in pairs.items()},
+        "a dict of strings, integers or UUIDs",
+    ),
+    "traceparent": ("traceparent", wire_text, "a string"),
+    "tracestate": ("tracestate", wire_text, "a string"),
+}
+UNKNOWN_OPTION = f"is not a valid option; use one of: {', '.join(Options.__annotations__)}"
+
+
+def submission_of(
+    type: str, data: Any, options: Options, encode: Callable[[Any], str] = json_of
+) -> SubmitTaskRequest:
+    """:raises RefusedError: "invalid_field" if a value cannot be sent. The mesh checks the rest."""
+    with converting("type", type, "the task's name"):
+        task = SubmitTaskRequest(type=type)
+    try:
+        task.data = encode(data)
+    except ValueError as error:
+        raise invalid("data", f"cannot be sent: {error}") from error
+    for name, value in with_trace_context(options).items():
+        if name not in Options.__annotations__:
+            raise invalid(name, UNKNOWN_OPTION)
+        if value is not None and name in WIRE_FIELDS:
+            wire_name, convert, expected = WIRE_FIELDS[name]
+            with converting(name, value, expected):
+                task.MergeFrom(SubmitTaskRequest(**{wire_name: convert(value)}))
+    return task
+
+
+def child_key(options: Options, is_child: bool) -> str | None:
+    key = options.get("key")
+    if key is None:
+        return None
+    if not is_child:
+        raise invalid("key", "identifies a child of a running task; use idempotency_key instead")
+    with converting("key", key, KEY):
+        return wire_text(key)
+
+
+def with_trace_context(options: Options) -> Mapping[str, object]:
+    """Adds the current task's trace context, unless the options name another trace."""
+    if options.get("traceparent") is not None:
+        return options
+    parent = current_task()
+    state = options.get("tracestate")
+    if state is None:
+        state = parent.tracestate or None
+    return {**options, "traceparent": parent.traceparent, "tracestate": state}

@@ -1,0 +1,184 @@
+"""Lists the tasks that match a filter, and changes them in bulk."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
+from typing import Any, TypedDict, get_args
+
+from ..errors import converting, invalid
+from ..gen.task_selection_pb2 import ChangeTasksRequest, CountTasksRequest, TaskFilter
+from ..gen.task_service_pb2 import ListTasksRequest
+from ..listing import Listing, Page
+from ..task_info import Key, Status, TaskInfo, WaitReason
+from ..transport.connection import Connection
+from ..transport.mesh import REQUIRED_VERSION, TASK_CONTROL_VERSION, TRANSACTIONS_VERSION
+from .handle import Handle
+from .options import KEY, as_sequence, wire_after, wire_text
+
+PAGE_SIZE = 100
+MAX_IDS = 1_000
+
+
+class Selection(TypedDict, total=False):
+    """The filters of `App.list`, and `ids`. It needs at least one, and none may be empty."""
+
+    ids: Sequence[str | Handle[Any]]
+    status: Status | Sequence[Status]
+    type: str | Sequence[str]
+    queue: str | Sequence[str]
+    worker: str | Sequence[str]
+    text: str
+    error: str
+    unique_key: Key
+    debounce_key: Key
+    idempotency_key: Key
+    concurrency_key: Key
+    parent: str
+    since: datetime
+    until: datetime
+    finished_since: datetime
+    finished_until: datetime
+    waiting_for: WaitReason | Sequence[WaitReason]
+    job_id: Key
+
+
+def _epoch_ms(time: datetime) -> int:
+    return round(time.timestamp() * 1000)
+
+
+STRINGS = "a string or a list of strings"
+#: For each filter: its field in the request, its conversion and the values that it accepts.
+FILTERS: dict[str, tuple[str, Callable[[Any], Any], str]] = {
+    "status": (
+        "statuses",
+        lambda status: [f"TASK_STATUS_{one.upper()}" for one in as_sequence(status)],
+        f"one of: {', '.join(get_args(Status))}",
+    ),
+    "type": ("types", as_sequence, STRINGS),
+    "queue": ("queues", as_sequence, STRINGS),
+    "worker": ("worker_ids", as_sequence, STRINGS),
+    "text": ("text", lambda text: text, "a string"),
+    "error": ("error", lambda text: text, "a string"),
+    "concurrency_key": ("concurrency_key", wire_text, KEY),
+    "unique_key": ("unique_key", wire_text, KEY),
+    "debounce_key": ("debounce_key", wire_text, KEY),
+    "idempotency_key": ("idempotency_key", wire_text, KEY),
+    "ids": ("ids", wire_after, "a list of task IDs or handles"),
+    "parent": ("parent", lambda id: id, "a task ID"),
+    "since": ("from_ms", _epoch_ms, "a datetime"),
+    "until": ("to_ms", _epoch_ms, "a datetime"),
+    "finished_since": ("finished_from_ms", _epoch_ms, "a datetime"),
+    "finished_until": ("finished_to_ms", _epoch_ms, "a datetime"),
+    "waiting_for": (
+        "waiting_for",
+        lambda reasons: {"reasons": as_sequence(reasons)} if reasons else None,
+        STRINGS,
+    ),
+    "job_id": ("job_id", wire_text, KEY),
+}
+#: Older nodes ignore these filters, and would select more tasks.
+FILTER_VERSIONS = {
+    "concurrency_key": REQUIRED_VERSION,
+    "parent": REQUIRED_VERSION,
+    "unique_key": TASK_CONTROL_VERSION,
+    "debounce_key": TASK_CONTROL_VERSION,
+    "idempotency_key": TASK_CONTROL_VERSION,
+    "finished_since": TRANSACTIONS_VERSION,
+    "finished_until": TRANSACTIONS_VERSION,
+    "waiting_for": TRANSACTIONS_VERSION,
+    "job_id": TRANSACTIONS_VERSION,
+}
+
+
+def filter_of(filters: Mapping[str, Any]) -> TaskFilter:
+    """Ignores filters that are None."""
+    task_filter = TaskFilter()
+    for name, value in filters.items():
+        if name not in FILTERS:
+            raise invalid(name, f"is not a valid filter; use one of: {', '.join(FILTERS)}")
+        if value is not None:
+            field, convert, expected = FILTERS[name]
+            with converting(name, value, expected):
+                task_filter.MergeFrom(TaskFilter(**{field: convert(value)}))
+    return task_filter
+
+
+def strict_filter_of(selection: Mapping[str, Any]) -> TaskFilter:
+    """For calls in which an ignored filter would pick the wrong tasks."""
+    if not selection:
+        raise invalid("filter", "is empty: give at least one, such as queue or status")
+    for name, value in selection.items():
+        if filter_of({name: value}) == TaskFilter():
+            raise invalid(name, "is empty, which would match every task: give a value, or omit it")
+    return filter_of(selection)
+
+
+async def _require_versions(connection: Connection, task_filter: TaskFilter) -> None:
+    for name, version in FILTER_VERSIONS.items():
+        if task_filter.HasField(FILTERS[name][0]):
+            await connection.require_version(name, version)
+
+
+def list_tasks(
+    connection: Connection,
+    task_filter: TaskFilter,
+    order: str = "newest",
+    page_size: int = PAGE_SIZE,
+) -> Listing[TaskInfo]:
+    with converting("order", order, '"newest" or "oldest"'):
+        first = ListTasksRequest(
+            filter=task_filter, order=f"TASK_ORDER_{order.upper()}", limit=page_size
+        )
+
+    async def page(cursor: str) -> Page[TaskInfo]:
+        await _require_versions(connection, task_filter)
+        request = ListTasksRequest(cursor=cursor)
+        request.MergeFrom(first)
+        response = await connection.read(lambda node: node.tasks.ListTasks, request)
+        return [TaskInfo.of(task) for task in response.tasks], response.next_cursor
+
+    return Listing(connection, page)
+
+
+async def change_tasks(
+    connection: Connection,
+    action: str,
+    selection: Mapping[str, Any],
+    dry_run: bool,
+    descendants: bool = False,
+    dependents: bool = False,
+) -> int:
+    """Returns the number of tasks that were changed. The time limit applies to each page."""
+    if selection.get("ids") in ([], ()):
+        return 0
+    task_filter = strict_filter_of(selection)
+
+    async def page(chunk: TaskFilter, cursor: str) -> tuple[int, str]:
+        await _require_versions(connection, chunk)
+        if action == "delete" or descendants:
+            field = "descendants" if descendants else "delete_many"
+            await connection.require_version(field, TASK_CONTROL_VERSION)
+        if dependents:
+            await connection.require_version("dependents", TRANSACTIONS_VERSION)
+        name = f"TASK_ACTION_{action.upper()}"
+        if dry_run:
+            count = CountTasksRequest(action=name, filter=chunk, cursor=cursor)
+            counted = await connection.read(lambda node: node.tasks.CountTasks, count)
+            return counted.count, counted.next_cursor
+        request = ChangeTasksRequest(
+            action=name, filter=chunk, cursor=cursor, descendants=descendants, dependents=dependents
+        )
+        changed = await connection.change(lambda node: node.tasks.ChangeTasks, request)
+        return len(changed.ids), changed.next_cursor
+
+    ids, total = list(dict.fromkeys(task_filter.ids)), 0
+    for start in range(0, max(1, len(ids)), MAX_IDS):
+        chunk = TaskFilter()
+        chunk.CopyFrom(task_filter)
+        chunk.ids[:] = ids[start : start + MAX_IDS]
+        cursor = None
+        while cursor != "":
+            count, cursor = await connection.timed(page(chunk, cursor or ""))
+            total += count
+    return total

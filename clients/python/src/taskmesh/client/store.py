@@ -1,0 +1,264 @@
+"""Transactions, queries, variables and notices. See docs/reference/transactions.md."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+import uuid
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future
+from typing import Any, Unpack
+
+from ..errors import TaskmeshError, UnavailableError
+from ..gen.query_pb2 import Query, QueryQueueRequest, QueryResult, VariableRange
+from ..gen.task_service_pb2 import WatchTasksRequest, WatchTasksResponse
+from ..gen.transaction_pb2 import (
+    Change,
+    NoticeChange,
+    SetChange,
+    SubmitChange,
+    Transaction,
+    TransactionResult,
+    TransactRequest,
+    VariableRef,
+)
+from ..task_info import Duration
+from ..transport.batcher import Batch, Batcher, BatchResponse
+from ..transport.connection import Connection
+from ..transport.forks import PerProcess
+from ..transport.mesh import TRANSACTIONS_VERSION
+from ..transport.node import Method
+from ..transport.outcomes import error_of, outcome_unknown
+from ..transport.writes import new_id
+from .options import Options, optional_ms, submission_of
+from .watch import follow
+
+#: The most queries in a call, and the most variables in a page.
+PAGE_SIZE = 1_000
+RETRY_SECONDS = 0.1
+#: The mesh recognizes a resent call for 15 minutes.
+MAX_RESEND_SECONDS = 600.0
+
+
+class Store:
+    """The building blocks for frameworks. Messages are those of `taskmesh.gen.transaction_pb2` and
+    `taskmesh.gen.query_pb2`. The transactions of a process apply once each, in call order.
+    """
+
+    def __init__(self, connection: Callable[[], Connection]) -> None:
+        self._connection = connection
+        self._session = PerProcess(lambda: Session(connection()))
+
+    def transact(self, transaction: Transaction) -> TransactionResult:
+        """Returns once the transaction is durable. If a condition failed, `applied` is false.
+
+        :raises RefusedError: if the mesh rejects the transaction
+        :raises UnavailableError: "outcome_unknown" if it may have been applied
+        """
+        return self._connection().background.run(self._transact(transaction))
+
+    async def atransact(self, transaction: Transaction) -> TransactionResult:
+        return await self._connection().background.arun(self._transact(transaction))
+
+    def start(self, transaction: Transaction) -> Future[TransactionResult]:
+        """Like `transact`, but returns immediately."""
+        return self._connection().background.start(self._transact(transaction))
+
+    def query(self, queue: str, queries: Sequence[Query]) -> list[QueryResult]:
+        """Returns a result for each query. Up to 1,000 queries and 2 MiB are read atomically."""
+        return self._connection().background.run(self._query(queue, queries))
+
+    async def aquery(self, queue: str, queries: Sequence[Query]) -> list[QueryResult]:
+        return await self._connection().background.arun(self._query(queue, queries))
+
+    def get(self, queue: str, key: str) -> str | None:
+        """Returns a variable of the queue, or None if it does not exist."""
+        return self.get_many(queue, [key])[0]
+
+    def get_many(self, queue: str, keys: Sequence[str]) -> list[str | None]:
+        results = self.query(queue, [Query(variables=VariableRange(key=key)) for key in keys])
+        return [result.variables[0].value if result.variables else None for result in results]
+
+    def scan(self, queue: str, prefix: str) -> dict[str, str]:
+        """Returns the variables whose keys start with `prefix`, in the order of their keys."""
+        found: dict[str, str] = {}
+        selector = VariableRange(key=prefix, is_prefix=True, limit=PAGE_SIZE)
+        while True:
+            (page,) = self.query(queue, [Query(variables=selector)])
+            found.update((variable.key, variable.value) for variable in page.variables)
+            if not page.HasField("next_after"):
+                return found
+            selector.after = page.next_after
+
+    def set(self, queue: str, key: str, text: str | None, ttl: Duration | None = None) -> None:
+        """Writes a variable of the queue, or deletes it if `text` is None."""
+        self.transact(Transaction(queue=queue, changes=[self.set_change(key, text, ttl)]))
+
+    def publish(self, queue: str, text: str) -> None:
+        """Sends a notice to the queue's subscribers."""
+        self.transact(Transaction(queue=queue, changes=[self.publish_change(text)]))
+
+    def subscribe(
+        self,
+        queue: str,
+        on_notice: Callable[[str], object],
+        on_error: Callable[[Exception], object],
+    ) -> Subscription:
+        """Delivers every notice that is published after it returns, once and in order, also across
+        node failures. The callbacks run in the connection's thread, and must not block.
+
+        :param on_error: receives the error that has ended the subscription, such as "events_gone"
+        """
+        subscription = Subscription(self._connection(), queue, on_notice, on_error)
+        try:
+            self._connection().run(subscription._wait_until_started())
+        except BaseException:
+            subscription.close()
+            raise
+        return subscription
+
+    @staticmethod
+    def set_change(key: str, text: str | None, ttl: Duration | None = None) -> Change:
+        """`set`, as part of a transaction."""
+        variable = VariableRef(key=key)
+        return Change(set=SetChange(variable=variable, text=text, ttl_ms=optional_ms(ttl)))
+
+    @staticmethod
+    def publish_change(text: str) -> Change:
+        """`publish`, as part of a transaction."""
+        return Change(publish=NoticeChange(text=text))
+
+    @staticmethod
+    def submit_change(
+        type: str, data: Any = None, *, external_id: str | None = None, **options: Unpack[Options]
+    ) -> Change:
+        """A submission of any type, as part of a transaction. Its ID is `submit.request.id`."""
+        request = submission_of(type, data, options)
+        request.id, request.accepts_unknown_type = new_id(), True
+        return Change(submit=SubmitChange(request=request, external_id=external_id))
+
+    async def _transact(self, transaction: Transaction) -> TransactionResult:
+        # The app may have been closed or redirected.
+        if self._session.get().mesh is not self._connection().mesh:
+            self._session.pop()
+        return await self._session.get().send(transaction)
+
+    async def _query(self, queue: str, queries: Sequence[Query]) -> list[QueryResult]:
+        connection = self._connection()
+        results: list[QueryResult] = []
+        while page := queries[len(results) : len(results) + PAGE_SIZE]:
+            request = QueryQueueRequest(name=queue, queries=page)
+            response = await _call(
+                connection, lambda node: node.queues.QueryQueue, request, connection.retry_for
+            )
+            results += response.results
+        return results
+
+
+class Subscription:
+    """The result of `Store.subscribe`. A forked child does not inherit it."""
+
+    def __init__(
+        self,
+        connection: Connection,
+        queue: str,
+        on_notice: Callable[[str], object],
+        on_error: Callable[[Exception], object],
+    ) -> None:
+        self._on_notice, self._on_error = on_notice, on_error
+        self._started = asyncio.Event()
+        self._start_error: Exception | None = None
+        # No task has this ID, which filters out everything but notices.
+        request = WatchTasksRequest(queue=queue, ids=[new_id()], notices=True)
+        self._following = connection.background.start(self._follow(connection, request))
+
+    def close(self) -> None:
+        self._following.cancel()
+
+    async def _wait_until_started(self) -> None:
+        await self._started.wait()
+        if self._start_error is not None:
+            raise self._start_error
+
+    async def _follow(self, connection: Connection, request: WatchTasksRequest) -> None:
+        try:
+            await follow(connection, request, self._deliver)
+        except Exception as error:
+            if self._started.is_set():
+                self._on_error(error)
+            else:
+                self._start_error = error
+                self._started.set()
+
+    async def _deliver(self, message: WatchTasksResponse) -> None:
+        self._started.set()
+        for change in message.changes:
+            try:
+                self._on_notice(change.notice)
+            except Exception:
+                logging.getLogger("taskmesh").exception("on_notice raised an exception")
+
+
+class Session:
+    """Numbers calls, so that the mesh recognizes a resent one. Used only in the background loop."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection, self.mesh = connection, connection.mesh
+        self._id, self._sequence = str(uuid.uuid4()), 0
+        self._batcher = Batcher(self._send_all, connection.retry_for, time.monotonic, expires=True)
+
+    def send(self, transaction: Transaction) -> asyncio.Future[TransactionResult]:
+        # With a common key, one call is in flight and later transactions share the next.
+        return self._batcher.add(transaction, self._id)
+
+    async def _send_all(self, batch: Batch[Transaction]) -> BatchResponse[TransactionResult]:
+        self._sequence += 1
+        request = TransactRequest(
+            transactions=batch.items,
+            session=self._id,
+            sequence=self._sequence,
+            settled_through=self._sequence - 1,
+        )
+        retry_for = min(batch.retry_for, MAX_RESEND_SECONDS)
+        response = await _call(
+            self._connection,
+            lambda node: node.queues.Transact,
+            request,
+            retry_for,
+            is_write=True,
+            stream=lambda node: node.queues.StreamTransactions,
+        )
+        return BatchResponse(
+            [error_of(r.rejected) if r.HasField("rejected") else r for r in response.results]
+        )
+
+
+async def _call(
+    connection: Connection,
+    method: Method,
+    request: Any,
+    retry_for: float,
+    is_write: bool = False,
+    stream: Method | None = None,
+) -> Any:
+    """Unlike `Mesh.call`, it also retries temporary rejections, as while Redis is rebuilt."""
+    deadline, may_be_applied = time.monotonic() + retry_for, False
+    await connection.require_version("store", TRANSACTIONS_VERSION)
+    while True:
+        try:
+            return await connection.mesh.call(
+                method,
+                lambda _: request,
+                retry_for=deadline - time.monotonic(),
+                is_write=is_write,
+                stream=stream,
+            )
+        except TaskmeshError as error:
+            may_be_applied |= is_write and error.code == "outcome_unknown"
+            pause = error.retry_after or RETRY_SECONDS
+            if not isinstance(error, UnavailableError) or time.monotonic() + pause >= deadline:
+                if may_be_applied:
+                    raise outcome_unknown() from error
+                raise
+        await asyncio.sleep(pause)

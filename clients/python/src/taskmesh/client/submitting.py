@@ -1,0 +1,211 @@
+"""Sends submissions to the mesh, through client middleware and the running parent task."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Callable, Container, Sequence
+from contextlib import ExitStack
+from contextvars import Context, copy_context
+from functools import partial
+from typing import Any, Self
+
+from ..errors import RefusedError, TaskmeshError, invalid
+from ..gen.task_pb2 import Task
+from ..gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
+from ..steps.current_task import parent_link
+from ..steps.family import ResultTypes
+from ..transport.connection import Connection
+from ..transport.writes import new_id
+from .handle import Difference, Handle
+from .middleware import Chain
+from .option_values import warn_caller
+from .options import Submission, child_key, submission_of
+
+#: How many tasks of `submit_many` are in flight together.
+GROUP_SIZE = 4_000
+
+SubmissionOutcome = Handle[Any] | TaskmeshError
+
+
+class Outgoing:
+    """Enter it in the caller's context, and run `send` in the background loop."""
+
+    def __init__(
+        self,
+        connection: Connection,
+        chain: Chain[Submission],
+        result_types: ResultTypes,
+        encode: Callable[[str, Any], str],
+        declared_types: Container[str],
+        original: Submission,
+    ) -> None:
+        self._connection, self._chain, self._result_types = connection, chain, result_types
+        self._encode, self._declared_types = encode, declared_types
+        self._submission = original._copy()
+        self._warning: str | None = None
+        self._is_atomic = False
+
+    def __enter__(self) -> Self:
+        task = self._submission
+        with ExitStack() as stack:
+            stack.enter_context(self._chain.around(task))
+            self._request = submission_of(
+                task.type, task.data, task.options, partial(self._encode, task.type)
+            )
+            if task.type in self._declared_types:
+                self._request.accepts_unknown_type = True
+            if not isinstance(task.options.get("child"), bool | None):
+                raise invalid("child", "must be True or False; use key to name a child")
+            link = parent_link(self._connection)
+            if link is not None:
+                stack.enter_context(link.run.working())
+            self._parent = None if task.options.get("child") is False else link
+            if self._is_atomic and self._parent is not None:
+                raise invalid("child", "must be False in an atomic batch that a handler submits")
+            key = child_key(task.options, self._parent is not None)
+            if self._parent is not None:
+                self._site = self._parent.family.adopt(self._request, key)
+            self._stack = stack.pop_all()
+        return self
+
+    def __exit__(self, *error: Any) -> None:  # noqa: PYI036
+        self._stack.__exit__(*error)
+        if self._warning is not None:
+            warn_caller(self._warning)
+
+    def reserve_id(self) -> str:
+        """Fixes the task's ID, for a `send` after the block has exited."""
+        self._submission.id = self._request.id = self._request.id or new_id()
+        return self._request.id
+
+    def join_atomic(self, earlier_ids: Sequence[str]) -> None:
+        """Replaces the positions in `after` with the IDs of those tasks. Call it before entering."""
+        self._is_atomic = True
+        after = self._submission.options.get("after")
+        if isinstance(after, str | bytes) or not isinstance(after, Sequence):
+            return
+        if any(type(one) is int and not 0 <= one < len(earlier_ids) for one in after):
+            rule = "must contain handles, task IDs, or positions of earlier tasks, counted from 0"
+            raise invalid("after", rule)
+        self._submission.options["after"] = [
+            earlier_ids[one] if type(one) is int else one for one in after
+        ]
+
+    async def send(self) -> Handle[Any]:
+        request = self._request
+        if self._parent is None:
+            response = await self._connection.submit(request)
+            # A resent submission finds the task that its first try created.
+            created = response.created or response.task.id == request.id
+        else:
+            response = await self._parent.family.submit(self._connection, request, self._site)
+            created = response.created
+        return self._handle_of(response, created)
+
+    def _handle_of(self, response: SubmitTaskResponse, created: bool) -> Handle[Any]:
+        request = self._request
+        id = self._submission.id = response.task.id or request.id
+        is_existing = not created and response.task.type != ""
+        differs = _differences(response.task, request) if is_existing else ()
+        if {"type", "queue"} & set(differs) and not request.HasField("key_scope"):
+            self._warning = (
+                f"{request.type!r} was not submitted, because a {response.task.type!r} task in the "
+                f"queue {response.task.queue!r} has its key; set key_scope to 'type' or 'queue' "
+                "to separate them, or to 'mesh' if they share keys on purpose"
+            )
+        return Handle(self._connection, id, created, response.index, self._result_types, differs)
+
+
+def _differences(task: Task, request: SubmitTaskRequest) -> tuple[Difference, ...]:
+    """A debounced submission has replaced the data, so that does not differ."""
+    is_comparable = not task.payload_hidden and not request.HasField("debounce")
+    differs: dict[Difference, bool] = {
+        "type": task.type != request.type,
+        "queue": task.queue != (request.queue or "default"),
+        "data": is_comparable
+        and task.data != request.data
+        and json.loads(task.data or "null") != json.loads(request.data or "null"),
+    }
+    return tuple(field for field, is_different in differs.items() if is_different)
+
+
+class Group:
+    """Submissions that are sent together, and accepted or rejected independently."""
+
+    def __init__(self, tasks: Sequence[Outgoing], connection: Connection) -> None:
+        self._tasks, self._connection = tasks, connection
+        #: By position. Separate contexts keep one task's middleware from affecting the next.
+        self._entered: dict[int, Context] = {}
+        self._outcomes: dict[int, SubmissionOutcome] = {}
+
+    def __enter__(self) -> Self:
+        with ExitStack() as stack:
+            for index, task in enumerate(self._tasks):
+                context = copy_context()
+                try:
+                    context.run(task.__enter__)
+                except TaskmeshError as error:
+                    self._outcomes[index] = error
+                else:
+                    self._entered[index] = context
+                    stack.push(partial(self._exit_one, index))
+            self._stack = stack.pop_all()
+        return self
+
+    def __exit__(self, *error: Any) -> None:  # noqa: PYI036
+        self._stack.__exit__(*error)
+
+    async def send(self) -> list[SubmissionOutcome]:
+        await asyncio.gather(*map(self._send_one, self._entered))
+        return [self._outcomes[index] for index in range(len(self._tasks))]
+
+    async def _send_one(self, index: int) -> None:
+        try:
+            self._outcomes[index] = await self._connection.timed(self._tasks[index].send())
+        except TaskmeshError as error:
+            self._outcomes[index] = error
+
+    def _exit_one(self, index: int, *error: Any) -> None:
+        outcome = self._outcomes.get(index)
+        if isinstance(outcome, TaskmeshError):
+            error = (type(outcome), outcome, outcome.__traceback__)
+        elif outcome is not None:
+            error = (None, None, None)
+        self._entered[index].run(self._tasks[index].__exit__, *error)
+
+
+class AtomicGroup(Group):
+    """Submissions that are all stored, or all rejected with one error."""
+
+    def __enter__(self) -> Self:
+        ids: list[str] = []
+        with ExitStack() as stack:
+            for index, task in enumerate(self._tasks):
+                context = copy_context()
+                try:
+                    task.join_atomic(ids)
+                    context.run(task.__enter__)
+                except RefusedError as error:
+                    raise _item_error(index, error) from error
+                self._entered[index] = context
+                stack.push(partial(self._exit_one, index))
+                ids.append(task.reserve_id())
+            self._stack = stack.pop_all()
+        return self
+
+    async def send(self) -> list[SubmissionOutcome]:
+        requests = [task._request for task in self._tasks]
+        if not requests:
+            return []
+        responses = await self._connection.timed(self._connection.submit_atomic(requests))
+        # A resent batch finds the tasks that its first try created.
+        return [
+            task._handle_of(response, response.created or response.task.id == request.id)
+            for task, request, response in zip(self._tasks, requests, responses, strict=True)
+        ]
+
+
+def _item_error(position: int, error: RefusedError) -> RefusedError:
+    field = f"items.{position}.{error.field}" if error.field else f"items.{position}"
+    return RefusedError(error.code, f"item {position} of the atomic batch: {error}", field=field)

@@ -1,0 +1,391 @@
+"""The current task's context, and the bridge from `logging` to the task's log."""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import time
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from functools import partial
+from typing import Any, NoReturn, ParamSpec, TypeVar, cast, overload
+
+from ..errors import InvalidEventError, is_retryable
+from ..gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_SLEEP, STEP_STATUS_TIMED_OUT, Suspension
+from ..gen.steps_pb2 import Step as StoredStep
+from ..gen.task_log_pb2 import TaskLogLine
+from ..listing import Listing
+from ..task_info import Duration
+from ..transport.connection import Connection
+from ..values import Match, MismatchError, annotation_of, restore
+from . import Steps
+from .family import Children, Family, ResultTypes, TaskResult
+from .progress import Progress, ignored_warning, progress_of
+from .run import Run, is_step_aborted
+from .step_function import awaited
+from .step_options import Step, step_of, wait_ms
+from .step_values import step_json, step_result
+from .suspender import OpenWait
+
+P = ParamSpec("P")
+T = TypeVar("T")
+D = TypeVar("D")
+
+#: The limit on unsent lines, which is the mesh's limit per batch. The oldest are dropped.
+MAX_LINES = 1_000
+MAX_CHARACTERS = 4_096
+
+
+class Link:
+    """Connects a task's context to the mesh. Its parts are created on first use."""
+
+    def __init__(self, run: Run, result_types: ResultTypes) -> None:
+        self.run = run
+        self._result_types = result_types
+        self._steps: Steps | None = None
+        self._family: Family | None = None
+
+    @property
+    def steps(self) -> Steps:
+        with self.run.lock:
+            self._steps = self._steps or Steps(self.run)
+            return self._steps
+
+    @property
+    def steps_if_used(self) -> Steps | None:
+        return self._steps
+
+    @property
+    def family(self) -> Family:
+        with self.run.lock:
+            self._family = self._family or Family(self.run, self.steps, self._result_types)
+            return self._family
+
+
+@dataclass
+class CurrentTask:
+    """The running task. Each blocking method has an asyncio variant with the prefix `a`.
+
+    Waiting suspends the task, which frees its slot and uses no attempt. The handler then runs
+    again from the top, and recorded steps and waits return immediately.
+    """
+
+    id: str = ""
+    name: str = ""
+    queue: str = "default"
+    #: Starts at 1.
+    attempt: int = 1
+    #: Fencing token. It increases with each attempt, so other systems can reject stale writes.
+    fence: int = 0
+    #: W3C trace context of the task; empty if it has none.
+    traceparent: str = ""
+    #: Whether the handler should stop. Coroutines are also cancelled; threads must poll this.
+    #: Inside a step, it is also true after the step's timeout.
+    is_cancelled: bool = False
+    percent: float | None = None
+    lines: deque[TaskLogLine] = field(default_factory=lambda: deque(maxlen=MAX_LINES), repr=False)
+    #: W3C tracestate that accompanies `traceparent`.
+    tracestate: str = ""
+    concurrency_key: str | None = None
+    max_attempts: int = 1
+    priority: int = 5
+    metadata: Mapping[str, str] = field(default_factory=dict)
+    #: IDs of the task's dependencies.
+    after: tuple[str, ...] = ()
+    deadline_at: datetime | None = None
+    #: When the task was submitted.
+    created_at: datetime = field(default_factory=lambda: datetime.now(UTC))
+
+    def __post_init__(self) -> None:
+        self._link: Link | None = None
+        #: The latest progress, until the worker takes it.
+        self._unsent_progress: deque[Progress] = deque(maxlen=1)
+        self._has_warned_of_progress = False
+        #: Set once the worker has reported that the attempt timed out.
+        self._timeout: TimeoutError | None = None
+        self._retry_on: tuple[type[BaseException], ...] | None = None
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {**vars(self), "_link": None, "is_draining": bool}
+
+    @property
+    def data(self) -> Any:
+        """The task's data, as plain JSON."""
+        return self._link and json.loads(self._link.run.assigned.data or "null")
+
+    @property
+    def is_last_attempt(self) -> bool:
+        """Whether any failure now makes the task dead. A NonRetryableError always does."""
+        return self.attempt >= self.max_attempts
+
+    def will_retry(self, error: BaseException) -> bool:
+        """Whether another attempt follows if the handler raises this error."""
+        return not self.is_last_attempt and is_retryable(error, self._retry_on)
+
+    def progress(self, percent: Any) -> None:
+        """Reports progress: a percentage from 0 to 100, or any JSON value of at most 8 KiB.
+
+        An invalid value is ignored, with a warning in the task's log.
+        """
+        try:
+            progress = progress_of(percent)
+        except (TypeError, ValueError) as error:
+            if not self._has_warned_of_progress:
+                self._has_warned_of_progress = True
+                message = sanitize_text(ignored_warning(error), MAX_CHARACTERS)
+                now_ms = time.time_ns() // 1_000_000
+                self.lines.append(
+                    TaskLogLine(at_ms=now_ms, attempt=self.attempt, level="warn", message=message)
+                )
+            return
+        self.percent = progress.percent
+        self._unsent_progress.append(progress)
+
+    def _take_progress(self) -> Progress | None:
+        return self._unsent_progress.pop() if self._unsent_progress else None
+
+    def step(
+        self, name: str | Step, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
+    ) -> T:
+        """Calls the function and commits its result. Later runs get that result without a call.
+
+        Every run gets a copy of the result, with the same types.
+        A step that is interrupted before its commit runs again.
+
+        :param name: a `Step` adds a timeout or retries
+        """
+        call = partial(function, *args, **kwargs)
+        if self._link is None:
+            return cast(T, _copy_as_step_result(step_of(name).name, call, call()))
+        with running(self):
+            return cast(T, self._link.steps.step(step_of(name), call))
+
+    @overload
+    async def astep(
+        self,
+        name: str | Step,
+        function: Callable[P, Awaitable[T]],
+        /,
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> T: ...
+    @overload
+    async def astep(
+        self, name: str | Step, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
+    ) -> T: ...
+    async def astep(self, name: str | Step, function: Any, /, *args: Any, **kwargs: Any) -> Any:
+        call = partial(function, *args, **kwargs)
+        if self._link is None:
+            return _copy_as_step_result(step_of(name).name, call, await awaited(call()))
+        with running(self):
+            return await self._link.steps.astep(step_of(name), call)
+
+    def sleep(self, name: str, duration: Duration) -> None:
+        """Suspends the task. The first call with this name fixes the wake time."""
+        ms = wait_ms("duration", duration)
+        if self._link is not None:
+            self._link.steps.wait(STEP_KIND_SLEEP, name, ms)
+
+    async def asleep(self, name: str, duration: Duration) -> None:
+        ms = wait_ms("duration", duration)
+        if self._link is not None:
+            await self._link.steps.await_(STEP_KIND_SLEEP, name, ms)
+
+    @overload
+    def wait_for_event(self, name: str, timeout: None = None, *, type: type[T]) -> T: ...
+    @overload
+    def wait_for_event(self, name: str, timeout: Duration | None, *, type: type[T]) -> T | None: ...
+    @overload
+    def wait_for_event(
+        self, name: str, timeout: Duration | None, default: D, *, type: type[T]
+    ) -> T | D: ...
+    @overload
+    def wait_for_event(
+        self, name: str, timeout: Duration | None = None, default: Any = None, *, type: Any = Any
+    ) -> Any: ...
+    def wait_for_event(
+        self, name: str, timeout: Duration | None = None, default: Any = None, *, type: Any = Any
+    ) -> Any:
+        """Suspends the task until `Handle.send_event` delivers a value, and returns it.
+
+        :param default: returned after `timeout`, also in later runs
+        :param type: an annotation that validates and restores the value
+        :raises InvalidEventError: if the value does not match `type`
+        """
+        ms = None if timeout is None else wait_ms("timeout", timeout)
+        return _event_value(self._worker_link.steps.wait(STEP_KIND_EVENT, name, ms), default, type)
+
+    @overload
+    async def await_for_event(self, name: str, timeout: None = None, *, type: type[T]) -> T: ...
+    @overload
+    async def await_for_event(
+        self, name: str, timeout: Duration | None, *, type: type[T]
+    ) -> T | None: ...
+    @overload
+    async def await_for_event(
+        self, name: str, timeout: Duration | None, default: D, *, type: type[T]
+    ) -> T | D: ...
+    @overload
+    async def await_for_event(
+        self, name: str, timeout: Duration | None = None, default: Any = None, *, type: Any = Any
+    ) -> Any: ...
+    async def await_for_event(
+        self, name: str, timeout: Duration | None = None, default: Any = None, *, type: Any = Any
+    ) -> Any:
+        ms = None if timeout is None else wait_ms("timeout", timeout)
+        return _event_value(
+            await self._worker_link.steps.await_(STEP_KIND_EVENT, name, ms), default, type
+        )
+
+    def wait_for_children(self, *, descendants: bool = False) -> Children:
+        """Suspends the task until every task that it has submitted has finished.
+
+        :param descendants: also wait for, count and list the children of children, at any depth
+        """
+        return self._worker_link.family.wait(descendants)
+
+    async def await_for_children(self, *, descendants: bool = False) -> Children:
+        return await self._worker_link.family.await_(descendants)
+
+    def snooze(self, duration: Duration) -> NoReturn:
+        """Runs the handler again after a delay, without using an attempt."""
+        run, wait = self._worker_link.run, Suspension(snooze_ms=wait_ms("duration", duration))
+        run.run(run.require_support("snooze"))
+        run.is_snoozed = True
+        run.suspend(wait)
+
+    async def asnooze(self, duration: Duration) -> NoReturn:
+        run, wait = self._worker_link.run, Suspension(snooze_ms=wait_ms("duration", duration))
+        await run.arun(run.require_support("snooze"))
+        run.is_snoozed = True
+        await self._worker_link.steps.suspender.park(OpenWait(wait))
+        run.suspend(wait)
+
+    def results(self) -> list[TaskResult]:
+        """The outcomes of the tasks in `after`, in order."""
+        return list(self.iter_results()) if self.after else []
+
+    async def aresults(self) -> list[TaskResult]:
+        return [result async for result in self.iter_results()] if self.after else []
+
+    def iter_results(self) -> Listing[TaskResult]:
+        """Like `results`, but holds one page in memory. Supports `for` and `async for`."""
+        return self._worker_link.family.dependencies()
+
+    @property
+    def _worker_link(self) -> Link:
+        if self._link is None:
+            raise RuntimeError(
+                "this call needs a task that a worker runs; in a test, use taskmesh.testing"
+            )
+        return self._link
+
+
+def _copy_as_step_result(name: str, call: Callable[[], Any], value: Any) -> Any:
+    annotation = annotation_of(call, "return")
+    return step_result(name, step_json(name, value, annotation), annotation)
+
+
+def _event_value(step: StoredStep, default: Any, annotation: Any) -> Any:
+    if step.status == STEP_STATUS_TIMED_OUT:
+        return default
+    value = json.loads(step.value or "null")
+    try:
+        return restore(value, annotation, "value", Match.VALID)
+    except MismatchError as error:
+        raise InvalidEventError(
+            f"event {step.name!r} does not match its type: {error}. An event cannot be replaced; "
+            "catch InvalidEventError, then use its value or wait for an event of another name",
+            value,
+        ) from None
+
+
+class ObservedTask(CurrentTask):
+    """Records whether the handler learned of its cancellation, and so may have returned early."""
+
+    saw_cancellation = False
+    #: Whether the worker is shutting down.
+    is_draining: Callable[[], bool] = staticmethod(bool)
+
+    def is_attempt_cancelled(self) -> bool:
+        is_cancelled = self._is_cancelled
+        self.saw_cancellation |= is_cancelled
+        return is_cancelled
+
+    @property
+    def is_cancelled(self) -> bool:
+        return self.is_attempt_cancelled() or is_step_aborted()
+
+    @is_cancelled.setter
+    def is_cancelled(self, value: bool) -> None:
+        self._is_cancelled = value
+
+
+_current: ContextVar[CurrentTask] = ContextVar("taskmesh_task")
+
+
+@contextmanager
+def running(task: CurrentTask) -> Iterator[None]:
+    """Makes `task` the current task for everything that the handler calls, starts and awaits."""
+    token = _current.set(task)
+    try:
+        yield
+    finally:
+        _current.reset(token)
+
+
+def current_task() -> CurrentTask:
+    """Returns the running task, or a placeholder outside a worker, such as in a unit test."""
+    return _current.get(None) or CurrentTask()
+
+
+def parent_link(connection: Connection) -> Link | None:
+    """The running task, if submissions through this connection are its children."""
+    task = _current.get(None)
+    link = None if task is None else task._link
+    # Forked processes would derive the same child IDs, and the mesh would deduplicate them.
+    if link is None or link.run.pid != os.getpid():
+        return None
+    return None if link.run.connection.seeds.isdisjoint(connection.seeds) else link
+
+
+class TaskLogHandler(logging.Handler):
+    """Collects a handler's log records for `GET /tasks/{id}/logs`, with `extra` as fields."""
+
+    OWN_FIELDS = frozenset(logging.makeLogRecord({}).__dict__) | {"message", "asctime", "taskName"}
+
+    def emit(self, record: logging.LogRecord) -> None:
+        task = _current.get(None)
+        if task is None:
+            return
+        try:
+            extra = {key: record.__dict__[key] for key in record.__dict__.keys() - self.OWN_FIELDS}
+            fields = json.dumps(extra, default=str) if extra else ""
+            line = TaskLogLine(
+                at_ms=round(record.created * 1000),
+                attempt=task.attempt,
+                level=level_of(record.levelno),
+                message=sanitize_text(self.format(record), MAX_CHARACTERS),
+                fields=fields if len(fields) <= MAX_CHARACTERS else "",
+            )
+            task.lines.append(line)
+        except Exception:
+            self.handleError(record)
+
+
+def level_of(number: int) -> str:
+    if number >= logging.ERROR:
+        return "error"
+    if number >= logging.WARNING:
+        return "warn"
+    return "info" if number >= logging.INFO else "debug"
+
+
+def sanitize_text(text: str, length: int) -> str:
+    """Truncates the text and replaces lone surrogates, so that it can be sent."""
+    return text[:length].encode(errors="replace").decode()

@@ -1,0 +1,1 @@
+"""Connections to nodes, and the routing, batching and resending of calls."""

@@ -1,0 +1,248 @@
+"""Combines writes into calls, and keeps them within the credit that the leader grants.
+
+Credit is the number of bytes that may be in flight. A single write is sent in the next iteration of
+the loop. Writes beyond the credit wait here. Used only in the background loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import uuid
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, replace
+from typing import Generic, TypeVar
+
+from google.protobuf.message import Message
+
+from ..errors import TaskmeshError, UnavailableError
+from .delivery import Delivery, current_delivery
+
+Item = TypeVar("Item", bound=Message)
+Result = TypeVar("Result")
+
+KIB = 1_024
+#: What an item counts against the credit, in addition to its size.
+ITEM_CREDIT_BYTES = KIB
+#: Applies until the first response.
+INITIAL_CREDIT_BYTES = 256 * KIB
+#: For a mesh that predates credit.
+DEFAULT_CREDIT_BYTES = 4_096 * KIB
+#: Keeps a call below 1,000 items and nginx's default body limit. A larger item is sent alone.
+MAX_CALL_BYTES = 896 * KIB
+#: The limit falls when a call may have been too large for a proxy, and recovers slowly.
+MIN_CALL_BYTES, CALL_GROWTH = 32 * KIB, 1.02
+MAX_CALLS_IN_FLIGHT = 4
+#: Writes that may wait for credit. Further ones are rejected as "overloaded".
+MAX_WAITING_ITEMS = 50_000
+MAX_WAITING_BYTES = 128 * KIB * KIB
+#: The share of its timeout that a write may spend here. The rest is for the leader's queue.
+MAX_WAIT_SHARE = 0.75
+#: A call has the deadline of its oldest write, so much younger ones go into the next call.
+MAX_AGE_GAP_SECONDS = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class Batch(Generic[Item]):
+    items: list[Item]
+    #: Identifies the batcher to the leader, which lets senders take turns.
+    sender: str
+    #: The seconds within which the leader must start on the call.
+    retry_for: float
+    #: Whether the items were part of an earlier call.
+    was_sent: bool = False
+    #: One for each item, in order.
+    deliveries: Sequence[Delivery] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class BatchResponse(Generic[Result]):
+    #: One for each item, in order.
+    outcomes: Sequence[Result | Exception]
+    #: 0 if the response has no credit.
+    credit_bytes: int = 0
+
+
+@dataclass(slots=True)
+class Write(Generic[Item, Result]):
+    item: Item
+    key: str
+    size_bytes: int
+    added_at: float
+    result: asyncio.Future[Result]
+    delivery: Delivery
+
+    def settle(self, outcome: Result | Exception) -> None:
+        if self.result.done():
+            return
+        if isinstance(outcome, Exception):
+            self.result.set_exception(outcome)
+        else:
+            self.result.set_result(outcome)
+
+
+class Batcher(Generic[Item, Result]):
+    """
+    :param retry_for: the seconds within which the leader must start on a write
+    :param now: the clock for that time
+    :param expires: whether that time includes the wait for credit. If not, a write can wait
+        indefinitely.
+    """
+
+    def __init__(
+        self,
+        send: Callable[[Batch[Item]], Awaitable[BatchResponse[Result]]],
+        retry_for: float,
+        now: Callable[[], float],
+        *,
+        expires: bool,
+    ) -> None:
+        self._send, self._retry_for, self._expires = send, retry_for, expires
+        self._now = now
+        self._max_wait = MAX_WAIT_SHARE * retry_for
+        self._loop = asyncio.get_running_loop()
+        self._sender = str(uuid.uuid4())
+        self._waiting: deque[Write[Item, Result]] = deque()
+        self._waiting_bytes = 0
+        self._credit_bytes = INITIAL_CREDIT_BYTES
+        self._max_call_bytes = MAX_CALL_BYTES
+        #: The calls in flight, with the credit that each one uses.
+        self._calls: dict[asyncio.Task[None], int] = {}
+        self._keys_in_flight: set[str] = set()
+        self._is_scheduled = False
+        #: Whether the latest call had to leave writes for the next one.
+        self._has_leftover_writes = False
+        self._expiry: asyncio.TimerHandle | None = None
+
+    def add(self, item: Item, key: str = "") -> asyncio.Future[Result]:
+        """:param key: concurrent calls can overtake each other, so each key is in at most one"""
+        if len(self._waiting) >= MAX_WAITING_ITEMS or self._waiting_bytes >= MAX_WAITING_BYTES:
+            raise overloaded("too many submissions or steps are waiting")
+        result: asyncio.Future[Result] = self._loop.create_future()
+        delivery = current_delivery.get() or Delivery()
+        write = Write(item, key, item.ByteSize(), self._now(), result, delivery)
+        self._waiting.append(write)
+        self._waiting_bytes += write.size_bytes
+        self._schedule()
+        return result
+
+    def _schedule(self) -> None:
+        """Waits for the next iteration, so that writes that arrive together share a call."""
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._loop.call_soon(self._flush)
+
+    def _flush(self) -> None:
+        self._is_scheduled = False
+        if self._expires:
+            self._reject_expired()
+        while self._waiting and len(self._calls) < MAX_CALLS_IN_FLIGHT:
+            writes, credit_bytes = self._take_batch()
+            if not writes:
+                break
+            keys = {write.key for write in writes if write.key}
+            self._keys_in_flight |= keys
+            is_split = self._has_leftover_writes or bool(self._waiting)
+            self._has_leftover_writes = bool(self._waiting)
+            self._calls[asyncio.create_task(self._call(writes, keys, is_split))] = credit_bytes
+        if self._expires and self._waiting and self._expiry is None:
+            expires_at = self._waiting[0].added_at + self._max_wait
+            self._expiry = self._loop.call_later(expires_at - self._now(), self._on_expiry)
+
+    def _on_expiry(self) -> None:
+        self._expiry = None
+        self._schedule()
+
+    def _reject_expired(self) -> None:
+        """Unlike the caller's own timeout, this error guarantees that nothing was sent."""
+        cutoff = self._now() - self._max_wait
+        while self._waiting and self._waiting[0].added_at <= cutoff:
+            self._pop().settle(overloaded(f"it waited {self._max_wait:g} s behind other writes"))
+
+    def _take_batch(self) -> tuple[list[Write[Item, Result]], int]:
+        """A call takes half of the credit, so that the next one can follow before its response."""
+        max_bytes = min(self._max_call_bytes, self._credit_bytes // 2)
+        free_bytes = self._credit_bytes - sum(self._calls.values())
+        writes: list[Write[Item, Result]] = []
+        taken_bytes = 0
+        while self._waiting:
+            write = self._waiting[0]
+            if write.result.cancelled():
+                self._pop()
+                continue
+            total_bytes = taken_bytes + ITEM_CREDIT_BYTES + write.size_bytes
+            # One item may always be in flight, however large it is.
+            if write.key in self._keys_in_flight or (self._calls and total_bytes > free_bytes):
+                break
+            if writes and (
+                total_bytes > max_bytes or write.added_at - writes[0].added_at > MAX_AGE_GAP_SECONDS
+            ):
+                break
+            writes.append(self._pop())
+            taken_bytes = total_bytes
+        return writes, taken_bytes
+
+    def _pop(self) -> Write[Item, Result]:
+        write = self._waiting.popleft()
+        self._waiting_bytes -= write.size_bytes
+        return write
+
+    async def _call(
+        self, writes: list[Write[Item, Result]], keys: set[str], is_split: bool
+    ) -> None:
+        waited = self._now() - writes[0].added_at if self._expires else 0.0
+        try:
+            await self._send_or_split(writes, self._retry_for - waited, is_split)
+        finally:
+            self._keys_in_flight -= keys
+            if call := asyncio.current_task():
+                del self._calls[call]
+        if self._waiting:
+            self._schedule()
+
+    async def _send_or_split(
+        self,
+        writes: list[Write[Item, Result]],
+        retry_for: float,
+        is_split: bool,
+        was_sent: bool = False,
+    ) -> None:
+        """Settles the writes. If a proxy rejects them as too large, they are sent in halves."""
+        deadline = self._now() + retry_for
+        items, deliveries = [write.item for write in writes], [write.delivery for write in writes]
+        batch = Batch(items, self._sender, retry_for, was_sent, deliveries)
+        try:
+            response = await (self._send_with_rate_limit(batch) if is_split else self._send(batch))
+            self._credit_bytes = response.credit_bytes or DEFAULT_CREDIT_BYTES
+            self._max_call_bytes = min(MAX_CALL_BYTES, int(self._max_call_bytes * CALL_GROWTH))
+            for write, outcome in zip(writes, response.outcomes, strict=True):
+                write.settle(outcome)
+            return
+        except Exception as error:
+            code = error.code if isinstance(error, TaskmeshError) and len(writes) > 1 else None
+            if code in ("body_too_large", "outcome_unknown"):
+                half_bytes = sum(ITEM_CREDIT_BYTES + write.size_bytes for write in writes) // 2
+                self._max_call_bytes = max(MIN_CALL_BYTES, min(self._max_call_bytes, half_bytes))
+            if code != "body_too_large":
+                for write in writes:
+                    write.settle(error)
+                return
+        middle = len(writes) // 2
+        for half in (writes[:middle], writes[middle:]):
+            await self._send_or_split(half, deadline - self._now(), is_split=True, was_sent=True)
+
+    async def _send_with_rate_limit(self, batch: Batch[Item]) -> BatchResponse[Result]:
+        """Waits out a rate limit, which counts calls: the caller did not ask for the split."""
+        while True:
+            try:
+                return await self._send(batch)
+            except TaskmeshError as error:
+                wait = error.retry_after
+                if error.code != "rate_limited" or not wait or wait >= batch.retry_for:
+                    raise
+                await asyncio.sleep(wait)
+                batch = replace(batch, retry_for=batch.retry_for - wait)
+
+
+def overloaded(reason: str) -> UnavailableError:
+    return UnavailableError("overloaded", f"not accepted: {reason}", retry_after=1.0)

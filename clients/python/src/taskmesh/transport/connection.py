@@ -1,0 +1,191 @@
+"""An application's connection to a mesh. Each process creates its own on first use."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Coroutine, Iterable, Sequence
+from contextlib import suppress
+from typing import Any, TypeVar, cast
+
+from ..errors import TaskmeshError, TimedOutError, invalid
+from ..gen.cluster_service_pb2 import GetClusterRequest
+from ..gen.steps_pb2 import StepWrite
+from ..gen.task_pb2 import Task
+from ..gen.task_service_pb2 import GetTaskRequest, SubmitTaskRequest, SubmitTaskResponse
+from ..validation import (
+    DEFAULT_DATA_LIMIT_BYTES,
+    MAX_DATA_LIMIT_BYTES,
+    MIN_DATA_LIMIT_BYTES,
+    validate,
+)
+from .background import BackgroundLoop, create_loop
+from .channel import Channels
+from .delivery import Delivery, current_delivery
+from .forks import PerProcess
+from .mesh import REQUIRED_VERSION, Mesh, not_upgraded
+from .node import Method
+from .transfer_clock import TransferClock
+from .writes import Writes
+
+T = TypeVar("T")
+
+DATA_LIMIT_TTL_SECONDS = 10.0
+
+
+class Connection:
+    """:param excludes_transfers: whether `timeout` pauses while large messages are in transit"""
+
+    #: Whether tasks stay in this process, as in the eager and capture modes.
+    is_local = False
+
+    def __init__(
+        self,
+        seeds: Sequence[str],
+        channels: Channels,
+        timeout: float,
+        *,
+        excludes_transfers: bool = False,
+    ) -> None:
+        self._excludes_transfers = excludes_transfers
+        self._transfers = PerProcess(TransferClock)
+        self._mesh = PerProcess(lambda: Mesh(seeds, channels, self._transfers.get()))
+        self._background = PerProcess(create_loop)
+        self.timeout = timeout
+        #: The window for starting retries. The last try needs time to report its failure.
+        self.retry_for = timeout - min(2.0, timeout / 2)
+        self._writes = PerProcess(self._create_writes)
+        self.seeds = frozenset(seeds)
+        self._data_limit_bytes = DEFAULT_DATA_LIMIT_BYTES
+        self._data_limit_expires_at = 0.0
+
+    @property
+    def mesh(self) -> Mesh:
+        """Use it only in the background loop."""
+        return self._mesh.get()
+
+    @property
+    def background(self) -> BackgroundLoop:
+        return self._background.get()
+
+    def close(self) -> None:
+        """The next call connects again."""
+
+        def release() -> None:
+            self._writes.pop()
+            if mesh := self._mesh.pop():
+                mesh.close()
+
+        if background := self._background.pop():
+            background.close(release)
+
+    async def submit(self, task: SubmitTaskRequest) -> SubmitTaskResponse:
+        return await self._writes.get().submit(task)
+
+    async def submit_atomic(self, tasks: Sequence[SubmitTaskRequest]) -> list[SubmitTaskResponse]:
+        return await self._writes.get().submit_atomic(tasks)
+
+    def validate(self, task: SubmitTaskRequest) -> None:
+        """Raises the error with which the mesh would reject the task's fields."""
+        validate(task)
+        if (size_bytes := len(task.data.encode())) > MIN_DATA_LIMIT_BYTES:
+            self._check_data_size(size_bytes)
+
+    def _check_data_size(self, size_bytes: int) -> None:
+        """Applies the mesh's limit or, if no node responds, the last known one or the default."""
+        if size_bytes > self._data_limit_bytes or time.monotonic() >= self._data_limit_expires_at:
+            with suppress(TaskmeshError):
+                self._data_limit_bytes = self.run(self._read_data_limit())
+            self._data_limit_expires_at = time.monotonic() + DATA_LIMIT_TTL_SECONDS
+        if size_bytes > self._data_limit_bytes:
+            rule = f"must have at most {self._data_limit_bytes} bytes as JSON, not {size_bytes}"
+            raise invalid("data", f"{rule}: pass a reference, or raise limits.bodyBytes")
+
+    async def _read_data_limit(self) -> int:
+        request = GetClusterRequest(without_counts=True)
+        cluster = await self.mesh.call(
+            lambda node: node.cluster.GetCluster, lambda _: request, retry_for=0
+        )
+        # An older node does not report its limit.
+        return cluster.max_data_bytes or MAX_DATA_LIMIT_BYTES
+
+    def after_submitting(self, ids: Iterable[str]) -> None:
+        """Called on the submitter's thread, where the eager mode runs the new tasks."""
+
+    async def aafter_submitting(self, ids: Iterable[str]) -> None:
+        pass
+
+    async def get_task(self, id: str, wait: float, min_index: int, linearizable: bool) -> Task:
+        """:param wait: seconds for which the node may wait for the task to finish"""
+        mesh = self.mesh
+        response = await mesh.call(
+            lambda node: node.tasks.GetTask,
+            lambda _: GetTaskRequest(
+                id=id,
+                wait_ms=round(min(wait, mesh.max_wait_seconds) * 1000),
+                min_index=min_index,
+                linearizable=linearizable,
+            ),
+            retry_for=self.retry_for,
+            first_try_seconds=wait + 2,
+        )
+        return cast(Task, response.task)
+
+    async def record_step(self, step: StepWrite) -> None:
+        await self._writes.get().record_step(step)
+
+    async def is_upgraded(self, version: int = REQUIRED_VERSION) -> bool:
+        return await self.mesh.is_upgraded(self.retry_for, version)
+
+    async def require_version(self, field: str, version: int = REQUIRED_VERSION) -> None:
+        if not await self.is_upgraded(version):
+            raise not_upgraded(field, version)
+
+    async def read(self, method: Method, request: Any) -> Any:
+        return await self.mesh.call(method, lambda _: request, retry_for=self.retry_for)
+
+    async def change(self, method: Method, request: Any) -> Any:
+        """Applies a request with an `operation` field once, even if it is resent."""
+        return await self.mesh.change(method, request, retry_for=self.retry_for)
+
+    def run(self, work: Coroutine[Any, Any, T]) -> T:
+        """Blocks until the work finishes, or raises TimedOutError."""
+        return self.background.run(self.timed(work))
+
+    async def arun(self, work: Coroutine[Any, Any, T]) -> T:
+        """Like `run`. Cancelling the caller cancels the work."""
+        return await self.background.arun(self.timed(work))
+
+    async def timed(self, work: Coroutine[Any, Any, T], is_resend: bool = False) -> T:
+        """Applies the timeout. Run it as a separate task in the background loop."""
+        delivery = Delivery(is_resend=is_resend)
+        current_delivery.set(delivery)
+        return await with_timeout(self.timeout, work, clock=self._clock, delivery=delivery)
+
+    @property
+    def _clock(self) -> TransferClock | None:
+        return self._transfers.get() if self._excludes_transfers else None
+
+    def _create_writes(self) -> Writes:
+        now = self._clock.now if self._clock else time.monotonic
+        return Writes(self.mesh, self.retry_for, now)
+
+
+async def with_timeout(
+    seconds: float | None,
+    work: Coroutine[Any, Any, T],
+    timeout_detail: str = "the operation may or may not have been applied",
+    clock: TransferClock | None = None,
+    delivery: Delivery | None = None,
+) -> T:
+    try:
+        if clock is not None and seconds is not None:
+            return await clock.wait_for(work, seconds)
+        async with asyncio.timeout(seconds):
+            return await work
+    except TimeoutError:
+        if delivery is not None:
+            delivery.has_timed_out = True
+            if delivery.is_withdrawn:
+                timeout_detail = "this request was not accepted and changed nothing"
+        raise TimedOutError(f"no response within {seconds} s: {timeout_detail}") from None

@@ -1,0 +1,371 @@
+"""Routes calls to a mesh: discovers its nodes, follows the leader and resends calls."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import random
+import time
+import uuid
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from http import HTTPStatus
+from typing import Any, TypeVar
+
+from grpclib.const import Status
+
+from ..errors import RefusedError, TaskmeshError, UnavailableError
+from ..gen.cluster_service_pb2 import GetClusterRequest
+from ..gen.operation_pb2 import Operation
+from .channel import Channels, RpcError
+from .delivery import current_delivery
+from .dial import seeds_of
+from .node import CONNECT_SECONDS, Method, Node, Reachability
+from .outcomes import (
+    CallOutcome,
+    classify_failure,
+    no_node,
+    not_accepted,
+    outcome_unknown,
+    problem_of,
+)
+from .transfer_clock import TransferClock
+
+T = TypeVar("T")
+
+#: The mesh version that introduced concurrency keys, steps and calls on related tasks.
+REQUIRED_VERSION = 3
+#: The mesh version that introduced streams of submissions and steps.
+STREAMS_VERSION = 4
+#: The mesh version that introduced debouncing, edits, deletion, key scopes and retention.
+TASK_CONTROL_VERSION = 4
+#: The mesh version that introduced atomic batches.
+TRANSACTIONS_VERSION = 5
+#: The mesh version that can retry a task from a step.
+FROM_STEP_VERSION = 5
+
+TRY_TIMEOUT_SECONDS = 2.0
+MAX_TRY_TIMEOUT_SECONDS = 10.0
+DISCOVERY_TIMEOUT_SECONDS = 0.5
+#: Rediscover the leader this often even if calls succeed: a former leader forwards them.
+LEADER_REFRESH_SECONDS = 2.0
+#: The leader discovery interval while a streamed call has no response.
+SLOW_CALL_SECONDS = 0.75
+#: How long the commit and the response of a streamed call may take after its latest start.
+RESPONSE_GRACE_SECONDS = 10.0
+#: A stream is abandoned after this long without a heartbeat. It doubles for each resend.
+HEARTBEAT_TIMEOUT_SECONDS = 3.0
+#: How long reads avoid a node that did not respond.
+AVOID_SECONDS = 2.0
+#: How long a proxy's timeout is remembered, and the shortest plausible one.
+PROXY_TIMEOUT_TTL_SECONDS, MIN_PROXY_TIMEOUT_SECONDS = 600.0, 0.9
+FIRST_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 0.025, 0.1
+#: How long an operation stays valid, which is far longer than it is retried.
+OPERATION_LIFETIME_SECONDS = 120.0
+
+
+class HeartbeatTimeout(Exception):
+    """A stream has missed its heartbeats. A proxy answers HTTP/2 pings for a frozen node."""
+
+
+class Mesh:
+    def __init__(self, seeds: Sequence[str], channels: Channels, clock: TransferClock) -> None:
+        self._seeds = seeds_of(seeds)
+        self._channels = channels
+        self._clock = clock
+        self._nodes = {address: Node(address, channels, self._clock) for address in self._seeds}
+        self._leader: str | None = None
+        self._term = 0
+        self._version = 0
+        #: Batches in flight, with a function that abandons each and the address of its node.
+        self._batches: dict[asyncio.Future[Any], tuple[Callable[[], object], str]] = {}
+        self._resending = asyncio.Lock()
+        self._proxy_timeout, self._proxy_timeout_until = math.inf, 0.0
+        self._discovered_at = 0.0
+        self._discovery: asyncio.Task[None] | None = None
+        #: How far log time is ahead of this machine's clock, as a rejection reported.
+        self._log_time_ahead_ms = 0
+
+    @property
+    def max_wait_seconds(self) -> float:
+        """For a read that waits. A proxy that times out may also mark the node as failed."""
+        return self._proxy_timeout / 2 if time.monotonic() < self._proxy_timeout_until else math.inf
+
+    async def call(
+        self,
+        method: Method,
+        request: Callable[[bool], Any],
+        *,
+        retry_for: float,
+        is_write: bool = False,
+        first_try_seconds: float = TRY_TIMEOUT_SECONDS,
+        stream: Method | None = None,
+        on_delivery: Callable[[int], None] | None = None,
+    ) -> Any:
+        """Calls a node, with retries, and returns its response.
+
+        :param request: builds the request, given whether it may already have reached a node
+        :param retry_for: how long new tries may start
+        :param is_write: whether the call is a write. A write goes to the leader first, and a lost
+            response leaves its outcome unknown
+        :param stream: the stream that carries `method`, used if the mesh supports it
+        :param on_delivery: replaces `Delivery.count` of the current call
+        """
+        if on_delivery is None and is_write and (delivery := current_delivery.get()):
+            on_delivery = delivery.count
+        deadline, lost_responses = self._clock.now() + retry_for, 0
+        heartbeat_timeout, try_timeout = HEARTBEAT_TIMEOUT_SECONDS, first_try_seconds
+        backoff = FIRST_BACKOFF_SECONDS
+        was_sent = may_be_applied = False
+        error: TaskmeshError = no_node(f"cannot connect to {', '.join(self._nodes)}")
+        while True:
+            await self._refresh_leader()
+            for node in self._nodes_by_preference(is_write):
+                if not await self._is_reachable(node):
+                    continue
+                sent_at, message = time.monotonic(), request(was_sent)
+                if on_delivery is not None:
+                    on_delivery(1)
+                try:
+                    if stream is None or self._version < STREAMS_VERSION:
+                        return await node.call(method, message, try_timeout)
+                    if lost_responses == 0:
+                        return await self._call_on_stream(
+                            node, stream, message, deadline, heartbeat_timeout
+                        )
+                    if lost_responses == 1:
+                        return await self._resend(node, method, message, deadline)
+                    # A proxy may be closing the connection for its total size.
+                    async with self._resending:
+                        return await self._resend(node, method, message, deadline)
+                except HeartbeatTimeout:
+                    # The next stream may lead to another node. A unary call has no heartbeats.
+                    was_sent, may_be_applied = True, is_write
+                    heartbeat_timeout *= 2
+                    self._leader = None
+                    break
+                except RpcError as failure:
+                    self._record_proxy_timeout(failure, time.monotonic() - sent_at)
+                    outcome, error = classify_failure(failure)
+                    if outcome is CallOutcome.REJECTED:
+                        # A temporary rejection does not reveal the outcome of an earlier try.
+                        is_temporary = isinstance(error, UnavailableError)
+                        if may_be_applied and (is_temporary or error.code == "rate_limited"):
+                            error = outcome_unknown()
+                        raise error from failure
+                    was_sent = True
+                    if outcome is CallOutcome.NOT_APPLIED and on_delivery is not None:
+                        on_delivery(-1)
+                    if node.address == self._leader:
+                        self._leader = None
+                    if outcome is CallOutcome.LOST:
+                        may_be_applied, lost_responses = is_write, lost_responses + 1
+                        node.avoided_until = time.monotonic() + AVOID_SECONDS
+                        break
+            if self._clock.now() + backoff >= deadline:
+                if may_be_applied:
+                    raise outcome_unknown()
+                raise not_accepted(error) if is_write else error
+            await asyncio.sleep(backoff * random.uniform(1, 2))
+            backoff = min(2 * backoff, MAX_BACKOFF_SECONDS)
+            try_timeout = max(first_try_seconds, min(2 * try_timeout, MAX_TRY_TIMEOUT_SECONDS))
+
+    async def change(self, method: Method, request: Any, *, retry_for: float) -> Any:
+        """Applies a write once, even if it is resent. `request` must have an `operation` field."""
+        operation = Operation(id=str(uuid.uuid4()))
+
+        async def send(expires_at_ms: int) -> Any:
+            operation.expires_at_ms = expires_at_ms
+            request.operation.CopyFrom(operation)
+            return await self.call(method, lambda _: request, retry_for=retry_for, is_write=True)
+
+        return await self.with_log_time_expiry(send)
+
+    async def is_upgraded(self, retry_for: float, version: int = REQUIRED_VERSION) -> bool:
+        """Older nodes would silently ignore the fields that this version introduced."""
+        if self._version < version:
+            request = GetClusterRequest(without_counts=True)
+            try:
+                cluster = await self.call(
+                    lambda node: node.cluster.GetCluster, lambda _: request, retry_for=retry_for
+                )
+            except UnavailableError as error:
+                raise not_accepted(error) from error.__cause__
+            self._version = cluster.version
+        return self._version >= version
+
+    async def with_log_time_expiry(self, send: Callable[[int], Awaitable[T]]) -> T:
+        """Sends a request with an expiry, and resends it once if it is rejected for clock skew."""
+        local_expiry_ms = round((time.time() + OPERATION_LIFETIME_SECONDS) * 1000)
+        try:
+            return await send(local_expiry_ms + self._log_time_ahead_ms)
+        except TaskmeshError as error:
+            problem = problem_of(error.__cause__) if error.code == "expired" else None
+            if problem is None or problem.log_time_ms == 0:
+                raise
+            self._log_time_ahead_ms = problem.log_time_ms - round(time.time() * 1000)
+            return await send(local_expiry_ms + self._log_time_ahead_ms)
+
+    def close(self) -> None:
+        for node in self._nodes.values():
+            node.channel.abort()
+
+    async def reachable_node(self) -> Node | None:
+        await self._refresh_leader()
+        for node in self._nodes_by_preference(is_write=False):
+            if await self._is_reachable(node):
+                return node
+        return None
+
+    async def _is_reachable(self, node: Node) -> bool:
+        """Callers do not wait for an address that has never connected once another has."""
+        is_unverified = node.reachability is Reachability.NEVER and any(
+            other.channel.has_connected for other in self._nodes.values()
+        )
+        return await node.channel.is_ready(0 if is_unverified else CONNECT_SECONDS)
+
+    def _record_proxy_timeout(self, failure: RpcError, seconds: float) -> None:
+        if (
+            failure.http_status == HTTPStatus.GATEWAY_TIMEOUT
+            and seconds >= MIN_PROXY_TIMEOUT_SECONDS
+        ):
+            self._proxy_timeout = seconds
+            self._proxy_timeout_until = time.monotonic() + PROXY_TIMEOUT_TTL_SECONDS
+
+    async def _call_on_stream(
+        self, node: Node, method: Method, request: Any, deadline: float, heartbeat_timeout: float
+    ) -> Any:
+        size_bytes, start_within = request.ByteSize(), max(0.0, deadline - self._clock.now())
+        stream = node.stream_for(method, size_bytes)
+        response = stream.send(request, size_bytes, start_within)
+        abandon = partial(stream.abandon, response)
+        received, received_at = stream.received, self._clock.now()
+
+        def check() -> None:
+            nonlocal received, received_at
+            if stream.received != received:
+                received, received_at = stream.received, self._clock.now()
+            elif self._clock.now() - received_at > heartbeat_timeout:
+                raise HeartbeatTimeout
+
+        return await self._await_batch(
+            node, response, abandon, start_within + RESPONSE_GRACE_SECONDS, check
+        )
+
+    async def _resend(self, node: Node, method: Method, request: Any, deadline: float) -> Any:
+        """Uses a unary call, because a proxy may have ended the stream for its total size."""
+        seconds = max(TRY_TIMEOUT_SECONDS, deadline - self._clock.now())
+        response = asyncio.create_task(node.call(method, request, seconds))
+        return await self._await_batch(node, response, response.cancel, seconds)
+
+    async def _await_batch(
+        self,
+        node: Node,
+        response: asyncio.Future[Any],
+        abandon: Callable[[], object],
+        seconds: float,
+        check: Callable[[], None] = lambda: None,
+    ) -> Any:
+        """Waits until the connection or the leader changes: a resend would slow a slow leader.
+
+        :raises RpcError: as a unary call does
+        """
+        deadline = self._clock.now() + seconds
+        self._batches[response] = abandon, node.address
+        try:
+            while True:
+                await asyncio.wait({response}, timeout=SLOW_CALL_SECONDS)
+                if response.cancelled():
+                    raise RpcError(Status.CANCELLED, "the leader changed")
+                if response.done():
+                    return response.result()
+                if self._clock.now() >= deadline:
+                    raise RpcError(Status.DEADLINE_EXCEEDED, "no response in time")
+                check()
+                if (
+                    self._discovery is None
+                    and time.monotonic() - self._discovered_at >= SLOW_CALL_SECONDS / 2
+                ):
+                    self._discovery = asyncio.create_task(self._discover_leader(waits_for_all=True))
+        finally:
+            del self._batches[response]
+            if not response.done():
+                abandon()
+            elif not response.cancelled():
+                # If this task was cancelled, asyncio would log the error as never retrieved.
+                response.exception()
+
+    def _nodes_by_preference(self, is_write: bool) -> list[Node]:
+        """Addresses that have worked come first, since any node forwards to the leader.
+
+        Among them, changes prefer the leader and reads prefer the others.
+        """
+        now = time.monotonic()
+
+        def rank(node: Node) -> tuple[Reachability, bool, bool]:
+            is_avoided = not is_write and node.avoided_until > now
+            return node.reachability, is_avoided, (node.address == self._leader) != is_write
+
+        return sorted(random.sample(list(self._nodes.values()), len(self._nodes)), key=rank)
+
+    async def _refresh_leader(self) -> None:
+        is_stale = time.monotonic() - self._discovered_at > LEADER_REFRESH_SECONDS
+        if self._discovery is None and (self._leader is None or is_stale):
+            self._discovery = asyncio.create_task(self._discover_leader())
+        if self._discovery is not None and self._leader is None:
+            await asyncio.shield(self._discovery)
+
+    async def _discover_leader(self, waits_for_all: bool = False) -> None:
+        """Queries all nodes in parallel, until one of them names a leader.
+
+        :param waits_for_all: a deposed leader may respond first, and still name itself
+        """
+        self._discovered_at = time.monotonic()
+        queries = [asyncio.create_task(self._query_leader(node)) for node in self._nodes.values()]
+        try:
+            for found_leader in asyncio.as_completed(queries):
+                if await found_leader and not waits_for_all:
+                    return
+        finally:
+            for task in queries:
+                task.cancel()
+            self._discovery = None
+
+    def _update_members(self, addresses: Sequence[str]) -> None:
+        known = {*self._seeds, *addresses}
+        self._nodes = {address: node for address, node in self._nodes.items() if address in known}
+        for address in known:
+            node = self._nodes.get(address)
+            if node is None or not node.has_current_tls(self._channels):
+                # The token may be allowed only for a local proxy, and not for the nodes behind it.
+                with suppress(RefusedError):
+                    self._nodes[address] = Node(address, self._channels, self._clock)
+                    self._nodes[address].channel.connect()
+
+    async def _query_leader(self, node: Node) -> bool:
+        if not await self._is_reachable(node):
+            return False
+        request = GetClusterRequest(without_counts=True)
+        try:
+            cluster = await node.call(
+                lambda node: node.cluster.GetCluster, request, DISCOVERY_TIMEOUT_SECONDS
+            )
+        except RpcError:
+            return False
+        self._update_members([member.address for member in cluster.members])
+        if cluster.leader_address == "" or (self._leader and cluster.term < self._term):
+            return False
+        self._version = cluster.version
+        if 0 < self._term < cluster.term:
+            for response, (abandon, address) in self._batches.items():
+                if address != cluster.leader_address and not response.done():
+                    abandon()
+        self._leader, self._term = cluster.leader_address, cluster.term
+        return True
+
+
+def not_upgraded(field: str, version: int = REQUIRED_VERSION) -> UnavailableError:
+    remedy = "upgrade and start every node, or omit it"
+    message = f"{field} requires mesh version {version}: {remedy}"
+    return UnavailableError("not_upgraded", message, field=field, retry_after=1.0)

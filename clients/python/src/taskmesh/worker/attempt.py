@@ -1,0 +1,449 @@
+"""One run of a handler, from its task's data to the outcome that is reported to the mesh."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import threading
+import time
+import traceback
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from contextlib import contextmanager, suppress
+from typing import Any
+
+from ..client.app import App, Task
+from ..errors import (
+    NonRetryableError,
+    RefusedError,
+    RetryAfterError,
+    TaskmeshError,
+    is_retryable,
+    leaves_of,
+    message_of,
+    warn_once,
+)
+from ..gen.external_worker_service_pb2 import TaskToRun
+from ..gen.task_pb2 import TaskError
+from ..gen.worker_service_pb2 import TaskFailure, TaskReport
+from ..round_trip import FOR_ANY_READER, encode_as
+from ..steps import Steps
+from ..steps.current_task import CurrentTask, Link, ObservedTask, running, sanitize_text
+from ..steps.idleness import is_sdk_frame
+from ..steps.run import DRAIN_SECONDS, Run
+from ..task_info import time_of
+from ..values import native_json
+from .error_details import details_of
+from .lease import Lease
+from .prefetch import Permit
+
+logger = logging.getLogger("taskmesh")
+
+MAX_RESULT_BYTES = 1_048_576
+#: The mesh's maximum retry delay: one day, in seconds.
+MAX_RETRY_DELAY_SECONDS = 86_400
+
+#: One field of a TaskReport: `result`, `failure`, `suspended` or `handed_back`.
+Outcome = dict[str, Any]
+#: The server matches this exact text.
+LEASE_EXPIRED = "the lease had run out"
+#: Returns a task without recording an attempt. The server matches this exact text.
+UNSTARTED = "unstarted"
+#: The attribute of an exception that holds text to store before its traceback.
+STACK_HEADER = "_taskmesh_stack_header"
+
+
+class UnusableResult(NonRetryableError):
+    """The handler's result cannot be stored, and another attempt would not change that."""
+
+
+class Attempt:
+    """A runner calls `begin` and `finish` from any thread, and the callbacks run in that thread."""
+
+    def __init__(
+        self,
+        assigned: TaskToRun,
+        lease: Lease,
+        on_begin: Callable[[Attempt], object],
+        on_finish: Callable[[Attempt], object],
+    ) -> None:
+        self.assigned = assigned
+        self.current = current_task_of(assigned)
+        self.outcome: Outcome | None = None
+        #: Set when the attempt finishes on this worker, and kept until the log confirms it.
+        self.report: TaskReport | None = None
+        #: Set by a runner that can stop the handler.
+        self.interrupt: Callable[[], None] | None = None
+        #: Set if `interrupt` takes effect later, and resolved then. The report waits for it.
+        self.pending_abort: Future[None] | None = None
+        self.timeout: asyncio.TimerHandle | None = None
+        #: A prefetched task must not start from this time on, by the monotonic clock.
+        self.start_limit = math.inf
+        #: Set when the attempt is dispatched to a runner.
+        self.permit: Permit | None = None
+        #: A timeout in an ordered key, which is reported once the handler has returned.
+        self.delayed_failure: Outcome | None = None
+        self._deferrals = 0
+        self.is_dispatched = self.is_stopped = False
+        #: Reported to the mesh if the handler stops because the lease was lost.
+        self.abort_reason = LEASE_EXPIRED
+        self._lease, self._on_begin, self._on_finish = lease, on_begin, on_finish
+        #: Makes `begin` and `withdraw` mutually exclusive.
+        self._lock = threading.Lock()
+        self._started_at_ms = 0
+        #: By the monotonic clock.
+        self._started_at = self._finished_at = 0.0
+
+    def __str__(self) -> str:
+        return describe(self.assigned)
+
+    @property
+    def is_running(self) -> bool:
+        return self.is_dispatched and self.report is None
+
+    @property
+    def elapsed_seconds(self) -> float:
+        return (self._finished_at or time.monotonic()) - self._started_at
+
+    @property
+    def is_returnable(self) -> bool:
+        """Whether it was prefetched and has neither started nor been reported."""
+        return self.report is None and self._started_at_ms == 0 and self.assigned.prefetched
+
+    @property
+    def is_returned(self) -> bool:
+        return self.report is not None and self.report.handed_back == UNSTARTED
+
+    def begin(self) -> bool:
+        """Returns whether the handler may start now."""
+        with self._lock:
+            if self.is_stopped or not self._lease.is_held or time.monotonic() >= self.start_limit:
+                self.finish(
+                    {"handed_back": UNSTARTED if self.assigned.prefetched else LEASE_EXPIRED}
+                )
+                return False
+            if self.permit is not None and time.monotonic() >= self.permit.starts_until:
+                self.finish({"handed_back": UNSTARTED})
+                return False
+            self.start_clock()
+        self._on_begin(self)
+        return True
+
+    def start_clock(self) -> None:
+        self._started_at_ms, self._started_at = now_ms(), time.monotonic()
+
+    def process_start_limit(self) -> float:
+        """The time after which a pool process must not start the handler."""
+        if self.assigned.prefetched or self.permit is None:
+            return self.start_limit
+        return self.permit.admit_to_process(self._deferrals, time.monotonic())
+
+    def defer(self) -> None:
+        """The runner had no permit, so the attempt waits to be dispatched again."""
+        self.outcome = self.interrupt = None
+        self.is_dispatched = False
+        self._finished_at = 0.0
+        self._deferrals += 1
+
+    def finish(self, outcome: Outcome) -> None:
+        if outcome.get("handed_back") == UNSTARTED:
+            # A pool process checks the start limit again, after `begin`.
+            self._started_at_ms = 0
+        self._finished_at = time.monotonic()
+        self.outcome = outcome
+        self._on_finish(self)
+
+    def withdraw(self) -> bool:
+        """Prevents the handler from starting. Returns False if it already has."""
+        with self._lock:
+            if self._started_at_ms != 0:
+                return False
+            self.is_stopped = True
+            return True
+
+    def stop(self) -> None:
+        """Asks the handler to stop, unless it has finished."""
+        if self.outcome is not None:
+            return
+        self.is_stopped = self.current.is_cancelled = True
+        interrupt, self.interrupt = self.interrupt, None
+        if interrupt is not None:
+            interrupt()
+
+    def create_report(self, **outcome: Any) -> TaskReport:
+        """Sets `report`. The outcome is `result`, `failure`, `suspended` or `handed_back`."""
+        # Use the monotonic duration, in case the wall clock changed during the attempt.
+        duration_ms = round(self.elapsed_seconds * 1000)
+        has_started = self._started_at_ms != 0
+        self.report = TaskReport(
+            task_id=self.assigned.task_id,
+            fence=self.assigned.fence,
+            started_at_ms=self._started_at_ms,
+            finished_at_ms=self._started_at_ms + duration_ms if has_started else now_ms(),
+            **outcome,
+        )
+        return self.report
+
+
+def current_task_of(assigned: TaskToRun) -> ObservedTask:
+    return ObservedTask(
+        id=assigned.task_id,
+        name=assigned.type,
+        queue=assigned.queue,
+        attempt=assigned.attempt,
+        fence=assigned.fence,
+        traceparent=assigned.traceparent,
+        tracestate=assigned.tracestate,
+        concurrency_key=assigned.concurrency_key or None,
+        max_attempts=assigned.max_attempts,
+        priority=assigned.priority,
+        metadata=dict(assigned.metadata) if assigned.metadata else {},
+        after=tuple(assigned.after) if assigned.after else (),
+        deadline_at=time_of(assigned.deadline_at_ms) if assigned.deadline_at_ms else None,
+        created_at=time_of(assigned.created_at_ms or now_ms()),
+    )
+
+
+def describe(assigned: TaskToRun) -> str:
+    return f"{assigned.type} {assigned.task_id}, attempt {assigned.attempt}"
+
+
+async def prepare_coroutine(
+    task: Task[..., Any], assigned: TaskToRun, current: ObservedTask
+) -> None:
+    """Reads a resumed task's steps now, as nothing may be awaited after `Attempt.begin`."""
+    run = start_run(task, assigned, current)
+    if assigned.resumed:
+        with suppress(TaskmeshError):
+            await run.arun(current._worker_link.steps.log.load())
+
+
+async def run_coroutine(task: Task[..., Any], current: ObservedTask) -> Outcome:
+    try:
+        async with task.app._coroutine_scope():
+            return {"result": await call_coroutine(task, current)}
+    except (KeyboardInterrupt, GeneratorExit):
+        raise
+    except BaseException as error:
+        return outcome_of_run(current._worker_link.run, current, error)
+
+
+def run_function(task: Task[..., Any], assigned: TaskToRun, current: ObservedTask) -> Outcome:
+    run = start_run(task, assigned, current)
+    try:
+        with task.app._function_scope():
+            return {"result": call_function(task, current)}
+    except BaseException as error:
+        return outcome_of_run(run, current, error)
+
+
+async def call_coroutine(task: Task[..., Any], current: CurrentTask) -> str:
+    """Runs the middleware and the handler, and then lets their steps commit."""
+    link, run = current._worker_link, current._worker_link.run
+    run.attach_current_task()
+    try:
+        with (
+            running(current),
+            task.app._worker_chain.around(current),
+            HandlerErrorScope(current),
+            run,
+        ):
+            if run.assigned.resumed:
+                # Otherwise a short timer could beat a stored outcome that is still being read.
+                # The handler's first step or wait reports any error.
+                with suppress(TaskmeshError):
+                    await link.steps.aload()
+            return result_of(task, await task._acall(current))
+    finally:
+        try:
+            ended_at = time.monotonic()
+            while run.has_steps_to_drain(ended_at):
+                with suppress(asyncio.CancelledError):
+                    await asyncio.sleep(DRAIN_SECONDS)
+            if steps := link.steps_if_used:
+                with suppress(asyncio.CancelledError), final_marker_flush(run, steps):
+                    if steps.log.needs_flush:
+                        await run.connection.background.arun(steps.log.flush_markers())
+        finally:
+            run.close()
+
+
+def call_function(task: Task[..., Any], current: CurrentTask) -> str:
+    link, run = current._worker_link, current._worker_link.run
+    try:
+        with (
+            running(current),
+            task.app._worker_chain.around(current),
+            HandlerErrorScope(current),
+            run,
+        ):
+            return result_of(task, task._call(current))
+    finally:
+        try:
+            ended_at = time.monotonic()
+            while run.has_steps_to_drain(ended_at):
+                time.sleep(DRAIN_SECONDS)
+            if steps := link.steps_if_used:
+                with final_marker_flush(run, steps):
+                    if steps.log.needs_flush:
+                        run.connection.background.run(steps.log.flush_markers())
+        finally:
+            run.close()
+
+
+@contextmanager
+def final_marker_flush(run: Run, steps: Steps) -> Iterator[None]:
+    """Encloses the run's last write to the log."""
+    steps.store_remaining_failures()
+    is_waiting = run.suspension is not None and not run.suspension.HasField("snooze_ms")
+    if is_waiting and run.has_interrupted_thread:
+        steps.suspender.plan_revisit()
+    try:
+        yield
+    except Exception as error:
+        # Without its markers, a waiting task might never wake up. Any other run repeats them.
+        if is_waiting:
+            run.suspension = None
+            run.is_superseded |= isinstance(error, RefusedError) and error.code == "already_ended"
+            raise
+
+
+class HandlerErrorScope:
+    """Encloses a handler, so that middleware sees the error that decides the task's outcome."""
+
+    def __init__(self, current: CurrentTask) -> None:
+        self._current = current
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        if self._current._timeout is not None:
+            raise self._current._timeout
+        if steps := self._current._worker_link.steps_if_used:
+            steps.finish(error)
+        if isinstance(error, BaseExceptionGroup) and error.subgroup(NonRetryableError):
+            raise NonRetryableError(message_of(error)) from error
+
+
+def notify_middleware(app: App, assigned: TaskToRun, error: Exception) -> None:
+    """Raises the error in the worker's own middleware, because the pool process has died."""
+
+    def notify() -> None:
+        current = current_task_of(assigned)
+        start_run(app._handler(assigned.type), assigned, current).close()
+        with suppress(type(error)), running(current), app._worker_chain.around(current):
+            raise error
+
+    threading.Thread(target=notify, name="taskmesh-middleware", daemon=True).start()
+
+
+def start_run(task: Task[..., Any], assigned: TaskToRun, current: ObservedTask) -> Run:
+    run = Run(
+        task.app.connection, assigned, current.is_attempt_cancelled, lambda: current.is_draining()
+    )
+    current._link = Link(run, task.app._result_type)
+    current._retry_on = task.retry_on
+    return run
+
+
+def outcome_of_run(run: Run, current: ObservedTask, error: BaseException) -> Outcome:
+    if run.suspension is not None:
+        return {"suspended": run.suspension}
+    if run.is_superseded:
+        return {"handed_back": LEASE_EXPIRED}
+    outcome = outcome_of(error)
+    steps = current._worker_link.steps_if_used
+    if (steps and steps.failures.is_final) or not is_retryable(error, current._retry_on):
+        outcome["failure"].retryable = False
+    if not current.saw_cancellation and current._timeout is None:
+        log_failure(run.assigned, outcome["failure"], error)
+    return outcome
+
+
+def log_failure(assigned: TaskToRun, failed: TaskFailure, error: BaseException | None) -> None:
+    """Error trackers alert on level ERROR, so it is reserved for tasks that become dead."""
+    is_final = not failed.retryable or assigned.attempt >= assigned.max_attempts
+    # A broken log handler must not prevent the report.
+    with suppress(Exception):
+        logger.log(
+            logging.ERROR if is_final else logging.WARNING,
+            "%s failed: %s: %s",
+            describe(assigned),
+            failed.error.name,
+            failed.error.message,
+            exc_info=error,
+            extra={"task_id": assigned.task_id, "task_type": assigned.type},
+        )
+
+
+def failed_outside_handler(assigned: TaskToRun, name: str, message: str, **options: Any) -> Outcome:
+    failed = failure(name, message, **options)
+    log_failure(assigned, failed, None)
+    return {"failure": failed}
+
+
+def result_of(task: Task[..., Any], value: Any) -> str:
+    try:
+        text = native_json(value) or converted_result(task, value)
+        size = len(text.encode())
+    except (TypeError, ValueError, RecursionError) as error:
+        raise UnusableResult(f"the handler's result is not JSON-serializable: {error}") from None
+    if size > MAX_RESULT_BYTES:
+        raise UnusableResult(f"the handler's result is {size} bytes of JSON; the limit is 1 MiB")
+    return text
+
+
+def converted_result(task: Task[..., Any], value: Any) -> str:
+    """A lossy conversion is only logged, because the handler has already done its work."""
+    text, change = encode_as(value, task._annotation("return"), "result", FOR_ANY_READER)
+    if change:
+        warn_once(f"{task.name}: {change.message}")
+    return text
+
+
+def outcome_of(error: BaseException) -> Outcome:
+    if isinstance(error, asyncio.CancelledError):
+        return {"failure": failure("CancelledError", "the handler cancelled itself")}
+    if isinstance(error, SystemExit):
+        message = f"the handler called sys.exit({error.code})"
+        original, error = error, RuntimeError(message).with_traceback(error.__traceback__)
+        vars(error).update(vars(original))
+    try:
+        return {"failure": failure_of(error)}
+    except Exception:
+        # Formatting an exception runs application code, which can fail too.
+        return {"failure": failure(type(error).__name__, "the exception cannot be formatted")}
+
+
+def failure_of(error: BaseException) -> TaskFailure:
+    # Omit this package's frames, which do not help the reader of the traceback.
+    frame = error.__traceback__
+    while frame is not None and is_sdk_frame(frame.tb_frame):
+        frame = frame.tb_next
+    lines = traceback.format_exception(type(error), error, frame)
+    message = "".join(traceback.format_exception_only(error)).partition(": ")[2].strip()
+    header = vars(error).get(STACK_HEADER, "")
+    failed = failure(
+        type(error).__name__,
+        message_of(error) if isinstance(error, BaseExceptionGroup) else message,
+        stack=header + "".join(lines)[len(header) - 8_192 :],
+        retryable=not isinstance(error, NonRetryableError),
+    )
+    if (details := details_of(error)) is not None:
+        failed.error.details.CopyFrom(details)
+    if delays := [one.seconds for one in leaves_of(error) if isinstance(one, RetryAfterError)]:
+        failed.retry_after_ms = round(1000 * min(max(0, *delays), MAX_RETRY_DELAY_SECONDS))
+    return failed
+
+
+def failure(name: str, message: str, *, stack: str = "", **options: bool) -> TaskFailure:
+    details = TaskError(
+        name=name[:128], message=sanitize_text(message, 4_096), stack=sanitize_text(stack, 8_192)
+    )
+    return TaskFailure(error=details, **{"retryable": True, **options})
+
+
+def now_ms() -> int:
+    return time.time_ns() // 1_000_000

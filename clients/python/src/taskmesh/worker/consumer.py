@@ -1,0 +1,287 @@
+"""Receives tasks for a framework that runs them itself, and reports their outcomes."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import sys
+import time
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, TypeVar
+
+from ..client.app import FALLBACK, App
+from ..errors import TaskmeshError, is_temporary
+from ..gen.steps_pb2 import ListTaskStepsRequest, StepWrite
+from ..gen.task_pb2 import ATTEMPT_OUTCOME_CANCELLED, ATTEMPT_OUTCOME_FAILED
+from ..gen.transaction_pb2 import AttemptEnd, Change, TaskRef, Transaction
+from ..task_info import Duration
+from ..values import json_of
+from . import FINAL_REPORTS_TIMEOUT_SECONDS, GIL_SWITCH_INTERVAL_SECONDS, Worker
+from .attempt import Attempt, Outcome, failure
+from .runners import MAX_CONCURRENCY, LoopRunner
+
+T = TypeVar("T")
+
+#: With the attempt's fence, the name of the step that forbids a redelivery.
+FINAL_STEP = "taskmesh:final:"
+#: These steps are collected for this long. A task that finishes meanwhile needs none.
+FINAL_BATCH_SECONDS = 0.005
+RETRY_SECONDS = 0.2
+LOST_MESSAGE = (
+    "an earlier worker acknowledged it and was lost without reporting its outcome, so it was not "
+    "delivered again. It may have succeeded: check before you retry it"
+)
+
+
+class Consumer:
+    """Takes tasks of any type from `queues`, and renews their lease until they are settled.
+
+    The callbacks run in the connection's thread, and must not block.
+
+    :param on_error: receives the error with which the mesh has rejected the consumer
+    :param limit: the most unsettled tasks. At most 1,024 are delivered
+    :param types: taken even if the nodes have example handlers for them
+    """
+
+    def __init__(
+        self,
+        app: App,
+        queues: Sequence[str],
+        on_task: Callable[[HeldTask], object],
+        on_error: Callable[[Exception], object],
+        *,
+        limit: int = MAX_CONCURRENCY,
+        name: str = "consumer",
+        labels: Sequence[str] = (),
+        types: Sequence[str] = (),
+        lease: Duration | None = None,
+    ) -> None:
+        self._background = app.connection.background
+        self._worker = _Relay(
+            app,
+            on_task,
+            types,
+            concurrency=min(limit, MAX_CONCURRENCY),
+            queues=queues,
+            name=name,
+            labels=labels,
+            lease=lease,
+        )
+        sys.setswitchinterval(min(GIL_SWITCH_INTERVAL_SECONDS, sys.getswitchinterval()))
+        self._served = self._background.start(self._worker.serve(on_error))
+
+    @property
+    def is_closed(self) -> bool:
+        return self._served.done()
+
+    def set_limit(self, limit: int) -> None:
+        self._worker.set_concurrency(min(limit, MAX_CONCURRENCY))
+
+    def stop(self) -> None:
+        """No task is delivered after it returns. The consumer closes once all are settled."""
+        self._worker.pause()
+        self._worker.stop()
+
+    def flush(self) -> None:
+        """After `stop`, waits up to 3 s until the outcomes of the settled tasks are durable."""
+
+        async def wait() -> None:
+            worker, seconds = self._worker, FINAL_REPORTS_TIMEOUT_SECONDS
+            if worker.unsettled:
+                await worker._wait_until(
+                    lambda: worker.unsettled.issuperset(worker._attempts.values()), seconds
+                )
+            else:
+                await asyncio.wait([asyncio.wrap_future(self._served)], timeout=seconds)
+
+        self._background.run(wait())
+
+
+class HeldTask:
+    """A task that a `Consumer` has delivered. Its methods work in any thread.
+
+    The first call of `complete`, `fail`, `cancel` or `release` settles it; later ones are ignored.
+    """
+
+    def __init__(self, worker: _Relay, attempt: Attempt) -> None:
+        self._worker, self._attempt = worker, attempt
+        self.id: str = attempt.assigned.task_id
+        self.queue: str = attempt.assigned.queue
+        #: JSON text.
+        self.data: str = attempt.assigned.data
+        self.is_redelivered: bool = attempt.assigned.resumed
+        self._is_final = False
+
+    @property
+    def is_owned(self) -> bool:
+        """False once it is settled or cancelled, or may have another owner. Do not start it then."""
+        worker, attempt = self._worker, self._attempt
+        return attempt in worker.unsettled and not attempt.is_stopped and worker._lease.is_held
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether the leader has responded recently, usually within 800 ms."""
+        return time.monotonic() < self._worker._permit.starts_until
+
+    def start(self) -> None:
+        """Starts the clock for its run time."""
+        self._attempt.start_clock()
+
+    def forbid_redelivery(self) -> bool:
+        """Losing this consumer then makes the task dead instead of pending. Blocks until that is
+        durable, and returns False if the task was lost first."""
+        self._is_final = self._worker._background.run(self._worker.record_final(self._attempt))
+        return self._is_final
+
+    def forbid_redelivery_soon(self) -> None:
+        """Like `forbid_redelivery`, but does not wait."""
+        self._is_final = True
+        self._worker._mailbox.post(self._worker.record_final_soon, self._attempt)
+
+    def complete(self, result: Any = None) -> None:
+        self._finish({"result": json_of(result)})
+
+    def fail(self, name: str, message: str, stack: str = "") -> None:
+        """Makes the task a dead letter."""
+        self._finish({"failure": failure(name, message, stack=stack, retryable=False)})
+
+    def cancel(self, name: str, message: str, stack: str = "") -> None:
+        """Records a failed attempt and cancels the task."""
+        if self._settle():
+            outcome = {"failure": failure(name, message, stack=stack, retryable=False)}
+            self._worker._mailbox.post(
+                self._worker.spawn, self._worker.cancel(self._attempt, outcome)
+            )
+
+    def release(self, reason: str) -> None:
+        """Returns the task to its queue, or fails it if it must not be redelivered."""
+        if self._is_final:
+            self.fail("WorkerLostError", reason)
+        else:
+            self._finish({"handed_back": reason})
+
+    def _finish(self, outcome: Outcome) -> None:
+        if self._settle():
+            self._attempt.finish(outcome)
+
+    def _settle(self) -> bool:
+        try:
+            self._worker.unsettled.remove(self._attempt)
+        except KeyError:
+            return False
+        return True
+
+
+class _Relay(Worker):
+    """A worker that passes its attempts to a callback. It runs in the background loop."""
+
+    def __init__(
+        self, app: App, on_task: Callable[[HeldTask], object], types: Sequence[str], **options: Any
+    ) -> None:
+        self._on_task, self._types = on_task, [FALLBACK, *types]
+        super().__init__(app, stop_grace=math.inf, **options)
+        self._coroutines = LoopRunner(self._background.loop)
+        self._connection = app.connection
+        self._reporter.has_progress_and_logs = False
+        self.unsettled: set[Attempt] = set()
+        self._final: list[Attempt] = []
+        self._calls: set[asyncio.Task[object]] = set()
+
+    async def serve(self, on_error: Callable[[Exception], object]) -> None:
+        try:
+            await self._serve()
+        except Exception as error:
+            on_error(error)
+
+    def spawn(self, work: Coroutine[Any, Any, object]) -> None:
+        call = asyncio.create_task(work)
+        self._calls.add(call)
+        call.add_done_callback(self._calls.discard)
+
+    def record_final_soon(self, attempt: Attempt) -> None:
+        if not self._final:
+            self._background.loop.call_later(FINAL_BATCH_SECONDS, self._record_final_steps)
+        self._final.append(attempt)
+
+    async def cancel(self, attempt: Attempt, outcome: Outcome) -> None:
+        task = attempt.assigned
+        transaction = Transaction(
+            queue=task.queue,
+            attempt=AttemptEnd(
+                task_id=task.task_id,
+                fence=task.fence,
+                started_at_ms=attempt._started_at_ms,
+                failed=outcome["failure"].error,
+            ),
+            changes=[Change(cancel=TaskRef(id=task.task_id, states=["TASK_STATE_DELAYED"]))],
+        )
+        with suppress(TaskmeshError):
+            await self._retrying(attempt, partial(self._app.store.atransact, transaction))
+        # The mesh ignores this report if the transaction has ended the attempt.
+        attempt.finish(outcome)
+
+    def _types_of(self, app: App) -> list[str]:
+        return self._types
+
+    def _on_begin(self, attempt: Attempt) -> None:
+        """Time limits are left to the framework."""
+
+    def _start(self, attempt: Attempt) -> None:
+        attempt.is_dispatched, attempt.permit = True, self._permit
+        if attempt.assigned.resumed:
+            self.spawn(self._redeliver(attempt))
+        else:
+            self._deliver(attempt)
+
+    def _deliver(self, attempt: Attempt) -> None:
+        if attempt.begin():
+            self.unsettled.add(attempt)
+            self._on_task(HeldTask(self, attempt))
+
+    async def _redeliver(self, attempt: Attempt) -> None:
+        try:
+            if await self._retrying(attempt, partial(self._was_final, attempt)):
+                lost = failure("WorkerLostError", LOST_MESSAGE, retryable=False)
+                attempt.finish({"failure": lost})
+            else:
+                self._deliver(attempt)
+        except TaskmeshError as error:
+            attempt.finish({"handed_back": f"its earlier attempts cannot be read: {error.code}"})
+
+    async def _was_final(self, attempt: Attempt) -> bool:
+        id, fence = attempt.assigned.task_id, attempt.assigned.fence
+        request = ListTaskStepsRequest(id=id, fence=fence)
+        page = await self._connection.read(lambda node: node.tasks.ListTaskSteps, request)
+        fences = [step.fence for step in page.steps if step.name.startswith(FINAL_STEP)]
+        if not fences:
+            return False
+        # A task that has finished since then was retried by an operator.
+        task = await self._connection.get_task(id, 0, fence, False)
+        finished = (ATTEMPT_OUTCOME_FAILED, ATTEMPT_OUTCOME_CANCELLED)
+        return not any(one.fence >= max(fences) and one.outcome in finished for one in task.history)
+
+    def _record_final_steps(self) -> None:
+        attempts, self._final = self._final, []
+        for attempt in attempts:
+            if attempt.outcome is None:
+                self.spawn(self.record_final(attempt))
+
+    async def record_final(self, attempt: Attempt) -> bool:
+        id, fence = attempt.assigned.task_id, attempt.assigned.fence
+        step = StepWrite(task_id=id, fence=fence, kind="STEP_KIND_RUN", name=f"{FINAL_STEP}{fence}")
+        # It is rejected if the attempt has ended.
+        with suppress(TaskmeshError):
+            await self._retrying(attempt, partial(self._connection.record_step, step))
+            return True
+        return False
+
+    async def _retrying(self, attempt: Attempt, call: Callable[[], Awaitable[T]]) -> T:
+        while True:
+            try:
+                return await call()
+            except TaskmeshError as error:
+                if not is_temporary(error) or attempt.is_stopped or not self._is_running(attempt):
+                    raise
+            await asyncio.sleep(RETRY_SECONDS)

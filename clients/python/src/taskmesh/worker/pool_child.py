@@ -1,0 +1,205 @@
+"""The entry point of a pool process, and the format of its messages."""
+
+from __future__ import annotations
+
+import importlib
+import logging
+import math
+import os
+import pickle
+import signal
+import socket
+import struct
+import sys
+import threading
+import time
+import traceback
+from collections.abc import Callable
+from contextlib import ExitStack
+from dataclasses import dataclass
+from types import ModuleType
+
+from ..client.app import FALLBACK, App
+from ..errors import invalid
+from ..gen.external_worker_service_pb2 import TaskToRun
+from ..gen.worker_service_pb2 import TaskReport
+from ..steps.current_task import CurrentTask, TaskLogHandler
+from ..transport import forks
+from .attempt import UNSTARTED, Outcome, current_task_of, failed_outside_handler, run_function
+
+LOG_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
+LENGTH_FORMAT = struct.Struct("I")
+#: A time on the monotonic clock, which all processes share.
+DEADLINE_FORMAT = struct.Struct("d")
+UPDATE_SECONDS = 0.1
+
+
+def frame(message: object) -> bytes:
+    data = pickle.dumps(message)
+    return LENGTH_FORMAT.pack(len(data)) + data
+
+
+@dataclass(frozen=True)
+class AppLocation:
+    """What a new interpreter must import to get an App with all its tasks."""
+
+    #: The module and name of each global variable that holds the App.
+    variables: list[tuple[str, str]]
+    task_modules: list[str]
+    #: The test mesh that the App is redirected to, if any.
+    test_nodes: tuple[str, ...]
+    #: Prepares a framework that the imports depend on.
+    setup: Callable[[], object] | None
+
+    @classmethod
+    def of(cls, app: App) -> AppLocation:
+        variables = [
+            (module_name, name)
+            for module_name, module in sys.modules.copy().items()
+            if type(module) is ModuleType
+            for name, value in vars(module).copy().items()
+            if value is app
+        ]
+        if not variables:
+            raise invalid("pool", '"process" requires the App to be a global variable of a module')
+        modules = [task.function.__module__ for task in app.tasks.values()]
+        middleware = [*app._worker_chain.modules, *app._client_chain.modules]
+        hooks = [getattr(hook, "__module__", __name__) for hook in app._process_hooks]
+        return cls(variables, middleware + hooks + modules, app._test_nodes, app._pool_setup())
+
+    def load(self) -> App:
+        if self.setup is not None:
+            self.setup()
+        # sys.modules lists a module after those that it imports, so this starts at the entry point.
+        found = [
+            getattr(importlib.import_module(module_name), name, None)
+            for module_name, name in self.variables[::-1]
+        ]
+        for module in self.task_modules:
+            importlib.import_module(module)
+        for app in found:
+            if isinstance(app, App):
+                return app
+        raise invalid(
+            "pool", '"process" requires the App to be created when its module is imported'
+        )
+
+
+def serve(
+    location: AppLocation, sock: socket.socket, watchdog_socket: socket.socket, level: int
+) -> None:
+    os.setsid()
+    # A service manager may signal every process, but the worker decides when tasks stop.
+    # Unlike SIG_IGN, a handler is not inherited by programs that a task runs.
+    for number in forks.STOP_SIGNALS:
+        signal.signal(number, lambda *_: None)
+    sock.set_inheritable(False)
+    sock.setblocking(True)
+    forks.close_on_fork(sock)
+    if os.fork() == 0:
+        run_watchdog(watchdog_socket)
+    watchdog_socket.close()
+    forks.workers.add(sock)
+    redirection = ExitStack()
+    try:
+        app = location.load()
+        logging.basicConfig(level=level, format=LOG_FORMAT)
+        if location.test_nodes:
+            redirection.enter_context(app._redirected(location.test_nodes))
+        app._start_process()
+    except Exception:
+        # Exit before the socket closes, so that the worker does not kill the process mid-message.
+        traceback.print_exc()
+        os._exit(1)
+    logging.getLogger().addHandler(TaskLogHandler())
+    updates = Updates(sock)
+    sock.sendall(frame("ready"))
+    with redirection, sock.makefile("rb") as requests:
+        while header := requests.read(LENGTH_FORMAT.size):
+            request, start_limit = pickle.loads(requests.read(*LENGTH_FORMAT.unpack(header)))
+            run(app, TaskToRun.FromString(request), start_limit, updates)
+
+
+def run_watchdog(watchdog_socket: socket.socket) -> None:
+    """Kills the process group when the worker dies or its lease expires.
+
+    This is a separate process, because a task that holds the GIL would block a thread.
+    """
+    try:
+        watchdog_socket.settimeout(None)
+        while data := watchdog_socket.recv(1024 * DEADLINE_FORMAT.size):
+            (deadline,) = DEADLINE_FORMAT.unpack(data[-DEADLINE_FORMAT.size :])
+            seconds = max(0, deadline - time.monotonic())
+            watchdog_socket.settimeout(None if seconds == math.inf else seconds)
+    finally:
+        os.killpg(0, signal.SIGKILL)
+
+
+class Updates:
+    """Sends the running task's progress and log lines periodically, and then its outcome."""
+
+    def __init__(self, sock: socket.socket) -> None:
+        self._socket = sock
+        self._current = CurrentTask()
+        self._is_running = threading.Event()
+        #: Ensures that no update follows the outcome.
+        self._lock = threading.Lock()
+        threading.Thread(target=self._send_loop, name="taskmesh-updates", daemon=True).start()
+
+    def is_draining(self) -> bool:
+        """The worker closes its side of the socket when it starts to shut down."""
+        try:
+            return not self._socket.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
+        except BlockingIOError:
+            return False
+
+    def begin(self, current: CurrentTask) -> None:
+        self._current = current
+        self._is_running.set()
+
+    def finish(self, outcome: Outcome) -> None:
+        with self._lock:
+            self._is_running.clear()
+            self._send(TaskReport(**outcome).SerializeToString())
+
+    def _send_loop(self) -> None:
+        while self._is_running.wait():
+            time.sleep(UPDATE_SECONDS)
+            with self._lock:
+                if self._is_running.is_set():
+                    self._send(None)
+
+    def _send(self, outcome: bytes | None) -> None:
+        current = self._current
+        progress = current._take_progress()
+        lines = [current.lines.popleft().SerializeToString() for _ in range(len(current.lines))]
+        if lines or progress is not None or outcome is not None:
+            self._socket.sendall(frame((progress, lines, outcome, resident_bytes())))
+
+
+def run(app: App, assigned: TaskToRun, start_limit: float, updates: Updates) -> None:
+    current = current_task_of(assigned)
+    current.is_draining = updates.is_draining
+    updates.begin(current)
+    outcome: Outcome
+    if time.monotonic() >= start_limit:
+        outcome = {"handed_back": UNSTARTED}
+    elif task := app.tasks.get(assigned.type) or app.tasks.get(FALLBACK):
+        outcome = run_function(task, assigned, current)
+    else:
+        message = f"the process pool requires {assigned.type} to be declared at import time"
+        outcome = failed_outside_handler(assigned, "TaskNotImported", message)
+    # The process may be killed as soon as the outcome arrives.
+    sys.stdout.flush()
+    updates.finish(outcome)
+
+
+def resident_bytes() -> int:
+    """Current usage on Linux, and peak usage elsewhere."""
+    import resource
+
+    if sys.platform == "linux":
+        with open("/proc/self/statm", "rb", buffering=0) as statm:
+            return int(statm.read(256).split()[1]) * resource.getpagesize()
+    unit = 1 if sys.platform == "darwin" else 1024
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * unit

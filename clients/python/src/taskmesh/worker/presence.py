@@ -1,0 +1,169 @@
+"""Keeps a worker's presence streams open, each to a different node.
+
+See "Crash detection" in docs/reference/worker-protocol.md.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
+from dataclasses import dataclass, field
+
+from ..errors import RefusedError
+from ..gen import presence_service_pb2
+from ..gen.presence_service_pb2 import HoldRequest, HoldResponse
+from ..transport.channel import Channels, RpcError, Service
+from ..transport.dial import plain_address
+from .cover import LONG_GRACE, SHORT_GRACE, WITNESSES, Cover
+
+HOLD = Service(presence_service_pb2).Hold
+
+PING_SECONDS = 1.0
+RESPONSE_TIMEOUT_SECONDS = 10.0
+#: Short, as a load balancer may pick a dead backend. It doubles with each timeout, for slow links.
+FIRST_RESPONSE_SECONDS = 1.0
+CHECK_SECONDS = 0.05
+FIRST_RETRY_SECONDS, MAX_RETRY_SECONDS = 0.025, 1.0
+#: A longer backoff would sleep through the time that the worker has to reconnect.
+MAX_URGENT_RETRY_SECONDS = 0.05
+
+
+@dataclass
+class Slot:
+    number: int
+    address: str | None = None
+    #: The addresses that have failed since a stream was last established.
+    tried: set[str] = field(default_factory=set)
+    first_response_seconds: float = FIRST_RESPONSE_SECONDS
+
+
+class Presence:
+    """Holds streams to up to three different nodes.
+
+    :param on_uncovered: called repeatedly while the leader may declare the worker dead
+    """
+
+    def __init__(
+        self,
+        worker_id: str,
+        channels: Channels,
+        addresses: Callable[[], Sequence[str]],
+        on_established: Callable[[], None],
+        on_uncovered: Callable[[], None],
+    ) -> None:
+        self._worker_id, self._channels, self._addresses = worker_id, channels, addresses
+        self._on_established, self._on_uncovered = on_established, on_uncovered
+        self.cover = Cover()
+        self._slots = [Slot(number) for number in range(WITNESSES)]
+        #: Addresses at which a stream has been established.
+        self._reached: set[str] = set()
+        self._stream_ended = asyncio.Event()
+        self._tasks = [asyncio.create_task(self._keep_open(slot)) for slot in self._slots]
+        self._tasks.append(asyncio.create_task(self._watch_cover()))
+
+    def stop(self) -> None:
+        """This looks like a crash to the witnesses, so call it only when no task is running."""
+        for task in self._tasks:
+            task.cancel()
+
+    async def _keep_open(self, slot: Slot) -> None:
+        wait = 0.0
+        while True:
+            address = slot.address = self._next_address(slot)
+            was_established = address is not None and await self._hold(slot, address)
+            if address is not None and not was_established:
+                slot.tried.add(address)
+            wait = 0 if was_established else min(MAX_RETRY_SECONDS, 2 * wait + FIRST_RETRY_SECONDS)
+            if self.cover.is_reconnecting(time.monotonic()):
+                wait = min(wait, MAX_URGENT_RETRY_SECONDS)
+            await asyncio.sleep(wait)
+
+    def _next_address(self, slot: Slot) -> str | None:
+        """The same address after a stream that worked, otherwise the first free and untried one.
+
+        One slot always stays with the addresses that have worked: the others may be firewalled.
+        """
+        known = self._addresses()
+        self._reached &= {*known, *(one.address for one in self._slots)}
+        taken = {other.address for other in self._slots if other is not slot}
+        free = [address for address in known if address not in taken]
+        if self._reached.isdisjoint(taken):
+            free = [address for address in free if address in self._reached] or free
+        if not slot.tried and slot.address in free:
+            return slot.address
+        if slot.tried.issuperset(free):
+            slot.tried.clear()
+        return next((address for address in free if address not in slot.tried), None)
+
+    async def _hold(self, slot: Slot, address: str) -> bool:
+        """Returns whether the stream was established before it ended."""
+        ping = HoldRequest(
+            worker_id=self._worker_id, slot=slot.number, address=plain_address(address)
+        )
+        outbox: asyncio.Queue[HoldRequest] = asyncio.Queue()
+        loop = asyncio.get_running_loop()
+        is_established = is_abrupt = False
+        grace = SHORT_GRACE
+        sent_at = 0.0
+        timer: asyncio.TimerHandle | None = None
+
+        def send() -> None:
+            nonlocal sent_at
+            sent_at = time.monotonic()
+            outbox.put_nowait(ping)
+            # A witness ignores a close before the second ping or after this long without a ping.
+            seconds = RESPONSE_TIMEOUT_SECONDS if is_established else slot.first_response_seconds
+            deadline.reschedule(loop.time() + seconds)
+
+        def receive(response: HoldResponse) -> None:
+            nonlocal is_established, grace, timer
+            if deadline.expired():
+                return
+            deadline.reschedule(None)
+            if response.vouches:
+                self.cover.extend(slot.number, sent_at)
+            if is_established:
+                timer = loop.call_later(PING_SECONDS, send)
+            else:
+                is_established = True
+                grace = LONG_GRACE if response.proxied else SHORT_GRACE
+                self._reached.add(address)
+                slot.tried.clear()
+                slot.first_response_seconds = FIRST_RESPONSE_SECONDS
+                send()
+                self._on_established()
+
+        try:
+            # An HTTP/2 ping timeout would close the connection to a node that is only silent.
+            with (
+                suppress(RefusedError),
+                closing(self._channels.open(address, ping_after=None)) as channel,
+            ):
+                async with asyncio.timeout(None) as deadline:
+                    send()
+                    await channel.duplex(HOLD, outbox, receive)
+        except TimeoutError:
+            if not is_established:
+                slot.first_response_seconds = min(
+                    RESPONSE_TIMEOUT_SECONDS, 2 * slot.first_response_seconds
+                )
+        except RpcError:
+            is_abrupt = is_established
+        finally:
+            if timer is not None:
+                timer.cancel()
+        self.cover.on_stream_closed(slot.number, time.monotonic())
+        if is_abrupt:
+            self.cover.expose(grace, time.monotonic())
+        self._stream_ended.set()
+        return is_established
+
+    async def _watch_cover(self) -> None:
+        while await self._stream_ended.wait():
+            while self.cover.is_exposed(time.monotonic()):
+                if self.cover.must_abort(time.monotonic()):
+                    self._on_uncovered()
+                await asyncio.sleep(CHECK_SECONDS)
+            self._stream_ended.clear()
