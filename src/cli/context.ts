@@ -1,5 +1,5 @@
 // Helpers shared by all commands: common options, option parsers, configuration and the gateway client.
-import { Command } from "commander";
+import { Command, Option } from "commander";
 import { parseInstant, parseTime } from "../contract/input/date-time.js";
 import type { Override } from "../platform/config/environment.js";
 import { type LoadedConfig, loadConfig } from "../platform/config/load.js";
@@ -24,9 +24,32 @@ export interface ClientOptions extends CommonOptions {
   readonly json?: boolean;
 }
 
+/** A command with validated options. Their errors name the flag. */
+export class CliCommand extends Command {
+  integer(flags: string, help: string, min: number, max: number, fallback?: number): this {
+    return this.option(flags, help, integerParser(flagOf(flags), min, max), fallback);
+  }
+
+  duration(flags: string, help: string): this {
+    return this.option(flags, help, durationParser(flagOf(flags)));
+  }
+
+  time(flags: string, help: string, direction?: "past", fallback?: string): this {
+    return this.option(flags, help, dateTimeParser(flagOf(flags), direction), fallback);
+  }
+
+  choice(flags: string, help: string, choices: readonly string[]): this {
+    return this.addOption(new Option(flags, help).choices(choices));
+  }
+}
+
+const flagOf = (flags: string): string => flags.replace(/ .*/, "");
+
+export const TOKEN_HELP = "access token (default: TASKMESH_TOKEN, or the file TASKMESH_TOKEN_FILE)";
+
 /** Creates a command with the common options. */
-export function baseCommand(name: string, description: string): Command {
-  return new Command(name)
+export function baseCommand(name: string, description: string): CliCommand {
+  return new CliCommand(name)
     .description(description)
     .option(
       "--config <file>",
@@ -36,13 +59,10 @@ export function baseCommand(name: string, description: string): Command {
 }
 
 /** Creates a command that talks to a gateway. */
-export function clientCommand(name: string, description: string): Command {
+export function clientCommand(name: string, description: string): CliCommand {
   return baseCommand(name, description)
     .option("--url <url>", "gateway URL (default: from the config)")
-    .option(
-      "--token <token>",
-      "access token (default: TASKMESH_TOKEN, or the file TASKMESH_TOKEN_FILE)",
-    )
+    .option("--token <token>", TOKEN_HELP)
     .option("--json", "print the response as JSON");
 }
 

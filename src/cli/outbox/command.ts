@@ -1,6 +1,6 @@
 // The `taskmesh outbox` command and its options.
 import { Command } from "commander";
-import { baseCommand, durationParser, integerParser } from "../context.js";
+import { baseCommand, TOKEN_HELP } from "../context.js";
 import type { InitOptions, RelayOptions } from "./actions.js";
 
 const DATABASE_URL_OPTION = [
@@ -20,21 +20,10 @@ export function outboxCommand(): Command {
     .option(...DATABASE_URL_OPTION)
     .option("--nodes <addresses>", "host:port of nodes, comma-separated (default: from the config)")
     .option("--url <url>", "URL of a gateway to discover the nodes from")
-    .option(
-      "--token <token>",
-      "access token (default: TASKMESH_TOKEN, or the file TASKMESH_TOKEN_FILE)",
-    )
-    .option(
-      "--poll <time>",
-      "longest time between reads (default: 250ms)",
-      durationParser("--poll"),
-    )
+    .option("--token <token>", TOKEN_HELP)
+    .duration("--poll <time>", "longest time between reads (default: 250ms)")
     .option("--no-listen", "only poll; use this behind a transaction pooler")
-    .option(
-      "--metrics-port <port>",
-      "serve GET /metrics",
-      integerParser("--metrics-port", 1, 65_535),
-    )
+    .integer("--metrics-port <port>", "serve GET /metrics", 1, 65_535)
     .option("--metrics-host <host>", "address for the metrics", "127.0.0.1")
     .action(async (options: RelayOptions) => {
       await (await import("./actions.js")).relay(options);

@@ -1,6 +1,6 @@
 // `taskmesh scenario`: runs experiments, each on its own temporary mesh.
 import { Command } from "commander";
-import { durationParser, integerParser } from "../context.js";
+import { CliCommand } from "../context.js";
 import { ExitError, exitCode } from "../exit.js";
 import type { Scenario, Sizes } from "./scenario.js";
 
@@ -90,7 +90,7 @@ export function scenarioCommand(): Command {
 }
 
 function commandOf({ name, description, sizes, pausedSizes, load }: ScenarioEntry): Command {
-  const command = new Command(name)
+  const command = new CliCommand(name)
     .description(description)
     .option("--json", "print the results as one JSON object; narration goes to stderr")
     .option("--keep", "keep the mesh's log directory")
@@ -98,24 +98,34 @@ function commandOf({ name, description, sizes, pausedSizes, load }: ScenarioEntr
     .option("--secured", "enable TLS and token authentication")
     .option("--verbose", "show stack traces for unexpected errors");
   if (sizes.tasks !== undefined) {
-    const parse = integerParser("--tasks", 1, MAX_TASKS);
-    command.option("--tasks <count>", `number of tasks to submit (default: ${sizes.tasks})`, parse);
+    command.integer(
+      "--tasks <count>",
+      `number of tasks to submit (default: ${sizes.tasks})`,
+      1,
+      MAX_TASKS,
+    );
   }
   if (sizes.taskMs !== undefined) {
-    const parse = integerParser("--task-ms", 1, MAX_TASK_MS);
-    command.option("--task-ms <ms>", `task duration (default: ${sizes.taskMs})`, parse);
+    command.integer("--task-ms <ms>", `task duration (default: ${sizes.taskMs})`, 1, MAX_TASK_MS);
   }
   if (sizes.rate !== undefined) {
-    const parse = integerParser("--rate", 1, MAX_RATE);
-    command.option("--rate <tasks>", `submissions per second (default: ${sizes.rate})`, parse);
+    command.integer(
+      "--rate <tasks>",
+      `submissions per second (default: ${sizes.rate})`,
+      1,
+      MAX_RATE,
+    );
   }
   if (sizes.rounds !== undefined) {
-    const parse = integerParser("--rounds", 1, MAX_ROUNDS);
-    command.option("--rounds <count>", `restarts per node (default: ${sizes.rounds})`, parse);
+    command.integer(
+      "--rounds <count>",
+      `restarts per node (default: ${sizes.rounds})`,
+      1,
+      MAX_ROUNDS,
+    );
   }
   if (sizes.forMs !== undefined) {
-    const text = `how long the fault lasts (default: ${sizes.forMs / 1_000}s)`;
-    command.option("--for <time>", text, durationParser("--for"));
+    command.duration("--for <time>", `how long the fault lasts (default: ${sizes.forMs / 1_000}s)`);
   }
   return command.action(async (options: ScenarioOptions & { readonly for?: number }) => {
     const { json = false, keep = false, pause = false, secured = false, ...sizeOptions } = options;

@@ -17,7 +17,7 @@ export function backupCommand(): Command {
     .option("--id <node>", "node to back up", "n1")
     .option("--data <folder>", "data directory (default: nodes.dataDir)")
     .option("--json", "print the backup manifest as JSON")
-    .action((file: string, options: BackupCommandOptions) => backup(file, options));
+    .action(backup);
 }
 
 async function backup(file: string, options: BackupCommandOptions): Promise<void> {

@@ -1,6 +1,6 @@
 // `taskmesh call`: calls any gRPC method of a node with JSON messages, like grpcurl.
 import type { Command } from "commander";
-import { baseCommand, type CommonOptions, configOf, durationParser } from "../../context.js";
+import { baseCommand, type CommonOptions, configOf, TOKEN_HELP } from "../../context.js";
 import { print, printJson } from "../../terminal/output.js";
 import { channelOf } from "../../connect/credentials.js";
 import { nodeAddress } from "../../connect/local-addresses.js";
@@ -20,16 +20,9 @@ export function callCommand(): Command {
     .argument("[method]", "method name, such as mesh.v1.TaskService/GetTask")
     .argument("[request]", "JSON object (default: {})")
     .option("--node <address>", "host:port of the node (default: the first configured node)")
-    .option(
-      "--token <token>",
-      "access token (default: TASKMESH_TOKEN, or the file TASKMESH_TOKEN_FILE)",
-    )
+    .option("--token <token>", TOKEN_HELP)
     .option("--json", "list the methods as JSON; responses are always JSON")
-    .option(
-      "--timeout <time>",
-      "timeout for a unary call (default: 10s)",
-      durationParser("--timeout"),
-    )
+    .duration("--timeout <time>", "timeout for a unary call (default: 10s)")
     .action((method: string | undefined, request: string | undefined, options: CallOptions) =>
       method === undefined ? list(options) : call(method, request ?? "{}", options),
     );

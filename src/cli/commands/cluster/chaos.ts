@@ -8,6 +8,7 @@ import {
   type ClientOptions,
   durationParser,
   gatewayOf,
+  type CliCommand,
 } from "../../context.js";
 import { ExitError, exitCode } from "../../exit.js";
 import { objectsOf, textOf } from "../../connect/gateway-client.js";
@@ -39,7 +40,7 @@ export function chaosCommand(): Command {
     .addCommand(
       impairCommand("delay", "delay traffic between two peers")
         .argument("<time>", "added latency: 200ms, 1s", durationParser("<time>"))
-        .option("--jitter <time>", "maximum additional random delay", durationParser("--jitter"))
+        .duration("--jitter <time>", "maximum additional random delay")
         .action((a: string, b: string, delayMs: number, options: ImpairOptions) =>
           impair(a, b, { delayMs, jitterMs: options.jitter }, options),
         ),
@@ -64,19 +65,15 @@ export function chaosCommand(): Command {
     .addCommand(clientCommand("list", "list injected link faults").action(list));
 }
 
-function impairCommand(name: string, description: string): Command {
+function impairCommand(name: string, description: string): CliCommand {
   return clientCommand(name, description)
     .argument("<a>", PEER_HELP)
     .argument("<b>", PEER_HELP)
     .option("--one-way", "affect only traffic from the first peer to the second")
-    .option(
-      "--for <time>",
-      "heal automatically after this time: 500ms, 10s, 5m",
-      durationParser("--for"),
-    );
+    .duration("--for <time>", "heal automatically after this time: 500ms, 10s, 5m");
 }
 
-function nodeCommand(action: string, description: string): Command {
+function nodeCommand(action: string, description: string): CliCommand {
   return clientCommand(action, description)
     .argument("<node>", "a node started by `taskmesh up`, such as n2")
     .action(async (id: string, options: ImpairOptions) => {
@@ -92,10 +89,9 @@ function nodeCommand(action: string, description: string): Command {
 }
 
 function timedNodeCommand(action: string, description: string): Command {
-  return nodeCommand(action, description).option(
+  return nodeCommand(action, description).duration(
     "--for <time>",
     "undo automatically after this time: 500ms, 10s, 5m",
-    durationParser("--for"),
   );
 }
 

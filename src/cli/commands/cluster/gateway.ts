@@ -1,6 +1,6 @@
 // `taskmesh gateway`: runs the mesh's HTTP gateway in this process.
 import type { Command } from "commander";
-import { baseCommand, type CommonOptions, serverConfigOf, integerParser } from "../../context.js";
+import { baseCommand, type CommonOptions, serverConfigOf } from "../../context.js";
 import { processControl } from "../../launcher/process-requests.js";
 import { stopLimits } from "../../launcher/shutdown.js";
 
@@ -10,7 +10,7 @@ interface GatewayOptions extends CommonOptions {
 
 export function gatewayCommand(): Command {
   return baseCommand("gateway", "run a gateway: HTTP for clients, gRPC to the nodes")
-    .option("--port <port>", "HTTP port to listen on", integerParser("--port", 1, 65_535))
+    .integer("--port <port>", "HTTP port to listen on", 1, 65_535)
     .action(async (options: GatewayOptions) => {
       const { port } = options;
       const flags =

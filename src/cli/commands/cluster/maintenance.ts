@@ -9,13 +9,7 @@ import type {
   WorkersJson,
 } from "../../../contract/resources/cluster.js";
 import { type GatewayClient, objectsOf, textOf } from "../../connect/gateway-client.js";
-import {
-  callGateway,
-  clientCommand,
-  type ClientOptions,
-  durationParser,
-  gatewayOf,
-} from "../../context.js";
+import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import { ExitError } from "../../exit.js";
 import { print, printJson, paint } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
@@ -32,12 +26,8 @@ interface DrainOptions extends ClientOptions {
 export function drainCommand(): Command {
   return clientCommand("drain", "drain a node: it finishes its running tasks and gives up its vote")
     .argument("<node>", "node ID, such as n2")
-    .option(
-      "--wait <time>",
-      "wait up to this long for the drain to finish: 90s, 10m",
-      durationParser("--wait"),
-    )
-    .action((id: string, options: DrainOptions) => drain(id, options));
+    .duration("--wait <time>", "wait up to this long for the drain to finish: 90s, 10m")
+    .action(drain);
 }
 
 async function drain(id: string, options: DrainOptions): Promise<void> {
@@ -89,7 +79,7 @@ async function waitUntilDrained(
 export function transferCommand(): Command {
   return clientCommand("transfer", "transfer leadership to another voter")
     .argument("[node]", "voter ID, such as n2 (default: the most up-to-date voter)")
-    .action((to: string | undefined, options: ClientOptions) => transfer(to, options));
+    .action(transfer);
 }
 
 async function transfer(to: string | undefined, options: ClientOptions): Promise<void> {
@@ -118,7 +108,7 @@ export function verifyCommand(): Command {
   return clientCommand(
     "verify",
     "check that Redis, the assignment table and the log are consistent",
-  ).action((options: ClientOptions) => verify(options));
+  ).action(verify);
 }
 
 async function verify(options: ClientOptions): Promise<void> {
@@ -150,7 +140,7 @@ export function compactCommand(): Command {
   return clientCommand(
     "compact",
     "erase deleted tasks from every member's disk, and clear the event history",
-  ).action((options: ClientOptions) => compact(options));
+  ).action(compact);
 }
 
 async function compact(options: ClientOptions): Promise<void> {

@@ -2,7 +2,7 @@
 import type { Command } from "commander";
 import type { Override } from "../../../platform/config/environment.js";
 import type { RunningNode } from "../../../node/assembly/node.js";
-import { baseCommand, type CommonOptions, serverConfigOf, integerParser } from "../../context.js";
+import { baseCommand, type CommonOptions, serverConfigOf } from "../../context.js";
 import type { ChildMessage, ParentMessage } from "../../launcher/child-message.js";
 import { ExitError, exitCode, reasonLineOf } from "../../exit.js";
 import { stopLimits } from "../../launcher/shutdown.js";
@@ -17,10 +17,11 @@ const NO_ID_MESSAGE = "a node requires a unique ID: set --id n4, TASKMESH_NODE_I
 export function nodeCommand(): Command {
   return baseCommand("node", "run one node of the mesh")
     .option("--id <name>", "node ID, such as n4 (default: TASKMESH_NODE_ID or nodes.id)")
-    .option(
+    .integer(
       "--port <port>",
       "gRPC port to listen on (default: TASKMESH_GRPC_PORT or nodes.grpcPort)",
-      integerParser("--port", 1, 65_535),
+      1,
+      65_535,
     )
     .action(async (options: NodeOptions) => {
       const { config } = serverConfigOf(options, flagsOf(options));

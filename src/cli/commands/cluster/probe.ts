@@ -1,6 +1,6 @@
 // `taskmesh probe`: checks the local node or gateway, for container health checks and scripts. It prints
 // nothing on success, and the exit code is the result.
-import { type Command, Option } from "commander";
+import type { Command } from "commander";
 import type { Config } from "../../../platform/config/schema.js";
 import { baseCommand, type CommonOptions, configOf } from "../../context.js";
 import { ExitError } from "../../exit.js";
@@ -26,12 +26,10 @@ export function probeCommand(): Command {
     "probe",
     "check that the local node or gateway is alive; the exit code is the result",
   )
-    .addOption(
-      new Option("--part <part>", "component to check (default: whichever is listening)").choices([
-        "node",
-        "gateway",
-      ]),
-    )
+    .choice("--part <part>", "component to check (default: whichever is listening)", [
+      "node",
+      "gateway",
+    ])
     .option("--ready", "also check readiness: it has a leader and is not shutting down")
     .action((options: ProbeOptions) =>
       withProgress("waiting for a response", () => probe(options)),

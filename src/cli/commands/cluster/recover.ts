@@ -7,7 +7,7 @@ import type { RedisTarget } from "../../../node/recovery/redis-evidence.js";
 import type { Config } from "../../../platform/config/schema.js";
 import { channelOf } from "../../connect/credentials.js";
 import { advertisedPort, localNodes } from "../../connect/local-addresses.js";
-import { baseCommand, type CommonOptions, integerParser, serverConfigOf } from "../../context.js";
+import { baseCommand, type CommonOptions, serverConfigOf } from "../../context.js";
 import { ExitError, exitCode } from "../../exit.js";
 import { print, printJson } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
@@ -28,14 +28,15 @@ export function recoverCommand(): Command {
     .option("--data <folder>", "data directory (default: nodes.dataDir)")
     .option("--from-backup <file>", "restore a file created by taskmesh backup")
     .option("--from-redis", "recover from Redis if no disk survives")
-    .option(
+    .integer(
       "--above-fence <n>",
       "make new fences higher than this one",
-      integerParser("--above-fence", 0, Number.MAX_SAFE_INTEGER),
+      0,
+      Number.MAX_SAFE_INTEGER,
     )
     .option("--yes", "perform the recovery; otherwise only show the plan and the data loss")
     .option("--json", "print the plan as JSON")
-    .action((options: RecoverOptions) => recover(options));
+    .action(recover);
 }
 
 async function recover(options: RecoverOptions): Promise<void> {

@@ -3,12 +3,7 @@ import path from "node:path";
 import { Command } from "commander";
 import type { Config } from "../../../platform/config/schema.js";
 import { isHost, isWildcard } from "../../../contract/input/host-port.js";
-import {
-  baseCommand,
-  type CommonOptions,
-  incompleteConfigOf,
-  integerParser,
-} from "../../context.js";
+import { baseCommand, type CommonOptions, incompleteConfigOf } from "../../context.js";
 import { ExitError, exitCode } from "../../exit.js";
 import { paint, print, printJson } from "../../terminal/output.js";
 import { localNodes } from "../../connect/local-addresses.js";
@@ -69,7 +64,7 @@ export function certsCommand(): Command {
 function folderCommand(name: string, description: string): Command {
   return baseCommand(name, description)
     .option("--folder <folder>", "certificate directory (default: tls.folder, or certs)")
-    .option("--days <days>", "validity period", integerParser("--days", 1, 3_650), DEFAULT_DAYS);
+    .integer("--days <days>", "validity period", 1, 3_650, DEFAULT_DAYS);
 }
 
 function issueCommand(name: string, description: string): Command {

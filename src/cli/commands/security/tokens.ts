@@ -7,7 +7,7 @@ import {
   baseCommand,
   type CommonOptions,
   incompleteConfigOf,
-  integerParser,
+  type CliCommand,
 } from "../../context.js";
 import { ExitError, exitCode } from "../../exit.js";
 import { paint, print, printError, printJson } from "../../terminal/output.js";
@@ -38,11 +38,7 @@ export function tokensCommand(): Command {
           (role: string, previous: readonly string[]) => [...previous, role],
           [],
         )
-        .option(
-          "--days <days>",
-          "validity period (default: no expiry)",
-          integerParser("--days", 1, 3_650),
-        )
+        .integer("--days <days>", "validity period (default: no expiry)", 1, 3_650)
         .option(
           "--to <file>",
           "write the token to a file that only its owner can read, instead of printing it",
@@ -62,7 +58,7 @@ export function tokensCommand(): Command {
     );
 }
 
-function fileCommand(name: string, description: string): Command {
+function fileCommand(name: string, description: string): CliCommand {
   return baseCommand(name, description).option(
     "--file <file>",
     `token file (default: access.tokensFile, or ${DEFAULT_FILE})`,

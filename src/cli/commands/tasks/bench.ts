@@ -5,7 +5,7 @@ import type { ClusterJson } from "../../../contract/resources/cluster.js";
 import type { QueueJson } from "../../../contract/resources/queue.js";
 import type { BatchJson, BatchResult } from "../../../contract/resources/responses.js";
 import type { SubmittedTaskJson } from "../../../contract/resources/schemas.js";
-import { clientCommand, type ClientOptions, gatewayOf, integerParser } from "../../context.js";
+import { clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import { exitCode, ExitError, reasonLineOf } from "../../exit.js";
 import { type GatewayClient, objectsOf, textOf } from "../../connect/gateway-client.js";
 import { formatPairs, print, printJson } from "../../terminal/output.js";
@@ -44,13 +44,13 @@ interface Tally {
 
 export function benchCommand(): Command {
   return clientCommand("bench", "measure the throughput of the running mesh")
-    .option("--tasks <count>", "tasks to submit", integerParser("--tasks", 1, 1_000_000), 2_000)
-    .option("--clients <count>", "concurrent requests", integerParser("--clients", 1, 1_000), 32)
-    .option("--batch <count>", "tasks per request", integerParser("--batch", 1, 10_000), 1)
+    .integer("--tasks <count>", "tasks to submit", 1, 1_000_000, 2_000)
+    .integer("--clients <count>", "concurrent requests", 1, 1_000, 32)
+    .integer("--batch <count>", "tasks per request", 1, 10_000, 1)
     .option("--type <type>", "task type", "process")
     .option("--data <data>", "task data as JSON; anything else is sent as a string")
     .option("--queue <name>", "queue to use; it must have no waiting tasks", "bench")
-    .action((options: BenchOptions) => bench(options));
+    .action(bench);
 }
 
 async function bench(options: BenchOptions): Promise<void> {

@@ -18,13 +18,7 @@ import {
   queryStringOf,
   textOf,
 } from "../../connect/gateway-client.js";
-import {
-  callGateway,
-  clientCommand,
-  type ClientOptions,
-  gatewayOf,
-  integerParser,
-} from "../../context.js";
+import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import { exitCode, ExitError } from "../../exit.js";
 import { truncate, print, printJson, printNextCursor } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
@@ -66,7 +60,7 @@ export function deadLettersCommand(): Command {
     .option("--ids <ids>", "tasks to retry or drop: ID,ID", (text) => text.split(","))
     .option("--type <type>", "filter by task type")
     .option("--queue <name>", "filter by queue")
-    .option("--limit <count>", "maximum number of tasks", integerParser("--limit", 1, MAX_PER_CALL))
+    .integer("--limit <count>", "maximum number of tasks", 1, MAX_PER_CALL)
     .option("--cursor <cursor>", "with list: continue from a previous page")
     .option("--all", "retry or drop all matching tasks")
     .option("--dependents", "with retry: also retry the tasks that were cancelled with each task")

@@ -1,7 +1,7 @@
 // `taskmesh events`: prints the mesh's events until Ctrl+C. After losing the gateway, it reconnects and resumes
 // after the last event shown.
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Command, Option } from "commander";
+import type { Command } from "commander";
 import type { CLUSTER_EVENT } from "../../../contract/resources/cluster.js";
 import type { JsonOf } from "../../../contract/resources/fields.js";
 import type { TaskEventJson } from "../../../contract/resources/responses.js";
@@ -26,8 +26,8 @@ export function eventsCommand(): Command {
     .option("--queue <name>", "filter by queue")
     .option("--id <ids>", "filter by task: ID,ID")
     .option("--from <index>", "start at this log index instead of now")
-    .addOption(new Option("--only <kind>", "filter by kind of event").choices(["task", "cluster"]))
-    .action((options: EventsOptions) => follow(options));
+    .choice("--only <kind>", "filter by kind of event", ["task", "cluster"])
+    .action(follow);
 }
 
 async function follow(options: EventsOptions): Promise<never> {

@@ -3,13 +3,7 @@ import { type Command, Option } from "commander";
 import { formatExactDuration } from "../../../contract/input/duration.js";
 import type { SeriesJson, StatisticsJson } from "../../../contract/resources/statistics.js";
 import { queryStringOf } from "../../connect/gateway-client.js";
-import {
-  callGateway,
-  clientCommand,
-  type ClientOptions,
-  dateTimeParser,
-  gatewayOf,
-} from "../../context.js";
+import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import { paint, print, printJson } from "../../terminal/output.js";
 import { sparkline } from "../../terminal/progress.js";
 import { formatDuration, table } from "../../terminal/table.js";
@@ -28,13 +22,8 @@ interface HistoryOptions extends ClientOptions {
 
 export function historyCommand(): Command {
   return clientCommand("history", "show counts, failures, backlog and times of the last 30 days")
-    .option(
-      "--from <date>",
-      "start of the range, such as 8h",
-      dateTimeParser("--from", "past"),
-      "24h",
-    )
-    .option("--to <date>", "end of the range (default: now)", dateTimeParser("--to", "past"))
+    .time("--from <date>", "start of the range, such as 8h", "past", "24h")
+    .time("--to <date>", "end of the range (default: now)", "past")
     .option("--queue <name>", "show one queue")
     .addOption(new Option("--type <type>", "show one task type").conflicts("queue"))
     .addOption(

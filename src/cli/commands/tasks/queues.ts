@@ -1,5 +1,5 @@
 // `taskmesh queues` and `taskmesh queue`: show and change the counts and settings of named queues.
-import { Argument, type Command, Option } from "commander";
+import { Argument, type Command } from "commander";
 import { QUEUE_LIMITS } from "../../../contract/input/request-limits.js";
 import { durationText, retentionText } from "../../../contract/option-text.js";
 import type { QueueJson } from "../../../contract/resources/queue.js";
@@ -10,7 +10,6 @@ import {
   type ClientOptions,
   durationParser,
   gatewayOf,
-  integerParser,
 } from "../../context.js";
 import { ExitError, exitCode } from "../../exit.js";
 import {
@@ -84,82 +83,61 @@ const COLUMNS: readonly (string | Column)[] = [
 
 export function queuesCommand(): Command {
   return clientCommand("queues", "list the queues by name, with their tasks and limits")
-    .option("--limit <count>", "queues to list", integerParser("--limit", 1, 1_000))
+    .integer("--limit <count>", "queues to list", 1, 1_000)
     .option("--cursor <cursor>", "continue from a previous page")
-    .action((options: ListOptions) => list(options));
+    .action(list);
 }
 
 export function queueCommand(): Command {
   return clientCommand("queue", "show, pause or resume a queue, or change its limits")
     .addArgument(new Argument("<action>", "action to perform").choices(ACTIONS))
     .argument("<queue>", "queue name")
-    .option(
-      "--concurrency <count>",
-      "maximum concurrent tasks across the mesh",
-      integerParser("--concurrency", 1, 1_000_000),
-    )
+    .integer("--concurrency <count>", "maximum concurrent tasks across the mesh", 1, 1_000_000)
     .option("--rate <count/time>", "rate limit on task starts, such as 10/s or 100/min", (text) =>
       rate("--rate", text),
     )
-    .option(
+    .integer(
       "--burst <count>",
       "with --rate: maximum burst of starts after an idle period",
-      integerParser("--burst", 1, 1_000_000),
+      1,
+      1_000_000,
     )
-    .option(
-      "--weight <weight>",
-      "weight relative to other queues",
-      integerParser("--weight", 1, 1_000),
-    )
-    .option(
+    .integer("--weight <weight>", "weight relative to other queues", 1, 1_000)
+    .integer(
       "--key-concurrency <count>",
       "maximum concurrent tasks per concurrency key",
-      integerParser("--key-concurrency", 1, 1_000_000),
+      1,
+      1_000_000,
     )
     .option("--key-rate <count/time>", "rate limit per key", (text) => rate("--key-rate", text))
-    .option(
-      "--key-burst <count>",
-      "with --key-rate: maximum burst per key",
-      integerParser("--key-burst", 1, 1_000_000),
-    )
+    .integer("--key-burst <count>", "with --key-rate: maximum burst per key", 1, 1_000_000)
     .option("--key-ordered", "run each key's tasks one at a time, in submission order")
     .option("--clear-key-limits", "remove the per-key limits")
-    .option(
-      "--keep-completed <time>",
-      "how long to keep completed tasks",
-      durationParser("--keep-completed"),
-    )
-    .option(
-      "--keep-dead <time>",
-      "how long to keep dead and cancelled tasks",
-      durationParser("--keep-dead"),
-    )
-    .option(
+    .duration("--keep-completed <time>", "how long to keep completed tasks")
+    .duration("--keep-dead <time>", "how long to keep dead and cancelled tasks")
+    .integer(
       "--keep-completed-count <count>",
       "maximum number of completed tasks to keep",
-      integerParser("--keep-completed-count", 0, QUEUE_LIMITS.retainedTasks),
+      0,
+      QUEUE_LIMITS.retainedTasks,
     )
-    .option(
+    .integer(
       "--keep-dead-count <count>",
       "maximum number of dead tasks to keep, and of cancelled tasks",
-      integerParser("--keep-dead-count", 0, QUEUE_LIMITS.retainedTasks),
+      0,
+      QUEUE_LIMITS.retainedTasks,
     )
     .option("--clear-retention", "remove the queue's retention")
-    .option(
+    .duration(
       "--worker-wait <time>",
       "how long due tasks may have no worker before that is reported (default: 1m)",
-      durationParser("--worker-wait"),
     )
-    .addOption(
-      new Option("--clear <limits...>", "remove these limits").choices(
-        Object.keys(LIMIT_OF_OPTION),
-      ),
-    )
+    .choice("--clear <limits...>", "remove these limits", Object.keys(LIMIT_OF_OPTION))
     .addHelpText(
       "after",
       "\nupdate changes only the limits that you specify.\n\nset also clears the concurrency, rate and weight if you omit them, and prints\nwhat it removed. It keeps the per-key limits unless you give a --key option,\nwhich replaces all of them. The same goes for the retention and the --keep\noptions, which apply to tasks submitted later and change no other limit.",
     )
-    .action((action: Action, name: string, options: QueueOptions) => queue(action, name, options));
+    .action(queue);
 }
 
 async function list(options: ListOptions): Promise<void> {

@@ -6,16 +6,7 @@ import type { ScheduleJson, ScheduleSyncJson } from "../../../contract/resources
 import type { TaskJson } from "../../../contract/resources/task.js";
 import { formatExactDuration } from "../../../contract/input/duration.js";
 import { SCHEDULE_LIMITS } from "../../../contract/input/request-limits.js";
-import {
-  callGateway,
-  clientCommand,
-  type ClientOptions,
-  dateTimeParser,
-  durationParser,
-  gatewayOf,
-  integerParser,
-  warn,
-} from "../../context.js";
+import { callGateway, clientCommand, type ClientOptions, gatewayOf, warn } from "../../context.js";
 import { jsonFaultOf } from "../../../contract/input/json-text.js";
 import { exitCode, ExitError } from "../../exit.js";
 import {
@@ -102,7 +93,7 @@ const COLUMNS: readonly (string | Column)[] = [
 
 export function schedulesCommand(): Command {
   return clientCommand("schedules", "list the schedules by name, or sync those of an application")
-    .option("--limit <count>", "schedules to list", integerParser("--limit", 1, 1_000))
+    .integer("--limit <count>", "schedules to list", 1, 1_000)
     .option("--cursor <cursor>", "continue from a previous page")
     .option("--sync <file>", "put the schedules in this JSON object, and delete the owner's others")
     .option("--owner <name>", "with --sync: the application that the schedules belong to")
@@ -121,19 +112,16 @@ export function scheduleCommand(): Command {
       "--cron <expression>",
       'cron expression, such as "*/5 9-17 * * 1-5"; a leading seconds field is optional',
     )
-    .option(
-      "--every <time>",
-      "interval, instead of --cron: 30s, 5m, 1h30m",
-      durationParser("--every"),
-    )
-    .option("--start-at <time>", "earliest run, in ISO 8601", dateTimeParser("--start-at"))
+    .duration("--every <time>", "interval, instead of --cron: 30s, 5m, 1h30m")
+    .time("--start-at <time>", "earliest run, in ISO 8601")
     .option("--no-start-at", "remove the start")
-    .option("--end-at <time>", "latest run, in ISO 8601", dateTimeParser("--end-at"))
+    .time("--end-at <time>", "latest run, in ISO 8601")
     .option("--no-end-at", "remove the end")
-    .option(
+    .integer(
       "--limit <count>",
       "maximum number of runs, including skipped ones",
-      integerParser("--limit", 1, SCHEDULE_LIMITS.occurrences),
+      1,
+      SCHEDULE_LIMITS.occurrences,
     )
     .option("--no-limit", "remove the limit")
     .option("--timezone <zone>", "IANA name such as Europe/Berlin (default UTC)")
@@ -149,7 +137,7 @@ export function scheduleCommand(): Command {
     .option("--resume", "end any pause")
     .option("--run", "submit its task now, even if it is paused")
     .option("--delete", "delete the schedule")
-    .action((name: string, options: ScheduleOptions) => schedule(name, options));
+    .action(schedule);
 }
 
 async function list(options: ListOptions): Promise<void> {

@@ -1,18 +1,9 @@
 // `taskmesh submit`: submits a task and optionally waits for it to finish.
-import { type Command, Option } from "commander";
+import type { Command } from "commander";
 import type { SubmittedTaskJson } from "../../../contract/resources/schemas.js";
 import { KEY_SCOPES } from "../../../contract/resources/submission.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
-import {
-  callGateway,
-  clientCommand,
-  type ClientOptions,
-  dateTimeParser,
-  durationParser,
-  gatewayOf,
-  integerParser,
-  warn,
-} from "../../context.js";
+import { callGateway, clientCommand, type ClientOptions, gatewayOf, warn } from "../../context.js";
 import { submissionWarnings } from "../../../contract/option-text.js";
 import { jsonFaultOf } from "../../../contract/input/json-text.js";
 import { exitCode, ExitError } from "../../exit.js";
@@ -59,81 +50,44 @@ export function submitCommand(): Command {
     .argument("[data]", "task data as JSON; anything else is sent as a string")
     .option("--queue <name>", 'queue to submit to (default: "default")')
     .option("--priority <priority>", "high, normal, low or 0 to 9 (9 first)")
-    .option(
-      "--delay <time>",
-      "delay before the task can run: 500ms, 10s, 5m",
-      durationParser("--delay"),
-    )
-    .option(
-      "--run-at <time>",
-      "earliest start time in ISO 8601, such as 2030-01-31T12:00+01:00",
-      dateTimeParser("--run-at"),
-    )
-    .option(
-      "--max-attempts <count>",
-      "maximum number of attempts, including the first",
-      integerParser("--max-attempts", 1, 1_000),
-    )
-    .addOption(
-      new Option("--backoff <type>", "retry backoff strategy").choices(["exponential", "fixed"]),
-    )
-    .option(
-      "--backoff-delay <time>",
-      "delay before the first retry",
-      durationParser("--backoff-delay"),
-    )
-    .option("--timeout <time>", "timeout for each attempt", durationParser("--timeout"))
+    .duration("--delay <time>", "delay before the task can run: 500ms, 10s, 5m")
+    .time("--run-at <time>", "earliest start time in ISO 8601, such as 2030-01-31T12:00+01:00")
+    .integer("--max-attempts <count>", "maximum number of attempts, including the first", 1, 1_000)
+    .choice("--backoff <type>", "retry backoff strategy", ["exponential", "fixed"])
+    .duration("--backoff-delay <time>", "delay before the first retry")
+    .duration("--timeout <time>", "timeout for each attempt")
     .option("--requires <labels>", "labels that a node must have: gpu,eu", splitList)
     .option("--idempotency-key <key>", "idempotency key: submitting it again returns the same task")
-    .option(
-      "--deadline <time>",
-      "mark the task dead if it has not completed within this time",
-      durationParser("--deadline"),
-    )
+    .duration("--deadline <time>", "mark the task dead if it has not completed within this time")
     .option("--unique <key>", "deduplication key: if an unfinished task has it, return that task")
-    .addOption(
-      new Option(
-        "--key-scope <scope>",
-        "which tasks share unique and idempotency keys (default: mesh)",
-      ).choices(Object.keys(KEY_SCOPES)),
+    .choice(
+      "--key-scope <scope>",
+      "which tasks share unique and idempotency keys (default: mesh)",
+      Object.keys(KEY_SCOPES),
     )
     .option(
       "--debounce <key>",
       "if a task with this key is waiting, replace its data and postpone it",
     )
-    .option(
+    .duration(
       "--debounce-delay <time>",
       "with --debounce: start this long after the latest submission",
-      durationParser("--debounce-delay"),
     )
-    .option(
+    .duration(
       "--debounce-max-delay <time>",
       "with --debounce: start at most this long after the first submission",
-      durationParser("--debounce-max-delay"),
     )
-    .option(
-      "--keep-completed <time>",
-      "how long to keep the task if it completes",
-      durationParser("--keep-completed"),
-    )
-    .option(
-      "--keep-dead <time>",
-      "how long to keep the task if it is dead or cancelled",
-      durationParser("--keep-dead"),
-    )
+    .duration("--keep-completed <time>", "how long to keep the task if it completes")
+    .duration("--keep-dead <time>", "how long to keep the task if it is dead or cancelled")
     .option("--concurrency-key <key>", "tenant or account, for the queue's per-key limits")
     .option("--after <ids>", "tasks that must finish first: ID,ID", splitList)
-    .addOption(
-      new Option(
-        "--on-dependency-failure <what>",
-        "action if a dependency fails (default: cancel)",
-      ).choices(["cancel", "run"]),
-    )
+    .choice("--on-dependency-failure <what>", "action if a dependency fails (default: cancel)", [
+      "cancel",
+      "run",
+    ])
     .option("--metadata <key=value>", "metadata to store with the task (repeatable)", parseMetadata)
-    .option("--wait [time]", "wait for the task to finish (default: 60s)", durationParser("--wait"))
-    .action((type: string, data: string | undefined, options: SubmitOptions) =>
-      submit(type, data, options),
-    );
+    .duration("--wait [time]", "wait for the task to finish (default: 60s)")
+    .action(submit);
 }
 
 async function submit(type: string, data: string | undefined, options: SubmitOptions) {

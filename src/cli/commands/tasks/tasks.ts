@@ -12,13 +12,7 @@ import {
   textOf,
   type GatewayClient,
 } from "../../connect/gateway-client.js";
-import {
-  clientCommand,
-  type ClientOptions,
-  gatewayOf,
-  integerParser,
-  dateTimeParser,
-} from "../../context.js";
+import { clientCommand, type ClientOptions, gatewayOf, type CliCommand } from "../../context.js";
 import { exitCode, ExitError } from "../../exit.js";
 import { formatPairs, print, printJson, printNextCursor } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
@@ -43,7 +37,7 @@ export function tasksCommand(): Command {
     .option("--ids <ids>", "tasks to apply the action to: ID,ID", (text) => text.split(","));
   return withTaskFilter(command)
     .option("--oldest", "oldest first")
-    .option("--limit <count>", "tasks to list", integerParser("--limit", 1, 1_000))
+    .integer("--limit <count>", "tasks to list", 1, 1_000)
     .option("--cursor <cursor>", "continue a previous listing or action")
     .option("--descendants", "with cancel: also cancel the unfinished descendants of each task")
     .option("--dependents", "with retry: also retry the tasks that were cancelled with each task")
@@ -225,7 +219,7 @@ const FILTERS = [
 
 export type TaskFilterOptions = Readonly<Partial<Record<(typeof FILTERS)[number], string>>>;
 
-function withTaskFilter(command: Command): Command {
+function withTaskFilter(command: CliCommand): CliCommand {
   return command
     .option("--status <list>", "scheduled, pending, running, completed, dead, cancelled")
     .option("--waiting-for <list>", `scheduled for: ${WAIT_REASONS.join(", ")}`)
@@ -241,22 +235,10 @@ function withTaskFilter(command: Command): Command {
       "filter by idempotency key; a scoped key also needs --type or --queue",
     )
     .option("--parent <id>", "filter by parent task")
-    .option(
-      "--from <date>",
-      "submitted at this time or later; 8h means eight hours ago",
-      dateTimeParser("--from", "past"),
-    )
-    .option("--to <date>", "submitted before this time", dateTimeParser("--to", "past"))
-    .option(
-      "--finished-from <date>",
-      "finished at this time or later",
-      dateTimeParser("--finished-from", "past"),
-    )
-    .option(
-      "--finished-to <date>",
-      "finished before this time",
-      dateTimeParser("--finished-to", "past"),
-    )
+    .time("--from <date>", "submitted at this time or later; 8h means eight hours ago", "past")
+    .time("--to <date>", "submitted before this time", "past")
+    .time("--finished-from <date>", "finished at this time or later", "past")
+    .time("--finished-to <date>", "finished before this time", "past")
     .option("--search <text>", "match an ID, or search data, errors and keys for this text")
     .option("--error <text>", "filter by error text")
     .option("--group <group>", "filter by dead-letter group (see taskmesh dead-letters groups)");
