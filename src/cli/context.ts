@@ -3,9 +3,15 @@ import { Command, Option } from "commander";
 import { parseInstant, parseTime } from "../contract/input/date-time.js";
 import type { Override } from "../platform/config/environment.js";
 import { type LoadedConfig, loadConfig } from "../platform/config/load.js";
-import { ExitError, exitCode } from "./exit.js";
-import { type CallOptions, type GatewayClient, gatewayClient } from "./connect/gateway-client.js";
-import { printError } from "./terminal/output.js";
+import { usageError } from "./exit.js";
+import {
+  type CallOptions,
+  type GatewayClient,
+  gatewayClient,
+  objectsOf,
+  textOf,
+} from "./connect/gateway-client.js";
+import { print, printError, printJson, printNextCursor, printLines } from "./terminal/output.js";
 import { fetchOf } from "./connect/credentials.js";
 import { gatewayUrl } from "./connect/local-addresses.js";
 import { withProgress } from "./terminal/progress.js";
@@ -121,15 +127,34 @@ export function callGateway<Body>(
   );
 }
 
+/** Options of the commands that list one page. */
+export interface PageOptions extends ClientOptions {
+  readonly limit?: number;
+  readonly cursor?: string;
+}
+
+/** Prints a page and the cursor of the next one, or `emptyText` if it has no items. */
+export function printPage<Item extends object>(
+  options: ClientOptions,
+  page: { readonly nextCursor: string | null },
+  items: readonly Item[],
+  emptyText: string,
+  format: (items: readonly Item[]) => readonly string[],
+): void {
+  if (options.json === true) printJson(page);
+  else if (objectsOf(items).length === 0) print(emptyText);
+  else {
+    printLines(format(objectsOf(items)));
+    printNextCursor(textOf(page.nextCursor));
+  }
+}
+
 /** Parses an integer option from `min` to `max`. */
 export function integerParser(flag: string, min: number, max: number): (text: string) => number {
   return (text) => {
     const value = text.trim() === "" ? Number.NaN : Number(text);
     if (Number.isInteger(value) && value >= min && value <= max) return value;
-    throw new ExitError(
-      `${flag} ${text}: expected an integer from ${min} to ${max}`,
-      exitCode.usage,
-    );
+    throw usageError(`${flag} ${text}: expected an integer from ${min} to ${max}`);
   };
 }
 
@@ -142,7 +167,7 @@ export function warn(message: string): void {
 export function durationParser(flag: string): (text: string) => number {
   return (text) => {
     const ms = parseDurationMs(text, "ms");
-    if (ms === undefined) throw new ExitError(`${flag} ${text}: ${DURATION_RULE}`, exitCode.usage);
+    if (ms === undefined) throw usageError(`${flag} ${text}: ${DURATION_RULE}`);
     if (ms > 0 && isBareNumber(text)) {
       warn(`${flag}: ${text} has no unit and is read as milliseconds; write ${text}ms or ${text}s`);
     }
@@ -159,6 +184,6 @@ export function dateTimeParser(
     if (parseInstant(text).kind === "time") return text;
     const parsed = parseTime(text, direction, Date.now());
     if (parsed.kind === "time") return new Date(parsed.atMs).toISOString();
-    throw new ExitError(`${flag} ${text}: it ${parsed.reason}`, exitCode.usage);
+    throw usageError(`${flag} ${text}: it ${parsed.reason}`);
   };
 }

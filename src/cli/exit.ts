@@ -45,7 +45,7 @@ export function exitLineOf(error: unknown): string | undefined {
 
 /** Returns a one-line message for any error. An unexpected error uses the first line of its message. */
 export function reasonLineOf(error: unknown): string {
-  const message = error instanceof Error ? error.message : String(error);
+  const message = messageOf(error);
   return exitLineOf(error) ?? `unexpected error: ${message.split("\n")[0] ?? message}`;
 }
 
@@ -59,4 +59,18 @@ export function describeError(error: unknown, verbose: boolean): string {
 
 export function exitCodeOf(error: unknown): number {
   return error instanceof ExitError ? error.code : exitCode.failed;
+}
+
+/** An error in the command line. */
+export function usageError(line: string): ExitError {
+  return new ExitError(line, exitCode.usage);
+}
+
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}
+
+/** The code of a system error, such as EACCES. */
+export function errorCodeOf(error: unknown): string {
+  return error instanceof Error && "code" in error ? String(error.code) : String(error);
 }

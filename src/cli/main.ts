@@ -1,6 +1,5 @@
 // The CLI entry point. It registers the commands and maps their errors to exit codes.
 import { Command, CommanderError } from "commander";
-import { readFileSync } from "node:fs";
 import { callCommand } from "./commands/cluster/call.js";
 import { backupCommand } from "./commands/cluster/backup.js";
 import {
@@ -27,7 +26,7 @@ import { benchCommand } from "./commands/tasks/bench.js";
 import { certsCommand } from "./commands/security/certs.js";
 import { chaosCommand } from "./commands/cluster/chaos.js";
 import { completionCommand } from "./completion/command.js";
-import { describeError, exitCode, exitCodeOf, ExitError } from "./exit.js";
+import { describeError, exitCode, exitCodeOf, usageError } from "./exit.js";
 import { mayBeGarbled } from "../contract/input/text-rule.js";
 import { eventsCommand } from "./commands/tasks/events.js";
 import { gatewayCommand } from "./commands/cluster/gateway.js";
@@ -49,6 +48,7 @@ import { sendEventCommand, stepsCommand } from "./commands/tasks/steps.js";
 import { submitCommand } from "./commands/tasks/submit.js";
 import { tasksCommand } from "./commands/tasks/tasks.js";
 import { upCommand } from "./commands/cluster/up.js";
+import { VERSION } from "../platform/config/version.js";
 
 /** Runs the command in `args` and sets the process's exit code. */
 export async function run(args: readonly string[]): Promise<void> {
@@ -76,17 +76,14 @@ export async function run(args: readonly string[]): Promise<void> {
 function requireValidUtf8(args: readonly string[]): void {
   const garbled = args.find(mayBeGarbled);
   if (garbled === undefined) return;
-  throw new ExitError(
-    `the argument ${garbled} is not valid UTF-8: convert it to UTF-8`,
-    exitCode.usage,
-  );
+  throw usageError(`the argument ${garbled} is not valid UTF-8: convert it to UTF-8`);
 }
 
 /** Builds the root command with all subcommands. */
 export function program(): Command {
   const root = new Command("taskmesh")
     .description("A durable task queue, replicated with Raft across a mesh of nodes.")
-    .version(version(), "-V, --version");
+    .version(VERSION, "-V, --version");
   const commands = [
     upCommand(),
     nodeCommand(),
@@ -142,14 +139,6 @@ export function program(): Command {
 function silenceErrors(command: Command): void {
   command.exitOverride().configureOutput({ outputError: () => undefined });
   for (const subcommand of command.commands) silenceErrors(subcommand);
-}
-
-function version(): string {
-  const text = readFileSync(new URL("../../package.json", import.meta.url), "utf8");
-  const manifest: unknown = JSON.parse(text);
-  return typeof manifest === "object" && manifest !== null && "version" in manifest
-    ? String(manifest.version)
-    : "unknown";
 }
 
 function handleParseError(error: CommanderError): number {

@@ -7,7 +7,7 @@ import { withTokenHeader } from "../../security/access/token-header.js";
 import { certificateFiles, type CertificateOwner } from "../../security/tls/certificate-files.js";
 import type { CertificateWatch } from "../../security/tls/certificate-watch.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
-import { ExitError, exitCode } from "../exit.js";
+import { usageError } from "../exit.js";
 
 // The credentials that commands present to gateways and nodes, and the CA they trust.
 
@@ -97,10 +97,7 @@ async function tokenOf(
   const token = fromOption ?? (fromEnvironment === "" ? undefined : fromEnvironment);
   if (token !== undefined) {
     if (TOKEN_PATTERN.test(token)) return token;
-    throw new ExitError(
-      "the token is malformed: pass it exactly as it was printed",
-      exitCode.usage,
-    );
+    throw usageError("the token is malformed: pass it exactly as it was printed");
   }
   const { meshTokenFile } = access;
   const hasMeshToken = meshTokenFile !== undefined && existsSync(meshTokenFile);

@@ -2,7 +2,7 @@
 import { type EventSourceMessage, EventSourceParserStream } from "eventsource-parser/stream";
 import type { ProblemJson } from "../../contract/resources/responses.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
-import { ExitError, exitLineOf } from "../exit.js";
+import { ExitError, exitLineOf, usageError } from "../exit.js";
 
 const TIMEOUT_MS = 15_000;
 
@@ -44,7 +44,7 @@ type Gateway = Pick<GatewayClient, "url" | "fetch">;
 
 function parseBase(url: string): string {
   if (!URL.canParse(url) || !/^https?:/.test(url)) {
-    throw new ExitError(`${url} is not a valid http:// or https:// gateway URL (--url)`, 2);
+    throw usageError(`${url} is not a valid http:// or https:// gateway URL (--url)`);
   }
   return url.replace(/\/+$/, "");
 }

@@ -13,7 +13,7 @@ import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
 import { PROBLEM_METADATA_KEY } from "../../rpc/transport/status.js";
 import { callUnary, type UnaryStub } from "../../rpc/transport/unary-client.js";
-import { ExitError, exitCode } from "../exit.js";
+import { ExitError, usageError, messageOf } from "../exit.js";
 
 export interface TargetNode {
   /** host:port */
@@ -117,16 +117,10 @@ export function grpcMethods(): ReadonlyMap<string, GrpcMethod> {
 export function methodNamed(name: string): GrpcMethod {
   const method = grpcMethods().get(name);
   if (method === undefined) {
-    throw new ExitError(
-      `unknown method ${name}: run \`taskmesh call\` to list the methods`,
-      exitCode.usage,
-    );
+    throw usageError(`unknown method ${name}: run \`taskmesh call\` to list the methods`);
   }
   if (method.requestStream) {
-    throw new ExitError(
-      `${name} is a client-streaming method, which this command does not support`,
-      exitCode.usage,
-    );
+    throw usageError(`${name} is a client-streaming method, which this command does not support`);
   }
   return method;
 }
@@ -144,7 +138,7 @@ export function requestFrom(method: GrpcMethod, text: string): object {
   try {
     roundTripped = method.requestDeserialize(method.requestSerialize(original));
   } catch (error) {
-    throw invalidRequestError(error instanceof Error ? error.message : String(error));
+    throw invalidRequestError(messageOf(error));
   }
   const lost = firstLostField(original, roundTripped, []);
   if (lost !== undefined) throw invalidRequestError(`${lost} is unknown or has the wrong type`);
@@ -181,7 +175,7 @@ function firstLostField(
 }
 
 function invalidRequestError(reason: string): ExitError {
-  return new ExitError(`invalid request: ${reason}`, exitCode.usage);
+  return usageError(`invalid request: ${reason}`);
 }
 
 function typeText(isStream: boolean, { type }: GrpcMethod["requestType"]): string {

@@ -27,6 +27,7 @@ import { importKeyOf, type LeftBehind, leftBehind, rejectAsLossy } from "./bullm
 import type { BullJob, BullQueue, BullScheduler, Deduplication } from "./bullmq-source.js";
 import { TASK_REMOVED_REASON, PAYLOAD_HIDDEN_REASON } from "./destination.js";
 import type { ImportedScheduler, Outcome, Target } from "./target.js";
+import { messageOf } from "../exit.js";
 
 /** The fields of BullMQ's global concurrency and of its global rate limit. */
 const LIMIT_FIELDS = [["concurrency"], ["max", "duration"]] as const;
@@ -172,7 +173,7 @@ export class BackendTarget implements Target {
       const rank = this.#queue.session.rankOf(isOnWaitList ? 0 : opts.priority);
       return { ...job, runAtMs, isNumbered, rank };
     } catch (error) {
-      return leftBehind(error instanceof Error ? error.message : String(error));
+      return leftBehind(messageOf(error));
     }
   }
 

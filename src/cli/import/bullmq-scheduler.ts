@@ -15,6 +15,7 @@ import {
   type TranslationOptions,
 } from "./bullmq-job.js";
 import type { BullScheduler } from "./bullmq-source.js";
+import { messageOf } from "../exit.js";
 
 /** The resolution of cron. */
 const SECOND_MS = 1_000;
@@ -161,7 +162,7 @@ function timingOf(
   try {
     firstMs = nextOccurrence(cronToStore(pattern, undefined), timezone, nextAtMs - 1);
   } catch (error) {
-    return leftBehind(error instanceof Error ? error.message : String(error));
+    return leftBehind(messageOf(error));
   }
   if (firstMs === undefined) return leftBehind(`"${pattern}" never fires`);
   // A mismatch reveals a wrong guess of the zone, a custom repeat strategy or another cron dialect.

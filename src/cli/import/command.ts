@@ -2,7 +2,7 @@
 import { Command, Option } from "commander";
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { clientCommand } from "../context.js";
-import { ExitError, exitCode } from "../exit.js";
+import { usageError } from "../exit.js";
 import type { ImportOptions } from "./import-bullmq.js";
 
 /** The `import` command, with one subcommand per source system. */
@@ -43,8 +43,7 @@ function parsePriorityLevels(text: string): readonly number[] {
     (limit, at) => Number.isInteger(limit) && limit > (limits[at - 1] ?? 0),
   );
   if (isAscending && limits.length <= MAX_PRIORITY) return limits;
-  throw new ExitError(
+  throw usageError(
     `--priority-levels ${text}: expected up to ${MAX_PRIORITY} ascending positive integers, such as 1,10,100`,
-    exitCode.usage,
   );
 }

@@ -3,9 +3,9 @@ import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
 import { describeEndpoint } from "../../platform/redis/endpoint.js";
 import { inspectRedis } from "../../platform/redis/inspection.js";
 import { type ClientOptions, configOf, gatewayOf } from "../context.js";
-import { ExitError, exitCode, exitLineOf } from "../exit.js";
+import { ExitError, exitLineOf, usageError } from "../exit.js";
 import { textOf } from "../connect/gateway-client.js";
-import { formatPairs, print, printJson } from "../terminal/output.js";
+import { formatPairs, printJson, printLines } from "../terminal/output.js";
 import { type ProgressState, withProgress } from "../terminal/progress.js";
 import { FLOW_REASON, type LeftBehind, leftBehind } from "./bullmq-job.js";
 import { BullRedis, clusterErrorHint, REDIS_TIMEOUT_MS } from "./bullmq-redis.js";
@@ -51,17 +51,14 @@ export interface ImportReport {
 /** @param url the URL of BullMQ's Redis */
 export async function importBullmq(url: string, options: ImportOptions): Promise<void> {
   if (!URL.canParse(url) || !/^rediss?:/.test(url)) {
-    throw new ExitError("<redis> must be a URL such as redis://host:6379", exitCode.usage);
+    throw usageError("<redis> must be a URL such as redis://host:6379");
   }
   const { queue, prefix } = options;
   const into = destinationOf(options);
   if (options.priorityLevels !== undefined && options.backend !== true)
-    throw new ExitError("--priority-levels requires --backend", exitCode.usage);
+    throw usageError("--priority-levels requires --backend");
   if (options.backend !== true && !isName(into)) {
-    throw new ExitError(
-      `the destination queue "${into}" ${NAME_RULE}; set it with --into`,
-      exitCode.usage,
-    );
+    throw usageError(`the destination queue "${into}" ${NAME_RULE}; set it with --into`);
   }
   const endpoint = describeEndpoint({ url });
   const inspection = await withProgress(`waiting for ${endpoint}`, () =>
@@ -295,5 +292,5 @@ function printReport(report: ImportReport, { dryRun, backend }: ImportOptions): 
       textOf(reason.startsWith("scheduler ") ? reason : `${pluralize(count, "job")}: ${reason}`),
     ]);
   }
-  for (const line of formatPairs(rows)) print(line);
+  printLines(formatPairs(rows));
 }

@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import { createServer } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
-import { ExitError } from "../exit.js";
+import { ExitError, errorCodeOf } from "../exit.js";
 import { connectionOn, describePortOwner, listenerOn } from "./processes.js";
 
 /** A port to listen on, and the setting that changes it. */
@@ -105,6 +105,6 @@ async function listenFailure(host: string, port: number): Promise<string | undef
     await once(server, "close");
     return undefined;
   } catch (error) {
-    return error instanceof Error && "code" in error ? String(error.code) : String(error);
+    return errorCodeOf(error);
   }
 }

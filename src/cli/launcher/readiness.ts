@@ -5,6 +5,7 @@ import { reasonOf } from "../../rpc/transport/call-outcome.js";
 import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
 import { callUnary, type UnaryStub } from "../../rpc/transport/unary-client.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
+import { messageOf } from "../exit.js";
 
 const PROBE_TIMEOUT_MS = 1_000;
 const HEALTH_CHECK = "/grpc.health.v1.Health/Check";
@@ -39,7 +40,7 @@ export async function checkGatewayReadiness(
     await response.arrayBuffer();
     return response.ok ? undefined : `status ${response.status}`;
   } catch (error) {
-    return error instanceof Error ? error.message : String(error);
+    return messageOf(error);
   }
 }
 

@@ -9,7 +9,7 @@ import { formatEndpoint, type RedisEndpoint } from "../../platform/redis/endpoin
 import { logField, createLogger } from "../../platform/telemetry/logger.js";
 import { gatewayUrl, metricsPort, nodeAddress, localNodes } from "../connect/local-addresses.js";
 import { type CommonOptions, serverConfigOf } from "../context.js";
-import { ExitError, exitCode } from "../exit.js";
+import { ExitError, usageError, errorCodeOf } from "../exit.js";
 import { paint, formatPairs, print, printError } from "../terminal/output.js";
 import { Progress, withProgress } from "../terminal/progress.js";
 import { MeshLauncher } from "./mesh-launcher.js";
@@ -36,7 +36,7 @@ export async function up(options: UpOptions): Promise<void> {
   const { config, file } = serverConfigOf(options, flagsOf(options));
   const { handlers } = config.worker;
   if (options.watch === true && handlers === undefined) {
-    throw new ExitError(NOTHING_TO_WATCH, exitCode.usage);
+    throw usageError(NOTHING_TO_WATCH);
   }
   const lock = await lockDataFolder(config.nodes.dataDir);
   const report = (line: string): void => printError(`taskmesh: ${line}`);
@@ -115,7 +115,7 @@ async function lockDataFolder(folder: string): Promise<Lock> {
   try {
     lockResult = await tryLock(folder, "up");
   } catch (error) {
-    const reason = error instanceof Error && "code" in error ? String(error.code) : String(error);
+    const reason = errorCodeOf(error);
     throw new ExitError(
       `the data directory ${folder} cannot be written (${reason}); choose another with --data or TASKMESH_DATA`,
     );

@@ -6,7 +6,7 @@ import { CONFIG_FILE, loadConfig } from "../../platform/config/load.js";
 import { endpointOf, formatEndpoint } from "../../platform/redis/endpoint.js";
 import { createLogger } from "../../platform/telemetry/logger.js";
 import { gatewayUrl, nodeAddress, localNodes } from "../connect/local-addresses.js";
-import { ExitError, exitCode } from "../exit.js";
+import { usageError } from "../exit.js";
 import { print, printError } from "../terminal/output.js";
 import { MeshLauncher } from "./mesh-launcher.js";
 import { findFreePortRange } from "./ports.js";
@@ -29,8 +29,7 @@ export async function runTemporaryMesh(configFile: string | undefined): Promise<
   const env = await isolatedEnvironment(directory);
   const { config, file } = loadConfig({ file: configFile ?? defaultConfigFile, env });
   if (endpointOf(config) !== undefined) {
-    const message = `--temporary starts its own Redis; remove the Redis address from ${file}`;
-    throw new ExitError(message, exitCode.usage);
+    throw usageError(`--temporary starts its own Redis; remove the Redis address from ${file}`);
   }
   const launcher = new MeshLauncher({
     config,

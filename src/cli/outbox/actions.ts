@@ -11,7 +11,7 @@ import { relayClient } from "../../sdk/outbox/start-relay.js";
 import { channelOf, fetchOf } from "../connect/credentials.js";
 import { nodeAddress, localNodes } from "../connect/local-addresses.js";
 import { type CommonOptions, configOf } from "../context.js";
-import { exitCode, ExitError } from "../exit.js";
+import { ExitError, usageError } from "../exit.js";
 import { hostComponent } from "../launcher/hosted.js";
 import { print } from "../terminal/output.js";
 
@@ -102,8 +102,4 @@ async function nodeDirectoryOf(
       throw usageError(`${url === undefined ? "--nodes" : "--url"}: ${reasonOf(error)}`);
     },
   );
-}
-
-function usageError(line: string): ExitError {
-  return new ExitError(line, exitCode.usage);
 }

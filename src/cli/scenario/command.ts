@@ -1,7 +1,7 @@
 // `taskmesh scenario`: runs experiments, each on its own temporary mesh.
 import { Command } from "commander";
 import { CliCommand } from "../context.js";
-import { ExitError, exitCode } from "../exit.js";
+import { usageError } from "../exit.js";
 import type { Scenario, Sizes } from "./scenario.js";
 
 interface ScenarioEntry {
@@ -83,7 +83,7 @@ export function scenarioCommand(): Command {
     .argument("[name]", names)
     .action((name: string | undefined) => {
       const problem = name === undefined ? "no scenario was specified" : `unknown scenario ${name}`;
-      throw new ExitError(`${problem}: expected one of ${names}`, exitCode.usage);
+      throw usageError(`${problem}: expected one of ${names}`);
     });
   for (const scenario of SCENARIOS) parent.addCommand(commandOf(scenario));
   return parent;

@@ -1,6 +1,6 @@
 // Announces and explains each step of a scenario. With --pause, it waits so that the user can inspect the mesh.
 import { once } from "node:events";
-import { exitCode, ExitError } from "../exit.js";
+import { usageError } from "../exit.js";
 import { LiveLines } from "../terminal/live-lines.js";
 import { formatPairs, paint } from "../terminal/output.js";
 import { formatProgress } from "../terminal/progress.js";
@@ -39,7 +39,7 @@ export class Steps {
     signal: AbortSignal,
   ) {
     if (isPausing && !process.stdin.isTTY) {
-      throw new ExitError("--pause waits for Enter: it needs a terminal", exitCode.usage);
+      throw usageError("--pause waits for Enter: it needs a terminal");
     }
     this.isPausing = isPausing;
     this.#narration = narration;

@@ -66,6 +66,20 @@ export function printJson(value: unknown): void {
   print(JSON.stringify(value, undefined, 2));
 }
 
+export function printLines(lines: readonly string[]): void {
+  for (const line of lines) print(line);
+}
+
+/** Prints a command's result: as JSON with `--json`, and otherwise as the lines of `format`. */
+export function printOutput(
+  { json }: { readonly json?: boolean },
+  result: unknown,
+  format: () => readonly string[],
+): void {
+  if (json === true) printJson(result);
+  else printLines(format());
+}
+
 /** The terminal's width. In a pipe it is unlimited, unless COLUMNS is set. */
 export function outputWidth(): number {
   const { isTTY, columns: terminalColumns } = process.stdout;

@@ -90,7 +90,8 @@ function fitToWidth(columnData: readonly ColumnData[], width: number): readonly 
 function toNarrowForm(data: ColumnData): ColumnData {
   const { narrow } = data.column;
   if (narrow === undefined) return data;
-  const cells = narrow.cell === undefined ? data.cells : mapCells(data.cells, narrow.cell);
+  const { cell } = narrow;
+  const cells = cell === undefined ? data.cells : data.cells.map((text) => cell(text));
   return { ...data, title: narrow.title, cells };
 }
 
@@ -117,10 +118,6 @@ function totalWidthOf(columnData: readonly ColumnData[]): number {
     (sum, data) => sum + widthOf(data),
     GAP.length * (columnData.length - 1),
   );
-}
-
-function mapCells(cells: readonly string[], textOf: CellText): readonly string[] {
-  return cells.map((cell) => textOf(cell));
 }
 
 // Compact time formats for terminal tables. The JSON output has the full values.

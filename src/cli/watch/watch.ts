@@ -2,7 +2,7 @@
 // outputs get a block of text for each change, suitable for a log.
 import { setTimeout as sleep } from "node:timers/promises";
 import type { GatewayClient } from "../connect/gateway-client.js";
-import { isScreen, outputWidth, print } from "../terminal/output.js";
+import { isScreen, outputWidth, printLines } from "../terminal/output.js";
 import { FullScreen } from "../terminal/full-screen.js";
 import { nodeTable } from "./mesh-lines.js";
 import type { MeshFrame, MeshEvent } from "./overview-schema.js";
@@ -69,9 +69,9 @@ async function watchAsText(gateway: GatewayClient): Promise<never> {
     const newEvents =
       lastEventId === undefined ? [] : events.slice(indexOfEvent(lastEventId, events) + 1);
     if (frame !== undefined) lastEventId = events.at(-1)?.id ?? "";
-    for (const line of newEvents.flatMap((one) => eventLines(one, columns))) print(line);
+    printLines(newEvents.flatMap((one) => eventLines(one, columns)));
     const state = stateKeyOf(frame, outage?.reason);
-    if (state !== shownState) for (const line of statusLines(frame, outage, columns)) print(line);
+    if (state !== shownState) printLines(statusLines(frame, outage, columns));
     shownState = state;
     await sleep(POLL_MS);
   }

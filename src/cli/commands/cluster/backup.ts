@@ -2,8 +2,9 @@
 import path from "node:path";
 import type { Command } from "commander";
 import { baseCommand, type CommonOptions, configOf } from "../../context.js";
-import { print, printJson } from "../../terminal/output.js";
+import { printOutput } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
+import { VERSION } from "../../../platform/config/version.js";
 
 interface BackupCommandOptions extends CommonOptions {
   readonly id: string;
@@ -24,17 +25,12 @@ async function backup(file: string, options: BackupCommandOptions): Promise<void
   const { config } = configOf(options);
   const folder = path.join(options.data ?? config.nodes.dataDir, "nodes", options.id);
   const { backUp } = await import("../../../node/recovery/backup.js");
-  const { VERSION } = await import("../../../platform/config/version.js");
   const now = (): Date => new Date();
   const manifest = await withProgress(`backing up ${options.id}`, () =>
     backUp({ folder, file, mesh: config.mesh, version: VERSION, now }),
   );
-  if (options.json === true) {
-    printJson(manifest);
-    return;
-  }
-  print(
+  printOutput(options, manifest, () => [
     `${file}: ${manifest.nodeId} of mesh ${manifest.mesh}, up to entry ` +
       `${manifest.lastIndex}; restore it with taskmesh recover --from-backup ${file}`,
-  );
+  ]);
 }

@@ -36,8 +36,8 @@ async function list({ json = false }: CallOptions): Promise<void> {
 }
 
 async function call(name: string, text: string, options: CallOptions): Promise<void> {
-  const { methodNamed, requestFrom } = await import("../../connect/grpc-call.js");
-  const { callOnce, callForStream } = await import("../../connect/grpc-call.js");
+  const { methodNamed, requestFrom, callOnce, callForStream } =
+    await import("../../connect/grpc-call.js");
   const method = methodNamed(name);
   const request = requestFrom(method, text);
   const { config } = configOf(options);

@@ -10,9 +10,9 @@ import {
   gatewayOf,
   type CliCommand,
 } from "../../context.js";
-import { ExitError, exitCode } from "../../exit.js";
+import { usageError } from "../../exit.js";
 import { objectsOf, textOf } from "../../connect/gateway-client.js";
-import { paint, print, printError, printJson } from "../../terminal/output.js";
+import { paint, print, printError, printJson, printLines } from "../../terminal/output.js";
 import { table } from "../../terminal/table.js";
 
 interface ImpairOptions extends ClientOptions {
@@ -122,7 +122,7 @@ async function heal(
   options: ClientOptions,
 ): Promise<void> {
   if (a !== undefined && b === undefined) {
-    throw new ExitError("specify both ends of the link, or neither for all links", exitCode.usage);
+    throw usageError("specify both ends of the link, or neither for all links");
   }
   const query = new URLSearchParams({ from: a ?? "", to: b ?? "", both: "true" });
   const path = a === undefined ? CHAOS_PATH : `${LINKS_PATH}?${query.toString()}`;
@@ -144,7 +144,7 @@ async function list(options: ClientOptions): Promise<void> {
       "HEALS",
       { title: "AT", minWidth: 6 },
     ];
-    for (const line of table(head, links.map(linkRow))) print(line);
+    printLines(table(head, links.map(linkRow)));
   }
   printResponse(response, options, links.length === 0 ? "no link is impaired" : undefined);
 }
@@ -195,5 +195,5 @@ function parseFraction(text: string): number {
   const [, amount, sign] = /^(\d+(?:\.\d+)?)(%)?$/.exec(text) ?? [];
   const part = Number(amount ?? Number.NaN) / (sign === undefined ? 1 : 100);
   if (part >= 0 && part <= 1) return part;
-  throw new ExitError(`<share> ${text}: expected a fraction such as 10% or 0.1`, exitCode.usage);
+  throw usageError(`<share> ${text}: expected a fraction such as 10% or 0.1`);
 }

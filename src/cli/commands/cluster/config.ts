@@ -4,7 +4,7 @@ import { configLeaves } from "../../../platform/config/leaves.js";
 import type { LoadedConfig, ValueSource } from "../../../platform/config/load.js";
 import { maskedValue } from "../../../platform/config/explain.js";
 import { baseCommand, type CommonOptions, configOf, serverConfigOf } from "../../context.js";
-import { paint, print, printJson } from "../../terminal/output.js";
+import { paint, print, printJson, printLines } from "../../terminal/output.js";
 import { table } from "../../terminal/table.js";
 
 interface ConfigOptions extends CommonOptions {
@@ -50,9 +50,9 @@ function show(options: ConfigOptions): void {
   const rows = values.map(({ key, value, source }) => [
     key,
     value === null ? "" : JSON.stringify(value),
-    source.kind === "default" ? paint("dim", "default") : sourceText(source),
+    source.kind === "default" ? paint("dim", "default") : (source.place ?? source.kind),
   ]);
-  for (const line of table(["KEY", { title: "VALUE", minWidth: 16 }, "SOURCE"], rows)) print(line);
+  printLines(table(["KEY", { title: "VALUE", minWidth: 16 }, "SOURCE"], rows));
 }
 
 interface ShownValue {
@@ -68,10 +68,6 @@ function valueOf({ config, sourceOf }: LoadedConfig, path: readonly string[]): S
     value = typeof value === "object" && value !== null ? Reflect.get(value, key) : undefined;
   }
   return { key: path.join("."), value: maskedValue(path, value) ?? null, source: sourceOf(path) };
-}
-
-function sourceText({ kind, place }: ValueSource): string {
-  return place === undefined ? kind : place;
 }
 
 function fileText(file: string | undefined): string {

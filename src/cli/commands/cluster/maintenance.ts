@@ -11,7 +11,7 @@ import type {
 import { type GatewayClient, objectsOf, textOf } from "../../connect/gateway-client.js";
 import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import { ExitError } from "../../exit.js";
-import { print, printJson, paint } from "../../terminal/output.js";
+import { print, printJson, paint, printLines, printOutput } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
 import { workerTable } from "./status.js";
 
@@ -39,7 +39,7 @@ async function drain(id: string, options: DrainOptions): Promise<void> {
     printJson(worker);
     return;
   }
-  for (const line of workerTable([worker])) print(line);
+  printLines(workerTable([worker]));
   if (worker.state === "drained") print(`${id} is drained and can be stopped`);
 }
 
@@ -83,20 +83,11 @@ export function transferCommand(): Command {
 }
 
 async function transfer(to: string | undefined, options: ClientOptions): Promise<void> {
-  const response = await callGateway<Pick<ClusterJson, "leader">>(
-    gatewayOf(options),
-    "/cluster/transfer",
-    {
-      method: "POST",
-      ...(to === undefined ? {} : { body: { to } }),
-    },
-  );
-  if (options.json === true) {
-    printJson(response);
-    return;
-  }
+  type Transfer = Pick<ClusterJson, "leader">;
+  const call = { method: "POST", body: to === undefined ? undefined : { to } } as const;
+  const response = await callGateway<Transfer>(gatewayOf(options), "/cluster/transfer", call);
   const { id, term } = response.leader ?? {};
-  print(`${textOf(id)} is the leader in term ${textOf(term)}`);
+  printOutput(options, response, () => [`${textOf(id)} is the leader in term ${textOf(term)}`]);
 }
 
 // `taskmesh verify`: checks that Redis, the assignment table and the log are consistent.

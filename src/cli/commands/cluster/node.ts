@@ -4,7 +4,7 @@ import type { Override } from "../../../platform/config/environment.js";
 import type { RunningNode } from "../../../node/assembly/node.js";
 import { baseCommand, type CommonOptions, serverConfigOf } from "../../context.js";
 import type { ChildMessage, ParentMessage } from "../../launcher/child-message.js";
-import { ExitError, exitCode, reasonLineOf } from "../../exit.js";
+import { reasonLineOf, usageError } from "../../exit.js";
 import { stopLimits } from "../../launcher/shutdown.js";
 
 interface NodeOptions extends CommonOptions {
@@ -26,7 +26,7 @@ export function nodeCommand(): Command {
     .action(async (options: NodeOptions) => {
       const { config } = serverConfigOf(options, flagsOf(options));
       const { id, grpcPort: port } = config.nodes;
-      if (id === undefined) throw new ExitError(NO_ID_MESSAGE, exitCode.usage);
+      if (id === undefined) throw usageError(NO_ID_MESSAGE);
       // Imported lazily because client commands do not need it.
       const { captureGrpcLog, createLogger, logField } =
         await import("../../../platform/telemetry/logger.js");

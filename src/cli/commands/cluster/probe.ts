@@ -64,8 +64,7 @@ async function detectComponent(config: Config): Promise<Component> {
 
 /** @throws ExitError if the node does not respond with SERVING */
 async function probeNode(config: Config, service: string): Promise<void> {
-  const { methodNamed } = await import("../../connect/grpc-call.js");
-  const { callOnce } = await import("../../connect/grpc-call.js");
+  const { methodNamed, callOnce } = await import("../../connect/grpc-call.js");
   const address = nodeAddress(config, config.nodes.grpcPort);
   const method = methodNamed("grpc.health.v1.Health/Check");
   const node = { address, channel: await channelOf(config) };

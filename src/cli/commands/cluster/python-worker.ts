@@ -2,7 +2,7 @@
 // Each command forwards the other's subcommands, so their order on PATH does not matter.
 import { spawn } from "node:child_process";
 import { constants } from "node:os";
-import { ExitError, exitCode } from "../../exit.js";
+import { exitCode, usageError } from "../../exit.js";
 
 const PYTHON_COMMAND = "taskmesh-py";
 
@@ -15,7 +15,7 @@ export function runPythonWorker(args: readonly string[]): Promise<number> {
     const child = spawn(PYTHON_COMMAND, args, { stdio: "inherit" });
     child.on("error", (error) => {
       const line = `"worker" runs a Python worker and needs ${PYTHON_COMMAND} on PATH (${error.message}); activate your Python environment, or use "taskmesh workers" to list workers`;
-      reject(new ExitError(line, exitCode.usage));
+      reject(usageError(line));
     });
     child.on("exit", (code, signal) => {
       resolve(signal === null ? (code ?? exitCode.failed) : 128 + constants.signals[signal]);

@@ -8,8 +8,8 @@ import type { Config } from "../../../platform/config/schema.js";
 import { channelOf } from "../../connect/credentials.js";
 import { advertisedPort, localNodes } from "../../connect/local-addresses.js";
 import { baseCommand, type CommonOptions, serverConfigOf } from "../../context.js";
-import { ExitError, exitCode } from "../../exit.js";
-import { print, printJson } from "../../terminal/output.js";
+import { ExitError, usageError } from "../../exit.js";
+import { print, printJson, printOutput } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
 
 interface RecoverOptions extends CommonOptions {
@@ -41,7 +41,7 @@ export function recoverCommand(): Command {
 
 async function recover(options: RecoverOptions): Promise<void> {
   if (options.fromRedis === true && options.fromBackup !== undefined) {
-    throw new ExitError("use --from-redis or --from-backup, not both", exitCode.usage);
+    throw usageError("use --from-redis or --from-backup, not both");
   }
   const flags =
     options.data === undefined
@@ -89,8 +89,7 @@ async function fromDisk(
     withRedis(config, (redis) => planFromSurvivor(folder, redis, channel)),
   );
   const obstacle = obstacleOf(plan);
-  if (options.json === true) printJson({ ...plan, obstacle: obstacle ?? null });
-  else for (const line of planLines(plan, config.mesh)) print(line);
+  printOutput(options, { ...plan, obstacle: obstacle ?? null }, () => planLines(plan, config.mesh));
   if (obstacle !== undefined) throw new ExitError(`nothing was changed: ${obstacle}`);
   if (options.yes !== true) {
     if (options.json !== true) print("Nothing has been changed. Add --yes to recover.");
@@ -100,21 +99,19 @@ async function fromDisk(
     recoverFromSurvivor(plan, config.mesh, { nowMs: Date.now(), aboveFence: options.aboveFence }),
   );
   await commit?.();
-  if (options.json === true) printJson(recovered);
-  else for (const line of nextSteps(config, plan, recovered)) print(line);
+  printOutput(options, recovered, () => nextSteps(config, plan, recovered));
 }
 
 async function fromRedis(options: RecoverOptions, config: Config, nodesDir: string): Promise<void> {
   const id = options.id ?? "n1";
   const localNode = localNodes(config).find((one) => one.id === id);
   if (localNode === undefined) {
-    throw new ExitError(`--id ${id}: the config has no such node`, exitCode.usage);
+    throw usageError(`--id ${id}: the config has no such node`);
   }
   if (options.yes !== true) {
-    throw new ExitError(
+    throw usageError(
       "recovering from Redis loses acknowledged changes that had not reached Redis, and " +
         `no disk of the old mesh may be reused; add --yes to recover as ${id}`,
-      exitCode.usage,
     );
   }
   const { recoverFromRedis } = await import("../../../node/recovery/recovery.js");
@@ -170,10 +167,9 @@ async function findSurvivorFolder(nodesDir: string, id: string | undefined): Pro
     );
   }
   if (second !== undefined) {
-    throw new ExitError(
+    throw usageError(
       `${nodesDir} contains ${diskIds.join(", ")}: select the survivor with --id. If a ` +
         "majority of the disks is here, start the mesh instead to avoid data loss",
-      exitCode.usage,
     );
   }
   return path.join(nodesDir, only);

@@ -12,7 +12,7 @@ import {
   type RedisEndpoint,
 } from "../../../platform/redis/endpoint.js";
 import { type CommonOptions, configOf } from "../../context.js";
-import { ExitError, exitCode } from "../../exit.js";
+import { ExitError, usageError } from "../../exit.js";
 import { printError } from "../../terminal/output.js";
 import { readRedisInfo, isStillRunning } from "../../launcher/redis/redis-info.js";
 import { requireRedis } from "../../launcher/redis/redis-ping.js";
@@ -40,7 +40,7 @@ export interface RedisSession {
 export function findRedis(options: RedisOptions, config: Config): RedisEndpoint | undefined {
   if (options.redis !== undefined) {
     if (!URL.canParse(options.redis) || !/^rediss?:/.test(options.redis)) {
-      throw new ExitError(`--redis ${options.redis}: expected redis://host:port`, exitCode.usage);
+      throw usageError(`--redis ${options.redis}: expected redis://host:port`);
     }
     return { url: options.redis };
   }
@@ -58,10 +58,9 @@ export async function withRedis(
   const { config } = configOf(options);
   const endpoint = findRedis(options, config);
   if (endpoint === undefined) {
-    throw new ExitError(
+    throw usageError(
       'no Redis is configured or was started here by "taskmesh up": set --redis, ' +
         "REDIS_URL or redis.url",
-      exitCode.usage,
     );
   }
   await withProgress(`waiting for ${formatEndpoint(endpoint)}`, () =>

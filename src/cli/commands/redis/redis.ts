@@ -5,7 +5,14 @@ import { registryKeyKinds } from "../../../platform/discovery/keys.js";
 import { type KeyKind, queueKeyKinds } from "../../../queue/redis/key-kinds.js";
 import { baseCommand } from "../../context.js";
 import { ExitError } from "../../exit.js";
-import { paint, formatPairs, print, printJson } from "../../terminal/output.js";
+import {
+  paint,
+  formatPairs,
+  print,
+  printJson,
+  printLines,
+  printOutput,
+} from "../../terminal/output.js";
 import type { RedisSession, RedisOptions } from "./redis-access.js";
 import { readRecord, recordLines } from "./redis-record.js";
 
@@ -66,7 +73,7 @@ async function showKeys(
     const sizeText = size === undefined ? "" : paint("cyan", ` (${size})`);
     return [key.slice(prefix.length), `${paint("dim", type)}${sizeText} ${holds}`] as const;
   });
-  for (const line of formatPairs(rows)) print(line);
+  printLines(formatPairs(rows));
 }
 
 /** Returns the key's size in entries or bytes. Undefined for a key pattern or a channel. */
@@ -95,6 +102,5 @@ async function showRecord(session: RedisSession, id: string, options: RedisOptio
   if (record === undefined) {
     throw new ExitError(`there is no record of a task ${id} in ${session.address}`);
   }
-  if (options.json === true) printJson(record);
-  else for (const line of recordLines(record)) print(line);
+  printOutput(options, record, () => recordLines(record));
 }

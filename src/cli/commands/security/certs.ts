@@ -4,8 +4,8 @@ import { Command } from "commander";
 import type { Config } from "../../../platform/config/schema.js";
 import { isHost, isWildcard } from "../../../contract/input/host-port.js";
 import { baseCommand, type CommonOptions, incompleteConfigOf } from "../../context.js";
-import { ExitError, exitCode } from "../../exit.js";
-import { paint, print, printJson } from "../../terminal/output.js";
+import { usageError } from "../../exit.js";
+import { paint, print, printOutput } from "../../terminal/output.js";
 import { localNodes } from "../../connect/local-addresses.js";
 import { table } from "../../terminal/table.js";
 import { withProgress } from "../../terminal/progress.js";
@@ -70,7 +70,7 @@ function folderCommand(name: string, description: string): Command {
 function issueCommand(name: string, description: string): Command {
   const collect = (host: string, hosts: readonly string[]): string[] => {
     if (isHost(host) && !isWildcard(host)) return [...hosts, host];
-    throw new ExitError(`--host ${host}: expected a host name or an IP address`, exitCode.usage);
+    throw usageError(`--host ${host}: expected a host name or an IP address`);
   };
   return folderCommand(name, description).option(
     "--host <host>",
@@ -128,7 +128,7 @@ async function issue(
   if (invalidName !== undefined) {
     const rule =
       "1 to 63 characters from a-z, A-Z, 0-9, ., _ and -, starting with a letter or a digit";
-    throw new ExitError(`${invalidName} is not a valid ${role} name: use ${rule}`, exitCode.usage);
+    throw usageError(`${invalidName} is not a valid ${role} name: use ${rule}`);
   }
   const { config } = incompleteConfigOf(options);
   const certificates = await openFolder(options, config);
@@ -169,18 +169,16 @@ async function show(options: CertsOptions): Promise<void> {
     await import("../../../security/tls/certificate-age.js");
   const certificates = (await openFolder(options, incompleteConfigOf(options).config)).list();
   const nowMs = Date.now();
-  if (options.json === true) {
-    const entries = certificates.map(({ file, identity, hosts, validity, isOfNewestCa }) => {
-      const expiresAt = new Date(validity.toMs).toISOString();
-      return { file, ...identity, hosts, expiresAt, isOfNewestCa };
-    });
-    printJson({ certificates: entries });
-    return;
-  }
+
+  const entries = certificates.map(({ file, identity, hosts, validity, isOfNewestCa }) => {
+    const expiresAt = new Date(validity.toMs).toISOString();
+    return { file, ...identity, hosts, expiresAt, isOfNewestCa };
+  });
+
   const rows = certificates.map(({ file, identity, validity }) => [
     file,
     `${identity.role} ${identity.name}`,
     validityWarning("it", validity, nowMs) ?? `valid for ${formatDuration(validity.toMs - nowMs)}`,
   ]);
-  for (const line of table(["FILE", "WHO", "VALIDITY"], rows)) print(line);
+  printOutput(options, { certificates: entries }, () => table(["FILE", "WHO", "VALIDITY"], rows));
 }

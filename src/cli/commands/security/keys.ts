@@ -3,7 +3,7 @@ import path from "node:path";
 import { Command } from "commander";
 import { baseCommand, type CommonOptions, incompleteConfigOf } from "../../context.js";
 import { ExitError } from "../../exit.js";
-import { paint, print, printError, printJson } from "../../terminal/output.js";
+import { paint, print, printError, printOutput } from "../../terminal/output.js";
 import { table } from "../../terminal/table.js";
 
 const DEFAULT_FILE = "keys.json";
@@ -76,16 +76,12 @@ async function list(options: KeysOptions): Promise<void> {
   const keys = readKeyFile(fileOf(options)).map(({ id, createdAt = null }, index) => {
     return { id, createdAt, encrypts: index === 0 };
   });
-  if (options.json === true) {
-    printJson({ keys });
-    return;
-  }
   const rows = keys.map(({ id, createdAt, encrypts }) => [
     id,
     createdAt?.slice(0, 10) ?? "",
     encrypts ? "encrypts and decrypts" : "decrypts",
   ]);
-  for (const line of table(["KEY", "SINCE", "USAGE"], rows)) print(line);
+  printOutput(options, { keys }, () => table(["KEY", "SINCE", "USAGE"], rows));
 }
 
 async function remove(id: string, options: KeysOptions): Promise<void> {

@@ -9,8 +9,8 @@ import {
   incompleteConfigOf,
   type CliCommand,
 } from "../../context.js";
-import { ExitError, exitCode } from "../../exit.js";
-import { paint, print, printError, printJson } from "../../terminal/output.js";
+import { ExitError, usageError, errorCodeOf } from "../../exit.js";
+import { paint, print, printError, printOutput } from "../../terminal/output.js";
 import { table } from "../../terminal/table.js";
 
 const DAY_MS = 86_400_000;
@@ -67,7 +67,7 @@ function fileCommand(name: string, description: string): CliCommand {
 
 async function add(name: string, options: TokensOptions): Promise<void> {
   const { isName, NAME_RULE } = await import("../../../contract/input/identifiers.js");
-  if (!isName(name)) throw new ExitError(`${name}: a name ${NAME_RULE}`, exitCode.usage);
+  if (!isName(name)) throw usageError(`${name}: a name ${NAME_RULE}`);
   const grants = await grantsOf(options.role);
   const { newToken } = await import("../../../security/access/access-token.js");
   const { updateTokenFile } = await import("../../../security/access/token-file.js");
@@ -99,7 +99,7 @@ function writeToken(to: string, token: string): void {
   try {
     writeFileSync(to, `${token}\n`, { mode: 0o600, flag: "wx" });
   } catch (error) {
-    const code = error instanceof Error && "code" in error ? String(error.code) : String(error);
+    const code = errorCodeOf(error);
     throw new ExitError(`${to} cannot be written (${code}): choose another file`);
   }
 }
@@ -109,27 +109,22 @@ async function grantsOf(texts: readonly string[]): Promise<readonly Grant[]> {
   const grants = texts.map((text) => {
     const grant = parseGrant(text);
     if (grant !== undefined) return grant;
-    throw new ExitError(`--role ${text}: expected one of ${ROLES.join(", ")}`, exitCode.usage);
+    throw usageError(`--role ${text}: expected one of ${ROLES.join(", ")}`);
   });
   const problem = grantsErrorOf(grants);
   if (problem === undefined) return grants;
-  throw new ExitError(
-    `--role ${texts.join(" --role ") || "is missing: it"} ${problem}`,
-    exitCode.usage,
-  );
+  throw usageError(`--role ${texts.join(" --role ") || "is missing: it"} ${problem}`);
 }
 
 async function list(options: TokensOptions): Promise<void> {
   const { readTokenFile } = await import("../../../security/access/token-file.js");
   const { grantText } = await import("../../../security/access/grants.js");
   const tokens = readTokenFile(fileOf(options));
-  if (options.json === true) {
-    const entries = tokens.map(({ name, id, grants, createdAt, expiresAt = null }) => {
-      return { name, id, roles: grants.map(grantText), createdAt, expiresAt };
-    });
-    printJson({ tokens: entries });
-    return;
-  }
+
+  const entries = tokens.map(({ name, id, grants, createdAt, expiresAt = null }) => {
+    return { name, id, roles: grants.map(grantText), createdAt, expiresAt };
+  });
+
   const nowMs = Date.now();
   const rows = tokens.map(({ name, grants, createdAt, expiresAt }) => [
     name,
@@ -141,7 +136,9 @@ async function list(options: TokensOptions): Promise<void> {
         ? expiresAt.slice(0, 10)
         : paint("red", "expired"),
   ]);
-  for (const line of table(["NAME", "ROLES", "CREATED", "EXPIRES"], rows)) print(line);
+  printOutput(options, { tokens: entries }, () =>
+    table(["NAME", "ROLES", "CREATED", "EXPIRES"], rows),
+  );
 }
 
 async function remove(name: string, options: TokensOptions): Promise<void> {

@@ -6,9 +6,9 @@ import type { QueueJson } from "../../../contract/resources/queue.js";
 import type { BatchJson, BatchResult } from "../../../contract/resources/responses.js";
 import type { SubmittedTaskJson } from "../../../contract/resources/schemas.js";
 import { clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
-import { exitCode, ExitError, reasonLineOf } from "../../exit.js";
+import { ExitError, reasonLineOf, usageError } from "../../exit.js";
 import { type GatewayClient, objectsOf, textOf } from "../../connect/gateway-client.js";
-import { formatPairs, print, printJson } from "../../terminal/output.js";
+import { formatPairs, printOutput } from "../../terminal/output.js";
 import { perSecond, quantile } from "../../scenario/statistics.js";
 import { parseData } from "./submit.js";
 import { withProgress } from "../../terminal/progress.js";
@@ -58,8 +58,9 @@ async function bench(options: BenchOptions): Promise<void> {
   const before = await countsOf(gateway, options.queue);
   if (before === undefined) throw new ExitError("Redis is unavailable, so tasks cannot be counted");
   if (sumOf(before, UNFINISHED_STATUSES) > 0) {
-    const line = `queue ${options.queue} already has waiting tasks: choose another with --queue`;
-    throw new ExitError(line, exitCode.usage);
+    throw usageError(
+      `queue ${options.queue} already has waiting tasks: choose another with --queue`,
+    );
   }
   const startMs = performance.now();
   const tally = newTally();
@@ -86,11 +87,9 @@ async function bench(options: BenchOptions): Promise<void> {
     answerMedianMs: roundToTenth(quantile(latenciesMs, 0.5)),
     answer99Ms: roundToTenth(quantile(latenciesMs, 0.99)),
   };
-  if (options.json === true) printJson(report);
-  else {
-    const rows = Object.entries(report).map(([name, value]) => [name, String(value)] as const);
-    for (const line of formatPairs(rows)) print(line);
-  }
+
+  const rows = Object.entries(report).map(([name, value]) => [name, String(value)] as const);
+  printOutput(options, report, () => formatPairs(rows));
   if (refused > 0)
     throw new ExitError(`${refused} tasks were rejected: ${tally.firstRejection ?? ""}`);
   if (failed > 0) throw new ExitError(`${failed} tasks did not complete`);

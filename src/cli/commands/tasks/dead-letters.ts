@@ -18,9 +18,15 @@ import {
   queryStringOf,
   textOf,
 } from "../../connect/gateway-client.js";
-import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
-import { exitCode, ExitError } from "../../exit.js";
-import { truncate, print, printJson, printNextCursor } from "../../terminal/output.js";
+import {
+  callGateway,
+  clientCommand,
+  gatewayOf,
+  printPage,
+  type PageOptions,
+} from "../../context.js";
+import { usageError } from "../../exit.js";
+import { truncate, print, printJson, printLines, printOutput } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
 import { type Column, table, relativeTime } from "../../terminal/table.js";
 import { nameOf, tableWithJobs } from "./task-view.js";
@@ -28,12 +34,10 @@ import { nameOf, tableWithJobs } from "./task-view.js";
 /** Maximum tasks per call, which is also the gateway's default. */
 const MAX_PER_CALL = 1_000;
 
-interface DeadLetterOptions extends ClientOptions {
+interface DeadLetterOptions extends PageOptions {
   readonly ids?: readonly string[];
   readonly type?: string;
   readonly queue?: string;
-  readonly limit?: number;
-  readonly cursor?: string;
   readonly all?: boolean;
   readonly dependents?: boolean;
 }
@@ -67,10 +71,10 @@ export function deadLettersCommand(): Command {
     .addHelpText("after", "\nretry and drop require --ids, a filter or --all.")
     .action((action: Action, options: DeadLetterOptions) => {
       if (options.dependents !== undefined && action !== "retry")
-        throw new ExitError("--dependents applies only to retry", exitCode.usage);
+        throw usageError("--dependents applies only to retry");
       if (action === "retry" || action === "drop") return retryOrDrop(action, options);
       if (options.ids !== undefined || options.all !== undefined) {
-        throw new ExitError("--ids and --all apply only to retry and drop", exitCode.usage);
+        throw usageError("--ids and --all apply only to retry and drop");
       }
       return action === "list" ? list(options) : listGroups(options);
     });
@@ -82,17 +86,9 @@ async function list(options: DeadLetterOptions): Promise<void> {
     gatewayOf(options),
     `/dead-letters${queryStringOf({ type, queue, limit, cursor })}`,
   );
-  if (options.json === true) {
-    printJson(response);
-    return;
-  }
-  const letters = objectsOf(response.deadLetters);
-  if (letters.length === 0) {
-    print("no dead letters");
-    return;
-  }
-  for (const line of tableWithJobs(COLUMNS, letters.map(deadLetterRow), letters)) print(line);
-  printNextCursor(textOf(response.nextCursor));
+  printPage(options, response, response.deadLetters, "no dead letters", (letters) =>
+    tableWithJobs(COLUMNS, letters.map(deadLetterRow), letters),
+  );
 }
 
 function deadLetterRow(letter: DeadLetterJson): string[] {
@@ -125,7 +121,10 @@ async function retryOrDrop(action: "retry" | "drop", options: DeadLetterOptions)
       if (options.all !== true || !page.more || !canContinue) return page.more;
     }
   });
-  printResult(action, ids, hasMore, options);
+  const pastTense = PAST_TENSE[action];
+  const lines = [`${ids.length} ${pastTense}`];
+  if (hasMore) lines.push("more tasks match: run the command again, or use --all");
+  printOutput(options, { [pastTense]: ids.length, ids, more: hasMore }, () => lines);
 }
 
 function call(gateway: GatewayClient, action: "retry" | "drop", body: object) {
@@ -151,33 +150,17 @@ async function retryWithDependents(
 
 function selectionOf({ ids, type, queue, limit, cursor, all }: DeadLetterOptions): object {
   const hasFilter = type !== undefined || queue !== undefined;
-  if (cursor !== undefined) throw new ExitError("--cursor applies only to list", exitCode.usage);
+  if (cursor !== undefined) throw usageError("--cursor applies only to list");
   if (ids !== undefined && (hasFilter || limit !== undefined || all === true)) {
-    throw new ExitError("--ids cannot be combined with a filter, --limit or --all", exitCode.usage);
+    throw usageError("--ids cannot be combined with a filter, --limit or --all");
   }
   if (all === true && limit !== undefined) {
-    throw new ExitError("use --limit or --all, not both", exitCode.usage);
+    throw usageError("use --limit or --all, not both");
   }
   if (ids === undefined && !hasFilter && limit === undefined && all !== true) {
-    const line = "select tasks with --ids, --type, --queue, --limit or --all";
-    throw new ExitError(line, exitCode.usage);
+    throw usageError("select tasks with --ids, --type, --queue, --limit or --all");
   }
   return ids === undefined ? { type, queue, limit: limit ?? MAX_PER_CALL } : { ids };
-}
-
-function printResult(
-  action: "retry" | "drop",
-  ids: readonly string[],
-  hasMore: boolean,
-  { json }: ClientOptions,
-): void {
-  const pastTense = PAST_TENSE[action];
-  if (json === true) {
-    printJson({ [pastTense]: ids.length, ids, more: hasMore });
-    return;
-  }
-  print(`${ids.length} ${pastTense}`);
-  if (hasMore) print("more tasks match: run the command again, or use --all");
 }
 
 // `taskmesh dead-letters groups`: groups dead tasks by error, most frequent first.
@@ -190,17 +173,10 @@ const GROUP_COLUMNS: readonly (string | Column)[] = [
   { title: "ERROR", minWidth: 10 },
 ];
 
-interface GroupOptions extends ClientOptions {
-  readonly type?: string;
-  readonly queue?: string;
-  readonly limit?: number;
-  readonly cursor?: string;
-}
-
 /** Lists all groups of the matching tasks. */
-async function listGroups({ type, queue, ...options }: GroupOptions): Promise<void> {
+async function listGroups({ type, queue, ...options }: DeadLetterOptions): Promise<void> {
   if (options.limit !== undefined || options.cursor !== undefined) {
-    throw new ExitError("groups is not paginated: omit --limit and --cursor", exitCode.usage);
+    throw usageError("groups is not paginated: omit --limit and --cursor");
   }
   const gateway = gatewayOf(options);
   const byId = new Map<string, DeadLetterGroupJson>();
@@ -220,7 +196,7 @@ async function listGroups({ type, queue, ...options }: GroupOptions): Promise<vo
   const groups = [...byId.values()].sort((a, b) => b.count - a.count);
   if (options.json === true) printJson({ groups });
   else if (groups.length === 0) print("no dead letters");
-  else for (const line of table(GROUP_COLUMNS, groups.map(groupRow))) print(line);
+  else printLines(table(GROUP_COLUMNS, groups.map(groupRow)));
 }
 
 /** Merges a group into the totals. Later pages cover tasks that were submitted earlier. */

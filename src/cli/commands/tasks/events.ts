@@ -6,7 +6,13 @@ import type { CLUSTER_EVENT } from "../../../contract/resources/cluster.js";
 import type { JsonOf } from "../../../contract/resources/fields.js";
 import type { TaskEventJson } from "../../../contract/resources/responses.js";
 import { clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
-import { eventsOf, objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
+import {
+  eventsOf,
+  objectOf,
+  objectsOf,
+  textOf,
+  queryStringOf,
+} from "../../connect/gateway-client.js";
 import { exitLineOf } from "../../exit.js";
 import { paint, print, printError, paintStatus } from "../../terminal/output.js";
 
@@ -32,7 +38,8 @@ export function eventsCommand(): Command {
 
 async function follow(options: EventsOptions): Promise<never> {
   const gateway = gatewayOf(options);
-  const path = `/events?${queryOf(options)}`;
+  const { type, queue, from, only } = options;
+  const path = `/events${queryStringOf({ type, queue, id: options.id, from, only })}`;
   let lastEventId = "";
   let hasReceivedEvent = false;
   for (;;) {
@@ -51,15 +58,6 @@ async function follow(options: EventsOptions): Promise<never> {
     }
     await sleep(RETRY_DELAY_MS);
   }
-}
-
-function queryOf(options: EventsOptions): string {
-  const query = new URLSearchParams();
-  for (const name of ["type", "queue", "id", "from", "only"] as const) {
-    const value = options[name];
-    if (value !== undefined) query.set(name, value);
-  }
-  return query.toString();
 }
 
 function printEvent(event: string, data: object, isJson: boolean): void {

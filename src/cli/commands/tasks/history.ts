@@ -4,7 +4,7 @@ import { formatExactDuration } from "../../../contract/input/duration.js";
 import type { SeriesJson, StatisticsJson } from "../../../contract/resources/statistics.js";
 import { queryStringOf } from "../../connect/gateway-client.js";
 import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
-import { paint, print, printJson } from "../../terminal/output.js";
+import { paint, printOutput } from "../../terminal/output.js";
 import { sparkline } from "../../terminal/progress.js";
 import { formatDuration, table } from "../../terminal/table.js";
 
@@ -36,8 +36,7 @@ export function historyCommand(): Command {
       const detail = by === undefined ? { points: ROWS } : { breakdown: "true" };
       const path = `/statistics${queryStringOf({ from, to, queue, type, ...detail })}`;
       const history = await callGateway<StatisticsJson>(gatewayOf(options), path);
-      if (options.json === true) printJson(history);
-      else for (const line of historyLines(history, options)) print(line);
+      printOutput(options, history, () => historyLines(history, options));
     });
 }
 

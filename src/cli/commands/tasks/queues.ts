@@ -10,21 +10,13 @@ import {
   type ClientOptions,
   durationParser,
   gatewayOf,
+  printPage,
+  type PageOptions,
 } from "../../context.js";
-import { ExitError, exitCode } from "../../exit.js";
-import {
-  type GatewayClient,
-  objectsOf,
-  queryStringOf,
-  textOf,
-} from "../../connect/gateway-client.js";
-import { print, printJson, printNextCursor } from "../../terminal/output.js";
+import { usageError } from "../../exit.js";
+import { type GatewayClient, queryStringOf, textOf } from "../../connect/gateway-client.js";
+import { printLines, printOutput } from "../../terminal/output.js";
 import { type Column, table } from "../../terminal/table.js";
-
-interface ListOptions extends ClientOptions {
-  readonly limit?: number;
-  readonly cursor?: string;
-}
 
 interface Rate {
   readonly count: number;
@@ -140,23 +132,13 @@ export function queueCommand(): Command {
     .action(queue);
 }
 
-async function list(options: ListOptions): Promise<void> {
+async function list(options: PageOptions): Promise<void> {
   const { limit, cursor } = options;
   const response = await callGateway<QueuePage>(
     gatewayOf(options),
     `/queues${queryStringOf({ limit, cursor })}`,
   );
-  if (options.json === true) {
-    printJson(response);
-    return;
-  }
-  const queues = objectsOf(response.queues);
-  if (queues.length === 0) {
-    print("no queues");
-    return;
-  }
-  for (const line of queueTable(queues)) print(line);
-  printNextCursor(textOf(response.nextCursor));
+  printPage(options, response, response.queues, "no queues", queueTable);
 }
 
 async function queue(action: Action, name: string, options: QueueOptions): Promise<void> {
@@ -165,15 +147,14 @@ async function queue(action: Action, name: string, options: QueueOptions): Promi
   const request = requestOf(action, path, options);
   const before = action === "set" ? await callGateway<QueueJson>(gateway, path) : undefined;
   const response = await callGateway<QueueJson>(gateway, ...request);
-  if (options.json === true) printJson(response);
-  else for (const line of queueTable([response])) print(line);
+  printOutput(options, response, () => queueTable([response]));
   const kept = optionsOf(response);
   const removed = [...optionsOf(before ?? {})].filter(([option]) => !kept.has(option));
   if (removed.length === 0) return;
   const flags = removed.map(([option, value]) => `--${option} ${value}`.trim()).join(" ");
   const removal = `removed ${flags}\nto restore: taskmesh queue update ${name} ${flags}`;
   if (options.json === true) process.stderr.write(`${removal}\n`);
-  else for (const line of ["", ...removal.split("\n")]) print(line);
+  else printLines(["", ...removal.split("\n")]);
 }
 
 /** The limits that differ from their defaults, as the values of their options. */
@@ -212,22 +193,19 @@ function requestOf(
   };
   for (const option of options.clear ?? []) {
     if (action !== "update" || optionsOf(body).has(option))
-      throw new ExitError(`--clear ${option} needs update, without --${option}`, exitCode.usage);
+      throw usageError(`--clear ${option} needs update, without --${option}`);
     const [name = "", field] = LIMIT_OF_OPTION[option].split(".");
     if (body[name] !== null)
       body[name] = field ? { ...(body[name] as object), [field]: null } : null;
   }
   const hasSettings = [burst, ...Object.values(body)].some((value) => value !== undefined);
   if (!hasSettings && action === "update")
-    throw new ExitError("update needs a limit, such as --concurrency 5", exitCode.usage);
+    throw usageError("update needs a limit, such as --concurrency 5");
   if (hasSettings && action !== "set" && action !== "update") {
-    throw new ExitError(
-      `${action} does not accept limits: use taskmesh queue set or update`,
-      exitCode.usage,
-    );
+    throw usageError(`${action} does not accept limits: use taskmesh queue set or update`);
   }
   if (burst !== undefined && requestedRate === undefined) {
-    throw new ExitError("--burst needs --rate", exitCode.usage);
+    throw usageError("--burst needs --rate");
   }
   switch (action) {
     case "show":
@@ -246,21 +224,11 @@ function requestOf(
 function perKeyOf(options: QueueOptions): object | null | undefined {
   const { keyConcurrency: concurrency, keyRate, keyBurst: burst, keyOrdered: ordered } = options;
   if (burst !== undefined && keyRate === undefined) {
-    throw new ExitError("--key-burst needs --key-rate", exitCode.usage);
+    throw usageError("--key-burst needs --key-rate");
   }
-  const hasSettings = [concurrency, keyRate, ordered].some((value) => value !== undefined);
-  if (options.clearKeyLimits !== true) {
-    return hasSettings
-      ? { concurrency, rate: keyRate && { ...keyRate, burst }, ordered }
-      : undefined;
-  }
-  if (hasSettings) {
-    throw new ExitError(
-      "--clear-key-limits cannot be combined with a --key option",
-      exitCode.usage,
-    );
-  }
-  return null;
+  const limits = { concurrency, rate: keyRate && { ...keyRate, burst }, ordered };
+  const conflict = "--clear-key-limits cannot be combined with a --key option";
+  return groupUpdate(limits, options.clearKeyLimits, conflict);
 }
 
 /** Undefined keeps the queue's retention, and null removes it. */
@@ -271,14 +239,14 @@ function retentionOf(options: QueueOptions): object | null | undefined {
     completedCount: options.keepCompletedCount,
     deadCount: options.keepDeadCount,
   };
-  const hasSettings = Object.values(retention).some((value) => value !== undefined);
-  if (options.clearRetention !== true) return hasSettings ? retention : undefined;
-  if (hasSettings) {
-    throw new ExitError(
-      "--clear-retention cannot be combined with a --keep option",
-      exitCode.usage,
-    );
-  }
+  const conflict = "--clear-retention cannot be combined with a --keep option";
+  return groupUpdate(retention, options.clearRetention, conflict);
+}
+
+function groupUpdate(limits: object, clears: boolean | undefined, conflict: string) {
+  const hasSettings = Object.values(limits).some((value) => value !== undefined);
+  if (clears !== true) return hasSettings ? limits : undefined;
+  if (hasSettings) throw usageError(conflict);
   return null;
 }
 
@@ -335,7 +303,7 @@ function rate(flag: string, text: string): Rate {
   const [count = "", time = "", ...rest] = text.split("/").map((part) => part.trim());
   const hasValidCount = /^\d+$/.test(count) && Number(count) >= 1 && rest.length === 0;
   if (!hasValidCount || time === "") {
-    throw new ExitError(`${flag} ${text}: expected a rate such as 10/1s`, exitCode.usage);
+    throw usageError(`${flag} ${text}: expected a rate such as 10/1s`);
   }
   // "10/s" is 10/1s.
   return {

@@ -6,9 +6,17 @@ import type { ScheduleJson, ScheduleSyncJson } from "../../../contract/resources
 import type { TaskJson } from "../../../contract/resources/task.js";
 import { formatExactDuration } from "../../../contract/input/duration.js";
 import { SCHEDULE_LIMITS } from "../../../contract/input/request-limits.js";
-import { callGateway, clientCommand, type ClientOptions, gatewayOf, warn } from "../../context.js";
+import {
+  callGateway,
+  clientCommand,
+  type ClientOptions,
+  gatewayOf,
+  warn,
+  printPage,
+  type PageOptions,
+} from "../../context.js";
 import { jsonFaultOf } from "../../../contract/input/json-text.js";
-import { exitCode, ExitError } from "../../exit.js";
+import { usageError, messageOf } from "../../exit.js";
 import {
   type GatewayClient,
   objectsOf,
@@ -19,17 +27,15 @@ import {
   formatPairs,
   paint,
   paintStatus,
-  print,
   printJson,
-  printNextCursor,
+  printLines,
+  printOutput,
 } from "../../terminal/output.js";
 import { type Column, table, relativeTime } from "../../terminal/table.js";
 import { parseData } from "./submit.js";
 import { taskDetails } from "./task-view.js";
 
-interface ListOptions extends ClientOptions {
-  readonly limit?: number;
-  readonly cursor?: string;
+interface ListOptions extends PageOptions {
   readonly sync?: string;
   readonly owner?: string;
   readonly takeOver?: boolean;
@@ -146,24 +152,16 @@ async function list(options: ListOptions): Promise<void> {
     gatewayOf(options),
     `/schedules${queryStringOf({ limit, cursor })}`,
   );
-  if (options.json === true) {
-    printJson(response);
-    return;
-  }
-  const schedules = objectsOf(response.schedules);
-  schedules.forEach(printWarnings);
-  if (schedules.length === 0) {
-    print("no schedules");
-    return;
-  }
-  for (const line of table(COLUMNS, schedules.map(scheduleRow))) print(line);
-  printNextCursor(textOf(response.nextCursor));
+  printPage(options, response, response.schedules, "no schedules", (schedules) => {
+    schedules.forEach(printWarnings);
+    return table(COLUMNS, schedules.map(scheduleRow));
+  });
 }
 
 async function sync(options: ListOptions): Promise<void> {
   const { sync: file, owner, takeOver } = options;
   if (file === undefined || owner === undefined) {
-    throw new ExitError("a sync needs both --sync and --owner", exitCode.usage);
+    throw usageError("a sync needs both --sync and --owner");
   }
   const body = { owner, takeOver, schedules: readSchedules(file) };
   const result = await callGateway<ScheduleSyncJson>(gatewayOf(options), "/schedules/sync", {
@@ -171,14 +169,10 @@ async function sync(options: ListOptions): Promise<void> {
     body,
   });
   for (const warning of result.warnings ?? []) warn(`schedule ${textOf(warning)}`);
-  if (options.json === true) {
-    printJson(result);
-    return;
-  }
   const changes = (["created", "updated", "deleted"] as const).flatMap((change) =>
     result[change].map((name) => `${change} ${textOf(name)}`),
   );
-  for (const line of changes.length === 0 ? ["no changes"] : changes) print(line);
+  printOutput(options, result, () => (changes.length === 0 ? ["no changes"] : changes));
 }
 
 function readSchedules(file: string): unknown {
@@ -190,8 +184,8 @@ function readSchedules(file: string): unknown {
       throw new Error(`${jsonError.path.join(".") || "the file"} ${jsonError.problem}`);
     return JSON.parse(text);
   } catch (error) {
-    const reason = error instanceof Error ? error.message : String(error);
-    throw new ExitError(`--sync ${file}: ${reason}`, exitCode.usage);
+    const reason = messageOf(error);
+    throw usageError(`--sync ${file}: ${reason}`);
   }
 }
 
@@ -224,8 +218,7 @@ async function schedule(name: string, options: ScheduleOptions): Promise<void> {
   const action = actionOf(options);
   if (action === "run") {
     const task = await callGateway<TaskJson>(gateway, `${path}/run`, { method: "POST" });
-    if (options.json === true) printJson(task);
-    else for (const line of taskDetails(task)) print(line);
+    printOutput(options, task, () => taskDetails(task));
     return;
   }
   const response = await send(gateway, path, action, options);
@@ -235,14 +228,13 @@ async function schedule(name: string, options: ScheduleOptions): Promise<void> {
     const rows = Object.entries(response)
       .filter(([key]) => key !== "warnings" && key !== "runs")
       .map(([key, value]) => [key, textOf(value)] as const);
-    for (const line of formatPairs(rows)) print(line);
+    printLines(formatPairs(rows));
     const runs = objectsOf(response.runs).map(({ at, outcome, taskId }) => [
       textOf(at),
       paintStatus(textOf(outcome)),
       textOf(taskId),
     ]);
-    if (runs.length > 0)
-      for (const line of ["", ...table(["RUN", "OUTCOME", "TASK"], runs)]) print(line);
+    if (runs.length > 0) printLines(["", ...table(["RUN", "OUTCOME", "TASK"], runs)]);
   }
 }
 
@@ -253,7 +245,7 @@ function actionOf(options: ScheduleOptions): Action {
   const [action, other] = ACTIONS.filter((one) => options[one] === true);
   if (action === undefined) return isEdit ? "edit" : "show";
   if (isEdit || other !== undefined) {
-    throw new ExitError(`--${action} cannot be combined with other options`, exitCode.usage);
+    throw usageError(`--${action} cannot be combined with other options`);
   }
   return action;
 }
@@ -292,7 +284,7 @@ async function edit(
   if (current === undefined && !isDefinition) {
     const problem =
       replace === true ? "--replace needs a whole schedule" : "the schedule does not exist";
-    throw new ExitError(`${problem}: specify --type, and --cron or --every`, exitCode.usage);
+    throw usageError(`${problem}: specify --type, and --cron or --every`);
   }
   const changes = Object.entries({ type, queue, concurrencyKey, data }).filter(
     ([, value]) => value !== undefined,

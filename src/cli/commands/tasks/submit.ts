@@ -6,9 +6,9 @@ import type { TaskJson } from "../../../contract/resources/task.js";
 import { callGateway, clientCommand, type ClientOptions, gatewayOf, warn } from "../../context.js";
 import { submissionWarnings } from "../../../contract/option-text.js";
 import { jsonFaultOf } from "../../../contract/input/json-text.js";
-import { exitCode, ExitError } from "../../exit.js";
+import { ExitError, usageError } from "../../exit.js";
 import { type GatewayClient, textOf } from "../../connect/gateway-client.js";
-import { paint, print, printJson } from "../../terminal/output.js";
+import { paint, print, printOutput } from "../../terminal/output.js";
 import { taskDetails } from "./task-view.js";
 import { withProgress } from "../../terminal/progress.js";
 import { splitList } from "../../../contract/input/text-rule.js";
@@ -105,8 +105,7 @@ async function submit(type: string, data: string | undefined, options: SubmitOpt
           submitted,
           options.wait === true ? DEFAULT_WAIT_MS : options.wait,
         );
-  if (options.json === true) printJson(task);
-  else for (const line of taskDetails(task)) print(line);
+  printOutput(options, task, () => taskDetails(task));
   if (options.wait === undefined) {
     if (options.json !== true) print(paint("dim", `\ntaskmesh task ${textOf(task.id)}`));
     return;
@@ -155,7 +154,7 @@ function debounceOf(options: SubmitOptions): object | undefined {
   const { debounce: key, debounceDelay: delayMs, debounceMaxDelay: maxDelayMs } = options;
   if (key !== undefined && delayMs !== undefined) return { key, delayMs, maxDelayMs };
   if (key === undefined && delayMs === undefined && maxDelayMs === undefined) return undefined;
-  throw new ExitError("debouncing needs both --debounce and --debounce-delay", exitCode.usage);
+  throw usageError("debouncing needs both --debounce and --debounce-delay");
 }
 
 /**
@@ -171,7 +170,7 @@ export function parseData(text: string): unknown {
       warn(`data is not valid JSON and is sent as a string: ${fault.problem}`);
     return text;
   }
-  throw new ExitError(`${["data", ...fault.path].join(".")} ${fault.problem}`, exitCode.usage);
+  throw usageError(`${["data", ...fault.path].join(".")} ${fault.problem}`);
 }
 
 /** @throws ExitError if the text is not key=value */
@@ -181,10 +180,7 @@ function parseMetadata(
 ): Readonly<Record<string, string>> {
   const [key = ""] = text.split("=", 1);
   if (key === "" || key === text) {
-    throw new ExitError(
-      `--metadata must be key=value, not ${JSON.stringify(text)}`,
-      exitCode.usage,
-    );
+    throw usageError(`--metadata must be key=value, not ${JSON.stringify(text)}`);
   }
   return { ...previous, [key]: text.slice(key.length + 1) };
 }

@@ -12,20 +12,25 @@ import {
   textOf,
   type GatewayClient,
 } from "../../connect/gateway-client.js";
-import { clientCommand, type ClientOptions, gatewayOf, type CliCommand } from "../../context.js";
-import { exitCode, ExitError } from "../../exit.js";
-import { formatPairs, print, printJson, printNextCursor } from "../../terminal/output.js";
+import {
+  clientCommand,
+  type ClientOptions,
+  gatewayOf,
+  type CliCommand,
+  printPage,
+  type PageOptions,
+} from "../../context.js";
+import { ExitError, usageError } from "../../exit.js";
+import { formatPairs, print, printJson, printOutput } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
 import { taskTable } from "./task-view.js";
 
 const DEFAULT_LIMIT = 50;
 const ACTIONS = ["list", "retry", "cancel", "delete", "drop", "waiting"] as const;
 
-interface TasksOptions extends ClientOptions, TaskFilterOptions {
+interface TasksOptions extends PageOptions, TaskFilterOptions {
   readonly ids?: readonly string[];
   readonly oldest?: boolean;
-  readonly limit?: number;
-  readonly cursor?: string;
   readonly descendants?: boolean;
   readonly dependents?: boolean;
   readonly yes?: boolean;
@@ -49,25 +54,22 @@ export function tasksCommand(): Command {
     .action((action: (typeof ACTIONS)[number], options: TasksOptions) => {
       const { ids, limit, oldest, cursor, descendants, dependents, yes = false } = options;
       if (descendants !== undefined && action !== "cancel") {
-        throw new ExitError("--descendants applies only to cancel", exitCode.usage);
+        throw usageError("--descendants applies only to cancel");
       }
       if (dependents !== undefined && action !== "retry") {
-        throw new ExitError("--dependents applies only to retry", exitCode.usage);
+        throw usageError("--dependents applies only to retry");
       }
       if ((action === "list" || action === "waiting") && (ids !== undefined || yes)) {
-        throw new ExitError(
-          "--ids and --yes apply only to retry, cancel, delete and drop",
-          exitCode.usage,
-        );
+        throw usageError("--ids and --yes apply only to retry, cancel, delete and drop");
       }
       if (action === "list") return listTasks(options);
       if (limit !== undefined || oldest !== undefined) {
-        throw new ExitError("--limit and --oldest apply only to list", exitCode.usage);
+        throw usageError("--limit and --oldest apply only to list");
       }
       if (action === "waiting") return countWaiting(options);
       const filter = filterOf(options);
       if (ids === undefined && Object.keys(filter).length === 0) {
-        throw new ExitError("select tasks with --ids or a filter such as --type", exitCode.usage);
+        throw usageError("select tasks with --ids or a filter such as --type");
       }
       return changeTasks({ action, ids, filter, cursor, descendants, dependents }, yes, options);
     });
@@ -75,7 +77,7 @@ export function tasksCommand(): Command {
 
 async function countWaiting(options: TasksOptions): Promise<void> {
   if (options.status !== undefined)
-    throw new ExitError("waiting counts only scheduled tasks: omit --status", exitCode.usage);
+    throw usageError("waiting counts only scheduled tasks: omit --status");
   const waitingFor: Record<string, number> = {};
   const gateway = gatewayOf(options);
   let { cursor } = options;
@@ -88,8 +90,7 @@ async function countWaiting(options: TasksOptions): Promise<void> {
     cursor = page.nextCursor ?? undefined;
   } while (cursor !== undefined);
   const rows = WAIT_REASONS.map((reason) => [reason, textOf(waitingFor[reason])] as const);
-  if (options.json === true) printJson({ waitingFor });
-  else for (const line of formatPairs(rows)) print(line);
+  printOutput(options, { waitingFor }, () => formatPairs(rows));
 }
 
 /** Reads pages until it has enough tasks. */
@@ -119,12 +120,9 @@ async function listTasks(options: TasksOptions): Promise<void> {
   const page = await findTasks(options);
   const rank = ({ job }: TaskJson): number =>
     job !== undefined && job.id === options.search ? 0 : 1;
-  if (options.json === true) printJson(page);
-  else if (page.tasks.length === 0) print("no tasks");
-  else {
-    for (const line of taskTable(page.tasks.toSorted((a, b) => rank(a) - rank(b)))) print(line);
-    printNextCursor(page.nextCursor ?? "");
-  }
+  printPage(options, page, page.tasks, "no tasks", (tasks) =>
+    taskTable(tasks.toSorted((a, b) => rank(a) - rank(b))),
+  );
 }
 
 // Bulk actions: count the matching tasks, or change them page by page.
@@ -172,26 +170,16 @@ async function applyToAllPages(
   return withProgress(progress, async () => {
     do {
       const body = { ...change, cursor, dryRun: !isConfirmed };
-      const response = await applyToPage(gateway, body, count);
+      const response = await gateway.call<ActionPage>("/tasks/actions", { method: "POST", body });
       count += response.count;
       cursor = textOf(response.nextCursor) || undefined;
     } while (cursor !== undefined);
     return count;
-  });
-}
-
-async function applyToPage(
-  gateway: GatewayClient,
-  body: TaskChange & { readonly dryRun: boolean },
-  count: number,
-): Promise<ActionPage> {
-  try {
-    return await gateway.call<ActionPage>("/tasks/actions", { method: "POST", body });
-  } catch (error) {
-    if (!(error instanceof ExitError) || body.dryRun || body.cursor === undefined) throw error;
-    const resumeHint = `${count} ${PAST_TENSE[body.action]} so far; continue with --cursor ${body.cursor}`;
+  }).catch((error: unknown) => {
+    if (!(error instanceof ExitError) || !isConfirmed || cursor === undefined) throw error;
+    const resumeHint = `${count} ${pastTense} so far; continue with --cursor ${cursor}`;
     throw new ExitError(`${error.message}\n${resumeHint}`);
-  }
+  });
 }
 
 // Task filter options. They mirror the parameters of GET /tasks.

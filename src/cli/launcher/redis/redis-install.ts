@@ -13,6 +13,7 @@ import {
 import { homedir } from "node:os";
 import path from "node:path";
 import type { Environment } from "../../../platform/config/environment.js";
+import { messageOf } from "../../exit.js";
 
 const PROBE_TIMEOUT_MS = 30_000;
 const INSTALL_TIMEOUT_MS = 300_000;
@@ -90,7 +91,7 @@ export async function installRedisServer(
       break;
     } catch (error) {
       signal?.throwIfAborted();
-      failures.push(`${title} failed: ${error instanceof Error ? error.message : String(error)}`);
+      failures.push(`${title} failed: ${messageOf(error)}`);
     }
   }
   return failures;
