@@ -90,6 +90,11 @@ export function serverConfigOf(
   return loadConfig({ file: options.config, flags, onWarning });
 }
 
+/** The override of a setting such as "nodes.id" by a flag. Empty if the flag was not given. */
+export function flagOverride(flag: string, setting: string, value: unknown): Override[] {
+  return value === undefined ? [] : [{ variable: flag, path: setting.split("."), value }];
+}
+
 const printedWarnings = new Set<string>();
 
 function warnOnce(warning: string): void {

@@ -48,29 +48,6 @@ export type ParentMessage =
   | { readonly kind: "held"; readonly held: readonly HeldNode[] }
   | { readonly kind: "answer"; readonly request: number; readonly outcome: ProcessOutcome };
 
-/** Returns undefined if the value is not a child message. */
-export function parseChildMessage(value: unknown): ChildMessage | undefined {
-  if (typeof value !== "object" || value === null || !("kind" in value)) return undefined;
-  switch (value.kind) {
-    case "started":
-      return { kind: "started" };
-    case "failed":
-      return "exitLine" in value && typeof value.exitLine === "string"
-        ? { kind: "failed", exitLine: value.exitLine }
-        : undefined;
-    case "redis":
-      return "pid" in value && typeof value.pid === "number"
-        ? { kind: "redis", pid: value.pid }
-        : undefined;
-    case "handlers-renewed":
-    case "process":
-      // Not validated: only children of the same build send these messages.
-      return value as ChildMessage;
-    default:
-      return undefined;
-  }
-}
-
 // Command-line arguments for the children of `up`: heap limits and the command to run.
 
 /** Half of V8's default. An idle process never releases its semi-space, so this saves about 20 MB. */

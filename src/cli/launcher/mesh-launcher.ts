@@ -5,7 +5,12 @@ import type { ChannelCredentials } from "@grpc/grpc-js";
 import { fileURLToPath } from "node:url";
 import { isAddressList } from "../../platform/config/environment.js";
 import type { Config } from "../../platform/config/schema.js";
-import { keyPrefix, endpointOf, type RedisEndpoint } from "../../platform/redis/endpoint.js";
+import {
+  keyPrefix,
+  endpointOf,
+  type RedisEndpoint,
+  formatEndpoint,
+} from "../../platform/redis/endpoint.js";
 import { isPretty, type Logger } from "../../platform/telemetry/logger.js";
 import { childArguments, type ProcessRequest } from "./child-message.js";
 import { ExitError } from "../exit.js";
@@ -27,7 +32,7 @@ import {
 import { pingRedis, requireRedis } from "./redis/redis-ping.js";
 import { chooseRedisPort } from "./redis/redis-port.js";
 import { ensureRedisServer } from "./redis/redis-server.js";
-import { stopLimits } from "./shutdown.js";
+import { nodeStopMs, GATEWAY_STOP_MS, REDIS_STOP_MS, MARGIN_MS } from "./shutdown.js";
 import { type ChildSpec, SupervisedChild } from "./supervised-child.js";
 
 const REDIS_PING_TIMEOUT_MS = 3_000;
@@ -75,7 +80,7 @@ export class MeshLauncher {
   /** Starts every process and waits until all are ready. Returns the Redis in use. */
   async start(): Promise<RedisEndpoint> {
     this.#channelCredentials = await channelOf(this.#options.config);
-    const endpoint = await this.#startRedis();
+    const endpoint = await this.startRedis();
     this.#endpoint = endpoint;
     this.#checkNotStopped();
     const { config, logger } = this.#options;
@@ -84,11 +89,6 @@ export class MeshLauncher {
     const nodes = this.#startNodes(localNodes(config), this.#initialMemberCount);
     await Promise.all([nodes, this.#gateway.start()]);
     return endpoint;
-  }
-
-  /** Starts only Redis, unless one is configured. Returns the Redis in use. */
-  startRedis(): Promise<RedisEndpoint> {
-    return this.#startRedis();
   }
 
   /** Starts more nodes and waits until they are ready. */
@@ -204,7 +204,8 @@ export class MeshLauncher {
     await this.#redis?.stop();
   }
 
-  async #startRedis(): Promise<RedisEndpoint> {
+  /** Starts only Redis, unless one is configured. Returns the Redis in use. */
+  async startRedis(): Promise<RedisEndpoint> {
     const { config, logger, report } = this.#options;
     const configured = endpointOf(config);
     const prefix = keyPrefix(config.mesh);
@@ -226,7 +227,6 @@ export class MeshLauncher {
   }
 
   #createRedisSpec(program: string, folder: string, port: number, url: string): ChildSpec {
-    const limits = stopLimits(this.#options.config);
     return {
       name: "redis",
       args: [
@@ -240,14 +240,14 @@ export class MeshLauncher {
       checkReadiness: () =>
         pingRedis(url, REDIS_PING_TIMEOUT_MS, keyPrefix(this.#options.config.mesh)),
       readyTimeoutMs: READY_TIMEOUT_MS,
-      stopTimeoutMs: limits.redisMs + limits.marginMs,
+      stopTimeoutMs: REDIS_STOP_MS + MARGIN_MS,
       restart: this.#options.restart,
     };
   }
 
   #nodeSpec(localNode: LocalNode, env: NodeJS.ProcessEnv): ChildSpec {
     const { config, file, restart } = this.#options;
-    const limits = stopLimits(config);
+
     return {
       name: localNode.id,
       args: childArguments(
@@ -260,7 +260,7 @@ export class MeshLauncher {
       checkReadiness: () =>
         checkNodeReadiness(nodeAddress(config, localNode.port), this.#channelCredentials),
       readyTimeoutMs: this.#readyTimeoutMs,
-      stopTimeoutMs: limits.nodeMs + limits.marginMs,
+      stopTimeoutMs: nodeStopMs(config) + MARGIN_MS,
       restart,
     };
   }
@@ -268,7 +268,7 @@ export class MeshLauncher {
   #gatewaySpec(env: NodeJS.ProcessEnv): ChildSpec {
     const { config, file, restart } = this.#options;
     const send = fetchOf(config);
-    const limits = stopLimits(config);
+
     return {
       name: "gateway",
       args: childArguments(["gateway"], config.gateway.heapMb, file),
@@ -276,7 +276,7 @@ export class MeshLauncher {
       output: this.#options.output,
       checkReadiness: () => checkGatewayReadiness(gatewayUrl(config), send),
       readyTimeoutMs: this.#readyTimeoutMs,
-      stopTimeoutMs: limits.gatewayMs + limits.marginMs,
+      stopTimeoutMs: GATEWAY_STOP_MS + MARGIN_MS,
       restart,
       onRequest: (request) => void this.#handleProcessRequest(request),
       onExit: () => {
@@ -311,4 +311,20 @@ export class MeshLauncher {
   #environment(): NodeJS.ProcessEnv {
     return this.#options.env ?? process.env;
   }
+}
+
+/** The addresses that `up --json` prints. */
+export function meshAddresses(config: Config, endpoint: RedisEndpoint) {
+  const nodes = localNodes(config).map(({ id, port }) => ({
+    id,
+    address: nodeAddress(config, port),
+  }));
+  const redis = formatEndpoint(endpoint);
+  return { gateway: gatewayUrl(config), nodes, redis, data: config.nodes.dataDir };
+}
+
+/** Drops the variables that configure the user's own mesh, but keeps the path of the Redis server. */
+export function environmentWithoutMesh(): NodeJS.ProcessEnv {
+  const ignored = /^(REDIS_URL$|TASKMESH_(?!REDIS_SERVER$))/;
+  return Object.fromEntries(Object.entries(process.env).filter(([name]) => !ignored.test(name)));
 }

@@ -13,6 +13,7 @@ import type {
   ProcessOutcome,
   ProcessRequest,
 } from "./child-message.js";
+import { killQuietly } from "./processes.js";
 
 /** Much longer than a killed process takes to exit. */
 const REQUEST_TIMEOUT_MS = 10_000;
@@ -39,7 +40,8 @@ class ProcessRequests implements ProcessControl {
     });
     // A frozen node cannot notice that `up` has exited, and would stay frozen forever.
     process.on("disconnect", () => {
-      for (const { state, pid } of this.#heldNodes) if (state === "frozen") thaw(pid);
+      for (const { state, pid } of this.#heldNodes)
+        if (state === "frozen") killQuietly(pid, "SIGCONT");
     });
   }
 
@@ -70,14 +72,5 @@ class ProcessRequests implements ProcessControl {
     this.#pending.delete(requestId);
     if (typeof outcome === "string") throw new ProcessRejection(outcome);
     return outcome;
-  }
-}
-
-function thaw(pid: number | undefined): void {
-  if (pid === undefined) return;
-  try {
-    process.kill(pid, "SIGCONT");
-  } catch {
-    // The process has already exited.
   }
 }

@@ -97,27 +97,24 @@ function allProcesses(): ProcessInfo[] {
   });
 }
 
-/** Returns "" if the file is missing or unreadable, for example because the process has just exited. */
-function readText(file: string): string {
+const readText = (file: string): string => readOr("", () => readFileSync(file, "utf8"));
+const listDirectory = (folder: string): string[] => readOr([], () => readdirSync(folder));
+const linkTarget = (link: string): string => readOr("", () => readlinkSync(link));
+
+/** A file may be missing or unreadable, for example because the process has just exited. */
+function readOr<T>(fallback: T, read: () => T): T {
   try {
-    return readFileSync(file, "utf8");
+    return read();
   } catch {
-    return "";
+    return fallback;
   }
 }
 
-function listDirectory(folder: string): string[] {
+export function killQuietly(pid: number | undefined, signal: NodeJS.Signals = "SIGKILL"): void {
+  if (pid === undefined) return;
   try {
-    return readdirSync(folder);
+    process.kill(pid, signal);
   } catch {
-    return [];
-  }
-}
-
-function linkTarget(link: string): string {
-  try {
-    return readlinkSync(link);
-  } catch {
-    return "";
+    // The process has already exited.
   }
 }

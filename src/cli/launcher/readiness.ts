@@ -104,7 +104,7 @@ export async function startInGroups(
     const isRunning = await Promise.race([
       areAllRunning(group, allReady),
       allReady,
-      falseAfter(groupTimeoutMs),
+      sleep(groupTimeoutMs, false, { ref: false }),
     ]);
     check();
     onGroup({ group: group.map(({ name }) => name), isRunning, started: ready.length });
@@ -119,11 +119,6 @@ async function areAllRunning(
   const running = await Promise.all(group.map((child) => child.waitUntilRunning()));
   // If a child has exited, its `start()` rejects with the reason.
   return running.every(Boolean) || allReady;
-}
-
-async function falseAfter(groupTimeoutMs: number): Promise<boolean> {
-  await sleep(groupTimeoutMs, undefined, { ref: false });
-  return false;
 }
 
 /**

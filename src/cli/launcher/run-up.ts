@@ -3,16 +3,15 @@ import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describeHolder, type Lock, tryLock } from "../../bootstrap/process-lock.mjs";
 import { isAlive, startTimeOf } from "../../lock/holder.mjs";
-import type { Override } from "../../platform/config/environment.js";
 import type { Config } from "../../platform/config/schema.js";
-import { formatEndpoint, type RedisEndpoint } from "../../platform/redis/endpoint.js";
+import type { RedisEndpoint } from "../../platform/redis/endpoint.js";
 import { logField, createLogger } from "../../platform/telemetry/logger.js";
-import { gatewayUrl, metricsPort, nodeAddress, localNodes } from "../connect/local-addresses.js";
-import { type CommonOptions, serverConfigOf } from "../context.js";
+import { metricsPort, localNodes } from "../connect/local-addresses.js";
+import { type CommonOptions, serverConfigOf, flagOverride } from "../context.js";
 import { ExitError, usageError, errorCodeOf } from "../exit.js";
 import { paint, formatPairs, print, printError } from "../terminal/output.js";
 import { Progress, withProgress } from "../terminal/progress.js";
-import { MeshLauncher } from "./mesh-launcher.js";
+import { MeshLauncher, meshAddresses } from "./mesh-launcher.js";
 import { ModuleWatch } from "./module-watch.js";
 import { checkPorts, type PortClaim } from "./ports.js";
 import { processesOfMesh, describeProcess } from "./processes.js";
@@ -33,7 +32,11 @@ export interface UpOptions extends CommonOptions {
 }
 
 export async function up(options: UpOptions): Promise<void> {
-  const { config, file } = serverConfigOf(options, flagsOf(options));
+  const count = /^\d+$/.test(options.nodes ?? "") ? Number(options.nodes) : options.nodes;
+  const { config, file } = serverConfigOf(options, [
+    ...flagOverride("--nodes", "nodes.count", count),
+    ...flagOverride("--data", "nodes.dataDir", options.data),
+  ]);
   const { handlers } = config.worker;
   if (options.watch === true && handlers === undefined) {
     throw usageError(NOTHING_TO_WATCH);
@@ -98,18 +101,6 @@ function watchHandlers(
   });
 }
 
-function flagsOf(options: UpOptions): Override[] {
-  const flags: Override[] = [];
-  if (options.nodes !== undefined) {
-    const value = /^\d+$/.test(options.nodes) ? Number(options.nodes) : options.nodes;
-    flags.push({ variable: "--nodes", path: ["nodes", "count"], value });
-  }
-  if (options.data !== undefined) {
-    flags.push({ variable: "--data", path: ["nodes", "dataDir"], value: options.data });
-  }
-  return flags;
-}
-
 async function lockDataFolder(folder: string): Promise<Lock> {
   let lockResult: Awaited<ReturnType<typeof tryLock>>;
   try {
@@ -144,14 +135,10 @@ function portClaims(config: Config): PortClaim[] {
 }
 
 function printReady(config: Config, endpoint: RedisEndpoint, json: boolean): void {
-  const url = gatewayUrl(config);
-  const nodes = localNodes(config).map(({ id, port }) => ({
-    id,
-    address: nodeAddress(config, port),
-  }));
-  const redis = formatEndpoint(endpoint);
+  const addresses = meshAddresses(config, endpoint);
+  const { gateway: url, nodes, redis } = addresses;
   if (json) {
-    print(JSON.stringify({ gateway: url, nodes, redis, data: config.nodes.dataDir }));
+    print(JSON.stringify(addresses));
     return;
   }
   const { folder, ca } = config.tls;

@@ -7,25 +7,13 @@ import type { Config } from "../../platform/config/schema.js";
 /** Allowance for flushing spans to an unresponsive trace collector. */
 const SPAN_FLUSH_MS = 1_000;
 const NODE_CLEANUP_MS = 5_000 + SPAN_FLUSH_MS;
-const GATEWAY_STOP_MS = 5_000 + SPAN_FLUSH_MS;
-const REDIS_STOP_MS = 12_000;
+export const GATEWAY_STOP_MS = 5_000 + SPAN_FLUSH_MS;
+export const REDIS_STOP_MS = 12_000;
 /** How much longer `up` waits than the child's own timeout. */
-const MARGIN_MS = 2_000;
+export const MARGIN_MS = 2_000;
 
-export interface StopLimits {
-  readonly nodeMs: number;
-  readonly gatewayMs: number;
-  readonly redisMs: number;
-  readonly marginMs: number;
-}
-
-export function stopLimits(config: Config): StopLimits {
-  return {
-    nodeMs: config.worker.stopGraceMs + config.worker.threads.abortGraceMs + NODE_CLEANUP_MS,
-    gatewayMs: GATEWAY_STOP_MS,
-    redisMs: REDIS_STOP_MS,
-    marginMs: MARGIN_MS,
-  };
+export function nodeStopMs({ worker }: Config): number {
+  return worker.stopGraceMs + worker.threads.abortGraceMs + NODE_CLEANUP_MS;
 }
 
 // A command that started a mesh stops it on Ctrl+C, on SIGTERM, or when npm exits.

@@ -3,9 +3,10 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { setTimeout as sleep } from "node:timers/promises";
 import { logField, type Logger } from "../../platform/telemetry/logger.js";
-import { type ParentMessage, parseChildMessage, type ProcessRequest } from "./child-message.js";
+import type { ParentMessage, ProcessRequest, ChildMessage } from "./child-message.js";
 import { ExitError } from "../exit.js";
 import { holdLifeline } from "../../platform/lifeline/lifeline.js";
+import { killQuietly } from "./processes.js";
 
 const READY_POLL_MS = 100;
 const INITIAL_BACKOFF_MS = 200;
@@ -169,7 +170,7 @@ export class SupervisedChild {
     holdLifeline(child);
     this.#process = child;
     this.#started = new Promise((resolve) => (this.#markStarted = resolve));
-    child.on("message", (value) => this.#onMessage(value));
+    child.on("message", (message: ChildMessage | null) => this.#onMessage(message));
     this.#exited = new Promise((resolve) => {
       child.once("error", (error) => {
         this.#exitLine = `${this.#spec.name} cannot be run: ${error.message}`;
@@ -183,8 +184,8 @@ export class SupervisedChild {
     });
   }
 
-  #onMessage(value: unknown): void {
-    const message = parseChildMessage(value);
+  /** Messages are not validated, because only children of the same build send them. */
+  #onMessage(message: ChildMessage | null): void {
     switch (message?.kind) {
       case "process":
         this.#spec.onRequest?.(message);
@@ -229,14 +230,5 @@ export class SupervisedChild {
     setTimeout(() => {
       if (!this.#isStopping && !this.#isTakenDown && this.#process === undefined) this.#spawn();
     }, retryInMs);
-  }
-}
-
-function killQuietly(pid: number | undefined, signal: NodeJS.Signals = "SIGKILL"): void {
-  if (pid === undefined) return;
-  try {
-    process.kill(pid, signal);
-  } catch {
-    // The process has already exited.
   }
 }

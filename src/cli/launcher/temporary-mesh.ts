@@ -3,19 +3,16 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { CONFIG_FILE, loadConfig } from "../../platform/config/load.js";
-import { endpointOf, formatEndpoint } from "../../platform/redis/endpoint.js";
+import { endpointOf } from "../../platform/redis/endpoint.js";
 import { createLogger } from "../../platform/telemetry/logger.js";
-import { gatewayUrl, nodeAddress, localNodes } from "../connect/local-addresses.js";
 import { usageError } from "../exit.js";
 import { print, printError } from "../terminal/output.js";
-import { MeshLauncher } from "./mesh-launcher.js";
+import { MeshLauncher, environmentWithoutMesh, meshAddresses } from "./mesh-launcher.js";
 import { findFreePortRange } from "./ports.js";
 import { waitForStopSignal } from "./shutdown.js";
 
 const STDERR_FD = 2;
 const EXIT_GRACE_MS = 500;
-/** Variables that may point at a real mesh. */
-const IGNORED_VARIABLE = /^(REDIS_URL$|TASKMESH_(?!REDIS_SERVER$))/;
 
 /** Prints the addresses as the only line on standard output. Logs go to standard error. */
 export async function runTemporaryMesh(configFile: string | undefined): Promise<void> {
@@ -47,18 +44,7 @@ export async function runTemporaryMesh(configFile: string | undefined): Promise<
   try {
     const redis = await Promise.race([launcher.start(), stopRequested]);
     if (redis === undefined) return;
-    const nodes = localNodes(config).map(({ id, port }) => ({
-      id,
-      address: nodeAddress(config, port),
-    }));
-    print(
-      JSON.stringify({
-        gateway: gatewayUrl(config),
-        nodes,
-        redis: formatEndpoint(redis),
-        data: directory,
-      }),
-    );
+    print(JSON.stringify(meshAddresses(config, redis)));
     await stopRequested;
   } finally {
     await launcher.stop();
@@ -70,9 +56,7 @@ export async function runTemporaryMesh(configFile: string | undefined): Promise<
 async function isolatedEnvironment(directory: string): Promise<NodeJS.ProcessEnv> {
   const port = await findFreePortRange(3);
   return {
-    ...Object.fromEntries(
-      Object.entries(process.env).filter(([name]) => !IGNORED_VARIABLE.test(name)),
-    ),
+    ...environmentWithoutMesh(),
     TASKMESH_NODES: "1",
     TASKMESH_DATA: directory,
     TASKMESH_GATEWAY_PORT: String(port),

@@ -14,7 +14,7 @@ import { type GatewayClient, gatewayClient } from "../connect/gateway-client.js"
 import type { TargetNode } from "../connect/grpc-call.js";
 import { nodeAddress, gatewayUrl, type LocalNode, localNodes } from "../connect/local-addresses.js";
 import { ExitError } from "../exit.js";
-import { MeshLauncher } from "../launcher/mesh-launcher.js";
+import { MeshLauncher, environmentWithoutMesh } from "../launcher/mesh-launcher.js";
 import { findFreePortRange } from "../launcher/ports.js";
 import { ScenarioClient } from "./scenario-client.js";
 import type { Addresses } from "./steps.js";
@@ -88,7 +88,7 @@ export class ScenarioMesh {
       restart: false,
       logger: createLogger({ log: { level: "silent", format: "json" } }),
       report,
-      env: isolatedEnvironment(),
+      env: environmentWithoutMesh(),
       output: logFd,
     });
     return new ScenarioMesh(gateway, token, config, launcher, folder, logFd);
@@ -204,16 +204,6 @@ function settingsOf(spec: MeshSpec, firstPort: number): Readonly<Record<string, 
     chaos: { enabled: chaos },
     log: { format: "json" },
   };
-}
-
-// Drops the variables that configure the user's own mesh, but keeps the path of the Redis server.
-function isolatedEnvironment(): NodeJS.ProcessEnv {
-  return Object.fromEntries(
-    Object.entries(process.env).filter(
-      ([name]) =>
-        name === "TASKMESH_REDIS_SERVER" || !(name.startsWith("TASKMESH_") || name === "REDIS_URL"),
-    ),
-  );
 }
 
 // A ready node accepts tasks only once it has a lease.

@@ -1,8 +1,8 @@
 // `taskmesh gateway`: runs the mesh's HTTP gateway in this process.
 import type { Command } from "commander";
-import { baseCommand, type CommonOptions, serverConfigOf } from "../../context.js";
+import { baseCommand, type CommonOptions, serverConfigOf, flagOverride } from "../../context.js";
 import { processControl } from "../../launcher/process-requests.js";
-import { stopLimits } from "../../launcher/shutdown.js";
+import { GATEWAY_STOP_MS } from "../../launcher/shutdown.js";
 
 interface GatewayOptions extends CommonOptions {
   readonly port?: number;
@@ -12,9 +12,7 @@ export function gatewayCommand(): Command {
   return baseCommand("gateway", "run a gateway: HTTP for clients, gRPC to the nodes")
     .integer("--port <port>", "HTTP port to listen on", 1, 65_535)
     .action(async (options: GatewayOptions) => {
-      const { port } = options;
-      const flags =
-        port === undefined ? [] : [{ variable: "--port", path: ["gateway", "port"], value: port }];
+      const flags = flagOverride("--port", "gateway.port", options.port);
       const { config } = serverConfigOf(options, flags);
       // Loaded lazily, because the client commands do not need these modules.
       const { captureGrpcLog, createLogger, logField } =
@@ -29,7 +27,7 @@ export function gatewayCommand(): Command {
       await hostComponent({
         start: () => startGateway({ config, logger, processes: processControl() }),
         logger,
-        stopTimeoutMs: stopLimits(config).gatewayMs,
+        stopTimeoutMs: GATEWAY_STOP_MS,
       });
     });
 }

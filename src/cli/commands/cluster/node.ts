@@ -1,11 +1,10 @@
 // `taskmesh node`: runs one node of the mesh in this process.
 import type { Command } from "commander";
-import type { Override } from "../../../platform/config/environment.js";
 import type { RunningNode } from "../../../node/assembly/node.js";
-import { baseCommand, type CommonOptions, serverConfigOf } from "../../context.js";
+import { baseCommand, type CommonOptions, serverConfigOf, flagOverride } from "../../context.js";
 import type { ChildMessage, ParentMessage } from "../../launcher/child-message.js";
 import { reasonLineOf, usageError } from "../../exit.js";
-import { stopLimits } from "../../launcher/shutdown.js";
+import { nodeStopMs } from "../../launcher/shutdown.js";
 
 interface NodeOptions extends CommonOptions {
   readonly id?: string;
@@ -24,7 +23,10 @@ export function nodeCommand(): Command {
       65_535,
     )
     .action(async (options: NodeOptions) => {
-      const { config } = serverConfigOf(options, flagsOf(options));
+      const { config } = serverConfigOf(options, [
+        ...flagOverride("--id", "nodes.id", options.id),
+        ...flagOverride("--port", "nodes.grpcPort", options.port),
+      ]);
       const { id, grpcPort: port } = config.nodes;
       if (id === undefined) throw usageError(NO_ID_MESSAGE);
       // Imported lazily because client commands do not need it.
@@ -42,7 +44,7 @@ export function nodeCommand(): Command {
           return running;
         },
         logger,
-        stopTimeoutMs: stopLimits(config).nodeMs,
+        stopTimeoutMs: nodeStopMs(config),
       });
     });
 }
@@ -60,13 +62,4 @@ function reloadOnRequest({ reloadHandlers }: Pick<RunningNode, "reloadHandlers">
       (error: unknown) => notifyParent(reasonLineOf(error)),
     );
   });
-}
-
-function flagsOf({ id, port }: NodeOptions): Override[] {
-  const flags: Override[] = [];
-  if (id !== undefined) flags.push({ variable: "--id", path: ["nodes", "id"], value: id });
-  if (port !== undefined) {
-    flags.push({ variable: "--port", path: ["nodes", "grpcPort"], value: port });
-  }
-  return flags;
 }

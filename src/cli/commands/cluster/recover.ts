@@ -7,7 +7,7 @@ import type { RedisTarget } from "../../../node/recovery/redis-evidence.js";
 import type { Config } from "../../../platform/config/schema.js";
 import { channelOf } from "../../connect/credentials.js";
 import { advertisedPort, localNodes } from "../../connect/local-addresses.js";
-import { baseCommand, type CommonOptions, serverConfigOf } from "../../context.js";
+import { baseCommand, type CommonOptions, serverConfigOf, flagOverride } from "../../context.js";
 import { ExitError, usageError } from "../../exit.js";
 import { print, printJson, printOutput } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
@@ -43,10 +43,7 @@ async function recover(options: RecoverOptions): Promise<void> {
   if (options.fromRedis === true && options.fromBackup !== undefined) {
     throw usageError("use --from-redis or --from-backup, not both");
   }
-  const flags =
-    options.data === undefined
-      ? []
-      : [{ variable: "--data", path: ["nodes", "dataDir"], value: options.data }];
+  const flags = flagOverride("--data", "nodes.dataDir", options.data);
   const { config } = serverConfigOf(options, flags);
   const nodesDir = path.join(config.nodes.dataDir, "nodes");
   if (options.fromRedis === true) return fromRedis(options, config, nodesDir);

@@ -14,7 +14,8 @@ import {
 import { type CommonOptions, configOf } from "../../context.js";
 import { ExitError, usageError } from "../../exit.js";
 import { printError } from "../../terminal/output.js";
-import { readRedisInfo, isStillRunning } from "../../launcher/redis/redis-info.js";
+import { isAlive } from "../../../lock/holder.mjs";
+import { readRedisInfo } from "../../launcher/redis/redis-info.js";
 import { requireRedis } from "../../launcher/redis/redis-ping.js";
 import { withProgress } from "../../terminal/progress.js";
 
@@ -82,5 +83,5 @@ export async function withRedis(
 
 function redisStartedByUp(dataDir: string): RedisEndpoint | undefined {
   const info = readRedisInfo(path.join(dataDir, "redis"));
-  return info !== undefined && isStillRunning(info) ? { url: info.url } : undefined;
+  return info !== undefined && isAlive(info) ? { url: info.url } : undefined;
 }

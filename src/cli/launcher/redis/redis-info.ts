@@ -2,7 +2,6 @@
 // keeps the port stable across runs.
 import { readFileSync, renameSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { isAlive } from "../../../lock/holder.mjs";
 
 const INFO_FILE = "redis.json";
 
@@ -29,11 +28,6 @@ export function writeRedisInfo(folder: string, info: RedisInfo): void {
   const file = path.join(folder, INFO_FILE);
   writeFileSync(`${file}.new`, `${JSON.stringify(info)}\n`);
   renameSync(`${file}.new`, file);
-}
-
-/** Whether the recorded process is still running. */
-export function isStillRunning({ pid, startedAt }: RedisInfo): boolean {
-  return isAlive({ pid, startedAt });
 }
 
 function isRedisInfo(info: unknown): info is RedisInfo {

@@ -5,8 +5,8 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { existsSync, mkdirSync, readFileSync, renameSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { startTimeOf } from "../../../lock/holder.mjs";
-import { readRedisInfo, isStillRunning, writeRedisInfo } from "./redis-info.js";
+import { isAlive, startTimeOf } from "../../../lock/holder.mjs";
+import { readRedisInfo, writeRedisInfo } from "./redis-info.js";
 
 const STOP_TIMEOUT_MS = 10_000;
 const POLL_MS = 50;
@@ -86,8 +86,8 @@ async function stopLeftoverRedis(folder: string): Promise<void> {
   const info = readRedisInfo(folder);
   if (info === undefined) return;
   const deadlineMs = performance.now() + STOP_TIMEOUT_MS;
-  if (isStillRunning(info)) process.kill(info.pid, "SIGTERM");
-  while (isStillRunning(info)) {
+  if (isAlive(info)) process.kill(info.pid, "SIGTERM");
+  while (isAlive(info)) {
     if (performance.now() > deadlineMs) process.kill(info.pid, "SIGKILL");
     await sleep(POLL_MS);
   }

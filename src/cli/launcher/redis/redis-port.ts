@@ -1,7 +1,8 @@
 // Chooses the port of the Redis that `up` starts. Without a configured port, it picks one once and reuses it
 // for that data folder, so that tools find Redis at the same address.
 import { checkPorts, findFreePortRange } from "../ports.js";
-import { type RedisInfo, readRedisInfo, isStillRunning } from "./redis-info.js";
+import { isAlive } from "../../../lock/holder.mjs";
+import { type RedisInfo, readRedisInfo } from "./redis-info.js";
 
 const HOST = "127.0.0.1";
 
@@ -20,8 +21,7 @@ export async function chooseRedisPort(
   const previousPort = previous === undefined ? undefined : portOf(previous);
   const port = configured ?? previousPort ?? (await findFreePortRange(1));
   // The port may be in use by this mesh's leftover Redis, which is stopped before the new one starts.
-  const isUsedByLeftover =
-    previous !== undefined && port === previousPort && isStillRunning(previous);
+  const isUsedByLeftover = previous !== undefined && port === previousPort && isAlive(previous);
   const setting = `TASKMESH_REDIS_PORT or redis.port`;
   if (!isUsedByLeftover) await checkPorts([{ host: HOST, port, setting }], report);
   return port;
