@@ -13,9 +13,9 @@ import { callUnary } from "../../rpc/transport/unary-client.js";
 import { type TargetNode, statusLine } from "../connect/grpc-call.js";
 import { ExitError } from "../exit.js";
 import { QUEUE } from "./scenario-client.js";
-import type { Outcome, Scenario, ScenarioContext } from "./scenario.js";
+import { type Outcome, type Scenario, type ScenarioContext, figure } from "./scenario.js";
 import { SteadySubmitter } from "./steady-submitter.js";
-import { auditCheck, completedOnceCheck, waitUntilFinished } from "./task-watch.js";
+import { auditCheck, completedOnceCheck, waitUntilFinished, waitOutFault } from "./task-watch.js";
 import { until } from "./until.js";
 
 const NODES = ["n1", "n2", "n3"] as const;
@@ -38,19 +38,18 @@ interface PartitionObservations {
 }
 
 export const partition: Scenario = {
-  meshSpec: () => ({ nodes: NODES.length, chaos: true }),
+  meshSpec: { nodes: NODES.length, chaos: true },
 
   async run(context: ScenarioContext): Promise<Outcome> {
-    const { mesh, narration, steps, sizes, signal } = context;
-    const task = { type: "sleep", data: { ms: TASK_MS } } as const;
-    const submitter = new SteadySubmitter(mesh.client, task, SUBMIT_INTERVAL_MS);
-    signal.addEventListener("abort", () => void submitter.stop(), { once: true });
+    const { mesh, narration, steps, signal } = context;
+    const submitter = new SteadySubmitter(context, TASK_MS, SUBMIT_INTERVAL_MS);
     narration.announce(`a task of ${TASK_MS} ms is submitted every ${SUBMIT_INTERVAL_MS} ms`);
     submitter.start();
     await sleep(STEADY_LOAD_MS, undefined, { signal });
 
     const isolation = await isolateLeader(context);
-    await showProgressUntil(context, submitter, isolation.atMs + sizes.forMs);
+    const progress = (): string => `s cut; ${submitter.acknowledged.length} tasks acknowledged`;
+    await waitOutFault(context, isolation.atMs, progress);
     const duringPartition = submitter.sentIn(isolation.atMs, Date.now());
     await steps.next(
       "the links are healed",
@@ -77,23 +76,18 @@ export const partition: Scenario = {
     const longestMs = Math.max(0, ...duringPartition.map(({ latencyMs: tookMs }) => tookMs));
     return {
       figures: [
-        { key: "cutMs", label: "cut for", value: healedAtMs - isolation.atMs, unit: "ms" },
-        { key: "newLeaderMs", label: "new leader after", value: isolation.newLeaderMs, unit: "ms" },
-        {
-          key: "longestAckMs",
-          label: "slowest response during the partition",
-          value: longestMs,
-          unit: "ms",
-        },
-        {
-          key: "acknowledgedDuring",
-          label: "tasks acknowledged during the partition",
-          value: duringPartition.length,
-        },
-        { key: "refused", label: "submissions rejected", value: submitter.rejections.length },
-        { key: "movedTasks", label: "tasks that ran elsewhere instead", value: reassigned.length },
-        { key: "agreedMs", label: "time to converge after healing", value: agreedMs, unit: "ms" },
-        { key: "acknowledged", label: "total tasks acknowledged", value: ids.length },
+        figure("cutMs", "cut for", healedAtMs - isolation.atMs, "ms"),
+        figure("newLeaderMs", "new leader after", isolation.newLeaderMs, "ms"),
+        figure("longestAckMs", "slowest response during the partition", longestMs, "ms"),
+        figure(
+          "acknowledgedDuring",
+          "tasks acknowledged during the partition",
+          duringPartition.length,
+        ),
+        figure("refused", "submissions rejected", submitter.rejections.length),
+        figure("movedTasks", "tasks that ran elsewhere instead", reassigned.length),
+        figure("agreedMs", "time to converge after healing", agreedMs, "ms"),
+        figure("acknowledged", "total tasks acknowledged", ids.length),
       ],
       promises: [
         {
@@ -163,25 +157,6 @@ async function isolateLeader({
     `a task is submitted to ${oldLeaderId}: ${rejection ?? "unexpectedly accepted"}`,
   );
   return { oldLeaderId, oldTerm, atMs, leader, newLeaderMs, rejection };
-}
-
-async function showProgressUntil(
-  { narration, sizes, signal }: ScenarioContext,
-  submitter: SteadySubmitter,
-  untilMs: number,
-): Promise<void> {
-  const seconds = Math.round(sizes.forMs / 1_000);
-  for (;;) {
-    const remainingMs = untilMs - Date.now();
-    if (remainingMs <= 0) return;
-    await sleep(Math.min(remainingMs, 200), undefined, { signal });
-    const elapsedSeconds = seconds - Math.max(0, Math.round((untilMs - Date.now()) / 1_000));
-    narration.showProgress(
-      elapsedSeconds,
-      seconds,
-      `s cut; ${submitter.acknowledged.length} tasks acknowledged`,
-    );
-  }
 }
 
 /** Returns the leader's view if all nodes agree on the leader and term, and have applied its commit index. */

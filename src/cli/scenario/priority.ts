@@ -2,7 +2,13 @@
 // and tasks of equal priority start in submission order.
 import { ExitError } from "../exit.js";
 import { firstFence, type ObservedTask, type NewTask } from "./scenario-client.js";
-import type { Outcome, GuaranteeCheck, Scenario, ScenarioContext } from "./scenario.js";
+import {
+  type Outcome,
+  type GuaranteeCheck,
+  type Scenario,
+  type ScenarioContext,
+  figure,
+} from "./scenario.js";
 import { auditCheck, completedOnceCheck, waitUntilFinished, waitForTasks } from "./task-watch.js";
 
 const NODES = 3;
@@ -11,7 +17,7 @@ const CONCURRENCY = 1;
 const HIGH_SHARE = 0.25;
 
 export const priority: Scenario = {
-  meshSpec: () => ({ nodes: NODES, concurrency: CONCURRENCY }),
+  meshSpec: { nodes: NODES, concurrency: CONCURRENCY },
 
   async run(context: ScenarioContext): Promise<Outcome> {
     const { mesh, narration, steps, sizes } = context;
@@ -57,15 +63,11 @@ export const priority: Scenario = {
     }
     return {
       figures: [
-        { key: "normalTasks", label: "normal tasks", value: normalCount },
-        { key: "highTasks", label: "high tasks, submitted last", value: highCount },
-        {
-          key: "firstHighPosition",
-          label: "position of first high task",
-          value: firstHigh + 1,
-        },
-        { key: "lastHighPosition", label: "position of last high task", value: lastHigh + 1 },
-        { key: "overtakenTasks", label: "normal tasks overtaken", value: overtaken },
+        figure("normalTasks", "normal tasks", normalCount),
+        figure("highTasks", "high tasks, submitted last", highCount),
+        figure("firstHighPosition", "position of first high task", firstHigh + 1),
+        figure("lastHighPosition", "position of last high task", lastHigh + 1),
+        figure("overtakenTasks", "normal tasks overtaken", overtaken),
       ],
       promises: [
         overtakingCheck(

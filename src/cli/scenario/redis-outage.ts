@@ -1,10 +1,16 @@
 // Scenario: Redis is killed and stays down for a while under steady load. No submission is rejected, tasks keep
 // running, and Redis catches up with the log afterwards.
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Measurement, Outcome, Scenario, ScenarioContext } from "./scenario.js";
+import {
+  type Measurement,
+  type Outcome,
+  type Scenario,
+  type ScenarioContext,
+  figure,
+} from "./scenario.js";
 import { quantile } from "./statistics.js";
 import { type Acknowledgement, SteadySubmitter } from "./steady-submitter.js";
-import { auditCheck, completedOnceCheck, waitUntilFinished } from "./task-watch.js";
+import { auditCheck, completedOnceCheck, waitUntilFinished, waitOutFault } from "./task-watch.js";
 import { until } from "./until.js";
 
 const TASK_MS = 100;
@@ -12,14 +18,11 @@ const TASK_MS = 100;
 const STEADY_LOAD_MS = 2_000;
 
 export const redisOutage: Scenario = {
-  meshSpec: () => ({ nodes: 3 }),
+  meshSpec: { nodes: 3 },
 
   async run(context: ScenarioContext): Promise<Outcome> {
     const { mesh, narration, steps, sizes, signal } = context;
-    const task = { type: "sleep", data: { ms: TASK_MS } } as const;
-    const submitter = new SteadySubmitter(mesh.client, task, 1_000 / sizes.rate);
-    const stopSubmitter = (): void => void submitter.stop();
-    signal.addEventListener("abort", stopSubmitter, { once: true });
+    const submitter = new SteadySubmitter(context, TASK_MS, 1_000 / sizes.rate);
     narration.announce(`${sizes.rate} tasks of ${TASK_MS} ms each are submitted per second`);
     submitter.start();
     await sleep(STEADY_LOAD_MS, undefined, { signal });
@@ -29,16 +32,20 @@ export const redisOutage: Scenario = {
       "the nodes work from the replicated log; Redis is updated later",
       { path: "/health", redis: "info persistence" },
     );
-    await mesh.killRedis();
+    await mesh.launcher.killRedis();
     const killedAtMs = Date.now();
-    await watchOutage(context, submitter, killedAtMs);
+    const before = submitter.acknowledged.length;
+    const meanwhile = (): number => submitter.acknowledged.length - before;
+    const progress = (): string => `s without Redis; ${meanwhile()} submissions acknowledged`;
+    await waitOutFault(context, killedAtMs, progress);
+    narration.announce(`${meanwhile()} submissions were acknowledged meanwhile`);
     await steps.next(
       "Redis restarts with its existing data",
       "the leader resumes from the last entry that Redis applied",
       { path: "/health", redis: "ping" },
     );
     const startedAtMs = Date.now();
-    await mesh.restartRedis();
+    await mesh.launcher.restartRedis();
     const restoredAtMs = Date.now();
     const { commitIndex } = await until("the mesh reports its state", () => mesh.client.cluster(), {
       signal,
@@ -64,38 +71,21 @@ export const redisOutage: Scenario = {
     ).length;
     return {
       figures: [
-        {
-          key: "outageMs",
-          label: "Redis was down for",
-          value: restoredAtMs - killedAtMs,
-          unit: "ms",
-        },
-        { key: "acknowledged", label: "total tasks acknowledged", value: ids.length },
-        {
-          key: "acknowledgedDuring",
-          label: "… submitted during the outage",
-          value: duringOutage.length,
-        },
-        {
-          key: "acknowledgedPerSecond",
-          label: "… per second",
-          value: Math.round((duringOutage.length * 1_000) / (restoredAtMs - killedAtMs)),
-        },
-        {
-          key: "completedDuring",
-          label: "tasks completed during the outage",
-          value: completedDuring,
-        },
+        figure("outageMs", "Redis was down for", restoredAtMs - killedAtMs, "ms"),
+        figure("acknowledged", "total tasks acknowledged", ids.length),
+        figure("acknowledgedDuring", "… submitted during the outage", duringOutage.length),
+        figure(
+          "acknowledgedPerSecond",
+          "… per second",
+          Math.round((duringOutage.length * 1_000) / (restoredAtMs - killedAtMs)),
+        ),
+        figure("completedDuring", "tasks completed during the outage", completedDuring),
         ...latencyMeasurements(duringOutage),
-        { key: "refused", label: "submissions rejected", value: submitter.rejections.length },
-        { key: "caughtUpMs", label: "Redis caught up after", value: catchUpMs, unit: "ms" },
+        figure("refused", "submissions rejected", submitter.rejections.length),
+        figure("caughtUpMs", "Redis caught up after", catchUpMs, "ms"),
       ],
       promises: [
-        {
-          promise: "no submission is rejected during the outage",
-          found: submitter.rejections[0] ?? "none was",
-          held: submitter.rejections.length === 0,
-        },
+        submitter.noRejectionCheck("no submission is rejected during the outage"),
         {
           promise: "tasks still complete during the outage",
           found: `${completedDuring} were`,
@@ -112,31 +102,7 @@ function latencyMeasurements(duringOutage: readonly Acknowledgement[]): readonly
   const latenciesMs = duringOutage.map(({ latencyMs: tookMs }) => tookMs);
   const label = "response during the outage";
   return [
-    {
-      key: "ackMedianMs",
-      label: `${label} (median)`,
-      value: quantile(latenciesMs, 0.5),
-      unit: "ms",
-    },
-    { key: "ackP99Ms", label: `${label} (99 %)`, value: quantile(latenciesMs, 0.99), unit: "ms" },
+    figure("ackMedianMs", `${label} (median)`, quantile(latenciesMs, 0.5), "ms"),
+    figure("ackP99Ms", `${label} (99 %)`, quantile(latenciesMs, 0.99), "ms"),
   ];
-}
-
-async function watchOutage(
-  { narration, sizes, signal }: ScenarioContext,
-  submitter: SteadySubmitter,
-  killedAtMs: number,
-): Promise<void> {
-  const before = submitter.acknowledged.length;
-  for (;;) {
-    const remainingMs = killedAtMs + sizes.forMs - Date.now();
-    if (remainingMs <= 0) break;
-    await sleep(Math.min(remainingMs, 200), undefined, { signal });
-    const seconds = Math.round((Date.now() - killedAtMs) / 1_000);
-    const text = `s without Redis; ${submitter.acknowledged.length - before} submissions acknowledged`;
-    narration.showProgress(seconds, Math.round(sizes.forMs / 1_000), text);
-  }
-  narration.announce(
-    `${submitter.acknowledged.length - before} submissions were acknowledged meanwhile`,
-  );
 }

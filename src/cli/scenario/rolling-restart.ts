@@ -2,7 +2,7 @@
 // notice only a delay during leadership transfer.
 import { setTimeout as sleep } from "node:timers/promises";
 import { waitForActiveNodes } from "./scenario-mesh.js";
-import type { Outcome, Scenario, ScenarioContext } from "./scenario.js";
+import { type Outcome, type Scenario, type ScenarioContext, figure } from "./scenario.js";
 import { median, perSecond } from "./statistics.js";
 import { SteadySubmitter } from "./steady-submitter.js";
 import { auditCheck, completedOnceCheck, waitUntilFinished } from "./task-watch.js";
@@ -23,13 +23,11 @@ interface Restart {
 }
 
 export const rollingRestart: Scenario = {
-  meshSpec: () => ({ nodes: NODES }),
+  meshSpec: { nodes: NODES },
 
   async run(context: ScenarioContext): Promise<Outcome> {
-    const { mesh, steps, sizes, signal } = context;
-    const task = { type: "sleep", data: { ms: sizes.taskMs } } as const;
-    const submitter = new SteadySubmitter(mesh.client, task, 1_000 / sizes.rate);
-    signal.addEventListener("abort", () => void submitter.stop(), { once: true });
+    const { steps, sizes, signal } = context;
+    const submitter = new SteadySubmitter(context, sizes.taskMs, 1_000 / sizes.rate);
     await steps.next(
       `${sizes.rate} tasks of ${sizes.taskMs} ms are submitted per second`,
       "each node restarts gracefully in turn; the leader transfers leadership first",
@@ -55,41 +53,32 @@ export const rollingRestart: Scenario = {
     const followerRestarts = restarts.filter(({ wasLeader }) => !wasLeader);
     return {
       figures: [
-        { key: "restarts", label: "nodes restarted", value: restarts.length },
-        { key: "handovers", label: "… that led", value: leaderRestarts.length },
-        { key: "acknowledged", label: "total tasks acknowledged", value: ids.length },
-        {
-          key: "submissionsPerSecond",
-          label: "acknowledged per second",
-          value: perSecond(ids.length, submittedForMs),
-          unit: "1/s",
-        },
-        { key: "refused", label: "submissions rejected", value: submitter.rejections.length },
-        {
-          key: "handoverWaitMedianMs",
-          label: "longest wait while a leader was restarted (median)",
-          value: medianMs,
-          unit: "ms",
-        },
-        {
-          key: "handoverWaitMaxMs",
-          label: "… (slowest)",
-          value: Math.max(...waitsMs),
-          unit: "ms",
-        },
-        {
-          key: "followerWaitMaxMs",
-          label: "longest wait while a follower was restarted",
-          value: Math.max(0, ...followerRestarts.map((one) => longestWaitMs(submitter, one))),
-          unit: "ms",
-        },
+        figure("restarts", "nodes restarted", restarts.length),
+        figure("handovers", "… that led", leaderRestarts.length),
+        figure("acknowledged", "total tasks acknowledged", ids.length),
+        figure(
+          "submissionsPerSecond",
+          "acknowledged per second",
+          perSecond(ids.length, submittedForMs),
+          "1/s",
+        ),
+        figure("refused", "submissions rejected", submitter.rejections.length),
+        figure(
+          "handoverWaitMedianMs",
+          "longest wait while a leader was restarted (median)",
+          medianMs,
+          "ms",
+        ),
+        figure("handoverWaitMaxMs", "… (slowest)", Math.max(...waitsMs), "ms"),
+        figure(
+          "followerWaitMaxMs",
+          "longest wait while a follower was restarted",
+          Math.max(0, ...followerRestarts.map((one) => longestWaitMs(submitter, one))),
+          "ms",
+        ),
       ],
       promises: [
-        {
-          promise: "no submission is rejected",
-          found: submitter.rejections[0] ?? "none was",
-          held: submitter.rejections.length === 0,
-        },
+        submitter.noRejectionCheck("no submission is rejected"),
         {
           promise:
             `no submission waits for longer than a handover takes (median ${TARGET_WAIT_MS} ms; ` +

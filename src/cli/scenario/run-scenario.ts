@@ -29,7 +29,7 @@ export async function runScenario(
   options: RunOptions,
 ): Promise<void> {
   const narration = new Narration(options.json ? process.stderr : process.stdout);
-  const meshSpec = { ...scenario.meshSpec(sizes), secured: options.secured };
+  const meshSpec = { ...scenario.meshSpec, secured: options.secured };
   const abortController = new AbortController();
   const steps = new Steps(options.pause, narration, () => mesh.addresses, abortController.signal);
   narration.announce(`starting Redis, ${meshSpec.nodes} nodes and a gateway for this scenario`);
@@ -54,7 +54,9 @@ export async function runScenario(
   printOutcome(name, outcome, narration, options.json);
 
   async function startAndRun(): Promise<Outcome> {
-    narration.showLiveView((out) => [formatProgress({ text: "ready", ...mesh.readiness }, out)]);
+    narration.showLiveView((out) => [
+      formatProgress({ text: "ready", ...mesh.launcher.readiness }, out),
+    ]);
     await mesh.start(abortController.signal);
     narration.announce("all nodes accept tasks");
     const overview = new OverviewFeed(mesh.gateway);

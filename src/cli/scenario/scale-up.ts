@@ -1,7 +1,13 @@
 // Scenario: three nodes join two overloaded ones. Throughput rises, and no task runs twice.
 import { ExitError } from "../exit.js";
 import { isFinished, type ObservedTask } from "./scenario-client.js";
-import type { Outcome, GuaranteeCheck, Scenario, ScenarioContext } from "./scenario.js";
+import {
+  type Outcome,
+  type GuaranteeCheck,
+  type Scenario,
+  type ScenarioContext,
+  figure,
+} from "./scenario.js";
 import { perSecond } from "./statistics.js";
 import { auditCheck, completedOnceCheck, waitUntilFinished, waitForTasks } from "./task-watch.js";
 import { until } from "./until.js";
@@ -17,7 +23,7 @@ const BASELINE_TASKS = 6;
 const MIN_SPEEDUP = 1.2;
 
 export const scaleUp: Scenario = {
-  meshSpec: () => ({ nodes: INITIAL_MEMBERS, spareNodes: NEW_NODES, concurrency: CONCURRENCY }),
+  meshSpec: { nodes: INITIAL_MEMBERS, spareNodes: NEW_NODES, concurrency: CONCURRENCY },
 
   async run(context: ScenarioContext): Promise<Outcome> {
     const { mesh, narration, steps, sizes, signal } = context;
@@ -58,30 +64,16 @@ export const scaleUp: Scenario = {
     });
     return {
       figures: [
-        { key: "tasks", label: "tasks", value: ids.length },
-        {
-          key: "joinedMs",
-          label: "first task on a new node after",
-          value: joinedAtMs - requestedAtMs,
-          unit: "ms",
-        },
-        {
-          key: "throughputBefore",
-          label: `throughput of ${INITIAL_MEMBERS} nodes`,
-          value: before,
-          unit: "tasks/s",
-        },
-        {
-          key: "throughputAfter",
-          label: `throughput of ${INITIAL_MEMBERS + NEW_NODES} nodes`,
-          value: after,
-          unit: "tasks/s",
-        },
-        {
-          key: "onNewNodes",
-          label: "tasks that new nodes ran",
-          value: tasksRunOn(tasks, newNodes).length,
-        },
+        figure("tasks", "tasks", ids.length),
+        figure("joinedMs", "first task on a new node after", joinedAtMs - requestedAtMs, "ms"),
+        figure("throughputBefore", `throughput of ${INITIAL_MEMBERS} nodes`, before, "tasks/s"),
+        figure(
+          "throughputAfter",
+          `throughput of ${INITIAL_MEMBERS + NEW_NODES} nodes`,
+          after,
+          "tasks/s",
+        ),
+        figure("onNewNodes", "tasks that new nodes ran", tasksRunOn(tasks, newNodes).length),
       ],
       promises: [
         {

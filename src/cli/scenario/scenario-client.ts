@@ -69,10 +69,6 @@ export class ScenarioClient {
     this.#gateway = gateway;
   }
 
-  get url(): string {
-    return this.#gateway.url;
-  }
-
   /** Returns the task IDs in order. */
   async submitAll(tasks: readonly NewTask[]): Promise<readonly string[]> {
     const body = tasks.map((task) => ({ ...task, queue: QUEUE }));

@@ -47,7 +47,6 @@ export class ScenarioMesh {
   readonly #config: Config;
   /** Credentials for calls to nodes. Undefined if the mesh is not secured. */
   #channelCredentials: ChannelCredentials | undefined;
-  readonly #launcher: MeshLauncher;
   readonly #folder: string;
   readonly #logFd: number;
   #redisAddress = "";
@@ -57,13 +56,12 @@ export class ScenarioMesh {
     /** The scenario's access token. Undefined if the mesh is not secured. */
     readonly token: string | undefined,
     config: Config,
-    launcher: MeshLauncher,
+    readonly launcher: MeshLauncher,
     folder: string,
     logFd: number,
   ) {
     this.client = new ScenarioClient(gateway);
     this.#config = config;
-    this.#launcher = launcher;
     this.#folder = folder;
     this.#logFd = logFd;
   }
@@ -98,7 +96,7 @@ export class ScenarioMesh {
   async start(signal: AbortSignal): Promise<void> {
     if (this.token !== undefined)
       this.#channelCredentials = await channelOf(this.#config, this.token);
-    this.#redisAddress = formatEndpoint(await this.#launcher.start());
+    this.#redisAddress = formatEndpoint(await this.launcher.start());
     await waitForActiveNodes(this.client, this.#config.nodes.count, { signal });
   }
 
@@ -107,12 +105,7 @@ export class ScenarioMesh {
     const ca = certificateFiles(this.#config, { role: "client" })?.ca;
     const { token } = this;
     const secured = ca === undefined || token === undefined ? undefined : { ca, token };
-    return { gateway: this.client.url, redis: this.#redisAddress, secured };
-  }
-
-  /** How many processes are ready, out of the expected total. */
-  get readiness(): MeshLauncher["readiness"] {
-    return this.#launcher.readiness;
+    return { gateway: this.gateway.url, redis: this.#redisAddress, secured };
   }
 
   /** The log file shared by all of the mesh's processes. */
@@ -122,7 +115,7 @@ export class ScenarioMesh {
 
   /** Kills, freezes or resumes a node; returns the time at which the signal was sent. */
   signalNode(id: string, signal: "SIGKILL" | "SIGSTOP" | "SIGCONT"): number {
-    const pid = this.#launcher.nodePid(id);
+    const pid = this.launcher.nodePid(id);
     if (pid === undefined) throw new ExitError(`${id} exited unexpectedly`);
     process.kill(pid, signal);
     return Date.now();
@@ -131,8 +124,8 @@ export class ScenarioMesh {
   /** Gracefully restarts a node with its data, and resolves when it is ready. */
   async restartNode(id: string): Promise<void> {
     const node = this.#localNodeOf(id);
-    await this.#launcher.stopNode(id);
-    await this.#launcher.addNodes([node]);
+    await this.launcher.stopNode(id);
+    await this.launcher.addNodes([node]);
   }
 
   /** Starts `count` more nodes and resolves with their IDs when they are ready. */
@@ -142,7 +135,7 @@ export class ScenarioMesh {
       id: `n${nodes.count + index + 1}`,
       port: nodes.grpcPort + nodes.count + index,
     }));
-    await this.#launcher.addNodes(newNodes);
+    await this.launcher.addNodes(newNodes);
     return newNodes.map(({ id }) => id);
   }
 
@@ -152,26 +145,16 @@ export class ScenarioMesh {
     return { address, channel: this.#channelCredentials };
   }
 
-  /** Kills Redis; it stays down. */
-  killRedis(): Promise<void> {
-    return this.#launcher.killRedis();
-  }
-
-  /** Restarts Redis with its existing data. */
-  restartRedis(): Promise<void> {
-    return this.#launcher.restartRedis();
-  }
-
   /** Stops the mesh and removes its folder unless `keep` is set. */
   async close(keep: boolean): Promise<void> {
-    await this.#launcher.stop();
+    await this.launcher.stop();
     closeSync(this.#logFd);
     if (!keep) this.#removeFolder();
   }
 
   /** Kills the mesh and removes its folder immediately. */
   kill(): void {
-    this.#launcher.kill();
+    this.launcher.kill();
     this.#removeFolder();
   }
 

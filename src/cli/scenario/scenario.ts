@@ -20,7 +20,11 @@ export interface Measurement {
   readonly key: string;
   readonly label: string;
   readonly value: number;
-  readonly unit?: string;
+  readonly unit: string | undefined;
+}
+
+export function figure(key: string, label: string, value: number, unit?: string): Measurement {
+  return { key, label, value, unit };
 }
 
 /** A guarantee of the mesh, and the result of checking it. */
@@ -46,7 +50,7 @@ export interface ScenarioContext {
 }
 
 export interface Scenario {
-  meshSpec(sizes: Sizes): MeshSpec;
+  readonly meshSpec: MeshSpec;
   /** @throws ExitError if the experiment could not be run */
   run(context: ScenarioContext): Promise<Outcome>;
 }

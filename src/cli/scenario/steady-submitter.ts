@@ -1,7 +1,8 @@
 // Submits tasks at a steady rate regardless of the mesh's state, and records each response.
 import { setTimeout as sleep } from "node:timers/promises";
 import { exitLineOf } from "../exit.js";
-import type { NewTask, ScenarioClient } from "./scenario-client.js";
+import type { NewTask } from "./scenario-client.js";
+import type { ScenarioContext, GuaranteeCheck } from "./scenario.js";
 
 /** Maximum submissions in flight, so that they do not pile up on an unresponsive mesh. */
 const MAX_IN_FLIGHT = 500;
@@ -14,20 +15,21 @@ export interface Acknowledgement {
 }
 
 export class SteadySubmitter {
-  readonly #client: ScenarioClient;
+  readonly #context: ScenarioContext;
   readonly #task: NewTask;
   readonly #intervalMs: number;
   readonly acknowledged: Acknowledgement[] = [];
   /** One line per rejected submission. */
   readonly rejections: string[] = [];
-  #inFlight = 0;
   #isStopped = false;
   #running: Promise<void> | undefined;
 
-  constructor(client: ScenarioClient, task: NewTask, intervalMs: number) {
-    this.#client = client;
-    this.#task = task;
+  /** Submits `sleep` tasks of `taskMs`, and stops if the scenario is aborted. */
+  constructor(context: ScenarioContext, taskMs: number, intervalMs: number) {
+    this.#context = context;
+    this.#task = { type: "sleep", data: { ms: taskMs } };
     this.#intervalMs = intervalMs;
+    context.signal.addEventListener("abort", () => void this.stop(), { once: true });
   }
 
   start(): void {
@@ -45,11 +47,15 @@ export class SteadySubmitter {
     return this.acknowledged.filter(({ sentAtMs }) => sentAtMs >= fromMs && sentAtMs < toMs);
   }
 
+  noRejectionCheck(promise: string): GuaranteeCheck {
+    return { promise, found: this.rejections[0] ?? "none was", held: this.rejections.length === 0 };
+  }
+
   async #run(): Promise<void> {
     const submissions = new Set<Promise<void>>();
     let dueMs = Date.now();
     while (!this.#isStopped) {
-      if (this.#inFlight < MAX_IN_FLIGHT) {
+      if (submissions.size < MAX_IN_FLIGHT) {
         const submission = this.#submit();
         submissions.add(submission);
         void submission.then(() => submissions.delete(submission));
@@ -64,14 +70,11 @@ export class SteadySubmitter {
 
   async #submit(): Promise<void> {
     const sentAtMs = Date.now();
-    this.#inFlight += 1;
     try {
-      const id = await this.#client.submit(this.#task);
+      const id = await this.#context.mesh.client.submit(this.#task);
       this.acknowledged.push({ id, sentAtMs, latencyMs: Date.now() - sentAtMs });
     } catch (error) {
       this.rejections.push(exitLineOf(error) ?? String(error));
-    } finally {
-      this.#inFlight -= 1;
     }
   }
 }

@@ -54,15 +54,11 @@ export class Steps {
    * @param explanation what the step demonstrates
    */
   async next(summary: string, explanation: string, hint?: InspectionHint): Promise<void> {
-    await this.#step(this.isPausing ? `next: ${summary}` : summary, explanation, hint);
+    await this.report(this.isPausing ? `next: ${summary}` : summary, explanation, hint);
   }
 
   /** Reports what has happened. With --pause, waits so that the user can inspect it. */
-  async report(summary: string, explanation: string, hint?: InspectionHint): Promise<void> {
-    await this.#step(summary, explanation, hint);
-  }
-
-  async #step(summary: string, explanation: string, hint: InspectionHint = {}): Promise<void> {
+  async report(summary: string, explanation: string, hint: InspectionHint = {}): Promise<void> {
     this.#narration.announce(summary);
     this.#narration.explain(explanation);
     if (!this.isPausing) return;
@@ -124,11 +120,6 @@ export class Narration {
     this.#live = new LiveLines(out);
   }
 
-  /** Time since the scenario started. */
-  get elapsedMs(): number {
-    return performance.now() - this.#startedMs;
-  }
-
   /** Prints a line without a timestamp. */
   printLine(text = ""): void {
     this.#progress = undefined;
@@ -139,7 +130,7 @@ export class Narration {
 
   /** Prints a timestamped event. */
   announce(text: string): void {
-    const seconds = (this.elapsedMs / 1_000).toFixed(2).padStart(TIME_WIDTH);
+    const seconds = ((performance.now() - this.#startedMs) / 1_000).toFixed(2).padStart(TIME_WIDTH);
     this.printLine(`${paint("dim", `${seconds} s`, this.#out)}  ${text}`);
   }
 

@@ -1,4 +1,5 @@
 // Waits for a scenario's tasks to reach a state, and checks their outcomes.
+import { setTimeout as sleep } from "node:timers/promises";
 import type { GuaranteeCheck, ScenarioContext } from "./scenario.js";
 import { completedOnce, isFinished, type ObservedTask } from "./scenario-client.js";
 import { until } from "./until.js";
@@ -55,4 +56,19 @@ export async function auditCheck(context: ScenarioContext): Promise<GuaranteeChe
     found: count === 0 ? "no inconsistencies" : `${count} inconsistencies`,
     held: count === 0,
   };
+}
+
+/** Shows the elapsed seconds and `text` until the fault that began at `fromMs` has lasted long enough. */
+export async function waitOutFault(
+  { narration, sizes, signal }: ScenarioContext,
+  fromMs: number,
+  text: () => string,
+): Promise<void> {
+  for (;;) {
+    const remainingMs = fromMs + sizes.forMs - Date.now();
+    if (remainingMs <= 0) return;
+    await sleep(Math.min(remainingMs, 200), undefined, { signal });
+    const seconds = Math.round((Date.now() - fromMs) / 1_000);
+    narration.showProgress(seconds, Math.round(sizes.forMs / 1_000), text());
+  }
 }

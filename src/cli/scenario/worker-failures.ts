@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { ExitError } from "../exit.js";
 import type { ObservedTask } from "./scenario-client.js";
-import type { Outcome, Scenario, ScenarioContext } from "./scenario.js";
+import { type Outcome, type Scenario, type ScenarioContext, figure } from "./scenario.js";
 import { median } from "./statistics.js";
 import { auditCheck, completedOnceCheck, waitUntilFinished, waitForTasks } from "./task-watch.js";
 
@@ -27,7 +27,7 @@ interface Reassignment {
 }
 
 export const killWorker: Scenario = {
-  meshSpec: () => ({ nodes: 3 }),
+  meshSpec: { nodes: 3 },
 
   async run(context: ScenarioContext): Promise<Outcome> {
     const { mesh, narration, steps } = context;
@@ -64,10 +64,10 @@ export const killWorker: Scenario = {
     );
     return {
       figures: [
-        { key: "tasks", label: "tasks", value: ids.length },
-        { key: "lostTasks", label: "of them lost with the node", value: reassignments.length },
-        measurementMs("redistributedMedianMs", "redistributed in (median)", medianMs),
-        measurementMs("redistributedMaxMs", "redistributed in (slowest)", slowestMs),
+        figure("tasks", "tasks", ids.length),
+        figure("lostTasks", "of them lost with the node", reassignments.length),
+        figure("redistributedMedianMs", "redistributed in (median)", medianMs, "ms"),
+        figure("redistributedMaxMs", "redistributed in (slowest)", slowestMs, "ms"),
       ],
       promises: [
         completedOnceCheck(ids, tasks),
@@ -83,7 +83,7 @@ export const killWorker: Scenario = {
 };
 
 export const freezeWorker: Scenario = {
-  meshSpec: () => ({ nodes: 3, leaseMs: LEASE_MS }),
+  meshSpec: { nodes: 3, leaseMs: LEASE_MS },
 
   async run(context: ScenarioContext): Promise<Outcome> {
     const { narration, signal } = context;
@@ -119,9 +119,9 @@ export const freezeWorker: Scenario = {
     );
     return {
       figures: [
-        { key: "restartedTasks", label: "restarted by the brief freeze", value: restarted },
-        { key: "movedTasks", label: "moved by the long freeze", value: reassignments.length },
-        measurementMs("redistributedMedianMs", "moved after (median)", medianMs),
+        figure("restartedTasks", "restarted by the brief freeze", restarted),
+        figure("movedTasks", "moved by the long freeze", reassignments.length),
+        figure("redistributedMedianMs", "moved after (median)", medianMs, "ms"),
       ],
       promises: [
         {
@@ -147,10 +147,6 @@ async function whileFrozen<T>(
   } finally {
     mesh.signalNode(id, "SIGCONT");
   }
-}
-
-function measurementMs(key: string, label: string, value: number) {
-  return { key, label, value, unit: "ms" };
 }
 
 /**
