@@ -12,25 +12,20 @@ import {
 } from "../security/tls/certificate-watch.js";
 
 export class GatewayCertificates {
-  readonly #meshCertificate: CertificateWatch | undefined;
+  /** The mesh certificate, for calls to nodes. Undefined without TLS. */
+  readonly mesh: CertificateWatch | undefined;
   readonly #serverCertificate: KeyPairWatch | undefined;
   readonly #requestsClientCertificate: boolean;
 
   /** @throws CertificateError */
   constructor(config: Pick<Config, "mesh" | "tls" | "gateway">, log: CertificateLog) {
     const { certificate, key, clients } = config.gateway;
-    this.#meshCertificate = watchCertificates(config, { role: "gateway" }, log);
+    this.mesh = watchCertificates(config, { role: "gateway" }, log);
     this.#serverCertificate =
       certificate === undefined || key === undefined
-        ? this.#meshCertificate
+        ? this.mesh
         : new KeyPairWatch({ read: () => readKeyPair({ certificate, key }), log });
-    this.#requestsClientCertificate =
-      clients === "certified" && this.#meshCertificate !== undefined;
-  }
-
-  /** The mesh certificate, for calls to nodes. Undefined without TLS. */
-  get mesh(): CertificateWatch | undefined {
-    return this.#meshCertificate;
+    this.#requestsClientCertificate = clients === "certified" && this.mesh !== undefined;
   }
 
   /** The HTTPS options. Undefined for plain HTTP. */
@@ -46,34 +41,32 @@ export class GatewayCertificates {
 
   /** A current or upcoming problem with either certificate. */
   get problem(): string | undefined {
-    return this.#meshCertificate?.problem ?? this.#serverCertificate?.problem;
+    return this.mesh?.problem ?? this.#serverCertificate?.problem;
   }
 
   /** The earliest expiry, in milliseconds since the epoch. */
   get expiresAtMs(): number | undefined {
-    const expiries = [this.#meshCertificate, this.#serverCertificate].flatMap(
-      (one) => one?.expiresAtMs ?? [],
-    );
+    const expiries = [this.mesh, this.#serverCertificate].flatMap((one) => one?.expiresAtMs ?? []);
     return expiries.length === 0 ? undefined : Math.min(...expiries);
   }
 
   /** Makes the server use renewed certificates for new connections. */
   applyRenewals(server: HttpServer): void {
     if (!(server instanceof TlsServer)) return;
-    for (const watch of new Set([this.#meshCertificate, this.#serverCertificate])) {
+    for (const watch of new Set([this.mesh, this.#serverCertificate])) {
       watch?.onChange(() => server.setSecureContext(this.#secureContextOptions()));
     }
   }
 
   /** Stops watching for renewals. */
   close(): void {
-    this.#meshCertificate?.close();
+    this.mesh?.close();
     this.#serverCertificate?.close();
   }
 
   #secureContextOptions(): Pick<TlsOptions, "ca" | "cert" | "key"> {
     const { certificate: cert, key } = this.#serverCertificate?.current ?? {};
-    const ca = this.#requestsClientCertificate ? this.#meshCertificate?.current.ca : undefined;
+    const ca = this.#requestsClientCertificate ? this.mesh?.current.ca : undefined;
     return { cert, key, ...(ca === undefined ? {} : { ca }) };
   }
 }

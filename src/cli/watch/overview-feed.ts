@@ -25,8 +25,10 @@ export interface Outage {
 export class OverviewFeed {
   readonly #gateway: GatewayClient;
   readonly #onUpdate: () => void;
-  #frame: MeshFrame | undefined;
-  #events: readonly MeshEvent[] = [];
+  /** The latest frame. Undefined before the first. */
+  frame: MeshFrame | undefined;
+  /** Recent mesh events, oldest first. */
+  events: readonly MeshEvent[] = [];
   /** Monotonic, because the wall clock can be adjusted. */
   #receivedAtMs = performance.now();
   #problem: string | undefined;
@@ -35,16 +37,6 @@ export class OverviewFeed {
   constructor(gateway: GatewayClient, onUpdate: () => void = () => undefined) {
     this.#gateway = gateway;
     this.#onUpdate = onUpdate;
-  }
-
-  /** The latest frame. Undefined before the first. */
-  get frame(): MeshFrame | undefined {
-    return this.#frame;
-  }
-
-  /** Recent mesh events, oldest first. */
-  get events(): readonly MeshEvent[] {
-    return this.#events;
   }
 
   /** Undefined while the data is current. */
@@ -74,20 +66,20 @@ export class OverviewFeed {
     const headers = { accept: "application/json" };
     const overview = parseOverview(await this.#gateway.call("/overview", { headers }));
     // Replace the events, because this may be a different or restarted gateway.
-    this.#events = overview.happenings.slice(-MAX_EVENTS);
+    this.events = overview.happenings.slice(-MAX_EVENTS);
     this.#receive(overview.frame);
     for await (const { event, data } of eventsOf(this.#gateway, "/overview", overview.frame.id)) {
       if (signal.aborted) return;
       if (event === "frame") this.#receive(parseFrame(data));
       if (event === "happening") {
-        this.#events = [...this.#events, parseMeshEvent(data)].slice(-MAX_EVENTS);
-        this.#receive(this.#frame);
+        this.events = [...this.events, parseMeshEvent(data)].slice(-MAX_EVENTS);
+        this.#receive(this.frame);
       }
     }
   }
 
   #receive(frame: MeshFrame | undefined): void {
-    this.#frame = frame;
+    this.frame = frame;
     this.#receivedAtMs = performance.now();
     this.#problem = undefined;
     this.#onUpdate();

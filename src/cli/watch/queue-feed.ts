@@ -40,23 +40,15 @@ export type QueueView = Readonly<z.infer<typeof queues>["queues"][number]> & {
 export class QueueFeed {
   readonly #gateway: GatewayClient;
   readonly #onUpdate: () => void;
-  #queues: readonly QueueView[] = [];
-  #throughput: ThroughputSeries = [];
+  /** Busiest first. */
+  queues: readonly QueueView[] = [];
+  /** Throughput across all queues. */
+  throughput: ThroughputSeries = [];
 
   /** @param onUpdate called after each update */
   constructor(gateway: GatewayClient, onUpdate: () => void) {
     this.#gateway = gateway;
     this.#onUpdate = onUpdate;
-  }
-
-  /** Busiest first. */
-  get queues(): readonly QueueView[] {
-    return this.#queues;
-  }
-
-  /** Throughput across all queues. */
-  get throughput(): ThroughputSeries {
-    return this.#throughput;
   }
 
   /** Polls until `signal` is aborted. A failed poll keeps the old data, which the overview marks as stale. */
@@ -73,8 +65,8 @@ export class QueueFeed {
       this.#gateway.call(`/statistics?window=${WINDOW}`),
     ]);
     const { all, queues: seriesByQueue } = statistics.parse(statisticsJson);
-    this.#throughput = all.completedPerSecond;
-    this.#queues = queues
+    this.throughput = all.completedPerSecond;
+    this.queues = queues
       .parse(queuesJson)
       .queues.map((one) => ({
         ...one,

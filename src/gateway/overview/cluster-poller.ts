@@ -18,26 +18,16 @@ export interface PollResult {
 
 export class ClusterPoller {
   readonly #mesh: Pick<Mesh, "cluster" | "workers">;
-  #latest: PollResult | undefined;
+  /** Undefined until the first poll finishes. */
+  latest: PollResult | undefined;
   /** The last successful responses, kept for when no node responds. */
-  #lastCluster: GetClusterResponse | undefined;
-  #lastLeader: ListWorkersResponse | undefined;
+  lastKnown: PollResult = { cluster: undefined, leader: undefined };
   #startedAtMs = Number.NEGATIVE_INFINITY;
   #lastFingerprint = "";
   #isInFlight = false;
 
   constructor(mesh: Pick<Mesh, "cluster" | "workers">) {
     this.#mesh = mesh;
-  }
-
-  /** Undefined until the first poll finishes. */
-  get latest(): PollResult | undefined {
-    return this.#latest;
-  }
-
-  /** The last successful responses, however old. */
-  get lastKnown(): PollResult {
-    return { cluster: this.#lastCluster, leader: this.#lastLeader };
   }
 
   /**
@@ -60,8 +50,8 @@ export class ClusterPoller {
       orUndefined(this.#mesh.cluster("short")),
       orUndefined(this.#mesh.workers("short")),
     ]);
-    this.#latest = { cluster, leader };
-    this.#lastCluster = cluster ?? this.#lastCluster;
-    this.#lastLeader = leader ?? this.#lastLeader;
+    const previous = this.lastKnown;
+    this.latest = { cluster, leader };
+    this.lastKnown = { cluster: cluster ?? previous.cluster, leader: leader ?? previous.leader };
   }
 }

@@ -49,7 +49,7 @@ export class Timeline {
   addFrame(content: FrameContent, topologyFingerprint: string): void {
     const { sequence, id } = this.#nextId();
     const frame = { id, ...content };
-    const [last, beforeLast] = [this.#lastFrame(0), this.#lastFrame(1)];
+    const [last, beforeLast] = this.#entries.filter((entry) => entry.kind === "frame").reverse();
     const shouldRetainLast =
       last === undefined ||
       beforeLast === undefined ||
@@ -138,17 +138,6 @@ export class Timeline {
     return this.#entries.slice(first + 1);
   }
 
-  #lastFrame(skipCount: 0 | 1): Extract<Entry, { kind: "frame" }> | undefined {
-    let remaining: number = skipCount;
-    for (let at = this.#entries.length - 1; at >= 0; at -= 1) {
-      const entry = this.#entries[at];
-      if (entry?.kind !== "frame") continue;
-      if (remaining === 0) return entry;
-      remaining -= 1;
-    }
-    return undefined;
-  }
-
   #waitForEntry(signal: AbortSignal): Promise<void> {
     return new Promise((resolve) => {
       const wake = (): void => {
@@ -191,12 +180,12 @@ export class ReorderBuffer {
     const description = describeNodeEvent(nodeId, event);
     if (description === undefined) return;
     const rule = kind?.$case === "linkChanged" ? kind.value.rule : undefined;
-    this.#add({ atMs, nodeId: rule === undefined ? nodeId : null, term, ...description }, rule);
+    this.add({ atMs, nodeId: rule === undefined ? nodeId : null, term, ...description }, rule);
   }
 
-  /** Adds an event that the gateway detected. */
-  add(content: EventContent): void {
-    this.#add(content, undefined);
+  /** Adds an event that is already described, such as one that the gateway detected. */
+  add(content: EventContent, rule?: LinkRule): void {
+    this.#buffered.push({ receivedAtMs: performance.now(), content, rule });
   }
 
   /** Removes and returns, in order, the events that no earlier event can still precede. */
@@ -210,10 +199,6 @@ export class ReorderBuffer {
     this.#buffered = this.#buffered.filter(({ content }) => content.atMs > untilMs);
     ready.sort((a, b) => a.content.atMs - b.content.atMs);
     return mergeLinkEvents(ready).map(({ content }) => content);
-  }
-
-  #add(content: EventContent, rule: LinkRule | undefined): void {
-    this.#buffered.push({ receivedAtMs: performance.now(), content, rule });
   }
 }
 
