@@ -16,7 +16,7 @@ import { STATISTICS } from "../../contract/resources/statistics.js";
 import { DEAD_LETTER_GROUP, TASK_RESULTS } from "../../contract/resources/task.js";
 
 export * from "../../contract/resources/schemas.js";
-export { overview } from "./overview.js";
+export { overview } from "../../contract/resources/overview-schema.js";
 
 export const queue = schemaOf(QUEUE);
 export const schedule = schemaOf(SCHEDULE);

@@ -1,13 +1,17 @@
 // The response schema of GET /overview: a snapshot of the mesh and its recent events.
 import { z } from "zod";
-import type { Frame, OverviewEvent } from "../../contract/resources/overview.js";
-import { address, nodeIdSchema, count, taskCounts } from "../../contract/resources/schemas.js";
+import { address, nodeIdSchema, count, taskCounts } from "./schemas.js";
 
 const node = z.object({
   id: nodeIdSchema,
   address,
   role: z.enum(["leader", "follower", "candidate", "pre-candidate", "learner", "unknown"]),
+  /**
+   * "lost": the leader has lost contact with it. "silent": this gateway has. "frozen": its process was suspended by
+   * fault injection. "stopped": its process is not running.
+   */
   state: z.enum(["active", "draining", "drained", "lost", "silent", "frozen", "stopped"]),
+  /** Null while in contact. */
   silentForMs: z.number().describe("Time since this gateway last heard from the node.").nullable(),
   term: count,
   votedFor: nodeIdSchema.nullable(),
@@ -101,10 +105,11 @@ const frame = z.object({
     failedPerSecond: z.number(),
     entriesPerSecond: z.number(),
   }),
+  /** Task counts by state. Null until they have been read from Redis. */
   counts: taskCounts.nullable(),
   chaos: z.object({ enabled: z.boolean(), processes: z.boolean() }),
   readOnly: z.boolean(),
-}) satisfies z.ZodType<Frame>;
+});
 
 const event = z
   .object({
@@ -134,6 +139,7 @@ const event = z
     text: z.string().describe("One plain sentence."),
     concept: z.string().describe("Page of docs/concepts that explains it.").nullable(),
     section: z.string().describe("Section of Ongaro's Raft dissertation.").nullable(),
+    /** The structured data behind the text, for rendering. */
     facts: z.record(z.string(), z.unknown()),
   })
   .meta({
@@ -150,6 +156,6 @@ const event = z
         facts: {},
       },
     ],
-  }) satisfies z.ZodType<OverviewEvent>;
+  });
 
 export const overview = z.object({ frame, happenings: z.array(event) });
