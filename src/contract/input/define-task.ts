@@ -21,7 +21,7 @@ import { timestampMs } from "./date-time.js";
 import { limitTracestate } from "./tracestate.js";
 import { type Payload, payloadText } from "../../wire/payload.js";
 
-export const DEFAULT_PRIORITY = 5;
+const DEFAULT_PRIORITY = 5;
 export const MAX_PRIORITY: number = LIMITS.priority;
 
 const MAX_SHOWN_LENGTH = 40;

@@ -5,7 +5,7 @@ import { WireReader } from "../../wire/reader.js";
 const MIB = 1_048_576;
 
 /** Maximum decoded size of one message, in addition to its wire bytes. */
-export const MAX_DECODED_BYTES = 256 * MIB;
+const MAX_DECODED_BYTES = 256 * MIB;
 
 /** Approximate memory cost of each item, measured on the mesh's messages. */
 const RECORD_BYTES = 256;

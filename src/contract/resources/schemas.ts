@@ -62,7 +62,6 @@ function build(shape: Shape): z.ZodType {
 export const taskIdSchema = schemaOf(taskId);
 export const nodeIdSchema = schemaOf(nodeId);
 export const address = z.string().meta({ examples: ["127.0.0.1:50051"] });
-export const role = z.enum(["leader", "follower", "candidate", "learner", "unknown"]);
 export const searched = count.describe("Number of tasks scanned.");
 export const nextCursor = schemaOf(cursor);
 export const leader = schemaOf(LEADER);

@@ -3,7 +3,7 @@
 import type { Config } from "../../platform/config/schema.js";
 import { endOfString } from "../../contract/input/json-tokens.js";
 import { parseJson } from "./request-body.js";
-import { HttpProblem, invalidFields } from "./problem.js";
+import { HttpProblem, invalidField } from "./problem.js";
 
 /** An upper limit on the punctuation characters in all the fields of a task other than `data`. */
 const OPTIONS_PUNCTUATION = 1_024;
@@ -29,7 +29,7 @@ export function* batchItems(
   if (format === "json" && !/^[ \t\r\n]*\[/.test(text)) {
     // A syntax error is the more useful message, if the text is small enough to parse.
     if (!isOversized(text, bodyBytes)) parseJson(text);
-    throw invalidFields([{ field: "", message: "must be a JSON array of tasks, or NDJSON" }]);
+    throw invalidField("", "must be a JSON array of tasks, or NDJSON");
   }
   const items: string[] = [];
   for (const item of format === "json" ? arrayElements(text) : nonBlankLines(text)) {
@@ -40,7 +40,7 @@ export function* batchItems(
   for (const [index, item] of items.entries()) {
     if (isOversized(item, bodyBytes)) {
       const message = `must have at most ${bodyBytes} bytes as JSON`;
-      yield { kind: "problem", problem: invalidFields([{ field: "data", message }]) };
+      yield { kind: "problem", problem: invalidField("data", message) };
     } else {
       yield format === "json" ? { kind: "value", value: parseJson(item, index) } : lineItem(item);
     }

@@ -1,7 +1,7 @@
 // The memory pool shared by request bodies. Each body is charged only for the bytes received, so a slow one
 // cannot block others with its declared length.
 import { Transform, type TransformCallback } from "node:stream";
-import { HttpProblem } from "./problem.js";
+import { HttpProblem, unavailableProblem } from "./problem.js";
 
 /** The memory held by one body. */
 class BodyCharge {
@@ -196,5 +196,5 @@ export class MeteredBody extends Transform {
 /** The error for a body that did not get memory in time. */
 export function bodyMemoryExhausted(): HttpProblem {
   const detail = "the gateway's memory limit for request bodies has been reached";
-  return new HttpProblem(503, "overloaded", detail, { retryAfterMs: 1_000 });
+  return unavailableProblem("overloaded", detail);
 }

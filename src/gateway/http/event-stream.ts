@@ -13,14 +13,8 @@ import { SAFE_HEADERS } from "./safe-headers.js";
 /** How long a client waits before reconnecting. */
 const CLIENT_RETRY_MS = 1_000;
 
-function openingFrame(): string {
-  return `retry: ${CLIENT_RETRY_MS}\n\n`;
-}
-
 /** Sent periodically, so that proxies and clients see that an idle stream is alive. */
-function heartbeatFrame(): string {
-  return ": alive\n\n";
-}
+const HEARTBEAT_FRAME = ": alive\n\n";
 
 /** Formats one step of a watch. A step without changes only advances the client's last event ID. */
 export function framesOf(step: WatchStep): string {
@@ -80,11 +74,11 @@ export class EventWriter {
   constructor(response: ServerResponse) {
     this.#response = response;
     response.writeHead(200, HEADERS);
-    response.write(openingFrame());
+    response.write(`retry: ${CLIENT_RETRY_MS}\n\n`);
     response.on("drain", () => this.#flushPending());
     this.#heartbeat = setInterval(() => {
       // Heartbeats respect backpressure, as events do.
-      if (!response.writableNeedDrain) response.write(heartbeatFrame());
+      if (!response.writableNeedDrain) response.write(HEARTBEAT_FRAME);
     }, EVENT_HEARTBEAT_MS);
   }
 

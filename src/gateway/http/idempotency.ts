@@ -6,7 +6,7 @@ import { headerText, isPlain, PLAIN_RULE } from "../../contract/input/text-rule.
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import { newOperation } from "../../rpc/transport/operation-id.js";
 import { callerOf } from "./request-auth.js";
-import { invalidFields, HttpProblem } from "./problem.js";
+import { HttpProblem, invalidField } from "./problem.js";
 
 // The identity of a mutating call. It is derived from the Idempotency-Key, so that it is the same on every
 // gateway. Without a key, it is new.
@@ -59,21 +59,23 @@ export function idempotencyKeyOf(request: FastifyRequest): string | undefined {
   const names = rawHeaders.filter((_text, at) => at % 2 === 0);
   const count = names.filter((name) => name.toLowerCase() === HEADER.toLowerCase()).length;
   if (typeof headerValue !== "string" || count > 1) {
-    throw invalidKey("must be sent only once");
+    throw invalidField(HEADER, "must be sent only once");
   }
   const key = headerText(headerValue);
   if (key === undefined) {
-    throw invalidKey("is not valid UTF-8: encode it as UTF-8, or set idempotencyKey in the body");
+    throw invalidField(
+      HEADER,
+      "is not valid UTF-8: encode it as UTF-8, or set idempotencyKey in the body",
+    );
   }
   if (key === "" || key.length > SUBMISSION_LIMITS.keyLength) {
-    throw invalidKey(`must be one value of 1 to ${SUBMISSION_LIMITS.keyLength} characters`);
+    throw invalidField(
+      HEADER,
+      `must be one value of 1 to ${SUBMISSION_LIMITS.keyLength} characters`,
+    );
   }
-  if (!isPlain(key)) throw invalidKey(PLAIN_RULE);
+  if (!isPlain(key)) throw invalidField(HEADER, PLAIN_RULE);
   return key;
-}
-
-function invalidKey(message: string) {
-  return invalidFields([{ field: HEADER, message }]);
 }
 
 // Deduplicates calls that the gateway executes locally, without the log. A call repeated with the same

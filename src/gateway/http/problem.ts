@@ -40,6 +40,20 @@ export function invalidFields(errors: readonly FieldError[]): HttpProblem {
   return new HttpProblem(422, "invalid_field", detail, { field: first.field, errors });
 }
 
+export function invalidField(field: string, message: string): HttpProblem {
+  return invalidFields([{ field, message }]);
+}
+
+/** A 503 that the client may retry after a second. */
+export function unavailableProblem(code: string, detail: string): HttpProblem {
+  return new HttpProblem(503, code, detail, { retryAfterMs: 1_000 });
+}
+
+/** For an aborted request. Unless the gateway is stopping, its client has already disconnected. */
+export function stoppingProblem(): HttpProblem {
+  return unavailableProblem("stopping", "the gateway is stopping; use another one");
+}
+
 /** The JSON body of a problem. `instance` is the requested path. */
 export function problemBody(problem: HttpProblem, instance?: string): Record<string, unknown> {
   const { status, code, detail, options } = problem;

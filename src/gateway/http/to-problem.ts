@@ -28,7 +28,7 @@ export function toProblem(error: unknown, bodyLimit?: number): HttpProblem {
 }
 
 /** Converts a node's Problem, keeping its status and code. */
-export function fromMesh(problem: Problem): HttpProblem {
+function fromMesh(problem: Problem): HttpProblem {
   const isError = problem.httpStatus >= 400 && problem.httpStatus <= 599;
   const status = isError ? problem.httpStatus : 500;
   const fallbackMs = status === 503 ? DEFAULT_RETRY_AFTER_MS : 0;

@@ -3,7 +3,7 @@ import type { FastifyRequest } from "fastify";
 import { z } from "zod";
 import { findIllFormedPath, WELL_FORMED_RULE } from "../../contract/input/text-rule.js";
 import { MAX_LISTED_ERRORS, MAX_VALIDATED_ENTRIES } from "./fixed-limits.js";
-import { type FieldError, invalidFields, HttpProblem } from "./problem.js";
+import { type FieldError, invalidFields, HttpProblem, invalidField } from "./problem.js";
 
 /** A response field that a request may repeat, so that a GET response can be sent back with PUT. */
 export const ignoredField: z.ZodOptional<z.ZodUnknown> = z
@@ -20,9 +20,7 @@ export const repeatedName: z.ZodOptional<z.ZodNullable<z.ZodString>> = z
 /** @throws HttpProblem 422 if the body tries to rename the resource */
 export function requireSameName(inPath: string, inBody: string | null | undefined): void {
   if ((inBody ?? inPath) === inPath) return;
-  throw invalidFields([
-    { field: "name", message: "must match the name in the path, or be omitted" },
-  ]);
+  throw invalidField("name", "must match the name in the path, or be omitted");
 }
 
 /** The parsed value. Throws HttpProblem 422 "invalid_field". */
@@ -30,7 +28,7 @@ export function validated<T>(schema: z.ZodType<T>, value: unknown): T {
   rejectHugeCollections(value, []);
   const illFormed = findIllFormedPath(value);
   if (illFormed !== undefined) {
-    throw invalidFields([{ field: illFormed.join("."), message: WELL_FORMED_RULE }]);
+    throw invalidField(illFormed.join("."), WELL_FORMED_RULE);
   }
   const parsed = schema.safeParse(value, { error: fieldMessage });
   if (parsed.success) return parsed.data;
@@ -43,9 +41,7 @@ function rejectHugeCollections(value: unknown, path: readonly string[]): void {
   const keys = Array.isArray(value) ? [] : Object.keys(value);
   const { length } = Array.isArray(value) ? value : keys;
   if (length > MAX_VALIDATED_ENTRIES) {
-    throw invalidFields([
-      { field: path.join("."), message: `has too many entries (${length}); /docs lists its limit` },
-    ]);
+    throw invalidField(path.join("."), `has too many entries (${length}); /docs lists its limit`);
   }
   for (const key of keys) {
     // No schema looks inside a task's data.
@@ -103,28 +99,15 @@ export function fieldMessage(issue: z.core.$ZodRawIssue): string | undefined {
 }
 
 function limitMessage(origin: string, limit: number, side: "at least" | "at most"): string {
-  switch (origin) {
-    case "string":
-      return side === "at least" && limit === 1
-        ? "must not be empty"
-        : `must have ${side} ${limit} characters`;
-    case "array":
-      return side === "at least" && limit === 1
-        ? "must not be empty"
-        : `must have ${side} ${limit} items`;
-    default:
-      return `must be ${side} ${limit}`;
-  }
+  if (origin !== "string" && origin !== "array") return `must be ${side} ${limit}`;
+  if (side === "at least" && limit === 1) return "must not be empty";
+  return `must have ${side} ${limit} ${origin === "string" ? "characters" : "items"}`;
 }
 
 /** Lists the valid keys of an object, for an unknown-key error. */
 function knownKeys(schema: unknown): string {
-  const keys = isObjectSchema(schema) ? Object.keys(schema.shape) : [];
+  const keys = schema instanceof z.ZodObject ? Object.keys(schema.shape) : [];
   return keys.length === 0 ? "no fields are accepted here" : `valid fields are ${keys.join(", ")}`;
-}
-
-function isObjectSchema(schema: unknown): schema is { readonly shape: object } {
-  return typeof schema === "object" && schema !== null && "shape" in schema;
 }
 
 // Calls without parameters reject any that are sent, and name them in the error, instead of ignoring them.
@@ -199,7 +182,7 @@ export function requireUtf8Query(request: FastifyRequest, _reply: unknown, done:
       .find((pair) => !isDecodable(pair));
     const name = invalidPair?.split("=")[0] ?? "";
     const field = isDecodable(name) ? decodeURIComponent(name) : name;
-    throw invalidFields([{ field, message: "must be percent-encoded UTF-8" }]);
+    throw invalidField(field, "must be percent-encoded UTF-8");
   }
   done();
 }

@@ -23,23 +23,23 @@ import {
 } from "../../rpc/links/link-rule.js";
 import { CHAOS_DISABLED } from "../../rpc/links/link-table.js";
 import { IdempotentCalls } from "../http/idempotency.js";
-import { invalidFields, HttpProblem } from "../http/problem.js";
+import { HttpProblem, invalidField } from "../http/problem.js";
 import { requireBody } from "../http/request-body.js";
 import { validated, requireNoQuery } from "../http/validated.js";
 import {
-  type ProcessAction,
   NOT_SUPERVISED,
   ProcessRejection,
   type ProcessRejectionReason,
 } from "../process-control.js";
 import type { RouteContext } from "./context.js";
 import { routeOf, type Section } from "./endpoint.js";
+import { intBetween } from "../schemas/query-schema.js";
 
 // The request schemas of /chaos/links.
 
 const peer = z.string().regex(PEER_NAME, 'must be the id of a node, "gateway" or "redis"');
 const fraction = z.number().min(0).max(1).default(0);
-const intUpTo = (max: number) => z.int().min(0).max(max).default(0);
+const intUpTo = (max: number) => intBetween(0, max).default(0);
 
 /** The body of PUT /chaos/links. */
 const linkBody = z.strictObject({
@@ -68,14 +68,6 @@ const processBody = z
     error: "applies only to freeze and kill",
   });
 
-/** @throws HttpProblem 422 naming every invalid field */
-function processActionFrom(body: unknown): {
-  readonly action: ProcessAction;
-  readonly forMs: number;
-} {
-  return validated(processBody, body);
-}
-
 const flag = z.enum(["true", "false"]).transform((text) => text === "true");
 
 /** The query of DELETE /chaos/links for a single link. */
@@ -97,7 +89,7 @@ function linkRuleFrom(body: unknown): { readonly rule: LinkRule; readonly both: 
     const hint =
       "specify a fault: cut, delayMs, jitterMs, loss, duplicate or bandwidthBytesPerSecond; " +
       "DELETE /chaos/links heals the link";
-    throw invalidFields([{ field: "cut", message: hint }]);
+    throw invalidField("cut", hint);
   }
   return { rule, both };
 }
@@ -160,7 +152,9 @@ export const chaosSection = {
             }),
           );
         } catch (error) {
-          throw error instanceof InvalidLinkRule ? asProblem(error) : error;
+          throw error instanceof InvalidLinkRule
+            ? invalidField(apiFieldOf(error), error.reason)
+            : error;
         }
       },
     },
@@ -228,7 +222,7 @@ export function controlNodeRoute(app: FastifyInstance, context: RouteContext): v
       requireChaos(context);
       if (processes === undefined) throw new HttpProblem(409, "not_supervised", NOT_SUPERVISED);
       requireBody(request.body, "a JSON object");
-      const { action, forMs } = processActionFrom(request.body);
+      const { action, forMs } = validated(processBody, request.body);
       const { id } = request.params;
       return calls.runOnce(request, async () => {
         await mapRejectionToProblem(processes.perform(id, action, forMs), id);
@@ -267,10 +261,6 @@ function requireApplied({
   if (rejection !== undefined) throw new MeshRejection(rejection);
   const reasons = unreachable.map(({ id, reason }) => `${id}: ${reason}`).join("; ");
   throw unavailable("no_node", `neither end of the link could be reached (${reasons})`);
-}
-
-function asProblem(error: InvalidLinkRule): HttpProblem {
-  return invalidFields([{ field: apiFieldOf(error), message: error.reason }]);
 }
 
 async function mapRejectionToProblem<T>(operation: Promise<T>, id: string): Promise<T> {

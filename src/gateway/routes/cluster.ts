@@ -13,11 +13,10 @@ import { validated } from "../http/validated.js";
 import { operationOf } from "../http/idempotency.js";
 import { healthReport } from "../overview/health.js";
 import { orUndefined } from "../../rpc/calls/mesh-rejection.js";
-import { HttpProblem } from "../http/problem.js";
+import { unavailableProblem } from "../http/problem.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
 import type { Section } from "./endpoint.js";
 
-const RETRY_AFTER_MS = 1_000;
 const MAX_PROBLEMS_PER_KIND = 50;
 
 const transferBody = z.strictObject({ to: z.string().min(1).max(256).optional() });
@@ -68,12 +67,8 @@ export const clusterSection = {
       description: "Reads every task without pausing the mesh.",
       response: ({ verification }) => verification,
       handle: async ({ rpc, reply, context: { stopping } }) => {
-        const { signal, cleanup: done } = clientSignal(reply, stopping);
-        try {
-          return VERIFICATION.value(await rpc({}, { signal }));
-        } finally {
-          done();
-        }
+        const { signal, cleanup } = clientSignal(reply, stopping);
+        return VERIFICATION.value(await rpc({}, { signal }).finally(cleanup));
       },
     },
     compact: {
@@ -143,7 +138,7 @@ export const clusterSection = {
         const cluster = await orUndefined(mesh.cluster("short"));
         if (cluster !== undefined && cluster.leaderId !== "") return { status: "ready" };
         const detail = cluster === undefined ? "no node is responding" : "the mesh has no leader";
-        throw new HttpProblem(503, "not_ready", detail, { retryAfterMs: RETRY_AFTER_MS });
+        throw unavailableProblem("not_ready", detail);
       },
     },
   },

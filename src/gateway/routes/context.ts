@@ -29,7 +29,7 @@ export interface RouteContext {
   readonly processes?: ProcessControl | undefined;
 }
 
-export const JSON_CONTENT_TYPE = "application/json; charset=utf-8";
+const JSON_CONTENT_TYPE = "application/json; charset=utf-8";
 
 /** Sends already serialized JSON. */
 export function sendJson(reply: FastifyReply, text: string): FastifyReply {

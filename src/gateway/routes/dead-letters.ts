@@ -10,7 +10,7 @@ import {
 } from "../../contract/resources/task.js";
 import type { DeadLetterSelection } from "../../gen/mesh/v1/task_service.js";
 import { validated } from "../http/validated.js";
-import { name, pageLimit, pageQuery, plainText } from "../schemas/query-schema.js";
+import { name, pageLimit, pageQuery, plainText, intBetween } from "../schemas/query-schema.js";
 import {
   deadLettersRequestFrom,
   groupsRequestFrom,
@@ -34,7 +34,7 @@ const filter = {
 const deadLetterBody = z.strictObject({
   ids: ids.describe("Task ids. Cannot be combined with other fields.").optional(),
   ...filter,
-  limit: z.int().min(1).max(MAX_SELECTED).describe("Default 1,000.").optional(),
+  limit: intBetween(1, MAX_SELECTED).describe("Default 1,000.").optional(),
   cursor: pageQuery.cursor.nullable(),
 });
 

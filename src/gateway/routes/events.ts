@@ -4,11 +4,13 @@ import type { FastifyInstance, FastifyRequest } from "fastify";
 import { clientSignal } from "../http/client-signal.js";
 import { positionAfter, type WatchPosition, type WatchStep } from "../../rpc/calls/task-watch.js";
 import { clusterFrame, framesOf, EventWriter } from "../http/event-stream.js";
-import { HttpProblem, invalidFields } from "../http/problem.js";
-import { eventsRequestFrom, eventsQuery } from "../schemas/query-schema.js";
+import { HttpProblem, stoppingProblem, invalidField } from "../http/problem.js";
+import { eventsQuery } from "../schemas/query-schema.js";
 import type { RouteContext } from "./context.js";
 import { routeOf, type Section } from "./endpoint.js";
 import { overviewQuery } from "./overview.js";
+import { validated } from "../http/validated.js";
+import { splitList } from "../../contract/input/text-rule.js";
 
 const EXAMPLE = `id: 1042-3
 event: task
@@ -56,8 +58,10 @@ export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
 
   // A HEAD request would never finish.
   app.get(routeOf("watchEvents").url, { exposeHeadRoute: false }, async (request, reply) => {
-    const { watch, only } = eventsRequestFrom(request.query);
-    const from = resumePositionOf(request) ?? watch.from;
+    const { id, type = "", queue = "", from: index, only } = validated(eventsQuery, request.query);
+    const ids = id === undefined ? [] : splitList(id);
+    const requested = index === undefined ? undefined : { index, position: 0 };
+    const from = resumePositionOf(request) ?? requested;
     if (clientCount >= maxClients) {
       const detail = `this gateway has reached its limit of ${maxClients} event stream clients`;
       throw new HttpProblem(503, "overloaded", detail, { retryAfterMs: 5_000 });
@@ -68,7 +72,7 @@ export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
     const steps =
       only === "cluster"
         ? undefined
-        : callerMesh.watch({ ...watch, from }, signal)[Symbol.asyncIterator]();
+        : callerMesh.watch({ ids, type, queue, from }, signal)[Symbol.asyncIterator]();
     let unsubscribe: (() => void) | undefined;
     try {
       // If the watch is rejected before the stream starts, respond with a problem like any other call.
@@ -95,9 +99,7 @@ function resumePositionOf(request: FastifyRequest): WatchPosition | undefined {
   if (typeof header !== "string" || header === "") return undefined;
   const position = positionAfter(header);
   if (position !== undefined) return position;
-  throw invalidFields([
-    { field: "Last-Event-ID", message: "must be the id of an event, such as 42-0 or 42" },
-  ]);
+  throw invalidField("Last-Event-ID", "must be the id of an event, such as 42-0 or 42");
 }
 
 async function streamSteps(
@@ -120,9 +122,4 @@ async function streamSteps(
   } finally {
     writer.end();
   }
-}
-
-function stoppingProblem(): HttpProblem {
-  const options = { retryAfterMs: 1_000 };
-  return new HttpProblem(503, "stopping", "the gateway is stopping; use another one", options);
 }

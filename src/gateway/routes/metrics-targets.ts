@@ -1,8 +1,6 @@
 // The nodes that Prometheus should scrape. A registry record expires when its node dies or Redis rejects writes.
 // Monitoring matters most at those times, so a node stays listed until it leaves the mesh.
-import { HttpProblem } from "../http/problem.js";
-
-const RETRY_AFTER_MS = 1_000;
+import { unavailableProblem } from "../http/problem.js";
 
 interface RegisteredNode {
   readonly id: string;
@@ -48,7 +46,7 @@ export class MetricsTargets {
     }
     if (records.length === 0 && this.#addresses.size === 0 && members !== undefined) {
       const detail = "no node is registered in Redis; GET /health reports the cause";
-      throw new HttpProblem(503, "not_ready", detail, { retryAfterMs: RETRY_AFTER_MS });
+      throw unavailableProblem("not_ready", detail);
     }
     return this.#addresses;
   }

@@ -4,7 +4,7 @@ import { z } from "zod";
 import { clientSignal } from "../http/client-signal.js";
 import { EventWriter } from "../http/event-stream.js";
 import { OVERVIEW_ID } from "../overview/timeline.js";
-import { HttpProblem, invalidFields } from "../http/problem.js";
+import { HttpProblem, unavailableProblem, invalidField } from "../http/problem.js";
 import type { RouteContext } from "./context.js";
 import { validated } from "../http/validated.js";
 import { routeOf } from "./endpoint.js";
@@ -34,7 +34,8 @@ export function overviewRoutes(app: FastifyInstance, context: RouteContext): voi
     const after = lastEventIdOf(request) ?? since;
     const { timeline } = overview;
     if (wantsJson(request)) {
-      if (timeline.frame === undefined) throw notReadyProblem();
+      if (timeline.frame === undefined)
+        throw unavailableProblem("not_ready", "this gateway has not collected an overview yet");
       return { frame: timeline.frame, happenings: timeline.eventsAfter(after) };
     }
     if (clientCount >= maxClients) {
@@ -63,15 +64,10 @@ function lastEventIdOf(request: FastifyRequest): string | undefined {
   const header = request.headers["last-event-id"];
   if (typeof header !== "string" || header === "") return undefined;
   if (OVERVIEW_ID.test(header)) return header;
-  throw invalidFields([{ field: "Last-Event-ID", message: ID_RULE }]);
+  throw invalidField("Last-Event-ID", ID_RULE);
 }
 
 function wantsJson({ headers }: FastifyRequest): boolean {
   const { accept = "" } = headers;
   return accept.includes("application/json") && !accept.includes("text/event-stream");
-}
-
-function notReadyProblem(): HttpProblem {
-  const detail = "this gateway has not collected an overview yet";
-  return new HttpProblem(503, "not_ready", detail, { retryAfterMs: 1_000 });
 }

@@ -1,14 +1,15 @@
 // /queues: the settings and task counts of named queues.
-import { namedPageFrom, namedPageQuery } from "../schemas/query-schema.js";
-import { QUEUE } from "../../contract/resources/queue.js";
-import { limitsFrom, queueLimits, queueUpdate, updateFrom } from "../schemas/queue-schema.js";
+import { namedPageQuery } from "../schemas/query-schema.js";
+import { QUEUE, wireLimits, limitPathsOf } from "../../contract/resources/queue.js";
+import { queueLimits, queueUpdate } from "../schemas/queue-schema.js";
 import { operationOf } from "../http/idempotency.js";
 import { requireBody } from "../http/request-body.js";
-import { invalidFields } from "../http/problem.js";
+import { invalidField } from "../http/problem.js";
 import { z } from "zod";
 import type { QueuePage, SchemaKeys } from "../../contract/resources/responses.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
-import type { Section } from "./endpoint.js";
+import type { Call, Section } from "./endpoint.js";
+import { validated, requireSameName } from "../http/validated.js";
 
 export const queueSection = {
   title: "Queues",
@@ -21,17 +22,15 @@ export const queueSection = {
       response: ({ nextCursor, queue }) =>
         z.object({ queues: z.array(queue), nextCursor }) satisfies SchemaKeys<QueuePage>,
       handle: async ({ rpc, request }) => {
-        const { queues, nextAfter } = await rpc(namedPageFrom(request.query));
+        const { limit = 0, cursor = "" } = validated(namedPageQuery, request.query);
+        const { queues, nextAfter } = await rpc({ limit, after: cursor });
         return { queues: queues.map(QUEUE.value), nextCursor: nextAfter || null };
       },
     },
     getQueue: {
       summary: "Read a queue",
       response: ({ queue }) => queue,
-      handle: async ({ rpc, params }) => {
-        const { queue } = await rpc({ name: params.name });
-        return QUEUE.value(requirePresent(queue));
-      },
+      handle: callByName,
     },
     limitQueue: {
       summary: "Set queue limits",
@@ -53,15 +52,16 @@ export const queueSection = {
       response: ({ queue }) => queue,
       handle: async ({ rpc, mesh, request, params: { name } }) => {
         requireBody(request.body, "a JSON object");
-        const { paused, ...limits } = limitsFrom(name, request.body);
-        if (paused !== undefined) {
+        const { paused, name: nameInBody, ...limits } = validated(queueLimits, request.body);
+        requireSameName(name, nameInBody);
+        if (typeof paused === "boolean") {
           const { queue } = await mesh.call("getQueue", { name });
           if (paused !== requirePresent(queue).controls?.paused) {
             const message = `cannot be changed here: use POST /queues/${name}/${paused ? "pause" : "resume"}`;
-            throw invalidFields([{ field: "paused", message }]);
+            throw invalidField("paused", message);
           }
         }
-        const { queue } = await rpc(limits);
+        const { queue } = await rpc({ name, limits: wireLimits(limits) });
         return QUEUE.value(requirePresent(queue));
       },
     },
@@ -74,8 +74,10 @@ export const queueSection = {
       response: ({ queue }) => queue,
       handle: async ({ mesh, request, params: { name } }) => {
         requireBody(request.body, "a JSON object");
-        const update = { ...updateFrom(name, request.body), operation: operationOf(request) };
-        const { queue } = await mesh.call(update.only === "" ? "getQueue" : "limitQueue", update);
+        const limits = validated(queueUpdate, request.body);
+        const only = limitPathsOf(limits);
+        const update = { name, limits: wireLimits(limits), only, operation: operationOf(request) };
+        const { queue } = await mesh.call(only === "" ? "getQueue" : "limitQueue", update);
         return QUEUE.value(requirePresent(queue));
       },
     },
@@ -83,18 +85,17 @@ export const queueSection = {
       summary: "Pause a queue",
       description: "No new tasks start; running tasks continue.",
       response: ({ queue }) => queue,
-      handle: async ({ rpc, params }) => {
-        const { queue } = await rpc({ name: params.name });
-        return QUEUE.value(requirePresent(queue));
-      },
+      handle: callByName,
     },
     resumeQueue: {
       summary: "Resume a queue",
       response: ({ queue }) => queue,
-      handle: async ({ rpc, params }) => {
-        const { queue } = await rpc({ name: params.name });
-        return QUEUE.value(requirePresent(queue));
-      },
+      handle: callByName,
     },
   },
 } satisfies Section;
+
+async function callByName({ rpc, params }: Call<"getQueue" | "pauseQueue" | "resumeQueue">) {
+  const { queue } = await rpc({ name: params.name });
+  return QUEUE.value(requirePresent(queue));
+}

@@ -15,7 +15,7 @@ import {
 import { pathPrefix } from "../http/public-address.js";
 import { z } from "zod";
 import type { SchedulePage, SchemaKeys } from "../../contract/resources/responses.js";
-import type { Section } from "./endpoint.js";
+import type { Call, Section } from "./endpoint.js";
 
 export const scheduleSection = {
   title: "Schedules",
@@ -39,10 +39,7 @@ export const scheduleSection = {
       summary: "Read a schedule",
       response: ({ schedule }) => schedule,
       errors: ["not_found"],
-      handle: async ({ rpc, params, reply }) => {
-        const { schedule } = await rpc({ name: params.name });
-        return sendJson(reply, SCHEDULE.json(requirePresent(schedule)));
-      },
+      handle: callByName,
     },
     putSchedule: {
       summary: "Create or replace a schedule",
@@ -81,20 +78,14 @@ export const scheduleSection = {
       description: "The pause survives a PUT that omits `paused`.",
       response: ({ schedule }) => schedule,
       errors: ["not_found", "not_upgraded"],
-      handle: async ({ rpc, params, reply }) => {
-        const { schedule } = await rpc({ name: params.name });
-        return sendJson(reply, SCHEDULE.json(requirePresent(schedule)));
-      },
+      handle: callByName,
     },
     resumeSchedule: {
       summary: "Resume a schedule",
       description: "Ends any pause. Occurrences that fell within it are not submitted.",
       response: ({ schedule }) => schedule,
       errors: ["not_found", "not_upgraded"],
-      handle: async ({ rpc, params, reply }) => {
-        const { schedule } = await rpc({ name: params.name });
-        return sendJson(reply, SCHEDULE.json(requirePresent(schedule)));
-      },
+      handle: callByName,
     },
     runSchedule: {
       summary: "Run a schedule now",
@@ -142,10 +133,14 @@ export const scheduleSection = {
       description: "Returns the deleted schedule. Tasks that it already submitted are unaffected.",
       response: ({ schedule }) => schedule,
       errors: ["not_found"],
-      handle: async ({ rpc, params, reply }) => {
-        const { schedule } = await rpc({ name: params.name });
-        return sendJson(reply, SCHEDULE.json(requirePresent(schedule)));
-      },
+      handle: callByName,
     },
   },
 } satisfies Section;
+
+type NamedCall = Call<"getSchedule" | "pauseSchedule" | "resumeSchedule" | "deleteSchedule">;
+
+async function callByName({ rpc, params, reply }: NamedCall) {
+  const { schedule } = await rpc({ name: params.name });
+  return sendJson(reply, SCHEDULE.json(requirePresent(schedule)));
+}

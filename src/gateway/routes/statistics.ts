@@ -7,7 +7,7 @@ import {
 } from "../../contract/resources/statistics.js";
 import type { GetStatisticsRequest } from "../../gen/mesh/v1/statistics.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
-import { HttpProblem, invalidFields } from "../http/problem.js";
+import { HttpProblem, invalidField } from "../http/problem.js";
 import { validated } from "../http/validated.js";
 import { name, parseDurationParam, plainText, wholeNumber } from "../schemas/query-schema.js";
 import { pastTime } from "../schemas/task-query.js";
@@ -79,11 +79,9 @@ function requestFrom(params: z.output<typeof query>): GetStatisticsRequest {
       ? [["to", "points", "breakdown"], "requires from"]
       : [["window", "current", "step"], "cannot be combined with from"];
   const field = excluded.find((one) => one in params);
-  if (field !== undefined) throw invalidFields([{ field, message }]);
+  if (field !== undefined) throw invalidField(field, message);
   if (from !== undefined && from >= (to ?? Date.now()))
-    throw invalidFields([
-      { field: "from", message: `must be earlier than ${to === undefined ? "now" : "to"}` },
-    ]);
+    throw invalidField("from", `must be earlier than ${to === undefined ? "now" : "to"}`);
   return {
     windowMs: parseDurationParam("window", window, HOUR_MS),
     queue,

@@ -12,7 +12,7 @@ import type { SubmitOutcome } from "../../rpc/calls/submission-outcome.js";
 import { type BatchBody, type BatchItem, batchItems } from "../http/batch-body.js";
 import { rejectWait, validated } from "../http/validated.js";
 import type { CallerMesh } from "../mesh.js";
-import { HttpProblem, invalidFields, problemBody } from "../http/problem.js";
+import { HttpProblem, problemBody, invalidField } from "../http/problem.js";
 import { requireBody, addBodyParser } from "../http/request-body.js";
 import { batchQuery } from "../schemas/query-schema.js";
 import { isUnavailable, type RouteContext, sendJson } from "./context.js";
@@ -141,7 +141,7 @@ function withIds(item: unknown, position: number, ids: readonly string[]): unkno
   if (typeof item !== "object" || item === null || !("after" in item)) return item;
   if (!Array.isArray(item.after)) return item;
   const after = resolvePositions<unknown>(item.after, position, ids);
-  if (after === undefined) throw invalidFields([{ field: "after", message: POSITION_RULE }]);
+  if (after === undefined) throw invalidField("after", POSITION_RULE);
   return { ...item, after };
 }
 
@@ -157,7 +157,12 @@ function itemProblem(
 
 function resultOf(submission: SubmitTaskRequest, outcome: SubmitOutcome | undefined): ItemResult {
   if (outcome?.$case !== "submitted") return { kind: "error", error: outcome?.error };
-  return catchAsItemError(() => ({ kind: "task", json: submittedJson(outcome.value, submission) }));
+  try {
+    return { kind: "task", json: submittedJson(outcome.value, submission) };
+  } catch (error) {
+    // The error affects only this item.
+    return { kind: "error", error };
+  }
 }
 
 async function mapWithYields<From, To>(
@@ -175,15 +180,6 @@ function parseItem(item: BatchItem, sharedContext: SubmissionContext): ParsedIte
     return { kind: "asked", submission: submissionFrom(item.value, sharedContext) };
   } catch (error) {
     return { kind: "invalid", json: errorJson(error) };
-  }
-}
-
-/** Confines an error to its own item. */
-function catchAsItemError<T>(read: () => T): T | Rejected {
-  try {
-    return read();
-  } catch (error) {
-    return { kind: "error", error };
   }
 }
 

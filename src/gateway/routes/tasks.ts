@@ -1,6 +1,6 @@
 // /tasks: submit, inspect, edit, cancel, retry and delete tasks, singly or in bulk.
 import { clientSignal } from "../http/client-signal.js";
-import { HttpProblem, invalidFields } from "../http/problem.js";
+import { stoppingProblem, invalidField } from "../http/problem.js";
 import {
   TASK_LOG,
   TASK_RESULTS,
@@ -13,13 +13,13 @@ import { rejectSubmissionQuery, requireNoBody, validated } from "../http/validat
 import {
   batchQuery,
   getRequestFrom,
-  logsRequestFrom,
   pageQuery,
   getQuery,
   logsQuery,
   cancelQuery,
   resultsQuery,
   retryQuery,
+  intBetween,
 } from "../schemas/query-schema.js";
 import { requireBody } from "../http/request-body.js";
 import { sendJson, taskIdFrom } from "./context.js";
@@ -76,7 +76,7 @@ const taskActionBody = z.strictObject({
     )
     .optional(),
   dryRun: z.boolean().describe("Count the matching tasks without changing them.").optional(),
-  limit: z.int().min(1).max(SEARCH_LIMITS.ids).optional(),
+  limit: intBetween(1, SEARCH_LIMITS.ids).optional(),
   cursor: pageQuery.cursor.nullable(),
 });
 
@@ -253,8 +253,9 @@ export const taskSection = {
       response: ({ logLines }) => logLines,
       errors: ["not_found", "invalid_cursor"],
       handle: async ({ rpc, params, request, reply }) => {
-        const query = logsRequestFrom(taskIdFrom(params.id), request.query);
-        return sendJson(reply, TASK_LOG.json(await rpc(query)));
+        const id = taskIdFrom(params.id);
+        const { attempt = 0, limit = 0, cursor = "" } = validated(logsQuery, request.query);
+        return sendJson(reply, TASK_LOG.json(await rpc({ id, attempt, limit, cursor })));
       },
     },
     listTaskSteps: {
@@ -374,14 +375,13 @@ async function changeTasks({ rpc, mesh, request }: Call<"changeTasks">): Promise
   const { ids, descendants, dependents, limit = 0 } = parsed;
   const cursor = parsed.cursor ?? "";
   if (ids === undefined && parsed.filter === undefined) {
-    const message = "send ids or a filter; {} matches every task";
-    throw invalidFields([{ field: "filter", message }]);
+    throw invalidField("filter", "send ids or a filter; {} matches every task");
   }
   if (descendants === true && parsed.action !== "cancel") {
-    throw invalidFields([{ field: "descendants", message: DESCENDANTS_RULE }]);
+    throw invalidField("descendants", DESCENDANTS_RULE);
   }
   if (dependents === true && parsed.action !== "retry") {
-    throw invalidFields([{ field: "dependents", message: DEPENDENTS_RULE }]);
+    throw invalidField("dependents", DEPENDENTS_RULE);
   }
   const action = actionByName[parsed.action];
   const filter = filterOf(parsed.filter ?? {}, ids);
@@ -396,10 +396,4 @@ async function changeTasks({ rpc, mesh, request }: Call<"changeTasks">): Promise
   const response = await rpc({ action, filter, limit, cursor, descendants, dependents });
   const { nextCursor } = response;
   return { count: response.ids.length, ids: response.ids, nextCursor: nextCursor || null };
-}
-
-/** The client sees this only if the gateway is stopping. Otherwise it has already disconnected. */
-function stoppingProblem(): HttpProblem {
-  const options = { retryAfterMs: 1_000 };
-  return new HttpProblem(503, "stopping", "the gateway is stopping; use another one", options);
 }

@@ -1,12 +1,10 @@
 // The query string schemas of the task calls.
 import { z } from "zod";
 import { WORKER_ID, WORKER_ID_RULE, NAME, NAME_RULE } from "../../contract/input/identifiers.js";
-import { isPlain, PLAIN_RULE, splitList } from "../../contract/input/text-rule.js";
+import { isPlain, PLAIN_RULE } from "../../contract/input/text-rule.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
-import type { ListTaskLogsRequest } from "../../gen/mesh/v1/task_log.js";
 import type { GetTaskRequest } from "../../gen/mesh/v1/task_service.js";
-import { invalidFields } from "../http/problem.js";
-import type { WatchRequest } from "../../rpc/calls/task-watch.js";
+import { invalidField } from "../http/problem.js";
 import { validated } from "../http/validated.js";
 import { DURATION_RULE, parseDurationMs } from "../../contract/input/duration.js";
 
@@ -23,6 +21,9 @@ export function wholeNumber(min: number, max?: number): z.ZodType<number> {
     .refine((value) => value >= min && value <= (max ?? Number.MAX_SAFE_INTEGER), rule)
     .meta({ type: "integer", minimum: min, ...(max === undefined ? {} : { maximum: max }) });
 }
+
+/** An integer in a body, from `min` to `max`. */
+export const intBetween = (min: number, max: number) => z.int().min(min).max(max);
 
 export const pageLimit = wholeNumber(1, 1_000).describe("Page size.");
 
@@ -106,41 +107,6 @@ export const eventsQuery = z.strictObject({
   only: z.enum(["task", "cluster"]).describe("Filter by event kind.").optional(),
 });
 
-export interface EventsRequest {
-  readonly watch: WatchRequest;
-  /** Restricts the stream to one kind of event. Undefined means all kinds. */
-  readonly only: "task" | "cluster" | undefined;
-}
-
-/** @throws HttpProblem 422 */
-export function eventsRequestFrom(query: unknown): EventsRequest {
-  const { id, type, queue, from, only } = validated(eventsQuery, query);
-  return {
-    watch: {
-      ids: id === undefined ? [] : splitList(id),
-      type: type ?? "",
-      queue: queue ?? "",
-      from: from === undefined ? undefined : { index: from, position: 0 },
-    },
-    only,
-  };
-}
-
-/**
- * Parses the pagination of a listing by name.
- * @throws HttpProblem 422
- */
-export function namedPageFrom(query: unknown): { readonly limit: number; readonly after: string } {
-  const { limit = 0, cursor = "" } = validated(namedPageQuery, query);
-  return { limit, after: cursor };
-}
-
-/** @throws HttpProblem 422 */
-export function logsRequestFrom(id: string, query: unknown): ListTaskLogsRequest {
-  const { attempt, limit, cursor } = validated(logsQuery, query);
-  return { id, attempt: attempt ?? 0, limit: limit ?? 0, cursor: cursor ?? "" };
-}
-
 export interface LongPollRequest {
   readonly request: GetTaskRequest;
   /** The URL that continues the wait, if the requested wait exceeds the limit for one read. */
@@ -170,8 +136,8 @@ export function getRequestFrom(id: string, query: unknown, maxWaitMs: number): L
 export function parseDurationParam(field: string, text: string, maxMs: number): number {
   const ms = parseDurationMs(text, "s");
   if (ms === undefined) {
-    throw invalidFields([{ field, message: DURATION_RULE }]);
+    throw invalidField(field, DURATION_RULE);
   }
-  if (ms > maxMs) throw invalidFields([{ field, message: `must be at most ${maxMs}ms` }]);
+  if (ms > maxMs) throw invalidField(field, `must be at most ${maxMs}ms`);
   return ms;
 }

@@ -13,9 +13,9 @@ import {
   type SubmissionContext,
   taskTemplate,
 } from "../submissions/submission-schema.js";
-import { invalidFields } from "../http/problem.js";
+import { invalidField } from "../http/problem.js";
 import { ignoredField, repeatedName, requireSameName, validated } from "../http/validated.js";
-import { namedPageQuery } from "./query-schema.js";
+import { namedPageQuery, intBetween } from "./query-schema.js";
 
 const OMITTED_FIELD_NOTE = "A PUT that omits it keeps the current value; `null` removes it.";
 
@@ -33,10 +33,7 @@ export const schedule = z.strictObject({
     .max(MAX.cronLength)
     .describe("Five fields, six with seconds first, or `@hourly`, `@daily`, `@weekly` and so on.")
     .nullish(),
-  everyMs: z
-    .int()
-    .min(MAX.minEveryMs)
-    .max(MAX.maxEveryMs)
+  everyMs: intBetween(MAX.minEveryMs, MAX.maxEveryMs)
     .describe("An interval, instead of `cron`. It begins at `startAt`, or else immediately.")
     .nullish(),
   timezone: z
@@ -47,10 +44,7 @@ export const schedule = z.strictObject({
     .nullish(),
   startAt: instant.describe(`No occurrence is before this time. ${OMITTED_FIELD_NOTE}`).nullish(),
   endAt: instant.describe(`No occurrence is after this time. ${OMITTED_FIELD_NOTE}`).nullish(),
-  limit: z
-    .int()
-    .min(1)
-    .max(MAX.occurrences)
+  limit: intBetween(1, MAX.occurrences)
     .describe(`Maximum number of occurrences, including skipped ones. ${OMITTED_FIELD_NOTE}`)
     .nullish(),
   task: taskTemplate.extend({
@@ -122,7 +116,7 @@ export function syncFrom(body: unknown, backoff: Backoff): SyncSchedulesRequest 
   const putRequests = Object.entries(schedules).map(([name, value]) => {
     if ((value.name ?? name) === name) return putRequestOf(name, value, backoff);
     const message = "must match its key, or be omitted";
-    throw invalidFields([{ field: `schedules.${name}.name`, message }]);
+    throw invalidField(`schedules.${name}.name`, message);
   });
   return { owner, schedules: putRequests, takeOver: takeOver ?? false };
 }

@@ -12,7 +12,7 @@ import { name, pageQuery, plainText, workerId } from "./query-schema.js";
 import { splitList } from "../../contract/input/text-rule.js";
 
 /** The names of the task statuses. */
-export const status = z.enum(Object.keys(statusByName) as [keyof typeof statusByName]);
+const status = z.enum(Object.keys(statusByName) as [keyof typeof statusByName]);
 const type = plainText(SUBMISSION_LIMITS.typeLength);
 const key = plainText(SUBMISSION_LIMITS.keyLength);
 const searchText = plainText(SEARCH_LIMITS.textLength);

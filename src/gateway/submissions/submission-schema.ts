@@ -14,9 +14,9 @@ import { BackoffType } from "../../gen/mesh/v1/task.js";
 import type { EditTaskRequest, SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import type { Config } from "../../platform/config/schema.js";
 import { validated } from "../http/validated.js";
-import { name, plainText } from "../schemas/query-schema.js";
+import { name, plainText, intBetween } from "../schemas/query-schema.js";
 
-const milliseconds = z.int().min(0).max(MAX.attemptMs);
+const milliseconds = intBetween(0, MAX.attemptMs);
 
 const PRIORITY_RULE = `must be "high", "normal", "low" or an integer from 0 to ${MAX.priority}`;
 const priority = z.union(
@@ -48,7 +48,7 @@ const backoff = z.strictObject({
   jitter: z.number().min(0).max(1).describe("Fraction of the delay to add at random.").nullish(),
 });
 
-export const longDuration = z.int().min(0).max(MAX.aheadMs);
+const longDuration = intBetween(0, MAX.aheadMs);
 
 const debounce = z.strictObject({
   key: plainText(MAX.keyLength),
@@ -73,10 +73,7 @@ export const taskTemplate = z.strictObject({
   priority: priority
     .describe('9 runs first. `"high"` is 8, `"normal"` is 5 (the default) and `"low"` is 2.')
     .nullish(),
-  maxAttempts: z
-    .int()
-    .min(1)
-    .max(MAX.attempts)
+  maxAttempts: intBetween(1, MAX.attempts)
     .describe("Defaults to the `retries.maxAttempts` setting (3).")
     .nullish(),
   backoff: backoff
@@ -90,10 +87,7 @@ export const taskTemplate = z.strictObject({
     .max(MAX.labels)
     .describe("Labels that a node must have.")
     .nullish(),
-  deadlineMs: z
-    .int()
-    .min(1)
-    .max(MAX.aheadMs)
+  deadlineMs: intBetween(1, MAX.aheadMs)
     .describe("Time limit from submission to completion, including time spent waiting.")
     .nullish(),
   metadata: z
@@ -122,10 +116,7 @@ type DirectOption = Exclude<keyof SubmitOptions, keyof TaskOptions | "traceparen
 /** The body of POST /tasks, and each item of a batch. */
 export const submission = taskTemplate
   .extend({
-    delayMs: z
-      .int()
-      .min(0)
-      .max(MAX.aheadMs)
+    delayMs: longDuration
       .describe(
         "Delay before the task may start, in milliseconds. Cannot be combined with `runAt`.",
       )

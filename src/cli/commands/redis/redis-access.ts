@@ -38,7 +38,7 @@ export interface RedisSession {
  * Returns the Redis named by `--redis` or the configuration, or the one that `up` started in the data folder.
  * Undefined if there is none.
  */
-export function findRedis(options: RedisOptions, config: Config): RedisEndpoint | undefined {
+function findRedis(options: RedisOptions, config: Config): RedisEndpoint | undefined {
   if (options.redis !== undefined) {
     if (!URL.canParse(options.redis) || !/^rediss?:/.test(options.redis)) {
       throw usageError(`--redis ${options.redis}: expected redis://host:port`);
