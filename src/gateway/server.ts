@@ -9,15 +9,6 @@ import { respondToClientError, toProblem } from "./http/to-problem.js";
 import type { GatewayCertificates } from "./gateway-certificates.js";
 import { measureRequests } from "./http/http-metrics.js";
 import { parseJson, addBodyParser } from "./http/request-body.js";
-import {
-  RESPONSE_WAIT_LIMIT_MS,
-  RESPONSE_STALL_MS,
-  BODY_CHECK_INTERVAL_MS,
-  BODY_WAIT_MS,
-  MIN_BODY_BYTES_PER_CHECK,
-  REQUEST_TIMEOUT_MS,
-  SLOW_BODY_BYTES,
-} from "./http/fixed-limits.js";
 import type { BodyTiming } from "./http/body-pool.js";
 import { MethodTable } from "./http/method-table.js";
 import {
@@ -52,19 +43,20 @@ export interface ServerOptions extends Omit<RouteContext, "meshOf"> {
   readonly limits?: Partial<ServerLimits>;
 }
 
-/** Time and memory limits for clients. The defaults are in fixed-limits.ts. */
+/** Time and memory limits for clients. */
 export interface ServerLimits extends BodyTiming, Omit<ResponseBudget, "maxBytes"> {
+  /** Time limit for receiving a request, including its body. */
   readonly requestTimeoutMs: number;
 }
 
 const DEFAULT_LIMITS: ServerLimits = {
-  requestTimeoutMs: REQUEST_TIMEOUT_MS,
-  waitMs: BODY_WAIT_MS,
-  graceBytes: SLOW_BODY_BYTES,
-  minBytesPerCheck: MIN_BODY_BYTES_PER_CHECK,
-  checkIntervalMs: BODY_CHECK_INTERVAL_MS,
-  stallMs: RESPONSE_STALL_MS,
-  waitLimitMs: RESPONSE_WAIT_LIMIT_MS,
+  requestTimeoutMs: 30_000,
+  waitMs: 10_000,
+  graceBytes: 65_536,
+  minBytesPerCheck: 81_920,
+  checkIntervalMs: 5_000,
+  stallMs: 30_000,
+  waitLimitMs: 5_000,
 };
 
 /** Builds the server without listening. */
@@ -104,7 +96,8 @@ export function buildServer(options: ServerOptions): FastifyInstance {
   app.addHook("onRequest", requireUtf8Query);
   app.addHook("onRequest", dropContentTypeWithoutBody);
   if (options.config.gateway.readOnly) app.addHook("onRequest", rejectWrites);
-  addJsonParser(app);
+  app.removeAllContentTypeParsers();
+  addBodyParser(app, ["application/json"], (text) => (text === "" ? undefined : parseJson(text)));
   limitBodies(app, { maxBytes, ...limits });
   limitResponses(app, { maxBytes, ...limits });
   app.addHook("onSend", (_request, reply, payload, done) => {
@@ -165,11 +158,6 @@ function rejectWrites(
   const isRead = request.method === "GET" || request.method === "HEAD" || request.is404 || isLogin;
   const detail = "this gateway is read-only (gateway.readOnly): use another one";
   done(isRead ? undefined : new HttpProblem(403, "read_only", detail));
-}
-
-function addJsonParser(app: FastifyInstance): void {
-  app.removeAllContentTypeParsers();
-  addBodyParser(app, ["application/json"], (text) => (text === "" ? undefined : parseJson(text)));
 }
 
 function notFound(request: FastifyRequest, methods: MethodTable): HttpProblem {

@@ -41,8 +41,8 @@ export function limitBodies(app: FastifyInstance, { maxBytes, ...timing }: BodyB
       return;
     }
     const charge = pool.open();
-    holdUntilResponse(request, reply, () => charge.release());
-    const body = new MeteredBody(charge, timing);
+    holdUntilResponse(request, reply, () => pool.release(charge));
+    const body = new MeteredBody(pool, charge, timing);
     handleInterruptions(request, body, reply);
     done(null, payload.pipe(body));
   });

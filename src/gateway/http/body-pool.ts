@@ -4,46 +4,9 @@ import { Transform, type TransformCallback } from "node:stream";
 import { HttpProblem, unavailableProblem } from "./problem.js";
 
 /** The memory held by one body. */
-class BodyCharge {
-  readonly #pool: BodyPool;
-  #bytes = 0;
-  #isReleased = false;
-
-  constructor(pool: BodyPool) {
-    this.#pool = pool;
-  }
-
-  get bytes(): number {
-    return this.#bytes;
-  }
-
-  /**
-   * Requests more memory. At most one call may be pending.
-   * @param callback called immediately or later; false if the wait exceeds `waitMs`
-   */
-  add(bytes: number, waitMs: number, callback: (granted: boolean) => void): void {
-    // Discard data that arrives after the response.
-    if (this.#isReleased) {
-      callback(false);
-      return;
-    }
-    this.#pool.acquire(this, bytes, waitMs, (granted) => {
-      if (granted) this.#bytes += bytes;
-      callback(granted);
-    });
-  }
-
-  /** Marks the body as fully received. */
-  markComplete(): void {
-    this.#pool.recordComplete(this);
-  }
-
-  /** Releases the memory. Idempotent. */
-  release(): void {
-    if (this.#isReleased) return;
-    this.#isReleased = true;
-    this.#pool.release(this);
-  }
+interface BodyCharge {
+  bytes: number;
+  isReleased: boolean;
 }
 
 interface Waiter {
@@ -72,19 +35,29 @@ export class BodyPool {
 
   /** Opens a charge for a new body. */
   open(): BodyCharge {
-    const charge = new BodyCharge(this);
+    const charge = { bytes: 0, isReleased: false };
     this.#arriving.add(charge);
     return charge;
   }
 
+  /**
+   * Requests more memory. At most one call per charge may be pending.
+   * @param callback called immediately or later; false if the wait exceeds `waitMs`
+   */
   acquire(
     charge: BodyCharge,
     bytes: number,
     waitMs: number,
     callback: (granted: boolean) => void,
   ): void {
+    // Discard data that arrives after the response.
+    if (charge.isReleased) {
+      callback(false);
+      return;
+    }
     if (this.#canAdmit(charge, bytes)) {
       this.#heldBytes += bytes;
+      charge.bytes += bytes;
       callback(true);
       return;
     }
@@ -99,13 +72,17 @@ export class BodyPool {
     this.#waiters.set(charge, { bytes, callback: settle });
   }
 
+  /** Marks the body as fully received. */
   recordComplete(charge: BodyCharge): void {
     if (!this.#arriving.delete(charge)) return;
     this.#completeBytes += charge.bytes;
     this.#admitWaiters();
   }
 
+  /** Releases the memory. Idempotent. */
   release(charge: BodyCharge): void {
+    if (charge.isReleased) return;
+    charge.isReleased = true;
     if (!this.#arriving.delete(charge)) this.#completeBytes -= charge.bytes;
     this.#heldBytes -= charge.bytes;
     const waiter = this.#waiters.get(charge);
@@ -125,6 +102,7 @@ export class BodyPool {
       if (!this.#canAdmit(charge, bytes)) continue;
       this.#waiters.delete(charge);
       this.#heldBytes += bytes;
+      charge.bytes += bytes;
       callback(true);
     }
   }
@@ -144,6 +122,7 @@ export interface BodyTiming {
 }
 
 export class MeteredBody extends Transform {
+  readonly #pool: BodyPool;
   readonly #charge: BodyCharge;
   readonly #timing: BodyTiming;
   readonly #timer: NodeJS.Timeout;
@@ -154,8 +133,9 @@ export class MeteredBody extends Transform {
    */
   #hasWaited = false;
 
-  constructor(charge: BodyCharge, timing: BodyTiming) {
+  constructor(pool: BodyPool, charge: BodyCharge, timing: BodyTiming) {
     super();
+    this.#pool = pool;
     this.#charge = charge;
     this.#timing = timing;
     this.#timer = setInterval(() => this.#checkRate(), timing.checkIntervalMs);
@@ -164,7 +144,7 @@ export class MeteredBody extends Transform {
   override _transform(chunk: Buffer, _encoding: BufferEncoding, done: TransformCallback): void {
     this.#arrivedBytes += chunk.byteLength;
     this.#isWaiting = true;
-    this.#charge.add(chunk.byteLength, this.#timing.waitMs, (granted) => {
+    this.#pool.acquire(this.#charge, chunk.byteLength, this.#timing.waitMs, (granted) => {
       this.#isWaiting = false;
       if (granted) done(null, chunk);
       else done(bodyMemoryExhausted());
@@ -172,7 +152,7 @@ export class MeteredBody extends Transform {
   }
 
   override _flush(done: TransformCallback): void {
-    this.#charge.markComplete();
+    this.#pool.recordComplete(this.#charge);
     done();
   }
 

@@ -6,11 +6,18 @@ import { DEFAULT_RETRY_AFTER_MS } from "../../rpc/calls/fixed-limits.js";
 import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
 import { HttpProblem, PROBLEM_CONTENT_TYPE, problemBody } from "./problem.js";
 
-interface FrameworkError {
-  readonly code: string;
-  readonly message: string;
-  readonly statusCode: number | undefined;
-}
+/** The status and detail of a "malformed_request", by the error code of Fastify or Node.js. */
+const MALFORMED: ReadonlyMap<unknown, readonly [number, string]> = new Map([
+  ["FST_ERR_MAX_PARAM_LENGTH", [414, "an id or a name in the path is too long"]],
+  ["FST_ERR_CTP_INVALID_CONTENT_LENGTH", [400, "the body length does not match Content-Length"]],
+  ["FST_ERR_BAD_URL", [400, "the path is not valid percent-encoding"]],
+  [
+    "HPE_HEADER_OVERFLOW",
+    [431, "the headers and path exceed 16 KiB: shorten them, or move data to the body"],
+  ],
+  ["ERR_HTTP_REQUEST_TIMEOUT", [408, "the request timed out"]],
+  ["HPE_INVALID_METHOD", [400, "invalid HTTP method"]],
+]);
 
 /**
  * Converts an error to a problem. Status 500 means that the error is unexpected and must be logged.
@@ -19,12 +26,8 @@ interface FrameworkError {
 export function toProblem(error: unknown, bodyLimit?: number): HttpProblem {
   if (error instanceof HttpProblem) return error;
   if (error instanceof MeshRejection) return fromMesh(error.problem);
-  const fastifyError = frameworkError(error);
-  if (fastifyError !== undefined) {
-    const problem = fromFramework(fastifyError, bodyLimit);
-    if (problem !== undefined) return problem;
-  }
-  return new HttpProblem(500, "internal", "internal error; see the gateway's log");
+  const problem = error instanceof Error ? fromFramework(error, bodyLimit) : undefined;
+  return problem ?? new HttpProblem(500, "internal", "internal error; see the gateway's log");
 }
 
 /** Converts a node's Problem, keeping its status and code. */
@@ -38,47 +41,22 @@ function fromMesh(problem: Problem): HttpProblem {
   });
 }
 
-function frameworkError(error: unknown): FrameworkError | undefined {
-  if (!(error instanceof Error)) return undefined;
-  const statusCode =
-    "statusCode" in error && typeof error.statusCode === "number" ? error.statusCode : undefined;
-  const code = "code" in error && typeof error.code === "string" ? error.code : "";
-  return { code, message: error.message, statusCode };
-}
-
 function fromFramework(
-  { code, message, statusCode }: FrameworkError,
+  { code, message, statusCode = 500 }: Error & { code?: unknown; statusCode?: number },
   bodyLimit: number | undefined,
 ): HttpProblem | undefined {
-  switch (code) {
-    case "FST_ERR_CTP_BODY_TOO_LARGE":
-      return new HttpProblem(413, "body_too_large", tooLargeMessage(bodyLimit));
-    case "FST_ERR_MAX_PARAM_LENGTH":
-      return new HttpProblem(414, "malformed_request", "an id or a name in the path is too long");
-    case "FST_ERR_CTP_INVALID_MEDIA_TYPE":
-      return new HttpProblem(
-        415,
-        "unsupported_media_type",
-        "send JSON with the header Content-Type: application/json",
-      );
-    case "FST_ERR_CTP_INVALID_CONTENT_LENGTH":
-      return new HttpProblem(
-        400,
-        "malformed_request",
-        "the body length does not match Content-Length",
-      );
-    case "FST_ERR_BAD_URL":
-      return new HttpProblem(400, "malformed_request", "the path is not valid percent-encoding");
-    case "":
-      // Errors for static file paths have only a status.
-      return statusCode !== undefined && statusCode >= 400 && statusCode < 500
-        ? new HttpProblem(404, "unknown_route", "there is no such file")
-        : undefined;
-    default:
-      return statusCode !== undefined && statusCode >= 400 && statusCode < 500
-        ? new HttpProblem(statusCode, "malformed_request", message)
-        : undefined;
+  if (code === "FST_ERR_CTP_BODY_TOO_LARGE")
+    return new HttpProblem(413, "body_too_large", tooLargeMessage(bodyLimit));
+  if (code === "FST_ERR_CTP_INVALID_MEDIA_TYPE") {
+    const detail = "send JSON with the header Content-Type: application/json";
+    return new HttpProblem(415, "unsupported_media_type", detail);
   }
+  const [status, detail] = MALFORMED.get(code) ?? [statusCode, message];
+  if (status < 400 || status >= 500) return undefined;
+  // Errors for static file paths have only a status.
+  return typeof code === "string"
+    ? new HttpProblem(status, "malformed_request", detail)
+    : new HttpProblem(404, "unknown_route", "there is no such file");
 }
 
 function tooLargeMessage(bodyLimit: number | undefined): string {
@@ -95,7 +73,8 @@ export function respondToClientError(error: { readonly code?: string }, socket: 
     socket.destroy();
     return;
   }
-  const problem = problemOf(error.code);
+  const [status, detail] = MALFORMED.get(error.code) ?? [400, "invalid HTTP/1.1 request"];
+  const problem = new HttpProblem(status, "malformed_request", detail);
   const body = JSON.stringify(problemBody(problem));
   const head = [
     `HTTP/1.1 ${problem.status} ${STATUS_CODES[problem.status] ?? "Error"}`,
@@ -109,21 +88,4 @@ export function respondToClientError(error: { readonly code?: string }, socket: 
 /** Whether a response has begun, which another one would corrupt. Node has no public API for this. */
 function isResponding(socket: Socket): boolean {
   return (socket as { _httpMessage?: ServerResponse })._httpMessage?.headersSent === true;
-}
-
-function problemOf(code: string | undefined): HttpProblem {
-  switch (code) {
-    case "HPE_HEADER_OVERFLOW":
-      return new HttpProblem(
-        431,
-        "malformed_request",
-        "the headers and path exceed 16 KiB: shorten them, or move data to the body",
-      );
-    case "ERR_HTTP_REQUEST_TIMEOUT":
-      return new HttpProblem(408, "malformed_request", "the request timed out");
-    case "HPE_INVALID_METHOD":
-      return new HttpProblem(400, "malformed_request", "invalid HTTP method");
-    default:
-      return new HttpProblem(400, "malformed_request", "invalid HTTP/1.1 request");
-  }
 }
