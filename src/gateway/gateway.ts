@@ -128,12 +128,9 @@ export async function startGateway(options: GatewayOptions): Promise<RunningGate
     await close();
     throw error;
   }
-  const boundAddress = addressOf(app) ?? { address: host, port };
-  logger.info(
-    { [logField.address]: boundAddress.address, [logField.port]: boundAddress.port },
-    "listening",
-  );
-  return { host: boundAddress.address, port: boundAddress.port, stop: close };
+  const bound = app.server.address() as AddressInfo;
+  logger.info({ [logField.address]: bound.address, [logField.port]: bound.port }, "listening");
+  return { host: bound.address, port: bound.port, stop: close };
 }
 
 /** Loads OpenTelemetry only if tracing is enabled. */
@@ -161,9 +158,4 @@ async function closeWithin(app: FastifyInstance, graceMs: number): Promise<void>
   } finally {
     clearTimeout(forceCloseTimer);
   }
-}
-
-function addressOf(app: FastifyInstance): AddressInfo | undefined {
-  const address = app.server.address();
-  return address === null || typeof address === "string" ? undefined : address;
 }

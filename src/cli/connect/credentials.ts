@@ -9,8 +9,6 @@ import type { CertificateWatch } from "../../security/tls/certificate-watch.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { usageError } from "../exit.js";
 
-// The credentials that commands present to gateways and nodes, and the CA they trust.
-
 type TlsConfig = Pick<Config, "mesh" | "tls" | "access" | "nodes">;
 
 /**
@@ -23,9 +21,14 @@ export async function channelOf(
   token?: string,
 ): Promise<ChannelCredentials | undefined> {
   const accessToken = await tokenOf(config, token);
-  if (config.tls.folder === undefined) return withAccessToken(undefined, accessToken, config);
-  const { nodeChannelCredentials } = await import("../../security/tls/grpc-credentials.js");
-  return withAccessToken(nodeChannelCredentials(await ownCertificate(config)), accessToken, config);
+  let channel: ChannelCredentials | undefined;
+  if (config.tls.folder !== undefined) {
+    const { nodeChannelCredentials } = await import("../../security/tls/grpc-credentials.js");
+    channel = nodeChannelCredentials(await ownCertificate(config));
+  }
+  if (accessToken === undefined) return channel;
+  const { withToken } = await import("../../security/access/token-credentials.js");
+  return withToken(channel, { token: () => accessToken, insecure: config.tls.insecure });
 }
 
 /**
@@ -106,15 +109,4 @@ async function tokenOf(
   if (tokenFile === undefined) return undefined;
   const { readToken } = await import("../../security/access/token-file.js");
   return readToken(tokenFile);
-}
-
-/** Adds the token to the channel credentials. */
-async function withAccessToken(
-  channel: ChannelCredentials | undefined,
-  token: string | undefined,
-  { tls }: Pick<Config, "tls">,
-): Promise<ChannelCredentials | undefined> {
-  if (token === undefined) return channel;
-  const { withToken } = await import("../../security/access/token-credentials.js");
-  return withToken(channel, { token: () => token, insecure: tls.insecure });
 }

@@ -3,6 +3,7 @@ import { type EventSourceMessage, EventSourceParserStream } from "eventsource-pa
 import type { ProblemJson } from "../../contract/resources/responses.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { ExitError, exitLineOf, usageError } from "../exit.js";
+import { tryParse } from "../../contract/jobs.js";
 
 const TIMEOUT_MS = 15_000;
 
@@ -50,24 +51,18 @@ function parseBase(url: string): string {
 }
 
 async function call<Body>(gateway: Gateway, path: string, options: CallOptions): Promise<Body> {
-  const { url: base } = gateway;
   const response = await send(gateway, path, options);
-  const text = await response.text();
-  const body = parseObject(text);
-  if (response.ok || options.accept?.includes(response.status) === true) {
-    if (body === undefined) throw new ExitError(`${base}${path} did not return JSON`);
-    return body as Body;
-  }
-  throw responseError(response, body);
+  const isAccepted = response.ok || options.accept?.includes(response.status) === true;
+  if (!isAccepted) throw await gatewayProblem(response);
+  const body = parseObject(await response.text());
+  if (body === undefined) throw new ExitError(`${gateway.url}${path} did not return JSON`);
+  return body as Body;
 }
 
 /** Converts the gateway's error response to a one-line error. */
 export async function gatewayProblem(response: Response): Promise<ExitError> {
-  return responseError(response, parseObject(await response.text()));
-}
-
-function responseError(response: Response, body: ProblemJson | undefined): ExitError {
-  return new ExitError(`${problemLine(body) ?? response.statusText} (${response.status})`);
+  const line = problemLine(parseObject(await response.text()));
+  return new ExitError(`${line ?? response.statusText} (${response.status})`);
 }
 
 async function send(
@@ -109,12 +104,8 @@ function reasonOf(error: unknown): string {
 }
 
 function parseObject(text: string): JsonObject | undefined {
-  try {
-    const value: unknown = JSON.parse(text);
-    return isObject(value) ? value : undefined;
-  } catch {
-    return undefined;
-  }
+  const value = tryParse(text);
+  return isObject(value) ? value : undefined;
 }
 
 function isObject(value: unknown): value is JsonObject {

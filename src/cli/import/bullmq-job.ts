@@ -5,6 +5,7 @@ import { SUBMISSION_LIMITS as MAX } from "../../contract/input/request-limits.js
 import { isPlain } from "../../contract/input/text-rule.js";
 import { type JsonObject, objectOf } from "../connect/gateway-client.js";
 import type { BullJob } from "./bullmq-source.js";
+import { tryParse } from "../../contract/jobs.js";
 
 const MAX_KEY_LENGTH = 200;
 export const FLOW_REASON = "part of a flow; let BullMQ finish it";
@@ -155,11 +156,8 @@ function backoffOf(option: unknown, attemptsMade: number): { backoff?: JsonObjec
 
 /** Returns undefined for invalid JSON. */
 export function parseOptions(text: string | undefined): JsonObject | undefined {
-  try {
-    return objectOf(JSON.parse(text || "{}"));
-  } catch {
-    return undefined;
-  }
+  const value = tryParse(text || "{}");
+  return value === undefined ? undefined : objectOf(value);
 }
 
 export function leftBehind(reason: string): LeftBehind {

@@ -3,7 +3,6 @@ import { isDeepStrictEqual } from "node:util";
 import type { WorkersJson } from "../../contract/resources/cluster.js";
 import type { BatchJson, BatchResult, ProblemJson } from "../../contract/resources/responses.js";
 import type { ScheduleJson } from "../../contract/resources/schedule.js";
-import type { TaskJson } from "../../contract/resources/task.js";
 import type { Config } from "../../platform/config/schema.js";
 import { submission } from "../../gateway/submissions/submission-schema.js";
 import { SCHEDULE_LIMITS, SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
@@ -53,7 +52,7 @@ export function meshDestination(gateway: GatewayClient): Destination {
         `/schedules/${draft.name}`,
         putOptions,
       );
-      return "cron" in response ? storedSchedule(response) : rejectionOf(response);
+      return "cron" in response ? stored(response) : rejectionOf(response);
     },
   };
 }
@@ -106,7 +105,7 @@ async function checkSchedule(
     ...(["startAt", "limit"] as const).filter((field) => field in body && existing[field] === null),
     ...differences(body.task, task, Object.keys(body.task)),
   ];
-  if (fields.length === 0) return storedSchedule(existing);
+  if (fields.length === 0) return stored(existing);
   return leftBehind(
     `schedule ${name} exists with different ${fields.join(", ")}; delete it to import again`,
   );
@@ -167,7 +166,7 @@ function receiptOf(sent: JsonObject, result: BatchResult): Receipt {
     const isDelayed = task.status === "scheduled";
     if (earlyMs > 0 || (earlyMs < 0 && isDelayed)) fields.push("runAt");
   }
-  if (fields.length === 0) return storedTask(task);
+  if (fields.length === 0) return stored(task);
   return leftBehind(
     `imported earlier with different ${fields.join(", ")}; reconcile the two copies manually`,
   );
@@ -183,11 +182,13 @@ function dataBytes({ data }: JsonObject): number {
   return Buffer.byteLength(JSON.stringify(data));
 }
 
-function storedTask({ createdAt }: TaskJson): Receipt {
-  return { kind: "stored", createdAtMs: Date.parse(textOf(createdAt)) };
-}
-
-function storedSchedule({ createdAt, startAt }: ScheduleJson): Receipt {
+function stored({
+  createdAt,
+  startAt = null,
+}: {
+  createdAt: string;
+  startAt?: string | null;
+}): Receipt {
   return { kind: "stored", createdAtMs: Date.parse(textOf(createdAt)), startAt };
 }
 

@@ -7,7 +7,7 @@ import { ExitError, exitLineOf, usageError } from "../exit.js";
 import { textOf } from "../connect/gateway-client.js";
 import { formatPairs, printJson, printLines } from "../terminal/output.js";
 import { type ProgressState, withProgress } from "../terminal/progress.js";
-import { FLOW_REASON, type LeftBehind, leftBehind } from "./bullmq-job.js";
+import { FLOW_REASON } from "./bullmq-job.js";
 import { BullRedis, clusterErrorHint, REDIS_TIMEOUT_MS } from "./bullmq-redis.js";
 import {
   type BullJob,
@@ -217,22 +217,23 @@ class Importer {
   }
 
   async #moveScheduler(scheduler: BullScheduler): Promise<void> {
-    const skipped = await this.#importScheduler(scheduler);
-    if (skipped !== undefined)
-      addCount(this.report.left, `scheduler ${scheduler.id}: ${skipped.reason}`);
-  }
-
-  async #importScheduler(scheduler: BullScheduler): Promise<LeftBehind | undefined> {
+    const leave = (reason: string): void =>
+      addCount(this.report.left, `scheduler ${scheduler.id}: ${reason}`);
     const outcome = await this.#target.importScheduler(scheduler);
-    if (outcome.kind === "left") return outcome;
+    if (outcome.kind === "left") {
+      leave(outcome.reason);
+      return;
+    }
     this.report.schedules += 1;
     for (const loss of outcome.losses) addCount(this.report.omitted, loss);
     const { nextJob } = outcome;
-    if (nextJob?.kind === "left")
-      return leftBehind(`imported without its next job: ${nextJob.reason}`);
+    if (nextJob?.kind === "left") {
+      leave(`imported without its next job: ${nextJob.reason}`);
+      return;
+    }
     if (nextJob !== undefined) this.report.tasks += 1;
     const changed = await this.#drain([{ scheduler, job: scheduler.nextJob }]);
-    return changed > 0 ? leftBehind(CHANGED_REASON) : undefined;
+    if (changed > 0) leave(CHANGED_REASON);
   }
 
   async #importJobs(jobs: readonly BullJob[]): Promise<void> {

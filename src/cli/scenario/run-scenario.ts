@@ -2,7 +2,7 @@
 // code reports whether every guarantee held.
 import { ExitError, exitCode } from "../exit.js";
 import { waitForStopSignal } from "../launcher/shutdown.js";
-import { paint, printJson, visibleLength } from "../terminal/output.js";
+import { paint, printJson, padToWidth } from "../terminal/output.js";
 import { formatProgress } from "../terminal/progress.js";
 import { roleOrStateOf } from "../watch/mesh-lines.js";
 import type { MeshFrame, MeshNode } from "../watch/overview-schema.js";
@@ -121,8 +121,7 @@ function countLines(counts: MeshFrame["counts"], out: NodeJS.WriteStream): strin
 
 function nodeLine(node: MeshNode, { links }: MeshFrame, out: NodeJS.WriteStream): string {
   const { id, running, concurrency, silentForMs } = node;
-  const statusText = roleOrStateOf(node, out);
-  const padding = " ".repeat(Math.max(0, STATUS_WIDTH - visibleLength(statusText)));
+  const statusText = padToWidth(roleOrStateOf(node, out), STATUS_WIDTH);
   const drawn = Math.min(running, MAX_TASKS_DRAWN);
   const free = Math.min(concurrency, MAX_TASKS_DRAWN) - drawn;
   const tasks =
@@ -134,5 +133,5 @@ function nodeLine(node: MeshNode, { links }: MeshFrame, out: NodeJS.WriteStream)
     cutFrom.length === 0
       ? ""
       : paint("red", `  cut off from ${cutFrom.map(({ to }) => to).join(", ")}`, out);
-  return `${id}  ${statusText}${padding}${tasks}${cut}`;
+  return `${id}  ${statusText}${tasks}${cut}`;
 }

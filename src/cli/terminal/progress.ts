@@ -21,7 +21,10 @@ export function formatProgress(
 ) {
   if (total === 0) return text;
   const shown = Math.min(done, total).toLocaleString("en");
-  return `${progressBar(done / total, BAR_CELLS, out)} ${shown}/${total.toLocaleString("en")} ${text}`;
+  const filled = Math.round(Math.min(1, Math.max(0, done / total)) * BAR_CELLS);
+  const rest = "░".repeat(BAR_CELLS - filled);
+  const bar = paint("cyan", "█".repeat(filled), out) + paint("dim", rest, out);
+  return `${bar} ${shown}/${total.toLocaleString("en")} ${text}`;
 }
 
 export class Progress {
@@ -69,20 +72,7 @@ export async function withProgress<T>(
   }
 }
 
-// Text graphics: progress bars and sparklines.
-
 const SPARKS = ["▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"] as const;
-
-/** Draws a progress bar that is `cells` wide. */
-function progressBar(
-  share: number,
-  cells: number,
-  out: NodeJS.WriteStream = process.stdout,
-): string {
-  const filled = Math.round(Math.min(1, Math.max(0, share)) * cells);
-  const rest = "░".repeat(cells - filled);
-  return paint("cyan", "█".repeat(filled), out) + paint("dim", rest, out);
-}
 
 /** One character per value, scaled to the highest value. A null becomes a blank. */
 export function sparkline(values: readonly (number | null)[]): string {

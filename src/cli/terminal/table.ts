@@ -148,7 +148,5 @@ export function formatDuration(ms: number): string {
 
 /** The local time of day: `12:00:00`. */
 export function clockTime(atMs: number): string {
-  const at = new Date(atMs);
-  const parts = [at.getHours(), at.getMinutes(), at.getSeconds()];
-  return parts.map((part) => String(part).padStart(2, "0")).join(":");
+  return new Date(atMs).toTimeString().slice(0, 8);
 }

@@ -2,13 +2,8 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { eventsOf, type GatewayClient } from "../connect/gateway-client.js";
 import { reasonLineOf } from "../exit.js";
-import {
-  type MeshFrame,
-  type MeshEvent,
-  parseFrame,
-  parseMeshEvent,
-  parseOverview,
-} from "./overview-schema.js";
+import { type MeshFrame, type MeshEvent, parseWith } from "./overview-schema.js";
+import * as schemas from "./overview-schema.js";
 
 const RETRY_MS = 1_000;
 /** A frame arrives at least every 5 s. */
@@ -64,15 +59,19 @@ export class OverviewFeed {
 
   async #followOnce(signal: AbortSignal): Promise<void> {
     const headers = { accept: "application/json" };
-    const overview = parseOverview(await this.#gateway.call("/overview", { headers }));
+    const overview = parseWith(
+      schemas.overview,
+      await this.#gateway.call("/overview", { headers }),
+    );
     // Replace the events, because this may be a different or restarted gateway.
     this.events = overview.happenings.slice(-MAX_EVENTS);
     this.#receive(overview.frame);
     for await (const { event, data } of eventsOf(this.#gateway, "/overview", overview.frame.id)) {
       if (signal.aborted) return;
-      if (event === "frame") this.#receive(parseFrame(data));
+      if (event === "frame") this.#receive(parseWith(schemas.frame, JSON.parse(data)));
       if (event === "happening") {
-        this.events = [...this.events, parseMeshEvent(data)].slice(-MAX_EVENTS);
+        const received = parseWith(schemas.meshEvent, JSON.parse(data));
+        this.events = [...this.events, received].slice(-MAX_EVENTS);
         this.#receive(this.frame);
       }
     }

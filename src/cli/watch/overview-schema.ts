@@ -31,7 +31,7 @@ const node = z.object({
   concurrency: z.number(),
 });
 
-const frame = z.object({
+export const frame = z.object({
   id: displayText,
   atMs: z.number(),
   mesh: displayText,
@@ -70,31 +70,17 @@ const frame = z.object({
   }),
 });
 
-const meshEvent = z.object({ id: displayText, atMs: z.number(), text: displayText });
+export const meshEvent = z.object({ id: displayText, atMs: z.number(), text: displayText });
 
 /** The response for `Accept: application/json`. */
-const overview = z.object({ frame, happenings: z.array(meshEvent) });
+export const overview = z.object({ frame, happenings: z.array(meshEvent) });
 
 export type MeshNode = Readonly<z.infer<typeof node>>;
 export type MeshFrame = Readonly<z.infer<typeof frame>>;
 export type MeshEvent = Readonly<z.infer<typeof meshEvent>>;
 
 /** @throws ExitError if the gateway's version uses an incompatible format */
-export function parseOverview(json: unknown): Readonly<z.infer<typeof overview>> {
-  return parseWith(overview, json);
-}
-
-/** @throws ExitError if the gateway's version uses an incompatible format */
-export function parseFrame(text: string): MeshFrame {
-  return parseWith(frame, JSON.parse(text));
-}
-
-/** @throws ExitError if the gateway's version uses an incompatible format */
-export function parseMeshEvent(text: string): MeshEvent {
-  return parseWith(meshEvent, JSON.parse(text));
-}
-
-function parseWith<T>(schema: z.ZodType<T>, json: unknown): T {
+export function parseWith<T>(schema: z.ZodType<T>, json: unknown): T {
   const { data, error } = schema.safeParse(json);
   if (data !== undefined) return data;
   const field = error?.issues[0]?.path.join(".") ?? "";

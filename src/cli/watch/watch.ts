@@ -5,7 +5,7 @@ import type { GatewayClient } from "../connect/gateway-client.js";
 import { isScreen, outputWidth, printLines } from "../terminal/output.js";
 import { FullScreen } from "../terminal/full-screen.js";
 import { nodeTable } from "./mesh-lines.js";
-import type { MeshFrame, MeshEvent } from "./overview-schema.js";
+import type { MeshFrame } from "./overview-schema.js";
 import { type Outage, OverviewFeed } from "./overview-feed.js";
 import { eventLines, headerLines, outageLines, renderView } from "./render.js";
 import { QueueFeed } from "./queue-feed.js";
@@ -65,9 +65,9 @@ async function watchAsText(gateway: GatewayClient): Promise<never> {
   for (;;) {
     const { frame, events, outage } = overview;
     const columns = Math.min(outputWidth(), PLAIN_COLUMNS);
+    const lastShown = events.findIndex(({ id }) => id === lastEventId);
     // Skip events from before the watch started.
-    const newEvents =
-      lastEventId === undefined ? [] : events.slice(indexOfEvent(lastEventId, events) + 1);
+    const newEvents = lastEventId === undefined ? [] : events.slice(lastShown + 1);
     if (frame !== undefined) lastEventId = events.at(-1)?.id ?? "";
     printLines(newEvents.flatMap((one) => eventLines(one, columns)));
     const state = stateKeyOf(frame, outage?.reason);
@@ -75,10 +75,6 @@ async function watchAsText(gateway: GatewayClient): Promise<never> {
     shownState = state;
     await sleep(POLL_MS);
   }
-}
-
-function indexOfEvent(id: string, events: readonly MeshEvent[]): number {
-  return events.findIndex((one) => one.id === id);
 }
 
 function statusLines(

@@ -33,9 +33,12 @@ export function jsonSchemas(
     uri: (id) => `${REFERENCE_PREFIX}${id}`,
     override: ({ jsonSchema }) => removeRedundantConstraints(jsonSchema),
   });
-  const schemasById = new Map(
-    Object.entries(schemas).map(([id, schema]) => [id, withoutIds(schema)]),
-  );
+  const schemasById = new Map(Object.entries(schemas));
+  // An embedded schema must not have its own `$schema` or `$id`.
+  for (const schema of schemasById.values()) {
+    delete schema.$schema;
+    delete schema.$id;
+  }
   return {
     components: Object.fromEntries(
       [...schemasById].filter(([id]) => !id.startsWith(UNNAMED_PREFIX)),
@@ -47,21 +50,6 @@ export function jsonSchemas(
       return id.startsWith(UNNAMED_PREFIX) ? jsonSchema : { $ref: `${REFERENCE_PREFIX}${id}` };
     },
   };
-}
-
-/** The name of the referenced component. Undefined if the schema is not a reference. */
-function referencedName(schema: JsonSchema): string | undefined {
-  return schema.$ref?.startsWith(REFERENCE_PREFIX) === true
-    ? schema.$ref.slice(REFERENCE_PREFIX.length)
-    : undefined;
-}
-
-/** An embedded schema must not have its own `$schema` or `$id`. */
-function withoutIds(schema: JsonSchema): JsonSchema {
-  const rest = { ...schema };
-  delete rest.$schema;
-  delete rest.$id;
-  return rest;
 }
 
 /** Removes constraints that are of no use to the reader. */
@@ -88,7 +76,7 @@ export function exampleOf(
     typeof part === "object" && !Array.isArray(part) ? exampleOf(part, components) : null;
   const [example] = schema.examples ?? [];
   if (example !== undefined) return example;
-  const referenced = components[referencedName(schema) ?? ""];
+  const referenced = components[schema.$ref?.slice(REFERENCE_PREFIX.length) ?? ""];
   if (referenced !== undefined) return exampleOfPart(referenced);
   const [first] = schema.anyOf ?? schema.enum ?? [];
   if (schema.anyOf !== undefined) return exampleOfPart(first as JsonSchema);

@@ -17,6 +17,7 @@ import type {
   Rates,
 } from "../../contract/resources/overview.js";
 import type { PollResult } from "./cluster-poller.js";
+import { TASK_COUNTS } from "../../contract/resources/queue.js";
 
 /** The gateway's view of one node. */
 export interface FollowedNode {
@@ -114,7 +115,9 @@ export function buildFrame(parts: FrameParts): FrameContent {
       error: error === "" ? null : error,
     },
     rates,
-    counts: countsOf(lastKnown),
+    counts: cluster?.counts
+      ? TASK_COUNTS.value({ ...cluster.counts, pendingByPriority: [] })
+      : null,
     chaos,
     readOnly: parts.readOnly,
   };
@@ -220,9 +223,3 @@ function linksOf({ rules, lastKnown }: FrameParts, nodes: readonly FollowedNode[
 }
 
 const roundToHundredths = (ms: number | null): number | null => ms && Math.round(ms * 100) / 100;
-
-function countsOf({ cluster }: PollResult): Frame["counts"] {
-  if (cluster?.counts === undefined) return null;
-  const { scheduled, pending, running, completed, dead, cancelled } = cluster.counts;
-  return { scheduled, pending, running, completed, dead, cancelled };
-}

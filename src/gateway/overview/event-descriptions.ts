@@ -190,32 +190,18 @@ const REJECTIONS: Readonly<
   [VoteRefusal.KNOWN_TERM]: { reasonSuffix: ": it is in that term already", section: "§9.6" },
 };
 
+const MEMBER_CHANGES: Partial<Record<MemberChange, [EventDescription["kind"], string]>> = {
+  [MemberChange.ADDED_LEARNER]: ["member-added", "joins as a non-voting learner"],
+  [MemberChange.ADDED_VOTER]: ["member-added", "joins as a voter"],
+  [MemberChange.PROMOTED]: ["promoted", "has caught up and is promoted to voter"],
+  [MemberChange.DEMOTED]: ["member-removed", "is demoted to learner"],
+  [MemberChange.REMOVED]: ["member-removed", "was removed from the mesh"],
+};
+
 function describeMemberChange(id: string, change: MemberChange): EventDescription | undefined {
-  const facts = { id };
-  const common = { concept: "membership", section: "§4.3", facts } as const;
-  switch (change) {
-    case MemberChange.ADDED_LEARNER:
-      return {
-        kind: "member-added",
-        text: `${id} joins as a non-voting learner`,
-        ...common,
-      };
-    case MemberChange.ADDED_VOTER:
-      return { kind: "member-added", text: `${id} joins as a voter`, ...common };
-    case MemberChange.PROMOTED:
-      return { kind: "promoted", text: `${id} has caught up and is promoted to voter`, ...common };
-    case MemberChange.DEMOTED:
-      return {
-        kind: "member-removed",
-        text: `${id} is demoted to learner`,
-        ...common,
-      };
-    case MemberChange.REMOVED:
-      return { kind: "member-removed", text: `${id} was removed from the mesh`, ...common };
-    case MemberChange.UNSPECIFIED:
-    case MemberChange.UNRECOGNIZED:
-      return undefined;
-  }
+  const [kind, text] = MEMBER_CHANGES[change] ?? [];
+  if (kind === undefined) return undefined;
+  return { kind, text: `${id} ${text}`, concept: "membership", section: "§4.3", facts: { id } };
 }
 
 function formatList(items: readonly string[]): string {

@@ -112,11 +112,8 @@ export const deadLetterSection = {
       errors: ["invalid_cursor", "not_upgraded"],
       preHandler: [],
       handle: async ({ rpc, request }) => {
-        const {
-          ids,
-          more,
-          nextCursor = null,
-        } = await rpc({ selection: selectionFrom(request.body) });
+        const selection = selectionFrom(request.body);
+        const { ids, more, nextCursor = null } = await rpc({ selection });
         return { retried: ids.length, ids, more, nextCursor };
       },
     },
@@ -133,11 +130,8 @@ export const deadLetterSection = {
         z.object({ dropped: count, ...deadLetterActionFields }),
       errors: ["invalid_cursor", "not_upgraded"],
       handle: async ({ rpc, request }) => {
-        const {
-          ids,
-          more,
-          nextCursor = null,
-        } = await rpc({ selection: selectionFrom(request.body, request.query) });
+        const selection = selectionFrom(request.body, request.query);
+        const { ids, more, nextCursor = null } = await rpc({ selection });
         return { dropped: ids.length, ids, more, nextCursor };
       },
     },

@@ -1,7 +1,7 @@
 // /session: dashboard login with a token, logout, and the caller's permissions.
 import type { FastifyInstance } from "fastify";
 import { z } from "zod";
-import type { QueueScope, Right } from "../../security/access/grants.js";
+import type { Right } from "../../security/access/grants.js";
 import type { KnownTokens } from "../../security/access/known-tokens.js";
 import { nameOf, type Principal, scopeOfPrincipal } from "../../security/access/principal.js";
 import { callerOf, setCaller } from "../http/request-auth.js";
@@ -109,15 +109,12 @@ export function sessionRoutes(app: FastifyInstance, options: SessionOptions): vo
 function sessionResponseOf(principal: Principal, takesToken: boolean) {
   const permissions = RIGHTS.flatMap((right) => {
     const scope = scopeOfPrincipal(principal, right);
-    return scope === undefined ? [] : [{ right, queues: queuesIn(scope) }];
+    if (scope === undefined) return [];
+    return [{ right, queues: scope === "all" ? null : [...scope] }];
   });
   return {
     name: principal.kind === "granted" ? nameOf(principal) : null,
     takesToken,
     may: permissions,
   };
-}
-
-function queuesIn(scope: QueueScope): readonly string[] | null {
-  return scope === "all" ? null : [...scope];
 }

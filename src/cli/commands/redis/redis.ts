@@ -13,7 +13,7 @@ import {
   printLines,
   printOutput,
 } from "../../terminal/output.js";
-import type { RedisSession, RedisOptions } from "./redis-access.js";
+import type { RedisSession, RedisOptions, withRedis } from "./redis-access.js";
 import { readRecord, recordLines } from "./redis-record.js";
 
 /** Options follow the subcommand name. */
@@ -44,14 +44,9 @@ function inspectCommand(name: string, description: string): Command {
     .option("--json", "print as JSON");
 }
 
-async function inspectRedis(
-  options: RedisOptions,
-  inspect: (session: RedisSession) => Promise<void>,
-): Promise<void> {
-  // Imported lazily because other commands need no Redis client.
-  const { withRedis } = await import("./redis-access.js");
-  await withRedis(options, inspect);
-}
+// Imported lazily because other commands need no Redis client.
+const inspectRedis: typeof withRedis = async (options, inspect) =>
+  (await import("./redis-access.js")).withRedis(options, inspect);
 
 async function showKeys(
   { redis, mesh, address }: RedisSession,

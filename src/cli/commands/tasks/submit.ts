@@ -97,14 +97,9 @@ async function submit(type: string, data: string | undefined, options: SubmitOpt
     body: requestBody(type, data, options),
   });
   for (const warning of submissionWarnings(submitted)) warn(textOf(warning));
+  const waitMs = options.wait === true ? DEFAULT_WAIT_MS : options.wait;
   const task =
-    options.wait === undefined
-      ? submitted
-      : await waitUntilFinished(
-          gateway,
-          submitted,
-          options.wait === true ? DEFAULT_WAIT_MS : options.wait,
-        );
+    waitMs === undefined ? submitted : await waitUntilFinished(gateway, submitted, waitMs);
   printOutput(options, task, () => taskDetails(task));
   if (options.wait === undefined) {
     if (options.json !== true) print(paint("dim", `\ntaskmesh task ${textOf(task.id)}`));

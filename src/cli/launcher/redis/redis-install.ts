@@ -74,15 +74,14 @@ export async function installRedisServer(
   env: Environment,
   signal?: AbortSignal,
 ): Promise<string[]> {
-  const run: Run = async (command, ...args) => {
+  const run: Run = async (...line) => {
     signal?.throwIfAborted();
-    const result = await runCommand(command, args, { timeoutMs: INSTALL_TIMEOUT_MS, env, signal });
+    const result = await runCommand(line, INSTALL_TIMEOUT_MS, env, signal);
     if (!result.ok) throw new Error(result.output.trim().split("\n").at(-1));
   };
   const failures: string[] = [];
   for (const { title, probe, install } of installMethods(run, env)) {
-    const [command, ...args] = probe;
-    const { ok } = await runCommand(command, args, { timeoutMs: PROBE_TIMEOUT_MS, env, signal });
+    const { ok } = await runCommand(probe, PROBE_TIMEOUT_MS, env, signal);
     signal?.throwIfAborted();
     if (!ok) continue;
     report(`installing redis-server (${title})`);
@@ -189,25 +188,16 @@ async function createCondaEnvironment(run: Run, tool: string, prefix: string): P
   return path.join(environment, "bin", "redis-server");
 }
 
-// Runs an external program with a time limit and captures its output.
-
-export interface CommandResult {
-  readonly ok: boolean;
-  readonly output: string;
-}
-
-export interface CommandOptions {
-  readonly timeoutMs: number;
-  readonly env: NodeJS.ProcessEnv;
-  readonly signal?: AbortSignal | undefined;
-}
-
-/** Never rejects. On timeout or abort it sends SIGTERM and resolves without waiting for the exit. */
+/**
+ * Runs a program and captures its output. It never rejects. On timeout or abort it sends SIGTERM and resolves
+ * without waiting for the exit.
+ */
 function runCommand(
-  command: string,
-  args: readonly string[],
-  { timeoutMs, env, signal }: CommandOptions,
-): Promise<CommandResult> {
+  [command, ...args]: CommandLine,
+  timeoutMs: number,
+  env: Environment,
+  signal: AbortSignal | undefined,
+): Promise<{ readonly ok: boolean; readonly output: string }> {
   return new Promise((resolve) => {
     const child = spawn(command, args, { stdio: ["ignore", "pipe", "pipe"], env, signal });
     const chunks: Buffer[] = [];
