@@ -1,33 +1,18 @@
 // Describes the options of a submission in the same words for the CLI and the dashboard.
 import type { SubmittedTaskJson } from "./resources/schemas.js";
-
-const UNITS = [
-  ["d", 86_400_000],
-  ["h", 3_600_000],
-  ["m", 60_000],
-  ["s", 1_000],
-  ["ms", 1],
-] as const;
+import { formatExactDuration } from "./input/duration.js";
 
 /** JSON has null for an unset limit, and protobuf has undefined. */
 type Limits<Name extends string> = { readonly [Key in Name]?: number | null | undefined };
-
-/** Formats a duration without rounding, so `parseDurationMs` reads it back: "1h30m", "0s". */
-export function durationText(ms: number): string {
-  let [text, remainingMs] = ["", ms];
-  for (const [unit, unitMs] of UNITS) {
-    if (remainingMs >= unitMs) text += `${Math.floor(remainingMs / unitMs)}${unit}`;
-    remainingMs %= unitMs;
-  }
-  return text || "0s";
-}
 
 /** Describes a debounce rule, such as "2s after the latest submission, at most 30s after the first". */
 export function debounceText(debounce: { delayMs: number } & Limits<"maxDelayMs">): string {
   const { delayMs, maxDelayMs } = debounce;
   const limit =
-    typeof maxDelayMs === "number" ? `, at most ${durationText(maxDelayMs)} after the first` : "";
-  return `${durationText(delayMs)} after the latest submission${limit}`;
+    typeof maxDelayMs === "number"
+      ? `, at most ${formatExactDuration(maxDelayMs)} after the first`
+      : "";
+  return `${formatExactDuration(delayMs)} after the latest submission${limit}`;
 }
 
 /**
@@ -44,7 +29,7 @@ export function retentionText(
   return rules
     .flatMap(([status, ms, count]) => {
       const limits = [
-        ...(typeof ms === "number" ? [durationText(ms)] : []),
+        ...(typeof ms === "number" ? [formatExactDuration(ms)] : []),
         ...(typeof count === "number" ? [`at most ${count.toLocaleString("en")}`] : []),
       ];
       return limits.length === 0 ? [] : [`${status}: ${limits.join(", ")}`];

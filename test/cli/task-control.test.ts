@@ -1,7 +1,6 @@
 // Tests the CLI's options for keys, debouncing, edits, deletion and retention.
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
-import { parseDurationMs } from "../../src/contract/input/duration.js";
-import { durationText } from "../../src/contract/option-text.js";
+import { parseDurationMs, formatExactDuration } from "../../src/contract/input/duration.js";
 import { buildCli, cli, type ProcessResult } from "./built-cli.js";
 import { FakeGateway } from "./fake-gateway.js";
 
@@ -95,5 +94,5 @@ test.each([
 });
 
 test.each([0, 1, 60_000, 90_061_001, 365 * 86_400_000])("%d ms is printed exactly", (ms) => {
-  expect(parseDurationMs(durationText(ms), "ms")).toBe(ms);
+  expect(parseDurationMs(formatExactDuration(ms), "ms")).toBe(ms);
 });

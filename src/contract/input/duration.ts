@@ -46,7 +46,7 @@ export function parseDurationMs(text: string, bareUnit: "ms" | "s"): number | un
 
 const OUTPUT_UNITS = { d: 86_400_000, h: 3_600_000, m: 60_000, s: 1_000, ms: 1 };
 
-/** Formats a positive duration without rounding, such as "1h30m". */
+/** Formats a duration without rounding, so `parseDurationMs` reads it back: "1h30m", "0s". */
 export function formatExactDuration(ms: number): string {
   let remainingMs = ms;
   let text = "";
@@ -54,5 +54,5 @@ export function formatExactDuration(ms: number): string {
     if (remainingMs >= unitMs) text += `${Math.floor(remainingMs / unitMs)}${unit}`;
     remainingMs %= unitMs;
   }
-  return text;
+  return text || "0s";
 }

@@ -6,10 +6,10 @@ import type {
   QueueSummaryJson,
   WorkProblemJson,
 } from "../../../contract/resources/attention.js";
-import {
-  type DepartedWorkerJson,
-  type WorkerJson,
-  type WorkersJson,
+import type {
+  DepartedWorkerJson,
+  WorkerJson,
+  WorkersJson,
 } from "../../../contract/resources/cluster.js";
 import { DEPARTURE_TEXTS, type HealthReport } from "../../../contract/resources/overview.js";
 import { type GatewayClient, objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";

@@ -1,7 +1,7 @@
 // `taskmesh queues` and `taskmesh queue`: show and change the counts and settings of named queues.
 import { Argument, type Command } from "commander";
 import { QUEUE_LIMITS } from "../../../contract/input/request-limits.js";
-import { durationText, retentionText } from "../../../contract/option-text.js";
+import { retentionText } from "../../../contract/option-text.js";
 import type { QueueJson } from "../../../contract/resources/queue.js";
 import type { QueuePage } from "../../../contract/resources/responses.js";
 import {
@@ -17,6 +17,7 @@ import { usageError } from "../../exit.js";
 import { type GatewayClient, queryStringOf, textOf } from "../../connect/gateway-client.js";
 import { printLines, printOutput } from "../../terminal/output.js";
 import { type Column, table } from "../../terminal/table.js";
+import { formatExactDuration } from "../../../contract/input/duration.js";
 
 interface Rate {
   readonly count: number;
@@ -172,7 +173,7 @@ function optionsOf(queueJson: object): Map<string, string> {
       const { burst, ...limit } = value as NonNullable<QueueJson["rate"]>;
       options.set(option, `${rateText(limit)} --${option.replace("rate", "burst")} ${burst}`);
     } else if (typeof value === "number" && (option !== "weight" || value !== 1))
-      options.set(option, path.endsWith("Ms") ? durationText(value) : String(value));
+      options.set(option, path.endsWith("Ms") ? formatExactDuration(value) : String(value));
   }
   return options;
 }
@@ -256,7 +257,7 @@ function queueTable(queues: readonly QueueJson[]): string[] {
     ...(perKey ? [`${textOf(name)} per key: ${perKeyText(perKey)}`] : []),
     ...(retention ? [`${textOf(name)} keeps ${retentionText(retention)}`] : []),
     ...(workerWaitMs
-      ? [`${textOf(name)} may have no worker for ${durationText(workerWaitMs)}`]
+      ? [`${textOf(name)} may have no worker for ${formatExactDuration(workerWaitMs)}`]
       : []),
   ]);
   return [...table(COLUMNS, queues.map(queueRow)), ...(rules.length > 0 ? ["", ...rules] : [])];

@@ -1,6 +1,6 @@
 // Shows and edits a queue's concurrency, rate limit, weight and retention.
 import { useSignal } from "@preact/signals";
-import { durationText, retentionText } from "../../../contract/option-text.js";
+import { retentionText } from "../../../contract/option-text.js";
 import {
   DEFAULT_WORKER_WAIT_MS,
   defaultBurst,
@@ -17,6 +17,7 @@ import { call } from "../../state/calls.js";
 import { canDo } from "../../state/session.js";
 import { parseDurationField, fieldText } from "../form-fields.js";
 import { pauseOrResume } from "./queue.js";
+import { formatExactDuration } from "../../../contract/input/duration.js";
 
 type Rate = NonNullable<QueueJson["rate"]>;
 
@@ -48,7 +49,7 @@ export function QueueControls({ queue, snapshot }: QueueControlsProps) {
         <Fact name="Weight">{formatNumber(weight)}</Fact>
         <Fact name="Per key">{perKey === null ? "no limit" : perKeyText(perKey)}</Fact>
         <Fact name="Missing worker">
-          reported after {durationText(queue.workerWaitMs ?? DEFAULT_WORKER_WAIT_MS)}
+          reported after {formatExactDuration(queue.workerWaitMs ?? DEFAULT_WORKER_WAIT_MS)}
         </Fact>
         <Fact name="Retention">
           {retentionText(queue.retention) || "as configured for the mesh"}
@@ -115,7 +116,7 @@ function LimitsForm({ queue, onClose }: LimitsFormProps) {
           label={WORKER_WAIT_LABEL}
           name="workerWaitMs"
           value={queue.workerWaitMs ?? null}
-          hint={durationText(DEFAULT_WORKER_WAIT_MS)}
+          hint={formatExactDuration(DEFAULT_WORKER_WAIT_MS)}
         />
       </fieldset>
       <fieldset class="controls">
@@ -231,7 +232,7 @@ function Field({ label, name, value, hint, step = "1", min = step }: FieldProps)
 }
 
 function DurationField({ label, name, value, hint }: FieldProps) {
-  const text = value === null ? "" : durationText(value);
+  const text = value === null ? "" : formatExactDuration(value);
   return (
     <label>
       {label} <input name={name} defaultValue={text} placeholder={hint} autocomplete="off" />

@@ -1,8 +1,8 @@
 // Builds the body of `POST /tasks` from the submit form's fields, and those fields from a task.
 import { copyOfJob } from "../../../contract/jobs.js";
-import { durationText } from "../../../contract/option-text.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import { parseDurationField, fieldText, parseJsonField } from "../form-fields.js";
+import { formatExactDuration } from "../../../contract/input/duration.js";
 
 /**
  * The fields other than type and data. Each name is a path in the body of `POST /tasks`
@@ -98,7 +98,7 @@ export function copiedText(task: TaskJson, option: Option): string {
     .split(".")
     .reduce<unknown>((outer, name) => (outer as Record<string, unknown> | null)?.[name], copy);
   if (value === null || value === undefined) return "";
-  if ("isDuration" in option) return durationText(value as number);
+  if ("isDuration" in option) return formatExactDuration(value as number);
   if (Array.isArray(value)) return value.join(", ");
   return typeof value === "string" ? value : JSON.stringify(value).replace(/^{}$/, "");
 }
