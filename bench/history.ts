@@ -89,7 +89,7 @@ async function printLoadTime(mesh: MeshProcess): Promise<void> {
       const { page } = window;
       const chart = page.waitForResponse(/statistics\?.*from=/);
       await Promise.all([chart, page.goto(`${mesh.http.url}/#/overview`)]);
-      await page.waitForFunction(`document.querySelector("main")?.textContent.includes("queue-")`);
+      await page.getByRole("grid", { name: "Queues" }).waitFor();
       times.push(await page.evaluate<number>("performance.now()"));
       await window.close();
     }
