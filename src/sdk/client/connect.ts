@@ -8,19 +8,19 @@ import { Client, type ClientMiddleware, type Connection } from "./client.js";
 import { UnavailableError } from "../../rpc/calls/client-errors.js";
 import { DEFAULT_TIMEOUT_MS } from "./fixed-limits.js";
 import { DiscoveredNodes } from "./discovered-nodes.js";
-import { checkLocation, directoryOf, type MeshPlace } from "./mesh-location.js";
+import { checkLocation, directoryOf, type MeshAddress } from "./mesh-location.js";
 import { type CallOptions, OpenCalls, retryTimeOf } from "./open-calls.js";
 import { FUNCTIONS, validateOptions, type Rule } from "../../rpc/calls/option-rules.js";
 import {
   CREDENTIAL_RULES,
-  type Proofs,
+  type Credentials,
   type LoadedCredentials,
   loadCredentials,
 } from "./credentials.js";
 
-/** Pass one of `nodes`, `gateway` or `registry` ({@link MeshPlace}), and `token` or `tls` if required ({@link Proofs}). */
-export type ConnectOptions<Types extends TaskTypes = TaskTypes> = MeshPlace &
-  Proofs & {
+/** Pass one of `nodes`, `gateway` or `registry` ({@link MeshAddress}), and `token` or `tls` if required ({@link Credentials}). */
+export type ConnectOptions<Types extends TaskTypes = TaskTypes> = MeshAddress &
+  Credentials & {
     /** Task types from `defineTasks`. Default: any type, with any data. */
     readonly tasks?: Types | undefined;
     /** Functions that wrap each submission, outermost first. */
@@ -90,7 +90,7 @@ export function createClient<const Types extends TaskTypes = TaskTypes>(
 
 /** @internal */
 export function lazyConnection(
-  options: MeshPlace & Proofs & Pick<ConnectOptions, "timeoutMs">,
+  options: MeshAddress & Credentials & Pick<ConnectOptions, "timeoutMs">,
 ): Connection {
   const { timeoutMs = DEFAULT_TIMEOUT_MS } = options;
   const calls = new OpenCalls(timeoutMs);
@@ -128,7 +128,9 @@ export interface PreparedConnection {
 }
 
 /** Loads the credentials and sets up discovery, without using the network. */
-export async function prepareConnection(options: MeshPlace & Proofs): Promise<PreparedConnection> {
+export async function prepareConnection(
+  options: MeshAddress & Credentials,
+): Promise<PreparedConnection> {
   const credentials = await loadCredentials(options);
   try {
     return { credentials, directory: await directoryOf(options, credentials.fetch) };

@@ -18,7 +18,7 @@ import {
 export type TokenOption = string | { readonly file: string };
 
 /** Credentials for authenticating to the mesh. */
-export interface Proofs {
+export interface Credentials {
   /**
    * The TLS certificate directory, or the PEM files `{ca, certificate, key}`. Files are reloaded
    * when they change.
@@ -50,7 +50,7 @@ export async function loadCredentials({
   tls,
   token,
   insecure,
-}: Proofs): Promise<LoadedCredentials> {
+}: Credentials): Promise<LoadedCredentials> {
   const certificates = tls === undefined ? undefined : await loadCertificates(tls);
   const tokenSource = token === undefined ? undefined : await loadToken(token);
   const getFetch = async (): Promise<Fetch> => {
@@ -125,3 +125,6 @@ async function loadToken(source: TokenOption): Promise<TokenSource> {
     throw invalidField("token", error instanceof Error ? error.message : String(error), error);
   }
 }
+
+/** @deprecated Use {@link Credentials}. */
+export type Proofs = Credentials;

@@ -10,8 +10,8 @@ import {
 shareErrorIdentity({ RefusedError, TaskFailedError, TaskmeshError, UnavailableError });
 
 export { connect, createClient, type ConnectOptions } from "./connect.js";
-export type { MeshPlace } from "./mesh-location.js";
-export type { Proofs } from "./credentials.js";
+export type { MeshAddress, MeshPlace } from "./mesh-location.js";
+export type { Credentials, Proofs } from "./credentials.js";
 export type {
   AtomicSubmission,
   CancelOptions,
@@ -58,7 +58,13 @@ export type {
   SyncResult,
 } from "./schedules.js";
 export type { Attempt, Task, TaskStatus } from "../../contract/task-types/task.js";
-export type { EndedAttempt, TaskChange, TaskChanges, WatchFilter } from "./task-changes.js";
+export type {
+  EndedAttempt,
+  FinishedAttempt,
+  TaskChange,
+  TaskChanges,
+  WatchFilter,
+} from "./task-changes.js";
 export type { TaskFilter } from "./task-filter.js";
 export type { TaskHandle } from "./task-handle.js";
 export * from "../../contract/task-types/index.js";

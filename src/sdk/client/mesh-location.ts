@@ -4,10 +4,10 @@ import { parseHostPort } from "../../contract/input/host-port.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
 import { DiscoveredNodes } from "./discovered-nodes.js";
-import type { RegistryPlace } from "./registry-lookup.js";
+import type { RegistryAddress } from "./registry-lookup.js";
 
 /** How to discover the nodes. Calls always go directly to the nodes. */
-export type MeshPlace =
+export type MeshAddress =
   | {
       /** `host:port` of one or more nodes. One reachable node is enough to discover the rest. */
       readonly nodes: string | readonly string[];
@@ -22,7 +22,7 @@ export type MeshPlace =
     }
   | {
       /** URL or connection options of the Redis in which the nodes register. */
-      readonly registry: string | RegistryPlace;
+      readonly registry: string | RegistryAddress;
       readonly nodes?: undefined;
       readonly gateway?: undefined;
     };
@@ -33,7 +33,7 @@ export type MeshPlace =
  * @throws RefusedError "invalid_field"
  */
 export async function directoryOf(
-  location: MeshPlace,
+  location: MeshAddress,
   getFetch: () => Promise<Fetch> = () => Promise.resolve(fetch),
 ): Promise<NodeDirectory> {
   const { nodes, gateway, registry } = location;
@@ -54,7 +54,7 @@ export async function directoryOf(
  * Runs the checks that need no on-demand module.
  * @throws RefusedError "invalid_field"
  */
-export function checkLocation({ nodes, gateway, registry }: MeshPlace): void {
+export function checkLocation({ nodes, gateway, registry }: MeshAddress): void {
   const provided = [nodes, gateway, registry].filter((option) => option !== undefined);
   if (provided.length > 1) {
     throw invalidField("nodes", "must be used alone: set only one of nodes, gateway and registry");
@@ -73,3 +73,6 @@ function addressesOf(nodes: unknown): readonly string[] {
   const rule = `must be host:port of a node, such as "127.0.0.1:50051", or a list of them; it is ${provided ?? "missing"}`;
   throw invalidField("nodes", rule);
 }
+
+/** @deprecated Use {@link MeshAddress}. */
+export type MeshPlace = MeshAddress;

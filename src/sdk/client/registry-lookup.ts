@@ -12,7 +12,7 @@ import { requireString } from "../../rpc/calls/option-rules.js";
 const DEFAULT_MESH = "taskmesh";
 
 /** Redis connection options (as in the `redis` config section) and the mesh name. */
-export interface RegistryPlace {
+export interface RegistryAddress {
   /** Name of the mesh in its configuration. Default `taskmesh`. */
   readonly mesh?: string | undefined;
   readonly url?: string | undefined;
@@ -28,7 +28,7 @@ export interface RegistryPlace {
 }
 
 /** @throws RefusedError "invalid_field" */
-export function registryLookup(location: string | RegistryPlace): FindNodes {
+export function registryLookup(location: string | RegistryAddress): FindNodes {
   const { mesh = DEFAULT_MESH, ...redisOptions } =
     typeof location === "string" ? { url: location } : location;
   requireString("registry.mesh", mesh);
@@ -62,3 +62,6 @@ export function registryLookup(location: string | RegistryPlace): FindNodes {
     }
   };
 }
+
+/** @deprecated Use {@link RegistryAddress}. */
+export type RegistryPlace = RegistryAddress;

@@ -28,12 +28,12 @@ export interface TaskChange {
   readonly attempt: number | null;
   readonly workerId: string | null;
   /** The attempt's outcome, if this change ended an attempt without completing the task. */
-  readonly ended: EndedAttempt | null;
+  readonly ended: FinishedAttempt | null;
   /** Position in the log. Pass it as `lastEventId` to resume after this change. */
   readonly eventId: string;
 }
 
-export interface EndedAttempt {
+export interface FinishedAttempt {
   readonly attempt: number;
   readonly outcome: AttemptOutcomeWord;
   readonly error: string | null;
@@ -132,3 +132,6 @@ function changeFrom(change: WatchTasksResponse): TaskChange {
     eventId: `${change.index}-${change.position}`,
   };
 }
+
+/** @deprecated Use {@link FinishedAttempt}. */
+export type EndedAttempt = FinishedAttempt;

@@ -9,15 +9,15 @@ import {
   type Rules,
 } from "../../rpc/calls/option-rules.js";
 import type { NodeDirectory } from "../../rpc/calls/peers.js";
-import { directoryOf, type MeshPlace } from "../client/mesh-location.js";
-import { CREDENTIAL_RULES, type Proofs, loadCredentials } from "../client/credentials.js";
+import { directoryOf, type MeshAddress } from "../client/mesh-location.js";
+import { CREDENTIAL_RULES, type Credentials, loadCredentials } from "../client/credentials.js";
 import type { WorkerLog } from "../worker/worker-options.js";
 import { Database } from "./database.js";
 import { MESH_RETRY_MS, POLL_MS, RunningRelay } from "./relay.js";
 
 /** Connection options, as for a client, plus the relay's settings. */
-export type RelayOptions = MeshPlace &
-  Proofs & {
+export type RelayOptions = MeshAddress &
+  Credentials & {
     /** `postgresql://user:password@host:5432/database`. Add `?sslmode=verify-full` for TLS. */
     readonly databaseUrl: string;
     /** The longest time between two reads of the table, 1 to 60,000 milliseconds. Default: 250. */
