@@ -6,7 +6,7 @@ export type { MemberChange, RaftStatus } from "./core/results.js";
 export type { Role, SoftState } from "./core/ready.js";
 export * from "./core/types.js";
 export { emptyMembership, validateMessage, memberOf } from "./core/index.js";
-export type { DurableLog, WriteOutcome } from "./storage/durable-log.js";
+export type { DurableLog } from "./storage/durable-log.js";
 export * from "./errors.js";
 export {
   bootstrapFromSnapshot,
@@ -17,7 +17,7 @@ export {
   summarizeStorage,
 } from "./force-new-cluster.js";
 export { RaftNode } from "./node.js";
-export type { RaftNodeOptions, RaftTransport, SnapshotPolicy } from "./node-options.js";
+export type { RaftNodeOptions, RaftTransport } from "./node-options.js";
 export type { Proposal } from "./pending-requests.js";
 export { SnapshotContent } from "./applier.js";
 export type { StateMachine, StateSnapshot } from "./state-machine.js";
@@ -30,7 +30,6 @@ export {
   openRaftStorage,
   RaftStorage,
   type RaftStorageOptions,
-  type SnapshotPosition,
   StateLost,
   StorageClosed,
   StorageFailure,

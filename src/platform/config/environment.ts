@@ -39,7 +39,7 @@ const LOG_LEVEL_ALIASES: ReadonlyMap<string, string> = new Map([
 ]);
 
 /** TASKMESH_ variables that are not part of the configuration. */
-export const OTHER_VARIABLES: ReadonlyMap<string, string> = new Map([
+const OTHER_VARIABLES: ReadonlyMap<string, string> = new Map([
   ["TASKMESH_CONFIG", "config file to use if --config is omitted"],
   ["TASKMESH_FIGURES_FILE", "file to which `npm test` writes its results"],
   ["TASKMESH_USE_PROXY", "connect to nodes through the proxy that https_proxy names"],
@@ -56,7 +56,7 @@ export function variableOf(path: readonly string[]): string {
 }
 
 /** Every variable that sets a leaf. Later ones take precedence. */
-export function leavesByVariable(): ReadonlyMap<string, ConfigLeaf> {
+function leavesByVariable(): ReadonlyMap<string, ConfigLeaf> {
   const byPath = new Map(configLeaves.map((leaf) => [leaf.path.join("."), leaf]));
   const result = new Map(configLeaves.map((leaf) => [variableOf(leaf.path), leaf]));
   for (const [variable, path] of SHORT_NAMES) {

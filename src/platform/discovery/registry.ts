@@ -190,7 +190,7 @@ export interface StartupLockOptions {
  * node or has stopped.
  * @throws NameTaken if another process keeps renewing the lock, for example while it waits to bootstrap a mesh
  */
-export async function acquireStartupLock(
+async function acquireStartupLock(
   options: StartupLockOptions,
   signal: AbortSignal,
 ): Promise<() => Promise<void>> {

@@ -11,4 +11,4 @@ export type { FileSystem, OpenFile, OpenMode } from "./file-system.js";
 export { nodeFileSystem } from "./file-system.js";
 export { peekIdentity, type StorageIdentity } from "./identity.js";
 export { openRaftStorage, type RaftStorageOptions } from "./open-storage.js";
-export { RaftStorage, type SnapshotPosition } from "./storage.js";
+export { RaftStorage } from "./storage.js";

@@ -14,7 +14,7 @@ import type { Entry, EntryKind, HardState } from "../core/index.js";
 import { logIndex, nodeId, term } from "../core/index.js";
 import { crc32c } from "./crc32c.js";
 
-export const RECORD_HEADER_BYTES = 16;
+const RECORD_HEADER_BYTES = 16;
 const ENTRY_HEADER_BYTES = 16;
 const HARD_STATE_HEADER_BYTES = 17;
 

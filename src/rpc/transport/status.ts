@@ -127,7 +127,7 @@ export function problemOf(error: unknown): Problem | undefined {
 }
 
 /** The Problem in the metadata of a status. */
-export function problemFromMetadata(metadata: Metadata): Problem | undefined {
+function problemFromMetadata(metadata: Metadata): Problem | undefined {
   const [encoded] = metadata.get(PROBLEM_METADATA_KEY);
   if (!(encoded instanceof Buffer)) return undefined;
   try {

@@ -205,7 +205,7 @@ interface SharedSignal {
   readonly listener: () => void;
 }
 
-export class SharedSignals {
+class SharedSignals {
   readonly #shared = new Map<AbortSignal, SharedSignal>();
 
   /** Aborts `call` when `signal` aborts, with the same reason. */

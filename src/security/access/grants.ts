@@ -35,7 +35,7 @@ const RIGHTS_BY_ROLE: Readonly<Record<Role, readonly Right[]>> = {
 export const HIDDEN_PAYLOAD = '"(hidden)"';
 
 /** Maximum queues per caller, because a task search accepts at most this many. */
-export const MAX_GRANTED_QUEUES = SEARCH_LIMITS.values;
+const MAX_GRANTED_QUEUES = SEARCH_LIMITS.values;
 
 /** The queues for which the grants give a right. Undefined if they do not give it. */
 export function scopeOf(grants: readonly Grant[], right: Right): QueueScope | undefined {
