@@ -1,7 +1,7 @@
 // Tests external workers on a real three-node mesh whose nodes do not handle their task types.
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { createWorker, NonRetryableError, type Worker } from "taskmesh/worker";
-import type { Concurrency, MeshPlace, SaidLine, WorkerOptions } from "taskmesh/worker";
+import type { Concurrency, MeshAddress, SaidLine, WorkerOptions } from "taskmesh/worker";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
 
@@ -19,7 +19,7 @@ afterAll(() => mesh.close(), 60_000);
 /** Starts a worker that connects to `node` until that node is lost. */
 async function startWorker(
   node: string,
-  options: Omit<WorkerOptions, keyof MeshPlace>,
+  options: Omit<WorkerOptions, keyof MeshAddress>,
 ): Promise<Worker> {
   const worker = createWorker({
     ...{ nodes: mesh.addressOf(node), stopOnSignals: false, stopGraceMs: 1_000 },

@@ -1,7 +1,7 @@
 // Runs an external worker as a child process, for tests that kill, freeze or disconnect it.
 import { type ChildProcess, spawn } from "node:child_process";
 import { fileURLToPath } from "node:url";
-import type { Proofs } from "../../src/sdk/client/credentials.js";
+import type { Credentials } from "../../src/sdk/client/credentials.js";
 import { type ProcessResult, waitForExit } from "../cli/built-cli.js";
 import type { Journal } from "./journal.js";
 import { waitFor } from "./wait-for.js";
@@ -17,7 +17,7 @@ export interface ExternalWorkerOptions {
   readonly concurrency?: number;
   readonly journal: Journal;
   /** Credentials for a secured mesh. */
-  readonly credentials?: Proofs;
+  readonly credentials?: Credentials;
   /** Added to this process's environment. */
   readonly env?: NodeJS.ProcessEnv;
 }

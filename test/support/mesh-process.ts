@@ -4,7 +4,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "n
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { withTokenHeader } from "../../src/security/access/token-header.js";
-import type { Proofs } from "../../src/sdk/client/credentials.js";
+import type { Credentials } from "../../src/sdk/client/credentials.js";
 import type {
   CertificateFiles,
   CertificateOwner,
@@ -110,7 +110,7 @@ export class MeshProcess {
   }
 
   /** Credentials for an application. */
-  get credentials(): Proofs {
+  get credentials(): Credentials {
     const { certificates, tokens } = this.#security;
     return { tls: certificates?.folder, token: tokens?.admin };
   }

@@ -2,7 +2,7 @@
 import { existsSync } from "node:fs";
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import type { Config } from "../../platform/config/schema.js";
-import type { Proofs } from "../../sdk/client/credentials.js";
+import type { Credentials } from "../../sdk/client/credentials.js";
 import { withTokenHeader } from "../../security/access/token-header.js";
 import { certificateFiles, type CertificateOwner } from "../../security/tls/certificate-files.js";
 import type { CertificateWatch } from "../../security/tls/certificate-watch.js";
@@ -45,7 +45,7 @@ export function fetchOf(config: TlsConfig, token?: string): Fetch {
  * Credentials for an SDK connection. With TLS, it needs a client certificate.
  * @param token from the command line
  */
-export async function sdkCredentialsOf(config: TlsConfig, token?: string): Promise<Proofs> {
+export async function sdkCredentialsOf(config: TlsConfig, token?: string): Promise<Credentials> {
   const tls = certificateFiles(config, { role: "client" });
   return { tls, token: await tokenOf(config, token), insecure: config.tls.insecure };
 }

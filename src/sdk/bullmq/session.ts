@@ -16,15 +16,15 @@ import { monotonicMs } from "../../worker/attempts/real-time.js";
 import type { Connection } from "../client/client.js";
 import { lazyConnection, prepareConnection, type PreparedConnection } from "../client/connect.js";
 import { MAX_TIMEOUT_MS } from "../client/fixed-limits.js";
-import { checkLocation, type MeshPlace } from "../client/mesh-location.js";
+import { checkLocation, type MeshAddress } from "../client/mesh-location.js";
 import { CALL_RULES } from "../client/open-calls.js";
-import { CREDENTIAL_RULES, type Proofs } from "../client/credentials.js";
+import { CREDENTIAL_RULES, type Credentials } from "../client/credentials.js";
 import { connectionClosed } from "./errors.js";
 import { MeshClock } from "./mesh-clock.js";
 
 /** Connection options, as for a client. */
-export type BackendOptions = MeshPlace &
-  Proofs & {
+export type BackendOptions = MeshAddress &
+  Credentials & {
     /** Maps a job's priority to the one that orders it. Default: it is unchanged. */
     readonly priority?: ((priority: number) => number) | undefined;
     /**

@@ -7,7 +7,7 @@ import type { TaskTypes } from "../../contract/task-types/index.js";
 import { validateOptions, type Rules, STRING, STRINGS } from "../../rpc/calls/option-rules.js";
 import type { Client } from "../client/client.js";
 import { connect, type ConnectOptions } from "../client/connect.js";
-import type { MeshPlace } from "../client/mesh-location.js";
+import type { MeshAddress } from "../client/mesh-location.js";
 import { createWorker, type Worker } from "../worker/create-worker.js";
 import type { WorkerOptions } from "../worker/worker-options.js";
 
@@ -33,11 +33,11 @@ export interface TestMesh {
   logs(): string;
   /** Connects a client, which is closed with the mesh. */
   connect<const Types extends TaskTypes = TaskTypes>(
-    options?: Omit<ConnectOptions<Types>, keyof MeshPlace>,
+    options?: Omit<ConnectOptions<Types>, keyof MeshAddress>,
   ): Promise<Client<Types>>;
   /** Starts a worker, which is stopped with the mesh. */
   startWorker<Types extends TaskTypes = TaskTypes>(
-    options: Omit<WorkerOptions<Types>, keyof MeshPlace>,
+    options: Omit<WorkerOptions<Types>, keyof MeshAddress>,
   ): Promise<Worker>;
   /** Stops the mesh and deletes its data. This also happens if the test process exits. */
   stop(): Promise<void>;

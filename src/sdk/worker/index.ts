@@ -9,9 +9,9 @@ export {
 } from "./fake-context.js";
 export type { ContextOf, Handler, HandlersOf, TaskOf } from "./handlers.js";
 export type { Concurrency } from "./worker-options.js";
-export type { MeshPlace } from "../client/mesh-location.js";
-export type { RegistryPlace } from "../client/registry-lookup.js";
-export type { Proofs } from "../client/credentials.js";
+export type { MeshAddress, MeshPlace } from "../client/mesh-location.js";
+export type { RegistryAddress, RegistryPlace } from "../client/registry-lookup.js";
+export type { Credentials, Proofs } from "../client/credentials.js";
 export type { SaidLine } from "./messages.js";
 export type { WorkerLog, WorkerOptions } from "./worker-options.js";
 export {

@@ -1,8 +1,8 @@
 // Messages, settings and the lease shared by the application thread and the connection thread.
 import type { AttemptCommand, AttemptEvent, Ping, Pong } from "../../worker/protocol/messages.js";
 import { machineMs } from "../../worker/attempts/machine-clock.js";
-import type { MeshPlace } from "../client/mesh-location.js";
-import type { Proofs } from "../client/credentials.js";
+import type { MeshAddress } from "../client/mesh-location.js";
+import type { Credentials } from "../client/credentials.js";
 
 // The threads exchange messages in batches. Messages about attempts are the same as between a node and its
 // handler host.
@@ -39,8 +39,8 @@ export interface SaidLine {
 
 /** Initial settings of the connection thread. */
 export interface ThreadSettings extends Capacity {
-  readonly place: MeshPlace;
-  readonly proofs: Proofs;
+  readonly place: MeshAddress;
+  readonly proofs: Credentials;
   readonly name: string;
   readonly types: readonly string[];
   readonly labels: readonly string[];

@@ -7,8 +7,8 @@ import { warnAboutUnknownOptions } from "../../contract/task-types/warnings.js";
 import { FALLBACK_TYPE, MAX_WORKER_SLOTS } from "../../contract/worker-protocol.js";
 import { FUNCTIONS } from "../../rpc/calls/option-rules.js";
 import type { WorkerMiddleware } from "../../worker/attempts/handler.js";
-import type { MeshPlace } from "../client/mesh-location.js";
-import type { Proofs } from "../client/credentials.js";
+import type { MeshAddress } from "../client/mesh-location.js";
+import type { Credentials } from "../client/credentials.js";
 import type { FallbackHandler, HandlersOf } from "./handlers.js";
 import type { SaidLine } from "./messages.js";
 
@@ -19,10 +19,10 @@ export type WorkerLog = (line: SaidLine) => void;
 
 /**
  * The worker's settings, and the same connection options as a client: one of `nodes`, `gateway` or `registry`
- * ({@link MeshPlace}), and `token` or `tls` if required ({@link Proofs}).
+ * ({@link MeshAddress}), and `token` or `tls` if required ({@link Credentials}).
  */
-export type WorkerOptions<Types extends TaskTypes = TaskTypes> = MeshPlace &
-  Proofs & {
+export type WorkerOptions<Types extends TaskTypes = TaskTypes> = MeshAddress &
+  Credentials & {
     /** A handler for each task type that this process runs. The one named "*" handles all other types. */
     readonly handlers: HandlersOf<Types> & FallbackHandler<NoInfer<Types>>;
     /** Task types from `defineTasks`, used to type the handlers and validate data and results. */
@@ -64,8 +64,8 @@ export type WorkerOptions<Types extends TaskTypes = TaskTypes> = MeshPlace &
   };
 
 export interface ResolvedOptions {
-  readonly place: MeshPlace;
-  readonly proofs: Proofs;
+  readonly place: MeshAddress;
+  readonly proofs: Credentials;
   readonly middleware: readonly WorkerMiddleware[];
   readonly name: string;
   readonly labels: readonly string[];
@@ -150,7 +150,7 @@ export function resolveOptions<Types extends TaskTypes>(
 }
 
 /** Other errors are found during node lookup, and `start` rejects with them. */
-function locationOf({ nodes, gateway, registry }: MeshPlace): MeshPlace {
+function locationOf({ nodes, gateway, registry }: MeshAddress): MeshAddress {
   const provided = [nodes, gateway, registry].filter((option) => option !== undefined);
   requireOption(provided.length < 2, "only one of nodes, gateway or registry is allowed");
   requireOption(provided.length === 1, "nodes, gateway or registry is required");
