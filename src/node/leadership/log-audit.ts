@@ -15,6 +15,7 @@ import {
   idempotencyKeyOf,
   mayMatchExisting,
 } from "../../queue/state/definition-rules.js";
+import { innerKind } from "../../queue/state/operation-steps.js";
 import { isById } from "../../queue/task/define-transaction.js";
 import { logIndex, SnapshotReplaced } from "../../raft/index.js";
 
@@ -156,8 +157,8 @@ export class LogAudit {
     /** The queues in which a transaction selected a task by a key or link, so that it could be any. */
     const uncertainQueues = new Set<string>();
     for await (const { batch } of this.#entries(from, this.#parts.log.appliedIndex(), signal)) {
-      for (const { kind: outer } of batch?.commands ?? []) {
-        const kind = outer?.$case === "operate" ? outer.value.command?.kind : outer;
+      for (const command of batch?.commands ?? []) {
+        const kind = innerKind(command);
         switch (kind?.$case) {
           case "finish":
             for (const { taskId, outcome } of kind.value.outcomes) {

@@ -13,6 +13,7 @@ import type { Command } from "../../gen/mesh/v1/command.js";
 import { OnDependencyFailure, type TaskDefinition, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskResult, SubmitTasksRequest } from "../../gen/mesh/v1/task_service.js";
 import { idempotencyKeyOf, keyRecordOf, uniqueKeyOf } from "../state/definition-rules.js";
+import { innerKind } from "../state/operation-steps.js";
 import {
   type CommitResult,
   type Deduplicator,
@@ -412,7 +413,8 @@ class ConflictWatch {
   }
 
   /** Every command that can give a task a key or delete a task must be handled here. */
-  see({ kind }: Command): void {
+  see(command: Command): void {
+    const kind = innerKind(command);
     if (kind?.$case === "submit") {
       const isWatched = (key: string): boolean => this.#keys.has(key);
       this.#mayBeTaken ||= kind.value.tasks.some((task) => keysOf(task).some(isWatched));
@@ -421,8 +423,6 @@ class ConflictWatch {
       this.#mayBeTaken = true;
     } else if (kind?.$case === "drop") {
       for (const id of kind.value.taskIds) this.#deletedIds.add(id);
-    } else if (kind?.$case === "operate" && kind.value.command !== undefined) {
-      this.see(kind.value.command);
     } else if (kind?.$case === "transact") {
       for (const { changes } of kind.value.transactions) this.#seeChanges(changes);
     }

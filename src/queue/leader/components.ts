@@ -1,7 +1,7 @@
-// Creates the leader's components for one term, in four groups. A group depends only on those before it.
+// Creates the leader's components for one term, in four groups with a folder each. A group depends only on
+// those before it. Each component's `Parts` interface lists what it uses from them.
 // Events that flow the other way go through callbacks, which leader.ts handles.
 import { createPolicy } from "../balancing/policies.js";
-import type { BalancerPolicy } from "../balancing/policy.js";
 import { QueueControls } from "../controls/queue-controls.js";
 import { QueueGates } from "../controls/queue-gates.js";
 import { PendingSet } from "../pending/pending-set.js";
@@ -46,31 +46,14 @@ import { Verdicts } from "./verdicts.js";
 import { WorkerDirectory } from "./worker-directory.js";
 
 /** Builds log entries: it batches commands, and assigns pending tasks to the workers' free slots. */
-export interface Scheduler {
-  readonly log: MeteredLog;
-  /** Request a run whenever there may be something to propose. */
-  readonly proposalTrigger: CoalescingTrigger;
-  readonly proposer: EntryProposer;
-  readonly speculativeState: SpeculativeState;
-  readonly transactionQueue: TransactionQueue;
-  // These components decide which tasks may start.
-  readonly pending: PendingSet;
-  readonly gates: QueueGates;
-  readonly holds: KeyHolds;
-  readonly promotions: PromotionClock;
-  // These components decide which worker gets each task.
-  readonly workers: WorkerDirectory;
-  readonly policy: BalancerPolicy;
-  readonly credit: PrefetchCredit;
-  readonly affinity: Affinity;
-  readonly placements: Placements;
-}
+export type Scheduler = Readonly<ReturnType<typeof createScheduler>>;
 
 /** @param propose called at the end of each event loop iteration in which the trigger was requested */
-export function createScheduler(parts: ResolvedLeaderParts, propose: () => void): Scheduler {
+export function createScheduler(parts: ResolvedLeaderParts, propose: () => void) {
   const { settings, table, queues, operations, drains, suspensions } = parts;
   const { now, monotonicMs, version } = parts;
   const log = new MeteredLog(parts.log);
+  // Request a run whenever there may be something to propose.
   const proposalTrigger = new CoalescingTrigger(propose);
 
   const workers = new WorkerDirectory(settings.leaseMs, monotonicMs(), settings.handoverMs, drains);
@@ -118,159 +101,70 @@ export function createScheduler(parts: ResolvedLeaderParts, propose: () => void)
     promotions,
     now,
   });
-  const placements = new Placements();
-  const transactionQueue = new TransactionQueue({
-    table,
-    speculativeState,
-    gates,
-    pending,
-    affinity,
-    appliedIndex: () => parts.committedLog.appliedIndex(),
-  });
-
-  const proposer: EntryProposer = new EntryProposer({
+  const scheduler = {
     log,
     proposalTrigger,
     speculativeState,
-    pending,
-    promotions,
-    workers,
-    policy,
-    credit,
-    affinity,
-    transactions: transactionQueue,
-    placements,
-    now,
-    version,
-    keyring: parts.keyring,
-    onLost: parts.onLost,
-  });
-  return {
-    log,
-    proposalTrigger,
-    proposer,
-    speculativeState,
-    transactionQueue,
+    // These components decide which tasks may start.
     pending,
     gates,
     holds,
     promotions,
+    // These components decide which worker gets each task.
     workers,
     policy,
     credit,
     affinity,
-    placements,
+    placements: new Placements(),
   };
+  const appliedIndex = (): number => parts.committedLog.appliedIndex();
+  const transactions = new TransactionQueue({ ...scheduler, table, appliedIndex });
+  const proposer: EntryProposer = new EntryProposer({ ...parts, ...scheduler, transactions });
+  return { ...scheduler, transactions, proposer };
 }
 
 /** Applies committed entries to Redis, and does the work that needs the full state stored there. */
-export interface RedisPipeline {
-  readonly sync: RedisSync;
-  readonly progress: RedisProgress;
-  readonly backlog: Backlog;
-  readonly verdicts: Verdicts;
-  readonly deadlines: DeadlineMonitor;
-  readonly dependencies: DependencyResolver;
-  readonly memory: MemoryMonitor;
-  readonly retention: Retention;
-}
+export type RedisPipeline = Readonly<ReturnType<typeof createRedisPipeline>>;
 
-export interface RedisPipelineEvents {
-  /** Called when Redis has applied more entries. */
-  readonly onApplied: () => void;
-}
-
+/** `onApplied` is called when Redis has applied more entries. */
 export function createRedisPipeline(
   parts: ResolvedLeaderParts,
-  {
-    log,
-    proposalTrigger,
-    proposer,
-    speculativeState,
-    pending,
-    promotions,
-    affinity,
-    transactionQueue,
-  }: Scheduler,
-  { onApplied }: RedisPipelineEvents,
-): RedisPipeline {
-  const { reader, committedLog, table, queues, schedules, definitions } = parts;
-  const { startIndex, now, slackMs, version, logger } = parts;
-  const backlog = new Backlog({
-    reader,
-    pending,
-    speculativeState,
-    proposalTrigger,
-    now,
-    readLimit: parts.backlogReadLimit,
-  });
-  const verdicts: Verdicts = new Verdicts((index) => progress.reached(index));
-  const deadlines = new DeadlineMonitor({
-    now,
-    readStoredDeadlines: (nowMs, limit, redisIndex) =>
-      reader.readAtIndex(redisIndex, () => reader.deadlines(nowMs, limit)),
-    runningTasks: () => table.tasks(),
-    propose: (taskIds) => proposer.command({ $case: "overdue", value: { taskIds } }),
-  });
-  const dependencies = new DependencyResolver({ reader, proposer, promotions });
+  scheduler: Scheduler,
+  { onApplied }: { readonly onApplied: () => void },
+) {
+  const shared = { ...parts, ...scheduler };
+  const { reader, committedLog, table, log, proposer, now } = shared;
   const memory = new MemoryMonitor(reader, log);
-  const retention = new Retention({
-    settings: parts.settings.retention,
-    reader,
-    queues,
+  const pipeline = {
     memory,
-    proposer,
-    now,
-    version,
-  });
-  const progress = new RedisProgress({
-    startIndex,
-    committedLog,
-    reader,
-    definitions,
-    schedules,
-    slackMs,
-    logger,
-    log,
-    proposalTrigger,
-    proposer,
-    speculativeState,
-    pending,
-    promotions,
-    affinity,
-    backlog,
-    verdicts,
-    transactions: transactionQueue,
-    deadlines,
-    dependencies,
-    memory,
-    retention,
+    backlog: new Backlog({ ...shared, readLimit: parts.backlogReadLimit }),
+    verdicts: new Verdicts((index) => progress.reached(index)),
+    deadlines: new DeadlineMonitor({
+      now,
+      readStoredDeadlines: (nowMs, limit, redisIndex) =>
+        reader.readAtIndex(redisIndex, () => reader.deadlines(nowMs, limit)),
+      runningTasks: () => table.tasks(),
+      propose: (taskIds) => proposer.command({ $case: "overdue", value: { taskIds } }),
+    }),
+    dependencies: new DependencyResolver(shared),
+    retention: new Retention({ ...shared, memory, settings: parts.settings.retention }),
+  };
+  const onAwaited = (): void => sync.wake();
+  const progress: RedisProgress = new RedisProgress({
+    ...shared,
+    ...pipeline,
     onApplied,
-    onAwaited: () => sync.wake(),
+    onAwaited,
   });
-  const sync: RedisSync = new RedisSync(committedLog, parts.applier, progress, parts.snapshots);
-  return { sync, progress, backlog, verdicts, deadlines, dependencies, memory, retention };
+  const sync = new RedisSync(committedLog, parts.applier, progress, parts.snapshots);
+  return { ...pipeline, progress, sync };
 }
 
 /** Serves calls: it admits and validates them, passes their commands to the proposer, and responds. */
-export interface RequestHandlers {
-  readonly flowControl: FlowController;
-  readonly types: KnownTypes;
-  /** Undefined if types are not recorded in the log. */
-  readonly typeRecorder: TypeRecorder | undefined;
-  readonly submissions: Submissions;
-  readonly operations: Operations;
-  readonly steps: StepRecorder;
-  readonly variables: VariableWriter;
-  readonly transactions: Transactions;
-  readonly queues: QueueControls;
-  readonly schedules: Schedules;
-}
+export type RequestHandlers = Readonly<ReturnType<typeof createRequestHandlers>>;
 
-function createKnownTypes(
-  parts: ResolvedLeaderParts,
-  { proposer, workers }: Scheduler,
-): Pick<RequestHandlers, "types" | "typeRecorder"> {
+/** `typeRecorder` is undefined if types are not recorded in the log. */
+function createKnownTypes(parts: ResolvedLeaderParts, { proposer, workers }: Scheduler) {
   const { settings, monotonicMs, version } = parts;
   const typeRecorder =
     parts.types &&
@@ -291,18 +185,11 @@ function createKnownTypes(
 export function createRequestHandlers(
   parts: ResolvedLeaderParts,
   scheduler: Scheduler,
-  { progress, verdicts, memory }: RedisPipeline,
-): RequestHandlers {
-  const { log, proposer, speculativeState } = scheduler;
-  const { settings, reader, committedLog, table, definitions, now, monotonicMs, version } = parts;
-  const admission = new Admission({
-    log,
-    memory,
-    proposer,
-    speculativeState,
-    operations: parts.operations,
-    maxUnappliedBytes: settings.maxUnappliedBytes,
-  });
+  redis: RedisPipeline,
+) {
+  const shared = { ...parts, ...scheduler, ...redis };
+  const { settings, log, proposer, progress, reader, now, monotonicMs, version } = shared;
+  const admission = new Admission({ ...shared, maxUnappliedBytes: settings.maxUnappliedBytes });
   const flowControl = new FlowController({
     monotonicMs,
     redisLagMs: () => {
@@ -312,116 +199,57 @@ export function createRequestHandlers(
   });
   const { types, typeRecorder } = createKnownTypes(parts, scheduler);
 
-  const submissions = new Submissions({
+  const quota = new VariableQuota(reader, monotonicMs);
+  const handlerParts = {
+    ...shared,
     admission,
     flowControl,
     types,
-    proposer,
-    speculativeState,
-    progress,
-    verdicts,
-    reader,
-    committedLog,
-    table,
-    definitions,
-    now,
-    version,
+    quota,
     defaults: settings.defaults,
-    keyring: parts.keyring,
-    recoveredIndex: parts.recoveredIndex,
-    toRejection: parts.toRejection,
-  });
+  };
+  const submissions = new Submissions(handlerParts);
   const operations = new Operations({ table: parts.operations, admission, proposer, now });
-  const proposing = { admission, flowControl, proposer, progress, verdicts };
-  const { startIndex, onStep } = parts;
-  const steps = new StepRecorder({
-    ...proposing,
-    committedLog,
-    table,
-    version,
-    startIndex,
-    onStep,
-  });
-  const writerParts = { ...proposing, quota: new VariableQuota(reader, monotonicMs) };
-  const variables = new VariableWriter(writerParts);
-  const transactions = new Transactions({
-    ...writerParts,
-    speculativeState,
-    types,
-    defaults: settings.defaults,
-    keyring: parts.keyring,
-    now,
-    version,
-  });
-  const queues = new QueueControls(parts.queues, operations, version);
-  const schedules = new Schedules({
-    table: parts.schedules,
-    templates: submissions,
-    occurrences: progress.occurrences,
-    traceOf: parts.traceOf,
-    proposer,
-    operations,
-    now,
-    version,
-  });
   return {
     flowControl,
     types,
     typeRecorder,
     submissions,
     operations,
-    steps,
-    variables,
-    transactions,
-    queues,
-    schedules,
+    steps: new StepRecorder(handlerParts),
+    variables: new VariableWriter(handlerParts),
+    transactions: new Transactions(handlerParts),
+    queues: new QueueControls(parts.queues, operations, version),
+    schedules: new Schedules({
+      ...shared,
+      operations,
+      table: parts.schedules,
+      templates: submissions,
+      occurrences: progress.occurrences,
+    }),
   };
 }
 
 /** Tracks assigned tasks: it records their results, recalls them, and recovers them from lost workers. */
-export interface Supervisor {
-  readonly attempts: RunningAttempts;
-  readonly recall: TaskRecall;
-  readonly recoverer: SuspensionRecoverer;
-}
+export type Supervisor = Readonly<ReturnType<typeof createSupervisor>>;
 
 export function createSupervisor(
   parts: ResolvedLeaderParts,
-  { log, proposer, gates, workers, credit }: Scheduler,
+  scheduler: Scheduler,
   { steps }: RequestHandlers,
-): Supervisor {
-  const { settings, committedLog, table, queues, suspensions } = parts;
-  const { now, monotonicMs, slackMs, version, random, logger } = parts;
-  const attempts = new RunningAttempts({
-    settings,
-    table,
-    committedLog,
-    workers,
-    credit,
-    proposer,
-    now,
-    version,
-    random,
-    logger,
-    storeProgress: parts.storeProgress,
-    storeLogLines: parts.storeLogLines,
-  });
+) {
+  const shared = { ...parts, ...scheduler };
+  const { settings, committedLog, log, version } = shared;
+  const attempts = new RunningAttempts(shared);
   const recall = new TaskRecall({
-    table,
-    queues,
-    gates,
-    workers,
-    monotonicMs,
+    ...shared,
     coversAllTasks: () => version() >= START_PERMITS_SINCE,
     appliedIndex: () => committedLog.appliedIndex(),
     startIndex: log.nextIndex() - 1,
     handoverMs: settings.handoverMs,
   });
   const recoverer = new SuspensionRecoverer({
-    suspensions,
-    workers,
-    now,
-    slackMs,
+    ...shared,
     wake: (runs) => steps.wake(runs),
     previousTermEndMs: parts.previousTermEndMs ?? 0,
   });

@@ -1,5 +1,5 @@
 // The cancelled and overdue attempts whose handlers may still be running under an ordered or debounce key. Every node
-// keeps the list as it applies the log, so a new leader holds the same keys. See leader/key-holds.ts.
+// keeps the list as it applies the log, so a new leader holds the same keys. See leader/scheduler/key-holds.ts.
 import { KEY_HOLD_MS, type QueueChange, type RunningTask } from "../../contract/worker-protocol.js";
 import type { Assignment, CommandBatch } from "../../gen/mesh/v1/command.js";
 import { REPLICATED_HOLDS_SINCE } from "./mesh-version.js";

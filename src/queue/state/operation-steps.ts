@@ -15,6 +15,11 @@ import {
 import { NO_LIMITS, type QueueTable } from "./queue-table.js";
 import type { ScheduleTable } from "./schedule-table.js";
 
+/** What a command does: its own kind, or that of the command inside an operation. */
+export function innerKind({ kind }: Command): Command["kind"] {
+  return kind?.$case === "operate" ? kind.value.command?.kind : kind;
+}
+
 /** Commands that are applied together, and the operation that they belong to. */
 export interface Step {
   readonly batch: CommandBatch;

@@ -26,7 +26,7 @@ import {
   type ProposedEntry,
   ProposedEntries,
 } from "./entry-cache.js";
-import { type Step, stepsOf, pendingResponse } from "./operation-steps.js";
+import { type Step, stepsOf, pendingResponse, innerKind } from "./operation-steps.js";
 import { OperationTable } from "./operation-table.js";
 import { replicatedTables } from "./replicated-tables.js";
 import { ResumableSuspensions } from "./resumable-suspensions.js";
@@ -334,7 +334,7 @@ function outdatesSnapshots({ kind }: Command): boolean {
   return kind?.$case === "keep" && kind.value.needsSnapshot === true;
 }
 
-function removesTasks({ kind }: Command): boolean {
-  if (kind?.$case === "operate") return removesTasks(kind.value.command ?? { kind: undefined });
+function removesTasks(command: Command): boolean {
+  const kind = innerKind(command);
   return kind?.$case === "expire" || kind?.$case === "drop" || kind?.$case === "transact";
 }
