@@ -1,13 +1,13 @@
 // Tests external workers on a real three-node mesh whose nodes do not handle their task types.
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { createWorker, NonRetryableError, type Worker } from "taskmesh/worker";
-import type { Concurrency, MeshAddress, SaidLine, WorkerOptions } from "taskmesh/worker";
+import type { Concurrency, MeshAddress, LogLine, WorkerOptions } from "taskmesh/worker";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
 
 let mesh: TestMesh;
 const workers: Worker[] = [];
-const logLines: SaidLine[] = [];
+const logLines: LogLine[] = [];
 
 beforeAll(async () => {
   // Long enough for a worker to keep its lease while it moves to another node on a busy machine.

@@ -1,4 +1,6 @@
 // The exports of this module for `taskmesh/client` and `taskmesh/worker`.
+import type { ValidationResult } from "./standard-schema.js";
+
 export {
   type DataOf,
   defineTasks,
@@ -18,4 +20,13 @@ export type {
   SubmitOptions,
   TaskOptions,
 } from "../resources/submission.js";
-export type { InputOf, OutputOf, SchemaIssue, StandardSchema, Verdict } from "./standard-schema.js";
+export type {
+  InputOf,
+  OutputOf,
+  SchemaIssue,
+  StandardSchema,
+  ValidationResult,
+} from "./standard-schema.js";
+
+/** @deprecated Use `ValidationResult`. */
+export type Verdict<Output> = ValidationResult<Output>;

@@ -125,6 +125,3 @@ async function loadToken(source: TokenOption): Promise<TokenSource> {
     throw invalidField("token", error instanceof Error ? error.message : String(error), error);
   }
 }
-
-/** @deprecated Use {@link Credentials}. */
-export type Proofs = Credentials;

@@ -1,4 +1,7 @@
 // The `taskmesh/client` entry point.
+import type { Credentials } from "./credentials.js";
+import type { MeshAddress } from "./mesh-location.js";
+import type { FinishedAttempt } from "./task-changes.js";
 import { shareErrorIdentity } from "../../contract/error-identity.js";
 import {
   RefusedError,
@@ -10,8 +13,8 @@ import {
 shareErrorIdentity({ RefusedError, TaskFailedError, TaskmeshError, UnavailableError });
 
 export { connect, createClient, type ConnectOptions } from "./connect.js";
-export type { MeshAddress, MeshPlace } from "./mesh-location.js";
-export type { Credentials, Proofs } from "./credentials.js";
+export type { MeshAddress } from "./mesh-location.js";
+export type { Credentials } from "./credentials.js";
 export type {
   AtomicSubmission,
   CancelOptions,
@@ -58,13 +61,14 @@ export type {
   SyncResult,
 } from "./schedules.js";
 export type { Attempt, Task, TaskStatus } from "../../contract/task-types/task.js";
-export type {
-  EndedAttempt,
-  FinishedAttempt,
-  TaskChange,
-  TaskChanges,
-  WatchFilter,
-} from "./task-changes.js";
+export type { FinishedAttempt, TaskChange, TaskChanges, WatchFilter } from "./task-changes.js";
 export type { TaskFilter } from "./task-filter.js";
 export type { TaskHandle } from "./task-handle.js";
 export * from "../../contract/task-types/index.js";
+
+/** @deprecated Use `Credentials`. */
+export type Proofs = Credentials;
+/** @deprecated Use `MeshAddress`. */
+export type MeshPlace = MeshAddress;
+/** @deprecated Use `FinishedAttempt`. */
+export type EndedAttempt = FinishedAttempt;

@@ -73,6 +73,3 @@ function addressesOf(nodes: unknown): readonly string[] {
   const rule = `must be host:port of a node, such as "127.0.0.1:50051", or a list of them; it is ${provided ?? "missing"}`;
   throw invalidField("nodes", rule);
 }
-
-/** @deprecated Use {@link MeshAddress}. */
-export type MeshPlace = MeshAddress;

@@ -62,6 +62,3 @@ export function registryLookup(location: string | RegistryAddress): FindNodes {
     }
   };
 }
-
-/** @deprecated Use {@link RegistryAddress}. */
-export type RegistryPlace = RegistryAddress;

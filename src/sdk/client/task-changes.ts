@@ -132,6 +132,3 @@ function changeFrom(change: WatchTasksResponse): TaskChange {
     eventId: `${change.index}-${change.position}`,
   };
 }
-
-/** @deprecated Use {@link FinishedAttempt}. */
-export type EndedAttempt = FinishedAttempt;

@@ -1,4 +1,9 @@
 // The `taskmesh/worker` entry point.
+import type { Credentials } from "../client/credentials.js";
+import type { MeshAddress } from "../client/mesh-location.js";
+import type { RegistryAddress } from "../client/registry-lookup.js";
+import type { LogLine } from "./messages.js";
+
 export { createWorker, type Worker } from "./create-worker.js";
 export {
   fakeContext,
@@ -9,10 +14,10 @@ export {
 } from "./fake-context.js";
 export type { ContextOf, Handler, HandlersOf, TaskOf } from "./handlers.js";
 export type { Concurrency } from "./worker-options.js";
-export type { MeshAddress, MeshPlace } from "../client/mesh-location.js";
-export type { RegistryAddress, RegistryPlace } from "../client/registry-lookup.js";
-export type { Credentials, Proofs } from "../client/credentials.js";
-export type { SaidLine } from "./messages.js";
+export type { MeshAddress } from "../client/mesh-location.js";
+export type { RegistryAddress } from "../client/registry-lookup.js";
+export type { Credentials } from "../client/credentials.js";
+export type { LogLine } from "./messages.js";
 export type { WorkerLog, WorkerOptions } from "./worker-options.js";
 export {
   type AbortReason,
@@ -38,3 +43,12 @@ export { ReplayDivergedError } from "../../worker/attempts/replay/calls.js";
 export { type ErrorClass, registerErrors } from "../../worker/attempts/step-errors.js";
 export type { HandlerFields } from "../../contract/resources/submission.js";
 export * from "../../contract/task-types/index.js";
+
+/** @deprecated Use `Credentials`. */
+export type Proofs = Credentials;
+/** @deprecated Use `MeshAddress`. */
+export type MeshPlace = MeshAddress;
+/** @deprecated Use `RegistryAddress`. */
+export type RegistryPlace = RegistryAddress;
+/** @deprecated Use `LogLine`. */
+export type SaidLine = LogLine;

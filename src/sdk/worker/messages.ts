@@ -11,7 +11,7 @@ export type ToApplication =
   | AttemptCommand
   | Ping
   | { readonly kind: "attached"; readonly workerId: string }
-  | { readonly kind: "said"; readonly line: SaidLine }
+  | { readonly kind: "said"; readonly line: LogLine }
   /** The mesh rejected the worker. */
   | { readonly kind: "refused"; readonly message: string }
   /** No attempts are running, and the mesh has acknowledged that. */
@@ -31,7 +31,7 @@ export interface Capacity {
   readonly throttledMs?: number | undefined;
 }
 
-export interface SaidLine {
+export interface LogLine {
   readonly level: "debug" | "info" | "warn" | "error";
   readonly message: string;
   readonly fields: Readonly<Record<string, unknown>>;

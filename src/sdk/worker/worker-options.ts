@@ -10,12 +10,12 @@ import type { WorkerMiddleware } from "../../worker/attempts/handler.js";
 import type { MeshAddress } from "../client/mesh-location.js";
 import type { Credentials } from "../client/credentials.js";
 import type { FallbackHandler, HandlersOf } from "./handlers.js";
-import type { SaidLine } from "./messages.js";
+import type { LogLine } from "./messages.js";
 
 const DEFAULT_STOP_GRACE_MS = 10_000;
 
 /** Receives the worker's log lines, for example to forward them to Pino or `console`. */
-export type WorkerLog = (line: SaidLine) => void;
+export type WorkerLog = (line: LogLine) => void;
 
 /**
  * The worker's settings, and the same connection options as a client: one of `nodes`, `gateway` or `registry`
@@ -176,7 +176,7 @@ function requireOption(condition: boolean, rule: string): void {
   if (!condition) throw new TypeError(rule);
 }
 
-function writeWarning({ level, message, fields }: SaidLine): void {
+function writeWarning({ level, message, fields }: LogLine): void {
   if (level !== "warn" && level !== "error") return;
   const { stack, ...rest } = fields;
   const extra = Object.keys(rest).length === 0 ? "" : ` ${JSON.stringify(rest)}`;

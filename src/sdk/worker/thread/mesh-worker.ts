@@ -18,14 +18,14 @@ import type { TaskAssignment } from "../../../worker/attempts/attempt.js";
 import { Executor, type FailedResult } from "../../../worker/attempts/executor.js";
 import { NULL_PLACE } from "../../../worker/attempts/handler-place.js";
 import type { HandlerRegistry } from "../../../worker/attempts/handler-registry.js";
-import type { LogLine } from "../../../worker/attempts/log-line.js";
+import type { LogLine as TaskLogLine } from "../../../worker/attempts/log-line.js";
 import { grpcDialer, PresenceStreams } from "../../../worker/presence/presence-streams.js";
 import { BLOCKED_LOOP_REASON } from "../../../worker/protocol/watched-attempts.js";
 import { DiscoveredNodes } from "../../client/discovered-nodes.js";
 import {
   type Capacity,
   LeaseCell,
-  type SaidLine,
+  type LogLine,
   type ThreadSettings,
   type ToApplication,
 } from "../messages.js";
@@ -388,7 +388,7 @@ export class MeshWorker {
     this.#log("warn", `an attempt failed: ${name}: ${message}`, { ...fields, stack });
   }
 
-  #log(level: SaidLine["level"], message: string, fields: object = {}): void {
+  #log(level: LogLine["level"], message: string, fields: object = {}): void {
     this.#sendToApplication({ kind: "said", line: { level, message, fields: { ...fields } } });
   }
 
@@ -403,7 +403,7 @@ function registryOf(types: readonly string[]): HandlerRegistry {
   return { types, get: (type) => (hasFallback || known.has(type) ? { place: "host" } : undefined) };
 }
 
-function storedLine(attempt: number, { atMs, level, message, fieldsJson }: LogLine) {
+function storedLine(attempt: number, { atMs, level, message, fieldsJson }: TaskLogLine) {
   return { atMs, attempt, level, message, fields: fieldsJson };
 }
 
