@@ -4,12 +4,12 @@
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { Executor } from "../src/worker/attempts/executor.js";
-import { NULL_PLACE } from "../src/worker/attempts/handler-place.js";
+import { Executor } from "../src/worker/attempts/executor/executor.js";
+import { NULL_PLACE } from "../src/worker/attempts/executor/handler-place.js";
 import {
   createHandlerRegistry,
   type RegisteredType,
-} from "../src/worker/attempts/handler-registry.js";
+} from "../src/worker/attempts/executor/handler-registry.js";
 import { HostSupervisor } from "../src/worker/supervision/host-supervisor.js";
 
 const TASKS = 100_000;

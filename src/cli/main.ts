@@ -1,7 +1,7 @@
 // The CLI entry point. It registers the commands and maps their errors to exit codes.
 import { Command, CommanderError } from "commander";
 import { callCommand } from "./commands/cluster/call.js";
-import { backupCommand } from "./commands/cluster/backup.js";
+import { backupCommand, recoverCommand } from "./commands/cluster/recover.js";
 import {
   cancelCommand,
   retryCommand,
@@ -29,17 +29,15 @@ import { completionCommand } from "./completion/command.js";
 import { describeError, exitCode, exitCodeOf, usageError } from "./exit.js";
 import { mayBeGarbled } from "../contract/input/text-rule.js";
 import { eventsCommand } from "./commands/tasks/events.js";
-import { gatewayCommand } from "./commands/cluster/gateway.js";
+import { gatewayCommand, nodeCommand, upCommand } from "./commands/cluster/servers.js";
 import { historyCommand } from "./commands/tasks/history.js";
 import { importCommand } from "./import/command.js";
 import { keysCommand } from "./commands/security/keys.js";
-import { nodeCommand } from "./commands/cluster/node.js";
 import { outboxCommand } from "./outbox/command.js";
 import { printError } from "./terminal/output.js";
 import { probeCommand } from "./commands/cluster/probe.js";
 import { exemptLoopback } from "./connect/proxy-exemptions.js";
 import { runPythonWorker } from "./commands/cluster/python-worker.js";
-import { recoverCommand } from "./commands/cluster/recover.js";
 import { scenarioCommand } from "./scenario/command.js";
 import { queueCommand, queuesCommand } from "./commands/tasks/queues.js";
 import { scheduleCommand, schedulesCommand } from "./commands/tasks/schedules.js";
@@ -47,7 +45,6 @@ import { attentionCommand, statusCommand, workersCommand } from "./commands/clus
 import { sendEventCommand, stepsCommand } from "./commands/tasks/steps.js";
 import { submitCommand } from "./commands/tasks/submit.js";
 import { tasksCommand } from "./commands/tasks/tasks.js";
-import { upCommand } from "./commands/cluster/up.js";
 import { VERSION } from "../platform/config/version.js";
 
 /** Runs the command in `args` and sets the process's exit code. */

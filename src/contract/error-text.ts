@@ -1,5 +1,6 @@
-// A task's error as text, for the CLI and the dashboard.
+// A task's error as text, and its size.
 import type { ErrorJson } from "./resources/task.js";
+import type { TaskError } from "../gen/mesh/v1/task.js";
 
 const RELATIONS = { cause: "caused by", context: "while handling", member: "includes" } as const;
 
@@ -22,4 +23,17 @@ export function errorLines({ causes = [], ...error }: ErrorJson): string[] {
     (cause) => `${"  ".repeat(cause.depth)}${RELATIONS[cause.relation]} ${errorSummary(cause)}`,
   );
   return [errorSummary(error), ...lines];
+}
+
+// The size of an error, for the limits on messages and log entries.
+
+/** The total length of the error's text fields, in characters. */
+export function errorLength(error: TaskError | undefined): number {
+  if (error === undefined) return 0;
+  const { name, message, stack, details } = error;
+  let length = name.length + message.length + stack.length + (details?.code.length ?? 0);
+  for (const cause of details?.causes ?? []) {
+    length += cause.name.length + cause.message.length + cause.code.length;
+  }
+  return length;
 }

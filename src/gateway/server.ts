@@ -3,14 +3,14 @@ import fastify, { type FastifyInstance, type FastifyReply, type FastifyRequest }
 import { logField, type Logger } from "../platform/telemetry/logger.js";
 import { type ResponseBudget, limitResponses } from "./http/response-budget.js";
 import { limitBodies } from "./http/body-budget.js";
-import { authorizeRequests } from "./http/request-auth.js";
+import { authorizeRequests, SessionCookie } from "./http/request-auth.js";
 import { createMeshResolver } from "./mesh.js";
 import { respondToClientError, toProblem } from "./http/to-problem.js";
 import type { GatewayCertificates } from "./gateway-certificates.js";
-import { measureRequests } from "./http/http-metrics.js";
+import { measureRequests, metricsRoutes } from "./routes/metrics.js";
 import { parseJson, addBodyParser } from "./http/request-body.js";
 import type { BodyTiming } from "./http/body-pool.js";
-import { MethodTable } from "./http/method-table.js";
+import { MethodTable, addEndpoint } from "./routes/endpoint.js";
 import {
   HttpProblem,
   PROBLEM_CONTENT_TYPE,
@@ -22,16 +22,13 @@ import type { RouteContext } from "./routes/context.js";
 import { controlNodeRoute } from "./routes/chaos.js";
 import { dashboardRoutes } from "./routes/dashboard.js";
 import { eventRoutes } from "./routes/events.js";
-import { metricsRoutes } from "./routes/metrics.js";
 import { overviewRoutes } from "./routes/overview.js";
 import { referenceRoutes } from "./routes/reference.js";
 import { sessionRoutes } from "./routes/session.js";
 import { taskBatchRoutes } from "./routes/task-batch.js";
 import { addSafeHeaders } from "./http/safe-headers.js";
-import { SessionCookie } from "./http/session-cookie.js";
 import { pathPrefix } from "./http/public-address.js";
 import type { RoutedName } from "../contract/operations.js";
-import { addEndpoint } from "./routes/endpoint.js";
 import { ENDPOINTS } from "./routes/index.js";
 import { STEP_LIMITS } from "../contract/input/request-limits.js";
 

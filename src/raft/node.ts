@@ -26,8 +26,7 @@ import {
 import { Listeners, SoftStateTracker } from "./soft-states.js";
 import { PendingProposals, type Proposal, PendingReads } from "./pending-requests.js";
 import { SnapshotTaker } from "./snapshot-taker.js";
-import { TickClock } from "./tick-clock.js";
-import { TimeoutSlack } from "./timeout-slack.js";
+import { TickClock, TimeoutSlack } from "./timeout-slack.js";
 
 /** One server of a Raft cluster. */
 export class RaftNode {

@@ -1,7 +1,9 @@
+// Adapts Raft's timing to a busy process.
+import type { NodeId } from "./core/index.js";
+
 // Lengthens election timeouts while servers are short of CPU time. A starved server is slow, not dead, and an
 // election would slow the cluster further. Each server measures how late its own ticks are and reports that to
 // its peers. A partition delays no ticks, so it is detected as quickly as usual.
-import type { NodeId } from "./core/index.js";
 
 /** Normal timer jitter, which is ignored. */
 const NOISE_MS = 10;
@@ -57,5 +59,30 @@ export class TimeoutSlack {
   recordPeerDelay(peer: NodeId, delayMs: number): void {
     if (delayMs === 0) this.#reports.delete(peer);
     else this.#reports.set(peer, { delayMs, atMs: this.#lastTickAtMs ?? 0 });
+  }
+}
+
+// Converts elapsed time into ticks. In a busy process, timers fire late or skip intervals. A leader that only
+// counted timer calls would underestimate elapsed time, and lead for too long without a quorum.
+
+/** Counts whole ticks and carries the fraction over to the next call. */
+export class TickClock {
+  readonly #tickMs: number;
+  #pendingTicks = 0;
+  #lastCallAtMs: number;
+
+  /** @param nowMs monotonic time */
+  constructor(tickMs: number, nowMs: number) {
+    this.#tickMs = tickMs;
+    this.#lastCallAtMs = nowMs;
+  }
+
+  /** Returns the ticks since the last call. At least 1, because timers can also fire slightly early. */
+  takeElapsedTicks(nowMs: number): number {
+    this.#pendingTicks += (nowMs - this.#lastCallAtMs) / this.#tickMs;
+    this.#lastCallAtMs = nowMs;
+    const ticks = Math.max(1, Math.floor(this.#pendingTicks));
+    this.#pendingTicks = Math.max(0, this.#pendingTicks - ticks);
+    return ticks;
   }
 }

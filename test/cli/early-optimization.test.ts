@@ -1,7 +1,7 @@
 // V8 prints an error for an unknown flag, and its flags differ between versions.
 import { execFileSync } from "node:child_process";
 import { expect, test } from "vitest";
-import { optimizerThreshold } from "../../src/cli/launcher/optimizer.js";
+import { optimizerThreshold } from "../../src/cli/launcher/v8-tuning.js";
 
 test("the running V8 supports the chosen flag", () => {
   const supportedFlags = execFileSync(process.execPath, ["--v8-options"], { encoding: "utf8" });

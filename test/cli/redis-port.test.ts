@@ -7,7 +7,7 @@ import path from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { startTimeOf } from "../../src/lock/holder.mjs";
 import { writeRedisInfo } from "../../src/cli/launcher/redis/redis-info.js";
-import { chooseRedisPort } from "../../src/cli/launcher/redis/redis-port.js";
+import { chooseRedisPort } from "../../src/cli/launcher/ports.js";
 import { freePort } from "../support/redis-server.js";
 
 const NO_LOG = (): void => undefined;

@@ -4,7 +4,7 @@ import type { AttemptOutcomeWord } from "../../src/contract/resources/task.js";
 import type { ObservedTask } from "../../src/cli/scenario/scenario-client.js";
 import { fifoCheck, overtakingCheck } from "../../src/cli/scenario/priority.js";
 import { median, perSecond, quantile } from "../../src/cli/scenario/statistics.js";
-import { completedOnceCheck } from "../../src/cli/scenario/task-watch.js";
+import { completedOnceCheck } from "../../src/cli/scenario/scenario.js";
 
 function task(
   id: string,

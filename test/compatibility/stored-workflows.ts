@@ -1,7 +1,7 @@
 // The data that format 3 introduced: steps, suspended tasks and ordered keys.
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "vitest";
-import { REATTACH_MS } from "../../src/queue/leader/suspension-recoverer.js";
+import { REATTACH_MS } from "../../src/queue/leader/supervisor/suspension-recoverer.js";
 import { PROVISIONAL_MS } from "../../src/queue/state/resumable-suspensions.js";
 import type { TaskView } from "../support/mesh-http.js";
 import { waitFor } from "../support/wait-for.js";

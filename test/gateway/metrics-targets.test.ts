@@ -1,6 +1,6 @@
 // Which nodes stay listed for Prometheus after their registry records expire.
 import { expect, test } from "vitest";
-import { MetricsTargets } from "../../src/gateway/routes/metrics-targets.js";
+import { MetricsTargets } from "../../src/gateway/routes/metrics.js";
 
 const n1 = { id: "n1", metrics: "127.0.0.1:1" };
 const n2 = { id: "n2", metrics: "127.0.0.1:2" };

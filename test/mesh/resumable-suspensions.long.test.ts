@@ -8,7 +8,7 @@ import {
   type SubmitTaskResponse,
   TaskServiceClient,
 } from "../../src/gen/mesh/v1/task_service.js";
-import { AFFINITY_WAIT_MS } from "../../src/queue/leader/affinity.js";
+import { AFFINITY_WAIT_MS } from "../../src/queue/leader/scheduler/affinity.js";
 import { RawWorker } from "../support/raw-worker.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";

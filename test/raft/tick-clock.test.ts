@@ -1,6 +1,6 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { TickClock } from "../../src/raft/tick-clock.js";
+import { TickClock } from "../../src/raft/timeout-slack.js";
 
 const TICK_MS = 50;
 /** Tolerance for floating-point error. */

@@ -11,7 +11,7 @@ import type { Operation } from "../../src/gen/mesh/v1/operation.js";
 import type { SubmitTaskRequest } from "../../src/gen/mesh/v1/task_service.js";
 import type { TaskReport, WorkerHello } from "../../src/gen/mesh/v1/worker_service.js";
 import type { RunningTask } from "../../src/contract/worker-protocol.js";
-import type { CommandLog, LogProposal } from "../../src/queue/leader/entry-proposer.js";
+import type { CommandLog, LogProposal } from "../../src/queue/leader/scheduler/entry-proposer.js";
 import type { PendingTask } from "../../src/queue/task/pending-task.js";
 import { taskSequence } from "../../src/queue/state/committed-entry.js";
 import { decodeBatch } from "../../src/queue/state/entry-codec.js";

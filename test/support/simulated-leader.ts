@@ -16,7 +16,7 @@ import {
 } from "../../src/contract/worker-protocol.js";
 import type { AbortedAttempts } from "../../src/queue/state/aborted-attempts.js";
 import { AssignmentTable } from "../../src/queue/state/assignment-table.js";
-import type { OperationResult } from "../../src/queue/leader/operations.js";
+import type { OperationResult } from "../../src/queue/leader/requests/operations.js";
 import { pendingResponse, stepsOf } from "../../src/queue/state/operation-steps.js";
 import { OperationTable } from "../../src/queue/state/operation-table.js";
 import { QueueTable } from "../../src/queue/state/queue-table.js";

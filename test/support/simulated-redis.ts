@@ -19,7 +19,7 @@ import {
   RedisBehind,
   RedisUnavailable,
 } from "../../src/queue/redis/errors.js";
-import type { Applier } from "../../src/queue/leader/redis-sync.js";
+import type { Applier } from "../../src/queue/leader/redis-pipeline/redis-sync.js";
 import { turns } from "./queue-fixtures.js";
 import { FINISHED, type State, type StoredTask, TaskStates } from "./task-states.js";
 

@@ -2,8 +2,8 @@
 // tasks.
 import type { BalancerPolicy } from "../../src/queue/balancing/policy.js";
 import { PendingSet } from "../../src/queue/pending/pending-set.js";
-import { matchTasks } from "../../src/queue/leader/matching.js";
-import { WorkerDirectory } from "../../src/queue/leader/worker-directory.js";
+import { matchTasks } from "../../src/queue/leader/scheduler/matching.js";
+import { WorkerDirectory } from "../../src/queue/leader/scheduler/worker-directory.js";
 import { seededRandom } from "../../src/rpc/links/link-table.js";
 import { NOW_MS, pendingTask, taskReport, workerHello } from "./queue-fixtures.js";
 

@@ -2,9 +2,9 @@
 import type { SubmitTaskResult, SubmitTasksRequest } from "../../src/gen/mesh/v1/task_service.js";
 import type { Task, TaskDefinition } from "../../src/gen/mesh/v1/task.js";
 import { problemFrom } from "../../src/rpc/transport/status.js";
-import { FlowController } from "../../src/queue/leader/flow-controller.js";
-import { Submissions } from "../../src/queue/leader/submissions.js";
-import { Verdicts } from "../../src/queue/leader/verdicts.js";
+import { FlowController } from "../../src/queue/leader/requests/flow-controller.js";
+import { Submissions } from "../../src/queue/leader/requests/submissions.js";
+import { Verdicts } from "../../src/queue/leader/redis-pipeline/verdicts.js";
 import { AssignmentTable } from "../../src/queue/state/assignment-table.js";
 import { DefinitionCache } from "../../src/queue/state/definition-cache.js";
 import { SUPPORTED_VERSION } from "../../src/queue/state/mesh-version.js";

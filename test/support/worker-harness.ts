@@ -6,9 +6,9 @@ import type { TaskReport, WorkerKeepalive } from "../../src/gen/mesh/v1/worker_s
 import { QueueMachine } from "../../src/queue/state/queue-machine.js";
 import { WorkerAgent, type LeaderChannel } from "../../src/worker/agent/worker-agent.js";
 import { logIndex, term } from "../../src/raft/index.js";
-import type { TaskAssignment } from "../../src/worker/attempts/attempt.js";
-import { Executor } from "../../src/worker/attempts/executor.js";
-import { type HandlerPlace, NULL_PLACE } from "../../src/worker/attempts/handler-place.js";
+import type { TaskAssignment } from "../../src/worker/attempts/executor/attempt.js";
+import { Executor } from "../../src/worker/attempts/executor/executor.js";
+import { type HandlerPlace, NULL_PLACE } from "../../src/worker/attempts/executor/handler-place.js";
 import type { HandlerContext } from "../../src/worker/attempts/handler.js";
 import { runningTask, taskDefinition, turns } from "./queue-fixtures.js";
 import { registryOf, registryOfUser, threadPool } from "../worker/support.js";

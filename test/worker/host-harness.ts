@@ -6,8 +6,8 @@ import { join } from "node:path";
 import { expect, onTestFinished, vi } from "vitest";
 import { configSchema } from "../../src/platform/config/schema.js";
 import type { TaskReport } from "../../src/gen/mesh/v1/worker_service.js";
-import type { TaskAssignment } from "../../src/worker/attempts/attempt.js";
-import { Executor, type ExecutorOptions } from "../../src/worker/attempts/executor.js";
+import type { TaskAssignment } from "../../src/worker/attempts/executor/attempt.js";
+import { Executor, type ExecutorOptions } from "../../src/worker/attempts/executor/executor.js";
 import type { LogLine } from "../../src/worker/attempts/log-line.js";
 import {
   HostSupervisor,

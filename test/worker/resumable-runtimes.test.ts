@@ -4,11 +4,10 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { HandlerRunner } from "../../src/sdk/worker/handler-runner.js";
 import { ApplicationPlace } from "../../src/sdk/worker/thread/application-place.js";
 import { WakeSender } from "../../src/worker/agent/wake-sender.js";
-import type { ExecutorOptions } from "../../src/worker/attempts/executor.js";
-import { NULL_PLACE } from "../../src/worker/attempts/handler-place.js";
+import type { ExecutorOptions } from "../../src/worker/attempts/executor/executor.js";
+import { NULL_PLACE, type SuspendedRun } from "../../src/worker/attempts/executor/handler-place.js";
 import type { TaskHandler } from "../../src/worker/attempts/handler.js";
-import type { StoredStep } from "../../src/worker/attempts/step-log.js";
-import type { SuspendedRun } from "../../src/worker/attempts/wake-listener.js";
+import type { StoredStep } from "../../src/worker/attempts/steps/step-log.js";
 import type { AttemptCommand, AttemptEvent } from "../../src/worker/protocol/messages.js";
 import {
   MAX_RECENT_SUSPENSIONS,

@@ -7,7 +7,7 @@ import type { TaskHandler, WorkerMiddleware } from "../../src/worker/attempts/ha
 import type { MeshResponse, MeshRequest } from "../../src/worker/attempts/mesh-requests.js";
 import type { AttemptResult } from "../../src/worker/attempts/outcome.js";
 import { runHandler } from "../../src/worker/attempts/run-handler.js";
-import type { StoredStep } from "../../src/worker/attempts/step-log.js";
+import type { StoredStep } from "../../src/worker/attempts/steps/step-log.js";
 import { StopOrder } from "../../src/worker/attempts/stop-order.js";
 import { assignmentOf, turns } from "./support.js";
 

@@ -1,13 +1,13 @@
 // Builds an executor with inline handlers, and collects its reports.
 import type { TaskReport } from "../../src/gen/mesh/v1/worker_service.js";
-import type { TaskAssignment } from "../../src/worker/attempts/attempt.js";
-import { Executor, type ExecutorOptions } from "../../src/worker/attempts/executor.js";
+import type { TaskAssignment } from "../../src/worker/attempts/executor/attempt.js";
+import { Executor, type ExecutorOptions } from "../../src/worker/attempts/executor/executor.js";
 import type { TaskHandler, TaskLog } from "../../src/worker/attempts/handler.js";
-import { NULL_PLACE } from "../../src/worker/attempts/handler-place.js";
+import { NULL_PLACE } from "../../src/worker/attempts/executor/handler-place.js";
 import {
   createHandlerRegistry,
   type HandlerRegistry,
-} from "../../src/worker/attempts/handler-registry.js";
+} from "../../src/worker/attempts/executor/handler-registry.js";
 import { ThreadPool, type ThreadPoolOptions } from "../../src/worker/threads/thread-pool.js";
 
 const noop = (): void => undefined;

@@ -5,7 +5,7 @@ import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { Config } from "../../platform/config/schema.js";
 import { createTaskIdGenerator } from "../../rpc/transport/task-ids.js";
 import { claimFor } from "../../sdk/bullmq/adoption.js";
-import { edit, hasRevision, isSet, not, when, writeJson } from "../../sdk/bullmq/changes.js";
+import { edit, hasRevision, isSet, not, when, writeJson, write } from "../../sdk/bullmq/changes.js";
 import { Claim } from "../../sdk/bullmq/deduplication.js";
 import { openQueue } from "../../sdk/bullmq/factory.js";
 import {
@@ -22,12 +22,12 @@ import { payloadText } from "../../wire/payload.js";
 import { sdkCredentialsOf } from "../connect/credentials.js";
 import { type GatewayClient, objectsOf, textOf } from "../connect/gateway-client.js";
 import { type BackendJob, backendJobOf, backendSchedulerOf } from "./backend-format.js";
-import { type NumberRange, reserveNumbers } from "./backend-numbers.js";
 import { importKeyOf, type LeftBehind, leftBehind, rejectAsLossy } from "./bullmq-job.js";
 import type { BullJob, BullQueue, BullScheduler, Deduplication } from "./bullmq-source.js";
 import { TASK_REMOVED_REASON, PAYLOAD_HIDDEN_REASON } from "./destination.js";
 import type { ImportedScheduler, Outcome, Target } from "./target.js";
 import { messageOf } from "../exit.js";
+import { COUNTER_KEY } from "../../sdk/bullmq/names.js";
 
 /** The fields of BullMQ's global concurrency and of its global rate limit. */
 const LIMIT_FIELDS = [["concurrency"], ["max", "duration"]] as const;
@@ -286,4 +286,44 @@ function differenceOf(job: CheckedJob, task: Task): LeftBehind | undefined {
   return leftBehind(
     `imported earlier with different ${fields.join(", ")}; reconcile the two copies manually`,
   );
+}
+
+// Reserves the numbers of imported jobs, so that the BullMQ backend never gives one of them to a new job.
+
+/** Lets a later import distinguish numbers reserved by earlier imports from the application's. */
+const RESERVED_KEY = "imported-ids";
+
+export interface NumberRange {
+  readonly first: number;
+  readonly last: number;
+}
+
+/**
+ * Raises the queue's counter to `last`, and returns the numbers that imports may use. Any other number may
+ * belong to a producer, even if it has no job yet: importing it would make the mesh drop that job as a duplicate.
+ */
+export async function reserveNumbers(
+  queue: MeshQueue,
+  last: number,
+  isDryRun: boolean,
+): Promise<readonly NumberRange[]> {
+  for (;;) {
+    // The counter and the ranges are written together, so a condition on the counter also guards the ranges
+    // that are read after it.
+    const counter = await queue.read<number>(queue.variable(COUNTER_KEY));
+    const reservedRanges =
+      (await queue.read<NumberRange[]>(queue.variable(RESERVED_KEY)))?.value ?? [];
+    const first = (counter?.value ?? 0) + 1;
+    if (last < first) return reservedRanges;
+    const ranges = [...reservedRanges, { first, last }];
+    if (isDryRun) return ranges;
+    const { applied } = await queue.transact(
+      [
+        write(queue.variable(COUNTER_KEY), { $case: "counter", value: last }),
+        writeJson(queue.variable(RESERVED_KEY), ranges),
+      ],
+      { conditions: [hasRevision(queue.variable(COUNTER_KEY), counter?.revision)] },
+    );
+    if (applied) return ranges;
+  }
 }

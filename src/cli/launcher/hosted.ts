@@ -3,8 +3,7 @@
 import { logField, type Logger } from "../../platform/telemetry/logger.js";
 import { exitLineOf, reasonLineOf } from "../exit.js";
 import type { ChildMessage } from "./child-message.js";
-import { maintainHeapHeadroom } from "./heap-headroom.js";
-import { tuneOptimizer } from "./optimizer.js";
+import { maintainHeapHeadroom, tuneOptimizer } from "./v8-tuning.js";
 
 /** A node or gateway that runs until it is stopped. */
 export interface RunningComponent {

@@ -30,7 +30,7 @@ import {
   startInGroups,
 } from "./readiness.js";
 import { pingRedis, requireRedis } from "./redis/redis-ping.js";
-import { chooseRedisPort } from "./redis/redis-port.js";
+import { chooseRedisPort } from "./ports.js";
 import { ensureRedisServer } from "./redis/redis-server.js";
 import { nodeStopMs, GATEWAY_STOP_MS, REDIS_STOP_MS, MARGIN_MS } from "./shutdown.js";
 import { type ChildSpec, SupervisedChild } from "./supervised-child.js";

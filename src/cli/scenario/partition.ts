@@ -12,11 +12,18 @@ import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
 import { callUnary } from "../../rpc/transport/unary-client.js";
 import { type TargetNode, statusLine } from "../connect/grpc-call.js";
 import { ExitError } from "../exit.js";
-import { QUEUE } from "./scenario-client.js";
-import { type Outcome, type Scenario, type ScenarioContext, figure } from "./scenario.js";
+import { QUEUE, until } from "./scenario-client.js";
+import {
+  type Outcome,
+  type Scenario,
+  type ScenarioContext,
+  figure,
+  auditCheck,
+  completedOnceCheck,
+  waitUntilFinished,
+  waitOutFault,
+} from "./scenario.js";
 import { SteadySubmitter } from "./steady-submitter.js";
-import { auditCheck, completedOnceCheck, waitUntilFinished, waitOutFault } from "./task-watch.js";
-import { until } from "./until.js";
 
 const NODES = ["n1", "n2", "n3"] as const;
 const SUBMIT_INTERVAL_MS = 50;

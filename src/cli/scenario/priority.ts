@@ -8,8 +8,11 @@ import {
   type Scenario,
   type ScenarioContext,
   figure,
+  auditCheck,
+  completedOnceCheck,
+  waitUntilFinished,
+  waitForTasks,
 } from "./scenario.js";
-import { auditCheck, completedOnceCheck, waitUntilFinished, waitForTasks } from "./task-watch.js";
 
 const NODES = 3;
 /** One task at a time per node, so that a backlog forms. */

@@ -7,11 +7,14 @@ import {
   type Scenario,
   type ScenarioContext,
   figure,
+  auditCheck,
+  completedOnceCheck,
+  waitUntilFinished,
+  waitOutFault,
 } from "./scenario.js";
 import { quantile } from "./statistics.js";
 import { type Acknowledgement, SteadySubmitter } from "./steady-submitter.js";
-import { auditCheck, completedOnceCheck, waitUntilFinished, waitOutFault } from "./task-watch.js";
-import { until } from "./until.js";
+import { until } from "./scenario-client.js";
 
 const TASK_MS = 100;
 /** How long to submit before and after the outage. */

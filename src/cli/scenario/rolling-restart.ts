@@ -2,11 +2,18 @@
 // notice only a delay during leadership transfer.
 import { setTimeout as sleep } from "node:timers/promises";
 import { waitForActiveNodes } from "./scenario-mesh.js";
-import { type Outcome, type Scenario, type ScenarioContext, figure } from "./scenario.js";
+import {
+  type Outcome,
+  type Scenario,
+  type ScenarioContext,
+  figure,
+  auditCheck,
+  completedOnceCheck,
+  waitUntilFinished,
+} from "./scenario.js";
 import { median, perSecond } from "./statistics.js";
 import { SteadySubmitter } from "./steady-submitter.js";
-import { auditCheck, completedOnceCheck, waitUntilFinished } from "./task-watch.js";
-import { until } from "./until.js";
+import { until } from "./scenario-client.js";
 
 const NODES = 3;
 /** How long to submit before the first restart and after the last. */

@@ -1,16 +1,18 @@
 // Scenario: three nodes join two overloaded ones. Throughput rises, and no task runs twice.
 import { ExitError } from "../exit.js";
-import { isFinished, type ObservedTask } from "./scenario-client.js";
+import { isFinished, type ObservedTask, until } from "./scenario-client.js";
 import {
   type Outcome,
   type GuaranteeCheck,
   type Scenario,
   type ScenarioContext,
   figure,
+  auditCheck,
+  completedOnceCheck,
+  waitUntilFinished,
+  waitForTasks,
 } from "./scenario.js";
 import { perSecond } from "./statistics.js";
-import { auditCheck, completedOnceCheck, waitUntilFinished, waitForTasks } from "./task-watch.js";
-import { until } from "./until.js";
 
 const INITIAL_MEMBERS = 2;
 const NEW_NODES = 3;

@@ -16,9 +16,8 @@ import { nodeAddress, gatewayUrl, type LocalNode, localNodes } from "../connect/
 import { ExitError } from "../exit.js";
 import { MeshLauncher, environmentWithoutMesh } from "../launcher/mesh-launcher.js";
 import { findFreePortRange } from "../launcher/ports.js";
-import { ScenarioClient } from "./scenario-client.js";
+import { ScenarioClient, until, type UntilOptions } from "./scenario-client.js";
 import type { Addresses } from "./steps.js";
-import { until, type UntilOptions } from "./until.js";
 
 const LOG_FILE = "mesh.log";
 /** Both paths are relative to the config's folder. */

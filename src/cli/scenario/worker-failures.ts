@@ -3,9 +3,17 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { ExitError } from "../exit.js";
 import type { ObservedTask } from "./scenario-client.js";
-import { type Outcome, type Scenario, type ScenarioContext, figure } from "./scenario.js";
+import {
+  type Outcome,
+  type Scenario,
+  type ScenarioContext,
+  figure,
+  auditCheck,
+  completedOnceCheck,
+  waitUntilFinished,
+  waitForTasks,
+} from "./scenario.js";
 import { median } from "./statistics.js";
-import { auditCheck, completedOnceCheck, waitUntilFinished, waitForTasks } from "./task-watch.js";
 
 /** The target time to reassign a killed node's tasks, on an idle machine with default settings. */
 const TARGET_REASSIGN_MS = 1_500;

@@ -4,13 +4,13 @@ import { signal } from "@preact/signals";
 import type { FunctionComponent } from "preact";
 import { useEffect, useRef, useErrorBoundary } from "preact/hooks";
 import type { Snapshot } from "../state/history.js";
-import { Dialogs, showError } from "../components/confirm.js";
+import { Dialogs, showError, runAndNotify } from "../components/confirm.js";
 import { Empty } from "../components/empty.js";
 import { useSyncedInput } from "../components/synced-input.js";
-import { reasonOf } from "../state/calls.js";
+import { reasonOf, call } from "../state/calls.js";
 import { activeKeys, type KeyBinding, useKeys } from "../state/keys.js";
 import { currentRoute, goTo, setParams, hrefOf } from "../state/route.js";
-import { loggedInAs, logOut } from "../state/session.js";
+import { loggedInAs, logOut, canDo } from "../state/session.js";
 import { shownSnapshot } from "../state/store.js";
 import { cycleTheme, theme } from "../state/theme.js";
 import { DeadLetters } from "../views/dead-letters/dead-letters.js";
@@ -21,9 +21,9 @@ import { Queues } from "../views/queues/queues.js";
 import { Schedules } from "../views/schedules/schedules.js";
 import { Tasks } from "../views/tasks/tasks.js";
 import { Workers } from "../views/workers/workers.js";
-import { ChaosBar } from "./chaos-bar.js";
 import { Timeline } from "./timeline.js";
 import { TopLine } from "./top-line.js";
+import type { Frame, FrameLink } from "../../contract/resources/overview.js";
 
 // The views, in navigation order. To add one, add a line here and a file in views/.
 
@@ -222,4 +222,47 @@ function CurrentView({ snapshot }: { readonly snapshot: Snapshot }) {
 function focusMain(event: MouseEvent): void {
   event.preventDefault();
   document.getElementById("main")?.focus();
+}
+
+// A bar above every view that lists the active injected faults, with a button that heals them all.
+
+export function ChaosBar({ snapshot }: { readonly snapshot: Snapshot }) {
+  const { frame } = snapshot;
+  const faults = faultsOf(frame);
+  if (faults.length === 0) return null;
+  const [first = "", second, ...others] = faults;
+  const more = others.length === 0 ? "" : `, and ${others.length} more`;
+  return (
+    <div class="chaos" role="region" aria-label="Injected faults">
+      <p>
+        Injected: {first}
+        {second === undefined ? "" : `, ${second}`}
+        {more}
+      </p>
+      {canDo(snapshot, "admin") ? (
+        <button
+          type="button"
+          onClick={() => void runAndNotify(call("DELETE", "chaos"), () => "All faults removed.")}
+        >
+          Heal all
+        </button>
+      ) : null}
+    </div>
+  );
+}
+
+function faultsOf({ nodes, links }: Frame): readonly string[] {
+  const impaired = links.filter((link) => link.impaired !== null);
+  const isBidirectional = (link: FrameLink): boolean =>
+    impaired.some(({ from, to }) => from === link.to && to === link.from);
+  const linkFaults = impaired.flatMap((link) => {
+    const bidirectional = isBidirectional(link);
+    if (bidirectional && link.from > link.to) return [];
+    const faultName = link.impaired?.cut === true ? "cut" : "impaired";
+    return [`${link.from} ${bidirectional ? "–" : "→"} ${link.to} ${faultName}`];
+  });
+  const nodeFaults = nodes
+    .filter(({ state }) => state === "frozen" || state === "stopped")
+    .map(({ id, state }) => `${id} ${state}`);
+  return [...nodeFaults, ...linkFaults];
 }

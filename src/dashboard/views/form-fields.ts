@@ -1,6 +1,6 @@
 // Reads the fields of a form. Errors are sentences that the form can show.
 import { DURATION_RULE, parseDurationMs } from "../../contract/input/duration.js";
-import { parseFormJson } from "./form-json.js";
+import { tokenFault } from "../../contract/input/json-tokens.js";
 
 /** The trimmed text of a field; empty if the form has no such field. */
 export function fieldText(fields: FormData, name: string): string {
@@ -34,4 +34,18 @@ export function parseJsonField(field: string, text: string): unknown {
       { cause: error },
     );
   }
+}
+
+// Parses JSON typed into a form. The page serializes it again, so the gateway cannot detect what
+// JSON.parse has silently changed.
+
+/** @throws SyntaxError for invalid JSON; RangeError for a duplicate key or a number that would change */
+export function parseFormJson(field: string, text: string): unknown {
+  const parsed: unknown = JSON.parse(text, (_key, value: unknown) => {
+    if (typeof value !== "number" || Number.isFinite(value)) return value;
+    throw new RangeError(`${field} contains a number beyond ±1.8e308; send it as a string`);
+  });
+  const fault = tokenFault(text);
+  if (fault === undefined) return parsed;
+  throw new RangeError(`${[field, ...fault.path].join(".")} ${fault.problem}`);
 }

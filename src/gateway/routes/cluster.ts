@@ -1,6 +1,6 @@
 // /workers, /cluster, /attention and /health. Health checks report a missing leader instead of waiting for one.
 import { z } from "zod";
-import { clientSignal } from "../http/client-signal.js";
+import { clientSignal } from "./context.js";
 import { ATTENTION, PROBLEM_KINDS } from "../../contract/resources/attention.js";
 import {
   CLUSTER,

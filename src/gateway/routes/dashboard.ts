@@ -3,9 +3,8 @@
 import { fileURLToPath } from "node:url";
 import fastifyStatic from "@fastify/static";
 import type { FastifyInstance } from "fastify";
-import type { MethodTable } from "../http/method-table.js";
+import { type MethodTable, routeOf, type Section } from "./endpoint.js";
 import { z } from "zod";
-import { routeOf, type Section } from "./endpoint.js";
 
 /** The path is the same from src and from dist. */
 const BUILD_DIRECTORY = fileURLToPath(new URL("../../../dist/dashboard", import.meta.url));

@@ -1,12 +1,11 @@
 // GET /events: streams task changes, once each and in log order, and cluster changes as server-sent events.
 import { once } from "node:events";
 import type { FastifyInstance, FastifyRequest } from "fastify";
-import { clientSignal } from "../http/client-signal.js";
+import { clientSignal, type RouteContext } from "./context.js";
 import { positionAfter, type WatchPosition, type WatchStep } from "../../rpc/calls/task-watch.js";
 import { clusterFrame, framesOf, EventWriter } from "../http/event-stream.js";
 import { HttpProblem, stoppingProblem, invalidField } from "../http/problem.js";
 import { eventsQuery } from "../schemas/query-schema.js";
-import type { RouteContext } from "./context.js";
 import { routeOf, type Section } from "./endpoint.js";
 import { overviewQuery } from "./overview.js";
 import { validated } from "../http/validated.js";

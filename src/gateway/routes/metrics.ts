@@ -1,12 +1,18 @@
 // /metrics serves the gateway's metrics, and /metrics/targets lists the nodes, which serve their own.
 import type { FastifyInstance } from "fastify";
 import { orUndefined } from "../../rpc/calls/mesh-rejection.js";
-import { Metrics } from "../../platform/telemetry/metrics.js";
-import { MetricsTargets } from "./metrics-targets.js";
+import {
+  Metrics,
+  addCertificateMetric,
+  exponentialBuckets,
+  processMetricsText,
+  watchProcess,
+} from "../../platform/telemetry/metrics.js";
 import { statisticsEndpoints } from "./statistics.js";
 import type { RouteContext } from "./context.js";
 import { z } from "zod";
 import { routeOf, type Section } from "./endpoint.js";
+import { unavailableProblem } from "../http/problem.js";
 
 export const metricsSection = {
   title: "Measurements",
@@ -62,4 +68,96 @@ export function metricsRoutes(
       labels: { instance: id, ...scheme },
     })),
   );
+}
+
+// The nodes that Prometheus should scrape. A registry record expires when its node dies or Redis rejects writes.
+// Monitoring matters most at those times, so a node stays listed until it leaves the mesh.
+
+interface RegisteredNode {
+  readonly id: string;
+  /** host:port; undefined if the node serves no metrics. */
+  readonly metrics?: string | undefined;
+}
+
+export interface TargetSources {
+  readonly records: () => readonly RegisteredNode[];
+  /** Undefined if no node responds. */
+  readonly members: () => Promise<readonly { readonly id: string }[] | undefined>;
+}
+
+export class MetricsTargets {
+  readonly #sources: TargetSources;
+  readonly #addresses = new Map<string, string>();
+
+  constructor(sources: TargetSources) {
+    this.#sources = sources;
+  }
+
+  /**
+   * The metrics address of each node, by ID.
+   * @throws HttpProblem 503 if nodes are running but none is registered. After an error, Prometheus keeps its
+   *   previous targets.
+   */
+  async list(): Promise<ReadonlyMap<string, string>> {
+    const records = this.#sources.records();
+    for (const { id, metrics } of records) {
+      if (metrics === undefined) this.#addresses.delete(id);
+      else this.#addresses.set(id, metrics);
+    }
+    const expired = [...this.#addresses].filter(
+      ([id]) => !records.some((record) => record.id === id),
+    );
+    if (records.length > 0 && expired.length === 0) return this.#addresses;
+
+    const members = await this.#sources.members();
+    for (const [id, address] of expired) {
+      const hasLeft = members?.every((member) => member.id !== id) ?? false;
+      // Scraping a reused address under two names would count that node twice.
+      if (hasLeft || records.some(({ metrics }) => metrics === address)) this.#addresses.delete(id);
+    }
+    if (records.length === 0 && this.#addresses.size === 0 && members !== undefined) {
+      const detail = "no node is registered in Redis; GET /health reports the cause";
+      throw unavailableProblem("not_ready", detail);
+    }
+    return this.#addresses;
+  }
+}
+
+// HTTP metrics of the gateway. Routes are labelled by pattern, so that clients cannot increase the cardinality.
+
+/** The label for paths that match no route. */
+const NO_ROUTE = "other";
+
+/**
+ * Measures the responses of `app`, and returns a function that renders the metrics in Prometheus text format.
+ * @param certificateExpiresAtMs milliseconds since the epoch; undefined without TLS
+ */
+export function measureRequests(
+  app: FastifyInstance,
+  certificateExpiresAtMs: () => number | undefined,
+): () => Promise<string> {
+  const metrics = new Metrics();
+  addCertificateMetric(metrics, certificateExpiresAtMs);
+  const responses = metrics.counter({
+    name: "taskmesh_http_requests_total",
+    help: "HTTP responses, by status code.",
+    labels: ["method", "route", "code"],
+  });
+  const duration = metrics.histogram(
+    {
+      name: "taskmesh_http_request_seconds",
+      help: "Time from request headers to response, including long polling.",
+      labels: ["method", "route"],
+    },
+    exponentialBuckets(0.001, 14),
+  );
+  watchProcess();
+  app.addHook("onResponse", (request, reply, done) => {
+    const { url: route = NO_ROUTE } = request.routeOptions;
+    const { method } = request;
+    responses.inc({ method, route, code: String(reply.statusCode) });
+    duration.observe({ method, route }, reply.elapsedTime / 1_000);
+    done();
+  });
+  return async () => `${await metrics.text()}\n${await processMetricsText()}`;
 }

@@ -1,11 +1,10 @@
 // GET /overview: a summary of the mesh, as server-sent events or as one JSON object.
 import type { FastifyInstance, FastifyRequest } from "fastify";
 import { z } from "zod";
-import { clientSignal } from "../http/client-signal.js";
+import { clientSignal, type RouteContext } from "./context.js";
 import { EventWriter } from "../http/event-stream.js";
 import { OVERVIEW_ID } from "../overview/timeline.js";
 import { HttpProblem, unavailableProblem, invalidField } from "../http/problem.js";
-import type { RouteContext } from "./context.js";
 import { validated } from "../http/validated.js";
 import { routeOf } from "./endpoint.js";
 

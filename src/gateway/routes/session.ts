@@ -4,11 +4,10 @@ import { z } from "zod";
 import type { Right } from "../../security/access/grants.js";
 import type { KnownTokens } from "../../security/access/known-tokens.js";
 import { nameOf, type Principal, scopeOfPrincipal } from "../../security/access/principal.js";
-import { callerOf, setCaller } from "../http/request-auth.js";
+import { callerOf, setCaller, classifyOrigin, type SessionCookie } from "../http/request-auth.js";
 import { requireNoQuery, requireNoInput, validated } from "../http/validated.js";
 import { HttpProblem } from "../http/problem.js";
 import { requireBody } from "../http/request-body.js";
-import { classifyOrigin, type SessionCookie } from "../http/session-cookie.js";
 import { routeOf, type Section } from "./endpoint.js";
 
 /** Longer than any token. */

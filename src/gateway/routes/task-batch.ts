@@ -16,9 +16,8 @@ import { HttpProblem, problemBody, invalidField } from "../http/problem.js";
 import { requireBody, addBodyParser } from "../http/request-body.js";
 import { batchQuery } from "../schemas/query-schema.js";
 import { isUnavailable, type RouteContext, sendJson } from "./context.js";
-import { submissionContext } from "../submissions/submission-context.js";
+import { submissionContext, submittedJson } from "../submissions/submission-http.js";
 import { submissionFrom, type SubmissionContext } from "../submissions/submission-schema.js";
-import { submittedJson } from "../submissions/submission-json.js";
 import { toProblem } from "../http/to-problem.js";
 import { routeOf } from "./endpoint.js";
 

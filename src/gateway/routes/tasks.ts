@@ -1,5 +1,5 @@
 // /tasks: submit, inspect, edit, cancel, retry and delete tasks, singly or in bulk.
-import { clientSignal } from "../http/client-signal.js";
+import { clientSignal, sendJson, taskIdFrom } from "./context.js";
 import { stoppingProblem, invalidField } from "../http/problem.js";
 import {
   TASK_LOG,
@@ -22,8 +22,7 @@ import {
   intBetween,
 } from "../schemas/query-schema.js";
 import { requireBody } from "../http/request-body.js";
-import { sendJson, taskIdFrom } from "./context.js";
-import { submissionContext } from "../submissions/submission-context.js";
+import { submissionContext, submittedJson } from "../submissions/submission-http.js";
 import {
   batchItem,
   editFrom,
@@ -31,7 +30,6 @@ import {
   submission,
   taskEdit,
 } from "../submissions/submission-schema.js";
-import { submittedJson } from "../submissions/submission-json.js";
 import {
   listRequestFrom,
   filterBody,

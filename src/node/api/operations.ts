@@ -24,10 +24,9 @@ import type { Forwarder } from "./forwarding/forwarding.js";
 import { MESH_RULES } from "./scoping/mesh-rules.js";
 import { type FindTask, ScopedCaller, type ScopeRules } from "./scoping/caller.js";
 import { TASK_RULES } from "./scoping/task-rules.js";
-import { serializedOnce } from "./server/once-per-object.js";
-import { callerScopeOf } from "./server/caller-scope.js";
+import { serializedOnce, streamHandler } from "./server/stream-call.js";
+import { callerScopeOf } from "./server/call-gate.js";
 import { carrierHandler } from "./server/carried-calls.js";
-import { streamHandler } from "./server/stream-call.js";
 import {
   type CallContext,
   timeLeftMs,

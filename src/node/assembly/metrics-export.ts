@@ -2,8 +2,7 @@
 import { statfs } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Socket } from "node:net";
-import { principalOfSocket } from "../../security/access/connection.js";
-import { rejectionOf } from "../../security/access/principal.js";
+import { principalOfSocket, rejectionOf } from "../../security/access/principal.js";
 import { BindFailed, PortTaken } from "../../rpc/transport/errors.js";
 import { joinHostPort } from "../../contract/input/host-port.js";
 import type { TaskDepths } from "../../queue/statistics/task-statistics.js";

@@ -2,9 +2,8 @@
 // precedence over the membership.
 import type { RegistryView } from "../../platform/discovery/registry-watch.js";
 import type { Introduction } from "../../gen/raft/v1/raft.js";
-import type { RaftNode } from "../../raft/index.js";
+import type { RaftNode, Member } from "../../raft/index.js";
 import type { Incarnations } from "../membership/incarnations.js";
-import { memberAddress, members } from "./raft-members.js";
 
 export interface NodeAddressesOptions {
   readonly meshId: string;
@@ -65,4 +64,23 @@ export class NodeAddresses {
     const { incarnation = 0, address } = record;
     return !incarnations.isReplaced({ nodeId: id, incarnation }) ? address : undefined;
   }
+}
+
+// Looks up the members of the current Raft configuration.
+
+/** A member's host:port in the configuration. */
+export function memberAddress(raft: RaftNode, id: string): string | undefined {
+  return members(raft).find((member) => member.id === id)?.address;
+}
+
+/** Voters and learners, each once. */
+export function members(raft: RaftNode): readonly Member[] {
+  return [...voters(raft), ...raft.status().membership.learners];
+}
+
+/** During joint consensus, includes the voters of both configurations. */
+export function voters(raft: RaftNode): readonly Member[] {
+  const { voters: incoming, outgoing } = raft.status().membership;
+  const ids = new Set(incoming.map(({ id }) => id));
+  return [...incoming, ...outgoing.filter(({ id }) => !ids.has(id))];
 }

@@ -10,9 +10,9 @@ import { TaskEvents } from "../reads/task-events.js";
 import type { TaskFeed } from "../reads/task-feed.js";
 import { NodeTaskReads } from "../reads/task-reads.js";
 import { Erasure, type ErasureParts } from "../snapshots/erasure.js";
-import { committedLog } from "./committed-log.js";
+import { committedLog } from "../context/committed-log.js";
 import type { NodeParts } from "./node-parts.js";
-import { members } from "./raft-members.js";
+import { members } from "./node-addresses.js";
 
 /** The node's lifecycle stage. */
 export interface NodeStage {

@@ -6,7 +6,7 @@ import type { Introduction } from "../../gen/raft/v1/raft.js";
 import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
 import { MeshMismatch } from "../../platform/discovery/errors.js";
 import { QueueLeader } from "../../queue/leader/leader.js";
-import type { Applier } from "../../queue/leader/redis-sync.js";
+import type { Applier } from "../../queue/leader/redis-pipeline/redis-sync.js";
 import { isDeferrable } from "../../queue/state/deferral.js";
 import { QueueMachine } from "../../queue/state/queue-machine.js";
 import { logIndex, nodeId, RaftNode, type RaftNodeOptions } from "../../raft/index.js";
@@ -16,9 +16,9 @@ import { problemFrom } from "../../rpc/transport/status.js";
 import type { StallWatch } from "../../worker/agent/stall-watch.js";
 import { probe } from "../api/peers/liveness-service.js";
 import type { NodeContext } from "../context/node-context.js";
-import { LeaderSessions } from "../leadership/leader-sessions.js";
+import { LeaderSessions } from "../context/leader-sessions.js";
 import { leaderSettings } from "../leadership/leader-settings.js";
-import { LeadershipTracker } from "../leadership/leadership-tracker.js";
+import { LeadershipTracker } from "../context/leadership-tracker.js";
 import { withRollbackCheck } from "../leadership/rolled-back-log.js";
 import { mirrorSettings } from "../leadership/settings-mirror.js";
 import { VersionActivator } from "../leadership/version-activator.js";
@@ -31,13 +31,12 @@ import {
 } from "../snapshots/queue-snapshots.js";
 import { CommitNotices } from "../transport/commit-notices.js";
 import { PeerLinks } from "../transport/peer-links.js";
-import { committedLog } from "./committed-log.js";
+import { committedLog } from "../context/committed-log.js";
 import { exitProcess } from "./errors.js";
-import { NodeAddresses } from "./node-addresses.js";
+import { NodeAddresses, members } from "./node-addresses.js";
 import { createLogTime } from "./node-log-time.js";
 import type { NodeParts } from "./node-parts.js";
-import type { EventReporter } from "./event-reporter.js";
-import { members } from "./raft-members.js";
+import type { EventReporter } from "./event-log-wiring.js";
 
 /**
  * Peers elect a new leader after one election timeout, so a leader treats its role as unconfirmed after a stall

@@ -9,7 +9,7 @@ import {
   createHandlerRegistry,
   type HandlerRegistry,
   type RegisteredType,
-} from "../../worker/attempts/handler-registry.js";
+} from "../../worker/attempts/executor/handler-registry.js";
 import { keepaliveIntervalMs } from "../../worker/agent/lease.js";
 import { HostSupervisor } from "../../worker/supervision/host-supervisor.js";
 import { ThreadPool } from "../../worker/threads/thread-pool.js";

@@ -6,7 +6,7 @@ import type { Logger } from "../../platform/telemetry/logger.js";
 import type { NodeContext } from "../context/node-context.js";
 import { ClockExchange } from "../transport/clock-exchange.js";
 import type { NodeParts } from "./node-parts.js";
-import { voters, members } from "./raft-members.js";
+import { voters, members } from "./node-addresses.js";
 
 export function createLogTime(
   { id, clocks, instruments, logger }: NodeParts,

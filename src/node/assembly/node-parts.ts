@@ -13,10 +13,10 @@ import type { Keyring } from "../../security/encryption/keyring.js";
 import type { Instruments } from "../metrics/instruments.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 import type { CertificateWatch } from "../../security/tls/certificate-watch.js";
-import type { HandlerRegistry } from "../../worker/attempts/handler-registry.js";
+import type { HandlerRegistry } from "../../worker/attempts/executor/handler-registry.js";
 import type { HostSupervisor } from "../../worker/supervision/host-supervisor.js";
 import type { NodeSpans } from "../tracing/node-spans.js";
-import type { NodeRedis } from "./node-redis.js";
+import type { NodeRedis } from "../context/node-redis.js";
 
 export interface NodeParts {
   readonly config: Config;

@@ -10,7 +10,7 @@ import { Witness } from "../presence/witness.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
 import type { Consensus } from "./node-consensus.js";
 import { advertisedAddress, type NodeParts } from "./node-parts.js";
-import { members } from "./raft-members.js";
+import { members } from "./node-addresses.js";
 
 /** An inquiry goes to every member. */
 const MAX_CONNECTIONS = 256;

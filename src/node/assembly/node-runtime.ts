@@ -5,11 +5,11 @@ import { detachedContext } from "../api/forwarding/forwarding.js";
 import { MembershipReconciler } from "../membership/membership-reconciler.js";
 import { ClusterView } from "../reads/cluster-view.js";
 import { TaskFeed } from "../reads/task-feed.js";
-import type { ExternalWorkers } from "../relay/external-workers.js";
+import { ExternalWorkers } from "../relay/external-workers.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
 import { createErasure, createHealth, createReads, type NodeStage } from "./node-calls.js";
 import { isEncrypted } from "../../security/encryption/cipher.js";
-import { createSelfWatch } from "./event-log-wiring.js";
+import { createSelfWatch, createEventReporter } from "./event-log-wiring.js";
 import { type Consensus, createConsensus, createProbes } from "./node-consensus.js";
 import { exitProcess } from "./errors.js";
 import { exportMetrics } from "./metrics-export.js";
@@ -20,13 +20,14 @@ import {
   createLeaderLink,
   createStallWatch,
 } from "./node-worker.js";
-import type { NodeParts } from "./node-parts.js";
+import { type NodeParts, advertisedAddress } from "./node-parts.js";
 import { startCrashDetection } from "./node-presence.js";
 import { type NodeServer, serveNode } from "./node-server.js";
 import { createStatistics, type NodeStatistics } from "./node-statistics.js";
-import { createExternalWorkers } from "./node-relay.js";
-import { createEventReporter } from "./event-reporter.js";
 import { takeoverFailure } from "./name-conflict.js";
+import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
+import { LeaderLink } from "../relay/leader-link.js";
+import { members } from "./node-addresses.js";
 
 /** Grace period for calls in flight when the node stops. */
 const CLOSE_GRACE_MS = 1_000;
@@ -239,4 +240,36 @@ async function shutDown(
   keys.close();
   await storage.close();
   await spans?.close();
+}
+
+// Wires up the relay for external workers, which pairs each worker's stream with one to the leader.
+
+/** Creates the backend to which the node's server passes worker streams. */
+export function createExternalWorkers(
+  { config, id, meshId, port, redis, keyring, spans, logger }: NodeParts,
+  { machine, raft, leadership, sessions, addressOf, peerCredentials, caller }: Consensus,
+): ExternalWorkers {
+  const address = advertisedAddress(config, port);
+  return new ExternalWorkers({
+    ...{ nodeId: id, address, meshId, machine, keyring, logger },
+    leaseMs: shortLeaseMs(config.worker),
+    longLeaseMs: longLeaseMs(config.worker),
+    isOrdered: (queue) => machine.queues.isOrdered(queue),
+    fastTakeover: config.worker.fastTakeover,
+    addresses: () => [
+      ...new Set([address, ...members(raft).flatMap((member) => addressOf(member.id) ?? [])]),
+    ],
+    fetchDefinitions: async (ids, minIndex) => {
+      const found = await redis.definitions(ids, minIndex);
+      spans?.trackTasks(found.values());
+      return found;
+    },
+    link: (agent, hello) =>
+      new LeaderLink({
+        ...{ agent, hello, caller, sessions },
+        leadership: () => leadership.leadership(),
+        credentials: peerCredentials,
+        sharesConnection: true,
+      }),
+  });
 }

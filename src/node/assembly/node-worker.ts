@@ -1,6 +1,6 @@
 // Wires up a node's worker: its handlers, the agent that runs them under a lease, the stream to the leader, and
 // draining.
-import { hasOrderedKey } from "../../contract/worker-protocol.js";
+import { hasOrderedKey, MAX_PREFETCH } from "../../contract/worker-protocol.js";
 import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
@@ -11,16 +11,15 @@ import type { QueueMachine } from "../../queue/state/queue-machine.js";
 import { HandlerCalls, type MeshAccess } from "../../worker/agent/handler-calls.js";
 import { StallWatch } from "../../worker/agent/stall-watch.js";
 import { WorkerAgent } from "../../worker/agent/worker-agent.js";
-import type { TaskAssignment } from "../../worker/attempts/attempt.js";
-import { Executor, type FailedResult } from "../../worker/attempts/executor.js";
-import { NULL_PLACE } from "../../worker/attempts/handler-place.js";
+import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
+import { Executor, type FailedResult } from "../../worker/attempts/executor/executor.js";
+import { NULL_PLACE } from "../../worker/attempts/executor/handler-place.js";
 import type { LogLine } from "../../worker/attempts/log-line.js";
 import { LeaderLink } from "../relay/leader-link.js";
 import type { Consensus } from "./node-consensus.js";
 import { createThreads, hostHello } from "./node-handlers.js";
 import type { NodeParts } from "./node-parts.js";
-import type { EventReporter } from "./event-reporter.js";
-import { MAX_PREFETCH } from "../../contract/worker-protocol.js";
+import type { EventReporter } from "./event-log-wiring.js";
 
 export function createAgent(
   parts: NodeParts,

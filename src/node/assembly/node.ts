@@ -37,7 +37,7 @@ import { asNodeFailure, NodeFailure } from "./errors.js";
 import { Instruments } from "../metrics/instruments.js";
 import { ensureMembership, type BootstrapOptions } from "../membership/cluster-bootstrap.js";
 import { createRegistry, startHost } from "./node-handlers.js";
-import { NodeRedis } from "./node-redis.js";
+import { NodeRedis } from "../context/node-redis.js";
 import { type NodeIdentity, requireNameUnused } from "./name-conflict.js";
 import { runNode, type RunningNode } from "./node-runtime.js";
 import type { NodeSpans } from "../tracing/node-spans.js";

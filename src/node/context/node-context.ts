@@ -8,9 +8,9 @@ import type { QueueMachine } from "../../queue/state/queue-machine.js";
 import type { RaftStorage, RaftNode } from "../../raft/index.js";
 import type { LocalLinks } from "../../rpc/links/local-links.js";
 import type { Keyring } from "../../security/encryption/keyring.js";
-import type { NodeRedis } from "../assembly/node-redis.js";
-import type { LeaderSessions } from "../leadership/leader-sessions.js";
-import type { LeadershipTracker } from "../leadership/leadership-tracker.js";
+import type { NodeRedis } from "./node-redis.js";
+import type { LeaderSessions } from "./leader-sessions.js";
+import type { LeadershipTracker } from "./leadership-tracker.js";
 import type { ClockExchange } from "../transport/clock-exchange.js";
 import type { PeerLinks } from "../transport/peer-links.js";
 

@@ -6,7 +6,7 @@ import { CountingLost } from "../../queue/redis/errors.js";
 import type { AuditFinding, StoredRunningTask } from "../../queue/redis/audit.js";
 import { readFrames, currentContent } from "../../queue/state/snapshot-format.js";
 import { SnapshotReplaced, SnapshotContent } from "../../raft/index.js";
-import { committedLog } from "../assembly/committed-log.js";
+import { committedLog } from "../context/committed-log.js";
 import type { NodeContext } from "../context/node-context.js";
 import { LogAudit } from "./log-audit.js";
 import { asUnavailable } from "../reads/task-reads.js";

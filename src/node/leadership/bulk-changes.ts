@@ -27,7 +27,7 @@ import type { RaftNode } from "../../raft/index.js";
 import { type ChangeableTasks, changeableBy, taskFilterOf } from "../reads/task-filter.js";
 import { toApiError } from "../reads/task-reads.js";
 import type { FamilyChanges, RetryPlan } from "./family-changes.js";
-import type { LeadershipTracker } from "./leadership-tracker.js";
+import type { LeadershipTracker } from "../context/leadership-tracker.js";
 import type { TaskChanges } from "./task-changes.js";
 
 /** Time limit for the search. The tasks found by then are changed. */

@@ -12,8 +12,8 @@ import {
   type VariablePage,
   VariableWrite,
 } from "../../gen/mesh/v1/variable.js";
-import type { Transactions } from "../../queue/leader/transactions.js";
-import type { VariableWriter } from "../../queue/leader/variable-writer.js";
+import type { Transactions } from "../../queue/leader/requests/transactions.js";
+import type { VariableWriter } from "../../queue/leader/requests/variable-writer.js";
 import { isRedisFailure } from "../../queue/redis/errors.js";
 import type { QueryReader } from "../../queue/redis/query-reader.js";
 import type { TaskReader } from "../../queue/redis/reader.js";

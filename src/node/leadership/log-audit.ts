@@ -3,7 +3,7 @@
 // the states.
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
-import type { CommittedLog } from "../../queue/leader/redis-sync.js";
+import type { CommittedLog } from "../../queue/leader/redis-pipeline/redis-sync.js";
 import type { AuditFinding } from "../../queue/redis/audit.js";
 import type { DumpPiece } from "../../queue/redis/dump.js";
 import type { TaskReader } from "../../queue/redis/reader.js";

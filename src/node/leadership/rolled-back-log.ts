@@ -2,7 +2,7 @@
 // all of those. A leader that lacks some was elected from old copies of the data directories, and would
 // overwrite acknowledged work. It must exit immediately, before its log reaches the same length with different
 // entries.
-import type { Applier } from "../../queue/leader/redis-sync.js";
+import type { Applier } from "../../queue/leader/redis-pipeline/redis-sync.js";
 import type { RedisPosition } from "../../queue/redis/apply/applied-value.js";
 
 /** Thrown if Redis reflects an entry that the leader's log does not have. */

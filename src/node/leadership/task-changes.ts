@@ -23,7 +23,7 @@ import { TASK_RELATIONS_SINCE, TASK_CONTROL_SINCE } from "../../queue/state/mesh
 import type { KnownOperation } from "../../queue/state/operation-table.js";
 import { checkFromStep } from "../../queue/task/step-rules.js";
 import { asUnavailable } from "../reads/task-reads.js";
-import type { LeadershipTracker } from "./leadership-tracker.js";
+import type { LeadershipTracker } from "../context/leadership-tracker.js";
 
 /**
  * Timeout for Redis to apply a change. The caller's deadline is only slightly longer, and it should still get a

@@ -10,7 +10,7 @@ import type {
   AttachedWorker,
   Reachability,
   WorkerDirectory,
-} from "../../queue/leader/worker-directory.js";
+} from "../../queue/leader/scheduler/worker-directory.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 
 /** Fractions of the lease without a keepalive after which a node is probed, and its lease revoked. */

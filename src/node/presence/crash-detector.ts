@@ -2,7 +2,7 @@
 // attached. If the evidence is inconclusive, the worker keeps its lease.
 import type { InquiryResult } from "../api/workers/presence-service.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
-import type { WorkerDirectory } from "../../queue/leader/worker-directory.js";
+import type { WorkerDirectory } from "../../queue/leader/scheduler/worker-directory.js";
 import {
   HEALTHY_MS,
   IGNORE_WITNESS_MS,

@@ -19,7 +19,7 @@ import {
 } from "../../queue/redis/records/event-record.js";
 import { NoLeader } from "../../raft/index.js";
 import { isAborted } from "../../rpc/transport/is-aborted.js";
-import { oncePerObject } from "../api/server/once-per-object.js";
+import { oncePerObject } from "../api/server/stream-call.js";
 import { requireQueueName } from "./task-filter.js";
 
 /** Maximum number of concurrent watches. */

@@ -7,7 +7,10 @@ import {
   WorkerState,
 } from "../../gen/mesh/v1/cluster_service.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
-import type { AttachedWorker, Reachability } from "../../queue/leader/worker-directory.js";
+import type {
+  AttachedWorker,
+  Reachability,
+} from "../../queue/leader/scheduler/worker-directory.js";
 import type { NodeContext } from "../context/node-context.js";
 
 const { UNSPECIFIED, DIRECT, THROUGH_PEERS, NONE } = WorkerReachability;

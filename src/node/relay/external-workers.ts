@@ -1,9 +1,10 @@
 // Tracks the external workers that are attached to this node, each by its newest stream.
-import type {
-  ExternalWorkerBackend,
-  WorkerConnection,
+import {
+  type ExternalWorkerBackend,
+  type WorkerConnection,
+  foreignSessionError,
+  checkTakeover,
 } from "../api/workers/external-worker-service.js";
-import { foreignSessionError, checkTakeover } from "../api/workers/session-takeover.js";
 import type {
   ExternalWorkerHello,
   WorkerWelcome,

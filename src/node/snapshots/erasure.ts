@@ -15,7 +15,7 @@ import type {
 import type { ExpireCommand } from "../../gen/mesh/v1/command.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 import type { QueueLeader } from "../../queue/leader/leader.js";
-import type { CommittedLog } from "../../queue/leader/redis-sync.js";
+import type { CommittedLog } from "../../queue/leader/redis-pipeline/redis-sync.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import { MAX_EXPIRED } from "../../queue/redis/apply/command-cost.js";
 import type { RedisErasure } from "../../queue/redis/erasure.js";

@@ -2,7 +2,7 @@
 // node takes its own, and only one node does so at a time.
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Logger } from "../../platform/telemetry/logger.js";
-import type { Applier, SnapshotRestorer } from "../../queue/leader/redis-sync.js";
+import type { Applier, SnapshotRestorer } from "../../queue/leader/redis-pipeline/redis-sync.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import { RedisDump, type RedisDumpOptions } from "../../queue/redis/dump.js";
 import {

@@ -3,7 +3,7 @@
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { type Link, type Span, SpanKind, SpanStatusCode, TraceFlags } from "@opentelemetry/api";
 import type { Finish, Release } from "../../gen/mesh/v1/command.js";
-import { AttemptOutcome, type TaskError } from "../../gen/mesh/v1/task.js";
+import { AttemptOutcome, type TaskError, type TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { QueueChange, RunningTask } from "../../contract/worker-protocol.js";
 import { isEncrypted } from "../../security/encryption/cipher.js";
 import {
@@ -11,8 +11,12 @@ import {
   spanAttribute,
   type Tracing,
 } from "../../platform/tracing/tracing.js";
-import { attemptContext, formatTraceparent } from "../../platform/tracing/trace-context.js";
-import type { TracedTask, TracedTasks } from "./traced-tasks.js";
+import {
+  attemptContext,
+  formatTraceparent,
+  isSampled,
+  type TraceCarrier,
+} from "../../platform/tracing/trace-context.js";
 import { contextOf } from "../../platform/tracing/propagation.js";
 import { StepKind, type StepWrite } from "../../gen/mesh/v1/steps.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
@@ -189,4 +193,38 @@ function endOfInterruption(
 
 function errorOf(name: string, message: string): TaskError {
   return { name, message, stack: "" };
+}
+
+// Tracks the tasks whose traces are sampled, as this node sees them in the log. An untraced task costs only a
+// check of an empty string.
+
+/** Beyond this limit the oldest are evicted, and their later spans are lost. */
+const MAX_TASKS = 100_000;
+
+export interface TracedTask extends TraceCarrier {
+  readonly type: string;
+  readonly queue: string;
+  /** The fence of the previous attempt, or 0. */
+  previousFence: number;
+}
+
+export class TracedTasks {
+  readonly #byId = new Map<string, TracedTask>();
+
+  get(id: string): TracedTask | undefined {
+    return this.#byId.size === 0 ? undefined : this.#byId.get(id);
+  }
+
+  /** Ignores tasks that are not traced. */
+  track({ id, traceparent, tracestate, type, queue }: TaskDefinition): void {
+    if (!isSampled(traceparent) || this.#byId.has(id)) return;
+    this.#byId.set(id, { traceparent, tracestate, type, queue, previousFence: 0 });
+    if (this.#byId.size <= MAX_TASKS) return;
+    const [oldest] = this.#byId.keys();
+    if (oldest !== undefined) this.#byId.delete(oldest);
+  }
+
+  untrack(id: string): void {
+    if (this.#byId.size > 0) this.#byId.delete(id);
+  }
 }

@@ -5,7 +5,7 @@ import type { Span } from "@opentelemetry/api";
 import type { Command, CommandBatch } from "../../gen/mesh/v1/command.js";
 import { failSpan } from "../../platform/tracing/send-spans.js";
 import { spanAttribute, type Tracing } from "../../platform/tracing/tracing.js";
-import type { TracedTask, TracedTasks } from "./traced-tasks.js";
+import type { TracedTask, TracedTasks } from "./attempt-spans.js";
 import { contextOf } from "../../platform/tracing/propagation.js";
 
 /** Limits the traces per entry, which may hold thousands of tasks. */

@@ -6,11 +6,10 @@ import { logField, type Logger } from "../../platform/telemetry/logger.js";
 import { traceScheduledSend } from "../../platform/tracing/send-spans.js";
 import { attemptContext, isSampled } from "../../platform/tracing/trace-context.js";
 import type { Tracing } from "../../platform/tracing/tracing.js";
-import type { TaskAssignment } from "../../worker/attempts/attempt.js";
-import { AttemptSpans } from "./attempt-spans.js";
+import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
+import { AttemptSpans, TracedTasks } from "./attempt-spans.js";
 import { CallSpans } from "./call-spans.js";
 import { EntrySpans } from "./entry-spans.js";
-import { TracedTasks } from "./traced-tasks.js";
 
 type TracedAttempt = Pick<TaskAssignment, "traceparent" | "taskId" | "fence">;
 

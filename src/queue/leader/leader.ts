@@ -15,7 +15,7 @@ import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import { configuredChanges } from "../controls/queue-controls.js";
 import { SHUTDOWNS_SINCE } from "../state/mesh-version.js";
 import type { WaitReasons } from "../why/wait-reasons.js";
-import { CoalescingTrigger } from "./coalescing-trigger.js";
+import { CoalescingTrigger } from "./scheduler/coalescing-trigger.js";
 import {
   createRedisPipeline,
   createRequestHandlers,
@@ -28,9 +28,9 @@ import {
   type Supervisor,
 } from "./components.js";
 import { type LeaderParts, type ResolvedLeaderParts, withDefaults } from "./leader-parts.js";
-import type { SyncState } from "./redis-sync.js";
-import type { AttachedWorker } from "./worker-directory.js";
-import { WorkerRoster } from "./worker-roster.js";
+import type { SyncState } from "./redis-pipeline/redis-sync.js";
+import type { AttachedWorker } from "./scheduler/worker-directory.js";
+import { WorkerRoster } from "./supervisor/worker-roster.js";
 
 /** Interval of the periodic checks, such as for expired leases. */
 const SWEEP_INTERVAL_MS = 100;

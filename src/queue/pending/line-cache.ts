@@ -11,8 +11,7 @@ import {
   pendingFromRedis,
   type PendingTask,
 } from "../task/pending-task.js";
-import { COMPLETE, Flow } from "./flow.js";
-import type { RoundRobin, TicketCounter } from "./round-robin.js";
+import { COMPLETE, Flow, type RoundRobin, type TicketCounter } from "./round-robin.js";
 
 /** A line may hold one active key for every this many tasks of its capacity. */
 const TASKS_PER_KEY = 5;

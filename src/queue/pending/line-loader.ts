@@ -2,7 +2,7 @@
 // low, and continues the scan for evicted keys: those that have pending tasks in Redis but no flow in memory.
 import { taskSequence } from "../state/committed-entry.js";
 import { type FlowQuery, type LinePage, type LineQuery, NO_KEY } from "../task/backlog-query.js";
-import { type Flow, UNREAD } from "./flow.js";
+import { type Flow, UNREAD } from "./round-robin.js";
 import type { LineCache, LineContext } from "./line-cache.js";
 
 /** Minimum tasks to read for one flow, even if other flows must then wait for the next read. */

@@ -6,10 +6,9 @@
 // will find it. The exception is an ordered key, of which only the oldest unfinished task (its head) is loaded.
 import { keyOf, type LineId, NO_KEY } from "../task/backlog-query.js";
 import type { PendingTask } from "../task/pending-task.js";
-import { COMPLETE, type Flow, UNREAD } from "./flow.js";
+import { COMPLETE, type Flow, UNREAD, RoundRobin } from "./round-robin.js";
 import { LineCache, type LineContext } from "./line-cache.js";
 import { LineLoader } from "./line-loader.js";
-import { RoundRobin } from "./round-robin.js";
 
 export class Line implements LineId {
   readonly queue: string;

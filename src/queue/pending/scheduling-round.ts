@@ -6,7 +6,7 @@ import { keyOf } from "../task/backlog-query.js";
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { isOverdue } from "../state/assignment-rules.js";
 import { type PendingTask, placeOf } from "../task/pending-task.js";
-import type { Flow } from "./flow.js";
+import type { Flow } from "./round-robin.js";
 import { MinHeap } from "./min-heap.js";
 import type { Line } from "./line.js";
 

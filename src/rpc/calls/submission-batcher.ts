@@ -13,7 +13,7 @@ import { Batcher, type BatcherOptions } from "./batcher.js";
 import { SUBMIT_ATTEMPT_TIMEOUT_MS } from "./fixed-limits.js";
 import type { MeshCaller } from "./mesh-caller.js";
 import { unavailable } from "./mesh-rejection.js";
-import { mergeResults } from "./partial-batch.js";
+import { mergeResults } from "./responses.js";
 import { outcomeOf, type SubmitOutcome } from "./submission-outcome.js";
 
 /** Sends one batch. The response has one result per item, in order. */

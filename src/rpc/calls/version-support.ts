@@ -21,7 +21,7 @@ import type {
   SubmitTaskResult,
 } from "../../gen/mesh/v1/task_service.js";
 import { problemFrom } from "../transport/status.js";
-import { mergeResults } from "./partial-batch.js";
+import { mergeResults } from "./responses.js";
 import type { SendBatch } from "./submission-batcher.js";
 
 export type Requirement = readonly [field: string, version: number];

@@ -1,7 +1,7 @@
 // Builds the job that a worker is about to start, from its assignment and from what is stored with its task.
 import type { WorkerOptions } from "bullmq";
 import { TaskState } from "../../gen/mesh/v1/task.js";
-import type { TaskAssignment } from "../../worker/attempts/attempt.js";
+import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
 import { hasOldParent } from "./adoption.js";
 import { failedChildOf } from "./dependencies.js";
 import type { StoredState } from "./held-job.js";

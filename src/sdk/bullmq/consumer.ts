@@ -2,7 +2,7 @@
 import type { JobJson, WorkerOptions } from "bullmq";
 import { LEASE_LIMITS } from "../../contract/input/request-limits.js";
 import { UNSTARTED } from "../../contract/worker-protocol.js";
-import type { TaskAssignment } from "../../worker/attempts/attempt.js";
+import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
 import { assignedJob, hasStoredState, readStoredState } from "./assigned-job.js";
 import { HeldJob, type Holder, type StoredState } from "./held-job.js";

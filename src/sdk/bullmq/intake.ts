@@ -7,7 +7,7 @@ import { randomBytes } from "node:crypto";
 import { MAX_WORKER_SLOTS, UNSTARTED } from "../../contract/worker-protocol.js";
 import type { AttemptEnding } from "../../gen/mesh/v1/external_worker_service.js";
 import { VERSION } from "../../platform/config/version.js";
-import type { TaskAssignment } from "../../worker/attempts/attempt.js";
+import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
 import { type AttemptResult, handedBack } from "../../worker/attempts/outcome.js";
 import { startTimer } from "../../worker/attempts/real-time.js";
 import { AttemptRunner } from "../../worker/host/attempt-runner.js";

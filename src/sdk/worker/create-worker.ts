@@ -3,7 +3,7 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { TaskTypes } from "../../contract/task-types/index.js";
 import type { TaskHandler } from "../../worker/attempts/handler.js";
-import type { SuspendedRun } from "../../worker/attempts/wake-listener.js";
+import type { SuspendedRun } from "../../worker/attempts/executor/handler-place.js";
 import { wrapHandlers } from "./handlers.js";
 import {
   type Concurrency,

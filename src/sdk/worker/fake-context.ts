@@ -15,8 +15,8 @@ import {
 } from "../../worker/attempts/handler.js";
 import type { LogLevel } from "../../worker/attempts/log-line.js";
 import { DEFAULT_MAX_RESULT_BYTES, resultOf } from "../../worker/attempts/outcome.js";
-import type { StepLog } from "../../worker/attempts/step-log.js";
-import type { ChildrenWait, Positioned } from "../../worker/attempts/steps.js";
+import type { StepLog } from "../../worker/attempts/steps/step-log.js";
+import type { ChildrenWait, Positioned } from "../../worker/attempts/steps/steps.js";
 import { progressOf } from "../../worker/attempts/progress.js";
 import type { Handler } from "./handlers.js";
 import { MemorySteps } from "./memory-steps.js";

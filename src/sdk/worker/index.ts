@@ -40,7 +40,7 @@ export {
   type WorkerMiddleware,
 } from "../../worker/attempts/handler.js";
 export { ReplayDivergedError } from "../../worker/attempts/replay/calls.js";
-export { type ErrorClass, registerErrors } from "../../worker/attempts/step-errors.js";
+export { type ErrorClass, registerErrors } from "../../worker/attempts/steps/step-errors.js";
 export type { HandlerFields } from "../../contract/resources/submission.js";
 export * from "../../contract/task-types/index.js";
 

@@ -1,7 +1,7 @@
 // An in-memory step store for unit tests. Time is simulated, so waits finish immediately.
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { StepKind, StepStatus, type Suspension } from "../../gen/mesh/v1/steps.js";
-import type { NewStep, StepStore, StoredStep } from "../../worker/attempts/step-log.js";
+import type { NewStep, StepStore, StoredStep } from "../../worker/attempts/steps/step-log.js";
 
 type Values = Readonly<Record<string, unknown>>;
 

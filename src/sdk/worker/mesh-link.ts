@@ -2,7 +2,7 @@
 import { createRequire } from "node:module";
 import { MessageChannel, type MessagePort, Worker as Thread } from "node:worker_threads";
 import type { TaskHandler } from "../../worker/attempts/handler.js";
-import type { SuspendedRun } from "../../worker/attempts/wake-listener.js";
+import type { SuspendedRun } from "../../worker/attempts/executor/handler-place.js";
 import { SharedCell } from "../../worker/protocol/shared-cell.js";
 import { HandlerRunner } from "./handler-runner.js";
 import type { Lane, ResolvedOptions } from "./worker-options.js";

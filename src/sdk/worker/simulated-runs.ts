@@ -2,9 +2,9 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { monotonicMs, setImmediate, startTimer } from "../../worker/attempts/real-time.js";
 import type { Interruption } from "../../worker/attempts/replay/run-state.js";
-import type { StoredStep } from "../../worker/attempts/step-log.js";
-import { type SettledOutcome, Steps, TaskSnoozed } from "../../worker/attempts/steps.js";
-import { enableTimerHook, observeTimers } from "../../worker/attempts/timer-hook.js";
+import type { StoredStep } from "../../worker/attempts/steps/step-log.js";
+import { type SettledOutcome, Steps, TaskSnoozed } from "../../worker/attempts/steps/steps.js";
+import { enableTimerHook, observeTimers } from "../../worker/attempts/steps/timer-hook.js";
 import type { MemorySteps } from "./memory-steps.js";
 
 /** How long the handler's own timers and I/O may take before simulated time moves on. */

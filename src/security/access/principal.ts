@@ -8,6 +8,7 @@ import {
   creationHint,
 } from "../tls/identity.js";
 import { type Grant, type QueueScope, scopeOf, type Right } from "./grants.js";
+import { TLSSocket } from "node:tls";
 
 /** A caller that presented a token, or that a gateway forwarded a call for. */
 export interface GrantedPrincipal {
@@ -143,4 +144,16 @@ export function nameOf(principal: Principal): string {
       // Audit logs store this text.
       return "nobody who is known";
   }
+}
+
+// Identifies the peer of a TLS connection that was accepted regardless of its certificate.
+
+/** @param mesh name of the mesh being called */
+export function principalOfSocket(socket: unknown, mesh: string): Principal {
+  if (!(socket instanceof TLSSocket)) return principalOf(undefined, mesh);
+  const certificate = socket.getPeerX509Certificate();
+  if (socket.authorized) return principalOf(certificate, mesh);
+  const verificationError =
+    certificate === undefined ? undefined : String(socket.authorizationError);
+  return principalOf(undefined, mesh, verificationError);
 }

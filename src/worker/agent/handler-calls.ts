@@ -24,7 +24,7 @@ import { isTransient } from "../../rpc/transport/call-outcome.js";
 import { INTERNAL_CODE, problemFrom } from "../../rpc/transport/status.js";
 import { RefusedError, invalidField } from "../../rpc/calls/client-errors.js";
 import { submissionOf } from "../../rpc/calls/submission.js";
-import type { TaskAssignment } from "../attempts/attempt.js";
+import type { TaskAssignment } from "../attempts/executor/attempt.js";
 import {
   type ChildRequest,
   type ExistingChild,
@@ -37,7 +37,7 @@ import {
   type Sibling,
   type StoredResult,
 } from "../attempts/mesh-requests.js";
-import type { StoredStep } from "../attempts/step-log.js";
+import type { StoredStep } from "../attempts/steps/step-log.js";
 
 /** How long new retries may start. */
 const RETRY_FOR_MS = 30_000;

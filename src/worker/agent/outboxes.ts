@@ -1,5 +1,5 @@
 // Reports, progress and log lines that a worker has yet to deliver to the leader.
-import { errorLength } from "../../contract/error-size.js";
+import { errorLength } from "../../contract/error-text.js";
 import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import type { TaskReport, TaskProgress, TaskLog } from "../../gen/mesh/v1/worker_service.js";
 import { HighChurnMap } from "../../platform/collections/high-churn-map.js";

@@ -1,5 +1,5 @@
 // Decides until when a worker may start tasks, and which ones the leader has recalled.
-// The leader's side is queue/leader/task-recall.ts.
+// The leader's side is queue/leader/supervisor/task-recall.ts.
 import { MAX_PERMIT_MS, PERMIT_MS, PREFETCH_WAIT_MS } from "../../contract/worker-protocol.js";
 import type { HeldAttempt } from "../../gen/mesh/v1/external_worker_service.js";
 import type { LeaseGrant } from "../../gen/mesh/v1/worker_service.js";

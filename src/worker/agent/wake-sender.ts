@@ -1,6 +1,6 @@
 // Sends the wake events of a worker's suspended runs, until the worker has stopped.
 import { setMaxListeners } from "node:events";
-import type { SuspendedRun, WakeListener } from "../attempts/wake-listener.js";
+import type { SuspendedRun, WakeListener } from "../attempts/executor/handler-place.js";
 
 /** A host can lose thousands of runs, and their replays are not urgent. */
 const MAX_PARALLEL_REPLAYS = 16;

@@ -25,7 +25,7 @@ import {
 import type { TransportLogger } from "../../rpc/transport/status.js";
 import { decryptDefinition } from "../../security/encryption/decrypt.js";
 import { DecryptionError, EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
-import type { Executor, RevocationReason } from "../attempts/executor.js";
+import type { Executor, RevocationReason } from "../attempts/executor/executor.js";
 import { AwaitingTasks } from "./awaiting-tasks.js";
 import { TimedLease } from "./lease.js";
 import {

@@ -15,7 +15,7 @@ import {
 } from "./log-line.js";
 import { builtins } from "./builtins.js";
 import { type Progress, progressOf } from "./progress.js";
-import { observeTimers } from "./timer-hook.js";
+import { observeTimers } from "./steps/timer-hook.js";
 
 /** Minimum interval between progress reports, so that a handler cannot flood the node. */
 export const PROGRESS_INTERVAL_MS = 200;

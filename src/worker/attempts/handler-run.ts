@@ -1,21 +1,21 @@
 // One run of a handler and its middleware. A suspension unwinds the middleware and ends the attempt, but leaves
 // the handler pending, so that a later attempt can continue it.
 import { AsyncLocalStorage } from "node:async_hooks";
-import { AwaitedCalls } from "./awaited-calls.js";
-import { Children } from "./children.js";
-import type { AttemptListener, TaskAssignment } from "./attempt.js";
+import { AwaitedCalls } from "./steps/awaited-calls.js";
+import { Children } from "./steps/children.js";
+import type { AttemptListener, TaskAssignment } from "./executor/attempt.js";
 import type { AttemptAborted } from "./handler.js";
 import { MeshRequests } from "./mesh-requests.js";
 import { monotonicMs } from "./real-time.js";
 import { type Interruption, never } from "./replay/run-state.js";
-import { type SettledOutcome, Steps } from "./steps.js";
+import { type SettledOutcome, Steps } from "./steps/steps.js";
 import type { StopOrder } from "./stop-order.js";
 import {
   EarlyTimers,
   observeTimers,
   type TimerListener,
   type TimerObserver,
-} from "./timer-hook.js";
+} from "./steps/timer-hook.js";
 
 /** The attempt that a run currently belongs to. */
 export interface RunAttempt {

@@ -10,7 +10,7 @@ import {
   NonRetryableError,
   type TaskResult,
 } from "./handler.js";
-import type { NewStep, StepStore, StoredStep } from "./step-log.js";
+import type { NewStep, StepStore, StoredStep } from "./steps/step-log.js";
 import type { StopOrder } from "./stop-order.js";
 
 export type MeshRequest =

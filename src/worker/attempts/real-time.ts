@@ -3,7 +3,7 @@
 import { performance } from "node:perf_hooks";
 import timers from "node:timers";
 import { startTimeout, type Timers } from "./long-timeout.js";
-import { observeTimers } from "./timer-hook.js";
+import { observeTimers } from "./steps/timer-hook.js";
 
 /** Longer timers are unreferenced, so that a suspended run does not keep a stopped worker's process alive. */
 const MAX_REF_TIMER_MS = 15_000;

@@ -21,12 +21,12 @@ import {
   handedBack,
   resultOf,
 } from "./outcome.js";
-import type { TaskAssignment } from "./attempt.js";
-import type { PlacedAttempt } from "./handler-place.js";
-import { ResumableRuns } from "./resumable-runs.js";
+import type { TaskAssignment } from "./executor/attempt.js";
+import type { PlacedAttempt } from "./executor/handler-place.js";
+import { ResumableRuns } from "./steps/resumable-runs.js";
 import type { Interruption } from "./replay/run-state.js";
 import { isLate, UNSTARTED_RESULT } from "./start-deadline.js";
-import { enableTimerHook } from "./timer-hook.js";
+import { enableTimerHook } from "./steps/timer-hook.js";
 
 /** Captured because handlers may replace JSON.parse. */
 const { parse } = JSON;

@@ -1,7 +1,7 @@
 // The supervising side of the host protocol. Tracks the attempts that one host was given and has not reported.
 import { HighChurnMap } from "../../platform/collections/high-churn-map.js";
-import type { AttemptHost, AttemptListener, TaskAssignment } from "../attempts/attempt.js";
-import type { PlacedAttempt, PlaceEvents } from "../attempts/handler-place.js";
+import type { AttemptHost, AttemptListener, TaskAssignment } from "../attempts/executor/attempt.js";
+import type { PlacedAttempt, PlaceEvents } from "../attempts/executor/handler-place.js";
 import { ABORTED_RESPONSE } from "../attempts/mesh-requests.js";
 import type { AttemptResult } from "../attempts/outcome.js";
 import type { AttemptCommand, AttemptEvent, AttemptNumber } from "./messages.js";

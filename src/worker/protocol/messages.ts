@@ -21,13 +21,13 @@
 //   to host    stop                     exit once no handler is running
 import type { TaskError } from "../../gen/mesh/v1/task.js";
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
-import type { TaskAssignment } from "../attempts/attempt.js";
+import type { TaskAssignment } from "../attempts/executor/attempt.js";
 import type { UserModuleErrorCode } from "../attempts/errors.js";
 import type { AbortReason } from "../attempts/handler.js";
 import type { LogLine } from "../attempts/log-line.js";
 import type { MeshResponse, MeshRequest, RequestId } from "../attempts/mesh-requests.js";
 import type { AttemptResult } from "../attempts/outcome.js";
-import type { SuspendedRun } from "../attempts/wake-listener.js";
+import type { SuspendedRun } from "../attempts/executor/handler-place.js";
 
 /** Identifies an attempt within one host, counting from 1 in assignment order. 0 means no attempt. */
 export type AttemptNumber = number;

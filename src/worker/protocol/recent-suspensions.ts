@@ -1,7 +1,7 @@
 // Tracks the runs that a host suspended so recently that they may still be waiting for native timers or I/O.
 import { wakeEventOf } from "../../contract/input/request-limits.js";
 import type { AttemptResult } from "../attempts/outcome.js";
-import type { SuspendedRun } from "../attempts/wake-listener.js";
+import type { SuspendedRun } from "../attempts/executor/handler-place.js";
 
 const RECENT_MS = 60_000;
 /** Beyond this number the oldest runs are forgotten early. */

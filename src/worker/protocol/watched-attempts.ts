@@ -1,7 +1,7 @@
 // Detects, from another thread, that the handlers' event loop is blocked, and hands back the attempts that have
 // not started there.
-import type { TaskAssignment } from "../attempts/attempt.js";
-import type { PlacedAttempt, PlaceEvents } from "../attempts/handler-place.js";
+import type { TaskAssignment } from "../attempts/executor/attempt.js";
+import type { PlacedAttempt, PlaceEvents } from "../attempts/executor/handler-place.js";
 import { type AttemptResult, handedBack } from "../attempts/outcome.js";
 import { HostedAttempts } from "./hosted-attempts.js";
 import type { AttemptCommand, AttemptEvent, Ping, Pong } from "./messages.js";

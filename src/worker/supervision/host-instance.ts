@@ -1,9 +1,9 @@
 // One handler host, from its start to its exit, as its node sees it: loads the module, extends the lease,
 // and terminates the host if it stops responding.
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
-import type { TaskAssignment } from "../attempts/attempt.js";
+import type { TaskAssignment } from "../attempts/executor/attempt.js";
 import { UserModuleError } from "../attempts/errors.js";
-import type { PlaceEvents } from "../attempts/handler-place.js";
+import type { PlaceEvents } from "../attempts/executor/handler-place.js";
 import { startTimeout } from "../attempts/long-timeout.js";
 import { BatchSender } from "../protocol/batch-sender.js";
 import type { AttemptNumber, FromHost, HostedType, ToHost } from "../protocol/messages.js";

@@ -1,7 +1,11 @@
 // Keeps a node's handler host running: restarts it with a backoff, and replaces it when the code changes.
 import type { BlockingType } from "../../gen/mesh/v1/blocking_type.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
-import { type HandlerPlace, type PlacedAttempt, PlaceEvents } from "../attempts/handler-place.js";
+import {
+  type HandlerPlace,
+  type PlacedAttempt,
+  PlaceEvents,
+} from "../attempts/executor/handler-place.js";
 import type { AttemptResult } from "../attempts/outcome.js";
 import type { HostedType } from "../protocol/messages.js";
 import { machineMs } from "../attempts/machine-clock.js";

@@ -3,7 +3,7 @@
 // every started attempt is a suspect.
 import type { TaskError } from "../../gen/mesh/v1/task.js";
 import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
-import type { TaskAssignment } from "../attempts/attempt.js";
+import type { TaskAssignment } from "../attempts/executor/attempt.js";
 import { type AttemptResult, describeThrown } from "../attempts/outcome.js";
 import type { AttemptNumber } from "../protocol/messages.js";
 import type { HostExit } from "./carrier.js";

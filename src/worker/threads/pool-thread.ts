@@ -1,7 +1,7 @@
 // One thread of the pool, as the node sees it: runs an attempt there, and explains an exit of the thread.
 import type { TaskFailure } from "../../gen/mesh/v1/worker_service.js";
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
-import { type PlacedAttempt, PlaceEvents } from "../attempts/handler-place.js";
+import { type PlacedAttempt, PlaceEvents } from "../attempts/executor/handler-place.js";
 import { startTimeout } from "../attempts/long-timeout.js";
 import {
   type AttemptResult,

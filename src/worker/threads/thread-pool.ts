@@ -1,7 +1,11 @@
 // A node's threads for CPU-bound handlers. They start on demand, exit when idle, and are terminated if a
 // handler ignores an abort.
 import { once } from "node:events";
-import { type HandlerPlace, type PlacedAttempt, PlaceEvents } from "../attempts/handler-place.js";
+import {
+  type HandlerPlace,
+  type PlacedAttempt,
+  PlaceEvents,
+} from "../attempts/executor/handler-place.js";
 import { type AttemptResult, failureOf } from "../attempts/outcome.js";
 import { isResumable } from "../protocol/recent-suspensions.js";
 import { PoolThread, type PoolThreadOptions } from "./pool-thread.js";

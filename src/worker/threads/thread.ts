@@ -1,8 +1,8 @@
 // The entry point of a pool thread. It runs one attempt at a time, with the same handlers as the node.
 import { AsyncLocalStorage } from "node:async_hooks";
 import type { HandlerSpans } from "../../platform/tracing/handler-spans.js";
-import type { TaskAssignment } from "../attempts/attempt.js";
-import { BUILTIN_TYPES } from "../attempts/builtin-handlers.js";
+import type { TaskAssignment } from "../attempts/executor/attempt.js";
+import { BUILTIN_TYPES } from "../attempts/executor/builtin-handlers.js";
 import type { TaskType } from "../attempts/handler.js";
 import { type AttemptResult, describeThrown } from "../attempts/outcome.js";
 import { captureBuiltins } from "../attempts/builtins.js";

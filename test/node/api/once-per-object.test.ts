@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { serializedOnce } from "../../../src/node/api/server/once-per-object.js";
+import { serializedOnce } from "../../../src/node/api/server/stream-call.js";
 
 test("a response sent to many callers is serialized once per object", () => {
   const serialized: string[] = [];

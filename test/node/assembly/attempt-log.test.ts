@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 import { writeFailure } from "../../../src/node/assembly/node-worker.js";
-import type { FailedResult } from "../../../src/worker/attempts/executor.js";
+import type { FailedResult } from "../../../src/worker/attempts/executor/executor.js";
 import { failureOf } from "../../../src/worker/attempts/outcome.js";
 import { assignmentOf } from "../../worker/support.js";
 

@@ -3,8 +3,11 @@ import { describe, expect, test } from "vitest";
 import { Departure, QueueSummary, WorkerRecord } from "../../../src/gen/mesh/v1/attention.js";
 import { assessQueue } from "../../../src/node/leadership/attention/problems.js";
 import { UnservedTasks } from "../../../src/node/leadership/attention/unserved-tasks.js";
-import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
-import { RECONNECT_GRACE_MS, WorkerRoster } from "../../../src/queue/leader/worker-roster.js";
+import { WorkerDirectory } from "../../../src/queue/leader/scheduler/worker-directory.js";
+import {
+  RECONNECT_GRACE_MS,
+  WorkerRoster,
+} from "../../../src/queue/leader/supervisor/worker-roster.js";
 import { QueueMachine } from "../../../src/queue/state/queue-machine.js";
 import { MAX_DEPARTURES, WorkerTable } from "../../../src/queue/state/worker-table.js";
 import { lineName } from "../../../src/queue/task/backlog-query.js";

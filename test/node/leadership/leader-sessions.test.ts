@@ -1,7 +1,7 @@
 // Tests the leader's worker sessions. Only a node's newest session counts, and only a leader grants leases.
 import { describe, expect, test } from "vitest";
 import type { WorkerSession } from "../../../src/node/api/workers/worker-attach-service.js";
-import { LeaderSessions } from "../../../src/node/leadership/leader-sessions.js";
+import { LeaderSessions } from "../../../src/node/context/leader-sessions.js";
 import type { QueueLeader } from "../../../src/queue/leader/leader.js";
 import { taskReport, turns, workerHello } from "../../support/queue-fixtures.js";
 

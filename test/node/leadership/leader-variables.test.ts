@@ -5,10 +5,13 @@ import type { WriteVariablesCommand } from "../../../src/gen/mesh/v1/command.js"
 import { VariableOutcome, type VariableSelector } from "../../../src/gen/mesh/v1/variable.js";
 import { variableHandlers } from "../../../src/node/leadership/leader-variables.js";
 import type { TransactRequest } from "../../../src/gen/mesh/v1/transaction.js";
-import { Transactions, type TransactionsParts } from "../../../src/queue/leader/transactions.js";
+import {
+  Transactions,
+  type TransactionsParts,
+} from "../../../src/queue/leader/requests/transactions.js";
 import { changes, transaction } from "../../support/transactions.js";
-import { VariableWriter } from "../../../src/queue/leader/variable-writer.js";
-import { Verdicts } from "../../../src/queue/leader/verdicts.js";
+import { VariableWriter } from "../../../src/queue/leader/requests/variable-writer.js";
+import { Verdicts } from "../../../src/queue/leader/redis-pipeline/verdicts.js";
 import { RedisUnavailable } from "../../../src/queue/redis/errors.js";
 import { withVersionCheck } from "../../../src/rpc/calls/version-support.js";
 import { emptyOutcome } from "../../queue/redis/applied-log.js";

@@ -4,7 +4,7 @@ import { NOT_REACHED } from "../../../src/node/api/peers/liveness-service.js";
 import type { ProbeRequest, ProbeResponse } from "../../../src/gen/mesh/v1/liveness_service.js";
 import type { TaskReport } from "../../../src/gen/mesh/v1/worker_service.js";
 import { WorkerProbes } from "../../../src/node/leadership/worker-probes.js";
-import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
+import { WorkerDirectory } from "../../../src/queue/leader/scheduler/worker-directory.js";
 import { taskReport, workerHello } from "../../support/queue-fixtures.js";
 
 const LEASE_MS = 1_000;

@@ -9,7 +9,7 @@ import {
 } from "../../../src/worker/presence/presence-streams.js";
 import { HEALTHY_MS, WITNESS_CONTACT_MS } from "../../../src/worker/presence/timing.js";
 import { Witness } from "../../../src/node/presence/witness.js";
-import type { AttachedWorker } from "../../../src/queue/leader/worker-directory.js";
+import type { AttachedWorker } from "../../../src/queue/leader/scheduler/worker-directory.js";
 
 const now = () => Date.now();
 

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { recoveredIndex } from "../../../src/node/recovery/index-jump.js";
+import { recoveredIndex } from "../../../src/node/recovery/recovered-state.js";
 
 const DAY_MS = 86_400_000;
 const LAST = { index: 120, atMs: Date.UTC(2026, 0, 1) };

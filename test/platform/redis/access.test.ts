@@ -6,7 +6,7 @@ import { type AddressInfo, connect as dial, createServer } from "node:net";
 import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, describe, expect, it } from "vitest";
 import { configSchema } from "../../../src/platform/config/schema.js";
-import { NodeRedis } from "../../../src/node/assembly/node-redis.js";
+import { NodeRedis } from "../../../src/node/context/node-redis.js";
 import { RedisConnection } from "../../../src/platform/redis/connection.js";
 import { inspectRedis } from "../../../src/platform/redis/inspection.js";
 import { RedisServer } from "../../support/redis-server.js";

@@ -3,7 +3,7 @@ import { createServer } from "node:net";
 import { afterEach, expect, it } from "vitest";
 import { requireRedis } from "../../../src/cli/launcher/redis/redis-ping.js";
 import { configSchema } from "../../../src/platform/config/schema.js";
-import { NodeRedis } from "../../../src/node/assembly/node-redis.js";
+import { NodeRedis } from "../../../src/node/context/node-redis.js";
 import { keyPrefix } from "../../../src/platform/redis/endpoint.js";
 import { RedisServer } from "../../support/redis-server.js";
 import { waitFor } from "../../support/wait-for.js";

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { DeadlineMonitor } from "../../../src/queue/leader/deadline-monitor.js";
+import { DeadlineMonitor } from "../../../src/queue/leader/redis-pipeline/deadline-monitor.js";
 
 const HOUR_MS = 3_600_000;
 

@@ -1,6 +1,6 @@
 // Tests when the leader stops trusting Redis's state, and how often it restores Redis.
 import { describe, expect, test } from "vitest";
-import { DivergenceDetector } from "../../../src/queue/leader/redis-sync.js";
+import { DivergenceDetector } from "../../../src/queue/leader/redis-pipeline/redis-sync.js";
 import type { ApplyOutcome } from "../../../src/queue/redis/apply/apply-outcome.js";
 import {
   ForeignMeshData,

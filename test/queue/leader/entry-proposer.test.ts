@@ -7,14 +7,14 @@ import { stepsOf } from "../../../src/queue/state/operation-steps.js";
 import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
 import { leastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
 import { QueueGates } from "../../../src/queue/controls/queue-gates.js";
-import { CoalescingTrigger } from "../../../src/queue/leader/coalescing-trigger.js";
-import { EntryProposer } from "../../../src/queue/leader/entry-proposer.js";
-import { SpeculativeState } from "../../../src/queue/leader/speculative-state.js";
+import { CoalescingTrigger } from "../../../src/queue/leader/scheduler/coalescing-trigger.js";
+import { EntryProposer } from "../../../src/queue/leader/scheduler/entry-proposer.js";
+import { SpeculativeState } from "../../../src/queue/leader/scheduler/speculative-state.js";
 import { OperationTable } from "../../../src/queue/state/operation-table.js";
 import { PendingSet } from "../../../src/queue/pending/pending-set.js";
-import { PromotionClock } from "../../../src/queue/leader/promotion-clock.js";
+import { PromotionClock } from "../../../src/queue/leader/scheduler/promotion-clock.js";
 import { Placements } from "../../../src/queue/why/placements.js";
-import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
+import { WorkerDirectory } from "../../../src/queue/leader/scheduler/worker-directory.js";
 import {
   cancellation,
   ManualLog,

@@ -1,7 +1,10 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { describe, expect, test } from "vitest";
 import type { QueueError } from "../../../src/contract/errors.js";
-import { FlowController, type ReleaseSlice } from "../../../src/queue/leader/flow-controller.js";
+import {
+  FlowController,
+  type ReleaseSlice,
+} from "../../../src/queue/leader/requests/flow-controller.js";
 
 const KIB = 1_024;
 const SLICE_BYTES = 128 * KIB;

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import { KnownTypes } from "../../../src/queue/leader/known-types.js";
+import { KnownTypes } from "../../../src/queue/leader/requests/known-types.js";
 
 const handled = new Set<string>();
 let types: KnownTypes;

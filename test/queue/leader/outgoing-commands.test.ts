@@ -1,6 +1,6 @@
 // Tests that the tasks of an atomic batch enter the log together.
 import { expect, test } from "vitest";
-import { OutgoingCommands } from "../../../src/queue/leader/outgoing-commands.js";
+import { OutgoingCommands } from "../../../src/queue/leader/scheduler/outgoing-commands.js";
 import { taskDefinition } from "../../support/queue-fixtures.js";
 
 const tasks = (count: number) => Array.from({ length: count }, (_, at) => taskDefinition(`t${at}`));

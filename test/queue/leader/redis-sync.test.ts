@@ -13,7 +13,7 @@ import {
   RedisSync,
   type SnapshotRestorer,
   type SyncState,
-} from "../../../src/queue/leader/redis-sync.js";
+} from "../../../src/queue/leader/redis-pipeline/redis-sync.js";
 import { turns } from "../../support/queue-fixtures.js";
 
 type Fault =

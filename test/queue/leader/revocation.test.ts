@@ -4,8 +4,8 @@ import type { Finish, Release } from "../../../src/gen/mesh/v1/command.js";
 import { AttemptOutcome } from "../../../src/gen/mesh/v1/task.js";
 import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
 import { LEASE_REVOKED } from "../../../src/contract/worker-protocol.js";
-import { RunningAttempts } from "../../../src/queue/leader/running-attempts.js";
-import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
+import { RunningAttempts } from "../../../src/queue/leader/supervisor/running-attempts.js";
+import { WorkerDirectory } from "../../../src/queue/leader/scheduler/worker-directory.js";
 import { runningTask, taskReport, workerHello } from "../../support/queue-fixtures.js";
 
 const REVOCATION_INDEX = 10;

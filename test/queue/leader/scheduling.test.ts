@@ -5,9 +5,9 @@ import { leastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
 import type { BalancerPolicy } from "../../../src/queue/balancing/policy.js";
 import { Fifo } from "../../../src/queue/pending/fifo.js";
 import { PendingSet } from "../../../src/queue/pending/pending-set.js";
-import { PromotionClock } from "../../../src/queue/leader/promotion-clock.js";
-import { matchTasks } from "../../../src/queue/leader/matching.js";
-import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
+import { PromotionClock } from "../../../src/queue/leader/scheduler/promotion-clock.js";
+import { matchTasks } from "../../../src/queue/leader/scheduler/matching.js";
+import { WorkerDirectory } from "../../../src/queue/leader/scheduler/worker-directory.js";
 import { NOW_MS, pendingTask, workerHello } from "../../support/queue-fixtures.js";
 
 const LEASE_MS = 1_000;

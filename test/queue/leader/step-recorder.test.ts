@@ -2,10 +2,13 @@
 import { describe, expect, test } from "vitest";
 import { StepKind, type StepWrite } from "../../../src/gen/mesh/v1/steps.js";
 import type { TaskReport } from "../../../src/gen/mesh/v1/worker_service.js";
-import { Admission } from "../../../src/queue/leader/admission.js";
-import { FlowController } from "../../../src/queue/leader/flow-controller.js";
-import { StepRecorder, type StepRecorderParts } from "../../../src/queue/leader/step-recorder.js";
-import { Verdicts } from "../../../src/queue/leader/verdicts.js";
+import { Admission } from "../../../src/queue/leader/requests/admission.js";
+import { FlowController } from "../../../src/queue/leader/requests/flow-controller.js";
+import {
+  StepRecorder,
+  type StepRecorderParts,
+} from "../../../src/queue/leader/requests/step-recorder.js";
+import { Verdicts } from "../../../src/queue/leader/redis-pipeline/verdicts.js";
 import type { StepVerdict } from "../../../src/queue/redis/apply/apply-outcome.js";
 import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
 import { endingOf } from "../../../src/queue/task/attempt-ending.js";

@@ -5,13 +5,13 @@ import { describe, expect, test } from "vitest";
 import type { Task, TaskDefinition } from "../../../src/gen/mesh/v1/task.js";
 import type { SubmitTaskRequest, SubmitTaskResult } from "../../../src/gen/mesh/v1/task_service.js";
 import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
-import { Verdicts } from "../../../src/queue/leader/verdicts.js";
+import { Verdicts } from "../../../src/queue/leader/redis-pipeline/verdicts.js";
 import { DefinitionCache } from "../../../src/queue/state/definition-cache.js";
 import { QueueError } from "../../../src/contract/errors.js";
 import { RedisUnavailable } from "../../../src/queue/redis/errors.js";
 import { resendKeys } from "../../../src/queue/redis/keys.js";
-import { FlowController } from "../../../src/queue/leader/flow-controller.js";
-import { Submissions } from "../../../src/queue/leader/submissions.js";
+import { FlowController } from "../../../src/queue/leader/requests/flow-controller.js";
+import { Submissions } from "../../../src/queue/leader/requests/submissions.js";
 import { submissionsLeader } from "../../support/submissions-leader.js";
 import { taskFromLog } from "../../../src/queue/task/task-from-log.js";
 import {

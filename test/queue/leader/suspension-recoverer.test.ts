@@ -9,8 +9,8 @@ import { WorkerHello } from "../../../src/gen/mesh/v1/worker_service.js";
 import {
   REATTACH_MS,
   SuspensionRecoverer,
-} from "../../../src/queue/leader/suspension-recoverer.js";
-import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
+} from "../../../src/queue/leader/supervisor/suspension-recoverer.js";
+import { WorkerDirectory } from "../../../src/queue/leader/scheduler/worker-directory.js";
 import { encodeBatch } from "../../../src/queue/state/entry-codec.js";
 import { SUPPORTED_VERSION } from "../../../src/queue/state/mesh-version.js";
 import { QueueMachine } from "../../../src/queue/state/queue-machine.js";

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import { TypeRecorder } from "../../../src/queue/leader/known-types.js";
-import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
+import { TypeRecorder } from "../../../src/queue/leader/requests/known-types.js";
+import { WorkerDirectory } from "../../../src/queue/leader/scheduler/worker-directory.js";
 import { TYPES_SINCE } from "../../../src/queue/state/mesh-version.js";
 import { QueueMachine } from "../../../src/queue/state/queue-machine.js";
 import { replicatedTables } from "../../../src/queue/state/replicated-tables.js";

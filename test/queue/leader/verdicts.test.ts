@@ -1,6 +1,6 @@
 // Tests that a caller receives the outcome of its own entry, or learns that it is unknown.
 import { expect, test, vi } from "vitest";
-import { Verdicts } from "../../../src/queue/leader/verdicts.js";
+import { Verdicts } from "../../../src/queue/leader/redis-pipeline/verdicts.js";
 import { emptyOutcome } from "../redis/applied-log.js";
 
 /** The verdict on a command that commits at index 5, while Redis reports the given entries. */

@@ -1,6 +1,6 @@
 // Tests which nodes the leader may assign work to.
 import { describe, expect, test } from "vitest";
-import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
+import { WorkerDirectory } from "../../../src/queue/leader/scheduler/worker-directory.js";
 
 const LEASE_MS = 1_000;
 

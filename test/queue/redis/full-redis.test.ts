@@ -3,7 +3,7 @@ import type { Redis } from "ioredis";
 import { afterEach, describe, expect, it, onTestFinished } from "vitest";
 import { configSchema } from "../../../src/platform/config/schema.js";
 import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
-import { byteLimit, Retention } from "../../../src/queue/leader/retention.js";
+import { byteLimit, Retention } from "../../../src/queue/leader/redis-pipeline/retention.js";
 import { auditCounts } from "../../../src/queue/redis/audit.js";
 import { type DumpPiece, RedisDump } from "../../../src/queue/redis/dump.js";
 import { RedisRestorer } from "../../../src/queue/redis/restorer.js";

@@ -4,7 +4,7 @@ import { expect, test } from "vitest";
 import { AttemptOutcome, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import { decodeRunState } from "../../../src/queue/redis/records/run-state.js";
 import { StateView } from "../../../src/queue/redis/records/state-view.js";
-import { expandStateMacros } from "../../../src/queue/redis/state-macros.js";
+import { expandStateMacros } from "../../../src/queue/redis/script.js";
 import {
   type AppliedLog,
   assign,

@@ -4,7 +4,7 @@ import type { TaskRange } from "../../../src/gen/mesh/v1/query.js";
 import { KeyScope, TaskState, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import { OnChildFailure, type Transaction } from "../../../src/gen/mesh/v1/transaction.js";
 import { EventReader, EventsGone } from "../../../src/queue/redis/event-reader.js";
-import { VariableQuota } from "../../../src/queue/leader/variable-quota.js";
+import { VariableQuota } from "../../../src/queue/leader/requests/variable-quota.js";
 import {
   changes as change,
   childOf,

@@ -8,7 +8,10 @@ import {
   MAX_UNRESOLVED,
   ScheduleClock,
 } from "../../../src/queue/schedules/schedule-clock.js";
-import { commandsOf, OutgoingCommands } from "../../../src/queue/leader/outgoing-commands.js";
+import {
+  commandsOf,
+  OutgoingCommands,
+} from "../../../src/queue/leader/scheduler/outgoing-commands.js";
 import { ScheduleTable } from "../../../src/queue/state/schedule-table.js";
 import { taskDefinition } from "../../support/queue-fixtures.js";
 

@@ -8,11 +8,14 @@ import { AttemptOutcome, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import type { QueueChange } from "../../../src/contract/worker-protocol.js";
 import { leastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
 import { QueueGates } from "../../../src/queue/controls/queue-gates.js";
-import { matchTasks } from "../../../src/queue/leader/matching.js";
-import { commandsOf, type Outgoing } from "../../../src/queue/leader/outgoing-commands.js";
-import { PromotionClock } from "../../../src/queue/leader/promotion-clock.js";
-import { SpeculativeState } from "../../../src/queue/leader/speculative-state.js";
-import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
+import { matchTasks } from "../../../src/queue/leader/scheduler/matching.js";
+import {
+  commandsOf,
+  type Outgoing,
+} from "../../../src/queue/leader/scheduler/outgoing-commands.js";
+import { PromotionClock } from "../../../src/queue/leader/scheduler/promotion-clock.js";
+import { SpeculativeState } from "../../../src/queue/leader/scheduler/speculative-state.js";
+import { WorkerDirectory } from "../../../src/queue/leader/scheduler/worker-directory.js";
 import { PendingSet } from "../../../src/queue/pending/pending-set.js";
 import type { ApplyOutcome } from "../../../src/queue/redis/apply/apply-outcome.js";
 import { decodeRunState, type RunState } from "../../../src/queue/redis/records/run-state.js";

@@ -1,7 +1,7 @@
 // Tests the leader's bounded record of the placement decision behind each entry.
 import { describe, expect, test } from "vitest";
 import { Placements } from "../../../src/queue/why/placements.js";
-import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
+import { WorkerDirectory } from "../../../src/queue/leader/scheduler/worker-directory.js";
 import { NOW_MS, runningTask, workerHello } from "../../support/queue-fixtures.js";
 
 const POLICY = "least-loaded";

@@ -3,9 +3,9 @@ import { describe, expect, test } from "vitest";
 import { AttemptOutcome, Task, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import { leastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
 import { QueueGates } from "../../../src/queue/controls/queue-gates.js";
-import type { SyncState } from "../../../src/queue/leader/redis-sync.js";
+import type { SyncState } from "../../../src/queue/leader/redis-pipeline/redis-sync.js";
 import { WaitReasons, type WaitContext } from "../../../src/queue/why/wait-reasons.js";
-import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
+import { WorkerDirectory } from "../../../src/queue/leader/scheduler/worker-directory.js";
 import { NOW_MS, workerHello } from "../../support/queue-fixtures.js";
 
 const IN_SYNC: WaitContext = { appliedIndex: 9, redisIndex: 9, ahead: 0 };

@@ -9,7 +9,7 @@ import { TASK_RULES } from "../../../src/node/api/scoping/task-rules.js";
 import { batchSender, SubmissionBatcher } from "../../../src/rpc/calls/submission-batcher.js";
 import type { MeshCaller } from "../../../src/rpc/calls/mesh-caller.js";
 import { submissionOf } from "../../../src/rpc/calls/submission.js";
-import { submittedJson } from "../../../src/gateway/submissions/submission-json.js";
+import { submittedJson } from "../../../src/gateway/submissions/submission-http.js";
 import { submissionFrom } from "../../../src/gateway/submissions/submission-schema.js";
 import {
   type SubmitTaskRequest,

@@ -7,7 +7,7 @@ import {
   UNSTARTED,
 } from "../../../src/contract/worker-protocol.js";
 import { StartPermit } from "../../../src/worker/agent/start-permit.js";
-import { Attempt } from "../../../src/worker/attempts/attempt.js";
+import { Attempt } from "../../../src/worker/attempts/executor/attempt.js";
 import type { TaskHandler } from "../../../src/worker/attempts/handler.js";
 import { hostHarness } from "../host-harness.js";
 import { assignmentOf, harnessWith, deferred, turns } from "../support.js";

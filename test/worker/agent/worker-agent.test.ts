@@ -2,7 +2,7 @@
 // records it.
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { RESTARTED } from "../../../src/contract/worker-protocol.js";
-import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
+import { WorkerDirectory } from "../../../src/queue/leader/scheduler/worker-directory.js";
 import { runningTask, taskDefinition, turns, workerHello } from "../../support/queue-fixtures.js";
 import {
   assign,

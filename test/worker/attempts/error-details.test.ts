@@ -6,7 +6,7 @@ import {
   MAX_WRAPPED_ERRORS,
   MAX_WRAPPED_MESSAGE_LENGTH,
 } from "../../../src/worker/attempts/outcome.js";
-import { restoreError, serializeError } from "../../../src/worker/attempts/step-errors.js";
+import { restoreError, serializeError } from "../../../src/worker/attempts/steps/step-errors.js";
 
 const { CAUSE, MEMBER } = ErrorRelation;
 

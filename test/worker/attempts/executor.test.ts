@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, test, vi } from "vitest";
 
 import { AttemptAborted } from "../../../src/worker/attempts/handler.js";
-import { MAX_WAITING_PER_SLOT } from "../../../src/worker/attempts/executor.js";
+import { MAX_WAITING_PER_SLOT } from "../../../src/worker/attempts/executor/executor.js";
 import { builtins } from "../../../src/worker/attempts/builtins.js";
 import {
   LogRateLimiter,

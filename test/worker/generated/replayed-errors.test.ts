@@ -1,7 +1,7 @@
 // A handler that branches on the data of a step's error takes the same branch in a replay, or fails.
 import { describe, expect, test, vi } from "vitest";
 import type { HandlerContext } from "../../../src/worker/attempts/handler.js";
-import { restoreError, serializeError } from "../../../src/worker/attempts/step-errors.js";
+import { restoreError, serializeError } from "../../../src/worker/attempts/steps/step-errors.js";
 import { SimulatedTask } from "./simulated-task.js";
 
 vi.mock("../../../src/worker/attempts/real-time.js", () => import("./virtual-clock.js"));

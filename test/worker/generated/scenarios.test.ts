@@ -2,7 +2,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { describe, expect, test, vi } from "vitest";
 import { type HandlerContext, StepTimeoutError } from "../../../src/worker/attempts/handler.js";
-import { registerErrors } from "../../../src/worker/attempts/step-errors.js";
+import { registerErrors } from "../../../src/worker/attempts/steps/step-errors.js";
 import { type SimulatedHandler, SimulatedTask } from "./simulated-task.js";
 import { monotonicMs, sleep, startTimer } from "./virtual-clock.js";
 

@@ -9,7 +9,7 @@ import {
 } from "../../../src/worker/attempts/mesh-requests.js";
 import type { AttemptResult } from "../../../src/worker/attempts/outcome.js";
 import { runHandler } from "../../../src/worker/attempts/run-handler.js";
-import type { NewStep, StoredStep } from "../../../src/worker/attempts/step-log.js";
+import type { NewStep, StoredStep } from "../../../src/worker/attempts/steps/step-log.js";
 import { StopOrder } from "../../../src/worker/attempts/stop-order.js";
 import { assignmentOf } from "../support.js";
 import {

@@ -14,8 +14,7 @@ import {
   type TimingText,
   timingText,
 } from "./timing-fields.js";
-import { fieldText } from "../form-fields.js";
-import { parseFormJson } from "../form-json.js";
+import { fieldText, parseFormJson } from "../form-fields.js";
 
 export interface ScheduleFormProps {
   /** The schedule to edit. Omit it to create one. */

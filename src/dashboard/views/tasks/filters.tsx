@@ -15,7 +15,7 @@ import { setParams, currentRoute } from "../../state/route.js";
 import { endMs } from "../../state/store.js";
 import { externalWorkersOf, processOf } from "../workers/external.js";
 import type { Order } from "./task-search.js";
-import { useTypes } from "./types.js";
+import type { WorkersJson } from "../../../contract/resources/cluster.js";
 
 const STATES = ["scheduled", "pending", "running", "completed", "dead", "cancelled"] as const;
 /** The queues offered in the dropdown. Any other can be set in the URL. */
@@ -352,4 +352,14 @@ function localTime(text: string | undefined): string {
   const { atMs } = parsed;
   const zoneOffsetMs = new Date(atMs).getTimezoneOffset() * 60_000;
   return new Date(atMs - zoneOffsetMs).toISOString().slice(0, 19);
+}
+
+// The task types that current and earlier workers have declared.
+
+/** The types change only when a worker joins or leaves. */
+const SLOW_REFRESH = { minIntervalMs: 5_000 };
+
+/** In alphabetical order. Empty until loaded. */
+export function useTypes(): readonly string[] {
+  return useResponse<WorkersJson>("workers", SLOW_REFRESH).data?.types ?? [];
 }

@@ -14,7 +14,7 @@ import { currentRoute, goTo, hrefOf, setParams } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { formatSentence } from "./task-history.js";
 import { copiedText, dataOf, EXAMPLES, OPTIONS, submissionOf } from "./submission.js";
-import { useTypes } from "./types.js";
+import { useTypes } from "./filters.js";
 
 export function SubmitForm({ snapshot }: { readonly snapshot: Snapshot }) {
   const types = useTypes();

@@ -7,7 +7,7 @@ import type { Task } from "../../../gen/mesh/v1/task.js";
 import { TaskFilter } from "../../../gen/mesh/v1/task_selection.js";
 import { DEFAULT_QUEUE, isOperationId } from "../../../contract/input/identifiers.js";
 import { QueueError } from "../../../contract/errors.js";
-import type { CallerScope } from "../server/caller-scope.js";
+import type { CallerScope } from "../server/call-gate.js";
 import type {
   NamesWith,
   RequestOf,

@@ -19,11 +19,8 @@ import {
   mayForwardCalls,
   parseCaller,
 } from "../../../security/access/callers.js";
-import { principalOfSocket } from "../../../security/access/connection.js";
-import type { QueueScope } from "../../../security/access/grants.js";
-import { GRPC_RIGHTS } from "../../../security/access/grpc-calls.js";
-import type { KnownTokens } from "../../../security/access/known-tokens.js";
 import {
+  principalOfSocket,
   type AccessRejection,
   ANYBODY,
   type GrantedPrincipal,
@@ -33,9 +30,11 @@ import {
   rejectionOf,
   principalOf,
 } from "../../../security/access/principal.js";
+import type { QueueScope } from "../../../security/access/grants.js";
+import { GRPC_RIGHTS } from "../../../security/access/grpc-calls.js";
+import type { KnownTokens } from "../../../security/access/known-tokens.js";
 import type { CallRateLimiter } from "../../../security/access/rate-limits.js";
 import { LongRunningCalls } from "../../../security/access/long-running-calls.js";
-import { setCallerScope } from "./caller-scope.js";
 import { CARRIED_PATHS, carriedStatus } from "./carried-calls.js";
 
 /** The node named in the caller's certificate. Set here, and never accepted from the caller. */
@@ -281,4 +280,35 @@ function principalFromAuthContext(
 ): Principal {
   const credential = sslPeerCertificate && new X509Certificate(sslPeerCertificate.raw);
   return principalOf(credential, mesh);
+}
+
+// Passes the caller's allowed queues from the access check to the handlers, in the call's metadata.
+
+/** Set by the access check, and never accepted from the caller. */
+const QUEUES_KEY = "taskmesh-queues";
+const PAYLOADS_KEY = "taskmesh-payloads";
+
+/** The caller's scope. */
+export interface CallerScope {
+  readonly queues: QueueScope;
+  /** Queues whose task data and results the caller may read. */
+  readonly payloads: QueueScope;
+}
+
+/** Must be called for every admitted call. */
+export function setCallerScope(metadata: Metadata, { queues, payloads }: CallerScope): void {
+  metadata.remove(QUEUES_KEY);
+  metadata.remove(PAYLOADS_KEY);
+  if (queues !== "all") metadata.set(QUEUES_KEY, [...queues].join(","));
+  if (payloads !== "all") metadata.set(PAYLOADS_KEY, [...payloads].join(","));
+}
+
+/** Undefined if the caller is unrestricted. */
+export function callerScopeOf(metadata: Metadata): CallerScope | undefined {
+  const [queues, payloads] = [QUEUES_KEY, PAYLOADS_KEY].map((key): QueueScope => {
+    const [names] = metadata.get(key);
+    return typeof names === "string" ? new Set(names.split(",")) : "all";
+  });
+  if (queues === undefined || payloads === undefined) return undefined;
+  return queues === "all" && payloads === "all" ? undefined : { queues, payloads };
 }

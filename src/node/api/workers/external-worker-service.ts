@@ -32,7 +32,7 @@ import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
 import { MAX_WORK_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
 import type { TransportLogger } from "../../../rpc/transport/status.js";
 import type { QueueScope } from "../../../security/access/grants.js";
-import { callerScopeOf } from "../server/caller-scope.js";
+import { callerScopeOf } from "../server/call-gate.js";
 import { limitRequestSize } from "../server/strict-decoding.js";
 import { BidiStream } from "../server/bidi-stream.js";
 
@@ -178,4 +178,28 @@ function checkWorkerHello(hello: ExternalWorkerHello): void {
     "hello.long_lease_ms",
     `must be ${minMs} to ${maxMs}, or 0 for the default`,
   );
+}
+
+// Decides who may take over an external worker's session. Its ID, made of its name and session, is visible to
+// anyone who can see its tasks. Without this check, a caller with fewer queues could take over its stream and
+// its running tasks.
+
+/**
+ * A new stream must serve at least the queues of the previous one.
+ * @param previousQueues the previous stream's queues; empty means all
+ * @throws QueueError "forbidden"
+ */
+export function checkTakeover(
+  { queues }: { readonly queues: readonly string[] },
+  previousQueues: readonly string[],
+): void {
+  if (queues.length === 0) return;
+  if (previousQueues.length === 0 || previousQueues.some((queue) => !queues.includes(queue)))
+    throw foreignSessionError();
+}
+
+export function foreignSessionError(): QueueError {
+  const message =
+    "the session belongs to a worker that also serves other queues: start a new session";
+  return new QueueError("forbidden", message, { field: "hello.session" });
 }

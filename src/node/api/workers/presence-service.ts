@@ -11,15 +11,14 @@ import {
 import { isExternalWorker } from "../../../contract/input/identifiers.js";
 import { QueueError, requireThat } from "../../../contract/errors.js";
 import { limitRequestSize } from "../server/strict-decoding.js";
-import { requireCertifiedName } from "../server/call-gate.js";
-import { callerScopeOf } from "../server/caller-scope.js";
+import { requireCertifiedName, callerScopeOf } from "../server/call-gate.js";
 import type { PeerClients } from "../../../rpc/transport/client-pool.js";
 import type { TransportLogger } from "../../../rpc/transport/status.js";
 import { MAX_WORK_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
 import { BidiStream } from "../server/bidi-stream.js";
 import { unaryHandler } from "../server/unary-call.js";
 import { callUnary } from "../../../rpc/transport/unary-client.js";
-import { foreignSessionError } from "./session-takeover.js";
+import { foreignSessionError } from "./external-worker-service.js";
 import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
 
 const MAX_WORKER_ID_LENGTH = 128;

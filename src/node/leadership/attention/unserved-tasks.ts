@@ -3,7 +3,7 @@
 import { DEFAULT_WORKER_WAIT_MS } from "../../../contract/resources/queue.js";
 import type { QueuedRequirements } from "../../../queue/balancing/offer-pool.js";
 import { canRunTask, servesQueue } from "../../../queue/balancing/policy.js";
-import type { Availability, WorkerRoster } from "../../../queue/leader/worker-roster.js";
+import type { Availability, WorkerRoster } from "../../../queue/leader/supervisor/worker-roster.js";
 import type { TaskReader } from "../../../queue/redis/reader.js";
 import { RUN_HISTORY_SINCE } from "../../../queue/state/mesh-version.js";
 import type { QueueMachine } from "../../../queue/state/queue-machine.js";

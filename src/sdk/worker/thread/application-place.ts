@@ -1,5 +1,5 @@
 // The connection thread's view of the application thread, in which the handlers run.
-import { type HandlerPlace, PlaceEvents } from "../../../worker/attempts/handler-place.js";
+import { type HandlerPlace, PlaceEvents } from "../../../worker/attempts/executor/handler-place.js";
 import { BatchSender } from "../../../worker/protocol/batch-sender.js";
 import type { SharedCell } from "../../../worker/protocol/shared-cell.js";
 import { BLOCKED_LOOP_REASON, WatchedAttempts } from "../../../worker/protocol/watched-attempts.js";

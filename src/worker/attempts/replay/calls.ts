@@ -1,7 +1,7 @@
 // The calls that a handler has made in this run, compared by name with those that earlier runs recorded.
 import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js";
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
-import type { StepLog, StoredStep } from "../step-log.js";
+import type { StepLog, StoredStep } from "../steps/step-log.js";
 
 /** The replay could run a child twice, skip one, or take another branch after a stored error. */
 export class ReplayDivergedError extends Error {

@@ -2,12 +2,12 @@
 // call, because a guard or a deploy may have removed it. See docs/internals/decisions/0030-invisible-suspension.md.
 import { StepKind, type Suspension } from "../../../gen/mesh/v1/steps.js";
 import { NonRetryableError } from "../handler.js";
-import { OpenWaits } from "../open-waits.js";
+import { OpenWaits } from "../steps/open-waits.js";
 import { monotonicMs, setImmediate } from "../real-time.js";
-import { StepFunctions } from "../step-function.js";
-import { StepLog, type StepStore, type StoredStep } from "../step-log.js";
-import { type OpenWait, Suspender } from "../suspender.js";
-import type { TimerObserver } from "../timer-hook.js";
+import { StepFunctions } from "../steps/step-function.js";
+import { StepLog, type StepStore, type StoredStep } from "../steps/step-log.js";
+import { type OpenWait, Suspender } from "../steps/suspender.js";
+import type { TimerObserver } from "../steps/timer-hook.js";
 import { type Call, Calls, isStep } from "./calls.js";
 import { StepFailures } from "./step-failures.js";
 import { Timers } from "./timers.js";

@@ -9,8 +9,13 @@
 import { createHash } from "node:crypto";
 import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js";
 import { NonRetryableError } from "../handler.js";
-import { LOST_CLASS, type RestoredError, restoreError, serializeError } from "../step-errors.js";
-import type { StepLog } from "../step-log.js";
+import {
+  LOST_CLASS,
+  type RestoredError,
+  restoreError,
+  serializeError,
+} from "../steps/step-errors.js";
+import type { StepLog } from "../steps/step-log.js";
 import { type Call, type Calls, labelOf, ReplayDivergedError } from "./calls.js";
 import type { Turns } from "./turns.js";
 

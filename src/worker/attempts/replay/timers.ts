@@ -4,8 +4,8 @@
 // A replay holds those back while it has a matching timer that has not fired. Without one, nothing is held.
 import { shortDigest } from "../mesh-requests.js";
 import { monotonicMs } from "../real-time.js";
-import type { StepLog } from "../step-log.js";
-import type { TimerListener } from "../timer-hook.js";
+import type { StepLog } from "../steps/step-log.js";
+import type { TimerListener } from "../steps/timer-hook.js";
 import type { Call, Calls } from "./calls.js";
 import type { Turn, Turns } from "./turns.js";
 import { UnobservedRaces } from "./unobserved-races.js";

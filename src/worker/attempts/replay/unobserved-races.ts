@@ -1,7 +1,7 @@
 // The races of runs whose timers were not observed: those of version 0.2, and the first run with steps of a type
 // that had used none. Such a run stores a `call:N` marker for a call that followed a native timer or I/O.
 import { monotonicMs } from "../real-time.js";
-import type { StepLog } from "../step-log.js";
+import type { StepLog } from "../steps/step-log.js";
 import { type Call, type Calls, isStep } from "./calls.js";
 
 interface CallMarker {

@@ -1,0 +1,124 @@
+// The commands that run servers: `taskmesh gateway`, `node` and `up`.
+import { type Command, Option } from "commander";
+import { baseCommand, type CommonOptions, serverConfigOf, flagOverride } from "../../context.js";
+import { processControl } from "../../launcher/process-requests.js";
+import { GATEWAY_STOP_MS, nodeStopMs } from "../../launcher/shutdown.js";
+import type { RunningNode } from "../../../node/assembly/node.js";
+import type { ChildMessage, ParentMessage } from "../../launcher/child-message.js";
+import { reasonLineOf, usageError } from "../../exit.js";
+import type { UpOptions } from "../../launcher/run-up.js";
+
+interface GatewayOptions extends CommonOptions {
+  readonly port?: number;
+}
+
+export function gatewayCommand(): Command {
+  return baseCommand("gateway", "run a gateway: HTTP for clients, gRPC to the nodes")
+    .integer("--port <port>", "HTTP port to listen on", 1, 65_535)
+    .action(async (options: GatewayOptions) => {
+      const flags = flagOverride("--port", "gateway.port", options.port);
+      const { config } = serverConfigOf(options, flags);
+      // Loaded lazily, because the client commands do not need these modules.
+      const { captureGrpcLog, createLogger, logField } =
+        await import("../../../platform/telemetry/logger.js");
+      const { startGateway } = await import("../../../gateway/gateway.js");
+      const { hostComponent } = await import("../../launcher/hosted.js");
+      const logger = createLogger({
+        log: config.log,
+        fields: { [logField.component]: "gateway" },
+      });
+      captureGrpcLog(logger);
+      await hostComponent({
+        start: () => startGateway({ config, logger, processes: processControl() }),
+        logger,
+        stopTimeoutMs: GATEWAY_STOP_MS,
+      });
+    });
+}
+
+// `taskmesh node`: runs one node of the mesh in this process.
+
+interface NodeOptions extends CommonOptions {
+  readonly id?: string;
+  readonly port?: number;
+}
+
+const NO_ID_MESSAGE = "a node requires a unique ID: set --id n4, TASKMESH_NODE_ID or nodes.id";
+
+export function nodeCommand(): Command {
+  return baseCommand("node", "run one node of the mesh")
+    .option("--id <name>", "node ID, such as n4 (default: TASKMESH_NODE_ID or nodes.id)")
+    .integer(
+      "--port <port>",
+      "gRPC port to listen on (default: TASKMESH_GRPC_PORT or nodes.grpcPort)",
+      1,
+      65_535,
+    )
+    .action(async (options: NodeOptions) => {
+      const { config } = serverConfigOf(options, [
+        ...flagOverride("--id", "nodes.id", options.id),
+        ...flagOverride("--port", "nodes.grpcPort", options.port),
+      ]);
+      const { id, grpcPort: port } = config.nodes;
+      if (id === undefined) throw usageError(NO_ID_MESSAGE);
+      // Imported lazily because client commands do not need it.
+      const { captureGrpcLog, createLogger, logField } =
+        await import("../../../platform/telemetry/logger.js");
+      const { startNode } = await import("../../../node/assembly/node.js");
+      const { hostComponent } = await import("../../launcher/hosted.js");
+      const fields = { [logField.component]: "node", [logField.nodeId]: id };
+      const logger = createLogger({ log: config.log, fields });
+      captureGrpcLog(logger);
+      await hostComponent({
+        start: async () => {
+          const running = await startNode({ config, id, port, logger });
+          reloadOnRequest(running);
+          return running;
+        },
+        logger,
+        stopTimeoutMs: nodeStopMs(config),
+      });
+    });
+}
+
+/** Reloads the handlers when `up --watch` reports a code change. */
+function reloadOnRequest({ reloadHandlers }: Pick<RunningNode, "reloadHandlers">): void {
+  const notifyParent = (fault: string | undefined): void => {
+    const message: ChildMessage = { kind: "handlers-renewed", fault };
+    process.send?.(message, () => undefined);
+  };
+  process.on("message", ({ kind }: ParentMessage) => {
+    if (kind !== "renew-handlers") return;
+    reloadHandlers().then(
+      () => notifyParent(undefined),
+      (error: unknown) => notifyParent(reasonLineOf(error)),
+    );
+  });
+}
+
+// Defines the options of `taskmesh up`.
+
+export function upCommand(): Command {
+  return baseCommand("up", "run Redis, the nodes and the gateway locally until Ctrl+C")
+    .option("--nodes <count>", "nodes to start")
+    .option("--data <folder>", "directory for Raft logs and Redis data")
+    .option("--watch", "reload worker.handlers when its code changes")
+    .option("--no-restart", "do not restart processes that exit")
+    .option("--json", "print the addresses as one line of JSON")
+    .addOption(
+      new Option(
+        "--temporary",
+        "run a disposable one-node mesh on free ports until standard input closes",
+      ).conflicts(["nodes", "data", "watch"]),
+    )
+    .action(async (options: UpOptions & { readonly temporary?: boolean }) => {
+      if (options.temporary === true) {
+        const { runTemporaryMesh } = await import("../../launcher/temporary-mesh.js");
+        await runTemporaryMesh(options.config);
+        return;
+      }
+      // Imported lazily because client commands do not need it.
+      const { up } = await import("../../launcher/run-up.js");
+      await up(options);
+    });
+}

@@ -1,0 +1,365 @@
+// Applies every committed entry to Redis, in order, while this node leads. A Redis that was down, restarted or
+// lost writes catches up from the log. A deposed leader is harmless, because it can write only committed
+// entries, and each applies once. If Redis rejects a call, is partially updated or contradicts the log, it is
+// restored from a snapshot before it is trusted.
+import type { ApplyOutcome } from "../../redis/apply/apply-outcome.js";
+import {
+  AppliedIndexMismatch,
+  RedisRefused,
+  RedisUnavailable,
+  RestoreInterrupted,
+  ForeignMeshData,
+  UnsupportedLayout,
+} from "../../redis/errors.js";
+import type { CommittedEntry } from "../../state/committed-entry.js";
+import { DEFER_MS } from "../../state/deferral.js";
+
+/** Maximum entries read from the log at a time. */
+const MAX_ENTRIES_PER_READ = 256;
+/** Delay before retrying Redis, unless it reconnects sooner. */
+const RETRY_AFTER_MS = 250;
+/** While idle, check this often that Redis has not lost data. */
+const IDLE_POLL_MS = 1_000;
+
+/** The committed part of the log, as applied by this node's state machine. */
+export interface CommittedLog {
+  /** Oldest entry that can still be read. */
+  firstIndex(): number;
+  /** Last entry that is committed and applied to the assignment table. */
+  appliedIndex(): number;
+  /** Reads up to `maxEntries` entries starting at `from`. Returns at least one if any exist. */
+  read(from: number, maxEntries: number): readonly CommittedEntry[];
+}
+
+export interface Applier {
+  /** Negative if Redis is partially updated and must be restored. */
+  appliedIndex(): Promise<number>;
+  /** Checks permissions. Rejects with RedisRefused if Redis denies a command that a script needs. */
+  checkPermissions(): Promise<void>;
+  apply(entries: readonly CommittedEntry[]): Promise<readonly ApplyOutcome[]>;
+}
+
+/** Loads this node's newest snapshot into a Redis that is too far behind for the log. */
+export interface SnapshotRestorer {
+  /** The snapshot's index. 0 if there is none, in which case the log is complete. */
+  index(): number;
+  /**
+   * @param found the applied index found in Redis, negative after an unfinished script or restore
+   * @throws RestoreInterrupted if Redis changed in the meantime, RedisUnavailable, RedisRefused
+   */
+  restore(found: number, signal: AbortSignal): Promise<void>;
+}
+
+export type SyncState =
+  | { readonly kind: "in-sync" }
+  | { readonly kind: "waiting"; readonly reason: string }
+  /** Redis is ahead of the log, rejects calls, or is too far behind to be restored. */
+  | { readonly kind: "stuck"; readonly reason: string };
+
+export interface RedisSyncEvents {
+  /**
+   * Called when Redis has applied the log up to `redisIndex`. The next batch waits for it.
+   *
+   * @returns false if a Redis read failed, which is retried soon
+   */
+  onProgress(redisIndex: number, outcomes: readonly ApplyOutcome[]): Promise<boolean>;
+  onState(state: SyncState): void;
+}
+
+export class RedisSync {
+  readonly #log: CommittedLog;
+  readonly #applier: Applier;
+  readonly #events: RedisSyncEvents;
+  readonly #snapshots: SnapshotRestorer | undefined;
+  readonly #detector = new DivergenceDetector();
+  #redisIndex: number | undefined;
+  #isReadRequested = false;
+  /** Entries from `index` onward are not applied until the timer fires or something else wakes the loop. */
+  #deferred: { readonly index: number; readonly timer: NodeJS.Timeout } | undefined;
+  #wake: (() => void) | undefined;
+  #endRetryDelay: (() => void) | undefined;
+  #loop: Promise<void> | undefined;
+  readonly #stopping = new AbortController();
+
+  constructor(
+    log: CommittedLog,
+    applier: Applier,
+    events: RedisSyncEvents,
+    snapshots?: SnapshotRestorer,
+  ) {
+    this.#log = log;
+    this.#applier = applier;
+    this.#events = events;
+    this.#snapshots = snapshots;
+  }
+
+  start(): void {
+    this.#loop ??= this.#run();
+  }
+
+  /** Resolves once the call in flight has finished. */
+  async stop(): Promise<void> {
+    this.#stopping.abort();
+    this.wake();
+    this.retryNow();
+    await this.#loop;
+  }
+
+  /** Signals that there may be more to apply. It does not shorten a retry delay. See `retryNow`. */
+  wake(): void {
+    clearTimeout(this.#deferred?.timer);
+    this.#deferred = undefined;
+    this.#wake?.();
+  }
+
+  /** Briefly delays the newest entry, so that it can share a script call with the entries that follow. */
+  defer(): void {
+    this.#deferred ??= {
+      index: this.#log.appliedIndex(),
+      timer: setTimeout(() => this.wake(), DEFER_MS),
+    };
+  }
+
+  /** Calls `onProgress` even if there is nothing to apply. */
+  requestRead(): void {
+    this.#isReadRequested = true;
+    this.wake();
+  }
+
+  /** Ends the retry delay because Redis may be available again. */
+  retryNow(): void {
+    this.#endRetryDelay?.();
+  }
+
+  async #run(): Promise<void> {
+    while (!this.#stopping.signal.aborted) {
+      try {
+        await this.#step();
+      } catch (error) {
+        await this.#recover(error).catch((unexpected: unknown) =>
+          this.#reportUnexpected(unexpected),
+        );
+      }
+    }
+  }
+
+  async #step(): Promise<void> {
+    const found = this.#redisIndex ?? (await this.#applier.appliedIndex());
+    const next = found + 1;
+    const last = this.#log.appliedIndex();
+    if (found < 0 || this.#detector.divergence !== undefined) return this.#restore(found);
+    if (next > last + 1) {
+      return this.#retryLater("stuck", `Redis reflects entry ${found}, the log ends at ${last}`);
+    }
+    if (next < this.#log.firstIndex()) {
+      return this.#restore(found);
+    }
+    if (this.#redisIndex === undefined) {
+      this.#redisIndex = found;
+      return this.#reportProgress("read", []);
+    }
+    if (next > last || next >= (this.#deferred?.index ?? Infinity))
+      return this.#isReadRequested ? this.#reportProgress("read", []) : this.#pollWhileIdle(found);
+    const entries = this.#log.read(next, MAX_ENTRIES_PER_READ);
+    const lastIndex = entries.at(-1)?.index ?? found;
+    const outcomes = await this.#apply(entries, lastIndex);
+    if (this.#snapshots !== undefined && this.#detector.isContradicted(outcomes)) {
+      this.#redisIndex = undefined;
+      return;
+    }
+    this.#redisIndex = lastIndex;
+    this.#detector.recordApplied(lastIndex);
+    await this.#reportProgress("written", outcomes);
+  }
+
+  async #apply(
+    entries: readonly CommittedEntry[],
+    lastIndex: number,
+  ): Promise<readonly ApplyOutcome[]> {
+    try {
+      return await this.#applier.apply(entries);
+    } catch (error) {
+      if (error instanceof RedisRefused && this.#snapshots !== undefined) {
+        this.#detector.recordRejection(error, lastIndex);
+        // The permission check throws an error that lists every denied command.
+        if (error.code === "NOPERM") await this.#applier.checkPermissions();
+      }
+      throw error;
+    }
+  }
+
+  /** Restores a Redis that was wiped, is behind the start of the log, is partially updated or has diverged. */
+  async #restore(found: number): Promise<void> {
+    if (this.#snapshots === undefined) {
+      return this.#retryLater("stuck", `Redis reflects entry ${found}, the log begins past it`);
+    }
+    const { divergence, backoffMs } = this.#detector;
+    const state = found < 0 ? "partially updated" : `at entry ${found}, before the log's first`;
+    const index = this.#snapshots.index();
+    const reason = `${divergence ?? `Redis is ${state}`}: it is restored from the snapshot of entry ${index}`;
+    this.#events.onState({ kind: "waiting", reason });
+    // Check permissions first. Otherwise every restore would fail partway through.
+    await this.#applier.checkPermissions();
+    this.#detector.recordRestoreStart(this.#log.appliedIndex());
+    if (backoffMs > 0) await this.#waitForRetry(backoffMs);
+    if (this.#stopping.signal.aborted) return;
+    this.#redisIndex = undefined;
+    await this.#snapshots.restore(found, this.#stopping.signal);
+    this.#detector.recordRestoreEnd();
+  }
+
+  async #reportProgress(
+    cause: "read" | "written",
+    outcomes: readonly ApplyOutcome[],
+  ): Promise<void> {
+    this.#isReadRequested = false;
+    // A readable Redis may still reject writes, and a writable one may be far behind.
+    const lagEntries = this.#log.appliedIndex() - (this.#redisIndex ?? 0);
+    if (lagEntries <= (cause === "read" ? 0 : MAX_ENTRIES_PER_READ)) {
+      this.#events.onState({ kind: "in-sync" });
+    }
+    if (await this.#events.onProgress(this.#redisIndex ?? 0, outcomes)) return;
+    await this.#retryLater("waiting", "Redis was not read");
+  }
+
+  async #recover(error: unknown): Promise<void> {
+    if (error instanceof AppliedIndexMismatch) {
+      // Writes were lost or arrived late. Either way, outcomes may have been missed.
+      this.#events.onState({ kind: "waiting", reason: error.message });
+      this.#redisIndex = error.applied < 0 ? undefined : error.applied;
+      if (error.applied >= 0) return this.#reportProgress("read", error.outcomes);
+      await this.#events.onProgress(0, error.outcomes);
+      return;
+    }
+    if (error instanceof RedisRefused) return this.#retryLater("stuck", error.message);
+    if (error instanceof RestoreInterrupted) return this.#retryLater("waiting", error.message);
+    if (!(error instanceof RedisUnavailable)) return this.#reportUnexpected(error);
+    if (error.outcomes.length > 0) {
+      await this.#events.onProgress(this.#redisIndex ?? 0, error.outcomes);
+    }
+    // The last batch may have been applied anyway, so read the applied index before resending.
+    await this.#retryLater("waiting", error.message);
+  }
+
+  /** Reports an unexpected error and retries. It is not thrown, because nothing awaits the loop. */
+  #reportUnexpected(error: unknown): Promise<void> {
+    if (this.#stopping.signal.aborted) return Promise.resolve();
+    const text = error instanceof Error ? `${error.name}: ${error.message}` : String(error);
+    return this.#retryLater("stuck", `bringing Redis up to date failed: ${text}`);
+  }
+
+  /** Reports the problem and waits. The next step reads the applied index again. */
+  #retryLater(kind: "waiting" | "stuck", reason: string): Promise<void> {
+    this.#redisIndex = undefined;
+    this.#events.onState({ kind, reason });
+    return this.#waitForRetry();
+  }
+
+  /** Polls Redis while idle. Without writes, nothing else would reveal that it was wiped. */
+  async #pollWhileIdle(expected: number): Promise<void> {
+    if ((await this.#waitForWork()) === "woken") return;
+    const applied = await this.#applier.appliedIndex();
+    if (applied === expected) return;
+    this.#events.onState({
+      kind: "waiting",
+      reason: `Redis has applied entry ${applied}, not ${expected}`,
+    });
+    this.#redisIndex = undefined;
+  }
+
+  #waitForWork(): Promise<"woken" | "idle"> {
+    if (this.#stopping.signal.aborted) return Promise.resolve("woken");
+    return new Promise((resolve) => {
+      const finish = (cause: "woken" | "idle"): void => {
+        clearTimeout(timer);
+        this.#wake = undefined;
+        resolve(cause);
+      };
+      const timer = setTimeout(() => finish("idle"), IDLE_POLL_MS);
+      this.#wake = () => finish("woken");
+    });
+  }
+
+  #waitForRetry(delayMs = RETRY_AFTER_MS): Promise<void> {
+    if (this.#stopping.signal.aborted) return Promise.resolve();
+    return new Promise((resolve) => {
+      const timer = setTimeout(() => this.retryNow(), delayMs);
+      this.#endRetryDelay = () => {
+        clearTimeout(timer);
+        this.#endRetryDelay = undefined;
+        resolve();
+      };
+    });
+  }
+}
+
+// Tracks whether Redis can be trusted. A rejected call, or an entry that contradicts its state, shows that
+// Redis has diverged from the log and must be restored.
+
+/** Backoff before the second consecutive restore. It doubles with each further one. */
+const INITIAL_BACKOFF_MS = 500;
+const MAX_BACKOFF_MS = 30_000;
+
+export class DivergenceDetector {
+  #divergence: string | undefined;
+  /** Contradictions up to this index are ignored. If they survive a restore, they come from the log itself. */
+  #lastContradictionIndex = 0;
+  /** Restores since Redis last advanced past the entry that required one. */
+  #restoreCount = 0;
+  #suspectThroughIndex = 0;
+
+  /** Why Redis must be restored, or undefined if it is trusted. */
+  get divergence(): string | undefined {
+    return this.#divergence;
+  }
+
+  /** Backoff before the next restore, so that a recurring problem does not keep Redis busy. */
+  get backoffMs(): number {
+    if (this.#restoreCount === 0) return 0;
+    return Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(this.#restoreCount - 1, 10));
+  }
+
+  /**
+   * Records a rejected call. A denied command does not imply divergence, because a script that had already written leaves
+   * its own marker.
+   */
+  recordRejection(error: RedisRefused, throughIndex: number): void {
+    this.#suspectThroughIndex = Math.max(this.#suspectThroughIndex, throughIndex);
+    if (error instanceof ForeignMeshData || error instanceof UnsupportedLayout) return;
+    if (error.code === "NOPERM") return;
+    this.#divergence = error.message;
+  }
+
+  /** Returns true if the outcomes show a new contradiction. They must then be discarded, and Redis restored. */
+  isContradicted(outcomes: readonly ApplyOutcome[]): boolean {
+    const found = outcomes.filter(({ index, contradictions }) => {
+      return contradictions.length > 0 && index > this.#lastContradictionIndex;
+    });
+    const [first] = found;
+    if (first === undefined) return false;
+    const { id = "", reason = "" } = first.contradictions[0] ?? {};
+    this.#divergence = `Redis contradicts entry ${first.index} of the log: task ${id} is ${reason}`;
+    this.#lastContradictionIndex = Math.max(...found.map(({ index }) => index));
+    this.#suspectThroughIndex = Math.max(this.#suspectThroughIndex, this.#lastContradictionIndex);
+    return true;
+  }
+
+  /**
+   * Records the start of a restore.
+   * @param throughIndex the last index of the log
+   */
+  recordRestoreStart(throughIndex: number): void {
+    if (this.#restoreCount === 0)
+      this.#suspectThroughIndex = Math.max(this.#suspectThroughIndex, throughIndex);
+    this.#restoreCount += 1;
+  }
+
+  recordRestoreEnd(): void {
+    this.#divergence = undefined;
+  }
+
+  /** Records that Redis has applied the log up to `index`. */
+  recordApplied(index: number): void {
+    if (index >= this.#suspectThroughIndex) this.#restoreCount = 0;
+  }
+}

@@ -1,0 +1,228 @@
+// Handles calls of Transact. It validates their transactions, admits each session's calls in order, and responds
+// with Redis's verdicts. Redis also detects a call that was sent before; see transaction-commands.lua.
+import { QueueError, requireThat } from "../../../contract/errors.js";
+import type { SubmissionDefaults } from "../../../contract/input/define-task.js";
+import { isOperationId, OPERATION_ID_RULE } from "../../../contract/input/identifiers.js";
+import { notUpgraded, TRANSACTIONS_SINCE } from "../../../contract/input/mesh-versions.js";
+import { ITEM_CREDIT_BYTES } from "../../../contract/input/request-limits.js";
+import { TRANSACTION_LIMITS as LIMITS } from "../../../contract/input/transaction-limits.js";
+import type { LoggedTransaction } from "../../../gen/mesh/v1/command.js";
+import type { TaskDefinition } from "../../../gen/mesh/v1/task.js";
+import type { Problem } from "../../../gen/mesh/v1/task_service.js";
+import type {
+  Change,
+  TransactionResult,
+  TransactRequest,
+  TransactResponse,
+} from "../../../gen/mesh/v1/transaction.js";
+import { EMPTY_KEYRING, type Keyring } from "../../../security/encryption/keyring.js";
+import { decodeResults, rejectedResult } from "../../redis/records/transaction-results.js";
+import {
+  defineTransaction,
+  Footprint,
+  type TransactionContext,
+} from "../../task/define-transaction.js";
+import type { Admission } from "./admission.js";
+import type { EntryProposer } from "../scheduler/entry-proposer.js";
+import type { FlowController } from "./flow-controller.js";
+import type { KnownTypes } from "./known-types.js";
+import type { RedisProgress } from "../redis-pipeline/redis-progress.js";
+import type { SpeculativeState } from "../scheduler/speculative-state.js";
+import type { TransactionCall } from "../scheduler/transaction-queue.js";
+import type { VariableQuota } from "./variable-quota.js";
+import type { Verdicts } from "../redis-pipeline/verdicts.js";
+
+const RETRY = { retryAfterMs: 100 };
+/** How long a call waits for the one before it, which may never arrive. */
+const TURN_TIMEOUT_MS = 1_000;
+/** A session that is forgotten only has to send its calls again. */
+const MAX_SESSIONS = 10_000;
+const REJECTED: LoggedTransaction = { queue: "", conditions: [], ending: undefined, changes: [] };
+const APPLIED: TransactionResult = { ...rejectedResult(undefined), applied: true };
+
+export interface TransactionsParts {
+  readonly admission: Pick<Admission, "admitSubmission" | "admitSteps">;
+  readonly flowControl: Pick<FlowController, "enqueue">;
+  readonly proposer: Pick<EntryProposer, "transact">;
+  readonly progress: Pick<RedisProgress, "state">;
+  readonly speculativeState: Pick<SpeculativeState, "withPlacement">;
+  readonly types: Pick<KnownTypes, "accepts" | "rejectionMessage">;
+  readonly quota: Pick<VariableQuota, "check">;
+  readonly verdicts: Verdicts;
+  readonly defaults: SubmissionDefaults;
+  readonly keyring?: Keyring | undefined;
+  readonly now: () => number;
+  readonly version: () => number;
+}
+
+/** The calls of one session in this term. */
+interface Session {
+  queuedThrough: number;
+  /** Wakes the call that waits for its turn, by its sequence. */
+  readonly waiters: Map<number, () => void>;
+}
+
+export class Transactions {
+  readonly #parts: TransactionsParts;
+  /** Ordered by last use. */
+  readonly #sessions = new Map<string, Session>();
+
+  constructor(parts: TransactionsParts) {
+    this.#parts = parts;
+  }
+
+  /**
+   * @param toProblem converts the error of a single transaction
+   * @throws QueueError if the whole call failed. With a session, it is safe to resend.
+   */
+  async transact(
+    request: TransactRequest,
+    toProblem: (error: QueueError) => Problem,
+  ): Promise<TransactResponse> {
+    const { flowControl, proposer, verdicts, now, keyring = EMPTY_KEYRING } = this.#parts;
+    const { session: sessionId, sequence, settledThrough } = request;
+    this.#checkCall(request);
+    const footprint = new Footprint();
+    const defined = this.#defineAll(request, footprint);
+    const transactions = defined.map((one) => (one instanceof QueueError ? REJECTED : one));
+    const call: TransactionCall = {
+      command: { session: sessionId, sequence, settledThrough, transactions },
+      footprint,
+    };
+
+    const session = sessionId === "" ? undefined : this.#sessionOf(sessionId);
+    if (session !== undefined && sequence - 1 > Math.max(settledThrough, session.queuedThrough))
+      await waitForTurn(session, sequence);
+    const creditBytes = ITEM_CREDIT_BYTES * Math.max(1, footprint.submissions) + footprint.bytes;
+    const release = await flowControl.enqueue({ sender: sessionId }, [creditBytes])[0];
+    const isNeeded = (): boolean => !transactions.every(isDecidedByLog);
+    const verdict = verdicts.of(proposer.transact(call).finally(release), isNeeded);
+    if (session !== undefined) {
+      session.queuedThrough = Math.max(session.queuedThrough, sequence);
+      session.waiters.get(sequence + 1)?.();
+    }
+
+    const { outcome } = await verdict;
+    if (!isNeeded()) return { results: transactions.map(() => APPLIED), nowMs: Math.floor(now()) };
+    const packed = outcome?.transactions?.[call.position ?? -1];
+    if (packed === undefined)
+      throw new QueueError("outcome_unknown", "Redis did not confirm the transactions", RETRY);
+    const results = decodeResults(packed, keyring, toProblem).map((result, position) => {
+      const error = defined[position];
+      // An earlier try may have been applied before a limit was reached.
+      return error instanceof QueueError && !result.applied
+        ? rejectedResult(toProblem(error))
+        : result;
+    });
+    return { results, nowMs: Math.floor(now()) };
+  }
+
+  #checkCall({ session, sequence, settledThrough }: TransactRequest): void {
+    const { version, progress, admission } = this.#parts;
+    if (version() < TRANSACTIONS_SINCE) throw notUpgraded("transact", TRANSACTIONS_SINCE);
+    if (session !== "") {
+      requireThat(isOperationId(session), "session", OPERATION_ID_RULE);
+      const isInWindow =
+        sequence > settledThrough && sequence <= settledThrough + LIMITS.callsInFlight;
+      requireThat(
+        isInWindow,
+        "sequence",
+        `must be 1 to ${LIMITS.callsInFlight} above settledThrough`,
+      );
+    }
+    // Without Redis no verdict would arrive, and every resend would add to the log.
+    if (progress.state.kind !== "in-sync") {
+      const message = "transactions cannot be applied until Redis is available";
+      throw new QueueError("redis_unavailable", message, RETRY);
+    }
+    admission.admitSteps();
+  }
+
+  #defineAll(
+    { transactions, within }: TransactRequest,
+    footprint: Footprint,
+  ): (LoggedTransaction | QueueError)[] {
+    const { now, defaults, admission, quota } = this.#parts;
+    const context: TransactionContext = {
+      nowMs: now(),
+      defaults,
+      within: within?.queues,
+      completeTask: this.#completeTask,
+    };
+    const defined = transactions.map((transaction) => {
+      const submissionsBefore = footprint.submissions;
+      footprint.items += 1;
+      footprint.growingQueues.clear();
+      try {
+        const logged = defineTransaction(transaction, context, footprint);
+        for (const queue of footprint.growingQueues) quota.check(queue);
+        // While Redis is full, the other transactions of the call may be what frees memory.
+        if (footprint.submissions > submissionsBefore && logged.ending === undefined)
+          admission.admitSubmission();
+        return logged;
+      } catch (error) {
+        if (error instanceof QueueError) return error;
+        throw error;
+      }
+    });
+    for (const measure of ["submissions", "items", "bytes"] as const) {
+      if (footprint[measure] <= LIMITS[measure]) continue;
+      const message = `transactions has ${footprint[measure]} ${measure}: send at most ${LIMITS[measure]} per call`;
+      throw new QueueError("too_many_items", message, { field: "transactions" });
+    }
+    return defined;
+  }
+
+  readonly #completeTask = (task: TaskDefinition, acceptsUnknownType: boolean): TaskDefinition => {
+    const { types, speculativeState } = this.#parts;
+    if (!acceptsUnknownType && !types.accepts(task.type, task.queue))
+      throw new QueueError("unknown_type", types.rejectionMessage(task.type), { field: "type" });
+    return task.retention === undefined ? speculativeState.withPlacement(task) : task;
+  };
+
+  #sessionOf(id: string): Session {
+    const session = this.#sessions.get(id) ?? { queuedThrough: 0, waiters: new Map() };
+    this.#sessions.delete(id);
+    this.#sessions.set(id, session);
+    if (this.#sessions.size > MAX_SESSIONS)
+      this.#sessions.delete(this.#sessions.keys().next().value ?? "");
+    return session;
+  }
+}
+
+/**
+ * Whether a committed transaction is certain to apply and has nothing to report, so that its caller need not wait for
+ * Redis. The proposer has cleared a stale fence. Other changes could have been rejected in an earlier try.
+ */
+function isDecidedByLog({ queue, conditions, ending, changes }: LoggedTransaction): boolean {
+  if (ending !== undefined) return ending.value.fence !== 0 && !changes.some(hasReport);
+  return (
+    queue !== "" &&
+    conditions.length === 0 &&
+    changes.every(({ kind }) => kind?.$case === "publish")
+  );
+}
+
+function hasReport({ kind }: Change): boolean {
+  return (
+    kind?.$case === "report" || (kind?.$case === "branch" && kind.value.changes.some(hasReport))
+  );
+}
+
+/** Resolves once the previous call of the session is queued. @throws QueueError "overloaded" */
+function waitForTurn({ waiters }: Session, sequence: number): Promise<void> {
+  return new Promise((resolve, reject) => {
+    const wake = (): void => {
+      clearTimeout(timer);
+      waiters.delete(sequence);
+      resolve();
+    };
+    const timer = setTimeout(() => {
+      if (waiters.get(sequence) === wake) waiters.delete(sequence);
+      reject(
+        new QueueError("overloaded", `call ${sequence - 1} of the session has not arrived`, RETRY),
+      );
+    }, TURN_TIMEOUT_MS);
+    waiters.set(sequence, wake);
+  });
+}

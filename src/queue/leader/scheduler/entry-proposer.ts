@@ -1,0 +1,402 @@
+// Builds and proposes log entries for one leader term. It batches submissions, reports and losses, and assigns
+// pending tasks to free slots as it builds each entry.
+import type {
+  Command,
+  CommandBatch,
+  ExpireCommand,
+  Finish,
+  OperateCommand,
+  Release,
+} from "../../../gen/mesh/v1/command.js";
+import type { TaskDefinition } from "../../../gen/mesh/v1/task.js";
+import type { BalancerPolicy } from "../../balancing/policy.js";
+import { QueueAlarm } from "../../controls/queue-gates.js";
+import { notLeaderError, QueueError } from "../../../contract/errors.js";
+import type { PendingSet } from "../../pending/pending-set.js";
+import type { Fire } from "../../schedules/schedule-clock.js";
+import { encryptBatch } from "../../../security/encryption/encrypt-commands.js";
+import { EMPTY_KEYRING, type Keyring } from "../../../security/encryption/keyring.js";
+import type { Placements } from "../../why/placements.js";
+import type { Affinity } from "./affinity.js";
+import type { CoalescingTrigger } from "./coalescing-trigger.js";
+import type { SpeculativeState } from "./speculative-state.js";
+import { matchTasks } from "./matching.js";
+import {
+  commandsOf,
+  type Outgoing,
+  OutgoingCommands,
+  type WholeSubmit,
+} from "./outgoing-commands.js";
+import type { PromotionClock } from "./promotion-clock.js";
+import {
+  EntryTransactions,
+  type TransactionCall,
+  type TransactionQueue,
+} from "./transaction-queue.js";
+import type { WorkerDirectory } from "./worker-directory.js";
+import type { PrefetchCredit } from "./prefetch-credit.js";
+import { isDeferrable } from "../../state/deferral.js";
+import { encodeBatch } from "../../state/entry-codec.js";
+import {
+  REPLICATED_HOLDS_SINCE,
+  SUPPORTED_VERSION,
+  VERSIONED_ENTRIES_SINCE,
+} from "../../state/mesh-version.js";
+import type { StepWrite } from "../../../gen/mesh/v1/steps.js";
+
+/** Maximum uncommitted entries. Work that arrives in the meantime joins the next entry. */
+const MAX_ENTRIES_IN_FLIGHT = 4;
+/**
+ * Submissions in flight per running task, while tasks are finishing. Reports queue behind submissions, which
+ * delays the reuse of slots. A higher value starves completions under overload, and a lower one makes clients
+ * wait. See `npm run bench -- overload`.
+ */
+const SUBMITS_PER_RUNNING = 2;
+const MIN_SUBMITS_IN_FLIGHT = 100;
+/**
+ * The submission limit applies for this many entries after a task finishes, because more are likely to follow.
+ */
+const THROTTLED_ENTRIES_AFTER_FINISH = 16;
+/** How long results are delayed: the time for a nearby client to receive a response and submit again. */
+const RESULT_DELAY_MS = 3;
+const MAX_ASSIGNMENTS_PER_ENTRY = 1_000;
+const MAX_PROMOTIONS_PER_ENTRY = 1_000;
+
+export type LogProposal =
+  | { readonly kind: "accepted"; readonly index: number; readonly committed: Promise<void> }
+  | { readonly kind: "refused"; readonly reason: string };
+
+/** The leader's interface for appending to the log. */
+export interface CommandLog {
+  /** Index that the next proposal will get. */
+  nextIndex(): number;
+  /** False while the log is temporarily rejecting proposals. */
+  writable(): boolean;
+  /** @param batch the decoded form of `data`, so that this node need not decode the entry to apply it */
+  propose(data: Uint8Array, batch: CommandBatch): LogProposal;
+}
+
+export interface EntryProposerParts {
+  readonly log: CommandLog;
+  readonly speculativeState: SpeculativeState;
+  readonly pending: PendingSet;
+  readonly workers: WorkerDirectory;
+  readonly policy: BalancerPolicy;
+  /** Default: no prefetch. */
+  readonly credit?: PrefetchCredit;
+  /** Default: a resumed task goes to any worker. */
+  readonly affinity?: Affinity;
+  /** Default: transactions are rejected. */
+  readonly transactions?: TransactionQueue;
+  readonly promotions: PromotionClock;
+  /** Records why each task was assigned to its node. */
+  readonly placements: Placements;
+  /** Encrypts task data and results. Default: no encryption. */
+  readonly keyring?: Keyring | undefined;
+  /** The active mesh version. Default: the latest. */
+  readonly version?: (() => number) | undefined;
+  /** Its callback must call `propose`. */
+  readonly proposalTrigger: CoalescingTrigger;
+  /** Milliseconds since the epoch. Never decreases. */
+  readonly now: () => number;
+  /** Called once if the speculative state becomes invalid. The proposer has already closed. */
+  readonly onLost: (reason: string) => void;
+}
+
+/** Tasks that the entry at `index` submits. */
+export interface ProposedTasks {
+  readonly index: number;
+  readonly tasks: readonly TaskDefinition[];
+}
+
+export interface ProposedEntry extends ProposedTasks {
+  readonly steps: readonly StepWrite[];
+  readonly commands: readonly Command[];
+  readonly isDeferrable?: boolean;
+}
+
+export class EntryProposer {
+  readonly #parts: EntryProposerParts;
+  readonly #outgoing = new OutgoingCommands();
+  readonly #rateLimitAlarm: QueueAlarm;
+  #entriesInFlight = 0;
+  #submitsInFlight = 0;
+  /** Entries proposed since an attempt last finished. */
+  #entriesSinceFinish = THROTTLED_ENTRIES_AFTER_FINISH;
+  /** What delayed results are waiting for: first the commit of the submissions in flight, then a timer. */
+  #resultWait: "none" | "commit" | "over" | NodeJS.Timeout = "none";
+  /**
+   * These resolve when the latest submission with dependencies, or the latest Expire command, is committed or
+   * lost.
+   */
+  #lastDependentSubmit: Promise<unknown> | undefined;
+  #lastExpiry: Promise<unknown> | undefined;
+  #closed = false;
+
+  constructor(parts: EntryProposerParts) {
+    this.#parts = parts;
+    this.#rateLimitAlarm = new QueueAlarm(() => parts.proposalTrigger.request());
+  }
+
+  get isClosed(): boolean {
+    return this.#closed;
+  }
+
+  /** Operations that are not in an entry yet. */
+  get waitingOperations(): number {
+    return this.#outgoing.operationCount;
+  }
+
+  /** Schedule occurrences that are not in an entry yet. */
+  get waitingFires(): number {
+    return this.#outgoing.fireCount;
+  }
+
+  /** Resolves with the log index at which the tasks were committed. */
+  submit(tasks: readonly TaskDefinition[], whole?: WholeSubmit): Promise<number> {
+    const committed = this.#enqueue(() => this.#outgoing.submit(tasks, whole));
+    if (tasks.some(({ after }) => after.length > 0))
+      this.#lastDependentSubmit = committed.catch(() => 0);
+    return committed;
+  }
+
+  /**
+   * Proposes an Expire command after the earlier submissions with dependencies have committed. Otherwise it
+   * could remove a dependency before retention holds it.
+   */
+  expire(value: ExpireCommand): Promise<number> {
+    const propose = (): Promise<number> => this.command({ $case: "expire", value });
+    const committed = this.#lastDependentSubmit?.then(propose) ?? propose();
+    this.#lastExpiry = committed.catch(() => 0);
+    return committed;
+  }
+
+  /**
+   * Resolves when the latest Expire command is committed or lost. Each call of `expire` replaces the promise.
+   */
+  get lastExpiry(): Promise<unknown> | undefined {
+    return this.#lastExpiry;
+  }
+
+  /** Index of the last proposed entry. */
+  get lastIndex(): number {
+    return this.#parts.log.nextIndex() - 1;
+  }
+
+  /** Resolves with the index by which all of the steps were committed. */
+  recordSteps(steps: readonly StepWrite[]): Promise<number> {
+    return this.#enqueue(() => this.#outgoing.recordSteps(steps));
+  }
+
+  /** Resolves with the index of the committed command. The operation table holds its outcome. */
+  operate(operate: OperateCommand): Promise<number> {
+    return this.#enqueue(() => this.#outgoing.operate(operate));
+  }
+
+  /** Resolves with the index at which the call's transactions were committed. */
+  transact(call: TransactionCall): Promise<number> {
+    return this.#enqueue(
+      () => this.#parts.transactions?.add(call) ?? Promise.reject(notLeaderError()),
+    );
+  }
+
+  /** Proposes a command that needs no special handling here. Resolves with its committed index. */
+  command(kind: NonNullable<Command["kind"]>): Promise<number> {
+    return this.#enqueue(() => this.#outgoing.addCommand({ kind }));
+  }
+
+  /** Submits schedule occurrences. Each is recorded in the same entry that submits its task. */
+  fire(fires: readonly Fire[]): void {
+    if (this.#closed) return;
+    this.#outgoing.fire(fires);
+    this.#parts.proposalTrigger.request();
+  }
+
+  /** Drops the schedule's occurrences that are not in an entry yet. */
+  dropFires(schedule: string): void {
+    this.#outgoing.dropFires(schedule);
+  }
+
+  /** Finishes an attempt. Returns false if its fence is stale or its end is already proposed. */
+  finish(finish: Finish): boolean {
+    if (this.#closed || !this.#parts.speculativeState.recordFinish(finish)) return false;
+    this.#outgoing.finish(finish);
+    this.#entriesSinceFinish = 0;
+    this.#parts.proposalTrigger.request();
+    return true;
+  }
+
+  /** Releases a task from its node. Returns false if its fence is stale or its end is already proposed. */
+  release(release: Release): boolean {
+    if (this.#closed || !this.#parts.speculativeState.recordRelease(release)) return false;
+    this.#outgoing.release(release);
+    this.#parts.proposalTrigger.request();
+    return true;
+  }
+
+  /**
+   * Proposes one entry with the waiting commands and new assignments, if the log can accept it.
+   *
+   * @returns the tasks that it submits
+   */
+  propose(): ProposedEntry | undefined {
+    const { log, speculativeState, proposalTrigger, transactions } = this.#parts;
+    if (this.#closed || this.#entriesInFlight >= MAX_ENTRIES_IN_FLIGHT || !log.writable()) {
+      return undefined;
+    }
+    if (this.#shouldDelayResults()) return undefined;
+    this.#endResultWait("none");
+    const index = log.nextIndex();
+    const atMs = this.#parts.now();
+    const taken = this.#outgoing.take(this.#submitLimit());
+    const outgoing = {
+      ...taken,
+      submits: taken.submits.map((task) => speculativeState.withPlacement(task)),
+    };
+    const commands = commandsOf(outgoing);
+    speculativeState.recordEntry(outgoing, index, atMs);
+    if (outgoing.operations.length > 0) this.#parts.affinity?.dropTaken();
+    this.#parts.affinity?.release(index, atMs);
+    const entry = new EntryTransactions(index, atMs, outgoing.submits.length);
+    commands.push(
+      ...(transactions?.take(entry, false) ?? []),
+      ...this.#promote(index, atMs),
+      ...this.#assign(index, atMs),
+      ...(transactions?.take(entry, true) ?? []),
+    );
+    if (commands.length === 0) return undefined;
+    const version = this.#version >= VERSIONED_ENTRIES_SINCE ? this.#version : undefined;
+    const batch = { atMs, commands, version };
+    this.#append(index, batch, { ...outgoing, waiting: [...outgoing.waiting, ...entry.waiting] });
+    if (!this.#outgoing.isEmpty || transactions?.isEmpty === false) proposalTrigger.request();
+    return {
+      index,
+      tasks: outgoing.submits,
+      steps: outgoing.steps,
+      commands,
+      isDeferrable: isDeferrable(batch),
+    };
+  }
+
+  close(error: unknown): void {
+    if (this.#closed) return;
+    this.#closed = true;
+    this.#rateLimitAlarm.stop();
+    this.#endResultWait("none");
+    this.#outgoing.rejectAll(error);
+    this.#parts.transactions?.rejectAll(error);
+  }
+
+  /**
+   * Whether to delay an entry that would hold only results. Such an entry would keep the disk busy for a client
+   * that submits tasks one at a time. Results that arrive during a submission therefore share the next
+   * submission's entry, unless tasks are pending.
+   */
+  #shouldDelayResults(): boolean {
+    const { pending, proposalTrigger, transactions } = this.#parts;
+    if (transactions?.isEmpty === false) return false;
+    if (this.#resultWait === "over" || !this.#outgoing.hasOnlyFinishes || pending.size > 0) {
+      return false;
+    }
+    if (this.#resultWait === "none" && this.#submitsInFlight > 0) this.#resultWait = "commit";
+    if (this.#resultWait === "commit" && this.#submitsInFlight === 0) {
+      this.#resultWait = setTimeout(() => {
+        this.#endResultWait("over");
+        proposalTrigger.request();
+      }, RESULT_DELAY_MS);
+    }
+    return this.#resultWait !== "none";
+  }
+
+  get #version(): number {
+    return this.#parts.version?.() ?? SUPPORTED_VERSION;
+  }
+
+  #endResultWait(next: "none" | "over"): void {
+    if (typeof this.#resultWait !== "string") clearTimeout(this.#resultWait);
+    this.#resultWait = next;
+  }
+
+  /** How many submissions the next entry may hold without delaying reports. */
+  #submitLimit(): number {
+    if (this.#entriesSinceFinish >= THROTTLED_ENTRIES_AFTER_FINISH) return Infinity;
+    const limit = SUBMITS_PER_RUNNING * this.#parts.speculativeState.running;
+    return Math.max(0, Math.max(MIN_SUBMITS_IN_FLIGHT, limit) - this.#submitsInFlight);
+  }
+
+  #enqueue(enqueue: () => Promise<number>): Promise<number> {
+    if (this.#closed) return Promise.reject(notLeaderError());
+    const index = enqueue();
+    this.#parts.proposalTrigger.request();
+    return index;
+  }
+
+  #promote(index: number, atMs: number): Command[] {
+    const { promotions, speculativeState } = this.#parts;
+    if (!promotions.tryBegin(atMs)) return [];
+    speculativeState.recordPromotion(index);
+    return [{ kind: { $case: "promote", value: { limit: MAX_PROMOTIONS_PER_ENTRY } } }];
+  }
+
+  #assign(index: number, atMs: number): Command[] {
+    // A report frees its slot before it is logged. Refilling the slot now would pile up results in memory.
+    if (this.#outgoing.hasResultBacklog) return [];
+    const { pending, workers, policy, placements, speculativeState, proposalTrigger, now } =
+      this.#parts;
+    const limit = MAX_ASSIGNMENTS_PER_ENTRY;
+    const { credit, affinity } = this.#parts;
+    const match = matchTasks(pending, workers, policy, limit, atMs, credit, affinity);
+    const { assigns, overdue } = match;
+    // An older node would leave the key out of its snapshot, and the tables would diverge.
+    if (this.#version < REPLICATED_HOLDS_SINCE)
+      for (const one of assigns.flatMap(({ assignments }) => assignments))
+        one.debounceKey = undefined;
+    this.#rateLimitAlarm.set(match.opensAtMs, now());
+    if (assigns.length > 0) placements.record(index, atMs, policy.name, match);
+    speculativeState.recordAssignments(assigns, overdue, index);
+    const commands: Command[] = assigns.map((value) => ({ kind: { $case: "assign", value } }));
+    if (overdue.length > 0) {
+      commands.push({ kind: { $case: "overdue", value: { taskIds: [...overdue] } } });
+      proposalTrigger.request();
+    }
+    return commands;
+  }
+
+  #append(index: number, plaintext: CommandBatch, { waiting, submits }: Outgoing): void {
+    const { log, keyring = EMPTY_KEYRING } = this.#parts;
+    const { data, batch } = encodeBatch(encryptBatch(plaintext, keyring), this.#version);
+    const proposal = log.propose(data, batch);
+    if (proposal.kind === "refused" || proposal.index !== index) {
+      const reason = proposal.kind === "refused" ? proposal.reason : "the log moved";
+      const error = new QueueError("outcome_unknown", `the log rejected the entry: ${reason}`);
+      for (const { reject } of waiting) reject(error);
+      this.#abort(reason);
+      return;
+    }
+    this.#entriesInFlight += 1;
+    this.#submitsInFlight += submits.length;
+    this.#entriesSinceFinish += 1;
+    proposal.committed.then(
+      () => {
+        this.#entriesInFlight -= 1;
+        this.#submitsInFlight -= submits.length;
+        for (const { resolve } of waiting) resolve(index);
+        this.#parts.proposalTrigger.request();
+      },
+      (cause: unknown) => {
+        const error = new QueueError("outcome_unknown", "leadership was lost during the call", {
+          cause,
+        });
+        for (const { reject } of waiting) reject(error);
+        this.#abort("a proposal was lost");
+      },
+    );
+  }
+
+  #abort(reason: string): void {
+    if (this.#closed) return;
+    // Commands that are not in an entry yet have definitely had no effect.
+    this.close(new QueueError("not_leader", `the leader is closed: ${reason}`));
+    this.#parts.onLost(reason);
+  }
+}

@@ -1,0 +1,160 @@
+// Matches pending tasks to free slots. The caller proposes the resulting assignments.
+import type { AssignCommand, Assignment } from "../../../gen/mesh/v1/command.js";
+import { QueueOfferPools, type QueuedRequirements } from "../../balancing/offer-pool.js";
+import {
+  type BalancerPolicy,
+  type SlotOffer,
+  canRunTask,
+  servesQueue,
+} from "../../balancing/policy.js";
+import type { PendingSet } from "../../pending/pending-set.js";
+import type { PendingTask } from "../../task/pending-task.js";
+import type { Affinity } from "./affinity.js";
+import type { WorkerDirectory } from "./worker-directory.js";
+import type { PrefetchCredit } from "./prefetch-credit.js";
+
+/** The result of matching, with one command per node that got work. */
+export interface MatchResult {
+  readonly assigns: readonly AssignCommand[];
+  /** The candidate nodes and their remaining slots. */
+  readonly offers: readonly SlotOffer[];
+  /** When a rate-limited queue may start its next task. Infinity if none is waiting. */
+  readonly opensAtMs: number;
+  /** Tasks that were next in line but past their deadline. They are no longer pending. */
+  readonly overdue: readonly string[];
+}
+
+const NO_MATCHES: MatchResult = { assigns: [], offers: [], opensAtMs: Infinity, overdue: [] };
+
+/**
+ * Assigns up to `limit` tasks, the most urgent first. The policy picks a node for each from those that have a
+ * free slot, the type and the labels. Removes the tasks from `pending` and occupies their slots in `workers`.
+ *
+ * @param atMs time of the entry that will hold the assignments
+ * @param credit used only after the free slots of all workers are filled; default: no prefetch
+ * @param affinity names a preferred worker, which overrides the policy if it has a free slot
+ */
+export function matchTasks(
+  pending: PendingSet,
+  workers: WorkerDirectory,
+  policy: BalancerPolicy,
+  limit: number,
+  atMs: number,
+  credit?: PrefetchCredit,
+  affinity?: Pick<Affinity, "workerOf">,
+): MatchResult {
+  if (pending.size === 0) return NO_MATCHES;
+  const byNode = new Map<string, Assignment[]>();
+  const overdue: string[] = [];
+  let opensAtMs = Infinity;
+  let remaining = limit;
+
+  const fillSlots = (
+    available: readonly SlotOffer[],
+    limitCredit?: (task: PendingTask) => void,
+  ): void => {
+    if (available.length === 0) return;
+    const offers = new QueueOfferPools(available, policy);
+    const isRunnable = (requirements: QueuedRequirements): boolean => offers.has(requirements);
+    const accept =
+      limitCredit &&
+      ((task: PendingTask): boolean => {
+        limitCredit(task);
+        return isRunnable(task);
+      });
+    const round = pending.startRound(atMs);
+    for (; remaining > 0 && offers.freeSlots > 0; remaining -= 1) {
+      const task = round.take(isRunnable, accept);
+      if (task === undefined) break;
+      const preferred = affinity?.workerOf(task);
+      const isPreferredFree =
+        preferred !== undefined && preferred.running < preferred.hello.concurrency;
+      if (isPreferredFree) offers.takeFrom(preferred);
+      const { id, hello, running } = isPreferredFree ? preferred : offers.take(task);
+      const assignment = assignmentOf(task);
+      if (running >= hello.concurrency) assignment.behindSlots = hello.concurrency;
+      workers.adjustRunning(id, 1);
+      const assignments = byNode.get(id);
+      if (assignments === undefined) byNode.set(id, [assignment]);
+      else assignments.push(assignment);
+    }
+    overdue.push(...round.overdue);
+    opensAtMs = Math.min(opensAtMs, round.opensAtMs);
+  };
+
+  const slotOffers = workers.offers(policy);
+  fillSlots(slotOffers);
+  // A round that finds overdue tasks may stop before every free slot is filled.
+  if (credit?.isEnabled === true && pending.size > 0 && overdue.length === 0) {
+    const prefetchOffers = workers.offers(policy, (worker) => credit.creditOf(worker, atMs));
+    fillSlots(prefetchOffers, creditLimiter(prefetchOffers, credit, atMs));
+  }
+  for (const nodeId of byNode.keys()) {
+    const worker = workers.get(nodeId);
+    const isListed = slotOffers.some((offer) => offer.worker === worker);
+    if (worker !== undefined && !isListed) slotOffers.push({ worker, freeSlots: 0 });
+  }
+  const assigns = [...byNode].map(([nodeId, assignments]) => ({
+    nodeId,
+    assignments,
+    leaseMs: workers.requestedLeaseMs(nodeId),
+  }));
+  return { assigns, offers: slotOffers, opensAtMs, overdue };
+}
+
+/**
+ * Reduces the credit in `offers` to what the next task permits. If that task cannot be prefetched, the workers
+ * that can run it get no more tasks. Prefetching past it would keep their slots full and starve it.
+ */
+function creditLimiter(
+  offers: readonly SlotOffer[],
+  credit: PrefetchCredit,
+  atMs: number,
+): (task: PendingTask) => void {
+  let previous: PendingTask | undefined;
+  return (task) => {
+    const isAllowed = credit.allows(task, atMs);
+    if (isAllowed && previous !== undefined && hasSameRequirements(task, previous)) return;
+    previous = task;
+    for (const offer of offers) {
+      const { worker, freeSlots } = offer;
+      if (!servesQueue(worker, task.queue) || !canRunTask(worker, task.type, task.requires))
+        continue;
+      offer.freeSlots = isAllowed
+        ? Math.min(freeSlots, credit.capacityFor(worker, task.type, atMs))
+        : 0;
+    }
+  };
+}
+
+function hasSameRequirements(a: QueuedRequirements, b: QueuedRequirements): boolean {
+  if (a.type !== b.type || a.queue !== b.queue || a.requires.length !== b.requires.length)
+    return false;
+  return a.requires.every((label, index) => label === b.requires[index]);
+}
+
+function assignmentOf(task: PendingTask): Assignment {
+  return {
+    taskId: task.id,
+    likePrevious: undefined,
+    type: task.type,
+    queue: task.queue,
+    priority: task.priority,
+    sequence: task.sequence,
+    attempt: task.attempts + 1,
+    maxAttempts: task.maxAttempts,
+    backoff: task.backoff,
+    timeoutMs: task.timeoutMs,
+    requires: [...task.requires],
+    losses: task.losses,
+    lapses: task.lapses,
+    resumed: task.resumed,
+    mutable: task.mutable,
+    place: task.place,
+    runAtMs: task.runAtMs,
+    deadlineAtMs: task.deadlineAtMs,
+    concurrencyKey: task.concurrencyKey,
+    debounceKey: task.debounceKey,
+    behindSlots: undefined,
+  };
+}

@@ -1,0 +1,185 @@
+// Holds transactions until they enter the log, and keeps the speculative state consistent with them.
+//
+// Only Redis knows which tasks a transaction changes. If it may change a pending one, its queue is _closed_: no task
+// of that queue is assigned until Redis has reported the changes. Such a transaction follows the assignments of its
+// entry, and waits while an earlier entry has the queue closed. Assignments and transactions therefore take turns,
+// and neither starves the other.
+import type { Command, LoggedTransaction, TransactCommand } from "../../../gen/mesh/v1/command.js";
+import type { QueueGates } from "../../controls/queue-gates.js";
+import type { PendingSet } from "../../pending/pending-set.js";
+import type { ApplyOutcome } from "../../redis/apply/apply-outcome.js";
+import type { AssignmentTable } from "../../state/assignment-table.js";
+import { MAX_TASKS_PER_ENTRY } from "../../state/committed-entry.js";
+import type { Footprint } from "../../task/define-transaction.js";
+import type { Affinity } from "./affinity.js";
+import { enqueueAndWait, type Resolvers, type Waiter } from "./outgoing-commands.js";
+import type { SpeculativeState } from "./speculative-state.js";
+
+/** Limits per entry. Its first call is always accepted. */
+const MAX_BYTES = 512 * 1_024;
+const MAX_ITEMS = 8_000;
+
+export interface TransactionCall {
+  readonly command: TransactCommand;
+  readonly footprint: Footprint;
+  /** Its position among the Transact commands of its entry, once it is in one. */
+  position?: number;
+}
+
+export interface TransactionQueueParts {
+  readonly table: AssignmentTable;
+  readonly speculativeState: Pick<SpeculativeState, "recordRelease">;
+  readonly gates: Pick<QueueGates, "closedQueues">;
+  readonly pending: Pick<PendingSet, "remove" | "removeQueue" | "markListedMutable">;
+  readonly affinity: Pick<Affinity, "drop">;
+  readonly appliedIndex: () => number;
+}
+
+/** The transactions of the entry that is being built. */
+export class EntryTransactions {
+  readonly waiting: Resolvers[] = [];
+  bytes = 0;
+  items = 0;
+
+  /** @param submissions the tasks that the entry already submits */
+  constructor(
+    readonly index: number,
+    readonly atMs: number,
+    public submissions: number,
+  ) {}
+}
+
+export class TransactionQueue {
+  readonly #parts: TransactionQueueParts;
+  /** Limited by `FlowController`. */
+  readonly #waiting: Waiter<TransactionCall>[] = [];
+  /** The entries whose transactions Redis has not reported yet, in log order, with the queues that they close. */
+  readonly #closing = new Map<number, Set<string>>();
+  /** Queues whose changes were not reported, and the index at which they can be read from Redis again. */
+  #stale: { readonly queues: Set<string>; index: number } | undefined;
+
+  constructor(parts: TransactionQueueParts) {
+    this.#parts = parts;
+  }
+
+  get isEmpty(): boolean {
+    return this.#waiting.length === 0;
+  }
+
+  /** Resolves with the index at which the call commits. Calls enter the log in this order. */
+  add(call: TransactionCall): Promise<number> {
+    return enqueueAndWait(this.#waiting, call);
+  }
+
+  /**
+   * Takes the oldest calls that may enter the entry at this point.
+   * @param isAfterAssignments whether calls may close queues
+   */
+  take(entry: EntryTransactions, isAfterAssignments: boolean): Command[] {
+    const commands: Command[] = [];
+    for (const { value: call, waiting } of this.#waiting) {
+      if (!this.#fits(call, entry, isAfterAssignments)) break;
+      const { submissions, items, bytes, closedQueues } = call.footprint;
+      entry.submissions += submissions;
+      entry.items += items;
+      entry.bytes += bytes;
+      call.position = entry.waiting.push(waiting) - 1;
+      this.#close(closedQueues, entry.index);
+      for (const transaction of call.command.transactions)
+        this.#endAttempt(transaction, entry.atMs);
+      commands.push({ kind: { $case: "transact", value: call.command } });
+    }
+    this.#waiting.splice(0, commands.length);
+    return commands;
+  }
+
+  rejectAll(error: unknown): void {
+    for (const { waiting } of this.#waiting.splice(0)) waiting.reject(error);
+  }
+
+  /** Drops the tasks that an entry has changed, and reopens its queues. Call it before adding its pending tasks. */
+  handleOutcome({ index, evicted }: ApplyOutcome): void {
+    if (evicted === undefined) return;
+    const ids = new Set(evicted);
+    for (const id of ids) this.#parts.pending.remove(id);
+    if (ids.size > 0) this.#parts.affinity.drop(({ id }) => ids.has(id));
+    const queues = this.#closing.get(index) ?? [];
+    this.#closing.delete(index);
+    for (const queue of queues) this.#parts.gates.closedQueues.delete(queue);
+  }
+
+  /**
+   * Handles outcomes that were lost. Any task of their queues may have changed, so all are dropped. The queues stay
+   * closed until Redis has every one of those tasks.
+   *
+   * @param lastIndex the last proposed entry
+   * @returns whether the backlog must be read again
+   */
+  redisReached(redisIndex: number, lastIndex: number): boolean {
+    const { pending, affinity, gates } = this.#parts;
+    for (const [index, queues] of this.#closing) {
+      if (index > redisIndex) break;
+      this.#closing.delete(index);
+      // A pending task can gain a variable or a child while its queue is open.
+      pending.markListedMutable();
+      if (queues.size === 0) continue;
+      this.#stale = {
+        queues: new Set([...(this.#stale?.queues ?? []), ...queues]),
+        index: lastIndex,
+      };
+      for (const queue of queues) pending.removeQueue(queue);
+      affinity.drop(({ queue }) => queues.has(queue));
+    }
+    if (this.#stale === undefined || this.#stale.index > redisIndex) return false;
+    for (const queue of this.#stale.queues) gates.closedQueues.delete(queue);
+    this.#stale = undefined;
+    return true;
+  }
+
+  #fits(
+    { footprint, command }: TransactionCall,
+    entry: EntryTransactions,
+    isAfterAssignments: boolean,
+  ): boolean {
+    if (entry.submissions + footprint.submissions > MAX_TASKS_PER_ENTRY) return false;
+    const isFull =
+      entry.bytes + footprint.bytes > MAX_BYTES || entry.items + footprint.items > MAX_ITEMS;
+    if (isFull && entry.waiting.length > 0) return false;
+    for (const queue of footprint.closedQueues) {
+      const isClosedEarlier =
+        this.#parts.gates.closedQueues.has(queue) &&
+        this.#closing.get(entry.index)?.has(queue) !== true;
+      if (!isAfterAssignments || isClosedEarlier) return false;
+    }
+    // A follower can apply an assignment before the leader does. No entry can have a fence from the future.
+    const appliedIndex = this.#parts.appliedIndex();
+    return command.transactions.every(({ ending }) => {
+      const fence = ending?.value.fence ?? 0;
+      return fence <= appliedIndex || fence >= entry.index;
+    });
+  }
+
+  #close(queues: ReadonlySet<string>, index: number): void {
+    const closed = this.#closing.get(index) ?? new Set<string>();
+    this.#closing.set(index, closed);
+    for (const queue of queues) {
+      this.#parts.gates.closedQueues.add(queue);
+      closed.add(queue);
+    }
+  }
+
+  /** If the attempt cannot end here, its fence becomes 0, so that no node and no Redis applies the transaction. */
+  #endAttempt({ queue, ending }: LoggedTransaction, atMs: number): void {
+    if (ending === undefined) return;
+    const { table, speculativeState } = this.#parts;
+    const running = table.get(ending.value.taskId);
+    if (running?.assignment.queue !== queue || !speculativeState.recordRelease(ending.value)) {
+      ending.value.fence = 0;
+    } else if (ending.$case === "finish") {
+      const finish = ending.value;
+      finish.startedAtMs = Math.min(Math.max(finish.startedAtMs, running.assignedAtMs), atMs);
+      finish.finishedAtMs = atMs;
+      if (finish.outcome?.$case === "retry") finish.outcome.value.runAtMs = atMs;
+    }
+  }
+}

@@ -1,0 +1,244 @@
+// One attempt of a task. It starts once and settles once, whatever the handler does.
+import type { HandlerFields } from "../../../contract/resources/submission.js";
+import { KEY_HOLD_MS } from "../../../contract/worker-protocol.js";
+import type { TaskReport } from "../../../gen/mesh/v1/worker_service.js";
+import type { AbortsInFlight } from "./aborts-in-flight.js";
+import type { AbortReason } from "../handler.js";
+import type { RegisteredType } from "./handler-registry.js";
+import type { LogLine } from "../log-line.js";
+import { startTimeout } from "../long-timeout.js";
+import { type MeshResponse, type MeshRequest, ABORTED_RESPONSE } from "../mesh-requests.js";
+import { type AttemptResult, timeoutFailure } from "../outcome.js";
+import { builtins } from "../builtins.js";
+import { StopOrder } from "../stop-order.js";
+import type { HasStartDeadline } from "../start-deadline.js";
+
+/** The data that a node needs to run an assigned task. */
+export interface TaskAssignment extends HandlerFields, HasStartDeadline {
+  readonly taskId: string;
+  /** Log index of the assignment. */
+  readonly fence: number;
+  readonly type: string;
+  /** JSON text; empty means null. */
+  readonly dataJson: string;
+  /** When the task was submitted, in milliseconds since the epoch. Default: now. */
+  readonly createdAtMs?: number | undefined;
+  readonly attempt: number;
+  readonly maxAttempts: number;
+  /** Whether the task may have stored steps. */
+  readonly resumed?: boolean | undefined;
+  /** 0 means no timeout. */
+  readonly timeoutMs: number;
+  /** W3C traceparent of the task. Empty if it is not traced. */
+  readonly traceparent: string;
+  readonly tracestate?: string | undefined;
+  /** IDs of the task's dependencies. */
+  readonly after: readonly string[];
+  /** If true, a timeout is reported only after the handler returns, so that the key stays blocked. */
+  readonly hasOrderedKey?: boolean | undefined;
+}
+
+export type AttemptTimes = Pick<TaskReport, "startedAtMs" | "finishedAtMs">;
+
+/** Another thread or process, in which an attempt may have to wait before it starts. */
+export interface AttemptHost {
+  /** No attempt may start in the host from this time on, by the machine's monotonic clock. */
+  permit(expiresAtMs: number): void;
+  /** Hands the attempt back unless it has started. Resolves once it can no longer start. */
+  recall(number: number): Promise<void>;
+}
+
+/** Receives the events of a running handler. */
+export interface AttemptListener {
+  /** The attempt is about to be sent to a host, which knows it by this number. */
+  hosted?(host: AttemptHost, number: number): void;
+  /** A host is about to call the handler. Reported only for attempts that have a timeout. */
+  started?(): void;
+  /** The host has aborted the handler's signal. */
+  aborted?(): void;
+  /** When the handler actually ran. Reported by hosts in which attempts wait for a slot. */
+  ran?(startedAtMs: number, durationMs: number): void;
+  /** 0 to 100, JSON text or both; at most every 200 ms, and once more at the end. */
+  progress(percent: number | undefined, data?: string): void;
+  line(line: LogLine): void;
+  /** Never rejects. */
+  sendRequest(request: MeshRequest): Promise<MeshResponse>;
+}
+
+/** What all attempts of an executor share. */
+export interface AttemptOwner {
+  /** Runs the handler in its thread. Never rejects. */
+  readonly run: (attempt: Attempt, stopOrder: StopOrder) => Promise<AttemptResult>;
+  readonly progress: (assignment: TaskAssignment, percent?: number, data?: string) => void;
+  readonly line: (assignment: TaskAssignment, line: LogLine) => void;
+  /** Performs a handler's mesh request until `signal` is aborted. Never rejects. */
+  readonly sendRequest: (
+    assignment: TaskAssignment,
+    request: MeshRequest,
+    signal: AbortSignal,
+  ) => Promise<MeshResponse>;
+  readonly nowMs: () => number;
+  readonly aborts: Pick<AbortsInFlight, "add" | "remove">;
+  /** When the current permit to start attempts expires. */
+  readonly permitUntilMs: () => number;
+  /** The handler has returned, or will never be called. */
+  readonly onReturned: (attempt: Attempt) => void;
+  /** Called once, unless the attempt was aborted before. A lost lease does not suppress a result. */
+  readonly onSettled: (attempt: Attempt, result: AttemptResult) => void;
+}
+
+/**
+ * Listens to its handler and ignores late events, which another thread may send before it learns of an abort.
+ */
+export class Attempt implements AttemptListener {
+  readonly assignment: TaskAssignment;
+  readonly taskType: RegisteredType;
+  #startedAtMs: number;
+  /** The start time on the monotonic clock. */
+  #monotonicStartMs = builtins.elapsedMs();
+  #measuredTimes: AttemptTimes | undefined;
+  readonly #owner: AttemptOwner;
+  readonly #stopOrder = new StopOrder();
+  #cancelTimeout: (() => void) | undefined;
+  /** Once true, the handler's events are ignored. */
+  #isDone = false;
+  #hasLostLease = false;
+  #host: AttemptHost | undefined;
+  #number = 0;
+  /** A timeout failure whose report is held until the handler returns. */
+  #heldFailure: AttemptResult | undefined;
+
+  constructor(assignment: TaskAssignment, taskType: RegisteredType, owner: AttemptOwner) {
+    this.#owner = owner;
+    this.assignment = assignment;
+    this.taskType = taskType;
+    this.#startedAtMs = owner.nowMs();
+  }
+
+  /**
+   * Start and finish times in milliseconds since the epoch, assuming that it finishes now. Their difference is
+   * the true duration, even if the wall clock changed.
+   */
+  get times(): AttemptTimes {
+    if (this.#measuredTimes !== undefined) return this.#measuredTimes;
+    const durationMs = Math.round(builtins.elapsedMs() - this.#monotonicStartMs);
+    return { startedAtMs: this.#startedAtMs, finishedAtMs: this.#startedAtMs + durationMs };
+  }
+
+  /** Runs the handler. If it is in this thread, its synchronous part runs before this returns. */
+  start(): void {
+    // In a host, the attempt may have to wait behind a handler that blocks the event loop.
+    if (this.taskType.place !== "host") this.started();
+    void this.#run();
+  }
+
+  /** Starts the timeout. */
+  started(): void {
+    const { timeoutMs } = this.assignment;
+    if (timeoutMs > 0 && !this.#isDone) {
+      this.#startedAtMs = this.#owner.nowMs();
+      this.#monotonicStartMs = builtins.elapsedMs();
+      this.#cancelTimeout = startTimeout(timeoutMs, () => this.#handleTimeout());
+    }
+  }
+
+  hosted(host: AttemptHost, number: number): void {
+    this.#host = host;
+    this.#number = number;
+    this.renewPermit();
+  }
+
+  renewPermit(): void {
+    this.#host?.permit(this.#owner.permitUntilMs());
+  }
+
+  /** See `AttemptHost.recall`. In the executor's own thread, the handler has already started. */
+  async recall(): Promise<void> {
+    await this.#host?.recall(this.#number);
+  }
+
+  ran(startedAtMs: number, durationMs: number): void {
+    this.#measuredTimes = { startedAtMs, finishedAtMs: startedAtMs + Math.round(durationMs) };
+  }
+
+  /** Asks a handler in this thread to hand its task back before its next step. */
+  drain(): void {
+    this.#stopOrder.isDraining = true;
+  }
+
+  /** Aborts the handler. */
+  abort(reason: AbortReason): void {
+    this.#takeHeldFailure();
+    if (!this.#markDone()) return;
+    this.#hasLostLease = reason === "lease-lost";
+    this.#stopHandler(reason);
+  }
+
+  aborted(): void {
+    this.#owner.aborts.remove(this.assignment);
+  }
+
+  progress(percent: number | undefined, data?: string): void {
+    if (!this.#isDone) this.#owner.progress(this.assignment, percent, data);
+  }
+
+  line(line: LogLine): void {
+    if (!this.#isDone) this.#owner.line(this.assignment, line);
+  }
+
+  sendRequest(request: MeshRequest): Promise<MeshResponse> {
+    if (this.#isDone) return Promise.resolve(ABORTED_RESPONSE);
+    return this.#owner.sendRequest(this.assignment, request, this.#stopOrder.signal);
+  }
+
+  async #run(): Promise<void> {
+    const result = await this.#owner.run(this, this.#stopOrder);
+    if (this.#hasLostLease && result.kind === "result") this.#owner.onSettled(this, result);
+    else if (this.#heldFailure === undefined) this.#settle(result);
+    else this.#reportHeldFailure();
+    this.#owner.aborts.remove(this.assignment);
+    this.#owner.onReturned(this);
+  }
+
+  #stopHandler(reason: AbortReason): void {
+    if (this.#host !== undefined && !this.#stopOrder.isRequested)
+      this.#owner.aborts.add(this.assignment);
+    this.#stopOrder.request(reason);
+  }
+
+  #handleTimeout(): void {
+    const { timeoutMs, hasOrderedKey } = this.assignment;
+    const result: AttemptResult = { kind: "failure", failure: timeoutFailure(timeoutMs) };
+    if (hasOrderedKey !== true) this.#settle(result);
+    else if (this.#markDone()) {
+      // The task stays running in the log, which holds its key under any leader.
+      this.#heldFailure = result;
+      this.#cancelTimeout = startTimeout(KEY_HOLD_MS, () => this.#reportHeldFailure());
+    }
+    this.#stopHandler("timed-out");
+  }
+
+  #reportHeldFailure(): void {
+    const result = this.#takeHeldFailure();
+    if (result !== undefined) this.#owner.onSettled(this, result);
+  }
+
+  #takeHeldFailure(): AttemptResult | undefined {
+    const result = this.#heldFailure;
+    this.#heldFailure = undefined;
+    this.#cancelTimeout?.();
+    return result;
+  }
+
+  #settle(result: AttemptResult): void {
+    if (this.#markDone()) this.#owner.onSettled(this, result);
+  }
+
+  /** Marks the attempt as done. Returns true for the first caller only. */
+  #markDone(): boolean {
+    if (this.#isDone) return false;
+    this.#isDone = true;
+    this.#cancelTimeout?.();
+    return true;
+  }
+}

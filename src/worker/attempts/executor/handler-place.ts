@@ -1,0 +1,70 @@
+// The interface of the places where handlers run outside the executor's thread: a handler host, the thread pool
+// or the application's thread.
+import { EventEmitter } from "node:events";
+import type { AttemptListener, TaskAssignment } from "./attempt.js";
+import { type AttemptResult, handedBack } from "../outcome.js";
+import type { StopOrder } from "../stop-order.js";
+
+/** An attempt as the executor passes it to a place. */
+export interface PlacedAttempt {
+  readonly assignment: TaskAssignment;
+  readonly maxResultBytes: number;
+  /** After a stop order, only a result is reported, and only if the reason was a lost lease. */
+  readonly stopOrder: StopOrder;
+  readonly listener: AttemptListener;
+}
+
+export class PlaceEvents extends EventEmitter<{
+  /** `hasFreeSlot` or `rejection` may have changed. */
+  changed: [];
+  /** See `WakeListener`. */
+  woke: [SuspendedRun];
+  lost: [readonly SuspendedRun[]];
+}> {}
+
+export interface HandlerPlace {
+  readonly events: PlaceEvents;
+  /** Whether another attempt may start now. Otherwise it waits, and others overtake it. */
+  readonly hasFreeSlot: boolean;
+  /** Whether the task must wait for the thread that holds its suspended run. Default: no. */
+  mustWait?(taskId: string): boolean;
+  /** Set while nothing can start here for some time. Waiting tasks are handed back with this reason. */
+  readonly rejection: string | undefined;
+  /** Sets `StopOrder.isDraining` for its handlers, in whichever thread they run. */
+  drain(): void;
+  /** Never rejects. */
+  run(attempt: PlacedAttempt): Promise<AttemptResult>;
+  /** Waits a limited time for its handlers, which must all have been aborted, and then shuts down. */
+  close(): Promise<void>;
+}
+
+const NO_CAPACITY = "the node has no capacity for the task";
+
+/** A place that runs no handlers. */
+export const NULL_PLACE: HandlerPlace = {
+  // Executors share this place, and it must not collect their listeners.
+  get events() {
+    return new PlaceEvents();
+  },
+  hasFreeSlot: false,
+  rejection: NO_CAPACITY,
+  drain: () => undefined,
+  run: () => Promise.resolve(handedBack(NO_CAPACITY)),
+  close: () => Promise.resolve(),
+};
+
+// The interface through which a handler runtime reports that the tasks of its suspended runs must be assigned
+// again.
+
+/** A resumable run, identified by the attempt that suspended it. */
+export interface SuspendedRun {
+  readonly taskId: string;
+  readonly fence: number;
+}
+
+export interface WakeListener {
+  /** The run has made a call, returned or thrown, and waits for its task. */
+  onWake(run: SuspendedRun): void;
+  /** The thread or process of these runs exited soon after they were suspended. */
+  onLost(runs: readonly SuspendedRun[]): void;
+}

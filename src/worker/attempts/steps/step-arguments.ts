@@ -1,0 +1,127 @@
+// Validates the arguments and results of steps and waits. An invalid one fails the task without a retry.
+import {
+  RESERVED_STEP_PREFIX,
+  STEP_LIMITS,
+  SUBMISSION_LIMITS,
+} from "../../../contract/input/request-limits.js";
+import { isPlain } from "../../../contract/input/text-rule.js";
+import {
+  type ChildrenOptions,
+  type EventOptions,
+  NonRetryableError,
+  type StepOptions,
+} from "../handler.js";
+import { resultOf } from "../outcome.js";
+
+const MAX_STEP_ATTEMPTS = 1_000;
+const DEFAULT_BACKOFF = { type: "exponential", delayMs: 1_000, maxMs: 3_600_000 } as const;
+
+/** Captured because handlers may replace JSON.parse. */
+const parse: (text: string) => unknown = JSON.parse;
+
+export interface StepPolicy {
+  readonly timeoutMs: number | undefined;
+  /** Undefined if the step shares the attempts of its task. */
+  readonly maxAttempts: number | undefined;
+  /** The delay after the step's nth failure. */
+  readonly backoffMs: (failures: number) => number;
+}
+
+export function checkName(method: string, name: unknown): void {
+  const max = STEP_LIMITS.nameLength;
+  if (typeof name !== "string" || name === "" || name.length > max || !isPlain(name)) {
+    throw new NonRetryableError(
+      `ctx.${method}: name must be a string of 1 to ${max} characters, without control characters`,
+    );
+  }
+  if (name.startsWith(RESERVED_STEP_PREFIX))
+    throw new NonRetryableError(
+      `ctx.${method}: name must not start with "${RESERVED_STEP_PREFIX}"`,
+    );
+}
+
+export function calledTwiceError(method: string, name: string): Error {
+  const remedy =
+    method === "waitForEvent"
+      ? "to wait repeatedly, call it once without a timeout and race that promise against ctx.sleep"
+      : `give each call a unique name, such as "${name}-2"`;
+  return new NonRetryableError(`ctx.${method}("${name}") was called twice in one run; ${remedy}`);
+}
+
+/** A negative duration counts as zero, because `deadline - Date.now()` is negative on replay. */
+export function validateDuration(field: string, ms: unknown): number {
+  if (typeof ms === "number" && ms <= SUBMISSION_LIMITS.aheadMs) return Math.max(0, Math.ceil(ms));
+  throw new NonRetryableError(`${field} must be a number of milliseconds, at most 10 years`);
+}
+
+export function validateTimeout(options: EventOptions): number | undefined {
+  checkKeys("ctx.waitForEvent: options", options, ["timeoutMs"]);
+  const timeoutMs = options.timeoutMs ?? Infinity;
+  return timeoutMs === Infinity
+    ? undefined
+    : validateDuration("ctx.waitForEvent: timeoutMs", timeoutMs);
+}
+
+/** Other keys are ignored, because `promise.then(ctx.waitForChildren)` passes any value. */
+export function includesDescendants(options: ChildrenOptions | undefined): boolean {
+  const { descendants = false } = options ?? {};
+  if (typeof descendants === "boolean") return descendants;
+  throw new NonRetryableError("ctx.waitForChildren: descendants must be true or false");
+}
+
+export function validatePolicy(options: StepOptions): StepPolicy {
+  checkKeys("ctx.step: options", options, ["timeoutMs", "maxAttempts", "backoff"]);
+  const { timeoutMs, maxAttempts, backoff = {} } = options;
+  checkKeys("ctx.step: backoff", backoff, Object.keys(DEFAULT_BACKOFF));
+  const { type = DEFAULT_BACKOFF.type } = backoff;
+  const delayMs = validateDuration(
+    "ctx.step: backoff.delayMs",
+    backoff.delayMs ?? DEFAULT_BACKOFF.delayMs,
+  );
+  const maxMs = validateDuration(
+    "ctx.step: backoff.maxMs",
+    backoff.maxMs ?? Math.max(delayMs, DEFAULT_BACKOFF.maxMs),
+  );
+  if (!["exponential", "fixed"].includes(type))
+    throw new NonRetryableError('ctx.step: backoff.type must be "exponential" or "fixed"');
+  if (
+    timeoutMs !== undefined &&
+    !(typeof timeoutMs === "number" && timeoutMs >= 1 && timeoutMs <= SUBMISSION_LIMITS.attemptMs)
+  )
+    throw new NonRetryableError(
+      `ctx.step: timeoutMs must be from 1 to ${SUBMISSION_LIMITS.attemptMs}`,
+    );
+  if (
+    maxAttempts !== undefined &&
+    !(Number.isInteger(maxAttempts) && maxAttempts >= 1 && maxAttempts <= MAX_STEP_ATTEMPTS)
+  )
+    throw new NonRetryableError(
+      `ctx.step: maxAttempts must be an integer from 1 to ${MAX_STEP_ATTEMPTS}`,
+    );
+  if (options.backoff !== undefined && maxAttempts === undefined)
+    throw new NonRetryableError("ctx.step: backoff needs maxAttempts");
+  const backoffMs = (failures: number): number =>
+    Math.min(maxMs, type === "fixed" ? delayMs : delayMs * 2 ** Math.min(failures - 1, 40));
+  return { timeoutMs, maxAttempts, backoffMs };
+}
+
+function checkKeys(subject: string, options: unknown, keys: readonly string[]): void {
+  if (
+    typeof options !== "object" ||
+    options === null ||
+    Object.keys(options).some((key) => !keys.includes(key))
+  )
+    throw new NonRetryableError(`${subject} must be { ${keys.join(", ")} }`);
+}
+
+export function serializeResult(name: string, value: unknown): string {
+  if (value === undefined) return "";
+  const result = resultOf(value, STEP_LIMITS.valueBytes);
+  if (result.kind === "result") return result.json;
+  const reason = result.failure.error?.message.replace("the handler's", "its");
+  throw new NonRetryableError(`step "${name}" cannot be stored: ${reason}`);
+}
+
+export function parseResult(json: string | undefined): unknown {
+  return json === undefined || json === "" ? undefined : parse(json);
+}

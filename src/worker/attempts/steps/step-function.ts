@@ -1,0 +1,122 @@
+// Runs the function of a step, under its timeout.
+import { AsyncLocalStorage } from "node:async_hooks";
+import { setMaxListeners } from "node:events";
+import { KEY_HOLD_MS } from "../../../contract/worker-protocol.js";
+import { AttemptAborted, StepTimeoutError } from "../handler.js";
+import { startTimer } from "../real-time.js";
+import type { StepPolicy } from "./step-arguments.js";
+
+/** The step whose function the current code was called from. */
+export interface StepScope {
+  readonly owner: object;
+  readonly name: string;
+  readonly parent: StepScope | undefined;
+  isRunning: boolean;
+  hasNested?: boolean;
+  /** Set if the function called `ctx.snooze`. Its result is then discarded, even if it caught the error. */
+  snoozeError?: Error;
+}
+
+export type StepFunction = (signal: AbortSignal) => unknown;
+
+const scopes = new AsyncLocalStorage<StepScope>();
+
+export class StepFunctions {
+  readonly #signal: () => AbortSignal;
+  /** The controllers of the running functions that were given a signal. */
+  readonly #controllers = new Set<AbortController>();
+  /** The calls that have not returned, by step name. Undefined unless the task has an ordered or debounce key. */
+  readonly #unreturned: Map<string, Promise<unknown>> | undefined;
+
+  /** @param signal returns the attempt's signal */
+  constructor(signal: () => AbortSignal, hasOrderedKey: boolean) {
+    this.#unreturned = hasOrderedKey ? new Map() : undefined;
+    this.#signal = signal;
+  }
+
+  get scope(): StepScope | undefined {
+    const scope = scopes.getStore();
+    return scope?.owner === this ? scope : undefined;
+  }
+
+  /** Without a policy, `run` gets no argument: it may be a function with an optional parameter of its own. */
+  async run(name: string, run: StepFunction, policy: StepPolicy | undefined): Promise<unknown> {
+    if (this.#unreturned?.has(name) === true) {
+      await this.waitForReturn([name]);
+      this.#signal().throwIfAborted();
+    }
+    const scope: StepScope = { owner: this, name, parent: this.scope, isRunning: true };
+    try {
+      const result = await scopes.run(scope, async () =>
+        policy === undefined
+          ? await this.#track(name, (run as () => unknown)())
+          : await this.#withSignal(name, run, policy),
+      );
+      if (scope.snoozeError !== undefined) throw scope.snoozeError;
+      return result;
+    } finally {
+      scope.isRunning = false;
+    }
+  }
+
+  /** Call it when the handler has finished. */
+  abortAll(): void {
+    for (const controller of this.#controllers) controller.abort(new AttemptAborted("superseded"));
+  }
+
+  /**
+   * Waits up to KEY_HOLD_MS for functions that have timed out or outlived their handler, so that their writes precede
+   * those of a retry and of the key's next task. Undefined if there are none.
+   */
+  waitForReturn(names = [...(this.#unreturned?.keys() ?? [])]): Promise<void> | undefined {
+    const calls = names.flatMap((name) => this.#unreturned?.get(name) ?? []);
+    if (calls.length === 0) return undefined;
+    return new Promise((resolve) => {
+      const finish = (): void => {
+        stopTimer();
+        resolve();
+      };
+      const stopTimer = startTimer(KEY_HOLD_MS, () => {
+        for (const name of names) this.#unreturned?.delete(name);
+        resolve();
+      });
+      void Promise.allSettled(calls).then(finish);
+    });
+  }
+
+  #track(name: string, result: unknown): Promise<unknown> {
+    const call = Promise.resolve(result);
+    const unreturned = this.#unreturned;
+    if (unreturned === undefined) return call;
+    unreturned.set(name, call);
+    return call.finally(() => unreturned.get(name) === call && unreturned.delete(name));
+  }
+
+  async #withSignal(name: string, run: StepFunction, { timeoutMs }: StepPolicy): Promise<unknown> {
+    const controller = new AbortController();
+    const attemptSignal = this.#signal();
+    const forwardAbort = (): void => controller.abort(attemptSignal.reason);
+    let stopTimer: (() => void) | undefined;
+    this.#controllers.add(controller);
+    setMaxListeners(0, attemptSignal);
+    attemptSignal.addEventListener("abort", forwardAbort);
+    try {
+      return await new Promise((resolve, reject) => {
+        if (timeoutMs !== undefined) {
+          stopTimer = startTimer(timeoutMs, () => {
+            const error = new StepTimeoutError(
+              `step "${name}" did not finish within ${timeoutMs} ms`,
+            );
+            reject(error);
+            controller.abort(error);
+          });
+        }
+        this.#track(name, run(controller.signal)).then(resolve, reject);
+      });
+    } finally {
+      stopTimer?.();
+      attemptSignal.removeEventListener("abort", forwardAbort);
+      this.#controllers.delete(controller);
+    }
+  }
+}

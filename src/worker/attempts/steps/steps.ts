@@ -1,0 +1,453 @@
+// Implements the durable steps and waits of one run of a handler.
+//
+// An unfinished wait returns a promise that does not settle, so no `catch` block can mistake it for a failure.
+import { setTimeout as delay } from "node:timers/promises";
+import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js";
+import { warnAboutJsonLoss } from "../../../contract/task-types/warnings.js";
+import { StepKind, StepStatus } from "../../../gen/mesh/v1/steps.js";
+import {
+  type AsJson,
+  AttemptAborted,
+  type ChildrenOptions,
+  type EventOptions,
+  NonRetryableError,
+  type StepOptions,
+} from "../handler.js";
+import type { WatchedWait } from "./open-waits.js";
+import { failureOf } from "../outcome.js";
+import { monotonicMs } from "../real-time.js";
+import { type Call, isStep, labelFor, ReplayDivergedError } from "../replay/calls.js";
+import { type Interruption, never, type RunOptions, RunState } from "../replay/run-state.js";
+import {
+  calledTwiceError,
+  validateDuration,
+  validatePolicy,
+  validateTimeout,
+  checkName,
+  includesDescendants,
+  serializeResult,
+  type StepPolicy,
+  parseResult,
+} from "./step-arguments.js";
+import type { Failure } from "../replay/step-failures.js";
+import type { StepFunction } from "./step-function.js";
+import { keyOf, type StoredStep } from "./step-log.js";
+
+/** Thrown by `ctx.snooze` to stop the handler. */
+export class TaskSnoozed extends Error {
+  override readonly name = "TaskSnoozed";
+
+  constructor(readonly snoozeMs: number) {
+    super(`the task is snoozed for ${snoozeMs} ms`);
+  }
+}
+
+/** An outcome, and the position of the step that stores it. */
+export interface Positioned<Value> {
+  readonly value: Value;
+  readonly position: number;
+}
+
+/** Checks one wait for children. Returns undefined while a child is unfinished. */
+export type ChildrenWait<Children> = () => Promise<Positioned<Children> | undefined>;
+
+export interface SettledOutcome {
+  readonly isThrown: boolean;
+  readonly value: unknown;
+}
+
+type Wait = Pick<StoredStep, "kind" | "name">;
+
+/** Finished waits that have no position yet sort after everything that has one, by finish time. */
+const UNPOSITIONED_ORDER = 2 ** 32;
+/** The marker value for a wait that timed out during a run, before the mesh reported the timeout. */
+const TIMED_OUT = "true";
+/** A backoff up to this long keeps its slot. */
+const SHORT_BACKOFF_MS = 1_000;
+/** The maximum number of times that a replay repeats the last error of a step. */
+const MAX_REPEATS = 1_000;
+
+export class Steps {
+  readonly run: RunState;
+  readonly #usedNames = new Set<string>();
+  #nestedCount = 0;
+
+  constructor(options: RunOptions) {
+    const onInterrupted = (interruption: Interruption): void =>
+      options.onInterrupted(
+        interruption.kind === "suspended" &&
+          interruption.suspension.children &&
+          this.#awaitsOnlyDescendants()
+          ? { ...interruption, suspension: { ...interruption.suspension, descendants: true } }
+          : interruption,
+      );
+    this.run = new RunState({ ...options, onInterrupted });
+  }
+
+  /** A wait for direct children finishes no later than one for all descendants, so it takes precedence. */
+  #awaitsOnlyDescendants(): boolean {
+    return [...this.run.suspender.waits].every(
+      ({ children, descendants }) => children !== true || descendants === true,
+    );
+  }
+
+  async step<Result>(
+    name: string,
+    run: (signal: AbortSignal) => Result,
+    options?: StepOptions,
+  ): Promise<AsJson<Awaited<Result>>> {
+    if (typeof run !== "function")
+      throw new NonRetryableError("ctx.step takes a name and a function");
+    checkName("step", name);
+    const policy = options === undefined ? undefined : validatePolicy(options);
+    const key = this.#claimName("step", { kind: StepKind.RUN, name });
+    try {
+      const json = await (this.run.isInStep
+        ? this.#runNested(name, run, policy)
+        : this.#runWithRetries(name, run, policy));
+      return parseResult(json) as AsJson<Awaited<Result>>;
+    } catch (error) {
+      this.#usedNames.delete(key);
+      // A snooze inside a step is not a failure of that step.
+      if (this.run.suspender.snoozeMs !== undefined && !this.run.isInStep) return never();
+      throw error;
+    }
+  }
+
+  async sleep(name: string, ms: number): Promise<void> {
+    const wait = this.#claimWait("sleep", StepKind.SLEEP, name);
+    await this.#wait(wait, validateDuration("ctx.sleep: ms", ms));
+  }
+
+  async waitForEvent<Value>(name: string, options: EventOptions = {}): Promise<Value | undefined> {
+    const wait = this.#claimWait("waitForEvent", StepKind.EVENT, name);
+    const { status, value } = await this.#wait(wait, validateTimeout(options));
+    return status === StepStatus.TIMED_OUT ? undefined : ((parseResult(value) ?? null) as Value);
+  }
+
+  /** @param start is called synchronously, and determines the children that the wait covers */
+  async waitForChildren<Children>(
+    options: ChildrenOptions | undefined,
+    start: (descendants: boolean) => ChildrenWait<Children>,
+  ): Promise<Children> {
+    const { run } = this;
+    this.#requireBetweenSteps("waitForChildren");
+    const descendants = includesDescendants(options);
+    if (run.suspender.isEnding) return never();
+    const check = start(descendants);
+    const call = run.begin("waitForChildren");
+    const { value, position } = await this.#sendInOrder(check)
+      .then((finished) => finished ?? this.#watch({ children: true, descendants, check }))
+      .catch((error: unknown) => {
+        run.finish(call);
+        throw error;
+      });
+    call.stored = run.log.steps[position];
+    await run.deliver(call, position);
+    return value;
+  }
+
+  snooze(ms: number): never {
+    const error = new TaskSnoozed(this.snoozeFor(validateDuration("ctx.snooze: ms", ms)));
+    for (let { scope } = this.run.functions; scope !== undefined; scope = scope.parent)
+      scope.snoozeError = error;
+    throw error;
+  }
+
+  /**
+   * Makes a request whose response is not stored.
+   * @param start is called synchronously. It returns the function that sends the request.
+   */
+  async request<Value>(label: string, start: () => () => Promise<Value>): Promise<Value> {
+    const { run } = this;
+    if (run.isInStep) return start()();
+    if (run.isInterrupted) return never();
+    const send = start();
+    run.beginRequest(label);
+    return this.#sendInOrder(send);
+  }
+
+  /**
+   * Called when the handler or a middleware has settled. Resolves once the run is idle, unless it is
+   * interrupted first. Never rejects.
+   * @returns the outcome to report, and whether any step functions are still running
+   */
+  async finishHandler(
+    outcome: SettledOutcome,
+    isOutermost: boolean,
+  ): Promise<SettledOutcome & { readonly hasRunningSteps: boolean }> {
+    const { run } = this;
+    if (run.isAbandoned) return never();
+    if (run.suspender.snoozeMs === undefined) await run.suspender.ensureResumed();
+    if (!outcome.isThrown && !run.isInterrupted) await run.checkResult();
+    if (this.run.isAbandoned) return never();
+    const hasRunningSteps = !(await run.drain(outcome.isThrown || run.isInterrupted));
+    if (run.isInterrupted) return never();
+    if (isOutermost) await run.calls.recordUnused(!outcome.isThrown);
+    if (!outcome.isThrown) return { ...outcome, hasRunningSteps };
+    const missedCatch = run.failures.missedCatchError(outcome.value);
+    if (missedCatch === undefined) await run.failures.voidUnhandled(outcome.value);
+    return { isThrown: true, value: missedCatch ?? outcome.value, hasRunningSteps };
+  }
+
+  async #sendInOrder<Value>(send: () => Promise<Value>): Promise<Value> {
+    const { run } = this;
+    const value = await run.turns.request(async () => {
+      await run.ready();
+      await run.recordRaces();
+      return send();
+    });
+    return run.isInterrupted ? never() : value;
+  }
+
+  /** Suspends the run without using an attempt, once its steps have committed. Returns the delay. */
+  snoozeFor(ms: number): number {
+    const { suspender, failures, timers } = this.run;
+    if (suspender.snoozeMs === undefined) {
+      void suspender.ensureResumed()?.then(() => this.snoozeFor(ms));
+      if (suspender.isSuspended) return ms;
+      suspender.snoozeMs = ms;
+      timers.close();
+      void suspender.track(() => failures.voidUnhandled(undefined));
+    }
+    suspender.check();
+    return suspender.snoozeMs;
+  }
+
+  async #runWithRetries(
+    name: string,
+    run: StepFunction,
+    policy: StepPolicy | undefined,
+  ): Promise<string | undefined> {
+    for (let attempt = 1; ; attempt += 1) {
+      const outcome = await this.#attemptStep(name, run, policy);
+      if (!("error" in outcome)) return outcome.value;
+      if (policy?.maxAttempts === undefined) throw outcome.error;
+      const { retryable, retryAfterMs = policy.backoffMs(attempt) } = failureOf(outcome.error);
+      outcome.resetNoticed?.();
+      const isAbandoned = this.run.failures.abandoned(name) !== undefined;
+      if (attempt >= policy.maxAttempts || !retryable || isAbandoned) {
+        this.run.failures.markExhausted(outcome);
+        throw outcome.error;
+      }
+      const backoff = {
+        kind: StepKind.SLEEP,
+        name: `${RESERVED_STEP_PREFIX}backoff:${outcome.id}`,
+      };
+      await this.#wait(backoff, retryAfterMs, retryAfterMs <= SHORT_BACKOFF_MS);
+    }
+  }
+
+  /** Returns the stored outcome of this call of the step, or runs its function and stores one. */
+  async #attemptStep(
+    name: string,
+    fn: StepFunction,
+    policy: StepPolicy | undefined,
+  ): Promise<Failure | Pick<StoredStep, "value">> {
+    const { run } = this;
+    if (run.suspender.isEnding) return never();
+    const call = run.begin(labelFor({ kind: StepKind.RUN, name }));
+    await run.ready();
+    const failure = await run.failures.find(call, name);
+    const stored = (call.stored ??= run.log.find(StepKind.RUN, name));
+    const abandoned = stored === undefined ? run.failures.abandoned(name) : undefined;
+    const outcome =
+      failure ??
+      stored ??
+      (await (abandoned ? this.#repeat(abandoned) : this.#execute(call, name, fn, policy)));
+    await run.deliver(call, outcome.position);
+    if ("error" in outcome) outcome.turn = run.turns.number;
+    return outcome;
+  }
+
+  /** A retry helper may try more often in a replay. If the earlier run stopped retrying, the step fails again. */
+  async #repeat(failure: Failure): Promise<Failure> {
+    failure.repeats = (failure.repeats ?? 0) + 1;
+    if (failure.repeats <= MAX_REPEATS) return failure;
+    this.run.diverge(
+      new ReplayDivergedError(
+        `an earlier run gave up on ${failure.call.label}, but this replay keeps calling it. ` +
+          "Limit its retries, or retry the task from that step",
+      ),
+    );
+    return await never();
+  }
+
+  async #execute(
+    call: Call,
+    name: string,
+    fn: StepFunction,
+    policy: StepPolicy | undefined,
+  ): Promise<Failure | Pick<StoredStep, "value" | "position">> {
+    const { run } = this;
+    if (run.options.isDraining()) this.snoozeFor(0);
+    if (run.suspender.isEnding) return never();
+    await run.recordRaces();
+    const startedAtMs = monotonicMs();
+    try {
+      const { value, durationMs } = await this.#callFunction(name, fn, policy);
+      const wasAbandoned = run.isAbandoned;
+      run.checkChildren?.(name);
+      if (run.isAbandoned !== wasAbandoned) return await never();
+      call.isSettling = true;
+      return {
+        value,
+        position: await run.log.append({ kind: StepKind.RUN, name, value, durationMs }),
+      };
+    } catch (error) {
+      run.options.store.signal.throwIfAborted();
+      const durationMs = Math.round(monotonicMs() - startedAtMs);
+      if (this.run.suspender.isEnding) {
+        if (!(error instanceof AttemptAborted || run.isInterrupted))
+          await run.failures.storeVoided(name, error, durationMs);
+        return never();
+      }
+      call.isSettling = true;
+      return await run.failures.store(call, name, error, durationMs).catch(() => {
+        run.finish(call);
+        throw error;
+      });
+    }
+  }
+
+  /** A nested step is skipped along with its outer step, so it needs no turn and its errors are not replayed. */
+  async #runNested(
+    name: string,
+    fn: StepFunction,
+    policy: StepPolicy | undefined,
+  ): Promise<string | undefined> {
+    const { log, options, functions } = this.run;
+    options.store.signal.throwIfAborted();
+    const stored = log.find(StepKind.RUN, name);
+    if (stored !== undefined) return stored.value;
+    const { scope } = functions;
+    if (scope !== undefined && scope.parent === undefined && scope.hasNested !== true) {
+      scope.hasNested = true;
+      // A replay must not expect the steps from here until the end of the outer one.
+      const marker = `nested:${(this.#nestedCount += 1)}:${log.steps.length}`;
+      log.appendMarker(marker, JSON.stringify(scope.name)).catch(() => undefined);
+    }
+    for (let attempt = 1; ; attempt += 1) {
+      try {
+        const { value, durationMs } = await this.#callFunction(name, fn, policy);
+        await log.append({ kind: StepKind.RUN, name, value, durationMs });
+        return value;
+      } catch (error) {
+        if (!this.run.isInterrupted && !options.store.signal.aborted)
+          await this.run.failures.storeVoided(name, error, 0);
+        const { retryable, retryAfterMs = policy?.backoffMs(attempt) } = failureOf(error);
+        if (attempt >= (policy?.maxAttempts ?? 1) || !retryable || error instanceof TaskSnoozed)
+          throw error;
+        await delay(retryAfterMs, undefined, { signal: options.store.signal });
+      }
+    }
+  }
+
+  async #callFunction(
+    name: string,
+    fn: StepFunction,
+    policy: StepPolicy | undefined,
+  ): Promise<{ readonly value: string; readonly durationMs: number }> {
+    const { suspender, functions, options } = this.run;
+    const startedAtMs = monotonicMs();
+    const result = await suspender.run(
+      () => functions.run(name, fn, policy),
+      policy?.timeoutMs !== undefined,
+    );
+    const durationMs = Math.round(monotonicMs() - startedAtMs);
+    const value = serializeResult(name, result);
+    warnAboutJsonLoss(options.taskType, "step result", result);
+    return { value, durationMs };
+  }
+
+  async #wait(
+    wait: Wait,
+    durationMs: number | undefined,
+    keepsSlot = false,
+  ): Promise<Pick<StoredStep, "status" | "value">> {
+    const { run } = this;
+    if (run.suspender.isEnding) return never();
+    const isSleep = wait.kind === StepKind.SLEEP;
+    const call = run.begin(labelFor(wait));
+    await run.ready();
+    const stored = run.log.find(wait.kind, wait.name);
+    let remainingMs = durationMs ?? Infinity;
+    if (stored === undefined) {
+      if (this.run.suspender.isEnding) return never();
+      await run.log.append({ ...wait, value: "", durationMs });
+    } else {
+      const isFinished =
+        stored.status !== StepStatus.WAITING ||
+        run.log.findMarker(`order:${stored.position}`) !== undefined;
+      if (isFinished) return this.#finishWait(call, (call.stored = stored));
+      remainingMs = (stored.wakeAtMs ?? Infinity) - run.log.newestAtMs;
+    }
+    const step = await this.#watch({
+      ...(isSleep ? { sleeps: [wait.name] } : { events: [wait.name] }),
+      dueMs: monotonicMs() + remainingMs,
+      lingerMs: keepsSlot ? SHORT_BACKOFF_MS + SHORT_BACKOFF_MS / 2 : undefined,
+      check: async (find, isDue) => {
+        const current = await find(wait);
+        return isDue || current?.status !== StepStatus.WAITING ? current : undefined;
+      },
+    });
+    return this.#finishWait(call, step);
+  }
+
+  #watch<Outcome>(wait: WatchedWait<Outcome>): Promise<Outcome> {
+    return this.run.suspender.isEnding ? never() : this.run.waits.watch(wait);
+  }
+
+  /** A wait's position is that of its start, so a marker records its end if other calls were in progress. */
+  async #finishWait(call: Call, step: StoredStep): Promise<Pick<StoredStep, "status" | "value">> {
+    const { run } = this;
+    const name = `order:${step.position}`;
+    const marker = run.log.findMarker(name);
+    const hasTimedOut =
+      marker === undefined ? step.status === StepStatus.WAITING : marker.value === TIMED_OUT;
+    const outcome = hasTimedOut ? { status: StepStatus.TIMED_OUT, value: undefined } : step;
+    if (marker !== undefined) {
+      await run.deliver(call, marker.position);
+      return outcome;
+    }
+    const { calls, timers } = run;
+    const deliveredBefore = calls.lastDelivered;
+    const finishedAtMs = step.finishedAtMs ?? step.wakeAtMs ?? 0;
+    await run.turns.waitForTurn(call, UNPOSITIONED_ORDER + finishedAtMs);
+    if (run.isAbandoned) return never();
+    const isAlone = calls.open.size === 1 && calls.lastDelivered === deliveredBefore;
+    if (isAlone && call.stored !== undefined && !timers.isListed(call)) run.finish(call);
+    else {
+      const overtaken = [...calls.open.values()].filter(
+        (one) => isStep(one) && !timers.isListed(one),
+      );
+      timers.recordOpen(overtaken.map(({ key }) => key));
+      call.stored = undefined;
+      call.isSettling = true;
+      await run.deliver(call, await run.log.appendMarker(name, hasTimedOut ? TIMED_OUT : ""));
+    }
+    return outcome;
+  }
+
+  #claimWait(method: string, kind: StepKind, name: string): Wait {
+    this.#requireBetweenSteps(method);
+    checkName(method, name);
+    this.#claimName(method, { kind, name });
+    return { kind, name };
+  }
+
+  #requireBetweenSteps(method: string): void {
+    const { scope } = this.run.functions;
+    if (scope?.isRunning !== true) return;
+    throw new NonRetryableError(
+      `ctx.${method} cannot be called inside step "${scope.name}"; call it between steps`,
+    );
+  }
+
+  #claimName(method: string, step: Wait): string {
+    const key = keyOf(step);
+    if (this.#usedNames.has(key)) throw calledTwiceError(method, step.name);
+    this.#usedNames.add(key);
+    return key;
+  }
+}

@@ -1,0 +1,139 @@
+// Intercepts the native timers that a handler starts: setTimeout, setInterval, timers/promises and
+// AbortSignal.timeout. An async hook slows every promise in the thread, so it is enabled only on demand.
+import { AsyncLocalStorage, AsyncResource, createHook } from "node:async_hooks";
+import { promiseHooks } from "node:v8";
+import { afterMicrotasks } from "../builtins.js";
+
+export interface TimerListener {
+  /** The timer is due for the first time. `fire` runs its callback, and returns whether it settled a promise. */
+  onDue(fire: () => boolean): void;
+  onCleared(): void;
+}
+
+/** Returns undefined to leave the timer alone. `isLibrary` must be called synchronously. */
+export type TimerObserver = (
+  delayMs: number,
+  isLibrary: () => boolean,
+) => TimerListener | undefined;
+
+/** The fields of Node's `Timeout`. Clearing a timer sets its callback to null. */
+interface Timeout {
+  readonly _idleTimeout: number;
+  _onTimeout: ((...args: unknown[]) => void) | null;
+}
+
+const TIMER_MODULE = /^node:(?:internal\/)?(?:timers|async_hooks|abort_controller)/;
+const LIBRARY_MODULE = /^node:|[\\/]node_modules[\\/]/;
+const CALLER_DEPTH = 10;
+
+const observers = new AsyncLocalStorage<TimerObserver | undefined>();
+const hook = createHook({ init });
+let userCount = 0;
+
+/** Enables the hook until the returned function is called. */
+export function enableTimerHook(): () => void {
+  if ((userCount += 1) === 1) hook.enable();
+  return () => {
+    if ((userCount -= 1) > 0) return;
+    hook.disable();
+    observers.disable();
+  };
+}
+
+/** Reports the timers of `code` and of all that follows from it. Without an observer, it hides them. */
+export function observeTimers<Value>(
+  observer: TimerObserver | undefined,
+  code: () => Value,
+): Value {
+  return observers.getStore() === observer ? code() : observers.run(observer, code);
+}
+
+interface EarlyTimer {
+  readonly delayMs: number;
+  readonly isLibrary: boolean;
+  isInCurrentTurn: boolean;
+  listener?: TimerListener | undefined;
+}
+
+/**
+ * Holds the timers that a handler starts before its first call. Most handlers never make one, so this uses no
+ * built-ins that another handler may have replaced.
+ */
+export class EarlyTimers {
+  #live: Record<number, EarlyTimer> = {};
+  #count = 0;
+
+  add(delayMs: number, isLibrary: boolean): TimerListener {
+    const number = (this.#count += 1);
+    const timer: EarlyTimer = (this.#live[number] = { delayMs, isLibrary, isInCurrentTurn: true });
+    afterMicrotasks(() => (timer.isInCurrentTurn = false));
+    return {
+      onDue: (fire) => {
+        Reflect.deleteProperty(this.#live, number);
+        if (timer.listener === undefined) fire();
+        else timer.listener.onDue(fire);
+      },
+      onCleared: () => {
+        Reflect.deleteProperty(this.#live, number);
+        timer.listener?.onCleared();
+      },
+    };
+  }
+
+  /** Passes the live timers to `observer`. Those of earlier turns are each followed by `endTurn`. */
+  handOver(observer: TimerObserver, endTurn: () => void): void {
+    for (const timer of Object.values(this.#live)) {
+      timer.listener = observer(timer.delayMs, () => timer.isLibrary);
+      if (!timer.isInCurrentTurn) endTurn();
+    }
+    this.#live = {};
+  }
+}
+
+function init(_id: number, type: string, _triggerId: number, resource: object): void {
+  if (type !== "Timeout") return;
+  const timeout = resource as Timeout;
+  const callback = timeout._onTimeout;
+  const listener = observers.getStore()?.(timeout._idleTimeout, isCalledByLibrary);
+  if (listener === undefined) return;
+  let current: Timeout["_onTimeout"] = (...args) => {
+    current = callback;
+    listener.onDue(AsyncResource.bind(() => settlesPromise(() => current?.apply(timeout, args))));
+  };
+  Object.defineProperty(timeout, "_onTimeout", {
+    get: () => current,
+    set: (replacement: Timeout["_onTimeout"]) => {
+      current = replacement;
+      listener.onCleared();
+    },
+  });
+}
+
+function settlesPromise(code: () => void): boolean {
+  let hasSettled = false;
+  const stop = promiseHooks.onSettled(() => (hasSettled = true)) as () => void;
+  try {
+    code();
+  } finally {
+    stop();
+  }
+  return hasSettled;
+}
+
+function isCalledByLibrary(): boolean {
+  const { prepareStackTrace, stackTraceLimit } = Error as { [key in keyof typeof Error]: unknown };
+  const trace: { stack?: unknown } = {};
+  Reflect.set(Error, "stackTraceLimit", CALLER_DEPTH);
+  Reflect.set(Error, "prepareStackTrace", (_: Error, sites: NodeJS.CallSite[]) => {
+    for (let depth = 0; depth < CALLER_DEPTH; depth += 1) {
+      const file = sites[depth]?.getFileName();
+      if (file && !TIMER_MODULE.test(file)) return file;
+    }
+    return "";
+  });
+  Error.captureStackTrace(trace, init);
+  const caller = String(trace.stack);
+  Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
+  Reflect.set(Error, "prepareStackTrace", prepareStackTrace);
+  return LIBRARY_MODULE.test(caller);
+}
