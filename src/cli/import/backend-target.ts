@@ -302,7 +302,7 @@ export interface NumberRange {
  * Raises the queue's counter to `last`, and returns the numbers that imports may use. Any other number may
  * belong to a producer, even if it has no job yet: importing it would make the mesh drop that job as a duplicate.
  */
-export async function reserveNumbers(
+async function reserveNumbers(
   queue: MeshQueue,
   last: number,
   isDryRun: boolean,

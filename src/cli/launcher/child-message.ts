@@ -54,7 +54,7 @@ export type ParentMessage =
 const SEMI_SPACE_MB = 8;
 
 /** @param heapMb JavaScript heap limit of a node or gateway */
-export function heapFlags(heapMb: number): readonly string[] {
+function heapFlags(heapMb: number): readonly string[] {
   return [`--max-old-space-size=${heapMb}`, `--max-semi-space-size=${SEMI_SPACE_MB}`];
 }
 

@@ -44,7 +44,7 @@ const MARK_BY_STATE: Readonly<Record<string, MarkName>> = {
 };
 
 /** Returns the mark for a state or role name from the gateway. */
-export function markOf(state: string): MarkName {
+function markOf(state: string): MarkName {
   return MARK_BY_STATE[state] ?? (state in MARKS ? (state as MarkName) : "lost");
 }
 

@@ -253,7 +253,7 @@ function onKey<Row>(event: KeyboardEvent, context: KeyContext<Row>): void {
 }
 
 /** Returns `selected` with `key` toggled. */
-export function withKeyToggled(selected: ReadonlySet<string>, key: string): ReadonlySet<string> {
+function withKeyToggled(selected: ReadonlySet<string>, key: string): ReadonlySet<string> {
   const next = new Set(selected);
   if (!next.delete(key)) next.add(key);
   return next;

@@ -226,7 +226,7 @@ function focusMain(event: MouseEvent): void {
 
 // A bar above every view that lists the active injected faults, with a button that heals them all.
 
-export function ChaosBar({ snapshot }: { readonly snapshot: Snapshot }) {
+function ChaosBar({ snapshot }: { readonly snapshot: Snapshot }) {
   const { frame } = snapshot;
   const faults = faultsOf(frame);
   if (faults.length === 0) return null;

@@ -58,7 +58,7 @@ export function TopLine({ snapshot }: { readonly snapshot: Snapshot | undefined 
 }
 
 /** "Healthy", or the first problem and the number of others. */
-export function healthSummaryOf({ health }: Frame): string {
+function healthSummaryOf({ health }: Frame): string {
   const [first, ...others] = health.reasons;
   if (first === undefined) return health.status === "healthy" ? "Healthy" : health.status;
   return others.length === 0 ? first.message : `${first.message}, and ${others.length} more`;

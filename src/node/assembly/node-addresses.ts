@@ -69,7 +69,7 @@ export class NodeAddresses {
 // Looks up the members of the current Raft configuration.
 
 /** A member's host:port in the configuration. */
-export function memberAddress(raft: RaftNode, id: string): string | undefined {
+function memberAddress(raft: RaftNode, id: string): string | undefined {
   return members(raft).find((member) => member.id === id)?.address;
 }
 

@@ -245,7 +245,7 @@ async function shutDown(
 // Wires up the relay for external workers, which pairs each worker's stream with one to the leader.
 
 /** Creates the backend to which the node's server passes worker streams. */
-export function createExternalWorkers(
+function createExternalWorkers(
   { config, id, meshId, port, redis, keyring, spans, logger }: NodeParts,
   { machine, raft, leadership, sessions, addressOf, peerCredentials, caller }: Consensus,
 ): ExternalWorkers {

@@ -18,7 +18,7 @@ import { worker } from "./worker-schema.js";
 
 // The `gateway` section of the configuration.
 
-export const gateway = z
+const gateway = z
   .strictObject({
     host: host.default("127.0.0.1").describe("Address that the gateway listens on."),
     port: port.default(5_000).describe("HTTP port of the gateway."),

@@ -56,7 +56,6 @@ export const VERSIONED_ENTRIES_SINCE = 5;
 export const REPLICATED_HOLDS_SINCE = 5;
 /** From this version on, the tables record external workers and the runs of schedules. */
 export const RUN_HISTORY_SINCE = 5;
-export { BULK_SINCE } from "../../contract/input/bulk-actions.js";
 export { TASK_CONTROL_SINCE } from "../../contract/input/mesh-versions.js";
 export { KEYS_SINCE } from "../../contract/input/concurrency-keys.js";
 

@@ -29,7 +29,7 @@ import { onBehalfOf, type Caller, identityInterceptor } from "./caller-identity.
 import { NODE_CHANNEL_OPTIONS } from "./channel-options.js";
 
 /** Only leaders are called, so all pooled peers but one are former leaders. */
-export const MAX_POOLED_PEERS = 8;
+const MAX_POOLED_PEERS = 8;
 
 /** The services of one other node. */
 export interface PeerClients {

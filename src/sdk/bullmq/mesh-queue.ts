@@ -71,7 +71,7 @@ interface WaitingQuery {
 }
 
 /** Only counts the tasks, unless it has a `limit`. */
-export function rangeQuery(fields: Partial<TaskRange>): Query {
+function rangeQuery(fields: Partial<TaskRange>): Query {
   return { kind: { $case: "range", value: { ...WHOLE_RANGE, ...fields } } };
 }
 

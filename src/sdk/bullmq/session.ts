@@ -206,7 +206,7 @@ export class Session {
 /** A smaller change is ignored, because a changing correction would reorder jobs that are due together. */
 const TOLERANCE_MS = 500;
 
-export class MeshClock {
+class MeshClock {
   /** Log time minus monotonic time, and the margin of error of that offset. */
   #sample: { readonly originMs: number; readonly errorMs: number } | undefined;
   #correctionMs = 0;

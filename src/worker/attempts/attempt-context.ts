@@ -18,7 +18,7 @@ import { type Progress, progressOf } from "./progress.js";
 import { observeTimers } from "./steps/timer-hook.js";
 
 /** Minimum interval between progress reports, so that a handler cannot flood the node. */
-export const PROGRESS_INTERVAL_MS = 200;
+const PROGRESS_INTERVAL_MS = 200;
 
 export interface AttemptContextOptions extends RunAttempt {
   /** Wall clock, milliseconds since the epoch. */

@@ -287,7 +287,7 @@ function textOf(read: () => unknown): string {
 }
 
 /** Undefined if `read` throws. */
-export function tryRead(read: () => unknown): unknown {
+function tryRead(read: () => unknown): unknown {
   try {
     return read();
   } catch {

@@ -11,7 +11,7 @@ import type { TaskHandler, TaskType } from "./handler.js";
 import { describeThrown, failureOf } from "./outcome.js";
 
 /** Maximum length of a task type's name. */
-export const MAX_TYPE_NAME_LENGTH = 128;
+const MAX_TYPE_NAME_LENGTH = 128;
 /**
  * Timeout for loading the module and settling its default export. It allows for a large application on an
  * overloaded machine.

@@ -296,7 +296,7 @@ export interface CallerScope {
 }
 
 /** Must be called for every admitted call. */
-export function setCallerScope(metadata: Metadata, { queues, payloads }: CallerScope): void {
+function setCallerScope(metadata: Metadata, { queues, payloads }: CallerScope): void {
   metadata.remove(QUEUES_KEY);
   metadata.remove(PAYLOADS_KEY);
   if (queues !== "all") metadata.set(QUEUES_KEY, [...queues].join(","));

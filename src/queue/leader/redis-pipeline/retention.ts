@@ -254,7 +254,7 @@ function retainedShare(memory: RedisMemory | undefined): number | undefined {
 }
 
 /** Returns a removal rule for each status that exceeds its limits. */
-export function rulesFor(
+function rulesFor(
   finishedSets: readonly FinishedTaskSet[],
   settings: RetentionSettings,
   nowMs: number,

@@ -43,7 +43,7 @@ const MAX_ENTRIES_PER_CALL = 1_024;
 const MAX_TEXT_PER_CALL = 4 * 1024 * 1024;
 
 /** Default length of the event stream, in records. See event-record.ts. */
-export const DEFAULT_MAX_EVENT_RECORDS = 10_000;
+const DEFAULT_MAX_EVENT_RECORDS = 10_000;
 const DEFAULT_MAX_EVENT_BYTES = 134_217_728;
 
 const applyScript = new RedisScript("apply.lua");

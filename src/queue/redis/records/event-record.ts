@@ -7,7 +7,7 @@ import { asArray, asNumber, asText, type Packed, readPacked } from "./message-pa
 import { storedOutcome, storedStatus } from "./stored-enums.js";
 
 /** An entry with more changes continues in the next record. */
-export const MAX_CHANGES_PER_RECORD = 128;
+const MAX_CHANGES_PER_RECORD = 128;
 
 const NO_CHANGES: WatchTasksResponse[] = [];
 const NO_ENDED_ATTEMPTS: ReadonlyMap<number, EndedAttempt> = new Map();

@@ -1,4 +1,4 @@
-// The binary layout of a task's run state in Redis. The Lua scripts (../state-macros.ts) and the TypeScript
+// The binary layout of a task's run state in Redis. The Lua scripts (../script.ts) and the TypeScript
 // decoders both take their positions from the list below. Snapshots contain states verbatim, so a change must
 // increment STATE_LAYOUT in state/snapshot-format.ts, and states in the older layout must stay readable.
 

@@ -28,7 +28,7 @@ export interface IndexStep {
 }
 
 /** Whether a task comes after another in the given order. */
-export function comesAfter(sequence: number, other: number, order: Order): boolean {
+function comesAfter(sequence: number, other: number, order: Order): boolean {
   return order === "newest" ? sequence < other : sequence > other;
 }
 

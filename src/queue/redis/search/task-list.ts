@@ -12,7 +12,7 @@ import type { Order } from "./sequence-index.js";
 import { type TaskFilter, hasOtherFilters } from "./task-filter.js";
 import { type SearchResult, type TaskSearch, sourcesOf } from "./task-search.js";
 
-export const MAX_PAGE_TASKS = 1_000;
+const MAX_PAGE_TASKS = 1_000;
 /** Maximum size of the data and results in a page. A page may always hold one task, whatever its size. */
 const MAX_PAGE_TEXT_LENGTH = 8 * 1024 * 1024;
 /** Tasks whose data is read in one step. */

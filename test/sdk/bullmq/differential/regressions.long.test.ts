@@ -336,7 +336,7 @@ describe.for([
     await sleep(200);
     const [job] = await Promise.all([worker.getNextJob("token", { block: false }), restart]);
 
-    expect(job?.name).toBe("waiting");
+    expect(job).toMatchObject({ name: "waiting" });
   });
 
   test("a job keeps its lock while all servers restart", async () => {

@@ -1,5 +1,5 @@
 -- The run state of a task, packed into one string. struct packs and unpacks it in half the time of a MessagePack
--- array. records/state-layout.ts declares the fields (STATUS, FENCE and so on), and state-macros.ts inserts them.
+-- array. records/state-layout.ts declares the fields (STATUS, FENCE and so on), and script.ts inserts them.
 --- @include "keys.lua"
 --- @state-fields
 -- Marks a result in a separate key, or an error's stack in the history. It cannot start JSON.
