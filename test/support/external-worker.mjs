@@ -10,7 +10,9 @@ const handlers = Object.fromEntries(
   all.filter(([type, handler]) => types.split(",").includes(type) && typeof handler === "function"),
 );
 const worker = createWorker({
-  .../** @type {import("../../src/sdk/client/credentials.js").Credentials} */ (JSON.parse(credentials)),
+  .../** @type {import("../../src/sdk/client/credentials.js").Credentials} */ (
+    JSON.parse(credentials)
+  ),
   name,
   nodes: nodes.split(","),
   handlers: /** @type {Record<string, (task: unknown, context: unknown) => unknown>} */ (handlers),
