@@ -19,12 +19,11 @@ const INDEX_SECTION = `
 - [Python](sdk/python/README.md)
 `;
 
-/** Listing the package misses these: a module hides the function, and the classes are not exported. */
+/** Listing the package misses these classes, because it does not export them. */
 const PYTHON_EXTRAS = [
-  "current_task.current_task",
-  "options.Options",
-  "queues.Queues",
-  "schedules.Schedules",
+  "client.options.Options",
+  "client.queues.Queues",
+  "client.schedules.Schedules",
 ];
 
 const PYTHON_PAGES = {
