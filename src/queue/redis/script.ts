@@ -1,6 +1,6 @@
 // Loads the Lua scripts and runs them by digest. `--- @include "name.lua"` inserts a file from scripts/lib/,
 // once per script; that file includes its own dependencies. `--- @enclose` inserts it in a block of its own,
-// because Lua allows only 200 local variables in a scope. the end of this file lists the other macros.
+// because Lua allows only 200 local variables in a scope. The end of this file lists the other macros.
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import type { Redis } from "ioredis";
