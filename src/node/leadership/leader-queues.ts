@@ -10,6 +10,7 @@ import type {
   Queue,
 } from "../../gen/mesh/v1/queue_service.js";
 import { requireThat } from "../../contract/errors.js";
+import type { RunningTask } from "../../contract/worker-protocol.js";
 import type { NodeContext } from "../context/node-context.js";
 import { asUnavailable, unlessUnavailable } from "../reads/task-reads.js";
 import type { VariableHandlers } from "./leader-variables.js";
@@ -38,13 +39,23 @@ export function queueHandlers(
   };
   return {
     listQueues: (request) => listQueues(node, request),
-    getQueue: async ({ name, linearizable }) => {
+    getQueue: async ({ name, linearizable, workerId }) => {
+      const assigned = (): RunningTask[] => [...machine.table.ofNode(workerId ?? "")];
+      const assignedBefore = assigned();
       if (linearizable === true) await waitForAcknowledged();
       requireThat(isName(name), "name", NAME_RULE);
       const [queue] = await addCounts(node, [leadership.requireLeader().queues.get(name)]);
       const nowMs = Math.floor(now());
       const nextStartMs = machine.queues.nextStartMs(name);
-      return { queue, nowMs, nextStartMs: nextStartMs > nowMs ? nextStartMs : undefined };
+      const workerTasks = new Set(
+        [...assignedBefore, ...assigned()].map(({ assignment }) => assignment.taskId),
+      );
+      return {
+        queue,
+        nowMs,
+        nextStartMs: nextStartMs > nowMs ? nextStartMs : undefined,
+        workerTasks: workerId === undefined ? undefined : workerTasks.size,
+      };
     },
     limitQueue: ({ name, limits, operation, only }) =>
       change(name, (queues) => queues.setLimits(operation, name, limits, only)),

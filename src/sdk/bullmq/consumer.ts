@@ -22,8 +22,6 @@ const MIN_LEASE_MS = 5_000;
 /** How long BullMQ's loop waits for a pending task to arrive, and how often it checks that the queue still has one. */
 const FETCH_TIMEOUT_MS = 2_000;
 const RECHECK_MS = 50;
-/** How long a fetch waits for a task that may have been assigned to this worker already. */
-const IN_FLIGHT_WAIT_MS = { automatic: 50, manual: 250 };
 /** How long a job that has finished waits for the task that takes its slot. */
 const SUCCESSOR_WAIT_MS = 20;
 const MAX_STALLED_IDS = 1_000;
@@ -55,6 +53,7 @@ export class Consumer implements Holder {
   /** Counts the interruptions, so that a fetch notices one. */
   #interruptions = 0;
   #shouldSkipFetch = false;
+  #lastFetch = Promise.resolve(NO_JOB);
 
   constructor(
     queue: MeshQueue,
@@ -87,15 +86,19 @@ export class Consumer implements Holder {
     return false;
   }
 
-  /** Returns a job if the queue has one that may start now. */
-  async fetch(token: string): Promise<Fetched> {
+  /** Returns a job if the queue has one that may start now. Concurrent calls take turns, as they share a slot. */
+  fetch(token: string): Promise<Fetched> {
+    const count = this.#interruptions;
+    const run = (): Promise<Fetched> => this.#fetch(token, () => count !== this.#interruptions);
+    return (this.#lastFetch = this.#lastFetch.then(run, run));
+  }
+
+  async #fetch(token: string, isInterrupted: () => boolean): Promise<Fetched> {
     if (this.#shouldSkipFetch) {
       this.#shouldSkipFetch = false;
       return NO_JOB;
     }
     this.#isAutomatic = AUTOMATIC_TOKEN.test(token);
-    const interruptions = this.#interruptions;
-    const isInterrupted = (): boolean => interruptions !== this.#interruptions;
     const limiter = this.#limiter;
     const mayBeLimited = (): boolean => limiter?.mayBeFull === true && !this.#intake.hasTask;
     let attempt: Attempt | undefined;
@@ -112,7 +115,7 @@ export class Consumer implements Holder {
     }
     return attempt === undefined
       ? [null, "", waitMs, 0]
-      : ((await this.#begin(attempt, token)) ?? this.fetch(token));
+      : ((await this.#begin(attempt, token)) ?? this.#fetch(token, isInterrupted));
   }
 
   /** Returns the job that takes the slot of one that has just ended. Otherwise BullMQ makes its own fetch. */
@@ -188,32 +191,33 @@ export class Consumer implements Holder {
   }
 
   /**
-   * A fetch that returns nothing makes BullMQ emit "drained", so this first confirms that no job is waiting.
+   * A fetch that returns nothing makes BullMQ emit "drained", so this first confirms that no job is waiting
+   * or on its way to this worker.
    * @returns how long the global rate limit stays reached
    */
   async #awaitTask(isInterrupted: () => boolean): Promise<number> {
     const intake = this.#intake;
     const isDone = (): boolean => intake.hasTask || isInterrupted();
-    while (!intake.isAttached && !isDone())
+    while (intake.workerId === undefined && !isDone())
       await intake.waitForTask(FETCH_TIMEOUT_MS, intake.attached);
     const timeoutMs = this.#isAutomatic ? FETCH_TIMEOUT_MS : this.#queue.session.timeoutMs;
     const deadlineMs = monotonicMs() + timeoutMs;
     while (!isDone() && monotonicMs() < deadlineMs) {
       if (this.#hasBacklog) await intake.waitForTask(RECHECK_MS);
       if (isDone()) break;
-      let [running, limitedForMs] = [0, 0];
-      const check = this.#queue.status().then((status) => {
-        ({ running, limitedForMs } = status);
+      let limitedForMs = 0;
+      const check = this.#queue.status(intake.workerId).then((status) => {
+        ({ limitedForMs } = status);
+        const active = [...this.#held].filter((held) => held.isHeld() && !held.isEnding);
+        // BullMQ's loop starts the jobs that it has fetched only after this returns.
+        const mayWait = !this.#isAutomatic || this.#held.size === 0;
         this.#hasBacklog =
-          status.pending !== 0 && !status.paused && !status.isMaxed && limitedForMs === 0;
+          (mayWait && status.workerTasks > active.length) ||
+          (status.pending !== 0 && !status.paused && !status.isMaxed && limitedForMs === 0);
       });
       await intake.waitForTask(timeoutMs, check);
       if (!this.#isAutomatic && !isDone()) await check;
-      if (isDone() || this.#hasBacklog) continue;
-      // BullMQ starts the jobs that it has fetched only after this returns.
-      if (running > this.#held.size && !(this.#isAutomatic && this.#held.size > 0))
-        await intake.waitForTask(IN_FLIGHT_WAIT_MS[this.#isAutomatic ? "automatic" : "manual"]);
-      return limitedForMs;
+      if (!isDone() && !this.#hasBacklog) return limitedForMs;
     }
     return 0;
   }

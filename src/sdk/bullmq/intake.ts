@@ -48,6 +48,8 @@ export interface Attempt {
 export class Intake {
   /** Resolves once the worker has attached to the leader or has been closed. */
   readonly attached: Promise<void>;
+  /** Undefined until the worker has attached. */
+  workerId: string | undefined;
   readonly #options: IntakeOptions;
   readonly #cell = new SharedCell();
   readonly #lease = new LeaseCell();
@@ -69,7 +71,6 @@ export class Intake {
   #capacity: Capacity = { slots: 1, isPaused: true };
   /** A busy machine can fail the first tries of many workers that start together. */
   readonly #reportsErrorsFromMs: number;
-  #isAttached = false;
   #isClosed = false;
   #activePulls = 0;
   #startCount = 0;
@@ -82,10 +83,6 @@ export class Intake {
     this.#reportsErrorsFromMs = performance.now() + session.timeoutMs;
     this.attached = new Promise((resolve) => (this.#onAttached = resolve));
     this.#opened = this.#open(session).catch((error: unknown) => options.onError(error as Error));
-  }
-
-  get isAttached(): boolean {
-    return this.#isAttached;
   }
 
   get hasTask(): boolean {
@@ -225,12 +222,12 @@ export class Intake {
           this.#application.handle({ kind: "pong" });
           break;
         case "attached":
-          this.#isAttached = true;
+          this.workerId = message.workerId;
           this.#onAttached();
           break;
         case "said":
           // As with Redis, failing to connect is an error. BullMQ reports later problems in its own way.
-          if (this.#isAttached || this.#isClosed || performance.now() < this.#reportsErrorsFromMs)
+          if (this.workerId || this.#isClosed || performance.now() < this.#reportsErrorsFromMs)
             break;
           if (message.line.level === "warn" && !("stallMs" in message.line.fields))
             this.#options.onError(new Error(message.line.message));

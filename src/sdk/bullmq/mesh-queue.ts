@@ -53,7 +53,7 @@ interface QueueStatus extends Pick<QueueLimits, "concurrency" | "rate"> {
   readonly paused: boolean;
   /** Undefined while Redis is unavailable. */
   readonly pending: number | undefined;
-  readonly running: number;
+  readonly workerTasks: number;
   readonly isMaxed: boolean;
   /** How long the global rate limit stays reached. */
   readonly limitedForMs: number;
@@ -200,21 +200,15 @@ export class MeshQueue {
 
   // Reading
 
-  async status(): Promise<QueueStatus> {
-    const request = { name: this.meshName, linearizable: true };
-    const { queue, nowMs = 0, nextStartMs = nowMs } = await this.session.call("getQueue", request);
+  async status(workerId?: string): Promise<QueueStatus> {
+    const request = { name: this.meshName, linearizable: true, workerId };
+    const response = await this.session.call("getQueue", request);
+    const { queue, nowMs = 0, nextStartMs = nowMs, workerTasks = 0 } = response;
     const { counts: { pending, running = 0 } = {}, controls } = requirePresent(queue);
     const { paused, limits: { concurrency = 0, rate } = {} } = requirePresent(controls);
     const isMaxed = concurrency > 0 && running >= concurrency;
-    return {
-      paused,
-      concurrency,
-      rate,
-      pending,
-      running,
-      isMaxed,
-      limitedForMs: nextStartMs - nowMs,
-    };
+    const limitedForMs = nextStartMs - nowMs;
+    return { paused, concurrency, rate, pending, workerTasks, isMaxed, limitedForMs };
   }
 
   /** Queries that are made together share a call, and see the same state unless their results are large. */

@@ -1,7 +1,8 @@
 // Programs that once lost jobs or hung on a mesh. Each runs on Redis too, which confirms its expectations.
 import { setTimeout as sleep } from "node:timers/promises";
 import { Queue, QueueEvents } from "bullmq";
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
+import { WorkerAgent } from "../../../../src/worker/agent/worker-agent.js";
 import { waitFor } from "../../../support/wait-for.js";
 import {
   Application,
@@ -17,6 +18,7 @@ import { nextMillisecond } from "./processor.js";
 
 /** These durations are the faults themselves, not waits for an outcome. */
 const OUTAGE_MS = 2_000;
+const SLOW_LINK_MS = 800;
 const BLOCKED_MS = 6_000;
 
 const range = (length: number) => Array.from({ length }, (_, index) => index);
@@ -337,6 +339,35 @@ describe.for([
     const [job] = await Promise.all([worker.getNextJob("token", { block: false }), restart]);
 
     expect(job).toMatchObject({ name: "waiting" });
+  });
+
+  test("getNextJob waits for a job that is slow to reach the worker", async ({
+    onTestFinished,
+  }) => {
+    const deliver = Reflect.get(WorkerAgent.prototype, "entryApplied");
+    const slowLink = vi.spyOn(WorkerAgent.prototype, "entryApplied").mockImplementation(function (
+      this: WorkerAgent,
+      entry,
+    ) {
+      setTimeout(() => deliver.call(this, entry), SLOW_LINK_MS);
+    });
+    onTestFinished(() => slowLink.mockRestore());
+    await app.queue().add("waiting", {});
+
+    const job = await app.worker(null).getNextJob("token", { block: false });
+
+    expect(job?.name).toBe("waiting");
+  });
+
+  test("concurrent calls of getNextJob each get a job, in order", async () => {
+    await app.queue().addBulk(["a", "b", "c"].map((name) => ({ name, data: {} })));
+    const worker = app.worker(null);
+
+    const jobs = await Promise.all(
+      range(4).map((n) => worker.getNextJob(`token-${n}`, { block: false })),
+    );
+
+    expect(jobs.map((job) => job?.name)).toEqual(["a", "b", "c", undefined]);
   });
 
   test("a job keeps its lock while all servers restart", async () => {
