@@ -86,7 +86,7 @@ async function listQueues(
   return { queues: page, nextAfter: names.length > limit ? (pageNames.at(-1) ?? "") : "" };
 }
 
-/** Omits the counts while Redis is unavailable. */
+/** Omits the counts while Redis is unavailable, or has lost data and is being rebuilt. */
 async function addCounts(
   { redis, machine }: NodeContext,
   allControls: readonly Controls[],
@@ -105,7 +105,11 @@ async function addCounts(
       running.set(queue, (running.get(queue) ?? 0) + 1);
     }
   }
-  const stored = await unlessUnavailable(redis.queues.counts(allControls.map(({ name }) => name)));
+  const names = allControls.map(({ name }) => name);
+  const index = Math.min(redis.appliedWatch.highestIndex, machine.appliedIndex);
+  const stored = await unlessUnavailable(
+    redis.reader.readAtIndex(index, () => redis.queues.counts(names)),
+  );
   return allControls.map((controls, index) => {
     const counts = stored?.[index];
     const prefetchedPriorities = prefetched.get(controls.name) ?? [];

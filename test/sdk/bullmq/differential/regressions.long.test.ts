@@ -341,6 +341,17 @@ describe.for([
     expect(job).toMatchObject({ name: "waiting" });
   });
 
+  test("getNextJob does not take a mesh's wiped Redis for an empty queue", async () => {
+    const worker = app.worker(null);
+    await worker.waitUntilReady();
+    for (const name of ["a", "b", "c"]) {
+      await app.queue().add(name, {});
+      if (backend.mesh !== undefined) await backend.redis.flush();
+
+      expect((await worker.getNextJob(name, { block: false }))?.name).toBe(name);
+    }
+  });
+
   test("getNextJob waits for a job that is slow to reach the worker", async ({
     onTestFinished,
   }) => {
