@@ -11,7 +11,8 @@ import { seedHistory } from "../test/support/seed-history.js";
 import { type MeshPair, withMeshPair } from "./measuring/mesh-pair.js";
 import { ratiosOf, spreadOf } from "./measuring/statistics.js";
 
-const ROUNDS = Number(process.env["BENCH_ROUNDS"] ?? 4);
+const ROUNDS = Number(process.env["BENCH_ROUNDS"] ?? 9);
+const WARM_UP_ROUNDS = 2;
 const QUEUES = Array.from({ length: 500 }, (_, at) => `queue-${at}`);
 const BUSY_QUEUES = Number(process.env["BENCH_QUEUES"] ?? QUEUES.length);
 const PAGE_LOADS = 5;
@@ -25,14 +26,14 @@ await withMeshPair([{}, { config: { history: { maxBytes: 0 } } }], async (meshes
 });
 
 async function printThroughput(meshes: MeshPair): Promise<void> {
-  // A turn is one step of load. It ends just after the leader has saved that step, and the save is timed with it.
-  const turnEndMs = (): number => (Math.round(Date.now() / STEP_MS) + 1) * STEP_MS + 1_000;
-  await Promise.all(meshes.map((mesh) => tasksPerSecond(mesh, turnEndMs())));
+  // Both meshes run at once, because a machine's speed varies by more than the cost that is being measured.
+  // A round lasts one step, so it includes one save.
+  const runRound = (): Promise<[number, number]> =>
+    Promise.all([tasksPerSecond(meshes[0]), tasksPerSecond(meshes[1])]);
+  for (let round = 0; round < WARM_UP_ROUNDS; round += 1) await runRound();
   const rates: readonly [number[], number[]] = [[], []];
-  for (let round = 0; round < ROUNDS; round += 1) {
-    for (const at of round % 2 === 0 ? ([0, 1] as const) : ([1, 0] as const))
-      rates[at].push(await tasksPerSecond(meshes[at], turnEndMs()));
-  }
+  for (let round = 0; round < ROUNDS; round += 1)
+    for (const [at, rate] of (await runRound()).entries()) rates[at]?.push(rate);
   const [withHistory, without] = rates.map((samples) => spreadOf(samples).median.toFixed(0));
   const ratios = ratiosOf(...rates);
   print(`tasks/s over ${BUSY_QUEUES} queues: ${withHistory} with history, ${without} without`);
@@ -41,13 +42,12 @@ async function printThroughput(meshes: MeshPair): Promise<void> {
   );
 }
 
-async function tasksPerSecond(mesh: MeshProcess, untilMs: number): Promise<number> {
+async function tasksPerSecond(mesh: MeshProcess): Promise<number> {
   const startMs = Date.now();
-  // The load after the end of the step uses one queue, so that its save hardly slows the other mesh's turn.
-  const queues = (): number => (Date.now() < untilMs - 1_500 ? BUSY_QUEUES : 1);
   let tasks = 0;
   const produce = async (): Promise<void> => {
-    for (; Date.now() < untilMs; tasks += QUEUES.length) await runBatch(mesh, queues());
+    for (; Date.now() < startMs + STEP_MS; tasks += QUEUES.length)
+      await runBatch(mesh, BUSY_QUEUES);
   };
   await Promise.all([produce(), produce()]);
   return (1_000 * tasks) / (Date.now() - startMs);
