@@ -147,6 +147,14 @@ def test_per_key_limits_stay_until_they_are_removed() -> None:
         assert rejection.value.field == field
 
 
+def test_the_wait_for_a_worker_is_kept_until_it_is_reset() -> None:
+    name = new_name()
+
+    assert app.queues.limit(name, worker_wait=600).worker_wait == 600
+    assert app.queues.limit(name, concurrency=3).worker_wait == 600
+    assert app.queues.limit(name, worker_wait=0).worker_wait is None
+
+
 def test_a_key_reaches_handlers_lists_and_schedules() -> None:
     key = new_name()
 

@@ -10,6 +10,7 @@ from ..gen import queue_pb2, queue_service_pb2
 from ..listing import Listing, Page
 from ..task_info import Duration, milliseconds, optional_seconds
 from ..transport.connection import Connection
+from ..transport.mesh import TRANSACTIONS_VERSION
 from .options import optional_ms
 from .variants import variants
 
@@ -71,6 +72,8 @@ class Queue:
     counts: dict[str, int] | None
     per_key: PerKey | None = None
     retention: QueueRetention | None = None
+    #: Seconds for which due tasks may have no worker before that is reported. None means 60.
+    worker_wait: float | None = None
 
     @classmethod
     def of(cls, queue: queue_service_pb2.Queue) -> Queue:
@@ -88,6 +91,7 @@ class Queue:
             else None,
             per_key=per_key if limits.HasField("per_key") else None,
             retention=QueueRetention.of(limits.retention) if limits.HasField("retention") else None,
+            worker_wait=limits.worker_wait_ms / 1000 or None,
         )
 
 
@@ -120,12 +124,15 @@ class Queues:
         weight: int | None = None,
         per_key: PerKey | None = None,
         retention: QueueRetention | None = None,
+        worker_wait: Duration | None = None,
     ) -> Queue:
-        """Replaces the limits of the queue. Omitted limits are removed, except the last two.
+        """Replaces the limits of the queue. Omitted limits are removed, except the last three.
 
         :param per_key: None keeps the current per-key limits, and `PerKey()` removes them
         :param retention: likewise; it applies to tasks that are submitted from now on. If it is
             the only argument, the other limits are kept.
+        :param worker_wait: how long due tasks may have no worker before that is reported. None
+            keeps the current value, and 0 restores the default of one minute.
         """
         limits = queue_pb2.QueueLimits(per_key=_wire_per_key(per_key))
         with converting("concurrency", concurrency, "a positive integer, or 0 for no limit"):
@@ -143,6 +150,10 @@ class Queues:
                     dead_count=retention.dead_count,
                 )
                 limits.MergeFrom(queue_pb2.QueueLimits(retention=rule))
+        if worker_wait is not None:
+            with converting("worker_wait", worker_wait, "a duration of at most 30 days"):
+                limits.worker_wait_ms = milliseconds(worker_wait)
+            await self._connection.require_version("worker_wait", TRANSACTIONS_VERSION)
         request = queue_service_pb2.LimitQueueRequest(name=name, limits=limits)
         response = await self._connection.change(lambda node: node.queues.LimitQueue, request)
         return Queue.of(response.queue)
