@@ -59,10 +59,13 @@ async function call<Body>(gateway: Gateway, path: string, options: CallOptions):
   return body as Body;
 }
 
+export class NotFoundError extends ExitError {}
+
 /** Converts the gateway's error response to a one-line error. */
 export async function gatewayProblem(response: Response): Promise<ExitError> {
   const line = problemLine(parseObject(await response.text()));
-  return new ExitError(`${line ?? response.statusText} (${response.status})`);
+  const message = `${line ?? response.statusText} (${response.status})`;
+  return response.status === 404 ? new NotFoundError(message) : new ExitError(message);
 }
 
 async function send(

@@ -1,6 +1,6 @@
 // Calls the route of one task, which a command names by its task ID or its job ID.
 import { isUlid } from "../../../contract/input/identifiers.js";
-import type { CallOptions } from "../../connect/gateway-client.js";
+import { type CallOptions, NotFoundError } from "../../connect/gateway-client.js";
 import { callGateway, type ClientOptions, gatewayOf } from "../../context.js";
 import { exitCode, ExitError } from "../../exit.js";
 import { taskTable } from "./task-view.js";
@@ -20,12 +20,9 @@ export async function callTask<Body>(
   try {
     return await send(id);
   } catch (error) {
-    const isMissing = error instanceof ExitError && error.message.endsWith("(404)");
-    if (!isMissing || isUlid(id.toUpperCase())) throw error;
+    if (!(error instanceof NotFoundError) || isUlid(id.toUpperCase())) throw error;
     const { limit: _limit, cursor: _cursor, ...connection } = options;
-    const { tasks } = await findTasks({ ...connection, jobId: id }).catch(() =>
-      Promise.reject(error),
-    );
+    const { tasks } = await findTasks({ ...connection, jobId: id });
     // The retries of a Celery job share its ID.
     const [newest] = tasks;
     if (newest === undefined) throw error;
