@@ -95,7 +95,15 @@ export function useRecentStatistics(): Pick<StatisticsJson, "queues" | "types"> 
     "statistics?window=30s&current=true",
     RECENT_OPTIONS,
   );
-  return data ?? { queues: {}, types: {} };
+  // A node combines the queues and types beyond its first 50 as `other`. The history has each, with a delay.
+  const { data: stored } = useResponse<StatisticsJson>(
+    (data?.queues["other"] ?? data?.types["other"]) ? "statistics?from=30s&breakdown=true" : null,
+    { minIntervalMs: 10_000 },
+  );
+  return {
+    queues: { ...stored?.queues, ...data?.queues },
+    types: { ...stored?.types, ...data?.types },
+  };
 }
 
 /** The latest non-null value. */
