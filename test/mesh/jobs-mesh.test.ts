@@ -1,6 +1,7 @@
 // Tests what an operator sees of scheduled tasks, jobs and flows, and how jobs are retried, edited and copied.
 import { setDefaultBackendFactory, UnrecoverableError } from "bullmq";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import type { AttentionJson } from "../../src/contract/resources/attention.js";
 import { copyOfJob, PARENT_DELAY_MS } from "../../src/contract/jobs.js";
 import type { DeadLetterPage, TaskPage } from "../../src/contract/resources/responses.js";
 import type { TaskJson, TaskTreeJson } from "../../src/contract/resources/task.js";
@@ -211,6 +212,12 @@ test("a failing job scheduler is listed behind many other queues", async () => {
     failing: true,
     runs: [{ taskId, outcome: "dead" }],
   });
+  const problem = await waitFor("it needs attention", async () => {
+    const { problems } = await mesh.http.expectOk<AttentionJson>("GET", "/attention");
+    return problems.find(({ kind }) => kind === "failing-schedule");
+  });
+  expect(problem.message).toBe("job scheduler backup of queue zeta: 1 run died in the last day");
+  expect((await find(new URLSearchParams(problem.filter).toString())).id).toBe(taskId);
 });
 
 test("the response to a change has the task's data, however large", async () => {

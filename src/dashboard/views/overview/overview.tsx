@@ -120,6 +120,7 @@ function causeOf({
   schedule,
 }: WorkProblemJson): Readonly<Record<"title" | "state" | "href", string>> {
   const taskHref = hrefOf("tasks", taskId, taskId === null ? filter : {});
+  const scheduleHref = schedule === null ? taskHref : hrefOf("schedules", schedule);
   switch (kind) {
     case "no-worker":
       return { title: "No worker", state: "dead", href: hrefOf("workers", null, { queue, type }) };
@@ -130,7 +131,7 @@ function causeOf({
     case "failing-queue":
       return { title: "Failing queue", state: "failed", href: taskHref };
     case "failing-schedule":
-      return { title: "Failing schedule", state: "failed", href: hrefOf("schedules", schedule) };
+      return { title: "Failing schedule", state: "failed", href: scheduleHref };
     case "stuck-flow":
       return { title: "Stuck flow", state: "waiting", href: taskHref };
   }

@@ -15,6 +15,8 @@ import type { Keyring } from "../../../security/encryption/keyring.js";
 
 export const DAY_MS = 86_400_000;
 const DEAD_SCAN = { statuses: [TaskStatus.DEAD], maxSearched: 10_000, waitLimitMs: 300 };
+/** The ID that a BullMQ job scheduler gives its jobs. */
+const SCHEDULED_JOB_ID = /^repeat:(.+):\d+$/;
 const MAX_BLOCKED_PARENTS = 1_000;
 const MAX_ERROR_GROUPS = 1_000;
 const MIN_BACKLOG = 10;
@@ -69,13 +71,17 @@ export interface DeadTaskProblems {
   readonly partial: boolean;
 }
 
-/** Finds new error groups and blocked parents in one pass over the newest dead tasks. @throws RedisUnavailable */
+/**
+ * Finds new error groups, failing job schedulers and blocked parents in one pass over the newest dead tasks.
+ * @throws RedisUnavailable
+ */
 export async function deadTaskProblems(
   reader: TaskReader,
   keyring: Keyring,
   nowMs: number,
 ): Promise<DeadTaskProblems> {
   const errors = new ProblemGroups();
+  const schedulers = new ProblemGroups();
   const blockedSinceMs = new Map<string, number>();
   const { next } = await reader.scan(DEAD_SCAN, (taskId, state) => {
     const view = new StateView(state);
@@ -87,6 +93,14 @@ export async function deadTaskProblems(
       return { kind: "new-errors", message, queue, type, taskId, filter };
     });
     group.message = commonMessage(group.message, message);
+    const scheduler = SCHEDULED_JOB_ID.exec(view.externalId ?? "")?.[1];
+    if (scheduler !== undefined && finishedAtMs > nowMs - DAY_MS) {
+      const subject = `job scheduler ${scheduler} of queue ${queue}`;
+      schedulers.add(subject, 1, finishedAtMs, () => {
+        const filter = { status: "dead", queue, q: `repeat:${scheduler}:` };
+        return { kind: "failing-schedule", message: subject, queue, type, taskId, filter };
+      });
+    }
     if (parent !== undefined && decodeRunState(state).listing?.blocks === true)
       blockedSinceMs.set(parent, finishedAtMs);
     return errors.size < MAX_ERROR_GROUPS;
@@ -108,6 +122,9 @@ export async function deadTaskProblems(
           `${countText(count, "task")} of type "${type}" died with ${message}`,
       )
       .filter(({ sinceMs = 0 }) => sinceMs > nowMs - DAY_MS),
+    ...schedulers.describe(
+      ({ count, message }) => `${message}: ${countText(count, "run")} died in the last day`,
+    ),
     ...flows.describe(
       ({ count, queue }) =>
         `queue ${queue} has ${countText(count, "task")} waiting for a dead child: retry or delete the child`,
