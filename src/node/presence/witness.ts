@@ -39,8 +39,16 @@ export class Witness implements PresenceWitness {
     this.#monotonicMs = monotonicMs;
   }
 
-  onPing({ workerId, slot, address }: HoldRequest, stream: object, isProxied = false): void {
+  onPing(
+    { workerId, slot, address, leaving }: HoldRequest,
+    stream: object,
+    isProxied = false,
+  ): void {
     requireThat(slot < WITNESS_COUNT, "slot", `must be 0 to ${WITNESS_COUNT - 1}`);
+    if (leaving === true) {
+      this.#workers.delete(workerId);
+      return;
+    }
     const nowMs = this.#monotonicMs();
     this.#evictBefore(nowMs - ATTESTATION_MS);
     if (this.#workers.size >= MAX_WORKERS && !this.#workers.has(workerId)) {

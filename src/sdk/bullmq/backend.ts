@@ -24,7 +24,7 @@ import { TaskState } from "../../gen/mesh/v1/task.js";
 import type { TaskRef } from "../../gen/mesh/v1/transaction.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
 import { type Call, CallOrder } from "./call-order.js";
-import { Consumer, type Fetched } from "./consumer.js";
+import { AUTOMATIC_TOKEN, Consumer, type Fetched } from "./consumer.js";
 import { ownerIdOf, releaseId } from "./deduplication.js";
 import { childrenOf, countChildren, dependenciesOf, type Outcome } from "./dependencies.js";
 import { connectionClosed, unsupported } from "./errors.js";
@@ -166,10 +166,10 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   // Working
 
-  moveToActive(token: string): Promise<Fetched> {
-    return this.closing === undefined
-      ? this.#worker.fetch(token)
-      : Promise.resolve([null, "", 0, 0]);
+  async moveToActive(token: string): Promise<Fetched> {
+    // An earlier call of the application may put a job back or wake a parent.
+    if (!AUTOMATIC_TOKEN.test(token)) await this.#order.drain();
+    return this.closing === undefined ? this.#worker.fetch(token) : [null, "", 0, 0];
   }
 
   async waitForJob(blockTimeout: number): Result<"waitForJob"> {

@@ -17,7 +17,7 @@ import { readableName } from "./names.js";
  * Matches the tokens of BullMQ's worker loop. That loop fetches again as soon as a slot is free, so its slots
  * can stay open.
  */
-const AUTOMATIC_TOKEN = /^[\da-f-]{36}:\d+$/;
+export const AUTOMATIC_TOKEN = /^[\da-f-]{36}:\d+$/;
 const MIN_LEASE_MS = 5_000;
 /** How long BullMQ's loop waits for a pending task to arrive, and how often it checks that the queue still has one. */
 const FETCH_TIMEOUT_MS = 2_000;
@@ -176,13 +176,13 @@ export class Consumer implements Holder {
     if (this.#queue.held.get(held.job.id) === held) this.#queue.held.delete(held.job.id);
   }
 
-  /** Jobs that are still active count as stalled, as they would once their locks had expired. */
+  /** Active jobs stay locked until the lease expires, because their processors may still be running. */
   async close(): Promise<void> {
     clearInterval(this.#lockCheck);
     this.interrupt();
-    for (const held of this.#held)
-      void this.#handBack(held, "the worker was closed while the job was active", true);
-    await this.#intake.close();
+    const active = [...this.#held];
+    for (const held of active) this.forget(held);
+    await this.#intake.close(active.map(({ attempt }) => attempt.assignment));
   }
 
   #openSlots(): void {

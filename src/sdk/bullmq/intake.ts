@@ -163,7 +163,7 @@ export class Intake {
   }
 
   /** Resolves once the reports are durable or the wait for them has timed out. */
-  async close(): Promise<void> {
+  async close(abandoned: readonly TaskAssignment[]): Promise<void> {
     this.#isClosed = true;
     openIntakes.delete(this);
     this.pause();
@@ -173,7 +173,7 @@ export class Intake {
     // The last reports need a few more microtasks to reach the outbox.
     await new Promise((resolve) => setImmediate(resolve));
     this.#outbox.flush();
-    await this.#worker?.stop(0);
+    await this.#worker?.stop(0, abandoned);
     for (const resolve of this.#handBacks.values()) resolve();
     this.#onAttached();
   }

@@ -26,6 +26,8 @@ const FIRST_RETRY_MS = 25;
 const MAX_RETRY_MS = 1_000;
 /** A longer backoff would sleep through the time that the worker has to reconnect. */
 const MAX_URGENT_RETRY_MS = 50;
+/** Time allowed for the last ping to arrive before its stream is cancelled. */
+const LAST_PING_MS = 1_000;
 const COVER_CHECK_INTERVAL_MS = 50;
 /**
  * A load balancer may have picked a dead backend. The timeout doubles each time it expires, to allow for slow
@@ -98,6 +100,17 @@ export class PresenceStreams {
   stop(): void {
     clearTimeout(this.#coverCheckTimer);
     for (const slot of this.#slots) close(slot);
+  }
+
+  /** Like `stop`, but first notifies the witnesses that this is not a crash. */
+  leave(): void {
+    for (const slot of this.#slots) {
+      const { connection, number, address } = slot;
+      slot.connection = undefined;
+      connection?.ping({ workerId: this.#options.workerId, slot: number, address, leaving: true });
+      setTimeout(() => connection?.close(), LAST_PING_MS);
+    }
+    this.stop();
   }
 
   #open(slot: Slot): void {

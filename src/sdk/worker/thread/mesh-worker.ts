@@ -3,10 +3,12 @@
 import { write } from "node:fs";
 import { hostname } from "node:os";
 import { isDeepStrictEqual } from "node:util";
-import type {
-  AttemptEnding,
-  ExternalWorkerHello,
-  WorkerWelcome,
+import {
+  type AttemptEnding,
+  AttemptEndingCause,
+  type ExternalWorkerHello,
+  type HeldAttempt,
+  type WorkerWelcome,
 } from "../../../gen/mesh/v1/external_worker_service.js";
 import type { LeaseGrant } from "../../../gen/mesh/v1/worker_service.js";
 import { MeshClient } from "../../../rpc/calls/mesh-client.js";
@@ -174,12 +176,18 @@ export class MeshWorker {
   /**
    * Stops taking tasks, gives running ones `graceMs` to finish, and waits for the mesh to acknowledge their
    * outcomes.
+   * @param abandoned attempts of a paused worker that cannot be stopped. They last until the lease expires.
    */
-  async stop(graceMs: number): Promise<void> {
-    this.#draining = true;
+  async stop(graceMs: number, abandoned: readonly HeldAttempt[] = []): Promise<void> {
+    // The attempts of a worker that has announced its shutdown would not count as lost.
+    if (abandoned.length === 0) this.#draining = true;
+    else this.#presence?.leave();
     this.#stream.resendHello();
     this.#options.application.returnPrefetched();
-    await this.#agent?.stop(graceMs, { awaitsAssignments: true });
+    const index = this.#tasks.seenIndex;
+    const endings = abandoned.map((one) => ({ ...one, cause: AttemptEndingCause.RELEASED }));
+    this.#agent?.entryApplied({ index, changes: this.#tasks.recordEnded(index, endings) });
+    await this.#agent?.stop(graceMs, { awaitsAssignments: this.#draining });
     this.#stalls?.stop();
     this.#stream.stop();
     this.#presence?.stop();

@@ -370,6 +370,35 @@ describe.for([
     expect(job?.name).toBe("waiting");
   });
 
+  test("getNextJob sees an earlier moveToWait that was not awaited", async () => {
+    await app.queue().addBulk(["a", "b"].map((name) => ({ name, data: {} })));
+    const worker = app.worker(null);
+    const first = await worker.getNextJob("first");
+
+    const [, next] = await Promise.all([
+      first?.moveToWait("first"),
+      worker.getNextJob("second", { block: false }),
+    ]);
+
+    expect(next?.name).toBe("a");
+  });
+
+  test("the job of a worker that is closed by force stays active until its lock expires", async () => {
+    const [queue, started] = [app.queue(), gate()];
+    await queue.add("abandoned", {});
+    const options = { lockDuration: 5_000, stalledInterval: 100 };
+    const closed = app.worker(() => new Promise(() => started.open()), options);
+    await started.opened;
+    await closed.close(true);
+
+    const rerun = await new Promise<TestJob>((resolve) => {
+      app.worker((job) => Promise.resolve(resolve(job)), options);
+    });
+
+    expect(rerun.stalledCounter).toBe(1);
+    expect(Date.now()).toBeGreaterThanOrEqual(rerun.timestamp + options.lockDuration);
+  });
+
   test("concurrent calls of getNextJob each get a job, in order", async () => {
     await app.queue().addBulk(["a", "b", "c"].map((name) => ({ name, data: {} })));
     const worker = app.worker(null);
