@@ -5,6 +5,7 @@ import { Pool } from "undici";
 import { print } from "../../src/cli/terminal/output.js";
 import type { Part } from "../measuring/cpu-time.js";
 import { cancelStopOnInterrupt, stopOnInterrupt } from "../measuring/interrupted.js";
+import { cliEntry } from "../../test/cli/built-cli.js";
 import type { Counts, ProblemView } from "../../test/support/mesh-http.js";
 import { MeshProcess } from "../../test/support/mesh-process.js";
 import { descendantsOf } from "../../test/support/process-tree.js";
@@ -70,7 +71,7 @@ export class Taskmesh implements QueueSystem {
   static async start(
     settings: Settings,
     worker: Readonly<Record<string, unknown>> = {},
-    { name = "taskmesh", tls = false } = {},
+    { name = "taskmesh", tls = false, entry = cliEntry } = {},
   ): Promise<Taskmesh> {
     const { concurrency, workers, env } = settings;
     const redis = await startRedis(settings);
@@ -78,6 +79,7 @@ export class Taskmesh implements QueueSystem {
       const mesh = await MeshProcess.start({
         nodes: workers,
         tls,
+        entry,
         config: {
           log: { level: "error", format: "json" },
           worker: { concurrency, ...worker },

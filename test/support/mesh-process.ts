@@ -43,6 +43,8 @@ export interface MeshProcessOptions {
   readonly nodes?: number;
   /** Further arguments of `up`. */
   readonly args?: readonly string[];
+  /** The CLI of another build. */
+  readonly entry?: string | undefined;
 }
 
 /** The certificates and tokens of a mesh. */
@@ -131,8 +133,8 @@ export class MeshProcess {
 
   /** Starts `up` once more, on the same ports and data. */
   async startAgain(): Promise<void> {
-    const { args = [] } = this.#options;
-    const command = [cliEntry, "up", "--json", "--config", this.configFile, ...args];
+    const { args = [], entry = cliEntry } = this.#options;
+    const command = [entry, "up", "--json", "--config", this.configFile, ...args];
     const child = spawn(process.execPath, command, {
       cwd: this.folder,
       // As under npm, `up` then exits when this process exits, for any reason.
