@@ -1,134 +1,87 @@
-// CPU time per task in a handler host, compared with the node's own thread. Run npm run setup
-// first.
+// CPU time and memory of handlers in a node, compared with an SDK worker next to it. Run npm run setup first.
 // npm run bench -- handler-host
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import path from "node:path";
-import { Executor } from "../src/worker/attempts/executor/executor.js";
-import { NULL_PLACE } from "../src/worker/attempts/executor/handler-place.js";
-import {
-  createHandlerRegistry,
-  type RegisteredType,
-} from "../src/worker/attempts/executor/handler-registry.js";
-import { HostSupervisor } from "../src/worker/supervision/host-supervisor.js";
+import { print } from "../src/cli/terminal/output.js";
+import { cpuTimeOf, type Part } from "./measuring/cpu-time.js";
+import { memoryOf, requireProc } from "./measuring/process-memory.js";
+import { ratioSpreadOf, spreadOf } from "./measuring/statistics.js";
+import { Applications, NODE_WORKERS } from "./systems/applications.js";
+import { NOOP_TASK, type Task } from "./systems/queue-system.js";
+import { Taskmesh } from "./systems/taskmesh.js";
 
-const TASKS = 100_000;
-const SLOTS = 100;
-const RUNS = 5;
-const DATA = JSON.stringify({ to: "someone@example.org", subject: "hello" });
-const SOURCE = `
-export default {
-  noop: (task) => ({ to: task.data.to }),
-  usage: () => { const { user, system } = process.cpuUsage(); return user + system; },
-};
-`;
+const SETTINGS = { workers: 1, concurrency: 10, redisSync: "everysec" } as const;
+const ROUNDS = 5;
+const BATCH_SIZE = 500;
+const BACKLOG_TASKS = 5_000;
+const SINGLE_TASKS = 150;
 
-type Place = "node" | "thread" | "process";
+interface Setup {
+  readonly name: string;
+  readonly system: Taskmesh;
+  readonly task: Task;
+  /** The node and the process that runs the handlers. */
+  readonly parts: readonly Part[];
+}
 
-const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-bench-"));
-const userModule = path.join(folder, "handlers.mjs");
-writeFileSync(userModule, SOURCE);
+const started: (Taskmesh | Applications)[] = [];
 
-const silentLogger = { info: () => undefined, warn: () => undefined } as never;
+async function start(place: "thread" | "process" | "sdk"): Promise<Setup> {
+  const worker = place === "sdk" ? {} : { ...NODE_WORKERS, isolation: place };
+  const system = await Taskmesh.start(SETTINGS, worker);
+  started.push(system);
+  const parts = (await system.parts()).filter(({ name }) => name === "leader");
+  if (place !== "sdk")
+    return { name: `host ${place}`, system, parts, task: { ...NOOP_TASK, requires: ["node"] } };
+  const applications = await Applications.start(system, 1, SETTINGS.concurrency);
+  started.push(applications);
+  parts.push(applications.part);
+  return { name: "SDK worker", system, parts, task: { ...NOOP_TASK, requires: ["application"] } };
+}
 
-async function startHost(place: Place): Promise<HostSupervisor | undefined> {
-  if (place === "node") return undefined;
-  return HostSupervisor.start({
-    isolation: place,
-    userModule,
-    heapMb: 512,
-    heartbeatMs: 150,
-    maxBlockMs: 10_000,
-    abortGraceMs: 1_000,
-    logger: silentLogger,
+async function backlogUs({ system, task, parts }: Setup): Promise<number> {
+  await system.pause();
+  for (let sent = 0; sent < BACKLOG_TASKS; sent += BATCH_SIZE)
+    await system.submit(BATCH_SIZE, task);
+  const time = await cpuTimeOf(parts, async () => {
+    await system.resume();
+    await system.idle();
   });
+  return (1_000 * (time?.totalMs ?? Number.NaN)) / BACKLOG_TASKS;
 }
 
-class Harness {
-  readonly #executor: Executor;
-  readonly #place: Place;
-  #fence = 0;
-  #onReport: (value: string) => void = () => undefined;
+async function singleUs({ system, task, parts }: Setup): Promise<number> {
+  const time = await cpuTimeOf(parts, async () => {
+    for (let done = 0; done < SINGLE_TASKS; done += 1) await system.run(task);
+  });
+  return (1_000 * (time?.totalMs ?? Number.NaN)) / SINGLE_TASKS;
+}
 
-  constructor(place: Place, host: HostSupervisor | undefined) {
-    this.#place = place;
-    const noop: RegisteredType = {
-      place: "node",
-      handler: ({ data }) => ({ to: (data as { readonly to: string }).to }),
-    };
-    const hosted: RegisteredType = { place: "host" };
-    this.#executor = new Executor({
-      slots: SLOTS,
-      handlers: createHandlerRegistry(
-        new Map([
-          ["noop", host === undefined ? noop : hosted],
-          ["usage", hosted],
-        ]),
-      ),
-      places: { thread: NULL_PLACE, host: host ?? NULL_PLACE },
-      report: ({ outcome }) => {
-        if (outcome?.$case !== "result") throw new Error(JSON.stringify(outcome));
-        this.#onReport(outcome.value);
-      },
-    });
-  }
-
-  /** Microseconds of CPU time per task. */
-  async measureCostUs(): Promise<number> {
-    const before = await this.#cpuTimeUs();
-    await new Promise<void>((resolve) => {
-      let started = 0;
-      let finished = 0;
-      this.#onReport = () => {
-        finished += 1;
-        if (started < TASKS) this.#start("noop", (started += 1));
-        if (finished === TASKS) resolve();
-      };
-      while (started < SLOTS) this.#start("noop", (started += 1));
-    });
-    return ((await this.#cpuTimeUs()) - before) / TASKS;
-  }
-
-  stop(): Promise<void> {
-    return this.#executor.stop(0);
-  }
-
-  #start(type: string, id: number): void {
-    this.#fence += 1;
-    this.#executor.run({
-      taskId: `01J0000000000000000${id}`,
-      fence: this.#fence,
-      type,
-      dataJson: DATA,
-      attempt: 1,
-      maxAttempts: 1,
-      timeoutMs: 0,
-      queue: "default",
-      priority: 5,
-      traceparent: "",
-      after: [],
-      metadata: {},
-    });
-  }
-
-  /** CPU time of this process and its threads, plus that of the host if it is a separate process. */
-  async #cpuTimeUs(): Promise<number> {
-    const { user, system } = process.cpuUsage();
-    if (this.#place !== "process") return user + system;
-    const child = await new Promise<string>((resolve) => {
-      this.#onReport = resolve;
-      this.#start("usage", 0);
-    });
-    return user + system + Number(child);
+/** Interleaves the setups, because the load of the machine varies. Ratios are to the first setup. */
+async function compare(
+  setups: readonly Setup[],
+  title: string,
+  measure: (setup: Setup) => Promise<number>,
+): Promise<void> {
+  // The first round only warms up the processes.
+  for (const setup of setups) await measure(setup);
+  const results = setups.map((setup) => ({ setup, samples: new Array<number>() }));
+  for (let round = 0; round < ROUNDS; round += 1)
+    for (const { setup, samples } of results) samples.push(await measure(setup));
+  print(title);
+  for (const { setup, samples } of results) {
+    const { median, min, max } = ratioSpreadOf(samples, results[0]?.samples ?? []);
+    const ratio = `${median.toFixed(2)}x (${min.toFixed(2)} to ${max.toFixed(2)})`;
+    print(`  ${setup.name}: ${spreadOf(samples).median.toFixed(0)} µs per task, ${ratio}`);
   }
 }
 
-for (const place of ["node", "thread", "process"] as const) {
-  const harness = new Harness(place, await startHost(place));
-  const runs: number[] = [];
-  for (let run = 0; run < RUNS; run += 1) runs.push(await harness.measureCostUs());
-  await harness.stop();
-  // Take the fastest run, because other load on the machine can only add time.
-  process.stdout.write(`${place.padEnd(8)} ${Math.min(...runs).toFixed(1)} µs per task\n`);
+requireProc();
+try {
+  const setups = [await start("thread"), await start("process"), await start("sdk")];
+  await compare(setups, "CPU time, draining a backlog", backlogUs);
+  await compare(setups, "CPU time, one task at a time", singleUs);
+  print("Resident memory");
+  for (const { name, parts } of setups)
+    print(`  ${name}: ${memoryOf(parts).reduce((sum, part) => sum + part.megabytes, 0)} MB`);
+} finally {
+  for (const one of started.reverse()) await one.stop();
 }
-rmSync(folder, { recursive: true, force: true });
