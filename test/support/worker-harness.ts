@@ -98,7 +98,9 @@ export function workerHarness(
   const channel = new FakeChannel();
   const grant = (to = channel, leaderIndex = 0): void => {
     const sequence = to.keepalives.at(-1) ?? 0;
-    agent.leaseGranted({ sequence, leaseMs: LEASE_MS, term: 1, index: leaderIndex });
+    // Permits expire on the real clock.
+    const permit = { permitMs: Infinity, keptTaskIds: [] };
+    agent.leaseGranted({ sequence, leaseMs: LEASE_MS, term: 1, index: leaderIndex, permit });
   };
   const pass = async (ms: number): Promise<void> => {
     clock.ms += ms;

@@ -17,8 +17,6 @@ type PermitTerms = Pick<LeaseGrant, "recallIndex" | "permit">;
 /** Pure: all times are arguments, from one monotonic clock. */
 export class StartPermit {
   #expiresAtMs = Number.NEGATIVE_INFINITY;
-  /** False under an older leader, whose permits cover only prefetched tasks. */
-  #coversAllTasks = false;
   #recallIndex = 0;
   /** The tasks up to the recall index that may still start. Undefined means all that were not prefetched. */
   #keptTaskIds: ReadonlySet<string> | undefined;
@@ -34,7 +32,7 @@ export class StartPermit {
 
   /** No task may start from this time on. */
   get expiresAtMs(): number {
-    return this.#coversAllTasks ? this.#expiresAtMs : Number.POSITIVE_INFINITY;
+    return this.#expiresAtMs;
   }
 
   /** The duration to request. A permit that expired in transit would keep a distant worker idle. */
@@ -48,9 +46,8 @@ export class StartPermit {
   }
 
   /** @param sentAtMs when the granted keepalive was sent */
-  recordGrant({ recallIndex, permit }: PermitTerms, sentAtMs: number, nowMs: number): void {
-    this.#coversAllTasks = permit !== undefined;
-    if (recallIndex !== undefined) this.#expiresAtMs = sentAtMs + (permit?.permitMs ?? PERMIT_MS);
+  recordGrant({ permit }: PermitTerms, sentAtMs: number, nowMs: number): void {
+    this.#expiresAtMs = sentAtMs + (permit?.permitMs ?? PERMIT_MS);
     // Use the shorter of the last two round trips. A single slow one is a stall, and must not lengthen the wait
     // of a later pause or cancellation.
     const roundTripMs = Math.min(nowMs - sentAtMs, this.#lastRoundTripMs);

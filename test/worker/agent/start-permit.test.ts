@@ -68,17 +68,6 @@ test("a worker with consistently slow round trips requests a longer permit, and 
   expect(needed).toEqual([PERMIT_MS, PERMIT_MS, PERMIT_MS, 2_500, 2_500, MAX_PERMIT_MS]);
 });
 
-test("an older leader limits and recalls only prefetched tasks", () => {
-  const permit = new StartPermit();
-  permit.recall({ recallIndex: 9 });
-  permit.recordGrant({ recallIndex: 9 }, 0, 0);
-
-  expect([permit.expiresAtMs, permit.isRecalled({ taskId: "a", fence: 1 })]).toEqual([
-    Infinity,
-    false,
-  ]);
-});
-
 describe("a timeout in an ordered key", () => {
   async function timeOut() {
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });

@@ -102,7 +102,6 @@ export class MeshWorker {
   #pendingWorkerId: string | undefined;
   #capacity: Capacity;
   #draining = false;
-  #nodeIgnoresStuck = false;
   /** The availability that the last hello announced. */
   #announced: Availability | undefined;
   #stuckLoggedAtMs = Number.NEGATIVE_INFINITY;
@@ -201,15 +200,11 @@ export class MeshWorker {
     return this.#options.setting.name;
   }
 
-  /**
-   * An older node would keep reassigning returned tasks to a paused or stuck worker, so the worker also reports
-   * itself as draining.
-   */
   get #availability(): Availability {
     const { stuck } = this.#options.application;
     const { slots, isPaused, throttledMs } = this.#capacity;
-    const draining = this.#draining || isPaused || (stuck !== undefined && this.#nodeIgnoresStuck);
-    return { stuck, draining, paused: isPaused && !this.#draining, slots, throttledMs };
+    const draining = this.#draining;
+    return { stuck, draining, paused: isPaused && !draining, slots, throttledMs };
   }
 
   #announceAvailability(): void {
@@ -265,8 +260,6 @@ export class MeshWorker {
     }
     this.#meshId = meshId;
     this.#longLeaseMs ??= longLeaseMs;
-    // Long leases and `stuck` entered the protocol together.
-    this.#nodeIgnoresStuck = longLeaseMs === undefined;
     this.#announceAvailability();
     const agent = (this.#agent ??= this.#createAgent(leaseMs));
     if (fastTakeover && this.#options.setting.fastTakeover) this.#witnessedId = workerId;
