@@ -7,11 +7,10 @@ import { QueueMachine } from "../../src/queue/state/queue-machine.js";
 import { WorkerAgent, type LeaderChannel } from "../../src/worker/agent/worker-agent.js";
 import { logIndex, term } from "../../src/raft/index.js";
 import type { TaskAssignment } from "../../src/worker/attempts/executor/attempt.js";
-import { Executor } from "../../src/worker/attempts/executor/executor.js";
-import { type HandlerPlace, NULL_PLACE } from "../../src/worker/attempts/executor/handler-place.js";
+import type { HandlerPlace } from "../../src/worker/attempts/executor/handler-place.js";
 import type { HandlerContext } from "../../src/worker/attempts/handler.js";
 import { runningTask, taskDefinition, turns } from "./queue-fixtures.js";
-import { registryOf, registryOfUser, threadPool } from "../worker/support.js";
+import { NO_ACCESS, registryOf, registryOfUser } from "../worker/support.js";
 
 export const LEASE_MS = 1_000;
 type Kind = NonNullable<CommandBatch["commands"][number]["kind"]>;
@@ -64,14 +63,12 @@ export function workerHarness(
     table: machine.table,
     definitions: machine.definitions,
     startupIndex: options.startupIndex ?? 0,
-    executor: (report, _, mayStart) =>
-      new Executor({
-        slots: 2,
-        handlers: options.host ? registryOfUser([["process", { thread: false }]]) : localHandlers,
-        places: { thread: threadPool(), host: options.host ?? NULL_PLACE },
-        report,
-        mayStart,
-      }),
+    executor: {
+      slots: 2,
+      handlers: options.host ? registryOfUser([["process", { thread: false }]]) : localHandlers,
+      places: options.host ? { host: options.host } : {},
+    },
+    mesh: NO_ACCESS,
     fetchDefinitions: async (ids) => {
       redis.reads += 1;
       await turns(1);

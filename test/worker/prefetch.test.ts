@@ -8,7 +8,6 @@ import { ApplicationPlace } from "../../src/sdk/worker/thread/application-place.
 import { AwaitingTasks } from "../../src/worker/agent/awaiting-tasks.js";
 import { MAX_PREFETCH_LENGTH, StartPermit } from "../../src/worker/agent/start-permit.js";
 import type { TaskHandler } from "../../src/worker/attempts/handler.js";
-import { NULL_PLACE } from "../../src/worker/attempts/executor/handler-place.js";
 import { machineMs } from "../../src/worker/attempts/machine-clock.js";
 import { SharedCell } from "../../src/worker/protocol/shared-cell.js";
 import { runningTask } from "../support/queue-fixtures.js";
@@ -80,10 +79,7 @@ function sdkWorker(): Harness {
     },
   });
   const handlers = registryOfUser([["sleep", { thread: false }]]);
-  return harnessWith(
-    {},
-    { slots: 1, hostEnforcesSlots: true, handlers, places: { host, thread: NULL_PLACE } },
-  );
+  return harnessWith({}, { slots: 1, hostEnforcesSlots: true, handlers, places: { host } });
 }
 
 const direct = (taskId: string, ms: number, timeoutMs = 0) =>

@@ -5,7 +5,7 @@ import { HandlerRunner } from "../../src/sdk/worker/handler-runner.js";
 import { ApplicationPlace } from "../../src/sdk/worker/thread/application-place.js";
 import { WakeSender } from "../../src/worker/agent/wake-sender.js";
 import type { ExecutorOptions } from "../../src/worker/attempts/executor/executor.js";
-import { NULL_PLACE, type SuspendedRun } from "../../src/worker/attempts/executor/handler-place.js";
+import type { SuspendedRun } from "../../src/worker/attempts/executor/handler-place.js";
 import type { TaskHandler } from "../../src/worker/attempts/handler.js";
 import type { StoredStep } from "../../src/worker/attempts/steps/step-log.js";
 import type { AttemptCommand, AttemptEvent } from "../../src/worker/protocol/messages.js";
@@ -67,7 +67,7 @@ const openApplication: OpenRuntime = (options) => {
   const handlers = registryOfUser(
     Object.keys(inlineHandlers).map((type) => [type, { thread: false }]),
   );
-  return harnessWith({}, { ...options, handlers, places: { thread: NULL_PLACE, host } });
+  return harnessWith({}, { ...options, handlers, places: { host } });
 };
 
 const RUNTIMES = {

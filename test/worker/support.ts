@@ -1,9 +1,9 @@
 // Builds an executor with inline handlers, and collects its reports.
 import type { TaskReport } from "../../src/gen/mesh/v1/worker_service.js";
+import type { MeshAccess } from "../../src/worker/agent/handler-calls.js";
 import type { TaskAssignment } from "../../src/worker/attempts/executor/attempt.js";
 import { Executor, type ExecutorOptions } from "../../src/worker/attempts/executor/executor.js";
 import type { TaskHandler, TaskLog } from "../../src/worker/attempts/handler.js";
-import { NULL_PLACE } from "../../src/worker/attempts/executor/handler-place.js";
 import {
   createHandlerRegistry,
   type HandlerRegistry,
@@ -12,6 +12,19 @@ import { ThreadPool, type ThreadPoolOptions } from "../../src/worker/threads/thr
 
 const noop = (): void => undefined;
 export const silentLog: TaskLog = { debug: noop, info: noop, warn: noop, error: noop };
+
+const notCalled = (): never => {
+  throw new Error("unexpected call");
+};
+
+export const NO_ACCESS: MeshAccess = {
+  submit: notCalled,
+  get: notCalled,
+  recordSteps: notCalled,
+  sendEvent: notCalled,
+  listSteps: notCalled,
+  listResults: notCalled,
+};
 
 /** Registers types that run in the node's own thread. */
 export function registryOf(handlers: Readonly<Record<string, TaskHandler>>): HandlerRegistry {
@@ -53,7 +66,7 @@ export function harnessWith(
   const executor = new Executor({
     slots: 2,
     handlers: registryOf(handlers),
-    places: { thread: threadPool(), host: NULL_PLACE },
+    places: { thread: threadPool() },
     report: (report) => reports.push(report),
     ...options,
   });

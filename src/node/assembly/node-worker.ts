@@ -1,19 +1,17 @@
 // Wires up a node's worker: its handlers, the agent that runs them under a lease, the stream to the leader, and
 // draining.
 import { hasOrderedKey, MAX_PREFETCH } from "../../contract/worker-protocol.js";
-import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
 import { type Logger, logField } from "../../platform/telemetry/logger.js";
 import type { DrainTable } from "../../queue/state/drain-table.js";
 import { SUPPORTED_VERSION } from "../../queue/state/mesh-version.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
-import { HandlerCalls, type MeshAccess } from "../../worker/agent/handler-calls.js";
+import type { MeshAccess } from "../../worker/agent/handler-calls.js";
 import { StallWatch } from "../../worker/agent/stall-watch.js";
 import { WorkerAgent } from "../../worker/agent/worker-agent.js";
 import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
-import { Executor, type FailedResult } from "../../worker/attempts/executor/executor.js";
-import { NULL_PLACE } from "../../worker/attempts/executor/handler-place.js";
+import type { FailedResult } from "../../worker/attempts/executor/executor.js";
 import type { LogLine } from "../../worker/attempts/log-line.js";
 import { LeaderLink } from "../relay/leader-link.js";
 import type { Consensus } from "./node-consensus.js";
@@ -28,7 +26,6 @@ export function createAgent(
   onLeaseChange: EventReporter["recordLeaseChange"],
   access: MeshAccess,
 ): WorkerAgent {
-  const calls = new HandlerCalls(access);
   const { config, id, handlers, host, storage, redis, clocks, spans } = parts;
   const threads = createThreads(config, spans && { mesh: config.mesh, instance: id });
   host?.onReloaded(() => threads.reload());
@@ -42,23 +39,15 @@ export function createAgent(
     hasOrderedKey: (running, definition) =>
       hasOrderedKey(running, definition, (queue) => machine.queues.isOrdered(queue)),
     startupIndex: storage.lastIndex(),
-    executor: (report, progress, mayStart, storeLine) =>
-      new Executor({
-        slots: config.worker.concurrency,
-        handlers,
-        places: { thread: threads, host: host ?? NULL_PLACE },
-        nowMs: () => clocks.wallMs(),
-        report,
-        mayStart,
-        handleRequest: (assignment, request, signal) => calls.handle(assignment, request, signal),
-        failed: (assignment, result) => writeFailure(loggerOf(assignment), assignment, result),
-        progress: (taskId, fence, percent = 0, data) => progress({ taskId, fence, percent, data }),
-        line: (assignment, line) => {
-          writeLine(loggerOf(assignment), assignment, line);
-          storeLine(assignment.taskId, assignment.fence, storedLine(assignment, line));
-        },
-      }),
-    wake: (taskId, fence, signal) => calls.wake(taskId, fence, signal),
+    executor: {
+      slots: config.worker.concurrency,
+      handlers,
+      places: host === undefined ? { thread: threads } : { thread: threads, host },
+      nowMs: () => clocks.wallMs(),
+      failed: (assignment, result) => writeFailure(loggerOf(assignment), assignment, result),
+      line: (assignment, line) => writeLine(loggerOf(assignment), assignment, line),
+    },
+    mesh: access,
     fetchDefinitions: async (ids, minIndex) => {
       const found = await redis.definitions(ids, minIndex);
       spans?.trackTasks(found.values());
@@ -166,7 +155,7 @@ export function createStallWatch({ config, logger }: NodeParts, announce: () => 
   });
 }
 
-// Writes the output of attempts to the node's log and the task's log.
+// Writes the output of attempts to the node's log.
 
 /**
  * Logs one line per unsuccessful attempt, so that it can be found from the node's log alone. The logger adds
@@ -189,12 +178,6 @@ export function writeFailure(
   const { name = "", message = "", stack = "" } = result.failure.error ?? {};
   const error = { type: name, message, stack };
   logger.warn({ ...fields, [logField.error]: error }, `an attempt failed: ${name}: ${message}`);
-}
-
-/** Converts a handler's line for its task's log. */
-function storedLine({ attempt }: TaskAssignment, line: LogLine): TaskLogLine {
-  const { atMs, level, message, fieldsJson: fields } = line;
-  return { atMs, attempt, level, message, fields };
 }
 
 /** Writes a handler's line to the node's log. */

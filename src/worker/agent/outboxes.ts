@@ -1,12 +1,13 @@
 // Reports, progress and log lines that a worker has yet to deliver to the leader.
 import { errorLength } from "../../contract/error-text.js";
-import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import type { TaskReport, TaskProgress, TaskLog } from "../../gen/mesh/v1/worker_service.js";
 import { HighChurnMap } from "../../platform/collections/high-churn-map.js";
 import type { QueueChange, RunningTask } from "../../contract/worker-protocol.js";
 import { PROXY_LIMIT_HINT } from "../../rpc/transport/call-outcome.js";
 import { MAX_ATTACH_MESSAGE_BYTES } from "../../rpc/transport/fixed-limits.js";
 import type { DecryptionError } from "../../security/encryption/keyring.js";
+import type { TaskAssignment } from "../attempts/executor/attempt.js";
+import type { LogLine } from "../attempts/log-line.js";
 import { failure } from "../attempts/outcome.js";
 
 // ReportOutbox holds reports until the log acknowledges them by ending the attempt. Until then, they are resent
@@ -345,13 +346,14 @@ export class LogOutbox {
   }
 
   /** Buffers a line until the next batch, or drops it if the buffer is full. */
-  add(taskId: string, fence: number, line: TaskLogLine): void {
-    const length = line.message.length + line.fields.length + LINE_OVERHEAD;
+  add({ taskId, fence, attempt }: TaskAssignment, line: LogLine): void {
+    const { atMs, level, message, fieldsJson: fields } = line;
+    const length = message.length + fields.length + LINE_OVERHEAD;
     if (this.#waitingLength + length > MAX_WAITING_LENGTH) return;
     this.#waitingLength += length;
     const key = `${taskId} ${fence}`;
     const log = this.#logs.get(key) ?? { taskId, fence, lines: [] };
-    log.lines.push(line);
+    log.lines.push({ atMs, attempt, level, message, fields });
     this.#logs.set(key, log);
     this.#timer ??= setTimeout(() => this.flush(), LOG_BATCH_MS);
   }

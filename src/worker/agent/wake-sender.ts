@@ -6,7 +6,7 @@ import type { SuspendedRun, WakeListener } from "../attempts/executor/handler-pl
 const MAX_PARALLEL_REPLAYS = 16;
 
 /** Never rejects, and retries until `signal` is aborted. */
-export type SendWake = (taskId: string, fence: number, signal: AbortSignal) => Promise<void>;
+type SendWake = (taskId: string, fence: number, signal: AbortSignal) => Promise<void>;
 
 export class WakeSender implements WakeListener {
   readonly #send: SendWake;

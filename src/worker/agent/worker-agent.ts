@@ -3,7 +3,6 @@
 import type { DefinitionSources } from "./definition-queue.js";
 import { withHandlerFields } from "../../contract/resources/submission.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
-import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import type {
   LeaseGrant,
   TaskReport,
@@ -25,8 +24,13 @@ import {
 import type { TransportLogger } from "../../rpc/transport/status.js";
 import { decryptDefinition } from "../../security/encryption/decrypt.js";
 import { DecryptionError, EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
-import type { Executor, RevocationReason } from "../attempts/executor/executor.js";
+import {
+  Executor,
+  type ExecutorOptions,
+  type RevocationReason,
+} from "../attempts/executor/executor.js";
 import { AwaitingTasks } from "./awaiting-tasks.js";
+import { HandlerCalls, type MeshAccess } from "./handler-calls.js";
 import { TimedLease } from "./lease.js";
 import {
   LogOutbox,
@@ -37,7 +41,7 @@ import {
   isHandBack,
 } from "./outboxes.js";
 import { StartPermit } from "./start-permit.js";
-import { type SendWake, WakeSender } from "./wake-sender.js";
+import { WakeSender } from "./wake-sender.js";
 import { machineMs } from "../attempts/machine-clock.js";
 import { payloadText } from "../../wire/payload.js";
 
@@ -92,20 +96,27 @@ export class WorkerAgent {
       handBack: (running, reason) =>
         this.#handBack(running, isPrefetched(running) ? UNSTARTED : reason),
     });
-    this.executor = options.executor(
-      (report) => {
-        this.#options.checkForStall?.();
+    const calls = new HandlerCalls(options.mesh);
+    this.executor = new Executor({
+      ...options.executor,
+      report: (report) => {
+        options.checkForStall();
         // The log may have released an attempt that finished after the lease was lost.
         if (this.#isAssigned(report)) this.#report(report);
       },
-      (progress) => this.#progress.add(progress),
-      () => {
-        this.#options.checkForStall?.();
+      mayStart: () => {
+        options.checkForStall();
         return this.#lease.check();
       },
-      (taskId, fence, line) => this.#logs.add(taskId, fence, line),
-    );
-    this.#wakes = new WakeSender(options.wake ?? (() => Promise.resolve()));
+      handleRequest: (assignment, request, signal) => calls.handle(assignment, request, signal),
+      progress: (taskId, fence, percent = 0, data) =>
+        this.#progress.add({ taskId, fence, percent, data }),
+      line: (assignment, line) => {
+        options.executor.line?.(assignment, line);
+        this.#logs.add(assignment, line);
+      },
+    });
+    this.#wakes = new WakeSender((taskId, fence, signal) => calls.wake(taskId, fence, signal));
     this.executor.onWake(this.#wakes);
     this.executor.aborts.onRemoved(() => this.#outbox.abortDelivered());
   }
@@ -190,7 +201,7 @@ export class WorkerAgent {
    */
   leaseGranted(grant: LeaseGrant): void {
     const { sequence, leaseMs, idleMs, index, recallIndex = 0 } = grant;
-    this.#options.checkForStall?.();
+    this.#options.checkForStall();
     const wasHeld = this.#lease.check();
     // Apply the recall before the permit is renewed, even if the grant is a duplicate.
     if (this.#permit.recall(grant)) void this.#recall(recallIndex);
@@ -229,7 +240,7 @@ export class WorkerAgent {
    *   the reports exclude hand-backs, and the leader must ask again or wait for the lease.
    */
   async revoked(index: number): Promise<{ isConfirmed: boolean; reports: readonly TaskReport[] }> {
-    this.#options.checkForStall?.();
+    this.#options.checkForStall();
     this.#lease.revoke();
     this.#awaiting.markStaleThrough(index);
     this.#abortAndHandBackAll(LEASE_REVOKED);
@@ -246,7 +257,7 @@ export class WorkerAgent {
    * are acknowledged or aborted.
    */
   entryApplied({ index, changes }: { index: number; changes: readonly QueueChange[] }): void {
-    this.#options.checkForStall?.();
+    this.#options.checkForStall();
     for (const change of changes) {
       switch (change.kind) {
         case "assigned":
@@ -443,26 +454,20 @@ export interface LeaderChannel {
   sendLogs(logs: readonly TaskLog[]): void;
 }
 
-export interface WorkerAgentOptions {
+export interface WorkerAgentOptions extends DefinitionSources {
   readonly nodeId: string;
   readonly leaseMs: number;
   readonly table: {
     get(taskId: string): RunningTask | undefined;
     ofNode(nodeId: string): Iterable<RunningTask>;
   };
-  readonly definitions: { get(taskId: string): TaskDefinition | undefined };
   /** Whether a task has an ordered concurrency key. Default: no task has one. */
   readonly hasOrderedKey?: (running: RunningTask, definition: TaskDefinition) => boolean;
   /** The last log index on disk when this process started. Assignments up to it ran in an earlier process. */
   readonly startupIndex: number;
-  readonly executor: (
-    report: (report: TaskReport) => void,
-    progress: (progress: TaskProgress) => void,
-    mayStart: () => boolean,
-    line: (taskId: string, fence: number, line: TaskLogLine) => void,
-  ) => Executor;
-  /** Resumes the task of a suspended run. Default: nothing is sent. */
-  readonly wake?: SendWake;
+  /** Where and how the handlers run. */
+  readonly executor: Omit<ExecutorOptions, "report" | "mayStart" | "handleRequest" | "progress">;
+  readonly mesh: MeshAccess;
   /** Called on each grant with the remaining lease time in milliseconds. */
   readonly onLease?: (remainingMs: number) => void;
   /** Called when the lease is gained or lost, with the number of running attempts. */
@@ -471,10 +476,8 @@ export interface WorkerAgentOptions {
   readonly isReportAwaited?: (() => boolean) | undefined;
   /** Whether to ask the leader for fewer keepalives. Default: no. */
   readonly isIdle?: () => boolean;
-  /** Calls `stalled()` immediately if the event loop has just stalled. Default: no stall detection. */
-  readonly checkForStall?: () => void;
-  /** Fetches definitions that are not in the recent log. Throws while Redis is down. */
-  readonly fetchDefinitions: DefinitionSources["fetchDefinitions"];
+  /** Calls `stalled()` immediately if the event loop has just stalled. */
+  readonly checkForStall: () => void;
   /** Decrypts definitions. Default: they are assumed to be unencrypted. */
   readonly keyring?: Keyring | undefined;
   /** Monotonic, milliseconds. */

@@ -39,8 +39,6 @@ test("a worker whose capacity changes requests a lease immediately, so that task
       ...{ slots: 1, isPaused: false, name: "w", types: ["a"], queues: [], labels: [] },
       ...{ leaseMs: 60_000, fastTakeover: false, prefetch: false, lease: new LeaseCell().buffer },
     },
-    session: "s",
-    version: "",
     application: new ApplicationPlace(() => undefined, new SharedCell()),
   });
   onTestFinished(() => worker.stop(0));

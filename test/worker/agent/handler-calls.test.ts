@@ -6,26 +6,14 @@ import type { SubmitTaskRequest } from "../../../src/gen/mesh/v1/task_service.js
 import { HandlerCalls, type MeshAccess } from "../../../src/worker/agent/handler-calls.js";
 import { QueueError } from "../../../src/contract/errors.js";
 import { type ChildRequest, shortDigest } from "../../../src/worker/attempts/mesh-requests.js";
-import { assignmentOf } from "../support.js";
+import { assignmentOf, NO_ACCESS } from "../support.js";
 
 const NO_TASK = Task.decode(new Uint8Array());
-const notCalled = (): never => {
-  throw new Error("unexpected call");
-};
 const liveSignal = (): AbortSignal => new AbortController().signal;
 const child = (overrides: Partial<ChildRequest> = {}): ChildRequest => ({
   ...{ kind: "submit", type: "resize", dataJson: "1", optionsJson: "{}", child: "#1" },
   ...overrides,
 });
-
-const NO_ACCESS: MeshAccess = {
-  submit: notCalled,
-  get: notCalled,
-  recordSteps: notCalled,
-  sendEvent: notCalled,
-  listSteps: notCalled,
-  listResults: notCalled,
-};
 
 /** A fake mesh that fails with each of `rejections` in turn, and then accepts every submission. */
 function fakeMesh(...rejections: QueueError[]) {

@@ -3,7 +3,6 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import type { Executor, ExecutorOptions } from "../../../src/worker/attempts/executor/executor.js";
-import { NULL_PLACE } from "../../../src/worker/attempts/executor/handler-place.js";
 import type { LogLine } from "../../../src/worker/attempts/log-line.js";
 import type { ThreadPoolOptions } from "../../../src/worker/threads/thread-pool.js";
 import { loadUserTypes } from "../../../src/worker/attempts/user-module.js";
@@ -71,7 +70,7 @@ async function threadHarness(
     {},
     {
       handlers: registryOfUser(await loadUserTypes(userModule)),
-      places: { thread: threadPool({ userModule, ...options }), host: NULL_PLACE },
+      places: { thread: threadPool({ userModule, ...options }) },
       line: (_assignment, line) => lines.push(line),
       progress: (_taskId, _fence, percent) => progress.push(percent ?? -1),
       ...executorOptions,

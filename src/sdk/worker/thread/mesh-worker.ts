@@ -1,5 +1,6 @@
 // The mesh-facing side of an external worker. It runs the same agent as a node does, but learns of log entries
 // from the node that it is attached to.
+import { randomBytes } from "node:crypto";
 import { write } from "node:fs";
 import { hostname } from "node:os";
 import { isDeepStrictEqual } from "node:util";
@@ -13,14 +14,11 @@ import {
 import type { LeaseGrant } from "../../../gen/mesh/v1/worker_service.js";
 import { MeshClient } from "../../../rpc/calls/mesh-client.js";
 import type { NodeDirectory } from "../../../rpc/calls/peers.js";
-import { HandlerCalls, type MeshAccess } from "../../../worker/agent/handler-calls.js";
+import { VERSION } from "../../../platform/config/version.js";
 import { StallWatch } from "../../../worker/agent/stall-watch.js";
 import { WorkerAgent, type LeaderChannel } from "../../../worker/agent/worker-agent.js";
 import type { TaskAssignment } from "../../../worker/attempts/executor/attempt.js";
-import { Executor, type FailedResult } from "../../../worker/attempts/executor/executor.js";
-import { NULL_PLACE } from "../../../worker/attempts/executor/handler-place.js";
-import type { HandlerRegistry } from "../../../worker/attempts/executor/handler-registry.js";
-import type { LogLine as TaskLogLine } from "../../../worker/attempts/log-line.js";
+import type { FailedResult } from "../../../worker/attempts/executor/executor.js";
 import { grpcDialer, PresenceStreams } from "../../../worker/presence/presence-streams.js";
 import { BLOCKED_LOOP_REASON } from "../../../worker/protocol/watched-attempts.js";
 import { DiscoveredNodes } from "../../client/discovered-nodes.js";
@@ -45,13 +43,13 @@ const IDLE_AFTER_MS = 5_000;
 const REPORTED_STALL_MS = 1_000;
 const STUCK_LOG_INTERVAL_MS = 60_000;
 const STDERR_FD = 2;
+const SESSION_BYTES = 8;
+/** How long one call of a handler looks for a leader. The caller retries. */
+const RETRY_FOR_MS = 5_000;
 
 export interface MeshWorkerOptions {
   readonly mesh: MeshConnectionOptions;
   readonly setting: Omit<ThreadSettings, "place" | "proofs" | "cell">;
-  /** Identifies this process. See `session` in the protocol. */
-  readonly session: string;
-  readonly version: string;
   readonly application: ApplicationPlace;
   /** Called when the log has ended attempts, which makes their reports durable. */
   readonly onAttemptsEnded?: (attempts: readonly AttemptEnding[]) => void;
@@ -79,8 +77,10 @@ export class MeshWorker {
   readonly #tasks: AssignedTasks;
   readonly #lease: LeaseCell;
   readonly #stream: NodeStream;
-  readonly #submissions: ChildSubmissions;
+  /** Identifies this process. See `session` in the protocol. */
+  readonly #session = randomBytes(SESSION_BYTES).toString("hex");
   readonly #startedAtMs = Date.now();
+  #client: MeshClient | undefined;
   #agent: WorkerAgent | undefined;
   #stalls: StallWatch | undefined;
   #presence: PresenceStreams | undefined;
@@ -112,11 +112,6 @@ export class MeshWorker {
     this.#capacity = setting;
     this.#tasks = new AssignedTasks(setting.slots);
     this.#lease = new LeaseCell(setting.lease);
-    const records = () => this.#stream.nodes.map((address) => ({ id: address, address }));
-    this.#submissions = new ChildSubmissions({
-      directory: { records, formation: undefined },
-      channel: mesh.channel,
-    });
     this.#stream = new NodeStream({
       ...mesh,
       random: Math.random,
@@ -190,7 +185,7 @@ export class MeshWorker {
     this.#stalls?.stop();
     this.#stream.stop();
     this.#presence?.stop();
-    this.#submissions.stop();
+    this.#client?.stop();
     await new Promise((resolve) => setTimeout(resolve, CLOSE_GRACE_MS));
     this.#sendToApplication({ kind: "stopped" });
     await this.#options.application.close();
@@ -234,10 +229,15 @@ export class MeshWorker {
 
   #hello(attachment: number) {
     this.#announced = this.#availability;
-    const { session, version, setting } = this.#options;
+    const { setting } = this.#options;
     const { name, types, labels, queues, fallbackExcept } = setting;
     return {
-      ...{ name, session, version, attachment, types: [...types], labels: [...labels] },
+      name,
+      session: this.#session,
+      version: VERSION,
+      attachment,
+      types: [...types],
+      labels: [...labels],
       queues: [...queues],
       fallback: fallbackExcept && { except: [...fallbackExcept] },
       ...this.#announced,
@@ -333,7 +333,7 @@ export class MeshWorker {
         if (stallMs > (this.#longLeaseMs ?? leaseMs)) agent.stalled();
       },
     });
-    const calls = new HandlerCalls(this.#submissions);
+    const types = new Set(setting.types);
     const agent: WorkerAgent = new WorkerAgent({
       nodeId: this.#name,
       leaseMs,
@@ -341,22 +341,26 @@ export class MeshWorker {
       definitions: { get: (taskId) => this.#tasks.definitionOf(taskId) },
       hasOrderedKey: ({ assignment }) => this.#tasks.hasOrderedKey(assignment.taskId),
       startupIndex: 0,
-      executor: (report, progress, mayStart, storeLine) =>
-        new Executor({
-          slots: this.#capacity.slots,
-          hostEnforcesSlots: true,
-          handlers: registryOf(setting.types),
-          places: { thread: NULL_PLACE, host: application },
-          report,
-          mayStart,
-          handleRequest: (assignment, request, signal) => calls.handle(assignment, request, signal),
-          failed: (assignment, result) => this.#logFailure(assignment, result),
-          progress: (taskId, fence, percent = 0, data) =>
-            progress({ taskId, fence, percent, data }),
-          line: ({ taskId, fence, attempt }, line) =>
-            storeLine(taskId, fence, storedLine(attempt, line)),
-        }),
-      wake: (taskId, fence, signal) => calls.wake(taskId, fence, signal),
+      executor: {
+        slots: this.#capacity.slots,
+        hostEnforcesSlots: true,
+        handlers: {
+          get: (type) =>
+            types.has(type) || types.has(FALLBACK_TYPE) ? { place: "host" } : undefined,
+        },
+        places: { host: application },
+        failed: (assignment, result) => this.#logFailure(assignment, result),
+      },
+      mesh: {
+        get: (request, signal) => this.#openClient().get(request, signal),
+        submit: (request, signal) => this.#openClient().submit(request, signal),
+        recordSteps: (request) => this.#openClient().recordSteps(request),
+        sendEvent: (request) => this.#openClient().call("sendEvent", request),
+        listSteps: (request, signal) =>
+          this.#openClient().call("listTaskSteps", request, { signal }),
+        listResults: (request, signal) =>
+          this.#openClient().call("listTaskResults", request, { signal }),
+      },
       onLease: (remainingMs) => this.#lease.set(remainingMs),
       onLeaseChange: (isHeld) => {
         if (!isHeld) this.#lease.set(0);
@@ -376,6 +380,17 @@ export class MeshWorker {
     agent.start();
     this.#stalls = stalls;
     return agent;
+  }
+
+  /** Handlers call the mesh outside the worker's stream. It connects lazily, because most make no calls. */
+  #openClient(): MeshClient {
+    if (this.#client === undefined) {
+      const records = () => this.#stream.nodes.map((address) => ({ id: address, address }));
+      const directory = { records, formation: undefined };
+      this.#client = new MeshClient({ ...this.#options.mesh, directory, retryForMs: RETRY_FOR_MS });
+      this.#client.start();
+    }
+    return this.#client;
   }
 
   #logFailure({ taskId, type, attempt }: TaskAssignment, result: FailedResult): void {
@@ -398,61 +413,9 @@ export class MeshWorker {
   }
 }
 
-function registryOf(types: readonly string[]): HandlerRegistry {
-  const known = new Set(types);
-  const hasFallback = known.has(FALLBACK_TYPE);
-  return { types, get: (type) => (hasFallback || known.has(type) ? { place: "host" } : undefined) };
-}
-
-function storedLine(attempt: number, { atMs, level, message, fieldsJson }: TaskLogLine) {
-  return { atMs, attempt, level, message, fields: fieldsJson };
-}
-
 function lookupFailureOf(directory: NodeDirectory): string {
   return (
     (directory instanceof DiscoveredNodes ? directory.failure : undefined) ??
     "none has responded yet"
   );
-}
-
-// ChildSubmissions gives handlers access to the mesh outside the worker's stream. Submissions go to the leader.
-
-/** How long one call looks for a leader. The caller retries. */
-const RETRY_FOR_MS = 5_000;
-
-class ChildSubmissions implements MeshAccess {
-  readonly #mesh: MeshConnectionOptions;
-  #client: MeshClient | undefined;
-
-  constructor(mesh: MeshConnectionOptions) {
-    this.#mesh = mesh;
-  }
-
-  get: MeshAccess["get"] = (request, signal) => this.#open().get(request, signal);
-
-  submit: MeshAccess["submit"] = (request, signal) => this.#open().submit(request, signal);
-
-  recordSteps: MeshAccess["recordSteps"] = (request) => this.#open().recordSteps(request);
-
-  sendEvent: MeshAccess["sendEvent"] = (request) => this.#open().call("sendEvent", request);
-
-  listSteps: MeshAccess["listSteps"] = (request, signal) =>
-    this.#open().call("listTaskSteps", request, { signal });
-
-  listResults: MeshAccess["listResults"] = (request, signal) =>
-    this.#open().call("listTaskResults", request, { signal });
-
-  /** Closes the connections. */
-  stop(): void {
-    this.#client?.stop();
-  }
-
-  /** Connects lazily, because most workers submit nothing. */
-  #open(): MeshClient {
-    if (this.#client === undefined) {
-      this.#client = new MeshClient({ ...this.#mesh, retryForMs: RETRY_FOR_MS });
-      this.#client.start();
-    }
-    return this.#client;
-  }
 }

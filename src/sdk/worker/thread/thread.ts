@@ -1,16 +1,12 @@
 // The connection thread of an external worker. It keeps the lease alive while handlers block the application
 // thread.
-import { randomBytes } from "node:crypto";
 import { type MessagePort, workerData } from "node:worker_threads";
-import { VERSION } from "../../../platform/config/version.js";
 import { directoryOf } from "../../client/mesh-location.js";
 import { loadCredentials } from "../../client/credentials.js";
 import { SharedCell } from "../../../worker/protocol/shared-cell.js";
 import type { FromApplication, ThreadSettings, ToApplication } from "../messages.js";
 import { ApplicationPlace } from "./application-place.js";
 import { MeshWorker } from "./mesh-worker.js";
-
-const SESSION_BYTES = 8;
 
 const { port, setting } = workerData as {
   readonly port: MessagePort;
@@ -20,7 +16,6 @@ const application = new ApplicationPlace(
   (batch) => port.postMessage(batch),
   new SharedCell(setting.cell),
 );
-const session = randomBytes(SESSION_BYTES).toString("hex");
 
 /** Reports that the worker could not be set up. The application then stops it. */
 function reportSetupFailure(error: unknown): void {
@@ -32,7 +27,7 @@ async function openWorker({ place, proofs }: ThreadSettings): Promise<MeshWorker
   const credentials = await loadCredentials(proofs);
   const directory = await directoryOf(place, credentials.fetch);
   const mesh = { directory, channel: credentials.channel };
-  return new MeshWorker({ setting, session, version: VERSION, application, mesh });
+  return new MeshWorker({ setting, application, mesh });
 }
 
 function serve(worker: MeshWorker | undefined): void {

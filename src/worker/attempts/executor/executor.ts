@@ -330,13 +330,16 @@ export class Executor {
     const { assignment, taskType } = attempt;
     const maxResultBytes = this.#maxResultBytes;
     const placed = { assignment, maxResultBytes, stopOrder, listener: attempt };
-    if (taskType.place !== "node") return this.#options.places[taskType.place].run(placed);
-    return runHandler({
-      handler: taskType.handler,
-      nowMs: this.#nowMs,
-      wake: this.#wake,
-      ...placed,
-    });
+    if (taskType.place === "node")
+      return runHandler({
+        handler: taskType.handler,
+        nowMs: this.#nowMs,
+        wake: this.#wake,
+        ...placed,
+      });
+    const place = this.#placeOf(taskType);
+    if (place === undefined) throw new Error(`${assignment.type} was registered without its place`);
+    return place.run(placed);
   }
 
   #handleSettled(attempt: Attempt, result: AttemptResult): void {
@@ -400,9 +403,9 @@ export interface ExecutorOptions {
    * slot is refilled without a message between threads. Default: false.
    */
   readonly hostEnforcesSlots?: boolean;
-  readonly handlers: HandlerRegistry;
+  readonly handlers: Pick<HandlerRegistry, "get">;
   /** For the types that do not run in the node's own thread. Closed when the executor has stopped. */
-  readonly places: Readonly<Record<"thread" | "host", HandlerPlace>>;
+  readonly places: Readonly<Partial<Record<"thread" | "host", HandlerPlace>>>;
   /** Called once for each assignment that was not revoked, in the order in which they finish. */
   readonly report: (report: TaskReport) => void;
   /** Called at most every 200 ms per task, and once more at the end of an attempt. */

@@ -2,7 +2,7 @@
 // or the application's thread.
 import { EventEmitter } from "node:events";
 import type { AttemptListener, TaskAssignment } from "./attempt.js";
-import { type AttemptResult, handedBack } from "../outcome.js";
+import type { AttemptResult } from "../outcome.js";
 import type { StopOrder } from "../stop-order.js";
 
 /** An attempt as the executor passes it to a place. */
@@ -37,21 +37,6 @@ export interface HandlerPlace {
   /** Waits a limited time for its handlers, which must all have been aborted, and then shuts down. */
   close(): Promise<void>;
 }
-
-const NO_CAPACITY = "the node has no capacity for the task";
-
-/** A place that runs no handlers. */
-export const NULL_PLACE: HandlerPlace = {
-  // Executors share this place, and it must not collect their listeners.
-  get events() {
-    return new PlaceEvents();
-  },
-  hasFreeSlot: false,
-  rejection: NO_CAPACITY,
-  drain: () => undefined,
-  run: () => Promise.resolve(handedBack(NO_CAPACITY)),
-  close: () => Promise.resolve(),
-};
 
 // The interface through which a handler runtime reports that the tasks of its suspended runs must be assigned
 // again.
