@@ -9,10 +9,8 @@ import type { TaskReport } from "../../src/gen/mesh/v1/worker_service.js";
 import type { TaskAssignment } from "../../src/worker/attempts/executor/attempt.js";
 import { Executor, type ExecutorOptions } from "../../src/worker/attempts/executor/executor.js";
 import type { LogLine } from "../../src/worker/attempts/log-line.js";
-import {
-  HostSupervisor,
-  type HostSupervisorOptions,
-} from "../../src/worker/supervision/host-supervisor.js";
+import type { HostInstanceOptions } from "../../src/worker/supervision/host-instance.js";
+import { HostSupervisor } from "../../src/worker/supervision/host-supervisor.js";
 import { createRegistry } from "../../src/node/assembly/node-handlers.js";
 import { assignmentOf, threadPool } from "./support.js";
 
@@ -49,7 +47,7 @@ interface StartedHost {
 /** @param source the user's module, unless the options specify one */
 export async function startHost(
   source: string,
-  options: Partial<HostSupervisorOptions> = {},
+  options: Partial<HostInstanceOptions> = {},
 ): Promise<StartedHost> {
   const folder = await mkdtemp(join(tmpdir(), "taskmesh-host-"));
   onTestFinished(() => rm(folder, { recursive: true, force: true }));
@@ -75,7 +73,7 @@ export async function startHost(
 
 export async function hostHarness(
   source: string,
-  options: Partial<HostSupervisorOptions> = {},
+  options: Partial<HostInstanceOptions> = {},
   executorOptions: Partial<ExecutorOptions> = {},
 ): Promise<HostHarness> {
   const { host, logged, folder, userModule } = await startHost(source, options);

@@ -4,7 +4,7 @@ import { PERMIT_MS, PREFETCH_WAIT_MS, UNSTARTED } from "../../src/contract/worke
 import { TaskDefinition } from "../../src/gen/mesh/v1/task.js";
 import { HandlerRunner } from "../../src/sdk/worker/handler-runner.js";
 import type { ToApplication } from "../../src/sdk/worker/messages.js";
-import { ApplicationPlace } from "../../src/sdk/worker/thread/application-place.js";
+import { WatchedAttempts } from "../../src/worker/protocol/watched-attempts.js";
 import { AwaitingTasks } from "../../src/worker/agent/awaiting-tasks.js";
 import { MAX_PREFETCH_LENGTH, StartPermit } from "../../src/worker/agent/start-permit.js";
 import type { TaskHandler } from "../../src/worker/attempts/handler.js";
@@ -64,7 +64,7 @@ function sdkWorker(): Harness {
     if (message.kind === "assign" || message.kind === "cancel") runner.handleCommand(message);
     else runner.resume();
   };
-  const host = new ApplicationPlace((batch) => {
+  const host = new WatchedAttempts<ToApplication>((batch) => {
     if (unread === undefined) batch.forEach(read);
     else unread.push(() => batch.forEach(read));
   }, cell);

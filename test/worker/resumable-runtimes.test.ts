@@ -2,7 +2,7 @@
 import { MessageChannel } from "node:worker_threads";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { HandlerRunner } from "../../src/sdk/worker/handler-runner.js";
-import { ApplicationPlace } from "../../src/sdk/worker/thread/application-place.js";
+import { WatchedAttempts } from "../../src/worker/protocol/watched-attempts.js";
 import { WakeSender } from "../../src/worker/agent/wake-sender.js";
 import type { ExecutorOptions } from "../../src/worker/attempts/executor/executor.js";
 import type { SuspendedRun } from "../../src/worker/attempts/executor/handler-place.js";
@@ -49,7 +49,7 @@ const openApplication: OpenRuntime = (options) => {
   const { port1, port2 } = new MessageChannel();
   onTestFinished(() => port1.close());
   const cell = new SharedCell();
-  const host = new ApplicationPlace((batch) => port1.postMessage(batch), cell);
+  const host = new WatchedAttempts((batch) => port1.postMessage(batch), cell);
   const runner = new HandlerRunner({
     handlers: new Map(Object.entries(inlineHandlers)),
     lease: { isHeld: true },

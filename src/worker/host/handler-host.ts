@@ -67,9 +67,9 @@ export class HandlerHost {
       () => channel.readNow(),
       () => this.#abortAll("lease-lost", NO_LEASE_REASON),
     );
-    channel.onBatch((batch) => {
+    channel.onBatch = (batch) => {
       for (const message of batch) this.#handle(message);
-    });
+    };
   }
 
   /** Sends a message with the next batch. */

@@ -2,10 +2,14 @@
 import { Socket } from "node:net";
 import { tieToParent } from "../../platform/lifeline/lifeline.js";
 import { openMessagePipe } from "../protocol/message-pipe.js";
-import { HOST_PIPE_FD, type HostSettings, type ToHost } from "../protocol/messages.js";
+import {
+  HOST_PIPE_FD,
+  type HostChannel,
+  type HostSettings,
+  type ToHost,
+} from "../protocol/messages.js";
 import { runHost } from "./run-host.js";
 
-type Batch = readonly ToHost[];
 /** The argv index of the user module's path. The remaining settings follow as JSON. */
 const SETTINGS_ARGV_INDEX = 2;
 /** Time for abort listeners. It must be below NODE_GRACE_MS, after which the tasks are reassigned. */
@@ -17,14 +21,15 @@ tieToParent(ORPHAN_GRACE_MS);
 for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) process.on(signal, () => undefined);
 
 const exit = process.exit.bind(process);
-let listener: (batch: Batch) => void = () => undefined;
 let onOrphaned = (): void => undefined;
 const pipe = new Socket({ fd: HOST_PIPE_FD });
 const send = openMessagePipe(
   pipe,
-  (batch) => listener(batch as Batch),
+  (batch) => channel.onBatch?.(batch as readonly ToHost[]),
   () => exit(1),
 );
+// The pipe can only be read by the event loop.
+const channel: HostChannel = { send, readNow: () => undefined };
 pipe.on("close", () => {
   onOrphaned();
   exit(1);
@@ -32,13 +37,5 @@ pipe.on("close", () => {
 
 const [userModule = "", settingsJson = "{}"] = process.argv.slice(SETTINGS_ARGV_INDEX);
 const { tracing } = JSON.parse(settingsJson) as Pick<HostSettings, "tracing">;
-const settings: HostSettings = { userModule, cell: undefined, tracing };
-const host = await runHost(settings, {
-  send,
-  onBatch: (batchListener) => {
-    listener = batchListener;
-  },
-  // The pipe can only be read by the event loop.
-  readNow: () => undefined,
-});
+const host = await runHost({ userModule, cell: undefined, tracing }, channel);
 onOrphaned = () => host?.onParentExit();

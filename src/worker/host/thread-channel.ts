@@ -1,8 +1,7 @@
 // A thread's end of the channel that `openThread` created.
-import { type MessagePort, receiveMessageOnPort, workerData } from "node:worker_threads";
+import { type MessagePort, workerData } from "node:worker_threads";
+import { readPending } from "../protocol/message-pipe.js";
 import type { HostChannel, ToHost } from "../protocol/messages.js";
-
-type Batch = readonly ToHost[];
 
 /** Call it before handlers are loaded: it removes the port from `workerData`, which they can read. */
 export function takeThreadChannel(): { readonly channel: HostChannel; readonly settings: object } {
@@ -10,21 +9,11 @@ export function takeThreadChannel(): { readonly channel: HostChannel; readonly s
   const { port, ...settings } = data;
   delete data.port;
   if (port === undefined) throw new Error("this file must be run in a worker thread of a node");
-  const send = port.postMessage.bind(port);
-  let listener: (batch: Batch) => void = () => undefined;
-  port.on("message", (batch: Batch) => listener(batch));
+  const deliver = (batch: unknown): void => channel.onBatch?.(batch as readonly ToHost[]);
   const channel: HostChannel = {
-    send: (batch) => send(batch),
-    onBatch: (batchListener) => {
-      listener = batchListener;
-    },
-    readNow: () => {
-      for (;;) {
-        const received = receiveMessageOnPort(port) as { readonly message: Batch } | undefined;
-        if (received === undefined) return;
-        listener(received.message);
-      }
-    },
+    send: port.postMessage.bind(port),
+    readNow: () => readPending(port, deliver),
   };
+  port.on("message", deliver);
   return { channel, settings };
 }

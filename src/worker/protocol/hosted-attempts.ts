@@ -16,11 +16,11 @@ export interface HostedAttempt {
 
 export class HostedAttempts implements AttemptHost {
   readonly events: PlaceEvents;
+  readonly cell: SharedCell | undefined;
   /** Oldest first. */
   readonly open = new HighChurnMap<AttemptNumber, HostedAttempt>();
   readonly #send: (command: AttemptCommand) => void;
   readonly #suspended = new RecentSuspensions();
-  readonly #cell: SharedCell | undefined;
   /** One callback for each recall that the host has not acknowledged, oldest first. */
   readonly #onRecalled: (() => void)[] = [];
   #lastNumber: AttemptNumber = 0;
@@ -28,7 +28,7 @@ export class HostedAttempts implements AttemptHost {
 
   /** @param cell without shared memory, a recall takes effect only when the host reads it */
   constructor(send: (command: AttemptCommand) => void, events: PlaceEvents, cell?: SharedCell) {
-    this.#cell = cell;
+    this.cell = cell;
     this.#send = send;
     this.events = events;
   }
@@ -59,13 +59,13 @@ export class HostedAttempts implements AttemptHost {
 
   async recall(number: AttemptNumber): Promise<void> {
     if (!this.open.has(number) || !this.#mayBeWaiting(number)) return;
-    this.#cell?.countRecall();
+    this.cell?.countRecall();
     this.#send({ kind: "recall", number });
-    if (this.#cell === undefined) await new Promise<void>((done) => this.#onRecalled.push(done));
+    if (this.cell === undefined) await new Promise<void>((done) => this.#onRecalled.push(done));
   }
 
   #mayBeWaiting(number: AttemptNumber): boolean {
-    return number > (this.#cell?.startedThrough ?? 0);
+    return number > (this.cell?.startedThrough ?? 0);
   }
 
   drain(): void {

@@ -2,6 +2,7 @@
 // unsuitable, because any code in the child can write to it, read it or close it.
 import type { Socket } from "node:net";
 import { deserialize, serialize } from "node:v8";
+import { type MessagePort, receiveMessageOnPort } from "node:worker_threads";
 
 const LENGTH_BYTES = 4;
 
@@ -48,4 +49,10 @@ export function openMessagePipe(
     framed.set(body, LENGTH_BYTES);
     socket.write(framed);
   };
+}
+
+/** Delivers the unread messages of a port between threads synchronously, which a pipe cannot do. */
+export function readPending(port: MessagePort, onMessage: (message: unknown) => void): void {
+  for (let next = receiveMessageOnPort(port); next; next = receiveMessageOnPort(port))
+    onMessage(next.message);
 }

@@ -157,7 +157,7 @@ export interface PoolThreadSettings extends Pick<HostSettings, "tracing" | "cell
 /** A host's end of its carrier. */
 export interface HostChannel {
   send(batch: readonly FromHost[]): void;
-  onBatch(listener: (batch: readonly ToHost[]) => void): void;
-  /** Delivers received messages to the listener synchronously, if the carrier supports it. */
+  onBatch?: (batch: readonly ToHost[]) => void;
+  /** Delivers received messages to `onBatch` synchronously, if the carrier supports it. */
   readNow(): void;
 }

@@ -1,8 +1,13 @@
 // Detects, from another thread, that the handlers' event loop is blocked, and hands back the attempts that have
 // not started there.
 import type { TaskAssignment } from "../attempts/executor/attempt.js";
-import type { PlacedAttempt, PlaceEvents } from "../attempts/executor/handler-place.js";
+import {
+  type HandlerPlace,
+  type PlacedAttempt,
+  PlaceEvents,
+} from "../attempts/executor/handler-place.js";
 import { type AttemptResult, handedBack } from "../attempts/outcome.js";
+import { BatchSender } from "./batch-sender.js";
 import { HostedAttempts } from "./hosted-attempts.js";
 import type { AttemptCommand, AttemptEvent, Ping, Pong } from "./messages.js";
 import type { SharedCell } from "./shared-cell.js";
@@ -17,11 +22,10 @@ const MAX_CAUSE_LENGTH = 256;
 export const BLOCKED_LOOP_REASON =
   "the task had not started, and the worker's event loop was blocked";
 
-/** The attempts of a host whose handlers share one event loop. */
-export class WatchedAttempts extends HostedAttempts {
-  readonly #send: (ping: Ping) => void;
-  readonly #cell: SharedCell | undefined;
-  readonly #onStuckChange: (() => void) | undefined;
+/** The attempts of a host whose handlers share one event loop: a node's handler host or an application. */
+export class WatchedAttempts<Message> extends HostedAttempts implements HandlerPlace {
+  readonly hasFreeSlot = true;
+  readonly #outbox: BatchSender<AttemptCommand | Ping | Message>;
   /** Runs only while there are attempts or an unanswered ping. */
   #timer: NodeJS.Timeout | undefined;
   /** Heartbeats since the unanswered ping. A freeze of the whole process adds one, however long it lasts. */
@@ -32,20 +36,24 @@ export class WatchedAttempts extends HostedAttempts {
     () => this.returnPrefetched(),
   );
 
-  /**
-   * @param cell without shared memory, attempts cannot be recalled safely and stay assigned
-   * @param onStuckChange called when `stuck` changes, before any attempt is handed back
-   */
+  /** @param cell without shared memory, attempts cannot be recalled safely and stay assigned */
   constructor(
-    send: (command: AttemptCommand | Ping) => void,
-    events: PlaceEvents,
+    send: (batch: readonly (AttemptCommand | Ping | Message)[]) => void,
     cell: SharedCell | undefined,
-    onStuckChange?: () => void,
+    events = new PlaceEvents(),
   ) {
-    super(send, events, cell);
-    this.#send = send;
-    this.#cell = cell;
-    this.#onStuckChange = onStuckChange;
+    const outbox = new BatchSender(send);
+    super((command) => outbox.add(command), events, cell);
+    this.#outbox = outbox;
+  }
+
+  get rejection(): string | undefined {
+    return this.stuck === undefined ? undefined : BLOCKED_LOOP_REASON;
+  }
+
+  /** Sends a message that is not about an attempt. */
+  send(message: Ping | Message): void {
+    this.#outbox.add(message);
   }
 
   /** The reason why the host cannot start attempts. Undefined while its event loop is responsive. */
@@ -71,24 +79,26 @@ export class WatchedAttempts extends HostedAttempts {
 
   /** Hands back every prefetched attempt that has not started. */
   returnPrefetched(): void {
-    if (this.#cell === undefined) return;
-    const startedThrough = this.#cell.recallPrefetched(this.lastNumber);
+    if (this.cell === undefined) return;
+    const startedThrough = this.cell.recallPrefetched(this.lastNumber);
     for (const [number, { assignment, settle }] of this.open) {
       if (number <= startedThrough || assignment.startByMs === undefined) continue;
       this.open.delete(number);
       settle(UNSTARTED_RESULT);
     }
     // Wakes the handlers' thread, where other attempts may be waiting behind these.
-    this.#send({ kind: "ping" });
+    this.send({ kind: "ping" });
   }
 
-  stopWatching(): void {
+  close(): Promise<void> {
     clearInterval(this.#timer);
     this.#stuckReason = undefined;
+    this.#outbox.flush();
+    return Promise.resolve();
   }
 
   *#unclaimed(): Iterable<TaskAssignment> {
-    const claimedThrough = this.#cell?.prefetchedThrough ?? Infinity;
+    const claimedThrough = this.cell?.prefetchedThrough ?? Infinity;
     for (const [number, { assignment }] of this.open) if (number > claimedThrough) yield assignment;
   }
 
@@ -98,7 +108,7 @@ export class WatchedAttempts extends HostedAttempts {
       if (this.#missedHeartbeats === STUCK_AFTER_MS / HEARTBEAT_MS) this.#declareStuck();
     } else if (this.open.size > 0) {
       this.#missedHeartbeats = 0;
-      this.#send({ kind: "ping" });
+      this.send({ kind: "ping" });
     } else {
       clearInterval(this.#timer);
       this.#timer = undefined;
@@ -107,7 +117,7 @@ export class WatchedAttempts extends HostedAttempts {
 
   #declareStuck(): void {
     this.returnPrefetched();
-    const startedThrough = this.#cell?.recall(this.lastNumber) ?? this.lastNumber;
+    const startedThrough = this.cell?.recall(this.lastNumber) ?? this.lastNumber;
     const openAttempts = [...this.open];
     // The most recently started handler is the likeliest cause.
     const suspects = openAttempts
@@ -130,7 +140,7 @@ export class WatchedAttempts extends HostedAttempts {
 
   #setStuckReason(cause: string | undefined): void {
     this.#stuckReason = cause;
-    this.#onStuckChange?.();
+    this.events.emit("stuck", cause);
     this.events.emit("changed");
   }
 }

@@ -2,9 +2,9 @@
 import { spawn } from "node:child_process";
 import type { Socket } from "node:net";
 import { fileURLToPath } from "node:url";
-import { MessageChannel, receiveMessageOnPort, Worker } from "node:worker_threads";
+import { MessageChannel, Worker } from "node:worker_threads";
 import { holdLifeline } from "../../platform/lifeline/lifeline.js";
-import { openMessagePipe } from "../protocol/message-pipe.js";
+import { openMessagePipe, readPending } from "../protocol/message-pipe.js";
 import {
   type FromHost,
   type HostSettings,
@@ -22,13 +22,11 @@ export interface HostCarrier {
   send(batch: readonly ToHost[]): void;
   /** Terminates the host immediately. */
   terminate(): void;
+  /** Resolves after all of the host's messages. */
+  readonly exited: Promise<HostExit>;
 }
 
-export interface CarrierListener {
-  readonly onBatch: (batch: readonly FromHost[]) => void;
-  /** Called once, after all of the host's messages. */
-  readonly onExit: (exit: HostExit) => void;
-}
+type OnBatch = (batch: readonly FromHost[]) => void;
 
 // A host in a separate process, for code that may crash its process or that needs a dedicated one.
 
@@ -41,7 +39,7 @@ const PROCESS_FILE = fileURLToPath(
 export function processCarrier(
   heapMb: number,
   { userModule, tracing }: HostSettings,
-  listener: CarrierListener,
+  onBatch: OnBatch,
 ): HostCarrier {
   const flags = process.execArgv.filter((flag) => !flag.startsWith("--inspect"));
   const args = [PROCESS_FILE, userModule, JSON.stringify({ tracing })];
@@ -49,30 +47,23 @@ export function processCarrier(
     stdio: ["ignore", "inherit", "inherit", "pipe", "pipe"],
   });
   holdLifeline(child);
-  let hasExited = false;
   let pipeFailure: HostExit | undefined;
-  const exit = (hostExit: HostExit): void => {
-    if (hasExited) return;
-    hasExited = true;
-    listener.onExit(hostExit);
-  };
   const pipe = child.stdio[HOST_PIPE_FD] as Socket;
   const send = openMessagePipe(
     pipe,
-    (batch) => listener.onBatch(batch as readonly FromHost[]),
+    (batch) => onBatch(batch as readonly FromHost[]),
     (cause) => {
       const message = `something else wrote to file descriptor ${HOST_PIPE_FD}, its pipe to the node`;
       pipeFailure = { kind: "failed", error: new Error(message, { cause }) };
       child.kill("SIGKILL");
     },
   );
-  child.on("error", (error) => exit({ kind: "failed", error }));
-  // Unlike "exit", "close" fires after the child's last message.
-  child.on("close", (code, signal) => exit(pipeFailure ?? exitOf(code, signal)));
-  return {
-    send,
-    terminate: () => void child.kill("SIGKILL"),
-  };
+  const exited = new Promise<HostExit>((resolve) => {
+    child.on("error", (error) => resolve({ kind: "failed", error }));
+    // Unlike "exit", "close" fires after the child's last message.
+    child.on("close", (code, signal) => resolve(pipeFailure ?? exitOf(code, signal)));
+  });
+  return { send, exited, terminate: () => void child.kill("SIGKILL") };
 }
 
 function exitOf(code: number | null, signal: NodeJS.Signals | null): HostExit {
@@ -86,24 +77,15 @@ function exitOf(code: number | null, signal: NodeJS.Signals | null): HostExit {
 
 // A host in a thread of the node's process.
 
-/** The compiled entry point, because threads cannot load TypeScript. */
-const THREAD_FILE = new URL("../../../dist/worker/host/host-thread.js", import.meta.url);
-
-/** @param heapMb the limit of its heap; `--max-old-space-size` of the process overrides it */
-export function threadCarrier(
-  heapMb: number,
-  settings: HostSettings,
-  listener: CarrierListener,
-): HostCarrier {
-  return openThread(THREAD_FILE, heapMb, settings, listener);
-}
-
-/** Starts a thread that runs `file`, which gets `settings` from `takeThreadChannel`. */
+/**
+ * Starts a thread that runs `file`, which gets `settings` from `takeThreadChannel`.
+ * @param heapMb the limit of its heap; `--max-old-space-size` of the process overrides it
+ */
 export function openThread(
   file: URL,
   heapMb: number,
   settings: object,
-  listener: CarrierListener,
+  onBatch: OnBatch,
 ): HostCarrier {
   // Use a private channel, because any code in the thread can use the thread's own port.
   const { port1: port, port2 } = new MessageChannel();
@@ -113,26 +95,22 @@ export function openThread(
     resourceLimits: { maxOldGenerationSizeMb: heapMb },
   });
   let failure: HostExit | undefined;
-  port.on("message", (batch: readonly FromHost[]) => listener.onBatch(batch));
+  port.on("message", onBatch);
   thread.on("error", (error: unknown) => {
     failure = isOutOfMemory(error) ? { kind: "out-of-memory" } : { kind: "failed", error };
   });
-  thread.on("exit", (code) => {
-    // Its last messages may still be unread.
-    for (let last = receive(); last !== undefined; last = receive()) listener.onBatch(last.message);
-    port.close();
-    listener.onExit(
-      failure ?? { kind: "exited", cause: `its thread exited with code ${code}`, code },
-    );
+  const exited = new Promise<HostExit>((resolve) => {
+    thread.on("exit", (code) => {
+      readPending(port, (batch) => onBatch(batch as readonly FromHost[]));
+      port.close();
+      resolve(failure ?? { kind: "exited", cause: `its thread exited with code ${code}`, code });
+    });
   });
   return {
     send: (batch) => port.postMessage(batch),
+    exited,
     terminate: () => void thread.terminate(),
   };
-
-  function receive(): { readonly message: readonly FromHost[] } | undefined {
-    return receiveMessageOnPort(port);
-  }
 }
 
 function isOutOfMemory(error: unknown): boolean {

@@ -1,16 +1,15 @@
 // One handler host, from its start to its exit, as its node sees it: loads the module, extends the lease,
 // and terminates the host if it stops responding.
+import type { Logger } from "../../platform/telemetry/logger.js";
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
-import type { TaskAssignment } from "../attempts/executor/attempt.js";
 import { UserModuleError } from "../attempts/errors.js";
 import type { PlaceEvents } from "../attempts/executor/handler-place.js";
 import { startTimeout } from "../attempts/long-timeout.js";
-import { BatchSender } from "../protocol/batch-sender.js";
 import type { AttemptNumber, FromHost, HostedType, ToHost } from "../protocol/messages.js";
 import { SharedCell } from "../protocol/shared-cell.js";
 import { WatchedAttempts } from "../protocol/watched-attempts.js";
 import { LOAD_TIMEOUT_MS } from "../attempts/user-module.js";
-import { type HostCarrier, type HostExit, processCarrier, threadCarrier } from "./carrier.js";
+import { type HostCarrier, type HostExit, openThread, processCarrier } from "./carrier.js";
 import {
   type TaskRef,
   FinishedAttempts,
@@ -19,6 +18,8 @@ import {
   verdictOf,
 } from "./host-verdict.js";
 
+/** The compiled entry point, because threads cannot load TypeScript. */
+const THREAD_FILE = new URL("../../../dist/worker/host/host-thread.js", import.meta.url);
 /** The host enforces `LOAD_TIMEOUT_MS` itself, but cannot report a timeout if the module blocks its event loop. */
 const START_TIMEOUT_MS = LOAD_TIMEOUT_MS + 2_000;
 /** The host gets no more attempts after this many missed heartbeats. */
@@ -36,33 +37,30 @@ export interface HostInstanceOptions {
   readonly abortGraceMs: number;
   /** The service that handlers' spans belong to. Default: the node does not trace. */
   readonly tracing?: TracingSubject | undefined;
+  readonly logger: Pick<Logger, "info" | "warn">;
 }
 
-export interface HostInstanceListener {
+interface HostInstanceListener {
   readonly events: PlaceEvents;
-  /** Called when the host's event loop has become stuck, or has recovered. */
-  readonly onStuckChange: () => void;
   readonly onBlocked: (owner: TaskRef, durationMs: number) => void;
-  readonly onOutput: (assignment: TaskAssignment | undefined, stream: string, text: string) => void;
   /** Called once, after the host's attempts have been settled. */
   readonly onExit: (verdict: HostVerdict) => void;
 }
 
 export class HostInstance {
-  readonly attempts: WatchedAttempts;
+  readonly attempts: WatchedAttempts<ToHost>;
   readonly #options: HostInstanceOptions;
   readonly #listener: HostInstanceListener;
   readonly #carrier: HostCarrier;
-  readonly #outbox: BatchSender<ToHost>;
-  readonly #cell: SharedCell | undefined;
   readonly #finishedAttempts = new FinishedAttempts();
   /** Resolves with the module's types, or rejects with a UserModuleError. */
   readonly loaded: Promise<readonly HostedType[]>;
-  readonly #exited: Promise<void>;
+  readonly exited: Promise<void>;
   #settleLoad:
     { resolve(types: readonly HostedType[]): void; reject(error: Error): void } | undefined;
   #heartbeat: NodeJS.Timeout | undefined;
-  #stopStartTimer: () => void = () => undefined;
+  readonly #stopStartTimer: () => void;
+  #stopGraceTimer: (() => void) | undefined;
   #sequence = 0;
   #acknowledged = 0;
   /** Set after an abort: the grant whose acknowledgement proves that the host has received the abort. */
@@ -70,10 +68,7 @@ export class HostInstance {
   /** For each unacknowledged heartbeat, the last attempt that was assigned before it. */
   readonly #assignedBefore = new Map<number, AttemptNumber>();
   #untilMs: number;
-  #sentUntilMs = Number.NaN;
-  #ready = false;
-  #hasExited = false;
-  #resolveExited: () => void = () => undefined;
+  #state: "loading" | "ready" | "exited" = "loading";
   #crashReport: HostEvidence["crashReport"];
   #blockReport: HostEvidence["blocked"];
 
@@ -83,42 +78,35 @@ export class HostInstance {
     this.#listener = listener;
     this.#untilMs = untilMs;
     const { isolation, heapMb, userModule, tracing } = options;
-    const openCarrier = isolation === "thread" ? threadCarrier : processCarrier;
-    this.#cell = isolation === "thread" ? new SharedCell() : undefined;
     this.loaded = new Promise((resolve, reject) => {
       this.#settleLoad = { resolve, reject };
     });
-    this.#exited = new Promise((resolve) => {
-      this.#resolveExited = resolve;
-    });
-    this.#carrier = openCarrier(
-      heapMb,
-      { userModule, cell: this.#cell?.buffer, tracing },
-      {
-        onBatch: (batch) => batch.forEach((message) => this.#handle(message)),
-        onExit: (exit) => this.#handleExit(exit),
-      },
+    const cell = isolation === "thread" ? new SharedCell() : undefined;
+    const settings = { userModule, cell: cell?.buffer, tracing };
+    const onBatch = (batch: readonly FromHost[]): void => batch.forEach((one) => this.#handle(one));
+    this.#carrier =
+      isolation === "thread"
+        ? openThread(THREAD_FILE, heapMb, settings, onBatch)
+        : processCarrier(heapMb, settings, onBatch);
+    this.exited = this.#carrier.exited.then((exit) => this.#handleExit(exit));
+    this.attempts = new WatchedAttempts<ToHost>(
+      (batch) => this.#send(batch),
+      cell,
+      listener.events,
     );
-    this.#outbox = new BatchSender((batch) => this.#send(batch));
-    const send = (command: ToHost): void => {
-      this.#outbox.add(command);
-      if (command.kind === "cancel") this.#abortSequence ??= this.#sequence + 1;
-    };
-    this.attempts = new WatchedAttempts(send, listener.events, this.#cell, listener.onStuckChange);
     this.#stopStartTimer = startTimeout(START_TIMEOUT_MS, () => {
       const reason = `it blocked the event loop for ${START_TIMEOUT_MS} ms while loading`;
       this.#failLoad(new UserModuleError("never_settles", userModule, reason));
-      this.#carrier.terminate();
     });
   }
 
   /** Whether the host accepts attempts now. */
   get acceptsAttempts(): boolean {
-    return this.#ready && !this.#hasExited && this.#missedHeartbeats < MAX_MISSED_HEARTBEATS;
+    return this.isReady && this.#missedHeartbeats < MAX_MISSED_HEARTBEATS;
   }
 
   get isReady(): boolean {
-    return this.#ready && !this.#hasExited;
+    return this.#state === "ready";
   }
 
   /**
@@ -127,17 +115,19 @@ export class HostInstance {
    */
   setLeaseExpiry(untilMs: number): void {
     this.#untilMs = untilMs;
-    if (this.#ready) this.#grant();
+    if (this.isReady) this.#grant();
   }
 
   /** Waits for the handlers, which must all have been aborted, and terminates the host. */
-  async stop(): Promise<void> {
-    if (this.#hasExited) return;
-    this.#outbox.add({ kind: "stop" });
-    const stopTimer = startTimeout(this.#options.abortGraceMs, () => this.#carrier.terminate());
-    if (!this.#ready) this.#carrier.terminate();
-    await this.#exited;
-    stopTimer();
+  stop(): Promise<void> {
+    if (this.#state === "loading") this.#carrier.terminate();
+    if (this.isReady && this.#stopGraceTimer === undefined) {
+      this.attempts.send({ kind: "stop" });
+      this.#stopGraceTimer = startTimeout(this.#options.abortGraceMs, () =>
+        this.#carrier.terminate(),
+      );
+    }
+    return this.exited;
   }
 
   get #missedHeartbeats(): number {
@@ -153,7 +143,6 @@ export class HostInstance {
         const { code, message: reason, type } = message;
         const errorOptions = type === undefined ? {} : { type };
         this.#failLoad(new UserModuleError(code, this.#options.userModule, reason, errorOptions));
-        this.#carrier.terminate();
         break;
       }
       case "acknowledged":
@@ -167,7 +156,8 @@ export class HostInstance {
       }
       case "printed": {
         const { number, stream, text } = message;
-        this.#listener.onOutput(this.attempts.open.get(number)?.assignment, stream, text);
+        const { taskId, type, attempt } = this.attempts.open.get(number)?.assignment ?? {};
+        this.#options.logger.info({ taskId, taskType: type, attempt, stream }, text);
         break;
       }
       case "blocked": {
@@ -185,7 +175,7 @@ export class HostInstance {
 
   #handleHello(types: readonly HostedType[]): void {
     this.#stopStartTimer();
-    this.#ready = true;
+    this.#state = "ready";
     this.#settleLoad?.resolve(types);
     this.#grant();
     this.#heartbeat = setInterval(() => this.#sendHeartbeat(), this.#options.heartbeatMs);
@@ -195,6 +185,7 @@ export class HostInstance {
   #failLoad(error: UserModuleError): void {
     this.#stopStartTimer();
     this.#settleLoad?.reject(error);
+    this.#carrier.terminate();
   }
 
   #handleAcknowledgement(sequence: number): void {
@@ -217,7 +208,10 @@ export class HostInstance {
     const isAbortIgnored =
       heartbeatsSinceAbort > 0 && heartbeatsSinceAbort * heartbeatMs >= abortGraceMs;
     if (silentMs >= maxBlockMs || isAbortIgnored) {
-      this.#blockReport ??= { number: this.#cell?.current, forMs: Math.max(silentMs, heartbeatMs) };
+      this.#blockReport ??= {
+        number: this.attempts.cell?.current,
+        forMs: Math.max(silentMs, heartbeatMs),
+      };
       this.#carrier.terminate();
       return;
     }
@@ -228,19 +222,13 @@ export class HostInstance {
   }
 
   #grant(): void {
-    this.#outbox.add(this.#newestGrant());
+    this.attempts.send({ kind: "grant", sequence: this.#sequence, untilMs: this.#untilMs });
   }
 
-  #newestGrant(): ToHost {
-    this.#sentUntilMs = this.#untilMs;
-    return { kind: "grant", sequence: this.#sequence, untilMs: this.#untilMs };
-  }
-
-  /** Sends the newest grant first, so that the host holds the lease for the attempts in the batch. */
   #send(batch: readonly ToHost[]): void {
-    if (this.#hasExited) return;
-    const isOutdated = this.#sentUntilMs !== this.#untilMs;
-    this.#carrier.send(isOutdated ? [this.#newestGrant(), ...batch] : batch);
+    if (this.#state === "exited") return;
+    if (batch.some(({ kind }) => kind === "cancel")) this.#abortSequence ??= this.#sequence + 1;
+    this.#carrier.send(batch);
   }
 
   /**
@@ -248,15 +236,16 @@ export class HostInstance {
    * that were sent after it.
    */
   get #startedThrough(): AttemptNumber {
-    if (this.#cell !== undefined) return this.#cell.startedThrough;
+    if (this.attempts.cell !== undefined) return this.attempts.cell.startedThrough;
     return this.#assignedBefore.get(this.#acknowledged + 1) ?? this.attempts.lastNumber;
   }
 
   #handleExit(exit: HostExit): void {
-    this.#hasExited = true;
+    this.#state = "exited";
+    this.#stopGraceTimer?.();
     this.#stopStartTimer();
     clearInterval(this.#heartbeat);
-    this.attempts.stopWatching();
+    void this.attempts.close();
     const { heapMb, userModule } = this.#options;
     const verdict = verdictOf({
       end: exit,
@@ -273,7 +262,6 @@ export class HostInstance {
     const reason = `its handler host exited while loading it: ${verdict.description}`;
     this.#settleLoad?.reject(new UserModuleError("failed_to_load", userModule, reason));
     this.attempts.hostExited((number) => verdict.results.get(number), verdict.culprit?.taskId);
-    this.#resolveExited();
     this.#listener.onExit(verdict);
   }
 }

@@ -1,6 +1,5 @@
 // Keeps a node's handler host running: restarts it with a backoff, and replaces it when the code changes.
 import type { BlockingType } from "../../gen/mesh/v1/blocking_type.js";
-import type { Logger } from "../../platform/telemetry/logger.js";
 import {
   type HandlerPlace,
   type PlacedAttempt,
@@ -9,12 +8,7 @@ import {
 import type { AttemptResult } from "../attempts/outcome.js";
 import type { HostedType } from "../protocol/messages.js";
 import { machineMs } from "../attempts/machine-clock.js";
-import { BLOCKED_LOOP_REASON } from "../protocol/watched-attempts.js";
-import {
-  HostInstance,
-  type HostInstanceListener,
-  type HostInstanceOptions,
-} from "./host-instance.js";
+import { HostInstance, type HostInstanceOptions } from "./host-instance.js";
 import type { TaskRef } from "./host-verdict.js";
 
 /** The restart delay after the second consecutive exit. It doubles with each further exit. */
@@ -22,10 +16,6 @@ const FIRST_RESTART_DELAY_MS = 500;
 const MAX_RESTART_DELAY_MS = 30_000;
 /** A host that has run for this long is no longer considered to be in a crash loop. */
 const STABLE_AFTER_MS = 30_000;
-
-export interface HostSupervisorOptions extends HostInstanceOptions {
-  readonly logger: Pick<Logger, "info" | "warn">;
-}
 
 /** The host status that is reported to the mesh. */
 export interface HostStatus {
@@ -38,7 +28,7 @@ export interface HostStatus {
 
 export class HostSupervisor implements HandlerPlace {
   readonly events = new PlaceEvents();
-  readonly #options: HostSupervisorOptions;
+  readonly #options: HostInstanceOptions;
   readonly #blockingTypes = new BlockingTypes();
   readonly #statusListeners = new Set<() => void>();
   readonly #reloadListeners = new Set<() => void>();
@@ -54,9 +44,14 @@ export class HostSupervisor implements HandlerPlace {
   #stableTimer: NodeJS.Timeout | undefined;
   #closed = false;
 
-  private constructor(options: HostSupervisorOptions) {
+  private constructor(options: HostInstanceOptions) {
     this.#options = options;
     this.#host = this.#startHost();
+    this.events.on("stuck", (cause) => {
+      if (cause !== undefined)
+        options.logger.warn({}, `the handler host is not accepting new tasks: ${cause}`);
+      this.#statusChanged();
+    });
   }
 
   /**
@@ -64,7 +59,7 @@ export class HostSupervisor implements HandlerPlace {
    *
    * @throws UserModuleError if the module is invalid
    */
-  static async start(options: HostSupervisorOptions): Promise<HostSupervisor> {
+  static async start(options: HostInstanceOptions): Promise<HostSupervisor> {
     const supervisor = new HostSupervisor(options);
     try {
       supervisor.#types = await supervisor.#host.loaded;
@@ -121,8 +116,7 @@ export class HostSupervisor implements HandlerPlace {
   }
 
   get rejection(): string | undefined {
-    if (this.#host.attempts.stuck !== undefined) return BLOCKED_LOOP_REASON;
-    if (this.#host.isReady || this.#consecutiveExits < 2) return undefined;
+    if (this.#host.isReady || this.#consecutiveExits < 2) return this.#host.attempts.rejection;
     return "the node's handler host is restarting";
   }
 
@@ -172,27 +166,13 @@ export class HostSupervisor implements HandlerPlace {
   }
 
   #startHost(): HostInstance {
-    const listener: HostInstanceListener = {
+    const host: HostInstance = new HostInstance(this.#options, this.#untilMs, {
       events: this.events,
-      onStuckChange: () => {
-        if (host.attempts.stuck !== undefined) {
-          this.#options.logger.warn(
-            {},
-            `the handler host is not accepting new tasks: ${host.attempts.stuck}`,
-          );
-        }
-        this.#statusChanged();
-      },
       onBlocked: ({ type, taskId }, durationMs) => this.#recordBlocking(type, taskId, durationMs),
-      onOutput: (assignment, stream, text) => {
-        const { taskId, type: taskType, attempt } = assignment ?? {};
-        this.#options.logger.info({ taskId, taskType, attempt, stream }, text);
-      },
       onExit: ({ description: reason, culprit }) => {
         if (!this.#closed && host === this.#host) this.#handleExit(reason, culprit);
       },
-    };
-    const host = new HostInstance(this.#options, this.#untilMs, listener);
+    });
     // The host's exit also reports this failure.
     host.loaded.catch(() => undefined);
     return host;

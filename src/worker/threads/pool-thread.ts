@@ -37,7 +37,6 @@ export class PoolThread {
   readonly #carrier: HostCarrier;
   readonly #attempts: HostedAttempts;
   readonly #exited: Promise<void>;
-  #onExited: () => void = () => undefined;
   /** Cancels the idle timeout, or the grace period of an aborted handler. */
   #stopTimer: (() => void) | undefined;
   #isRetired = false;
@@ -53,10 +52,12 @@ export class PoolThread {
     const cell = new SharedCell();
     const settings: PoolThreadSettings = { userModule, tracing, cell: cell.buffer };
     this.#onRetired = onRetired;
-    this.#exited = new Promise((resolve) => (this.#onExited = resolve));
-    this.#carrier = openThread(THREAD_FILE, heapMb, settings, {
-      onBatch: (batch) => batch.forEach((message) => this.#handle(message)),
-      onExit: (exit) => this.#handleExit(exit),
+    this.#carrier = openThread(THREAD_FILE, heapMb, settings, (batch) =>
+      batch.forEach((message) => this.#handle(message)),
+    );
+    this.#exited = this.#carrier.exited.then((exit) => {
+      this.#retire();
+      this.#attempts.hostExited(() => this.#resultOf(exit), this.#crashReport?.taskId);
     });
     this.#attempts = new HostedAttempts(
       (command) => {
@@ -104,12 +105,6 @@ export class PoolThread {
     if (message.kind === "started") this.#hasStarted = true;
     else if (message.kind === "crashed") this.#crashReport ??= message;
     else this.#attempts.handle(message as AttemptEvent);
-  }
-
-  #handleExit(exit: HostExit): void {
-    this.#retire();
-    this.#attempts.hostExited(() => this.#resultOf(exit), this.#crashReport?.taskId);
-    this.#onExited();
   }
 
   #resultOf(exit: HostExit): AttemptResult {

@@ -61,14 +61,14 @@ function reportLeftoverCrash(cause: string): void {
   send({ kind: "crashed", number: 0, cause: description, error: undefined, taskId: owner.taskId });
 }
 
-channel.onBatch((batch) => {
+channel.onBatch = (batch) => {
   for (const command of batch as readonly AttemptCommand[]) {
     runner.handle(command);
     if (command.kind === "assign") void prepare(command);
   }
   // A running handler may have triggered this read, but in that case no attempt is waiting.
   startIfPermitted();
-});
+};
 
 /** Loading can take seconds, so the permit is checked after it. */
 async function prepare(assign: Assign): Promise<void> {

@@ -8,7 +8,7 @@ import {
   type WorkResponse,
 } from "../../../src/gen/mesh/v1/external_worker_service.js";
 import { LeaseCell } from "../../../src/sdk/worker/messages.js";
-import { ApplicationPlace } from "../../../src/sdk/worker/thread/application-place.js";
+import { WatchedAttempts } from "../../../src/worker/protocol/watched-attempts.js";
 import { MeshWorker } from "../../../src/sdk/worker/thread/mesh-worker.js";
 import { SharedCell } from "../../../src/worker/protocol/shared-cell.js";
 import { waitFor } from "../../support/wait-for.js";
@@ -39,7 +39,7 @@ test("a worker whose capacity changes requests a lease immediately, so that task
       ...{ slots: 1, isPaused: false, name: "w", types: ["a"], queues: [], labels: [] },
       ...{ leaseMs: 60_000, fastTakeover: false, prefetch: false, lease: new LeaseCell().buffer },
     },
-    application: new ApplicationPlace(() => undefined, new SharedCell()),
+    application: new WatchedAttempts(() => undefined, new SharedCell()),
   });
   onTestFinished(() => worker.stop(0));
   worker.start();

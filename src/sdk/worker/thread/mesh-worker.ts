@@ -20,7 +20,10 @@ import { WorkerAgent, type LeaderChannel } from "../../../worker/agent/worker-ag
 import type { TaskAssignment } from "../../../worker/attempts/executor/attempt.js";
 import type { FailedResult } from "../../../worker/attempts/executor/executor.js";
 import { grpcDialer, PresenceStreams } from "../../../worker/presence/presence-streams.js";
-import { BLOCKED_LOOP_REASON } from "../../../worker/protocol/watched-attempts.js";
+import {
+  BLOCKED_LOOP_REASON,
+  type WatchedAttempts,
+} from "../../../worker/protocol/watched-attempts.js";
 import { DiscoveredNodes } from "../../client/discovered-nodes.js";
 import {
   type Capacity,
@@ -29,7 +32,6 @@ import {
   type ThreadSettings,
   type ToApplication,
 } from "../messages.js";
-import type { ApplicationPlace } from "./application-place.js";
 import { AssignedTasks } from "./assigned-tasks.js";
 import { NodeStream, type MeshConnectionOptions } from "./node-stream.js";
 import { FALLBACK_TYPE, MAX_PREFETCH } from "../../../contract/worker-protocol.js";
@@ -50,7 +52,7 @@ const RETRY_FOR_MS = 5_000;
 export interface MeshWorkerOptions {
   readonly mesh: MeshConnectionOptions;
   readonly setting: Omit<ThreadSettings, "place" | "proofs" | "cell">;
-  readonly application: ApplicationPlace;
+  readonly application: WatchedAttempts<ToApplication>;
   /** Called when the log has ended attempts, which makes their reports durable. */
   readonly onAttemptsEnded?: (attempts: readonly AttemptEnding[]) => void;
   /** See `WorkerAgentOptions`. */

@@ -5,14 +5,14 @@ import { directoryOf } from "../../client/mesh-location.js";
 import { loadCredentials } from "../../client/credentials.js";
 import { SharedCell } from "../../../worker/protocol/shared-cell.js";
 import type { FromApplication, ThreadSettings, ToApplication } from "../messages.js";
-import { ApplicationPlace } from "./application-place.js";
+import { WatchedAttempts } from "../../../worker/protocol/watched-attempts.js";
 import { MeshWorker } from "./mesh-worker.js";
 
 const { port, setting } = workerData as {
   readonly port: MessagePort;
   readonly setting: ThreadSettings;
 };
-const application = new ApplicationPlace(
+const application = new WatchedAttempts<ToApplication>(
   (batch) => port.postMessage(batch),
   new SharedCell(setting.cell),
 );

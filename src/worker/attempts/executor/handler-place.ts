@@ -17,6 +17,8 @@ export interface PlacedAttempt {
 export class PlaceEvents extends EventEmitter<{
   /** `hasFreeSlot` or `rejection` may have changed. */
   changed: [];
+  /** The event loop is blocked for this reason, or has recovered. No attempt has been handed back yet. */
+  stuck: [string | undefined];
   /** See `WakeListener`. */
   woke: [SuspendedRun];
   lost: [readonly SuspendedRun[]];
