@@ -135,6 +135,8 @@ export type FromHost =
       readonly taskId?: string;
     };
 
+export type CrashReport = Extract<FromHost, { kind: "crashed" }>;
+
 /** The file descriptor of a host process's pipe to its node. It follows stdin, stdout and stderr. */
 export const HOST_PIPE_FD = 3;
 

@@ -1,5 +1,6 @@
 // One handler host, from its start to its exit, as its node sees it: loads the module, extends the lease,
 // and terminates the host if it stops responding.
+import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
 import { UserModuleError } from "../attempts/errors.js";
@@ -10,13 +11,7 @@ import { SharedCell } from "../protocol/shared-cell.js";
 import { WatchedAttempts } from "../protocol/watched-attempts.js";
 import { LOAD_TIMEOUT_MS } from "../attempts/user-module.js";
 import { type HostCarrier, type HostExit, openThread, processCarrier } from "./carrier.js";
-import {
-  type TaskRef,
-  FinishedAttempts,
-  type HostEvidence,
-  type HostVerdict,
-  verdictOf,
-} from "./host-verdict.js";
+import { type TaskRef, type HostEvidence, type HostVerdict, verdictOf } from "./host-verdict.js";
 
 /** The compiled entry point, because threads cannot load TypeScript. */
 const THREAD_FILE = new URL("../../../dist/worker/host/host-thread.js", import.meta.url);
@@ -24,6 +19,7 @@ const THREAD_FILE = new URL("../../../dist/worker/host/host-thread.js", import.m
 const START_TIMEOUT_MS = LOAD_TIMEOUT_MS + 2_000;
 /** The host gets no more attempts after this many missed heartbeats. */
 const MAX_MISSED_HEARTBEATS = 2;
+const MAX_FINISHED_ATTEMPTS = 1_000;
 
 export interface HostInstanceOptions {
   readonly isolation: "thread" | "process";
@@ -52,7 +48,8 @@ export class HostInstance {
   readonly #options: HostInstanceOptions;
   readonly #listener: HostInstanceListener;
   readonly #carrier: HostCarrier;
-  readonly #finishedAttempts = new FinishedAttempts();
+  /** Their timers and callbacks can still terminate the host. */
+  readonly #finishedAttempts = new OldestFirstMap<AttemptNumber, TaskRef>();
   /** Resolves with the module's types, or rejects with a UserModuleError. */
   readonly loaded: Promise<readonly HostedType[]>;
   readonly exited: Promise<void>;
@@ -150,7 +147,11 @@ export class HostInstance {
         break;
       case "report": {
         const attempt = this.attempts.open.get(message.number);
-        if (attempt !== undefined) this.#finishedAttempts.add(message.number, attempt.assignment);
+        if (attempt === undefined) break;
+        const { type, taskId } = attempt.assignment;
+        this.#finishedAttempts.set(message.number, { type, taskId });
+        if (this.#finishedAttempts.size > MAX_FINISHED_ATTEMPTS)
+          this.#finishedAttempts.takeOldest();
         this.attempts.handle(message);
         break;
       }

@@ -16,6 +16,10 @@ const FIRST_RESTART_DELAY_MS = 500;
 const MAX_RESTART_DELAY_MS = 30_000;
 /** A host that has run for this long is no longer considered to be in a crash loop. */
 const STABLE_AFTER_MS = 30_000;
+/** The maximum number of replaced hosts that still run attempts. Each has its own heap. */
+const MAX_RETIRED_HOSTS = 4;
+/** The minimum interval between warnings about one blocking type. */
+const WARN_INTERVAL_MS = 60_000;
 
 /** The host status that is reported to the mesh. */
 export interface HostStatus {
@@ -29,13 +33,15 @@ export interface HostStatus {
 export class HostSupervisor implements HandlerPlace {
   readonly events = new PlaceEvents();
   readonly #options: HostInstanceOptions;
-  readonly #blockingTypes = new BlockingTypes();
+  /** Both are bounded by the types of the user's module. */
+  readonly #blockingTypes = new Map<string, BlockingType>();
+  readonly #warnedAtMs = new Map<string, number>();
   readonly #statusListeners = new Set<() => void>();
   readonly #reloadListeners = new Set<() => void>();
-  readonly #retiredHosts = new RetiredHosts();
+  /** Every host that has not exited, including one that is loading and those that a reload has replaced. */
+  readonly #hosts = new Set<HostInstance>();
+  /** The host that gets new attempts. */
   #host: HostInstance;
-  /** The replacement host, while it loads newer code. */
-  #nextHost: HostInstance | undefined;
   #types: readonly HostedType[] = [];
   #untilMs = Number.POSITIVE_INFINITY;
   #consecutiveExits = 0;
@@ -77,25 +83,20 @@ export class HostSupervisor implements HandlerPlace {
    * @throws UserModuleError if the module does not load. The previous host then stays in use.
    */
   async reload(): Promise<void> {
-    await this.#retiredHosts.waitForCapacity((earlierHosts) => {
+    const retired = [...this.#hosts].filter((host) => host !== this.#host && host.isReady);
+    if (retired.length >= MAX_RETIRED_HOSTS) {
       const message =
         "the handler reload is waiting for an attempt that uses the oldest code to finish";
-      this.#options.logger.warn({ earlierHosts }, message);
-    });
+      this.#options.logger.warn({ earlierHosts: retired.length }, message);
+      await Promise.race(retired.map((host) => host.exited));
+    }
     if (this.#closed) return;
     const nextHost = this.#startHost();
-    this.#nextHost = nextHost;
-    try {
-      const types = await nextHost.loaded;
-      clearTimeout(this.#restartTimer);
-      const previous = this.#host;
-      this.#host = nextHost;
-      this.#types = types;
-      this.#retiredHosts.add(previous);
-    } finally {
-      this.#nextHost = undefined;
-    }
-    nextHost.setLeaseExpiry(this.#untilMs);
+    this.#types = await nextHost.loaded;
+    clearTimeout(this.#restartTimer);
+    const previous = this.#host;
+    this.#host = nextHost;
+    this.#stopIfUnused(previous);
     this.#markStable();
     for (const listener of this.#reloadListeners) listener();
     this.events.emit("changed");
@@ -121,15 +122,14 @@ export class HostSupervisor implements HandlerPlace {
   }
 
   drain(): void {
-    this.#host.attempts.drain();
-    this.#retiredHosts.drain();
+    for (const host of this.#hosts) host.attempts.drain();
   }
 
   status(): HostStatus {
     return {
       isUnavailable: this.rejection !== undefined,
       problem: this.#host.attempts.stuck ?? this.#problem,
-      blockingTypes: this.#blockingTypes.list(),
+      blockingTypes: [...this.#blockingTypes.values()],
     };
   }
 
@@ -144,25 +144,25 @@ export class HostSupervisor implements HandlerPlace {
    */
   setLease(remainingMs: number): void {
     this.#untilMs = machineMs() + remainingMs;
-    this.#host.setLeaseExpiry(this.#untilMs);
-    this.#retiredHosts.setLease(this.#untilMs);
+    for (const host of this.#hosts) host.setLeaseExpiry(this.#untilMs);
   }
 
   async run(attempt: PlacedAttempt): Promise<AttemptResult> {
     const host = this.#host;
-    this.#retiredHosts.adjustAttemptCount(host, 1);
-    try {
-      return await host.attempts.run(attempt);
-    } finally {
-      this.#retiredHosts.adjustAttemptCount(host, -1);
-    }
+    const result = await host.attempts.run(attempt);
+    this.#stopIfUnused(host);
+    return result;
   }
 
   async close(): Promise<void> {
     this.#closed = true;
     clearTimeout(this.#restartTimer);
     clearTimeout(this.#stableTimer);
-    await Promise.all([this.#host.stop(), this.#nextHost?.stop(), this.#retiredHosts.close()]);
+    await Promise.all(Array.from(this.#hosts, (host) => host.stop()));
+  }
+
+  #stopIfUnused(host: HostInstance): void {
+    if (host !== this.#host && host.attempts.open.size === 0) void host.stop();
   }
 
   #startHost(): HostInstance {
@@ -170,16 +170,22 @@ export class HostSupervisor implements HandlerPlace {
       events: this.events,
       onBlocked: ({ type, taskId }, durationMs) => this.#recordBlocking(type, taskId, durationMs),
       onExit: ({ description: reason, culprit }) => {
+        this.#hosts.delete(host);
         if (!this.#closed && host === this.#host) this.#handleExit(reason, culprit);
       },
     });
+    this.#hosts.add(host);
     // The host's exit also reports this failure.
     host.loaded.catch(() => undefined);
     return host;
   }
 
   #recordBlocking(type: string, taskId: string, durationMs: number): void {
-    if (!this.#blockingTypes.record(type, durationMs, performance.now())) return;
+    const earlier = this.#blockingTypes.get(type) ?? { count: 0, longestMs: 0 };
+    const longestMs = Math.max(earlier.longestMs, durationMs);
+    this.#blockingTypes.set(type, { type, count: earlier.count + 1, longestMs });
+    if (performance.now() - (this.#warnedAtMs.get(type) ?? -Infinity) < WARN_INTERVAL_MS) return;
+    this.#warnedAtMs.set(type, performance.now());
     const fields = { taskType: type, taskId, durationMs };
     const message = "a handler blocked the event loop: set `thread: true` for its type";
     this.#options.logger.warn(fields, message);
@@ -240,90 +246,4 @@ function namesOf(types: readonly HostedType[]): string {
     .map(({ name, thread }) => JSON.stringify([name, thread]))
     .sort()
     .join();
-}
-
-// Records which types block the shared thread, how often and for how long.
-
-/** The minimum interval between warnings about one type. */
-const WARN_INTERVAL_MS = 60_000;
-
-class BlockingTypes {
-  /** Bounded by the types of the user's module. */
-  readonly #types = new Map<string, { count: number; longestMs: number; warnedAtMs: number }>();
-
-  /** @returns whether to log a warning. Warnings are rate-limited per type. */
-  record(type: string, durationMs: number, nowMs: number): boolean {
-    const stats = this.#types.get(type) ?? {
-      count: 0,
-      longestMs: 0,
-      warnedAtMs: Number.NEGATIVE_INFINITY,
-    };
-    this.#types.set(type, stats);
-    stats.count += 1;
-    stats.longestMs = Math.max(stats.longestMs, durationMs);
-    if (nowMs - stats.warnedAtMs < WARN_INTERVAL_MS) return false;
-    stats.warnedAtMs = nowMs;
-    return true;
-  }
-
-  list(): BlockingType[] {
-    return [...this.#types].map(([type, { count, longestMs }]) => ({ type, count, longestMs }));
-  }
-}
-
-// The hosts that a reload has replaced. Each keeps running until its attempts have finished.
-
-/** The maximum number of replaced hosts. Each has its own heap. */
-const MAX_RETIRED_HOSTS = 4;
-
-class RetiredHosts {
-  readonly #attemptCounts = new Map<HostInstance, number>();
-  readonly #retiredHosts = new Set<HostInstance>();
-  readonly #exitListeners = new Set<() => void>();
-
-  /** Called when an attempt starts or finishes in the host. */
-  adjustAttemptCount(host: HostInstance, change: 1 | -1): void {
-    const count = (this.#attemptCounts.get(host) ?? 0) + change;
-    if (count === 0) this.#attemptCounts.delete(host);
-    else this.#attemptCounts.set(host, count);
-    if (count === 0 && this.#retiredHosts.has(host)) void this.#stopHost(host);
-  }
-
-  /** Retires a host that takes no more attempts. */
-  add(host: HostInstance): void {
-    this.#retiredHosts.add(host);
-    if (!this.#attemptCounts.has(host)) void this.#stopHost(host);
-  }
-
-  /**
-   * Resolves when the number of replaced hosts is below the limit.
-   * @param onWait called if this must wait for a host to exit
-   */
-  async waitForCapacity(onWait: (count: number) => void): Promise<void> {
-    if (this.#retiredHosts.size >= MAX_RETIRED_HOSTS) onWait(this.#retiredHosts.size);
-    while (this.#retiredHosts.size >= MAX_RETIRED_HOSTS) {
-      await new Promise<void>((resolve) => this.#exitListeners.add(resolve));
-    }
-  }
-
-  /** Called when the node's lease is extended or ends. */
-  setLease(untilMs: number): void {
-    for (const host of this.#retiredHosts) host.setLeaseExpiry(untilMs);
-  }
-
-  drain(): void {
-    for (const host of this.#retiredHosts) host.attempts.drain();
-  }
-
-  /** Stops the hosts. Their handlers must all have been aborted. */
-  async close(): Promise<void> {
-    await Promise.all(Array.from(this.#retiredHosts, (host) => this.#stopHost(host)));
-  }
-
-  async #stopHost(host: HostInstance): Promise<void> {
-    await host.stop();
-    this.#retiredHosts.delete(host);
-    for (const listener of this.#exitListeners) listener();
-    this.#exitListeners.clear();
-  }
 }

@@ -2,10 +2,9 @@
 // with an error that suggests a fix. The others run again without using an attempt. If the culprit is unknown,
 // every started attempt is a suspect.
 import type { TaskError } from "../../gen/mesh/v1/task.js";
-import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 import type { TaskAssignment } from "../attempts/executor/attempt.js";
 import { type AttemptResult, describeThrown } from "../attempts/outcome.js";
-import type { AttemptNumber } from "../protocol/messages.js";
+import type { AttemptNumber, CrashReport } from "../protocol/messages.js";
 import type { HostExit } from "./carrier.js";
 
 /** The maximum number of types listed in a reason. */
@@ -15,13 +14,7 @@ const MAX_NAMED_TYPES = 5;
 export interface HostEvidence {
   readonly end: HostExit;
   /** The host's own report of why it was exiting. */
-  readonly crashReport:
-    | {
-        readonly number: AttemptNumber;
-        readonly cause: string;
-        readonly error: TaskError | undefined;
-      }
-    | undefined;
+  readonly crashReport: Omit<CrashReport, "kind"> | undefined;
   /** Set if the node terminated the host for not responding. */
   readonly blocked:
     | {
@@ -36,7 +29,7 @@ export interface HostEvidence {
   /** The attempts that were assigned and not reported, by number. */
   readonly attempts: ReadonlyMap<AttemptNumber, TaskAssignment>;
   /** Recently finished attempts, whose callbacks may still be running. */
-  readonly finishedAttempts: Pick<FinishedAttempts, "get">;
+  readonly finishedAttempts: Pick<Map<AttemptNumber, TaskRef>, "get">;
   /** No attempt with a higher number had started. */
   readonly startedThrough: AttemptNumber;
 }
@@ -109,7 +102,7 @@ function nameOf({ type, taskId }: TaskRef): string {
 function causeOf({ end, crashReport, blocked, heapMb }: HostEvidence): Cause {
   if (blocked !== undefined) {
     return {
-      description: `blocked its thread for ${formatThousands(blocked.forMs)} ms`,
+      description: `blocked its thread for ${Math.round(blocked.forMs).toLocaleString("en-US")} ms`,
       remedy: "give it `thread: true`",
       number: blocked.number ?? 0,
       blamesSoleAttempt: blocked.number === undefined,
@@ -123,27 +116,25 @@ function causeOf({ end, crashReport, blocked, heapMb }: HostEvidence): Cause {
         : "await or catch its asynchronous work, so that only its own attempt fails";
     return { description: cause, remedy, number, blamesSoleAttempt: false, error };
   }
-  switch (end.kind) {
+  return { ...describeExit(end, heapMb), number: 0, blamesSoleAttempt: true };
+}
+
+function describeExit(exit: HostExit, heapMb: number): Pick<Cause, "description" | "remedy"> {
+  switch (exit.kind) {
     case "out-of-memory":
       return {
         description: `filled the heap of its handler host, ${heapMb} MB`,
         remedy: "reduce its memory use, or raise nodes.heapMb",
-        number: 0,
-        blamesSoleAttempt: true,
       };
     case "exited":
       return {
-        description: `terminated its handler host: ${end.cause}`,
+        description: `terminated its handler host: ${exit.cause}`,
         remedy: "see the node's preceding log and output",
-        number: 0,
-        blamesSoleAttempt: true,
       };
     case "failed":
       return {
-        description: `terminated its handler host: ${describeThrown(end.error)}`,
+        description: `terminated its handler host: ${describeThrown(exit.error)}`,
         remedy: "see the node's log",
-        number: 0,
-        blamesSoleAttempt: true,
       };
   }
 }
@@ -172,27 +163,5 @@ function typesOf(
   return `${types.slice(0, MAX_NAMED_TYPES).join(", ")}${suffix}`;
 }
 
-/** Formats a number with thousands separators. */
-function formatThousands(value: number): string {
-  return Math.round(value).toLocaleString("en-US");
-}
-
-// Remembers a host's recently finished attempts, because their timers and callbacks can still terminate it.
-
-const MAX_FINISHED_ATTEMPTS = 1_000;
-
 /** The task that some code belongs to. */
 export type TaskRef = Pick<TaskAssignment, "type" | "taskId">;
-
-export class FinishedAttempts {
-  readonly #byNumber = new OldestFirstMap<AttemptNumber, TaskRef>();
-
-  get(number: AttemptNumber): TaskRef | undefined {
-    return this.#byNumber.get(number);
-  }
-
-  add(number: AttemptNumber, { type, taskId }: TaskRef): void {
-    this.#byNumber.set(number, { type, taskId });
-    if (this.#byNumber.size > MAX_FINISHED_ATTEMPTS) this.#byNumber.takeOldest();
-  }
-}

@@ -11,7 +11,12 @@ import {
   handedBack,
 } from "../attempts/outcome.js";
 import { HostedAttempts } from "../protocol/hosted-attempts.js";
-import type { AttemptEvent, FromHost, PoolThreadSettings } from "../protocol/messages.js";
+import type {
+  AttemptEvent,
+  CrashReport,
+  FromHost,
+  PoolThreadSettings,
+} from "../protocol/messages.js";
 import { isResumable } from "../protocol/recent-suspensions.js";
 import { SharedCell } from "../protocol/shared-cell.js";
 import { type HostCarrier, type HostExit, openThread } from "../supervision/carrier.js";
@@ -44,7 +49,7 @@ export class PoolThread {
   #hasSuspendedRuns = false;
   #hasStarted = false;
   /** Set if code that another attempt left behind is terminating the thread. */
-  #crashReport: Extract<FromHost, { kind: "crashed" }> | undefined;
+  #crashReport: CrashReport | undefined;
 
   /** @param onRetired called when the thread stops accepting attempts, possibly more than once */
   constructor(options: PoolThreadOptions, onRetired: () => void) {
