@@ -60,6 +60,7 @@ const nodeWorker = (): Harness => harnessWith({ sleep }, { slots: 1 });
 
 function sdkWorker(): Harness {
   const cell = new SharedCell();
+  cell.leaseUntilMs = Number.MAX_SAFE_INTEGER;
   const read = (message: ToApplication): void => {
     if (message.kind === "assign" || message.kind === "cancel") runner.handleCommand(message);
     else runner.resume();
@@ -70,7 +71,6 @@ function sdkWorker(): Harness {
   }, cell);
   const runner = new HandlerRunner({
     handlers: new Map([["sleep", sleep]]),
-    lease: { isHeld: true },
     slots: 1,
     cell,
     send: (batch) => {

@@ -49,10 +49,10 @@ const openApplication: OpenRuntime = (options) => {
   const { port1, port2 } = new MessageChannel();
   onTestFinished(() => port1.close());
   const cell = new SharedCell();
+  cell.leaseUntilMs = Number.MAX_SAFE_INTEGER;
   const host = new WatchedAttempts((batch) => port1.postMessage(batch), cell);
   const runner = new HandlerRunner({
     handlers: new Map(Object.entries(inlineHandlers)),
-    lease: { isHeld: true },
     cell,
     slots: 2,
     send: (batch) => port2.postMessage(batch),

@@ -2,24 +2,16 @@
 // thread talks to the mesh.
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { TaskTypes } from "../../contract/task-types/index.js";
-import type { TaskHandler } from "../../worker/attempts/handler.js";
-import type { SuspendedRun } from "../../worker/attempts/executor/handler-place.js";
 import { wrapHandlers } from "./handlers.js";
 import {
   type Concurrency,
-  type Lane,
   laneKey,
   lanesOf,
-  type ResolvedOptions,
   resolveOptions,
   type WorkerOptions,
 } from "./worker-options.js";
-import { MeshLink } from "./mesh-link.js";
-import type { Capacity } from "./messages.js";
-
-/** Delay before a failed thread is restarted. */
-const RESTART_DELAY_MS = 1_000;
-const SIGNALS = ["SIGTERM", "SIGINT"] as const;
+import { LaneWorker } from "./lane-worker.js";
+import type { Lane } from "./messages.js";
 
 /** A worker that runs tasks of a mesh in this process. */
 export interface Worker {
@@ -137,121 +129,5 @@ class WorkerGroup implements Worker {
   #setPaused(isPaused: boolean): void {
     this.#isPaused = isPaused;
     for (const worker of this.#workers) worker.updateCapacity({ isPaused });
-  }
-}
-
-class LaneWorker {
-  readonly #options: ResolvedOptions;
-  readonly #handlers: ReadonlyMap<string, TaskHandler>;
-  readonly key: string;
-  #lane: Lane & Capacity;
-  readonly #onSignal = (signal: NodeJS.Signals): void => void this.#stopOnSignal(signal);
-  /** Suspended runs outlive the connection thread. Their wakes wait here for its replacement. */
-  readonly #unsentWakes: SuspendedRun[] = [];
-  #link: MeshLink | undefined;
-  #isAttached = false;
-  #id: string | undefined;
-  #started: Promise<void> | undefined;
-  #settleStart: { resolve(): void; reject(error: Error): void } | undefined;
-  #stopped: Promise<void> | undefined;
-  #restartTimer: NodeJS.Timeout | undefined;
-
-  constructor(options: ResolvedOptions, handlers: ReadonlyMap<string, TaskHandler>, lane: Lane) {
-    this.#options = options;
-    this.#handlers = handlers;
-    this.key = laneKey(lane);
-    this.#lane = { ...lane, isPaused: false };
-  }
-
-  updateCapacity({
-    slots = this.#lane.slots,
-    isPaused = this.#lane.isPaused,
-  }: {
-    readonly [Name in keyof Capacity]?: Capacity[Name] | undefined;
-  }): void {
-    this.#lane = { ...this.#lane, slots, isPaused };
-    this.#link?.setCapacity({ slots, isPaused });
-  }
-
-  get id(): string | undefined {
-    return this.#id;
-  }
-
-  start(): Promise<void> {
-    this.#started ??= new Promise((resolve, reject) => {
-      this.#settleStart = { resolve, reject };
-      if (this.#stopped !== undefined) {
-        resolve();
-        return;
-      }
-      if (this.#options.stopOnSignals) {
-        for (const signal of SIGNALS) process.on(signal, this.#onSignal);
-      }
-      this.#open();
-    });
-    return this.#started;
-  }
-
-  stop(): Promise<void> {
-    this.#stopped ??= this.#stop();
-    return this.#stopped;
-  }
-
-  #open(): void {
-    try {
-      this.#link = new MeshLink(this.#options, this.#handlers, this.#lane, {
-        onAttached: (id) => {
-          this.#id = id;
-          this.#isAttached = true;
-          this.#sendWakes();
-          this.#settleStart?.resolve();
-        },
-        onRejected: (message) => this.#abort(new Error(`the mesh rejected the worker: ${message}`)),
-        onFailed: (error) => this.#handleThreadFailure(error),
-        onWakeAfterExit: (run) => {
-          if (this.#stopped !== undefined) return;
-          this.#unsentWakes.push(run);
-          this.#sendWakes();
-        },
-      });
-    } catch (error) {
-      this.#handleThreadFailure(error);
-    }
-  }
-
-  #sendWakes(): void {
-    if (this.#isAttached) for (const run of this.#unsentWakes.splice(0)) this.#link?.wake(run);
-  }
-
-  /** Restarts the thread only if it has worked before; otherwise `start()` could wait forever. */
-  #handleThreadFailure(cause: unknown): void {
-    this.#isAttached = false;
-    if (this.#id === undefined) {
-      this.#abort(new Error(`the worker's thread could not start: ${String(cause)}`, { cause }));
-      return;
-    }
-    const message = `the worker's thread exited and is restarting: ${String(cause)}`;
-    this.#options.log({ level: "error", message, fields: {} });
-    if (this.#stopped === undefined)
-      this.#restartTimer = setTimeout(() => this.#open(), RESTART_DELAY_MS);
-  }
-
-  #abort(error: Error): void {
-    this.#settleStart?.reject(error);
-    void this.stop();
-    this.#options.log({ level: "error", message: error.message, fields: {} });
-  }
-
-  async #stop(): Promise<void> {
-    clearTimeout(this.#restartTimer);
-    await this.#link?.stop(this.#options.stopGraceMs);
-    for (const signal of SIGNALS) process.off(signal, this.#onSignal);
-    this.#settleStart?.resolve();
-  }
-
-  async #stopOnSignal(signal: NodeJS.Signals): Promise<void> {
-    await this.stop();
-    // Re-raise the signal for its default action, now that the worker has stopped.
-    if (process.listenerCount(signal) === 0) process.kill(process.pid, signal);
   }
 }

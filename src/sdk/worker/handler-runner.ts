@@ -5,15 +5,15 @@ import { AttemptRunner } from "../../worker/host/attempt-runner.js";
 import { BatchSender } from "../../worker/protocol/batch-sender.js";
 import type { Assign, AttemptCommand, AttemptNumber } from "../../worker/protocol/messages.js";
 import type { SharedCell } from "../../worker/protocol/shared-cell.js";
-import type { Capacity, LeaseCell, FromApplication } from "./messages.js";
+import type { Capacity, FromApplication } from "./messages.js";
+import { machineMs } from "../../worker/attempts/machine-clock.js";
 import { isLate } from "../../worker/attempts/start-deadline.js";
 import { FALLBACK_TYPE, LEASE_EXPIRED, UNSTARTED } from "../../contract/worker-protocol.js";
 
 export interface HandlerRunnerOptions {
   readonly handlers: ReadonlyMap<string, TaskHandler>;
   readonly middleware?: readonly WorkerMiddleware[];
-  readonly lease: Pick<LeaseCell, "isHeld">;
-  readonly cell: Pick<SharedCell, "claim" | "recallsSent" | "prefetchedThrough">;
+  readonly cell: SharedCell;
   readonly slots: number;
   /** Default: false. */
   readonly isPaused?: boolean;
@@ -125,11 +125,11 @@ export class HandlerRunner {
 
   /** Returns whether the attempt took a slot. */
   #start(assign: Assign): boolean {
-    const { handlers, middleware, lease } = this.#options;
+    const { handlers, middleware, cell } = this.#options;
     const { type, startByMs } = assign.assignment;
     const handler = handlers.get(type) ?? handlers.get(FALLBACK_TYPE);
     // Earlier handlers in this turn may have blocked the thread for longer than the lease.
-    if (handler !== undefined && lease.isHeld)
+    if (handler !== undefined && machineMs() < cell.leaseUntilMs)
       return this.#runner.start(assign, (run) => run({ handler, middleware }));
     this.#runner.handBack(assign.number, startByMs === undefined ? LEASE_EXPIRED : UNSTARTED);
     return false;

@@ -1,6 +1,5 @@
-// Messages, settings and the lease shared by the application thread and the connection thread.
+// Messages and settings shared by the application thread and the connection thread.
 import type { AttemptCommand, AttemptEvent, Ping, Pong } from "../../worker/protocol/messages.js";
-import { machineMs } from "../../worker/attempts/machine-clock.js";
 import type { MeshAddress } from "../client/mesh-location.js";
 import type { Credentials } from "../client/credentials.js";
 
@@ -37,43 +36,29 @@ export interface LogLine {
   readonly fields: Readonly<Record<string, unknown>>;
 }
 
-/** Initial settings of the connection thread. */
-export interface ThreadSettings extends Capacity {
+/** A set of types and queues that share slots. */
+export interface Lane {
+  readonly types: readonly string[];
+  /** Empty means all. */
+  readonly queues: readonly string[];
+  readonly slots: number;
+  /** Set if the lane has the fallback handler. It lists the types of the other lanes. */
+  readonly fallbackExcept?: readonly string[] | undefined;
+}
+
+/** The settings that all lanes of a worker share. */
+export interface WorkerSettings {
   readonly place: MeshAddress;
   readonly proofs: Credentials;
   readonly name: string;
-  readonly types: readonly string[];
   readonly labels: readonly string[];
-  readonly queues: readonly string[];
-  /** With a fallback handler: the types that it leaves to other lanes. */
-  readonly fallbackExcept?: readonly string[] | undefined;
   readonly leaseMs: number | undefined;
   readonly fastTakeover: boolean;
   readonly prefetch: boolean;
-  /** Memory of a `LeaseCell`. */
-  readonly lease: SharedArrayBuffer;
-  /** Memory of a `SharedCell`. */
-  readonly cell: SharedArrayBuffer;
 }
 
-// Holds the lease expiry in shared memory, so that every thread sees it immediately. A thread that was blocked
-// or frozen may not yet have read the messages that revoked its tasks.
-
-export class LeaseCell {
-  readonly buffer: SharedArrayBuffer;
-  readonly #expiresAtMs: BigInt64Array;
-
-  constructor(buffer = new SharedArrayBuffer(BigInt64Array.BYTES_PER_ELEMENT)) {
-    this.buffer = buffer;
-    this.#expiresAtMs = new BigInt64Array(buffer);
-  }
-
-  get isHeld(): boolean {
-    return machineMs() < Number(Atomics.load(this.#expiresAtMs, 0));
-  }
-
-  /** @param remainingMs remaining lease time, or 0 if the lease is lost */
-  set(remainingMs: number): void {
-    Atomics.store(this.#expiresAtMs, 0, BigInt(Math.floor(machineMs() + remainingMs)));
-  }
+/** Initial settings of the connection thread. */
+export interface ThreadSettings extends WorkerSettings, Lane, Capacity {
+  /** Memory of a `SharedCell`. */
+  readonly cell: SharedArrayBuffer;
 }

@@ -10,7 +10,7 @@ import type { WorkerMiddleware } from "../../worker/attempts/handler.js";
 import type { MeshAddress } from "../client/mesh-location.js";
 import type { Credentials } from "../client/credentials.js";
 import type { FallbackHandler, HandlersOf } from "./handlers.js";
-import type { LogLine } from "./messages.js";
+import type { Lane, LogLine, WorkerSettings } from "./messages.js";
 
 const DEFAULT_STOP_GRACE_MS = 10_000;
 
@@ -63,16 +63,9 @@ export type WorkerOptions<Types extends TaskTypes = TaskTypes> = MeshAddress &
     readonly log?: WorkerLog | undefined;
   };
 
-export interface ResolvedOptions {
-  readonly place: MeshAddress;
-  readonly proofs: Credentials;
+export interface ResolvedOptions extends WorkerSettings {
   readonly middleware: readonly WorkerMiddleware[];
-  readonly name: string;
-  readonly labels: readonly string[];
   readonly queues: readonly string[];
-  readonly leaseMs: number | undefined;
-  readonly fastTakeover: boolean;
-  readonly prefetch: boolean;
   readonly stopGraceMs: number;
   readonly stopOnSignals: boolean;
   readonly log: WorkerLog;
@@ -131,11 +124,9 @@ export function resolveOptions<Types extends TaskTypes>(
   requireOption(typeof prefetch === "boolean", "prefetch must be true or false");
   const [areFunctions, rule] = FUNCTIONS;
   requireOption(areFunctions(middleware), `middleware ${rule}`);
-  const place = locationOf(options);
-  const proofs = { tls, token, insecure };
   return {
-    place,
-    proofs,
+    place: locationOf(options),
+    proofs: { tls, token, insecure },
     middleware,
     name,
     labels: listOf(labels),
@@ -206,16 +197,6 @@ export type Concurrency =
       readonly types?: undefined;
       readonly others?: undefined;
     };
-
-/** A set of types and queues that share slots. */
-export interface Lane {
-  readonly types: readonly string[];
-  /** Empty means all. */
-  readonly queues: readonly string[];
-  readonly slots: number;
-  /** Set if the lane has the fallback handler. It lists the types of the other lanes. */
-  readonly fallbackExcept?: readonly string[] | undefined;
-}
 
 /**
  * @param types the types that have a handler

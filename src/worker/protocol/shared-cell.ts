@@ -3,7 +3,7 @@
 import type { AttemptNumber } from "./messages.js";
 
 /** Captured because handlers may replace globals. */
-const { add, compareExchange, exchange, load } = Atomics;
+const { add, compareExchange, exchange, load, store } = Atomics;
 const toBigInt = BigInt;
 const WORD_BYTES = 8;
 
@@ -14,13 +14,27 @@ export class SharedCell {
   readonly #recallsSent: Int32Array;
   readonly #decidedThrough: BigInt64Array;
   readonly #prefetched: BigInt64Array;
+  readonly #leaseUntilMs: BigInt64Array;
 
-  constructor(buffer = new SharedArrayBuffer(3 * WORD_BYTES)) {
+  constructor(buffer = new SharedArrayBuffer(4 * WORD_BYTES)) {
     this.buffer = buffer;
     this.#current = new Int32Array(buffer, 0, 1);
     this.#recallsSent = new Int32Array(buffer, Int32Array.BYTES_PER_ELEMENT, 1);
     this.#decidedThrough = new BigInt64Array(buffer, WORD_BYTES, 1);
     this.#prefetched = new BigInt64Array(buffer, 2 * WORD_BYTES, 1);
+    this.#leaseUntilMs = new BigInt64Array(buffer, 3 * WORD_BYTES, 1);
+  }
+
+  /**
+   * When an external worker's lease expires, on the machine's clock. A thread that was blocked or frozen may not
+   * yet have read the messages that revoked its tasks.
+   */
+  get leaseUntilMs(): number {
+    return Number(load(this.#leaseUntilMs, 0));
+  }
+
+  set leaseUntilMs(untilMs: number) {
+    store(this.#leaseUntilMs, 0, toBigInt(Math.floor(untilMs)));
   }
 
   /** The attempt whose code is running, or ran last in this event loop turn. 0 means none. */

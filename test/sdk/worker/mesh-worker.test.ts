@@ -7,7 +7,6 @@ import {
   type WorkRequest,
   type WorkResponse,
 } from "../../../src/gen/mesh/v1/external_worker_service.js";
-import { LeaseCell } from "../../../src/sdk/worker/messages.js";
 import { WatchedAttempts } from "../../../src/worker/protocol/watched-attempts.js";
 import { MeshWorker } from "../../../src/sdk/worker/thread/mesh-worker.js";
 import { SharedCell } from "../../../src/worker/protocol/shared-cell.js";
@@ -30,6 +29,7 @@ test("a worker whose capacity changes requests a lease immediately, so that task
   onTestFinished(() => server.forceShutdown());
   const bind = promisify(server.bindAsync.bind(server));
   const address = `127.0.0.1:${await bind("127.0.0.1:0", ServerCredentials.createInsecure())}`;
+  const cell = new SharedCell();
   const worker = new MeshWorker({
     mesh: {
       directory: { records: () => [{ id: "n1", address }], formation: undefined },
@@ -37,9 +37,9 @@ test("a worker whose capacity changes requests a lease immediately, so that task
     },
     setting: {
       ...{ slots: 1, isPaused: false, name: "w", types: ["a"], queues: [], labels: [] },
-      ...{ leaseMs: 60_000, fastTakeover: false, prefetch: false, lease: new LeaseCell().buffer },
+      ...{ leaseMs: 60_000, fastTakeover: false, prefetch: false, cell: cell.buffer },
     },
-    application: new WatchedAttempts(() => undefined, new SharedCell()),
+    application: new WatchedAttempts(() => undefined, cell),
   });
   onTestFinished(() => worker.stop(0));
   worker.start();

@@ -19,19 +19,15 @@ import { StallWatch } from "../../../worker/agent/stall-watch.js";
 import { WorkerAgent, type LeaderChannel } from "../../../worker/agent/worker-agent.js";
 import type { TaskAssignment } from "../../../worker/attempts/executor/attempt.js";
 import type { FailedResult } from "../../../worker/attempts/executor/executor.js";
+import { machineMs } from "../../../worker/attempts/machine-clock.js";
+import { SharedCell } from "../../../worker/protocol/shared-cell.js";
 import { grpcDialer, PresenceStreams } from "../../../worker/presence/presence-streams.js";
 import {
   BLOCKED_LOOP_REASON,
   type WatchedAttempts,
 } from "../../../worker/protocol/watched-attempts.js";
 import { DiscoveredNodes } from "../../client/discovered-nodes.js";
-import {
-  type Capacity,
-  LeaseCell,
-  type LogLine,
-  type ThreadSettings,
-  type ToApplication,
-} from "../messages.js";
+import type { Capacity, LogLine, ThreadSettings, ToApplication } from "../messages.js";
 import { AssignedTasks } from "./assigned-tasks.js";
 import { NodeStream, type MeshConnectionOptions } from "./node-stream.js";
 import { FALLBACK_TYPE, MAX_PREFETCH } from "../../../contract/worker-protocol.js";
@@ -51,7 +47,7 @@ const RETRY_FOR_MS = 5_000;
 
 export interface MeshWorkerOptions {
   readonly mesh: MeshConnectionOptions;
-  readonly setting: Omit<ThreadSettings, "place" | "proofs" | "cell">;
+  readonly setting: Omit<ThreadSettings, "place" | "proofs">;
   readonly application: WatchedAttempts<ToApplication>;
   /** Called when the log has ended attempts, which makes their reports durable. */
   readonly onAttemptsEnded?: (attempts: readonly AttemptEnding[]) => void;
@@ -77,7 +73,6 @@ type Availability = Pick<
 export class MeshWorker {
   readonly #options: MeshWorkerOptions;
   readonly #tasks: AssignedTasks;
-  readonly #lease: LeaseCell;
   readonly #stream: NodeStream;
   /** Identifies this process. See `session` in the protocol. */
   readonly #session = randomBytes(SESSION_BYTES).toString("hex");
@@ -113,7 +108,6 @@ export class MeshWorker {
     const { setting, mesh } = options;
     this.#capacity = setting;
     this.#tasks = new AssignedTasks(setting.slots);
-    this.#lease = new LeaseCell(setting.lease);
     this.#stream = new NodeStream({
       ...mesh,
       random: Math.random,
@@ -146,7 +140,7 @@ export class MeshWorker {
         this.#agent?.detached(channel);
       },
       onReset: (node) => this.#agent?.streamReset(node),
-      onRejected: (message) => this.#sendToApplication({ kind: "refused", message }),
+      onRejected: (message) => this.#options.application.send({ kind: "refused", message }),
       onNoNodes: () => this.#log("warn", `no node was found: ${lookupFailureOf(mesh.directory)}`),
       onStreamFailed: (node, reason) =>
         this.#log("warn", `connection to node ${node} failed, retrying: ${reason}`),
@@ -189,7 +183,7 @@ export class MeshWorker {
     this.#presence?.stop();
     this.#client?.stop();
     await new Promise((resolve) => setTimeout(resolve, CLOSE_GRACE_MS));
-    this.#sendToApplication({ kind: "stopped" });
+    this.#options.application.send({ kind: "stopped" });
     await this.#options.application.close();
   }
 
@@ -319,7 +313,7 @@ export class MeshWorker {
 
   #reportAttached(): void {
     if (this.#pendingWorkerId === undefined) return;
-    this.#sendToApplication({ kind: "attached", workerId: this.#pendingWorkerId });
+    this.#options.application.send({ kind: "attached", workerId: this.#pendingWorkerId });
     this.#pendingWorkerId = undefined;
   }
 
@@ -335,6 +329,7 @@ export class MeshWorker {
         if (stallMs > (this.#longLeaseMs ?? leaseMs)) agent.stalled();
       },
     });
+    const cell = new SharedCell(setting.cell);
     const types = new Set(setting.types);
     const agent: WorkerAgent = new WorkerAgent({
       nodeId: this.#name,
@@ -363,9 +358,9 @@ export class MeshWorker {
         listResults: (request, signal) =>
           this.#openClient().call("listTaskResults", request, { signal }),
       },
-      onLease: (remainingMs) => this.#lease.set(remainingMs),
+      onLease: (remainingMs) => (cell.leaseUntilMs = machineMs() + remainingMs),
       onLeaseChange: (isHeld) => {
-        if (!isHeld) this.#lease.set(0);
+        if (!isHeld) cell.leaseUntilMs = 0;
       },
       isReportAwaited: this.#options.isReportAwaited,
       isIdle: () => this.#wantsToIdle,
@@ -407,11 +402,10 @@ export class MeshWorker {
   }
 
   #log(level: LogLine["level"], message: string, fields: object = {}): void {
-    this.#sendToApplication({ kind: "said", line: { level, message, fields: { ...fields } } });
-  }
-
-  #sendToApplication(message: ToApplication): void {
-    this.#options.application.send(message);
+    this.#options.application.send({
+      kind: "said",
+      line: { level, message, fields: { ...fields } },
+    });
   }
 }
 

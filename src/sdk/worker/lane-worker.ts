@@ -1,0 +1,232 @@
+// The worker of one concurrency limit, in the application's thread. It starts the connection thread, which talks
+// to the mesh, and replaces it if it fails.
+import { createRequire } from "node:module";
+import { MessageChannel, Worker as Thread } from "node:worker_threads";
+import type { TaskHandler } from "../../worker/attempts/handler.js";
+import { SharedCell } from "../../worker/protocol/shared-cell.js";
+import { HandlerRunner } from "./handler-runner.js";
+import { laneKey, type ResolvedOptions } from "./worker-options.js";
+import type { Capacity, FromApplication, Lane, ThreadSettings, ToApplication } from "./messages.js";
+
+/** Delay before a failed thread is restarted. */
+const RESTART_DELAY_MS = 1_000;
+const SIGNALS = ["SIGTERM", "SIGINT"] as const;
+/** How long a shutdown waits for aborted handlers to clean up. Their tasks are already returned. */
+const CLEANUP_TIMEOUT_MS = 2_000;
+
+/**
+ * The thread starts from source text, because a bundled application has no file to start it from.
+ * Modules are compiled on first use: most workers never need the Redis or HTTP clients.
+ */
+const THREAD_LOADER = `
+const { dirname, join } = require("node:path").posix;
+const { compileFunction } = require("node:vm");
+const { modules } = require("node:worker_threads").workerData;
+const loaded = new Map();
+function load(file) {
+  if (!loaded.has(file)) {
+    const module = { exports: {} };
+    loaded.set(file, module);
+    const requireFrom = (id) => (id.startsWith(".") ? load(join(dirname(file), id)) : require(id));
+    const options = { filename: "taskmesh:" + file };
+    const run = compileFunction(modules[file], ["module", "exports", "require"], options);
+    run(module, module.exports, requireFrom);
+  }
+  return loaded.get(file).exports;
+}
+load("worker/thread/thread.cjs");
+`;
+
+/** Source text by file name. rolldown.sdk.config.ts generates it and makes this a static `require`. */
+function threadModules(): unknown {
+  return createRequire(import.meta.url)("../../../dist/sdk/worker/thread-modules.cjs");
+}
+
+/** One connection thread, and the runner of the attempts that it receives. */
+interface MeshLink {
+  readonly thread: Thread;
+  readonly runner: HandlerRunner;
+  readonly send: (batch: readonly FromApplication[]) => void;
+  readonly exited: Promise<void>;
+}
+
+export class LaneWorker {
+  readonly #options: ResolvedOptions;
+  readonly #handlers: ReadonlyMap<string, TaskHandler>;
+  readonly key: string;
+  #lane: Lane & Capacity;
+  readonly #onSignal = (signal: NodeJS.Signals): void => void this.#stopOnSignal(signal);
+  /** Suspended runs outlive the connection thread. Their wakes wait here for its replacement. */
+  readonly #unsentWakes: FromApplication[] = [];
+  #link: MeshLink | undefined;
+  #isAttached = false;
+  #id: string | undefined;
+  #started: Promise<void> | undefined;
+  #settleStart: { resolve(): void; reject(error: Error): void } | undefined;
+  #stopped: Promise<void> | undefined;
+  #restartTimer: NodeJS.Timeout | undefined;
+
+  constructor(options: ResolvedOptions, handlers: ReadonlyMap<string, TaskHandler>, lane: Lane) {
+    this.#options = options;
+    this.#handlers = handlers;
+    this.key = laneKey(lane);
+    this.#lane = { ...lane, isPaused: false };
+  }
+
+  updateCapacity({
+    slots = this.#lane.slots,
+    isPaused = this.#lane.isPaused,
+  }: {
+    readonly [Name in keyof Capacity]?: Capacity[Name] | undefined;
+  }): void {
+    this.#lane = { ...this.#lane, slots, isPaused };
+    // Send this first, so that the leader does not assign the returned tasks here again.
+    this.#link?.send([{ kind: "capacity", capacity: { slots, isPaused } }]);
+    this.#link?.runner.setCapacity({ slots, isPaused });
+  }
+
+  get id(): string | undefined {
+    return this.#id;
+  }
+
+  start(): Promise<void> {
+    this.#started ??= new Promise((resolve, reject) => {
+      this.#settleStart = { resolve, reject };
+      if (this.#stopped !== undefined) {
+        resolve();
+        return;
+      }
+      if (this.#options.stopOnSignals) {
+        for (const signal of SIGNALS) process.on(signal, this.#onSignal);
+      }
+      this.#open();
+    });
+    return this.#started;
+  }
+
+  stop(): Promise<void> {
+    this.#stopped ??= this.#stop();
+    return this.#stopped;
+  }
+
+  #open(): void {
+    try {
+      this.#link = this.#startThread();
+    } catch (error) {
+      this.#handleThreadFailure(error);
+    }
+  }
+
+  #startThread(): MeshLink {
+    // Functions cannot be sent to a thread.
+    const { middleware, log, ...shared } = this.#options;
+    const cell = new SharedCell();
+    const setting: ThreadSettings = { ...shared, ...this.#lane, cell: cell.buffer };
+    const { port1: port, port2 } = new MessageChannel();
+    const thread = new Thread(THREAD_LOADER, {
+      eval: true,
+      workerData: { modules: threadModules(), setting, port: port2 },
+      transferList: [port2],
+      // Do not inherit the application's Node.js options, such as loaders.
+      execArgv: [],
+    });
+    let hasExited = false;
+    const send: MeshLink["send"] = (batch) => {
+      if (!hasExited) port.postMessage(batch);
+      else if (this.#stopped === undefined) this.#forwardWakes(batch);
+    };
+    const runner = new HandlerRunner({
+      ...this.#lane,
+      handlers: this.#handlers,
+      middleware,
+      cell,
+      send,
+    });
+    let failure: unknown;
+    thread.on("error", (error: unknown) => (failure = error));
+    const exited = new Promise<void>((resolve) => {
+      thread.on("exit", (code) => {
+        hasExited = true;
+        this.#isAttached = false;
+        port.close();
+        cell.leaseUntilMs = 0;
+        runner.abandon();
+        resolve();
+        if (this.#stopped === undefined) this.#handleThreadFailure(failure ?? `exit code ${code}`);
+      });
+    });
+    const link = { thread, runner, send, exited };
+    port.on("message", (batch: readonly ToApplication[]) => {
+      for (const message of batch) {
+        if (message.kind === "said") log(message.line);
+        else this.#handleMessage(link, message);
+      }
+    });
+    return link;
+  }
+
+  #handleMessage(link: MeshLink, message: Exclude<ToApplication, { kind: "said" }>): void {
+    switch (message.kind) {
+      case "ping":
+        link.send([{ kind: "pong" }]);
+        link.runner.resume();
+        break;
+      case "attached":
+        this.#id = message.workerId;
+        this.#isAttached = true;
+        link.send(this.#unsentWakes.splice(0));
+        this.#settleStart?.resolve();
+        break;
+      case "refused":
+        this.#abort(new Error(`the mesh rejected the worker: ${message.message}`));
+        break;
+      case "stopped":
+        void link.thread.terminate();
+        break;
+      default:
+        link.runner.handleCommand(message);
+    }
+  }
+
+  /** Passes the wakes that were meant for an exited thread to its replacement. */
+  #forwardWakes(batch: readonly FromApplication[]): void {
+    for (const message of batch) if (message.kind === "wake") this.#unsentWakes.push(message);
+    if (this.#isAttached && this.#unsentWakes.length > 0)
+      this.#link?.send(this.#unsentWakes.splice(0));
+  }
+
+  /** Restarts the thread only if it has worked before; otherwise `start()` could wait forever. */
+  #handleThreadFailure(cause: unknown): void {
+    if (this.#id === undefined) {
+      this.#abort(new Error(`the worker's thread could not start: ${String(cause)}`, { cause }));
+      return;
+    }
+    const message = `the worker's thread exited and is restarting: ${String(cause)}`;
+    this.#options.log({ level: "error", message, fields: {} });
+    if (this.#stopped === undefined)
+      this.#restartTimer = setTimeout(() => this.#open(), RESTART_DELAY_MS);
+  }
+
+  #abort(error: Error): void {
+    this.#settleStart?.reject(error);
+    void this.stop();
+    this.#options.log({ level: "error", message: error.message, fields: {} });
+  }
+
+  async #stop(): Promise<void> {
+    clearTimeout(this.#restartTimer);
+    this.#link?.send([{ kind: "stop", graceMs: this.#options.stopGraceMs }]);
+    // A step may be about to start, so drain now instead of waiting for the connection thread.
+    this.#link?.runner.handleCommand({ kind: "drain" });
+    await this.#link?.exited;
+    await this.#link?.runner.waitUntilIdle(CLEANUP_TIMEOUT_MS);
+    for (const signal of SIGNALS) process.off(signal, this.#onSignal);
+    this.#settleStart?.resolve();
+  }
+
+  async #stopOnSignal(signal: NodeJS.Signals): Promise<void> {
+    await this.stop();
+    // Re-raise the signal for its default action, now that the worker has stopped.
+    if (process.listenerCount(signal) === 0) process.kill(process.pid, signal);
+  }
+}
