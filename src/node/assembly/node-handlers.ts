@@ -50,7 +50,7 @@ export function createRegistry(
       host?.types.map(({ name, thread }) => [name, { place: thread ? "thread" : "host" }] as const),
     );
   const registry = createHandlerRegistry(userTypes(), worker);
-  host?.onReloaded(() => registry.replaceUserTypes(userTypes()));
+  host?.onReloaded(() => Object.assign(registry, createHandlerRegistry(userTypes(), worker)));
   return registry;
 }
 

@@ -68,9 +68,7 @@ export class HandlerRunner {
     const isShrinking = capacity.slots < this.#capacity.slots;
     this.#hasShrunk ||= isShrinking;
     this.#capacity = capacity;
-    if (isShrinking || capacity.isPaused) {
-      for (const [number] of [...this.#runner.waiting]) this.#runner.handBack(number, UNSTARTED);
-    }
+    if (isShrinking || capacity.isPaused) this.#runner.handBackWaiting(UNSTARTED);
     this.resume();
   }
 

@@ -124,6 +124,10 @@ export class AttemptRunner {
     outbox.add({ kind: "report", number, result: handedBack(reason), ran });
   }
 
+  handBackWaiting(reason: string): void {
+    for (const [number] of this.waiting) this.handBack(number, reason);
+  }
+
   #abort(number: AttemptNumber, reason: AbortReason): void {
     const stopOrder = this.running.get(number);
     if (stopOrder === undefined) return;

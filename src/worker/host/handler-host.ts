@@ -179,7 +179,7 @@ export class HandlerHost {
   }
 
   #abortAll(reason: AbortReason, description: string): void {
-    for (const [number] of this.#runner.waiting) this.#runner.handBack(number, description);
+    this.#runner.handBackWaiting(description);
     for (const [number, stopOrder] of this.#runner.running) {
       this.#handle({ kind: "cancel", number, reason });
       // While stopping, the host waits for the handlers. It also waits after a lost lease if the result may

@@ -65,18 +65,24 @@ export interface AttemptListener {
   sendRequest(request: MeshRequest): Promise<MeshResponse>;
 }
 
-/** What all attempts of an executor share. */
-export interface AttemptOwner {
-  /** Runs the handler in its thread. Never rejects. */
-  readonly run: (attempt: Attempt, stopOrder: StopOrder) => Promise<AttemptResult>;
-  readonly progress: (assignment: TaskAssignment, percent?: number, data?: string) => void;
-  readonly line: (assignment: TaskAssignment, line: LogLine) => void;
-  /** Performs a handler's mesh request until `signal` is aborted. Never rejects. */
-  readonly sendRequest: (
+/** Receives the output and the requests of all handlers. */
+export interface HandlerOutput {
+  /** Called at most every 200 ms per task, and once more at the end of an attempt. */
+  readonly progress?: (taskId: string, fence: number, percent?: number, data?: string) => void;
+  /** Called for each line that a handler writes. */
+  readonly line?: (assignment: TaskAssignment, line: LogLine) => void;
+  /** Performs a mesh request until `signal` is aborted. Never rejects. Default: every request is rejected. */
+  readonly handleRequest?: (
     assignment: TaskAssignment,
     request: MeshRequest,
     signal: AbortSignal,
   ) => Promise<MeshResponse>;
+}
+
+/** What all attempts of an executor share. */
+export interface AttemptOwner extends HandlerOutput {
+  /** Runs the handler in its thread. Never rejects. */
+  readonly run: (attempt: Attempt, stopOrder: StopOrder) => Promise<AttemptResult>;
   readonly nowMs: () => number;
   readonly aborts: Pick<AbortsInFlight, "add" | "remove">;
   /** When the current permit to start attempts expires. */
@@ -179,16 +185,18 @@ export class Attempt implements AttemptListener {
   }
 
   progress(percent: number | undefined, data?: string): void {
-    if (!this.#isDone) this.#owner.progress(this.assignment, percent, data);
+    const { taskId, fence } = this.assignment;
+    if (!this.#isDone) this.#owner.progress?.(taskId, fence, percent, data);
   }
 
   line(line: LogLine): void {
-    if (!this.#isDone) this.#owner.line(this.assignment, line);
+    if (!this.#isDone) this.#owner.line?.(this.assignment, line);
   }
 
   sendRequest(request: MeshRequest): Promise<MeshResponse> {
-    if (this.#isDone) return Promise.resolve(ABORTED_RESPONSE);
-    return this.#owner.sendRequest(this.assignment, request, this.#stopOrder.signal);
+    const { handleRequest } = this.#owner;
+    if (this.#isDone || handleRequest === undefined) return Promise.resolve(ABORTED_RESPONSE);
+    return handleRequest(this.assignment, request, this.#stopOrder.signal);
   }
 
   async #run(): Promise<void> {

@@ -3,13 +3,17 @@
 import type { TaskReport } from "../../../gen/mesh/v1/worker_service.js";
 import { HighChurnMap } from "../../../platform/collections/high-churn-map.js";
 import { AbortsInFlight } from "./aborts-in-flight.js";
-import { Attempt, type AttemptOwner, type AttemptTimes, type TaskAssignment } from "./attempt.js";
+import {
+  Attempt,
+  type AttemptOwner,
+  type AttemptTimes,
+  type HandlerOutput,
+  type TaskAssignment,
+} from "./attempt.js";
 import type { HandlerPlace, WakeListener } from "./handler-place.js";
 import type { RegisteredType, HandlerRegistry } from "./handler-registry.js";
 import type { AbortReason } from "../handler.js";
-import type { LogLine } from "../log-line.js";
 import { startTimeout } from "../long-timeout.js";
-import { ABORTED_RESPONSE, type MeshResponse, type MeshRequest } from "../mesh-requests.js";
 import { type AttemptResult, DEFAULT_MAX_RESULT_BYTES } from "../outcome.js";
 import { runHandler } from "../run-handler.js";
 import type { StopOrder } from "../stop-order.js";
@@ -31,7 +35,6 @@ export const MAX_WAITING_PER_SLOT = 4;
 export class Executor {
   readonly aborts = new AbortsInFlight();
   readonly #options: ExecutorOptions;
-  readonly #maxResultBytes: number;
   readonly #nowMs: () => number;
   readonly #owner: AttemptOwner;
   readonly #running = new HighChurnMap<string, Attempt>();
@@ -57,20 +60,12 @@ export class Executor {
   #abortAfter: ((graceMs: number) => void) | undefined;
 
   constructor(options: ExecutorOptions) {
-    if (!Number.isInteger(options.slots) || options.slots < 1) {
-      throw new RangeError(`slots must be a positive integer, not ${options.slots}`);
-    }
     this.#options = options;
     this.#slots = options.slots;
-    this.#maxResultBytes = options.maxResultBytes ?? DEFAULT_MAX_RESULT_BYTES;
     this.#nowMs = options.nowMs ?? Date.now;
-    const { progress, line, handleRequest } = options;
     this.#owner = {
+      ...options,
       run: (attempt, stopOrder) => this.#runAttempt(attempt, stopOrder),
-      progress: ({ taskId, fence }, percent, data) => progress?.(taskId, fence, percent, data),
-      line: (assignment, logLine) => line?.(assignment, logLine),
-      sendRequest: (assignment, request, signal) =>
-        handleRequest?.(assignment, request, signal) ?? Promise.resolve(ABORTED_RESPONSE),
       nowMs: this.#nowMs,
       aborts: this.aborts,
       permitUntilMs: () => this.#permitUntilMs,
@@ -151,11 +146,7 @@ export class Executor {
   async recall(matches: (assignment: TaskAssignment) => boolean): Promise<void> {
     const isRecalled = (assignment: TaskAssignment): boolean =>
       assignment.startByMs === undefined && matches(assignment);
-    for (const [taskId, assignment] of this.#waiting) {
-      if (!isRecalled(assignment)) continue;
-      this.#waiting.delete(taskId);
-      this.#handBack(assignment, UNSTARTED);
-    }
+    this.#handBackWaiting((assignment) => (isRecalled(assignment) ? UNSTARTED : undefined));
     // A host may not have received the abort yet.
     const placed = this.#activeAttempts().filter(({ assignment }) => isRecalled(assignment));
     await Promise.all(placed.map((attempt) => attempt.recall()));
@@ -205,7 +196,7 @@ export class Executor {
     return this.#running.size + this.#waiting.size > this.#slots;
   }
 
-  counts(): ExecutorCounts {
+  counts(): Record<"running" | "waiting" | "completed" | "failed", number> {
     return {
       running: this.#running.size,
       waiting: this.#waiting.size,
@@ -217,10 +208,7 @@ export class Executor {
   async #stop(graceMs: number): Promise<void> {
     if (this.#scheduled !== undefined) clearImmediate(this.#scheduled);
     this.#scheduled = undefined;
-    for (const assignment of this.#waiting.values()) {
-      this.#handBack(assignment, "the node is stopping");
-    }
-    this.#waiting.clear();
+    this.#handBackWaiting(() => "the node is stopping");
     for (const attempt of this.#running.values()) attempt.drain();
     for (const place of Object.values(this.#options.places)) place.drain();
     if (this.#running.size > 0) await this.#finishOrHandBack(graceMs);
@@ -289,15 +277,23 @@ export class Executor {
         continue;
       }
       this.#waiting.delete(taskId);
-      this.#start(assignment, taskType);
+      const attempt = new Attempt(assignment, taskType, this.#owner);
+      this.#running.set(taskId, attempt);
+      attempt.start();
     }
   }
 
   #returnPrefetched(): void {
+    this.#handBackWaiting(({ startByMs }) => (startByMs === undefined ? undefined : UNSTARTED));
+  }
+
+  /** Hands back the waiting tasks for which there is a reason. */
+  #handBackWaiting(reasonOf: (assignment: TaskAssignment) => string | undefined): void {
     for (const [taskId, assignment] of this.#waiting) {
-      if (assignment.startByMs === undefined) continue;
+      const reason = reasonOf(assignment);
+      if (reason === undefined) continue;
       this.#waiting.delete(taskId);
-      this.#handBack(assignment, UNSTARTED);
+      this.#handBack(assignment, reason);
     }
   }
 
@@ -311,24 +307,13 @@ export class Executor {
    * them.
    */
   #handlePlaceChange(): void {
-    for (const [taskId, assignment] of this.#waiting) {
-      const rejection = this.#rejectionOfType(assignment.type);
-      if (rejection === undefined) continue;
-      this.#waiting.delete(taskId);
-      this.#handBack(assignment, rejection);
-    }
+    this.#handBackWaiting(({ type }) => this.#rejectionOfType(type));
     this.#schedule();
-  }
-
-  #start(assignment: TaskAssignment, taskType: RegisteredType): void {
-    const attempt = new Attempt(assignment, taskType, this.#owner);
-    this.#running.set(assignment.taskId, attempt);
-    attempt.start();
   }
 
   #runAttempt(attempt: Attempt, stopOrder: StopOrder): Promise<AttemptResult> {
     const { assignment, taskType } = attempt;
-    const maxResultBytes = this.#maxResultBytes;
+    const { maxResultBytes = DEFAULT_MAX_RESULT_BYTES } = this.#options;
     const placed = { assignment, maxResultBytes, stopOrder, listener: attempt };
     if (taskType.place === "node")
       return runHandler({
@@ -395,7 +380,7 @@ export type RevocationReason = Extract<
   "cancelled" | "deadline-exceeded" | "lease-lost" | "superseded"
 >;
 
-export interface ExecutorOptions {
+export interface ExecutorOptions extends HandlerOutput {
   /** Maximum concurrent handlers. */
   readonly slots: number;
   /**
@@ -408,24 +393,11 @@ export interface ExecutorOptions {
   readonly places: Readonly<Partial<Record<"thread" | "host", HandlerPlace>>>;
   /** Called once for each assignment that was not revoked, in the order in which they finish. */
   readonly report: (report: TaskReport) => void;
-  /** Called at most every 200 ms per task, and once more at the end of an attempt. */
-  readonly progress?: (taskId: string, fence: number, percent?: number, data?: string) => void;
   /**
    * Checked before each handler starts, because the previous one may have blocked the event loop. If it returns
    * false, waiting assignments stay until `abort`. Default: true.
    */
   readonly mayStart?: () => boolean;
-  /** Called for each line that a handler writes. */
-  readonly line?: (assignment: TaskAssignment, line: LogLine) => void;
-  /**
-   * Performs handlers' mesh requests until `signal` is aborted. Never rejects. Default: every request is
-   * rejected.
-   */
-  readonly handleRequest?: (
-    assignment: TaskAssignment,
-    request: MeshRequest,
-    signal: AbortSignal,
-  ) => Promise<MeshResponse>;
   /** Called for each attempt that failed or that its place handed back, before it is reported. */
   readonly failed?: (assignment: TaskAssignment, result: FailedResult) => void;
   /** Default 1 MiB. */
@@ -435,10 +407,3 @@ export interface ExecutorOptions {
 }
 
 export type FailedResult = Exclude<AttemptResult, { readonly kind: "result" | "suspended" }>;
-
-export interface ExecutorCounts {
-  readonly running: number;
-  readonly waiting: number;
-  readonly completed: number;
-  readonly failed: number;
-}

@@ -15,30 +15,15 @@ export interface HandlerRegistry {
   readonly types: readonly string[];
 }
 
-export interface ReloadableRegistry extends HandlerRegistry {
-  /** Replaces the user's types. */
-  replaceUserTypes(userTypes: ReadonlyMap<string, RegisteredType>): void;
-}
-
 /** Combines the built-in and user types. A user type overrides a built-in of the same name. */
 export function createHandlerRegistry(
   userTypes: ReadonlyMap<string, RegisteredType> = new Map(),
   { builtinTypes }: { readonly builtinTypes: boolean } = { builtinTypes: true },
-): ReloadableRegistry {
-  const builtin = (builtinTypes ? [...BUILTIN_TYPES] : []).map(
-    ([type, { handler, thread }]): [string, RegisteredType] => [
-      type,
-      thread ? { place: "thread" } : { place: "node", handler },
-    ],
-  );
-  let taskTypes = new Map([...builtin, ...userTypes]);
-  return {
-    get: (type) => taskTypes.get(type),
-    get types() {
-      return [...taskTypes.keys()].sort();
-    },
-    replaceUserTypes: (newUserTypes) => {
-      taskTypes = new Map([...builtin, ...newUserTypes]);
-    },
-  };
+): HandlerRegistry {
+  const taskTypes = new Map(userTypes);
+  for (const [type, { handler, thread }] of builtinTypes ? BUILTIN_TYPES : []) {
+    if (!taskTypes.has(type))
+      taskTypes.set(type, thread ? { place: "thread" } : { place: "node", handler });
+  }
+  return { get: (type) => taskTypes.get(type), types: [...taskTypes.keys()].sort() };
 }
