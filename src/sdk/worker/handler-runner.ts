@@ -1,6 +1,7 @@
 // Starts the application's handlers in its own thread, as slots become free.
 import { HighChurnMap } from "../../platform/collections/high-churn-map.js";
 import type { TaskHandler, WorkerMiddleware } from "../../worker/attempts/handler.js";
+import { Waiters } from "../../worker/attempts/executor/waiters.js";
 import { AttemptRunner } from "../../worker/host/attempt-runner.js";
 import { BatchSender } from "../../worker/protocol/batch-sender.js";
 import type { Assign, AttemptCommand, AttemptNumber } from "../../worker/protocol/messages.js";
@@ -33,7 +34,7 @@ export class HandlerRunner {
    * exist.
    */
   #hasShrunk = false;
-  #onIdle: (() => void) | undefined;
+  readonly #onIdle = new Waiters();
 
   constructor(options: HandlerRunnerOptions) {
     this.#options = options;
@@ -48,7 +49,7 @@ export class HandlerRunner {
         this.#aborted.delete(number);
         // The connection thread must cancel the timeout before the next handler can block this thread.
         if (assignment.timeoutMs > 0) outbox.flush();
-        if (this.#runner.running.size === 0) this.#onIdle?.();
+        if (this.#runner.running.size === 0) this.#onIdle.wake();
         this.resume();
       },
     });
@@ -99,14 +100,7 @@ export class HandlerRunner {
 
   /** Resolves once every handler has returned, or after `maxMs`. */
   async waitUntilIdle(maxMs: number): Promise<void> {
-    if (this.#runner.running.size === 0) return;
-    await new Promise<void>((resolve) => {
-      const timer = setTimeout(resolve, maxMs);
-      this.#onIdle = () => {
-        clearTimeout(timer);
-        resolve();
-      };
-    });
+    if (this.#runner.running.size > 0) await this.#onIdle.wait(maxMs);
   }
 
   #startNext(): void {

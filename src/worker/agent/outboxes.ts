@@ -7,6 +7,7 @@ import { PROXY_LIMIT_HINT } from "../../rpc/transport/call-outcome.js";
 import { MAX_ATTACH_MESSAGE_BYTES } from "../../rpc/transport/fixed-limits.js";
 import type { DecryptionError } from "../../security/encryption/keyring.js";
 import type { TaskAssignment } from "../attempts/executor/attempt.js";
+import { Waiters } from "../attempts/executor/waiters.js";
 import type { LogLine } from "../attempts/log-line.js";
 import { failure } from "../attempts/outcome.js";
 
@@ -43,7 +44,7 @@ export class ReportOutbox {
   readonly #resets = new WeakMap<TaskReport, number>();
   #lingerTimer: NodeJS.Timeout | undefined;
   #flushImmediate: NodeJS.Immediate | undefined;
-  #onEmpty: (() => void) | undefined;
+  readonly #onEmpty = new Waiters();
 
   /**
    * @param send sends reports to the leader if one is attached. Otherwise they are resent later.
@@ -78,7 +79,7 @@ export class ReportOutbox {
     for (const { taskId, fence } of this.#reports.values()) {
       if (!isCurrent(taskId, fence)) this.#remove(taskId);
     }
-    if (this.#reports.size === 0) this.#onEmpty?.();
+    if (this.#reports.size === 0) this.#onEmpty.wake();
   }
 
   /**
@@ -176,19 +177,12 @@ export class ReportOutbox {
     if (running === undefined || change.kind === "assigned") return;
     const { taskId } = running.assignment;
     if (this.#reports.get(taskId)?.fence === running.fence) this.#remove(taskId);
-    if (this.#reports.size === 0) this.#onEmpty?.();
+    if (this.#reports.size === 0) this.#onEmpty.wake();
   }
 
   /** Resolves when every report is acknowledged, or after `timeoutMs`. */
   async waitUntilAcknowledged(timeoutMs: number): Promise<void> {
-    if (this.#reports.size === 0) return;
-    await new Promise<void>((resolve) => {
-      const timer = setTimeout(resolve, timeoutMs);
-      this.#onEmpty = () => {
-        clearTimeout(timer);
-        resolve();
-      };
-    });
+    if (this.#reports.size > 0) await this.#onEmpty.wait(timeoutMs);
   }
 }
 

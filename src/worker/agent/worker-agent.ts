@@ -29,6 +29,7 @@ import {
   type ExecutorOptions,
   type RevocationReason,
 } from "../attempts/executor/executor.js";
+import { Waiters } from "../attempts/executor/waiters.js";
 import { AwaitingTasks } from "./awaiting-tasks.js";
 import { HandlerCalls, type MeshAccess } from "./handler-calls.js";
 import { TimedLease } from "./lease.js";
@@ -70,7 +71,8 @@ export class WorkerAgent {
   /** The highest recall index for which no recalled task can start any more. */
   #recalledIndex = 0;
   /** Set while `stop` waits for a grant without tasks, in response to this keepalive or a later one. */
-  #stopWait: { readonly sequence: number; readonly resolve: () => void } | undefined;
+  #stopSequence: number | undefined;
+  readonly #onUnassigned = new Waiters();
 
   constructor(options: WorkerAgentOptions) {
     this.#options = options;
@@ -144,7 +146,9 @@ export class WorkerAgent {
     const remainingMs = (): number => Math.max(0, deadlineMs - this.#options.monotonicMs());
     await this.#outbox.waitUntilAcknowledged(STOP_ACK_TIMEOUT_MS);
     if (awaitsAssignments) {
-      await this.#waitUntilUnassigned(remainingMs());
+      // A task that arrived after the stream had closed would stay assigned until the lease expired.
+      this.#stopSequence = this.#sendKeepalive();
+      if (this.#stopSequence !== undefined) await this.#onUnassigned.wait(remainingMs());
       await this.#outbox.waitUntilAcknowledged(remainingMs());
     }
     this.#wakes.stop();
@@ -187,7 +191,7 @@ export class WorkerAgent {
   detached(channel: LeaderChannel): void {
     if (this.#channel !== channel) return;
     this.#channel = undefined;
-    this.#stopWait?.resolve();
+    this.#onUnassigned.wake();
   }
 
   /** The stream to `address` was reset by something other than the node. */
@@ -206,8 +210,8 @@ export class WorkerAgent {
     // Apply the recall before the permit is renewed, even if the grant is a duplicate.
     if (this.#permit.recall(grant)) void this.#recall(recallIndex);
     if (!this.#lease.recordGrant(sequence, leaseMs, idleMs)) return;
-    if (grant.hasTasks !== true && sequence >= (this.#stopWait?.sequence ?? Infinity))
-      this.#stopWait?.resolve();
+    if (grant.hasTasks !== true && sequence >= (this.#stopSequence ?? Infinity))
+      this.#onUnassigned.wake();
     const nowMs = machineMs();
     this.#permit.recordGrant(grant, nowMs - this.#lease.ageMs(), nowMs);
     // An idle worker has no witnesses, so it must not start a task that could crash it.
@@ -372,18 +376,6 @@ export class WorkerAgent {
     if (permit !== this.#permit || index <= this.#recalledIndex) return;
     this.#recalledIndex = index;
     this.#sendKeepalive();
-  }
-
-  /** A task that arrived after the stream had closed would stay assigned until the lease expired. */
-  async #waitUntilUnassigned(timeoutMs: number): Promise<void> {
-    const sequence = this.#sendKeepalive();
-    if (sequence === undefined) return;
-    let timer: NodeJS.Timeout | undefined;
-    await new Promise<void>((resolve) => {
-      timer = setTimeout(resolve, timeoutMs);
-      this.#stopWait = { sequence, resolve };
-    });
-    clearTimeout(timer);
   }
 
   /** Returns the keepalive's sequence number, or undefined without a leader. */

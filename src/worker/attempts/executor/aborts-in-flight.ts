@@ -1,6 +1,7 @@
 // Tracks aborts that were sent to another thread or process and have not reached their handlers. Until an abort
 // arrives, the worker must not report the attempt as finished, or the task could have two owners.
 import { startTimeout } from "../long-timeout.js";
+import { Waiters } from "./waiters.js";
 
 /**
  * A handler that blocks its event loop never receives the abort. Its task is released after this long
@@ -16,7 +17,7 @@ interface AttemptId {
 export class AbortsInFlight {
   /** The function that cancels each abort's timeout. */
   readonly #aborts = new Map<string, () => void>();
-  readonly #onEmpty: (() => void)[] = [];
+  readonly #onEmpty = new Waiters();
   #onRemoved: (() => void) | undefined;
 
   has(attempt: AttemptId): boolean {
@@ -35,7 +36,7 @@ export class AbortsInFlight {
     this.#aborts.get(key)?.();
     this.#aborts.delete(key);
     this.#onRemoved?.();
-    if (this.#aborts.size === 0) for (const resolve of this.#onEmpty.splice(0)) resolve();
+    if (this.#aborts.size === 0) this.#onEmpty.wake();
   }
 
   /** Sets the one listener, which is called after each removal. */
@@ -45,14 +46,7 @@ export class AbortsInFlight {
 
   /** Resolves with true when no abort is in flight, or with false after `timeoutMs`. */
   deliveredWithin(timeoutMs: number): Promise<boolean> {
-    if (this.#aborts.size === 0) return Promise.resolve(true);
-    return new Promise((resolve) => {
-      const stopTimer = startTimeout(timeoutMs, () => resolve(false));
-      this.#onEmpty.push(() => {
-        stopTimer();
-        resolve(true);
-      });
-    });
+    return this.#aborts.size === 0 ? Promise.resolve(true) : this.#onEmpty.wait(timeoutMs);
   }
 }
 

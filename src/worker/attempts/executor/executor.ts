@@ -13,7 +13,7 @@ import {
 import type { HandlerPlace, WakeListener } from "./handler-place.js";
 import type { RegisteredType, HandlerRegistry } from "./handler-registry.js";
 import type { AbortReason } from "../handler.js";
-import { startTimeout } from "../long-timeout.js";
+import { Waiters } from "./waiters.js";
 import { type AttemptResult, DEFAULT_MAX_RESULT_BYTES } from "../outcome.js";
 import { runHandler } from "../run-handler.js";
 import type { StopOrder } from "../stop-order.js";
@@ -55,9 +55,7 @@ export class Executor {
   #failed = 0;
   #scheduled: NodeJS.Immediate | undefined;
   #stopping: Promise<void> | undefined;
-  #onIdle: (() => void) | undefined;
-  /** Set while `stop` waits for handlers. */
-  #abortAfter: ((graceMs: number) => void) | undefined;
+  readonly #onIdle = new Waiters();
 
   constructor(options: ExecutorOptions) {
     this.#options = options;
@@ -179,7 +177,7 @@ export class Executor {
    */
   stop(graceMs: number): Promise<void> {
     if (this.#stopping === undefined) this.#stopping = this.#stop(graceMs);
-    else this.#abortAfter?.(graceMs);
+    else if (this.#running.size > 0) void this.#finishOrHandBack(graceMs);
     return this.#stopping;
   }
 
@@ -216,15 +214,7 @@ export class Executor {
   }
 
   async #finishOrHandBack(graceMs: number): Promise<void> {
-    const stopTimers: (() => void)[] = [];
-    await new Promise<void>((resolve) => {
-      this.#abortAfter = (ms) => stopTimers.push(startTimeout(ms, resolve));
-      this.#abortAfter(graceMs);
-      this.#onIdle = resolve;
-    });
-    for (const stopTimer of stopTimers) stopTimer();
-    this.#abortAfter = undefined;
-    this.#onIdle = undefined;
+    await this.#onIdle.wait(graceMs);
     for (const attempt of [...this.#running.values()]) {
       this.#release(attempt);
       attempt.abort("stopping");
@@ -357,7 +347,7 @@ export class Executor {
     if (this.#running.get(taskId) !== attempt) return;
     this.#running.delete(taskId);
     this.#schedule();
-    if (this.#running.size === 0) this.#onIdle?.();
+    if (this.#running.size === 0) this.#onIdle.wake();
   }
 }
 
