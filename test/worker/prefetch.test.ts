@@ -5,7 +5,7 @@ import { TaskDefinition } from "../../src/gen/mesh/v1/task.js";
 import { HandlerRunner } from "../../src/sdk/worker/handler-runner.js";
 import type { ToApplication } from "../../src/sdk/worker/messages.js";
 import { WatchedAttempts } from "../../src/worker/protocol/watched-attempts.js";
-import { AwaitingTasks } from "../../src/worker/agent/awaiting-tasks.js";
+import { DefinitionQueue } from "../../src/worker/agent/definition-queue.js";
 import { MAX_PREFETCH_LENGTH, StartPermit } from "../../src/worker/agent/start-permit.js";
 import type { TaskHandler } from "../../src/worker/attempts/handler.js";
 import { machineMs } from "../../src/worker/attempts/machine-clock.js";
@@ -213,17 +213,18 @@ describe("tasks whose definitions are in Redis", () => {
   /** Only "cached" is in the log, and Redis returns one definition per read. */
   function addAwaitingTasks(isAvailable: Promise<unknown>): string[] {
     const handedBack: string[] = [];
-    const tasks = new AwaitingTasks({
+    const startAll = (): void =>
+      tasks.drain(({ assignment }) => started.push(assignment.taskId) > 0);
+    const tasks = new DefinitionQueue({
       definitions: new Map([["cached", definition]]),
       fetchDefinitions: ([id = ""]) => isAvailable.then(() => new Map([[id, definition]])),
-      holdsLease: () => true,
-      start: ({ assignment }) => started.push(assignment.taskId),
+      onReady: startAll,
       handBack: ({ assignment }) => handedBack.push(assignment.taskId),
       logger: { debug: () => undefined },
     });
     for (const id of ["a", "b", "cached"]) {
       tasks.add(runningTask(id, 1, id === "a" ? {} : { behindSlots: 1 }));
-      tasks.startAll();
+      startAll();
     }
     return handedBack;
   }

@@ -244,33 +244,21 @@ function undeliverableReport(report: TaskReport, address: string): TaskReport {
   };
 }
 
-export function handBackReport(
-  { assignment, fence, assignedAtMs }: RunningTask,
-  reason: string,
-): TaskReport {
-  return {
-    taskId: assignment.taskId,
-    fence,
-    startedAtMs: assignedAtMs,
-    finishedAtMs: assignedAtMs,
-    outcome: { $case: "handedBack", value: reason },
-  };
+function unstartedReport(running: RunningTask, outcome: TaskReport["outcome"]): TaskReport {
+  const { assignment, fence, assignedAtMs: atMs } = running;
+  return { taskId: assignment.taskId, fence, startedAtMs: atMs, finishedAtMs: atMs, outcome };
+}
+
+export function handBackReport(running: RunningTask, reason: string): TaskReport {
+  return unstartedReport(running, { $case: "handedBack", value: reason });
 }
 
 // The report for an attempt whose input this node cannot decrypt. It is an ordinary retryable failure, because
 // another node may have the key. A task that becomes dead this way can be retried.
 
-export function decryptionFailureReport(
-  { assignment: { taskId }, fence, assignedAtMs }: RunningTask,
-  { name, message }: DecryptionError,
-): TaskReport {
-  const times = { startedAtMs: assignedAtMs, finishedAtMs: assignedAtMs };
-  return {
-    taskId,
-    fence,
-    ...times,
-    outcome: { $case: "failure", value: failure(name, message, true) },
-  };
+export function decryptionFailureReport(running: RunningTask, error: DecryptionError): TaskReport {
+  const value = failure(error.name, error.message, true);
+  return unstartedReport(running, { $case: "failure", value });
 }
 
 // ProgressOutbox batches the latest progress of running tasks. Progress goes stale quickly, so it is dropped if

@@ -1,6 +1,6 @@
 // The worker agent reads its assignments from the log, runs them while it holds a lease from the leader, and
 // reports their outcomes.
-import type { DefinitionSources } from "./definition-queue.js";
+import { DefinitionQueue, type DefinitionSources } from "./definition-queue.js";
 import { withHandlerFields } from "../../contract/resources/submission.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type {
@@ -14,6 +14,7 @@ import {
   type QueueChange,
   type RunningTask,
   DISCONNECTED,
+  LEASE_EXPIRED,
   LEASE_LOST,
   LEASE_REVOKED,
   RESTARTED,
@@ -24,13 +25,8 @@ import {
 import type { TransportLogger } from "../../rpc/transport/status.js";
 import { decryptDefinition } from "../../security/encryption/decrypt.js";
 import { DecryptionError, EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
-import {
-  Executor,
-  type ExecutorOptions,
-  type RevocationReason,
-} from "../attempts/executor/executor.js";
+import { Executor, type ExecutorOptions } from "../attempts/executor/executor.js";
 import { Waiters } from "../attempts/executor/waiters.js";
-import { AwaitingTasks } from "./awaiting-tasks.js";
 import { HandlerCalls, type MeshAccess } from "./handler-calls.js";
 import { TimedLease } from "./lease.js";
 import {
@@ -64,9 +60,12 @@ export class WorkerAgent {
   readonly #progress: ProgressOutbox;
   readonly #logs: LogOutbox;
   readonly #lease: TimedLease;
-  readonly #awaiting: AwaitingTasks;
+  /** Assigned tasks that still wait for the lease or for their definition. */
+  readonly #awaiting: DefinitionQueue;
   readonly #wakes: WakeSender;
   #channel: LeaderChannel | undefined;
+  /** Assignments up to this index may have been revoked while this worker held no lease. */
+  #staleThroughIndex = 0;
   #permit = new StartPermit();
   /** The highest recall index for which no recalled task can start any more. */
   #recalledIndex = 0;
@@ -91,12 +90,10 @@ export class WorkerAgent {
       onExpired: () => this.#abortAndHandBackAll(LEASE_LOST),
       onChange: (isHeld) => options.onLeaseChange?.(isHeld, this.executor.assignments().length),
     });
-    this.#awaiting = new AwaitingTasks({
+    this.#awaiting = new DefinitionQueue({
       ...options,
-      holdsLease: () => this.#lease.isHeld(),
-      start: (running, definition) => this.#run(running, definition),
-      handBack: (running, reason) =>
-        this.#handBack(running, isPrefetched(running) ? UNSTARTED : reason),
+      onReady: () => this.#startAwaiting(),
+      handBack: (running) => this.#handBack(running, UNSTARTED),
     });
     const calls = new HandlerCalls(options.mesh);
     this.executor = new Executor({
@@ -130,7 +127,7 @@ export class WorkerAgent {
 
   /** Stops taking tasks, and finishes or hands back the current ones. Stays attached to the leader. */
   async drain(graceMs: number): Promise<void> {
-    this.#awaiting.handBackAll("the node is drained");
+    this.#handBackAwaiting("the node is drained");
     await this.executor.stop(graceMs);
   }
 
@@ -141,7 +138,7 @@ export class WorkerAgent {
   async stop(graceMs: number, { awaitsAssignments = false } = {}): Promise<void> {
     this.#wakes.beginStop();
     await this.executor.stop(graceMs);
-    this.#awaiting.handBackAll("the node is stopping");
+    this.#handBackAwaiting("the node is stopping");
     const deadlineMs = this.#options.monotonicMs() + STOP_ACK_TIMEOUT_MS;
     const remainingMs = (): number => Math.max(0, deadlineMs - this.#options.monotonicMs());
     await this.#outbox.waitUntilAcknowledged(STOP_ACK_TIMEOUT_MS);
@@ -217,8 +214,8 @@ export class WorkerAgent {
     // An idle worker has no witnesses, so it must not start a task that could crash it.
     this.executor.permit(idleMs === undefined ? this.#permit.expiresAtMs : 0);
     this.#options.onLease?.(this.#lease.remainingMs());
-    if (!wasHeld) this.#awaiting.markStaleThrough(index);
-    this.#awaiting.startAll();
+    if (!wasHeld) this.#staleThroughIndex = Math.max(this.#staleThroughIndex, index);
+    this.#startAwaiting();
   }
 
   /** The event loop stalled for longer than the lease, so earlier grants are invalid. */
@@ -246,7 +243,7 @@ export class WorkerAgent {
   async revoked(index: number): Promise<{ isConfirmed: boolean; reports: readonly TaskReport[] }> {
     this.#options.checkForStall();
     this.#lease.revoke();
-    this.#awaiting.markStaleThrough(index);
+    this.#staleThroughIndex = Math.max(this.#staleThroughIndex, index);
     this.#abortAndHandBackAll(LEASE_REVOKED);
     const { aborts } = this.executor;
     const isConfirmed = await aborts.deliveredWithin(REVOCATION_WAIT_MS);
@@ -266,7 +263,7 @@ export class WorkerAgent {
       switch (change.kind) {
         case "assigned":
           if (change.running.nodeId === this.#options.nodeId)
-            this.#handleAssigned(change.running, index);
+            this.#handleAssigned(change.running, index <= this.#options.startupIndex);
           break;
         case "finished":
         case "released":
@@ -274,7 +271,9 @@ export class WorkerAgent {
         case "overdue":
           this.#outbox.acknowledge(change);
           if (change.running?.nodeId === this.#options.nodeId) {
-            this.#abortAttempt(change.running, ABORT_REASONS[change.kind]);
+            const { assignment, fence } = change.running;
+            this.#awaiting.drop(change.running);
+            this.executor.abort(assignment.taskId, fence, ABORT_REASONS[change.kind]);
           }
           break;
         case "submitted":
@@ -284,7 +283,7 @@ export class WorkerAgent {
       }
     }
     this.#permit.observeLog(index, (attempt) => this.#isAssigned(attempt));
-    this.#awaiting.startAll();
+    this.#startAwaiting();
   }
 
   /**
@@ -309,20 +308,28 @@ export class WorkerAgent {
     for (const running of table.ofNode(nodeId)) {
       const { taskId } = running.assignment;
       if (held.has(taskId) || this.#outbox.has(taskId)) continue;
-      if (running.fence <= startupIndex) this.#handBack(running, RESTARTED);
-      else this.#awaiting.add(running);
+      this.#handleAssigned(running, running.fence <= startupIndex);
     }
-    this.#awaiting.startAll();
+    this.#startAwaiting();
   }
 
-  #handleAssigned(running: RunningTask, index: number): void {
-    if (index <= this.#options.startupIndex) this.#handBack(running, RESTARTED);
+  #handleAssigned(running: RunningTask, ranInEarlierProcess: boolean): void {
+    if (ranInEarlierProcess) this.#handBack(running, RESTARTED);
     else this.#awaiting.add(running);
   }
 
-  #abortAttempt(running: RunningTask, reason: RevocationReason): void {
-    this.#awaiting.drop(running);
-    this.executor.abort(running.assignment.taskId, running.fence, reason);
+  #startAwaiting(): void {
+    if (this.#awaiting.size === 0 || !this.#lease.isHeld()) return;
+    this.#handBackAwaiting(LEASE_EXPIRED, this.#staleThroughIndex);
+    this.#awaiting.drain((running, definition) => {
+      this.#run(running, definition);
+      return true;
+    });
+  }
+
+  #handBackAwaiting(reason: string, throughIndex = Infinity): void {
+    for (const running of this.#awaiting.remove(({ fence }) => fence <= throughIndex))
+      this.#handBack(running, isPrefetched(running) ? UNSTARTED : reason);
   }
 
   #run(running: RunningTask, encrypted: TaskDefinition): void {

@@ -365,7 +365,7 @@ function outcomeOf(result: AttemptResult): TaskReport["outcome"] {
 }
 
 /** Why the mesh revokes a task from this node. Only a result after a lost lease is still reported. */
-export type RevocationReason = Extract<
+type RevocationReason = Extract<
   AbortReason,
   "cancelled" | "deadline-exceeded" | "lease-lost" | "superseded"
 >;
