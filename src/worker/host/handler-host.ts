@@ -17,6 +17,8 @@ import { Attribution, type RunOwner } from "./attribution.js";
 const START_SLICE_MS = 10;
 /** Beyond this number, output of the oldest runs is attributed to the attempt that suspended them. */
 const MAX_WOKEN_RUNS = 10_000;
+/** Turns of the event loop to wait for a grant that has arrived but has not been read. */
+const GRANT_READ_TURNS = 2;
 /** Why attempts are handed back when the lease has expired. */
 const NO_LEASE_REASON = "the handler host held no lease";
 
@@ -34,10 +36,12 @@ export class HandlerHost {
   readonly #options: HandlerHostOptions;
   readonly #outbox: BatchSender<FromHost>;
   readonly #attribution: Attribution;
-  readonly #lease: HostLease;
   readonly #runner: AttemptRunner;
   /** The owners of the runs that have woken their task, by task ID. */
   readonly #wokenOwners = new IsolatedMap<string, RunOwner>();
+  /** If the node stalls or exits, the leader reassigns the attempts after this time. */
+  #leaseUntilMs = Number.NEGATIVE_INFINITY;
+  #stopLeaseTimer: (() => void) | undefined;
   #isScheduled = false;
   #isStopping = false;
 
@@ -63,10 +67,6 @@ export class HandlerHost {
     this.#attribution = new Attribution(cell, (number, durationMs) => {
       this.#outbox.add({ kind: "blocked", number, forMs: durationMs });
     });
-    this.#lease = new HostLease(
-      () => channel.readNow(),
-      () => this.#abortAll("lease-lost", NO_LEASE_REASON),
-    );
     channel.onBatch = (batch) => {
       for (const message of batch) this.#handle(message);
     };
@@ -105,7 +105,7 @@ export class HandlerHost {
         this.#attribution.run({ number: message.number }, () => this.#runner.handle(message));
         break;
       case "grant":
-        this.#lease.extend(message.untilMs);
+        this.#extendLease(message.untilMs);
         this.#outbox.add({ kind: "acknowledged", sequence: message.sequence });
         break;
       case "ping":
@@ -126,6 +126,22 @@ export class HandlerHost {
     }
   }
 
+  #extendLease(untilMs: number): void {
+    this.#leaseUntilMs = untilMs;
+    this.#stopLeaseTimer?.();
+    if (untilMs === Number.POSITIVE_INFINITY) return;
+    const remainingMs = Math.max(0, Math.ceil(untilMs - machineMs()));
+    this.#stopLeaseTimer = startTimeout(remainingMs, () => this.#expireLease(0));
+  }
+
+  #expireLease(turns: number): void {
+    // A host that was blocked has not seen its newest grants.
+    this.#options.channel.readNow();
+    if (machineMs() < this.#leaseUntilMs) return;
+    if (turns < GRANT_READ_TURNS) builtins.setImmediate(() => this.#expireLease(turns + 1));
+    else this.#abortAll("lease-lost", NO_LEASE_REASON);
+  }
+
   #schedule(): void {
     if (this.#isScheduled || this.#runner.waiting.size === 0 || !this.#runner.mayStart) return;
     this.#isScheduled = true;
@@ -142,7 +158,7 @@ export class HandlerHost {
     const untilMs = builtins.elapsedMs() + START_SLICE_MS;
     for (const [number, assign] of this.#runner.waiting) {
       if (!this.#runner.mayStart) return;
-      if (this.#lease.isHeld) this.#start(assign);
+      if (machineMs() < this.#leaseUntilMs) this.#start(assign);
       else this.#runner.handBack(number, NO_LEASE_REASON);
       // A finished attempt must not time out because the next handler delays its report.
       if (assign.assignment.timeoutMs > 0 || builtins.elapsedMs() >= untilMs) return;
@@ -192,48 +208,6 @@ export class HandlerHost {
     if (!this.#isStopping || this.#runner.running.size > 0) return;
     this.#outbox.flush();
     this.#options.exit();
-  }
-}
-
-// `HostLease` tracks how long a host owns its attempts without a message from its node. If the node stalls or
-// exits, the leader reassigns them.
-
-/** Turns of the event loop to wait for a grant that has arrived but has not been read. */
-const GRANT_READ_TURNS = 2;
-
-class HostLease {
-  readonly #readNow: () => void;
-  readonly #onLost: () => void;
-  #untilMs = Number.NEGATIVE_INFINITY;
-  #stopTimer: (() => void) | undefined;
-
-  /**
-   * @param readNow reads pending messages, because a host that was blocked has not seen its newest grants
-   * @param onLost called when the lease has expired
-   */
-  constructor(readNow: () => void, onLost: () => void) {
-    this.#readNow = readNow;
-    this.#onLost = onLost;
-  }
-
-  get isHeld(): boolean {
-    return machineMs() < this.#untilMs;
-  }
-
-  extend(untilMs: number): void {
-    this.#untilMs = untilMs;
-    this.#stopTimer?.();
-    this.#stopTimer = undefined;
-    const remainingMs = untilMs - machineMs();
-    if (remainingMs === Number.POSITIVE_INFINITY) return;
-    this.#stopTimer = startTimeout(Math.max(0, Math.ceil(remainingMs)), () => this.#expire(0));
-  }
-
-  #expire(turns: number): void {
-    this.#readNow();
-    if (this.isHeld) return;
-    if (turns < GRANT_READ_TURNS) builtins.setImmediate(() => this.#expire(turns + 1));
-    else this.#onLost();
   }
 }
 

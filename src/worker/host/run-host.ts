@@ -31,9 +31,9 @@ export async function runHost(
     around: () => spans?.runTraced,
   });
   interceptExit(host, exit);
-  new OutputCapture((stream, text) => {
-    host.send({ kind: "printed", number: host.current, stream, text });
-  });
+  const rateLimiter = new LogRateLimiter();
+  captureOutput(host, "stdout", rateLimiter);
+  captureOutput(host, "stderr", rateLimiter);
   try {
     for (const [name, type] of await loadUserTypes(userModule)) types.set(name, type);
     spans = tracing && (await loadHandlerSpans(tracing));
@@ -98,48 +98,38 @@ function interceptExit(host: HandlerHost, exit: Exit): void {
 // Captures the output of user code, including `console.log`, line by line and with limits. Unread output would
 // accumulate, and a flood of it would keep the node busy.
 
-type StreamName = "stdout" | "stderr";
-
-class OutputCapture {
-  readonly #onLine: (stream: StreamName, text: string) => void;
-  readonly #rateLimiter = new LogRateLimiter();
-  /** The incomplete last line of each stream. */
-  readonly #partialLines = { stdout: "", stderr: "" };
-
-  /** Replaces the stdout and stderr of this thread or process. `onLine` is called for each line. */
-  constructor(onLine: (stream: StreamName, text: string) => void) {
-    this.#onLine = onLine;
-    for (const name of ["stdout", "stderr"] as const) {
-      process[name].write = (
-        chunk: string | Uint8Array,
-        encoding?: BufferEncoding | Callback,
-        callback?: Callback,
-      ) => {
-        this.#handleChunk(name, typeof chunk === "string" ? chunk : Buffer.from(chunk).toString());
-        const done = typeof encoding === "function" ? encoding : callback;
-        if (done !== undefined) process.nextTick(done);
-        return true;
-      };
-    }
-  }
-
-  #handleChunk(stream: StreamName, chunk: string): void {
-    const lines = (this.#partialLines[stream] + truncateText(chunk, MAX_READ_LENGTH)).split("\n");
-    const partialLine = lines.pop() ?? "";
+function captureOutput(
+  host: HandlerHost,
+  stream: "stdout" | "stderr",
+  limiter: LogRateLimiter,
+): void {
+  const send = (text: string): void =>
+    host.send({ kind: "printed", number: host.current, stream, text });
+  let partialLine = "";
+  process[stream].write = (
+    chunk: string | Uint8Array,
+    encoding?: BufferEncoding | Callback,
+    callback?: Callback,
+  ) => {
+    const text = typeof chunk === "string" ? chunk : Buffer.from(chunk).toString();
+    const lines = (partialLine + truncateText(text, MAX_READ_LENGTH)).split("\n");
+    partialLine = lines.pop() ?? "";
     // An overlong line is reported in pieces.
-    if (partialLine.length > MAX_LINE_LENGTH) lines.push(partialLine);
-    this.#partialLines[stream] = partialLine.length > MAX_LINE_LENGTH ? "" : partialLine;
-    for (const line of lines) this.#emitLine(stream, line);
-  }
-
-  #emitLine(stream: StreamName, text: string): void {
-    if (text === "" || !this.#rateLimiter.tryAcquire(Date.now())) return;
-    const dropped = this.#rateLimiter.takeDroppedCount();
-    if (dropped > 0) {
-      this.#onLine(stream, `${dropped} lines dropped: the limit is ${LINES_PER_SECOND} per second`);
+    if (partialLine.length > MAX_LINE_LENGTH) {
+      lines.push(partialLine);
+      partialLine = "";
     }
-    this.#onLine(stream, text.slice(0, MAX_LINE_LENGTH));
-  }
+    for (const line of lines) {
+      if (line === "" || !limiter.tryAcquire(Date.now())) continue;
+      const dropped = limiter.takeDroppedCount();
+      if (dropped > 0)
+        send(`${dropped} lines dropped: the limit is ${LINES_PER_SECOND} per second`);
+      send(line.slice(0, MAX_LINE_LENGTH));
+    }
+    const done = typeof encoding === "function" ? encoding : callback;
+    if (done !== undefined) process.nextTick(done);
+    return true;
+  };
 }
 
 type Callback = (error?: Error | null) => void;

@@ -22,7 +22,7 @@ export async function moduleFiles(file: string): Promise<ReadonlyMap<string, str
   const pending = [file];
   for (let next = pending.shift(); next !== undefined; next = pending.shift()) {
     if (texts.has(next) || texts.size >= MAX_FILES) continue;
-    const text = await tryReadFile(next);
+    const text = await readFile(next, "utf8").catch(() => undefined);
     if (text === undefined) continue;
     texts.set(next, text);
     if (!SCRIPT_EXTENSION.test(next)) continue;
@@ -40,13 +40,5 @@ function pathsOf(specifier: string, importer: string): string[] {
   } catch {
     // The specifier is not a valid path. The import will report that.
     return [];
-  }
-}
-
-async function tryReadFile(file: string): Promise<string | undefined> {
-  try {
-    return await readFile(file, "utf8");
-  } catch {
-    return undefined;
   }
 }
