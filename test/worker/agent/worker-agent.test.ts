@@ -82,7 +82,8 @@ describe("a node's worker", () => {
     leader.attach(workerHello("n1"), 0, clock.ms);
     leader.recordGrant("n1", clock.ms);
     await pass(100);
-    agent.leaseGranted({ sequence, leaseMs: LEASE_MS, term: 1, index: 0 });
+    const permit = { permitMs: Infinity, keptTaskIds: [] };
+    agent.leaseGranted({ sequence, leaseMs: LEASE_MS, term: 1, index: 0, permit });
     await turns();
 
     // No further messages arrive.
