@@ -3,19 +3,18 @@
 //
 // It runs in the application's thread, so an application with forty workers does not need forty threads. As
 // with BullMQ's locks, a processor that blocks the event loop for longer than the lease loses its job.
-import { randomBytes } from "node:crypto";
 import { MAX_WORKER_SLOTS, UNSTARTED } from "../../contract/worker-protocol.js";
 import type { AttemptEnding } from "../../gen/mesh/v1/external_worker_service.js";
-import { VERSION } from "../../platform/config/version.js";
 import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
+import { machineMs } from "../../worker/attempts/machine-clock.js";
 import { type AttemptResult, handedBack } from "../../worker/attempts/outcome.js";
 import { startTimer } from "../../worker/attempts/real-time.js";
 import { AttemptRunner } from "../../worker/host/attempt-runner.js";
 import { BatchSender } from "../../worker/protocol/batch-sender.js";
 import type { Assign, AttemptEvent } from "../../worker/protocol/messages.js";
 import { SharedCell } from "../../worker/protocol/shared-cell.js";
-import { type Capacity, LeaseCell, type ToApplication } from "../worker/messages.js";
-import { ApplicationPlace } from "../worker/thread/application-place.js";
+import type { Capacity, ToApplication } from "../worker/messages.js";
+import { WatchedAttempts } from "../../worker/protocol/watched-attempts.js";
 import { MeshWorker } from "../worker/thread/mesh-worker.js";
 import type { Session } from "./session.js";
 
@@ -23,7 +22,6 @@ import type { Session } from "./session.js";
 const UNCLAIMED_TIMEOUT_MS = 100;
 /** Shorter waits for a rate limit are not worth a message. */
 const THROTTLE_MS = { min: 1_000, max: 2 ** 31 };
-const SESSION_BYTES = 8;
 /** Above this many workers in a process, their keepalives cost more than a slower start after an idle period. */
 const MAX_ALWAYS_ACTIVE = 8;
 const openIntakes = new Set<Intake>();
@@ -52,8 +50,10 @@ export class Intake {
   workerId: string | undefined;
   readonly #options: IntakeOptions;
   readonly #cell = new SharedCell();
-  readonly #lease = new LeaseCell();
-  readonly #application = new ApplicationPlace((batch) => this.#receive(batch), this.#cell);
+  readonly #application = new WatchedAttempts<ToApplication>(
+    (batch) => this.#receive(batch),
+    this.#cell,
+  );
   readonly #outbox = new BatchSender<AttemptEvent>((events) => {
     for (const event of events) this.#application.handle(event);
   });
@@ -112,7 +112,7 @@ export class Intake {
         ? this.#capacity.throttledMs
         : Math.min(Math.ceil(waitMs), THROTTLE_MS.max);
     this.#setCapacity({ ...this.#capacity, isPaused: true, throttledMs });
-    for (const [number] of [...this.#runner.waiting]) this.#runner.handBack(number, UNSTARTED);
+    this.#runner.handBackWaiting(UNSTARTED);
   }
 
   /** Pauses if BullMQ does not ask for a job right away, as it does unless the worker was paused. */
@@ -193,10 +193,8 @@ export class Intake {
         fastTakeover: true,
         // A job that waits in the worker could not be removed or overtaken.
         prefetch: false,
-        lease: this.#lease.buffer,
+        cell: this.#cell.buffer,
       },
-      session: randomBytes(SESSION_BYTES).toString("hex"),
-      version: VERSION,
       application: this.#application,
       onAttemptsEnded: (attempts) => this.#handleFinishedAttempts(attempts),
       isReportAwaited: () => true,
@@ -249,7 +247,7 @@ export class Intake {
 
   #nextStartable(): Assign | undefined {
     for (const [, assign] of this.#runner.waiting)
-      return this.#runner.mayStart && this.#lease.isHeld ? assign : undefined;
+      return this.#runner.mayStart && machineMs() < this.#cell.leaseUntilMs ? assign : undefined;
     return undefined;
   }
 
