@@ -1,11 +1,10 @@
 // Cancels, retries or deletes the tasks that match a filter, one page per call.
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 import type { TaskAction } from "../../gen/mesh/v1/task_selection.js";
-import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
 import { FLAG, validateOptions, isObject, STRINGS } from "../../rpc/calls/option-rules.js";
-import { newOperation } from "../../rpc/transport/operation-id.js";
-import { CALL_RULES, type CallOptions, type OpenCalls } from "./open-calls.js";
+import { CALL_RULES, type CallOptions } from "./open-calls.js";
 import { requireSelectors, selectionOf, type TaskFilter } from "./task-filter.js";
+import type { SendRequest } from "./requests.js";
 
 /** The tasks of a bulk action. It needs at least one field, and no field may be undefined. */
 export interface TaskSelection extends Omit<TaskFilter, "order"> {
@@ -30,7 +29,7 @@ export interface BulkRetryOptions extends BulkOptions {
 
 /** @returns the number of tasks that were changed */
 export async function changeTasks(
-  { mesh, calls }: { readonly mesh: MeshCalls; readonly calls: OpenCalls },
+  send: SendRequest,
   action: TaskAction,
   selection: TaskSelection,
   options: BulkCancelOptions & BulkRetryOptions,
@@ -49,17 +48,11 @@ export async function changeTasks(
     let cursor = "";
     do {
       const request = { action, filter, cursor };
-      const operation = newOperation(Date.now());
-      const page = await calls.run(call, async ({ limits }) => {
-        if (dryRun === true) return mesh.call("countTasks", request, limits);
-        const changed = await mesh.call(
-          "changeTasks",
-          { ...request, limit: 0, descendants, dependents, operation },
-          limits,
-        );
-        return { count: changed.ids.length, nextCursor: changed.nextCursor };
-      });
-      total += page.count;
+      const page =
+        dryRun === true
+          ? await send("countTasks", request, call)
+          : await send("changeTasks", { ...request, limit: 0, descendants, dependents }, call);
+      total += "count" in page ? page.count : page.ids.length;
       cursor = page.nextCursor;
     } while (cursor !== "");
   } while (remainingIds.length > 0);

@@ -13,7 +13,6 @@ import {
   type TaskSelection,
 } from "./bulk-actions.js";
 import { warnAboutJsonLoss, warnAboutKeyConflict } from "../../contract/task-types/warnings.js";
-import { newOperation } from "../../rpc/transport/operation-id.js";
 import { GatheredBatch } from "../../rpc/calls/atomic-batch.js";
 import type { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { type Task as WireTask, TaskStatus as WireStatus } from "../../gen/mesh/v1/task.js";
@@ -50,7 +49,7 @@ import {
   STRING,
   withoutNulls,
 } from "../../rpc/calls/option-rules.js";
-import { itemsOf } from "./pages.js";
+import { itemsOf, requestSender, type SendRequest } from "./requests.js";
 import { Queues } from "./queues.js";
 import { Schedules } from "./schedules.js";
 import {
@@ -64,6 +63,7 @@ import { TaskChanges, type WatchFilter } from "./task-changes.js";
 import { KeyOrder, type KeyTicket } from "./key-order.js";
 import { requireSelectors, selectionOf, type TaskFilter } from "./task-filter.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
+import type { ListTaskStepsResponse as StepPage } from "../../gen/mesh/v1/steps.js";
 
 type NameOf<Types extends TaskTypes> = keyof Types & string;
 
@@ -160,6 +160,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   readonly queues: Queues;
   readonly #mesh: MeshClient;
   readonly #calls: OpenCalls;
+  readonly #request: SendRequest;
   readonly #keyOrder = new KeyOrder();
   readonly #types: Types | undefined;
   readonly #middleware: readonly ClientMiddleware[];
@@ -176,8 +177,9 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     this.#calls = calls;
     this.#stop = stop;
     this.#types = types;
-    this.schedules = new Schedules(mesh, calls, types, (...task) => this.#resultOf(...task));
-    this.queues = new Queues(mesh, calls);
+    this.#request = requestSender(mesh, calls);
+    this.schedules = new Schedules(this.#request, types, (...task) => this.#resultOf(...task));
+    this.queues = new Queues(this.#request);
   }
 
   /**
@@ -305,10 +307,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   async cancel(id: string, { descendants, ...call }: CancelOptions = {}): Promise<Task> {
     validateOptions({ descendants: FLAG, ...CALL_RULES }, { descendants, ...call });
     requireString("id", id);
-    const operation = newOperation(Date.now());
-    const { task } = await this.#calls.run(call, ({ limits }) =>
-      this.#mesh.call("cancelTask", { id, operation, descendants }, limits),
-    );
+    const { task } = await this.#request("cancelTask", { id, descendants }, call);
     return taskFrom(requirePresent(task));
   }
 
@@ -323,10 +322,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
       { dependents, fromStep, ...call },
     );
     requireString("id", id);
-    const operation = newOperation(Date.now());
-    const { task } = await this.#calls.run(call, ({ limits }) =>
-      this.#mesh.call("retryTask", { id, operation, dependents, fromStep }, limits),
-    );
+    const { task } = await this.#request("retryTask", { id, dependents, fromStep }, call);
     return taskFrom(requirePresent(task));
   }
 
@@ -337,18 +333,17 @@ export class Client<Types extends TaskTypes = TaskTypes> {
    */
   async edit(id: string, changes: TaskEdit, call: CallOptions = {}): Promise<Task> {
     requireString("id", id);
-    const { priority, delayMs, runAt } = checkedEdit(changes);
+    const edit = withoutNulls(changes);
+    validateOptions(EDIT_RULES, edit);
+    const { priority, delayMs, runAt } = edit;
     const request = {
       id,
-      operation: newOperation(Date.now()),
       data: changes.data === undefined ? undefined : jsonOf(changes.data, "data"),
       priority: typeof priority === "string" ? PRIORITY_BY_WORD[priority] : priority,
       delayMs,
       runAtMs: runAt?.getTime(),
     };
-    const { task } = await this.#calls.run(call, ({ limits }) =>
-      this.#mesh.call("editTask", request, limits),
-    );
+    const { task } = await this.#request("editTask", request, call);
     const edited = taskFrom(requirePresent(task));
     warnAboutJsonLoss(edited.type, "data", changes.data);
     return edited;
@@ -361,27 +356,22 @@ export class Client<Types extends TaskTypes = TaskTypes> {
    */
   async delete(id: string, call: CallOptions = {}): Promise<void> {
     requireString("id", id);
-    const request = { id, operation: newOperation(Date.now()) };
-    await this.#calls.run(call, ({ limits }) => this.#mesh.call("deleteTask", request, limits));
+    await this.#request("deleteTask", { id }, call);
   }
 
   /** Cancels the unfinished tasks that match, and returns their number. */
   cancelMany(selection: TaskSelection, options: BulkCancelOptions = {}): Promise<number> {
-    return this.#changeMany(TaskAction.CANCEL, selection, options);
+    return changeTasks(this.#request, TaskAction.CANCEL, selection, options);
   }
 
   /** Retries the dead tasks that match, and cancelled ones if `ids` or `status` selects them. Returns their number. */
   retryMany(selection: TaskSelection, options: BulkRetryOptions = {}): Promise<number> {
-    return this.#changeMany(TaskAction.RETRY, selection, options);
+    return changeTasks(this.#request, TaskAction.RETRY, selection, options);
   }
 
   /** Deletes the finished tasks that match, except those that another task still needs. Returns their number. */
   deleteMany(selection: TaskSelection, options: BulkOptions = {}): Promise<number> {
-    return this.#changeMany(TaskAction.DELETE, selection, options);
-  }
-
-  #changeMany(action: TaskAction, selection: TaskSelection, options: BulkOptions): Promise<number> {
-    return changeTasks({ mesh: this.#mesh, calls: this.#calls }, action, selection, options);
+    return changeTasks(this.#request, TaskAction.DELETE, selection, options);
   }
 
   /**
@@ -401,9 +391,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     validateOptions({ name: KEY }, { name });
     const request = { id, name, value: jsonOf(value, "value") };
     warnAboutJsonLoss(name, "value", value, "event");
-    const { created } = await this.#calls.run(call, ({ limits }) =>
-      this.#mesh.call("sendEvent", request, limits),
-    );
+    const { created } = await this.#request("sendEvent", request, call);
     return { created };
   }
 
@@ -413,30 +401,23 @@ export class Client<Types extends TaskTypes = TaskTypes> {
    * @throws RefusedError "not_found"
    */
   async steps(id: string, call: CallOptions = {}): Promise<Step[]> {
-    requireString("id", id);
-    const steps: Step[] = [];
-    const stored = itemsOf(async (cursor) => {
-      const page = await this.#calls.run(call, ({ limits }) =>
-        this.#mesh.call("listTaskSteps", { id, fence: 0, cursor }, limits),
-      );
-      return { items: page.steps, next: page.nextCursor };
-    });
-    for await (const step of stored) steps.push(STEP.value(step));
-    return steps;
+    return this.#readSteps(id, call, (page) => page.steps.map(STEP.value));
   }
 
   /** Returns the failed tries of a task's steps, oldest first. */
   async stepFailures(id: string, call: CallOptions = {}): Promise<StepFailure[]> {
+    return this.#readSteps(id, call, (page) => page.failures.map(STEP_FAILURE.value));
+  }
+
+  async #readSteps<T>(id: string, call: CallOptions, pick: (page: StepPage) => T[]): Promise<T[]> {
     requireString("id", id);
-    const failures: StepFailure[] = [];
+    const items: T[] = [];
     const stored = itemsOf(async (cursor) => {
-      const page = await this.#calls.run(call, ({ limits }) =>
-        this.#mesh.call("listTaskSteps", { id, fence: 0, cursor }, limits),
-      );
-      return { items: page.failures, next: page.nextCursor };
+      const page = await this.#request("listTaskSteps", { id, fence: 0, cursor }, call);
+      return { items: pick(page), next: page.nextCursor };
     });
-    for await (const failure of stored) failures.push(STEP_FAILURE.value(failure));
-    return failures;
+    for await (const item of stored) items.push(item);
+    return items;
   }
 
   /** Iterates over matching tasks, newest first by default. Pages are fetched on demand. */
@@ -450,9 +431,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
       ...{ status: WireStatus.UNSPECIFIED, type: "", queue: "", limit },
     };
     return itemsOf(async (cursor) => {
-      const page = await this.#calls.run(call, ({ limits }) =>
-        this.#mesh.call("listTasks", { ...request, cursor }, limits),
-      );
+      const page = await this.#request("listTasks", { ...request, cursor }, call);
       return { items: page.tasks.map((task) => taskFrom(task)), next: page.nextCursor };
     });
   }
@@ -501,9 +480,14 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     delivery: Delivery,
     ticket: KeyTicket | undefined,
   ): Promise<TaskHandle> {
-    return this.#throughMiddleware(type, data, rawInput, (task) =>
-      this.#transmit(task, delivery, ticket),
-    );
+    return this.#throughMiddleware(type, data, rawInput, async (task) => {
+      const text = await serializeTaskData(task.type, task.data, this.#types?.[task.type]);
+      const request = this.#submissionOf(task, text);
+      if (ticket !== undefined) await ticket.ready;
+      const response = this.#mesh.submit(request, delivery);
+      ticket?.release();
+      return this.#handleOf(request, await response);
+    });
   }
 
   #throughMiddleware(
@@ -530,22 +514,8 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     return handle;
   }
 
-  async #transmit(
-    task: OutgoingTask,
-    delivery: Delivery,
-    ticket: KeyTicket | undefined,
-  ): Promise<TaskHandle> {
-    const { type, data, options } = task;
-    const request = submissionOf(
-      type,
-      await serializeTaskData(type, data, this.#types?.[type]),
-      options,
-      isDefined(this.#types, type),
-    );
-    if (ticket !== undefined) await ticket.ready;
-    const response = this.#mesh.submit(request, delivery);
-    ticket?.release();
-    return this.#handleOf(request, await response);
+  #submissionOf({ type, options }: OutgoingTask, data: string): SubmitTaskRequest {
+    return submissionOf(type, data, options, isDefined(this.#types, type));
   }
 
   /** The batch is sent once every task has passed the middleware. */
@@ -577,10 +547,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
         let request: SubmitTaskRequest;
         try {
           const text = await serializeTaskData(one.type, one.data, this.#types?.[one.type]);
-          request = {
-            ...submissionOf(one.type, text, one.options, isDefined(this.#types, one.type)),
-            id,
-          };
+          request = { ...this.#submissionOf(one, text), id };
         } catch (error) {
           failure = { error };
           throw error;
@@ -679,12 +646,6 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     const field = checked.path === "" ? "result" : `result.${checked.path}`;
     throw invalidField(field, `of task ${id} does not match its schema: ${checked.message}`);
   }
-}
-
-function checkedEdit(rawInput: TaskEdit): TaskEdit {
-  const changes = withoutNulls(rawInput);
-  validateOptions(EDIT_RULES, changes);
-  return changes;
 }
 
 /** Rethrows anything that is not the outcome of a task, such as the caller's abort reason. */

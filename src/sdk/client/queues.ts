@@ -1,12 +1,7 @@
 // The client API for reading and configuring named queues. Queues are created implicitly on first use.
 import { QUEUE, wireLimits } from "../../contract/resources/queue.js";
-import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
-import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
-import { newOperation } from "../../rpc/transport/operation-id.js";
-import type { Operation } from "../../gen/mesh/v1/operation.js";
-import type { Queue as WireQueue } from "../../gen/mesh/v1/queue_service.js";
 import { PAGE_ITEMS } from "./fixed-limits.js";
-import type { CallOptions, OpenCalls } from "./open-calls.js";
+import type { CallOptions } from "./open-calls.js";
 import {
   DURATION,
   FLAG,
@@ -21,8 +16,9 @@ import {
   UINT32,
   withoutNulls,
 } from "../../rpc/calls/option-rules.js";
-import { itemsOf } from "./pages.js";
+import { itemsOf, type SendRequest } from "./requests.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
+import type { RequestOf } from "../../contract/operations.js";
 
 /** Queue settings. Omitted limits are unlimited, and the default weight is 1. */
 export interface QueueLimits {
@@ -114,32 +110,24 @@ const PER_KEY_RULES: Rules<PerKeyLimits> = {
 };
 
 export class Queues {
-  readonly #mesh: MeshCalls;
-  readonly #calls: OpenCalls;
+  readonly #request: SendRequest;
 
   /** @internal */
-  constructor(mesh: MeshCalls, calls: OpenCalls) {
-    this.#mesh = mesh;
-    this.#calls = calls;
+  constructor(request: SendRequest) {
+    this.#request = request;
   }
 
   /** Lists every queue that has settings or ever had a task, sorted by name. */
   list(options: CallOptions = {}): AsyncIterable<Queue> {
     return itemsOf(async (after) => {
       const page = { limit: PAGE_ITEMS, after };
-      const response = await this.#calls.run(options, ({ limits }) =>
-        this.#mesh.call("listQueues", page, limits),
-      );
+      const response = await this.#request("listQueues", page, options);
       return { items: response.queues.map(QUEUE.value), next: response.nextAfter };
     });
   }
 
   async get(name: string, options: CallOptions = {}): Promise<Queue> {
-    requireString("name", name);
-    const { queue } = await this.#calls.run(options, ({ limits }) =>
-      this.#mesh.call("getQueue", { name }, limits),
-    );
-    return QUEUE.value(requirePresent(queue));
+    return this.#call("getQueue", { name }, options);
   }
 
   /**
@@ -153,37 +141,26 @@ export class Queues {
     if (rate) validateOptions(RATE_RULES, withoutNulls(rate), "rate.");
     if (perKey) validateOptions(PER_KEY_RULES, withoutNulls(perKey), "perKey.");
     if (perKey?.rate) validateOptions(RATE_RULES, withoutNulls(perKey.rate), "perKey.rate.");
-    const requestedLimits = wireLimits(limits);
-    return this.#change(name, options, (operation, limits) =>
-      this.#mesh.call("limitQueue", { name, limits: requestedLimits, operation }, limits),
-    );
+    return this.#call("limitQueue", { name, limits: wireLimits(limits) }, options);
   }
 
   /** Pauses the queue. No task starts after this resolves; running tasks continue. */
   async pause(name: string, options: CallOptions = {}): Promise<Queue> {
-    return this.#change(name, options, (operation, limits) =>
-      this.#mesh.call("pauseQueue", { name, operation }, limits),
-    );
+    return this.#call("pauseQueue", { name }, options);
   }
 
   /** Resumes a paused queue. */
   async resume(name: string, options: CallOptions = {}): Promise<Queue> {
-    return this.#change(name, options, (operation, limits) =>
-      this.#mesh.call("resumeQueue", { name, operation }, limits),
-    );
+    return this.#call("resumeQueue", { name }, options);
   }
 
-  async #change(
-    name: string,
+  async #call(
+    rpc: "getQueue" | "limitQueue" | "pauseQueue" | "resumeQueue",
+    request: RequestOf<typeof rpc>,
     options: CallOptions,
-    change: (
-      operation: Operation,
-      limits: CallLimits,
-    ) => Promise<{ readonly queue?: WireQueue | undefined }>,
   ): Promise<Queue> {
-    requireString("name", name);
-    const operation = newOperation(Date.now());
-    const { queue } = await this.#calls.run(options, ({ limits }) => change(operation, limits));
+    requireString("name", request.name);
+    const { queue } = await this.#request(rpc, request, options);
     return QUEUE.value(requirePresent(queue));
   }
 }

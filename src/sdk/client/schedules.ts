@@ -1,7 +1,5 @@
 // The client API for schedules, which submit tasks on a cron expression or an interval.
-import { newOperation } from "../../rpc/transport/operation-id.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
-import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
 import { MisfirePolicy, type ScheduleState } from "../../gen/mesh/v1/schedule.js";
 import type { PutScheduleRequest } from "../../gen/mesh/v1/schedule_service.js";
 import { SCHEDULE } from "../../contract/resources/schedule.js";
@@ -9,7 +7,7 @@ import type { DataOf, TaskOptions, TaskTypes } from "../../contract/task-types/i
 import { isDefined, withDefaults } from "../../contract/task-types/define-tasks.js";
 import { TaskHandle } from "./task-handle.js";
 import { PAGE_ITEMS } from "./fixed-limits.js";
-import { CALL_RULES, type CallOptions, type OpenCalls } from "./open-calls.js";
+import { CALL_RULES, type CallOptions } from "./open-calls.js";
 import {
   DURATION,
   FLAG,
@@ -24,7 +22,7 @@ import {
   UINT32,
   withoutNulls,
 } from "../../rpc/calls/option-rules.js";
-import { itemsOf } from "./pages.js";
+import { itemsOf, type SendRequest } from "./requests.js";
 import { serializeTaskData, submissionOf, SUBMIT_RULES } from "../../rpc/calls/submission.js";
 import type { ValueOf } from "../../contract/resources/fields.js";
 import type { TASK_TEMPLATE } from "../../contract/resources/task.js";
@@ -143,15 +141,13 @@ const RULES: Rules<ScheduleOptions<TaskTypes>> = {
 };
 
 export class Schedules<Types extends TaskTypes> {
-  readonly #mesh: MeshCalls;
-  readonly #calls: OpenCalls;
+  readonly #request: SendRequest;
   readonly #types: Types | undefined;
   readonly #resultOf: ResultOfTask;
 
   /** @internal */
-  constructor(mesh: MeshCalls, calls: OpenCalls, types: Types | undefined, resultOf: ResultOfTask) {
-    this.#mesh = mesh;
-    this.#calls = calls;
+  constructor(request: SendRequest, types: Types | undefined, resultOf: ResultOfTask) {
+    this.#request = request;
     this.#types = types;
     this.#resultOf = resultOf;
   }
@@ -163,13 +159,8 @@ export class Schedules<Types extends TaskTypes> {
     options: CallOptions = {},
   ): Promise<Schedule> {
     requireString("name", name);
-    const request = {
-      ...(await this.#putRequest(name, definition)),
-      operation: newOperation(Date.now()),
-    };
-    const response = await this.#calls.run(options, ({ limits }) =>
-      this.#mesh.call("putSchedule", request, limits),
-    );
+    const request = await this.#putRequest(name, definition);
+    const response = await this.#request("putSchedule", request, options);
     if (response.warning !== undefined)
       process.emitWarning(`schedule ${name}: ${response.warning}`, "TaskmeshWarning");
     return scheduleFrom(requirePresent(response.schedule));
@@ -198,14 +189,11 @@ export class Schedules<Types extends TaskTypes> {
         }),
       ),
     );
-    const request = {
-      owner,
-      schedules: putRequests,
-      takeOver,
-      operation: newOperation(Date.now()),
-    };
-    const { created, updated, deleted, warnings } = await this.#calls.run(options, ({ limits }) =>
-      this.#mesh.call("syncSchedules", request, limits),
+    const request = { owner, schedules: putRequests, takeOver };
+    const { created, updated, deleted, warnings } = await this.#request(
+      "syncSchedules",
+      request,
+      options,
     );
     for (const warning of warnings) process.emitWarning(`schedule ${warning}`, "TaskmeshWarning");
     return { created, updated, deleted };
@@ -219,30 +207,21 @@ export class Schedules<Types extends TaskTypes> {
    */
   async run(name: string, options: CallOptions = {}): Promise<TaskHandle> {
     requireString("name", name);
-    const request = { name, operation: newOperation(Date.now()) };
-    const { task, created } = await this.#calls.run(options, ({ limits }) =>
-      this.#mesh.call("runSchedule", request, limits),
-    );
+    const { task, created } = await this.#request("runSchedule", { name }, options);
     const { id, type } = requirePresent(task);
     return new TaskHandle(id, created, (call) => this.#resultOf(type, id, call));
   }
 
   /** @throws RefusedError "not_found" if the schedule does not exist */
   async get(name: string, options: CallOptions = {}): Promise<Schedule> {
-    requireString("name", name);
-    const { schedule } = await this.#calls.run(options, ({ limits }) =>
-      this.#mesh.call("getSchedule", { name }, limits),
-    );
-    return scheduleFrom(requirePresent(schedule));
+    return this.#call("getSchedule", name, options);
   }
 
   /** Lists all schedules, sorted by name. */
   list(options: CallOptions = {}): AsyncIterable<Schedule> {
     return itemsOf(async (after) => {
       const page = { limit: PAGE_ITEMS, after };
-      const response = await this.#calls.run(options, ({ limits }) =>
-        this.#mesh.call("listSchedules", page, limits),
-      );
+      const response = await this.#request("listSchedules", page, options);
       return { items: response.schedules.map(scheduleFrom), next: response.nextAfter };
     });
   }
@@ -253,7 +232,7 @@ export class Schedules<Types extends TaskTypes> {
    * @throws RefusedError "not_found" if the schedule does not exist
    */
   pause(name: string, options: CallOptions = {}): Promise<Schedule> {
-    return this.#change("pauseSchedule", name, options);
+    return this.#call("pauseSchedule", name, options);
   }
 
   /**
@@ -262,7 +241,7 @@ export class Schedules<Types extends TaskTypes> {
    * @throws RefusedError "not_found" if the schedule does not exist
    */
   resume(name: string, options: CallOptions = {}): Promise<Schedule> {
-    return this.#change("resumeSchedule", name, options);
+    return this.#call("resumeSchedule", name, options);
   }
 
   /**
@@ -271,7 +250,7 @@ export class Schedules<Types extends TaskTypes> {
    * @throws RefusedError "not_found" if the schedule does not exist
    */
   delete(name: string, options: CallOptions = {}): Promise<Schedule> {
-    return this.#change("deleteSchedule", name, options);
+    return this.#call("deleteSchedule", name, options);
   }
 
   async #putRequest(name: string, definition: unknown): Promise<PutScheduleRequest> {
@@ -311,16 +290,13 @@ export class Schedules<Types extends TaskTypes> {
     };
   }
 
-  async #change(
-    rpc: "pauseSchedule" | "resumeSchedule" | "deleteSchedule",
+  async #call(
+    rpc: "getSchedule" | "pauseSchedule" | "resumeSchedule" | "deleteSchedule",
     name: string,
     options: CallOptions,
   ): Promise<Schedule> {
     requireString("name", name);
-    const request = { name, operation: newOperation(Date.now()) };
-    const { schedule } = await this.#calls.run(options, ({ limits }) =>
-      this.#mesh.call(rpc, request, limits),
-    );
+    const { schedule } = await this.#request(rpc, { name }, options);
     return scheduleFrom(requirePresent(schedule));
   }
 }
