@@ -57,6 +57,12 @@ export const FUNCTIONS: Rule = [
   "must be an array of functions",
 ];
 export const FLAG: Rule = [(value) => typeof value === "boolean", "must be true or false"];
+export const DATE: Rule = [
+  (value) => value instanceof Date && Number.isFinite(value.getTime()),
+  "must be a valid Date",
+];
+/** For an option that is validated by the code that reads it. */
+export const ANY: Rule = [() => true, ""];
 
 /**
  * @param path path of the options object, with a trailing dot, or empty at the top level

@@ -36,6 +36,7 @@ import {
   STRINGS,
   UINT32,
   withoutNulls,
+  DATE,
 } from "./option-rules.js";
 import { carrierOf } from "../../platform/tracing/propagation.js";
 
@@ -44,7 +45,7 @@ const BACKOFF_TYPES = { exponential: BackoffType.EXPONENTIAL, fixed: BackoffType
 export const SUBMIT_RULES: Rules<SubmitOptions> = {
   queue: STRING,
   priority: [
-    (value) => isUint32(value) || (isString(value) && isOneOf(PRIORITY_BY_WORD)(value)),
+    (value) => isUint32(value) || isOneOf(PRIORITY_BY_WORD)(value),
     'must be "high", "normal", "low" or a whole number from 0 to 9',
   ],
   maxAttempts: UINT32,
@@ -56,10 +57,7 @@ export const SUBMIT_RULES: Rules<SubmitOptions> = {
   requires: STRINGS,
   deadlineMs: DURATION,
   delayMs: DURATION,
-  runAt: [
-    (value) => value instanceof Date && Number.isFinite(value.getTime()),
-    "must be a valid Date",
-  ],
+  runAt: DATE,
   idempotencyKey: KEY,
   uniqueKey: KEY,
   keyScope: [isOneOf(KEY_SCOPES), 'must be "mesh", "queue" or "type"'],

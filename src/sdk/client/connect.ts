@@ -1,5 +1,4 @@
 // Finds a mesh from the address of any of its nodes.
-import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
 import { TLS_HINT } from "../../rpc/transport/call-outcome.js";
 import { MeshClient } from "../../rpc/calls/mesh-client.js";
 import type { NodeDirectory } from "../../rpc/calls/peers.js";
@@ -9,8 +8,8 @@ import { UnavailableError } from "../../rpc/calls/client-errors.js";
 import { DEFAULT_TIMEOUT_MS } from "./fixed-limits.js";
 import { DiscoveredNodes } from "./discovered-nodes.js";
 import { checkLocation, directoryOf, type MeshAddress } from "./mesh-location.js";
-import { type CallOptions, OpenCalls, retryTimeOf } from "./open-calls.js";
-import { FUNCTIONS, validateOptions, type Rule } from "../../rpc/calls/option-rules.js";
+import { type CallOptions, OpenCalls, retryTimeOf, type OpenCall } from "./open-calls.js";
+import { FUNCTIONS, validateOptions, ANY } from "../../rpc/calls/option-rules.js";
 import {
   CREDENTIAL_RULES,
   type Credentials,
@@ -29,8 +28,6 @@ export type ConnectOptions<Types extends TaskTypes = TaskTypes> = MeshAddress &
     readonly timeoutMs?: number | undefined;
   };
 
-/** These options are validated by the code that reads them. */
-const ANY: Rule = [() => true, ""];
 const RULES = {
   nodes: ANY,
   gateway: ANY,
@@ -60,12 +57,12 @@ export async function connect<const Types extends TaskTypes = TaskTypes>(
     mesh.stop();
     credentials.close();
   };
+  const discover = async ({ limits }: OpenCall): Promise<void> => {
+    if (directory instanceof DiscoveredNodes) await directory.lookUp();
+    await mesh.fetchMembers(limits);
+  };
   try {
-    await calls.run(
-      call,
-      ({ limits }) => discoverMesh(mesh, directory, limits),
-      "no node responded",
-    );
+    await calls.run(call, discover, "no node responded");
   } catch (error) {
     stop();
     throw connectErrorOf(error, directory, tls !== undefined);
@@ -138,15 +135,6 @@ export async function prepareConnection(
     credentials.close();
     throw error;
   }
-}
-
-async function discoverMesh(
-  mesh: MeshClient,
-  directory: NodeDirectory,
-  limits: CallLimits,
-): Promise<void> {
-  if (directory instanceof DiscoveredNodes) await directory.lookUp();
-  await mesh.fetchMembers(limits);
 }
 
 /**

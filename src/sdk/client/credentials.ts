@@ -10,8 +10,8 @@ import {
   validateOptions,
   isString,
   requireOptions,
-  type Rule,
   STRING,
+  ANY,
 } from "../../rpc/calls/option-rules.js";
 
 /** A token, or a token file that is reloaded when it changes. */
@@ -30,8 +30,6 @@ export interface Credentials {
   readonly insecure?: boolean | undefined;
 }
 
-/** These options are validated by the code that reads them. */
-const ANY: Rule = [() => true, ""];
 export const CREDENTIAL_RULES = { tls: ANY, token: ANY, insecure: FLAG };
 
 const TOKEN = /^[\x21-\x7e]{1,8192}$/;

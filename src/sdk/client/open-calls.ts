@@ -48,13 +48,7 @@ export class OpenCalls {
     call: (openCall: OpenCall) => Promise<T>,
     timeoutDetail?: string,
   ): Promise<T> {
-    return this.#runWithTimeout(
-      options,
-      this.#defaultTimeoutMs,
-      this.#timedCalls,
-      call,
-      timeoutDetail,
-    );
+    return this.#runIn(this.#timedCalls, options, call, timeoutDetail);
   }
 
   /** Like `run`, but with no default timeout. */
@@ -63,7 +57,7 @@ export class OpenCalls {
     call: (openCall: OpenCall) => Promise<T>,
     timeoutDetail: string,
   ): Promise<T> {
-    return this.#runWithTimeout(options, undefined, this.#waitingCalls, call, timeoutDetail);
+    return this.#runIn(this.#waitingCalls, options, call, timeoutDetail);
   }
 
   /** Aborted when the client closes, with the error that its calls then fail with. */
@@ -84,14 +78,14 @@ export class OpenCalls {
     for (const call of [...this.#timedCalls, ...this.#waitingCalls]) call.abort(error);
   }
 
-  async #runWithTimeout<T>(
-    options: CallOptions,
-    defaultMs: number | undefined,
+  async #runIn<T>(
     group: Set<OpenCall>,
+    options: CallOptions,
     call: (openCall: OpenCall) => Promise<T>,
     timeoutDetail: string | undefined,
   ): Promise<T> {
     validateOptions(CALL_RULES, options);
+    const defaultMs = group === this.#timedCalls ? this.#defaultTimeoutMs : undefined;
     const { signal, timeoutMs = defaultMs } = options;
     this.#closing.signal.throwIfAborted();
     signal?.throwIfAborted();
@@ -109,16 +103,11 @@ export class OpenCalls {
         const openCall = new OpenCall(retryForMs, reject);
         group.add(openCall);
         if (signal !== undefined) this.#signals.join(signal, openCall);
-        const timer =
-          timeoutMs === undefined
-            ? undefined
-            : setTimeout(
-                () =>
-                  openCall.abort(
-                    timeoutError(timeoutMs, timeoutDetail ?? openCall.effectDescription),
-                  ),
-                timeoutMs,
-              );
+        const expire = (): void => {
+          const message = `no response within ${timeoutMs} ms: ${timeoutDetail ?? openCall.effectDescription}`;
+          openCall.abort(new UnavailableError("timed_out", message));
+        };
+        const timer = timeoutMs === undefined ? undefined : setTimeout(expire, timeoutMs);
         cleanUp = () => {
           clearTimeout(timer);
           if (signal !== undefined) this.#signals.leave(signal, openCall);
@@ -138,10 +127,6 @@ export class OpenCalls {
 /** How long new attempts may start, in milliseconds. Leaves the last attempt time to complete. */
 export function retryTimeOf(timeoutMs: number): number {
   return timeoutMs - Math.min(LAST_ATTEMPT_MS, timeoutMs / 2);
-}
-
-function timeoutError(timeoutMs: number, timeoutDetail: string): UnavailableError {
-  return new UnavailableError("timed_out", `no response within ${timeoutMs} ms: ${timeoutDetail}`);
 }
 
 // One call in flight, which can be aborted. It creates an AbortSignal only on demand. A submission needs none,

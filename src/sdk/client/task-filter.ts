@@ -12,6 +12,7 @@ import {
   type Rules,
   STRING,
   withoutNulls,
+  DATE,
 } from "../../rpc/calls/option-rules.js";
 
 type OneOrMore<Value> = Value | readonly Value[];
@@ -61,10 +62,6 @@ const ORDERS = { newest: TaskOrder.NEWEST, oldest: TaskOrder.OLDEST } as const;
 const allMatch = (predicate: (value: unknown) => boolean) => (value: unknown) =>
   listOf(value).every(predicate);
 const NAMES: Rule = [allMatch(isString), "must be a string or an array of strings"];
-const TIME: Rule = [
-  (value) => value instanceof Date && Number.isFinite(value.getTime()),
-  "must be a valid Date",
-];
 
 const RULES: Rules<TaskFilter> = {
   status: [
@@ -79,10 +76,10 @@ const RULES: Rules<TaskFilter> = {
   debounceKey: KEY,
   idempotencyKey: KEY,
   parent: STRING,
-  from: TIME,
-  to: TIME,
-  finishedFrom: TIME,
-  finishedTo: TIME,
+  from: DATE,
+  to: DATE,
+  finishedFrom: DATE,
+  finishedTo: DATE,
   waitingFor: [
     allMatch((value) => WAIT_REASONS.some((reason) => reason === value)),
     `must be one of ${WAIT_REASONS.join(", ")}`,

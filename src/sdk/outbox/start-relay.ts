@@ -1,19 +1,14 @@
 // Starts a relay inside an application's process.
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import { MeshClient } from "../../rpc/calls/mesh-client.js";
-import {
-  FLAG,
-  validateOptions,
-  isUint32,
-  type Rule,
-  type Rules,
-} from "../../rpc/calls/option-rules.js";
+import { FLAG, validateOptions, isUint32, type Rules, ANY } from "../../rpc/calls/option-rules.js";
 import type { NodeDirectory } from "../../rpc/calls/peers.js";
-import { directoryOf, type MeshAddress } from "../client/mesh-location.js";
-import { CREDENTIAL_RULES, type Credentials, loadCredentials } from "../client/credentials.js";
+import type { MeshAddress } from "../client/mesh-location.js";
+import { CREDENTIAL_RULES, type Credentials } from "../client/credentials.js";
 import type { WorkerLog } from "../worker/worker-options.js";
 import { Database } from "./database.js";
 import { MESH_RETRY_MS, POLL_MS, RunningRelay } from "./relay.js";
+import { prepareConnection } from "../client/connect.js";
 
 /** Connection options, as for a client, plus the relay's settings. */
 export type RelayOptions = MeshAddress &
@@ -36,8 +31,6 @@ export interface Relay {
   stop(): Promise<void>;
 }
 
-/** These are validated where they are used. */
-const ANY: Rule = [() => true, ""];
 const RULES: Rules<RelayOptions> = {
   nodes: ANY,
   gateway: ANY,
@@ -62,18 +55,13 @@ export async function startRelay(options: RelayOptions): Promise<Relay> {
   validateOptions(RULES, options);
   const { databaseUrl, pollMs = POLL_MS.default, listen = true, log = writeLine } = options;
   const database = await Database.fromUrl(databaseUrl);
-  const credentials = await loadCredentials(options);
-  try {
-    const mesh = relayClient(await directoryOf(options, credentials.fetch), credentials.channel);
-    const closeMesh = (): void => {
-      mesh.stop();
-      credentials.close();
-    };
-    return new RunningRelay({ database, mesh, pollMs, listen, log, closeMesh });
-  } catch (error) {
+  const { credentials, directory } = await prepareConnection(options);
+  const mesh = relayClient(directory, credentials.channel);
+  const closeMesh = (): void => {
+    mesh.stop();
     credentials.close();
-    throw error;
-  }
+  };
+  return new RunningRelay({ database, mesh, pollMs, listen, log, closeMesh });
 }
 
 /** @internal */
