@@ -1,13 +1,12 @@
 // Watches cluster state while there are listeners, preferably at the leader. All clients of a gateway share one
 // watch.
 import { setTimeout as sleep } from "node:timers/promises";
-import { type ClientPool, waitForConnection } from "../transport/client-pool.js";
-import { isAborted } from "../transport/is-aborted.js";
+import type { ClientPool } from "../transport/client-pool.js";
 import type { WatchClusterResponse } from "../../gen/mesh/v1/cluster_service.js";
-import { messagesOf } from "./responses.js";
 import type { LeaderTracker } from "./leader-tracker.js";
-import { CONNECT_TIMEOUT_MS, WATCH_RETRY_MS } from "./fixed-limits.js";
+import { WATCH_RETRY_MS } from "./fixed-limits.js";
 import type { Peers } from "./peers.js";
+import { streamFrom } from "./task-watch.js";
 
 export type ClusterListener = (state: WatchClusterResponse) => void;
 
@@ -56,31 +55,17 @@ export class ClusterWatcher {
 
   /** Follows one node until its stream ends or it reports a different leader. */
   async #followAt(address: string, signal: AbortSignal): Promise<void> {
-    const peer = this.#pool.clientsFor(address);
-    if (!(await waitForConnection(peer, Date.now() + CONNECT_TIMEOUT_MS)) || isAborted(signal)) {
-      this.#leaders.invalidate(address);
-      return;
-    }
-    const call = peer.cluster.watchCluster({});
-    const cancel = (): void => call.cancel();
-    signal.addEventListener("abort", cancel, { once: true });
+    const states = streamFrom(this.#pool, address, (peer) => peer.cluster.watchCluster({}), signal);
     try {
-      for await (const state of messagesOf(call)) {
-        if (isAborted(signal)) return;
-        this.#publish(state);
+      for await (const state of states) {
+        if (signal.aborted) return;
+        this.#latest = state;
+        for (const listener of this.#listeners) listener(state);
         this.#leaders.learn(state);
         if (this.#leaders.leader !== undefined && this.#leaders.leader !== address) return;
       }
     } catch {
       this.#leaders.invalidate(address);
-    } finally {
-      signal.removeEventListener("abort", cancel);
-      call.cancel();
     }
-  }
-
-  #publish(state: WatchClusterResponse): void {
-    this.#latest = state;
-    for (const listener of this.#listeners) listener(state);
   }
 }

@@ -2,7 +2,6 @@
 // There is one shared instance, or one for each caller whose calls are forwarded.
 import { randomUUID } from "node:crypto";
 import { notUpgraded } from "../../contract/input/mesh-versions.js";
-import type { PeerPool } from "../transport/client-pool.js";
 import { stubOf } from "../transport/unary-client.js";
 import { createTaskIdGenerator } from "../transport/task-ids.js";
 import type {
@@ -21,7 +20,6 @@ import type {
 import type { CallerSignal, Submit } from "../../platform/tracing/send-spans.js";
 import { WeightedSemaphore } from "../../platform/collections/weighted-semaphore.js";
 import { GatheredBatch, sendAtomic } from "./atomic-batch.js";
-import type { LeaderTracker } from "./leader-tracker.js";
 import {
   CALL_ATTEMPT_TIMEOUT_MS,
   CREDIT_WAIT_MS,
@@ -35,12 +33,11 @@ import { type CallLimits, MeshCaller } from "./mesh-caller.js";
 import { withVersionCheck, requirementOf } from "./version-support.js";
 import { MeshRejection, notAccepted, unavailable } from "./mesh-rejection.js";
 import { problemFrom } from "../transport/status.js";
-import type { Peers } from "./peers.js";
 import { requirePresent } from "./responses.js";
 import { batchSender, SubmissionBatcher, type SubmissionTracing } from "./submission-batcher.js";
 import type { RecentSubmissions } from "./recent-submissions.js";
 import { submitIndividually, type SubmitAll, type SubmitOutcome } from "./submission-outcome.js";
-import { type WatchRequest, type WatchStep, TaskWatch } from "./task-watch.js";
+import { type WatchRequest, type WatchStep, type WatchDeps, watchTasks } from "./task-watch.js";
 import {
   type RequestOf,
   type ResponseOf,
@@ -53,13 +50,8 @@ import {
 export type TimeoutProfile = "normal" | "short";
 
 /** State shared by all callers. */
-export interface MeshCallsDeps {
-  readonly pool: PeerPool;
-  readonly peers: Peers;
-  readonly leaders: LeaderTracker;
+export interface MeshCallsDeps extends WatchDeps {
   readonly recent: RecentSubmissions;
-  /** How long a call looks for a node that can serve it. */
-  readonly retryForMs: number;
   /** Set if submissions are traced. */
   readonly spans?: SubmissionTracing | undefined;
 }
@@ -74,7 +66,6 @@ interface Lane {
 export class MeshCalls {
   readonly #deps: MeshCallsDeps;
   readonly #caller: MeshCaller;
-  readonly #taskWatch: TaskWatch;
   readonly #newId = createTaskIdGenerator();
   /** The leader serves senders round-robin, so large batches cannot delay small writes. */
   readonly #interactive: Lane;
@@ -91,7 +82,6 @@ export class MeshCalls {
     this.#caller = new MeshCaller(pool, peers, leaders, retryForMs);
     this.#interactive = this.#openLane(Math.max(CREDIT_WAIT_MS, retryForMs));
     this.#bulk = this.#openLane(Infinity);
-    this.#taskWatch = new TaskWatch(pool, peers, leaders);
   }
 
   #openLane(maxWaitMs: number): Lane {
@@ -289,7 +279,7 @@ export class MeshCalls {
    * unavailable.
    */
   watch(request: WatchRequest, signal: AbortSignal): AsyncIterable<WatchStep> {
-    return this.#taskWatch.follow(request, { signal, retryForMs: this.#deps.retryForMs });
+    return watchTasks(this.#deps, request, signal);
   }
 
   /**

@@ -27,19 +27,23 @@ export interface MeshClientOptions {
   readonly channel?: ClientPoolOptions["credentials"];
 }
 
-interface MeshClientDeps extends MeshCallsDeps {
-  readonly pool: ClientPool;
-}
-
 export class MeshClient extends MeshCalls {
-  readonly #deps: MeshClientDeps;
+  readonly #deps: MeshCallsDeps & { readonly pool: ClientPool };
   readonly #clusterWatch: ClusterWatcher;
 
-  constructor(options: MeshClientOptions) {
-    const deps = createDeps(options);
+  constructor({ directory, caller, links, channel, retryForMs, spans }: MeshClientOptions) {
+    const peers = new Peers(directory);
+    const credentials =
+      typeof channel === "function"
+        ? channel
+        : (links?.credentials("calls", (address) => peers.nameOf(address), channel) ?? channel);
+    const pool = new ClientPool({ credentials, caller, pingEveryMs: NODE_PING_MS });
+    const leaders = new LeaderTracker(pool, peers);
+    const recent = new RecentSubmissions(() => caller?.meshId() ?? leaders.meshId);
+    const deps = { pool, peers, leaders, recent, retryForMs, spans };
     super(deps);
     this.#deps = deps;
-    this.#clusterWatch = new ClusterWatcher(deps.pool, deps.peers, deps.leaders);
+    this.#clusterWatch = new ClusterWatcher(pool, peers, leaders);
   }
 
   /**
@@ -78,22 +82,4 @@ export class MeshClient extends MeshCalls {
   onCluster(listener: ClusterListener): () => void {
     return this.#clusterWatch.subscribe(listener);
   }
-}
-
-function createDeps({
-  directory,
-  caller,
-  links,
-  channel,
-  ...shared
-}: MeshClientOptions): MeshClientDeps {
-  const peers = new Peers(directory);
-  const credentials =
-    typeof channel === "function"
-      ? channel
-      : (links?.credentials("calls", (address) => peers.nameOf(address), channel) ?? channel);
-  const pool = new ClientPool({ credentials, caller, pingEveryMs: NODE_PING_MS });
-  const leaders = new LeaderTracker(pool, peers);
-  const recent = new RecentSubmissions(() => caller?.meshId() ?? leaders.meshId);
-  return { ...shared, pool, peers, leaders, recent };
 }

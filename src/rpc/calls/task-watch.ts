@@ -1,7 +1,8 @@
 // Watches task changes through any available node. After a node fails, the watch resumes at another after the
 // last delivered change, so none is missed or repeated.
+import type { ClientReadableStream } from "@grpc/grpc-js";
 import { setTimeout as sleep } from "node:timers/promises";
-import { waitForConnection, type PeerPool } from "../transport/client-pool.js";
+import { waitForConnection, type PeerPool, type PeerClients } from "../transport/client-pool.js";
 import { oldestIndexOf, problemOf } from "../transport/status.js";
 import { isAborted } from "../transport/is-aborted.js";
 import type { WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
@@ -55,112 +56,85 @@ export type WatchStep =
   /** The requested changes are no longer retained. The watch continues at `next`. */
   | { readonly kind: "reset"; readonly next: WatchPosition };
 
-export interface WatchLimits {
-  readonly signal: AbortSignal;
-  /** How long to look for a node initially, in milliseconds. */
+export interface WatchDeps {
+  readonly pool: PeerPool;
+  readonly peers: Peers;
+  readonly leaders: LeaderTracker;
+  /** How long a call looks for a node that can serve it. */
   readonly retryForMs: number;
 }
 
-type StreamEnd =
-  | { readonly kind: "lost"; readonly address: string; readonly error: unknown }
-  | { readonly kind: "gone"; readonly oldestIndex: number };
-
-export class TaskWatch {
-  readonly #pool: PeerPool;
-  readonly #peers: Peers;
-  readonly #leaders: LeaderTracker;
-  constructor(pool: PeerPool, peers: Peers, leaders: LeaderTracker) {
-    this.#pool = pool;
-    this.#peers = peers;
-    this.#leaders = leaders;
-  }
-
-  /**
-   * Yields changes in log order until `signal` is aborted. The first step arrives once a node serves the watch.
-   * @throws MeshRejection if no node serves it within `retryForMs` of the start, or if a node rejects the request
-   */
-  async *follow(
-    request: WatchRequest,
-    { signal, retryForMs }: WatchLimits,
-  ): AsyncIterable<WatchStep> {
-    let { from } = request;
-    let hasStarted = false;
-    const deadlineMs = performance.now() + retryForMs;
-    while (!signal.aborted) {
-      const watch = this.#watchOneNode({ ...request, from }, signal);
-      for (;;) {
-        const { done, value } = await watch.next();
-        if (!done) {
-          hasStarted = true;
-          from = value.next;
-          yield value;
-          continue;
-        }
-        if (value.kind === "lost") {
-          this.#peers.avoid(value.address);
-          this.#leaders.invalidate(value.address);
-          if (!hasStarted && performance.now() >= deadlineMs) {
-            throw unavailable(
-              "no_node",
-              "no node of the mesh could be reached in time",
-              value.error,
-            );
-          }
-          await sleep(WATCH_RETRY_MS, undefined, { signal }).catch(() => undefined);
-        } else {
-          from = { index: value.oldestIndex, position: 0 };
-          hasStarted = true;
-          yield { kind: "reset", next: from };
-        }
-        break;
-      }
-    }
-  }
-
-  /** Yields the changes from one node and returns why its stream ended. */
-  async *#watchOneNode(
-    request: WatchRequest,
-    signal: AbortSignal,
-  ): AsyncGenerator<Extract<WatchStep, { kind: "changes" }>, StreamEnd> {
-    if (this.#leaders.leader === undefined) await this.#leaders.lookUp();
-    const address = this.#peers.pickForReads(this.#leaders.leader);
-    if (address === undefined) return connectionLost("", new Error("no node is known"));
-    const peer = this.#pool.clientsFor(address);
-    if (!(await waitForConnection(peer, Date.now() + CONNECT_TIMEOUT_MS))) {
-      return connectionLost(address, new Error(`no connection to ${address}`));
-    }
-    if (signal.aborted) return connectionLost(address, signal.reason);
-    const call = peer.tasks.watchTasks({
-      ids: [...request.ids],
-      type: request.type,
-      queue: request.queue,
-      fromIndex: request.from?.index,
-      fromPosition: request.from?.position ?? 0,
+/**
+ * Yields changes in log order until `signal` is aborted. The first step arrives once a node serves the watch.
+ * @throws MeshRejection if no node serves it within `retryForMs` of the start, or if a node rejects the request
+ */
+export async function* watchTasks(
+  { pool, peers, leaders, retryForMs }: WatchDeps,
+  { from: start, ...filter }: WatchRequest,
+  signal: AbortSignal,
+): AsyncIterable<WatchStep> {
+  let next = start;
+  let hasStarted = false;
+  const deadlineMs = performance.now() + retryForMs;
+  const open = (peer: PeerClients) =>
+    peer.tasks.watchTasks({
+      ...filter,
+      ids: [...filter.ids],
+      fromIndex: next?.index,
+      fromPosition: next?.position ?? 0,
       batched: true,
-      notices: request.notices,
     });
-    const cancel = (): void => call.cancel();
-    signal.addEventListener("abort", cancel, { once: true });
+  while (!signal.aborted) {
+    if (leaders.leader === undefined) await leaders.lookUp();
+    const address = peers.pickForReads(leaders.leader) ?? "";
     try {
-      for await (const message of messagesOf(call)) {
-        const { changes, index, position } = message;
-        yield { kind: "changes", changes, next: { index, position } };
+      if (address === "") throw new Error("no node is known");
+      for await (const { changes, index, position } of streamFrom(pool, address, open, signal)) {
+        hasStarted = true;
+        next = { index, position };
+        yield { kind: "changes", changes, next };
       }
-      return connectionLost(address, new Error("the node ended the watch"));
+      throw new Error("the node ended the watch");
     } catch (error) {
       const oldestIndex = oldestIndexOf(error);
-      if (oldestIndex !== undefined) return { kind: "gone", oldestIndex };
+      if (oldestIndex !== undefined) {
+        hasStarted = true;
+        next = { index: oldestIndex, position: 0 };
+        yield { kind: "reset", next };
+        continue;
+      }
       const problem = problemOf(error);
       const isClientError = problem !== undefined && problem.httpStatus < 500;
       if (isClientError && !isAborted(signal)) throw new MeshRejection(problem, error);
-      return connectionLost(address, error);
-    } finally {
-      signal.removeEventListener("abort", cancel);
-      call.cancel();
+      peers.avoid(address);
+      leaders.invalidate(address);
+      if (!hasStarted && performance.now() >= deadlineMs) {
+        throw unavailable("no_node", "no node of the mesh could be reached in time", error);
+      }
+      await sleep(WATCH_RETRY_MS, undefined, { signal }).catch(() => undefined);
     }
   }
 }
 
-function connectionLost(address: string, error: unknown): StreamEnd {
-  return { kind: "lost", address, error };
+/** Connects to a node and yields the messages of one call. An abort or an early exit cancels the call. */
+export async function* streamFrom<T>(
+  pool: PeerPool,
+  address: string,
+  open: (peer: PeerClients) => ClientReadableStream<T>,
+  signal: AbortSignal,
+): AsyncIterable<T> {
+  const peer = pool.clientsFor(address);
+  if (!(await waitForConnection(peer, Date.now() + CONNECT_TIMEOUT_MS))) {
+    throw new Error(`no connection to ${address}`);
+  }
+  signal.throwIfAborted();
+  const call = open(peer);
+  const cancel = (): void => call.cancel();
+  signal.addEventListener("abort", cancel, { once: true });
+  try {
+    yield* messagesOf(call);
+  } finally {
+    signal.removeEventListener("abort", cancel);
+    call.cancel();
+  }
 }
