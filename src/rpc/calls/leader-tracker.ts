@@ -1,8 +1,8 @@
 // Tracks the leader. Queries the nodes when the leader is unknown, after a failed call, and periodically.
-import type { GetClusterRequest, GetClusterResponse } from "../../gen/mesh/v1/cluster_service.js";
+import type { GetClusterResponse } from "../../gen/mesh/v1/cluster_service.js";
 import { isUnreachable } from "../transport/call-outcome.js";
 import type { ClientPool } from "../transport/client-pool.js";
-import { type PeerStub, tryPeer } from "../transport/unary-client.js";
+import { tryPeer, stubOf } from "../transport/unary-client.js";
 import {
   CALL_ATTEMPT_TIMEOUT_MS,
   CONNECT_TIMEOUT_MS,
@@ -13,8 +13,7 @@ import {
 } from "./fixed-limits.js";
 import type { Peers } from "./peers.js";
 
-const getCluster: PeerStub<GetClusterRequest, GetClusterResponse> = (peer) =>
-  peer.cluster.getCluster.bind(peer.cluster);
+const getCluster = stubOf("getCluster");
 
 export class LeaderTracker {
   readonly #pool: ClientPool;

@@ -64,18 +64,10 @@ function matchesSubmission(
  */
 function expandAbbreviatedTask(
   { task, created, index }: SubmitTaskResponse,
-  {
-    id,
-    type,
-    data,
-    requires,
-    idempotencyKey,
-    uniqueKey,
-    concurrencyKey,
-    metadata,
-  }: SubmitTaskRequest,
+  item: SubmitTaskRequest,
 ): SubmitTaskResponse | undefined {
   if (task === undefined || !created) return undefined;
+  const { id, type, data, requires, idempotencyKey, uniqueKey, concurrencyKey, metadata } = item;
   return {
     task: {
       ...task,

@@ -1,10 +1,10 @@
 // Classifies a failed call as certainly not executed, possibly executed, or rejected. All callers share this
 // logic, because a wrong classification duplicates or drops work.
-import { type ServiceError, status } from "@grpc/grpc-js";
+import { status } from "@grpc/grpc-js";
 
 import type { Problem } from "../../gen/mesh/v1/task_service.js";
 import { QueueError } from "../../contract/errors.js";
-import { INTERNAL_CODE, isServiceError, problemFrom, problemOf } from "./status.js";
+import { isServiceError, problemFrom, problemOf, localProblem } from "./status.js";
 
 /** The effect of repeating a call: "none" for a read, "same" for an idempotent write. */
 export type RepeatEffect = "none" | "same";
@@ -27,19 +27,11 @@ export type CallOutcome<Response> =
 export function failureOf(error: unknown): CallFailure {
   const problem = error instanceof QueueError ? problemFrom(error) : problemOf(error);
   if (problem !== undefined) return failureOfProblem(problem, error);
-  if (!isServiceError(error)) return { kind: "refused", problem: problemFrom(error), error };
+  const refused = (problem: Problem): CallFailure => ({ kind: "refused", problem, error });
+  if (!isServiceError(error)) return refused(problemFrom(error));
   if (error.details.includes("HTTP status code 413")) {
     const message = `a proxy rejected the request as too large (HTTP 413); ${PROXY_LIMIT_HINT}`;
-    return {
-      kind: "refused",
-      problem: {
-        ...unexpectedStatusProblem(error),
-        code: BODY_TOO_LARGE,
-        message,
-        httpStatus: 413,
-      },
-      error,
-    };
+    return refused(localProblem(message, BODY_TOO_LARGE, 413));
   }
   switch (error.code) {
     // gRPC or a proxy reports these if the response was lost. They also cover a Problem that this version
@@ -54,14 +46,11 @@ export function failureOf(error: unknown): CallFailure {
       return { kind: "lost", error };
     case status.UNIMPLEMENTED: {
       const message = "the node does not support this call; upgrade every node of the mesh";
-      return {
-        kind: "refused",
-        problem: problemFrom(new QueueError("not_upgraded", message)),
-        error,
-      };
+      return refused(problemFrom(new QueueError("not_upgraded", message)));
     }
     default:
-      return { kind: "refused", problem: unexpectedStatusProblem(error), error };
+      // No node of this version sends this status. Its text goes to the log, not to the client.
+      return refused(localProblem(`the node returned gRPC status ${status[error.code]}`));
   }
 }
 
@@ -104,17 +93,4 @@ function failureOfProblem(problem: Problem, error: unknown): CallFailure {
     default:
       return { kind: "refused", problem, error };
   }
-}
-
-/** A status that no node of this version sends. Its text goes to the log, not to the client. */
-function unexpectedStatusProblem(error: ServiceError): Problem {
-  const message = `the node returned gRPC status ${status[error.code]}`;
-  return {
-    code: INTERNAL_CODE,
-    message,
-    field: "",
-    httpStatus: 500,
-    retryAfterMs: 0,
-    logTimeMs: 0,
-  };
 }

@@ -65,20 +65,16 @@ export function identityInterceptor(
   const mesh = encodeURIComponent(caller.mesh);
   const { node } = caller;
   const sender = node && `${encodeURIComponent(node.nodeId)} ${node.incarnation}`;
-  return (options, nextCall) =>
-    new InterceptingCall(nextCall(options), {
-      start: (metadata, listener, next) => {
-        metadata.set(MESH_KEY, mesh);
-        const meshId = caller.meshId();
-        if (meshId !== undefined) metadata.set(MESH_ID_KEY, encodeURIComponent(meshId));
-        if (sender !== undefined) metadata.set(SENDER_KEY, sender);
-        if (receiver !== undefined) metadata.set(RECEIVER_KEY, encodeURIComponent(receiver));
-        if (incarnation !== undefined) {
-          metadata.set(RECEIVER_INCARNATION_KEY, String(incarnation()));
-        }
-        next(metadata, listener);
-      },
-    });
+  return metadataInterceptor((metadata) => {
+    metadata.set(MESH_KEY, mesh);
+    const meshId = caller.meshId();
+    if (meshId !== undefined) metadata.set(MESH_ID_KEY, encodeURIComponent(meshId));
+    if (sender !== undefined) metadata.set(SENDER_KEY, sender);
+    if (receiver !== undefined) metadata.set(RECEIVER_KEY, encodeURIComponent(receiver));
+    if (incarnation !== undefined) {
+      metadata.set(RECEIVER_INCARNATION_KEY, String(incarnation()));
+    }
+  });
 }
 
 /** Whether the call is from a gateway or node rather than a client. */
@@ -102,9 +98,7 @@ export function identityInterceptors(
 
 /** The mesh that replaced the caller's, if the call was rejected for that reason. */
 export function successorOf(error: unknown): string | undefined {
-  if (!isServiceError(error)) return undefined;
-  const [value] = error.metadata.get(SUCCESSOR_KEY);
-  return typeof value === "string" ? decodeOrRaw(value) : undefined;
+  return isServiceError(error) ? decodedValue(error.metadata, SUCCESSOR_KEY) : undefined;
 }
 
 /** Wraps a service to reject calls that are not meant for `receiver`. */
@@ -122,7 +116,8 @@ export function withReceiverCheck(
       log.warn({ peer: call.getPeer(), reason }, "rejected a call meant for another node or mesh");
     logged.add(reason);
     const rejection = statusOf(problemFrom(new QueueError("wrong_node", reason)));
-    if (isFromSupersededMesh(call.metadata, receiver)) {
+    const callerMeshId = decodedValue(call.metadata, MESH_ID_KEY);
+    if (callerMeshId !== undefined && receiver.supersedes.includes(callerMeshId)) {
       rejection.metadata.set(SUCCESSOR_KEY, encodeURIComponent(receiver.meshId));
     }
     return rejection;
@@ -188,9 +183,9 @@ function senderOf(metadata: Metadata): CallingNode | undefined {
   return { nodeId: decodeOrRaw(id), incarnation: Number(incarnation) };
 }
 
-function isFromSupersededMesh(metadata: Metadata, { supersedes }: Receiver): boolean {
-  const [value] = metadata.get(MESH_ID_KEY);
-  return typeof value === "string" && supersedes.includes(decodeOrRaw(value));
+function decodedValue(metadata: Metadata, key: string): string | undefined {
+  const [value] = metadata.get(key);
+  return typeof value === "string" ? decodeOrRaw(value) : undefined;
 }
 
 function decodeOrRaw(value: string): string {
@@ -209,10 +204,14 @@ export const CALLER_KEY = "taskmesh-caller";
  * @param caller as formatted by `callerText`
  */
 export function onBehalfOf(caller: string): Interceptor {
+  return metadataInterceptor((metadata) => metadata.set(CALLER_KEY, caller));
+}
+
+function metadataInterceptor(addTo: (metadata: Metadata) => void): Interceptor {
   return (options, nextCall) =>
     new InterceptingCall(nextCall(options), {
       start: (metadata, listener, next) => {
-        metadata.set(CALLER_KEY, caller);
+        addTo(metadata);
         next(metadata, listener);
       },
     });

@@ -54,31 +54,23 @@ const INTERNAL: Mapping = { grpc: status.INTERNAL, http: 500 };
 const isQueueErrorCode = (code: string): code is QueueErrorCode =>
   Object.hasOwn(STATUS_BY_CODE, code);
 
+/** A Problem that does not come from a QueueError. */
+export function localProblem(message: string, code = INTERNAL_CODE, http = INTERNAL.http): Problem {
+  return { code, message, field: "", httpStatus: http, retryAfterMs: 0, logTimeMs: 0 };
+}
+
 /** Converts any error to a Problem. Hides the details unless it is a QueueError. */
 export function problemFrom(error: unknown): Problem {
-  if (!(error instanceof QueueError)) {
-    return {
-      code: INTERNAL_CODE,
-      message: "internal error; see the node's log",
-      field: "",
-      httpStatus: INTERNAL.http,
-      retryAfterMs: 0,
-      logTimeMs: 0,
-    };
-  }
+  if (!(error instanceof QueueError)) return localProblem("internal error; see the node's log");
   return {
     code: error.code,
-    message: headerText(error.message),
+    // The message becomes a header, and percent-encoding rejects unpaired surrogates.
+    message: error.message.slice(0, MAX_PROBLEM_MESSAGE_LENGTH).toWellFormed(),
     field: error.field ?? "",
     httpStatus: STATUS_BY_CODE[error.code].http,
     retryAfterMs: Math.max(0, Math.ceil(error.retryAfterMs ?? 0)),
     logTimeMs: error.logTimeMs ?? 0,
   };
-}
-
-/** Truncates text for a header and replaces unpaired surrogates, which percent-encoding rejects. */
-function headerText(text: string): string {
-  return text.slice(0, MAX_PROBLEM_MESSAGE_LENGTH).replace(/[\uD800-\uDFFF]/gu, "\uFFFD");
 }
 
 /** Converts a Problem from an item or response back to a QueueError. */
@@ -123,12 +115,8 @@ export function isServiceError(error: unknown): error is ServiceError {
 
 /** The Problem that a node attached to its status. Undefined if the node did not respond. */
 export function problemOf(error: unknown): Problem | undefined {
-  return isServiceError(error) ? problemFromMetadata(error.metadata) : undefined;
-}
-
-/** The Problem in the metadata of a status. */
-function problemFromMetadata(metadata: Metadata): Problem | undefined {
-  const [encoded] = metadata.get(PROBLEM_METADATA_KEY);
+  if (!isServiceError(error)) return undefined;
+  const [encoded] = error.metadata.get(PROBLEM_METADATA_KEY);
   if (!(encoded instanceof Buffer)) return undefined;
   try {
     return Problem.decode(encoded);
