@@ -1,4 +1,5 @@
 // Creates a mesh's certificates in a temporary folder, as `taskmesh certs` does.
+import type { ChannelCredentials } from "@grpc/grpc-js";
 import { mkdtempSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -18,7 +19,7 @@ import {
 } from "../../src/security/tls/certificate-files.js";
 import { CertificateWatch } from "../../src/security/tls/certificate-watch.js";
 import { type Fetch, gatewayFetch } from "../../src/security/tls/gateway-fetch.js";
-import { NodeChannelCredentials } from "../../src/security/tls/grpc-credentials.js";
+import { nodeChannelCredentials } from "../../src/security/tls/grpc-credentials.js";
 
 const HOSTS = ["localhost", "127.0.0.1", "::1"];
 
@@ -96,10 +97,11 @@ export class TestCertificates {
   }
 
   /** Returns channel credentials with the client certificate. */
-  channel(): NodeChannelCredentials {
+  channel(): ChannelCredentials {
     const owner = { role: "client" } as const;
     const files = this.filesOf(owner);
-    return new NodeChannelCredentials(new CertificateWatch({ mesh: this.mesh, owner, files }));
+    const watch = new CertificateWatch({ mesh: this.mesh, owner, files });
+    return nodeChannelCredentials(watch) as ChannelCredentials;
   }
 
   remove(): void {

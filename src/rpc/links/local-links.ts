@@ -1,10 +1,11 @@
 // The links of one node or gateway, for the code that opens its connections.
 import { type ChannelCredentials, credentials } from "@grpc/grpc-js";
-import { LinkCredentials } from "./link-credentials.js";
 import { REDIS_PEER } from "./link-rule.js";
 import type { LinkTable } from "./link-table.js";
-import type { LinkEnds } from "./linked-socket.js";
+import { type LinkEnds, asSocket, LinkedSocket } from "./linked-socket.js";
 import { redisConnector, type RedisConnectorClass } from "./redis-connector.js";
+import { LinkGate } from "./link-gate.js";
+import { ConnectorCredentials } from "../../security/tls/grpc-credentials.js";
 
 /** Maximum remembered addresses. Nodes that move leave stale ones behind. */
 const MAX_CACHED_NAMES = 1_024;
@@ -25,7 +26,8 @@ export class LocalLinks {
   ) {}
 
   /**
-   * Returns credentials for channels that go through the links.
+   * Returns credentials for channels that go through the links. Credentials are the only grpc-js hook that can
+   * supply a socket.
    * @param nameOf returns the peer at an address, if currently known
    */
   credentials(
@@ -33,8 +35,31 @@ export class LocalLinks {
     nameOf: (address: string) => string | undefined,
     inner: ChannelCredentials = credentials.createInsecure(),
   ): ChannelCredentials {
-    return new LinkCredentials(inner, (address) => {
-      return this.#endsTo(this.#nameOf(address, nameOf), traffic);
+    return new ConnectorCredentials(inner._isSecure(), (target, ...rest) => {
+      const connector = inner._createSecureConnector(target, ...rest);
+      const ends = (): LinkEnds => this.#endsTo(this.#nameOf(target.path, nameOf), traffic);
+      let abortHandshake: (() => void) | undefined;
+      let destroyed = false;
+      return {
+        // Runs before the TCP connect. On a cut link, the connection is neither made nor refused.
+        waitForReady: async () => {
+          await new Promise<void>((resolve, reject) => {
+            abortHandshake = () => reject(new Error("the channel was closed"));
+            handshake(ends(), resolve);
+          });
+          await connector.waitForReady();
+        },
+        connect: (raw) => {
+          if (destroyed) return Promise.reject(new Error("the channel was closed"));
+          return connector.connect(asSocket(LinkedSocket.wrap(raw, ends())));
+        },
+        getCallCredentials: () => connector.getCallCredentials(),
+        destroy: () => {
+          destroyed = true;
+          abortHandshake?.();
+          connector.destroy();
+        },
+      };
     });
   }
 
@@ -67,4 +92,9 @@ export class LocalLinks {
     if (this.#names.size < MAX_CACHED_NAMES) this.#names.set(address, name);
     return name;
   }
+}
+
+function handshake({ outbound, inbound, retransmits }: LinkEnds, onConnected: () => void): void {
+  const inboundGate = new LinkGate(inbound, retransmits);
+  new LinkGate(outbound, retransmits).send(0, () => inboundGate.send(0, onConnected));
 }

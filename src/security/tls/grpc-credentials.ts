@@ -1,11 +1,6 @@
 // gRPC channel and server credentials that reload certificates. Existing connections keep their old
 // certificates, and no connection is rejected during a reload.
-import {
-  type CallCredentials,
-  ChannelCredentials,
-  credentials,
-  ServerCredentials,
-} from "@grpc/grpc-js";
+import { ChannelCredentials, credentials, ServerCredentials } from "@grpc/grpc-js";
 import { X509Certificate } from "node:crypto";
 import type { PeerCertificate } from "node:tls";
 import { secureContextOptions } from "./certificate-files.js";
@@ -15,57 +10,56 @@ import { identityOf, describeIdentity, creationHint } from "./identity.js";
 /** Channel option: the ID of the only node accepted as the peer. Default: any node of the mesh. */
 export const EXPECTED_NODE = "taskmesh.expected_node";
 
-type ConnectorArguments = Parameters<ChannelCredentials["_createSecureConnector"]>;
-type Connector = ReturnType<ChannelCredentials["_createSecureConnector"]>;
+type CreateConnector = ChannelCredentials["_createSecureConnector"];
 
-/** Credentials for channels to nodes. Accepts only nodes of the same mesh, regardless of their address. */
-export class NodeChannelCredentials extends ChannelCredentials {
-  readonly #certificates: CertificateWatch;
+/** Credentials that make their own connections. Only channels with the same instance may share one. */
+export class ConnectorCredentials extends ChannelCredentials {
+  readonly #isSecure: boolean;
+  override readonly _createSecureConnector: CreateConnector;
 
-  constructor(certificates: CertificateWatch) {
+  constructor(isSecure: boolean, createConnector: CreateConnector) {
     super();
-    this.#certificates = certificates;
+    this.#isSecure = isSecure;
+    this._createSecureConnector = createConnector;
   }
 
   override _isSecure(): boolean {
-    return true;
+    return this.#isSecure;
   }
 
   override _equals(other: ChannelCredentials): boolean {
     return this === other;
   }
+}
 
-  override _createSecureConnector(...[target, options, calls]: ConnectorArguments): Connector {
+/** Credentials that accept only nodes of the same mesh, regardless of their address. Undefined without TLS. */
+export function nodeChannelCredentials(
+  certificates: CertificateWatch | undefined,
+): ChannelCredentials | undefined {
+  if (certificates === undefined) return undefined;
+  return new ConnectorCredentials(true, (target, options, calls) => {
     const expected: unknown = options[EXPECTED_NODE];
     const checkServerIdentity = (_host: string, { raw }: PeerCertificate): Error | undefined =>
-      peerIdentityError(raw, this.#certificates.mesh, expected);
+      peerIdentityError(raw, certificates.mesh, expected);
     // An IP address is not a valid TLS server name.
     const optionsWithServerName = {
       ...options,
-      "grpc.ssl_target_name_override": `node.${this.#certificates.mesh}`,
+      "grpc.ssl_target_name_override": `node.${certificates.mesh}`,
     };
-    const currentConnector = (): Connector => {
-      const { context } = this.#certificates;
-      const tlsCredentials = ChannelCredentials.createFromSecureContext(context, {
+    const currentConnector = (): ReturnType<CreateConnector> => {
+      const tlsCredentials = ChannelCredentials.createFromSecureContext(certificates.context, {
         checkServerIdentity,
       });
       return tlsCredentials._createSecureConnector(target, optionsWithServerName, calls);
     };
-    const callCredentials: CallCredentials = calls ?? credentials.createEmpty();
+    const callCredentials = calls ?? credentials.createEmpty();
     return {
       connect: (socket) => currentConnector().connect(socket),
       waitForReady: () => Promise.resolve(),
       getCallCredentials: () => callCredentials,
       destroy: () => undefined,
     };
-  }
-}
-
-/** Credentials for channels to nodes. Undefined without TLS. */
-export function nodeChannelCredentials(
-  certificates: CertificateWatch | undefined,
-): ChannelCredentials | undefined {
-  return certificates && new NodeChannelCredentials(certificates);
+  });
 }
 
 function peerIdentityError(raw: Buffer, mesh: string, expected: unknown): Error | undefined {
