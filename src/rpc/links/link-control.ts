@@ -11,15 +11,15 @@ import {
   REDIS_PEER,
 } from "../links/link-rule.js";
 import type { LinkTable } from "../links/link-table.js";
-import { reasonOf } from "../transport/call-outcome.js";
+import { reasonOf, type CallOutcome } from "../transport/call-outcome.js";
 import { ClientPool } from "../transport/client-pool.js";
-import {
-  LINK_CALL_TIMEOUT_MS,
-  LINK_CONNECT_TIMEOUT_MS,
-  MAX_LINK_PEERS,
-} from "../transport/fixed-limits.js";
 import { mergedRules, type MergedRule, wireActiveRule, wireRule } from "./link-rule-codec.js";
-import { type PeerStub, tryPeer } from "../transport/unary-client.js";
+import { type PeerStub, tryPeer, stubOf } from "../transport/unary-client.js";
+
+const LINK_CONNECT_TIMEOUT_MS = 1_000;
+const LINK_CALL_TIMEOUT_MS = 2_000;
+/** Maximum nodes that a link rule is sent to at a time. */
+const MAX_LINK_PEERS = 64;
 
 export interface LinkControlOptions {
   /** The name of this node or gateway. */
@@ -54,14 +54,7 @@ export interface LinkList {
   readonly unreachable: readonly UnreachablePeer[];
 }
 
-type PeerResult<T> =
-  | { readonly kind: "answered"; readonly id: string; readonly response: T }
-  | {
-      readonly kind: "failed";
-      readonly id: string;
-      readonly reason: string;
-      readonly problem: Problem | undefined;
-    };
+type PeerResult<T> = CallOutcome<T> & { readonly id: string };
 
 export class LinkControl {
   readonly #options: LinkControlOptions;
@@ -85,11 +78,7 @@ export class LinkControl {
     this.#checkKnown("to", rule.to);
     const ends = endsOf(rule);
     const request = { rule: wireRule(rule), both, hereOnly: true };
-    const results = await this.#callPeers(
-      ends,
-      (peer) => peer.chaos.setLink.bind(peer.chaos),
-      request,
-    );
+    const results = await this.#callPeers(ends, stubOf("setLink"), request);
     if (!ends.includes(this.#options.self)) return summarizeResults(results);
     this.setLocal(rule, both);
     return summarizeResults(results, this.#options.self);
@@ -117,11 +106,7 @@ export class LinkControl {
     const { self, nodes } = this.#options;
     const ends = pair === undefined ? [...nodes().keys(), self] : endsOf(pair);
     const request = { from: "", to: "", both: false, ...pair, hereOnly: true };
-    const results = await this.#callPeers(
-      ends,
-      (peer) => peer.chaos.healLinks.bind(peer.chaos),
-      request,
-    );
+    const results = await this.#callPeers(ends, stubOf("healLinks"), request);
     this.healLocal(pair);
     return summarizeResults(results, ends.includes(self) ? self : undefined);
   }
@@ -129,13 +114,8 @@ export class LinkControl {
   /** Removes the rules of one pair, or all rules, in this process. */
   healLocal(pair?: LinkPair): void {
     const { table } = this.#options;
-    if (pair === undefined) {
-      table.heal();
-      return;
-    }
-    const { from, to, both } = pair;
-    table.heal({ from, to });
-    if (both) table.heal({ from: to, to: from });
+    table.heal(pair);
+    if (pair?.both === true) table.heal({ from: pair.to, to: pair.from });
   }
 
   /** The active rules in this process. */
@@ -147,12 +127,10 @@ export class LinkControl {
   async list(): Promise<LinkList> {
     const { self, nodes } = this.#options;
     const ids = [...nodes().keys()];
-    const results = await this.#callPeers(ids, (peer) => peer.chaos.listLinks.bind(peer.chaos), {});
-    const rules = results.map((result) =>
-      result.kind === "answered"
-        ? { id: result.id, links: result.response.links }
-        : { id: "", links: [] },
-    );
+    const results = await this.#callPeers(ids, stubOf("listLinks"), {});
+    const rules = results
+      .filter((result) => result.kind === "answered")
+      .map(({ id, response }) => ({ id, links: response.links }));
     const links = mergedRules([...rules, { id: self, links: this.localRules() }]);
     return { links, unreachable: summarizeResults(results).unreachable };
   }
@@ -184,30 +162,16 @@ export class LinkControl {
     request: Request,
   ): Promise<PeerResult<Response>[]> {
     const others = ids.filter((id) => id !== this.#options.self && id !== GATEWAY_PEER);
-    return Promise.all(others.map((id) => this.#callPeer(id, stub, request)));
-  }
-
-  async #callPeer<Request, Response>(
-    id: string,
-    stub: PeerStub<Request, Response>,
-    request: Request,
-  ): Promise<PeerResult<Response>> {
-    const address = this.#options.nodes().get(id);
-    if (address === undefined) {
-      return { kind: "failed", id, reason: "its address is not known", problem: undefined };
-    }
-    const node = { peer: this.#directPool.clientsFor(address), address };
     const limits = { connectMs: LINK_CONNECT_TIMEOUT_MS, timeoutMs: LINK_CALL_TIMEOUT_MS };
-    const outcome = await tryPeer(node, stub, request, limits);
-    switch (outcome.kind) {
-      case "answered":
-        return { kind: "answered", id, response: outcome.response };
-      case "lost":
-        return { kind: "failed", id, reason: reasonOf(outcome.error), problem: undefined };
-      case "not-done":
-      case "refused":
-        return { kind: "failed", id, reason: reasonOf(outcome.error), problem: outcome.problem };
-    }
+    const callPeer = async (id: string): Promise<PeerResult<Response>> => {
+      const address = this.#options.nodes().get(id);
+      if (address === undefined) {
+        return { id, kind: "not-done", problem: undefined, error: "its address is not known" };
+      }
+      const node = { peer: this.#directPool.clientsFor(address), address };
+      return { id, ...(await tryPeer(node, stub, request, limits)) };
+    };
+    return Promise.all(others.map(callPeer));
   }
 }
 
@@ -227,8 +191,8 @@ function summarizeResults(
   for (const result of results) {
     if (result.kind === "answered") appliedBy.push(result.id);
     else {
-      unreachable.push({ id: result.id, reason: result.reason });
-      rejection ??= result.problem;
+      unreachable.push({ id: result.id, reason: reasonOf(result.error) });
+      if (result.kind !== "lost") rejection ??= result.problem;
     }
   }
   return { at: appliedBy.sort(), unreachable, refused: rejection };

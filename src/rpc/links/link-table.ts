@@ -11,6 +11,7 @@ import {
   MAX_RULES,
   noImpairment,
 } from "./link-rule.js";
+import type { Config } from "../../platform/config/schema.js";
 
 /** Selects links. An omitted end matches any peer. */
 export interface LinkSelection {
@@ -18,15 +19,16 @@ export interface LinkSelection {
   readonly to?: string;
 }
 
-/** The `chaos` section of the configuration. */
-export interface ChaosConfig {
-  readonly enabled: boolean;
-  readonly seed: number;
+interface StoredRule {
+  readonly rule: LinkRule;
+  /** Heals the link at `expiresAtMs`. Undefined for a rule without a duration. */
+  readonly timer: NodeJS.Timeout | undefined;
+  readonly expiresAtMs: number;
 }
 
 export class LinkTable {
   readonly #directions = new Map<string, LinkDirection>();
-  readonly #rules = new Map<string, { readonly rule: LinkRule; readonly expiry: RuleExpiry }>();
+  readonly #rules = new Map<string, StoredRule>();
 
   readonly #listeners = new Set<(rule: LinkRule) => void>();
 
@@ -69,27 +71,24 @@ export class LinkTable {
     if (!this.#directions.has(key) && this.#directions.size >= MAX_DIRECTIONS) {
       throw new InvalidLinkRule("from", `the limit of ${MAX_DIRECTIONS} links is reached`);
     }
-    this.#removeRule(key);
-    const direction = this.direction(rule.from, rule.to);
-    if (isNoOp(rule)) {
-      direction.setRule(undefined);
-      this.#notify(rule);
-      return;
+    clearTimeout(this.#rules.get(key)?.timer);
+    this.#rules.delete(key);
+    const isActive = !isNoOp(rule);
+    if (isActive) {
+      const timer = rule.forMs > 0 ? setTimeout(() => this.heal(rule), rule.forMs) : undefined;
+      timer?.unref();
+      this.#rules.set(key, { rule, timer, expiresAtMs: performance.now() + rule.forMs });
     }
-    const expiry = scheduleExpiry(rule.forMs, () => this.heal({ from: rule.from, to: rule.to }));
-    this.#rules.set(key, { rule, expiry });
-    direction.setRule(rule);
-    this.#notify(rule);
+    this.direction(rule.from, rule.to).setRule(isActive ? rule : undefined);
+    for (const listener of this.#listeners) listener(rule);
   }
 
   /** Removes the rules of the selected links and returns their number. */
   heal({ from, to }: LinkSelection = {}): number {
     let healed = 0;
-    for (const [key, { rule }] of [...this.#rules]) {
+    for (const { rule } of [...this.#rules.values()]) {
       if ((from ?? rule.from) !== rule.from || (to ?? rule.to) !== rule.to) continue;
-      this.#removeRule(key);
-      this.direction(rule.from, rule.to).setRule(undefined);
-      this.#notify(noImpairment(rule.from, rule.to));
+      this.set(noImpairment(rule.from, rule.to));
       healed += 1;
     }
     return healed;
@@ -99,16 +98,10 @@ export class LinkTable {
   rules(): readonly ActiveLinkRule[] {
     return [...this.#rules]
       .sort(([a], [b]) => (a < b ? -1 : 1))
-      .map(([, { rule, expiry }]) => ({ ...rule, healsInMs: expiry.remainingMs() }));
-  }
-
-  #notify(rule: LinkRule): void {
-    for (const listener of this.#listeners) listener(rule);
-  }
-
-  #removeRule(key: string): void {
-    this.#rules.get(key)?.expiry.cancel();
-    this.#rules.delete(key);
+      .map(([, { rule, timer, expiresAtMs }]) => {
+        const remainingMs = Math.max(1, Math.ceil(expiresAtMs - performance.now()));
+        return { ...rule, healsInMs: timer === undefined ? 0 : remainingMs };
+      });
   }
 }
 
@@ -118,23 +111,8 @@ export const CHAOS_DISABLED =
   "for nodes and gateway, and start them again";
 
 /** Creates a process's table. Undefined if fault injection is disabled. */
-export function createLinkTable(chaos: ChaosConfig): LinkTable | undefined {
+export function createLinkTable(chaos: Config["chaos"]): LinkTable | undefined {
   return chaos.enabled ? new LinkTable(chaos.seed) : undefined;
-}
-
-interface RuleExpiry {
-  readonly remainingMs: () => number;
-  readonly cancel: () => void;
-}
-
-function scheduleExpiry(forMs: number, heal: () => void): RuleExpiry {
-  if (forMs === 0) return { remainingMs: () => 0, cancel: () => undefined };
-  const expiresAtMs = performance.now() + forMs;
-  const timer = setTimeout(heal, forMs).unref();
-  return {
-    remainingMs: () => Math.max(1, Math.ceil(expiresAtMs - performance.now())),
-    cancel: () => clearTimeout(timer),
-  };
 }
 
 const keyOf = (from: string, to: string): string => `${from} ${to}`;

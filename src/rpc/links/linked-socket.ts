@@ -30,7 +30,7 @@ export class LinkedSocket extends Duplex {
   readonly #inboundGate: LinkGate;
   #raw: Socket | undefined;
   #connectCallbacks: (() => void)[] = [];
-  #idle: { readonly ms: number; timer: NodeJS.Timeout } | undefined;
+  #idleTimer: NodeJS.Timeout | undefined;
   #hasReceivedFin = false;
 
   private constructor({ outbound, inbound, retransmits }: LinkEnds) {
@@ -79,10 +79,10 @@ export class LinkedSocket extends Duplex {
 
   /** As in net.Socket: emits "timeout" after `ms` without traffic. 0 disables it. */
   setTimeout(ms: number, listener?: () => void): this {
-    clearTimeout(this.#idle?.timer);
-    this.#idle = undefined;
+    clearTimeout(this.#idleTimer);
+    this.#idleTimer = undefined;
     if (ms > 0) {
-      this.#idle = { ms, timer: setTimeout(() => this.emit("timeout"), ms) };
+      this.#idleTimer = setTimeout(() => this.emit("timeout"), ms);
       if (listener !== undefined) this.once("timeout", listener);
     } else if (listener !== undefined) this.off("timeout", listener);
     return this;
@@ -96,17 +96,6 @@ export class LinkedSocket extends Duplex {
   unref(): this {
     this.#raw?.unref();
     return this;
-  }
-
-  override _write(chunk: Buffer, _encoding: BufferEncoding, done: Done): void {
-    this.#write([chunk], done);
-  }
-
-  override _writev(chunks: { readonly chunk: Buffer }[], done: Done): void {
-    this.#write(
-      chunks.map(({ chunk }) => chunk),
-      done,
-    );
   }
 
   override _final(done: Done): void {
@@ -138,9 +127,7 @@ export class LinkedSocket extends Duplex {
   #markConnected(): void {
     this.connecting = false;
     this.emit("connect");
-    const waiting = this.#connectCallbacks;
-    this.#connectCallbacks = [];
-    for (const callback of waiting) callback();
+    for (const callback of this.#connectCallbacks.splice(0)) callback();
   }
 
   #onceConnected(use: (raw: Socket) => void): void {
@@ -169,7 +156,7 @@ export class LinkedSocket extends Duplex {
   #handleData(raw: Socket, chunk: Buffer): void {
     if (this.destroyed) return;
     this.#inboundGate.send(chunk.length, () => {
-      this.#resetIdleTimer();
+      this.#idleTimer?.refresh();
       this.bytesRead += chunk.length;
       if (!this.push(chunk)) raw.pause();
       else if (raw.isPaused() && this.#inboundGate.heldBytes <= RECEIVE_BUFFER_BYTES) raw.resume();
@@ -177,11 +164,12 @@ export class LinkedSocket extends Duplex {
     if (this.#inboundGate.heldBytes > RECEIVE_BUFFER_BYTES) raw.pause();
   }
 
-  #write(chunks: readonly Buffer[], done: Done): void {
+  override _writev(writes: { readonly chunk: Buffer }[], done: Done): void {
+    const chunks = writes.map(({ chunk }) => chunk);
     const bytes = chunks.reduce((sum, chunk) => sum + chunk.length, 0);
     this.bytesWritten += bytes;
     this.#onceConnected((raw) => {
-      this.#resetIdleTimer();
+      this.#idleTimer?.refresh();
       if (this.#outboundGate.isOpen) {
         writeAll(raw, chunks, done);
         return;
@@ -214,10 +202,6 @@ export class LinkedSocket extends Duplex {
       this.#outboundGate.send(0, () => raw.resetAndDestroy());
     } else this.#outboundGate.send(0, () => raw.destroy());
   }
-
-  #resetIdleTimer(): void {
-    this.#idle?.timer.refresh();
-  }
 }
 
 /**
@@ -225,12 +209,7 @@ export class LinkedSocket extends Duplex {
  * here.
  */
 export function asSocket(stream: LinkedSocket): Socket {
-  if (!isSocketLike(stream)) throw new TypeError("a linked socket lacks a method of a socket");
-  return stream;
-}
-
-function isSocketLike(stream: Duplex): stream is Socket {
-  return "setNoDelay" in stream && "setKeepAlive" in stream && "setTimeout" in stream;
+  return stream as Duplex as Socket;
 }
 
 function writeAll(raw: Socket, chunks: readonly Buffer[], done: Done): void {

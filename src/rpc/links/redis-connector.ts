@@ -62,11 +62,7 @@ export function redisConnector(ends: LinkEnds): RedisConnectorClass {
       }
       const { tls, host = "localhost", port = 6_379, family = 0 } = this.#target;
       const linked = LinkedSocket.dial(() => connectTcp({ host, port, family }), ends);
-      return tls === undefined ? asSocket(linked) : wrapInTls(linked, host, tls);
+      return tls === undefined ? asSocket(linked) : connectTls({ host, ...tls, socket: linked });
     }
   };
-}
-
-function wrapInTls(linked: LinkedSocket, host: string, tls: ConnectionOptions): Socket {
-  return connectTls({ host, ...tls, socket: linked });
 }

@@ -38,12 +38,6 @@ export const DEFAULT_LEADER_WAIT_MS = 2_000;
 export const LEADER_WAIT_SHARE = 0.75;
 /** Deadline of a forwarded call whose caller set none. */
 export const DEFAULT_CALL_TIMEOUT_MS = 30_000;
-/** Connect timeout when sending a link rule to a node. */
-export const LINK_CONNECT_TIMEOUT_MS = 1_000;
-/** Maximum nodes that a link rule is sent to at a time. */
-export const MAX_LINK_PEERS = 64;
-/** Timeout of a link rule call. */
-export const LINK_CALL_TIMEOUT_MS = 2_000;
 /** How long a stopping server waits for calls in flight. */
 export const DEFAULT_SHUTDOWN_GRACE_MS = 5_000;
 /** A watcher that does not read for this long is disconnected. It can resume from its position. */
