@@ -13,7 +13,7 @@ export class RegistryKeys {
   readonly stateful: string;
   /** String: time of the first bootstrap attempt, in milliseconds on the Redis clock. */
   readonly since: string;
-  /** Pub/sub channel for changes. See records.ts. */
+  /** Pub/sub channel for "changed <id>", "left <id>" and "formed <mesh id>". */
   readonly channel: string;
 
   constructor(mesh: string) {

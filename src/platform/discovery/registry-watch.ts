@@ -8,7 +8,6 @@ import {
   decodeNodeRecord,
   encodeNodeRecord,
   type NodeRecord,
-  decodeNotification,
 } from "./records.js";
 import type { RegistryKeys } from "./keys.js";
 import type { RegistryContent, RegistryScripts } from "./registry-scripts.js";
@@ -68,8 +67,10 @@ export class RegistryWatch implements RegistryView {
   readonly #refreshes = new SingleFlight(() => this.#readOnce());
   readonly #onTimer = (): void => this.#refreshInBackground();
   readonly #unwatch: (() => void)[] = [];
-  readonly #onMessage = (_channel: string, message: string): void =>
-    this.#handleNotification(message);
+  readonly #onMessage = (_channel: string, message: string): void => {
+    if (message.startsWith("left ")) this.#departed.add(message.slice("left ".length));
+    this.#refreshInBackground();
+  };
   #timer: NodeJS.Timeout | undefined;
   #graceTimer: NodeJS.Timeout | undefined;
   #stopped = false;
@@ -149,13 +150,6 @@ export class RegistryWatch implements RegistryView {
           "registry: subscription failed, falling back to polling",
         ),
     );
-  }
-
-  #handleNotification(message: string): void {
-    const notification = decodeNotification(message);
-    if (notification === undefined) return;
-    if (notification.kind === "left") this.#departed.add(notification.id);
-    this.#refreshInBackground();
   }
 
   async #readOnce(): Promise<void> {
