@@ -1,8 +1,9 @@
 // Maintains `workers:active`, the live nodes of the default mesh, for people who use redis-cli.
-// taskmesh never reads it.
+// taskmesh never reads it. It outlives the last node by the TTL of a record.
 import type { RedisConnection } from "../redis/connection.js";
 import { isEvictionNear } from "../redis/eviction.js";
 import type { RegistryView } from "./registry-watch.js";
+import type { RegistryContext } from "./registry-scripts.js";
 
 const KEY = "workers:active";
 
@@ -16,16 +17,12 @@ redis.call("SADD", KEYS[1], unpack(ARGV, 2))
 if ARGV[1] ~= "0" then redis.call("PEXPIRE", KEYS[1], ARGV[1]) end
 `;
 
-export interface ActiveWorkersOptions {
-  /** The registry's connection. */
-  readonly redis: RedisConnection;
+export interface ActiveWorkersOptions extends RegistryContext {
   /** Opens a connection to the cluster shard that holds a key. */
   readonly connectToShardOf: (key: string) => RedisConnection;
   readonly registry: RegistryView;
   /** This process's node. The live node with the lowest ID writes the set. */
   readonly nodeId: string;
-  /** How long the set outlives the last node. */
-  readonly ttlMs: number;
 }
 
 export class ActiveWorkers {

@@ -53,8 +53,3 @@ export class NameTaken extends Error {
     );
   }
 }
-
-/** Redis sent a reply that the registry's scripts never return. */
-export class RegistryReplyError extends Error {
-  override readonly name = "RegistryReplyError";
-}

@@ -2,11 +2,32 @@
 import { readFileSync } from "node:fs";
 import type { Redis } from "ioredis";
 import { z } from "zod";
-import { RegistryReplyError } from "./errors.js";
 import type { RegistryKeys } from "./keys.js";
+import type { RedisConnection } from "../redis/connection.js";
+import type { BasicLogger } from "../telemetry/logger.js";
 
 const readScript = (file: string): string =>
   readFileSync(new URL(`./scripts/${file}`, import.meta.url), "utf8");
+
+export interface RegistryTimings {
+  /** TTL of a record without a heartbeat. */
+  readonly ttlMs: number;
+  readonly heartbeatMs: number;
+  readonly refreshMs: number;
+  /**
+   * How long to keep a record that disappears without a `left` notification. After a Redis outage or wipe, live
+   * nodes need one heartbeat to re-register.
+   */
+  readonly missingGraceMs: number;
+}
+
+/** What all parts of a registry share. */
+export interface RegistryContext extends RegistryTimings {
+  readonly redis: RedisConnection;
+  readonly scripts: RegistryScripts;
+  readonly keys: RegistryKeys;
+  readonly logger: BasicLogger;
+}
 
 const leasesSource = readScript("leases.lua");
 const heartbeatSource = leasesSource + readScript("heartbeat.lua");
@@ -59,17 +80,19 @@ export interface RegistryContent {
 
 export interface FormArguments {
   readonly nodeId: string;
+  /** Number of nodes required to bootstrap a mesh. */
   readonly expectedNodes: number;
-  readonly meshId: string;
+  /** Number of voters, if this node bootstraps the mesh. */
   readonly voters: number;
+  /**
+   * Delay before bootstrapping in an empty registry. Live nodes re-register within one heartbeat after a wipe,
+   * so slightly more than one heartbeat is safe. Use 0 only if no other mesh can be running.
+   */
   readonly settleMs: number;
 }
 
-export type FormReply =
-  | { readonly kind: "formed"; readonly formation: string; readonly seenWithState: boolean }
-  | { readonly kind: "waiting"; readonly registered: number }
-  | { readonly kind: "settling"; readonly remainingMs: number }
-  | { readonly kind: "living"; readonly nodeId: string };
+/** Described in scripts/form.lua. */
+export type FormReply = z.infer<typeof formReply>;
 
 /** Each method makes one round trip and rejects if Redis is unavailable. */
 export class RegistryScripts {
@@ -130,26 +153,11 @@ export class RegistryScripts {
     return { formation: reply[0] === "" ? undefined : reply[0], records };
   }
 
-  async form(args: FormArguments): Promise<FormReply> {
+  async form(args: FormArguments, meshId: string): Promise<FormReply> {
     const { index, formation, stateful, since, channel } = this.#keys;
-    const reply = parse(
-      formReply,
-      await this.#run(
-        formSource,
-        [index, formation, stateful, since],
-        ...[args.expectedNodes, args.meshId, args.settleMs, args.nodeId, channel, args.voters],
-      ),
-    );
-    switch (reply[0]) {
-      case "formed":
-        return { kind: "formed", formation: reply[1], seenWithState: reply[2] === 1 };
-      case "waiting":
-        return { kind: "waiting", registered: reply[1] };
-      case "settling":
-        return { kind: "settling", remainingMs: reply[1] };
-      case "living":
-        return { kind: "living", nodeId: reply[1] };
-    }
+    const keys = [index, formation, stateful, since];
+    const argv = [args.expectedNodes, meshId, args.settleMs, args.nodeId, channel, args.voters];
+    return parse(formReply, await this.#run(formSource, keys, ...argv));
   }
 
   #run(source: string, keys: readonly string[], ...args: (string | number)[]): Promise<unknown> {
@@ -160,5 +168,5 @@ export class RegistryScripts {
 function parse<T>(schema: z.ZodType<T>, reply: unknown): T {
   const parsed = schema.safeParse(reply);
   if (parsed.success) return parsed.data;
-  throw new RegistryReplyError(`unexpected reply: ${JSON.stringify(reply)}`);
+  throw new Error(`unexpected reply: ${JSON.stringify(reply)}`);
 }

@@ -1,7 +1,6 @@
 // Caches the registry in one process. The cache is updated through pub/sub and slow polling, and is retained
 // while Redis is unavailable.
 import type { RedisConnection } from "../redis/connection.js";
-import type { BasicLogger } from "../telemetry/logger.js";
 import {
   decodeFormation,
   type Formation,
@@ -9,8 +8,7 @@ import {
   encodeNodeRecord,
   type NodeRecord,
 } from "./records.js";
-import type { RegistryKeys } from "./keys.js";
-import type { RegistryContent, RegistryScripts } from "./registry-scripts.js";
+import type { RegistryContent, RegistryContext } from "./registry-scripts.js";
 import { SingleFlight } from "./single-flight.js";
 
 export interface RegistryChange {
@@ -24,35 +22,14 @@ export interface RegistryChange {
 export type RegistryListener = (change: RegistryChange) => void;
 
 /** Read-only view of the registry. */
-export interface RegistryView {
-  /** Whether the last read from Redis succeeded. */
-  readonly redisReachable: boolean;
-  /** Why the last read failed. Undefined if it succeeded. */
-  readonly redisError: string | undefined;
-  readonly formation: Formation | undefined;
-  /** Sorted by id. */
-  records(): readonly NodeRecord[];
-  get(id: string): NodeRecord | undefined;
-  /** Calls the listener after each change, until the returned function is called. */
-  onChange(listener: RegistryListener): () => void;
-}
+export type RegistryView = Omit<RegistryWatch, "start" | "stop" | "refresh">;
 
-export interface RegistryWatchOptions {
-  readonly redis: RedisConnection;
+export interface RegistryWatchOptions extends RegistryContext {
   /** A dedicated connection for the subscription. */
   readonly subscriber: RedisConnection;
-  readonly scripts: RegistryScripts;
-  readonly keys: RegistryKeys;
-  readonly refreshMs: number;
-  /**
-   * How long to keep a record that disappears without a `left` notification. After a Redis outage or wipe, live
-   * nodes need one heartbeat to re-register.
-   */
-  readonly missingGraceMs: number;
-  readonly logger: BasicLogger;
 }
 
-export class RegistryWatch implements RegistryView {
+export class RegistryWatch {
   readonly #options: RegistryWatchOptions;
   #records = new Map<string, NodeRecord>();
   #formation: Formation | undefined;
@@ -65,7 +42,8 @@ export class RegistryWatch implements RegistryView {
   #invalidRecords = new Map<string, string>();
   readonly #listeners = new Set<RegistryListener>();
   readonly #refreshes = new SingleFlight(() => this.#readOnce());
-  readonly #onTimer = (): void => this.#refreshInBackground();
+  /** `#readOnce` handles its own failures. */
+  readonly #refreshInBackground = (): void => void this.#refreshes.run();
   readonly #unwatch: (() => void)[] = [];
   readonly #onMessage = (_channel: string, message: string): void => {
     if (message.startsWith("left ")) this.#departed.add(message.slice("left ".length));
@@ -79,10 +57,12 @@ export class RegistryWatch implements RegistryView {
     this.#options = options;
   }
 
+  /** Whether the last read from Redis succeeded. */
   get redisReachable(): boolean {
     return this.#failure === undefined;
   }
 
+  /** Why the last read failed. Undefined if it succeeded. */
   get redisError(): string | undefined {
     return this.#failure;
   }
@@ -91,6 +71,7 @@ export class RegistryWatch implements RegistryView {
     return this.#formation;
   }
 
+  /** Sorted by id. */
   records(): readonly NodeRecord[] {
     return [...this.#records.values()].sort((a, b) => (a.id < b.id ? -1 : 1));
   }
@@ -99,6 +80,7 @@ export class RegistryWatch implements RegistryView {
     return this.#records.get(id);
   }
 
+  /** Calls the listener after each change, until the returned function is called. */
   onChange(listener: RegistryListener): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
@@ -116,7 +98,7 @@ export class RegistryWatch implements RegistryView {
       }),
     );
     subscriber.client.on("message", this.#onMessage);
-    this.#timer = setInterval(this.#onTimer, refreshMs);
+    this.#timer = setInterval(this.#refreshInBackground, refreshMs);
     if (subscriber.state.connected) this.#subscribeInBackground();
     await this.refresh();
   }
@@ -136,20 +118,11 @@ export class RegistryWatch implements RegistryView {
     return this.redisReachable;
   }
 
-  #refreshInBackground(): void {
-    // `#readOnce` handles its own failures.
-    void this.#refreshes.run();
-  }
-
   #subscribeInBackground(): void {
-    this.#options.subscriber.client.subscribe(this.#options.keys.channel).then(
-      () => this.#refreshInBackground(),
-      (error: unknown) =>
-        this.#options.logger.debug(
-          { err: error },
-          "registry: subscription failed, falling back to polling",
-        ),
-    );
+    const { subscriber, keys, logger } = this.#options;
+    subscriber.client.subscribe(keys.channel).then(this.#refreshInBackground, (error: unknown) => {
+      logger.debug({ err: error }, "registry: subscription failed, falling back to polling");
+    });
   }
 
   async #readOnce(): Promise<void> {
@@ -180,7 +153,8 @@ export class RegistryWatch implements RegistryView {
     this.#records = found;
     const formationChanged = this.#applyFormation(content.formation);
     if (added.length + updated.length + removed.length > 0 || formationChanged) {
-      this.#emit({ added, updated, removed, formation: this.#formation });
+      const change = { added, updated, removed, formation: this.#formation };
+      for (const listener of [...this.#listeners]) listener(change);
     }
   }
 
@@ -201,7 +175,8 @@ export class RegistryWatch implements RegistryView {
       }
     }
     clearTimeout(this.#graceTimer);
-    if (this.#missingSince.size > 0) this.#graceTimer = setTimeout(this.#onTimer, missingGraceMs);
+    if (this.#missingSince.size > 0)
+      this.#graceTimer = setTimeout(this.#refreshInBackground, missingGraceMs);
     return removed;
   }
 
@@ -233,9 +208,5 @@ export class RegistryWatch implements RegistryView {
     }
     this.#invalidRecords = invalidRecords;
     return decoded;
-  }
-
-  #emit(change: RegistryChange): void {
-    for (const listener of [...this.#listeners]) listener(change);
   }
 }

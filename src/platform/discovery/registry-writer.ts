@@ -1,8 +1,6 @@
 // Keeps a node's record and its mesh's formation record in the registry while the node runs. Both are restored
 // soon after Redis recovers from an outage or data loss.
 import { errorReplyOf } from "../redis/error-reply.js";
-import type { RedisConnection } from "../redis/connection.js";
-import type { BasicLogger } from "../telemetry/logger.js";
 import { MeshMismatch, NodeReplaced } from "./errors.js";
 import {
   decodeFormation,
@@ -12,7 +10,7 @@ import {
   encodeNodeRecord,
   type NodeRecord,
 } from "./records.js";
-import type { HeartbeatReply, RegistryScripts } from "./registry-scripts.js";
+import type { HeartbeatReply, RegistryContext } from "./registry-scripts.js";
 import { SingleFlight } from "./single-flight.js";
 
 /**
@@ -34,24 +32,13 @@ export interface OwnMesh {
 
 export type RecordChange = Partial<Omit<NodeRecord, "id" | "meshId" | "incarnation">>;
 
-export interface RegistryWriterOptions {
-  readonly redis: RedisConnection;
-  readonly scripts: RegistryScripts;
-  /** Omits meshId, which comes from `mesh` or `adopt`. */
-  readonly record: Omit<NodeRecord, "meshId">;
-  /** Mesh of the Raft state that the node started with, if it had one. */
-  readonly mesh: OwnMesh | undefined;
-  readonly ttlMs: number;
-  readonly heartbeatMs: number;
-  readonly logger: BasicLogger;
-}
-
 export class RegistryWriter {
-  readonly #options: RegistryWriterOptions;
+  readonly #options: RegistryContext;
   #current: NodeRecord;
   #mesh: OwnMesh | undefined;
   readonly #heartbeats = new SingleFlight(() => this.#heartbeat());
-  readonly #onTimer = (): void => this.#heartbeatInBackground();
+  /** `#heartbeat` handles its own failures. */
+  readonly #heartbeatInBackground = (): void => void this.#heartbeats.run();
   #onSuperseded: (error: MeshMismatch) => void = () => undefined;
   #onDuplicateNode: (otherRecord: NodeRecord) => void = () => undefined;
   #unwatch: () => void = () => undefined;
@@ -66,11 +53,11 @@ export class RegistryWriter {
   #registrationError: MeshMismatch | NodeReplaced | undefined;
   #stopped = false;
 
-  constructor(options: RegistryWriterOptions) {
+  /** @param mesh the mesh of the Raft state that the node started with, if it had one */
+  constructor(options: RegistryContext, record: NodeRecord, mesh: OwnMesh | undefined) {
     this.#options = options;
-    this.#mesh = options.mesh;
-    const { meshId, incarnation } = options.mesh ?? {};
-    this.#current = { ...options.record, meshId, incarnation };
+    this.#mesh = mesh;
+    this.#current = { ...record, meshId: mesh?.meshId, incarnation: mesh?.incarnation };
   }
 
   /** The current record, which may not have been written to Redis yet. */
@@ -93,7 +80,7 @@ export class RegistryWriter {
     this.#unwatch = this.#options.redis.onChange(({ connected }) => {
       if (connected) this.#heartbeatInBackground();
     });
-    this.#timer = setInterval(this.#onTimer, this.#options.heartbeatMs);
+    this.#timer = setInterval(this.#heartbeatInBackground, this.#options.heartbeatMs);
     await this.#write();
   }
 
@@ -156,11 +143,6 @@ export class RegistryWriter {
   async #write(): Promise<void> {
     await this.#heartbeats.run();
     if (this.#registrationError !== undefined) throw this.#registrationError;
-  }
-
-  #heartbeatInBackground(): void {
-    // `#heartbeat` handles its own failures.
-    void this.#heartbeats.run();
   }
 
   async #heartbeat(): Promise<void> {
