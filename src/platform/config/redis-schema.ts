@@ -1,7 +1,7 @@
 // The `redis` section of the configuration.
 import { z } from "zod";
 import { parseHostPort } from "../../contract/input/host-port.js";
-import { host, milliseconds, port } from "./value-types.js";
+import { host, milliseconds, port, integer, nonEmpty } from "./value-types.js";
 
 const SENTINEL_RULE = 'must be "host:port" or {"host": …, "port": …}, an IPv6 address in brackets';
 
@@ -64,28 +64,19 @@ export const redis = z
       .boolean()
       .default(false)
       .describe("Connect to sentinels and servers over TLS. With `url`, use rediss:// instead."),
-    ca: z
-      .string()
-      .min(1)
+    ca: nonEmpty
       .optional()
       .describe("CA file for verifying the Redis certificate. Default: the standard trusted CAs."),
-    certificate: z
-      .string()
-      .min(1)
-      .optional()
-      .describe("Client certificate file, if Redis requires one."),
-    key: z.string().min(1).optional().describe("Private key file for the client certificate."),
-    name: z.string().min(1).default("mymaster").describe("Sentinel master group name."),
-    username: z.string().min(1).optional().describe("Redis user name, if `url` has none."),
-    password: z.string().min(1).optional().describe("Redis password, if `url` has none."),
-    database: z
-      .int()
-      .min(0)
-      .max(HIGHEST_DATABASE)
+    certificate: nonEmpty.optional().describe("Client certificate file, if Redis requires one."),
+    key: nonEmpty.optional().describe("Private key file for the client certificate."),
+    name: nonEmpty.default("mymaster").describe("Sentinel master group name."),
+    username: nonEmpty.optional().describe("Redis user name, if `url` has none."),
+    password: nonEmpty.optional().describe("Redis password, if `url` has none."),
+    database: integer(0, HIGHEST_DATABASE)
       .default(0)
       .describe("Database number when using `sentinels`. With `url`, put it in the URL."),
-    sentinelUsername: z.string().min(1).optional().describe("User name for the sentinels."),
-    sentinelPassword: z.string().min(1).optional().describe("Password for the sentinels."),
+    sentinelUsername: nonEmpty.optional().describe("User name for the sentinels."),
+    sentinelPassword: nonEmpty.optional().describe("Password for the sentinels."),
     commandTimeoutMs: milliseconds(50, 60_000)
       .default(2_000)
       .describe("Redis is considered down after this long without a response."),

@@ -3,7 +3,7 @@ import { z } from "zod";
 import { ORDERED_CONCURRENCY_RULE } from "../../contract/input/concurrency-keys.js";
 import { NAME, NAME_RULE } from "../../contract/input/identifiers.js";
 import { QUEUE_LIMITS as MAX, SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
-import { milliseconds } from "./value-types.js";
+import { milliseconds, integer } from "./value-types.js";
 
 // The `queue`, `queues` and `balancer` sections control when and on which node tasks run.
 
@@ -21,22 +21,16 @@ export const queue = z
   .prefault({});
 
 const rate = z.strictObject({
-  count: z.int().min(1).max(MAX.rateCount).describe("Starts."),
+  count: integer(1, MAX.rateCount).describe("Starts."),
   perMs: milliseconds(1, MAX.ratePerMs).describe("Rate limit period in milliseconds."),
-  burst: z
-    .int()
-    .min(1)
-    .max(MAX.rateCount)
+  burst: integer(1, MAX.rateCount)
     .optional()
     .describe("Maximum burst of starts after an idle period."),
 });
 
 const perKey = z
   .strictObject({
-    concurrency: z
-      .int()
-      .min(1)
-      .max(MAX.concurrency)
+    concurrency: integer(1, MAX.concurrency)
       .describe("Maximum number of running tasks per key.")
       .optional(),
     rate: rate.describe("Rate limit on task starts per key.").optional(),
@@ -50,7 +44,7 @@ const perKey = z
     error: ORDERED_CONCURRENCY_RULE,
   });
 
-const retainedTasks = z.int().min(0).max(MAX.retainedTasks);
+const retainedTasks = integer(0, MAX.retainedTasks);
 const retention = z.strictObject({
   completedMs: milliseconds(0, SUBMISSION_LIMITS.aheadMs)
     .describe("How long completed tasks are kept.")
@@ -65,17 +59,11 @@ const retention = z.strictObject({
 });
 
 const queueLimits = z.strictObject({
-  concurrency: z
-    .int()
-    .min(1)
-    .max(MAX.concurrency)
+  concurrency: integer(1, MAX.concurrency)
     .optional()
     .describe("Maximum concurrent tasks of the queue across the mesh. Default: no limit."),
   rate: rate.optional().describe("Rate limit on task starts. Default: no limit."),
-  weight: z
-    .int()
-    .min(1)
-    .max(MAX.weight)
+  weight: integer(1, MAX.weight)
     .default(1)
     .describe("Share of task starts relative to a queue with weight 1."),
   perKey: perKey.optional().describe("Limits that apply to each concurrency key."),
@@ -164,26 +152,17 @@ const lossDelay = z
 
 export const retries = z
   .strictObject({
-    maxAttempts: z
-      .int()
-      .min(1)
-      .max(1_000)
+    maxAttempts: integer(1, 1_000)
       .default(3)
       .describe("Default maximum attempts per task, including the first."),
     backoff,
-    maxLosses: z
-      .int()
-      .min(1)
-      .max(1_000)
+    maxLosses: integer(1, 1_000)
       .default(5)
       .describe(
         "Mark a task dead after this many nodes exit or disappear while running it, since " +
           "it may be crashing them.",
       ),
-    maxLapses: z
-      .int()
-      .min(1)
-      .max(1_000)
+    maxLapses: integer(1, 1_000)
       .default(50)
       .describe(
         "Mark a task dead after this many lease expirations on nodes that stayed alive, " +
@@ -195,22 +174,13 @@ export const retries = z
 
 export const limits = z
   .strictObject({
-    bodyBytes: z
-      .int()
-      .min(1_024)
-      .max(67_108_864)
+    bodyBytes: integer(1_024, 67_108_864)
       .default(1_048_576)
       .describe("Maximum request body size; larger requests return 413."),
-    batchBodyBytes: z
-      .int()
-      .min(1_024)
-      .max(268_435_456)
+    batchBodyBytes: integer(1_024, 268_435_456)
       .default(33_554_432)
       .describe("Maximum body size for POST /tasks/batch."),
-    bodiesBytes: z
-      .int()
-      .min(1_048_576)
-      .max(4_294_967_296)
+    bodiesBytes: integer(1_048_576, 4_294_967_296)
       .default(67_108_864)
       .describe(
         "Maximum total bytes of request bodies that a gateway buffers. Further requests " +
@@ -218,23 +188,14 @@ export const limits = z
           "KiB. Each body uses several times its size in memory. Responses in flight have a " +
           "separate limit of the same size.",
       ),
-    batchItems: z
-      .int()
-      .min(1)
-      .max(10_000)
+    batchItems: integer(1, 10_000)
       .default(10_000)
       .describe("Maximum items per batch; larger batches return 422."),
     waitMs: milliseconds(0, 600_000).default(60_000).describe("Maximum `wait` for a read."),
-    eventClients: z
-      .int()
-      .min(0)
-      .max(10_000)
+    eventClients: integer(0, 10_000)
       .default(256)
       .describe("Maximum concurrent GET /events clients per gateway; further requests return 503."),
-    unappliedBytes: z
-      .int()
-      .min(1_048_576)
-      .max(4_294_967_296)
+    unappliedBytes: integer(1_048_576, 4_294_967_296)
       .default(134_217_728)
       .describe(
         "Maximum committed data not yet written to Redis; above it, submissions return 503.",

@@ -13,7 +13,7 @@ import {
 } from "./security-schema.js";
 import { limits, retries, balancer, queue, queues } from "./scheduling-schema.js";
 import { redis } from "./redis-schema.js";
-import { heapMb, host, milliseconds, name, port } from "./value-types.js";
+import { heapMb, host, milliseconds, name, port, integer, nonEmpty } from "./value-types.js";
 import { worker } from "./worker-schema.js";
 
 // The `gateway` section of the configuration.
@@ -29,15 +29,13 @@ const gateway = z
     retryForMs: milliseconds(0, 60_000)
       .default(5_000)
       .describe("How long the gateway waits for a leader before returning 503."),
-    certificate: z
-      .string()
-      .min(1)
+    certificate: nonEmpty
       .optional()
       .describe(
         "HTTPS certificate file that browsers trust. Default: the `tls` certificate, or " +
           "plain HTTP without one.",
       ),
-    key: z.string().min(1).optional().describe("Private key file for `certificate`."),
+    key: nonEmpty.optional().describe("Private key file for `certificate`."),
     clients: z
       .enum(["anybody", "certified"])
       .default("anybody")
@@ -60,19 +58,13 @@ const WILDCARD_PROBLEM = "is a wildcard address, which peers cannot connect to";
 
 const nodes = z
   .strictObject({
-    count: z
-      .int()
-      .min(1)
-      .max(50)
+    count: integer(1, 50)
       .default(3)
       .describe(
         "Number of nodes started by `taskmesh up`, or required to bootstrap a mesh from " +
           "separately started nodes.",
       ),
-    voters: z
-      .int()
-      .min(1)
-      .max(7)
+    voters: integer(1, 7)
       .refine((value) => value % 2 === 1, {
         error: "must be odd (1, 3, 5 or 7): an even number adds no fault tolerance",
       })
@@ -123,9 +115,7 @@ const nodes = z
           ),
       })
       .prefault({}),
-    dataDir: z
-      .string()
-      .min(1)
+    dataDir: nonEmpty
       .default(".taskmesh")
       .describe("Directory for Raft logs and for the data of the Redis started by `taskmesh up`."),
     heapMb: heapMb.describe(
@@ -144,56 +134,32 @@ const raft = z
     tickMs: milliseconds(5, 1_000)
       .default(50)
       .describe("Duration of a tick, the unit of `heartbeatTicks` and `electionTicks`."),
-    heartbeatTicks: z.int().min(1).max(100).default(2).describe("Ticks between heartbeats."),
-    electionTicks: z
-      .int()
-      .min(3)
-      .max(1_000)
+    heartbeatTicks: integer(1, 100).default(2).describe("Ticks between heartbeats."),
+    electionTicks: integer(3, 1_000)
       .default(12)
       .describe("Election timeout in ticks, randomized in [n, 2n)."),
-    maxAppendBytes: z
-      .int()
-      .min(1_024)
-      .max(16_777_216)
+    maxAppendBytes: integer(1_024, 16_777_216)
       .default(1_048_576)
       .describe("Maximum size of an append message."),
-    maxInflightAppends: z
-      .int()
-      .min(1)
-      .max(4_096)
+    maxInflightAppends: integer(1, 4_096)
       .default(128)
       .describe("Maximum appends in flight per follower."),
-    maxUncommittedBytes: z
-      .int()
-      .min(65_536)
-      .max(1_073_741_824)
+    maxUncommittedBytes: integer(65_536, 1_073_741_824)
       .default(67_108_864)
       .describe("Limit on pending proposals; above it, submissions return 503 with Retry-After."),
-    segmentBytes: z
-      .int()
-      .min(65_536)
-      .max(1_073_741_824)
+    segmentBytes: integer(65_536, 1_073_741_824)
       .default(16_777_216)
       .describe("Size at which a log segment is closed."),
-    snapshotEveryEntries: z
-      .int()
-      .min(100)
-      .max(100_000_000)
+    snapshotEveryEntries: integer(100, 100_000_000)
       .default(100_000)
       .describe("Take a snapshot and compact the log after this many entries."),
-    snapshotEveryBytes: z
-      .int()
-      .min(65_536)
-      .max(68_719_476_736)
+    snapshotEveryBytes: integer(65_536, 68_719_476_736)
       .default(268_435_456)
       .describe(
         "Also take a snapshot after this many bytes of entries. No snapshot is taken until " +
           "the new entries reach the size of the previous one.",
       ),
-    keepEntries: z
-      .int()
-      .min(0)
-      .max(10_000_000)
+    keepEntries: integer(0, 10_000_000)
       .default(20_000)
       .describe(
         "Recent entries retained after compaction, so that lagging nodes and a Redis that " +
@@ -211,19 +177,13 @@ export const MIN_EVENT_BYTES = 5_242_880;
 
 const events = z
   .strictObject({
-    maxEntries: z
-      .int()
-      .min(100)
-      .max(10_000_000)
+    maxEntries: integer(100, 10_000_000)
       .default(10_000)
       .describe(
         "Approximate number of event records that Redis retains for reconnecting watchers. " +
           "Each holds up to 128 changes from one log entry (0.1 to 9 KB).",
       ),
-    maxBytes: z
-      .int()
-      .min(MIN_EVENT_BYTES)
-      .max(68_719_476_736)
+    maxBytes: integer(MIN_EVENT_BYTES, 68_719_476_736)
       .default(134_217_728)
       .describe(
         "Approximate maximum size of the event records; the oldest are removed first. It is " +
@@ -234,10 +194,7 @@ const events = z
 
 const history = z
   .strictObject({
-    maxBytes: z
-      .int()
-      .min(0)
-      .max(68_719_476_736)
+    maxBytes: integer(0, 68_719_476_736)
       .default(134_217_728)
       .describe(
         "Approximate maximum size of the 30 days of statistics in Redis; detail is removed " +
@@ -254,10 +211,7 @@ const retentionRule = (maxAgeMs: number, maxCount: number) =>
       maxAgeMs: milliseconds(0, 3_650 * DAY_MS)
         .default(maxAgeMs)
         .describe("How long to retain a task after it finishes."),
-      maxCount: z
-        .int()
-        .min(0)
-        .max(1_000_000_000)
+      maxCount: integer(0, 1_000_000_000)
         .default(maxCount)
         .describe("Maximum number of retained tasks; the oldest are removed first."),
       maxBytes: z
@@ -307,7 +261,7 @@ const chaos = z
         "Allow fault injection: cut, delay or drop traffic between nodes, gateway and " +
           "Redis, and freeze or kill nodes started by `taskmesh up`.",
       ),
-    seed: z.int().min(0).max(4_294_967_295).default(1).describe("Random seed for fault injection."),
+    seed: integer(0, 4_294_967_295).default(1).describe("Random seed for fault injection."),
   })
   .prefault({});
 

@@ -1,17 +1,15 @@
 // The security sections of the configuration.
 import { z } from "zod";
 import { isLoopback } from "../../contract/input/host-port.js";
-import { milliseconds } from "./value-types.js";
+import { milliseconds, integer, nonEmpty } from "./value-types.js";
 
 // The `tls` section. Listening on a non-loopback address without TLS requires an explicit opt-in.
 
-const fileWithDefault = (name: string) => z.string().min(1).default(name);
+const fileWithDefault = (name: string) => nonEmpty.default(name);
 
 export const tls = z
   .strictObject({
-    folder: z
-      .string()
-      .min(1)
+    folder: nonEmpty
       .optional()
       .describe(
         "Certificate directory created by `taskmesh certs init`. If set, mesh connections " +
@@ -63,20 +61,16 @@ const HOUR_MS = 3_600_000;
 
 const jwt = z
   .strictObject({
-    keysFile: z
-      .string()
-      .min(1)
+    keysFile: nonEmpty
       .optional()
       .describe("File containing the identity provider's JSON Web Key Set."),
     keysUrl: z
       .url({ protocol: /^https?$/ })
       .optional()
       .describe("URL of the key set, such as https://id.example/.well-known/jwks.json."),
-    issuer: z.string().min(1).describe("Required issuer (`iss` claim)."),
-    audience: z.string().min(1).describe("Required audience (`aud` claim)."),
-    rolesClaim: z
-      .string()
-      .min(1)
+    issuer: nonEmpty.describe("Required issuer (`iss` claim)."),
+    audience: nonEmpty.describe("Required audience (`aud` claim)."),
+    rolesClaim: nonEmpty
       .default("roles")
       .describe(
         "Claim that lists the roles: a name such as https://shop.example/roles, or a path such as realm_access.roles.",
@@ -100,17 +94,13 @@ const jwt = z
 
 export const access = z
   .strictObject({
-    tokensFile: z
-      .string()
-      .min(1)
+    tokensFile: nonEmpty
       .optional()
       .describe(
         "Token file created by `taskmesh tokens add`. If set, every call requires a token " +
           "with a suitable role. Default: no token authentication.",
       ),
-    meshTokenFile: z
-      .string()
-      .min(1)
+    meshTokenFile: nonEmpty
       .optional()
       .describe(
         "File containing a token with the mesh role, which nodes and gateways use to " +
@@ -136,24 +126,16 @@ export const access = z
         "Maximum calls per second per token at each gateway or node; excess calls return " +
           "429. Default: no limit.",
       ),
-    auditFolder: z
-      .string()
-      .min(1)
+    auditFolder: nonEmpty
       .optional()
       .describe(
         "Directory in which each node and gateway writes its audit log as JSON lines. " +
           "Default: no audit log.",
       ),
-    auditFileBytes: z
-      .int()
-      .min(10_000)
-      .max(10_000_000_000)
+    auditFileBytes: integer(10_000, 10_000_000_000)
       .default(50_000_000)
       .describe("Size at which an audit log file is rotated."),
-    auditFiles: z
-      .int()
-      .min(1)
-      .max(1_000)
+    auditFiles: integer(1, 1_000)
       .default(5)
       .describe("Number of audit log files to keep per process."),
   })
@@ -195,9 +177,7 @@ const MAX_BODY_BYTES = 41_943_040;
 
 export const encryption = z
   .strictObject({
-    keysFile: z
-      .string()
-      .min(1)
+    keysFile: nonEmpty
       .optional()
       .describe(
         "Key file created by `taskmesh keys new`. If set, task data, results, errors, " +

@@ -2,15 +2,17 @@
 import { z } from "zod";
 import { isHost } from "../../contract/input/host-port.js";
 
-export const port = z.int().min(1).max(65_535);
+export const integer = (min: number, max: number) => z.int().min(min).max(max);
+export const milliseconds = integer;
+export const nonEmpty = z.string().min(1);
+export const port = integer(1, 65_535);
 /** A name or an IP address; an IPv6 address without brackets. */
-export const host = z
-  .string()
-  .min(1)
-  .refine(isHost, "must be a name or an IP address, without a port and without brackets");
-export const milliseconds = (min: number, max: number) => z.int().min(min).max(max);
+export const host = nonEmpty.refine(
+  isHost,
+  "must be a name or an IP address, without a port and without brackets",
+);
 /** Heap limit in MB of a process started by `taskmesh up`. */
-export const heapMb = z.int().min(128).max(65_536).default(512);
+export const heapMb = integer(128, 65_536).default(512);
 export const name = z
   .string()
   .regex(

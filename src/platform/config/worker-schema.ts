@@ -1,14 +1,11 @@
 // The `worker` section: a node's handlers, concurrency and time limits.
 import { z } from "zod";
 import { LEASE_LIMITS } from "../../contract/input/request-limits.js";
-import { milliseconds, name } from "./value-types.js";
+import { milliseconds, name, integer, nonEmpty } from "./value-types.js";
 
 const threads = z
   .strictObject({
-    max: z
-      .int()
-      .min(1)
-      .max(256)
+    max: integer(1, 256)
       .optional()
       .describe(
         "Maximum concurrent threaded tasks per node; further tasks wait. Default: the " +
@@ -27,20 +24,13 @@ const threads = z
 
 export const worker = z
   .strictObject({
-    concurrency: z
-      .int()
-      .min(1)
-      .max(1_000)
-      .default(20)
-      .describe("Maximum concurrent tasks per node."),
+    concurrency: integer(1, 1_000).default(20).describe("Maximum concurrent tasks per node."),
     labels: z
       .array(name)
       .max(64)
       .default([])
       .describe("Node labels, matched against a task's `requires`."),
-    handlers: z
-      .string()
-      .min(1)
+    handlers: nonEmpty
       .optional()
       .describe(
         "Handler module, relative to the config file: `export default { type: async (task, " +
