@@ -72,7 +72,7 @@ function remedyOf(path: readonly string[]): string {
   return `expected ${leaf.accepts}${descriptionSuffix}`;
 }
 
-function valueAt(input: unknown, path: readonly string[]): unknown {
+export function valueAt(input: unknown, path: readonly string[]): unknown {
   let value = input;
   for (const key of path) {
     value = typeof value === "object" && value !== null ? Reflect.get(value, key) : undefined;

@@ -64,7 +64,6 @@ function leafType(type: z.core.JSONSchema.BaseSchema["type"]): ConfigLeaf["type"
     case "integer":
     case "number":
     case "boolean":
-      return type;
     case "object":
       return type;
     case "array":

@@ -6,7 +6,7 @@ import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { type Environment, type Override, readEnvironment } from "./environment.js";
 import { ConfigError, faultLine } from "./errors.js";
-import { explainIssue } from "./explain.js";
+import { explainIssue, valueAt } from "./explain.js";
 import { JsonSyntaxError, parseJson, type Position } from "./json-source.js";
 import { type Config, configSchema, incompleteConfigSchema } from "./schema.js";
 
@@ -91,7 +91,8 @@ export function loadConfig(options: LoadOptions = {}): LoadedConfig {
     warnings,
   } = readEnvironment(env, options.allowsUnknownVariables);
   const overrides = [...variables, ...(options.flags ?? [])];
-  const merged = overrides.reduce(withOverride, content.value);
+  let merged = content.value;
+  for (const override of overrides) merged = setAt(merged, override.path, override.value);
   const schema = options.isIncomplete === true ? incompleteConfigSchema : configSchema;
   const parsed = schema.safeParse(merged);
   const sourceOf = faultSourceResolver(content, overrides, cwd);
@@ -127,43 +128,26 @@ function configFileIn(directory: string): string | undefined {
 
 function readFile(file: string | undefined): FileContent {
   if (file === undefined) return { file, value: {}, positions: new Map() };
+  const fault = (problem: string, remedy: string, position?: Position): ConfigError =>
+    new ConfigError([{ source: formatLocation(file, position), problem, remedy }]);
   let bytes: Buffer;
   try {
     bytes = readFileSync(file);
   } catch (error) {
     const reason = error instanceof Error && "code" in error ? String(error.code) : String(error);
-    throw new ConfigError([
-      {
-        source: file,
-        problem: reason === "ENOENT" ? "no such file" : `cannot be read (${reason})`,
-        remedy: "specify an existing file with --config",
-      },
-    ]);
+    const problem = reason === "ENOENT" ? "no such file" : `cannot be read (${reason})`;
+    throw fault(problem, "specify an existing file with --config");
   }
-  if (!isUtf8(bytes)) {
-    throw new ConfigError([
-      { source: file, problem: "is not valid UTF-8", remedy: "save it in UTF-8" },
-    ]);
-  }
+  if (!isUtf8(bytes)) throw fault("is not valid UTF-8", "save it in UTF-8");
   try {
     return { file, ...parseJson(bytes.toString("utf8")) };
   } catch (error) {
     if (!(error instanceof JsonSyntaxError)) throw error;
-    throw new ConfigError([
-      {
-        source: `${file}:${error.position.line}:${error.position.column}`,
-        problem: `malformed JSON: ${error.message}`,
-        remedy: "correct the syntax",
-      },
-    ]);
+    throw fault(`malformed JSON: ${error.message}`, "correct the syntax", error.position);
   }
 }
 
 // Returns a copy with one setting replaced. Non-objects are left for the schema to reject.
-function withOverride(input: unknown, override: Override): unknown {
-  return setAt(input, override.path, override.value);
-}
-
 function setAt(input: unknown, keys: readonly string[], value: unknown): unknown {
   const [key, ...rest] = keys;
   if (key === undefined) return value;
@@ -218,18 +202,11 @@ function withAbsolutePaths(
   cwd: string,
 ): Config {
   const fileFolder = content.file === undefined ? cwd : path.dirname(content.file);
-  const resolvePath = (key: string, value: string): string => {
-    const fromEnvironment = overrides.some((override) => override.path.join(".") === key);
-    return path.resolve(fromEnvironment ? cwd : fileFolder, value);
-  };
   return PATH_SETTINGS.reduce<Config>((result, keys) => {
-    const value = keys.reduce<unknown>(
-      (part, key) =>
-        typeof part === "object" && part !== null ? Reflect.get(part, key) : undefined,
-      result,
-    );
+    const value = valueAt(result, keys);
     if (typeof value !== "string") return result;
-    return setAt(result, keys, resolvePath(keys.join("."), value)) as Config;
+    const folder = overrideOf(keys, overrides) === undefined ? fileFolder : cwd;
+    return setAt(result, keys, path.resolve(folder, value)) as Config;
   }, config);
 }
 

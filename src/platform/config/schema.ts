@@ -1,16 +1,8 @@
 // Defines the configuration: types, limits, defaults and descriptions. docs/cluster.config.schema.json is
 // generated from it.
 import { z } from "zod";
-import { isWildcard } from "../../contract/input/host-port.js";
-import {
-  encryption,
-  checkEncryptedBodySize,
-  access,
-  checkTokensFile,
-  checkMeshCredentials,
-  checkExposure,
-  tls,
-} from "./security-schema.js";
+import { isWildcard, isLoopback } from "../../contract/input/host-port.js";
+import { encryption, access, tls } from "./security-schema.js";
 import { limits, retries, balancer, queue, queues } from "./scheduling-schema.js";
 import { redis } from "./redis-schema.js";
 import { heapMb, host, milliseconds, name, port, integer, nonEmpty } from "./value-types.js";
@@ -319,17 +311,57 @@ export const incompleteConfigSchema = z.strictObject({
   log,
 });
 
+/** Encryption adds a third to the size, and a task's input must fit in one 64 MiB message between nodes. */
+const MAX_ENCRYPTED_BODY_BYTES = 41_943_040;
+
 /** The full schema, including cross-section rules. */
 export const configSchema = incompleteConfigSchema.superRefine((config, context) => {
-  for (const [path, message] of [
-    [["tls", "insecure"], checkExposure(config)],
-    [["access", "meshTokenFile"], checkMeshCredentials(config)],
-    [["access", "tokensFile"], checkTokensFile(config)],
-    [["limits", "bodyBytes"], checkEncryptedBodySize(config)],
-  ] as const) {
-    if (message !== undefined) context.addIssue({ code: "custom", path: [...path], message });
+  const reject = (setting: string, message: string): void =>
+    context.addIssue({ code: "custom", path: setting.split("."), message });
+  const { tokensFile, meshTokenFile, jwt } = config.access;
+  const hasTls = config.tls.folder !== undefined;
+  const exposed = exposedHosts(config);
+  if (exposed.length > 0 && !hasTls && !config.tls.insecure) {
+    reject(
+      "tls.insecure",
+      `${exposed.join(", ")} would be exposed to the network without TLS: set tls.folder (create it ` +
+        'with "taskmesh certs init"), or enable this setting',
+    );
+  }
+  // Mesh processes must be able to authenticate to each other.
+  if (tokensFile !== undefined && !hasTls && meshTokenFile === undefined) {
+    reject(
+      "access.meshTokenFile",
+      "is required with access.tokensFile unless TLS is enabled (tls.folder): create one " +
+        'with "taskmesh tokens add mesh --role mesh --to <file>"',
+    );
+  }
+  if (jwt !== undefined && tokensFile === undefined) {
+    reject(
+      "access.tokensFile",
+      "is required with access.jwt, to provide a fallback token if the identity provider " +
+        "is unavailable",
+    );
+  }
+  const isEncrypted = config.encryption.keysFile !== undefined;
+  if (isEncrypted && config.limits.bodyBytes > MAX_ENCRYPTED_BODY_BYTES) {
+    reject(
+      "limits.bodyBytes",
+      `must be at most ${MAX_ENCRYPTED_BODY_BYTES} when encryption is enabled (encryption.keysFile)`,
+    );
   }
 });
 
+/** The servers that rely on the `tls` section and listen on a non-loopback address. */
+function exposedHosts({ nodes, gateway, metrics }: Config): string[] {
+  const hosts = {
+    "nodes.host": nodes.host,
+    "gateway.host": gateway.certificate === undefined ? gateway.host : "localhost",
+    "metrics.host": metrics.enabled ? metrics.host : "localhost",
+  };
+  const exposed = Object.entries(hosts).filter(([, address]) => !isLoopback(address));
+  return exposed.map(([setting, address]) => `${setting} ${address}`);
+}
+
 /** The configuration with all defaults applied. */
-export type Config = Readonly<z.infer<typeof configSchema>>;
+export type Config = Readonly<z.infer<typeof incompleteConfigSchema>>;

@@ -1,11 +1,8 @@
 // The security sections of the configuration.
 import { z } from "zod";
-import { isLoopback } from "../../contract/input/host-port.js";
 import { milliseconds, integer, nonEmpty } from "./value-types.js";
 
 // The `tls` section. Listening on a non-loopback address without TLS requires an explicit opt-in.
-
-const fileWithDefault = (name: string) => nonEmpty.default(name);
 
 export const tls = z
   .strictObject({
@@ -15,11 +12,11 @@ export const tls = z
         "Certificate directory created by `taskmesh certs init`. If set, mesh connections " +
           "use mutual TLS. Default: no TLS.",
       ),
-    ca: fileWithDefault("ca.crt").describe("File in `folder` containing one or more trusted CAs."),
-    certificate: fileWithDefault("{name}.crt").describe(
-      "Certificate file in `folder`; {name} expands to node-<id>, gateway or client.",
-    ),
-    key: fileWithDefault("{name}.key").describe("Private key file in `folder`."),
+    ca: nonEmpty.default("ca.crt").describe("File in `folder` containing one or more trusted CAs."),
+    certificate: nonEmpty
+      .default("{name}.crt")
+      .describe("Certificate file in `folder`; {name} expands to node-<id>, gateway or client."),
+    key: nonEmpty.default("{name}.key").describe("Private key file in `folder`."),
     insecure: z
       .boolean()
       .default(false)
@@ -29,31 +26,6 @@ export const tls = z
       ),
   })
   .prefault({});
-
-interface ListenSettings {
-  readonly tls: z.infer<typeof tls>;
-  readonly nodes: { readonly host: string };
-  readonly gateway: { readonly host: string; readonly certificate?: string | undefined };
-  readonly metrics: { readonly host: string; readonly enabled: boolean };
-}
-
-/** Returns an error for `tls.insecure` if a server would listen on a non-loopback address without TLS. */
-export function checkExposure(config: ListenSettings): string | undefined {
-  if (config.tls.folder !== undefined || config.tls.insecure) return undefined;
-  const { nodes, gateway, metrics } = config;
-  const hosts = {
-    "nodes.host": nodes.host,
-    "gateway.host": gateway.certificate === undefined ? gateway.host : "localhost",
-    "metrics.host": metrics.enabled ? metrics.host : "localhost",
-  };
-  const exposed = Object.entries(hosts).filter(([, host]) => !isLoopback(host));
-  if (exposed.length === 0) return undefined;
-  const exposedHosts = exposed.map(([setting, host]) => `${setting} ${host}`).join(", ");
-  return (
-    `${exposedHosts} would be exposed to the network without TLS: set tls.folder (create it ` +
-    'with "taskmesh certs init"), or enable this setting'
-  );
-}
 
 // The `access` section configures authentication other than by certificate.
 
@@ -141,39 +113,7 @@ export const access = z
   })
   .prefault({});
 
-/** Returns an error for `access.tokensFile` if an identity provider would be the only way to authenticate. */
-export function checkTokensFile({
-  access: { jwt: jwtSettings, tokensFile },
-}: AccessSettings): string | undefined {
-  if (jwtSettings === undefined || tokensFile !== undefined) return undefined;
-  return (
-    "is required with access.jwt, to provide a fallback token if the identity provider " +
-    "is unavailable"
-  );
-}
-
-interface AccessSettings {
-  readonly access: z.infer<typeof access>;
-  readonly tls: { readonly folder?: string | undefined };
-}
-
-/** Returns an error for `access.meshTokenFile` if mesh processes could not authenticate to each other. */
-export function checkMeshCredentials({
-  access: { tokensFile, meshTokenFile },
-  tls,
-}: AccessSettings): string | undefined {
-  const hasMeshCredentials = tls.folder !== undefined || meshTokenFile !== undefined;
-  if (tokensFile === undefined || hasMeshCredentials) return undefined;
-  return (
-    "is required with access.tokensFile unless TLS is enabled (tls.folder): create one " +
-    'with "taskmesh tokens add mesh --role mesh --to <file>"'
-  );
-}
-
 // The `encryption` section configures encryption of task data at rest.
-
-/** Encryption adds a third to the size, and a task's input must fit in one 64 MiB message between nodes. */
-const MAX_BODY_BYTES = 41_943_040;
 
 export const encryption = z
   .strictObject({
@@ -186,14 +126,3 @@ export const encryption = z
       ),
   })
   .prefault({});
-
-/** Returns an error for `limits.bodyBytes` if encrypted task data could be too large to send between nodes. */
-export function checkEncryptedBodySize(config: {
-  readonly encryption: z.infer<typeof encryption>;
-  readonly limits: { readonly bodyBytes: number };
-}): string | undefined {
-  const { encryption: encryptionSettings, limits } = config;
-  if (encryptionSettings.keysFile === undefined || limits.bodyBytes <= MAX_BODY_BYTES)
-    return undefined;
-  return `must be at most ${MAX_BODY_BYTES} when encryption is enabled (encryption.keysFile)`;
-}
