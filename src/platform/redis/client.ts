@@ -123,16 +123,12 @@ function sentinelOptions(group: SentinelGroup, timeoutMs: number): ClientOptions
 
 /** ioredis copies these options for each connection, so the getters reload the files. */
 function tlsOptions({ ca, certificate, key }: RedisTlsFiles): ConnectionOptions {
-  const fileProperty = (file: string | undefined): object =>
-    file === undefined ? {} : { enumerable: true, get: () => readFileSync(file) };
-  return Object.defineProperties(
-    {},
-    Object.fromEntries(
-      Object.entries({ ca, cert: certificate, key })
-        .filter(([, file]) => file !== undefined)
-        .map(([name, file]) => [name, fileProperty(file)]),
-    ),
-  );
+  const options = {};
+  for (const [name, file] of Object.entries({ ca, cert: certificate, key })) {
+    if (file === undefined) continue;
+    Object.defineProperty(options, name, { enumerable: true, get: () => readFileSync(file) });
+  }
+  return options;
 }
 
 function credentialsOf({ username, password }: Credentials): ClientOptions {

@@ -22,13 +22,6 @@ export interface BucketedSeries<Label extends string> {
   readonly sum: number;
 }
 
-interface ExportedValue {
-  readonly metricName: string;
-  readonly labels: Readonly<Record<string, string | number>>;
-  readonly sharedLabels: Readonly<Record<string, string>>;
-  readonly value: number;
-}
-
 class BucketedHistogram<Label extends string> extends Histogram<Label> {
   readonly #configuration: HistogramConfiguration<Label>;
   readonly #read: () => Iterable<BucketedSeries<Label>>;
@@ -49,9 +42,9 @@ class BucketedHistogram<Label extends string> extends Histogram<Label> {
     return Promise.resolve({ name, help, type: "histogram", values, aggregator: "sum" });
   }
 
-  #values({ labels, countUpTo, count, sum }: BucketedSeries<Label>): readonly ExportedValue[] {
+  #values({ labels, countUpTo, count, sum }: BucketedSeries<Label>): readonly object[] {
     const { name, buckets = [] } = this.#configuration;
-    const valueOf = (suffix: string, value: number, ownLabels = {}): ExportedValue => ({
+    const valueOf = (suffix: string, value: number, ownLabels = {}): object => ({
       ...{ metricName: `${name}_${suffix}`, labels: ownLabels, sharedLabels: labels, value },
     });
     return [
@@ -121,13 +114,7 @@ export class Metrics {
 
   /** Registers a counter whose value is kept elsewhere. */
   total(description: MetricDescription, read: () => number): void {
-    const counter: Counter = new Counter({
-      ...{ name: description.name, help: description.help, registers: [this.#registry] },
-      collect: () => {
-        counter.reset();
-        counter.inc(read());
-      },
-    });
+    this.totals(description, () => [[{}, read()]]);
   }
 
   /** Like `total`, with one series per sample. */
@@ -193,15 +180,11 @@ let registry: Registry | undefined;
 
 /** Renders the process-wide metrics in the Prometheus text format. All components of the process share them. */
 export function processMetricsText(): Promise<string> {
-  return processRegistry().metrics();
+  return watchProcess().metrics();
 }
 
 /** Starts monitoring the event loop and garbage collector. Idempotent. */
-export function watchProcess(): void {
-  processRegistry();
-}
-
-function processRegistry(): Registry {
+export function watchProcess(): Registry {
   if (registry !== undefined) return registry;
   registry = new Registry();
   collectDefaultMetrics({ register: registry, eventLoopMonitoringPrecision: LAG_SAMPLE_MS });

@@ -34,11 +34,21 @@ export async function openSdk(
   logger: Pick<Logger, "warn">,
 ): Promise<Tracing> {
   forwardDiagnostics(logger);
-  const ids = new PresetIdGenerator();
-  const provider = await createProvider(subject, { idGenerator: ids });
+  // IDs are random, except for attempt spans.
+  const random = new RandomIdGenerator();
+  let nextSpanId: string | undefined;
+  const idGenerator: IdGenerator = {
+    generateTraceId: () => random.generateTraceId(),
+    generateSpanId: () => {
+      const spanId = nextSpanId ?? random.generateSpanId();
+      nextSpanId = undefined;
+      return spanId;
+    },
+  };
+  const provider = await createProvider(subject, { idGenerator });
   return {
     tracer: provider.getTracer(SCOPE),
-    setNextSpanId: (spanId) => ids.setNextSpanId(spanId),
+    setNextSpanId: (spanId) => (nextSpanId = spanId),
     close: () => closeWithin(provider, CLOSE_TIMEOUT_MS),
   };
 }
@@ -66,27 +76,24 @@ async function createProvider(
   subject: TracingSubject,
   config: TracerConfig,
 ): Promise<NodeTracerProvider> {
-  const processor = new DetachedProcessor(await createExporter(process.env));
+  const { OTLPTraceExporter } = await importExporter(process.env);
+  const processor = new DetachedProcessor(new OTLPTraceExporter());
   const resource = resourceOf(subject);
   return new NodeTracerProvider({ ...config, resource, spanProcessors: [processor] });
 }
 
 /** The exporter reads its endpoint, headers, certificates and limits from the environment. */
-async function createExporter(env: NodeJS.ProcessEnv): Promise<SpanExporter> {
+function importExporter(
+  env: NodeJS.ProcessEnv,
+): Promise<{ OTLPTraceExporter: new () => SpanExporter }> {
   const protocol = env["OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"] || env["OTEL_EXPORTER_OTLP_PROTOCOL"];
   switch (protocol) {
-    case "grpc": {
-      const { OTLPTraceExporter } = await import("@opentelemetry/exporter-trace-otlp-grpc");
-      return new OTLPTraceExporter();
-    }
-    case "http/json": {
-      const { OTLPTraceExporter } = await import("@opentelemetry/exporter-trace-otlp-http");
-      return new OTLPTraceExporter();
-    }
-    default: {
-      const { OTLPTraceExporter } = await import("@opentelemetry/exporter-trace-otlp-proto");
-      return new OTLPTraceExporter();
-    }
+    case "grpc":
+      return import("@opentelemetry/exporter-trace-otlp-grpc");
+    case "http/json":
+      return import("@opentelemetry/exporter-trace-otlp-http");
+    default:
+      return import("@opentelemetry/exporter-trace-otlp-proto");
   }
 }
 
@@ -100,26 +107,6 @@ function resourceOf({ mesh, instance }: TracingSubject): Resource {
   return defaultResource()
     .merge(serviceResource)
     .merge(detectResources({ detectors: [envDetector] }));
-}
-
-/** Generates random IDs, except for attempt spans. */
-class PresetIdGenerator implements IdGenerator {
-  readonly #random = new RandomIdGenerator();
-  #nextSpanId: string | undefined;
-
-  setNextSpanId(spanId: string): void {
-    this.#nextSpanId = spanId;
-  }
-
-  generateTraceId(): string {
-    return this.#random.generateTraceId();
-  }
-
-  generateSpanId(): string {
-    const nextSpanId = this.#nextSpanId;
-    this.#nextSpanId = undefined;
-    return nextSpanId ?? this.#random.generateSpanId();
-  }
 }
 
 /**

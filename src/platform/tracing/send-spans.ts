@@ -38,12 +38,10 @@ export interface StartedSend {
 export function beginSend({ tracer }: Tracing, item: SubmitTaskRequest): StartedSend {
   const parent = contextOf(item, "remote");
   const span = tracer.startSpan("send", { kind: SpanKind.PRODUCER }, parent);
-  if (span.isRecording()) {
-    return { item: { ...item, ...carrierOf(span.spanContext()) }, span };
-  }
-  if (parent === ROOT_CONTEXT) return { item, span: undefined };
-  // Propagate the client's trace without recording.
-  return { item: { ...item, ...carrierOf(span.spanContext()) }, span: undefined };
+  const recorded = span.isRecording() ? span : undefined;
+  if (recorded === undefined && parent === ROOT_CONTEXT) return { item, span: undefined };
+  // The client's trace is propagated even if it is not recorded.
+  return { item: { ...item, ...carrierOf(span.spanContext()) }, span: recorded };
 }
 
 /** Ends the span of an accepted submission. */
