@@ -74,10 +74,7 @@ export async function forceNewCluster(
   invariant(self !== undefined, `${id} is not a member of the configuration in its own log`);
   await storage.supersede(mesh, firstTerm(summary));
   await installSnapshot(storage, self, snapshot);
-  await appendInitialMembership(storage, self, {
-    index: logIndex(snapshot.index),
-    term: summary.term,
-  });
+  await appendInitialMembership(storage, self, { index: snapshot.index, term: summary.term });
 }
 
 /**
@@ -109,10 +106,7 @@ export async function bootstrapFromSnapshot(
 ): Promise<void> {
   await storage.initialise({ serverId: self.id, ...mesh }, singleVoterMembership(self));
   await installSnapshot(storage, self, snapshot);
-  await appendInitialMembership(storage, self, {
-    index: logIndex(snapshot.index),
-    term: term(snapshot.term),
-  });
+  await appendInitialMembership(storage, self, snapshot);
 }
 
 /** Atomically replaces the snapshot and the log, as a snapshot from a leader does. */
@@ -140,7 +134,7 @@ async function installSnapshot(
   invariant(outcome === "durable", "the snapshot is corrupt");
 }
 
-function firstTerm(last: { readonly term: Term }): Term {
+function firstTerm(last: { readonly term: number }): Term {
   return term(last.term + RECOVERY_TERM_GAP);
 }
 
@@ -148,7 +142,7 @@ function firstTerm(last: { readonly term: Term }): Term {
 async function appendInitialMembership(
   storage: RaftStorage,
   self: Member,
-  last: { readonly index: LogIndex; readonly term: Term },
+  last: Pick<BootstrapSnapshot, "index" | "term">,
 ): Promise<void> {
   const newTerm = firstTerm(last);
   const index = logIndex(last.index + 1);

@@ -104,19 +104,14 @@ export class EntryIndex {
   /** Moves the entries to the front of new arrays with capacity for twice as many. */
   #grow(): void {
     const capacity = Math.max(INITIAL_CAPACITY, 2 * this.#count);
-    const [from, to] = [this.#head, this.#head + this.#count];
-    const terms = new Float64Array(capacity);
-    terms.set(this.#terms.subarray(from, to));
-    const segments = new Float64Array(capacity);
-    segments.set(this.#segments.subarray(from, to));
-    const offsets = new Uint32Array(capacity);
-    offsets.set(this.#offsets.subarray(from, to));
-    const lengths = new Uint32Array(capacity);
-    lengths.set(this.#lengths.subarray(from, to));
-    this.#terms = terms;
-    this.#segments = segments;
-    this.#offsets = offsets;
-    this.#lengths = lengths;
+    const copy = <Column extends Float64Array | Uint32Array>(from: Column, to: Column): Column => {
+      to.set(from.subarray(this.#head, this.#head + this.#count));
+      return to;
+    };
+    this.#terms = copy(this.#terms, new Float64Array(capacity));
+    this.#segments = copy(this.#segments, new Float64Array(capacity));
+    this.#offsets = copy(this.#offsets, new Uint32Array(capacity));
+    this.#lengths = copy(this.#lengths, new Uint32Array(capacity));
     this.#head = 0;
   }
 }

@@ -110,13 +110,8 @@ class NodeFile implements OpenFile {
   async read(into: Uint8Array, position: number): Promise<number> {
     let transferred = 0;
     while (transferred < into.byteLength) {
-      const remaining = into.byteLength - transferred;
-      const { bytesRead } = await this.#handle.read(
-        into,
-        transferred,
-        remaining,
-        position + transferred,
-      );
+      const rest = into.subarray(transferred);
+      const { bytesRead } = await this.#handle.read(rest, 0, rest.length, position + transferred);
       if (bytesRead === 0) break;
       transferred += bytesRead;
     }
@@ -126,14 +121,8 @@ class NodeFile implements OpenFile {
   readSync(into: Uint8Array, position: number): number {
     let transferred = 0;
     while (transferred < into.byteLength) {
-      const remaining = into.byteLength - transferred;
-      const bytesRead = readSync(
-        this.#handle.fd,
-        into,
-        transferred,
-        remaining,
-        position + transferred,
-      );
+      const rest = into.subarray(transferred);
+      const bytesRead = readSync(this.#handle.fd, rest, 0, rest.length, position + transferred);
       if (bytesRead === 0) break;
       transferred += bytesRead;
     }
@@ -150,6 +139,21 @@ export async function readEntireFile(files: FileSystem, file: string): Promise<B
   try {
     const bytes = Buffer.allocUnsafe(handle.sizeBytes);
     return bytes.subarray(0, await handle.read(bytes, 0));
+  } finally {
+    await handle.close();
+  }
+}
+
+/** Creates a file and syncs its content. The caller must sync the directory. */
+export async function writeEntireFile(
+  files: FileSystem,
+  file: string,
+  data: Buffer,
+): Promise<void> {
+  const handle = await files.open(file, "create");
+  try {
+    await handle.write(data, 0);
+    await handle.sync();
   } finally {
     await handle.close();
   }

@@ -9,7 +9,7 @@ import {
 } from "../core/index.js";
 import { crc32c } from "./crc32c.js";
 import { errorCode, LogCorrupt } from "./errors.js";
-import { type FileSystem, nodeFileSystem, readEntireFile } from "./file-system.js";
+import { type FileSystem, nodeFileSystem, readEntireFile, writeEntireFile } from "./file-system.js";
 
 export interface StorageIdentity {
   readonly serverId: string;
@@ -105,13 +105,7 @@ export async function writeIdentity(
   });
   const file = path.join(dir, FILE);
   const tempFile = `${file}.part`;
-  const handle = await files.open(tempFile, "create");
-  try {
-    await handle.write(Buffer.from(`${json}\n${checksumOf(json)}\n`), 0);
-    await handle.sync();
-  } finally {
-    await handle.close();
-  }
+  await writeEntireFile(files, tempFile, Buffer.from(`${json}\n${checksumOf(json)}\n`));
   await files.rename(tempFile, file);
   await files.syncDirectory(dir);
 }

@@ -1,10 +1,9 @@
 // Recovers the log on open. It reads every segment, truncates a torn last batch and rejects any other
 // corruption.
-import type { HardState } from "../core/index.js";
-import { logIndex, term } from "../core/index.js";
+import { type HardState, logIndex, term, type SnapshotMeta } from "../core/index.js";
 import { EntryIndex } from "./entry-index.js";
 import { LogCorrupt, StateLost } from "./errors.js";
-import { type FileSystem, readEntireFile } from "./file-system.js";
+import { type FileSystem, readEntireFile, writeEntireFile } from "./file-system.js";
 import {
   entryIndexAt,
   entryTermAt,
@@ -24,7 +23,7 @@ import {
   segmentPath,
   sequenceOf,
 } from "./segment.js";
-import type { RecoveredLog } from "./segmented-log.js";
+import { type RecoveredLog, SegmentedLog, type StorageContext } from "./segmented-log.js";
 
 export const NO_HARD_STATE: HardState = { term: term(0), vote: undefined, commit: logIndex(0) };
 
@@ -54,13 +53,7 @@ export async function createLog(files: FileSystem, dir: string): Promise<void> {
   const bytes = Buffer.alloc(NEW_LOG_BYTES);
   putSegmentHeader(bytes, header);
   putHardState(bytes, SEGMENT_HEADER_BYTES, NO_HARD_STATE, 0, true);
-  const file = await files.open(segmentPath(dir, header.sequence), "create");
-  try {
-    await file.write(bytes, 0);
-    await file.sync();
-  } finally {
-    await file.close();
-  }
+  await writeEntireFile(files, segmentPath(dir, header.sequence), bytes);
   await files.syncDirectory(dir);
 }
 
@@ -80,11 +73,30 @@ async function listSegments(files: FileSystem, dir: string): Promise<readonly nu
   return sequences.sort((a, b) => a - b);
 }
 
+/** @throws StateLost, LogCorrupt */
+export async function openLog(
+  context: StorageContext,
+  snapshot: SnapshotMeta | undefined,
+): Promise<SegmentedLog> {
+  const { files, dir } = context;
+  const log = new SegmentedLog(context, await recoverLog(files, dir, snapshot?.index ?? 0));
+  // The server crashed after it installed a snapshot but before it reset the log (figure 5.3, rules 6 to 8).
+  if (snapshot !== undefined && log.index.term(snapshot.index) !== snapshot.term) {
+    try {
+      await log.reset(snapshot.index, snapshot.term);
+    } catch (error) {
+      await log.close();
+      throw error;
+    }
+  }
+  return log;
+}
+
 /**
  * Recovers the log. A snapshot covers its entries up to `snapshotIndex`.
  * @throws StateLost, LogCorrupt
  */
-export async function recoverLog(
+async function recoverLog(
   files: FileSystem,
   dir: string,
   snapshotIndex: number,
@@ -116,17 +128,7 @@ export async function recoverLog(
     const reason = `the log ends at ${index.lastIndex}, but ${hardState.commit} was committed`;
     throw new LogCorrupt(segmentPath(dir, last.sequence), tail.end, reason);
   }
-  const segments = await openSegments(files, dir, headers);
-  const file = segments.at(-1)?.file;
-  if (tail.end < tail.sizeBytes && file !== undefined) {
-    try {
-      await file.truncate(tail.end);
-      await file.sync();
-    } catch (error) {
-      await closeAll(segments);
-      throw error;
-    }
-  }
+  const segments = await openSegments(files, dir, replay);
   return { segments, index, hardState, end: tail.end, nextBatch: tail.nextBatch };
 }
 
@@ -200,11 +202,11 @@ function replaySegment(
   replay.tail = { end: scan.end, sizeBytes: bytes.byteLength, nextBatch: scan.nextBatch };
 }
 
-/** Only the last segment is writable. */
+/** Only the last segment is writable. Its torn tail, if any, is truncated. */
 async function openSegments(
   files: FileSystem,
   dir: string,
-  headers: readonly SegmentHeader[],
+  { headers, tail }: Replay,
 ): Promise<Segment[]> {
   const segments: Segment[] = [];
   try {
@@ -213,13 +215,14 @@ async function openSegments(
       const file = await files.open(path, position === headers.length - 1 ? "edit" : "read");
       segments.push({ ...header, path, file });
     }
+    const last = segments.at(-1)?.file;
+    if (tail.end < tail.sizeBytes && last !== undefined) {
+      await last.truncate(tail.end);
+      await last.sync();
+    }
   } catch (error) {
-    await closeAll(segments);
+    for (const { file } of segments) await file.close();
     throw error;
   }
   return segments;
-}
-
-async function closeAll(segments: readonly Segment[]): Promise<void> {
-  for (const { file } of segments) await file.close();
 }

@@ -1,12 +1,18 @@
 // Opens a data directory: locks it, repairs writes that a crash interrupted and verifies the rest.
 import path from "node:path";
 import { invariant } from "../core/errors.js";
-import { errorCode, StateLost, StorageFailure } from "./errors.js";
+import {
+  errorCode,
+  StateLost,
+  StorageFailure,
+  DataFolderLocked,
+  DataFolderLost,
+} from "./errors.js";
 import { type FileSystem, nodeFileSystem, type OpenFile } from "./file-system.js";
-import { type DataDirectoryLock, lockDataDirectory } from "./directory-lock.js";
-import { type StorageContext, openLog } from "./storage-context.js";
+import { DirectoryLock, lockDirectory, type LockFormat } from "../../lock/directory-lock.mjs";
+import { describePid } from "../../lock/holder.mjs";
 import { readIdentity } from "./identity.js";
-import { isLogUnused } from "./log-recovery.js";
+import { isLogUnused, openLog } from "./log-recovery.js";
 import { sequenceOf } from "./segment.js";
 import { SnapshotStore } from "./snapshot-store.js";
 import { RaftStorage } from "./storage.js";
@@ -31,6 +37,7 @@ const DEFAULT_SEGMENT_BYTES = 16 * MIB;
 const DEFAULT_CACHE_BYTES = 32 * MIB;
 /** Offsets are stored in 32 bits, and a segment may exceed its size by one batch. */
 const MAX_SEGMENT_BYTES = 1024 * MIB;
+const LOCK_FORMAT: LockFormat = { kernelFile: "lock", prefix: "lock-", idBytes: 8, suffix: "" };
 
 /**
  * Opens a data directory exclusively, truncates writes that a crash interrupted and verifies the rest. The
@@ -41,7 +48,7 @@ export async function openRaftStorage(options: RaftStorageOptions): Promise<Raft
   const { dir, segmentBytes = DEFAULT_SEGMENT_BYTES } = options;
   const { files = nodeFileSystem, cacheBytes = DEFAULT_CACHE_BYTES, onSync } = options;
   invariant(segmentBytes > 0 && segmentBytes <= MAX_SEGMENT_BYTES, "segmentBytes is out of range");
-  let lock: DataDirectoryLock | undefined;
+  let lock: DirectoryLock | undefined;
   let snapshots: SnapshotStore | undefined;
   try {
     await files.createDirectory(dir);
@@ -51,8 +58,10 @@ export async function openRaftStorage(options: RaftStorageOptions): Promise<Raft
     const context = { dir, files: timed, segmentBytes, cacheBytes };
     const stored = await readIdentity(context.files, dir);
     snapshots = await SnapshotStore.open(context.files, dir);
-    const contents = stored && { stored, log: await openLog(context, snapshots) };
-    if (contents === undefined) await assertUninitialized(context, snapshots);
+    const contents = stored && { stored, log: await openLog(context, snapshots.meta) };
+    // Initialization writes the identity last, so a directory without one can hold at most an unused log.
+    if (stored === undefined && (snapshots.meta !== undefined || !(await isLogUnused(timed, dir))))
+      throw new StateLost(dir, "a log exists, but the identity file is missing");
     return new RaftStorage(context, lock, snapshots, contents);
   } catch (error) {
     await snapshots?.close();
@@ -61,20 +70,20 @@ export async function openRaftStorage(options: RaftStorageOptions): Promise<Raft
   }
 }
 
-/** Initialization writes the identity last, so a directory without one can hold at most an unused log. */
-async function assertUninitialized(
-  { files, dir }: StorageContext,
-  snapshots: SnapshotStore,
-): Promise<void> {
-  if (snapshots.meta !== undefined || !(await isLogUnused(files, dir))) {
-    throw new StateLost(dir, "a log exists, but the identity file is missing");
-  }
+/** Ensures that only one process, on any host, uses the directory. The lock reports its loss with DataFolderLost. */
+async function lockDataDirectory(dir: string, useKernelLock?: boolean): Promise<DirectoryLock> {
+  const lostError = (): Error => new DataFolderLost(dir);
+  const outcome = await lockDirectory({ dir, format: LOCK_FORMAT, lostError, useKernelLock });
+  if (outcome instanceof DirectoryLock) return outcome;
+  const { pid, holder } = outcome;
+  const owner = holder === undefined ? "another process" : `process ${describePid(holder)}`;
+  throw new DataFolderLocked(dir, pid, owner);
 }
 
 // Wraps the file system to verify the directory lock before each change and after each sync.
 
 /** Once the lock is lost, everything except reads rejects with DataFolderLost. */
-function lockedFiles(files: FileSystem, lock: DataDirectoryLock): FileSystem {
+function lockedFiles(files: FileSystem, lock: DirectoryLock): FileSystem {
   const withLock = async <Result>(change: () => Promise<Result>): Promise<Result> => {
     const pendingCheck = lock.check();
     if (pendingCheck !== undefined) await pendingCheck;

@@ -25,7 +25,7 @@ import {
   segmentPath,
 } from "./segment.js";
 
-export interface SegmentedLogOptions {
+export interface StorageContext {
   readonly dir: string;
   readonly files: FileSystem;
   readonly segmentBytes: number;
@@ -48,7 +48,7 @@ const SCRATCH_BYTES = 1024 * 1024;
 const MAX_READ_GAP_BYTES = 64 * 1024;
 
 export class SegmentedLog {
-  readonly #options: SegmentedLogOptions;
+  readonly #options: StorageContext;
   readonly #segments: Segment[];
   readonly #bySequence: Map<number, Segment>;
   readonly #index: EntryIndex;
@@ -60,7 +60,7 @@ export class SegmentedLog {
   /** Serializes the removal of dropped segments, oldest first. */
   #removal: Promise<void> = Promise.resolve();
 
-  constructor(options: SegmentedLogOptions, recovered: RecoveredLog) {
+  constructor(options: StorageContext, recovered: RecoveredLog) {
     this.#options = options;
     this.#segments = recovered.segments;
     this.#bySequence = new Map(recovered.segments.map((segment) => [segment.sequence, segment]));
@@ -75,21 +75,8 @@ export class SegmentedLog {
     return this.#hardState;
   }
 
-  get firstIndex(): number {
-    return this.#index.firstIndex;
-  }
-
-  get lastIndex(): number {
-    return this.#index.lastIndex;
-  }
-
-  term(index: number): number | undefined {
-    return this.#index.term(index);
-  }
-
-  /** Size on disk of the entries in [from, to) that the log holds. */
-  sizeBytes(from: number, to: number): number {
-    return this.#index.sizeBytes(from, to);
+  get index(): Pick<EntryIndex, "firstIndex" | "lastIndex" | "term" | "sizeBytes"> {
+    return this.#index;
   }
 
   /**
@@ -135,7 +122,7 @@ export class SegmentedLog {
       this.#nextBatch += 1;
       return;
     }
-    const firstIndex = Math.min(lowestIndex, this.lastIndex + 1);
+    const firstIndex = Math.min(lowestIndex, this.#index.lastIndex + 1);
     const termBefore = this.#index.term(firstIndex - 1);
     invariant(termBefore !== undefined, `the term of entry ${firstIndex - 1} is not known`);
     await this.#roll({ firstIndex, termBefore, restartsLog: false }, writes);
@@ -143,9 +130,9 @@ export class SegmentedLog {
 
   /** Starts a new segment, unless the current one has no entry. Must not overlap with `append` or `reset`. */
   async closeSegment(): Promise<void> {
-    const { lastIndex } = this;
+    const { lastIndex } = this.#index;
     if (this.#activeSegment().firstIndex > lastIndex) return;
-    const termBefore = this.term(lastIndex);
+    const termBefore = this.#index.term(lastIndex);
     invariant(termBefore !== undefined, `the term of entry ${lastIndex} is not known`);
     await this.#roll({ firstIndex: lastIndex + 1, termBefore, restartsLog: false }, []);
   }
@@ -182,7 +169,7 @@ export class SegmentedLog {
   /** Returns the lowest index in the batch, or Infinity. Throws for a batch that leaves a gap. */
   #checkOrder(writes: readonly LogRecords[]): number {
     let lowestIndex = Infinity;
-    let last = this.lastIndex;
+    let last = this.#index.lastIndex;
     for (const { entries } of writes) {
       for (const [place, { index }] of entries.entries()) {
         const isContiguous = place === 0 ? index <= last + 1 : index === last + 1;
@@ -192,7 +179,7 @@ export class SegmentedLog {
       lowestIndex = Math.min(lowestIndex, entries[0]?.index ?? Infinity);
     }
     invariant(
-      lowestIndex >= this.firstIndex,
+      lowestIndex >= this.#index.firstIndex,
       `entry ${lowestIndex} is compacted and cannot be replaced`,
     );
     return lowestIndex;

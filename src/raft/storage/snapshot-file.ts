@@ -17,7 +17,7 @@ import type { FileSystem, OpenFile } from "./file-system.js";
 
 const TRAILER_BYTES = 16;
 const MAGIC = Buffer.from("RAFTSNP\n", "latin1");
-const NAME_PATTERN = /^snapshot-(\d{16})-(\d+)$/;
+const NAME_PATTERN = /^snapshot-\d{16}-\d+$/;
 /** Maximum size of one disk read. */
 export const READ_BYTES = 1024 * 1024;
 /** The description lists the members, at a few hundred bytes each. */
@@ -33,10 +33,8 @@ export function snapshotPath(dir: string, meta: Pick<SnapshotMeta, "index" | "te
   return path.join(dir, `snapshot-${String(meta.index).padStart(16, "0")}-${meta.term}`);
 }
 
-/** Parses the index from a snapshot's file name. Undefined for any other name. */
-export function snapshotIndexOf(name: string): number | undefined {
-  const digits = NAME_PATTERN.exec(name)?.[1];
-  return digits === undefined ? undefined : Number(digits);
+export function isSnapshotName(name: string): boolean {
+  return NAME_PATTERN.test(name);
 }
 
 /** Writes the description and trailer after the content. */

@@ -8,9 +8,9 @@ import { type FileSystem, type OpenFile, removeIfPresent } from "./file-system.j
 import {
   openSnapshot,
   type SnapshotFile,
-  snapshotIndexOf,
   snapshotPath,
   writeDescription,
+  isSnapshotName,
 } from "./snapshot-file.js";
 
 export type SnapshotChunk = NonNullable<Write["snapshotChunk"]>;
@@ -45,7 +45,7 @@ export class SnapshotStore {
     const store = new SnapshotStore(files, dir);
     await removeIfPresent(files, path.join(dir, INCOMING_FILE));
     await removeIfPresent(files, path.join(dir, LOCAL_FILE));
-    const names = (await files.list(dir)).filter((name) => snapshotIndexOf(name) !== undefined);
+    const names = (await files.list(dir)).filter(isSnapshotName);
     const newest = names.at(-1);
     if (newest === undefined) return store;
     store.#current = await openSnapshot(files, path.join(dir, newest));
@@ -102,34 +102,28 @@ export class SnapshotStore {
       return false;
     }
     this.#incoming = undefined;
-    await this.#publish(draft, meta);
+    await this.publish(draft, meta);
     return true;
   }
 
   /**
-   * Writes a local snapshot to a temporary file. `finish` makes it current. If `content` throws, this rejects
+   * Writes a local snapshot to a temporary file. `publish` makes it current. If `content` throws, this rejects
    * and leaves the storage unchanged.
    */
-  async writeLocal(content: AsyncIterable<Uint8Array>): Promise<LocalSnapshot> {
+  async writeLocal(content: AsyncIterable<Uint8Array>): Promise<Draft> {
     const draft = await this.#createDraft(LOCAL_FILE);
-    const discard = async () => {
-      await draft.file.close();
-      await this.#files.remove(draft.path);
-    };
     try {
       for await (const bytes of content) await appendToDraft(draft, bytes);
     } catch (error) {
-      await discard();
+      await this.discard(draft);
       throw error;
     }
-    return {
-      discard,
-      finish: async (meta) => {
-        const completeMeta = { ...meta, sizeBytes: draft.sizeBytes, checksum: draft.checksum };
-        await this.#publish(draft, completeMeta);
-        return completeMeta;
-      },
-    };
+    return draft;
+  }
+
+  async discard(draft: Draft): Promise<void> {
+    await draft.file.close();
+    await this.#files.remove(draft.path);
   }
 
   async close(): Promise<void> {
@@ -146,13 +140,11 @@ export class SnapshotStore {
 
   async #discardIncoming(): Promise<void> {
     const draft = this.#incoming;
-    if (draft === undefined) return;
     this.#incoming = undefined;
-    await draft.file.close();
-    await this.#files.remove(draft.path);
+    if (draft !== undefined) await this.discard(draft);
   }
 
-  async #publish(draft: Draft, meta: SnapshotMeta): Promise<void> {
+  async publish(draft: Draft, meta: SnapshotMeta): Promise<void> {
     const files = this.#files;
     const dir = this.#dir;
     const target = snapshotPath(dir, meta);
@@ -171,12 +163,6 @@ export class SnapshotStore {
     await previous.file.close();
     if (previous.path !== target) await files.remove(previous.path);
   }
-}
-
-/** A local snapshot that is fully written but not yet current. */
-export interface LocalSnapshot {
-  finish(meta: Omit<SnapshotMeta, "sizeBytes" | "checksum">): Promise<SnapshotMeta>;
-  discard(): Promise<void>;
 }
 
 async function appendToDraft(draft: Draft, bytes: Uint8Array): Promise<void> {

@@ -15,13 +15,11 @@ import {
 } from "../core/index.js";
 import type { DurableLog, WriteOutcome } from "./durable-log.js";
 import { DataFolderLost, LogCorrupt, StorageClosed, StorageFailure } from "./errors.js";
-import type { DataDirectoryLock } from "./directory-lock.js";
-import { type StorageContext, openLog } from "./storage-context.js";
+import type { DirectoryLock } from "../../lock/directory-lock.mjs";
 import { type StorageIdentity, type StoredIdentity, writeIdentity } from "./identity.js";
-import { createLog, NO_HARD_STATE } from "./log-recovery.js";
+import { createLog, NO_HARD_STATE, openLog } from "./log-recovery.js";
 import type { LogRecords } from "./record.js";
-import type { SegmentedLog } from "./segmented-log.js";
-import { READ_BYTES } from "./snapshot-file.js";
+import type { SegmentedLog, StorageContext } from "./segmented-log.js";
 import type { SnapshotStore } from "./snapshot-store.js";
 
 /** A snapshot's metadata, without the size and checksum that are derived from its content. */
@@ -34,7 +32,7 @@ interface Contents {
 
 export class RaftStorage implements DurableLog {
   readonly #context: StorageContext;
-  readonly #lock: DataDirectoryLock;
+  readonly #lock: DirectoryLock;
   readonly #snapshots: SnapshotStore;
   #contents: Contents | undefined;
   /** Set after a disk failure or `close()`. Every later write rejects with it. */
@@ -49,7 +47,7 @@ export class RaftStorage implements DurableLog {
   /** Use `openRaftStorage`. */
   constructor(
     context: StorageContext,
-    lock: DataDirectoryLock,
+    lock: DirectoryLock,
     snapshots: SnapshotStore,
     contents: Contents | undefined,
   ) {
@@ -95,7 +93,7 @@ export class RaftStorage implements DurableLog {
     await this.#guarded(async () => {
       await createLog(files, dir);
       await writeIdentity(files, dir, stored);
-      this.#contents = { stored, log: await openLog(this.#context, this.#snapshots) };
+      this.#contents = { stored, log: await openLog(this.#context, this.#snapshots.meta) };
     });
   }
 
@@ -125,20 +123,20 @@ export class RaftStorage implements DurableLog {
   }
 
   firstIndex(): LogIndex {
-    return logIndex(this.#log.firstIndex);
+    return logIndex(this.#log.index.firstIndex);
   }
 
   lastIndex(): LogIndex {
-    return logIndex(this.#log.lastIndex);
+    return logIndex(this.#log.index.lastIndex);
   }
 
   /** Size on disk of the entries in [from, to) that the log holds. */
   sizeBytes(from: number, to: number): number {
-    return this.#log.sizeBytes(from, to);
+    return this.#log.index.sizeBytes(from, to);
   }
 
   term(index: LogIndex): Term | undefined {
-    const found = this.#log.term(index);
+    const found = this.#log.index.term(index);
     return found === undefined ? undefined : termOf(found);
   }
 
@@ -153,18 +151,6 @@ export class RaftStorage implements DurableLog {
 
   snapshotChunk(meta: SnapshotMeta, offset: number, maxBytes: number): Uint8Array | undefined {
     return this.#snapshots.read(meta, offset, maxBytes);
-  }
-
-  /** Reads a snapshot's whole content. Undefined if it has been replaced. */
-  snapshotContent(meta: SnapshotMeta): Uint8Array | undefined {
-    const parts: Uint8Array[] = [];
-    for (let offset = 0; offset < meta.sizeBytes;) {
-      const part = this.snapshotChunk(meta, offset, READ_BYTES);
-      if (part === undefined || part.byteLength === 0) return undefined;
-      parts.push(part);
-      offset += part.byteLength;
-    }
-    return Buffer.concat(parts);
   }
 
   /** @throws StorageFailure, StorageClosed */
@@ -208,7 +194,7 @@ export class RaftStorage implements DurableLog {
   compact(upTo: LogIndex, keepTailEntries: number): Promise<void> {
     return this.#guarded(async () => {
       const covered = Math.min(upTo, this.#snapshots.meta?.index ?? 0);
-      const last = Math.min(covered, this.#log.lastIndex - keepTailEntries);
+      const last = Math.min(covered, this.#log.index.lastIndex - keepTailEntries);
       await this.#log.dropBefore(last + 1);
       if (this.#snapshots.hasSupersededDraft)
         await this.#inAppendOrder(() => this.#snapshots.discardSupersededDraft());
@@ -248,15 +234,17 @@ export class RaftStorage implements DurableLog {
         this.#serialize(async () => {
           const current = this.#snapshots.meta;
           if (current !== undefined && current.index >= position.index) {
-            await draft.discard();
+            await this.#snapshots.discard(draft);
             return current;
           }
-          const logTerm = this.#log.term(position.index);
+          const logTerm = this.#log.index.term(position.index);
           invariant(
             logTerm === position.term,
             `the snapshot at ${position.index} does not match the log`,
           );
-          return draft.finish(position);
+          const meta = { ...position, sizeBytes: draft.sizeBytes, checksum: draft.checksum };
+          await this.#snapshots.publish(draft, meta);
+          return meta;
         }),
       );
     } finally {
@@ -285,7 +273,8 @@ export class RaftStorage implements DurableLog {
   #install(meta: SnapshotMeta): Promise<WriteOutcome> {
     return this.#serialize(async () => {
       if (!(await this.#snapshots.install(meta))) return "snapshot-corrupt";
-      if (this.#log.term(meta.index) !== meta.term) await this.#log.reset(meta.index, meta.term);
+      if (this.#log.index.term(meta.index) !== meta.term)
+        await this.#log.reset(meta.index, meta.term);
       return "durable";
     });
   }

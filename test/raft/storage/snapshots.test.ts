@@ -57,7 +57,9 @@ test("a received snapshot replaces the log and can be read back", async () => {
     expect([reopened.firstIndex(), reopened.lastIndex()]).toEqual([21, 22]);
     expect(reopened.term(logIndex(20))).toBe(7);
     expect(reopened.hardState).toEqual(hardState(2, "b"));
-    expect(Buffer.from(reopened.snapshotContent(meta) ?? [])).toEqual(Buffer.from(CONTENT));
+    expect(Buffer.from(reopened.snapshotChunk(meta, 0, Infinity) ?? [])).toEqual(
+      Buffer.from(CONTENT),
+    );
     expect(reopened.snapshotChunk(meta, 990, 100)).toHaveLength(10);
     expect(reopened.snapshotChunk(meta, 1000, 100)).toHaveLength(0);
     expect(reopened.snapshotChunk(snapshotMeta(19, 7, CONTENT), 0, 100)).toBeUndefined();
@@ -173,7 +175,7 @@ test("a local snapshot replaces the previous one and keeps the log", async () =>
   expect(afterOlderSave).toEqual(meta);
   expect(await snapshotFiles(dir)).toHaveLength(1);
   await withStorage(dir, (reopened) => {
-    expect(Buffer.from(reopened.snapshotContent(meta) ?? []).toString()).toBe("the new");
+    expect(Buffer.from(reopened.snapshotChunk(meta, 0, Infinity) ?? []).toString()).toBe("the new");
     expect([reopened.firstIndex(), reopened.lastIndex()]).toEqual([1, 9]);
   });
 });
