@@ -113,20 +113,12 @@ export function resolveNodeOptions(options: RaftNodeOptions): RaftNodeConfig {
  * restored.
  */
 export function coreOptionsOf(config: RaftNodeConfig): RaftCoreOptions {
-  const { id, log, random, electionTicks, heartbeatTicks } = config;
-  const { maxEntriesBytes, maxInflightMessages, maxUncommittedBytes } = config;
+  const { log } = config;
   return {
-    id,
-    log,
+    ...config,
     hardState: log.hardState,
     membership: log.membership,
     applied: log.snapshot()?.index ?? logIndex(0),
-    random,
-    electionTicks,
-    heartbeatTicks,
-    maxEntriesBytes,
-    maxInflightMessages,
-    maxInflightBytes: maxEntriesBytes * maxInflightMessages,
-    maxUncommittedBytes,
+    maxInflightBytes: config.maxEntriesBytes * config.maxInflightMessages,
   };
 }

@@ -23,8 +23,12 @@ import {
   type RaftNodeOptions,
   resolveNodeOptions,
 } from "./node-options.js";
-import { Listeners, SoftStateTracker } from "./soft-states.js";
-import { PendingProposals, type Proposal, PendingReads } from "./pending-requests.js";
+import {
+  PendingProposals,
+  type Proposal,
+  PendingReads,
+  LeaderWaiters,
+} from "./pending-requests.js";
 import { SnapshotTaker } from "./snapshot-taker.js";
 import { TickClock, TimeoutSlack } from "./timeout-slack.js";
 
@@ -37,8 +41,10 @@ export class RaftNode {
   readonly #snapshots: SnapshotTaker;
   readonly #proposals = new PendingProposals();
   readonly #reads = new PendingReads();
-  readonly #softStates: SoftStateTracker;
-  readonly #membershipListeners = new Listeners<Membership>();
+  readonly #leaderWaiters = new LeaderWaiters();
+  readonly #softStateListeners = new Set<(state: SoftState) => void>();
+  readonly #membershipListeners = new Set<(membership: Membership) => void>();
+  #softState: SoftState;
   readonly #slack: TimeoutSlack;
   #yieldsLeadership = false;
   #ticker: NodeJS.Timeout | undefined;
@@ -75,7 +81,8 @@ export class RaftNode {
       onFailed: config.onSnapshotFailed,
       onFatal,
     });
-    this.#softStates = new SoftStateTracker(core.status());
+    const { role, leader, term } = core.status();
+    this.#softState = { role, leader, term };
   }
 
   /**
@@ -87,7 +94,7 @@ export class RaftNode {
     this.#ticker = setInterval(() => {
       const nowMs = performance.now();
       this.#reads.expire(nowMs);
-      this.#softStates.expire(nowMs);
+      this.#leaderWaiters.expire(nowMs);
       this.#slack.tick(nowMs);
       this.#driver.input(() => {
         // A leader could not apply entries while its state machine is being restored.
@@ -190,8 +197,9 @@ export class RaftNode {
     if (result.kind === "refused") throw new ProposalRefused(result.reason, result.leader);
     this.#driver.schedule();
     const { id, requestTimeoutMs } = this.#config;
-    return this.#softStates.next(({ leader }) => (leader === id ? undefined : leader), {
-      atMs: performance.now() + requestTimeoutMs,
+    return this.#leaderWaiters.add({
+      from: id,
+      deadlineMs: performance.now() + requestTimeoutMs,
       error: new TransferFailed(`${result.to} did not take over in ${requestTimeoutMs} ms`),
     });
   }
@@ -210,7 +218,7 @@ export class RaftNode {
    */
   async waitForLeader(): Promise<NodeId> {
     if (this.#driver.isStopped) throw new NodeStopped();
-    return this.#softStates.current.leader ?? this.#softStates.next(({ leader }) => leader);
+    return this.#softState.leader ?? this.#leaderWaiters.add();
   }
 
   /**
@@ -256,7 +264,7 @@ export class RaftNode {
   }
 
   get softState(): SoftState {
-    return this.#softStates.current;
+    return this.#softState;
   }
 
   /** Index of the last log entry, persisted or not. */
@@ -284,16 +292,20 @@ export class RaftNode {
 
   /** Subscribes to changes of role, leader or term. Returns a function that unsubscribes. */
   onSoftState(listener: (state: SoftState) => void): () => void {
-    return this.#softStates.listen(listener);
+    this.#softStateListeners.add(listener);
+    return () => this.#softStateListeners.delete(listener);
   }
 
   /** Subscribes to configuration changes, committed or not. Returns a function that unsubscribes. */
   onMembership(listener: (membership: Membership) => void): () => void {
-    return this.#membershipListeners.add(listener);
+    this.#membershipListeners.add(listener);
+    return () => this.#membershipListeners.delete(listener);
   }
 
   #handleReady(ready: Ready): void {
-    if (ready.membership !== undefined) this.#membershipListeners.emit(ready.membership);
+    if (ready.membership !== undefined) {
+      for (const listener of this.#membershipListeners) listener(ready.membership);
+    }
     if (ready.softState !== undefined) this.#handleSoftState(ready.softState);
     this.#reads.handleReadIndexes(ready.reads, this.appliedIndex);
     if (ready.restore !== undefined) this.#applier.restore(ready.restore);
@@ -309,11 +321,13 @@ export class RaftNode {
   }
 
   #handleSoftState(next: SoftState): void {
-    const previous = this.#softStates.current;
+    const previous = this.#softState;
     if (previous.role === "leader" && (next.role !== "leader" || next.term !== previous.term)) {
       this.#proposals.rejectAll(new ProposalLost("leadership was lost"));
     }
-    this.#softStates.update(next);
+    this.#softState = next;
+    if (next.leader !== undefined) this.#leaderWaiters.handleLeader(next.leader);
+    for (const listener of this.#softStateListeners) listener(next);
   }
 
   #halt(): void {
@@ -322,6 +336,6 @@ export class RaftNode {
     const error = new NodeStopped();
     this.#proposals.rejectAll(error);
     this.#reads.rejectAll(error);
-    this.#softStates.rejectAll(error);
+    this.#leaderWaiters.rejectAll(error);
   }
 }

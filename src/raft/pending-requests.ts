@@ -1,4 +1,4 @@
-// Tracks pending proposals and reads.
+// Tracks pending proposals, reads and waits for a leader.
 import type { Entry, LogIndex, NodeId, ProposalRejection, Term, ReadReady } from "./core/index.js";
 import { ProposalLost, NoLeader } from "./errors.js";
 
@@ -118,5 +118,47 @@ export class PendingReads {
     for (const { read } of this.#awaitingApply) read.reject(error);
     this.#awaitingIndex.clear();
     this.#awaitingApply = [];
+  }
+}
+
+/** A transfer waits for a leader other than `from`, and fails with `error` at the monotonic time `deadlineMs`. */
+interface Transfer {
+  readonly from: NodeId;
+  readonly deadlineMs: number;
+  readonly error: Error;
+}
+
+interface LeaderWaiter {
+  readonly resolve: (leader: NodeId) => void;
+  readonly reject: (error: Error) => void;
+  readonly transfer: Transfer | undefined;
+}
+
+export class LeaderWaiters {
+  readonly #waiters = new Set<LeaderWaiter>();
+
+  add(transfer?: Transfer): Promise<NodeId> {
+    return new Promise((resolve, reject) => this.#waiters.add({ resolve, reject, transfer }));
+  }
+
+  handleLeader(leader: NodeId): void {
+    for (const waiter of this.#waiters) {
+      if (waiter.transfer?.from === leader) continue;
+      this.#waiters.delete(waiter);
+      waiter.resolve(leader);
+    }
+  }
+
+  expire(nowMs: number): void {
+    for (const waiter of this.#waiters) {
+      if (waiter.transfer === undefined || waiter.transfer.deadlineMs > nowMs) continue;
+      this.#waiters.delete(waiter);
+      waiter.reject(waiter.transfer.error);
+    }
+  }
+
+  rejectAll(error: Error): void {
+    for (const { reject } of this.#waiters) reject(error);
+    this.#waiters.clear();
   }
 }

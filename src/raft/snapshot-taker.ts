@@ -58,7 +58,7 @@ export class SnapshotTaker {
     this.#parts = parts;
   }
 
-  /** `entriesSinceSnapshot` is empty if a snapshot was restored. */
+  /** `entries` is empty if a snapshot was restored. */
   markApplied(entries: readonly Entry[]): void {
     if (entries.length === 0) this.#resetCounters();
     this.#entriesSinceSnapshot += entries.length;
@@ -95,14 +95,8 @@ export class SnapshotTaker {
         throw error;
       },
     );
-    switch (outcome.kind) {
-      case "taken":
-        return outcome.meta;
-      case "none":
-        return undefined;
-      case "failed":
-        throw outcome.error;
-    }
+    if (outcome.kind === "failed") throw outcome.error;
+    return outcome.kind === "taken" ? outcome.meta : undefined;
   }
 
   /** Aborts the snapshot in progress and waits for all background work. */
@@ -136,8 +130,7 @@ export class SnapshotTaker {
   }
 
   #startSnapshot(): Promise<Outcome> {
-    this.#entriesSinceSnapshot = 0;
-    this.#bytesSinceSnapshot = 0;
+    this.#resetCounters();
     const abort = new AbortController();
     const outcome = this.#run(abort.signal).finally(() => (this.#inProgress = undefined));
     this.#inProgress = { outcome, abort };
