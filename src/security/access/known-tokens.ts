@@ -10,7 +10,7 @@ import {
 import type { GrantedPrincipal, Principal } from "./principal.js";
 import type { JwtVerifier } from "./jwt-verifier.js";
 import { type StoredToken, readTokenFile } from "./token-file.js";
-import { type FileLog, WatchedFile } from "./secret-files.js";
+import { WatchedFile, type WatchedFileOptions } from "./secret-files.js";
 import { InvalidTokenLimiter } from "./rate-limits.js";
 
 /**
@@ -36,13 +36,9 @@ export interface NewSession {
   readonly untilMs: number;
 }
 
-export interface KnownTokensOptions {
-  readonly file: string;
+export interface KnownTokensOptions extends Omit<WatchedFileOptions<unknown>, "read"> {
   /** Set if an identity provider's tokens are also accepted. */
   readonly jwtVerifier?: JwtVerifier | undefined;
-  readonly log?: FileLog | undefined;
-  /** Poll interval for the file. Default: 5,000. */
-  readonly checkIntervalMs?: number | undefined;
 }
 
 export class KnownTokens {
@@ -164,7 +160,7 @@ export class KnownTokens {
   }
 
   #jwtVerifierFor(credential: string): JwtVerifier | undefined {
-    return isJwt(credential) ? this.#jwtVerifier : undefined;
+    return JWT_PATTERN.test(credential) ? this.#jwtVerifier : undefined;
   }
 
   #verify(text: string, known: KnownToken, check: typeof verifyToken): boolean {
@@ -188,10 +184,6 @@ function loadKnownTokens(file: string): ReadonlyMap<string, KnownToken> {
       return [id, { stored, principal: { kind: "granted", name, grants }, expiresAtMs }];
     }),
   );
-}
-
-function isJwt(credential: string): boolean {
-  return JWT_PATTERN.test(credential);
 }
 
 function unauthenticated(reason: string): Principal {

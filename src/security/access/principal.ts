@@ -31,8 +31,6 @@ export type Principal =
       readonly retryAfterMs?: number;
     };
 
-type UnauthenticatedPrincipal = Extract<Principal, { readonly kind: "stranger" }>;
-
 export interface AccessRejection {
   readonly code: "unauthenticated" | "forbidden" | "rate_limited";
   readonly message: string;
@@ -106,29 +104,22 @@ export function scopeOfPrincipal(principal: Principal, right: Right): QueueScope
 export function rejectionOf(principal: Principal, right: Right): AccessRejection | undefined {
   if (scopeOfPrincipal(principal, right) !== undefined) return undefined;
   switch (principal.kind) {
-    case "stranger":
-      return unauthenticatedRejection(principal);
-    case "granted":
-      return { code: "forbidden", message: missingRoleMessage(principal, right) };
+    case "stranger": {
+      const { reason: message, retryAfterMs } = principal;
+      if (retryAfterMs === undefined) return { code: "unauthenticated", message };
+      return { code: "rate_limited", message, retryAfterMs };
+    }
+    case "granted": {
+      const roles = principal.grants.map(({ role }) => role).join(" and ");
+      const message = `this call requires the role ${right}, but ${principal.name} has ${roles}`;
+      return { code: "forbidden", message };
+    }
     default:
       return {
         code: "forbidden",
         message: `${nameOf(principal)} may not call this: it is restricted to nodes`,
       };
   }
-}
-
-function unauthenticatedRejection({
-  reason,
-  retryAfterMs,
-}: UnauthenticatedPrincipal): AccessRejection {
-  if (retryAfterMs === undefined) return { code: "unauthenticated", message: reason };
-  return { code: "rate_limited", message: reason, retryAfterMs };
-}
-
-function missingRoleMessage({ name, grants }: GrantedPrincipal, right: Right): string {
-  const roles = grants.map(({ role }) => role).join(" and ");
-  return `this call requires the role ${right}, but ${name} has ${roles}`;
 }
 
 /** Formats a principal for display. */

@@ -5,7 +5,7 @@ import { statSync, closeSync, fsyncSync, openSync, renameSync, rmSync, writeSync
 // use, so no caller is rejected while the file is being replaced.
 
 /** Polls because Kubernetes replaces secrets through symlinks, which file system watches miss. */
-const POLL_INTERVAL_MS = 5_000;
+export const POLL_INTERVAL_MS = 5_000;
 
 /** The logging interface of this module. A pino logger satisfies it. */
 export interface FileLog {
@@ -135,6 +135,13 @@ export function replaceFile(file: string, content: () => string): void {
   renameSync(tempFile, file);
 }
 
+/** @param remedy advice to include if the file is missing */
+export function readFailure(file: string, error: unknown, remedy: string): string {
+  const code = codeOf(error);
+  if (code === "ENOENT") return `${file} does not exist: ${remedy}`;
+  return `${file} cannot be read (${code})`;
+}
+
 export function isMissing(file: string): boolean {
   try {
     closeSync(openSync(file, "r"));
@@ -145,7 +152,7 @@ export function isMissing(file: string): boolean {
 }
 
 /** The system error code, such as ENOENT. */
-export function codeOf(error: unknown): string {
+function codeOf(error: unknown): string {
   return error instanceof Error && "code" in error ? String(error.code) : String(error);
 }
 

@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import { z } from "zod";
 import { parseDateTime } from "../../contract/input/date-time.js";
 import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
-import { AccessError, codeOf, isMissing, replaceFile } from "./secret-files.js";
+import { AccessError, isMissing, replaceFile, readFailure } from "./secret-files.js";
 import { grantsErrorOf, ROLES } from "./grants.js";
 
 /** Each token takes about 400 bytes. */
@@ -68,17 +68,7 @@ export type StoredToken = Readonly<z.infer<typeof storedToken>>;
 /** @throws AccessError if the file is missing, unreadable or not in the format of `taskmesh tokens` */
 export function readTokenFile(file: string): readonly StoredToken[] {
   const text = readSmallFile(file, MAX_FILE_BYTES, 'create it with "taskmesh tokens add"');
-  let content: unknown;
-  try {
-    content = JSON.parse(text);
-  } catch {
-    throw new AccessError(`${file} is not valid JSON`);
-  }
-  const { success, data, error } = tokenFile.safeParse(content);
-  if (!success) {
-    const [issue] = error.issues;
-    throw new AccessError(`${file}: ${issue?.path.join(".") ?? ""} ${issue?.message ?? ""}`);
-  }
+  const data = parseFile(file, text, tokenFile);
   for (const key of ["name", "id"] as const) {
     const seen = new Set<string>();
     for (const token of data.tokens) {
@@ -88,6 +78,22 @@ export function readTokenFile(file: string): readonly StoredToken[] {
     }
   }
   return data.tokens;
+}
+
+/** @throws AccessError that names the first invalid field */
+export function parseFile<T>(file: string, text: string, schema: z.ZodType<T>): T {
+  let content: unknown;
+  try {
+    content = JSON.parse(text);
+  } catch {
+    throw new AccessError(`${file} is not valid JSON`);
+  }
+  const { success, data, error } = schema.safeParse(content);
+  if (!success) {
+    const [issue] = error.issues;
+    throw new AccessError(`${file}: ${issue?.path.join(".") ?? ""} ${issue?.message ?? ""}`);
+  }
+  return data;
 }
 
 /**
@@ -110,10 +116,7 @@ export function readSmallFile(file: string, maxBytes: number, remedy: string): s
   try {
     content = readFileSync(file);
   } catch (error) {
-    const code = codeOf(error);
-    throw new AccessError(
-      code === "ENOENT" ? `${file} does not exist: ${remedy}` : `${file} cannot be read (${code})`,
-    );
+    throw new AccessError(readFailure(file, error, remedy));
   }
   // TextDecoder drops the byte order mark that some editors write.
   if (content.length <= maxBytes) return new TextDecoder().decode(content);

@@ -3,7 +3,7 @@
 import { randomBytes } from "node:crypto";
 import { z } from "zod";
 import { AccessError, isMissing, replaceFile } from "../access/secret-files.js";
-import { optionalTimestamp, readSmallFile } from "../access/token-file.js";
+import { optionalTimestamp, readSmallFile, parseFile } from "../access/token-file.js";
 import type { EncryptionKey } from "./cipher.js";
 
 const MAX_KEYS = 100;
@@ -30,17 +30,7 @@ export type StoredKey = Readonly<z.infer<typeof storedKey>>;
 /** @throws AccessError if the file is missing, unreadable or not in the format of `taskmesh keys` */
 export function readKeyFile(file: string): readonly StoredKey[] {
   const text = readSmallFile(file, MAX_FILE_BYTES, 'create it with "taskmesh keys new"');
-  let content: unknown;
-  try {
-    content = JSON.parse(text);
-  } catch {
-    throw new AccessError(`${file} is not valid JSON`);
-  }
-  const { success, data, error } = keyFile.safeParse(content);
-  if (!success) {
-    const [issue] = error.issues;
-    throw new AccessError(`${file}: ${issue?.path.join(".") ?? ""} ${issue?.message ?? ""}`);
-  }
+  const data = parseFile(file, text, keyFile);
   const ids = data.keys.map(({ id }) => id);
   const duplicate = ids.find((id, index) => ids.indexOf(id) !== index);
   if (duplicate !== undefined) throw new AccessError(`${file} has a duplicate key ${duplicate}`);

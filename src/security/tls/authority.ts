@@ -14,7 +14,7 @@ import {
   X509Certificate,
   X509CertificateGenerator,
 } from "@peculiar/x509";
-import { randomBytes, webcrypto } from "node:crypto";
+import { createPrivateKey, KeyObject, randomBytes, webcrypto } from "node:crypto";
 import { isIP } from "node:net";
 import { type CertifiedIdentity, identityUri } from "./identity.js";
 
@@ -66,7 +66,7 @@ export async function createAuthority(
       await SubjectKeyIdentifierExtension.create(keys.publicKey),
     ],
   });
-  return { certificate: pemOf(certificate), key: await pemOfKey(keys.privateKey) };
+  return pemOf(certificate, keys.privateKey);
 }
 
 /**
@@ -110,7 +110,7 @@ export async function issueCertificate(
       await AuthorityKeyIdentifierExtension.create(issuer.publicKey),
     ],
   });
-  return { certificate: pemOf(certificate), key: await pemOfKey(keys.privateKey) };
+  return pemOf(certificate, keys.privateKey);
 }
 
 function validity({ fromMs, toMs }: ValidityPeriod) {
@@ -128,18 +128,12 @@ function newKeys(): Promise<webcrypto.CryptoKeyPair> {
   return webcrypto.subtle.generateKey(KEY_ALGORITHM, true, ["sign", "verify"]);
 }
 
-function pemOf(certificate: X509Certificate): string {
-  return `${certificate.toString("pem")}\n`;
-}
-
-async function pemOfKey(key: webcrypto.CryptoKey): Promise<string> {
-  const bytes = Buffer.from(await webcrypto.subtle.exportKey("pkcs8", key));
-  const lines = bytes.toString("base64").match(/.{1,64}/g) ?? [];
-  return ["-----BEGIN PRIVATE KEY-----", ...lines, "-----END PRIVATE KEY-----", ""].join("\n");
+function pemOf(certificate: X509Certificate, privateKey: webcrypto.CryptoKey): IssuedCertificate {
+  const key = KeyObject.from(privateKey).export({ format: "pem", type: "pkcs8" });
+  return { certificate: `${certificate.toString("pem")}\n`, key: String(key) };
 }
 
 function importPrivateKey(pem: string): Promise<webcrypto.CryptoKey> {
-  const base64 = pem.replaceAll(/-----[^-]+-----|\s/g, "");
-  const bytes = Buffer.from(base64, "base64");
+  const bytes = createPrivateKey(pem).export({ format: "der", type: "pkcs8" });
   return webcrypto.subtle.importKey("pkcs8", bytes, KEY_ALGORITHM, false, ["sign"]);
 }

@@ -3,6 +3,7 @@ import { createHash, createPrivateKey, X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import type { Config } from "../../platform/config/schema.js";
+import { readFailure } from "../access/secret-files.js";
 
 /** Paths of PEM files. */
 export interface KeyPairFiles {
@@ -138,11 +139,8 @@ function readPem(file: string): Buffer {
   try {
     bytes = readFileSync(file);
   } catch (error) {
-    const code = error instanceof Error && "code" in error ? String(error.code) : String(error);
     const remedy = 'see "taskmesh certs --help" to create it';
-    throw new CertificateError(
-      code === "ENOENT" ? `${file} does not exist: ${remedy}` : `${file} cannot be read (${code})`,
-    );
+    throw new CertificateError(readFailure(file, error, remedy));
   }
   if (bytes.length <= MAX_FILE_BYTES) return bytes;
   throw new CertificateError(`${file} has ${bytes.length} bytes: too large for a certificate`);

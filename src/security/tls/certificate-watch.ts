@@ -16,12 +16,8 @@ import {
   quotedName,
 } from "./certificate-files.js";
 import { identityOf, describeIdentity, creationHint } from "./identity.js";
+import { POLL_INTERVAL_MS } from "../access/secret-files.js";
 
-/**
- * Polls three small files, because Kubernetes replaces secrets through symlinks, which file system watches
- * miss.
- */
-const POLL_INTERVAL_MS = 5_000;
 /** Interval at which a persistent problem is logged again. */
 const REMINDER_INTERVAL_MS = 86_400_000;
 
