@@ -2,7 +2,7 @@
 // become readable after the sync. An entry at or before the last index implies a truncation.
 import type { Entry, HardState } from "../core/index.js";
 import { invariant } from "../core/errors.js";
-import type { EntryIndex, EntryLocation } from "./entry-index.js";
+import { type EntryIndex, type EntryLocation, RecentEntries } from "./entry-index.js";
 import { LogCorrupt } from "./errors.js";
 import type { FileSystem } from "./file-system.js";
 import {
@@ -16,7 +16,6 @@ import {
   readRecord,
   sizeOf,
 } from "./record.js";
-import { RecentEntries } from "./recent-entries.js";
 import {
   putSegmentHeader,
   type Segment,

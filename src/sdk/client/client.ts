@@ -35,9 +35,14 @@ import {
   TaskmeshError,
   UnavailableError,
 } from "../../rpc/calls/client-errors.js";
-import { Delivery } from "./delivery.js";
+import {
+  Delivery,
+  CALL_RULES,
+  type CallOptions,
+  type OpenCall,
+  type OpenCalls,
+} from "./open-calls.js";
 import { MAX_SUBMIT_BATCH, PAGE_ITEMS } from "./fixed-limits.js";
-import { CALL_RULES, type CallOptions, type OpenCall, type OpenCalls } from "./open-calls.js";
 import {
   FLAG,
   validateOptions,

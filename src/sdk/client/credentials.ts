@@ -1,8 +1,7 @@
 // Builds an application's credentials from a certificate, a token or both. The required modules are loaded on
 // demand.
 import type { ChannelCredentials } from "@grpc/grpc-js";
-import type { CertificateSource } from "../../security/tls/application-certificate.js";
-import type { CertificateWatch } from "../../security/tls/certificate-watch.js";
+import type { CertificateSource, CertificateWatch } from "../../security/tls/certificate-watch.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
 import {
@@ -91,8 +90,7 @@ async function loadCertificates(tls: CertificateSource): Promise<CertificateWatc
     validateOptions(files, tls, "tls.");
     requireOptions(files, tls, "ca", "certificate", "key");
   }
-  const { watchApplicationCertificate } =
-    await import("../../security/tls/application-certificate.js");
+  const { watchApplicationCertificate } = await import("../../security/tls/certificate-watch.js");
   try {
     return watchApplicationCertificate(tls);
   } catch (error) {

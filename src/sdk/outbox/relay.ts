@@ -3,9 +3,15 @@ import type { Client } from "pg";
 import type { WorkerLog } from "../worker/worker-options.js";
 import { Batch, type RelayMesh } from "./batch.js";
 import { type Database, disconnect, reasonOf } from "./database.js";
-import { metricsText } from "./metrics.js";
 import { CHANNEL } from "./schema.js";
-import { BatchTransaction, isFullBatch, readBacklog, type Row, type RowStatus } from "./table.js";
+import {
+  BatchTransaction,
+  isFullBatch,
+  readBacklog,
+  type Row,
+  type RowStatus,
+  type Backlog,
+} from "./table.js";
 
 export const POLL_MS = { min: 1, default: 250, max: 60_000 } as const;
 /** How long a call looks for a leader before the relay lets another relay try. */
@@ -235,4 +241,31 @@ export class RunningRelay {
       // A broken logger must not stop the relay.
     }
   }
+}
+
+// The relay's metrics in Prometheus' text format. The SDK does not include a metrics library.
+
+/** @param backlog undefined if the table could not be read */
+function metricsText(backlog: Backlog | undefined, relayed: number): string {
+  const rows = Object.entries(backlog?.rows ?? {}).map(
+    ([status, count]) => [`{status="${status}"}`, count] as const,
+  );
+  const lag = backlog === undefined ? [] : [["", backlog.lagSeconds] as const];
+  return [
+    metric("lag_seconds", "gauge", "Age of the oldest row that is not rejected.", lag),
+    metric("rows", "gauge", "Rows in the outbox, by status.", rows),
+    metric("database_up", "gauge", "1 if the table can be read.", [["", backlog ? 1 : 0]]),
+    metric("relayed_total", "counter", "Rows that this relay has delivered.", [["", relayed]]),
+  ].join("");
+}
+
+function metric(
+  suffix: string,
+  type: "gauge" | "counter",
+  help: string,
+  samples: readonly (readonly [labels: string, value: number])[],
+): string {
+  const name = `taskmesh_outbox_${suffix}`;
+  const lines = samples.map(([labels, value]) => `${name}${labels} ${value}\n`);
+  return `# HELP ${name} ${help}\n# TYPE ${name} ${type}\n${lines.join("")}`;
 }

@@ -10,7 +10,7 @@
 import { createCipheriv, createDecipheriv, createHmac } from "node:crypto";
 import { StringDecoder } from "node:string_decoder";
 import { NUMBERED_PREFIX_LENGTH } from "../../contract/input/transaction-limits.js";
-import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
+import type { TaskDefinition, TaskError } from "../../gen/mesh/v1/task.js";
 import type { Payload } from "../../wire/payload.js";
 
 /** The prefix of every encrypted string. */
@@ -232,4 +232,30 @@ export function stepField({
   readonly name: string;
 }): string {
   return `step.${kind}.${name}`;
+}
+
+// Defines which strings of an error are encrypted: all except its own name.
+
+/** Returns the error with `convert` applied to each of those strings. */
+export function mapErrorTexts(
+  taskId: string,
+  { name, message, stack, details }: TaskError,
+  convert: (text: string, context: EncryptionContext) => string,
+): TaskError {
+  const convertField = (text: string, field: string): string =>
+    convert(text, taskContext(taskId, field));
+  return {
+    name,
+    message: convertField(message, FIELD.message),
+    stack: convertField(stack, FIELD.stack),
+    details: details && {
+      code: convertField(details.code, "code"),
+      causes: details.causes.map((cause, index) => ({
+        ...cause,
+        name: convertField(cause.name, `causes.${index}.name`),
+        message: convertField(cause.message, `causes.${index}.message`),
+        code: convertField(cause.code, `causes.${index}.code`),
+      })),
+    },
+  };
 }

@@ -4,8 +4,8 @@
 import type { ScheduleState } from "../../gen/mesh/v1/schedule.js";
 import type { Task, TaskDefinition, TaskError } from "../../gen/mesh/v1/task.js";
 import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
-import { mapErrorTexts } from "./error-texts.js";
 import {
+  mapErrorTexts,
   type DataOwner,
   FIELD,
   inputContext,

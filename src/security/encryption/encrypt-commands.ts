@@ -12,9 +12,8 @@ import type {
   Release,
 } from "../../gen/mesh/v1/command.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
-import { encryptChanges } from "./encrypt-changes.js";
-import { mapErrorTexts } from "./error-texts.js";
 import {
+  mapErrorTexts,
   FIELD,
   inputContext,
   metadataField,
@@ -22,9 +21,12 @@ import {
   stepField,
   taskContext,
   variableContext,
+  ANY_TASK,
 } from "./cipher.js";
 import type { Keyring } from "./keyring.js";
 import { payloadText } from "../../wire/payload.js";
+import { NUMBERED_PREFIX_LENGTH } from "../../contract/input/transaction-limits.js";
+import type { Change, Placement, SetChange, SubmitChange } from "../../gen/mesh/v1/transaction.js";
 
 export function encryptBatch(
   { atMs, commands, version }: CommandBatch,
@@ -140,9 +142,7 @@ function encryptTransaction(transaction: LoggedTransaction, keyring: Keyring): L
       ending?.$case === "finish"
         ? { $case: "finish", value: encryptFinish(ending.value, keyring) }
         : ending,
-    changes: keyring.isEnabled
-      ? encryptChanges(changes, queue, keyring, (task) => encryptDefinition(task, keyring))
-      : changes,
+    changes: keyring.isEnabled ? encryptChanges(changes, queue, keyring) : changes,
   };
 }
 
@@ -209,4 +209,85 @@ function encryptFailure(id: string, { error }: Dead, keyring: Keyring): Pick<Dea
 function encryptRelease(release: Release, keyring: Keyring): Release {
   const context = taskContext(release.taskId, FIELD.message);
   return { ...release, cause: keyring.encryptFreeText(release.cause, context) };
+}
+
+// Encrypts the data, values and notices in the changes of a transaction. Keys, external IDs and counters stay in
+// plaintext, because Redis must compare them.
+
+/** @param queue the transaction's queue */
+function encryptChanges(changes: readonly Change[], queue: string, keyring: Keyring): Change[] {
+  const encryptNotice = (text: string, target = ""): string =>
+    text && keyring.encrypt(text, noticeContext(target || queue));
+
+  const encryptPlacement = (
+    placement: Placement | undefined,
+    target = "",
+  ): Placement | undefined => {
+    if (placement?.kind?.$case !== "park") return placement;
+    const park = placement.kind.value;
+    return {
+      kind: { $case: "park", value: { ...park, notice: encryptNotice(park.notice, target) } },
+    };
+  };
+
+  const encryptSubmit = (submit: SubmitChange): SubmitChange => {
+    if (submit.task?.$case !== "definition") return submit;
+    const { id, queue: target } = submit.task.value;
+    // Redis completes a numbered ID, so the data is bound to its prefix. See inputContext.
+    const owner = submit.numbered ? id.slice(0, NUMBERED_PREFIX_LENGTH) : id;
+    const value = { ...encryptDefinition({ ...submit.task.value, id: owner }, keyring), id };
+    return {
+      ...submit,
+      task: { $case: "definition", value },
+      placement: encryptPlacement(submit.placement, target),
+    };
+  };
+
+  const encryptSet = (set: SetChange): SetChange => {
+    if (set.value?.$case !== "text" || set.variable === undefined) return set;
+    const { owner, key } = set.variable;
+    const isById = owner?.numbered === false && owner.uniqueKey + owner.link === "";
+    const taskId = owner === undefined ? "" : isById ? owner.id : ANY_TASK;
+    const context = variableContext((owner ?? set.variable).queue || queue, taskId, key);
+    return {
+      ...set,
+      value: { $case: "text", value: set.value.value && keyring.encrypt(set.value.value, context) },
+    };
+  };
+
+  const encryptKind = (kind: Change["kind"]): Change["kind"] => {
+    switch (kind?.$case) {
+      case "branch": {
+        const nested = kind.value.changes.map((change) => ({ kind: encryptKind(change.kind) }));
+        return { $case: "branch", value: { ...kind.value, changes: nested } };
+      }
+      case "submit":
+        return { $case: "submit", value: encryptSubmit(kind.value) };
+      case "edit": {
+        const { task, data, placement } = kind.value;
+        const value = {
+          ...kind.value,
+          data: data && keyring.encrypt(data, taskContext(task?.id ?? "", FIELD.data)),
+          placement: encryptPlacement(placement, task?.queue),
+        };
+        return { $case: "edit", value };
+      }
+      case "set":
+        return { $case: "set", value: encryptSet(kind.value) };
+      case "publish":
+        return {
+          $case: "publish",
+          value: { ...kind.value, text: encryptNotice(kind.value.text, kind.value.queue) },
+        };
+      case "cancel":
+      case "delete":
+      case "trim":
+      case "increment":
+      case "report":
+      case undefined:
+        return kind;
+    }
+  };
+
+  return changes.map(({ kind }) => ({ kind: encryptKind(kind) }));
 }
