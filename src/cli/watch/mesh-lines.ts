@@ -2,10 +2,8 @@
 import { paint, paintStatus } from "../terminal/output.js";
 import { type Column, table, appendGraphics } from "../terminal/table.js";
 import type { MeshFrame, MeshNode } from "./overview-schema.js";
+import { entriesShown } from "../../contract/presentation.js";
 
-/** The minimum number of entries that a bar covers, and the factor by which that grows when a node lags. */
-const MIN_ENTRIES = 32;
-const GROWTH_FACTOR = 4;
 const MAX_CELLS = 64;
 const MIN_CELLS = 16;
 const GAP = "  ";
@@ -109,17 +107,6 @@ function logBar(log: Log, newest: number, entries: number, cells: number): strin
     const stage = STAGES.find(([name]) => (log[name] ?? 0) >= index);
     return stage?.[1] ?? MISSING;
   }).join("");
-}
-
-/** Grows in steps, so that the scale does not change with each entry. Inactive nodes are ignored. */
-function entriesShown({ nodes, redis }: MeshFrame, newest: number): number {
-  const appliedIndexes = nodes
-    .filter(({ state }) => state === "active")
-    .map(({ log }) => log.applied);
-  const maxLag = newest - Math.min(newest, ...appliedIndexes, redis.appliedIndex ?? newest);
-  let entries = MIN_ENTRIES;
-  while (entries * 0.8 < maxLag) entries *= GROWTH_FACTOR;
-  return entries;
 }
 
 const formatIndex = (index: number): string => index.toLocaleString("en");

@@ -1,4 +1,5 @@
 // HTTP calls to the gateway, other than the event stream.
+import type { TASK_FILTERS } from "../../contract/presentation.js";
 import type { ProblemJson } from "../../contract/resources/responses.js";
 
 /** A window event, dispatched when the caller is not or no longer authenticated. */
@@ -67,28 +68,4 @@ function randomKey(): string {
 }
 
 /** The filter parameters of `GET /tasks`. */
-export type TaskFilter = Readonly<
-  Partial<
-    Record<
-      | "status"
-      | "type"
-      | "queue"
-      | "worker"
-      | "concurrencyKey"
-      | "uniqueKey"
-      | "debounceKey"
-      | "idempotencyKey"
-      | "from"
-      | "to"
-      | "finishedFrom"
-      | "finishedTo"
-      | "waitingFor"
-      | "jobId"
-      | "q"
-      | "error"
-      | "group"
-      | "parent",
-      string
-    >
-  >
->;
+export type TaskFilter = Readonly<Partial<Record<(typeof TASK_FILTERS)[number], string>>>;

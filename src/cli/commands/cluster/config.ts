@@ -6,6 +6,7 @@ import { maskedValue } from "../../../platform/config/explain.js";
 import { baseCommand, type CommonOptions, configOf, serverConfigOf } from "../../context.js";
 import { paint, print, printJson, printLines } from "../../terminal/output.js";
 import { table } from "../../terminal/table.js";
+import { valueAt } from "../../../contract/presentation.js";
 
 interface ConfigOptions extends CommonOptions {
   readonly json?: boolean;
@@ -63,11 +64,8 @@ interface ShownValue {
 }
 
 function valueOf({ config, sourceOf }: LoadedConfig, path: readonly string[]): ShownValue {
-  let value: unknown = config;
-  for (const key of path) {
-    value = typeof value === "object" && value !== null ? Reflect.get(value, key) : undefined;
-  }
-  return { key: path.join("."), value: maskedValue(path, value) ?? null, source: sourceOf(path) };
+  const key = path.join(".");
+  return { key, value: maskedValue(path, valueAt(config, key)) ?? null, source: sourceOf(path) };
 }
 
 function fileText(file: string | undefined): string {

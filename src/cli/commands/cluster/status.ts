@@ -24,6 +24,7 @@ import {
   truncate,
 } from "../../terminal/output.js";
 import { formatDuration, relativeTime, table, type Column } from "../../terminal/table.js";
+import { limitPerKind } from "../../../contract/presentation.js";
 
 interface StatusOptions extends ClientOptions {
   readonly watch?: boolean;
@@ -208,13 +209,10 @@ export function attentionCommand(): Command {
   });
 }
 
-/** Keeps one kind of problem from pushing the others off the screen. */
 const SHOWN_PER_KIND = 5;
 
 function attentionLines({ problems, omitted, partial, queues }: AttentionJson): string[] {
-  const shown = objectsOf(problems).filter(
-    ({ kind }, at, all) => all[at - SHOWN_PER_KIND]?.kind !== kind,
-  );
+  const shown = limitPerKind(objectsOf(problems), SHOWN_PER_KIND);
   const hidden = objectsOf(problems).length - shown.length + omitted;
   const lines = formatPairs(shown.flatMap(problemRows));
   if (lines.length === 0) lines.push("nothing needs attention");

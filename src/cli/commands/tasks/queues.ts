@@ -18,6 +18,7 @@ import { type GatewayClient, queryStringOf, textOf } from "../../connect/gateway
 import { printLines, printOutput } from "../../terminal/output.js";
 import { type Column, table } from "../../terminal/table.js";
 import { formatExactDuration } from "../../../contract/input/duration.js";
+import { valueAt } from "../../../contract/presentation.js";
 
 interface Rate {
   readonly count: number;
@@ -162,12 +163,7 @@ async function queue(action: Action, name: string, options: QueueOptions): Promi
 function optionsOf(queueJson: object): Map<string, string> {
   const options = new Map<string, string>();
   for (const [option, path] of Object.entries(LIMIT_OF_OPTION)) {
-    const value = path
-      .split(".")
-      .reduce<unknown>(
-        (outer, name) => (outer as Record<string, unknown> | null)?.[name],
-        queueJson,
-      );
+    const value = valueAt(queueJson, path);
     if (value === true) options.set(option, "");
     else if (typeof value === "object" && value !== null) {
       const { burst, ...limit } = value as NonNullable<QueueJson["rate"]>;

@@ -24,6 +24,7 @@ import { ExitError, usageError } from "../../exit.js";
 import { formatPairs, print, printJson, printOutput } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
 import { taskTable } from "./task-view.js";
+import { TASK_FILTERS } from "../../../contract/presentation.js";
 
 const DEFAULT_LIMIT = 50;
 const ACTIONS = ["list", "retry", "cancel", "delete", "drop", "waiting"] as const;
@@ -184,28 +185,7 @@ async function applyToAllPages(
 
 // Task filter options. They mirror the parameters of GET /tasks.
 
-const FILTERS = [
-  "status",
-  "type",
-  "queue",
-  "worker",
-  "concurrencyKey",
-  "uniqueKey",
-  "debounceKey",
-  "idempotencyKey",
-  "parent",
-  "from",
-  "to",
-  "finishedFrom",
-  "finishedTo",
-  "waitingFor",
-  "jobId",
-  "error",
-  "group",
-  "search",
-] as const;
-
-export type TaskFilterOptions = Readonly<Partial<Record<(typeof FILTERS)[number], string>>>;
+type TaskFilterOptions = Partial<Record<(typeof TASK_FILTERS)[number] | "search", string>>;
 
 function withTaskFilter(command: CliCommand): CliCommand {
   return command
@@ -234,9 +214,8 @@ function withTaskFilter(command: CliCommand): CliCommand {
 
 /** Converts the options to the gateway's filter parameters. */
 function filterOf(options: TaskFilterOptions): Record<string, string> {
+  const values = { ...options, q: options.search };
   return Object.fromEntries(
-    FILTERS.flatMap((name) =>
-      options[name] === undefined ? [] : [[name === "search" ? "q" : name, options[name]]],
-    ),
+    TASK_FILTERS.flatMap((name) => (values[name] === undefined ? [] : [[name, values[name]]])),
   );
 }

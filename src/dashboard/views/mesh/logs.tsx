@@ -5,10 +5,7 @@ import { Figure } from "../../components/figure.js";
 import { hrefOf } from "../../state/route.js";
 import { shownNodes } from "./layout.js";
 import { ConceptLink } from "./event-list.js";
-
-/** The minimum number of entries shown, and the factor by which that grows when a node lags. */
-const MIN_ENTRIES = 32;
-const GROWTH_FACTOR = 4;
+import { MIN_ENTRIES, entriesShown } from "../../../contract/presentation.js";
 
 const LOG_POSITIONS = ["last", "durable", "commit", "applied", "snapshot"] as const;
 const TITLES: Readonly<Record<(typeof LOG_POSITIONS)[number], string>> = {
@@ -95,15 +92,4 @@ function Bar({ log, newest, entryCount }: BarProps) {
       ))}
     </div>
   );
-}
-
-// Grows in steps, so that the scale does not change with each entry. Inactive nodes are ignored.
-function entriesShown({ nodes, redis }: Frame, newest: number): number {
-  const appliedIndexes = nodes
-    .filter(({ state }) => state === "active")
-    .map(({ log }) => log.applied);
-  const maxLag = newest - Math.min(newest, ...appliedIndexes, redis.appliedIndex ?? newest);
-  let entryCount = MIN_ENTRIES;
-  while (entryCount * 0.8 < maxLag) entryCount *= GROWTH_FACTOR;
-  return entryCount;
 }

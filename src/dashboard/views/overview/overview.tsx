@@ -16,9 +16,9 @@ import { currentRoute, goTo, hrefOf, setParams } from "../../state/route.js";
 import { UNSERVED_CODE } from "../health/checks.js";
 import { Charts } from "../queues/charts.js";
 import { WaitCounts } from "../queues/queue-table.js";
+import { limitPerKind } from "../../../contract/presentation.js";
 import "./overview.css";
 
-/** Keeps one kind of problem from pushing the others off the screen. */
 const SHOWN_PER_KIND = 3;
 
 export function Overview({ snapshot }: { readonly snapshot: Snapshot }) {
@@ -50,9 +50,7 @@ function Problems({ attention, failure, snapshot: { frame, nowMs, isPast } }: Pr
   const reasons = frame.health.reasons.filter(
     ({ code }) => code !== UNSERVED_CODE || !listsUnserved,
   );
-  const shown = problems.filter(
-    ({ kind }, at) => showsAll.value || problems[at - SHOWN_PER_KIND]?.kind !== kind,
-  );
+  const shown = showsAll.value ? problems : limitPerKind(problems, SHOWN_PER_KIND);
   return (
     <section aria-labelledby="attention">
       <h2 id="attention">Needs attention</h2>

@@ -16,6 +16,7 @@ import { endMs } from "../../state/store.js";
 import { externalWorkersOf, processOf } from "../workers/external.js";
 import type { Order } from "./task-search.js";
 import type { WorkersJson } from "../../../contract/resources/cluster.js";
+import { TASK_FILTERS } from "../../../contract/presentation.js";
 
 const STATES = ["scheduled", "pending", "running", "completed", "dead", "cancelled"] as const;
 /** The queues offered in the dropdown. Any other can be set in the URL. */
@@ -229,30 +230,11 @@ function setFilter(name: string, value: string): void {
   setParams({ [name]: value.trim() === "" ? null : value.trim() });
 }
 
-// The filter parameters in the URL, which match those of `GET /tasks`.
-
-const FILTER_NAMES = [
-  "status",
-  "type",
-  "queue",
-  "worker",
-  ...KEY_NAMES,
-  "from",
-  "to",
-  "finishedFrom",
-  "finishedTo",
-  "waitingFor",
-  "q",
-  "error",
-  "group",
-  "parent",
-] as const;
-
 /** The filter in the URL. */
 export function currentFilter(): TaskFilter {
   const { params } = currentRoute();
   return Object.fromEntries(
-    FILTER_NAMES.flatMap((name) => {
+    TASK_FILTERS.flatMap((name) => {
       // Spaces are part of a key.
       const value = (name in KEY_TITLES ? params[name] : params[name]?.trim()) ?? "";
       return value === "" ? [] : [[name, value]];
@@ -262,7 +244,7 @@ export function currentFilter(): TaskFilter {
 
 /** Parameters that clear every filter. */
 export const NO_FILTER: Readonly<Record<string, null>> = Object.fromEntries(
-  FILTER_NAMES.map((name) => [name, null]),
+  TASK_FILTERS.map((name) => [name, null]),
 );
 
 export const isFiltered = (filter: TaskFilter): boolean => Object.keys(filter).length > 0;

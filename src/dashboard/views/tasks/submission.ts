@@ -3,6 +3,7 @@ import { copyOfJob } from "../../../contract/jobs.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import { parseDurationField, fieldText, parseJsonField } from "../form-fields.js";
 import { formatExactDuration } from "../../../contract/input/duration.js";
+import { valueAt } from "../../../contract/presentation.js";
 
 /**
  * The fields other than type and data. Each name is a path in the body of `POST /tasks`
@@ -94,9 +95,7 @@ export function copiedText(task: TaskJson, option: Option): string {
   };
   if (option.name === "onDependencyFailure" && copy.after.length === 0) return "";
   if (option.name === "keyScope" && copy.uniqueKey === null) return "";
-  const value = option.name
-    .split(".")
-    .reduce<unknown>((outer, name) => (outer as Record<string, unknown> | null)?.[name], copy);
+  const value = valueAt(copy, option.name);
   if (value === null || value === undefined) return "";
   if ("isDuration" in option) return formatExactDuration(value as number);
   if (Array.isArray(value)) return value.join(", ");

@@ -1,0 +1,53 @@
+// Rules that the CLI and the dashboard share. This module must run in a browser.
+
+/** The filter parameters of `GET /tasks`. */
+export const TASK_FILTERS = [
+  "status",
+  "type",
+  "queue",
+  "worker",
+  "concurrencyKey",
+  "uniqueKey",
+  "debounceKey",
+  "idempotencyKey",
+  "parent",
+  "from",
+  "to",
+  "finishedFrom",
+  "finishedTo",
+  "waitingFor",
+  "jobId",
+  "error",
+  "group",
+  "q",
+] as const;
+
+/** Keeps one kind of problem from pushing the others off the screen. `problems` is grouped by kind. */
+export function limitPerKind<T extends { kind: string }>(problems: readonly T[], max: number): T[] {
+  return problems.filter(({ kind }, at) => problems[at - max]?.kind !== kind);
+}
+
+/** The value at a dotted path, such as "retention.deadMs". */
+export function valueAt(root: unknown, path: string): unknown {
+  let value = root;
+  for (const name of path.split(".")) value = (value as Record<string, unknown> | null)?.[name];
+  return value;
+}
+
+/** The minimum number of entries that a log bar covers, and the factor by which that grows when a node lags. */
+export const MIN_ENTRIES = 32;
+const GROWTH_FACTOR = 4;
+
+interface LogPositions {
+  readonly nodes: readonly { readonly state: string; readonly log: { readonly applied: number } }[];
+  readonly redis: { readonly appliedIndex: number | null };
+}
+
+/** Grows in steps, so that the scale does not change with each entry. Inactive nodes are ignored. */
+export function entriesShown({ nodes, redis }: LogPositions, newest: number): number {
+  const applied = nodes.filter(({ state }) => state === "active").map(({ log }) => log.applied);
+  const maxLag = newest - Math.min(newest, ...applied, redis.appliedIndex ?? newest);
+  let entries = MIN_ENTRIES;
+  while (entries * 0.8 < maxLag) entries *= GROWTH_FACTOR;
+  return entries;
+}
