@@ -1,31 +1,18 @@
 // The login page.
-import { useSignal } from "@preact/signals";
-import { reasonOf } from "../state/calls.js";
 import { isLoginNeeded, loggedInAs, logIn } from "../state/session.js";
+import { fieldText } from "../views/form-fields.js";
+import { useSubmit } from "../components/submit.js";
 
 export function Login() {
-  const problem = useSignal<string | null>(null);
-  const isSending = useSignal(false);
-  const submit = async (event: SubmitEvent): Promise<void> => {
-    event.preventDefault();
-    if (isSending.peek()) return;
-    const token = new FormData(event.currentTarget as HTMLFormElement).get("token");
-    isSending.value = true;
-    problem.value = null;
-    try {
-      await logIn(typeof token === "string" ? token.trim() : "");
-      if (isLoginNeeded()) {
-        problem.value = `The token of ${loggedInAs() ?? "nobody"} does not have read access.`;
-      }
-    } catch (error) {
-      problem.value = reasonOf(error);
-    }
-    isSending.value = false;
-  };
+  const { onSubmit, problem, isSending } = useSubmit(async (fields) => {
+    await logIn(fieldText(fields, "token"));
+    if (isLoginNeeded())
+      throw new Error(`The token of ${loggedInAs() ?? "nobody"} does not have read access.`);
+  });
   return (
     <main class="login">
       <h1>taskmesh</h1>
-      <form onSubmit={(event) => void submit(event)}>
+      <form onSubmit={onSubmit}>
         <label>
           Token
           <input

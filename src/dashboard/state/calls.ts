@@ -1,6 +1,7 @@
 // HTTP calls to the gateway, other than the event stream.
 import type { TASK_FILTERS } from "../../contract/presentation.js";
 import type { ProblemJson } from "../../contract/resources/responses.js";
+import { tryParse } from "../../contract/jobs.js";
 
 /** A window event, dispatched when the caller is not or no longer authenticated. */
 export const UNAUTHENTICATED_EVENT = "taskmesh-refused";
@@ -43,7 +44,7 @@ export async function call<T>(
   const text = await response.text();
   if (response.ok) return (text === "" ? undefined : JSON.parse(text)) as T;
   if (response.status === 401) dispatchEvent(new Event(UNAUTHENTICATED_EVENT));
-  const problem = problemOf(text);
+  const problem = (tryParse(text) ?? {}) as ProblemJson;
   const message = problem.detail ?? problem.title ?? `The gateway returned ${response.status}.`;
   throw new CallFailed(message, problem.code ?? null);
 }
@@ -51,14 +52,6 @@ export async function call<T>(
 /** Returns the message of any thrown value. */
 export function reasonOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
-}
-
-function problemOf(text: string): ProblemJson {
-  try {
-    return JSON.parse(text) as ProblemJson;
-  } catch {
-    return {};
-  }
 }
 
 // `crypto.randomUUID` is available only on HTTPS and localhost.

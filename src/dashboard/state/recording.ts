@@ -1,6 +1,7 @@
 // Saves the last ten minutes to a file, and loads such a file in another dashboard.
 import type { Frame, OverviewEvent } from "../../contract/resources/overview.js";
 import type { History, Recording } from "./history.js";
+import { tryParse } from "../../contract/jobs.js";
 
 const KIND = "taskmesh recording";
 const VERSION = 1;
@@ -32,8 +33,9 @@ export function saveRecording(history: History): void {
  */
 export async function readRecording(file: File): Promise<Recording> {
   if (file.size > MAX_BYTES) throw new Error(`${file.name} is too large to be a recording.`);
-  const content = parseObject(await file.text());
-  if (content?.["kind"] !== KIND) throw new Error(`${file.name} is not a taskmesh recording.`);
+  const content = tryParse(await file.text());
+  if (!isRecord(content) || content["kind"] !== KIND)
+    throw new Error(`${file.name} is not a taskmesh recording.`);
   if (content["version"] !== VERSION) {
     throw new Error(`${file.name} was saved by a different dashboard version.`);
   }
@@ -42,15 +44,6 @@ export async function readRecording(file: File): Promise<Recording> {
     throw new Error(`${file.name} is corrupt.`);
   }
   return { frames, happenings };
-}
-
-function parseObject(text: string): Record<string, unknown> | undefined {
-  try {
-    const content: unknown = JSON.parse(text);
-    return isRecord(content) ? content : undefined;
-  } catch {
-    return undefined;
-  }
 }
 
 const isRecord = (value: unknown): value is Record<string, unknown> =>

@@ -18,6 +18,7 @@ import { canDo } from "../../state/session.js";
 import { parseDurationField, fieldText } from "../form-fields.js";
 import { pauseOrResume } from "./queue.js";
 import { formatExactDuration } from "../../../contract/input/duration.js";
+import { useSubmit } from "../../components/submit.js";
 
 type Rate = NonNullable<QueueJson["rate"]>;
 
@@ -89,16 +90,11 @@ interface LimitsFormProps {
 
 function LimitsForm({ queue, onClose }: LimitsFormProps) {
   const { name, concurrency, rate, weight, perKey } = queue;
-  const save = async (event: SubmitEvent): Promise<void> => {
-    event.preventDefault();
-    const fields = new FormData(event.currentTarget as HTMLFormElement);
-    await runAndNotify(
-      saveLimits(fields, queue).then(onClose),
-      () => `Saved the limits of ${name}.`,
-    );
-  };
+  const { onSubmit } = useSubmit((fields) =>
+    runAndNotify(saveLimits(fields, queue).then(onClose), () => `Saved the limits of ${name}.`),
+  );
   return (
-    <form class="controls limits" aria-label="Limits" onSubmit={(event) => void save(event)}>
+    <form class="controls limits" aria-label="Limits" onSubmit={onSubmit}>
       <fieldset class="controls">
         <legend>Whole queue</legend>
         <Field label="Concurrency" name="concurrency" value={concurrency} hint="no limit" />
@@ -115,7 +111,7 @@ function LimitsForm({ queue, onClose }: LimitsFormProps) {
         <DurationField
           label={WORKER_WAIT_LABEL}
           name="workerWaitMs"
-          value={queue.workerWaitMs ?? null}
+          value={queue.workerWaitMs}
           hint={formatExactDuration(DEFAULT_WORKER_WAIT_MS)}
         />
       </fieldset>
@@ -124,7 +120,7 @@ function LimitsForm({ queue, onClose }: LimitsFormProps) {
         <Field
           label="Concurrency"
           name="perKey.concurrency"
-          value={perKey?.concurrency ?? null}
+          value={perKey?.concurrency}
           hint="no limit"
         />
         <RateFields name="perKey.rate" rate={perKey?.rate ?? null} />
@@ -151,26 +147,23 @@ function RetentionFields({ retention }: { readonly retention: QueueJson["retenti
   return (
     <fieldset class="controls">
       <legend>Retention of tasks submitted from now on</legend>
-      {RETENTION_STATUSES.map(({ status, title }) => {
-        const ms = retention?.[`${status}Ms`] ?? null;
-        return (
-          <div key={status} class="retained" role="group" aria-label={title}>
-            <DurationField
-              label={`${title}: keep for`}
-              name={`${status}Ms`}
-              value={ms}
-              hint="1h, 30d"
-            />
-            <Field
-              label="at most"
-              name={`${status}Count`}
-              value={retention?.[`${status}Count`] ?? null}
-              hint="no limit"
-              min="0"
-            />
-          </div>
-        );
-      })}
+      {RETENTION_STATUSES.map(({ status, title }) => (
+        <div key={status} class="retained" role="group" aria-label={title}>
+          <DurationField
+            label={`${title}: keep for`}
+            name={`${status}Ms`}
+            value={retention?.[`${status}Ms`]}
+            hint="1h, 30d"
+          />
+          <Field
+            label="at most"
+            name={`${status}Count`}
+            value={retention?.[`${status}Count`]}
+            hint="no limit"
+            min="0"
+          />
+        </div>
+      ))}
     </fieldset>
   );
 }
@@ -181,12 +174,7 @@ function RateFields({ name, rate }: { readonly name: string; readonly rate: Rate
     rate !== null && rate.fixedWindow !== true && rate.burst !== defaultBurst(rate);
   return (
     <>
-      <Field
-        label="Rate limit"
-        name={`${name}.count`}
-        value={rate?.count ?? null}
-        hint="no limit"
-      />
+      <Field label="Rate limit" name={`${name}.count`} value={rate?.count} hint="no limit" />
       <Field
         label="Period in seconds"
         name={`${name}.seconds`}
@@ -207,14 +195,14 @@ function RateFields({ name, rate }: { readonly name: string; readonly rate: Rate
 interface FieldProps {
   readonly label: string;
   readonly name: string;
-  readonly value: number | null;
+  readonly value: number | null | undefined;
   /** What an empty field means. */
   readonly hint: string;
   readonly step?: string;
   readonly min?: string;
 }
 
-function Field({ label, name, value, hint, step = "1", min = step }: FieldProps) {
+function Field({ label, name, value = null, hint, step = "1", min = step }: FieldProps) {
   return (
     <label>
       {label}{" "}
@@ -231,7 +219,7 @@ function Field({ label, name, value, hint, step = "1", min = step }: FieldProps)
   );
 }
 
-function DurationField({ label, name, value, hint }: FieldProps) {
+function DurationField({ label, name, value = null, hint }: FieldProps) {
   const text = value === null ? "" : formatExactDuration(value);
   return (
     <label>

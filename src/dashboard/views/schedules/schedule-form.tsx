@@ -15,6 +15,7 @@ import {
   timingText,
 } from "./timing-fields.js";
 import { fieldText, parseFormJson } from "../form-fields.js";
+import { useSubmit } from "../../components/submit.js";
 
 export interface ScheduleFormProps {
   /** The schedule to edit. Omit it to create one. */
@@ -30,28 +31,21 @@ export function ScheduleForm({ schedule, nowMs, onClose }: ScheduleFormProps) {
   const text = useSignal(timingText(schedule));
   const misfire = useSignal(schedule?.misfire ?? "once");
   const timing = (): TimingSettings => timingSettings(text.value, schedule);
-  const problem = useSignal<string | null>(null);
-  const save = async (event: SubmitEvent): Promise<void> => {
-    event.preventDefault();
-    const fields = new FormData(event.currentTarget as HTMLFormElement);
+  const { onSubmit, problem } = useSubmit(async (fields) => {
     const name = schedule?.name ?? fieldText(fields, "name");
-    try {
-      if (schedule === undefined) await requireUnusedName(name);
-      await putSchedule(name, {
-        ...timing(),
-        task: parseTemplate(fieldText(fields, "task")),
-        paused: schedule?.paused || undefined,
-        misfire: misfire.value,
-      });
-      showNotice(`${name} is saved.`);
-      refetchAll();
-      onClose(name);
-    } catch (error) {
-      problem.value = reasonOf(error);
-    }
-  };
+    if (schedule === undefined) await requireUnusedName(name);
+    await putSchedule(name, {
+      ...timing(),
+      task: parseTemplate(fieldText(fields, "task")),
+      paused: schedule?.paused || undefined,
+      misfire: misfire.value,
+    });
+    showNotice(`${name} is saved.`);
+    refetchAll();
+    onClose(name);
+  });
   return (
-    <form class="schedule-form" onSubmit={(event) => void save(event)}>
+    <form class="schedule-form" onSubmit={onSubmit}>
       <h2>{schedule === undefined ? "New schedule" : `Change ${schedule.name}`}</h2>
       <div class="parts">
         <div class="fields">

@@ -15,16 +15,17 @@ import { canDo } from "../../state/session.js";
 import { formatSentence } from "./task-history.js";
 import { copiedText, dataOf, EXAMPLES, OPTIONS, submissionOf } from "./submission.js";
 import { useTypes } from "./filters.js";
+import { useSubmit } from "../../components/submit.js";
 
 export function SubmitForm({ snapshot }: { readonly snapshot: Snapshot }) {
   const types = useTypes();
   const { params } = currentRoute();
   const type =
     params["type"] ?? Object.keys(EXAMPLES).find((one) => types.includes(one)) ?? types[0] ?? "";
-  if (!canDo(snapshot, "submit")) {
-    return (
-      <section class="view">
-        <h1>Submit a task</h1>
+  return (
+    <section class="view">
+      <h1>Submit a task</h1>
+      {!canDo(snapshot, "submit") ? (
         <Empty>
           {snapshot.isPast
             ? "You are viewing the past. Go back to now to submit a task."
@@ -32,13 +33,7 @@ export function SubmitForm({ snapshot }: { readonly snapshot: Snapshot }) {
               ? "This dashboard is read-only."
               : "Your token does not let you submit."}
         </Empty>
-      </section>
-    );
-  }
-  return (
-    <section class="view">
-      <h1>Submit a task</h1>
-      {types.length === 0 && type === "" ? (
+      ) : types.length === 0 && type === "" ? (
         <Empty>No worker has registered a task type yet.</Empty>
       ) : (
         <Form type={type} types={types} copyFromId={params["like"] ?? null} />
@@ -55,32 +50,20 @@ interface FormProps {
 }
 
 function Form({ type, types, copyFromId }: FormProps) {
-  const problem = useSignal<string | null>(null);
-  const isSending = useSignal(false);
   const { form, original } = usePrefill(
     type,
     copyFromId,
     (error) => (problem.value = reasonOf(error)),
   );
   const isLoading = copyFromId !== null && original === undefined;
-  const submit = async (event: SubmitEvent): Promise<void> => {
-    event.preventDefault();
-    if (isSending.peek()) return;
-    isSending.value = true;
-    problem.value = null;
-    try {
-      const fields = new FormData(event.currentTarget as HTMLFormElement);
-      const task = await call<SubmittedTaskJson>("POST", "tasks", submissionOf(fields, original));
-      const warnings = submissionWarnings(task).map((message) => formatSentence({ message }));
-      if (warnings.length > 0) showError(warnings.join(" "));
-      goTo("tasks", task.id);
-    } catch (error) {
-      problem.value = reasonOf(error);
-    }
-    isSending.value = false;
-  };
+  const { onSubmit, problem, isSending } = useSubmit(async (fields): Promise<void> => {
+    const task = await call<SubmittedTaskJson>("POST", "tasks", submissionOf(fields, original));
+    const warnings = submissionWarnings(task).map((message) => formatSentence({ message }));
+    if (warnings.length > 0) showError(warnings.join(" "));
+    goTo("tasks", task.id);
+  });
   return (
-    <form ref={form} class="submit" onSubmit={(event) => void submit(event)}>
+    <form ref={form} class="submit" onSubmit={onSubmit}>
       <label>
         Type
         <select

@@ -1,13 +1,13 @@
 // The forms that edit a waiting task and send it an event.
-import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import { showNotice } from "../../components/confirm.js";
 import { refetchAll } from "../../state/responses.js";
-import { call, reasonOf } from "../../state/calls.js";
+import { call } from "../../state/calls.js";
 import { parseDurationField, fieldText, parseJsonField } from "../form-fields.js";
 import { dataOf } from "./submission.js";
+import { useSubmit } from "../../components/submit.js";
 
 export interface TaskDialogProps {
   readonly task: TaskJson;
@@ -107,27 +107,16 @@ interface FormDialogProps {
 
 function FormDialog({ title, action, send, onClose, children }: FormDialogProps) {
   const dialog = useRef<HTMLDialogElement>(null);
-  const problem = useSignal<string | null>(null);
-  const isSending = useRef(false);
   useEffect(() => dialog.current?.showModal(), []);
-  const submit = async (event: SubmitEvent): Promise<void> => {
-    event.preventDefault();
-    if (isSending.current) return;
-    isSending.current = true;
-    problem.value = null;
-    try {
-      showNotice(await send(new FormData(event.currentTarget as HTMLFormElement)));
-      dialog.current?.close();
-      refetchAll();
-    } catch (error) {
-      problem.value = reasonOf(error);
-    }
-    isSending.current = false;
-  };
+  const { onSubmit, problem } = useSubmit(async (fields) => {
+    showNotice(await send(fields));
+    dialog.current?.close();
+    refetchAll();
+  });
   return (
     <dialog ref={dialog} aria-labelledby="form-title" onClose={onClose}>
       <h2 id="form-title">{title}</h2>
-      <form class="submit" onSubmit={(event) => void submit(event)}>
+      <form class="submit" onSubmit={onSubmit}>
         {children}
         {problem.value === null ? null : <p role="alert">{problem.value}</p>}
         <div class="actions">
