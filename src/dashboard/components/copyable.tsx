@@ -1,15 +1,9 @@
-// An ID that is copied in full on click, even if it is shown shortened.
+// An ID that is copied in full on click, even if it is clipped.
 import { useSignal } from "@preact/signals";
 
 const COPIED_NOTICE_MS = 1_200;
 
-export interface CopyableProps {
-  readonly text: string;
-  /** A shorter text to display if space is limited. */
-  readonly short?: string;
-}
-
-export function Copyable({ text, short = text }: CopyableProps) {
+export function Copyable({ text }: { readonly text: string }) {
   const copiedText = useSignal<string | null>(null);
   const copy = async (event: MouseEvent): Promise<void> => {
     event.stopPropagation();
@@ -27,7 +21,7 @@ export function Copyable({ text, short = text }: CopyableProps) {
       title={`Copy ${text}`}
       onClick={(event) => void copy(event)}
     >
-      {copiedText.value === text ? "copied" : short}
+      {copiedText.value === text ? "copied" : text}
     </button>
   );
 }

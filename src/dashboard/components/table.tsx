@@ -280,16 +280,8 @@ function cellClass<Row>({ align, isHiddenOnPhone }: Column<Row>): string {
   return `cell${align === "end" ? " end" : ""}${isHiddenOnPhone === true ? " extra" : ""}`;
 }
 
-// Freezes a value while the pointer is down, so that the click target cannot change under it.
-
-export interface FrozenValue<Value> {
-  /** The latest value, or the value from when the pointer went down. */
-  readonly value: Value;
-  /** For `onPointerDown`. */
-  readonly freeze: () => void;
-}
-
-function useFrozenWhilePressed<Value>(latest: Value): FrozenValue<Value> {
+/** Freezes a value from `freeze` until the pointer is released, so that the click target cannot change under it. */
+function useFrozenWhilePressed<Value>(latest: Value): { value: Value; freeze: () => void } {
   const frozen = useSignal<{ readonly value: Value } | null>(null);
   const freeze = (): void => {
     frozen.value = { value: latest };

@@ -66,9 +66,7 @@ function Search() {
   const field = useSyncedInput(isInList ? (params["q"] ?? "") : "");
   const search = (event: SubmitEvent): void => {
     event.preventDefault();
-    const input = (event.currentTarget as HTMLFormElement).elements.namedItem(SEARCH_FIELD_ID);
-    const text = input instanceof HTMLInputElement ? input.value.trim() : "";
-    const q = text === "" ? null : text;
+    const q = field.current.value.trim() || null;
     // In the task list, the search is added to the other filters.
     if (isInList) setParams({ q });
     else goTo("tasks", null, { q });
@@ -99,10 +97,6 @@ const TABLE_SHORTCUTS = [
 
 function openShortcutList(): void {
   isShortcutListOpen.value = true;
-}
-
-function ShortcutList() {
-  return isShortcutListOpen.value ? <ShortcutDialog /> : null;
 }
 
 function ShortcutDialog() {
@@ -158,7 +152,7 @@ export function Shell() {
         <Timeline snapshot={snapshot} />
       )}
       <Dialogs />
-      <ShortcutList />
+      {isShortcutListOpen.value ? <ShortcutDialog /> : null}
     </>
   );
 }

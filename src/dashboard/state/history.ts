@@ -113,7 +113,9 @@ export class History {
     const base = this.#frames[firstAfter(this.#frames, baseMs) - 1] ?? oldest;
     // A burst that began before the oldest frame is replayed onto that frame in full.
     const fromMs = Math.min(base.atMs, baseMs);
-    return replay(base.frame, this.#events.slice(firstAfter(this.#events, fromMs), eventCount));
+    return this.#events
+      .slice(firstAfter(this.#events, fromMs), eventCount)
+      .reduce(applyEvent, base.frame);
   }
 
   // Events are timed by the nodes' clocks and frames by the gateway's, so a frame may already reflect an event
@@ -182,11 +184,6 @@ export function firstAfter(items: readonly { readonly atMs: number }[], atMs: nu
 
 /** A placeholder until the next frame reports the real lease. */
 const PLACEHOLDER_LEASE_MS = 1_000;
-
-/** Applies the events to `frame`, oldest first. */
-function replay(frame: Frame, events: readonly OverviewEvent[]): Frame {
-  return events.reduce(applyEvent, frame);
-}
 
 function applyEvent(frame: Frame, event: OverviewEvent): Frame {
   const { nodeId, kind, facts } = event;
@@ -258,17 +255,11 @@ function linksAfter(
   facts: OverviewEvent["facts"],
 ): readonly FrameLink[] {
   const { from, to, both, cut } = facts;
-  const [delayMs, jitterMs, loss] = [facts["delayMs"], facts["jitterMs"], facts["loss"]].map(
-    Number,
-  );
-  const impairment = {
-    cut: cut === true,
-    delayMs: delayMs ?? 0,
-    jitterMs: jitterMs ?? 0,
-    loss: loss ?? 0,
-    healsInMs: null,
-  };
-  const isHealthy = cut !== true && (delayMs ?? 0) + (jitterMs ?? 0) + (loss ?? 0) === 0;
+  const delayMs = Number(facts["delayMs"]);
+  const jitterMs = Number(facts["jitterMs"]);
+  const loss = Number(facts["loss"]);
+  const impairment = { cut: cut === true, delayMs, jitterMs, loss, healsInMs: null };
+  const isHealthy = cut !== true && delayMs + jitterMs + loss === 0;
   return links.map((link) => {
     const isSameLink = link.from === from && link.to === to;
     const isReverseLink = both === true && link.from === to && link.to === from;

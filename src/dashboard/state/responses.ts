@@ -1,6 +1,6 @@
 // Fetches data that the event stream lacks. Responses are refetched when the stream reports a change, and
 // cached so that stepping back in time shows earlier ones.
-import { signal, useSignal, useSignalEffect } from "@preact/signals";
+import { type Signal, signal, useSignal, useSignalEffect } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import { call, CallFailed, reasonOf } from "./calls.js";
 import { newestFrame, pastTimeMs } from "./store.js";
@@ -64,17 +64,7 @@ export function useResponse<T>(
     const viewedAtMs = options.coversPast === true ? null : pastTimeMs.value;
     response.value = requestedPath === null ? undefined : newestResponse(requestedPath, viewedAtMs);
     if (requestedPath === null || viewedAtMs !== null) return undefined;
-    return keepFresh(requestedPath, options, {
-      onResponse: (entry) => {
-        response.value = entry;
-        problem.value = null;
-      },
-      onError: (error) => {
-        if (error instanceof CallFailed && NOT_FOUND_CODES.includes(error.code))
-          response.value = undefined;
-        problem.value = reasonOf(error);
-      },
-    });
+    return keepFresh(requestedPath, options, response, problem);
   });
   const isCurrent = response.value?.path === path;
   return { data: isCurrent ? (response.value?.data as T) : undefined, problem: problem.value };
@@ -85,16 +75,12 @@ export function refetchAll(): void {
   changeCount.value += 1;
 }
 
-interface ResponseListener {
-  readonly onResponse: (response: CachedResponse) => void;
-  readonly onError: (error: unknown) => void;
-}
-
 /** Fetches now and after each new frame. Returns a function that stops it. */
 function keepFresh(
   path: string,
   { minIntervalMs = MIN_INTERVAL_MS, coversPast = false }: ResponseOptions,
-  { onResponse, onError }: ResponseListener,
+  response: Signal<CachedResponse | undefined>,
+  problem: Signal<string | null>,
 ): () => void {
   const abortController = new AbortController();
   const isStopped = (): boolean => abortController.signal.aborted;
@@ -109,9 +95,13 @@ function keepFresh(
     try {
       const data = await call("GET", path, undefined, abortController.signal);
       if (coversPast) evictResponse(path);
-      onResponse(cacheResponse(path, data, frame?.atMs));
+      response.value = cacheResponse(path, data, frame?.atMs);
+      problem.value = null;
     } catch (error) {
-      if (!isStopped()) onError(error);
+      if (isStopped()) return;
+      if (error instanceof CallFailed && NOT_FOUND_CODES.includes(error.code))
+        response.value = undefined;
+      problem.value = reasonOf(error);
     }
     setTimeout(() => {
       isFetching = false;

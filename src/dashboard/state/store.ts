@@ -22,27 +22,21 @@ let isDrawScheduled = false;
 
 /** Connects to the stream. Called once. */
 export function startStore(): void {
-  openFeed("overview", {
-    onFrame: (frame, chars) => {
-      const observedOffsetMs = frame.atMs - Date.now();
-      // An offset far below the estimate means that one of the clocks was adjusted.
-      const wasClockAdjusted =
-        clockOffsetMs !== undefined && observedOffsetMs < clockOffsetMs - STALE_AFTER_MS;
-      clockOffsetMs = wasClockAdjusted
-        ? observedOffsetMs
-        : Math.max(clockOffsetMs ?? observedOffsetMs, observedOffsetMs);
-      liveHistory.addFrame(frame, chars);
-      scheduleDraw();
-    },
-    onEvent: (meshEvent) => {
-      liveHistory.addEvent(meshEvent);
-      scheduleDraw();
-    },
-    onConnected: (connected) => {
-      isConnected.value = connected;
-    },
-  });
+  openFeed("");
   setInterval(() => (browserNowMs.value = Date.now()), 1_000);
+}
+
+/** @param chars the length of the frame's JSON */
+function receiveFrame(frame: Frame, chars: number): void {
+  const observedOffsetMs = frame.atMs - Date.now();
+  // An offset far below the estimate means that one of the clocks was adjusted.
+  const wasClockAdjusted =
+    clockOffsetMs !== undefined && observedOffsetMs < clockOffsetMs - STALE_AFTER_MS;
+  clockOffsetMs = wasClockAdjusted
+    ? observedOffsetMs
+    : Math.max(clockOffsetMs ?? observedOffsetMs, observedOffsetMs);
+  liveHistory.addFrame(frame, chars);
+  scheduleDraw();
 }
 
 function scheduleDraw(): void {
@@ -118,35 +112,25 @@ export const freshness = computed<Freshness>(() => {
 
 const REOPEN_MS = 2_000;
 
-export interface FeedListener {
-  /** `chars` is the length of the frame's JSON. */
-  readonly onFrame: (frame: Frame, chars: number) => void;
-  readonly onEvent: (meshEvent: OverviewEvent) => void;
-  readonly onConnected: (isConnected: boolean) => void;
-}
-
 /** Listens until the page is closed. */
-function openFeed(url: string, listener: FeedListener): void {
-  let lastId = "";
-  const open = (): void => {
-    const since = lastId === "" ? "" : `?since=${encodeURIComponent(lastId)}`;
-    const source = new EventSource(url + since);
-    source.addEventListener("open", () => listener.onConnected(true));
-    source.addEventListener("frame", (event: MessageEvent<string>) => {
-      lastId = event.lastEventId;
-      listener.onFrame(JSON.parse(event.data) as Frame, event.data.length);
-    });
-    source.addEventListener("happening", (event: MessageEvent<string>) => {
-      lastId = event.lastEventId;
-      listener.onEvent(JSON.parse(event.data) as OverviewEvent);
-    });
-    source.addEventListener("error", () => {
-      listener.onConnected(false);
-      if (source.readyState !== EventSource.CLOSED) return;
-      // The session may have ended, which EventSource cannot report.
-      dispatchEvent(new Event(UNAUTHENTICATED_EVENT));
-      setTimeout(open, REOPEN_MS);
-    });
-  };
-  open();
+function openFeed(lastId: string): void {
+  const since = lastId === "" ? "" : `?since=${encodeURIComponent(lastId)}`;
+  const source = new EventSource(`overview${since}`);
+  source.addEventListener("open", () => (isConnected.value = true));
+  source.addEventListener("frame", (event: MessageEvent<string>) => {
+    lastId = event.lastEventId;
+    receiveFrame(JSON.parse(event.data) as Frame, event.data.length);
+  });
+  source.addEventListener("happening", (event: MessageEvent<string>) => {
+    lastId = event.lastEventId;
+    liveHistory.addEvent(JSON.parse(event.data) as OverviewEvent);
+    scheduleDraw();
+  });
+  source.addEventListener("error", () => {
+    isConnected.value = false;
+    if (source.readyState !== EventSource.CLOSED) return;
+    // The session may have ended, which EventSource cannot report.
+    dispatchEvent(new Event(UNAUTHENTICATED_EVENT));
+    setTimeout(() => openFeed(lastId), REOPEN_MS);
+  });
 }

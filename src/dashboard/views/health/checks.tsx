@@ -113,19 +113,11 @@ function redisCheck({ redis: { connected, appliedIndex, error }, nodes }: Frame)
 }
 
 function clocksCheck({ nodes }: Frame): Check {
-  const offsets = nodes.map(({ id, clockAheadMs }) => ({
-    id,
-    offsetMs: Math.abs(clockAheadMs ?? 0),
-  }));
-  const { id, offsetMs } = offsets.reduce(
-    (worst, one) => (one.offsetMs > worst.offsetMs ? one : worst),
-    {
-      id: "",
-      offsetMs: 0,
-    },
-  );
+  const offsets = nodes.map(({ clockAheadMs }) => Math.abs(clockAheadMs ?? 0));
+  const offsetMs = Math.max(0, ...offsets);
+  const id = nodes[offsets.indexOf(offsetMs)]?.id;
   const detail =
-    id === "" ? (
+    offsetMs === 0 ? (
       "in sync"
     ) : (
       <>

@@ -30,7 +30,7 @@ export function HealthView({ snapshot }: { readonly snapshot: Snapshot }) {
 }
 
 function Reason({ code, message }: Frame["health"]["reasons"][number]) {
-  const remedy = remedyOf(code);
+  const remedy = REMEDIES[code];
   return (
     <li>
       <h2>
@@ -126,7 +126,3 @@ const REMEDIES: Readonly<Record<string, Remedy>> = {
     remedy: "If this persists, check the leader’s log.",
   },
 };
-
-function remedyOf(code: string): Remedy | undefined {
-  return REMEDIES[code];
-}

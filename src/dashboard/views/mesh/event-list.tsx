@@ -70,7 +70,7 @@ export function ConceptLink({ concept, section = null }: ConceptLinkProps) {
 export interface CollapsedEvent {
   readonly event: OverviewEvent;
   /** How often it occurred since the last different kind of event. */
-  readonly count: number;
+  count: number;
 }
 
 /** These events repeat in rounds. Any other event ends a round. */
@@ -84,20 +84,15 @@ const REPEATING_KINDS: ReadonlySet<string> = new Set([
 /** Returns at most `max` events, newest first. */
 function collapseRepeats(events: readonly OverviewEvent[], max: number): readonly CollapsedEvent[] {
   const collapsed: CollapsedEvent[] = [];
-  let indexByLabel = new Map<string, number>();
-  for (let at = events.length - 1; at >= 0 && collapsed.length < max; at -= 1) {
-    const event = events[at];
-    if (event === undefined) break;
-    if (!REPEATING_KINDS.has(event.kind)) indexByLabel = new Map();
+  const round = new Map<string, CollapsedEvent>();
+  for (const event of events.toReversed()) {
+    if (collapsed.length === max) break;
+    if (!REPEATING_KINDS.has(event.kind)) round.clear();
     const label = event.text.replace(/\d+ ms/, "");
-    const index = indexByLabel.get(label);
-    const existing = index === undefined ? undefined : collapsed[index];
-    if (index !== undefined && existing !== undefined) {
-      collapsed[index] = { ...existing, count: existing.count + 1 };
-    } else {
-      indexByLabel.set(label, collapsed.length);
-      collapsed.push({ event, count: 1 });
-    }
+    const entry = round.get(label) ?? { event, count: 0 };
+    if (entry.count === 0) collapsed.push(entry);
+    entry.count += 1;
+    round.set(label, entry);
   }
   return collapsed;
 }

@@ -20,6 +20,17 @@ export function Logs({ frame }: { readonly frame: Frame }) {
   const nodes = shownNodes(frame);
   const newest = Math.max(0, ...nodes.map(({ log }) => log.last));
   const entryCount = entriesShown(frame, newest);
+
+  const oldest = Math.max(0, newest - entryCount);
+  const widthOf = (index: number): string =>
+    `${(Math.max(0, Math.min(entryCount, index - oldest)) / entryCount) * 100}%`;
+  const barOf = (log: Partial<FrameNode["log"]>) => (
+    <div class="bar" aria-hidden="true" data-told-apart={entryCount === MIN_ENTRIES}>
+      {(["last", "durable", "commit", "applied"] as const).map((index) => (
+        <span key={index} class={index} style={{ width: widthOf(log[index] ?? 0) }} />
+      ))}
+    </div>
+  );
   return (
     <div class="logs">
       <table>
@@ -44,9 +55,7 @@ export function Logs({ frame }: { readonly frame: Frame }) {
               <th scope="row">
                 <a href={hrefOf("mesh", id)}>{id}</a>
               </th>
-              <td>
-                <Bar log={log} newest={newest} entryCount={entryCount} />
-              </td>
+              <td>{barOf(log)}</td>
               {LOG_POSITIONS.map((index) => (
                 <td key={index} class={index}>
                   <Figure value={log[index]} />
@@ -56,13 +65,7 @@ export function Logs({ frame }: { readonly frame: Frame }) {
           ))}
           <tr>
             <th scope="row">Redis</th>
-            <td>
-              <Bar
-                log={{ applied: frame.redis.appliedIndex ?? 0 }}
-                newest={newest}
-                entryCount={entryCount}
-              />
-            </td>
+            <td>{barOf({ applied: frame.redis.appliedIndex ?? 0 })}</td>
             {LOG_POSITIONS.map((index) => (
               <td key={index} class={index}>
                 {index === "applied" ? <Figure value={frame.redis.appliedIndex} /> : null}
@@ -71,25 +74,6 @@ export function Logs({ frame }: { readonly frame: Frame }) {
           </tr>
         </tbody>
       </table>
-    </div>
-  );
-}
-
-interface BarProps {
-  readonly log: Partial<FrameNode["log"]>;
-  readonly newest: number;
-  readonly entryCount: number;
-}
-
-function Bar({ log, newest, entryCount }: BarProps) {
-  const oldest = Math.max(0, newest - entryCount);
-  const widthOf = (index: number): string =>
-    `${(Math.max(0, Math.min(entryCount, index - oldest)) / entryCount) * 100}%`;
-  return (
-    <div class="bar" aria-hidden="true" data-told-apart={entryCount === MIN_ENTRIES}>
-      {(["last", "durable", "commit", "applied"] as const).map((index) => (
-        <span key={index} class={index} style={{ width: widthOf(log[index] ?? 0) }} />
-      ))}
     </div>
   );
 }

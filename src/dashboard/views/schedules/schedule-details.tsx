@@ -15,9 +15,10 @@ import { useResponse } from "../../state/responses.js";
 import { goTo, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { dateFormatFor, Occurrences } from "./occurrences.js";
-import { deleteSchedule, queueOf, runNow, setPaused, withoutNulls } from "./schedule.js";
+import { schedulePath, withoutNulls } from "./schedule.js";
 import { previewOf } from "./timing-fields.js";
 import { ScheduleForm } from "./schedule-form.js";
+import { call } from "../../state/calls.js";
 
 export interface ScheduleDetailsProps {
   readonly schedule: ScheduleJson;
@@ -29,7 +30,7 @@ export function ScheduleDetails({ schedule, snapshot }: ScheduleDetailsProps) {
   const sectionRef = useScrollIntoView(schedule.name);
   const { name, finished, owner, paused, misfire, lastTaskId, task } = schedule;
   const { pausedByOperator, skipped, lastSkippedAt } = schedule;
-  const canAct = canDo(snapshot, "operate", queueOf(schedule));
+  const canAct = canDo(snapshot, "operate", task.queue);
   if (canAct && isEditing.value) {
     const stopEditing = (): void => void (isEditing.value = false);
     return <ScheduleForm schedule={schedule} nowMs={snapshot.nowMs} onClose={stopEditing} />;
@@ -144,7 +145,8 @@ function TimingFacts({ schedule }: Pick<ScheduleDetailsProps, "schedule">) {
 }
 
 async function run(schedule: ScheduleJson): Promise<void> {
-  await runAndNotify(runNow(schedule.name), ({ id, uniqueKey }) => {
+  const submitted = call<TaskJson>("POST", `${schedulePath(schedule.name)}/run`);
+  await runAndNotify(submitted, ({ id, uniqueKey }) => {
     goTo("tasks", id);
     return uniqueKey === null
       ? `${schedule.name} was run once. Its schedule is unchanged.`
@@ -153,7 +155,7 @@ async function run(schedule: ScheduleJson): Promise<void> {
 }
 
 async function pauseOrResume({ name, paused }: ScheduleJson): Promise<void> {
-  await runAndNotify(setPaused(name, !paused), () =>
+  await runAndNotify(call("POST", `${schedulePath(name)}/${paused ? "resume" : "pause"}`), () =>
     paused ? `Resumed ${name}.` : `${name} is paused: it submits nothing until it is resumed.`,
   );
 }
@@ -165,7 +167,7 @@ async function remove({ name }: ScheduleJson): Promise<void> {
     action: `Delete ${name}`,
   });
   if (!isConfirmed) return;
-  await runAndNotify(deleteSchedule(name), () => {
+  await runAndNotify(call("DELETE", schedulePath(name)), () => {
     goTo("schedules");
     return `${name} is deleted.`;
   });

@@ -6,7 +6,7 @@ import { call, CallFailed, reasonOf } from "../../state/calls.js";
 import { showNotice } from "../../components/confirm.js";
 import { refetchAll } from "../../state/responses.js";
 import { Occurrences } from "./occurrences.js";
-import { putSchedule, type Template, withoutNulls } from "./schedule.js";
+import { schedulePath, type Template, withoutNulls } from "./schedule.js";
 import {
   previewOf,
   type TimingSettings,
@@ -34,9 +34,10 @@ export function ScheduleForm({ schedule, nowMs, onClose }: ScheduleFormProps) {
   const { onSubmit, problem } = useSubmit(async (fields) => {
     const name = schedule?.name ?? fieldText(fields, "name");
     if (schedule === undefined) await requireUnusedName(name);
-    await putSchedule(name, {
+    await call("PUT", schedulePath(name), {
       ...timing(),
       task: parseTemplate(fieldText(fields, "task")),
+      // Omitting it keeps an operator's pause.
       paused: schedule?.paused || undefined,
       misfire: misfire.value,
     });
@@ -56,7 +57,19 @@ export function ScheduleForm({ schedule, nowMs, onClose }: ScheduleFormProps) {
             </label>
           ) : null}
           <TimingFields text={text} />
-          <MisfireField misfire={misfire} />
+          <label>
+            Runs missed by more than a minute
+            <select
+              // Controlled, because Preact ignores `defaultValue` on a select.
+              value={misfire.value}
+              onChange={({ currentTarget }) =>
+                (misfire.value = currentTarget.value === "skip" ? "skip" : "once")
+              }
+            >
+              <option value="once">Run once</option>
+              <option value="skip">Skip</option>
+            </select>
+          </label>
           <label>
             Task, as for POST /tasks
             <textarea
@@ -135,32 +148,9 @@ function TimingFields({ text }: { readonly text: Signal<TimingText> }): JSX.Elem
   );
 }
 
-/** Controlled, because Preact ignores `defaultValue` on a select. */
-function MisfireField({
-  misfire,
-}: {
-  readonly misfire: Signal<ScheduleJson["misfire"]>;
-}): JSX.Element {
-  return (
-    <label>
-      Runs missed by more than a minute
-      <select
-        value={misfire.value}
-        onChange={({ currentTarget }) =>
-          (misfire.value = currentTarget.value === "skip" ? "skip" : "once")
-        }
-      >
-        <option value="once">Run once</option>
-        <option value="skip">Skip</option>
-      </select>
-    </label>
-  );
-}
-
 /** @throws Error if a new schedule would overwrite an existing one, or that cannot be checked */
 async function requireUnusedName(name: string): Promise<void> {
-  const path = `schedules/${encodeURIComponent(name)}`;
-  const isTaken = await call("GET", path).then(
+  const isTaken = await call("GET", schedulePath(name)).then(
     () => true,
     (error: unknown) => {
       if (error instanceof CallFailed && error.code === "not_found") return false;

@@ -1,6 +1,6 @@
 // Lists a task's attempts, newest first, with the reason for each placement and the full error of each failure.
 import type { FrameWorker } from "../../../contract/resources/overview.js";
-import type { AttemptJson, TaskJson } from "../../../contract/resources/task.js";
+import type { TaskJson } from "../../../contract/resources/task.js";
 import type { WhyJson } from "../../../contract/resources/why.js";
 import { attemptErrorText } from "../../../contract/worker-protocol.js";
 import { formatSentence } from "./task-history.js";
@@ -20,47 +20,29 @@ export function Attempts({ task: { history }, why, workers }: AttemptsProps) {
   return (
     <Section title="Attempts">
       <ol class="attempts">
-        {attempts.map((one) => (
-          <Attempt
-            key={one.fence}
-            why={one}
-            finishedAttempt={history.find(({ fence }) => fence === one.fence)}
-            process={processOf(workers.find(({ id }) => id === one.workerId))}
-          />
-        ))}
+        {attempts.map(({ attempt, fence, workerId, placed, ended }) => {
+          // Undefined while the attempt is running.
+          const finished = history.find((one) => one.fence === fence);
+          const error = finished ? (finished.stack ?? attemptErrorText(finished)) : null;
+          const process = processOf(workers.find(({ id }) => id === workerId));
+          return (
+            <li key={fence}>
+              <h3>
+                Attempt {attempt} on <a href={hrefOf("workers", workerId)}>{workerId}</a>
+                {process === "" ? "" : ` (${process})`}
+              </h3>
+              {placed === null ? null : <p class="aside">{formatSentence(placed)}</p>}
+              {ended === null || error !== null ? null : <p>{formatSentence(ended)}</p>}
+              {error === null ? null : (
+                <details>
+                  <summary>{finished?.outcome.replaceAll("_", " ")}</summary>
+                  <pre tabIndex={0}>{error}</pre>
+                </details>
+              )}
+            </li>
+          );
+        })}
       </ol>
     </Section>
-  );
-}
-
-interface AttemptProps {
-  readonly why: WhyJson["attempts"][number];
-  /** Undefined while the attempt is running. */
-  readonly finishedAttempt: AttemptJson | undefined;
-  /** Host and PID of an external worker that is still connected; otherwise empty. */
-  readonly process: string;
-}
-
-function Attempt({ why, finishedAttempt, process }: AttemptProps) {
-  const { attempt, workerId, placed } = why;
-  const error =
-    finishedAttempt === undefined
-      ? null
-      : (finishedAttempt.stack ?? attemptErrorText(finishedAttempt));
-  return (
-    <li>
-      <h3>
-        Attempt {attempt} on <a href={hrefOf("workers", workerId)}>{workerId}</a>
-        {process === "" ? "" : ` (${process})`}
-      </h3>
-      {placed === null ? null : <p class="aside">{formatSentence(placed)}</p>}
-      {why.ended === null || error !== null ? null : <p>{formatSentence(why.ended)}</p>}
-      {error === null ? null : (
-        <details>
-          <summary>{finishedAttempt?.outcome.replaceAll("_", " ")}</summary>
-          <pre tabIndex={0}>{error}</pre>
-        </details>
-      )}
-    </li>
   );
 }

@@ -1,7 +1,6 @@
 // The filtered task list, for opening one task or changing many.
 import { useSignal } from "@preact/signals";
 import { useEffect, useMemo } from "preact/hooks";
-import type { TaskPage } from "../../../contract/resources/responses.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import type { Snapshot } from "../../state/history.js";
 import { formatClock, Age, formatSpan } from "../../components/age.js";
@@ -18,7 +17,13 @@ import { newestFrame } from "../../state/store.js";
 import { currentFilter, currentOrder, isFiltered, NO_FILTER, Filters } from "./filters.js";
 import { type Selection, SelectionBar } from "./selection-bar.js";
 import { dataOf, nameOf } from "./submission.js";
-import { type SearchState, INITIAL_STATE, type Order, TaskSearch } from "./task-search.js";
+import {
+  type FetchPage,
+  type SearchState,
+  INITIAL_STATE,
+  type Order,
+  TaskSearch,
+} from "./task-search.js";
 
 const KEYS = [{ keys: "n", description: "submit a task", run: () => goTo("tasks", "new") }];
 
@@ -114,50 +119,51 @@ function NoTasks({ results: { isSearching, problem } }: { readonly results: Sear
 /** Maximum length of data and errors in a row. It is more than fits on any screen. */
 const MAX_TEXT_LENGTH = 240;
 
-const COLUMNS: readonly Column<TaskJson>[] = [
-  {
-    title: "State",
-    width: "13ch",
-    cell: ({ status, waitingFor = status }) => <StateMark state={status}>{waitingFor}</StateMark>,
-  },
-  {
-    title: "Type",
-    width: "minmax(7ch, 1fr)",
-    cell: (task) => <span title={task.type}>{nameOf(task)}</span>,
-  },
-  { title: "Error or data", width: "minmax(8ch, 3fr)", cell: errorOrDataCell },
-  { title: "Queue", width: "minmax(6ch, 10ch)", isHiddenOnPhone: true, cell: ({ queue }) => queue },
-  {
-    title: "Worker",
-    width: "minmax(8ch, 1fr)",
-    isHiddenOnPhone: true,
-    cell: ({ workerId }) => <span title={workerId ?? undefined}>{workerId}</span>,
-  },
-  {
-    title: "Attempts",
-    width: "8ch",
-    align: "end",
-    isHiddenOnPhone: true,
-    cell: ({ attempts, maxAttempts, job }) => (
-      <span class="figure">{job ? attempts : `${attempts} of ${maxAttempts}`}</span>
-    ),
-  },
-  {
-    title: "ID",
-    width: "23ch",
-    isHiddenOnPhone: true,
-    cell: ({ id, job }) => (
-      <a href={hrefOf("tasks", id)} tabIndex={-1}>
-        <code>{job?.id ?? id}</code>
-      </a>
-    ),
-  },
-];
-
 /** @param nowMs the displayed time */
 function columnsAt(nowMs: number): readonly Column<TaskJson>[] {
   return [
-    ...COLUMNS,
+    {
+      title: "State",
+      width: "13ch",
+      cell: ({ status, waitingFor = status }) => <StateMark state={status}>{waitingFor}</StateMark>,
+    },
+    {
+      title: "Type",
+      width: "minmax(7ch, 1fr)",
+      cell: (task) => <span title={task.type}>{nameOf(task)}</span>,
+    },
+    { title: "Error or data", width: "minmax(8ch, 3fr)", cell: errorOrDataCell },
+    {
+      title: "Queue",
+      width: "minmax(6ch, 10ch)",
+      isHiddenOnPhone: true,
+      cell: ({ queue }) => queue,
+    },
+    {
+      title: "Worker",
+      width: "minmax(8ch, 1fr)",
+      isHiddenOnPhone: true,
+      cell: ({ workerId }) => <span title={workerId ?? undefined}>{workerId}</span>,
+    },
+    {
+      title: "Attempts",
+      width: "8ch",
+      align: "end",
+      isHiddenOnPhone: true,
+      cell: ({ attempts, maxAttempts, job }) => (
+        <span class="figure">{job ? attempts : `${attempts} of ${maxAttempts}`}</span>
+      ),
+    },
+    {
+      title: "ID",
+      width: "23ch",
+      isHiddenOnPhone: true,
+      cell: ({ id, job }) => (
+        <a href={hrefOf("tasks", id)} tabIndex={-1}>
+          <code>{job?.id ?? id}</code>
+        </a>
+      ),
+    },
     {
       title: "Duration",
       width: "7ch",
@@ -208,16 +214,10 @@ export interface Search {
 function useSearch(filter: TaskFilter, order: Order, isPast: boolean): Search {
   const key = pathOf({ ...filter, order });
   const search = useMemo(() => {
-    const fetchPage = (
-      { limit, ...position }: { limit: number },
-      signal: AbortSignal,
-    ): Promise<TaskPage> =>
-      call(
-        "GET",
-        pathOf({ ...filter, order, ...position, limit: String(limit) }),
-        undefined,
-        signal,
-      );
+    const fetchPage: FetchPage = ({ limit, ...position }, signal) => {
+      const path = pathOf({ ...filter, order, ...position, limit: String(limit) });
+      return call("GET", path, undefined, signal);
+    };
     return new TaskSearch(fetchPage, order);
   }, [key, isPast]);
   useEffect(() => {
