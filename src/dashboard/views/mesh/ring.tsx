@@ -1,6 +1,6 @@
 // Draws the nodes as a ring with their roles, links and traffic. Lines are SVG and text is HTML, so that text
 // keeps its size on every screen. Nodes and links are anchors, so Enter opens them.
-import type { Frame, FrameNode, OverviewEvent } from "../../../contract/resources/overview.js";
+import type { Frame, FrameNode } from "../../../contract/resources/overview.js";
 import type { Snapshot } from "../../state/history.js";
 import { Figure, formatNumber } from "../../components/figure.js";
 import { StateMark } from "../../components/state-mark.js";
@@ -28,7 +28,14 @@ export function Ring({ snapshot, selectedId }: RingProps) {
   const { frame } = snapshot;
   const nodes = shownNodes(frame);
   const positions = positionsOf(nodes);
-  const links = linksOf(frame).filter(({ a, b }) => positions.has(a) && positions.has(b));
+  // Returns no segment if one of the nodes is not shown.
+  const between = (a: string, b: string): Segment[] => {
+    const [from, to] = [positions.get(a), positions.get(b)];
+    return from === undefined || to === undefined ? [] : [{ from, to }];
+  };
+  const links = linksOf(frame).flatMap((link) =>
+    between(link.a, link.b).map((ends) => ({ ...link, ...ends, middle: interpolate(ends, 0.5) })),
+  );
   const hiddenCount = frame.nodes.length - nodes.length;
   return (
     <div class="ring" role="group" aria-label="Nodes and links">
@@ -47,30 +54,26 @@ export function Ring({ snapshot, selectedId }: RingProps) {
           </marker>
         </defs>
         {links.map((link) => (
-          <LinkLines
-            key={linkIdOf(link)}
-            link={link}
-            positions={positions}
-            isSelected={linkIdOf(link) === selectedId}
-          />
+          // Each half of the line shows the state of the direction that starts at its node.
+          <g key={linkIdOf(link)} class="link" data-chosen={linkIdOf(link) === selectedId}>
+            <Line from={link.from} to={link.middle} class={linkClassOf(link.forward)} />
+            <Line from={link.to} to={link.middle} class={linkClassOf(link.reverse)} />
+          </g>
         ))}
-        {arrowsOf(snapshot).map(({ from, to, isRejected }) => (
-          <ArrowLine
-            key={`${from} ${to}`}
-            from={positions.get(from)}
-            to={positions.get(to)}
-            isRejected={isRejected}
-          />
-        ))}
+        {arrowsOf(snapshot).flatMap(({ from, to, isRejected }) =>
+          between(from, to).map((ends) => (
+            <Line
+              key={`${from} ${to}`}
+              from={interpolate(ends, 0.2)}
+              to={interpolate(ends, 0.8)}
+              class={isRejected ? "arrow refused" : "arrow"}
+            />
+          )),
+        )}
       </svg>
       <EntryDots snapshot={snapshot} positions={positions} />
       {links.map((link) => (
-        <LinkLabel
-          key={linkIdOf(link)}
-          link={link}
-          positions={positions}
-          isDense={nodes.length > MAX_LABELLED}
-        />
+        <LinkLabel key={linkIdOf(link)} link={link} isDense={nodes.length > MAX_LABELLED} />
       ))}
       {nodes.map((node) => (
         <RingNode
@@ -92,23 +95,9 @@ export function Ring({ snapshot, selectedId }: RingProps) {
 /** A link's ID in the URL. */
 const linkIdOf = ({ a, b }: Link): string => `${a}~${b}`;
 
-interface LinkLinesProps {
-  readonly link: Link;
-  readonly positions: ReadonlyMap<string, Position>;
-  readonly isSelected: boolean;
-}
-
-// Each half of the line shows the state of the direction that starts at its node.
-function LinkLines({ link, positions, isSelected }: LinkLinesProps) {
-  const [from, to] = [positions.get(link.a), positions.get(link.b)];
-  if (from === undefined || to === undefined) return null;
-  const middle = interpolate(from, to, 0.5);
-  return (
-    <g class="link" data-chosen={isSelected}>
-      <Line from={from} to={middle} class={linkClassOf(link.forward)} />
-      <Line from={to} to={middle} class={linkClassOf(link.reverse)} />
-    </g>
-  );
+interface Segment {
+  readonly from: Position;
+  readonly to: Position;
 }
 
 function linkClassOf(direction: Link["forward"]): string {
@@ -116,43 +105,21 @@ function linkClassOf(direction: Link["forward"]): string {
   return direction.impaired === null ? direction.state : "slow";
 }
 
-function ArrowLine(props: {
-  readonly from: Position | undefined;
-  readonly to: Position | undefined;
-  readonly isRejected: boolean;
-}) {
-  const { from, to, isRejected } = props;
-  if (from === undefined || to === undefined) return null;
-  return (
-    <Line
-      from={interpolate(from, to, 0.2)}
-      to={interpolate(from, to, 0.8)}
-      class={isRejected ? "arrow refused" : "arrow"}
-    />
-  );
+function Line({ from, to, class: name }: Segment & { readonly class: string }) {
+  return <line class={name} x1={`${from.x}%`} y1={`${from.y}%`} x2={`${to.x}%`} y2={`${to.y}%`} />;
 }
 
-function Line(props: { readonly from: Position; readonly to: Position; readonly class: string }) {
-  const { from, to } = props;
-  return (
-    <line class={props.class} x1={`${from.x}%`} y1={`${from.y}%`} x2={`${to.x}%`} y2={`${to.y}%`} />
-  );
-}
-
-function interpolate(from: Position, to: Position, share: number): Position {
+function interpolate({ from, to }: Segment, share: number): Position {
   return { x: from.x + (to.x - from.x) * share, y: from.y + (to.y - from.y) * share };
 }
 
 interface LinkLabelProps {
-  readonly link: Link;
-  readonly positions: ReadonlyMap<string, Position>;
+  readonly link: Link & { readonly middle: Position };
   readonly isDense: boolean;
 }
 
-function LinkLabel({ link, positions, isDense }: LinkLabelProps) {
-  const [from, to] = [positions.get(link.a), positions.get(link.b)];
-  if (from === undefined || to === undefined) return null;
-  const { x, y } = interpolate(from, to, 0.5);
+function LinkLabel({ link, isDense }: LinkLabelProps) {
+  const { x, y } = link.middle;
   const label = labelOf(link);
   if (isDense && !label.hasFault) return null;
   return (
@@ -246,24 +213,15 @@ const ARROW_VISIBLE_MS = 400;
 function arrowsOf({ frame, happenings, nowMs, isPast }: Snapshot): readonly Arrow[] {
   const event = happenings.at(-1);
   if (!isPast || event === undefined || event.atMs < nowMs - ARROW_VISIBLE_MS) return [];
-  return arrowsOfEvent(
-    event,
-    frame.nodes.filter(({ role }) => role !== "learner").map(({ id }) => id),
-  );
-}
-
-function arrowsOfEvent(
-  { kind, nodeId, facts }: OverviewEvent,
-  voters: readonly string[],
-): readonly Arrow[] {
+  const { kind, nodeId, facts } = event;
   if (nodeId === null) return [];
-  const toAll = (): readonly Arrow[] =>
-    voters.filter((id) => id !== nodeId).map((to) => ({ from: nodeId, to, isRejected: false }));
   switch (kind) {
     case "pre-vote":
     case "campaign":
     case "leader":
-      return toAll();
+      return frame.nodes
+        .filter(({ id, role }) => role !== "learner" && id !== nodeId)
+        .map(({ id }) => ({ from: nodeId, to: id, isRejected: false }));
     case "vote":
       return [
         { from: nodeId, to: String(facts["candidate"]), isRejected: facts["isGiven"] !== true },
