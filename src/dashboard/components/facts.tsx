@@ -1,5 +1,6 @@
 // A vertical list of names and values.
 import type { ComponentChildren } from "preact";
+import { hrefOf } from "../state/route.js";
 
 export function Facts({ children }: { readonly children: ComponentChildren }) {
   return <dl class="facts">{children}</dl>;
@@ -16,5 +17,15 @@ export function Fact({ name, children }: FactProps) {
       <dt>{name}</dt>
       <dd>{children}</dd>
     </div>
+  );
+}
+
+/** Links to an item of a view. Renders nothing if `id` is null. */
+export function LinkFact({ name, view, id }: { name: string; view: string; id: string | null }) {
+  if (id === null) return null;
+  return (
+    <Fact name={name}>
+      <a href={hrefOf(view, id)}>{id}</a>
+    </Fact>
   );
 }

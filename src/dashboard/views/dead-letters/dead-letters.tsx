@@ -8,7 +8,7 @@ import type { Snapshot } from "../../state/history.js";
 import { Age } from "../../components/age.js";
 import { runBulkAction, type BulkAction, bulkProgress } from "../../components/bulk-action.js";
 import { curl, Empty } from "../../components/empty.js";
-import { Fact, Facts } from "../../components/facts.js";
+import { Fact, Facts, LinkFact } from "../../components/facts.js";
 import { Figure, formatNumber } from "../../components/figure.js";
 import { useScrollIntoView } from "../../components/scroll-into-view.js";
 import { type Column, Table } from "../../components/table.js";
@@ -158,9 +158,7 @@ function Group({ group, children }: GroupProps) {
         </Fact>
         {task === undefined ? null : (
           <>
-            <Fact name="Queue">
-              <a href={hrefOf("queues", task.queue)}>{task.queue}</a>
-            </Fact>
+            <LinkFact name="Queue" view="queues" id={task.queue} />
             <Fact name="Attempts">
               {task.job ? task.attempts : `${task.attempts} of ${task.maxAttempts}`}
               {workerId === null ? "" : `, the last on ${workerId}`}

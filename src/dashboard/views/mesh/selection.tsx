@@ -101,11 +101,8 @@ function FaultControls({ a, b }: { readonly a: string; readonly b: string }) {
   ] as const;
   const direction = useSignal(0);
   const { name, pair } = directions[direction.value] ?? directions[0];
-  const heal = (): Promise<unknown> =>
-    call(
-      "DELETE",
-      `chaos/links?${new URLSearchParams({ ...pair, both: String(pair.both) }).toString()}`,
-    );
+  const query = new URLSearchParams({ ...pair, both: String(pair.both) }).toString();
+  const heal = (): Promise<unknown> => call("DELETE", `chaos/links?${query}`);
   return (
     <fieldset>
       <legend>Inject a fault</legend>
@@ -151,6 +148,7 @@ function FaultControls({ a, b }: { readonly a: string; readonly b: string }) {
 // Shows a node's role and state, with its actions.
 
 const FREEZE_MS = 10_000;
+const FROZEN_TEXT = "is frozen for 10 s and keeps its tasks while its lease lasts";
 
 export interface NodeDetailsProps {
   readonly node: FrameNode;
@@ -205,6 +203,10 @@ function NodeDetails({ node, frame, canAct }: NodeDetailsProps) {
 function Actions({ node, frame }: Pick<NodeDetailsProps, "node" | "frame">) {
   const { id, role, state } = node;
   const isUp = state === "active" || state === "lost" || state === "silent";
+  const canControl = frame.chaos.enabled && frame.chaos.processes;
+  const resume = () => controlNode(id, { action: "resume" }, "has resumed");
+  const restart = () => controlNode(id, { action: "restart" }, "is restarting");
+  const freeze = () => controlNode(id, { action: "freeze", forMs: FREEZE_MS }, FROZEN_TEXT);
   return (
     <div class="does">
       {role === "follower" && state === "active" ? (
@@ -212,44 +214,26 @@ function Actions({ node, frame }: Pick<NodeDetailsProps, "node" | "frame">) {
           Make leader
         </button>
       ) : null}
-      {frame.chaos.enabled && frame.chaos.processes ? (
+
+      {canControl && state === "frozen" ? (
+        <button type="button" onClick={() => void resume()}>
+          Resume
+        </button>
+      ) : null}
+      {canControl && isUp ? (
         <>
-          {state === "frozen" ? (
-            <button
-              type="button"
-              onClick={() => void controlNode(id, { action: "resume" }, "has resumed")}
-            >
-              Resume
-            </button>
-          ) : null}
-          {isUp ? (
-            <>
-              <button
-                type="button"
-                onClick={() =>
-                  void controlNode(
-                    id,
-                    { action: "freeze", forMs: FREEZE_MS },
-                    "is frozen for 10 s and keeps its tasks while its lease lasts",
-                  )
-                }
-              >
-                Freeze for 10 s
-              </button>
-              <button type="button" class="danger" onClick={() => void kill(node)}>
-                Kill
-              </button>
-            </>
-          ) : null}
-          {state === "stopped" ? (
-            <button
-              type="button"
-              onClick={() => void controlNode(id, { action: "restart" }, "is restarting")}
-            >
-              Restart
-            </button>
-          ) : null}
+          <button type="button" onClick={() => void freeze()}>
+            Freeze for 10 s
+          </button>
+          <button type="button" class="danger" onClick={() => void kill(node)}>
+            Kill
+          </button>
         </>
+      ) : null}
+      {canControl && state === "stopped" ? (
+        <button type="button" onClick={() => void restart()}>
+          Restart
+        </button>
       ) : null}
     </div>
   );

@@ -7,7 +7,7 @@ import { formatExactDuration } from "../../../contract/input/duration.js";
 import type { Snapshot } from "../../state/history.js";
 import { Age } from "../../components/age.js";
 import { requestConfirmation, runAndNotify } from "../../components/confirm.js";
-import { Fact, Facts } from "../../components/facts.js";
+import { Fact, Facts, LinkFact } from "../../components/facts.js";
 import { formatNumber } from "../../components/figure.js";
 import { useScrollIntoView } from "../../components/scroll-into-view.js";
 import { StateMark } from "../../components/state-mark.js";
@@ -73,10 +73,8 @@ export function ScheduleDetails({ schedule, snapshot }: ScheduleDetailsProps) {
             {paused ? (
               <Fact name="Paused">{pausedByOperator ? "by an operator" : "by its definition"}</Fact>
             ) : null}
-            {lastTaskId === null || schedule.runs.length > 0 ? null : (
-              <Fact name="Last task">
-                <a href={hrefOf("tasks", lastTaskId)}>{lastTaskId}</a>
-              </Fact>
+            {schedule.runs.length > 0 ? null : (
+              <LinkFact name="Last task" view="tasks" id={lastTaskId} />
             )}
             {lastSkippedAt === null ? null : (
               <Fact name="Skipped">

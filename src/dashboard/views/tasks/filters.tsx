@@ -16,6 +16,7 @@ import { endMs } from "../../state/store.js";
 import { externalWorkersOf, processOf } from "../workers/external.js";
 import type { Order } from "./task-search.js";
 import type { WorkersJson } from "../../../contract/resources/cluster.js";
+import { formatDateTime } from "../../components/age.js";
 import { TASK_FILTERS } from "../../../contract/presentation.js";
 
 const STATES = ["scheduled", "pending", "running", "completed", "dead", "cancelled"] as const;
@@ -34,7 +35,6 @@ const KEY_NAMES = Object.keys(KEY_TITLES) as readonly (keyof typeof KEY_TITLES)[
 export function Filters({ frame }: { readonly frame: Frame }) {
   const filter = currentFilter();
   const types = useTypes();
-  const errorField = useSyncedInput(filter.error ?? "");
   const externalWorkers = externalWorkersOf(frame);
   const queues = useResponse<QueuePage>(QUEUES_PATH, {
     minIntervalMs: 10_000,
@@ -72,15 +72,7 @@ export function Filters({ frame }: { readonly frame: Frame }) {
         />
         <TimeFilter title="Submitted" names={["from", "to"]} />
         <TimeFilter title="Finished" names={["finishedFrom", "finishedTo"]} />
-        <label>
-          Error contains
-          <input
-            type="search"
-            maxLength={200}
-            ref={errorField}
-            onChange={({ currentTarget }) => setFilter("error", currentTarget.value)}
-          />
-        </label>
+        <TextFilter name="error" />
         <label>
           Order
           <select
@@ -94,7 +86,7 @@ export function Filters({ frame }: { readonly frame: Frame }) {
           </select>
         </label>
         {KEY_NAMES.map((name) => (
-          <KeyFilter key={name} name={name} />
+          <TextFilter key={name} name={name} />
         ))}
       </div>
       <FilterChips />
@@ -102,15 +94,17 @@ export function Filters({ frame }: { readonly frame: Frame }) {
   );
 }
 
-function KeyFilter({ name }: { readonly name: keyof typeof KEY_TITLES }) {
+function TextFilter({ name }: { readonly name: keyof typeof KEY_TITLES | "error" }) {
+  const isKey = name !== "error";
+  const maxLength = isKey ? 256 : 200;
   const field = useSyncedInput(currentFilter()[name] ?? "");
   return (
     <label>
-      {KEY_TITLES[name]}
+      {isKey ? KEY_TITLES[name] : "Error contains"}
       <input
         type="search"
-        size={12}
-        maxLength={name === "jobId" ? undefined : 256}
+        size={isKey ? 12 : undefined}
+        maxLength={name === "jobId" ? undefined : maxLength}
         ref={field}
         onChange={({ currentTarget }) => setFilter(name, currentTarget.value)}
       />
@@ -204,26 +198,19 @@ function SelectFilter({ name, title, options, notes }: SelectFilterProps) {
 
 /** Shows the filters that are set elsewhere: search text, parent and error group. */
 function FilterChips() {
-  const { q, group, parent } = currentFilter();
-  return (
-    <>
-      {q === undefined ? null : (
-        <button type="button" onClick={() => setParams({ q: null })}>
-          “{q}” ✕<span class="unseen"> clear this search</span>
-        </button>
-      )}
-      {parent === undefined ? null : (
-        <button type="button" onClick={() => setParams({ parent: null })}>
-          children of {parent} ✕<span class="unseen"> show all</span>
-        </button>
-      )}
-      {group === undefined ? null : (
-        <button type="button" onClick={() => setParams({ group: null })}>
-          one kind of error ✕<span class="unseen"> show all</span>
-        </button>
-      )}
-    </>
-  );
+  const filter = currentFilter();
+  const chips = [
+    { name: "q", text: `“${filter.q}”`, hint: "clear this search" },
+    { name: "parent", text: `children of ${filter.parent}`, hint: "show all" },
+    { name: "group", text: "one kind of error", hint: "show all" },
+  ] as const;
+  return chips
+    .filter(({ name }) => name in filter)
+    .map(({ name, text, hint }) => (
+      <button key={name} type="button" onClick={() => setParams({ [name]: null })}>
+        {text} ✕<span class="unseen"> {hint}</span>
+      </button>
+    ));
 }
 
 function setFilter(name: string, value: string): void {
@@ -330,10 +317,7 @@ function TimeField({ name, title, value }: TimeFieldProps) {
 /** Formats for a `datetime-local` input: local time without a zone. */
 function localTime(text: string | undefined): string {
   const parsed = parseTime(text ?? "", "past", Date.now());
-  if (parsed.kind !== "time") return "";
-  const { atMs } = parsed;
-  const zoneOffsetMs = new Date(atMs).getTimezoneOffset() * 60_000;
-  return new Date(atMs - zoneOffsetMs).toISOString().slice(0, 19);
+  return parsed.kind === "time" ? formatDateTime(parsed.atMs).replace(" ", "T") : "";
 }
 
 // The task types that current and earlier workers have declared.

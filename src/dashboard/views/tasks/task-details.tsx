@@ -8,7 +8,7 @@ import type { Snapshot } from "../../state/history.js";
 import { formatClock, formatSpan } from "../../components/age.js";
 import { Copyable } from "../../components/copyable.js";
 import { Empty } from "../../components/empty.js";
-import { Fact, Facts } from "../../components/facts.js";
+import { Fact, Facts, LinkFact } from "../../components/facts.js";
 import { StateMark } from "../../components/state-mark.js";
 import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
@@ -182,9 +182,7 @@ function Settings({ task, traceId }: SettingsProps) {
   return (
     <Section title="Submitted with">
       <Facts>
-        <Fact name="Queue">
-          <a href={hrefOf("queues", queue)}>{queue}</a>
-        </Fact>
+        <LinkFact name="Queue" view="queues" id={queue} />
         {/* A job's framework orders and retries it. */}
         {task.job ? (
           <Fact name="Framework">
@@ -205,16 +203,8 @@ function Settings({ task, traceId }: SettingsProps) {
         {requires.length === 0 ? null : <Fact name="Required labels">{requires.join(", ")}</Fact>}
         <KeyFacts task={task} />
         {retention === "" ? null : <Fact name="Retention">{retention}</Fact>}
-        {schedule === null ? null : (
-          <Fact name="Schedule">
-            <a href={hrefOf("schedules", schedule)}>{schedule}</a>
-          </Fact>
-        )}
-        {parent === null ? null : (
-          <Fact name="Submitted by">
-            <a href={hrefOf("tasks", parent)}>{parent}</a>
-          </Fact>
-        )}
+        <LinkFact name="Schedule" view="schedules" id={schedule} />
+        <LinkFact name="Submitted by" view="tasks" id={parent} />
         {Object.entries(task.metadata).map(([name, text]) => (
           <CopyableFact key={name} name={name} text={text} />
         ))}

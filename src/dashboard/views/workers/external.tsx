@@ -1,7 +1,7 @@
 // External workers, as the Mesh, Tasks and Workers views show them.
 import type { WorkersJson } from "../../../contract/resources/cluster.js";
 import type { Frame, FrameWorker } from "../../../contract/resources/overview.js";
-import { Fact, Facts } from "../../components/facts.js";
+import { Fact, Facts, LinkFact } from "../../components/facts.js";
 import { Figure } from "../../components/figure.js";
 import { StateMark } from "../../components/state-mark.js";
 import { useResponse } from "../../state/responses.js";
@@ -35,11 +35,7 @@ export function ExternalWorkerFacts({ worker }: { readonly worker: FrameWorker }
         <StateMark state={stateOf(worker)} />
       </Fact>
       <Fact name="Process">{processOf(worker) || "not reported"}</Fact>
-      {attachedBy === null ? null : (
-        <Fact name="Connected to">
-          <a href={hrefOf("mesh", attachedBy)}>{attachedBy}</a>
-        </Fact>
-      )}
+      <LinkFact name="Connected to" view="mesh" id={attachedBy} />
       <Fact name="Tasks">
         <a href={hrefOf("tasks", null, { worker: id, status: "running" })}>
           <Figure value={running} /> of <Figure value={concurrency} /> slots used

@@ -4,24 +4,20 @@ import { formatSpan } from "../../components/age.js";
 import { StateMark } from "../../components/state-mark.js";
 import { useResponse } from "../../state/responses.js";
 
-/** Shows all affected workers, or just the one with the ID `only`. Renders nothing if they are healthy. */
+/** Shows all affected workers, or just the one with `workerId`. Renders nothing if they are healthy. */
 export function WorkerProblems({ workerId }: { readonly workerId?: string }) {
   const { data } = useResponse<WorkersJson>("workers");
   const workers = (data?.workers ?? []).filter(
     ({ id }) => workerId === undefined || id === workerId,
   );
-  return (
-    <>
-      {workers.map((worker) => {
-        const text = problemOf(worker);
-        return text === null ? null : (
-          <p key={worker.id}>
-            <StateMark state="failed">{worker.id}</StateMark>: {text}.
-          </p>
-        );
-      })}
-    </>
-  );
+  return workers.map((worker) => {
+    const text = problemOf(worker);
+    return text === null ? null : (
+      <p key={worker.id}>
+        <StateMark state="failed">{worker.id}</StateMark>: {text}.
+      </p>
+    );
+  });
 }
 
 function problemOf({ running, releaseInMs, handlerTrouble }: WorkerJson): string | null {

@@ -37,21 +37,13 @@ const RUNNING_COLUMN: Column<WorkerCounts> = {
   ),
 };
 
-const COMPLETED_COLUMN: Column<WorkerCounts> = {
-  title: "Completed",
-  width: "11ch",
-  align: "end",
-  isHiddenOnPhone: true,
-  cell: ({ completed }) => <Figure value={completed} />,
-};
+function countColumn<Row>(title: string, width: string, count: (row: Row) => number): Column<Row> {
+  const cell = (row: Row) => <Figure value={count(row)} />;
+  return { title, width, align: "end", isHiddenOnPhone: true, cell };
+}
 
-const FAILED_COLUMN: Column<WorkerCounts> = {
-  title: "Failed",
-  width: "8ch",
-  align: "end",
-  isHiddenOnPhone: true,
-  cell: ({ failed }) => <Figure value={failed} />,
-};
+const COMPLETED_COLUMN = countColumn<WorkerCounts>("Completed", "11ch", (row) => row.completed);
+const FAILED_COLUMN = countColumn<WorkerCounts>("Failed", "8ch", (row) => row.failed);
 
 const COLUMNS: readonly Column<FrameNode>[] = [
   { title: "Node", width: "minmax(5ch, 12ch)", cell: ({ id }) => <Copyable text={id} /> },
@@ -68,13 +60,7 @@ const COLUMNS: readonly Column<FrameNode>[] = [
   },
   COMPLETED_COLUMN,
   FAILED_COLUMN,
-  {
-    title: "Stalls",
-    width: "6ch",
-    align: "end",
-    isHiddenOnPhone: true,
-    cell: ({ stalls }) => <Figure value={stalls} />,
-  },
+  countColumn("Stalls", "6ch", (row) => row.stalls),
   {
     title: "Address",
     width: "minmax(16ch, 1fr)",
