@@ -3,6 +3,7 @@ import { signal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
 import { refetchAll } from "../state/responses.js";
 import { reasonOf } from "../state/calls.js";
+import { Button } from "./button.js";
 
 export interface Confirmation {
   /** The dialog's title, such as "Drop 12 dead letters?". */
@@ -77,9 +78,9 @@ export function Dialogs() {
         hidden={notice.value === undefined}
       >
         {notice.value?.text}
-        <button type="button" class="quiet" onClick={() => (notice.value = undefined)}>
+        <Button class="quiet" onClick={() => (notice.value = undefined)}>
           Close
-        </button>
+        </Button>
       </div>
     </>
   );
@@ -93,12 +94,10 @@ function ConfirmDialog({ title, consequence, action, respond }: PendingConfirmat
       <h2 id="question">{title}</h2>
       <p>{consequence}</p>
       <div class="actions">
-        <button type="button" onClick={() => respond(false)}>
-          Go back
-        </button>
-        <button type="button" class="danger" onClick={() => respond(true)}>
+        <Button onClick={() => respond(false)}>Go back</Button>
+        <Button class="danger" onClick={() => respond(true)}>
           {action}
-        </button>
+        </Button>
       </div>
     </dialog>
   );

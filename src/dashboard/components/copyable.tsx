@@ -1,5 +1,6 @@
 // An ID that is copied in full on click, even if it is clipped.
 import { useSignal } from "@preact/signals";
+import { Button } from "./button.js";
 
 const COPIED_NOTICE_MS = 1_200;
 
@@ -15,13 +16,8 @@ export function Copyable({ text }: { readonly text: string }) {
     setTimeout(() => (copiedText.value = null), COPIED_NOTICE_MS);
   };
   return (
-    <button
-      type="button"
-      class="copyable"
-      title={`Copy ${text}`}
-      onClick={(event) => void copy(event)}
-    >
+    <Button class="copyable" title={`Copy ${text}`} onClick={(event) => void copy(event)}>
       {copiedText.value === text ? "copied" : text}
-    </button>
+    </Button>
   );
 }

@@ -24,6 +24,7 @@ import { Workers } from "../views/workers/workers.js";
 import { Timeline } from "./timeline.js";
 import { TopLine } from "./top-line.js";
 import type { Frame, FrameLink } from "../../contract/resources/overview.js";
+import { Button } from "../components/button.js";
 
 // The views, in navigation order. To add one, add a line here and a file in views/.
 
@@ -170,22 +171,17 @@ function Navigation() {
       <a href={hrefOf("mesh", null, { learn: "README" })}>Learn</a>
       <span class="spring" />
       <Search />
-      <button type="button" class="quiet" onClick={cycleTheme}>
+      <Button class="quiet" onClick={cycleTheme}>
         Theme: {theme.value}
-      </button>
-      <button
-        type="button"
-        class="quiet"
-        onClick={openShortcutList}
-        aria-label="Keyboard shortcuts"
-      >
+      </Button>
+      <Button class="quiet" onClick={openShortcutList} aria-label="Keyboard shortcuts">
         ?
-      </button>
+      </Button>
       {name === null ? null : (
-        <button type="button" class="quiet" onClick={() => void logOut().catch(showError)}>
+        <Button class="quiet" onClick={() => void logOut().catch(showError)}>
           {name}
           <span class="unseen">, logged in</span>: log out
-        </button>
+        </Button>
       )}
     </nav>
   );
@@ -197,10 +193,7 @@ function CurrentView({ snapshot }: { readonly snapshot: Snapshot }) {
   if (error !== undefined) {
     return (
       <Empty>
-        This view failed to render: {reasonOf(error)}{" "}
-        <button type="button" onClick={tryAgain}>
-          Try again
-        </button>
+        This view failed to render: {reasonOf(error)} <Button onClick={tryAgain}>Try again</Button>
       </Empty>
     );
   }
@@ -234,12 +227,11 @@ function ChaosBar({ snapshot }: { readonly snapshot: Snapshot }) {
         {more}
       </p>
       {canDo(snapshot, "admin") ? (
-        <button
-          type="button"
+        <Button
           onClick={() => void runAndNotify(call("DELETE", "chaos"), () => "All faults removed.")}
         >
           Heal all
-        </button>
+        </Button>
       ) : null}
     </div>
   );

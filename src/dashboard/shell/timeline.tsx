@@ -8,6 +8,7 @@ import { type KeyBinding, useKeys } from "../state/keys.js";
 import { seekTo, play, playheadMs, type Speed, speed, SPEEDS } from "../state/playback.js";
 import { readRecording, saveRecording } from "../state/recording.js";
 import { endMs, openRecording, shownHistory, shownSnapshot } from "../state/store.js";
+import { Button } from "../components/button.js";
 
 const KEYS: readonly KeyBinding[] = [
   { keys: ",", description: "previous event", run: () => stepToEvent(-1) },
@@ -26,25 +27,17 @@ export function Timeline({ snapshot }: { readonly snapshot: Snapshot }) {
   return (
     <footer class="timeline" aria-label="Timeline">
       <div class="steps">
-        <button
-          type="button"
-          onClick={() => stepToEvent(-1)}
-          disabled={adjacentEvent(-1) === undefined}
-        >
+        <Button onClick={() => stepToEvent(-1)} disabled={adjacentEvent(-1) === undefined}>
           <span aria-hidden="true">◀</span>
           <span class="word"> Step back</span>
-        </button>
-        <button type="button" class="play" onClick={togglePlayback}>
+        </Button>
+        <Button class="play" onClick={togglePlayback}>
           {isPlaying ? "Pause view" : "Play"}
-        </button>
-        <button
-          type="button"
-          onClick={() => stepToEvent(1)}
-          disabled={adjacentEvent(1) === undefined}
-        >
+        </Button>
+        <Button onClick={() => stepToEvent(1)} disabled={adjacentEvent(1) === undefined}>
           <span class="word">Step forward </span>
           <span aria-hidden="true">▶</span>
-        </button>
+        </Button>
         <label>
           <span class="unseen">Speed</span>
           <select
@@ -59,17 +52,11 @@ export function Timeline({ snapshot }: { readonly snapshot: Snapshot }) {
           </select>
         </label>
         <span class="spring" />
-        <button
-          type="button"
-          class="quiet"
-          onClick={() => saveRecording(shownHistory.peek().history)}
-        >
+        <Button class="quiet" onClick={() => saveRecording(shownHistory.peek().history)}>
           Save recording
-        </button>
+        </Button>
         {isRecording ? (
-          <button type="button" onClick={() => openRecording(undefined)}>
-            Close the recording
-          </button>
+          <Button onClick={() => openRecording(undefined)}>Close the recording</Button>
         ) : (
           <label class="quiet file">
             Open recording
@@ -123,9 +110,8 @@ function Track({ snapshot }: { readonly snapshot: Snapshot }) {
       />
       <div class="marks" aria-hidden="true">
         {marksOf(history.events, fromMs).map(({ atMs, tone, shape, text }) => (
-          <button
+          <Button
             key={atMs}
-            type="button"
             tabIndex={-1}
             class={`tone-${tone}`}
             style={{ left: positionOf(atMs) }}
@@ -133,7 +119,7 @@ function Track({ snapshot }: { readonly snapshot: Snapshot }) {
             onClick={() => seekTo(atMs)}
           >
             {shape}
-          </button>
+          </Button>
         ))}
       </div>
       <span

@@ -7,6 +7,7 @@ import { Figure } from "../components/figure.js";
 import { StateMark } from "../components/state-mark.js";
 import { currentRoute, hrefOf } from "../state/route.js";
 import { freshness, openRecording } from "../state/store.js";
+import { Button } from "../components/button.js";
 
 export function TopLine({ snapshot }: { readonly snapshot: Snapshot | undefined }) {
   return (
@@ -68,9 +69,9 @@ function TimeIndicator({ snapshot }: { readonly snapshot: Snapshot }) {
   const { isConnected, silentForMs } = freshness.value;
   if (snapshot.isPast) {
     return (
-      <button type="button" class="when past" onClick={() => openRecording(undefined)}>
+      <Button class="when past" onClick={() => openRecording(undefined)}>
         as of {formatClock(snapshot.nowMs)} · back to now
-      </button>
+      </Button>
     );
   }
   if (silentForMs !== null || !isConnected) {

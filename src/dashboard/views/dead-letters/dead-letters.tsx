@@ -15,6 +15,7 @@ import { type Column, Table } from "../../components/table.js";
 import { useResponse } from "../../state/responses.js";
 import { currentRoute, goTo, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
+import { Button } from "../../components/button.js";
 import "./dead-letters.css";
 
 /** Each response scans all dead letters. */
@@ -108,21 +109,17 @@ function Actions({ targetLabel, filter }: ActionsProps) {
     return (
       <span>
         {progress.progressLabel}: <Figure value={progress.count} /> so far{" "}
-        <button type="button" onClick={progress.stop}>
-          Stop
-        </button>
+        <Button onClick={progress.stop}>Stop</Button>
       </span>
     );
   }
   const clickHandlerFor = (action: BulkAction) => () => void runBulkAction(action, { filter });
   return (
     <span class="buttons">
-      <button type="button" onClick={clickHandlerFor("retry")}>
-        Retry {targetLabel}…
-      </button>
-      <button type="button" class="danger" onClick={clickHandlerFor("drop")}>
+      <Button onClick={clickHandlerFor("retry")}>Retry {targetLabel}…</Button>
+      <Button class="danger" onClick={clickHandlerFor("drop")}>
         Drop {targetLabel}…
-      </button>
+      </Button>
     </span>
   );
 }

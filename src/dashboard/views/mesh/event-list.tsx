@@ -6,6 +6,7 @@ import { Empty } from "../../components/empty.js";
 import { seekTo } from "../../state/playback.js";
 import { currentRoute, hrefOf } from "../../state/route.js";
 import { hasPage, LEARN_PARAM } from "./concept.js";
+import { Button } from "../../components/button.js";
 
 /** The maximum number of events listed. The user steps back in time to see older ones. */
 const MAX_SHOWN = 60;
@@ -24,14 +25,9 @@ export function EventList({ snapshot }: { readonly snapshot: Snapshot }) {
         <ol>
           {shown.map(({ event: { id, atMs, text, concept, section }, count }, at) => (
             <li key={id} aria-current={snapshot.isPast && at === 0 ? "step" : undefined}>
-              <button
-                type="button"
-                class="quiet"
-                onClick={() => seekTo(atMs)}
-                title="Show this moment"
-              >
+              <Button class="quiet" onClick={() => seekTo(atMs)} title="Show this moment">
                 <time dateTime={new Date(atMs).toISOString()}>{formatClock(atMs)}</time>
-              </button>
+              </Button>
               <p>
                 {text}
                 {count === 1 ? null : <span class="explained"> {count}×</span>}

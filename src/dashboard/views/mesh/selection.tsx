@@ -16,6 +16,7 @@ import { ExternalWorkerFacts } from "../workers/external.js";
 import { WorkerProblems } from "../workers/worker-problems.js";
 import { LEARN_PARAM } from "./concept.js";
 import { linksOf, type Link, faultTextOf } from "./layout.js";
+import { Button } from "../../components/button.js";
 
 export function SelectionPanel({
   snapshot,
@@ -121,9 +122,8 @@ function FaultControls({ a, b }: { readonly a: string; readonly b: string }) {
       </div>
       <div class="does">
         {FAULTS.map((fault) => (
-          <button
+          <Button
             key={fault.name}
-            type="button"
             onClick={() =>
               void runAndNotify(
                 call("PUT", "chaos/links", { ...pair, ...fault.rule }),
@@ -132,14 +132,11 @@ function FaultControls({ a, b }: { readonly a: string; readonly b: string }) {
             }
           >
             {fault.name}
-          </button>
+          </Button>
         ))}
-        <button
-          type="button"
-          onClick={() => void runAndNotify(heal(), () => `${a} – ${b} is healed.`)}
-        >
+        <Button onClick={() => void runAndNotify(heal(), () => `${a} – ${b} is healed.`)}>
           Heal
-        </button>
+        </Button>
       </div>
     </fieldset>
   );
@@ -210,30 +207,22 @@ function Actions({ node, frame }: Pick<NodeDetailsProps, "node" | "frame">) {
   return (
     <div class="does">
       {role === "follower" && state === "active" ? (
-        <button type="button" onClick={() => void transferLeadership(id)}>
-          Make leader
-        </button>
+        <Button onClick={() => void transferLeadership(id)}>Make leader</Button>
       ) : null}
 
       {canControl && state === "frozen" ? (
-        <button type="button" onClick={() => void resume()}>
-          Resume
-        </button>
+        <Button onClick={() => void resume()}>Resume</Button>
       ) : null}
       {canControl && isUp ? (
         <>
-          <button type="button" onClick={() => void freeze()}>
-            Freeze for 10 s
-          </button>
-          <button type="button" class="danger" onClick={() => void kill(node)}>
+          <Button onClick={() => void freeze()}>Freeze for 10 s</Button>
+          <Button class="danger" onClick={() => void kill(node)}>
             Kill
-          </button>
+          </Button>
         </>
       ) : null}
       {canControl && state === "stopped" ? (
-        <button type="button" onClick={() => void restart()}>
-          Restart
-        </button>
+        <Button onClick={() => void restart()}>Restart</Button>
       ) : null}
     </div>
   );

@@ -16,6 +16,7 @@ import { currentRoute, goTo, hrefOf, setParams } from "../../state/route.js";
 import { UNSERVED_CODE } from "../health/checks.js";
 import { Charts } from "../queues/charts.js";
 import { WaitCounts } from "../queues/queue-table.js";
+import { Button } from "../../components/button.js";
 import { limitPerKind } from "../../../contract/presentation.js";
 import "./overview.css";
 
@@ -80,9 +81,9 @@ function Problems({ attention, failure, snapshot: { frame, nowMs, isPast } }: Pr
         })}
       </ul>
       {shown.length < problems.length ? (
-        <button type="button" onClick={() => (showsAll.value = true)}>
+        <Button onClick={() => (showsAll.value = true)}>
           Show {problems.length - shown.length} more
-        </button>
+        </Button>
       ) : (
         omitted > 0 && <p class="aside">{formatNumber(omitted)} more are not listed.</p>
       )}

@@ -18,6 +18,7 @@ import { canDo } from "../../state/session.js";
 import { parseDurationField, fieldText } from "../form-fields.js";
 import { pauseOrResume } from "./queue.js";
 import { formatExactDuration } from "../../../contract/input/duration.js";
+import { Button } from "../../components/button.js";
 import { useSubmit } from "../../components/submit.js";
 
 type Rate = NonNullable<QueueJson["rate"]>;
@@ -58,12 +59,10 @@ export function QueueControls({ queue, snapshot }: QueueControlsProps) {
       </Facts>
       {canAct ? (
         <div class="buttons">
-          <button type="button" onClick={() => void pauseOrResume(queue)}>
+          <Button onClick={() => void pauseOrResume(queue)}>
             {queue.paused ? "Resume" : "Pause"}
-          </button>
-          <button type="button" onClick={() => (isEditing.value = true)}>
-            Change limits
-          </button>
+          </Button>
+          <Button onClick={() => (isEditing.value = true)}>Change limits</Button>
         </div>
       ) : null}
     </section>
@@ -131,9 +130,9 @@ function LimitsForm({ queue, onClose }: LimitsFormProps) {
       </fieldset>
       <RetentionFields retention={queue.retention} />
       <button type="submit">Save</button>
-      <button type="button" class="quiet" onClick={onClose}>
+      <Button class="quiet" onClick={onClose}>
         Go back
-      </button>
+      </Button>
     </form>
   );
 }

@@ -14,6 +14,7 @@ import { canDo, hasRight } from "../../state/session.js";
 import { MAX_PAGE_SIZE, pauseOrResume, useQueues } from "./queue.js";
 import { latestValue, useRecentStatistics } from "./statistics.js";
 import { rangeParams } from "./time-range.js";
+import { Button } from "../../components/button.js";
 
 interface Row extends QueueJson {
   readonly recent: SeriesJson | undefined;
@@ -110,8 +111,7 @@ const PAUSE_COLUMN: Column<Row> = {
   isHiddenOnPhone: true,
   cell: (queue) =>
     hasRight("operate", queue.name) ? (
-      <button
-        type="button"
+      <Button
         class="quiet"
         onClick={(event) => {
           event.stopPropagation();
@@ -120,6 +120,6 @@ const PAUSE_COLUMN: Column<Row> = {
       >
         {queue.paused ? "Resume" : "Pause"}
         <span class="unseen"> {queue.name}</span>
-      </button>
+      </Button>
     ) : null,
 };

@@ -18,6 +18,7 @@ import { dateFormatFor, Occurrences } from "./occurrences.js";
 import { schedulePath, withoutNulls } from "./schedule.js";
 import { previewOf } from "./timing-fields.js";
 import { ScheduleForm } from "./schedule-form.js";
+import { Button } from "../../components/button.js";
 import { call } from "../../state/calls.js";
 
 export interface ScheduleDetailsProps {
@@ -41,18 +42,14 @@ export function ScheduleDetails({ schedule, snapshot }: ScheduleDetailsProps) {
         <h2 id="schedule">{name}</h2>
         {canAct ? (
           <span class="buttons">
-            <button type="button" onClick={() => void run(schedule)}>
-              Run now
-            </button>
-            <button type="button" onClick={() => void pauseOrResume(schedule)}>
+            <Button onClick={() => void run(schedule)}>Run now</Button>
+            <Button onClick={() => void pauseOrResume(schedule)}>
               {paused ? "Resume" : "Pause"}
-            </button>
-            <button type="button" onClick={() => (isEditing.value = true)}>
-              Change
-            </button>
-            <button type="button" class="danger" onClick={() => void remove(schedule)}>
+            </Button>
+            <Button onClick={() => (isEditing.value = true)}>Change</Button>
+            <Button class="danger" onClick={() => void remove(schedule)}>
               Delete…
-            </button>
+            </Button>
           </span>
         ) : null}
       </div>

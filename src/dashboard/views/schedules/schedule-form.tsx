@@ -15,6 +15,7 @@ import {
   timingText,
 } from "./timing-fields.js";
 import { fieldText, parseFormJson } from "../form-fields.js";
+import { Button } from "../../components/button.js";
 import { useSubmit } from "../../components/submit.js";
 
 export interface ScheduleFormProps {
@@ -92,9 +93,9 @@ export function ScheduleForm({ schedule, nowMs, onClose }: ScheduleFormProps) {
       {problem.value === null ? null : <p role="alert">{problem.value}</p>}
       <div class="buttons">
         <button type="submit">Save</button>
-        <button type="button" class="quiet" onClick={() => onClose(null)}>
+        <Button class="quiet" onClick={() => onClose(null)}>
           Go back
-        </button>
+        </Button>
       </div>
     </form>
   );

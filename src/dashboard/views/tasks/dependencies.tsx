@@ -8,6 +8,7 @@ import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
 import { Section } from "./section.js";
 import { nameOf } from "./submission.js";
+import { Button } from "../../components/button.js";
 
 /** Levels expanded automatically. Each task in the tree costs a gateway call. */
 const OPEN_LEVELS = 3;
@@ -54,9 +55,9 @@ function Branch({ ids, level }: BranchProps) {
       ))}
       {hiddenCount > 0 ? (
         <li>
-          <button type="button" class="quiet" onClick={() => (shownCount.value += PAGE_SIZE)}>
+          <Button class="quiet" onClick={() => (shownCount.value += PAGE_SIZE)}>
             {hiddenCount} more
-          </button>
+          </Button>
         </li>
       ) : null}
     </ul>

@@ -16,6 +16,7 @@ import { endMs } from "../../state/store.js";
 import { externalWorkersOf, processOf } from "../workers/external.js";
 import type { Order } from "./task-search.js";
 import type { WorkersJson } from "../../../contract/resources/cluster.js";
+import { Button } from "../../components/button.js";
 import { formatDateTime } from "../../components/age.js";
 import { TASK_FILTERS } from "../../../contract/presentation.js";
 
@@ -49,14 +50,13 @@ export function Filters({ frame }: { readonly frame: Frame }) {
     <form class="filters" aria-label="Filters" onSubmit={(event) => event.preventDefault()}>
       <StateFilter frame={frame} />
       {frame.counts?.scheduled || filter.waitingFor ? <WaitFilter /> : null}
-      <button
-        type="button"
+      <Button
         class="quiet more-filters"
         aria-expanded={isOpen.value}
         onClick={() => (isOpen.value = !isOpen.value)}
       >
         {isOpen.value ? "Fewer filters" : "More filters"}
-      </button>
+      </Button>
       <div class="choices" data-open={isOpen.value}>
         <SelectFilter
           name="queue"
@@ -124,15 +124,10 @@ function StateFilter({ frame: { counts } }: { readonly frame: Frame }) {
   return (
     <div class="state-filter" role="group" aria-label="State">
       {STATES.map((state) => (
-        <button
-          key={state}
-          type="button"
-          aria-pressed={selected.includes(state)}
-          onClick={() => toggle(state)}
-        >
+        <Button key={state} aria-pressed={selected.includes(state)} onClick={() => toggle(state)}>
           <StateMark state={state} />
           {counts === null ? null : <span class="figure">{formatNumber(counts[state])}</span>}
-        </button>
+        </Button>
       ))}
     </div>
   );
@@ -148,9 +143,8 @@ function WaitFilter() {
       {Object.entries(data?.waitingFor ?? {})
         .filter(([one, count]) => count > 0 || one === waitingFor || data?.nextCursor)
         .map(([one, count]) => (
-          <button
+          <Button
             key={one}
-            type="button"
             aria-pressed={one === waitingFor}
             onClick={() => setParams({ status: null, waitingFor: one === waitingFor ? null : one })}
           >
@@ -159,7 +153,7 @@ function WaitFilter() {
               {formatNumber(count)}
               {data?.nextCursor ? "+" : ""}
             </span>
-          </button>
+          </Button>
         ))}
     </div>
   );
@@ -207,9 +201,9 @@ function FilterChips() {
   return chips
     .filter(({ name }) => name in filter)
     .map(({ name, text, hint }) => (
-      <button key={name} type="button" onClick={() => setParams({ [name]: null })}>
+      <Button key={name} onClick={() => setParams({ [name]: null })}>
         {text} ✕<span class="unseen"> {hint}</span>
-      </button>
+      </Button>
     ));
 }
 

@@ -2,6 +2,7 @@
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { formatNumber } from "../../components/figure.js";
+import { Button } from "../../components/button.js";
 
 export interface SectionProps {
   readonly title: string;
@@ -33,9 +34,9 @@ export function JsonText({ value }: { readonly value: unknown }) {
         {isTruncated ? text.slice(0, PREVIEW_CHARS) : text}
       </pre>
       {isTruncated ? (
-        <button type="button" onClick={() => (isExpanded.value = true)}>
+        <Button onClick={() => (isExpanded.value = true)}>
           Show all {formatNumber(text.length)} characters
-        </button>
+        </Button>
       ) : null}
     </>
   );

@@ -4,6 +4,7 @@ import type { TaskJson, TaskStatusWord } from "../../../contract/resources/task.
 import type { TaskFilter } from "../../state/calls.js";
 import { runBulkAction, type BulkAction, bulkProgress } from "../../components/bulk-action.js";
 import { formatNumber } from "../../components/figure.js";
+import { Button } from "../../components/button.js";
 
 /** Task IDs, or all tasks that match the filters, including those not loaded. */
 export type Selection = ReadonlySet<string> | "all";
@@ -37,9 +38,7 @@ export function SelectionBar({ selection, rows, filter, onChanged }: SelectionBa
     return (
       <div class="selection" role="group" aria-label="In progress">
         {progress.progressLabel}: <span class="figure">{formatNumber(progress.count)}</span> so far
-        <button type="button" onClick={progress.stop}>
-          Stop
-        </button>
+        <Button onClick={progress.stop}>Stop</Button>
       </div>
     );
   }
@@ -61,25 +60,24 @@ export function SelectionBar({ selection, rows, filter, onChanged }: SelectionBa
           <span>{selected === "all" ? "All matching" : formatNumber(selected.size)} selected</span>
           {ACTIONS.filter(({ appliesTo }) => mayHaveStatus(appliesTo, selected, rows, filter)).map(
             ({ action, title, descendants }) => (
-              <button
+              <Button
                 key={title}
-                type="button"
                 class={action === "delete" ? "danger" : undefined}
                 onClick={() => void runAction(action, descendants)}
               >
                 {title}…
-              </button>
+              </Button>
             ),
           )}
-          <button type="button" class="quiet" onClick={() => (selection.value = new Set())}>
+          <Button class="quiet" onClick={() => (selection.value = new Set())}>
             Select none
-          </button>
+          </Button>
         </>
       )}
       {selected === "all" ? null : (
-        <button type="button" class="quiet" onClick={() => (selection.value = "all")}>
+        <Button class="quiet" onClick={() => (selection.value = "all")}>
           Select all matching
-        </button>
+        </Button>
       )}
     </div>
   );

@@ -13,6 +13,7 @@ import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
 import { JsonText, Section } from "./section.js";
 import { nameOf } from "./submission.js";
+import { Button } from "../../components/button.js";
 
 const MAX_CHILDREN = 20;
 const MAX_PREVIEW_CHARS = 80;
@@ -70,14 +71,14 @@ export function StepTimeline({ task, nowMs }: StepTimelineProps) {
       </ol>
       <div class="task-actions">
         {cursor === undefined ? null : (
-          <button type="button" onClick={() => (cursors.value = cursors.value.slice(0, -1))}>
+          <Button onClick={() => (cursors.value = cursors.value.slice(0, -1))}>
             Earlier steps
-          </button>
+          </Button>
         )}
         {nextCursor === null ? null : (
-          <button type="button" onClick={() => (cursors.value = [...cursors.value, nextCursor])}>
+          <Button onClick={() => (cursors.value = [...cursors.value, nextCursor])}>
             Later steps
-          </button>
+          </Button>
         )}
         <ChildCounts task={task} shown={childPage?.tasks.length ?? 0} />
       </div>
@@ -136,9 +137,7 @@ function TimelineRow({
         {detail}
         {canRetry && step !== undefined ? (
           <div>
-            <button type="button" onClick={() => void retryFrom(task.id, step)}>
-              Retry from here…
-            </button>
+            <Button onClick={() => void retryFrom(task.id, step)}>Retry from here…</Button>
           </div>
         ) : null}
       </div>

@@ -6,6 +6,7 @@ import { requestConfirmation, runAndNotify } from "../../components/confirm.js";
 import { call } from "../../state/calls.js";
 import { goTo, hrefOf } from "../../state/route.js";
 import { EditDialog, EventDialog } from "./task-dialogs.js";
+import { Button } from "../../components/button.js";
 
 export function TaskActions({ task }: { readonly task: TaskJson }) {
   const { id, type, status, children, suspension } = task;
@@ -19,43 +20,36 @@ export function TaskActions({ task }: { readonly task: TaskJson }) {
   return (
     <div class="task-actions">
       {suspension === undefined || suspension.events.length === 0 ? null : (
-        <button type="button" onClick={() => (dialog.value = "event")}>
-          Send event…
-        </button>
+        <Button onClick={() => (dialog.value = "event")}>Send event…</Button>
       )}
       {isFinished || status === "running" ? null : (
-        <button type="button" onClick={() => (dialog.value = "edit")}>
-          Edit…
-        </button>
+        <Button onClick={() => (dialog.value = "edit")}>Edit…</Button>
       )}
       {canRetry ? (
         <>
-          <button type="button" onClick={() => retry("", "Task retried.")}>
-            Retry
-          </button>
-          <button
-            type="button"
+          <Button onClick={() => retry("", "Task retried.")}>Retry</Button>
+          <Button
             title="Also retry the dependents and descendants that were cancelled with it"
             onClick={() => retry("?dependents=true", "Task retried with its dependents.")}
           >
             Retry with dependents
-          </button>
+          </Button>
         </>
       ) : null}
       {isFinished ? null : (
-        <button type="button" onClick={() => void runBulkAction("cancel", { ids: new Set([id]) })}>
+        <Button onClick={() => void runBulkAction("cancel", { ids: new Set([id]) })}>
           Cancel…
-        </button>
+        </Button>
       )}
       {children ? (
-        <button type="button" onClick={() => void cancelDescendants(id, isFinished)}>
+        <Button onClick={() => void cancelDescendants(id, isFinished)}>
           {isFinished ? "Cancel descendants…" : "Cancel with descendants…"}
-        </button>
+        </Button>
       ) : null}
       {isFinished ? (
-        <button type="button" class="danger" onClick={() => void deleteTask(id)}>
+        <Button class="danger" onClick={() => void deleteTask(id)}>
           Delete…
-        </button>
+        </Button>
       ) : null}
       <a href={hrefOf("tasks", "new", { type, like: id })}>Submit a copy</a>
       {dialog.value === "edit" ? <EditDialog task={task} onClose={close} /> : null}

@@ -7,6 +7,7 @@ import { refetchAll } from "../../state/responses.js";
 import { call } from "../../state/calls.js";
 import { parseDurationField, fieldText, parseJsonField } from "../form-fields.js";
 import { dataOf } from "./submission.js";
+import { Button } from "../../components/button.js";
 import { useSubmit } from "../../components/submit.js";
 
 export interface TaskDialogProps {
@@ -120,9 +121,7 @@ function FormDialog({ title, action, send, onClose, children }: FormDialogProps)
         {children}
         {problem.value === null ? null : <p role="alert">{problem.value}</p>}
         <div class="actions">
-          <button type="button" onClick={() => dialog.current?.close()}>
-            Go back
-          </button>
+          <Button onClick={() => dialog.current?.close()}>Go back</Button>
           <button type="submit">{action}</button>
         </div>
       </form>

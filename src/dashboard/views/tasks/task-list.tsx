@@ -24,6 +24,7 @@ import {
   type Order,
   TaskSearch,
 } from "./task-search.js";
+import { Button } from "../../components/button.js";
 
 const KEYS = [{ keys: "n", description: "submit a task", run: () => goTo("tasks", "new") }];
 
@@ -54,9 +55,9 @@ export function TaskList({ snapshot }: { readonly snapshot: Snapshot }) {
           {resultSummary(results, snapshot)}
         </p>
         {isFiltered(filter) ? (
-          <button type="button" class="quiet" onClick={() => setParams(NO_FILTER)}>
+          <Button class="quiet" onClick={() => setParams(NO_FILTER)}>
             Clear filters
-          </button>
+          </Button>
         ) : null}
         {canAct && rows.length > 0 ? (
           <SelectionBar
@@ -101,9 +102,7 @@ function NoTasks({ results: { isSearching, problem } }: { readonly results: Sear
     return (
       <Empty>
         No task matches all of these filters.{" "}
-        <button type="button" onClick={() => setParams(NO_FILTER)}>
-          Show all tasks
-        </button>
+        <Button onClick={() => setParams(NO_FILTER)}>Show all tasks</Button>
       </Empty>
     );
   }

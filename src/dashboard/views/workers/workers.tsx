@@ -21,6 +21,7 @@ import { canDo } from "../../state/session.js";
 import { ExternalWorkerFacts, processOf, stateOf } from "./external.js";
 import { WorkerProblems } from "./worker-problems.js";
 import { WorkerDetails } from "./worker.js";
+import { Button } from "../../components/button.js";
 
 // Columns shared by nodes and external workers.
 
@@ -108,9 +109,9 @@ const DRAIN_COLUMN: Column<FrameNode> = {
   isHiddenOnPhone: true,
   cell: (node) =>
     node.state === "active" ? (
-      <button type="button" class="quiet" onClick={() => void drain(node)}>
+      <Button class="quiet" onClick={() => void drain(node)}>
         Drain<span class="unseen"> {node.id}</span>
-      </button>
+      </Button>
     ) : null,
 };
 
