@@ -147,7 +147,7 @@ function RetentionFields({ retention }: { readonly retention: QueueJson["retenti
     <fieldset class="controls">
       <legend>Retention of tasks submitted from now on</legend>
       {RETENTION_STATUSES.map(({ status, title }) => (
-        <div key={status} class="retained" role="group" aria-label={title}>
+        <div key={status} class="buttons" role="group" aria-label={title}>
           <DurationField
             label={`${title}: keep for`}
             name={`${status}Ms`}
