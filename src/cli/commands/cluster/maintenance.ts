@@ -11,7 +11,7 @@ import type {
 import { type GatewayClient, objectsOf, textOf } from "../../connect/gateway-client.js";
 import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import { ExitError } from "../../exit.js";
-import { print, printJson, paint, printLines, printOutput } from "../../terminal/output.js";
+import { print, printJson, paint, printOutput } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
 import { workerTable } from "./status.js";
 
@@ -35,12 +35,9 @@ async function drain(id: string, options: DrainOptions): Promise<void> {
   const path = `/workers/${encodeURIComponent(id)}/drain`;
   let worker = await callGateway<WorkerJson>(gateway, path, { method: "POST" });
   if (options.wait !== undefined) worker = await waitUntilDrained(gateway, worker, options.wait);
-  if (options.json === true) {
-    printJson(worker);
-    return;
-  }
-  printLines(workerTable([worker]));
-  if (worker.state === "drained") print(`${id} is drained and can be stopped`);
+  printOutput(options, worker, () => workerTable([worker]));
+  if (options.json !== true && worker.state === "drained")
+    print(`${id} is drained and can be stopped`);
 }
 
 async function waitUntilDrained(
@@ -92,8 +89,8 @@ async function transfer(to: string | undefined, options: ClientOptions): Promise
 
 // `taskmesh verify`: checks that Redis, the assignment table and the log are consistent.
 
-/** Timeout of the calls that read every task. */
-const FULL_READ_TIMEOUT_MS = 600_000;
+/** For the calls that read every task. */
+const FULL_READ = { method: "POST", waitMs: 600_000 } as const;
 
 export function verifyCommand(): Command {
   return clientCommand(
@@ -104,10 +101,7 @@ export function verifyCommand(): Command {
 
 async function verify(options: ClientOptions): Promise<void> {
   const result = await withProgress("reading every task", () =>
-    gatewayOf(options).call<VerificationJson>("/cluster/verify", {
-      method: "POST",
-      waitMs: FULL_READ_TIMEOUT_MS,
-    }),
+    gatewayOf(options).call<VerificationJson>("/cluster/verify", FULL_READ),
   );
   const count = result.contradictionCount;
   if (options.json === true) printJson(result);
@@ -136,10 +130,7 @@ export function compactCommand(): Command {
 
 async function compact(options: ClientOptions): Promise<void> {
   const result = await withProgress("compacting every member", () =>
-    gatewayOf(options).call<CompactionJson>("/cluster/compact", {
-      method: "POST",
-      waitMs: FULL_READ_TIMEOUT_MS,
-    }),
+    gatewayOf(options).call<CompactionJson>("/cluster/compact", FULL_READ),
   );
   const members = objectsOf(result.members);
   if (options.json === true) printJson(result);

@@ -15,7 +15,7 @@ import {
   configOf,
 } from "../../context.js";
 import { ExitError, usageError } from "../../exit.js";
-import { print, printJson, printOutput } from "../../terminal/output.js";
+import { print, printOutput } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
 import { VERSION } from "../../../platform/config/version.js";
 
@@ -140,22 +140,16 @@ async function fromRedis(options: RecoverOptions, config: Config, nodesDir: stri
   const recovered = await withProgress("reading every task that Redis holds", () =>
     withRedis(config, recoverFrom),
   );
-  if (options.json === true) {
-    printJson(recovered);
-    return;
-  }
-  print(
+  printOutput(options, recovered, () => [
     `recovered ${id} as mesh ${recovered.meshId} from entry ${recovered.index} in Redis: ` +
       `${recovered.tasks} tasks, of which ${recovered.running} were ` +
       "running and will run again",
-  );
-  print(
     recovered.settingsIndex === undefined
       ? "Redis had no record of schedules, paused queues or limits: set them again."
       : `Schedules, queues and drained nodes are as of entry ${recovered.settingsIndex}.`,
-  );
-  print(fencesLine(recovered));
-  print("Start it: taskmesh up, or taskmesh node --id " + id);
+    fencesLine(recovered),
+    `Start it: taskmesh up, or taskmesh node --id ${id}`,
+  ]);
 }
 
 /** Returns the folder of the named node, or of the only node present. */

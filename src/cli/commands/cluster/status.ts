@@ -16,10 +16,10 @@ import { type GatewayClient, objectOf, objectsOf, textOf } from "../../connect/g
 import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import { ExitError, exitLineOf } from "../../exit.js";
 import {
+  printOutput,
   formatPairs,
   print,
   printError,
-  printJson,
   paintStatus,
   truncate,
 } from "../../terminal/output.js";
@@ -45,8 +45,7 @@ export function statusCommand(): Command {
 
 async function showOnce(options: StatusOptions): Promise<void> {
   const meshStatus = await fetchStatus(gatewayOf(options));
-  if (options.json === true) printJson(meshStatus);
-  else for (const line of statusLines(meshStatus)) print(line);
+  printOutput(options, meshStatus, () => statusLines(meshStatus));
   if (meshStatus.health.status === "unhealthy") throw new ExitError("the mesh is unhealthy");
 }
 
@@ -141,11 +140,10 @@ export function workersCommand(): Command {
   return clientCommand("workers", "list the workers, and those that left in the last day").action(
     async (options: ClientOptions) => {
       const response = await callGateway<WorkersJson>(gatewayOf(options), "/workers");
-      if (options.json === true) printJson(response);
-      else {
-        for (const line of workerTable(objectsOf(response.workers))) print(line);
-        for (const line of departureLines(objectsOf(response.departed))) print(line);
-      }
+      printOutput(options, response, () => [
+        ...workerTable(objectsOf(response.workers)),
+        ...departureLines(objectsOf(response.departed)),
+      ]);
     },
   );
 }
@@ -204,8 +202,7 @@ export function attentionCommand(): Command {
     "show what needs attention, and how each queue is doing",
   ).action(async (options: ClientOptions) => {
     const response = await callGateway<AttentionJson>(gatewayOf(options), "/attention");
-    if (options.json === true) printJson(response);
-    else for (const line of attentionLines(response)) print(line);
+    printOutput(options, response, () => attentionLines(response));
   });
 }
 

@@ -95,6 +95,8 @@ async function init(options: CertsOptions): Promise<void> {
   print(`${paint("green", "created")} a CA for mesh ${mesh} in ${folder}`);
   print("anyone with ca.key can impersonate a node: keep it off node and gateway machines");
   if (options.caOnly === true) return;
+  const issueOne = (role: "node" | "gateway" | "client", name: string): Promise<string> =>
+    certificates.issue({ mesh, role, name }, hostsOf(role, config, options), options.days);
   const nodes = localNodes(config);
   let done = 0;
   await withProgress(
@@ -111,11 +113,6 @@ async function init(options: CertsOptions): Promise<void> {
     `${nodes.length} ${nodes.length === 1 ? "node" : "nodes"}, the gateway and a client have certificates`,
   );
   if (config.tls.folder !== folder) print(`now set tls.folder, or TASKMESH_TLS_FOLDER=${folder}`);
-
-  async function issueOne(role: "node" | "gateway" | "client", name: string): Promise<void> {
-    const hosts = hostsOf(role, config, options);
-    await certificates.issue({ mesh, role, name }, hosts, options.days);
-  }
 }
 
 async function issue(

@@ -35,7 +35,7 @@ interface BenchOptions extends ClientOptions {
 interface Tally {
   acknowledged: number;
   refused: number;
-  firstRejection: string | undefined;
+  firstRejection?: string;
   /** Log index of the last acknowledged task. */
   index: number;
   /** Latency of each call. */
@@ -63,7 +63,7 @@ async function bench(options: BenchOptions): Promise<void> {
     );
   }
   const startMs = performance.now();
-  const tally = newTally();
+  const tally: Tally = { acknowledged: 0, refused: 0, index: 0, latenciesMs: [] };
   const progress = () => ({
     text: "tasks submitted",
     done: tally.acknowledged + tally.refused,
@@ -95,21 +95,14 @@ async function bench(options: BenchOptions): Promise<void> {
   if (failed > 0) throw new ExitError(`${failed} tasks did not complete`);
 }
 
-function newTally(): Tally {
-  return { acknowledged: 0, refused: 0, firstRejection: undefined, index: 0, latenciesMs: [] };
-}
-
 async function submitAll(
   gateway: GatewayClient,
   options: BenchOptions,
   tally: Tally,
 ): Promise<void> {
   const { tasks, clients, batch, type, queue } = options;
-  const task = {
-    type,
-    queue,
-    ...(options.data === undefined ? {} : { data: parseData(options.data) }),
-  };
+  const data = options.data === undefined ? undefined : parseData(options.data);
+  const task = { type, queue, data };
   let remaining = tasks;
   const client = async (): Promise<void> => {
     while (remaining > 0) {

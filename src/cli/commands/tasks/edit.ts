@@ -2,17 +2,12 @@
 import { type Command, Option } from "commander";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import { textOf } from "../../connect/gateway-client.js";
-import {
-  clientCommand,
-  type ClientOptions,
-  dateTimeParser,
-  durationParser,
-} from "../../context.js";
-import { exitCode, ExitError } from "../../exit.js";
-import { print, printJson } from "../../terminal/output.js";
+import { clientCommand, type ClientOptions, dateTimeParser } from "../../context.js";
 import { parseData, parsePriority } from "./submit.js";
 import { callTask, ID_HELP } from "./task-call.js";
 import { taskDetails } from "./task-view.js";
+import { printOutput } from "../../terminal/output.js";
+import { usageError } from "../../exit.js";
 
 interface EditOptions extends ClientOptions {
   readonly data?: string;
@@ -27,11 +22,7 @@ export function editCommands(): readonly Command[] {
       .argument("<id>", ID_HELP)
       .option("--data <data>", "new data as JSON; anything else is sent as a string")
       .option("--priority <priority>", "high, normal, low or 0 to 9 (9 first)")
-      .option(
-        "--delay <time>",
-        "start this long from now; 0 starts it now",
-        durationParser("--delay"),
-      )
+      .duration("--delay <time>", "start this long from now; 0 starts it now")
       .addOption(
         new Option("--run-at <time>", "new start time, such as 2030-01-31T12:00+01:00 or 8h")
           .argParser(dateTimeParser("--run-at"))
@@ -48,7 +39,7 @@ export function editCommands(): readonly Command[] {
 async function editTask(id: string, options: EditOptions): Promise<void> {
   const { data, priority, delay, runAt } = options;
   if ([data, priority, delay, runAt].every((value) => value === undefined)) {
-    throw new ExitError("specify --data, --priority, --delay or --run-at", exitCode.usage);
+    throw usageError("specify --data, --priority, --delay or --run-at");
   }
   const body = {
     data: data === undefined ? undefined : parseData(data),
@@ -57,15 +48,13 @@ async function editTask(id: string, options: EditOptions): Promise<void> {
     runAt,
   };
   const task = await callTask<TaskJson>(options, id, "", { method: "PATCH", body });
-  if (options.json === true) printJson(task);
   // The error of an earlier attempt would look like the result of the edit.
-  else for (const line of taskDetails({ ...task, error: null })) print(line);
+  printOutput(options, task, () => taskDetails({ ...task, error: null }));
 }
 
 async function deleteTask(id: string, options: ClientOptions): Promise<void> {
   const deleted = await callTask<{ readonly id: string }>(options, id, "/delete", {
     method: "POST",
   });
-  if (options.json === true) printJson(deleted);
-  else print(`${textOf(deleted.id)} is deleted`);
+  printOutput(options, deleted, () => [`${textOf(deleted.id)} is deleted`]);
 }

@@ -3,13 +3,16 @@ import type { Command } from "commander";
 import type { StepFailureJson, StepJson, StepPageJson } from "../../../contract/resources/step.js";
 import { objectsOf, queryStringOf, textOf } from "../../connect/gateway-client.js";
 import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
-import { truncate, print, printJson, printNextCursor, paintStatus } from "../../terminal/output.js";
+import {
+  printLines,
+  truncate,
+  print,
+  printJson,
+  printNextCursor,
+  paintStatus,
+} from "../../terminal/output.js";
 import { type Column, relativeTime, table } from "../../terminal/table.js";
 import { parseData } from "./submit.js";
-
-interface StepsOptions extends ClientOptions {
-  readonly cursor?: string;
-}
 
 const MAX_VALUE_CHARS = 60;
 const MAX_ERROR_CHARS = 200;
@@ -29,7 +32,7 @@ export function stepsCommand(): Command {
     .action(showSteps);
 }
 
-async function showSteps(id: string, options: StepsOptions): Promise<void> {
+async function showSteps(id: string, options: ClientOptions & { cursor?: string }): Promise<void> {
   const path = `/tasks/${encodeURIComponent(id)}/steps${queryStringOf({ cursor: options.cursor })}`;
   const page = await callGateway<StepPageJson>(gatewayOf(options), path);
   if (options.json === true) {
@@ -44,7 +47,7 @@ async function showSteps(id: string, options: StepsOptions): Promise<void> {
     truncate(valueText(step), MAX_VALUE_CHARS),
   ]);
   const failures = objectsOf(page.failures ?? []);
-  if (rows.length > 0) for (const line of table(COLUMNS, rows)) print(line);
+  if (rows.length > 0) printLines(table(COLUMNS, rows));
   else if (failures.length === 0) print("no steps");
   printFailures(failures);
   printNextCursor(textOf(page.nextCursor));
@@ -70,11 +73,7 @@ function printFailures(failures: readonly StepFailureJson[]): void {
     textOf(attempt),
     truncate(textOf(error), MAX_ERROR_CHARS),
   ]);
-  for (const line of [
-    "",
-    ...table(["FAILED STEP", "ATTEMPT", { title: "ERROR", minWidth: 10 }], rows),
-  ])
-    print(line);
+  printLines(["", ...table(["FAILED STEP", "ATTEMPT", { title: "ERROR", minWidth: 10 }], rows)]);
 }
 
 function valueText(step: StepJson): string {

@@ -7,18 +7,13 @@ import type {
   TaskResultsJson,
 } from "../../../contract/resources/task.js";
 import type { ReasonJson, WhyJson } from "../../../contract/resources/why.js";
-import {
-  queryStringOf,
-  type CallOptions,
-  textOf,
-  objectsOf,
-} from "../../connect/gateway-client.js";
-import { clientCommand, type ClientOptions, durationParser, integerParser } from "../../context.js";
-import { exitCode, ExitError } from "../../exit.js";
-import { print, printJson, paintStatus, paint, printNextCursor } from "../../terminal/output.js";
+import { queryStringOf, textOf, objectsOf } from "../../connect/gateway-client.js";
+import { clientCommand, type ClientOptions, type PageOptions } from "../../context.js";
+import { printOutput, paintStatus, paint, printNextCursor } from "../../terminal/output.js";
 import { showRecentFailures } from "./steps.js";
 import { callTask, ID_HELP } from "./task-call.js";
 import { taskDetails, treeLines } from "./task-view.js";
+import { usageError } from "../../exit.js";
 
 // `taskmesh task`: shows the details of one task.
 
@@ -32,11 +27,7 @@ export function taskCommand(): Command {
   return clientCommand("task", "show one task")
     .argument("<id>", ID_HELP)
     .option("--tree", "show its whole flow as a tree")
-    .option(
-      "--wait <time>",
-      "wait up to this long for the task to finish",
-      durationParser("--wait"),
-    )
+    .duration("--wait <time>", "wait up to this long for the task to finish")
     .option("--linearizable", "see every change acknowledged before this call")
     .action((id: string, options: TaskOptions) =>
       (options.tree === true ? showTree : showTask)(id, options),
@@ -45,10 +36,9 @@ export function taskCommand(): Command {
 
 async function showTree(id: string, options: TaskOptions): Promise<void> {
   if (options.wait !== undefined || options.linearizable !== undefined)
-    throw new ExitError("--tree cannot be combined with --wait or --linearizable", exitCode.usage);
+    throw usageError("--tree cannot be combined with --wait or --linearizable");
   const tree = await callTask<TaskTreeJson>(options, id, "/tree");
-  if (options.json === true) printJson(tree);
-  else for (const line of treeLines(tree)) print(line);
+  printOutput(options, tree, () => treeLines(tree));
 }
 
 async function showTask(id: string, options: TaskOptions): Promise<void> {
@@ -57,8 +47,7 @@ async function showTask(id: string, options: TaskOptions): Promise<void> {
     consistency: options.linearizable === true ? "linearizable" : undefined,
   });
   const task = await callTask<TaskJson>(options, id, search, { waitMs: options.wait ?? 0 });
-  if (options.json === true) printJson(task);
-  else for (const line of taskDetails(task)) print(line);
+  printOutput(options, task, () => taskDetails(task));
   if (options.json !== true) await showRecentFailures(task.id, options);
 }
 
@@ -71,9 +60,10 @@ export function cancelCommand(): Command {
   )
     .argument("<id>", ID_HELP)
     .option("--descendants", "also cancel its unfinished descendants")
-    .action((id: string, options: ClientOptions & { readonly descendants?: true }) =>
-      changeTask(id, "DELETE", options.descendants ? "?descendants=true" : "", options),
-    );
+    .action(async (id: string, options: ClientOptions & { readonly descendants?: true }) => {
+      const query = options.descendants ? "?descendants=true" : "";
+      printStatus(options, await callTask(options, id, query, { method: "DELETE" }));
+    });
 }
 
 // `taskmesh retry`: runs one task again; `taskmesh dead-letters retry` runs many.
@@ -84,46 +74,27 @@ export function retryCommand(): Command {
     .option("--dependents", "also retry the dependents and descendants that were cancelled with it")
     .option("--from-step <name>", "discard this step and all later ones")
     .action(
-      (
-        id: string,
-        options: ClientOptions & { readonly dependents?: true; readonly fromStep?: string },
-      ) =>
-        changeTask(
-          id,
-          "POST",
-          `/retry${queryStringOf({ dependents: options.dependents && "true", fromStep: options.fromStep })}`,
-          options,
-        ),
+      async (id: string, options: ClientOptions & { dependents?: true; fromStep?: string }) => {
+        const { dependents, fromStep } = options;
+        const path = `/retry${queryStringOf({ dependents: dependents && "true", fromStep })}`;
+        printStatus(options, await callTask(options, id, path, { method: "POST" }));
+      },
     );
 }
 
-/**
- * Makes the call for `cancel` or `retry`, and prints the task's new status.
- *
- * @param pathSuffix suffix of the task's path, including its slash; empty for the task itself
- */
-async function changeTask(
-  id: string,
-  method: CallOptions["method"] & string,
-  pathSuffix: string,
-  options: ClientOptions,
-): Promise<void> {
-  const task = await callTask<TaskJson>(options, id, pathSuffix, { method });
-  if (options.json === true) printJson(task);
-  else print(`${textOf(task.id)} is ${paintStatus(textOf(task.status))}`);
+function printStatus(options: ClientOptions, task: TaskJson): void {
+  printOutput(options, task, () => [`${textOf(task.id)} is ${paintStatus(textOf(task.status))}`]);
 }
 
-interface ResultsOptions extends ClientOptions {
+interface ResultsOptions extends PageOptions {
   readonly dependencies?: true;
-  readonly limit?: number;
-  readonly cursor?: string;
 }
 
 export function resultsCommand(): Command {
   return clientCommand("results", "show the results of a task's children")
     .argument("<id>", ID_HELP)
     .option("--dependencies", "show the results of its dependencies instead")
-    .option("--limit <count>", "results to show", integerParser("--limit", 1, 1_000))
+    .integer("--limit <count>", "results to show", 1, 1_000)
     .option("--cursor <cursor>", "continue from a previous page")
     .action((id: string, options: ResultsOptions) => showResults(id, options));
 }
@@ -132,48 +103,36 @@ async function showResults(id: string, options: ResultsOptions): Promise<void> {
   const { dependencies, limit, cursor } = options;
   const search = queryStringOf({ of: dependencies && "dependencies", limit, cursor });
   const page = await callTask<TaskResultsJson>(options, id, `/results${search}`);
-  if (options.json === true) {
-    printJson(page);
-    return;
-  }
-  for (const related of objectsOf(page.results)) {
-    print(
-      `${textOf(related.id)} ${paintStatus(textOf(related.status))} ${JSON.stringify(related.error ?? related.result)}`,
-    );
-  }
-  printNextCursor(textOf(page.nextCursor));
+  printOutput(options, page, () =>
+    objectsOf(page.results).map(
+      ({ id, status, error, result }) =>
+        `${textOf(id)} ${paintStatus(textOf(status))} ${JSON.stringify(error ?? result)}`,
+    ),
+  );
+  if (options.json !== true) printNextCursor(textOf(page.nextCursor));
 }
 
 // `taskmesh logs`: shows what a task's handlers have logged.
 
-interface LogsOptions extends ClientOptions {
+interface LogsOptions extends PageOptions {
   readonly attempt?: number;
-  readonly limit?: number;
-  readonly cursor?: string;
 }
 
 export function logsCommand(): Command {
   return clientCommand("logs", "show a task's handler logs, oldest first")
     .argument("<id>", ID_HELP)
-    .option("--attempt <number>", "show only this attempt", integerParser("--attempt", 1, 1_000))
-    .option("--limit <count>", "lines to show", integerParser("--limit", 1, 1_000))
+    .integer("--attempt <number>", "show only this attempt", 1, 1_000)
+    .integer("--limit <count>", "lines to show", 1, 1_000)
     .option("--cursor <cursor>", "continue from a previous page")
     .action((id: string, options: LogsOptions) => showLogs(id, options));
 }
 
 async function showLogs(id: string, options: LogsOptions): Promise<void> {
   const { attempt, limit, cursor } = options;
-  const response = await callTask<TaskLogJson>(
-    options,
-    id,
-    `/logs${queryStringOf({ attempt, limit, cursor })}`,
-  );
-  if (options.json === true) {
-    printJson(response);
-    return;
-  }
-  for (const line of objectsOf(response.lines)) print(lineText(line));
-  printNextCursor(textOf(response.nextCursor));
+  const path = `/logs${queryStringOf({ attempt, limit, cursor })}`;
+  const page = await callTask<TaskLogJson>(options, id, path);
+  printOutput(options, page, () => objectsOf(page.lines).map(lineText));
+  if (options.json !== true) printNextCursor(textOf(page.nextCursor));
 }
 
 function lineText(line: TaskLogJson["lines"][number]): string {
@@ -194,8 +153,7 @@ export function whyCommand(): Command {
 
 async function why(id: string, options: ClientOptions): Promise<void> {
   const response = await callTask<WhyJson>(options, id, "/why");
-  if (options.json === true) printJson(response);
-  else for (const line of whyLines(response)) print(line);
+  printOutput(options, response, () => whyLines(response));
   if (options.json !== true) await showRecentFailures(response.id, options);
 }
 
