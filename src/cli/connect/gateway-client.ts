@@ -36,19 +36,14 @@ export interface GatewayClient {
  * @param send defaults to `fetch`, which presents no certificate
  */
 export function gatewayClient(url: string, send: Fetch = fetch): GatewayClient {
-  const base = parseBase(url);
-  const gateway = { url: base, fetch: send };
+  if (!URL.canParse(url) || !/^https?:/.test(url)) {
+    throw usageError(`${url} is not a valid http:// or https:// gateway URL (--url)`);
+  }
+  const gateway = { url: url.replace(/\/+$/, ""), fetch: send };
   return { ...gateway, call: (path, options = {}) => call(gateway, path, options) };
 }
 
 type Gateway = Pick<GatewayClient, "url" | "fetch">;
-
-function parseBase(url: string): string {
-  if (!URL.canParse(url) || !/^https?:/.test(url)) {
-    throw usageError(`${url} is not a valid http:// or https:// gateway URL (--url)`);
-  }
-  return url.replace(/\/+$/, "");
-}
 
 async function call<Body>(gateway: Gateway, path: string, options: CallOptions): Promise<Body> {
   const response = await send(gateway, path, options);

@@ -53,11 +53,6 @@ export type ParentMessage =
 /** Half of V8's default. An idle process never releases its semi-space, so this saves about 20 MB. */
 const SEMI_SPACE_MB = 8;
 
-/** @param heapMb JavaScript heap limit of a node or gateway */
-function heapFlags(heapMb: number): readonly string[] {
-  return [`--max-old-space-size=${heapMb}`, `--max-semi-space-size=${SEMI_SPACE_MB}`];
-}
-
 /**
  * @param command the CLI command and its arguments
  * @param heapMb JavaScript heap limit
@@ -69,10 +64,6 @@ export function childArguments(
   file: string | undefined,
 ): string[] {
   const main = fileURLToPath(new URL("../child.js", import.meta.url));
-  return [
-    ...heapFlags(heapMb),
-    main,
-    ...command,
-    ...(file === undefined ? [] : ["--config", file]),
-  ];
+  const heapFlags = [`--max-old-space-size=${heapMb}`, `--max-semi-space-size=${SEMI_SPACE_MB}`];
+  return [...heapFlags, main, ...command, ...(file === undefined ? [] : ["--config", file])];
 }

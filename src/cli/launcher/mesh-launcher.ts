@@ -135,7 +135,7 @@ export class MeshLauncher {
     await this.#redis?.kill();
   }
 
-  /** Restarts the killed Redis with its existing data. */
+  /** Starts this launcher's Redis with its existing data, such as after `killRedis`. */
   async restartRedis(): Promise<void> {
     if (this.#redisSpec === undefined) throw new Error("no Redis was started here");
     this.#checkNotStopped();
@@ -206,7 +206,7 @@ export class MeshLauncher {
 
   /** Starts only Redis, unless one is configured. Returns the Redis in use. */
   async startRedis(): Promise<RedisEndpoint> {
-    const { config, logger, report } = this.#options;
+    const { config, report } = this.#options;
     const configured = endpointOf(config);
     const prefix = keyPrefix(config.mesh);
     if (configured !== undefined) {
@@ -216,33 +216,22 @@ export class MeshLauncher {
     const program = await ensureRedisServer(report, this.#environment(), this.#installAbort.signal);
     const folder = path.join(config.nodes.dataDir, "redis");
     const port = await chooseRedisPort(folder, config.redis.port, report);
-    this.#checkNotStopped();
     const url = `redis://127.0.0.1:${port}`;
-    this.#redisSpec = this.#createRedisSpec(program, folder, port, url);
-    this.#redis = new SupervisedChild(this.#redisSpec, logger);
-    await this.#redis.start();
-    // The installed server may be too old.
-    await requireRedis({ url }, REDIS_PING_TIMEOUT_MS, prefix, report);
-    return { url };
-  }
-
-  #createRedisSpec(program: string, folder: string, port: number, url: string): ChildSpec {
-    return {
+    const keeper = fileURLToPath(new URL("./redis/redis-keeper.js", import.meta.url));
+    this.#redisSpec = {
       name: "redis",
-      args: [
-        fileURLToPath(new URL("./redis/redis-keeper.js", import.meta.url)),
-        program,
-        folder,
-        String(port),
-      ],
+      args: [keeper, program, folder, String(port)],
       env: this.#environment(),
       output: this.#options.output,
-      checkReadiness: () =>
-        pingRedis(url, REDIS_PING_TIMEOUT_MS, keyPrefix(this.#options.config.mesh)),
+      checkReadiness: () => pingRedis(url, REDIS_PING_TIMEOUT_MS, prefix),
       readyTimeoutMs: READY_TIMEOUT_MS,
       stopTimeoutMs: REDIS_STOP_MS + MARGIN_MS,
       restart: this.#options.restart,
     };
+    await this.restartRedis();
+    // The installed server may be too old.
+    await requireRedis({ url }, REDIS_PING_TIMEOUT_MS, prefix, report);
+    return { url };
   }
 
   #nodeSpec(localNode: LocalNode, env: NodeJS.ProcessEnv): ChildSpec {

@@ -63,10 +63,12 @@ const SCENARIOS: readonly ScenarioEntry[] = [
 ];
 
 const NO_SIZES: Sizes = { tasks: 0, taskMs: 0, forMs: 0, rate: 0, rounds: 0 };
-const MAX_TASKS = 10_000;
-const MAX_TASK_MS = 60_000;
-const MAX_RATE = 1_000;
-const MAX_ROUNDS = 100;
+const SIZE_OPTIONS = [
+  { size: "tasks", flags: "--tasks <count>", help: "number of tasks to submit", max: 10_000 },
+  { size: "taskMs", flags: "--task-ms <ms>", help: "task duration", max: 60_000 },
+  { size: "rate", flags: "--rate <tasks>", help: "submissions per second", max: 1_000 },
+  { size: "rounds", flags: "--rounds <count>", help: "restarts per node", max: 100 },
+] as const;
 
 interface ScenarioOptions extends Partial<Sizes> {
   readonly json?: boolean;
@@ -97,32 +99,8 @@ function commandOf({ name, description, sizes, pausedSizes, load }: ScenarioEntr
     .option("--pause", "wait for Enter at each step, and show how to inspect the mesh")
     .option("--secured", "enable TLS and token authentication")
     .option("--verbose", "show stack traces for unexpected errors");
-  if (sizes.tasks !== undefined) {
-    command.integer(
-      "--tasks <count>",
-      `number of tasks to submit (default: ${sizes.tasks})`,
-      1,
-      MAX_TASKS,
-    );
-  }
-  if (sizes.taskMs !== undefined) {
-    command.integer("--task-ms <ms>", `task duration (default: ${sizes.taskMs})`, 1, MAX_TASK_MS);
-  }
-  if (sizes.rate !== undefined) {
-    command.integer(
-      "--rate <tasks>",
-      `submissions per second (default: ${sizes.rate})`,
-      1,
-      MAX_RATE,
-    );
-  }
-  if (sizes.rounds !== undefined) {
-    command.integer(
-      "--rounds <count>",
-      `restarts per node (default: ${sizes.rounds})`,
-      1,
-      MAX_ROUNDS,
-    );
+  for (const { size, flags, help, max } of SIZE_OPTIONS) {
+    if (size in sizes) command.integer(flags, `${help} (default: ${sizes[size]})`, 1, max);
   }
   if (sizes.forMs !== undefined) {
     command.duration("--for <time>", `how long the fault lasts (default: ${sizes.forMs / 1_000}s)`);

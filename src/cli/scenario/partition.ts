@@ -1,7 +1,6 @@
 // Scenario: the leader is partitioned from the other nodes under steady load. The majority elects a new leader
 // and continues, and the old leader rejects submissions. After healing, all nodes converge with no task lost or
 // completed twice.
-import { setTimeout as sleep } from "node:timers/promises";
 import { credentials } from "@grpc/grpc-js";
 import {
   ClusterServiceClient,
@@ -28,8 +27,6 @@ import { SteadySubmitter } from "./steady-submitter.js";
 const NODES = ["n1", "n2", "n3"] as const;
 const SUBMIT_INTERVAL_MS = 50;
 const TASK_MS = 500;
-/** How long to submit before the partition and after healing. */
-const STEADY_LOAD_MS = 2_000;
 /** Extra time after which the partition heals automatically, in case this process has exited. */
 const AUTO_HEAL_AFTER_MS = 3_600_000;
 
@@ -51,16 +48,16 @@ export const partition: Scenario = {
     const { mesh, narration, steps, signal } = context;
     const submitter = new SteadySubmitter(context, TASK_MS, SUBMIT_INTERVAL_MS);
     narration.announce(`a task of ${TASK_MS} ms is submitted every ${SUBMIT_INTERVAL_MS} ms`);
-    submitter.start();
-    await sleep(STEADY_LOAD_MS, undefined, { signal });
+    await submitter.start();
 
-    const isolation = await isolateLeader(context);
+    const { oldLeaderId, oldTerm, atMs, leader, newLeaderMs, rejection } =
+      await isolateLeader(context);
     const progress = (): string => `s cut; ${submitter.acknowledged.length} tasks acknowledged`;
-    await waitOutFault(context, isolation.atMs, progress);
-    const duringPartition = submitter.sentIn(isolation.atMs, Date.now());
+    await waitOutFault(context, atMs, progress);
+    const duringPartition = submitter.sentIn(atMs, Date.now());
     await steps.next(
       "the links are healed",
-      `${isolation.oldLeaderId} sees the newer term, becomes a follower and discards its uncommitted entries`,
+      `${oldLeaderId} sees the newer term, becomes a follower and discards its uncommitted entries`,
       { path: "/cluster" },
     );
     await mesh.client.heal();
@@ -72,7 +69,7 @@ export const partition: Scenario = {
     narration.announce(
       `after ${agreedMs} ms all agree that ${convergedView.leaderId} leads, in term ${convergedView.term}, with one log`,
     );
-    await sleep(STEADY_LOAD_MS, undefined, { signal });
+    await submitter.continueLoad();
     await submitter.stop();
     const ids = submitter.acknowledged.map(({ id }) => id);
     const tasks = await waitUntilFinished(context, ids);
@@ -83,8 +80,8 @@ export const partition: Scenario = {
     const longestMs = Math.max(0, ...duringPartition.map(({ latencyMs: tookMs }) => tookMs));
     return {
       figures: [
-        figure("cutMs", "cut for", healedAtMs - isolation.atMs, "ms"),
-        figure("newLeaderMs", "new leader after", isolation.newLeaderMs, "ms"),
+        figure("cutMs", "cut for", healedAtMs - atMs, "ms"),
+        figure("newLeaderMs", "new leader after", newLeaderMs, "ms"),
         figure("longestAckMs", "slowest response during the partition", longestMs, "ms"),
         figure(
           "acknowledgedDuring",
@@ -99,22 +96,18 @@ export const partition: Scenario = {
       promises: [
         {
           promise: "the majority elects a leader in a later term",
-          found: `${isolation.leader.leaderId} in term ${isolation.leader.term}, after ${isolation.oldLeaderId} in term ${isolation.oldTerm}`,
-          held:
-            isolation.leader.leaderId !== isolation.oldLeaderId &&
-            isolation.leader.term > isolation.oldTerm,
+          found: `${leader.leaderId} in term ${leader.term}, after ${oldLeaderId} in term ${oldTerm}`,
+          held: leader.leaderId !== oldLeaderId && leader.term > oldTerm,
         },
         {
           promise: "the old leader acknowledges nothing",
-          found: isolation.rejection ?? `${isolation.oldLeaderId} accepted a task`,
-          held: isolation.rejection !== undefined,
+          found: rejection ?? `${oldLeaderId} accepted a task`,
+          held: rejection !== undefined,
         },
         {
           promise: "submissions are still acknowledged",
           found: `${duringPartition.length} acknowledged, ${submitter.rejections[0] ?? "none rejected"}`,
-          held: duringPartition.some(
-            ({ sentAtMs }) => sentAtMs > isolation.atMs + isolation.newLeaderMs,
-          ),
+          held: duringPartition.some(({ sentAtMs }) => sentAtMs > atMs + newLeaderMs),
         },
         completedOnceCheck(ids, tasks),
         await auditCheck(context),

@@ -1,8 +1,6 @@
 // Scenario: Redis is killed and stays down for a while under steady load. No submission is rejected, tasks keep
 // running, and Redis catches up with the log afterwards.
-import { setTimeout as sleep } from "node:timers/promises";
 import {
-  type Measurement,
   type Outcome,
   type Scenario,
   type ScenarioContext,
@@ -13,12 +11,10 @@ import {
   waitOutFault,
 } from "./scenario.js";
 import { quantile } from "./statistics.js";
-import { type Acknowledgement, SteadySubmitter } from "./steady-submitter.js";
+import { SteadySubmitter } from "./steady-submitter.js";
 import { until } from "./scenario-client.js";
 
 const TASK_MS = 100;
-/** How long to submit before and after the outage. */
-const STEADY_LOAD_MS = 2_000;
 
 export const redisOutage: Scenario = {
   meshSpec: { nodes: 3 },
@@ -27,8 +23,7 @@ export const redisOutage: Scenario = {
     const { mesh, narration, steps, sizes, signal } = context;
     const submitter = new SteadySubmitter(context, TASK_MS, 1_000 / sizes.rate);
     narration.announce(`${sizes.rate} tasks of ${TASK_MS} ms each are submitted per second`);
-    submitter.start();
-    await sleep(STEADY_LOAD_MS, undefined, { signal });
+    await submitter.start();
 
     await steps.next(
       `kill -9 of Redis, for ${sizes.forMs / 1_000} s`,
@@ -62,13 +57,15 @@ export const redisOutage: Scenario = {
     narration.announce(
       `Redis responds after ${restoredAtMs - startedAtMs} ms and catches up with the log ${catchUpMs} ms later`,
     );
-    await sleep(STEADY_LOAD_MS, undefined, { signal });
+    await submitter.continueLoad();
     await submitter.stop();
 
     const ids = submitter.acknowledged.map(({ id }) => id);
     const tasks = await waitUntilFinished(context, ids);
     narration.announce("every task has finished");
     const duringOutage = submitter.sentIn(killedAtMs, restoredAtMs);
+    const latenciesMs = duringOutage.map(({ latencyMs }) => latencyMs);
+    const label = "response during the outage";
     const completedDuring = tasks.filter(
       ({ finishedAt = 0 }) => finishedAt >= killedAtMs && finishedAt < restoredAtMs,
     ).length;
@@ -83,7 +80,8 @@ export const redisOutage: Scenario = {
           Math.round((duringOutage.length * 1_000) / (restoredAtMs - killedAtMs)),
         ),
         figure("completedDuring", "tasks completed during the outage", completedDuring),
-        ...latencyMeasurements(duringOutage),
+        figure("ackMedianMs", `${label} (median)`, quantile(latenciesMs, 0.5), "ms"),
+        figure("ackP99Ms", `${label} (99 %)`, quantile(latenciesMs, 0.99), "ms"),
         figure("refused", "submissions rejected", submitter.rejections.length),
         figure("caughtUpMs", "Redis caught up after", catchUpMs, "ms"),
       ],
@@ -100,12 +98,3 @@ export const redisOutage: Scenario = {
     };
   },
 };
-
-function latencyMeasurements(duringOutage: readonly Acknowledgement[]): readonly Measurement[] {
-  const latenciesMs = duringOutage.map(({ latencyMs: tookMs }) => tookMs);
-  const label = "response during the outage";
-  return [
-    figure("ackMedianMs", `${label} (median)`, quantile(latenciesMs, 0.5), "ms"),
-    figure("ackP99Ms", `${label} (99 %)`, quantile(latenciesMs, 0.99), "ms"),
-  ];
-}

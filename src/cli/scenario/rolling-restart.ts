@@ -1,6 +1,5 @@
 // Scenario: each node is restarted gracefully in turn under steady load. No submission is rejected, and clients
 // notice only a delay during leadership transfer.
-import { setTimeout as sleep } from "node:timers/promises";
 import { waitForActiveNodes } from "./scenario-mesh.js";
 import {
   type Outcome,
@@ -16,8 +15,6 @@ import { SteadySubmitter } from "./steady-submitter.js";
 import { until } from "./scenario-client.js";
 
 const NODES = 3;
-/** How long to submit before the first restart and after the last. */
-const STEADY_LOAD_MS = 2_000;
 /** Target for the median of the longest wait in each leadership transfer. */
 const TARGET_WAIT_MS = 300;
 /** The limit for that median, even on a busy machine. */
@@ -33,21 +30,20 @@ export const rollingRestart: Scenario = {
   meshSpec: { nodes: NODES },
 
   async run(context: ScenarioContext): Promise<Outcome> {
-    const { steps, sizes, signal } = context;
+    const { steps, sizes } = context;
     const submitter = new SteadySubmitter(context, sizes.taskMs, 1_000 / sizes.rate);
     await steps.next(
       `${sizes.rate} tasks of ${sizes.taskMs} ms are submitted per second`,
       "each node restarts gracefully in turn; the leader transfers leadership first",
     );
-    submitter.start();
     const startedAtMs = Date.now();
-    await sleep(STEADY_LOAD_MS, undefined, { signal });
+    await submitter.start();
 
     const restarts: Restart[] = [];
     for (let turn = 0; turn < NODES * sizes.rounds; turn += 1) {
       restarts.push(await restart(context, submitter, `n${1 + (turn % NODES)}`));
     }
-    await sleep(STEADY_LOAD_MS, undefined, { signal });
+    await submitter.continueLoad();
     const submittedForMs = Date.now() - startedAtMs;
     await submitter.stop();
 

@@ -3,7 +3,6 @@ import { ExitError } from "../exit.js";
 import { isFinished, type ObservedTask, until } from "./scenario-client.js";
 import {
   type Outcome,
-  type GuaranteeCheck,
   type Scenario,
   type ScenarioContext,
   figure,
@@ -16,6 +15,7 @@ import { perSecond } from "./statistics.js";
 
 const INITIAL_MEMBERS = 2;
 const NEW_NODES = 3;
+const MEMBERS = INITIAL_MEMBERS + NEW_NODES;
 /** The default of `nodes.voters`. */
 const VOTERS = 3;
 const CONCURRENCY = 2;
@@ -51,13 +51,11 @@ export const scaleUp: Scenario = {
     const { before, after, joinedAtMs } = measureThroughput(tasks, newNodes);
     narration.announce(`throughput before ${before} tasks/s, after ${after} tasks/s`);
     const voters = await until(
-      `${VOTERS} of ${INITIAL_MEMBERS + NEW_NODES} members vote`,
+      `${VOTERS} of ${MEMBERS} members vote`,
       async () => {
         const { members } = await mesh.client.cluster();
         const voterCount = members.filter(({ voter }) => voter).length;
-        return members.length === INITIAL_MEMBERS + NEW_NODES && voterCount === VOTERS
-          ? voterCount
-          : undefined;
+        return members.length === MEMBERS && voterCount === VOTERS ? voterCount : undefined;
       },
       { signal },
     ).catch((error: unknown) => {
@@ -69,12 +67,7 @@ export const scaleUp: Scenario = {
         figure("tasks", "tasks", ids.length),
         figure("joinedMs", "first task on a new node after", joinedAtMs - requestedAtMs, "ms"),
         figure("throughputBefore", `throughput of ${INITIAL_MEMBERS} nodes`, before, "tasks/s"),
-        figure(
-          "throughputAfter",
-          `throughput of ${INITIAL_MEMBERS + NEW_NODES} nodes`,
-          after,
-          "tasks/s",
-        ),
+        figure("throughputAfter", `throughput of ${MEMBERS} nodes`, after, "tasks/s"),
         figure("onNewNodes", "tasks that new nodes ran", tasksRunOn(tasks, newNodes).length),
       ],
       promises: [
@@ -83,23 +76,17 @@ export const scaleUp: Scenario = {
           found: `${(after / before).toFixed(2)} times`,
           held: after >= before * MIN_SPEEDUP,
         },
-        membersCheck(voters),
+        {
+          promise: `of ${MEMBERS} nodes ${VOTERS} vote, ${MEMBERS - VOTERS} are learners`,
+          found: voters === VOTERS ? "confirmed" : "not reached",
+          held: voters === VOTERS,
+        },
         completedOnceCheck(ids, tasks),
         await auditCheck(context),
       ],
     };
   },
 };
-
-function membersCheck(voters: number): GuaranteeCheck {
-  const learners = INITIAL_MEMBERS + NEW_NODES - VOTERS;
-  const held = voters === VOTERS;
-  return {
-    promise: `of ${INITIAL_MEMBERS + NEW_NODES} nodes ${VOTERS} vote, ${learners} are learners`,
-    found: held ? "confirmed" : "not reached",
-    held,
-  };
-}
 
 function tasksRunOn(
   tasks: readonly ObservedTask[],

@@ -6,6 +6,8 @@ import type { ScenarioContext, GuaranteeCheck } from "./scenario.js";
 
 /** Maximum submissions in flight, so that they do not pile up on an unresponsive mesh. */
 const MAX_IN_FLIGHT = 500;
+/** How long to submit before a fault and after it. */
+const STEADY_LOAD_MS = 2_000;
 
 export interface Acknowledgement {
   readonly id: string;
@@ -32,8 +34,14 @@ export class SteadySubmitter {
     context.signal.addEventListener("abort", () => void this.stop(), { once: true });
   }
 
-  start(): void {
+  /** Resolves once the load is steady. */
+  async start(): Promise<void> {
     this.#running ??= this.#run();
+    await this.continueLoad();
+  }
+
+  continueLoad(): Promise<void> {
+    return sleep(STEADY_LOAD_MS, undefined, { signal: this.#context.signal });
   }
 
   /** Resolves when every submission in flight has a response. */
