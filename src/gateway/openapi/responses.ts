@@ -41,7 +41,7 @@ export const group = schemaOf(DEAD_LETTER_GROUP);
 export const deadLetterActionFields = {
   ids: z.array(taskIdSchema).describe("Dead tasks affected by the call."),
   more: z.boolean().describe("More tasks may match; repeat the call with `nextCursor`."),
-  nextCursor: z.string().nullable().describe("Null on the last page, and before mesh version 4."),
+  nextCursor: z.string().nullable().describe("Null on the last page."),
 };
 
 const unreachable = z

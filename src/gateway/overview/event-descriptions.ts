@@ -118,44 +118,40 @@ export function describeDeparture(record: WorkerRecord): EventDescription {
 
 /** Describes a change that the gateway found by comparing two frames. */
 export function describeFinding(finding: Finding): EventDescription {
+  const { kind } = finding;
+  const event = { text: findingText(finding), section: null, facts: finding };
+  if (kind === "leaving")
+    return { kind: "drain", ...event, concept: "membership", section: "§4.2" };
+  if (kind === "redis") return { kind, ...event, concept: "redis" };
+  if (kind === "health") return { kind, ...event, concept: "health-checks" };
+  const isCrash = kind === "started" || kind === "killed";
+  return { kind: "process", ...event, concept: isCrash ? "fault-tolerance" : "health-checks" };
+}
+
+function findingText(finding: Finding): string {
   switch (finding.kind) {
-    case "silent": {
-      const text = `${finding.id} is not responding; unless it crashed, it keeps its tasks while its lease lasts`;
-      return { kind: "process", text, concept: "health-checks", section: null, facts: finding };
-    }
-    case "heard": {
-      const text = `${finding.id} is responding again after ${formatSeconds(finding.afterMs)}`;
-      return { kind: "process", text, concept: "health-checks", section: null, facts: finding };
-    }
-    case "started": {
-      const text = `${finding.id} restarted (pid ${finding.pid})`;
-      return { kind: "process", text, concept: "fault-tolerance", section: null, facts: finding };
-    }
+    case "silent":
+      return `${finding.id} is not responding; unless it crashed, it keeps its tasks while its lease lasts`;
+    case "heard":
+      return `${finding.id} is responding again after ${formatSeconds(finding.afterMs)}`;
+    case "started":
+      return `${finding.id} restarted (pid ${finding.pid})`;
     case "frozen":
+      return `${finding.id} was frozen; it keeps its tasks while its lease lasts`;
     case "thawed":
-    case "killed": {
-      const text = `${finding.id} ${PROCESS_FAULTS[finding.kind]}`;
-      const concept = finding.kind === "killed" ? "fault-tolerance" : "health-checks";
-      return { kind: "process", text, concept, section: null, facts: finding };
-    }
-    case "leaving": {
-      const text = finding.isDone
+      return `${finding.id} resumed`;
+    case "killed":
+      return `${finding.id} was killed; its tasks are reassigned once the leader detects the crash`;
+    case "leaving":
+      return finding.isDone
         ? `${finding.id} is drained and no longer votes`
         : `${finding.id} is draining and takes no new tasks`;
-      return { kind: "drain", text, concept: "membership", section: "§4.2", facts: finding };
-    }
-    case "redis": {
-      const text = finding.connected
+    case "redis":
+      return finding.connected
         ? "Redis is reachable again"
         : "Redis is unreachable; tasks continue to run from the log";
-      return { kind: "redis", text, concept: "redis", section: null, facts: finding };
-    }
-    case "health": {
-      const { status, reason } = finding;
-      const reasonSuffix = reason === undefined ? "" : `: ${reason}`;
-      const text = `The mesh is ${status}${reasonSuffix}`;
-      return { kind: "health", text, concept: "health-checks", section: null, facts: finding };
-    }
+    case "health":
+      return `The mesh is ${finding.status}${finding.reason === undefined ? "" : `: ${finding.reason}`}`;
   }
 }
 
@@ -174,12 +170,6 @@ function describeVote(nodeId: string, term: number, vote: Vote): EventDescriptio
   const concept = onTrial ? "pre-vote" : "consensus";
   return { kind: "vote", text, concept, section: isGranted && onTrial ? "§9.6" : section, facts };
 }
-
-const PROCESS_FAULTS = {
-  frozen: "was frozen; it keeps its tasks while its lease lasts",
-  thawed: "resumed",
-  killed: "was killed; its tasks are reassigned once the leader detects the crash",
-} as const;
 
 const REJECTIONS: Readonly<
   Partial<Record<VoteRefusal, { reasonSuffix: string; section: string }>>

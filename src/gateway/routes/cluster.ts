@@ -1,6 +1,5 @@
 // /workers, /cluster, /attention and /health. Health checks report a missing leader instead of waiting for one.
 import { z } from "zod";
-import { clientSignal } from "./context.js";
 import { ATTENTION, PROBLEM_KINDS } from "../../contract/resources/attention.js";
 import {
   CLUSTER,
@@ -16,6 +15,7 @@ import { orUndefined } from "../../rpc/calls/mesh-rejection.js";
 import { unavailableProblem } from "../http/problem.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
 import type { Section } from "./endpoint.js";
+import { withClientSignal } from "./context.js";
 
 const MAX_PROBLEMS_PER_KIND = 50;
 
@@ -66,10 +66,10 @@ export const clusterSection = {
       summary: "Verify Redis against the log",
       description: "Reads every task without pausing the mesh.",
       response: ({ verification }) => verification,
-      handle: async ({ rpc, reply, context: { stopping } }) => {
-        const { signal, cleanup } = clientSignal(reply, stopping);
-        return VERIFICATION.value(await rpc({}, { signal }).finally(cleanup));
-      },
+      handle: async ({ rpc, reply, context: { stopping } }) =>
+        VERIFICATION.value(
+          await withClientSignal(reply, stopping, (signal) => rpc({}, { signal })),
+        ),
     },
     compact: {
       summary: "Erase deleted tasks from disk",
@@ -78,10 +78,8 @@ export const clusterSection = {
         "append-only file. `done` is false if a member could not do so.",
       response: ({ schemaOf }) => schemaOf(COMPACTION),
       errors: ["not_upgraded"],
-      handle: async ({ rpc, reply, context: { stopping } }) => {
-        const { signal, cleanup } = clientSignal(reply, stopping);
-        return COMPACTION.value(await rpc({}, { signal }).finally(cleanup));
-      },
+      handle: async ({ rpc, reply, context: { stopping } }) =>
+        COMPACTION.value(await withClientSignal(reply, stopping, (signal) => rpc({}, { signal }))),
     },
     getAttention: {
       summary: "List what needs attention",

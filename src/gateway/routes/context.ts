@@ -49,13 +49,12 @@ export function isUnavailable(error: unknown): error is MeshRejection {
   return error instanceof MeshRejection && error.problem.httpStatus === 503;
 }
 
-// A per-request AbortSignal that fires when the client disconnects or the gateway stops.
-
-/** Returns the signal, and a cleanup function to call after the response. */
-export function clientSignal(
+/** Runs `work` with a signal that fires when the client disconnects or the gateway stops. */
+export async function withClientSignal<T>(
   reply: FastifyReply,
   stopping: AbortSignal,
-): { readonly signal: AbortSignal; readonly cleanup: () => void } {
+  work: (signal: AbortSignal) => Promise<T>,
+): Promise<T> {
   const controller = new AbortController();
   const response = reply.raw;
   const onClose = (): void => {
@@ -65,11 +64,10 @@ export function clientSignal(
   response.once("close", onClose);
   stopping.addEventListener("abort", onStop);
   if (stopping.aborted) onStop();
-  return {
-    signal: controller.signal,
-    cleanup: () => {
-      response.off("close", onClose);
-      stopping.removeEventListener("abort", onStop);
-    },
-  };
+  try {
+    return await work(controller.signal);
+  } finally {
+    response.off("close", onClose);
+    stopping.removeEventListener("abort", onStop);
+  }
 }

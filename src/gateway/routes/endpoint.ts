@@ -137,11 +137,8 @@ export class MethodTable {
 
   /** The methods of a path, sorted. Empty for an unknown path. */
   allowedMethods(path: string): readonly string[] {
-    const found = new Set<string>();
-    for (const { match, methods } of this.#paths.values()) {
-      if (match.test(path)) for (const method of methods) found.add(method);
-    }
-    return [...found].sort();
+    const matching = [...this.#paths.values()].filter(({ match }) => match.test(path));
+    return [...new Set(matching.flatMap(({ methods }) => [...methods]))].sort();
   }
 }
 

@@ -1,7 +1,7 @@
 // GET /events: streams task changes, once each and in log order, and cluster changes as server-sent events.
 import { once } from "node:events";
 import type { FastifyInstance, FastifyRequest } from "fastify";
-import { clientSignal, type RouteContext } from "./context.js";
+import { withClientSignal, type RouteContext } from "./context.js";
 import { positionAfter, type WatchPosition, type WatchStep } from "../../rpc/calls/task-watch.js";
 import { clusterFrame, framesOf, EventWriter } from "../http/event-stream.js";
 import { HttpProblem, stoppingProblem, invalidField } from "../http/problem.js";
@@ -66,29 +66,29 @@ export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
       throw new HttpProblem(503, "overloaded", detail, { retryAfterMs: 5_000 });
     }
     clientCount += 1;
-    const { signal, cleanup: done } = clientSignal(reply, stopping);
-    const callerMesh = meshOf(request);
-    const steps =
-      only === "cluster"
-        ? undefined
-        : callerMesh.watch({ ids, type, queue, from }, signal)[Symbol.asyncIterator]();
-    let unsubscribe: (() => void) | undefined;
-    try {
-      // If the watch is rejected before the stream starts, respond with a problem like any other call.
-      const first = await steps?.next();
-      if (first?.done === true) throw stoppingProblem();
-      reply.hijack();
-      const writer = new EventWriter(reply.raw);
-      if (only !== "task") {
-        unsubscribe = mesh.onCluster((state) => writer.writeLatest(clusterFrame(state)));
+    await withClientSignal(reply, stopping, async (signal) => {
+      const callerMesh = meshOf(request);
+      const steps =
+        only === "cluster"
+          ? undefined
+          : callerMesh.watch({ ids, type, queue, from }, signal)[Symbol.asyncIterator]();
+      let unsubscribe: (() => void) | undefined;
+      try {
+        // If the watch is rejected before the stream starts, respond with a problem like any other call.
+        const first = await steps?.next();
+        if (first?.done === true) throw stoppingProblem();
+        reply.hijack();
+        const writer = new EventWriter(reply.raw);
+        if (only !== "task") {
+          unsubscribe = mesh.onCluster((state) => writer.writeLatest(clusterFrame(state)));
+        }
+        await streamSteps(writer, first?.value, steps, signal);
+      } finally {
+        clientCount -= 1;
+        unsubscribe?.();
+        await steps?.return?.();
       }
-      await streamSteps(writer, first?.value, steps, signal);
-    } finally {
-      clientCount -= 1;
-      unsubscribe?.();
-      done();
-      await steps?.return?.();
-    }
+    });
   });
 }
 

@@ -1,7 +1,7 @@
 // GET /overview: a summary of the mesh, as server-sent events or as one JSON object.
 import type { FastifyInstance, FastifyRequest } from "fastify";
 import { z } from "zod";
-import { clientSignal, type RouteContext } from "./context.js";
+import { withClientSignal, type RouteContext } from "./context.js";
 import { EventWriter } from "../http/event-stream.js";
 import { OVERVIEW_ID } from "../overview/timeline.js";
 import { HttpProblem, unavailableProblem, invalidField } from "../http/problem.js";
@@ -42,16 +42,17 @@ export function overviewRoutes(app: FastifyInstance, context: RouteContext): voi
       throw new HttpProblem(503, "overloaded", detail, { retryAfterMs: 5_000 });
     }
     clientCount += 1;
-    const { signal, cleanup: done } = clientSignal(reply, stopping);
     reply.hijack();
     const writer = new EventWriter(reply.raw);
     try {
-      for await (const events of timeline.follow(after, signal)) await writer.write(events, signal);
+      await withClientSignal(reply, stopping, async (signal) => {
+        for await (const events of timeline.follow(after, signal))
+          await writer.write(events, signal);
+      });
     } catch {
       // The client disconnected. It reconnects with the last ID that it saw.
     } finally {
       clientCount -= 1;
-      done();
       writer.end();
     }
     return reply;

@@ -14,19 +14,14 @@ const HTTP_POLICY = "script-src 'self'; style-src 'self'; img-src 'self' data:; 
 
 /** Adds `/openapi.json`, `/docs` and `/docs/grpc`. Each is loaded and built on first request. */
 export function referenceRoutes(app: FastifyInstance): void {
-  const loadDocument = once(async () => {
-    const { openApi } = await import("../openapi/document.js");
-    return openApi();
-  });
-  const loadGrpcPage = once(async () => {
-    const { grpcPage, STYLE_POLICY } = await import("../openapi/page/grpc-page.js");
-    return { text: grpcPage(), headers: pageHeaders(STYLE_POLICY) };
-  });
+  let document: Promise<object> | undefined;
+  let grpcText: string | undefined;
 
   app.get("/openapi.json", { preHandler: requireNoInput }, async (request, reply) => {
+    document ??= import("../openapi/document.js").then(({ openApi }) => openApi());
     const servers = [{ url: pathPrefix(request) || "/" }];
     reply.header("vary", VARY_BY_ADDRESS);
-    return sendJson(reply, JSON.stringify({ ...(await loadDocument()), servers }));
+    return sendJson(reply, JSON.stringify({ ...(await document), servers }));
   });
 
   app.get("/docs", { preHandler: requireNoInput }, async (request, reply) => {
@@ -42,8 +37,9 @@ export function referenceRoutes(app: FastifyInstance): void {
   });
 
   app.get("/docs/grpc", { preHandler: requireNoInput }, async (_request, reply) => {
-    const { text, headers } = await loadGrpcPage();
-    return reply.headers(headers).send(text);
+    const { grpcPage, STYLE_POLICY } = await import("../openapi/page/grpc-page.js");
+    grpcText ??= grpcPage();
+    return reply.headers(pageHeaders(STYLE_POLICY)).send(grpcText);
   });
 }
 
@@ -52,9 +48,4 @@ function pageHeaders(directives: string): Record<string, string> {
     "content-type": "text/html; charset=utf-8",
     "content-security-policy": `default-src 'none'; ${directives}; base-uri 'none'; form-action 'none'; frame-ancestors 'none'`,
   };
-}
-
-function once<T>(create: () => T): () => T {
-  let cached: { readonly value: T } | undefined;
-  return () => (cached ??= { value: create() }).value;
 }

@@ -1,5 +1,5 @@
 // /tasks: submit, inspect, edit, cancel, retry and delete tasks, singly or in bulk.
-import { clientSignal, sendJson, taskIdFrom } from "./context.js";
+import { withClientSignal, sendJson, taskIdFrom } from "./context.js";
 import { stoppingProblem, invalidField } from "../http/problem.js";
 import {
   TASK_LOG,
@@ -223,18 +223,15 @@ export const taskSection = {
       handle: async ({ request, reply, params, mesh, context: { config, stopping } }) => {
         const id = taskIdFrom(params.id);
         const longPoll = getRequestFrom(id, request.query, config.limits.waitMs);
-        const { signal, cleanup: done } = clientSignal(reply, stopping);
-        try {
-          const task = await mesh.get(longPoll.request, signal);
-          const shouldContinueWait = longPoll.next !== undefined && !isTerminal(task.status);
-          if (shouldContinueWait)
-            reply.header("link", `<${pathPrefix(request)}${longPoll.next}>; rel="next"`);
-          return await sendJson(reply, taskJson(task));
-        } catch (error) {
-          throw signal.aborted ? stoppingProblem() : error;
-        } finally {
-          done();
-        }
+        const task = await withClientSignal(reply, stopping, (signal) =>
+          mesh.get(longPoll.request, signal).catch((error: unknown) => {
+            throw signal.aborted ? stoppingProblem() : error;
+          }),
+        );
+        const shouldContinueWait = longPoll.next !== undefined && !isTerminal(task.status);
+        if (shouldContinueWait)
+          reply.header("link", `<${pathPrefix(request)}${longPoll.next}>; rel="next"`);
+        return sendJson(reply, taskJson(task));
       },
     },
     whyTask: {
