@@ -52,9 +52,11 @@ export async function setup() {
       'this package was installed without its build; a git install needs the "prepare" script, so reinstall with --ignore-scripts=false or install a tarball made by "npm pack"',
     );
   }
-  if (missingSteps().length === 0) return;
+  if (!steps.some((step) => step.isMissing())) return;
   const lock = await waitForLock(join(packageRoot, "dist"), ".setup", (conflict) =>
-    log(`another process (${describeHolder(conflict)}) is setting this clone up; waiting for it`),
+    console.error(
+      `taskmesh: another process (${describeHolder(conflict)}) is setting this clone up; waiting for it`,
+    ),
   );
   try {
     // Check each step again: the previous lock holder may have done it, and each step affects the next.
@@ -74,13 +76,25 @@ export function printSetupError(error) {
 /** @type {readonly { isMissing: () => boolean, run: () => Promise<void> }[]} */
 const steps = [
   { isMissing: arePackagesMissing, run: installPackages },
-  { isMissing: () => stampOf("gen") !== generatedHash(), run: generateCode },
-  { isMissing: () => stampOf("dist") !== buildHash(), run: build },
-  { isMissing: () => stampOf("dashboard") !== dashboardHash(), run: buildDashboard },
+  stampedStep("src/gen/.stamp", generatedHash, generateCode),
+  stampedStep("dist/.stamp", buildHash, build),
+  stampedStep("dist/dashboard/.stamp", dashboardHash, buildDashboard),
 ];
 
-function missingSteps() {
-  return steps.filter((step) => step.isMissing());
+/**
+ * A step that is missing until the file `stamp` holds the hash of its inputs.
+ * @param {string} stamp @param {() => string} inputHash @param {() => Promise<void>} work
+ */
+function stampedStep(stamp, inputHash, work) {
+  const file = join(packageRoot, stamp);
+  return {
+    isMissing: () => !existsSync(file) || readFileSync(file, "utf8") !== inputHash(),
+    run: async () => {
+      const hash = inputHash();
+      await work();
+      writeFileSync(file, hash);
+    },
+  };
 }
 
 function checkNodeVersion() {
@@ -123,46 +137,29 @@ async function installPackages() {
   );
 }
 
-async function generateCode() {
-  await step("generating code from proto/ (buf generate)", process.execPath, [
-    join(packageRoot, "node_modules/@bufbuild/buf/bin/buf"),
-    "generate",
-  ]);
-  writeStamp("gen", generatedHash());
+function generateCode() {
+  return tool("generating code from proto/ (buf generate)", "@bufbuild/buf/bin/buf", "generate");
 }
 
 async function build() {
-  const hash = buildHash();
   const startedMs = Date.now();
+  const tsc = "@typescript/native/bin/tsc";
   await Promise.all([
-    step("generating type declarations (tsc)", process.execPath, [
-      join(packageRoot, "node_modules/@typescript/native/bin/tsc"),
-      "-p",
-      "tsconfig.build.json",
-    ]),
-    step("building (rolldown)", process.execPath, [
-      join(packageRoot, "node_modules/rolldown/bin/cli.mjs"),
-      "-c",
-      "rolldown.config.ts",
-    ]),
-    step("building the SDK (rolldown)", process.execPath, [
-      join(packageRoot, "node_modules/rolldown/bin/cli.mjs"),
-      "-c",
-      "rolldown.sdk.config.ts",
-    ]),
+    tool("generating type declarations (tsc)", tsc, "-p", "tsconfig.build.json"),
+    tool("building (rolldown)", "rolldown/bin/cli.mjs", "-c", "rolldown.config.ts"),
+    tool("building the SDK (rolldown)", "rolldown/bin/cli.mjs", "-c", "rolldown.sdk.config.ts"),
   ]);
   copyAssets();
   removeOrphans(startedMs);
-  writeStamp("dist", hash);
 }
 
-async function buildDashboard() {
-  const hash = dashboardHash();
-  await step("building the dashboard (vite build)", process.execPath, [
-    join(packageRoot, "node_modules/vite/bin/vite.js"),
-    "build",
-  ]);
-  writeStamp("dashboard", hash);
+function buildDashboard() {
+  return tool("building the dashboard (vite build)", "vite/bin/vite.js", "build");
+}
+
+/** @param {string} title @param {string} script below node_modules @param {string[]} args */
+function tool(title, script, ...args) {
+  return step(title, process.execPath, [join(packageRoot, "node_modules", script), ...args]);
 }
 
 /**
@@ -210,28 +207,6 @@ function removeOrphans(startedMs) {
 /** @param {string} file below dist */
 function retentionMsOf(file) {
   return file.startsWith(`chunks${sep}`) ? STALE_CHUNK_RETENTION_MS : 0;
-}
-
-const STAMPS = {
-  gen: "src/gen/.stamp",
-  dist: "dist/.stamp",
-  dashboard: "dist/dashboard/.stamp",
-};
-
-/** @param {keyof typeof STAMPS} name */
-function stampFile(name) {
-  return join(packageRoot, STAMPS[name]);
-}
-
-/** @param {keyof typeof STAMPS} name */
-function stampOf(name) {
-  const file = stampFile(name);
-  return existsSync(file) ? readFileSync(file, "utf8") : undefined;
-}
-
-/** @param {keyof typeof STAMPS} name @param {string} hash */
-function writeStamp(name, hash) {
-  writeFileSync(stampFile(name), hash);
 }
 
 /** A hash of the inputs of the generated code. */
@@ -298,11 +273,6 @@ function readJson(file) {
   } catch {
     return undefined;
   }
-}
-
-/** @param {string} line */
-function log(line) {
-  console.error(`taskmesh: ${line}`);
 }
 
 if (process.argv[1] !== undefined && import.meta.url === pathToFileURL(process.argv[1]).href) {
