@@ -232,7 +232,7 @@ function buildHash() {
 function dashboardHash() {
   const filesIn = (/** @type {string} */ folder) =>
     listFiles(join(packageRoot, folder)).map((file) => join(folder, file));
-  const sources = [...filesIn("src/dashboard"), ...filesIn("docs/concepts")];
+  const sources = ["src/dashboard", "src/contract", "docs/concepts"].flatMap(filesIn);
   return hashOf(["vite.config.ts", "package-lock.json", ...sources]);
 }
 
