@@ -98,9 +98,6 @@ const SLOW_ATTEMPT_TIMEOUT_MS = 4_000;
 /** For calls that read every task. */
 const FULL_READ_TIMEOUT_MS = 600_000;
 
-/** The mesh version from which every node serves the streams that carry calls. */
-export const CALL_STREAMS_SINCE = 4;
-
 /** Operations that nodes serve, by RPC name. */
 export const RPCS = {
   submitTask: { route: "POST /tasks", right: "submit", scope: "custom", runsOn: "leader-batched" },

@@ -1,4 +1,4 @@
-// Upgrades each release to this build, node by node, under load from the release's own SDKs.
+// Upgrades releases to this build while their own SDKs use the mesh.
 import { cpSync } from "node:fs";
 import path from "node:path";
 import { expect, onTestFinished, test } from "vitest";
@@ -12,61 +12,82 @@ import {
   buildRelease,
   hasHistory,
   installReleasedPython,
+  type Release,
   RELEASES,
 } from "./releases.js";
+import { MINIMUM_VERSION } from "../../src/contract/input/mesh-versions.js";
 
 const acknowledgedIds = ({ stdout }: StartedProcess) => stdout.split("\n").slice(0, -1);
 
-test.skipIf(!hasHistory).for(RELEASES.filter(({ formatVersion }) => formatVersion >= 2))(
+async function startRelease(release: Release) {
+  buildCli();
+  const oldBuild = await buildRelease(release);
+  const python = await installReleasedPython(release);
+  const mesh = await MixedMesh.create();
+  onTestFinished(() => mesh.close());
+  const { http, folder } = mesh;
+  cpSync(new URL("application.py", import.meta.url), path.join(folder, "application.py"));
+  // The release rejects a type while its worker moves to another node.
+  mesh.configure({ tasks: { acceptUnknownTypes: true } });
+  await mesh.startAll(oldBuild);
+  await waitFor("the released format is active", () => http.supportsVersion(release.formatVersion));
+
+  // Format 3 introduced steps.
+  const mode = release.formatVersion >= 3 ? "steps" : "plain";
+  const producers: StartedProcess[] = [];
+  const startApplications = () => {
+    const env = { TASKMESH_NODES: mesh.addresses.join(), MODE: mode };
+    mesh.start("worker", python, ["-m", "taskmesh", "worker", "-A", "application"], env);
+    producers.push(
+      mesh.startProgram("typescript", oldBuild, "application.mjs", ["released", mode]),
+      mesh.start("python", python, ["application.py"], env),
+    );
+  };
+  const expectProgressOf = async (producer: StartedProcess) => {
+    const next = acknowledgedIds(producer).length + 10;
+    const id = await Promise.race([
+      waitFor(
+        "more tasks are acknowledged",
+        () => acknowledgedIds(producer)[next],
+        WAIT_TIMEOUT_MS,
+      ),
+      producer.end.then(({ stderr }) => expect.fail(stderr)),
+    ]);
+    expect((await http.waitUntilFinished(id)).status).toBe("completed");
+    if (mode === "plain") return;
+    expect(await http.expectOk("GET", `/tasks/${id}/steps`)).toMatchObject({
+      steps: [{ name: "multiply" }, { name: "pause" }],
+    });
+  };
+  const expectProgress = () => Promise.all(producers.map(expectProgressOf));
+  const expectNothingLost = async () => {
+    for (const { child, end: exited } of producers) {
+      child.stdin?.end();
+      const { code, stderr } = await exited;
+      expect(code, stderr).toBe(0);
+    }
+    await expect
+      .poll(async () => (await http.tasksOf("default", "completed")).map(({ id }) => id).sort())
+      .toEqual(producers.flatMap(acknowledgedIds).sort());
+    await mesh.cli(oldBuild, "verify");
+  };
+  return { mesh, oldBuild, producers, startApplications, expectProgress, expectNothingLost };
+}
+
+test
+  .skipIf(!hasHistory)
+  .for(RELEASES.filter(({ formatVersion }) => formatVersion >= MINIMUM_VERSION))(
   "a rolling upgrade from format $formatVersion loses no task of released clients and workers (needs the git history)",
   { timeout: BUILD_TIMEOUT_MS },
   async (release) => {
-    // Format 3 introduced steps and concurrency keys.
-    const hasFormat3 = release.formatVersion >= 3;
-    const mode = hasFormat3 ? "steps" : "plain";
-    buildCli();
-    const oldBuild = await buildRelease(release);
-    const python = await installReleasedPython(release);
-    const mesh = await MixedMesh.create();
-    onTestFinished(() => mesh.close());
-    const { http, folder } = mesh;
-    cpSync(new URL("application.py", import.meta.url), path.join(folder, "application.py"));
-    // The release rejects a type while its worker moves to another node.
-    mesh.configure({ tasks: { acceptUnknownTypes: true } });
-    await mesh.startAll(oldBuild);
-    await waitFor("the released format is active", () =>
-      http.supportsVersion(release.formatVersion),
+    const { mesh, oldBuild, producers, startApplications, expectProgress, expectNothingLost } =
+      await startRelease(release);
+    const { http } = mesh;
+    startApplications();
+    // Only its own worker runs the current SDK's type.
+    producers.push(
+      mesh.startProgram("current", packageRoot, "application.mjs", ["current", "steps"]),
     );
-    const env = { TASKMESH_NODES: mesh.addresses.join(), MODE: mode };
-    mesh.start("worker", python, ["-m", "taskmesh", "worker", "-A", "application"], env);
-    const producers = [
-      mesh.startProgram("typescript", oldBuild, "application.mjs", ["released", mode]),
-      mesh.start("python", python, ["application.py"], env),
-    ];
-    if (hasFormat3) {
-      // The current SDK must use unary calls until every node supports streams. Only its own worker runs its
-      // type.
-      producers.push(
-        mesh.startProgram("current", packageRoot, "application.mjs", ["current", mode]),
-      );
-    }
-    const expectProgressOf = async (producer: StartedProcess) => {
-      const next = acknowledgedIds(producer).length + 10;
-      const id = await Promise.race([
-        waitFor(
-          "more tasks are acknowledged",
-          () => acknowledgedIds(producer)[next],
-          WAIT_TIMEOUT_MS,
-        ),
-        producer.end.then(({ stderr }) => expect.fail(stderr)),
-      ]);
-      expect((await http.waitUntilFinished(id)).status).toBe("completed");
-      if (!hasFormat3) return;
-      expect(await http.expectOk("GET", `/tasks/${id}/steps`)).toMatchObject({
-        steps: [{ name: "multiply" }, { name: "pause" }],
-      });
-    };
-    const expectProgress = () => Promise.all(producers.map(expectProgressOf));
     const transferLeadershipTo = (id: string) =>
       waitFor(`${id} leads`, async () => {
         await http.call("POST", "/cluster/transfer", { to: id });
@@ -75,25 +96,9 @@ test.skipIf(!hasHistory).for(RELEASES.filter(({ formatVersion }) => formatVersio
 
     const client = await connect({ nodes: mesh.addresses, timeoutMs: WAIT_TIMEOUT_MS });
     onTestFinished(() => client.close());
-    const keyed = { concurrencyKey: "tenant" };
     const setRule = () => client.queues.limit("keyed", { perKey: { ordered: true } });
     const submitAtomic = () =>
       client.submitMany([{ type: "process", data: "", queue: "atomic" }], { atomic: true });
-    if (!hasFormat3) {
-      // Nodes of format 2 would ignore these fields.
-      for (const call of [
-        setRule,
-        () => client.submit("process", "", keyed),
-        () => client.list(keyed)[Symbol.asyncIterator]().next(),
-        () =>
-          client.schedules.put("keyed", {
-            cron: "@yearly",
-            task: { type: "process", data: "", ...keyed },
-          }),
-      ]) {
-        await expect(call()).rejects.toMatchObject({ code: "not_upgraded" });
-      }
-    }
 
     for (const id of NODE_IDS) {
       // Both builds lead the mixed mesh in turn.
@@ -109,10 +114,6 @@ test.skipIf(!hasHistory).for(RELEASES.filter(({ formatVersion }) => formatVersio
       if (id !== NODE_IDS.at(-1)) {
         await expect(submitAtomic()).rejects.toMatchObject({ code: "not_upgraded" });
       }
-      // An older node would stop at the log entry of a pause.
-      if (id === NODE_IDS[0] && release.formatVersion < 4) {
-        await expect(client.schedules.pause("any")).rejects.toMatchObject({ code: "not_upgraded" });
-      }
     }
     await mesh.stop("gateway");
     mesh.startGateway(packageRoot);
@@ -127,15 +128,39 @@ test.skipIf(!hasHistory).for(RELEASES.filter(({ formatVersion }) => formatVersio
     const { perKey } = await setRule();
     await mesh.cli(oldBuild, "queue", "set", "keyed", "--weight", "2");
     expect(await client.queues.get("keyed")).toMatchObject({ weight: 2, perKey });
+    await expectNothingLost();
+  },
+);
 
-    for (const { child, end: exited } of producers) {
-      child.stdin?.end();
-      const { code, stderr } = await exited;
-      expect(code, stderr).toBe(0);
-    }
-    await expect
-      .poll(async () => (await http.tasksOf("default", "completed")).map(({ id }) => id).sort())
-      .toEqual(producers.flatMap(acknowledgedIds).sort());
-    await mesh.cli(oldBuild, "verify");
+// Format 1 had no SDKs.
+test
+  .skipIf(!hasHistory)
+  .for(RELEASES.slice(1).filter(({ formatVersion }) => formatVersion < MINIMUM_VERSION))(
+  "format $formatVersion is upgraded by a full restart, and its SDKs still work (needs the git history)",
+  { timeout: BUILD_TIMEOUT_MS },
+  async (release) => {
+    const { mesh, startApplications, expectProgress, expectNothingLost } =
+      await startRelease(release);
+    const { http } = mesh;
+
+    // A single upgraded node returns the leadership, and leaves the log readable for the others.
+    await mesh.stop("n1");
+    const upgraded = mesh.startNode("n1", packageRoot);
+    await mesh.waitUntilReady();
+    await waitFor("n1 declines to lead", async () => {
+      await http.call("POST", "/cluster/transfer", { to: "n1" });
+      return upgraded.stdout.includes("upgrade every node to release 0.2 first");
+    });
+    await mesh.waitUntilReady();
+    const { id } = await http.submit({ type: "process", data: 1, queue: "mixed" });
+    expect((await http.cluster()).version).toBe(release.formatVersion);
+
+    await mesh.killAll();
+    await mesh.startAll(packageRoot);
+    startApplications();
+    await expectProgress();
+    expect((await http.waitUntilFinished(id)).status).toBe("completed");
+    expect((await http.cluster()).version).toBe(SUPPORTED_VERSION);
+    await expectNothingLost();
   },
 );

@@ -39,7 +39,14 @@ import {
 } from "../../src/gen/mesh/v1/task_service.js";
 import type { ListTaskLogsRequest } from "../../src/gen/mesh/v1/task_log.js";
 import { WhyTaskResponse } from "../../src/gen/mesh/v1/task_why.js";
-import { respond, type Callback, Rejection, throwRejection, unary } from "./fake-responses.js";
+import {
+  respond,
+  type Callback,
+  Rejection,
+  streamed,
+  throwRejection,
+  unary,
+} from "./fake-responses.js";
 import { payloadText } from "../../src/wire/payload.js";
 
 /** An empty watch message. */
@@ -71,6 +78,8 @@ export class FakeNode {
   };
   members: readonly { readonly id: string; readonly address: string }[] = [];
   term = 1;
+  version = 4;
+  clusterQueries = 0;
   redisConnected = true;
   /** The WhyTask response for any known task. */
   why = WhyTaskResponse.decode(new Uint8Array());
@@ -113,14 +122,16 @@ export class FakeNode {
   }
 
   #taskService(): UntypedServiceImplementation {
+    const submitTasks = (request: SubmitTasksRequest) => {
+      this.submissions.push(request);
+      this.#assertLeader();
+      if (this.behaviour === "hang") return undefined;
+      const results = request.items.map((item) => this.#storeTask(item, request.resend));
+      return this.behaviour === "keep_and_hang" ? undefined : { results };
+    };
     return {
-      submitTasks: unary((request: SubmitTasksRequest) => {
-        this.submissions.push(request);
-        this.#assertLeader();
-        if (this.behaviour === "hang") return undefined;
-        const results = request.items.map((item) => this.#storeTask(item, request.resend));
-        return this.behaviour === "keep_and_hang" ? undefined : { results };
-      }),
+      submitTasks: unary(submitTasks),
+      streamSubmissions: streamed(submitTasks),
       submitTask: unary(() => throwRejection("internal", 500)),
       getTask: (
         call: { request: GetTaskRequest; on(event: "cancelled", listener: () => void): void },
@@ -249,6 +260,7 @@ export class FakeNode {
 
   #cluster(): GetClusterResponse {
     const { members } = this;
+    this.clusterQueries += 1;
     return {
       meshName: "test",
       meshId: "mesh-a",
@@ -270,7 +282,7 @@ export class FakeNode {
       links: [],
       redis: { connected: this.redisConnected, error: this.redisConnected ? "" : "down" },
       contradictions: [],
-      version: 1,
+      version: this.version,
       balancerPolicy: "least-loaded",
       counts: {
         scheduled: 0,

@@ -1,5 +1,5 @@
 // Helpers that let a fake node respond to, reject or ignore a unary call.
-import { Metadata, type ServiceError, status } from "@grpc/grpc-js";
+import { Metadata, type ServerDuplexStream, type ServiceError, status } from "@grpc/grpc-js";
 import { PROBLEM_METADATA_KEY } from "../../src/rpc/transport/status.js";
 import { Problem } from "../../src/gen/mesh/v1/task_service.js";
 
@@ -35,6 +35,23 @@ export function throwRejection(code: string, httpStatus: number): never {
 export function unary<Request>(handle: (request: Request) => unknown) {
   return (call: { request: Request }, callback: Callback): void =>
     respond(callback, () => handle(call.request));
+}
+
+/** Like `unary`, for the stream that carries the calls. */
+export function streamed<Request>(handle: (request: Request) => unknown) {
+  return (stream: ServerDuplexStream<{ id: number; request: Request }, unknown>): void => {
+    stream.sendMetadata(new Metadata());
+    stream.on("end", () => stream.end());
+    stream.on("data", ({ id, request }: { id: number; request: Request }) => {
+      try {
+        const value = handle(request);
+        if (value !== undefined) stream.write({ id, outcome: { $case: "response", value } });
+      } catch (error) {
+        if (!(error instanceof Rejection)) throw error;
+        stream.write({ id, outcome: { $case: "problem", value: error.problem } });
+      }
+    });
+  };
 }
 
 export function respond(callback: Callback, handle: () => unknown): void {

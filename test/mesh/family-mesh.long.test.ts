@@ -52,7 +52,6 @@ beforeAll(async () => {
       withTokenHeader(fetch, () => Promise.resolve(token)),
     );
   [mailHttp, readerHttp] = [httpAs(mailToken), httpAs(readToken)];
-  await waitFor("version 4 is active", () => mesh.http.supportsVersion(4));
   worker = createWorker({
     nodes: mesh.addressOf("n1"),
     token: tokens.admin,

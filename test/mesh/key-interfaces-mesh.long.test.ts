@@ -6,7 +6,6 @@ import { type Client, connect, defineTasks, task as taskType } from "../../src/s
 import { createWorker } from "../../src/sdk/worker/index.js";
 import { buildCli, cli, type ProcessResult } from "../cli/built-cli.js";
 import { MeshProcess } from "../support/mesh-process.js";
-import { waitFor } from "../support/wait-for.js";
 
 const RULE = { concurrency: 2, rate: { count: 10, perMs: 1_000 } };
 const STORED = { concurrency: 2, rate: { ...RULE.rate, burst: 1 }, ordered: false };
@@ -21,7 +20,6 @@ beforeAll(async () => {
     config: { queues: { configured: { perKey: RULE } } },
   });
   await mesh.waitUntilHealthy();
-  await waitFor("keys are supported", async () => (await mesh.http.cluster()).version >= 3);
   nodes = (await mesh.http.workers()).map(({ address }) => address);
   client = await connect({ nodes, timeoutMs: 20_000 });
 }, 120_000);

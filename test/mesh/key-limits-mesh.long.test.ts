@@ -1,7 +1,6 @@
 // Per-key limits and order on real nodes, through leader kills and a wiped Redis.
 import { Redis } from "ioredis";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { KEYS_SINCE } from "../../src/queue/state/mesh-version.js";
 import type { TaskView } from "../support/mesh-http.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
@@ -12,7 +11,6 @@ const KEYS = ["a", "b", "c"];
 let mesh: TestMesh;
 beforeAll(async () => {
   mesh = await startMesh();
-  await waitFor("keys are enabled", () => mesh.http.supportsVersion(KEYS_SINCE));
 }, 60_000);
 afterAll(() => mesh.close(), 60_000);
 

@@ -1,7 +1,6 @@
 // Tests what producers see while the only worker of a type is being redeployed.
 import { createWorker } from "taskmesh/worker";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
-import { TYPES_SINCE } from "../../src/queue/state/mesh-version.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 
 vi.setConfig({ testTimeout: 120_000, hookTimeout: 120_000 });
@@ -13,7 +12,6 @@ let mesh: TestMesh;
 
 beforeAll(async () => {
   mesh = await startMesh();
-  await vi.waitUntil(() => mesh.http.supportsVersion(TYPES_SINCE), POLL_OPTIONS);
 });
 afterAll(() => mesh.close());
 

@@ -15,7 +15,6 @@ import {
 } from "../../src/gen/mesh/v1/steps.js";
 import { type RecordStepsResponse, TaskServiceClient } from "../../src/gen/mesh/v1/task_service.js";
 import { RedisKeys } from "../../src/queue/redis/keys.js";
-import { STEPS_SINCE } from "../../src/queue/state/mesh-version.js";
 import { isTransient } from "../../src/rpc/transport/call-outcome.js";
 import { isServiceError, problemOf } from "../../src/rpc/transport/status.js";
 import { withTokenHeader } from "../../src/security/access/token-header.js";
@@ -51,7 +50,6 @@ beforeAll(async () => {
     access: { hidePayloads: true },
     encryption: { keysFile },
   });
-  await waitFor("the mesh supports steps", () => mesh.http.supportsVersion(STEPS_SINCE));
   webhook = new MeshHttp(
     mesh.http.url,
     withTokenHeader(fetch, () => Promise.resolve(webhookToken)),

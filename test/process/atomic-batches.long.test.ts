@@ -2,7 +2,6 @@
 import { connect } from "taskmesh/client";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { ATOMIC_BATCH_LIMITS as LIMITS } from "../../src/contract/input/atomic-batch.js";
-import { TRANSACTIONS_SINCE } from "../../src/contract/input/mesh-versions.js";
 import type { SubmittedView } from "../support/mesh-http.js";
 import { MeshProcess } from "../support/mesh-process.js";
 import { waitFor } from "../support/wait-for.js";
@@ -15,7 +14,6 @@ let mesh: MeshProcess;
 beforeAll(async () => {
   mesh = await MeshProcess.start();
   await mesh.waitUntilHealthy();
-  await waitFor("the mesh is upgraded", () => mesh.http.supportsVersion(TRANSACTIONS_SINCE));
 }, 180_000);
 afterAll(() => mesh.close(), 60_000);
 

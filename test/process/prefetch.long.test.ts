@@ -2,7 +2,6 @@
 import { setTimeout as delay } from "node:timers/promises";
 import { createWorker } from "taskmesh/worker";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
-import { START_PERMITS_SINCE } from "../../src/queue/state/mesh-version.js";
 import { ExternalWorkerProcess } from "../support/external-worker.js";
 import { Journal } from "../support/journal.js";
 import { MeshProcess } from "../support/mesh-process.js";
@@ -19,7 +18,6 @@ const workers: ExternalWorkerProcess[] = [];
 
 beforeAll(async () => {
   mesh = await MeshProcess.start({ config: { retries: { maxLosses: 2 } } });
-  await waitFor("the mesh supports permits", () => mesh.http.supportsVersion(START_PERMITS_SINCE));
   nodes = (await mesh.http.workers()).map(({ address }) => address);
 }, 120_000);
 afterEach(() => Promise.all(workers.splice(0).map((worker) => worker.close())));

@@ -13,7 +13,6 @@ import { SubmitTaskRequest, type SubmitTaskResponse } from "../../src/gen/mesh/v
 import { REDIS_PEER } from "../../src/rpc/links/link-rule.js";
 import { LinkTable } from "../../src/rpc/links/link-table.js";
 import { type RunningNode, startNode } from "../../src/node/assembly/node.js";
-import { SUPPORTED_VERSION } from "../../src/queue/state/mesh-version.js";
 import { createLogger } from "../../src/platform/telemetry/logger.js";
 import { BackgroundLoad } from "./background-load.js";
 import type { TestCertificates } from "./certificates.js";
@@ -153,9 +152,6 @@ export class TestMesh {
     const { config } = mesh;
     mesh.#gateway = await startGateway({ config, logger: mesh.#logger, ...mesh.#linkOptions });
     await mesh.ready(count);
-    await waitFor("the mesh has reached the latest version", () =>
-      mesh.http.supportsVersion(SUPPORTED_VERSION),
-    );
     return mesh;
   }
 

@@ -290,18 +290,6 @@ def test_a_worker_rejects_a_queue_outside_its_token_and_continues(site):
     assert outcome_of(site.send("add", 1, 2, queue="mail")) == ("shop.add", "completed", None)
 
 
-def test_a_connection_waits_for_a_new_mesh_to_reach_its_version(monkeypatch):
-    responses = [True, True, False, False]
-
-    async def is_upgraded(*_):
-        return responses.pop()
-
-    monkeypatch.setattr("taskmesh.connection.Connection.is_upgraded", is_upgraded)
-    with kombu.Connection(url_with(TOKEN)) as broker:
-        broker.transport.establish_connection()
-    assert responses == []
-
-
 @pytest.mark.parametrize("size", [1_100_000, 20_000_000])
 def test_an_oversized_message_names_the_setting(site, size):
     with pytest.raises(RefusedError, match=r"limits\.bodyBytes"):

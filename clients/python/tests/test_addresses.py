@@ -6,11 +6,18 @@ import grpc
 import pytest
 
 from taskmesh import App, RefusedError
+from taskmesh.gen import cluster_service_pb2_grpc as cluster_service
 from taskmesh.gen import task_service_pb2_grpc as service
+from taskmesh.gen.cluster_service_pb2 import GetClusterResponse
 from taskmesh.gen.task_service_pb2 import GetTaskResponse
 
 #: Exceeds both gRPC's default message limit and the flow control window.
 DATA = "x" * 6_000_000
+
+
+class Cluster(cluster_service.ClusterServiceServicer):
+    def GetCluster(self, request, context):
+        return GetClusterResponse(version=4)
 
 
 class Tasks(service.TaskServiceServicer):
@@ -35,6 +42,7 @@ def test_each_address_syntax_connects(listen, nodes, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     server = grpc.server(ThreadPoolExecutor(2))
     service.add_TaskServiceServicer_to_server(Tasks(), server)
+    cluster_service.add_ClusterServiceServicer_to_server(Cluster(), server)
     try:
         port = server.add_insecure_port(listen)
     except RuntimeError:

@@ -271,14 +271,34 @@ def test_a_busy_stream_is_replaced(
     assert not any(call.request.resend for call in leader.calls)
 
 
-@pytest.mark.parametrize("version", [3, 4])
-def test_streams_require_mesh_version_4(leader: Leader, connect: Connect, version: int) -> None:
-    leader.version = version
+def test_nothing_is_sent_to_a_mesh_below_version_4(leader: Leader, connect: Connect) -> None:
+    leader.version = 3
+    connection = connect()
+    connection.retry_for = 0.5
+
+    with pytest.raises(UnavailableError, match="requires mesh version 4") as raised:
+        connection.run(connection.submit(task()))
+
+    assert (raised.value.code, leader.calls) == ("not_upgraded", [])
+
+
+def test_a_call_waits_for_a_mesh_that_is_starting(leader: Leader, connect: Connect) -> None:
+    leader.version = 1
+    responses = write(connect(), task())
+    eventually("the client asks again", lambda: leader.cluster_queries > 2)
+    assert leader.calls == []
+
+    leader.version = 4
+
+    assert responses.result(WAIT_SECONDS)[0].created
+
+
+def test_submissions_and_steps_use_streams(leader: Leader, connect: Connect) -> None:
     items, steps = [task(), task()], [StepWrite(task_id="ended"), StepWrite(task_id="running")]
 
     *responses, rejected, recorded = write(connect(), *items, *steps).result(WAIT_SECONDS)
 
-    assert [call.stream is not None for call in leader.calls] == [version == 4] * 2
+    assert [call.stream is not None for call in leader.calls] == [True, True]
     assert [(one.task.id, one.created, one.index) for one in responses] == [
         (item.id, True, 7) for item in items
     ]

@@ -1,18 +1,20 @@
-// The mesh versions that both nodes and their callers check. An older node ignores unknown fields, so a
-// caller must not send them before the mesh has reached the version.
+// The mesh versions that can be running, which both nodes and their callers check. An older node ignores unknown
+// fields, so a caller must not send them before the mesh has reached their version.
 import { QueueError } from "../errors.js";
 
-/** From this mesh version on, tasks can be debounced, edited, deleted, found by key and given a retention. */
-export const TASK_CONTROL_SINCE = 4;
-/** From this mesh version on, batches can be atomic, and transactions and queries are available. */
-export const TRANSACTIONS_SINCE = 5;
-/** From this mesh version on, a task can be retried from a step. */
-export const FROM_STEP_SINCE = 5;
+/** The version of the previous release. Leaders do not serve an older mesh, and clients do not call one. */
+export const MINIMUM_VERSION = 4;
+/** Gates everything that the previous release would misread. docs/operations/upgrades.md lists the features. */
+export const VERSION_5 = 5;
 
-/** A new mesh activates its version within this time. */
 const RETRY_AFTER_MS = 1_000;
 
-export function notUpgraded(field: string, version: number): QueueError {
-  const message = `${field} requires mesh version ${version}: upgrade and start every node, or omit it`;
+export function notUpgraded(field: string): QueueError {
+  const message = `${field} requires mesh version ${VERSION_5}: upgrade and start every node, or omit it`;
   return new QueueError("not_upgraded", message, { field, retryAfterMs: RETRY_AFTER_MS });
+}
+
+/** @throws QueueError "not_upgraded" */
+export function requireVersion5(activeVersion: number, field: string): void {
+  if (activeVersion < VERSION_5) throw notUpgraded(field);
 }

@@ -18,7 +18,7 @@ export type ActionPage = Page<{ count: number }>;
 export interface DeadLetterActionJson {
   readonly ids: readonly string[];
   readonly more: boolean;
-  /** Absent or null before mesh version 4. */
+  /** Null on the last page. */
   readonly nextCursor?: string | null;
 }
 

@@ -12,7 +12,6 @@ import {
   type RetryDeadLettersRequest,
   type RetryDeadLettersResponse,
 } from "../../gen/mesh/v1/task_service.js";
-import { isBulkCursor } from "../../queue/redis/search/bulk-cursor.js";
 
 const EMPTY_FILTER = TaskFilter.decode(new Uint8Array());
 const EMPTY_SELECTION = DeadLetterSelection.decode(new Uint8Array());
@@ -43,7 +42,5 @@ export async function changeDeadLetters(
     queues: queue === "" ? [] : [queue],
   };
   const page = await change({ action, filter, limit, cursor, operation });
-  // Other cursors come from a mesh with older nodes, which would ignore one in this request.
-  const nextCursor = isBulkCursor(page.nextCursor) ? page.nextCursor : undefined;
-  return { ids: page.ids, more: page.nextCursor !== "", nextCursor };
+  return { ids: page.ids, more: page.nextCursor !== "", nextCursor: page.nextCursor || undefined };
 }

@@ -37,6 +37,7 @@ import { NodeAddresses, members } from "./node-addresses.js";
 import { createLogTime } from "./node-log-time.js";
 import type { NodeParts } from "./node-parts.js";
 import type { EventReporter } from "./event-log-wiring.js";
+import { MinimumVersion } from "../context/minimum-version.js";
 
 /**
  * Peers elect a new leader after one election timeout, so a leader treats its role as unconfirmed after a stall
@@ -46,6 +47,7 @@ const STALL_THRESHOLD_DIVISOR = 2;
 
 /** The shared context, and the components that only the wiring uses. */
 export interface Consensus extends NodeContext {
+  readonly minimumVersion: MinimumVersion;
   readonly notices: CommitNotices;
   /** Called when a peer announces its address. */
   readonly onIntroduction: (peer: Introduction) => void;
@@ -113,9 +115,11 @@ export function createConsensus(
   });
   const electionTimeoutMs = config.raft.electionTicks * config.raft.tickMs;
   stalls.onStall(electionTimeoutMs / STALL_THRESHOLD_DIVISOR, () => sessions.markUnconfirmed());
+  const minimumVersion = new MinimumVersion({ raft, machine, links, logTime, logger });
   const leadership: LeadershipTracker = new LeadershipTracker({
     raft,
     sessions,
+    minimumVersion,
     addressOf,
     logger,
     emptyCommand: () => CommandBatch.encode({ atMs: now(), commands: [] }).finish(),
@@ -144,7 +148,17 @@ export function createConsensus(
   };
   const consensus: Consensus = {
     ...parts,
-    ...{ raft, machine, links, localLinks, notices, sessions, leadership, addressOf },
+    ...{
+      raft,
+      machine,
+      links,
+      localLinks,
+      notices,
+      sessions,
+      leadership,
+      addressOf,
+      minimumVersion,
+    },
     ...{ logTime, now, onIntroduction, introduce, caller, incarnations, peerCredentials },
     version: () => machine.version.active,
     termAt: (index) => storage.term(logIndex(index)),

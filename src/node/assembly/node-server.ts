@@ -112,7 +112,7 @@ export async function serveNode(
     serveOperations("chaos", chaosHandlers(chaos, id), routing),
     membershipService(node, served.membershipReconciler, forwarder),
     createLivenessService(node, clients, (probe) => respondToProbe(parts, node, served, probe)),
-    createWorkerAttachService({ leadership, sessions, log }),
+    createWorkerAttachService({ leadership, sessions, minimumVersion: node.minimumVersion, log }),
     createExternalWorkerService({ workers: served.externalWorkers, log }),
     presence.toService(),
     raftService(node),

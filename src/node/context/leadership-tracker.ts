@@ -1,19 +1,23 @@
 // Opens the queue leader once this node is elected and has applied the first entry of its term, and closes it
 // when the term ends. Forwarding and the worker look up the current leader here.
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Leadership, LeadershipView } from "../api/handlers.js";
 import { QueueError } from "../../contract/errors.js";
 import type { QueueLeader } from "../../queue/leader/leader.js";
 import type { RaftNode, SoftState } from "../../raft/index.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 import type { LeaderSessions } from "./leader-sessions.js";
+import type { MinimumVersion } from "./minimum-version.js";
 import type { AppliedEntry } from "../../queue/state/queue-machine.js";
 
 /** Retry delay after Raft rejects the barrier, for example during a leadership transfer. */
 const BARRIER_RETRY_MS = 50;
+const ACTIVATION_RETRY_MS = 50;
 
 export interface LeadershipOptions {
   readonly raft: RaftNode;
   readonly sessions: LeaderSessions;
+  readonly minimumVersion: MinimumVersion;
   readonly addressOf: (nodeId: string) => string | undefined;
   /** Builds the leader of a term that began with the entry at `startIndex`. */
   readonly openLeader: (startIndex: number, onLost: (reason: string) => void) => QueueLeader;
@@ -98,7 +102,13 @@ export class LeadershipTracker implements LeadershipView {
       this.#options.raft.softState.role === "leader" &&
       this.#options.raft.softState.term === term;
     // Wait for the previous leader's write to Redis, because the writes of one process must not overlap.
-    void this.#closing.then(() => {
+    void this.#closing.then(async () => {
+      const { minimumVersion } = this.#options;
+      // The leader then opens at the entry that activates the version.
+      while (isCurrent() && !minimumVersion.isReached) {
+        if (await minimumVersion.tryActivate()) return;
+        await sleep(ACTIVATION_RETRY_MS, undefined, { ref: false });
+      }
       if (!isCurrent()) return;
       const leader = this.#options.openLeader(startIndex, (reason) => {
         if (this.#leader === leader) this.#restart(reason);

@@ -1,17 +1,7 @@
 // Retries, cancels or deletes many tasks. The leader resolves the selection into IDs, so the command in the log
 // names each task. Redis skips those whose state has changed by the time it applies the command.
-import {
-  notUpgraded,
-  TASK_CONTROL_SINCE,
-  TRANSACTIONS_SINCE,
-} from "../../contract/input/mesh-versions.js";
 import { requireThat } from "../../contract/errors.js";
-import {
-  BULK_SINCE,
-  bulkNotSupported,
-  DEPENDENTS_RULE,
-  DESCENDANTS_RULE,
-} from "../../contract/input/bulk-actions.js";
+import { DEPENDENTS_RULE, DESCENDANTS_RULE } from "../../contract/input/bulk-actions.js";
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 import type { Command } from "../../gen/mesh/v1/command.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
@@ -29,6 +19,7 @@ import { toApiError } from "../reads/task-reads.js";
 import type { FamilyChanges, RetryPlan } from "./family-changes.js";
 import type { LeadershipTracker } from "../context/leadership-tracker.js";
 import type { TaskChanges } from "./task-changes.js";
+import { requireVersion5 } from "../../contract/input/mesh-versions.js";
 
 /** Time limit for the search. The tasks found by then are changed. */
 const SEARCH_TIMEOUT_MS = 1_000;
@@ -36,7 +27,7 @@ const SEARCH_TIMEOUT_MS = 1_000;
 export interface BulkChangesOptions {
   readonly raft: Pick<RaftNode, "status">;
   readonly leadership: LeadershipTracker;
-  readonly reader: Pick<TaskReader, "listIds" | "bulk">;
+  readonly reader: Pick<TaskReader, "bulk">;
   readonly changes: TaskChanges;
   readonly family: FamilyChanges;
   /** The active mesh version. */
@@ -63,14 +54,9 @@ export class BulkChanges {
     const limit = request.limit === 0 ? SEARCH_LIMITS.ids : request.limit;
     requireThat(limit <= SEARCH_LIMITS.ids, "limit", `must be at most ${SEARCH_LIMITS.ids}`);
     requireThat(!descendants || action === TaskAction.CANCEL, "descendants", DESCENDANTS_RULE);
-    if (descendants && version() < BULK_SINCE) throw bulkNotSupported("descendants");
     requireThat(!dependents || action === TaskAction.RETRY, "dependents", DEPENDENTS_RULE);
-    if (dependents && version() < TRANSACTIONS_SINCE)
-      throw notUpgraded("dependents", TRANSACTIONS_SINCE);
-    if (action === TaskAction.DELETE) {
-      if (version() < TASK_CONTROL_SINCE) throw notUpgraded("action", TASK_CONTROL_SINCE);
-      await changes.waitUntilSettled();
-    }
+    if (dependents) requireVersion5(version(), "dependents");
+    if (action === TaskAction.DELETE) await changes.waitUntilSettled();
     const pass = action === TaskAction.DELETE ? decodeDeletePass(request.cursor) : undefined;
     const { cursor } = pass ?? request;
     const { ids: found, nextCursor = "" } = await this.#find(
@@ -95,7 +81,7 @@ export class BulkChanges {
   }
 
   async #find(request: ChangeTasksRequest, filter: ChangeableTasks): Promise<IdPage> {
-    const { leadership, raft, reader, changes, version } = this.#options;
+    const { leadership, raft, reader, changes } = this.#options;
     const { operations, queues } = leadership.requireLeader();
     const { action, limit, cursor, operation } = request;
     // An earlier send of this operation has selected the page. Searching again could make this one time out
@@ -104,13 +90,9 @@ export class BulkChanges {
     const nowMs = Math.floor(operations.nowMs());
     await changes.waitUntilApplied(raft.status().commit, "Redis does not have all tasks yet");
     try {
-      const page = { limit, waitLimitMs: SEARCH_TIMEOUT_MS };
-      // The next page may reach an older leader, which reads only the cursor of a listing.
-      if (version() < BULK_SINCE) {
-        return await reader.listIds({ ...filter, ...page, cursor: cursor || undefined });
-      }
       return await reader.bulk.page({
-        ...page,
+        limit,
+        waitLimitMs: SEARCH_TIMEOUT_MS,
         action:
           action === TaskAction.CANCEL ? "cancel" : action === TaskAction.RETRY ? "retry" : "drop",
         filter,

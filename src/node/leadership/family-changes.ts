@@ -9,8 +9,7 @@ import type { ChangeTasksRequest } from "../../gen/mesh/v1/task_selection.js";
 import type { CancelTaskRequest, RetryTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { definitionOf, type RunState } from "../../queue/redis/records/run-state.js";
 import type { IndexedTask } from "../../queue/redis/search/sequence-index.js";
-import { familyNotSupported, uniqueKeyOf } from "../../queue/state/definition-rules.js";
-import { TASK_RELATIONS_SINCE } from "../../queue/state/mesh-version.js";
+import { uniqueKeyOf } from "../../queue/state/definition-rules.js";
 import type { RaftNode } from "../../raft/index.js";
 import { asUnavailable } from "../reads/task-reads.js";
 import type { TaskChanges, TaskChangesOptions } from "./task-changes.js";
@@ -66,7 +65,7 @@ export class FamilyChanges {
     retryRoots: (plan: RetryPlan) => Promise<T>,
   ): Promise<T> {
     const { leadership, changes } = this.#options;
-    return this.#deduplicate("dependents", request.operation, async () => {
+    return this.#deduplicate(request.operation, async () => {
       const { operations } = leadership.requireLeader();
       const plan = await this.#planRetry(roots, request);
       for (let from = 0; from < plan.ids.length; from += TASKS_PER_ENTRY) {
@@ -83,7 +82,7 @@ export class FamilyChanges {
   cancel(request: CancelTaskRequest): Promise<Task> {
     const { reader, changes, leadership } = this.#options;
     const { id, operation, within } = request;
-    return this.#deduplicate("descendants", operation, async () => {
+    return this.#deduplicate(operation, async () => {
       const isNew = leadership.requireLeader().operations.isNew(operation);
       const cancelledTask = await this.withFirstDescendants(
         isNew ? [id] : [],
@@ -131,7 +130,7 @@ export class FamilyChanges {
     ids: readonly string[],
     { operation, within }: ChangeTasksRequest,
   ): Promise<void> {
-    return this.#deduplicate("descendants", operation, async () => {
+    return this.#deduplicate(operation, async () => {
       const states = await this.#readStates(ids);
       const branches = new Map<string, IndexedTask[]>();
       for (const parent of parentsAmong(states)) {
@@ -151,13 +150,8 @@ export class FamilyChanges {
     });
   }
 
-  async #deduplicate<T>(
-    field: string,
-    operation: Operation | undefined,
-    change: () => Promise<T>,
-  ): Promise<T> {
+  async #deduplicate<T>(operation: Operation | undefined, change: () => Promise<T>): Promise<T> {
     this.#options.leadership.requireLeader();
-    if (this.#options.version() < TASK_RELATIONS_SINCE) throw familyNotSupported(field);
     const key = JSON.stringify([operation?.id, operation?.fingerprint]);
     const promise = this.#inFlight.get(key) ?? change().finally(() => this.#inFlight.delete(key));
     this.#inFlight.set(key, promise);

@@ -1,10 +1,5 @@
 // Serves the calls on which frameworks are built: variables, transactions and queries.
 import { QueueError } from "../../contract/errors.js";
-import {
-  notUpgraded,
-  TASK_CONTROL_SINCE,
-  TRANSACTIONS_SINCE,
-} from "../../contract/input/mesh-versions.js";
 import { checkSelectors } from "../../contract/input/variable-rules.js";
 import {
   type ReadVariablesRequest,
@@ -21,6 +16,7 @@ import type { VariableReader } from "../../queue/redis/variable-reader.js";
 import { problemFrom } from "../../rpc/transport/status.js";
 import type { Handlers } from "../api/handlers.js";
 import { asUnavailable } from "../reads/task-reads.js";
+import { requireVersion5 } from "../../contract/input/mesh-versions.js";
 
 const EMPTY_WRITE = VariableWrite.decode(new Uint8Array());
 
@@ -46,9 +42,8 @@ export type VariableHandlers = Pick<
 export function variableHandlers(options: VariableHandlersOptions): VariableHandlers {
   const { leadership, reader, variables, queries, waitForAcknowledged, version, now } = options;
 
-  function check(call: string, { name, selectors }: ReadVariablesRequest): void {
+  function check({ name, selectors }: ReadVariablesRequest): void {
     leadership.requireLeader();
-    if (version() < TASK_CONTROL_SINCE) throw notUpgraded(call, TASK_CONTROL_SINCE);
     checkSelectors(name, selectors);
   }
 
@@ -62,7 +57,7 @@ export function variableHandlers(options: VariableHandlersOptions): VariableHand
     transact: (request) => leadership.requireLeader().transactions.transact(request, problemFrom),
     queryQueue: async (request) => {
       leadership.requireLeader();
-      if (version() < TRANSACTIONS_SINCE) throw notUpgraded("queryQueue", TRANSACTIONS_SINCE);
+      requireVersion5(version(), "queryQueue");
       try {
         const results = await reader.readAtIndex(await waitForAcknowledged(), () =>
           queries.query(request, now()),
@@ -73,7 +68,7 @@ export function variableHandlers(options: VariableHandlersOptions): VariableHand
       }
     },
     readVariables: async (request) => {
-      check("readVariables", request);
+      check(request);
       try {
         return { pages: await read(request, await waitForAcknowledged()) };
       } catch (error) {
@@ -81,7 +76,7 @@ export function variableHandlers(options: VariableHandlersOptions): VariableHand
       }
     },
     writeVariables: async (request) => {
-      check("writeVariables", request);
+      check(request);
       const { name, write = EMPTY_WRITE } = request;
       const [outcome, index] = await leadership.requireLeader().variables.write(name, write);
       try {

@@ -14,16 +14,15 @@ import { QueueError } from "../../contract/errors.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import type { OperationResponse, OperationReader } from "../../queue/redis/operation-reader.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
-import { FROM_STEP_SINCE, notUpgraded } from "../../contract/input/mesh-versions.js";
 import { editedJob, frameworkOf, withEta } from "../../contract/jobs.js";
 import { isTerminal } from "../../contract/resources/task.js";
 import { definitionOf, type RunState } from "../../queue/redis/records/run-state.js";
 import { FIELD, inputContext } from "../../security/encryption/cipher.js";
-import { TASK_RELATIONS_SINCE, TASK_CONTROL_SINCE } from "../../queue/state/mesh-version.js";
 import type { KnownOperation } from "../../queue/state/operation-table.js";
 import { checkFromStep } from "../../queue/task/step-rules.js";
 import { asUnavailable } from "../reads/task-reads.js";
 import type { LeadershipTracker } from "../context/leadership-tracker.js";
+import { requireVersion5 } from "../../contract/input/mesh-versions.js";
 
 /**
  * Timeout for Redis to apply a change. The caller's deadline is only slightly longer, and it should still get a
@@ -76,7 +75,7 @@ export class TaskChanges {
   ): Promise<Task> {
     const { operations } = this.#options.leadership.requireLeader();
     if (fromStep !== undefined) {
-      if (this.#options.version() < FROM_STEP_SINCE) throw notUpgraded("fromStep", FROM_STEP_SINCE);
+      requireVersion5(this.#options.version(), "fromStep");
       checkFromStep(fromStep, dependents);
     }
     const successor = (await this.successorsOf([id])).get(id);
@@ -114,7 +113,6 @@ export class TaskChanges {
   async edit(request: EditTaskRequest): Promise<Task> {
     const { id, operation } = request;
     const { operations, submissions } = this.#options.leadership.requireLeader();
-    this.#requireVersion("editTask");
     let values = submissions.defineEdit(request);
     const state = await this.#stateOf(id);
     const framework = state && frameworkOf(definitionOf(state));
@@ -158,7 +156,6 @@ export class TaskChanges {
   /** @throws QueueError "not_found", "not_deletable", "redis_unavailable" */
   async delete({ id, operation }: DeleteTaskRequest): Promise<void> {
     const { operations } = this.#options.leadership.requireLeader();
-    this.#requireVersion("deleteTask");
     await this.waitUntilSettled();
     const value = { taskIds: [id], anyFinished: true };
     const { known } = await operations.run(operation, { $case: "drop", value });
@@ -178,7 +175,7 @@ export class TaskChanges {
    */
   async successorsOf(ids: readonly string[]): Promise<ReadonlyMap<string, string>> {
     const successors = new Map<string, string>();
-    if (ids.length === 0 || this.#options.version() < TASK_CONTROL_SINCE) return successors;
+    if (ids.length === 0) return successors;
     await this.#read(async (reader) => {
       const lookups = Array.from(await reader.getStates(ids), async ([id, state]) => {
         const { debounce, queue, type } = definitionOf(state);
@@ -208,10 +205,6 @@ export class TaskChanges {
     }
   }
 
-  #requireVersion(call: string): void {
-    if (this.#options.version() < TASK_CONTROL_SINCE) throw notUpgraded(call, TASK_CONTROL_SINCE);
-  }
-
   async #stateOf(id: string): Promise<RunState | undefined> {
     return (await this.#read((reader) => reader.getStates([id]))).get(id);
   }
@@ -233,8 +226,7 @@ export class TaskChanges {
     onlyDead: boolean,
     family: Pick<RetryCommand, "descendantsReadAt" | "keepsDelays" | "fromStep"> = {},
   ): NonNullable<Command["kind"]> {
-    const awaitsDependencies = this.#options.version() >= TASK_RELATIONS_SINCE || undefined;
-    return { $case: "retry", value: { taskIds, onlyDead, awaitsDependencies, ...family } };
+    return { $case: "retry", value: { taskIds, onlyDead, awaitsDependencies: true, ...family } };
   }
 
   /**

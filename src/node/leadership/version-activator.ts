@@ -1,13 +1,10 @@
 // While this node leads, activates a later mesh version once every member supports it. The activation is a log
 // entry, so all nodes switch at the same index and later leaders know of it.
 import type { QueueLeader } from "../../queue/leader/leader.js";
-import {
-  FIRST_VERSION,
-  type MeshVersion,
-  SUPPORTED_VERSION,
-} from "../../queue/state/mesh-version.js";
+import { type MeshVersion, SUPPORTED_VERSION } from "../../queue/state/mesh-version.js";
 import type { RaftStatus } from "../../raft/index.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
+import { MINIMUM_VERSION } from "../../contract/input/mesh-versions.js";
 
 export interface VersionActivatorOptions {
   readonly raft: { status(): Pick<RaftStatus, "membership"> };
@@ -43,14 +40,14 @@ export class VersionActivator {
       .finally(() => (this.#isProposing = false));
   }
 
-  /** The latest version that every member supports. A disconnected member may be of any release. */
+  /** The latest version that every member supports. A disconnected member may be of the previous release. */
   #commonVersion({ workers }: Pick<QueueLeader, "workers">): number {
     const { voters, outgoing, learners } = this.#options.raft.status().membership;
     let commonVersion = SUPPORTED_VERSION;
     for (const { id } of [...voters, ...outgoing, ...learners]) {
       const worker = workers.get(id);
-      const supportedVersion = worker?.connected === true ? worker.hello.speaks : FIRST_VERSION;
-      commonVersion = Math.min(commonVersion, Math.max(FIRST_VERSION, supportedVersion));
+      if (worker?.connected !== true) return MINIMUM_VERSION;
+      commonVersion = Math.min(commonVersion, worker.hello.speaks);
     }
     return commonVersion;
   }

@@ -5,7 +5,6 @@
 // therefore meets the deadline by limiting the age of its oldest entry, which needs no state besides the log.
 import { setTimeout as sleep } from "node:timers/promises";
 import { QueueError, requireThat } from "../../contract/errors.js";
-import { notUpgraded } from "../../contract/input/mesh-versions.js";
 import type {
   CompactNodeRequest,
   CompactNodeResponse,
@@ -26,9 +25,7 @@ import type { PeerPool } from "../../rpc/transport/client-pool.js";
 import { stubOf, tryPeer } from "../../rpc/transport/unary-client.js";
 import type { Compaction } from "../api/handlers.js";
 import { asUnavailable } from "../reads/task-reads.js";
-
-/** From this mesh version on, every node serves CompactNode, and an expire command can redact responses. */
-const ERASURE_SINCE = 5;
+import { requireVersion5, VERSION_5 } from "../../contract/input/mesh-versions.js";
 
 /**
  * Fractions of the deadline. At the first, the current position is marked. At the second, the history up to the
@@ -100,7 +97,7 @@ export class Erasure implements Compaction {
   /** @throws QueueError "not_leader", "not_upgraded", "redis_unavailable" */
   async compact(signal: AbortSignal): Promise<CompactResponse> {
     const { version, log, members } = this.#parts;
-    if (version() < ERASURE_SINCE) throw notUpgraded("compact", ERASURE_SINCE);
+    requireVersion5(version(), "compact");
     try {
       // Committing an entry proves that Redis has applied every acknowledged deletion.
       await this.#expire({});
@@ -208,7 +205,7 @@ export class Erasure implements Compaction {
   async #checkRedis(): Promise<number | undefined> {
     const { leadership, redis, version, deadlineMs, now } = this.#parts;
     if (leadership.leader === undefined) return undefined;
-    if (version() >= ERASURE_SINCE) {
+    if (version() >= VERSION_5) {
       await this.#removeExpiredKeys();
       // The scan is unnecessary if every response expires early enough.
       if ((1 - ERASE_AT) * deadlineMs < 2 * MAX_OPERATION_LIFETIME_MS)

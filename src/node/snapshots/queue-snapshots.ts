@@ -11,7 +11,6 @@ import {
   RestoreInterrupted,
 } from "../../queue/redis/errors.js";
 import type { RedisRestorer, RestoreOptions } from "../../queue/redis/restorer.js";
-import { DUMP_DEADLINE_SINCE } from "../../queue/state/mesh-version.js";
 import type { QueueMachine, SnapshotSource, TableImage } from "../../queue/state/queue-machine.js";
 import {
   encodeFrame,
@@ -63,7 +62,7 @@ export class QueueSnapshots implements SnapshotSource {
    * @throws RedisUnavailable; its content throws DumpLost too
    */
   async take(machine: QueueMachine, signal: AbortSignal): Promise<StateSnapshot | undefined> {
-    const dump = await this.#beginDump(machine, signal);
+    const dump = await this.#beginDump(signal);
     if (dump === undefined) return undefined;
     try {
       const newestIndex = this.#options.storage.snapshot()?.index ?? 0;
@@ -86,11 +85,10 @@ export class QueueSnapshots implements SnapshotSource {
     return this.#options.appliedWatch.appliedIndex;
   }
 
-  async #beginDump(machine: QueueMachine, signal: AbortSignal): Promise<RedisDump | undefined> {
+  async #beginDump(signal: AbortSignal): Promise<RedisDump | undefined> {
     const startMs = performance.now();
     while (!signal.aborted) {
-      const hasTtl = machine.version.active < DUMP_DEADLINE_SINCE;
-      const dump = await RedisDump.begin({ ...this.#options.dump, hasTtl });
+      const dump = await RedisDump.begin(this.#options.dump);
       if (dump !== undefined) return dump;
       const { firstMs, halvesAfterMs, minMs } = BUSY_RETRY;
       const delayMs = firstMs / 2 ** ((performance.now() - startMs) / halvesAfterMs);

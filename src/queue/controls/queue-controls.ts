@@ -1,7 +1,6 @@
 // Validates queue settings from clients, applies their defaults and proposes them to the log.
 import {
   hasKeyLimits,
-  keysNotSupported,
   NO_KEY_LIMITS,
   ORDERED_CONCURRENCY_RULE,
 } from "../../contract/input/concurrency-keys.js";
@@ -16,14 +15,13 @@ import {
   type QueueLimits,
   type RateLimit,
 } from "../../gen/mesh/v1/queue.js";
-import { notUpgraded, TRANSACTIONS_SINCE } from "../../contract/input/mesh-versions.js";
 import {
   defaultBurst,
   hasRetention,
   isRetentionOnly,
   LIMIT_PATHS,
 } from "../../contract/resources/queue.js";
-import { KEYS_SINCE, SUPPORTED_VERSION, TASK_CONTROL_SINCE } from "../state/mesh-version.js";
+import { SUPPORTED_VERSION } from "../state/mesh-version.js";
 import { checkedRetention } from "../../contract/input/define-task.js";
 import {
   DEFAULT_WEIGHT,
@@ -33,6 +31,7 @@ import {
   isEqualLimits,
   mergeLimits,
 } from "../state/queue-table.js";
+import { requireVersion5, VERSION_5 } from "../../contract/input/mesh-versions.js";
 
 /** Maximum changes waiting for the log. */
 const MAX_CHANGES_IN_FLIGHT = 256;
@@ -91,33 +90,21 @@ export class QueueControls {
     limits: QueueLimits | undefined,
     only?: string,
   ): Promise<Controls> {
-    if (only !== undefined && this.#version() < TRANSACTIONS_SINCE)
-      throw notUpgraded("only", TRANSACTIONS_SINCE);
-    if (limits?.rate?.fixedWindow === true && this.#version() < TRANSACTIONS_SINCE)
-      throw notUpgraded("rate.fixedWindow", TRANSACTIONS_SINCE);
-    if (limits?.workerWaitMs && this.#version() < TRANSACTIONS_SINCE)
-      throw notUpgraded("workerWaitMs", TRANSACTIONS_SINCE);
+    if (only !== undefined) requireVersion5(this.#version(), "only");
+    if (limits?.rate?.fixedWindow === true) requireVersion5(this.#version(), "rate.fixedWindow");
+    if (limits?.workerWaitMs) requireVersion5(this.#version(), "workerWaitMs");
     const isKnown = only?.split(",").every((path) => LIMIT_PATHS.includes(path)) ?? true;
     requireThat(isKnown, "only", `must name some of ${LIMIT_PATHS.join(", ")}`);
-    if (hasKeyLimits(limits?.perKey) && this.#version() < KEYS_SINCE) {
-      throw keysNotSupported("perKey");
-    }
-    if (hasRetention(limits?.retention) && this.#version() < TASK_CONTROL_SINCE) {
-      throw notUpgraded("retention", TASK_CONTROL_SINCE);
-    }
     const resolved = resolvedLimits(limits);
     // A changed limit must also suit those that are kept.
     if (only?.includes("perKey."))
       resolvedLimits(mergeLimits(this.#table.limitsOf(name), resolved, only));
     const changesRetentionOnly =
       limits !== undefined && only === undefined && isRetentionOnly(limits);
-    // An older mesh version has no retention setting to remove.
-    const retentionOnlyLimits =
-      this.#version() < TASK_CONTROL_SINCE ? undefined : { ...resolved, weight: 0 };
     return this.#configure(operation, {
       name,
       paused: undefined,
-      limits: changesRetentionOnly ? retentionOnlyLimits : resolved,
+      limits: changesRetentionOnly ? { ...resolved, weight: 0 } : resolved,
       configured: undefined,
       only,
     });
@@ -231,13 +218,11 @@ export function configuredChanges(
 ): readonly ConfigureQueueCommand[] {
   const changes: ConfigureQueueCommand[] = [];
   for (const [name, configuredLimits] of configuration) {
-    const usesKeys = version >= KEYS_SINCE && hasKeyLimits(configuredLimits.perKey);
-    const usesRetention = version >= TASK_CONTROL_SINCE && hasRetention(configuredLimits.retention);
     const limits = resolvedLimits({
       ...configuredLimits,
-      perKey: usesKeys ? configuredLimits.perKey : undefined,
-      retention: usesRetention ? configuredLimits.retention : undefined,
-      workerWaitMs: version >= TRANSACTIONS_SINCE ? configuredLimits.workerWaitMs : undefined,
+      perKey: hasKeyLimits(configuredLimits.perKey) ? configuredLimits.perKey : undefined,
+      retention: hasRetention(configuredLimits.retention) ? configuredLimits.retention : undefined,
+      workerWaitMs: version >= VERSION_5 ? configuredLimits.workerWaitMs : undefined,
     });
     const previous = table.get(name)?.configured;
     if (previous !== undefined && isEqualLimits(previous, limits)) continue;

@@ -6,11 +6,6 @@ import { QueueControls } from "../controls/queue-controls.js";
 import { QueueGates } from "../controls/queue-gates.js";
 import { PendingSet } from "../pending/pending-set.js";
 import { Schedules } from "../schedules/schedules.js";
-import {
-  PREFETCH_SINCE,
-  REPLICATED_HOLDS_SINCE,
-  START_PERMITS_SINCE,
-} from "../state/mesh-version.js";
 import { Placements } from "../why/placements.js";
 import { WaitReasons } from "../why/wait-reasons.js";
 import { Admission } from "./requests/admission.js";
@@ -44,6 +39,7 @@ import { VariableQuota } from "./requests/variable-quota.js";
 import { VariableWriter } from "./requests/variable-writer.js";
 import { Verdicts } from "./redis-pipeline/verdicts.js";
 import { WorkerDirectory } from "./scheduler/worker-directory.js";
+import { VERSION_5 } from "../../contract/input/mesh-versions.js";
 
 /** Builds log entries: it batches commands, and assigns pending tasks to the workers' free slots. */
 export type Scheduler = Readonly<ReturnType<typeof createScheduler>>;
@@ -71,7 +67,7 @@ export function createScheduler(parts: ResolvedLeaderParts, propose: () => void)
     monotonicMs,
     pending,
     proposalTrigger,
-    isReplicated: () => parts.aborted !== undefined && version() >= REPLICATED_HOLDS_SINCE,
+    isReplicated: () => parts.aborted !== undefined && version() >= VERSION_5,
     propose: (attempts) => proposer.command({ $case: "releaseHolds", value: { attempts } }),
   });
   const speculativeState = new SpeculativeState({
@@ -91,7 +87,7 @@ export function createScheduler(parts: ResolvedLeaderParts, propose: () => void)
   const credit = new PrefetchCredit({
     gates,
     now,
-    isEnabled: () => settings.prefetch !== false && mayRunAgain && version() >= PREFETCH_SINCE,
+    isEnabled: () => settings.prefetch !== false && mayRunAgain,
   });
   const affinity = new Affinity({
     suspensions,
@@ -165,12 +161,11 @@ export type RequestHandlers = Readonly<ReturnType<typeof createRequestHandlers>>
 
 /** `typeRecorder` is undefined if types are not recorded in the log. */
 function createKnownTypes(parts: ResolvedLeaderParts, { proposer, workers }: Scheduler) {
-  const { settings, monotonicMs, version } = parts;
+  const { settings, monotonicMs } = parts;
   const typeRecorder =
     parts.types &&
     new TypeRecorder({
       table: parts.types,
-      version,
       propose: (types) => proposer.command({ $case: "declareTypes", value: { types } }),
     });
   const types = new KnownTypes({
@@ -239,11 +234,10 @@ export function createSupervisor(
   { steps }: RequestHandlers,
 ) {
   const shared = { ...parts, ...scheduler };
-  const { settings, committedLog, log, version } = shared;
+  const { settings, committedLog, log } = shared;
   const attempts = new RunningAttempts(shared);
   const recall = new TaskRecall({
     ...shared,
-    coversAllTasks: () => version() >= START_PERMITS_SINCE,
     appliedIndex: () => committedLog.appliedIndex(),
     startIndex: log.nextIndex() - 1,
     handoverMs: settings.handoverMs,

@@ -13,7 +13,6 @@ import type { Command } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import { configuredChanges } from "../controls/queue-controls.js";
-import { SHUTDOWNS_SINCE } from "../state/mesh-version.js";
 import type { WaitReasons } from "../why/wait-reasons.js";
 import { CoalescingTrigger } from "./scheduler/coalescing-trigger.js";
 import {
@@ -67,10 +66,7 @@ export class QueueLeader {
   readonly #deferrable = new Set<number>();
   #sweepTimer: NodeJS.Timeout | undefined;
   #closed = false;
-  /**
-   * The mesh version at which the configured limits were last proposed. Per-key limits wait for a version that
-   * supports them.
-   */
+  /** The mesh version at which the configured limits were last proposed. `workerWaitMs` waits for version 5. */
   #configuredVersion: number | undefined;
 
   constructor(parts: LeaderParts) {
@@ -140,9 +136,8 @@ export class QueueLeader {
     this.holds.committed(changes, index);
     this.#supervisor.recoverer.committed(changes);
     this.attempts.committed();
-    // The entry may have activated a mesh version that the configured limits or the type declarations need.
+    // The entry may have activated a mesh version that the configured limits need.
     if (this.#configuredVersion !== undefined) this.#proposeConfiguredLimits();
-    this.#handlers.typeRecorder?.flush();
     // The microtask delays the Redis write until the commit notices of this event loop iteration are sent.
     if (this.#deferrable.delete(index)) this.#redis.sync.defer();
     else queueMicrotask(() => this.#applyTrigger.request());
@@ -173,10 +168,10 @@ export class QueueLeader {
    * that as a loss for those tasks.
    */
   #recordShutdown({ id: nodeId, hello, draining, running }: AttachedWorker): void {
-    const { drains, version } = this.#parts;
+    const { drains } = this.#parts;
     if (!draining || running === 0 || !isExternalWorker(nodeId)) return;
     const { startedAtMs } = hello;
-    if (version() < SHUTDOWNS_SINCE || drains?.isDrained(nodeId, startedAtMs)) return;
+    if (drains?.isDrained(nodeId, startedAtMs)) return;
     // A failure is harmless, because the worker repeats its hello to the next leader.
     this.command({ $case: "drainNode", value: { nodeId, startedAtMs } }).catch(() => undefined);
   }

@@ -7,7 +7,6 @@ import {
   TaskRelation,
 } from "../../gen/mesh/v1/task_family.js";
 import { decryptTask } from "../../security/encryption/decrypt.js";
-import { DESCENDANTS_SINCE } from "../state/mesh-version.js";
 import { readDescendants, type Relatives } from "./descendant-reader.js";
 import { callRedis } from "./errors.js";
 import { runPipeline } from "./pipeline.js";
@@ -225,8 +224,8 @@ function countsOf(
     return { children, incomplete: "a task that has completed no longer counts its descendants" };
   if (descendants !== undefined) return { children: descendants };
   const incomplete =
-    `descendants are counted from mesh version ${DESCENDANTS_SINCE} on, but some of this task's were ` +
-    "submitted before that: upgrade and start every node, and submit the task again";
+    "descendants are counted from mesh version 4 on, but some of this task's were " +
+    "submitted before that: submit the task again";
   return { children, incomplete };
 }
 

@@ -2,7 +2,6 @@
 import { ulid } from "ulid";
 import { QueueError, requireThat } from "../../contract/errors.js";
 import { SCHEDULE_LIMITS } from "../../contract/input/request-limits.js";
-import { INTERVALS_SINCE } from "../../contract/input/schedule-rules.js";
 import type { PutScheduleCommand } from "../../gen/mesh/v1/command.js";
 import { MisfirePolicy, type Schedule } from "../../gen/mesh/v1/schedule.js";
 import type { PutScheduleRequest } from "../../gen/mesh/v1/schedule_service.js";
@@ -26,20 +25,16 @@ export interface PutContext {
   readonly template: TaskDefinition;
   readonly current: ScheduleRecord | undefined;
   readonly nowMs: number;
-  /** The active mesh version. */
-  readonly version: number;
   /** Default: the current owner. */
   readonly owner?: string;
 }
 
 /** @throws QueueError "invalid_field" */
 export function definePut(request: PutScheduleRequest, context: PutContext): PutScheduleCommand {
-  const { current, nowMs, version } = context;
+  const { current, nowMs } = context;
   const schedule = mergeWithCurrent(request, context);
   checkTiming(schedule, current?.schedule);
-  const keepsNext =
-    version >= INTERVALS_SINCE &&
-    TIMING_FIELDS.every((field) => schedule[field] === current?.schedule[field]);
+  const keepsNext = TIMING_FIELDS.every((field) => schedule[field] === current?.schedule[field]);
   const originMs = originOf(schedule, current, nowMs);
   const isRestart = current === undefined || schedule.startAtMs !== current.schedule.startAtMs;
   const mayFireNow =

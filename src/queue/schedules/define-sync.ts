@@ -25,7 +25,6 @@ export interface DeclaredSchedule {
 export interface SyncContext {
   readonly table: ScheduleTable;
   readonly nowMs: number;
-  readonly version: number;
 }
 
 /**
@@ -74,7 +73,7 @@ export function staleNames(request: SyncSchedulesRequest, table: ScheduleTable):
 export async function defineSync(
   request: SyncSchedulesRequest,
   declared: readonly DeclaredSchedule[],
-  { table, nowMs, version }: SyncContext,
+  { table, nowMs }: SyncContext,
 ): Promise<SyncSchedulesCommand> {
   const { owner } = request;
   const puts = await mapInSlices(declared, ({ put, template }) => {
@@ -83,7 +82,7 @@ export async function defineSync(
     try {
       const hasTiming = put.cron !== "" || put.everyMs !== undefined;
       requireThat(hasTiming, "cron", "is missing: set cron or everyMs");
-      return definePut({ ...put, clear: CLEAR_ALL }, { template, current, nowMs, version, owner });
+      return definePut({ ...put, clear: CLEAR_ALL }, { template, current, nowMs, owner });
     } catch (error) {
       throw withScheduleName(put.name, error);
     }

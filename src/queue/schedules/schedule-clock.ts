@@ -30,8 +30,6 @@ export interface ScheduleClockParts {
   readonly fire: (fires: readonly Fire[]) => void;
   /** Number of occurrences passed to `fire` that are not in an entry yet. */
   readonly waitingFires: () => number;
-  /** Whether every node can record skipped occurrences. */
-  readonly countsSkips: () => boolean;
 }
 
 /** When a schedule is next due, including uncommitted proposals. Infinity means never. */
@@ -104,11 +102,10 @@ export class ScheduleClock {
     const nowMs = this.#parts.now();
     const capacity = MAX_WAITING_FIRES - this.#parts.waitingFires();
     const fires: Fire[] = [];
-    const countsSkips = this.#parts.countsSkips();
     for (const due of this.#due.values()) {
       if (this.#isBlocked(due, nowMs)) continue;
       while (due.atMs <= nowMs && fires.length < Math.min(capacity, MAX_FIRES_PER_TURN)) {
-        const { fire, nextAtMs } = planOccurrence(due, nowMs, countsSkips);
+        const { fire, nextAtMs } = planOccurrence(due, nowMs);
         if (fire !== undefined) {
           fires.push(fire);
           due.remaining -= 1;
@@ -144,7 +141,6 @@ export class ScheduleClock {
 function planOccurrence(
   { record, atMs, remaining }: DueSchedule,
   nowMs: number,
-  countsSkips: boolean,
 ): { readonly fire: Fire | undefined; readonly nextAtMs: number | undefined } {
   const { schedule, revision } = record;
   const { name, task: template, misfire } = schedule;
@@ -158,7 +154,7 @@ function planOccurrence(
   const nextAtMs = remaining > 1 ? followingMs : undefined;
   const id = ulid(nowMs);
   const task = { ...template, id, schedule: name, createdAtMs: nowMs, runAtMs: atMs };
-  const unresolved = (countsSkips && task.uniqueKey !== "") || undefined;
+  const unresolved = task.uniqueKey !== "" || undefined;
   return {
     fire: { task, command: { name, revision, firedAtMs: atMs, taskId: id, nextAtMs, unresolved } },
     nextAtMs,

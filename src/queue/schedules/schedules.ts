@@ -20,14 +20,7 @@ import {
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskResult } from "../../gen/mesh/v1/task_service.js";
 import { QueueError, requireThat } from "../../contract/errors.js";
-import { notUpgraded } from "../../contract/input/mesh-versions.js";
-import {
-  intervalFieldOf,
-  INTERVALS_SINCE,
-  SCHEDULE_NAME,
-  SCHEDULE_NAME_RULE,
-} from "../../contract/input/schedule-rules.js";
-import { SCHEDULE_PAUSE_SINCE, SCHEDULE_SKIPS_SINCE } from "../state/mesh-version.js";
+import { SCHEDULE_NAME, SCHEDULE_NAME_RULE } from "../../contract/input/schedule-rules.js";
 import { definePut, defineTemplate, type TaskTemplates } from "./define-schedule.js";
 import { validateSyncRequest, defineSync, staleNames } from "./define-sync.js";
 import { type Fire, ScheduleClock } from "./schedule-clock.js";
@@ -82,8 +75,6 @@ export interface SchedulesParts {
   readonly templates: ScheduleSubmissions;
   /** `flush` waits until the proposed occurrences are counted, unless Redis is unavailable. */
   readonly occurrences: { flush(): Promise<void> };
-  /** The active mesh version. */
-  readonly version: () => number;
   /** W3C traceparent of an occurrence. Default: none. */
   readonly traceOf?: ((task: TaskDefinition) => string) | undefined;
 }
@@ -96,13 +87,12 @@ export class Schedules {
 
   constructor(parts: SchedulesParts) {
     this.#parts = parts;
-    const { table, now, proposer, version, traceOf } = parts;
+    const { table, now, proposer, traceOf } = parts;
     this.#clock = new ScheduleClock({
       ...{ table, now },
       fire: (fires) =>
         proposer.fire(fires.map((fire) => ({ ...fire, task: withTrace(fire.task, traceOf) }))),
       waitingFires: () => proposer.waitingFires,
-      countsSkips: () => version() >= SCHEDULE_SKIPS_SINCE,
     });
   }
 
@@ -116,26 +106,19 @@ export class Schedules {
 
   /**
    * Creates or replaces a schedule. An identical definition changes nothing.
-   * @throws QueueError "invalid_field", "unknown_type", "too_many_items", "overloaded", "not_upgraded"
+   * @throws QueueError "invalid_field", "unknown_type", "too_many_items", "overloaded"
    */
   async put(request: PutScheduleRequest): Promise<PutScheduleResponse> {
     const { name, operation } = request;
     requireName(name);
-    this.#requireVersion(intervalFieldOf(request));
-    const { table, operations, templates, now, version } = this.#parts;
+    const { table, operations, templates, now } = this.#parts;
     const outcome = await this.#runOrReject(operation, async () => {
       const template = await defineTemplate(request.task, templates);
       // The command is built after earlier changes have finished, so that it reflects them.
       return () =>
         this.#serialize([name], () =>
           this.#runOrReject(operation, () => {
-            const context = {
-              template,
-              current: table.get(name),
-              nowMs: now(),
-              version: version(),
-            };
-            const value = definePut(request, context);
+            const value = definePut(request, { template, current: table.get(name), nowMs: now() });
             return () => operations.run(operation, { $case: "putSchedule", value });
           }),
         );
@@ -151,9 +134,8 @@ export class Schedules {
    * @throws QueueError as `put`, and "forbidden"
    */
   async sync(request: SyncSchedulesRequest): Promise<SyncSchedulesResponse> {
-    this.#requireVersion("syncSchedules");
     const { owner, operation } = request;
-    const { table, operations, templates, now, version } = this.#parts;
+    const { table, operations, templates, now } = this.#parts;
     const listedNames = request.schedules.map(({ name }) => name);
     const outcome = await this.#runOrReject(operation, async () => {
       const declared = await validateSyncRequest(request, templates);
@@ -161,11 +143,7 @@ export class Schedules {
         this.#runOrReject(operation, async () => {
           // A resend that was queued behind the original request only needs the original's result.
           requireThat(operations.isNew(operation), "operation.id", "was already used");
-          const value = await defineSync(request, declared, {
-            table,
-            nowMs: now(),
-            version: version(),
-          });
+          const value = await defineSync(request, declared, { table, nowMs: now() });
           return () => operations.run(operation, { $case: "syncSchedules", value });
         });
       // Only a sync gives an owner new schedules, so the stale names are stable while its syncs are serialized.
@@ -186,11 +164,10 @@ export class Schedules {
    * Submits the task once, outside the schedule's timing. The operation becomes the task's idempotency key,
    * which makes a resend harmless.
    *
-   * @throws QueueError "not_found", "not_upgraded", "overloaded", "expired"
+   * @throws QueueError "not_found", "overloaded", "expired"
    */
   run({ name, operation }: RunScheduleRequest): Promise<SubmitTaskResult> {
     requireName(name);
-    this.#requireVersion("runSchedule");
     const { table, operations, templates, now, traceOf } = this.#parts;
     if (!operations.isNew(operation)) {
       const message = "this operation.id was already used for a different request: use another one";
@@ -208,19 +185,13 @@ export class Schedules {
     return templates.submitDefined(withTrace(task, traceOf));
   }
 
-  /** Pauses or resumes a schedule for an operator. @throws QueueError "not_found", "not_upgraded" */
+  /** Pauses or resumes a schedule for an operator. @throws QueueError "not_found" */
   async setPaused(
     { name, operation }: PauseScheduleRequest,
     paused: boolean,
   ): Promise<ScheduleState> {
     requireName(name);
-    const { table, operations, version, now } = this.#parts;
-    if (version() < SCHEDULE_PAUSE_SINCE) {
-      const message =
-        `${paused ? "pausing" : "resuming"} a schedule requires mesh version ${SCHEDULE_PAUSE_SINCE}: ` +
-        `upgrade and start every node, or put the schedule with paused set to ${paused}`;
-      throw new QueueError("not_upgraded", message, { retryAfterMs: RETRY_AFTER_MS });
-    }
+    const { table, operations, now } = this.#parts;
     return this.#serialize([name], async () => {
       const resumed = paused ? undefined : table.get(name);
       const nextAtMs = resumed && occurrenceAfter(timingOf(resumed), now());
@@ -290,12 +261,6 @@ export class Schedules {
       ? remainingOf(record) === 0 || (schedule.endAtMs ?? Infinity) < nowMs
       : nextAtMs === undefined;
     return { ...state, nextAtMs, finished };
-  }
-
-  #requireVersion(field: string | undefined): void {
-    if (field !== undefined && this.#parts.version() < INTERVALS_SINCE) {
-      throw notUpgraded(field, INTERVALS_SINCE);
-    }
   }
 
   /**

@@ -2,8 +2,8 @@
 // keeps the list as it applies the log, so a new leader holds the same keys. See leader/scheduler/key-holds.ts.
 import { KEY_HOLD_MS, type QueueChange, type RunningTask } from "../../contract/worker-protocol.js";
 import type { Assignment, CommandBatch } from "../../gen/mesh/v1/command.js";
-import { REPLICATED_HOLDS_SINCE } from "./mesh-version.js";
 import type { QueueTable } from "./queue-table.js";
+import { VERSION_5 } from "../../contract/input/mesh-versions.js";
 
 export interface AbortedAttempt {
   readonly running: RunningTask;
@@ -38,7 +38,7 @@ export class AbortedAttempts {
     changes: readonly QueueChange[],
     version: number,
   ): void {
-    if (version < REPLICATED_HOLDS_SINCE) return;
+    if (version < VERSION_5) return;
     for (const change of changes) {
       if (change.kind !== "cancelled" && change.kind !== "overdue") continue;
       const { running, taskId } = change;

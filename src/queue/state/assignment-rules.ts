@@ -9,7 +9,7 @@
 //   Overdue          ends the running attempt if its deadline has passed.
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import type { AssignCommand, Assignment, Finish, Release } from "../../gen/mesh/v1/command.js";
-import { LONG_LEASES_SINCE } from "./mesh-version.js";
+import { recordedLeaseMs } from "./migration.js";
 
 interface Attempt {
   /** The fencing token: the index of the log entry that assigned the task. */
@@ -41,20 +41,14 @@ export interface Attempts {
 
 /** The attempt that an Assign command in the entry at `index` starts. */
 export function newAttempt(
-  { nodeId, leaseMs }: AssignCommand,
+  command: AssignCommand,
   assignment: Assignment,
   index: number,
   atMs: number,
   meshVersion: number,
 ): RunningTask {
-  return {
-    nodeId,
-    fence: index,
-    assignedAtMs: atMs,
-    assignment,
-    // An older node would leave it out of its snapshot, and the tables would diverge.
-    leaseMs: meshVersion >= LONG_LEASES_SINCE ? leaseMs : undefined,
-  };
+  const leaseMs = recordedLeaseMs(command, meshVersion);
+  return { nodeId: command.nodeId, fence: index, assignedAtMs: atMs, assignment, leaseMs };
 }
 
 /** The attempt that a Finish or Release ends, if any. */

@@ -1,24 +1,9 @@
 // Rules that depend only on a task's definition, so that every node reaches the same result.
-import { keysNotSupported } from "../../contract/input/concurrency-keys.js";
-import { notUpgraded, TASK_CONTROL_SINCE } from "../../contract/input/mesh-versions.js";
 import { KeyScope, type TaskDefinition } from "../../gen/mesh/v1/task.js";
-import { QueueError } from "../../contract/errors.js";
-import {
-  ADOPTION_SINCE,
-  DESCENDANTS_SINCE,
-  TASK_RELATIONS_SINCE,
-  KEYS_SINCE,
-  METADATA_SINCE,
-} from "./mesh-version.js";
 import type { Change, SubmitChange, TaskRef } from "../../gen/mesh/v1/transaction.js";
 
 /** How long an idempotency key refers to the task submitted with it. */
 export const IDEMPOTENCY_WINDOW_MS = 24 * 60 * 60 * 1000;
-
-/** A newly started mesh learns the versions of its nodes within this time. */
-const RETRY_AFTER_MS = 1_000;
-
-const MAX_DEPENDENCIES_BEFORE_FAMILY = 100;
 
 /** When the task becomes dead unless it has completed, in milliseconds since the epoch. 0 means never. */
 export function deadlineAtMs({
@@ -67,63 +52,16 @@ export function keyRecordOf(task: TaskDefinition, matchedId: string): TaskDefini
   return { ...task, matchedId, data: "", metadata: {}, after: [], deadlineMs: 0 };
 }
 
-/**
- * Adapts a definition to the mesh version, because older members would drop newer fields. Until they are
- * supported, a parent is omitted and metadata is rejected.
- * @param version the active mesh version
- * @throws QueueError "not_upgraded"
- */
-export function adaptToMeshVersion(definition: TaskDefinition, version: number): TaskDefinition {
-  if (version < TASK_CONTROL_SINCE) {
-    for (const field of ["debounce", "retention", "keyScope"] as const) {
-      if (definition[field] !== undefined) throw notUpgraded(field, TASK_CONTROL_SINCE);
-    }
-  }
-  if (version < KEYS_SINCE && definition.concurrencyKey !== undefined) {
-    throw keysNotSupported("concurrencyKey");
-  }
-  if (
-    version < TASK_RELATIONS_SINCE &&
-    (definition.holdsDependencies ?? definition.joinsParent) === true
-  ) {
-    if (definition.after.length > MAX_DEPENDENCIES_BEFORE_FAMILY) {
-      throw familyNotSupported(
-        "after",
-        `after with more than ${MAX_DEPENDENCIES_BEFORE_FAMILY} tasks`,
-      );
-    }
-    return adaptToMeshVersion(
-      {
-        ...definition,
-        holdsDependencies: undefined,
-        keepsResults: undefined,
-        joinsParent: undefined,
-        adoptsWithin: undefined,
-      },
-      version,
-    );
-  }
-  if (version >= TASK_RELATIONS_SINCE && definition.joinsParent === true) {
-    const adopts = version >= ADOPTION_SINCE && definition.uniqueKey !== "";
-    return {
-      ...definition,
-      adoptsDuplicate: adopts || undefined,
-      adoptsWithin: adopts ? definition.adoptsWithin : undefined,
-      joinsAncestors: version >= DESCENDANTS_SINCE || undefined,
-    };
-  }
-  if (version >= METADATA_SINCE) return definition;
-  if (Object.keys(definition.metadata).length === 0) return { ...definition, parent: "" };
-  const message = "metadata requires every node to support it: upgrade the other nodes, or omit it";
-  throw new QueueError("not_upgraded", message, {
-    field: "metadata",
-    retryAfterMs: RETRY_AFTER_MS,
-  });
-}
-
-export function familyNotSupported(field: string, feature: string = field): QueueError {
-  const message = `${feature} requires mesh version ${TASK_RELATIONS_SINCE}: upgrade and start every node`;
-  return new QueueError("not_upgraded", message, { field, retryAfterMs: RETRY_AFTER_MS });
+/** Makes a child count toward all its ancestors, and lets its parent adopt the holder of its unique key. */
+export function withFamilyRules(definition: TaskDefinition): TaskDefinition {
+  if (definition.joinsParent !== true) return definition;
+  const adopts = definition.uniqueKey !== "";
+  return {
+    ...definition,
+    adoptsDuplicate: adopts || undefined,
+    adoptsWithin: adopts ? definition.adoptsWithin : undefined,
+    joinsAncestors: true,
+  };
 }
 
 /** The tasks that a list of changes may submit, in order. */

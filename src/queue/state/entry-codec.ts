@@ -2,7 +2,6 @@
 import { type Assignment, type Command, CommandBatch } from "../../gen/mesh/v1/command.js";
 import type { Backoff } from "../../gen/mesh/v1/task.js";
 import { WireReader } from "../../wire/reader.js";
-import { COMPACT_ASSIGNMENTS_SINCE } from "./mesh-version.js";
 
 /** The fields that `Assignment.like_previous` omits, at their defaults. Part of the log format. */
 const OMITTED = {
@@ -23,10 +22,8 @@ export interface EncodedBatch {
   readonly batch: CommandBatch;
 }
 
-/** @param version the active mesh version */
-export function encodeBatch(batch: CommandBatch, version: number): EncodedBatch {
-  const commands =
-    version >= COMPACT_ASSIGNMENTS_SINCE ? batch.commands.map(compactAssignments) : batch.commands;
+export function encodeBatch(batch: CommandBatch): EncodedBatch {
+  const commands = batch.commands.map(compactAssignments);
   const data = CommandBatch.encode({ ...batch, commands }).finish();
   return { data, batch: batch.commands.some(hasPayloadViews) ? decodeBatch(data) : batch };
 }

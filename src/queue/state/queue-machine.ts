@@ -8,7 +8,7 @@ import { QueueTable } from "./queue-table.js";
 import { DefinitionCache } from "./definition-cache.js";
 import { changedTasksOf } from "./definition-rules.js";
 import { DrainTable } from "./drain-table.js";
-import { FULL_SNAPSHOTS_SINCE, MeshVersion, RUN_HISTORY_SINCE } from "./mesh-version.js";
+import { MeshVersion } from "./mesh-version.js";
 import { committedEntry, type CommittedEntry } from "./committed-entry.js";
 import { ScheduleRunTable } from "./schedule-runs.js";
 import { ScheduleTable } from "./schedule-table.js";
@@ -34,6 +34,8 @@ import { readTables, RECOVERED_FORMAT, tableFrames } from "./snapshot-format.js"
 import { TypeTable } from "./type-table.js";
 import { WorkerStatistics } from "./worker-stats.js";
 import { WorkerTable } from "./worker-table.js";
+import { outdatesSnapshots } from "./migration.js";
+import { VERSION_5 } from "../../contract/input/mesh-versions.js";
 
 /** Cache limit for the definitions that assignees and deduplication need. */
 const MAX_DEFINITION_BYTES = 24 * 1024 * 1024;
@@ -250,7 +252,7 @@ export class QueueMachine implements StateMachine {
     }
     const changes = this.table.apply(index, batch, this.version.active);
     this.aborted.apply(index, batch, changes, this.version.active);
-    if (this.version.active >= RUN_HISTORY_SINCE) this.scheduleRuns.apply(batch, changes);
+    if (this.version.active >= VERSION_5) this.scheduleRuns.apply(batch, changes);
     this.suspensions.apply(batch, changes, this.version.active);
     return changes;
   }
@@ -327,11 +329,6 @@ function isSetting({ kind }: Command): boolean {
     default:
       return false;
   }
-}
-
-function outdatesSnapshots({ kind }: Command): boolean {
-  if (kind?.$case === "activateVersion") return kind.value.version >= FULL_SNAPSHOTS_SINCE;
-  return kind?.$case === "keep" && kind.value.needsSnapshot === true;
 }
 
 function removesTasks(command: Command): boolean {

@@ -105,12 +105,9 @@ export function replicatedTables(tables: Tables): readonly ReplicatedTable[] {
     { name: "schedules", isSetting: true, ...storedAs(ScheduleState, schedules) },
     { name: "drains", isSetting: true, ...storedAs(DrainedNode, drains) },
     { name: "queues", isSetting: true, ...storedAs(QueueRecord, queues) },
-    // Empty before TYPES_SINCE. An empty table writes no frame, so older nodes never see its name.
     { name: "types", isSetting: true, ...storedAs(DeclaredType, types) },
-    // Empty before KEYS_SINCE.
     { name: "key-rates", isSetting: false, ...storedAs(KeyRatesRecord, queues.keyRates) },
     {
-      // Empty before SUSPENSION_SNAPSHOTS_SINCE.
       name: "suspensions",
       isSetting: false,
       records: () =>
@@ -120,13 +117,13 @@ export function replicatedTables(tables: Tables): readonly ReplicatedTable[] {
       read: tableReader(SuspensionRecord, (decoded) => tables.suspensions.restore(decoded)),
     },
     {
-      // Empty before REPLICATED_HOLDS_SINCE.
+      // This table and the next two are empty before version 5. An empty table writes no frame, so older nodes
+      // never see its name.
       name: "aborted",
       isSetting: false,
       records: () => tables.aborted.toSnapshot().map((one) => AbortedRecord.encode(one).finish()),
       read: tableReader({ decode: decodeAborted }, (decoded) => tables.aborted.restore(decoded)),
     },
-    // This table and the next are empty before RUN_HISTORY_SINCE.
     { name: "workers", isSetting: false, ...storedAs(WorkerRecord, tables.workers) },
     { name: "schedule-runs", isSetting: false, ...storedAs(ScheduleRuns, tables.scheduleRuns) },
     { name: "operations", isSetting: false, ...storedAs(OperationRecord, operations) },

@@ -6,7 +6,7 @@ import type { QueueChange, RunningTask } from "../../contract/worker-protocol.js
 import type { CommandBatch, Release } from "../../gen/mesh/v1/command.js";
 import type { SuspensionRecord } from "../../gen/mesh/v1/snapshot.js";
 import type { AssignmentTable } from "./assignment-table.js";
-import { SUSPENSION_SNAPSHOTS_SINCE } from "./mesh-version.js";
+import { savesSuspensions } from "./migration.js";
 
 /** If its worker is lost within this time of a suspension, the task is replayed. */
 export const PROVISIONAL_MS = 60_000;
@@ -99,7 +99,7 @@ export class ResumableSuspensions {
     const { taskId, fence, suspension, workerStartedAtMs = 0 } = release;
     if (suspension?.events.includes(wakeEventOf(fence)) !== true) return;
     const record = { taskId, fence, atMs, workerId: running.nodeId, workerStartedAtMs };
-    const added = this.#add(record, version >= SUSPENSION_SNAPSHOTS_SINCE);
+    const added = this.#add(record, savesSuspensions(version));
     if (this.#wokenEarly.has(running)) this.#markWoken(added);
   }
 

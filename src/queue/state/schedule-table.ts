@@ -14,6 +14,7 @@ import {
   type UnresolvedOccurrence,
 } from "../../gen/mesh/v1/schedule.js";
 import { payloadText } from "../../wire/payload.js";
+import { lastTaskAtMsOf } from "./migration.js";
 
 /** Beyond this limit, the leader rejects a new schedule, and applying it has no effect. */
 export const MAX_SCHEDULES = 10_000;
@@ -99,9 +100,7 @@ export class ScheduleTable {
     this.#byName.clear();
     this.#unresolved.clear();
     for (const { schedule, ...state } of states) {
-      // Snapshots of earlier releases have no lastTaskAtMs, and count every occurrence as a task.
-      const lastTaskAtMs =
-        state.lastTaskAtMs ?? (state.skipped === 0 ? state.lastFiredAtMs : undefined);
+      const lastTaskAtMs = lastTaskAtMsOf(state);
       if (schedule !== undefined) this.#set({ ...state, schedule, lastTaskAtMs });
     }
   }

@@ -11,6 +11,7 @@ import type { CommittedEntry } from "./committed-entry.js";
 import { decodeBatch } from "./entry-codec.js";
 import { VersionTooNew } from "./mesh-version.js";
 import type { ReplicatedTable } from "./replicated-tables.js";
+import { OLDEST_STATE_LAYOUT } from "./migration.js";
 
 /** The format of the snapshots that nodes take. */
 export const SNAPSHOT_FORMAT = 1;
@@ -23,8 +24,6 @@ export const RECOVERED_FORMAT = 2;
  * redis/scripts/lib/applied.lua.
  */
 export const STATE_LAYOUT = 4;
-/** The oldest layout that can be read without conversion. */
-const OLDEST_STATE_LAYOUT = 3;
 
 const LENGTH_BYTES = 4;
 /** A chunk of a dump is about 1 MiB, plus one task with its data. */

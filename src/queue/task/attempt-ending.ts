@@ -18,22 +18,13 @@ import {
   isPrefetched,
   UNSTARTED,
 } from "../../contract/worker-protocol.js";
-import {
-  ERROR_DETAILS_SINCE,
-  SUPPORTED_VERSION,
-  START_PERMITS_SINCE,
-  STEPS_SINCE,
-} from "../state/mesh-version.js";
-import { STEPS_NOT_SUPPORTED, suspensionProblem } from "./step-rules.js";
+import { suspensionProblem } from "./step-rules.js";
 import type { Suspension } from "../../gen/mesh/v1/steps.js";
 
 /** The cause recorded when the leader releases tasks before the lease has expired. */
 export const PROCESS_EXITED = "the worker's process exited or closed all its connections";
 
 const LOST_IN_SHUTDOWN = "the worker was killed or lost while it was shutting down";
-
-/** Minimum delay for a task that requests suspension before the mesh supports it. */
-const UPGRADE_WAIT_MS = 1_000;
 
 /**
  * How the node was lost, as far as the leader knows. "gone": its process exited, or may have. "lapsed": it is
@@ -56,8 +47,6 @@ export interface LossRules {
 export interface EndingRules {
   readonly losses: LossRules;
   readonly nowMs: number;
-  /** The mesh version. Default: the latest. */
-  readonly version?: number | undefined;
   /** In [0, 1). */
   readonly random: () => number;
 }
@@ -76,7 +65,7 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
     case "result":
       return finish(running, report, rules, { $case: "completed", value: outcome.value });
     case "handedBack":
-      if (outcome.value === UNSTARTED && isReturnable(running, rules)) {
+      if (outcome.value === UNSTARTED) {
         const ending = release(running, AttemptOutcome.HANDED_BACK, "", 0);
         ending.release.unstarted = true;
         return ending;
@@ -90,8 +79,7 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
     case "lost":
       return endingOfLoss(running, "gone", rules, outcome.value);
     case "failure": {
-      const { retryable, timedOut, retryAfterMs } = outcome.value;
-      const error = storableError(outcome.value.error, rules);
+      const { error, retryable, timedOut, retryAfterMs } = outcome.value;
       const { attempt, maxAttempts, backoff } = running.assignment;
       if (!retryable || attempt >= maxAttempts || backoff === undefined) {
         return finish(running, report, rules, { $case: "dead", value: { error, timedOut } });
@@ -104,33 +92,16 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
   }
 }
 
-function storableError(
-  error: TaskError | undefined,
-  { version = SUPPORTED_VERSION }: EndingRules,
-): TaskError | undefined {
-  return version >= ERROR_DETAILS_SINCE ? error : error && { ...error, details: undefined };
-}
-
-function isReturnable(running: RunningTask, { version = SUPPORTED_VERSION }: EndingRules): boolean {
-  return isPrefetched(running) || version >= START_PERMITS_SINCE;
-}
-
 function endingOfSuspension(
   running: RunningTask,
   report: TaskReport,
   suspension: Suspension,
   rules: EndingRules,
 ): Ending {
-  const { version = SUPPORTED_VERSION } = rules;
-  const message = suspensionProblem(suspension, version);
+  const message = suspensionProblem(suspension);
   if (message !== undefined) {
     const error = { name: "SuspensionRejected", message, stack: "" };
     return finish(running, report, rules, { $case: "dead", value: { error, timedOut: false } });
-  }
-  // Older nodes understand a delayed hand-back, which also uses no attempt.
-  if (version < STEPS_SINCE) {
-    const runAtMs = rules.nowMs + Math.max(suspension.snoozeMs ?? 0, UPGRADE_WAIT_MS);
-    return release(running, AttemptOutcome.HANDED_BACK, STEPS_NOT_SUPPORTED, runAtMs);
   }
   const ending = release(running, AttemptOutcome.SUSPENDED, "", 0);
   ending.release.suspension = suspension;

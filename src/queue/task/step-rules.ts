@@ -8,14 +8,11 @@ import {
 } from "../../contract/input/request-limits.js";
 import { isPlain } from "../../contract/input/text-rule.js";
 import { StepKind, type StepWrite, type Suspension } from "../../gen/mesh/v1/steps.js";
-import { DESCENDANTS_SINCE, STEPS_SINCE } from "../state/mesh-version.js";
 
 const NAME_RULE = `must have 1 to ${STEP_LIMITS.nameLength} characters and no control characters`;
 const DURATION_RULE = `must be at most ${SUBMISSION_LIMITS.aheadMs} ms (ten years)`;
 
 const WAKE_EVENT = new RegExp(`^${RESERVED_STEP_PREFIX}wake:\\d+$`);
-
-export const STEPS_NOT_SUPPORTED = `steps, events and suspensions require mesh version ${STEPS_SINCE}: upgrade and start every node`;
 
 /** @throws QueueError "invalid_field" */
 export function checkStep({ kind, name, value, durationMs }: StepWrite): void {
@@ -69,14 +66,14 @@ export function isWakeEvent(name: string): boolean {
 }
 
 /** Why a suspension is invalid, if it is. */
-export function suspensionProblem(
-  { sleeps, events, children, descendants, snoozeMs }: Suspension,
-  version: number,
-): string | undefined {
+export function suspensionProblem({
+  sleeps,
+  events,
+  children,
+  descendants,
+  snoozeMs,
+}: Suspension): string | undefined {
   if (descendants === true && !children) return "descendants requires children";
-  if (descendants === true && version < DESCENDANTS_SINCE) {
-    return `waiting for descendants requires mesh version ${DESCENDANTS_SINCE}: upgrade and start every node`;
-  }
   // Only one wake event is exempt, so that the limit still bounds the size of a suspension.
   const waitCount = sleeps.length + events.length - Number(events.some(isWakeEvent));
   if (sleeps.length + events.length === 0 && !children && snoozeMs === undefined) {

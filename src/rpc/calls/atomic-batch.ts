@@ -1,7 +1,6 @@
 // Sends an atomic batch. It bypasses the batcher, which would split it or mix it with other submissions.
 import { QueueError } from "../../contract/errors.js";
 import { checkAtomicSize } from "../../contract/input/atomic-batch.js";
-import { notUpgraded, TRANSACTIONS_SINCE } from "../../contract/input/mesh-versions.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
 import { OPERATION_LIFETIME_MS } from "../transport/operation-id.js";
 import { problemFrom } from "../transport/status.js";
@@ -9,10 +8,10 @@ import { stubOf } from "../transport/unary-client.js";
 import type { CallLimits, MeshCaller } from "./mesh-caller.js";
 import { MeshRejection, unavailable } from "./mesh-rejection.js";
 import { outcomeOf } from "./submission-outcome.js";
+import { VERSION_5 } from "../../contract/input/mesh-versions.js";
 
 export interface AtomicSender {
-  readonly caller: Pick<MeshCaller, "call" | "inLogTime">;
-  readonly supports: (version: number) => Promise<boolean>;
+  readonly caller: Pick<MeshCaller, "call" | "inLogTime" | "requireVersion5">;
   /** Identifies the caller to the leader's flow control. */
   readonly sender: string;
 }
@@ -22,17 +21,17 @@ export interface AtomicSender {
  * @throws MeshRejection for the whole batch
  */
 export async function sendAtomic(
-  { caller, supports, sender }: AtomicSender,
+  { caller, sender }: AtomicSender,
   items: SubmitTaskRequest[],
   limits: CallLimits,
 ): Promise<SubmitTaskResponse[]> {
   if (items.length === 0) return [];
   try {
     checkAtomicSize(items);
-    if (!(await supports(TRANSACTIONS_SINCE))) throw notUpgraded("atomic", TRANSACTIONS_SINCE);
   } catch (error) {
     throw error instanceof QueueError ? new MeshRejection(problemFrom(error)) : error;
   }
+  await caller.requireVersion5("atomic", limits);
   const localExpiryMs = Date.now() + OPERATION_LIFETIME_MS;
   const options = { items, sender, atomic: true, brief: true, withoutData: true };
   const { results, atomic } = await caller.inLogTime((logTimeOf) => {
@@ -48,7 +47,7 @@ export async function sendAtomic(
   });
   // The version check cannot exclude an outdated node that has not exited yet, or a mesh that was replaced.
   if (atomic !== true) {
-    const message = `a node older than mesh version ${TRANSACTIONS_SINCE} ignored atomic, so any of the tasks may have been stored: upgrade it`;
+    const message = `a node older than mesh version ${VERSION_5} ignored atomic, so any of the tasks may have been stored: upgrade it`;
     throw unavailable("outcome_unknown", message);
   }
   return items.map((item, position) => {

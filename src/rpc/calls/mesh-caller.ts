@@ -1,5 +1,7 @@
 // Calls the mesh as a client: picks a node, fails over to another, and converts expiry times.
 import type { EventEmitter } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
+import type { GetClusterResponse } from "../../gen/mesh/v1/cluster_service.js";
 import type { PeerClients, PeerPool } from "../transport/client-pool.js";
 import {
   type CallFailure,
@@ -22,13 +24,14 @@ import { MeshRejection, notAccepted, unavailable } from "./mesh-rejection.js";
 import type { Peers } from "./peers.js";
 import { type Attempts, retryCall } from "./retry.js";
 import {
-  CALL_STREAMS_SINCE,
   type RequestOf,
   type ResponseOf,
   type RpcRow,
   RPCS,
   type UnaryName,
 } from "../../contract/operations.js";
+import { problemFrom } from "../transport/status.js";
+import { MINIMUM_VERSION, notUpgraded, VERSION_5 } from "../../contract/input/mesh-versions.js";
 
 /** Per-call limits that override the defaults. */
 export interface CallLimits {
@@ -45,7 +48,7 @@ export interface CallLimits {
 
 export interface MeshOperation<Request, Response> extends CallLimits {
   readonly stub: PeerStub<Request, Response>;
-  /** The same call on a stream, for a mesh that supports it. */
+  /** The same call on a stream. */
   readonly stream?: (peer: PeerClients) => CallStream<Request, Response>;
   /** The size of a request that may take long to send. */
   readonly requestBytes?: number;
@@ -75,6 +78,9 @@ interface CallProgress {
  * The time allowed for a response that has begun to arrive. It is enough for a full page of 8 MiB at 1 Mbit/s.
  */
 const DOWNLOAD_TIMEOUT_MS = 70_000;
+
+const VERSION_POLL_MS = 100;
+const NO_LEADER = "no leader with a quorum was found in time";
 
 const NO_NODE_KNOWN: CallFailure = { kind: "not-done", problem: undefined, error: undefined };
 
@@ -114,6 +120,8 @@ export class MeshCaller {
     const target = runsOn === "any" ? "any" : "leader";
     const options = { stub: stubOf(name), target, tryMs, ...overrides } as const;
     const repeat = "idempotentWrite" in RPCS[name] ? "same" : "none";
+    // This call reports the version, so it works with any mesh.
+    if (name === "getCluster") return this.#send({ ...options, request: () => request, repeat });
     if (changes !== true) return this.call({ ...options, request: () => request, repeat });
     const { operation } = request as { readonly operation?: Operation };
     return this.inLogTime((logTimeOf) => {
@@ -145,7 +153,50 @@ export class MeshCaller {
    * @throws MeshRejection with the node's Problem, or with "no_node", "no_leader" or "outcome_unknown" on
    *   timeout. Throws the signal's reason on abort.
    */
-  async call<Request, Response>(operation: MeshOperation<Request, Response>): Promise<Response> {
+  call<Request, Response>(operation: MeshOperation<Request, Response>): Promise<Response> {
+    const isSupported = this.#leaders.version >= MINIMUM_VERSION;
+    return isSupported ? this.#send(operation) : this.#sendOnceSupported(operation);
+  }
+
+  async #sendOnceSupported<Request, Response>(
+    operation: MeshOperation<Request, Response>,
+  ): Promise<Response> {
+    const { repeat, signal, retryForMs = this.#retryForMs } = operation;
+    const deadlineMs = performance.now() + retryForMs;
+    // Concurrent calls share the lookup, which keeps their order.
+    await this.#leaders.lookUp();
+    if (this.#leaders.version < MINIMUM_VERSION) {
+      const read = this.#readVersion({ retryForMs: msUntil(deadlineMs), signal });
+      await (repeat === "none" ? read : read.catch(throwNotAccepted));
+    }
+    return this.#send({ ...operation, retryForMs: msUntil(deadlineMs) });
+  }
+
+  /** @throws MeshRejection "not_upgraded", or as `call` does */
+  async requireVersion5(field: string, limits: CallLimits = {}): Promise<void> {
+    if (this.#leaders.version >= VERSION_5) return;
+    const version = await this.#readVersion(limits).catch(throwNotAccepted);
+    if (version < VERSION_5) throw new MeshRejection(problemFrom(notUpgraded(field)));
+  }
+
+  /**
+   * Waits for the minimum version, which a mesh that is starting has yet to reach. An older mesh would silently
+   * ignore options and filters.
+   */
+  async #readVersion({ retryForMs = this.#retryForMs, signal }: CallLimits): Promise<number> {
+    const deadlineMs = performance.now() + retryForMs;
+    for (;;) {
+      const limits = { retryForMs: msUntil(deadlineMs), signal };
+      const cluster = await this.invoke("getCluster", { withoutCounts: true }, limits);
+      this.#leaders.learn(cluster);
+      if (cluster.version >= MINIMUM_VERSION) return cluster.version;
+      if (performance.now() >= deadlineMs) throw belowMinimumError(cluster);
+      await sleep(VERSION_POLL_MS);
+      signal?.throwIfAborted();
+    }
+  }
+
+  async #send<Request, Response>(operation: MeshOperation<Request, Response>): Promise<Response> {
     const { repeat, signal, retryForMs = this.#retryForMs } = operation;
     const progress = { sentBefore: false, wasInterrupted: false };
     const outcome = await retryCall({
@@ -239,9 +290,9 @@ export class MeshCaller {
       tryMs = CALL_ATTEMPT_TIMEOUT_MS,
       requestBytes = 0,
     } = operation;
-    const { slackMs, version } = this.#leaders;
+    const { slackMs } = this.#leaders;
     const uploadMs = Math.round(requestBytes / SLOWEST_BYTES_PER_MS);
-    if (stream === undefined || version < CALL_STREAMS_SINCE) {
+    if (stream === undefined) {
       const timeoutMs = Math.max(
         tryMs,
         Math.min(tryMs * 2 ** count, remainingMs, MAX_ATTEMPT_TIMEOUT_MS),
@@ -295,6 +346,22 @@ function withFirstByteTimeout<Request, Response>(
   };
 }
 
+function msUntil(deadlineMs: number): number {
+  return Math.max(0, deadlineMs - performance.now());
+}
+
+function belowMinimumError({ version, leaderAddress }: GetClusterResponse): MeshRejection {
+  if (leaderAddress === "") return unavailable("no_leader", NO_LEADER);
+  const message = `this client requires mesh version ${MINIMUM_VERSION}, but the mesh has version ${version}: upgrade and start every node`;
+  return unavailable("not_upgraded", message);
+}
+
+function throwNotAccepted(error: unknown): never {
+  throw error instanceof MeshRejection && error.problem.httpStatus === 503
+    ? notAccepted(error)
+    : error;
+}
+
 function isWrongOrUnreachableNode(outcome: CallFailure): boolean {
   const isWrongNode = outcome.kind === "not-done" && outcome.problem?.code === "wrong_node";
   return isWrongNode || isUnreachable(outcome);
@@ -307,7 +374,7 @@ function retriesExhaustedError(
   if (lastFailure.kind === "not-done" && lastFailure.problem !== undefined) {
     const { code, message } = lastFailure.problem;
     if (code === "wrong_node") return unavailable(code, message, lastFailure.error);
-    return unavailable("no_leader", "no leader with a quorum was found in time", lastFailure.error);
+    return unavailable("no_leader", NO_LEADER, lastFailure.error);
   }
   const verb = lastFailure.kind === "lost" ? "responded" : "could be reached";
   const lookup = lookupFailure === undefined ? "" : ` (${lookupFailure})`;

@@ -1,7 +1,6 @@
 // The calls that can be made to the mesh: idempotent submissions, reads, changes and cluster administration.
 // There is one shared instance, or one for each caller whose calls are forwarded.
 import { randomUUID } from "node:crypto";
-import { notUpgraded } from "../../contract/input/mesh-versions.js";
 import { stubOf } from "../transport/unary-client.js";
 import { createTaskIdGenerator } from "../transport/task-ids.js";
 import type {
@@ -30,9 +29,8 @@ import {
   WAIT_SLACK_MS,
 } from "./fixed-limits.js";
 import { type CallLimits, MeshCaller } from "./mesh-caller.js";
-import { withVersionCheck, requirementOf } from "./version-support.js";
-import { MeshRejection, notAccepted, unavailable } from "./mesh-rejection.js";
-import { problemFrom } from "../transport/status.js";
+import { version5FieldOf } from "./version-support.js";
+import { unavailable } from "./mesh-rejection.js";
 import { requirePresent } from "./responses.js";
 import { batchSender, SubmissionBatcher, type SubmissionTracing } from "./submission-batcher.js";
 import type { RecentSubmissions } from "./recent-submissions.js";
@@ -86,7 +84,7 @@ export class MeshCalls {
 
   #openLane(maxWaitMs: number): Lane {
     const { recent, spans } = this.#deps;
-    const send = withVersionCheck(batchSender(this.#caller), (version) => this.#supports(version));
+    const send = batchSender(this.#caller);
     const batcher = new SubmissionBatcher(spans?.wrapSend(send) ?? send, { maxWaitMs });
     const submit: Submit = (item, signal) => batcher.submit(item, signal);
     const traced = spans?.wrapSubmit(submit);
@@ -109,10 +107,8 @@ export class MeshCalls {
     request: RequestOf<Name>,
     limits?: CallLimits,
   ): Promise<ResponseOf<Name>> {
-    const required = requirementOf(name, request);
-    if (required !== undefined && !(await this.#supports(required[1], limits))) {
-      throw new MeshRejection(problemFrom(notUpgraded(...required)));
-    }
+    const newField = version5FieldOf(name, request);
+    if (newField !== undefined) await this.#caller.requireVersion5(newField, limits);
     const invoke = (): Promise<ResponseOf<Name>> => this.#caller.invoke(name, request, limits);
     const { right, scans }: RpcRow = RPCS[name];
     if (right !== "read") return invoke();
@@ -136,18 +132,6 @@ export class MeshCalls {
     } finally {
       slots.release(1);
     }
-  }
-
-  async #supports(version: number, limits?: CallLimits): Promise<boolean> {
-    const { leaders } = this.#deps;
-    if (leaders.version >= version) return true;
-    const cluster = await this.#caller
-      .invoke("getCluster", { withoutCounts: true }, limits)
-      .catch((error: unknown) => {
-        throw error instanceof MeshRejection ? notAccepted(error) : error;
-      });
-    leaders.learn(cluster);
-    return cluster.version >= version;
   }
 
   /**
@@ -202,11 +186,7 @@ export class MeshCalls {
     limits: CallLimits = {},
   ): Promise<SubmitTaskResponse[]> {
     const { recent, spans } = this.#deps;
-    const sender = {
-      caller: this.#caller,
-      supports: (version: number) => this.#supports(version, { ...limits, onDelivery: undefined }),
-      sender: this.#atomicSender,
-    };
+    const sender = { caller: this.#caller, sender: this.#atomicSender };
     const batch = new GatheredBatch(tasks.length, (items) => sendAtomic(sender, items, limits));
     const responses = tasks.map((task, position) => {
       const add: Submit = (item) => batch.add(position, item);

@@ -41,7 +41,6 @@ export interface PeerClients {
   readonly liveness: LivenessServiceClient;
   readonly presence: PresenceServiceClient;
   readonly chaos: ChaosServiceClient;
-  /** These require `CALL_STREAMS_SINCE`. */
   readonly submissions: CallStream<SubmitTasksRequest, SubmitTasksResponse>;
   readonly steps: CallStream<RecordStepsRequest, RecordStepsResponse>;
 }

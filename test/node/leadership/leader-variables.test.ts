@@ -13,10 +13,7 @@ import { changes, transaction } from "../../support/transactions.js";
 import { VariableWriter } from "../../../src/queue/leader/requests/variable-writer.js";
 import { Verdicts } from "../../../src/queue/leader/redis-pipeline/verdicts.js";
 import { RedisUnavailable } from "../../../src/queue/redis/errors.js";
-import { withVersionCheck } from "../../../src/rpc/calls/version-support.js";
 import { emptyOutcome } from "../../queue/redis/applied-log.js";
-import { submission } from "../../support/queue-fixtures.js";
-import { submissionsLeader } from "../../support/submissions-leader.js";
 import { variableSelector, variableWrite, type WriteFields } from "../../support/variables.js";
 
 const MIB = 1_048_576;
@@ -143,29 +140,6 @@ test("a write is outcome_unknown if Redis does not confirm it, or the read after
   );
   await expect(fakeLeader().read({ key: "k" })).rejects.toMatchObject({
     code: "redis_unavailable",
-  });
-});
-
-describe("a mesh of version 3", () => {
-  test("rejects reads and writes of variables", async () => {
-    const { read, write, commands } = fakeLeader({ version: 3 });
-
-    await expect(read({ key: "k" })).rejects.toMatchObject({ code: "not_upgraded" });
-    await expect(write({ notices: ["hello"] })).rejects.toMatchObject({ code: "not_upgraded" });
-    expect(commands).toEqual([]);
-  });
-
-  test("rejects matchesFinished, in the client and in the leader", async () => {
-    const items = [submission({ uniqueKey: "k", matchesFinished: true })];
-    const value = { code: "not_upgraded", field: "matchesFinished" };
-    const send = withVersionCheck(
-      () => Promise.reject(new Error("the submission was unexpectedly sent")),
-      (version) => Promise.resolve(version <= 3),
-    );
-
-    expect((await send(items, "me")).results).toMatchObject([{ outcome: { value } }]);
-    const results = await submissionsLeader("", 3).submit({ items, resend: false });
-    expect(results).toMatchObject([{ outcome: { value } }]);
   });
 });
 

@@ -60,19 +60,19 @@ test("a queue removed from the configuration loses its limits, unless they were 
 
 const perKey = { concurrency: 2, rate: undefined, ordered: false };
 
-test("per-key limits wait for mesh version 3", () => {
+test("workerWaitMs waits for mesh version 5", () => {
   const table = new QueueTable();
-  const mail = { ...limits(3), perKey };
-  for (const change of configuredChanges(table, new Map([["mail", mail]]), 2))
+  const mail = { ...limits(3), workerWaitMs: 1_000 };
+  for (const change of configuredChanges(table, new Map([["mail", mail]]), 4))
     table.configure(change, NOW_MS);
   expect(table.limitsOf("mail")).toEqual(limits(3));
   const controls = new QueueControls(
     table,
     { run: () => expect.fail(), reject: () => expect.fail() },
-    () => 2,
+    () => 4,
   );
   expect(() => controls.setLimits(undefined, "mail", mail)).toThrow(
-    "perKey requires mesh version 3",
+    "workerWaitMs requires mesh version 5",
   );
 
   applyConfig(table, { mail });

@@ -1,8 +1,8 @@
 import { ulid } from "ulid";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { LONG_LEASES_SINCE } from "../../../src/queue/state/mesh-version.js";
 import { submission, turns } from "../../support/queue-fixtures.js";
 import { LEASE_MS, LONG_LEASE_MS, SimulatedLeader } from "../../support/simulated-leader.js";
+import { MINIMUM_VERSION } from "../../../src/contract/input/mesh-versions.js";
 
 const REQUESTED_LEASE_MS = 30_000;
 let simulation: SimulatedLeader;
@@ -64,13 +64,12 @@ test("a worker that does not request a long lease gets the short one", () => {
   expect(simulation.grant("n1")).toBe(LEASE_MS);
 });
 
-test("leases stay short until the mesh is upgraded, and attempts from before the upgrade get the default long lease", async () => {
-  simulation.version = LONG_LEASES_SINCE - 1;
+test("attempts in a log of version 2 get the default long lease", async () => {
+  simulation.version = 2;
   simulation.attach("n1", 2, REQUESTED_LEASE_MS);
-  expect(simulation.grant("n1")).toBe(LEASE_MS);
   await submit();
 
-  simulation.version = LONG_LEASES_SINCE;
+  simulation.version = MINIMUM_VERSION;
   expect(simulation.grant("n1")).toBe(LONG_LEASE_MS);
   freeze();
   await simulation.changeLeader(0);
@@ -83,13 +82,13 @@ test("leases stay short until the mesh is upgraded, and attempts from before the
   expect(simulation.grant("n1")).toBe(REQUESTED_LEASE_MS);
 });
 
-test.each([LONG_LEASES_SINCE - 1, LONG_LEASES_SINCE])(
+test.each([2, MINIMUM_VERSION])(
   "a task assigned under version %i is released at the announced time",
   async (version) => {
     simulation.version = version;
     simulation.attach("n1", 2, REQUESTED_LEASE_MS);
     await submit();
-    simulation.version = LONG_LEASES_SINCE;
+    simulation.version = MINIMUM_VERSION;
     freeze();
     await simulation.changeLeader(0);
 

@@ -5,7 +5,6 @@ import { PERMIT_MS, attemptStartedBy, UNSTARTED } from "../../../src/contract/wo
 import { AttemptOutcome } from "../../../src/gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../../src/gen/mesh/v1/task_service.js";
 import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
-import { PREFETCH_SINCE } from "../../../src/queue/state/mesh-version.js";
 import { submission, turns, workerHello } from "../../support/queue-fixtures.js";
 import { SimulatedLeader } from "../../support/simulated-leader.js";
 
@@ -73,7 +72,6 @@ describe("credit", () => {
 
   test.each<[string, () => unknown, Partial<SubmitTaskRequest>?]>([
     ["a worker that does not announce prefetch support", () => (simulation.prefetch = 0)],
-    ["an older mesh version", () => (simulation.version = PREFETCH_SINCE - 1)],
     ["a concurrency limit", () => simulation.limit("a", { ...ONE_AT_A_TIME, concurrency: 50 })],
     [
       "a rate limit",

@@ -34,7 +34,6 @@ function setUp() {
     !endedIds.has(taskId) && endedIds.add(taskId).has(taskId);
   const attempts = new RunningAttempts({
     settings: {
-      leaseMs: 1_000,
       longLeaseMs: 1_000,
       losses: { maxLosses: 5, maxLapses: 5, delayMs: 0, maxDelayMs: 0 },
     },

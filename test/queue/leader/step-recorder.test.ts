@@ -1,7 +1,6 @@
 // Tests that the leader acknowledges a step only if it knows that the step took effect.
 import { describe, expect, test } from "vitest";
 import { StepKind, type StepWrite } from "../../../src/gen/mesh/v1/steps.js";
-import type { TaskReport } from "../../../src/gen/mesh/v1/worker_service.js";
 import { Admission } from "../../../src/queue/leader/requests/admission.js";
 import { FlowController } from "../../../src/queue/leader/requests/flow-controller.js";
 import {
@@ -11,10 +10,8 @@ import {
 import { Verdicts } from "../../../src/queue/leader/redis-pipeline/verdicts.js";
 import type { StepVerdict } from "../../../src/queue/redis/apply/apply-outcome.js";
 import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
-import { endingOf } from "../../../src/queue/task/attempt-ending.js";
 import { runningTask } from "../../support/queue-fixtures.js";
 import { emptyOutcome } from "../redis/applied-log.js";
-import { AttemptOutcome } from "../../../src/gen/mesh/v1/task.js";
 
 const STEP: StepWrite = { taskId: "a", fence: 1, kind: StepKind.RUN, name: "x", value: "1" };
 const REQUEST = { steps: [STEP], queues: [] };
@@ -126,25 +123,4 @@ test("the writes in flight are limited in size", async () => {
     { reason: { code: "overloaded" } },
   ]);
   expect(await recorder.sendEvent(large)).toEqual({ created: true });
-});
-
-test("nothing new enters the log before mesh version 3", async () => {
-  const recorder = recorderWith("stored", { version: () => 2 });
-  await expect(recorder.record(REQUEST)).rejects.toMatchObject({ code: "not_upgraded" });
-  await expect(recorder.sendEvent(EVENT)).rejects.toMatchObject({ code: "not_upgraded" });
-
-  const value = { sleeps: [], events: [], children: false, snoozeMs: 5 };
-  const report: TaskReport = {
-    taskId: "a",
-    fence: 1,
-    startedAtMs: 0,
-    finishedAtMs: 0,
-    outcome: { $case: "suspended", value },
-  };
-  const losses = { maxLosses: 3, maxLapses: 3, delayMs: 0, maxDelayMs: 0 };
-  expect(
-    endingOf(runningTask("a", 1), report, { losses, nowMs: 0, random: () => 0, version: 2 }),
-  ).toMatchObject({
-    release: { reason: AttemptOutcome.HANDED_BACK, runAtMs: 1_000 },
-  });
 });

@@ -21,6 +21,7 @@ import {
   taskDefinition,
   turns,
 } from "../../support/queue-fixtures.js";
+import { SUPPORTED_VERSION } from "../../../src/queue/state/mesh-version.js";
 
 function createFixture() {
   const proposed: string[] = [];
@@ -40,6 +41,7 @@ function createFixture() {
   const failProposals: (() => void)[] = [];
   let isClosed = false;
   const submissions = new Submissions({
+    version: () => SUPPORTED_VERSION,
     proposer: {
       get isClosed() {
         return isClosed;

@@ -12,7 +12,6 @@ import {
 } from "../../../src/queue/leader/supervisor/suspension-recoverer.js";
 import { WorkerDirectory } from "../../../src/queue/leader/scheduler/worker-directory.js";
 import { encodeBatch } from "../../../src/queue/state/entry-codec.js";
-import { SUPPORTED_VERSION } from "../../../src/queue/state/mesh-version.js";
 import { QueueMachine } from "../../../src/queue/state/queue-machine.js";
 import { replicatedTables } from "../../../src/queue/state/replicated-tables.js";
 import { PROVISIONAL_MS } from "../../../src/queue/state/resumable-suspensions.js";
@@ -33,7 +32,7 @@ beforeEach(() => {
 
 function append(kind: NonNullable<Command["kind"]>): number {
   const index = logIndex(machine.appliedIndex + 1);
-  const { data } = encodeBatch({ atMs: nowMs, commands: [{ kind }] }, SUPPORTED_VERSION);
+  const { data } = encodeBatch({ atMs: nowMs, commands: [{ kind }] });
   machine.apply([{ index, term: term(1), kind: "command", data }]);
   return index;
 }

@@ -1,7 +1,6 @@
 import { expect, test } from "vitest";
 import { TypeRecorder } from "../../../src/queue/leader/requests/known-types.js";
 import { WorkerDirectory } from "../../../src/queue/leader/scheduler/worker-directory.js";
-import { TYPES_SINCE } from "../../../src/queue/state/mesh-version.js";
 import { QueueMachine } from "../../../src/queue/state/queue-machine.js";
 import { replicatedTables } from "../../../src/queue/state/replicated-tables.js";
 import { MAX_REMEMBERED_TYPES } from "../../../src/queue/state/type-table.js";
@@ -9,13 +8,9 @@ import { workerHello } from "../../support/queue-fixtures.js";
 
 const EXTERNAL_WORKER_ID = "app~01234567";
 
-function recorderOf(
-  { types: table }: QueueMachine,
-  version = (): number => TYPES_SINCE,
-): TypeRecorder {
+function recorderOf({ types: table }: QueueMachine): TypeRecorder {
   return new TypeRecorder({
     table,
-    version,
     propose: (types) => {
       table.apply({ atMs: 0, commands: [{ kind: { $case: "declareTypes", value: { types } } }] });
       return Promise.resolve();
@@ -23,18 +18,14 @@ function recorderOf(
   });
 }
 
-test("types reach the log, the settings and snapshots only once the mesh version allows it", () => {
+test("types reach the log, the settings and snapshots", () => {
   const machine = new QueueMachine();
   const settings = (): string => Buffer.from(machine.settings().tables).toString();
-  let version = TYPES_SINCE - 1;
-  const recorder = recorderOf(machine, () => version);
+  const recorder = recorderOf(machine);
 
   recorder.record(workerHello(EXTERNAL_WORKER_ID, { types: ["email"] }));
   expect(recorder.has("email")).toBe(true);
-  expect(settings()).not.toContain("types");
 
-  version = TYPES_SINCE;
-  recorder.flush();
   expect(settings()).toContain("email");
   const restored = new QueueMachine();
   const records = replicatedTables(machine).map((table) => table.records());

@@ -60,40 +60,33 @@ describe("a full Redis", () => {
     expect(await taskOf(log, "a")).toMatchObject({ status: TaskStatus.PENDING });
   });
 
-  it.each([
-    { version: 2, keys: 251, events: 254 },
-    { version: 3, keys: 1, events: 100 },
-  ])(
-    "keeps $keys idempotency keys and $events events at mesh version $version",
-    async ({ version, keys, events }) => {
-      for (let i = 0; i < 252; i++) {
-        await log.append(submit(definition(`t${i}`, { idempotencyKey: `old-${i}` })));
-      }
-      await log.append(cancel("t0"));
-      const nowMs = AT_MS + 30 * DAY_MS;
-      // This displaces two of the expired keys.
-      await log.append(submit(definition("new", { idempotencyKey: "live" })), nowMs);
-      await redis.config("SET", "maxmemory", "1kb");
+  it("removes expired idempotency keys and old events", async () => {
+    for (let i = 0; i < 252; i++) {
+      await log.append(submit(definition(`t${i}`, { idempotencyKey: `old-${i}` })));
+    }
+    await log.append(cancel("t0"));
+    const nowMs = AT_MS + 30 * DAY_MS;
+    // This displaces two of the expired keys.
+    await log.append(submit(definition("new", { idempotencyKey: "live" })), nowMs);
+    await redis.config("SET", "maxmemory", "1kb");
 
-      const retention = new Retention({
-        settings: DEFAULTS,
-        now: () => nowMs,
-        version: () => version,
-        reader: log.reader,
-        memory: { latest: await log.reader.memory() },
-        proposer: {
-          expire: async (value) => (await log.append({ $case: "expire", value }, nowMs)).index,
-        },
-      });
-      retention.start();
-      onTestFinished(() => retention.stop());
-      await expect.poll(() => log.reader.getTask("t0")).toBeUndefined();
+    const retention = new Retention({
+      settings: DEFAULTS,
+      now: () => nowMs,
+      reader: log.reader,
+      memory: { latest: await log.reader.memory() },
+      proposer: {
+        expire: async (value) => (await log.append({ $case: "expire", value }, nowMs)).index,
+      },
+    });
+    retention.start();
+    onTestFinished(() => retention.stop());
+    await expect.poll(() => log.reader.getTask("t0")).toBeUndefined();
 
-      expect(await redis.keys(log.keys.idempotent("*"))).toHaveLength(keys);
-      expect(await log.reader.idempotent(["live"], nowMs)).toEqual(new Map([["live", "new"]]));
-      expect(await redis.xlen(log.keys.events)).toBe(events);
-    },
-  );
+    expect(await redis.keys(log.keys.idempotent("*"))).toHaveLength(1);
+    expect(await log.reader.idempotent(["live"], nowMs)).toEqual(new Map([["live", "new"]]));
+    expect(await redis.xlen(log.keys.events)).toBe(100);
+  });
 });
 
 describe.each(["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"])(

@@ -13,7 +13,6 @@ import { AttemptOutcome, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import { type AuditFinding, RedisAudit } from "../../../src/queue/redis/audit.js";
 import { type DumpPiece, RedisDump } from "../../../src/queue/redis/dump.js";
 import { RedisRestorer } from "../../../src/queue/redis/restorer.js";
-import { SUPPORTED_VERSION } from "../../../src/queue/state/mesh-version.js";
 import { suspensionProblem } from "../../../src/queue/task/step-rules.js";
 import {
   type AppliedLog,
@@ -236,16 +235,10 @@ test("a wake event resumes a task, but is not shown in its suspension", async ()
   expect((await log.append(record(event(wakeEventOf(1))))).promoted).toMatchObject([{ id: "a" }]);
 });
 
-test("a suspension for descendants requires mesh version 4", () => {
-  const suspension = { sleeps: [], events: [], children: true, descendants: true };
-  expect(suspensionProblem(suspension, 3)).toContain("requires mesh version 4");
-  expect(suspensionProblem(suspension, 4)).toBeUndefined();
-});
-
 test("one wake event does not count toward the limit on parallel waits", () => {
   const sleeps = Array.from({ length: STEP_LIMITS.openWaits }, (_, i) => String(i));
   const errorOf = (...events: string[]): unknown =>
-    suspensionProblem({ sleeps, events, children: false }, SUPPORTED_VERSION);
+    suspensionProblem({ sleeps, events, children: false });
   expect(errorOf(wakeEventOf(1))).toBeUndefined();
   expect(errorOf(wakeEventOf(1), "ok")).toContain("not 1001");
   expect(errorOf(wakeEventOf(1), wakeEventOf(2))).toContain("not 1001");

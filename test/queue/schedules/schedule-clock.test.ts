@@ -23,7 +23,6 @@ class ScheduleLog {
   readonly table = new ScheduleTable();
   readonly fires: Fire[] = [];
   waiting = 0;
-  countsSkips = true;
   #index = 0;
   #clock: ScheduleClock | undefined;
 
@@ -54,7 +53,6 @@ class ScheduleLog {
       table: this.table,
       now: () => Date.now(),
       waitingFires: () => this.waiting,
-      countsSkips: () => this.countsSkips,
       fire: (fires) => {
         for (const fire of fires) {
           if (!commit(fire)) continue;
@@ -281,16 +279,6 @@ describe("occurrences with a unique key", () => {
     await advance(1);
 
     expect(log.fires.length).toBeGreaterThan(MAX_UNRESOLVED);
-  });
-
-  test("are counted immediately while older nodes are members", async () => {
-    log.countsSkips = false;
-    log.put({ task }, START_MS + SECOND_MS);
-    log.elect();
-
-    await advance(2);
-
-    expect(log.table.get("s")).toMatchObject({ fired: 2, skipped: 0, unresolved: [] });
   });
 });
 

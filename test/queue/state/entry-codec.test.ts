@@ -52,23 +52,17 @@ describe("assignments in the log", () => {
     fc.assert(
       fc.property(fc.array(command), (commands) => {
         const batch = batchOf(...commands);
-        expect(decodeBatch(encodeBatch(batch, 3).data)).toEqual(batch);
+        expect(decodeBatch(encodeBatch(batch).data)).toEqual(batch);
       }),
     );
   });
 
   it("carry shared fields once", () => {
     expect(
-      Buffer.from(encodeBatch(identicalAssignments, 3).data)
+      Buffer.from(encodeBatch(identicalAssignments).data)
         .toString()
         .match(/send-email/g),
     ).toHaveLength(1);
-  });
-
-  it("are encoded in full while older nodes read the log", () => {
-    expect(CommandBatch.decode(encodeBatch(identicalAssignments, 2).data)).toEqual(
-      identicalAssignments,
-    );
   });
 });
 
@@ -77,7 +71,7 @@ describe("payload views", () => {
 
   function applyBatch(batch: CommandBatch): { machine: QueueMachine; data: Uint8Array } {
     const machine = new QueueMachine();
-    const { data, batch: decoded } = encodeBatch(batch, 3);
+    const { data, batch: decoded } = encodeBatch(batch);
     machine.recordProposed({ index: 1, term: 1, batch: decoded });
     machine.apply([{ index: logIndex(1), term: term(1), kind: "command", data }]);
     return { machine, data };

@@ -1,13 +1,11 @@
 import { expect, test } from "vitest";
 import { CommandBatch } from "../../../src/gen/mesh/v1/command.js";
-import { adaptToMeshVersion } from "../../../src/queue/state/definition-rules.js";
 import {
   MeshVersion,
   SUPPORTED_VERSION,
   requireSupported,
   VersionTooNew,
 } from "../../../src/queue/state/mesh-version.js";
-import { taskDefinition } from "../../support/queue-fixtures.js";
 
 const activate = (version: number): CommandBatch => ({
   atMs: 1,
@@ -48,27 +46,4 @@ test("a snapshot of a later version is rejected, and one without a version is ve
   version.restore([]);
 
   expect(version.active).toBe(1);
-});
-
-test("before version 2, a task's parent is dropped and its metadata is rejected", () => {
-  const child = taskDefinition("t1", { parent: "t0" });
-  const withMetadata = taskDefinition("t1", { metadata: { order: "1042" } });
-
-  expect(adaptToMeshVersion(child, 2)).toBe(child);
-  const linked = { ...child, after: ["a"], joinsParent: true, holdsDependencies: true };
-  expect(adaptToMeshVersion(linked, 3)).toEqual(linked);
-  expect(adaptToMeshVersion(linked, 2)).toEqual({ ...child, after: ["a"] });
-  const withManyDependencies = {
-    ...linked,
-    after: Array.from({ length: 101 }, (_, i) => `task-${i}`),
-  };
-  expect(() => adaptToMeshVersion(withManyDependencies, 2)).toThrow(
-    "after with more than 100 tasks requires mesh version 3",
-  );
-  expect(adaptToMeshVersion(withMetadata, 2)).toBe(withMetadata);
-  expect(adaptToMeshVersion(child, 1)).toEqual({ ...child, parent: "" });
-  expect(() => adaptToMeshVersion(withMetadata, 1)).toThrow(/^metadata requires every node/);
-  const keyed = { ...child, concurrencyKey: "tenant" };
-  expect(adaptToMeshVersion(keyed, 3)).toBe(keyed);
-  expect(() => adaptToMeshVersion(keyed, 2)).toThrow("concurrencyKey requires mesh version 3");
 });

@@ -153,17 +153,15 @@ describe("the outcome of an attempt", () => {
     });
   });
 
-  test.each([
-    [3, undefined],
-    [4, { code: "EIO", causes: [] }],
-  ])("in mesh version %i, an error's details are %j", (version, details) => {
-    const error = { name: "E", message: "", stack: "", details: { code: "EIO", causes: [] } };
+  test("an error keeps its details", () => {
+    const details = { code: "EIO", causes: [] };
+    const error = { name: "E", message: "", stack: "", details };
     const report = taskReport("a", 7, {
       $case: "failure",
       value: { error, retryable: false, timedOut: false },
     });
 
-    expect(endingOf(runningTask("a", 7), report, { ...rules, version })).toMatchObject({
+    expect(endingOf(runningTask("a", 7), report, rules)).toMatchObject({
       finish: { outcome: { value: { error: { details } } } },
     });
   });

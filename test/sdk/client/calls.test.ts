@@ -456,3 +456,30 @@ describe("a closed client", () => {
     await expect(client.submit("note", 3)).rejects.toMatchObject({ code: "closed" });
   });
 });
+
+describe("a mesh below version 4", () => {
+  test("receives no call", async () => {
+    for (const node of nodes) node.version = 3;
+    const other = await connect({ nodes: [nodeAt(0).address], timeoutMs: 3_000 });
+    onTestFinished(() => other.close());
+
+    await expect(other.submit("process", 1)).rejects.toMatchObject({ code: "not_upgraded" });
+
+    expect(callSizes()).toEqual([]);
+  });
+
+  test("receives the call once it has started", async () => {
+    for (const node of nodes) node.version = 1;
+    const other = await connect({ nodes: [nodeAt(0).address] });
+    onTestFinished(() => other.close());
+    const queries = nodeAt(0).clusterQueries;
+    const submitted = other.submit("process", 1);
+    await vi.waitUntil(() => nodeAt(0).clusterQueries > queries + 3, 10_000);
+    expect(callSizes()).toEqual([]);
+
+    for (const node of nodes) node.version = 4;
+    await submitted;
+
+    expect(callSizes()).toEqual([1]);
+  });
+});

@@ -239,9 +239,6 @@ class MemoryMesh(Connection):
     def validate(self, task: SubmitTaskRequest) -> None:
         """The mesh's rules would reject the readable IDs of this one."""
 
-    async def is_upgraded(self, version: int = 0) -> bool:
-        return True
-
     async def record_step(self, step: pb.StepWrite) -> None:
         if (step.kind, step.name) in self.steps:
             return

@@ -13,7 +13,7 @@ import {
   WorkerServiceService,
 } from "../../../gen/mesh/v1/worker_service.js";
 import { isExternalWorker } from "../../../contract/input/identifiers.js";
-import { QueueError } from "../../../contract/errors.js";
+import { notLeaderError, QueueError } from "../../../contract/errors.js";
 import { limitRequestSize } from "../server/strict-decoding.js";
 import { requireCertifiedName } from "../server/call-gate.js";
 import type { TransportLogger } from "../../../rpc/transport/status.js";
@@ -56,6 +56,8 @@ export interface WorkerSessions {
 export interface WorkerAttachOptions {
   readonly leadership: LeadershipView;
   readonly sessions: WorkerSessions;
+  /** Until it is reached, a rejected worker still reports its version. Default: it is reached. */
+  readonly minimumVersion?: { readonly isReached: boolean; record(hello: WorkerHello): void };
   readonly log: TransportLogger;
   /** Default 32 MiB. */
   readonly maxMessageBytes?: number;
@@ -95,14 +97,14 @@ export function deliverToSession(
 
 function serveAttach(
   call: ServerDuplexStream<AttachRequest, AttachResponse>,
-  { leadership, sessions, log }: WorkerAttachOptions,
+  { leadership, sessions, minimumVersion, log }: WorkerAttachOptions,
 ): void {
   const stream = new BidiStream(call, log);
   const close = (reason: string): void => stream.reject(new QueueError("not_leader", reason));
   const closeUnlessLeader = (): void => {
     if (leadership.leadership().kind !== "self") close("this node is not the leader");
   };
-  closeUnlessLeader();
+  if (minimumVersion?.isReached !== false) closeUnlessLeader();
   if (stream.isClosed) return;
   const unsubscribe = leadership.onChange(closeUnlessLeader);
 
@@ -114,6 +116,8 @@ function serveAttach(
     const { nodeId, attachedBy } = hello;
     // An external worker is represented by the node that relays it.
     requireCertifiedName(call.metadata, isExternalWorker(nodeId) ? attachedBy : nodeId);
+    if (minimumVersion?.isReached === false) minimumVersion.record(hello);
+    if (leadership.leadership().kind !== "self") throw notLeaderError();
     const newSession = { nodeId, hello, sendLease, close };
     sessions.attached(newSession);
     // `detached` must now be called. The receiver may already have closed the session.

@@ -5,10 +5,10 @@ import type { QueuedRequirements } from "../../../queue/balancing/offer-pool.js"
 import { canRunTask, servesQueue } from "../../../queue/balancing/policy.js";
 import type { Availability, WorkerRoster } from "../../../queue/leader/supervisor/worker-roster.js";
 import type { TaskReader } from "../../../queue/redis/reader.js";
-import { RUN_HISTORY_SINCE } from "../../../queue/state/mesh-version.js";
 import type { QueueMachine } from "../../../queue/state/queue-machine.js";
 import { type LineId, lineName, parseLineName } from "../../../queue/task/backlog-query.js";
 import { countText, type Problem, ProblemGroups } from "./problems.js";
+import { VERSION_5 } from "../../../contract/input/mesh-versions.js";
 
 const PAGE_SIZE = 500;
 const MAX_LINES = 20_000;
@@ -95,8 +95,7 @@ export class UnservedTasks {
     const { roster, machine } = this.#parts;
     // The log shows when external workers left. A node may have served the line until the election.
     const isRecorded =
-      machine.version.active >= RUN_HISTORY_SINCE &&
-      machine.types.get(line.type)?.external === true;
+      machine.version.active >= VERSION_5 && machine.types.get(line.type)?.external === true;
     return Math.max(
       this.#sinceMs.get(lineName(line)) ?? Math.max(dueAtMs, this.#scannedAtMs),
       isRecorded ? 0 : roster.termStartMs,

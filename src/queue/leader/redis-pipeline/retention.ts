@@ -7,7 +7,6 @@ import { TaskStatus } from "../../../gen/mesh/v1/task.js";
 import type { ByteCutoff, Reclaimable, RedisMemory } from "../../redis/memory.js";
 import type { RetentionSet } from "../../redis/keys.js";
 import type { FinishedTaskSet } from "../../redis/reader.js";
-import { RECLAIM_SINCE, SUPPORTED_VERSION } from "../../state/mesh-version.js";
 import type { EntryProposer } from "../scheduler/entry-proposer.js";
 import type { MemoryMonitor } from "./memory-monitor.js";
 import { RetentionOverrides } from "./retention-overrides.js";
@@ -64,8 +63,6 @@ export interface RetentionParts {
   readonly now: () => number;
   readonly reader: RetentionReader;
   readonly memory: Pick<MemoryMonitor, "latest">;
-  /** The active mesh version. Default: the latest. */
-  readonly version?: (() => number) | undefined;
   readonly proposer: Pick<EntryProposer, "expire">;
   /** Default: no queue has its own retention settings. */
   readonly queues?: { all(): Iterable<QueueControls> };
@@ -213,10 +210,9 @@ export class Retention {
    * new tasks, so they have to be removed explicitly. Undefined if there is nothing to remove.
    */
   async #planReclaim(): Promise<Pick<ExpireCommand, "keyLimit" | "maxEventRecords"> | undefined> {
-    const { reader, memory, now, version } = this.#parts;
+    const { reader, memory, now } = this.#parts;
     const { latest } = memory;
     if (latest === undefined || retainedShare(latest) === undefined) return undefined;
-    if ((version?.() ?? SUPPORTED_VERSION) < RECLAIM_SINCE) return undefined;
     const { hasExpiredKeys, eventRecords } = await reader.reclaimable(now());
     const recordsThatFit = Math.floor((EVENTS_SHARE * latest.maxBytes) / EVENT_RECORD_BYTES);
     const maxEventRecords = Math.max(MIN_EVENT_RECORDS, recordsThatFit);

@@ -5,7 +5,6 @@ import { DEFAULT_QUEUE, isExternalWorker } from "../../../contract/input/identif
 import { nearest } from "../../../contract/input/nearest.js";
 import type { DeclaredType } from "../../../gen/mesh/v1/command.js";
 import type { WorkerHello } from "../../../gen/mesh/v1/worker_service.js";
-import { FALLBACK_SINCE, TYPES_SINCE } from "../../state/mesh-version.js";
 import { MAX_REMEMBERED_TYPES, TypeTable } from "../../state/type-table.js";
 import type { WorkerDirectory } from "../scheduler/worker-directory.js";
 
@@ -159,14 +158,13 @@ const MAX_TYPES_PER_COMMAND = 256;
 
 export interface TypeRecorderParts {
   readonly table: Pick<TypeTable, "get" | "size" | "toSnapshot">;
-  readonly version: () => number;
   /** Resolves on commit, and rejects if the term ends first. */
   readonly propose: (types: DeclaredType[]) => Promise<unknown>;
 }
 
 export class TypeRecorder {
   readonly #parts: TypeRecorderParts;
-  /** Declarations that are waiting for their commit, or for a mesh version that supports them. */
+  /** Declarations that are waiting for their commit. */
   readonly #uncommitted = new TypeTable();
   #isProposing = false;
 
@@ -200,23 +198,20 @@ export class TypeRecorder {
       const isKnown = external ? this.isExternal(name) : this.has(name);
       if (!isKnown || shouldRefresh) this.#uncommitted.declare({ name, external });
     }
-    this.flush();
+    this.#flush();
   }
 
-  /** Proposes the waiting declarations, one command at a time, if the mesh version allows it. */
-  flush(): void {
+  /** Proposes the waiting declarations, one command at a time. */
+  #flush(): void {
     const uncommitted = this.#uncommitted;
-    if (uncommitted.size === 0 || this.#isProposing || this.#parts.version() < TYPES_SINCE) return;
-    const hasFallbacks = this.#parts.version() >= FALLBACK_SINCE;
-    const allowed = uncommitted.toSnapshot().filter(({ name }) => hasFallbacks || isType(name));
-    if (allowed.length === 0) return;
-    const proposed = new Set(allowed.slice(0, MAX_TYPES_PER_COMMAND));
+    if (uncommitted.size === 0 || this.#isProposing) return;
+    const proposed = new Set(uncommitted.toSnapshot().slice(0, MAX_TYPES_PER_COMMAND));
     this.#isProposing = true;
     this.#parts.propose([...proposed]).then(
       () => {
         uncommitted.restore(uncommitted.toSnapshot().filter((type) => !proposed.has(type)));
         this.#isProposing = false;
-        this.flush();
+        this.#flush();
       },
       () => (this.#isProposing = false),
     );

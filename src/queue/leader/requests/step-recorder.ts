@@ -17,13 +17,7 @@ import {
 } from "../../../gen/mesh/v1/steps.js";
 import type { RecordStepsRequest } from "../../../gen/mesh/v1/task_service.js";
 import type { StepVerdict } from "../../redis/apply/apply-outcome.js";
-import { RESERVED_STEPS_SINCE, SUPPORTED_VERSION, STEPS_SINCE } from "../../state/mesh-version.js";
-import {
-  checkNameAndValue,
-  checkStep,
-  isWakeEvent,
-  STEPS_NOT_SUPPORTED,
-} from "../../task/step-rules.js";
+import { checkNameAndValue, checkStep, isWakeEvent } from "../../task/step-rules.js";
 import type { Admission } from "./admission.js";
 import type { EntryProposer, ProposedEntry } from "../scheduler/entry-proposer.js";
 import type { FlowController } from "./flow-controller.js";
@@ -53,10 +47,7 @@ const BUDGETS = {
   },
 };
 
-export interface StepRecorderParts extends Pick<
-  LeaderParts,
-  "table" | "version" | "onStep" | "startIndex"
-> {
+export interface StepRecorderParts extends Pick<LeaderParts, "table" | "onStep" | "startIndex"> {
   readonly flowControl: Pick<FlowController, "enqueue">;
   readonly committedLog: Pick<LeaderParts["committedLog"], "appliedIndex">;
   readonly proposer: Pick<EntryProposer, "recordSteps">;
@@ -111,7 +102,7 @@ export class StepRecorder {
     }
     const release = await flowControl.enqueue({ sender, timeoutMs }, [creditBytesOf(steps)])[0];
     try {
-      const writes = steps.map((step) => this.#withBudget(step));
+      const writes = steps.map(withBudget);
       const rejections = writes.map((step) => this.#rejectionBeforeCommit(step, queues));
       const valid = writes.filter((_, position) => rejections[position] === undefined);
       const verdictOf = await this.#commit(valid);
@@ -167,7 +158,7 @@ export class StepRecorder {
   }
 
   #eventOf(taskId: string, name: string, value: string): StepWrite {
-    return this.#withBudget({
+    return withBudget({
       taskId,
       fence: 0,
       kind: StepKind.EVENT,
@@ -176,20 +167,9 @@ export class StepRecorder {
     });
   }
 
-  /** The budget is recorded in the log, so that entries from before the upgrade keep their meaning. */
-  #withBudget(step: StepWrite): StepWrite {
-    const isSupported = (this.#parts.version?.() ?? SUPPORTED_VERSION) >= RESERVED_STEPS_SINCE;
-    const reserved = (isSupported && step.name.startsWith(RESERVED_STEP_PREFIX)) || undefined;
-    return step.reserved === reserved ? step : { ...step, reserved };
-  }
-
   #requireReady(): void {
-    const { version, progress } = this.#parts;
-    if ((version?.() ?? SUPPORTED_VERSION) < STEPS_SINCE) {
-      throw new QueueError("not_upgraded", STEPS_NOT_SUPPORTED, RETRY);
-    }
     // Without Redis no verdict would arrive, and every resend would add to the log.
-    if (progress.state.kind !== "in-sync") {
+    if (this.#parts.progress.state.kind !== "in-sync") {
       throw new QueueError(
         "redis_unavailable",
         "steps and events cannot be stored until Redis is available",
@@ -265,6 +245,12 @@ export class StepRecorder {
     const limit = `${steps} ${step.reserved === true ? "internal " : ""}steps and ${stepBytes} bytes of results`;
     return overLimitError(step.name, `${limit}: move work into child tasks, or return less`);
   }
+}
+
+/** The budget is recorded in the log, so that older entries keep their meaning. */
+function withBudget(step: StepWrite): StepWrite {
+  const reserved = step.name.startsWith(RESERVED_STEP_PREFIX) || undefined;
+  return step.reserved === reserved ? step : { ...step, reserved };
 }
 
 function budgetOf({ reserved }: StepWrite): keyof typeof BUDGETS {

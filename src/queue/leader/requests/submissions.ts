@@ -1,11 +1,6 @@
 // Handles submissions. It rejects invalid ones, detects duplicates and responds once the rest are durable on a
 // majority.
 import { checkAtomicSize, itemError } from "../../../contract/input/atomic-batch.js";
-import {
-  notUpgraded,
-  TASK_CONTROL_SINCE,
-  TRANSACTIONS_SINCE,
-} from "../../../contract/input/mesh-versions.js";
 import { ulid } from "ulid";
 import type { TaskDefinition } from "../../../gen/mesh/v1/task.js";
 import type {
@@ -18,13 +13,12 @@ import { attemptFinishedError, expiredError, QueueError } from "../../../contrac
 import { approximateTaskBytes, ITEM_CREDIT_BYTES } from "../../../contract/input/request-limits.js";
 import { isRedisFailure } from "../../redis/errors.js";
 import {
-  adaptToMeshVersion,
+  withFamilyRules,
   idempotencyKeyOf,
   keyRecordOf,
   mayMatchExisting,
   uniqueKeyOf,
 } from "../../state/definition-rules.js";
-import { SUPPORTED_VERSION, VERSIONED_ENTRIES_SINCE } from "../../state/mesh-version.js";
 import {
   defineEdit,
   defineTask,
@@ -50,6 +44,7 @@ import {
   type SubmissionResponsesParts,
 } from "./submission-responses.js";
 import type { Verdicts } from "../redis-pipeline/verdicts.js";
+import { requireVersion5, VERSION_5 } from "../../../contract/input/mesh-versions.js";
 
 export interface SubmissionParts extends DeduplicatorParts, SubmissionResponsesParts {
   readonly reader: DeduplicatorParts["reader"];
@@ -59,8 +54,8 @@ export interface SubmissionParts extends DeduplicatorParts, SubmissionResponsesP
   readonly verdicts: Pick<Verdicts, "of">;
   readonly defaults: SubmissionDefaults;
   readonly types: Pick<KnownTypes, "waitForWorkers" | "accepts" | "rejectionMessage">;
-  /** The active mesh version. Default: the latest. */
-  readonly version?: () => number;
+  /** The active mesh version. */
+  readonly version: () => number;
   /** Fences up to this index are from before a recovery. Default: there was none. */
   readonly recoveredIndex?: number | undefined;
   /** Converts an error into the result that the client receives. */
@@ -160,9 +155,7 @@ export class Submissions {
     const { flowControl, types, version, now } = this.#parts;
     const { items, sender } = request;
     // An older node would drop the field when it forwards a batch.
-    if ((version?.() ?? SUPPORTED_VERSION) < TRANSACTIONS_SINCE) {
-      throw notUpgraded("atomic", TRANSACTIONS_SINCE);
-    }
+    requireVersion5(version(), "atomic");
     checkAtomicSize(items);
     await types.waitForWorkers(items);
     const sizes = slicesOf(items, Infinity).map(({ bytes }) => bytes);
@@ -303,12 +296,7 @@ export class Submissions {
         field: "type",
       });
     }
-    const version = this.#parts.version?.() ?? SUPPORTED_VERSION;
-    // An older leader does not index finished tasks by key.
-    if (submitted.matchesFinished === true && version < TASK_CONTROL_SINCE) {
-      throw notUpgraded("matchesFinished", TASK_CONTROL_SINCE);
-    }
-    return adaptToMeshVersion(definition, version);
+    return withFamilyRules(definition);
   }
 
   /**
@@ -319,7 +307,7 @@ export class Submissions {
   #deduplicate(items: readonly Item[], lookup: LookupResult, call: Call): Item[] {
     const deduplicator = this.#deduplicator;
     const { results, acceptedIds } = call;
-    const recordsKeys = (this.#parts.version?.() ?? SUPPORTED_VERSION) >= VERSIONED_ENTRIES_SINCE;
+    const recordsKeys = this.#parts.version() >= VERSION_5;
     return items.filter((item) => {
       const { definition } = item;
       item.existing = deduplicator.find(definition, lookup);

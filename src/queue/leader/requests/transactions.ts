@@ -3,7 +3,6 @@
 import { QueueError, requireThat } from "../../../contract/errors.js";
 import type { SubmissionDefaults } from "../../../contract/input/define-task.js";
 import { isOperationId, OPERATION_ID_RULE } from "../../../contract/input/identifiers.js";
-import { notUpgraded, TRANSACTIONS_SINCE } from "../../../contract/input/mesh-versions.js";
 import { ITEM_CREDIT_BYTES } from "../../../contract/input/request-limits.js";
 import { TRANSACTION_LIMITS as LIMITS } from "../../../contract/input/transaction-limits.js";
 import type { LoggedTransaction } from "../../../gen/mesh/v1/command.js";
@@ -31,6 +30,7 @@ import type { SpeculativeState } from "../scheduler/speculative-state.js";
 import type { TransactionCall } from "../scheduler/transaction-queue.js";
 import type { VariableQuota } from "./variable-quota.js";
 import type { Verdicts } from "../redis-pipeline/verdicts.js";
+import { requireVersion5 } from "../../../contract/input/mesh-versions.js";
 
 const RETRY = { retryAfterMs: 100 };
 /** How long a call waits for the one before it, which may never arrive. */
@@ -119,7 +119,7 @@ export class Transactions {
 
   #checkCall({ session, sequence, settledThrough }: TransactRequest): void {
     const { version, progress, admission } = this.#parts;
-    if (version() < TRANSACTIONS_SINCE) throw notUpgraded("transact", TRANSACTIONS_SINCE);
+    requireVersion5(version(), "transact");
     if (session !== "") {
       requireThat(isOperationId(session), "session", OPERATION_ID_RULE);
       const isInWindow =

@@ -37,12 +37,9 @@ import type { WorkerDirectory } from "./worker-directory.js";
 import type { PrefetchCredit } from "./prefetch-credit.js";
 import { isDeferrable } from "../../state/deferral.js";
 import { encodeBatch } from "../../state/entry-codec.js";
-import {
-  REPLICATED_HOLDS_SINCE,
-  SUPPORTED_VERSION,
-  VERSIONED_ENTRIES_SINCE,
-} from "../../state/mesh-version.js";
+import { SUPPORTED_VERSION } from "../../state/mesh-version.js";
 import type { StepWrite } from "../../../gen/mesh/v1/steps.js";
+import { VERSION_5 } from "../../../contract/input/mesh-versions.js";
 
 /** Maximum uncommitted entries. Work that arrives in the meantime joins the next entry. */
 const MAX_ENTRIES_IN_FLIGHT = 4;
@@ -265,7 +262,8 @@ export class EntryProposer {
       ...(transactions?.take(entry, true) ?? []),
     );
     if (commands.length === 0) return undefined;
-    const version = this.#version >= VERSIONED_ENTRIES_SINCE ? this.#version : undefined;
+    // Redis applies the rules of the version that an entry names. See state.lua.
+    const version = this.#version >= VERSION_5 ? this.#version : undefined;
     const batch = { atMs, commands, version };
     this.#append(index, batch, { ...outgoing, waiting: [...outgoing.waiting, ...entry.waiting] });
     if (!this.#outgoing.isEmpty || transactions?.isEmpty === false) proposalTrigger.request();
@@ -348,7 +346,7 @@ export class EntryProposer {
     const match = matchTasks(pending, workers, policy, limit, atMs, credit, affinity);
     const { assigns, overdue } = match;
     // An older node would leave the key out of its snapshot, and the tables would diverge.
-    if (this.#version < REPLICATED_HOLDS_SINCE)
+    if (this.#version < VERSION_5)
       for (const one of assigns.flatMap(({ assignments }) => assignments))
         one.debounceKey = undefined;
     this.#rateLimitAlarm.set(match.opensAtMs, now());
@@ -364,7 +362,7 @@ export class EntryProposer {
 
   #append(index: number, plaintext: CommandBatch, { waiting, submits }: Outgoing): void {
     const { log, keyring = EMPTY_KEYRING } = this.#parts;
-    const { data, batch } = encodeBatch(encryptBatch(plaintext, keyring), this.#version);
+    const { data, batch } = encodeBatch(encryptBatch(plaintext, keyring));
     const proposal = log.propose(data, batch);
     if (proposal.kind === "refused" || proposal.index !== index) {
       const reason = proposal.kind === "refused" ? proposal.reason : "the log moved";

@@ -1,7 +1,6 @@
 // Ends running attempts when their worker reports a result or is lost.
 import type { TaskLog, TaskProgress, TaskReport } from "../../../gen/mesh/v1/worker_service.js";
 import type { AssignmentTable } from "../../state/assignment-table.js";
-import { LONG_LEASES_SINCE, SUPPORTED_VERSION } from "../../state/mesh-version.js";
 import type { LeaderLogger, LeaderSettings } from "../leader-parts.js";
 import type { EntryProposer } from "../scheduler/entry-proposer.js";
 import type { AttemptLines, AttemptProgress } from "../../redis/apply/background-writes.js";
@@ -25,9 +24,7 @@ import type { WorkerDirectory } from "../scheduler/worker-directory.js";
 import type { PrefetchCredit } from "../scheduler/prefetch-credit.js";
 
 export interface RunningAttemptsParts {
-  readonly settings: Pick<LeaderSettings, "losses" | "leaseMs" | "longLeaseMs">;
-  /** The mesh version. Default: the latest. */
-  readonly version?: () => number;
+  readonly settings: Pick<LeaderSettings, "losses" | "longLeaseMs">;
   readonly table: AssignmentTable;
   readonly workers: WorkerDirectory;
   /** Default: no prefetch. */
@@ -149,27 +146,16 @@ export class RunningAttempts {
   /** The lease that the worker requested, but never longer than a later leader would wait. */
   grantableLeaseMs(nodeId: string): number {
     const { table, workers } = this.#parts;
-    const unrecordedMs = this.#unrecordedLeaseMs;
-    let leaseMs = Math.min(
-      workers.requestedLeaseMs(nodeId),
-      this.#recordsLeases ? Infinity : unrecordedMs,
-    );
+    let leaseMs = workers.requestedLeaseMs(nodeId);
     for (const running of table.ofNode(nodeId)) {
-      leaseMs = Math.min(leaseMs, running.leaseMs ?? unrecordedMs);
+      leaseMs = Math.min(leaseMs, this.#leaseLimitMs(running));
     }
     return leaseMs;
   }
 
-  get #recordsLeases(): boolean {
-    return (this.#parts.version?.() ?? SUPPORTED_VERSION) >= LONG_LEASES_SINCE;
-  }
-
-  /**
-   * The lease limit for an assignment that records no lease. Once no older node can lead, it is the long lease.
-   */
-  get #unrecordedLeaseMs(): number {
-    const { leaseMs, longLeaseMs } = this.#parts.settings;
-    return this.#recordsLeases ? longLeaseMs : leaseMs;
+  /** An assignment that records no lease is limited to the default long lease. */
+  #leaseLimitMs({ leaseMs }: RunningTask): number {
+    return leaseMs ?? this.#parts.settings.longLeaseMs;
   }
 
   /** Releases the tasks of workers whose lease has certainly expired. */
@@ -197,7 +183,7 @@ export class RunningAttempts {
     const { table, workers } = this.#parts;
     // A worker has one lease for all its tasks, so the limit recorded with any of them applies.
     const [oldest] = table.ofNode(nodeId);
-    return oldest && workers.lostInMs(nodeId, nowMs, oldest.leaseMs ?? this.#unrecordedLeaseMs);
+    return oldest && workers.lostInMs(nodeId, nowMs, this.#leaseLimitMs(oldest));
   }
 
   /** Releases the tasks of a worker whose process is dead, without waiting for its lease. */
@@ -234,7 +220,7 @@ export class RunningAttempts {
   }
 
   #rules(): EndingRules {
-    const { settings, now, random, version } = this.#parts;
-    return { losses: settings.losses, nowMs: now(), random, version: version?.() };
+    const { settings, now, random } = this.#parts;
+    return { losses: settings.losses, nowMs: now(), random };
   }
 }

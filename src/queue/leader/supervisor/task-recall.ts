@@ -28,8 +28,6 @@ export interface TaskRecallParts {
   readonly queues: Pick<QueueTable, "isPaused">;
   readonly gates: Pick<QueueGates, "isUnrestricted">;
   readonly workers: Pick<WorkerDirectory, "get">;
-  /** Whether the mesh version allows permits for tasks that were not prefetched. */
-  readonly coversAllTasks: () => boolean;
   readonly appliedIndex: () => number;
   /** Entries up to this index were proposed by earlier leaders. */
   readonly startIndex: number;
@@ -86,12 +84,11 @@ export class TaskRecall {
    * need a permit.
    */
   grant(workerId: string, request: PermitRequest | undefined): number | undefined {
-    const { workers, coversAllTasks, monotonicMs } = this.#parts;
+    const { workers, monotonicMs } = this.#parts;
     const worker = workers.get(workerId);
     if (worker === undefined) return undefined;
-    const isGranted = request !== undefined && coversAllTasks();
-    worker.needsPermit = isGranted;
-    if (!isGranted) return undefined;
+    worker.needsPermit = request !== undefined;
+    if (request === undefined) return undefined;
     const permitMs = Math.min(Math.max(request.permitMs, PERMIT_MS), MAX_PERMIT_MS);
     const expiresAtMs = monotonicMs() + permitMs * (1 + LEASE_MARGIN);
     worker.permitExpiresAtMs = Math.max(worker.permitExpiresAtMs ?? 0, expiresAtMs);
@@ -180,8 +177,8 @@ export class TaskRecall {
 
   /** A worker that has not requested a lease from this leader may hold a permit from the previous one. */
   #needsPermit(running: RunningTask): boolean {
-    const { workers, coversAllTasks } = this.#parts;
-    return isPrefetched(running) || (workers.get(running.nodeId)?.needsPermit ?? coversAllTasks());
+    const { workers } = this.#parts;
+    return isPrefetched(running) || (workers.get(running.nodeId)?.needsPermit ?? true);
   }
 
   #begin(tasks: readonly RunningTask[]): Recall {

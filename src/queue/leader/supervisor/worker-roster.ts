@@ -3,10 +3,10 @@ import { isExternalWorker } from "../../../contract/input/identifiers.js";
 import { FALLBACK_TYPE } from "../../../contract/worker-protocol.js";
 import { Departure, type WorkerRecord } from "../../../gen/mesh/v1/attention.js";
 import type { Candidate } from "../../balancing/policy.js";
-import { RUN_HISTORY_SINCE } from "../../state/mesh-version.js";
 import type { Scheduler } from "../components.js";
 import type { ResolvedLeaderParts } from "../leader-parts.js";
 import type { AttachedWorker } from "../scheduler/worker-directory.js";
+import { VERSION_5 } from "../../../contract/input/mesh-versions.js";
 
 /** How long the workers of an earlier leader have to reconnect. */
 export const RECONNECT_GRACE_MS = 10_000;
@@ -81,7 +81,7 @@ export class WorkerRoster {
   /** Proposes the differences between the directory and the replicated table. */
   sweep(): void {
     const { workers, table, proposer, now, version } = this.#parts;
-    const recorded = version() >= RUN_HISTORY_SINCE ? this.#parts.workerTable : undefined;
+    const recorded = version() >= VERSION_5 ? this.#parts.workerTable : undefined;
     const nowMs = Math.floor(now());
     const records: WorkerRecord[] = [];
     for (const [id, tracked] of this.#tracked) {

@@ -35,7 +35,6 @@ from ..gen.transaction_pb2 import (
     VariableRef,
 )
 from ..transport.background import wait_for
-from ..transport.mesh import TRANSACTIONS_VERSION
 from ..validation import CONTROL_CHARACTER, DEFAULT_DATA_LIMIT_BYTES, MAX_TYPE_LENGTH, NAME
 from ..worker import MAX_LEASE_SECONDS, MIN_LEASE_SECONDS
 from ..worker.attempt import now_ms
@@ -56,7 +55,6 @@ REPLY_QUEUE = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[35][0-9a-f]{3}-[0-9a-f]{4}-[
 #: The event loop gets a turn after this long, because the solo pool runs tasks during delivery.
 DISPATCH_SECONDS = 0.005
 GET_POLL_SECONDS = 0.02
-VERSION_POLL_SECONDS = 0.2
 #: How long `basic_get` waits for a pending message, which a queue's limits may hold back.
 GET_SECONDS = 5.0
 
@@ -530,13 +528,7 @@ class Transport(virtual.Transport):
 
     def establish_connection(self) -> Any:
         connection = self.app.connection
-        # A new mesh reaches its version only after its first election.
-        deadline = time.monotonic() + connection.retry_for
-        while time.monotonic() < deadline:
-            if connection.run(connection.is_upgraded(TRANSACTIONS_VERSION)):
-                break
-            time.sleep(VERSION_POLL_SECONDS)
-        connection.run(connection.require_version("the Celery transport", TRANSACTIONS_VERSION))
+        connection.run(connection.require_version("the Celery transport"))
         return super().establish_connection()
 
     def close_connection(self, connection: Any) -> None:

@@ -29,7 +29,6 @@ from ..listing import Listing, Page
 from ..round_trip import FOR_ANY_READER, encode_as, fields_of
 from ..task_info import Duration, Status, StepFailure, StepInfo, TaskInfo, milliseconds, seconds_of
 from ..transport.connection import Connection, with_timeout
-from ..transport.mesh import FROM_STEP_VERSION
 from ..values import MismatchError, json_of, restore
 from .option_values import Priority, wire_priority, wire_run_at
 from .variants import variants
@@ -121,7 +120,7 @@ class Handle(Generic[R]):
         :raises RefusedError: "not_retryable"
         """
         if from_step is not None:
-            await self._connection.require_version("from_step", FROM_STEP_VERSION)
+            await self._connection.require_version("from_step")
         request = RetryTaskRequest(id=self.id, dependents=dependents, from_step=from_step)
         response = await self._connection.change(lambda node: node.tasks.RetryTask, request)
         return TaskInfo.of(response.task)

@@ -10,7 +10,6 @@ from ..gen import queue_pb2, queue_service_pb2
 from ..listing import Listing, Page
 from ..task_info import Duration, milliseconds, optional_seconds
 from ..transport.connection import Connection
-from ..transport.mesh import TRANSACTIONS_VERSION
 from .options import optional_ms
 from .variants import variants
 
@@ -153,7 +152,7 @@ class Queues:
         if worker_wait is not None:
             with converting("worker_wait", worker_wait, "a duration of at most 30 days"):
                 limits.worker_wait_ms = milliseconds(worker_wait)
-            await self._connection.require_version("worker_wait", TRANSACTIONS_VERSION)
+            await self._connection.require_version("worker_wait")
         request = queue_service_pb2.LimitQueueRequest(name=name, limits=limits)
         response = await self._connection.change(lambda node: node.queues.LimitQueue, request)
         return Queue.of(response.queue)

@@ -12,7 +12,6 @@ from ..gen.task_service_pb2 import ListTasksRequest
 from ..listing import Listing, Page
 from ..task_info import Key, Status, TaskInfo, WaitReason
 from ..transport.connection import Connection
-from ..transport.mesh import REQUIRED_VERSION, TASK_CONTROL_VERSION, TRANSACTIONS_VERSION
 from .handle import Handle
 from .options import KEY, as_sequence, wire_after, wire_text
 
@@ -78,17 +77,7 @@ FILTERS: dict[str, tuple[str, Callable[[Any], Any], str]] = {
     "job_id": ("job_id", wire_text, KEY),
 }
 #: Older nodes ignore these filters, and would select more tasks.
-FILTER_VERSIONS = {
-    "concurrency_key": REQUIRED_VERSION,
-    "parent": REQUIRED_VERSION,
-    "unique_key": TASK_CONTROL_VERSION,
-    "debounce_key": TASK_CONTROL_VERSION,
-    "idempotency_key": TASK_CONTROL_VERSION,
-    "finished_since": TRANSACTIONS_VERSION,
-    "finished_until": TRANSACTIONS_VERSION,
-    "waiting_for": TRANSACTIONS_VERSION,
-    "job_id": TRANSACTIONS_VERSION,
-}
+NEW_FILTERS = ("finished_since", "finished_until", "waiting_for", "job_id")
 
 
 def filter_of(filters: Mapping[str, Any]) -> TaskFilter:
@@ -115,9 +104,9 @@ def strict_filter_of(selection: Mapping[str, Any]) -> TaskFilter:
 
 
 async def _require_versions(connection: Connection, task_filter: TaskFilter) -> None:
-    for name, version in FILTER_VERSIONS.items():
+    for name in NEW_FILTERS:
         if task_filter.HasField(FILTERS[name][0]):
-            await connection.require_version(name, version)
+            await connection.require_version(name)
 
 
 def list_tasks(
@@ -156,11 +145,8 @@ async def change_tasks(
 
     async def page(chunk: TaskFilter, cursor: str) -> tuple[int, str]:
         await _require_versions(connection, chunk)
-        if action == "delete" or descendants:
-            field = "descendants" if descendants else "delete_many"
-            await connection.require_version(field, TASK_CONTROL_VERSION)
         if dependents:
-            await connection.require_version("dependents", TRANSACTIONS_VERSION)
+            await connection.require_version("dependents")
         name = f"TASK_ACTION_{action.upper()}"
         if dry_run:
             count = CountTasksRequest(action=name, filter=chunk, cursor=cursor)

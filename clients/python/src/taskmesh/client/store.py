@@ -27,7 +27,6 @@ from ..task_info import Duration
 from ..transport.batcher import Batch, Batcher, BatchResponse
 from ..transport.connection import Connection
 from ..transport.forks import PerProcess
-from ..transport.mesh import TRANSACTIONS_VERSION
 from ..transport.node import Method
 from ..transport.outcomes import error_of, outcome_unknown
 from ..transport.writes import new_id
@@ -244,7 +243,7 @@ async def _call(
 ) -> Any:
     """Unlike `Mesh.call`, it also retries temporary rejections, as while Redis is rebuilt."""
     deadline, may_be_applied = time.monotonic() + retry_for, False
-    await connection.require_version("store", TRANSACTIONS_VERSION)
+    await connection.require_version("store")
     while True:
         try:
             return await connection.mesh.call(

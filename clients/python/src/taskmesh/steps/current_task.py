@@ -255,14 +255,14 @@ class CurrentTask:
     def snooze(self, duration: Duration) -> NoReturn:
         """Runs the handler again after a delay, without using an attempt."""
         run, wait = self._worker_link.run, Suspension(snooze_ms=wait_ms("duration", duration))
-        run.run(run.require_support("snooze"))
-        run.is_snoozed = True
+        with run.working():
+            run.is_snoozed = True
         run.suspend(wait)
 
     async def asnooze(self, duration: Duration) -> NoReturn:
         run, wait = self._worker_link.run, Suspension(snooze_ms=wait_ms("duration", duration))
-        await run.arun(run.require_support("snooze"))
-        run.is_snoozed = True
+        with run.working():
+            run.is_snoozed = True
         await self._worker_link.steps.suspender.park(OpenWait(wait))
         run.suspend(wait)
 

@@ -44,8 +44,6 @@ MAX_LISTED_PER_WAIT = 50_000
 MAX_LISTED_PER_TASK = 100_000
 #: A child's ID starts with the timestamp of its parent's.
 TIMESTAMP_LENGTH = 10
-#: The mesh version that introduced waits for descendants.
-DESCENDANTS_VERSION = 4
 #: Follows a checkpoint's name in a marker that names the first later step with children.
 NEXT_STEP_SUFFIX = ":next-step"
 #: Follows a checkpoint's name in a marker that shows that a run has started that wait.
@@ -546,7 +544,6 @@ class Family:
     async def _count(self, descendants: bool) -> WaitOutcome:
         page = children = await self._list(relation=TASK_RELATION_CHILDREN, limit=1)
         if descendants:
-            await self._run.require_support("descendants", DESCENDANTS_VERSION)
             page = await self._list(relation=TASK_RELATION_DESCENDANTS, limit=1)
         if page.HasField("incomplete"):
             raise NonRetryableError(f"wait_for_children: {page.incomplete}")

@@ -17,7 +17,6 @@ from ..errors import NonRetryableError, RefusedError, ReplayDivergedError, Unava
 from ..gen.external_worker_service_pb2 import TaskToRun
 from ..gen.steps_pb2 import Suspension
 from ..transport.connection import Connection
-from ..transport.mesh import REQUIRED_VERSION
 from .replay.branches import Branches, Call, observe
 
 T = TypeVar("T")
@@ -271,9 +270,6 @@ class Run:
                 if self.is_stopped():
                     raise RefusedError("already_ended", "the attempt has ended") from error
                 await asyncio.sleep(max(RETRY_SECONDS, error.retry_after or 0))
-
-    async def require_support(self, feature: str, version: int = REQUIRED_VERSION) -> None:
-        await self.retrying(lambda: self.connection.require_version(feature, version))
 
     def time_limit(self, since: float, seconds: float) -> float:
         """By the monotonic clock. It leaves time to suspend before the attempt's timeout."""

@@ -222,7 +222,6 @@ class StepLog:
         return steps
 
     async def _read(self) -> None:
-        await self._run.require_support("a step or wait")
         steps = await self.fetch() if self._run.assigned.resumed else []
         if any(s.status == STEP_STATUS_WAITING and s.name.startswith(TIMER_PREFIX) for s in steps):
             self.assigned_at_ms = self.newest_at_ms = await self._fetch_start()

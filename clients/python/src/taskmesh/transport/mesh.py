@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 from grpclib.const import Status
 
 from ..errors import RefusedError, TaskmeshError, UnavailableError
-from ..gen.cluster_service_pb2 import GetClusterRequest
+from ..gen.cluster_service_pb2 import GetClusterRequest, GetClusterResponse
 from ..gen.operation_pb2 import Operation
 from .channel import Channels, RpcError
 from .delivery import current_delivery
@@ -34,16 +34,11 @@ from .transfer_clock import TransferClock
 
 T = TypeVar("T")
 
-#: The mesh version that introduced concurrency keys, steps and calls on related tasks.
-REQUIRED_VERSION = 3
-#: The mesh version that introduced streams of submissions and steps.
-STREAMS_VERSION = 4
-#: The mesh version that introduced debouncing, edits, deletion, key scopes and retention.
-TASK_CONTROL_VERSION = 4
-#: The mesh version that introduced atomic batches.
-TRANSACTIONS_VERSION = 5
-#: The mesh version that can retry a task from a step.
-FROM_STEP_VERSION = 5
+#: An older mesh would silently ignore options and filters, so no call is sent to it.
+MINIMUM_VERSION = 4
+#: Introduced transactions, atomic batches and the other features that call `require_version`.
+LATEST_VERSION = 5
+UPGRADE = "upgrade and start every node"
 
 TRY_TIMEOUT_SECONDS = 2.0
 MAX_TRY_TIMEOUT_SECONDS = 10.0
@@ -102,6 +97,7 @@ class Mesh:
         first_try_seconds: float = TRY_TIMEOUT_SECONDS,
         stream: Method | None = None,
         on_delivery: Callable[[int], None] | None = None,
+        checks_version: bool = True,
     ) -> Any:
         """Calls a node, with retries, and returns its response.
 
@@ -109,12 +105,17 @@ class Mesh:
         :param retry_for: how long new tries may start
         :param is_write: whether the call is a write. A write goes to the leader first, and a lost
             response leaves its outcome unknown
-        :param stream: the stream that carries `method`, used if the mesh supports it
+        :param stream: the stream that carries `method`
         :param on_delivery: replaces `Delivery.count` of the current call
         """
         if on_delivery is None and is_write and (delivery := current_delivery.get()):
             on_delivery = delivery.count
         deadline, lost_responses = self._clock.now() + retry_for, 0
+        if checks_version and self._version < MINIMUM_VERSION:
+            # Concurrent calls share the discovery, which keeps their order.
+            await self._refresh_leader()
+            if self._version < MINIMUM_VERSION:
+                await self._read_version(deadline, is_write)
         heartbeat_timeout, try_timeout = HEARTBEAT_TIMEOUT_SECONDS, first_try_seconds
         backoff = FIRST_BACKOFF_SECONDS
         was_sent = may_be_applied = False
@@ -128,7 +129,7 @@ class Mesh:
                 if on_delivery is not None:
                     on_delivery(1)
                 try:
-                    if stream is None or self._version < STREAMS_VERSION:
+                    if stream is None:
                         return await node.call(method, message, try_timeout)
                     if lost_responses == 0:
                         return await self._call_on_stream(
@@ -182,18 +183,32 @@ class Mesh:
 
         return await self.with_log_time_expiry(send)
 
-    async def is_upgraded(self, retry_for: float, version: int = REQUIRED_VERSION) -> bool:
-        """Older nodes would silently ignore the fields that this version introduced."""
-        if self._version < version:
-            request = GetClusterRequest(without_counts=True)
-            try:
+    async def require_version(self, field: str, retry_for: float) -> None:
+        """Nodes of the previous release would silently ignore the field."""
+        if self._version < LATEST_VERSION:
+            await self._read_version(self._clock.now() + retry_for, is_write=True)
+        if self._version < LATEST_VERSION:
+            message = f"{field} requires mesh version {LATEST_VERSION}: {UPGRADE}, or omit it"
+            raise UnavailableError("not_upgraded", message, field=field, retry_after=1.0)
+
+    async def _read_version(self, deadline: float, is_write: bool) -> None:
+        """Waits for the minimum version, which a mesh that is starting has yet to reach."""
+        try:
+            while True:
                 cluster = await self.call(
-                    lambda node: node.cluster.GetCluster, lambda _: request, retry_for=retry_for
+                    lambda node: node.cluster.GetCluster,
+                    lambda _: GetClusterRequest(without_counts=True),
+                    retry_for=deadline - self._clock.now(),
+                    checks_version=False,
                 )
-            except UnavailableError as error:
-                raise not_accepted(error) from error.__cause__
-            self._version = cluster.version
-        return self._version >= version
+                self._version = cluster.version
+                if cluster.version >= MINIMUM_VERSION:
+                    return
+                if self._clock.now() + MAX_BACKOFF_SECONDS >= deadline:
+                    raise _below_minimum(cluster)
+                await asyncio.sleep(MAX_BACKOFF_SECONDS)
+        except UnavailableError as error:
+            raise not_accepted(error) if is_write else error from error.__cause__
 
     async def with_log_time_expiry(self, send: Callable[[int], Awaitable[T]]) -> T:
         """Sends a request with an expiry, and resends it once if it is rejected for clock skew."""
@@ -365,7 +380,10 @@ class Mesh:
         return True
 
 
-def not_upgraded(field: str, version: int = REQUIRED_VERSION) -> UnavailableError:
-    remedy = "upgrade and start every node, or omit it"
-    message = f"{field} requires mesh version {version}: {remedy}"
-    return UnavailableError("not_upgraded", message, field=field, retry_after=1.0)
+def _below_minimum(cluster: GetClusterResponse) -> UnavailableError:
+    if cluster.leader_address == "":
+        message = "no leader with a quorum was found in time"
+        return UnavailableError("no_leader", message, retry_after=1.0)
+    found = f"the mesh has version {cluster.version}"
+    message = f"this client requires mesh version {MINIMUM_VERSION}, but {found}: {UPGRADE}"
+    return UnavailableError("not_upgraded", message, retry_after=1.0)

@@ -20,11 +20,8 @@ from ..gen.task_service_pb2 import (
 )
 from .batcher import Batch, Batcher, BatchResponse
 from .delivery import current_delivery
-from .mesh import TRANSACTIONS_VERSION, Mesh, not_upgraded
+from .mesh import LATEST_VERSION, Mesh
 from .outcomes import error_of, outcome_unknown
-
-#: The timeout of a submission's first attempt if the mesh has no streams. It doubles with each.
-FIRST_TRY_SECONDS = 1.5
 
 #: The limits of an atomic batch. The mesh also counts options toward the size.
 MAX_ATOMIC_ITEMS, MAX_ATOMIC_BYTES = 10_000, 8 * 1_048_576
@@ -57,8 +54,7 @@ class Writes:
         data_bytes = sum(len(task.data.encode()) for task in tasks)
         _require_at_most(data_bytes, MAX_ATOMIC_BYTES, "bytes of data")
         deadline = time.monotonic() + self._retry_for
-        if not await self._mesh.is_upgraded(self._retry_for, TRANSACTIONS_VERSION):
-            raise not_upgraded("atomic", TRANSACTIONS_VERSION)
+        await self._mesh.require_version("atomic", self._retry_for)
 
         async def send(expires_at_ms: int) -> SubmitTasksResponse:
             response: SubmitTasksResponse = await self._mesh.call(
@@ -83,7 +79,7 @@ class Writes:
         if not response.atomic:
             raise UnavailableError(
                 "outcome_unknown",
-                f"a node older than mesh version {TRANSACTIONS_VERSION} ignored atomic, "
+                f"a node older than mesh version {LATEST_VERSION} ignored atomic, "
                 "so any of the tasks may have been stored: upgrade it",
             )
         outcomes = outcomes_of(tasks, response.results)
@@ -132,7 +128,6 @@ class Writes:
                 request,
                 retry_for=deadline - time.monotonic(),
                 is_write=True,
-                first_try_seconds=FIRST_TRY_SECONDS,
                 stream=lambda node: node.tasks.StreamSubmissions,
                 on_delivery=count,
             )
