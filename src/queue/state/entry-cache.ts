@@ -1,6 +1,5 @@
 // Avoids decoding and encoding log entries more than once.
 import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
-import type { CommandBatch } from "../../gen/mesh/v1/command.js";
 import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 import type { CommittedEntry } from "./committed-entry.js";
 
@@ -45,37 +44,6 @@ export class DecodedEntries {
   clear(): void {
     this.#entries.clear();
     this.#bytes = 0;
-  }
-}
-
-// Keeps the entries that this leader proposed, so that it need not decode them once they are committed. The log
-// is authoritative: an entry of another term is not the proposed one, and is decoded as usual.
-
-export interface ProposedEntry {
-  readonly index: number;
-  readonly term: number;
-  /** Exactly what the bytes of the entry decode to. */
-  readonly batch: CommandBatch;
-}
-
-export class ProposedEntries {
-  /** Bounded by Raft's limit on uncommitted entries. Each is removed when its index is applied. */
-  readonly #byIndex = new Map<number, ProposedEntry>();
-
-  add(entry: ProposedEntry): void {
-    this.#byIndex.set(entry.index, entry);
-  }
-
-  /** Removes the entry proposed at this index, and returns it if it is the one that was committed. */
-  take({ index, term }: Pick<CommittedEntry, "index" | "term">): CommittedEntry | undefined {
-    const proposed = this.#byIndex.get(index);
-    if (proposed === undefined) return undefined;
-    this.#byIndex.delete(index);
-    return proposed.term === term ? proposed : undefined;
-  }
-
-  clear(): void {
-    this.#byIndex.clear();
   }
 }
 

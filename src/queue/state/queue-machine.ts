@@ -20,12 +20,7 @@ import {
   type StateMachine,
   type StateSnapshot,
 } from "../../raft/index.js";
-import {
-  DecodedEntries,
-  encodedSubmissions,
-  type ProposedEntry,
-  ProposedEntries,
-} from "./entry-cache.js";
+import { DecodedEntries, encodedSubmissions } from "./entry-cache.js";
 import { type Step, stepsOf, pendingResponse, innerKind } from "./operation-steps.js";
 import { OperationTable } from "./operation-table.js";
 import { replicatedTables } from "./replicated-tables.js";
@@ -88,7 +83,8 @@ export class QueueMachine implements StateMachine {
   /** After a restore, the tables already reflect the entries up to this index. */
   #tableIndex = 0;
   readonly #recentEntries = new DecodedEntries(MAX_DECODED_BYTES);
-  readonly #proposed = new ProposedEntries();
+  /** By index, until it is applied. Bounded by Raft's limit on uncommitted entries. */
+  readonly #proposed = new Map<number, CommittedEntry>();
   readonly #listeners = new Set<(entry: AppliedEntry) => void>();
   #appliedIndex = 0;
   #lastAtMs = 0;
@@ -130,15 +126,18 @@ export class QueueMachine implements StateMachine {
     return () => this.#restoreListeners.delete(listener);
   }
 
-  /** Remembers an entry that this leader proposed, so that it need not be decoded when committed. */
-  recordProposed(entry: ProposedEntry): void {
-    this.#proposed.add(entry);
+  /**
+   * Remembers an entry that this leader proposed, so that it need not be decoded when committed. Its batch must be
+   * exactly what its bytes decode to.
+   */
+  recordProposed(entry: CommittedEntry): void {
+    this.#proposed.set(entry.index, entry);
   }
 
   /** Applies committed entries in order, and notifies the listeners after each. */
   apply(entries: readonly Entry[]): void {
     for (const entry of entries) {
-      const proposed = this.#proposed.take(entry);
+      const proposed = this.#takeProposed(entry);
       const committed = proposed ?? committedEntry(entry);
       const changes = this.#applyEntry(committed, entry.data);
       this.#appliedIndex = entry.index;
@@ -209,6 +208,13 @@ export class QueueMachine implements StateMachine {
   /** The entry, if this node proposed it and applied it recently. */
   recentEntry(index: number): CommittedEntry | undefined {
     return this.#recentEntries.get(index);
+  }
+
+  /** The log is authoritative: an entry of another term is not the proposed one. */
+  #takeProposed({ index, term }: Entry): CommittedEntry | undefined {
+    const proposed = this.#proposed.get(index);
+    this.#proposed.delete(index);
+    return proposed?.term === term ? proposed : undefined;
   }
 
   /** Applies the entry to the tables, unless a restored snapshot already includes it. */

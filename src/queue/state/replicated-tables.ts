@@ -127,19 +127,7 @@ export function replicatedTables(tables: Tables): readonly ReplicatedTable[] {
     { name: "workers", isSetting: false, ...storedAs(WorkerRecord, tables.workers) },
     { name: "schedule-runs", isSetting: false, ...storedAs(ScheduleRuns, tables.scheduleRuns) },
     { name: "operations", isSetting: false, ...storedAs(OperationRecord, operations) },
-    {
-      name: "statistics",
-      isSetting: false,
-      records: () =>
-        [...statistics.entries()].map(([nodeId, stats]) =>
-          NodeStatistics.encode({ nodeId, ...stats }).finish(),
-        ),
-      read: tableReader(NodeStatistics, (decoded) =>
-        statistics.restore(
-          decoded.map(({ nodeId, completed, failed }) => [nodeId, { completed, failed }]),
-        ),
-      ),
-    },
+    { name: "statistics", isSetting: false, ...storedAs(NodeStatistics, statistics) },
   ];
 }
 

@@ -2,6 +2,7 @@
 // every node.
 import { isExternalWorker } from "../../contract/input/identifiers.js";
 import type { QueueChange } from "../../contract/worker-protocol.js";
+import type { NodeStatistics } from "../../gen/mesh/v1/snapshot.js";
 
 /** Limits the external workers that are tracked, because each process has its own ID. */
 const MAX_EXTERNAL_WORKERS = 1_000;
@@ -20,15 +21,15 @@ export class WorkerStatistics {
     return this.#byNode.get(nodeId) ?? { completed: 0, failed: 0 };
   }
 
-  entries(): Iterable<readonly [nodeId: string, stats: Readonly<WorkerStats>]> {
-    return this.#byNode;
+  toSnapshot(): NodeStatistics[] {
+    return Array.from(this.#byNode, ([nodeId, stats]) => ({ nodeId, ...stats }));
   }
 
   /** Replaces the counts with the contents of a snapshot. */
-  restore(entries: Iterable<readonly [nodeId: string, stats: Readonly<WorkerStats>]>): void {
+  restore(records: readonly NodeStatistics[]): void {
     this.#byNode.clear();
     this.#externalIds.clear();
-    for (const [nodeId, stats] of entries) this.#add(nodeId, { ...stats });
+    for (const { nodeId, ...stats } of records) this.#add(nodeId, stats);
   }
 
   /** Counts the attempts that an entry finished. */
