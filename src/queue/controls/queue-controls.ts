@@ -7,7 +7,7 @@ import {
 import { QueueError, requireThat } from "../../contract/errors.js";
 import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
 import { QUEUE_LIMITS as MAX } from "../../contract/input/request-limits.js";
-import type { Command, ConfigureQueueCommand } from "../../gen/mesh/v1/command.js";
+import type { ConfigureQueueCommand } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import {
   QueueControls as Controls,
@@ -32,28 +32,13 @@ import {
   mergeLimits,
 } from "../state/queue-table.js";
 import { requireVersion5, VERSION_5 } from "../../contract/input/mesh-versions.js";
+import type { OperationLog, OperationOutcome } from "../state/operation-table.js";
 
 /** Maximum changes waiting for the log. */
 const MAX_CHANGES_IN_FLIGHT = 256;
 const RETRY_AFTER_MS = 1_000;
 
-/** The part of `Operations` that queue controls use. */
-export interface QueueOperations {
-  /** Resolves once the command is applied. A repeated call gets the first call's response. */
-  run(
-    operation: Operation | undefined,
-    kind: NonNullable<Command["kind"]>,
-  ): Promise<OperationResult>;
-  /**
-   * Like `run`, but records a rejection.
-   * @throws the error
-   */
-  reject(operation: Operation | undefined, error: QueueError): Promise<OperationResult>;
-}
-
-interface OperationResult {
-  readonly known: { readonly answer: Uint8Array };
-}
+type QueueOperations = Pick<OperationLog, "run" | "reject">;
 
 export class QueueControls {
   readonly #table: QueueTable;
@@ -139,7 +124,7 @@ export class QueueControls {
   }
 }
 
-function decodeControls({ known }: OperationResult): Controls {
+function decodeControls({ known }: OperationOutcome): Controls {
   return Controls.decode(known.answer);
 }
 

@@ -130,11 +130,9 @@ export async function defineTemplate(
     id: id !== "",
     delayMs: delayMs !== undefined,
     runAt: runAtMs !== undefined,
-  };
-  for (const [field, isSet] of Object.entries({
-    ...perOccurrence,
     idempotencyKey: idempotencyKey !== "",
-  })) {
+  };
+  for (const [field, isSet] of Object.entries(perOccurrence)) {
     requireThat(!isSet, `task.${field}`, "cannot be set: each occurrence has its own");
   }
   const afterRule = `${unsupported}: every occurrence would depend on the same tasks`;

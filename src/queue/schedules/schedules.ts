@@ -1,7 +1,6 @@
 // Manages schedules on the leader for one term: validates changes, proposes them and runs the schedule clock.
 import { createHash } from "node:crypto";
 import { ulid } from "ulid";
-import type { Command } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import { MisfirePolicy, type Schedule, type ScheduleState } from "../../gen/mesh/v1/schedule.js";
 import {
@@ -27,6 +26,7 @@ import { type Fire, ScheduleClock } from "./schedule-clock.js";
 import { MAX_SCHEDULES, type ScheduleTable } from "../state/schedule-table.js";
 import { scheduleWarnings } from "../../contract/input/cron-dialects.js";
 import { MISFIRE_GRACE_MS, occurrenceAfter, remainingOf, timingOf } from "./timing.js";
+import type { OperationLog, OperationOutcome } from "../state/operation-table.js";
 
 const MAX_PAGE_SIZE = 1_000;
 const DEFAULT_PAGE_SIZE = 100;
@@ -44,25 +44,6 @@ export interface ScheduleProposer {
   dropFires(name: string): void;
 }
 
-/** The leader's operations, as schedules use them. */
-export interface ScheduleOperations {
-  /** Resolves once the command is applied to the table. A resend gets the original response. */
-  run(
-    operation: Operation | undefined,
-    kind: NonNullable<Command["kind"]>,
-  ): Promise<OperationOutcome>;
-  /** Like `run`, but records that the call was rejected. @throws the error */
-  reject(operation: Operation | undefined, error: QueueError): Promise<OperationOutcome>;
-  /**
-   * Whether no earlier send of the operation has taken effect. @throws QueueError "invalid_field", "expired"
-   */
-  isNew(operation: Operation | undefined): boolean;
-}
-
-interface OperationOutcome {
-  readonly known: { readonly answer: Uint8Array };
-}
-
 export interface ScheduleSubmissions extends TaskTemplates {
   submitDefined(definition: TaskDefinition): Promise<SubmitTaskResult>;
 }
@@ -71,7 +52,7 @@ export interface SchedulesParts {
   readonly table: ScheduleTable;
   readonly now: () => number;
   readonly proposer: ScheduleProposer;
-  readonly operations: ScheduleOperations;
+  readonly operations: OperationLog;
   readonly templates: ScheduleSubmissions;
   /** `flush` waits until the proposed occurrences are counted, unless Redis is unavailable. */
   readonly occurrences: { flush(): Promise<void> };
@@ -212,10 +193,7 @@ export class Schedules {
 
   /** A page of schedules, by name. @throws QueueError "invalid_field" */
   list({ limit, after }: ListSchedulesRequest): ListSchedulesResponse {
-    if (limit > MAX_PAGE_SIZE) {
-      const message = `limit must be at most ${MAX_PAGE_SIZE}`;
-      throw new QueueError("invalid_field", message, { field: "limit" });
-    }
+    requireThat(limit <= MAX_PAGE_SIZE, "limit", `must be at most ${MAX_PAGE_SIZE}`);
     const all = this.#parts.table.toSnapshot().filter(({ schedule }) => nameOf(schedule) > after);
     all.sort((a, b) => (nameOf(a.schedule) < nameOf(b.schedule) ? -1 : 1));
     const schedules = all

@@ -1,7 +1,8 @@
 // Deduplicates client operations (dissertation §6.3). Every node holds the table in memory, so any leader
 // recognizes a resend until it expires. Only expired operations are evicted, and those take no effect, so
 // eviction is safe.
-import type { OperateCommand } from "../../gen/mesh/v1/command.js";
+import type { QueueError } from "../../contract/errors.js";
+import type { Command, OperateCommand } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { OperationRecord } from "../../gen/mesh/v1/snapshot.js";
 
@@ -19,6 +20,23 @@ const BUCKET_MS = 10_000;
 const EMPTY_RESPONSE = Buffer.alloc(0);
 
 export type KnownOperation = Readonly<OperationRecord>;
+
+export interface OperationOutcome {
+  readonly known: KnownOperation;
+}
+
+/** The leader's `Operations`, for the modules below it. */
+export interface OperationLog {
+  /** Resolves once the command is applied to the tables. A resend gets the original response. */
+  run(
+    operation: Operation | undefined,
+    kind: NonNullable<Command["kind"]>,
+  ): Promise<OperationOutcome>;
+  /** Like `run`, but records that the call was rejected. @throws the error */
+  reject(operation: Operation | undefined, error: QueueError): Promise<OperationOutcome>;
+  /** Whether no earlier send of the operation has taken effect. @throws QueueError "invalid_field", "expired" */
+  isNew(operation: Operation | undefined): boolean;
+}
 
 export class OperationTable {
   readonly #byId = new Map<string, KnownOperation>();
