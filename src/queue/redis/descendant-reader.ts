@@ -1,13 +1,12 @@
 // Reads the descendants of a task in pages. The cursor holds the position, so a node stores no state between
 // pages.
-import type { Redis } from "ioredis";
 import { QueueError } from "../../contract/errors.js";
 import type { ListTaskResultsRequest } from "../../gen/mesh/v1/task_family.js";
 import { MAX_TASKS_PER_ENTRY } from "../state/committed-entry.js";
-import { callRedis, InvalidCursor } from "./errors.js";
-import type { RedisKeys } from "./keys.js";
+import { InvalidCursor } from "./errors.js";
 import { decodeRunState, type RunState } from "./records/run-state.js";
 import { RedisScript } from "./script.js";
+import { type Keyspace, pairsOf } from "./pipeline.js";
 
 const script = new RedisScript("descendants-read.lua");
 const START = "-1 -1 -1";
@@ -30,17 +29,15 @@ export interface Relatives {
  * @throws InvalidCursor, RedisUnavailable, QueueError "overloaded"
  */
 export async function readDescendants(
-  redis: Redis,
-  keys: RedisKeys,
+  keyspace: Keyspace,
   { id, cursor, limit, maxIndex }: Omit<ListTaskResultsRequest, "minIndex" | "relation">,
 ): Promise<Relatives | undefined> {
   const position = cursor === "" ? START : Buffer.from(cursor, "base64url").toString("latin1");
   if (cursor !== "" && !POSITION.test(position)) throw new InvalidCursor();
   const sequenceLimit =
     maxIndex === undefined ? "+inf" : String((maxIndex + 1) * MAX_TASKS_PER_ENTRY);
-  const reply = await callRedis(() =>
-    script.run(redis, keys.prefix, [id, limit, sequenceLimit, ...position.split(" ")]),
-  );
+  const args = [id, limit, sequenceLimit, ...position.split(" ")];
+  const reply = await script.call<unknown>(keyspace, args);
   if (reply === null) return undefined;
   if (!Array.isArray(reply)) {
     throw new QueueError("overloaded", "descendants are being counted again after a retry", {
@@ -50,9 +47,9 @@ export async function readDescendants(
   const [state, applied, next, ...rows] = reply as [Buffer, Buffer, Buffer, ...Buffer[]];
   return {
     state: decodeRunState(state),
-    tasks: Array.from({ length: rows.length / 2 }, (_, row) => ({
-      id: rows[2 * row]?.toString() ?? "",
-      cursor: rows[2 * row + 1]?.toString("base64url") ?? "",
+    tasks: pairsOf(rows).map(([task, at]) => ({
+      id: String(task),
+      cursor: at.toString("base64url"),
     })),
     nextCursor: next.toString("base64url"),
     index: Number.parseInt(applied.toString(), 10),

@@ -1,12 +1,11 @@
 // Finds and removes what Redis still holds of deleted tasks: stored responses, events and its append-only file.
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Redis } from "ioredis";
 import { QueueError } from "../../contract/errors.js";
 import { isErrorReply } from "../../platform/redis/error-reply.js";
 import { infoNumber } from "../../platform/redis/eviction.js";
 import { callRedis } from "./errors.js";
-import type { RedisKeys } from "./keys.js";
 import { RedisScript } from "./script.js";
+import { Keyspace } from "./pipeline.js";
 
 const REWRITE_POLL_MS = 100;
 
@@ -14,21 +13,12 @@ const erasedScript = new RedisScript("erased.lua");
 const eraseEventsScript = new RedisScript("events-erase.lua");
 const orphanedResponsesScript = new RedisScript("responses-orphaned.lua");
 
-/** Every method can throw RedisUnavailable. */
-export class RedisErasure {
-  readonly #redis: Redis;
-  readonly #keys: RedisKeys;
-
-  constructor(redis: Redis, keys: RedisKeys) {
-    this.#redis = redis;
-    this.#keys = keys;
-  }
-
+export class RedisErasure extends Keyspace {
   /** The log time up to which deletions are erased. If Redis has no record of it, stores `initialMs`. */
   async erasedThroughMs(initialMs: number): Promise<number> {
-    const stored = await callRedis(() => this.#redis.get(this.#keys.erased));
+    const stored = await callRedis(() => this.redis.get(this.keys.erased));
     if (stored !== null) return Number(stored);
-    await this.#run(erasedScript, initialMs);
+    await erasedScript.call(this, [initialMs]);
     return initialMs;
   }
 
@@ -36,7 +26,7 @@ export class RedisErasure {
   async *orphanedResponses(): AsyncGenerator<string[], void, void> {
     let cursor = "0";
     do {
-      const reply = (await this.#run(orphanedResponsesScript, cursor)) as Buffer[];
+      const reply = await orphanedResponsesScript.call<Buffer[]>(this, [cursor]);
       const [next = "0", ...ids] = reply.map(String);
       if (ids.length > 0) yield ids;
       cursor = next;
@@ -48,9 +38,9 @@ export class RedisErasure {
    * @returns false if Redis has no append-only file, or does not permit rewriting it
    */
   async erase(index: number, atMs: number, signal: AbortSignal): Promise<boolean> {
-    await this.#run(eraseEventsScript, index + 1);
+    await eraseEventsScript.call(this, [index + 1]);
     const isRewritten = await this.#rewrite(signal);
-    await this.#run(erasedScript, atMs);
+    await erasedScript.call(this, [atMs]);
     return isRewritten;
   }
 
@@ -66,7 +56,7 @@ export class RedisErasure {
 
   async #startRewrite(): Promise<boolean> {
     try {
-      await this.#redis.bgrewriteaof();
+      await this.redis.bgrewriteaof();
     } catch (error) {
       if (!isErrorReply(error)) throw error;
       if (/^NOPERM|unknown command/i.test(error.message)) return false;
@@ -79,13 +69,9 @@ export class RedisErasure {
   /** Resolves with the persistence section of INFO once no rewrite is running or scheduled. */
   async #waitForRewrite(signal: AbortSignal): Promise<string> {
     for (;;) {
-      const info = await callRedis(() => this.#redis.info("persistence"));
+      const info = await callRedis(() => this.redis.info("persistence"));
       if (!/^aof_rewrite_(in_progress|scheduled):1/m.test(info)) return info;
       await sleep(REWRITE_POLL_MS, undefined, { signal });
     }
-  }
-
-  #run(script: RedisScript, argument: string | number): Promise<unknown> {
-    return callRedis(() => script.run(this.#redis, this.#keys.prefix, [argument]));
   }
 }

@@ -1,5 +1,4 @@
 // Reads the event stream in pages and detects gaps in it.
-import type { Redis } from "ioredis";
 import type { TaskStatus } from "../../gen/mesh/v1/task.js";
 import { parseApplied } from "./apply/applied-value.js";
 import {
@@ -12,11 +11,10 @@ import {
   type EventRecord,
   type TaskChange,
 } from "./records/event-record.js";
-import type { RedisKeys } from "./keys.js";
-import type { TaskReaderOptions } from "./task-store.js";
 import { decryptMessage, decryptNotice, decryptResult } from "../../security/encryption/decrypt.js";
-import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
+import type { Keyring } from "../../security/encryption/keyring.js";
 import { callRedis } from "./errors.js";
+import { Keyspace, pairsOf } from "./pipeline.js";
 
 /** Maximum records per read. */
 export const MAX_RECORDS_PER_READ = 64;
@@ -37,17 +35,7 @@ export class EventsGone extends Error {
   }
 }
 
-export class EventReader {
-  readonly #redis: Redis;
-  readonly #keys: RedisKeys;
-  readonly #keyring: Keyring;
-
-  constructor({ redis, keys, keyring = EMPTY_KEYRING }: TaskReaderOptions) {
-    this.#redis = redis;
-    this.#keys = keys;
-    this.#keyring = keyring;
-  }
-
+export class EventReader extends Keyspace {
   /**
    * Reads up to `maxRecords` records from `from` onward, oldest first. The first may start before `from`. Empty
    * if there is nothing new.
@@ -75,15 +63,15 @@ export class EventReader {
    */
   async statusAt(index: number, id: string): Promise<TaskStatus | undefined> {
     const rows = await callRedis(() =>
-      this.#redis.xrangeBuffer(this.#keys.events, index, index, "COUNT", MAX_RECORDS_PER_READ),
+      this.redis.xrangeBuffer(this.keys.events, index, index, "COUNT", MAX_RECORDS_PER_READ),
     );
-    const changes = rows.flatMap((row) => toRecord(row, this.#keyring).changes);
+    const changes = rows.flatMap((row) => toRecord(row, this.keyring).changes);
     return changes.findLast((change) => change.id === id)?.status;
   }
 
   /** Index of the last entry that changed a task, as far as Redis has applied the log. */
   async lastIndex(): Promise<number> {
-    const value = await callRedis(() => this.#redis.get(this.#keys.applied));
+    const value = await callRedis(() => this.redis.get(this.keys.applied));
     const { index, lastEvent } = parseApplied(value);
     return lastEvent ?? index;
   }
@@ -95,18 +83,18 @@ export class EventReader {
   async oldestIndex(): Promise<number> {
     const lastIndex = await this.lastIndex();
     const [row] = await callRedis(() =>
-      this.#redis.xrangeBuffer(this.#keys.events, "-", "+", "COUNT", 1),
+      this.redis.xrangeBuffer(this.keys.events, "-", "+", "COUNT", 1),
     );
-    return row === undefined ? lastIndex + 1 : oldestIndex(toRecord(row, this.#keyring));
+    return row === undefined ? lastIndex + 1 : oldestIndex(toRecord(row, this.keyring));
   }
 
   async #readOnce(from: EventPosition, maxRecords: number): Promise<readonly EventRecord[]> {
     // Read this first, so that the records are guaranteed to include that entry.
     const lastIndex = await this.lastIndex();
     const rows = await callRedis(() =>
-      this.#redis.xrangeBuffer(this.#keys.events, recordIdAt(from), "+", "COUNT", maxRecords),
+      this.redis.xrangeBuffer(this.keys.events, recordIdAt(from), "+", "COUNT", maxRecords),
     );
-    const records = rows.map((row) => toRecord(row, this.#keyring));
+    const records = rows.map((row) => toRecord(row, this.keyring));
     const [first] = records;
     if (first === undefined) {
       if (lastIndex >= from.index) throw new EventsGone(from.index, lastIndex + 1);
@@ -131,12 +119,8 @@ function contiguousPrefix(records: readonly EventRecord[]): readonly EventRecord
 
 /** Decodes a row of XRANGE or XREAD. */
 export function toRecord([id, fields]: [Buffer, Buffer[]], keyring: Keyring): EventRecord {
-  const named = (name: string): Buffer | undefined => {
-    const at = fields.findIndex(
-      (field, position) => position % 2 === 0 && field.toString() === name,
-    );
-    return at < 0 ? undefined : fields[at + 1];
-  };
+  const named = (name: string): Buffer | undefined =>
+    pairsOf(fields).find(([field]) => field.toString() === name)?.[1];
   const [value, attempts, details] = [fields[1], named("a"), named("d")];
   if (value === undefined) throw new Error("an event stream record has no value");
   const record = decodeEventRecord(id.toString(), value, attempts, details);

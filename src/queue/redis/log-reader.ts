@@ -1,11 +1,8 @@
 // Reads the task logs that log.lua writes.
-import type { Redis } from "ioredis";
 import { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import { decryptLine } from "../../security/encryption/decrypt.js";
-import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
 import { callRedis, InvalidCursor } from "./errors.js";
-import type { RedisKeys } from "./keys.js";
-import type { TaskReaderOptions } from "./task-store.js";
+import { Keyspace } from "./pipeline.js";
 
 export interface LogQuery {
   /** Undefined for all attempts. */
@@ -22,17 +19,7 @@ export interface LogPage {
   readonly nextCursor: string;
 }
 
-export class LogReader {
-  readonly #redis: Redis;
-  readonly #keys: RedisKeys;
-  readonly #keyring: Keyring;
-
-  constructor({ redis, keys, keyring = EMPTY_KEYRING }: TaskReaderOptions) {
-    this.#redis = redis;
-    this.#keys = keys;
-    this.#keyring = keyring;
-  }
-
+export class LogReader extends Keyspace {
   /**
    * Returns one page of a task's log, which is empty if there is no log. Logs are small, so this reads
    * everything after the cursor.
@@ -44,7 +31,7 @@ export class LogReader {
     if (!/^(\d{1,15}-\d{1,9})?$/.test(cursor)) throw new InvalidCursor();
     const from = cursor === "" ? "-" : `(${cursor}`;
     const entries = await callRedis(() =>
-      this.#redis.xrangeBuffer(this.#keys.log(taskId), from, "+"),
+      this.redis.xrangeBuffer(this.keys.log(taskId), from, "+"),
     );
     const matches = entries.flatMap(([id, [, stored]]) => {
       const line = stored === undefined ? undefined : TaskLogLine.decode(stored);
@@ -53,7 +40,7 @@ export class LogReader {
     });
     const page = matches.slice(0, limit);
     return {
-      lines: page.map(({ line }) => decryptLine(taskId, line, this.#keyring)),
+      lines: page.map(({ line }) => decryptLine(taskId, line, this.keyring)),
       nextCursor: matches.length > limit ? (page.at(-1)?.id ?? "") : "",
     };
   }

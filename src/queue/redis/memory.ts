@@ -3,8 +3,8 @@ import type { Redis } from "ioredis";
 import type { TaskStatus } from "../../gen/mesh/v1/task.js";
 import { evictsOnlyVolatileKeys, infoNumber } from "../../platform/redis/eviction.js";
 import { callRedis } from "./errors.js";
-import { type RedisKeys, type RetentionSet, retentionSuffix } from "./keys.js";
-import { runPipeline } from "./pipeline.js";
+import { type RetentionSet, retentionSuffix } from "./keys.js";
+import type { Keyspace } from "./pipeline.js";
 import { RedisScript } from "./script.js";
 
 /** Redis serves no other client while it measures a page. */
@@ -38,18 +38,6 @@ export interface Reclaimable {
   readonly eventRecords: number;
 }
 
-/** @param nowMs log time */
-export async function readReclaimable(
-  redis: Redis,
-  keys: RedisKeys,
-  nowMs: number,
-): Promise<Reclaimable> {
-  const [expired, eventRecords] = (await runPipeline(redis, (pipeline) =>
-    pipeline.zrangebyscore(keys.idempotentUntil, "-inf", nowMs, "LIMIT", 0, 1).xlen(keys.events),
-  )) as [string[], number];
-  return { hasExpiredKeys: expired.length > 0, eventRecords };
-}
-
 /** Undefined if the server does not report its memory. */
 export async function readMemory(redis: Redis): Promise<RedisMemory | undefined> {
   const info = await callRedis(() => redis.info("memory"));
@@ -69,8 +57,7 @@ async function countVolatileKeys(redis: Redis): Promise<number> {
 
 /** Finds the finish time before which tasks of a status must be removed for the rest to fit in `maxBytes`. */
 export async function findByteCutoff(
-  redis: Redis,
-  keys: RedisKeys,
+  keyspace: Keyspace,
   status: TaskStatus,
   maxBytes: number,
   set: RetentionSet = {},
@@ -80,8 +67,8 @@ export async function findByteCutoff(
   let tasksMeasured = 0;
   do {
     const args = [status, cursor, TASKS_PER_PAGE, remainingBytes, retentionSuffix(set)];
-    const reply = await callRedis(() => retainedBytesScript.run(redis, keys.prefix, args));
-    const [taskCount, bytes, next, endedAt] = reply as [number, number, Buffer, Buffer];
+    const reply = await retainedBytesScript.call<[number, number, Buffer, Buffer]>(keyspace, args);
+    const [taskCount, bytes, next, endedAt] = reply;
     tasksMeasured += taskCount;
     if (endedAt.length > 0) {
       return { endedBeforeMs: Math.floor(Number(endedAt.toString())) + 1, tasksMeasured };

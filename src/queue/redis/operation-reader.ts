@@ -1,8 +1,7 @@
 // Reads the outcomes of client operations, which client-commands.lua stores until they expire.
-import type { Redis } from "ioredis";
 import type { Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import { callRedis } from "./errors.js";
-import { operationKey, type RedisKeys } from "./keys.js";
+import { operationKey } from "./keys.js";
 import {
   asArray,
   asBytes,
@@ -11,10 +10,10 @@ import {
   readPacked,
   readPackedSequence,
 } from "./records/message-pack.js";
-import { EMPTY_KEYRING } from "../../security/encryption/keyring.js";
 import { decodeRunState } from "./records/run-state.js";
 import { storedStatus } from "./records/stored-enums.js";
-import { type TaskReaderOptions, TaskStore } from "./task-store.js";
+import { TaskStore } from "./task-store.js";
+import { Keyspace } from "./pipeline.js";
 
 /** An operation's effect on the tasks that it names. */
 export interface OperationResponse {
@@ -28,39 +27,25 @@ export interface OperationResponse {
   readonly uniqueKeyOwner: string | undefined;
 }
 
-export class OperationReader {
-  readonly #redis: Redis;
-  readonly #keys: RedisKeys;
-  readonly #store: TaskStore;
-
-  constructor({ redis, keys, keyring = EMPTY_KEYRING }: TaskReaderOptions) {
-    this.#redis = redis;
-    this.#keys = keys;
-    this.#store = new TaskStore(redis, keys, keyring);
-  }
+export class OperationReader extends Keyspace {
+  readonly #store = new TaskStore(this);
 
   /**
    * Returns an operation's outcome. Undefined if Redis has not applied it or it has expired.
    * @throws RedisUnavailable
    */
   async responseOf(operationId: string): Promise<OperationResponse | undefined> {
-    const key = this.#keys.idempotent(operationKey(operationId));
-    const value = await callRedis(() => this.#redis.getBuffer(key));
+    const key = this.keys.idempotent(operationKey(operationId));
+    const value = await callRedis(() => this.redis.getBuffer(key));
     if (value === null) return undefined;
     const [, packed] = readPackedSequence(value);
     const [changed, previousStatus, state, uniqueKeyOwner] = asArray(readPacked(asBytes(packed)));
+    const copy = asBytes(state);
     return {
       changed: asArray(changed).map(asText),
       previousStatus: storedStatus(asNumber(previousStatus)),
-      task: await this.#taskOf(asBytes(state)),
+      task: copy.length === 0 ? undefined : await this.#store.taskFromCopy(decodeRunState(copy)),
       uniqueKeyOwner: asText(uniqueKeyOwner) === "" ? undefined : asText(uniqueKeyOwner),
     };
-  }
-
-  async #taskOf(bytes: Buffer): Promise<Task | undefined> {
-    if (bytes.length === 0) return undefined;
-    // The task was not running after the operation, so a handler's progress does not belong in this view.
-    const [task] = await this.#store.tasks(new Map([["", decodeRunState(bytes)]]));
-    return task;
   }
 }

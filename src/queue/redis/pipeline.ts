@@ -1,6 +1,41 @@
-// Sends several commands in one round trip, and throws if any of them fails.
+// What every reader and writer of a mesh's keys needs: the connection, pipelines and a way to split replies.
 import type { ChainableCommander, Redis } from "ioredis";
-import { toRedisError } from "./errors.js";
+import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
+import { callRedis, toRedisError } from "./errors.js";
+import type { RedisKeys } from "./keys.js";
+
+export interface KeyspaceOptions {
+  readonly redis: Redis;
+  readonly keys: RedisKeys;
+  /** By default, nothing is encrypted or decrypted. */
+  readonly keyring?: Keyring | undefined;
+}
+
+/** A mesh's keys on one connection. Every reader and writer throws RedisUnavailable if Redis is unavailable. */
+export class Keyspace {
+  readonly redis: Redis;
+  readonly keys: RedisKeys;
+  readonly keyring: Keyring;
+
+  constructor({ redis, keys, keyring = EMPTY_KEYRING }: KeyspaceOptions) {
+    this.redis = redis;
+    this.keys = keys;
+    this.keyring = keyring;
+  }
+}
+
+/** Splits a list into consecutive parts of at most `size` items. */
+export function chunksOf<T>(items: readonly T[], size: number): T[][] {
+  const chunks: T[][] = [];
+  for (let start = 0; start < items.length; start += size)
+    chunks.push(items.slice(start, start + size));
+  return chunks;
+}
+
+/** Splits a reply of alternating names and values. */
+export function pairsOf<T>(reply: readonly T[]): [T, T][] {
+  return chunksOf(reply, 2) as [T, T][];
+}
 
 /**
  * Returns the replies to the commands that `fill` adds, in order.
@@ -13,12 +48,7 @@ export async function runPipeline(
   const pipeline = redis.pipeline();
   fill(pipeline);
   if (pipeline.length === 0) return [];
-  let results: Awaited<ReturnType<ChainableCommander["exec"]>>;
-  try {
-    results = await pipeline.exec();
-  } catch (error) {
-    throw toRedisError(error);
-  }
+  const results = await callRedis(() => pipeline.exec());
   return (results ?? []).map(([error, reply]) => {
     if (error !== null) throw toRedisError(error);
     return reply;

@@ -1,6 +1,5 @@
 // Runs the queries of QueryQueue. One script selects the tasks and variables, so they belong to one position of the
 // log. Large data and results are read afterwards.
-import type { Redis } from "ioredis";
 import { requireThat } from "../../contract/errors.js";
 import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
 import { TRANSACTION_LIMITS as LIMITS } from "../../contract/input/transaction-limits.js";
@@ -13,11 +12,9 @@ import type {
 } from "../../gen/mesh/v1/query.js";
 import { Task, TaskState, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { TaskRef } from "../../gen/mesh/v1/transaction.js";
-import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
 import { checkStates, checkTaskRef } from "../task/define-transaction.js";
 import { stateDigits, writeTaskRef } from "./apply/transaction-encoder.js";
-import { callRedis } from "./errors.js";
-import { parseVariableKey, type RedisKeys } from "./keys.js";
+import { parseVariableKey } from "./keys.js";
 import {
   asArray,
   asBytes,
@@ -29,8 +26,9 @@ import {
 } from "./records/message-pack.js";
 import { decodeRunState, definitionOf, type RunState } from "./records/run-state.js";
 import { RedisScript } from "./script.js";
-import { type TaskReaderOptions, TaskStore } from "./task-store.js";
+import { TaskStore } from "./task-store.js";
 import { decodeVariables } from "./variable-reader.js";
+import { Keyspace, pairsOf } from "./pipeline.js";
 
 const MAX_RESPONSE_BYTES = 2 * 1_048_576;
 const KIND = { task: 1, range: 2, variables: 3, unlisted: 4 };
@@ -50,26 +48,20 @@ const STATES_OF_STATUS: Partial<Record<TaskStatus, readonly [TaskState, ...TaskS
 
 const script = new RedisScript("query.lua");
 
-export class QueryReader {
-  readonly #redis: Redis;
-  readonly #keys: RedisKeys;
-  readonly #keyring: Keyring;
-  readonly #store: TaskStore;
-
-  constructor({ redis, keys, keyring = EMPTY_KEYRING }: TaskReaderOptions) {
-    this.#redis = redis;
-    this.#keys = keys;
-    this.#keyring = keyring;
-    this.#store = new TaskStore(redis, keys, keyring);
-  }
+export class QueryReader extends Keyspace {
+  readonly #store = new TaskStore(this);
 
   /** @throws QueueError "invalid_field", RedisUnavailable, DecryptionError */
   async query(request: QueryQueueRequest, nowMs: number): Promise<QueryResult[]> {
     const packed = encodeRequest(request, nowMs);
-    const reply = await callRedis(() => script.run(this.#redis, this.#keys.prefix, [packed]));
-    const pages = asArray(readPacked(reply as Buffer)).map((page) => {
+    const reply = await script.call(this, [packed]);
+    const pages = asArray(readPacked(reply)).map((page) => {
       const [count, cursor, tasks, variables] = asArray(page);
-      return { count, cursor, found: pairsOf(asArray(tasks)), variables };
+      const found = pairsOf(asArray(tasks)).map(([stored, list]) => {
+        const state = decodeRunState(asBytes(stored));
+        return { id: definitionOf(state).id, state, variables: list };
+      });
+      return { count, cursor, found, variables };
     });
     const own = pages
       .flatMap(({ found }) => found)
@@ -80,7 +72,7 @@ export class QueryReader {
     );
     const tasks = new Map(stored.map((task) => [task.id, task]));
     const variablesOf = (list: Packed | undefined) =>
-      decodeVariables(asArray(list).map(asBytes), nowMs, this.#keyring);
+      decodeVariables(asArray(list).map(asBytes), nowMs, this.keyring);
     return pages.map(({ count, cursor, found, variables }, position) => {
       const isRange = request.queries[position]?.kind?.$case === "range";
       const lastKey = isRange ? "" : asText(cursor);
@@ -100,15 +92,6 @@ export class QueryReader {
       };
     });
   }
-}
-
-function pairsOf(
-  list: readonly Packed[],
-): { id: string; state: RunState; variables: Packed | undefined }[] {
-  return Array.from({ length: list.length / 2 }, (_, pair) => {
-    const state = decodeRunState(asBytes(list[2 * pair]));
-    return { id: definitionOf(state).id, state, variables: list[2 * pair + 1] };
-  });
 }
 
 function describe({

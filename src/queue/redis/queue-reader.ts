@@ -1,9 +1,8 @@
 // Reads queue names and per-queue task counts from Redis.
-import type { Redis } from "ioredis";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
-import { laneName, type RedisKeys } from "./keys.js";
-import { runPipeline } from "./pipeline.js";
+import { laneName } from "./keys.js";
+import { runPipeline, Keyspace, chunksOf, pairsOf } from "./pipeline.js";
 import { callRedis } from "./errors.js";
 
 /** A queue's task counts by status. Running tasks are counted in the assignment table. */
@@ -16,29 +15,19 @@ export interface StoredQueueCounts {
   readonly cancelled: number;
 }
 
-/** Every method throws RedisUnavailable if Redis is unavailable. */
-export class QueueReader {
-  readonly #redis: Redis;
-  readonly #keys: RedisKeys;
-  constructor(redis: Redis, keys: RedisKeys) {
-    this.#redis = redis;
-    this.#keys = keys;
-  }
-
+export class QueueReader extends Keyspace {
   /** The sorted names of queues that have ever had a task, starting after `after`. */
   async names(after: string, limit: number): Promise<readonly string[]> {
     const from = after === "" ? "-" : `(${after}`;
-    return callRedis(() =>
-      this.#redis.zrangebylex(this.#keys.queues, from, "+", "LIMIT", 0, limit),
-    );
+    return callRedis(() => this.redis.zrangebylex(this.keys.queues, from, "+", "LIMIT", 0, limit));
   }
 
   /** A cheaper part of `counts`. */
   async scheduledAndDead(
     names: readonly string[],
   ): Promise<Pick<StoredQueueCounts, "scheduled" | "dead">[]> {
-    const replies = (await runPipeline(this.#redis, (pipeline) => {
-      for (const name of names) pipeline.zrange(this.#keys.counts(name), 0, "-1", "WITHSCORES");
+    const replies = (await runPipeline(this.redis, (pipeline) => {
+      for (const name of names) pipeline.zrange(this.keys.counts(name), 0, "-1", "WITHSCORES");
     })) as readonly string[][];
     return replies.map((scores) => ({
       scheduled: countOf(scores, TaskStatus.SCHEDULED),
@@ -51,10 +40,10 @@ export class QueueReader {
    * if the task is not pending.
    */
   async tasksAhead(id: string, queue: string, priority: number): Promise<number | undefined> {
-    const [rank, ...higherLaneSizes] = (await runPipeline(this.#redis, (pipeline) => {
-      pipeline.zrank(this.#keys.lane(laneName(queue, priority)), id);
+    const [rank, ...higherLaneSizes] = (await runPipeline(this.redis, (pipeline) => {
+      pipeline.zrank(this.keys.lane(laneName(queue, priority)), id);
       for (let higher = priority + 1; higher <= MAX_PRIORITY; higher += 1) {
-        pipeline.zcard(this.#keys.lane(laneName(queue, higher)));
+        pipeline.zcard(this.keys.lane(laneName(queue, higher)));
       }
     })) as [number | null, ...number[]];
     return rank === null ? undefined : higherLaneSizes.reduce((sum, size) => sum + size, rank);
@@ -62,20 +51,16 @@ export class QueueReader {
 
   /** Returns the counts in the order of `names`. */
   async counts(names: readonly string[]): Promise<readonly StoredQueueCounts[]> {
-    const repliesPerQueue = MAX_PRIORITY + 2;
-    const replies = await runPipeline(this.#redis, (pipeline) => {
+    const replies = await runPipeline(this.redis, (pipeline) => {
       for (const name of names) {
-        pipeline.zrange(this.#keys.counts(name), 0, "-1", "WITHSCORES");
+        pipeline.zrange(this.keys.counts(name), 0, "-1", "WITHSCORES");
         for (let priority = 0; priority <= MAX_PRIORITY; priority += 1) {
-          pipeline.zcard(this.#keys.lane(laneName(name, priority)));
+          pipeline.zcard(this.keys.lane(laneName(name, priority)));
         }
       }
     });
-    return names.map((_, index) => {
-      const [statusScores, ...lanes] = replies.slice(
-        index * repliesPerQueue,
-        (index + 1) * repliesPerQueue,
-      ) as [string[], ...number[]];
+    return chunksOf(replies, MAX_PRIORITY + 2).map((queueReplies) => {
+      const [statusScores, ...lanes] = queueReplies as [string[], ...number[]];
       return {
         scheduled: countOf(statusScores, TaskStatus.SCHEDULED),
         pending: lanes.reduce((sum, size) => sum + size, 0),
@@ -90,8 +75,5 @@ export class QueueReader {
 
 /** Reads one count from a reply of alternating statuses and scores. */
 function countOf(statusScores: readonly string[], status: TaskStatus): number {
-  for (let index = 0; index < statusScores.length; index += 2) {
-    if (statusScores[index] === String(status)) return Number(statusScores[index + 1]);
-  }
-  return 0;
+  return Number(pairsOf(statusScores).find(([name]) => name === String(status))?.[1] ?? 0);
 }

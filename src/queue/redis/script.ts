@@ -6,8 +6,12 @@ import { readFileSync } from "node:fs";
 import type { Redis } from "ioredis";
 import { errorCode, isErrorReply } from "../../platform/redis/error-reply.js";
 import { FIELD, FIELDS } from "./records/state-layout.js";
+import { callRedis, type ScriptErrorMapping } from "./errors.js";
+import type { KeyspaceOptions } from "./pipeline.js";
 
 const INCLUDE = /^--- @(include|enclose) "([a-z-]+\.lua)"$/gm;
+
+export type ScriptArguments = readonly (string | number | Buffer)[];
 
 /** A script that runs in one atomic step. */
 export class RedisScript {
@@ -20,15 +24,20 @@ export class RedisScript {
     this.#digest = createHash("sha1").update(this.#source).digest("hex");
   }
 
+  /** Like `run`, with the errors of `callRedis`. */
+  call<Reply = Buffer>(
+    { redis, keys }: KeyspaceOptions,
+    args: ScriptArguments,
+    mapping?: ScriptErrorMapping,
+  ): Promise<Reply> {
+    return callRedis(() => this.run(redis, keys.prefix, args), mapping) as Promise<Reply>;
+  }
+
   /**
    * Runs the script, returning strings as bytes. Sends the source if the server has not cached it, for example
    * after a restart or flush.
    */
-  async run(
-    redis: Redis,
-    prefix: string,
-    args: readonly (string | number | Buffer)[],
-  ): Promise<unknown> {
+  async run(redis: Redis, prefix: string, args: ScriptArguments): Promise<unknown> {
     try {
       return await redis.callBuffer("EVALSHA", [this.#digest, 1, prefix, ...args]);
     } catch (error) {

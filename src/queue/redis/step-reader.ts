@@ -6,11 +6,10 @@ import {
   StepStatus,
 } from "../../gen/mesh/v1/steps.js";
 import { decryptSteps } from "../../security/encryption/decrypt.js";
-import { EMPTY_KEYRING } from "../../security/encryption/keyring.js";
-import { callRedis, InvalidCursor } from "./errors.js";
+import { InvalidCursor } from "./errors.js";
 import { asArray, asNumber, asText, type Packed, readPacked } from "./records/message-pack.js";
 import { RedisScript } from "./script.js";
-import type { TaskReaderOptions } from "./task-store.js";
+import type { Keyspace } from "./pipeline.js";
 
 const PAGE_STEPS = 1_000;
 /** A page may exceed this by one value, and still fits in a 4 MiB gRPC message. */
@@ -42,15 +41,15 @@ interface StepRecord {
  * @throws InvalidCursor, RedisUnavailable
  */
 export async function readSteps(
-  { redis, keys, keyring = EMPTY_KEYRING }: TaskReaderOptions,
+  keyspace: Keyspace,
   id: string,
   cursor: string,
 ): Promise<StoredSteps | undefined> {
   if (!/^\d{0,9}$/.test(cursor)) throw new InvalidCursor();
   const args = [id, Number(cursor), PAGE_STEPS, PAGE_BYTES];
-  const reply = await callRedis(() => readScript.run(redis, keys.prefix, args));
+  const reply = await readScript.call<Buffer | null>(keyspace, args);
   if (reply === null) return undefined;
-  const [fence, startedAtMs, next, items, suspendedFence] = asArray(readPacked(reply as Buffer));
+  const [fence, startedAtMs, next, items, suspendedFence] = asArray(readPacked(reply));
   const steps = asArray(items).map((item) => {
     const [record, event] = asArray(item);
     return stepOf(
@@ -63,7 +62,7 @@ export async function readSteps(
   return {
     runningFence: asNumber(fence),
     suspendedFence: asNumber(suspendedFence),
-    page: { ...decryptSteps(id, steps, keyring), nextCursor, failures: [] },
+    page: { ...decryptSteps(id, steps, keyspace.keyring), nextCursor, failures: [] },
   };
 }
 

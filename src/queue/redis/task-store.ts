@@ -1,5 +1,4 @@
 // Reads the stored parts of tasks by ID: states, definitions with their data, and whole tasks.
-import type { Redis } from "ioredis";
 import { frameworkOf, JOB_VARIABLES, jobOf } from "../../contract/jobs.js";
 import {
   OnDependencyFailure,
@@ -8,8 +7,8 @@ import {
   type TaskDefinition,
 } from "../../gen/mesh/v1/task.js";
 import { decryptTask } from "../../security/encryption/decrypt.js";
-import { DecryptionError, type Keyring } from "../../security/encryption/keyring.js";
-import { type RedisKeys, variableKey } from "./keys.js";
+import { DecryptionError } from "../../security/encryption/keyring.js";
+import { variableKey } from "./keys.js";
 import {
   decodeRunState,
   definitionOf,
@@ -18,8 +17,9 @@ import {
 } from "./records/run-state.js";
 import { taskView } from "./records/task-view.js";
 import { callRedis } from "./errors.js";
-import { runPipeline } from "./pipeline.js";
+import { runPipeline, Keyspace, chunksOf } from "./pipeline.js";
 import { decodeVariables } from "./variable-reader.js";
+import { asNumber, asText, readPackedSequence } from "./records/message-pack.js";
 
 /** Limits one MGET, because Redis blocks other clients while it runs. */
 const MAX_KEYS_PER_READ = 1_000;
@@ -29,24 +29,12 @@ const MAX_DATA_BYTES = 2 * 1024 * 1024;
 type DetailLevel = "whole" | "without-stacks" | "without-jobs";
 
 /** Progress by task ID, as progress.lua stores it. */
-type StoredProgress = ReadonlyMap<string, Buffer | null | undefined>;
+type StoredProgress = ReadonlyMap<string, string>;
 
-export type { TaskReaderOptions } from "./variable-reader.js";
-
-export class TaskStore {
-  readonly #redis: Redis;
-  readonly #keys: RedisKeys;
-  readonly #keyring: Keyring;
-
-  constructor(redis: Redis, keys: RedisKeys, keyring: Keyring) {
-    this.#redis = redis;
-    this.#keys = keys;
-    this.#keyring = keyring;
-  }
-
+export class TaskStore extends Keyspace {
   /** The stored states, with null for unknown IDs. */
   async encodedStates(ids: readonly string[]): Promise<(Buffer | null)[]> {
-    return this.#read(ids.map((id) => this.#keys.task(id)));
+    return this.#read(ids.map((id) => this.keys.task(id)));
   }
 
   /**
@@ -54,50 +42,35 @@ export class TaskStore {
    * first tasks, but at least one.
    */
   async firstData(ids: readonly string[]): Promise<ReadonlyMap<string, string>> {
-    const lengths = await runPipeline(this.#redis, (pipeline) => {
-      for (const id of ids) pipeline.strlen(this.#keys.data(id));
+    if (ids.length === 0) return new Map();
+    const lengths = await runPipeline(this.redis, (pipeline) => {
+      for (const id of ids) pipeline.strlen(this.keys.data(id));
     });
     let [count, bytes] = [0, 0];
     while (count < ids.length && (count === 0 || bytes < MAX_DATA_BYTES)) {
       bytes += lengths[count] as number;
       count += 1;
     }
-    const leadingIds = ids.slice(0, count);
-    const values = await this.#read(leadingIds.map((id) => this.#keys.data(id)));
-    return new Map(leadingIds.map((id, i) => [id, values[i]?.toString("utf8") ?? ""]));
+    return this.#texts("data", ids.slice(0, count));
   }
 
   /** States by ID, in the requested order. Unknown IDs are omitted. */
-  async states(ids: readonly string[]): Promise<Map<string, RunState>> {
+  async getStates(ids: readonly string[]): Promise<ReadonlyMap<string, RunState>> {
     return decodeStates(ids, await this.encodedStates(ids));
   }
 
-  /** Definitions with their data. Omits those whose data is missing, for example because Redis was flushed. */
-  async definitions(states: ReadonlyMap<string, RunState>): Promise<Map<string, TaskDefinition>> {
-    const definitions = new Map<string, TaskDefinition>();
-    for (const [id, state] of states) definitions.set(id, definitionOf(state));
-    const storedSeparately = [...definitions].filter(([, { data }]) => data === "");
-    const values = await this.#read(storedSeparately.map(([, { id }]) => this.#keys.data(id)));
-    storedSeparately.forEach(([key, definition], i) => {
-      const data = values[i]?.toString("utf8");
-      if (data !== undefined) definitions.set(key, { ...definition, data });
-      // An operation's copy of a state has an empty key, and outlives the task.
-      else if (key !== "") definitions.delete(key);
-    });
-    return definitions;
-  }
-
-  /** Like `definitions`, but stops at the first task whose data exceeds the limit of `firstData`. */
-  async firstDefinitions(
-    states: ReadonlyMap<string, RunState>,
-  ): Promise<Map<string, TaskDefinition>> {
+  /**
+   * Returns the leading definitions, up to about 2 MiB of data. Call it again for the rest. Unknown IDs are
+   * omitted.
+   */
+  async getDefinitions(ids: readonly string[]): Promise<ReadonlyMap<string, TaskDefinition>> {
+    const states = await this.getStates(ids);
     const stored = Array.from(states.values(), (state) => definitionOf(state));
     const storedSeparately = stored.filter(({ data }) => data.length === 0).map(({ id }) => id);
-    const separateData =
-      storedSeparately.length === 0 ? undefined : await this.firstData(storedSeparately);
+    const separateData = await this.firstData(storedSeparately);
     const definitions = new Map<string, TaskDefinition>();
     for (const definition of stored) {
-      const data = definition.data.length > 0 ? definition.data : separateData?.get(definition.id);
+      const data = definition.data.length > 0 ? definition.data : separateData.get(definition.id);
       if (data === undefined) break;
       definition.data = data;
       if (data.length > 0) definitions.set(definition.id, definition);
@@ -105,27 +78,44 @@ export class TaskStore {
     return definitions;
   }
 
+  /** Returns the task for each idempotency key that is still valid at `atMs`, the time of the submission. */
+  async idempotent(keys: readonly string[], atMs: number): Promise<ReadonlyMap<string, string>> {
+    const values = await this.#read(keys.map((key) => this.keys.idempotent(key)));
+    const tasks = new Map<string, string>();
+    for (const [i, key] of keys.entries()) {
+      if (!values[i]) continue;
+      const [untilMs, id] = readPackedSequence(values[i]);
+      if (asNumber(untilMs) > atMs) tasks.set(key, asText(id));
+    }
+    return tasks;
+  }
+
   /** Whole tasks by ID, in the requested order. Unknown IDs are omitted. */
-  async tasksOf(ids: readonly string[]): Promise<Task[]> {
+  async getTasks(ids: readonly string[]): Promise<readonly Task[]> {
     // Read the progress in the same call, so that most tasks need no second round trip.
     const keys = [
-      ...ids.map((id) => this.#keys.task(id)),
-      ...ids.map((id) => this.#keys.progress(id)),
+      ...ids.map((id) => this.keys.task(id)),
+      ...ids.map((id) => this.keys.progress(id)),
     ];
     const values = await this.#read(keys);
-    const progress = new Map(ids.map((id, i) => [id, values[ids.length + i]]));
+    const progress = new Map(ids.map((id, i) => [id, values[ids.length + i]?.toString() ?? ""]));
     return this.#assemble(decodeStates(ids, values), progress, "whole");
   }
 
   /** Whole tasks in the order of `states`, optionally without the stack traces of their attempts. */
   tasks(states: ReadonlyMap<string, RunState>, detail: DetailLevel = "whole"): Promise<Task[]> {
-    return this.#assemble(states, this.#readProgress(states), detail);
+    const startedIds = [...states].filter(([, { fence }]) => fence > 0).map(([id]) => id);
+    return this.#assemble(states, this.#texts("progress", startedIds), detail);
   }
 
-  async #readProgress(states: ReadonlyMap<string, RunState>): Promise<StoredProgress> {
-    const startedIds = [...states].filter(([, { fence }]) => fence > 0).map(([id]) => id);
-    const values = await this.#read(startedIds.map((id) => this.#keys.progress(id)));
-    return new Map(startedIds.map((id, i) => [id, values[i]]));
+  /**
+   * The task in an operation's copy of a state, which may outlive its large data. The task was neither running nor
+   * completed after the operation, so it has no progress and no result.
+   */
+  async taskFromCopy(state: RunState): Promise<Task | undefined> {
+    const definition = definitionOf(state);
+    await this.#loadData([definition]);
+    return (await this.#present([taskView(state, definition, undefined)], "whole"))[0];
   }
 
   async #assemble(
@@ -133,27 +123,40 @@ export class TaskStore {
     progress: StoredProgress | Promise<StoredProgress>,
     detail: DetailLevel,
   ): Promise<Task[]> {
-    const storedSeparately = [...states].filter(([, { result }]) => result.kind === "elsewhere");
-    const [definitions, progressById, values] = await Promise.all([
-      this.definitions(states),
+    const stored = Array.from(states, ([id, state]) => ({
+      id,
+      state,
+      definition: definitionOf(state),
+    }));
+    const resultIds = stored
+      .filter(({ state }) => state.result.kind === "elsewhere")
+      .map(({ id }) => id);
+    const [, progressById, results] = await Promise.all([
+      this.#loadData(stored.map(({ definition }) => definition)),
       progress,
-      this.#read(storedSeparately.map(([id]) => this.#keys.result(id))),
+      this.#texts("result", resultIds),
     ]);
-    const results = new Map(storedSeparately.map(([id], i) => [id, values[i]?.toString("utf8")]));
-    const tasks: Task[] = [];
-    for (const [id, state] of states) {
-      const definition = definitions.get(id);
+    const views = stored.flatMap(({ id, state, definition }) => {
+      // The data is missing if the task was deleted or Redis was flushed since its state was read.
+      if (definition.data === "") return [];
       const result = state.result.kind === "inline" ? state.result.text : results.get(id);
-      if (definition !== undefined) {
-        const view = taskView(state, definition, result);
-        if (view.waitsFor.length > MAX_EXACT_WAITS)
-          view.waitsFor = await this.#unfinishedDependencies(view);
-        const task = { ...view, ...progressOf(progressById.get(id), state.fence) };
-        tasks.push(
-          decryptTask(detail === "without-stacks" ? withoutStacks(task) : task, this.#keyring),
-        );
-      }
-    }
+      const view = taskView(state, definition, result || undefined);
+      return { ...view, ...progressOf(progressById.get(id), state.fence) };
+    });
+    return this.#present(views, detail);
+  }
+
+  async #loadData(definitions: readonly TaskDefinition[]): Promise<void> {
+    const ids = definitions.filter(({ data }) => data === "").map(({ id }) => id);
+    const data = await this.#texts("data", ids);
+    for (const definition of definitions) definition.data ||= data.get(definition.id) ?? "";
+  }
+
+  async #present(views: readonly Task[], detail: DetailLevel): Promise<Task[]> {
+    for (const view of views.filter(({ waitsFor }) => waitsFor.length > MAX_EXACT_WAITS))
+      view.waitsFor = await this.#unfinishedDependencies(view);
+    const shown = detail === "without-stacks" ? views.map(withoutStacks) : views;
+    const tasks = shown.map((view) => decryptTask(view, this.keyring));
     const jobs = detail === "without-jobs" ? [] : tasks.filter(frameworkOf);
     if (jobs.length > 0) await Promise.all(jobs.map((task) => this.#addJob(task)));
     return tasks;
@@ -167,11 +170,11 @@ export class TaskStore {
         ? JOB_VARIABLES.slice(0, task.status === TaskStatus.DEAD ? 2 : 1)
         : [];
     const keys = names.map((name) => variableKey(task.queue, task.id, name));
-    const stored = await this.#read(keys.map((key) => this.#keys.idempotent(key)));
+    const stored = await this.#read(keys.map((key) => this.keys.idempotent(key)));
     try {
       const values = keys.map((key, i) =>
         stored[i]
-          ? decodeVariables([Buffer.from(key), stored[i]], 0, this.#keyring)[0]?.value
+          ? decodeVariables([Buffer.from(key), stored[i]], 0, this.keyring)[0]?.value
           : undefined,
       );
       task.job = jobOf(task, values);
@@ -181,10 +184,10 @@ export class TaskStore {
   }
 
   async #unfinishedDependencies({ waitsFor, onDependencyFailure }: Task): Promise<string[]> {
-    const { completed, dead, cancelled } = this.#keys;
+    const { completed, dead, cancelled } = this.keys;
     const sets =
       onDependencyFailure === OnDependencyFailure.RUN ? [completed, dead, cancelled] : [completed];
-    const scores = (await runPipeline(this.#redis, (pipeline) => {
+    const scores = (await runPipeline(this.redis, (pipeline) => {
       for (const key of sets) for (const id of waitsFor) pipeline.zscore(key, id);
     })) as (string | null)[];
     return waitsFor.filter((_, i) =>
@@ -192,11 +195,19 @@ export class TaskStore {
     );
   }
 
+  /** One separately stored part of each task, or "" if it is missing. */
+  async #texts(
+    part: "data" | "result" | "progress",
+    ids: readonly string[],
+  ): Promise<Map<string, string>> {
+    const values = await this.#read(ids.map((id) => this.keys[part](id)));
+    return new Map(ids.map((id, i) => [id, values[i]?.toString() ?? ""]));
+  }
+
   async #read(keys: readonly string[]): Promise<(Buffer | null)[]> {
     const values: (Buffer | null)[] = [];
-    for (let start = 0; start < keys.length; start += MAX_KEYS_PER_READ) {
-      const batch = keys.slice(start, start + MAX_KEYS_PER_READ);
-      values.push(...(await callRedis(() => this.#redis.mgetBuffer(batch))));
+    for (const batch of chunksOf(keys, MAX_KEYS_PER_READ)) {
+      values.push(...(await callRedis(() => this.redis.mgetBuffer(batch))));
     }
     return values;
   }
@@ -223,10 +234,10 @@ const STORED_PROGRESS = /^(\d+) ([^ ]*)(?: (.+))?$/s;
 
 /** Empty if the stored progress is that of an earlier attempt. */
 function progressOf(
-  stored: Buffer | null | undefined,
+  stored: string | undefined,
   fence: number,
 ): Pick<Task, "progress" | "progressData"> {
-  const [, storedFence, percent, data] = STORED_PROGRESS.exec(stored?.toString("utf8") ?? "") ?? [];
+  const [, storedFence, percent, data] = STORED_PROGRESS.exec(stored ?? "") ?? [];
   if (Number(storedFence) !== fence) return {};
   return { progress: percent === "" ? undefined : Number(percent), progressData: data };
 }

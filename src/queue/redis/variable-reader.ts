@@ -1,11 +1,9 @@
 // Reads the variables of a queue, as kept-keys.lua stores them.
-import type { Redis } from "ioredis";
 import type { Variable, VariablePage, VariableSelector } from "../../gen/mesh/v1/variable.js";
 import { ANY_TASK, FIELD, taskContext, variableContext } from "../../security/encryption/cipher.js";
 import { decryptMessage } from "../../security/encryption/decrypt.js";
-import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
-import { callRedis } from "./errors.js";
-import { NEVER_EXPIRES_MS, parseVariableKey, type RedisKeys, variableKey } from "./keys.js";
+import type { Keyring } from "../../security/encryption/keyring.js";
+import { NEVER_EXPIRES_MS, parseVariableKey, variableKey } from "./keys.js";
 import {
   asArray,
   asNumber,
@@ -14,14 +12,7 @@ import {
   readPackedSequence,
 } from "./records/message-pack.js";
 import { RedisScript } from "./script.js";
-
-/** The dependencies needed to read tasks and their variables. */
-export interface TaskReaderOptions {
-  readonly redis: Redis;
-  readonly keys: RedisKeys;
-  /** By default, encrypted values stay encrypted. */
-  readonly keyring?: Keyring | undefined;
-}
+import { Keyspace, pairsOf } from "./pipeline.js";
 
 const MAX_RESPONSE_BYTES = 2 * 1_048_576;
 
@@ -35,17 +26,7 @@ const script = new RedisScript("variables-read.lua");
 
 type StoredPage = readonly [count: number, last: Buffer, ...entries: Buffer[]];
 
-export class VariableReader {
-  readonly #redis: Redis;
-  readonly #keys: RedisKeys;
-  readonly #keyring: Keyring;
-
-  constructor({ redis, keys, keyring = EMPTY_KEYRING }: TaskReaderOptions) {
-    this.#redis = redis;
-    this.#keys = keys;
-    this.#keyring = keyring;
-  }
-
+export class VariableReader extends Keyspace {
   /**
    * Returns one page per selector, for as many leading selectors as fit in a response. Variables that have
    * expired by `nowMs` are omitted.
@@ -61,11 +42,9 @@ export class VariableReader {
       after && variableKey(queue, taskId, after),
       isPrefix ? limit : -1,
     ]);
-    const pages = (await callRedis(() =>
-      script.run(this.#redis, this.#keys.prefix, [MAX_RESPONSE_BYTES, ...args]),
-    )) as readonly StoredPage[];
+    const pages = await script.call<StoredPage[]>(this, [MAX_RESPONSE_BYTES, ...args]);
     return pages.map(([count, last, ...entries]) => ({
-      variables: decodeVariables(entries, nowMs, this.#keyring),
+      variables: decodeVariables(entries, nowMs, this.keyring),
       count,
       nextAfter: last.length === 0 ? undefined : parseVariableKey(last.toString()).key,
     }));
@@ -82,8 +61,7 @@ export function decodeVariables(
   keyring: Keyring,
 ): Variable[] {
   const variables: Variable[] = [];
-  for (let index = 0; index < entries.length; index += 2) {
-    const [storedKey, stored] = entries.slice(index, index + 2) as [Buffer, Buffer];
+  for (const [storedKey, stored] of pairsOf(entries)) {
     const [until, fields] = readPackedSequence(stored);
     const [revision, text, ...origin] = asArray(fields);
     const untilMs = asNumber(until);

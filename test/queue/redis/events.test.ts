@@ -201,7 +201,7 @@ describe("the event stream", () => {
     const holdsSecret = async () => (await redis.dumpBuffer(log.keys.events)).includes("SECRET");
     expect(await holdsSecret()).toBe(true);
 
-    await new RedisErasure(redis, log.keys).erase(1, AT_MS, new AbortController().signal);
+    await new RedisErasure({ redis, keys: log.keys }).erase(1, AT_MS, new AbortController().signal);
 
     expect(await holdsSecret()).toBe(false);
     const newest = await changesFrom({ index: count - 1, position: 0 });

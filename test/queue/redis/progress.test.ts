@@ -17,7 +17,7 @@ withFreshRedis((freshRedis, freshLog) => {
 async function writeProgress(
   ...updates: readonly (readonly [string, number, number])[]
 ): Promise<void> {
-  const writer = new ProgressWriter(redis, log.keys);
+  const writer = new ProgressWriter({ redis, keys: log.keys });
   const fence = (await taskOf(log, "mark")).fence;
   const markerPercent = Math.random() * 100;
   for (const [taskId, taskFence, percent] of [

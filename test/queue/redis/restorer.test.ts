@@ -208,7 +208,10 @@ describe("restoring Redis from a snapshot", () => {
 
     expect(await auditFindings(target)).toEqual([]);
     expect((await taskOf(target.log, "again")).result).toBeUndefined();
-    const names = await new QueueReader(target.redis, target.log.keys).names("", 9);
+    const names = await new QueueReader({ redis: target.redis, keys: target.log.keys }).names(
+      "",
+      9,
+    );
     expect(names).toEqual(["default", "mail"]);
   });
 

@@ -32,7 +32,7 @@ const messages = ({ lines }: LogPage): string[] => lines.map(({ message }) => me
 /** Writes the lines followed by a marker, and waits until the marker is stored. */
 async function write(taskId: string, lines: readonly TaskLogLine[], fence = 0): Promise<void> {
   const before = await redis.xlen(log.keys.log("mark"));
-  const writer = new LogWriter(redis, log.keys);
+  const writer = new LogWriter({ redis, keys: log.keys });
   writer.enqueue([
     { taskId, fence, lines },
     { taskId: "mark", fence, lines: [line("mark")] },
@@ -48,7 +48,7 @@ describe("a task's log", () => {
     await log.append([submit("a")]);
     const lines = Array.from({ length: 1_000 }, () => line("x".repeat(5_000)));
 
-    new LogWriter(redis, log.keys).enqueue([{ taskId: "a", fence: 1, lines }]);
+    new LogWriter({ redis, keys: log.keys }).enqueue([{ taskId: "a", fence: 1, lines }]);
 
     await expect.poll(async () => (await read("a")).lines.length).toBeGreaterThan(0);
   });

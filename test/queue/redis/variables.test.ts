@@ -277,7 +277,7 @@ describe("appended log lines", () => {
   const append = (messages: readonly string[], keep?: number): Promise<number> => {
     const line = { atMs: AT_MS, attempt: 0, level: "info", fields: "" };
     const lines = messages.map((message) => ({ ...line, message }));
-    return new LogWriter(current.redis, current.log.keys).append("a", lines, keep);
+    return new LogWriter({ redis: current.redis, keys: current.log.keys }).append("a", lines, keep);
   };
   beforeEach(() => current.log.append(submit("a")).then(() => undefined));
 

@@ -2,41 +2,28 @@
 import type { Redis } from "ioredis";
 import { TaskLogLine } from "../../../gen/mesh/v1/task_log.js";
 import { encryptLine, encryptProgress } from "../../../security/encryption/decrypt.js";
-import { EMPTY_KEYRING, type Keyring } from "../../../security/encryption/keyring.js";
 import { callRedis } from "../errors.js";
 import type { RedisKeys } from "../keys.js";
-import { runPipeline } from "../pipeline.js";
+import { runPipeline, Keyspace } from "../pipeline.js";
 import { RedisScript } from "../script.js";
 
-/** A buffer of pending writes. It enforces its own size limit. */
-export interface WriteBuffer {
-  readonly isEmpty: () => boolean;
-  /** Removes a batch from the buffer and writes it. */
-  readonly writeBatch: () => Promise<unknown>;
-  /** Drops the buffer after a failed write. */
-  readonly discard: () => void;
-}
-
-class BackgroundWrites {
-  readonly #buffer: WriteBuffer;
+/** Drains a buffer of pending writes. A subclass enforces its own size limit. */
+abstract class BackgroundWriter extends Keyspace {
   #isWriting = false;
 
-  constructor(buffer: WriteBuffer) {
-    this.#buffer = buffer;
-  }
+  /** Removes a batch from the buffer and writes it. Returns undefined if the buffer is empty. */
+  protected abstract writeBatch(): Promise<unknown> | undefined;
+  /** Drops the buffer after a failed write. */
+  protected abstract discard(): void;
 
-  /** Starts draining the buffer, unless that is already in progress. */
-  wake(): void {
-    if (!this.#isWriting) void this.#write();
-  }
-
-  async #write(): Promise<void> {
+  protected async drain(): Promise<void> {
+    if (this.#isWriting) return;
     this.#isWriting = true;
     try {
-      while (!this.#buffer.isEmpty()) await this.#buffer.writeBatch();
+      for (let write = this.writeBatch(); write; write = this.writeBatch()) await write;
     } catch {
       // Ignore all errors. Nothing depends on these writes, and Redis outages are reported elsewhere.
-      this.#buffer.discard();
+      this.discard();
     } finally {
       this.#isWriting = false;
     }
@@ -65,23 +52,9 @@ interface BufferedLine {
   readonly line: Buffer;
 }
 
-export class LogWriter {
-  readonly #redis: Redis;
-  readonly #keys: RedisKeys;
-  readonly #keyring: Keyring;
+export class LogWriter extends BackgroundWriter {
   #buffer: BufferedLine[] = [];
   #bufferedBytes = 0;
-  readonly #writes = new BackgroundWrites({
-    isEmpty: () => this.#buffer.length === 0,
-    writeBatch: () => this.#writeBatch(),
-    discard: () => this.#discard(),
-  });
-
-  constructor(redis: Redis, keys: RedisKeys, keyring = EMPTY_KEYRING) {
-    this.#redis = redis;
-    this.#keys = keys;
-    this.#keyring = keyring;
-  }
 
   /** Buffers lines to be written soon. Lines that exceed the buffer's limit are dropped. */
   enqueue(updates: readonly AttemptLines[]): void {
@@ -93,7 +66,7 @@ export class LogWriter {
         this.#buffer.push({ taskId, fence, line });
       }
     }
-    this.#writes.wake();
+    void this.drain();
   }
 
   /**
@@ -103,16 +76,9 @@ export class LogWriter {
    */
   async append(taskId: string, lines: readonly TaskLogLine[], maxLines?: number): Promise<number> {
     const encodedLines = lines.map((line) => this.#encodeLine(taskId, line));
-    const key = this.#keys.log(taskId);
-    await callRedis(() =>
-      logScript.run(this.#redis, this.#keys.prefix, [
-        taskId,
-        0,
-        encodedLines.length,
-        ...encodedLines,
-      ]),
-    );
-    const replies = await runPipeline(this.#redis, (pipeline) => {
+    const key = this.keys.log(taskId);
+    await logScript.call(this, [taskId, 0, encodedLines.length, ...encodedLines]);
+    const replies = await runPipeline(this.redis, (pipeline) => {
       // An empty stream would keep its last ID, and reject the first line of the new log.
       if (maxLines === 0) pipeline.del(key);
       else if (maxLines !== undefined) pipeline.xtrim(key, "MAXLEN", maxLines);
@@ -122,17 +88,17 @@ export class LogWriter {
   }
 
   #encodeLine(taskId: string, line: TaskLogLine): Buffer {
-    return Buffer.from(TaskLogLine.encode(encryptLine(taskId, line, this.#keyring)).finish());
+    return Buffer.from(TaskLogLine.encode(encryptLine(taskId, line, this.keyring)).finish());
   }
 
-  async #writeBatch(): Promise<void> {
+  protected writeBatch(): Promise<unknown> | undefined {
     const batch = this.#buffer.splice(0, MAX_LINES_PER_WRITE);
+    if (batch.length === 0) return undefined;
     for (const { line } of batch) this.#bufferedBytes -= line.length;
-    const args = argumentsOf(batch);
-    await callRedis(() => logScript.run(this.#redis, this.#keys.prefix, args));
+    return logScript.call(this, argumentsOf(batch));
   }
 
-  #discard(): void {
+  protected discard(): void {
     this.#buffer = [];
     this.#bufferedBytes = 0;
   }
@@ -170,22 +136,8 @@ export interface AttemptProgress {
   readonly data?: string | undefined;
 }
 
-export class ProgressWriter {
-  readonly #redis: Redis;
-  readonly #keys: RedisKeys;
-  readonly #keyring: Keyring;
+export class ProgressWriter extends BackgroundWriter {
   readonly #buffer = new Map<string, AttemptProgress>();
-  readonly #writes = new BackgroundWrites({
-    isEmpty: () => this.#buffer.size === 0,
-    writeBatch: () => this.#writeBatch(),
-    discard: () => this.#buffer.clear(),
-  });
-
-  constructor(redis: Redis, keys: RedisKeys, keyring: Keyring = EMPTY_KEYRING) {
-    this.#redis = redis;
-    this.#keys = keys;
-    this.#keyring = keyring;
-  }
 
   /** Buffers the latest progress of each task. Updates that exceed the buffer's limit are dropped. */
   enqueue(updates: readonly AttemptProgress[]): void {
@@ -194,11 +146,12 @@ export class ProgressWriter {
         this.#buffer.set(update.taskId, update);
       }
     }
-    this.#writes.wake();
+    void this.drain();
   }
 
-  async #writeBatch(): Promise<void> {
+  protected writeBatch(): Promise<unknown> | undefined {
     const batch = [...this.#buffer.values()].slice(0, MAX_TASKS_PER_WRITE);
+    if (batch.length === 0) return undefined;
     for (const { taskId } of batch) this.#buffer.delete(taskId);
     const args = batch.flatMap(({ taskId, fence, percent, data }) => {
       if (data === undefined) return [taskId, fence, percent];
@@ -207,10 +160,14 @@ export class ProgressWriter {
       return [
         taskId,
         fence,
-        `${hasPercent ? percent : ""} ${encryptProgress(taskId, data, this.#keyring)}`,
+        `${hasPercent ? percent : ""} ${encryptProgress(taskId, data, this.keyring)}`,
       ];
     });
-    await callRedis(() => progressScript.run(this.#redis, this.#keys.prefix, args));
+    return progressScript.call(this, args);
+  }
+
+  protected discard(): void {
+    this.#buffer.clear();
   }
 }
 
@@ -225,32 +182,24 @@ export interface Settings {
   readonly tables: Uint8Array;
 }
 
-export class SettingsWriter {
-  readonly #redis: Redis;
-  readonly #keys: RedisKeys;
+export class SettingsWriter extends BackgroundWriter {
   #newest: Settings | undefined;
-  readonly #writes = new BackgroundWrites({
-    isEmpty: () => this.#newest === undefined,
-    writeBatch: () => this.#writeNewest(),
-    discard: () => (this.#newest = undefined),
-  });
-
-  constructor(redis: Redis, keys: RedisKeys) {
-    this.#redis = redis;
-    this.#keys = keys;
-  }
 
   enqueue(settings: Settings): void {
     this.#newest = settings;
-    this.#writes.wake();
+    void this.drain();
   }
 
-  async #writeNewest(): Promise<void> {
+  protected writeBatch(): Promise<unknown> | undefined {
     const settings = this.#newest;
-    if (settings === undefined) return;
+    if (settings === undefined) return undefined;
     this.#newest = undefined;
     const args = [settings.index, Buffer.from(settings.tables)];
-    await callRedis(() => settingsScript.run(this.#redis, this.#keys.prefix, args));
+    return settingsScript.call(this, args);
+  }
+
+  protected discard(): void {
+    this.#newest = undefined;
   }
 }
 

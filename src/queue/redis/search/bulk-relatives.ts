@@ -4,7 +4,7 @@ import { OnDependencyFailure, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { runPipeline } from "../pipeline.js";
 import { decodeRunState, definitionOf } from "../records/run-state.js";
 import type { RelatedTask, RelatedTasks } from "./bulk-order.js";
-import type { TaskSearchParts } from "./task-search.js";
+import type { TaskStore } from "../task-store.js";
 
 const TASKS_PER_READ = 1_000;
 const SETS_PER_READ = 100;
@@ -30,7 +30,7 @@ type SetRead =
 
 /** Every method throws RedisUnavailable if Redis does not respond. */
 export class RelativesReader {
-  readonly #parts: TaskSearchParts;
+  readonly #store: TaskStore;
   readonly #isOrdered: (queue: string) => boolean;
   readonly #tasks = new Map<string, RelatedTask>();
   readonly #awaitedIds = new Set<string>();
@@ -38,8 +38,8 @@ export class RelativesReader {
   /** For each ordered key, the sequence above which its tasks have been read. */
   readonly #keysReadAbove = new Map<string, number>();
 
-  constructor(parts: TaskSearchParts, isOrdered: (queue: string) => boolean) {
-    this.#parts = parts;
+  constructor(store: TaskStore, isOrdered: (queue: string) => boolean) {
+    this.#store = store;
     this.#isOrdered = isOrdered;
   }
 
@@ -105,10 +105,7 @@ export class RelativesReader {
   }
 
   async #load(ids: readonly string[], { select }: RelativesQuery): Promise<RelatedTask[]> {
-    const [states, selected] = await Promise.all([
-      this.#parts.store.encodedStates(ids),
-      select(ids),
-    ]);
+    const [states, selected] = await Promise.all([this.#store.encodedStates(ids), select(ids)]);
     return ids.flatMap((id, i) => {
       const stored = states[i];
       return stored ? [this.add(id, stored, selected.has(id))] : [];
@@ -116,7 +113,7 @@ export class RelativesReader {
   }
 
   #setsOf(task: RelatedTask, { followsWaiters, followsChildren }: RelativesQuery): SetRead[] {
-    const { keys } = this.#parts;
+    const { keys } = this.#store;
     const { id, orderedKey: prefix } = task;
     // A running task also blocks older tasks that were retried.
     const sequence = task.isRunning ? -1 : task.sequence;
@@ -136,7 +133,7 @@ export class RelativesReader {
   }
 
   async #readMembers(sets: readonly SetRead[]): Promise<{ ids: string[]; rest: SetRead[] }> {
-    const { redis, keys } = this.#parts;
+    const { redis, keys } = this.#store;
     const replies = (await runPipeline(redis, (pipeline) => {
       for (const set of sets) {
         if (set.kind === "key") {

@@ -9,7 +9,8 @@ import { RelativesReader } from "./bulk-relatives.js";
 import { rangeAfter, type Order, type SequenceRange } from "./sequence-index.js";
 import type { TaskFilter } from "./task-filter.js";
 import type { IdPage } from "./task-list.js";
-import type { TaskSearch, TaskSearchParts, Visitor } from "./task-search.js";
+import { type Visitor, TaskSearch, type SearchQuery } from "./task-search.js";
+import { Keyspace } from "../pipeline.js";
 
 /** A plan covers at most `tasks` matching tasks, and scans at most `searched` tasks to find them. */
 export const PLAN_LIMITS = { tasks: 20_000, searched: 200_000 };
@@ -35,22 +36,12 @@ interface Plan {
   readonly rest: SequenceRange | undefined;
 }
 
-interface ScanLimits {
-  readonly order: Order;
-  readonly waitLimitMs: number;
-  readonly maxSearched?: number;
-}
+type ScanLimits = Pick<SearchQuery, "waitLimitMs" | "maxSearched"> & { readonly order: Order };
 
-export class BulkSelector {
-  readonly #parts: TaskSearchParts;
-  readonly #search: TaskSearch;
+export class BulkSelector extends Keyspace {
+  readonly #search = new TaskSearch(this);
   /** Least recently used first. */
   readonly #plans = new Map<string, Plan>();
-
-  constructor(parts: TaskSearchParts, search: TaskSearch) {
-    this.#parts = parts;
-    this.#search = search;
-  }
 
   /**
    * Returns the next page, assuming that the previous one was applied.
@@ -84,7 +75,7 @@ export class BulkSelector {
 
   async #plan(query: BulkQuery, cursor: BulkCursor): Promise<Plan> {
     const { action, withDescendants, isOrdered } = query;
-    const relatives = new RelativesReader(this.#parts, isOrdered);
+    const relatives = new RelativesReader(this.#search, isOrdered);
     // Failed tasks have no index by key, so consecutive plans of a retry must start with the oldest tasks.
     const order = action === "retry" ? "oldest" : "newest";
     const limits = { order, waitLimitMs: Infinity, maxSearched: PLAN_LIMITS.searched } as const;
@@ -106,7 +97,7 @@ export class BulkSelector {
     const { id = randomInt(1, 2 ** 48), offset = 0 } = cursor.plan ?? {};
     const end = offset + query.limit;
     const planned = plan.ids.slice(offset, end);
-    const states = await this.#parts.store.encodedStates(planned);
+    const states = await this.#search.encodedStates(planned);
     const ids = planned.filter((_, i) => {
       const stored = states[i];
       if (!stored || hasFinishedSince(stored, cursor.startedAtMs)) return false;

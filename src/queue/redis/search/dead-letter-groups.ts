@@ -2,9 +2,8 @@
 import { commonCauses, commonMessage } from "../../../contract/error-groups.js";
 import { TaskError, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { decryptError } from "../../../security/encryption/decrypt.js";
-import type { Keyring } from "../../../security/encryption/keyring.js";
-import { errorGroupKey, errorGroupOf, type TaskFilter } from "./task-filter.js";
-import { cursorOf, decodeCursor } from "./task-list.js";
+import { errorGroupKey, errorGroupOf } from "./task-filter.js";
+import { cursorOf, decodeCursor, type ScanPage, type ScanQuery } from "./task-list.js";
 import { StateView } from "../records/state-view.js";
 import type { TaskSearch } from "./task-search.js";
 
@@ -24,34 +23,22 @@ export interface DeadLetterGroup {
   lastDiedAtMs: number;
 }
 
-export interface GroupQuery extends TaskFilter {
-  /** `nextCursor` of the previous response to the same query. */
-  readonly cursor?: string | undefined;
-  /** Time limit for the scan. */
-  readonly waitLimitMs: number;
-}
-
-export interface GroupPage {
+export interface GroupPage extends ScanPage {
   /** Largest first. */
   readonly groups: readonly DeadLetterGroup[];
-  /** Undefined once all dead tasks are in a group. */
-  readonly nextCursor: string | undefined;
-  /** Number of tasks scanned. */
-  readonly searched: number;
 }
 
 /** @throws InvalidCursor, RedisUnavailable */
 export async function groupDeadLetters(
   search: TaskSearch,
-  keyring: Keyring,
-  { cursor, ...query }: GroupQuery,
+  { cursor, ...query }: ScanQuery,
 ): Promise<GroupPage> {
   const after = cursor === undefined ? undefined : decodeCursor(cursor);
   const groups = new Map<string, DeadLetterGroup>();
   const deadQuery = { ...query, statuses: [TaskStatus.DEAD], after };
   const { next, searched } = await search.run(deadQuery, (id, state) => {
     const view = new StateView(state);
-    addToGroup(groups, id, view, decryptError(id, TaskError.decode(view.error), keyring));
+    addToGroup(groups, id, view, decryptError(id, TaskError.decode(view.error), search.keyring));
     return groups.size < MAX_GROUPS;
   });
   return {

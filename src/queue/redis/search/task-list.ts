@@ -1,13 +1,10 @@
 // Lists filtered tasks in pages. The cost of a page does not depend on the total number of tasks.
-import type { Redis } from "ioredis";
 import { approximateTaskBytes } from "../../../contract/input/request-limits.js";
 import { type Task, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { InvalidCursor } from "../errors.js";
-import type { RedisKeys } from "../keys.js";
-import { runPipeline } from "../pipeline.js";
+import { runPipeline, chunksOf } from "../pipeline.js";
 import { decodeRunState, type RunState } from "../records/run-state.js";
 import { storedWaitReason } from "../records/task-view.js";
-import type { TaskStore } from "../task-store.js";
 import type { Order } from "./sequence-index.js";
 import { type TaskFilter, hasOtherFilters } from "./task-filter.js";
 import { type SearchResult, type TaskSearch, sourcesOf } from "./task-search.js";
@@ -31,36 +28,29 @@ export interface ListQuery extends TaskFilter {
   readonly waitLimitMs?: number | undefined;
 }
 
-export interface TaskPage {
-  readonly tasks: readonly Task[];
+/** A scan that the caller continues with a cursor. */
+export interface ScanQuery extends TaskFilter {
+  /** `nextCursor` of the previous response to the same query. */
+  readonly cursor?: string | undefined;
+  /** Time limit for the scan. */
+  readonly waitLimitMs: number;
+}
+
+export interface ScanPage {
   /** Undefined at the end. With filters, a page may be short or empty and not be the last. */
   readonly nextCursor: string | undefined;
   /** Number of tasks scanned. */
   readonly searched: number;
 }
 
+export interface TaskPage extends ScanPage {
+  readonly tasks: readonly Task[];
+}
+
 export interface IdPage {
   readonly ids: readonly string[];
   /** Undefined at the end. */
   readonly nextCursor: string | undefined;
-}
-
-/**
- * Returns one page of tasks with their data and results.
- * @throws InvalidCursor, RedisUnavailable
- */
-export async function listTasks(
-  search: TaskSearch,
-  store: TaskStore,
-  query: ListQuery,
-): Promise<TaskPage> {
-  const states = new Map<string, RunState>();
-  const searchResult = await scanPage(
-    search,
-    query,
-    (id, state) => states.set(id, decodeRunState(state)).size,
-  );
-  return readPage(store, states, searchResult);
 }
 
 /**
@@ -87,17 +77,15 @@ function scanPage(
   );
 }
 
-async function readPage(
-  store: TaskStore,
-  states: ReadonlyMap<string, RunState>,
-  { next, searched }: SearchResult,
-): Promise<TaskPage> {
+/** Returns one page of tasks with their data and results. */
+export async function listTasks(search: TaskSearch, query: ListQuery): Promise<TaskPage> {
+  const states = new Map<string, RunState>();
+  const add = (id: string, state: Buffer): number => states.set(id, decodeRunState(state)).size;
+  const { next, searched } = await scanPage(search, query, add);
   const tasks: Task[] = [];
-  const entries = [...states];
   let textLength = 0;
-  for (let start = 0; start < entries.length; start += TASKS_PER_READ) {
-    const batch = new Map(entries.slice(start, start + TASKS_PER_READ));
-    for (const task of await store.tasks(batch, "without-stacks")) {
+  for (const batch of chunksOf([...states], TASKS_PER_READ)) {
+    for (const task of await search.tasks(new Map(batch), "without-stacks")) {
       textLength +=
         approximateTaskBytes(task) + (task.result?.length ?? 0) + (task.job?.data.length ?? 0);
       const last = tasks.at(-1);
@@ -138,46 +126,36 @@ export function decodeCursor(cursor: string): number {
 // Counts the tasks that match a filter. Uses set sizes if the sets hold exactly the matching tasks, and scans
 // otherwise.
 
-export interface CountQuery extends TaskFilter {
+export interface CountQuery extends ScanQuery {
   readonly statuses: readonly TaskStatus[];
-  /** `nextCursor` of the previous count for the same query. The caller sums the partial counts. */
-  readonly cursor?: string | undefined;
-  /** Time limit for the scan. */
-  readonly waitLimitMs: number;
 }
 
-export interface TaskCount {
+export interface TaskCount extends ScanPage {
+  /** The caller sums the counts of all pages. */
   readonly count: number;
   /** By reason, if the filter has `waitingFor`. */
   readonly waitingFor?: ReadonlyMap<string, number> | undefined;
-  /** Undefined once all are counted. */
-  readonly nextCursor: string | undefined;
-  /** Number of tasks scanned. */
-  readonly searched: number;
 }
 
 const BY_STATUS: ReadonlySet<keyof TaskFilter> = new Set(["statuses"]);
 const BY_QUEUE: ReadonlySet<keyof TaskFilter> = new Set(["statuses", "queues"]);
 
-interface CountContext {
-  readonly redis: Redis;
-  readonly keys: RedisKeys;
-  readonly search: TaskSearch;
-}
-
 /** @throws InvalidCursor, RedisUnavailable */
 export async function countTasks(
-  context: CountContext,
+  search: TaskSearch,
   { cursor, ...query }: CountQuery,
 ): Promise<TaskCount> {
   const after = cursor === undefined ? undefined : decodeCursor(cursor);
   const countedBySize = query.statuses.filter((status) => allMembersMatch(status, query));
   const countedByScan = query.statuses.filter((status) => !countedBySize.includes(status));
-  let count = after === undefined ? await sizeOf(context, countedBySize, query.queues) : 0;
+  let count =
+    after === undefined
+      ? await sizeOf(search, { statuses: countedBySize, queues: query.queues })
+      : 0;
   if (countedByScan.length === 0) return { count, nextCursor: undefined, searched: 0 };
   const scanQuery = { ...query, statuses: countedByScan, after };
   const waitingFor = query.waitingFor && new Map<string, number>();
-  const { next, searched } = await context.search.run(scanQuery, (_, state) => {
+  const { next, searched } = await search.run(scanQuery, (_, state) => {
     if (waitingFor !== undefined) {
       const reason = storedWaitReason(state);
       waitingFor.set(reason, (waitingFor.get(reason) ?? 0) + 1);
@@ -188,14 +166,10 @@ export async function countTasks(
   return { count, waitingFor, nextCursor: cursorOf(next), searched };
 }
 
-async function sizeOf(
-  { redis, keys }: CountContext,
-  statuses: readonly TaskStatus[],
-  queues: readonly string[] | undefined,
-): Promise<number> {
-  if (statuses.length === 0) return 0;
-  const sources = await sourcesOf(redis, keys, { statuses, queues });
-  const sizes = await runPipeline(redis, (pipeline) => {
+async function sizeOf(search: TaskSearch, filter: TaskFilter): Promise<number> {
+  if (filter.statuses?.length === 0) return 0;
+  const sources = await sourcesOf(search, filter);
+  const sizes = await runPipeline(search.redis, (pipeline) => {
     for (const key of sources) pipeline.zcard(key);
   });
   return (sizes as number[]).reduce((sum, size) => sum + size, 0);

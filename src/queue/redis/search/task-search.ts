@@ -1,17 +1,14 @@
 // Scans tasks in submission order for matches, within a time limit. The caller can continue from where a scan
 // stopped.
-import type { Redis } from "ioredis";
 import { KeyScope, TaskStatus } from "../../../gen/mesh/v1/task.js";
-import type { Keyring } from "../../../security/encryption/keyring.js";
 import { scopedKey } from "../../state/definition-rules.js";
 import { MAX_PRIORITY } from "../../../contract/input/define-task.js";
 import { callRedis } from "../errors.js";
-import { type RedisKeys, laneName } from "../keys.js";
-import { runPipeline } from "../pipeline.js";
-import { asText, readPackedSequence } from "../records/message-pack.js";
+import { laneName } from "../keys.js";
+import { runPipeline, Keyspace } from "../pipeline.js";
 import { definitionOf } from "../records/run-state.js";
 import { StateView } from "../records/state-view.js";
-import type { TaskStore } from "../task-store.js";
+import { TaskStore } from "../task-store.js";
 import {
   rangeAfter,
   readMerged,
@@ -21,6 +18,7 @@ import {
   FULL_RANGE,
 } from "./sequence-index.js";
 import { type TaskFilter, TaskMatcher } from "./task-filter.js";
+import { unindexedKeyCandidates } from "../migration.js";
 
 /**
  * The number of tasks in the first step, and the maximum in any step. The node and Redis serve other requests
@@ -60,26 +58,7 @@ interface CheckedTask extends IndexedTask {
   readonly state: Buffer | undefined;
 }
 
-export interface TaskSearchParts {
-  readonly redis: Redis;
-  readonly keys: RedisKeys;
-  readonly store: TaskStore;
-  readonly keyring: Keyring;
-}
-
-export class TaskSearch {
-  readonly #redis: Redis;
-  readonly #keys: RedisKeys;
-  readonly #store: TaskStore;
-  readonly #keyring: Keyring;
-
-  constructor({ redis, keys, store, keyring }: TaskSearchParts) {
-    this.#redis = redis;
-    this.#keys = keys;
-    this.#store = store;
-    this.#keyring = keyring;
-  }
-
+export class TaskSearch extends TaskStore {
   /** @throws RedisUnavailable */
   async run(query: SearchQuery, visit: Visitor): Promise<SearchResult> {
     const { ids = [] } = query;
@@ -92,11 +71,10 @@ export class TaskSearch {
       );
     }
     if (ids.length > 0) return this.#searchIds(ids, query, visit);
-    const context = { redis: this.#redis, keys: this.#keys, store: this.#store };
     const [sources, range] = await Promise.all([
-      sourcesOf(this.#redis, this.#keys, query),
+      sourcesOf(this, query),
       // A task is submitted before it finishes.
-      sequenceRangeOf(context, { ...query, toMs: query.toMs ?? query.finishedToMs }),
+      sequenceRangeOf(this, { ...query, toMs: query.toMs ?? query.finishedToMs }),
     ]);
     if (sources.length === 0) return { next: undefined, searched: 0 };
     const { above, below } = query.within ?? FULL_RANGE;
@@ -114,13 +92,13 @@ export class TaskSearch {
     visit: Visitor,
   ): Promise<SearchResult> {
     const { order = "newest", after, maxSearched = Infinity } = query;
-    const matcher = new TaskMatcher(query, this.#keyring);
+    const matcher = new TaskMatcher(query, this.keyring);
     const deadlineMs = performance.now() + query.waitLimitMs;
     let range = after === undefined ? within : rangeAfter(within, after, order);
     let searched = 0;
     // The first step suffices if most tasks match. Otherwise the steps grow.
     for (let count = FIRST_STEP_TASKS; ; count = Math.min(MAX_STEP_TASKS, count * 4)) {
-      const { tasks, isExhausted } = await readMerged(this.#redis, sources, range, order, count);
+      const { tasks, isExhausted } = await readMerged(this.redis, sources, range, order, count);
       const checked = await this.#matchTasks(tasks, matcher);
       const isLastStep = isExhausted && checked.length === tasks.length;
       const { visitedCount, isFull } = visitMatches(checked, visit);
@@ -142,9 +120,9 @@ export class TaskSearch {
   ): Promise<SearchResult> {
     const { order = "newest", after, within = FULL_RANGE } = query;
     const { above, below } = after === undefined ? within : rangeAfter(within, after, order);
-    const matcher = new TaskMatcher(query, this.#keyring);
+    const matcher = new TaskMatcher(query, this.keyring);
     const tasks: IndexedTask[] = [];
-    for (const [i, state] of (await this.#store.encodedStates(ids)).entries()) {
+    for (const [i, state] of (await this.encodedStates(ids)).entries()) {
       if (state === null) continue;
       const { sequence } = new StateView(state);
       if (sequence > above && sequence < below) {
@@ -168,16 +146,15 @@ export class TaskSearch {
    * and leaves the rest to the next step.
    */
   async #matchTasks(tasks: readonly IndexedTask[], matcher: TaskMatcher): Promise<CheckedTask[]> {
-    const states = await this.#store.encodedStates(tasks.map(({ id }) => id));
+    const states = await this.encodedStates(tasks.map(({ id }) => id));
     const matches = states.map((state) => (state === null ? "no" : matcher.match(state)));
     const separateDataIds = tasks.filter((_, i) => matches[i] === "by-data").map(({ id }) => id);
-    const data =
-      separateDataIds.length === 0 ? undefined : await this.#store.firstData(separateDataIds);
+    const data = await this.firstData(separateDataIds);
     const checked: CheckedTask[] = [];
     for (const [i, task] of tasks.entries()) {
       let isMatch = matches[i] === "yes";
       if (matches[i] === "by-data") {
-        const text = data?.get(task.id);
+        const text = data.get(task.id);
         const state = states[i];
         if (text === undefined || !state) break;
         isMatch = matcher.match(state, text) === "yes";
@@ -188,37 +165,17 @@ export class TaskSearch {
   }
 
   /** The candidates for the filter's key, unless the sets of `sourcesOf` contain them all. */
-  async #keyCandidates({
-    idempotencyKey,
-    uniqueKey,
-    queues = [],
-    types = [],
-  }: TaskFilter): Promise<string[] | undefined> {
-    const redis = this.#redis;
-    if (idempotencyKey !== undefined) {
-      const names = [
-        idempotencyKey,
-        ...queues.map((queue) =>
-          scopedKey({ keyScope: KeyScope.QUEUE, queue, type: "" }, idempotencyKey),
-        ),
-        ...types.map((type) =>
-          scopedKey({ keyScope: KeyScope.TYPE, queue: "", type }, idempotencyKey),
-        ),
-      ];
-      const values = await callRedis(() =>
-        redis.mgetBuffer(names.map((name) => this.#keys.idempotent(name))),
-      );
-      return [
-        ...new Set(values.flatMap((value) => (value ? asText(readPackedSequence(value)[1]) : []))),
-      ];
-    }
-    if (uniqueKey === undefined) return undefined;
-    // An unfinished task that an earlier release stored is not in the index yet.
-    const index = this.#keys.keyed("unique", uniqueKey);
-    const ownerId = await callRedis(() => redis.get(this.#keys.unique(uniqueKey)));
-    if (ownerId === null || (await callRedis(() => redis.zscore(index, ownerId))) !== null)
-      return undefined;
-    return [ownerId, ...(await callRedis(() => redis.zrange(index, 0, "-1")))];
+  async #keyCandidates(filter: TaskFilter): Promise<string[] | undefined> {
+    const { idempotencyKey: key, uniqueKey, queues = [], types = [] } = filter;
+    if (key === undefined)
+      return uniqueKey === undefined ? undefined : unindexedKeyCandidates(this, uniqueKey);
+    const names = [
+      key,
+      ...queues.map((queue) => scopedKey({ keyScope: KeyScope.QUEUE, queue, type: "" }, key)),
+      ...types.map((type) => scopedKey({ keyScope: KeyScope.TYPE, queue: "", type }, key)),
+    ];
+    // A search also finds the task of a key that has expired.
+    return [...new Set((await this.idempotent(names, 0)).values())];
   }
 }
 
@@ -246,64 +203,32 @@ const MAY_HAVE_ERROR: readonly TaskStatus[] = [
 ];
 
 /** Keys of sets ordered by sequence. Empty if no task can match. */
-export async function sourcesOf(
-  redis: Redis,
-  keys: RedisKeys,
-  {
-    statuses = [],
-    queues = [],
-    error = "",
-    errorGroup = "",
-    parent,
-    uniqueKey,
-    debounceKey,
-    waitingFor = [],
-    finishedFromMs,
-    finishedToMs,
-  }: TaskFilter,
-): Promise<readonly string[]> {
+export async function sourcesOf(keyspace: Keyspace, filter: TaskFilter): Promise<string[]> {
+  const { keys } = keyspace;
+  const { statuses = [], error = "", errorGroup = "", parent, uniqueKey, debounceKey } = filter;
   if (uniqueKey !== undefined) return [keys.keyed("unique", uniqueKey)];
   if (debounceKey !== undefined) return [keys.keyed("debounce", debounceKey)];
   if (parent !== undefined) return [keys.children(parent)];
-  if (waitingFor.length > 0) return [keys.scheduled];
+  if (filter.waitingFor?.length) return [keys.scheduled];
   if (statuses.length === 0 && errorGroup !== "") return [keys.dead];
   if (statuses.length === 0 && error === "")
-    return (finishedFromMs ?? finishedToMs) === undefined
+    return (filter.finishedFromMs ?? filter.finishedToMs) === undefined
       ? [keys.all]
       : [keys.completed, keys.dead, keys.cancelled];
   const wantedStatuses = statuses.length === 0 ? MAY_HAVE_ERROR : [...new Set(statuses)];
-  const lanes = wantedStatuses.includes(TaskStatus.PENDING)
-    ? await lanesOf(redis, keys, queues)
-    : [];
-  return [...lanes, ...wantedStatuses.flatMap((status) => setsOf(keys, status))];
-}
-
-function setsOf(keys: RedisKeys, status: TaskStatus): readonly string[] {
-  switch (status) {
-    case TaskStatus.SCHEDULED:
-      return [keys.scheduled];
-    case TaskStatus.RUNNING:
-      return [keys.running];
-    case TaskStatus.COMPLETED:
-      return [keys.completed];
-    case TaskStatus.DEAD:
-      return [keys.dead];
-    case TaskStatus.CANCELLED:
-      return [keys.cancelled];
-    case TaskStatus.UNSPECIFIED:
-    case TaskStatus.PENDING:
-    case TaskStatus.FAILED:
-    case TaskStatus.UNRECOGNIZED:
-      return [];
-  }
+  const lanes = wantedStatuses.includes(TaskStatus.PENDING) ? await lanesOf(keyspace, filter) : [];
+  const sets = new Map([
+    [TaskStatus.SCHEDULED, keys.scheduled],
+    [TaskStatus.RUNNING, keys.running],
+    [TaskStatus.COMPLETED, keys.completed],
+    [TaskStatus.DEAD, keys.dead],
+    [TaskStatus.CANCELLED, keys.cancelled],
+  ]);
+  return [...lanes, ...wantedStatuses.flatMap((status) => sets.get(status) ?? [])];
 }
 
 /** Pending tasks have one set per lane. */
-async function lanesOf(
-  redis: Redis,
-  keys: RedisKeys,
-  queues: readonly string[],
-): Promise<readonly string[]> {
+async function lanesOf({ redis, keys }: Keyspace, { queues = [] }: TaskFilter): Promise<string[]> {
   if (queues.length > 0) {
     const priorities = Array.from({ length: MAX_PRIORITY + 1 }, (_, priority) => priority);
     return [...new Set(queues)].flatMap((queue) =>
@@ -323,29 +248,16 @@ const PRECISION_TASKS = 64;
 /** A task may be sequenced after one submitted slightly later, for example if its key had to be looked up. */
 const SLACK_MS = 10_000;
 
-export interface SubmissionTimes {
-  /** At this time or later, milliseconds since the epoch. */
-  readonly fromMs?: number | undefined;
-  /** Before this time. */
-  readonly toMs?: number | undefined;
-}
-
-interface SearchContext {
-  readonly redis: Redis;
-  readonly keys: RedisKeys;
-  readonly store: TaskStore;
-}
-
 /** The range contains every task of the period, and possibly others. */
 async function sequenceRangeOf(
-  context: SearchContext,
-  { fromMs, toMs }: SubmissionTimes,
+  store: TaskStore,
+  { fromMs, toMs }: TaskFilter,
 ): Promise<SequenceRange> {
   if (fromMs === undefined && toMs === undefined) return FULL_RANGE;
-  const count = await callRedis(() => context.redis.zcard(context.keys.all));
+  const count = await callRedis(() => store.redis.zcard(store.keys.all));
   const [first, last] = await Promise.all([
-    fromMs === undefined ? FULL_RANGE : bracketTime(context, fromMs - SLACK_MS, count),
-    toMs === undefined ? FULL_RANGE : bracketTime(context, toMs + SLACK_MS, count),
+    fromMs === undefined ? FULL_RANGE : bracketTime(store, fromMs - SLACK_MS, count),
+    toMs === undefined ? FULL_RANGE : bracketTime(store, toMs + SLACK_MS, count),
   ]);
   return { above: first.above, below: last.below };
 }
@@ -354,18 +266,14 @@ async function sequenceRangeOf(
  * Two sequences that bracket a submission time. Ranks shift as tasks are added and removed, but a task's
  * sequence and time stay valid once read.
  */
-async function bracketTime(
-  context: SearchContext,
-  atMs: number,
-  count: number,
-): Promise<SequenceRange> {
+async function bracketTime(store: TaskStore, atMs: number, count: number): Promise<SequenceRange> {
   let { above, below } = FULL_RANGE;
   let [low, high] = [0, count];
   while (high - low > PRECISION_TASKS) {
     const stride = (high - low) / (PROBES + 1);
     const start = low;
     const ranks = Array.from({ length: PROBES }, (_, i) => Math.floor(start + stride * (i + 1)));
-    const times = await timesAt(context, ranks);
+    const times = await timesAt(store, ranks);
     for (const { rank, sequence, createdAtMs } of times) {
       if (createdAtMs < atMs) {
         low = Math.max(low, rank);
@@ -382,13 +290,13 @@ async function bracketTime(
 }
 
 async function timesAt(
-  { redis, keys, store }: SearchContext,
+  store: TaskStore,
   ranks: readonly number[],
 ): Promise<{ rank: number; sequence: number; createdAtMs: number }[]> {
-  const idsByRank = (await runPipeline(redis, (pipeline) => {
-    for (const rank of ranks) pipeline.zrange(keys.all, rank, String(rank));
+  const idsByRank = (await runPipeline(store.redis, (pipeline) => {
+    for (const rank of ranks) pipeline.zrange(store.keys.all, rank, String(rank));
   })) as string[][];
-  const states = await store.states(idsByRank.flat());
+  const states = await store.getStates(idsByRank.flat());
   return ranks.flatMap((rank, i) => {
     const state = states.get(idsByRank[i]?.[0] ?? "");
     if (state === undefined) return [];
