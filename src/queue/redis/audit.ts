@@ -1,13 +1,12 @@
 // Checks every task and set in Redis for inconsistencies. Each step examines a few hundred tasks in one atomic
 // script, so a busy queue causes no false findings.
 import { randomUUID } from "node:crypto";
-import type { Redis } from "ioredis";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import { parseApplied } from "./apply/applied-value.js";
 import { callRedis, RedisBehind, CountingLost } from "./errors.js";
-import type { RedisKeys } from "./keys.js";
 import { storedStatus } from "./records/stored-enums.js";
 import { RedisScript } from "./script.js";
+import { chunksOf, pairsOf, type KeyspaceOptions } from "./pipeline.js";
 
 /** A step of this size takes about a millisecond of Redis time. */
 const TASKS_PER_STEP = 200;
@@ -28,11 +27,7 @@ export interface StoredRunningTask {
   readonly changedIndex: number;
 }
 
-export interface RedisAuditOptions {
-  readonly redis: Redis;
-  readonly keys: RedisKeys;
-  /** Tasks counted per step. Smaller in tests. */
-  readonly countedPerStep?: number;
+export interface RedisAuditOptions extends CountAuditOptions {
   /** The minimum applied index that every read must reflect. Default 0. */
   readonly minIndex?: number;
   /** Called for each finding as it is found. */
@@ -52,28 +47,40 @@ export class RedisAudit {
   ): Promise<{ readonly tasks: number; readonly running: readonly StoredRunningTask[] }> {
     const running: StoredRunningTask[] = [];
     let tasks = 0;
-    for await (const ids of this.#taskIds(signal)) {
+    const { redis, keys } = this.#options;
+    // Scans key names, so that it also finds tasks that are in no set.
+    const prefix = keys.task("");
+    const pattern = `${prefix.replace(/[*?[\]\\]/g, "\\$&")}*`;
+    const scanKeys: Scan = (at) => redis.scan(at, "MATCH", pattern, "COUNT", TASKS_PER_STEP);
+    for await (const names of pagesOf(scanKeys, signal)) {
+      const ids = names.map((name) => name.slice(prefix.length));
       tasks += ids.length;
       running.push(...(await this.checkTasks("", ids)));
     }
     for (const set of await this.#sets()) {
-      for await (const ids of this.#members(set, signal)) await this.checkTasks(set, ids);
+      const scanSet: Scan = (at) => redis.zscan(set, at, "COUNT", TASKS_PER_STEP);
+      for await (const scored of pagesOf(scanSet, signal)) {
+        const ids = pairsOf(scored).map(([id]) => id);
+        await this.checkTasks(set.slice(keys.prefix.length), ids);
+      }
     }
     return { tasks, running };
   }
 
   /** Checks the given tasks. Resolves with those that are running. */
   async checkTasks(set: string, ids: readonly string[]): Promise<StoredRunningTask[]> {
-    const { redis, keys, onFinding, minIndex = 0 } = this.#options;
+    const { onFinding, minIndex = 0 } = this.#options;
     const running: StoredRunningTask[] = [];
-    for (let start = 0; start < ids.length; start += TASKS_PER_STEP) {
-      const batch = ids.slice(start, start + TASKS_PER_STEP);
-      const reply = await callRedis(() => auditScript.run(redis, keys.prefix, [set, ...batch]));
+    for (const batch of chunksOf(ids, TASKS_PER_STEP)) {
+      const reply = await auditScript.call<unknown>(this.#options, [set, ...batch]);
       const [applied, findings, runningRows] = reply as [Buffer, Buffer[], Buffer[]];
       const { index } = parseApplied(applied.toString("latin1"));
       if (index < minIndex) throw new RedisBehind(index, minIndex);
-      for (const [taskId = "", text = ""] of chunk(findings, 2)) onFinding({ taskId, text });
-      for (const [taskId = "", nodeId = "", fence, changed] of chunk(runningRows, 4)) {
+      for (const [taskId, text] of pairsOf(findings.map(String))) onFinding({ taskId, text });
+      for (const [taskId = "", nodeId = "", fence, changed] of chunksOf(
+        runningRows.map(String),
+        4,
+      )) {
         running.push({ taskId, nodeId, fence: Number(fence), changedIndex: Number(changed) });
       }
     }
@@ -85,71 +92,31 @@ export class RedisAudit {
    * @throws CountingLost if Redis repeatedly loses writes during the count
    */
   async checkCounts(signal: AbortSignal): Promise<void> {
-    for (const { queue, status, stored, actual } of await auditCounts(this.#options, signal)) {
-      const state = TaskStatus[status].toLowerCase();
-      const text = `${stored} ${state} tasks are counted in the queue ${queue}, which has ${actual}`;
-      this.#options.onFinding({ taskId: "", text });
-    }
-  }
-
-  /** Scans key names, so that it also finds tasks that are in no set. */
-  async *#taskIds(signal: AbortSignal): AsyncIterable<readonly string[]> {
-    const { redis, keys } = this.#options;
-    const start = keys.task("");
-    const pattern = `${start.replace(/[*?[\]\\]/g, "\\$&")}*`;
-    let cursor = "0";
-    do {
-      signal.throwIfAborted();
-      const position = cursor;
-      const [next, names] = await callRedis(() =>
-        redis.scan(position, "MATCH", pattern, "COUNT", TASKS_PER_STEP),
-      );
-      cursor = next;
-      if (names.length > 0) yield names.map((name) => name.slice(start.length));
-    } while (cursor !== "0");
+    for (const finding of await auditCounts(this.#options, signal))
+      this.#options.onFinding(finding);
   }
 
   async #sets(): Promise<string[]> {
     const { redis, keys } = this.#options;
     const lanes = await callRedis(() => redis.zrange(keys.lanes, 0, "-1"));
-    const taskSets = [keys.all, keys.due, keys.scheduled, keys.running, keys.completed, keys.dead];
-    const retentionSets = [
-      keys.cancelled,
-      keys.endedCompleted,
-      keys.endedDead,
-      keys.endedCancelled,
-    ];
-    const setKeys = [
-      ...taskSets,
-      ...retentionSets,
-      keys.deadlines,
-      keys.held,
-      ...lanes.map((lane) => keys.lane(lane)),
-    ];
-    return setKeys.map((key) => key.slice(keys.prefix.length));
-  }
-
-  async *#members(set: string, signal: AbortSignal): AsyncIterable<readonly string[]> {
-    const { redis, keys } = this.#options;
-    let cursor = "0";
-    do {
-      signal.throwIfAborted();
-      const offset = cursor;
-      const [next, pairs] = await callRedis(() =>
-        redis.zscan(keys.prefix + set, offset, "COUNT", TASKS_PER_STEP),
-      );
-      cursor = next;
-      yield pairs.filter((_, position) => position % 2 === 0);
-    } while (cursor !== "0");
+    const { all, due, deadlines, held } = keys;
+    const statusSets = [keys.scheduled, keys.running, keys.completed, keys.dead, keys.cancelled];
+    const retentionSets = [keys.endedCompleted, keys.endedDead, keys.endedCancelled];
+    const laneSets = lanes.map((lane) => keys.lane(lane));
+    return [all, due, ...statusSets, ...retentionSets, deadlines, held, ...laneSets];
   }
 }
 
-function chunk(values: readonly Buffer[], size: number): string[][] {
-  const chunks: string[][] = [];
-  for (let start = 0; start < values.length; start += size) {
-    chunks.push(values.slice(start, start + size).map((value) => value.toString("utf8")));
-  }
-  return chunks;
+type Scan = (cursor: string) => Promise<[cursor: string, page: string[]]>;
+
+async function* pagesOf(scan: Scan, signal: AbortSignal): AsyncIterable<readonly string[]> {
+  let cursor = "0";
+  do {
+    signal.throwIfAborted();
+    const [next, page] = await callRedis(() => scan(cursor));
+    cursor = next;
+    yield page;
+  } while (cursor !== "0");
 }
 
 // The count audit recounts each queue's tasks by status. The counting-*.lua scripts keep it exact while the
@@ -172,21 +139,9 @@ const COUNTING_LOST = {
     new CountingLost(`the tasks were not counted: ${cause.message}`, { cause }),
 };
 
-export interface CountAuditOptions {
-  readonly redis: Redis;
-  readonly keys: RedisKeys;
+export interface CountAuditOptions extends KeyspaceOptions {
   /** Tasks counted per step. Smaller in tests. */
   readonly countedPerStep?: number;
-}
-
-/** A stored count that differs from the actual number of tasks. */
-export interface CountMismatch {
-  readonly queue: string;
-  readonly status: TaskStatus;
-  /** The count stored in Redis. */
-  readonly stored: number;
-  /** The actual number of tasks. */
-  readonly actual: number;
 }
 
 /**
@@ -196,7 +151,7 @@ export interface CountMismatch {
 export async function auditCounts(
   options: CountAuditOptions,
   signal: AbortSignal,
-): Promise<readonly CountMismatch[]> {
+): Promise<readonly AuditFinding[]> {
   for (let attempt = 1; ; attempt += 1) {
     try {
       return await runCount(options, signal);
@@ -206,32 +161,19 @@ export async function auditCounts(
   }
 }
 
-async function runCount(
-  { redis, keys, countedPerStep = TASKS_COUNTED_PER_STEP }: CountAuditOptions,
-  signal: AbortSignal,
-): Promise<readonly CountMismatch[]> {
+async function runCount(options: CountAuditOptions, signal: AbortSignal): Promise<AuditFinding[]> {
   const owner = randomUUID();
-  const mismatches: CountMismatch[] = [];
-  const run = (script: RedisScript, args: readonly (string | number)[]): Promise<unknown> =>
-    callRedis(() => script.run(redis, keys.prefix, args), COUNTING_LOST);
-  await run(beginScript, [owner, LEASE_MS]);
+  const findings: AuditFinding[] = [];
+  await beginScript.call(options, [owner, LEASE_MS], COUNTING_LOST);
   for (let step = 0; ; step += 1) {
     signal.throwIfAborted();
-    const reply = await run(nextScript, [owner, step, countedPerStep, QUEUES_PER_STEP]);
-    const [isDone, ...differences] = reply as [number, ...Buffer[]];
-    mismatches.push(...parseMismatches(differences.map((value) => value.toString("utf8"))));
-    if (isDone === 1) return mismatches;
-  }
-}
-
-function* parseMismatches(differences: readonly string[]): Iterable<CountMismatch> {
-  for (let position = 0; position < differences.length; position += 4) {
-    const [queue = "", status, stored, actual] = differences.slice(position, position + 4);
-    yield {
-      queue,
-      status: storedStatus(Number(status)),
-      stored: Number(stored),
-      actual: Number(actual),
-    };
+    const args = [owner, step, options.countedPerStep ?? TASKS_COUNTED_PER_STEP, QUEUES_PER_STEP];
+    const [isDone, ...differences] = await nextScript.call<unknown[]>(options, args, COUNTING_LOST);
+    for (const [queue, status, stored, actual] of chunksOf(differences.map(String), 4)) {
+      const state = TaskStatus[storedStatus(Number(status))].toLowerCase();
+      const text = `${stored} ${state} tasks are counted in the queue ${queue}, which has ${actual}`;
+      findings.push({ taskId: "", text });
+    }
+    if (isDone === 1) return findings;
   }
 }

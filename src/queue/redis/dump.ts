@@ -2,11 +2,10 @@
 // scripts dump-*.lua and before-images.lua do the work.
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Redis } from "ioredis";
 import { callRedis, DumpLost } from "./errors.js";
-import type { RedisKeys } from "./keys.js";
 import { RedisScript } from "./script.js";
 import { MAX_TASKS_PER_ENTRY } from "../state/committed-entry.js";
+import { chunksOf, pairsOf, type KeyspaceOptions } from "./pipeline.js";
 
 /** A dump that is not read for this long is considered abandoned. */
 const LEASE_MS = 30_000;
@@ -50,9 +49,7 @@ export type DumpPiece =
   | { readonly kind: "tasks"; readonly tasks: readonly StoredTask[] }
   | { readonly kind: "keys"; readonly keys: readonly StoredKey[] };
 
-export interface RedisDumpOptions {
-  readonly redis: Redis;
-  readonly keys: RedisKeys;
+export interface RedisDumpOptions extends KeyspaceOptions {
   readonly maxImageBytes?: number;
   readonly leaseMs?: number;
   /**
@@ -93,8 +90,7 @@ export class RedisDump {
       maxImageBytes,
       options.hasTtl === true ? 1 : 0,
     ];
-    const reply = await runScript(options, beginScript, args);
-    const applied = (reply as Buffer).toString("latin1");
+    const applied = (await beginScript.call(options, args)).toString("latin1");
     if (applied === "") return undefined;
     const [index, term] = applied.split(" ");
     return new RedisDump(options, owner, Number(index), Number(term));
@@ -118,13 +114,13 @@ export class RedisDump {
     for (;;) {
       const startMs = performance.now();
       const args = [this.#owner, this.#step, maxItemsPerPiece, MAX_BYTES_PER_PIECE];
-      const [kind, ...values] = (await runScript(this.#options, nextScript, args)) as Buffer[];
+      const [kind, ...values] = await nextScript.call<Buffer[]>(this.#options, args, DUMP_LOST);
       this.#step += 1;
       if (kind?.toString("latin1") === "end") break;
       const elapsedMs = performance.now() - startMs;
       if (values.length === 0) continue;
       if (kind?.toString("latin1") === "keys") yield* keyPieces(values);
-      else yield { kind: "tasks", tasks: tasksOf(values) };
+      else yield { kind: "tasks", tasks: chunksOf(values, 4).map(taskOf) };
       await sleep(Math.min(MAX_PAUSE_MS, PAUSE_FACTOR * elapsedMs));
     }
     await this.finish();
@@ -135,31 +131,13 @@ export class RedisDump {
    * @throws RedisUnavailable
    */
   async finish(): Promise<void> {
-    await runScript(this.#options, endScript, [this.#owner]);
+    await endScript.call(this.#options, [this.#owner]);
   }
 }
 
-function runScript(
-  { redis, keys }: RedisDumpOptions,
-  script: RedisScript,
-  args: readonly (string | number)[],
-): Promise<unknown> {
-  return callRedis(() => script.run(redis, keys.prefix, args), DUMP_LOST);
-}
-
-function tasksOf(values: readonly Buffer[]): StoredTask[] {
-  const tasks: StoredTask[] = [];
-  for (let offset = 0; offset < values.length; offset += 4) {
-    const [id, state, data, steps] = values.slice(offset, offset + 4);
-    if (id === undefined || state === undefined || data === undefined) break;
-    tasks.push({
-      id: id.toString("utf8"),
-      state,
-      data,
-      steps: steps?.length === 0 ? undefined : steps,
-    });
-  }
-  return tasks;
+function taskOf(row: readonly Buffer[]): StoredTask {
+  const [id, state, data, steps] = row as [Buffer, Buffer, Buffer, Buffer];
+  return { id: id.toString("utf8"), state, data, steps: steps.length === 0 ? undefined : steps };
 }
 
 /**
@@ -169,9 +147,7 @@ function tasksOf(values: readonly Buffer[]): StoredTask[] {
 function* keyPieces(values: readonly Buffer[]): Generator<DumpPiece> {
   let keys: StoredKey[] = [];
   let bytes = 0;
-  for (let offset = 0; offset < values.length; offset += 2) {
-    const [key, value] = values.slice(offset, offset + 2);
-    if (key === undefined || value === undefined) break;
+  for (const [key, value] of pairsOf(values)) {
     if (bytes > MAX_BYTES_PER_PIECE) {
       yield { kind: "keys", keys };
       keys = [];

@@ -4,9 +4,10 @@ import { randomUUID } from "node:crypto";
 import type { Redis } from "ioredis";
 import { ownerArgument, type QueueOwner } from "./apply/applied-value.js";
 import type { DumpPiece } from "./dump.js";
-import { callRedis, RestoreInterrupted } from "./errors.js";
+import { RestoreInterrupted } from "./errors.js";
 import type { RedisKeys } from "./keys.js";
-import { RedisScript } from "./script.js";
+import { RedisScript, type ScriptArguments } from "./script.js";
+import { Keyspace } from "./pipeline.js";
 
 /** A call blocks Redis, for about 10 ms at this size. */
 const MAX_ITEMS_PER_CALL = 1_024;
@@ -42,9 +43,7 @@ export interface RestoreOptions {
   readonly signal: AbortSignal;
 }
 
-export class RedisRestorer {
-  readonly #redis: Redis;
-  readonly #keys: RedisKeys;
+export class RedisRestorer extends Keyspace {
   readonly #owner: () => QueueOwner | undefined;
 
   /** @param owner the mesh whose snapshots are loaded, once it is known */
@@ -53,8 +52,7 @@ export class RedisRestorer {
     keys: RedisKeys,
     owner: () => QueueOwner | undefined = () => undefined,
   ) {
-    this.#redis = redis;
-    this.#keys = keys;
+    super({ redis, keys });
     this.#owner = owner;
   }
 
@@ -69,18 +67,13 @@ export class RedisRestorer {
     const { foundIndex, leaderTerm, signal } = options;
     const token = randomUUID();
     const mesh = ownerArgument(this.#owner());
-    await this.#call(beginScript, [
-      token,
-      leaderTerm,
-      source.index,
-      foundIndex,
-      mesh,
-      Number(source.hasCompletedTasks === true),
-    ]);
+    const hasCompleted = Number(source.hasCompletedTasks === true);
+    const beginArgs = [token, leaderTerm, source.index, foundIndex, mesh, hasCompleted];
+    await beginScript.call(this, beginArgs, RESTORE_INTERRUPTED);
     let step = 0;
-    const runStep = (script: RedisScript, args: readonly (string | number | Buffer)[]) => {
+    const runStep = (script: RedisScript, args: ScriptArguments) => {
       signal.throwIfAborted();
-      return this.#call(script, [token, step++, ...args]);
+      return script.call<unknown>(this, [token, step++, ...args], RESTORE_INTERRUPTED);
     };
     while ((await runStep(clearScript, [MAX_ITEMS_PER_CALL])) !== 0);
     for await (const piece of source.content) {
@@ -107,11 +100,10 @@ export class RedisRestorer {
    * @throws RestoreInterrupted if Redis is not at `from`, RedisUnavailable, RedisRefused
    */
   async skip(from: number, to: number, term: number): Promise<void> {
-    await this.#call(skipScript, [from, to, term, ownerArgument(this.#owner())]);
-  }
-
-  #call(script: RedisScript, args: readonly (string | number | Buffer)[]): Promise<unknown> {
-    const run = () => script.run(this.#redis, this.#keys.prefix, args);
-    return callRedis(run, RESTORE_INTERRUPTED);
+    await skipScript.call(
+      this,
+      [from, to, term, ownerArgument(this.#owner())],
+      RESTORE_INTERRUPTED,
+    );
   }
 }
