@@ -152,6 +152,9 @@ export function toRedisError(cause: unknown): RedisUnavailable | RedisRefused {
   if (cause instanceof Error) Reflect.deleteProperty(cause, "command");
   if (!isErrorReply(cause)) return new RedisUnavailable(cause);
   const code = errorCode(cause);
+  const detail = cause.message.slice(cause.message.indexOf(" ") + 1);
+  if (code === "FOREIGNMESH") return new ForeignMeshData(detail);
+  if (code === "LATERLAYOUT") return new UnsupportedLayout(Number(detail));
   if (MIGRATING_CODES.has(code))
     return new RedisUnavailable(new Error(MIGRATING_MESSAGE, { cause }));
   if (!TRANSIENT_CODES.has(code) && !SCRIPT_KILLED_PATTERN.test(cause.message))
@@ -174,23 +177,7 @@ export async function callRedis<T>(
     return await call();
   } catch (error) {
     if (isErrorReply(error) && errorCode(error) === mapping?.code) throw mapping.toError(error);
-    throw asUnusableDataError(error) ?? toRedisError(error);
-  }
-}
-
-/** Recognizes the errors that scripts return for another mesh's data or a later release's layout. */
-export function asUnusableDataError(
-  error: unknown,
-): ForeignMeshData | UnsupportedLayout | undefined {
-  if (!isErrorReply(error)) return undefined;
-  const detail = error.message.slice(error.message.indexOf(" ") + 1);
-  switch (errorCode(error)) {
-    case "FOREIGNMESH":
-      return new ForeignMeshData(detail);
-    case "LATERLAYOUT":
-      return new UnsupportedLayout(Number(detail));
-    default:
-      return undefined;
+    throw toRedisError(error);
   }
 }
 

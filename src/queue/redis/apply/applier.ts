@@ -1,8 +1,6 @@
 // Applies committed log entries to Redis, in log order, together with the applied index.
 import type { Redis } from "ioredis";
-import { bytesOf } from "../../../contract/input/variable-rules.js";
 import { checkCommandAccess } from "../../../platform/redis/access.js";
-import { errorCode, isErrorReply } from "../../../platform/redis/error-reply.js";
 import {
   type AppliedValue,
   classifyOwnership,
@@ -14,22 +12,19 @@ import {
 } from "./applied-value.js";
 import { type ApplyOutcome, decodeOutcomes } from "./apply-outcome.js";
 import { encodeEntries } from "./command-encoder.js";
-import { estimateTaskCount } from "./command-cost.js";
+import { costOf } from "./command-cost.js";
 import type { CommittedEntry } from "../../state/committed-entry.js";
 import { STATE_LAYOUT } from "../../state/snapshot-format.js";
 import {
   AppliedIndexMismatch,
-  asUnusableDataError,
   callRedis,
   ForeignMeshData,
   UnsupportedLayout,
   RedisRefused,
   RedisUnavailable,
-  toRedisError,
 } from "../errors.js";
 import type { RedisKeys } from "../keys.js";
-import { runPipeline } from "../pipeline.js";
-import { submissionsOf } from "../../state/definition-rules.js";
+import { runPipeline, Keyspace, type KeyspaceOptions } from "../pipeline.js";
 import { RedisScript } from "../script.js";
 
 /**
@@ -48,9 +43,7 @@ const DEFAULT_MAX_EVENT_BYTES = 134_217_728;
 
 const applyScript = new RedisScript("apply.lua");
 
-export interface RedisApplierOptions {
-  readonly redis: Redis;
-  readonly keys: RedisKeys;
+export interface RedisApplierOptions extends KeyspaceOptions {
   /** Approximate maximum length of the event stream, in records. Default 10,000. */
   readonly maxEventRecords?: number;
   /** Approximate maximum size of the event stream. Default 128 MiB. */
@@ -60,20 +53,13 @@ export interface RedisApplierOptions {
 }
 
 /** The only writer of the queue's state. Calls of `apply` must not overlap. */
-export class RedisApplier {
-  readonly #redis: Redis;
-  readonly #keys: RedisKeys;
-  readonly #maxEventRecords: number;
-  readonly #maxEventBytes: () => number;
-  readonly #owner: () => QueueOwner | undefined;
+export class RedisApplier extends Keyspace {
+  readonly #options: RedisApplierOptions;
   #isApplying = false;
 
-  constructor({ redis, keys, maxEventRecords, maxEventBytes, owner }: RedisApplierOptions) {
-    this.#redis = redis;
-    this.#keys = keys;
-    this.#maxEventRecords = maxEventRecords ?? DEFAULT_MAX_EVENT_RECORDS;
-    this.#maxEventBytes = maxEventBytes ?? (() => DEFAULT_MAX_EVENT_BYTES);
-    this.#owner = owner ?? (() => undefined);
+  constructor(options: RedisApplierOptions) {
+    super(options);
+    this.#options = options;
   }
 
   /**
@@ -83,12 +69,12 @@ export class RedisApplier {
    */
   async appliedIndex(): Promise<number> {
     try {
-      const [restoring, applied] = await runPipeline(this.#redis, (pipeline) =>
-        pipeline.exists(this.#keys.restoring).get(this.#keys.applied),
+      const [restoring, applied] = await runPipeline(this.redis, (pipeline) =>
+        pipeline.exists(this.keys.restoring).get(this.keys.applied),
       );
       if (restoring === 1) return PARTIALLY_UPDATED;
       const value = parseApplied(applied as string | null);
-      return classifyOwnership(value, this.#owner()) === "superseded"
+      return classifyOwnership(value, this.#options.owner?.()) === "superseded"
         ? PARTIALLY_UPDATED
         : value.index;
     } catch (error) {
@@ -104,13 +90,13 @@ export class RedisApplier {
    * @throws RedisRefused if a command is denied, RedisUnavailable
    */
   async checkPermissions(): Promise<void> {
-    const denied = await callRedis(() => checkCommandAccess(this.#redis, this.#keys.prefix));
+    const denied = await callRedis(() => checkCommandAccess(this.redis, this.keys.prefix));
     if (denied !== undefined) throw new RedisRefused(new Error(denied.reason));
   }
 
   /** @throws RedisUnavailable */
   async appliedEntry(): Promise<RedisPosition> {
-    return readAppliedEntry(this.#redis, this.#keys);
+    return readAppliedEntry(this.redis, this.keys);
   }
 
   /**
@@ -145,22 +131,26 @@ export class RedisApplier {
     const last = entries.at(-1);
     if (first === undefined || last === undefined) return [];
     const { packed, payloads } = encodeEntries(entries);
+    const { maxEventRecords = DEFAULT_MAX_EVENT_RECORDS, maxEventBytes } = this.#options;
     const args = [
       first.index - 1,
       last.index,
       last.term,
       packed,
-      `${this.#maxEventRecords} ${this.#maxEventBytes()}`,
-      ownerArgument(this.#owner()),
+      `${maxEventRecords} ${maxEventBytes?.() ?? DEFAULT_MAX_EVENT_BYTES}`,
+      ownerArgument(this.#options.owner?.()),
       ...payloads,
     ];
-    let reply: unknown;
+    const toError = ({ message }: Error): Error =>
+      new AppliedIndexMismatch(Number(message.split(" ")[1]), first.index - 1, earlierOutcomes);
     try {
-      reply = await applyScript.run(this.#redis, this.#keys.prefix, args);
+      return decodeOutcomes(
+        await applyScript.call(this, args, { code: "APPLIEDMISMATCH", toError }),
+      );
     } catch (error) {
-      throw applyError(error, first.index - 1, earlierOutcomes);
+      if (!(error instanceof RedisUnavailable)) throw error;
+      throw new RedisUnavailable(error.cause, earlierOutcomes);
     }
-    return decodeOutcomes(reply as Buffer);
   }
 }
 
@@ -179,27 +169,7 @@ export async function unusableReason(
 
 /** @throws RedisUnavailable */
 export async function readAppliedEntry(redis: Redis, keys: RedisKeys): Promise<AppliedValue> {
-  let value: string | null;
-  try {
-    value = await redis.get(keys.applied);
-  } catch (error) {
-    throw toRedisError(error);
-  }
-  return parseApplied(value);
-}
-
-function applyError(
-  error: unknown,
-  expected: number,
-  earlierOutcomes: readonly ApplyOutcome[],
-): Error {
-  if (isErrorReply(error) && errorCode(error) === "APPLIEDMISMATCH") {
-    return new AppliedIndexMismatch(Number(error.message.split(" ")[1]), expected, earlierOutcomes);
-  }
-  const classified = asUnusableDataError(error) ?? toRedisError(error);
-  return classified instanceof RedisUnavailable
-    ? new RedisUnavailable(classified.cause, earlierOutcomes)
-    : classified;
+  return parseApplied(await callRedis(() => redis.get(keys.applied)));
 }
 
 function assertContiguous(entries: readonly CommittedEntry[]): void {
@@ -215,8 +185,7 @@ function* splitIntoCalls(entries: readonly CommittedEntry[]): Iterable<readonly 
   let callTasks = 0;
   let callTextLength = 0;
   for (const entry of entries) {
-    const entryTasks = estimateTaskCount(entry.batch);
-    const entryText = textLength(entry);
+    const { tasks: entryTasks, textLength: entryText } = costOf(entry.batch);
     const isFull =
       callTasks + entryTasks > MAX_TASKS_PER_CALL ||
       callTextLength + entryText > MAX_TEXT_PER_CALL ||
@@ -232,29 +201,4 @@ function* splitIntoCalls(entries: readonly CommittedEntry[]): Iterable<readonly 
     callTextLength += entryText;
   }
   if (call.length > 0) yield call;
-}
-
-/** Total length of the entry's potentially large text fields. */
-function textLength(entry: CommittedEntry): number {
-  let length = 0;
-  for (const { kind } of entry.batch?.commands ?? []) {
-    if (kind?.$case === "submit") {
-      for (const task of kind.value.tasks) length += task.data.length;
-    } else if (kind?.$case === "recordSteps") {
-      for (const { value } of kind.value.steps) length += value.length;
-    } else if (kind?.$case === "writeVariables") {
-      for (const { write } of kind.value.writes) length += write ? bytesOf(write) : 0;
-    } else if (kind?.$case === "transact") {
-      for (const { ending, changes } of kind.value.transactions) {
-        const outcome = ending?.$case === "finish" ? ending.value.outcome : undefined;
-        if (outcome?.$case === "completed") length += outcome.value.length;
-        for (const { task } of submissionsOf(changes)) length += task?.value.data.length ?? 0;
-      }
-    } else if (kind?.$case === "finish") {
-      for (const { outcome } of kind.value.outcomes) {
-        if (outcome?.$case === "completed") length += outcome.value.length;
-      }
-    }
-  }
-  return length;
 }

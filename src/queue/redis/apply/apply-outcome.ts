@@ -22,10 +22,11 @@ export interface DuplicateTask {
 }
 
 /** `status` is the task's previous status, or UNSPECIFIED if it does not exist. */
-export type CancelResult =
-  | { readonly id: string; readonly result: "cancelled"; readonly status: TaskStatus }
-  | { readonly id: string; readonly result: "not-found"; readonly status: TaskStatus }
-  | { readonly id: string; readonly result: "ended"; readonly status: TaskStatus };
+export interface CancelResult {
+  readonly id: string;
+  readonly result: "cancelled" | "not-found" | "ended";
+  readonly status: TaskStatus;
+}
 
 /** `status` is the task's previous status, or UNSPECIFIED if it does not exist. */
 export type RetryResult =
@@ -112,27 +113,27 @@ export function decodeOutcomes(bytes: Buffer): readonly ApplyOutcome[] {
   });
 }
 
+/** By the task's previous status. Any other status is final. */
+const CANCEL_RESULTS: Partial<Record<TaskStatus, CancelResult["result"]>> = {
+  [TaskStatus.UNSPECIFIED]: "not-found",
+  [TaskStatus.SCHEDULED]: "cancelled",
+  [TaskStatus.PENDING]: "cancelled",
+  [TaskStatus.RUNNING]: "cancelled",
+};
+const CONTRADICTIONS: Partial<Record<TaskStatus, Contradiction["reason"]>> = {
+  [TaskStatus.UNSPECIFIED]: "not-found",
+  [TaskStatus.SCHEDULED]: "not-due",
+  [TaskStatus.RUNNING]: "running",
+};
+
 function decodeCancelResult(packed: Packed): CancelResult {
-  const [idField, statusField] = asArray(packed);
-  const id = asText(idField);
-  const status = statusOf(statusField);
-  switch (status) {
-    case TaskStatus.UNSPECIFIED:
-      return { id, result: "not-found", status };
-    case TaskStatus.SCHEDULED:
-    case TaskStatus.PENDING:
-    case TaskStatus.RUNNING:
-      return { id, result: "cancelled", status };
-    default:
-      return { id, result: "ended", status };
-  }
+  const { id, status } = idAndStatus(packed);
+  return { id, result: CANCEL_RESULTS[status] ?? "ended", status };
 }
 
 function decodeRetryResult(packed: Packed): RetryResult {
-  const [idField, statusField, stateField] = asArray(packed);
-  const id = asText(idField);
-  const status = statusOf(statusField);
-  const state = asBytes(stateField);
+  const { id, status } = idAndStatus(packed);
+  const state = asBytes(asArray(packed)[2]);
   if (state.length > 0) {
     const current = decodeRunState(state);
     if (current.status === TaskStatus.SCHEDULED) return { id, result: "waiting", status };
@@ -143,20 +144,11 @@ function decodeRetryResult(packed: Packed): RetryResult {
 }
 
 function decodeContradiction(packed: Packed): Contradiction {
-  const [idField, statusField] = asArray(packed);
-  const id = asText(idField);
-  switch (statusOf(statusField)) {
-    case TaskStatus.UNSPECIFIED:
-      return { id, reason: "not-found" };
-    case TaskStatus.SCHEDULED:
-      return { id, reason: "not-due" };
-    case TaskStatus.RUNNING:
-      return { id, reason: "running" };
-    default:
-      return { id, reason: "ended" };
-  }
+  const { id, status } = idAndStatus(packed);
+  return { id, reason: CONTRADICTIONS[status] ?? "ended" };
 }
 
-function statusOf(field: Packed | undefined): TaskStatus {
-  return storedStatus(asNumber(field));
+function idAndStatus(packed: Packed): { id: string; status: TaskStatus } {
+  const [id, status] = asArray(packed);
+  return { id: asText(id), status: storedStatus(asNumber(status)) };
 }

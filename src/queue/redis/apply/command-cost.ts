@@ -1,6 +1,12 @@
 // Classifies commands by whether they change Redis and how many tasks they touch.
-import { itemCountOf } from "../../../contract/input/variable-rules.js";
-import type { Command, CommandBatch, OperateCommand } from "../../../gen/mesh/v1/command.js";
+import { itemCountOf, bytesOf } from "../../../contract/input/variable-rules.js";
+import type {
+  Command,
+  CommandBatch,
+  OperateCommand,
+  Finish,
+} from "../../../gen/mesh/v1/command.js";
+import { submissionsOf } from "../../state/definition-rules.js";
 
 /** Maximum tasks per Promote command, regardless of its limit. */
 export const MAX_PROMOTED = 4_096;
@@ -23,13 +29,51 @@ type TaskOperation = Extract<
   { readonly $case: "cancel" | "retry" | "edit" | "drop" }
 >;
 
-/** Estimates how many tasks a batch changes, as a measure of its cost in Redis. */
-export function estimateTaskCount(batch: CommandBatch | undefined): number {
+/** These change only the tables of the nodes. An edit is valid only inside an operation. */
+const SKIPPED_KINDS = [
+  "putSchedule",
+  "deleteSchedule",
+  "fireSchedule",
+  "pauseSchedule",
+  "syncSchedules",
+  "resolveOccurrences",
+  "releaseHolds",
+  "drainNode",
+  "configureQueue",
+  "recordWorkers",
+  "declareTypes",
+  "activateVersion",
+  "transfer",
+  "edit",
+] as const;
+const SKIPPED: ReadonlySet<string> = new Set(SKIPPED_KINDS);
+
+export type RedisCommand = Exclude<
+  Command["kind"],
+  { $case: (typeof SKIPPED_KINDS)[number] } | undefined
+>;
+
+/** The commands of a batch that change something in Redis. */
+export function redisCommandsOf(batch: CommandBatch | undefined): RedisCommand[] {
+  return (batch?.commands ?? []).map(({ kind }) => kind).filter(changesRedis);
+}
+
+function changesRedis(kind: Command["kind"]): kind is RedisCommand {
+  if (kind?.$case === "operate") return taskOperationOf(kind.value) !== undefined;
+  return kind !== undefined && !SKIPPED.has(kind.$case);
+}
+
+/** Estimates how many tasks a batch changes, and sums the length of its potentially large text fields. */
+export function costOf(batch: CommandBatch | undefined): { tasks: number; textLength: number } {
   let count = 0;
-  for (const { kind } of batch?.commands ?? []) {
-    switch (kind?.$case) {
+  let textLength = 0;
+  for (const kind of redisCommandsOf(batch)) {
+    switch (kind.$case) {
       case "submit":
-        for (const { after } of kind.value.tasks) count += 1 + after.length;
+        for (const { after, data } of kind.value.tasks) {
+          count += 1 + after.length;
+          textLength += data.length;
+        }
         break;
       case "keep":
         count += kind.value.tasks.length;
@@ -39,22 +83,30 @@ export function estimateTaskCount(batch: CommandBatch | undefined): number {
         break;
       case "finish":
         count += kind.value.outcomes.length;
+        for (const finish of kind.value.outcomes) textLength += resultLength(finish);
         break;
       case "recordSteps":
         count += kind.value.steps.length;
+        for (const { value } of kind.value.steps) textLength += value.length;
         break;
       case "writeVariables":
-        for (const { write } of kind.value.writes) count += 1 + (write ? itemCountOf(write) : 0);
+        for (const { write } of kind.value.writes) {
+          count += 1 + (write ? itemCountOf(write) : 0);
+          textLength += write ? bytesOf(write) : 0;
+        }
         break;
       case "transact":
-        for (const { changes } of kind.value.transactions) count += Math.max(1, changes.length / 3);
+        for (const { changes, ending } of kind.value.transactions) {
+          count += Math.max(1, changes.length / 3);
+          if (ending?.$case === "finish") textLength += resultLength(ending.value);
+          for (const { task } of submissionsOf(changes)) textLength += task?.value.data.length ?? 0;
+        }
         break;
       case "release":
         count += kind.value.releases.length;
         break;
       case "cancel":
       case "retry":
-      case "edit":
       case "drop":
       case "overdue":
         count += kind.value.taskIds.length;
@@ -71,64 +123,13 @@ export function estimateTaskCount(batch: CommandBatch | undefined): number {
       case "operate":
         count += taskOperationOf(kind.value)?.value.taskIds.length ?? 0;
         break;
-      case "putSchedule":
-      case "deleteSchedule":
-      case "fireSchedule":
-      case "pauseSchedule":
-      case "syncSchedules":
-      case "resolveOccurrences":
-      case "releaseHolds":
-      case "drainNode":
-      case "configureQueue":
-      case "recordWorkers":
-      case "declareTypes":
-      case "activateVersion":
-      case "transfer":
-      case undefined:
-        break;
     }
   }
-  return count;
+  return { tasks: count, textLength };
 }
 
-/** Whether Redis holds anything that the command changes. */
-export function changesRedis({ kind }: Command): boolean {
-  switch (kind?.$case) {
-    case "putSchedule":
-    case "deleteSchedule":
-    case "fireSchedule":
-    case "pauseSchedule":
-    case "syncSchedules":
-    case "resolveOccurrences":
-    case "releaseHolds":
-    case "drainNode":
-    case "configureQueue":
-    case "recordWorkers":
-    case "declareTypes":
-    case "activateVersion":
-    case "transfer":
-    case "edit": // An edit is valid only inside an operation.
-    case undefined:
-      return false;
-    case "operate":
-      return taskOperationOf(kind.value) !== undefined;
-    case "submit":
-    case "assign":
-    case "finish":
-    case "release":
-    case "recordSteps":
-    case "cancel":
-    case "retry":
-    case "promote":
-    case "drop":
-    case "expire":
-    case "overdue":
-    case "keep":
-    case "writeVariables":
-    case "transact":
-    case "settle":
-      return true;
-  }
+function resultLength({ outcome }: Finish): number {
+  return outcome?.$case === "completed" ? outcome.value.length : 0;
 }
 
 /** Returns the operation's command if it changes Redis. */

@@ -3,8 +3,6 @@
 import { createHash } from "node:crypto";
 import { isAscii } from "node:buffer";
 import type {
-  Command,
-  CommandBatch,
   Dead,
   EditCommand,
   ExpireCommand,
@@ -27,15 +25,16 @@ import { type CommittedEntry, MAX_TASKS_PER_ENTRY } from "../../state/committed-
 import { IDEMPOTENCY_WINDOW_MS, idempotencyKeyOf } from "../../state/definition-rules.js";
 import { laneName, NEVER_EXPIRES_MS, operationKey, retentionSuffix, variableKey } from "../keys.js";
 import {
-  changesRedis,
   MAX_EXPIRED,
   MAX_PROMOTED,
   MAX_SETTLED,
   taskOperationOf,
+  type RedisCommand,
+  redisCommandsOf,
 } from "./command-cost.js";
 import { PackedWriter } from "../records/message-pack.js";
 import { AWAITED_RELATIVES, encodeOptions, STORED_SEPARATELY } from "../records/run-state.js";
-import { TransactionEncoder } from "./transaction-encoder.js";
+import { TransactionEncoder, type SharedEncoders } from "./transaction-encoder.js";
 import type { Payload } from "../../../wire/payload.js";
 import type { StepWrite } from "../../../gen/mesh/v1/steps.js";
 
@@ -88,40 +87,33 @@ export interface EncodedEntries {
 
 class EntryWriter extends PackedWriter {
   readonly payloads: Payload[] = [];
+  /** That of the next new task. Sequences continue across all submissions in an entry. See taskSequence. */
+  sequence = 0;
 }
 
 export function encodeEntries(entries: readonly CommittedEntry[]): EncodedEntries {
-  const batches: { readonly index: number; readonly batch: CommandBatch }[] = [];
-  for (const { index, batch } of entries) {
-    if (batch?.commands.some(changesRedis) === true) batches.push({ index, batch });
-  }
+  const batches = entries
+    .map(({ index, batch }) => ({ index, batch, commands: redisCommandsOf(batch) }))
+    .filter(({ commands }) => commands.length > 0);
   if (batches.length === 0) return { packed: Buffer.alloc(0), payloads: [] };
-  const writer = new EntryWriter().array(batches.length);
-  for (const { index, batch } of batches) writeEntry(writer, index, batch);
-  return { packed: writer.finish(), payloads: writer.payloads };
-}
-
-function writeEntry(writer: EntryWriter, index: number, batch: CommandBatch): void {
-  const commands = batch.commands.filter(changesRedis);
-  const count = commands.length + commands.filter(hasSuspension).length;
-  writer.array(4).number(index).number(batch.atMs).array(count);
-  // Sequences continue across all submissions in the entry. See taskSequence.
-  let sequence = index * MAX_TASKS_PER_ENTRY;
-  for (const command of commands) {
-    if (command.kind?.$case === "transact")
-      sequence = writeTransact(writer, command.kind.value, sequence, batch.atMs);
-    else writeCommand(writer, command, sequence, batch.atMs);
-    if (command.kind?.$case === "submit") sequence += command.kind.value.tasks.length;
+  const w = new EntryWriter().array(batches.length);
+  for (const { index, batch, commands } of batches) {
+    const { atMs = 0, version = 0 } = batch ?? {};
+    const count = commands.length + commands.filter(hasSuspension).length;
+    w.array(4).number(index).number(atMs).array(count);
+    w.sequence = index * MAX_TASKS_PER_ENTRY;
+    for (const command of commands) writeCommand(w, command, atMs);
+    w.number(version);
   }
-  writer.number(batch.version ?? 0);
+  return { packed: w.finish(), payloads: w.payloads };
 }
 
-function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs: number): void {
-  switch (kind?.$case) {
+function writeCommand(w: EntryWriter, kind: RedisCommand, atMs: number): void {
+  switch (kind.$case) {
     case "submit": {
       const { tasks } = kind.value;
       writeHeader(w, KIND.submit, 3, tasks.length * 8);
-      tasks.forEach((task, position) => writeSubmitItem(w, task, sequence + position));
+      for (const task of tasks) writeSubmitItem(w, task);
       w.number(atMs + IDEMPOTENCY_WINDOW_MS);
       break;
     }
@@ -132,13 +124,9 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
       w.text(nodeId);
       break;
     }
-    case "finish": {
-      // Skip outcomes of a kind that this version does not know.
-      const outcomes = kind.value.outcomes.filter(({ outcome }) => outcome !== undefined);
-      writeHeader(w, KIND.finish, 2, outcomes.length * 7);
-      for (const item of outcomes) writeFinishItem(w, item);
+    case "finish":
+      writeFinishes(w, kind.value.outcomes);
       break;
-    }
     case "release":
       writeReleases(w, kind.value.releases);
       break;
@@ -146,25 +134,21 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
       writeSteps(w, kind.value.steps);
       break;
     case "cancel":
-      writeIds(w, KIND.cancel, kind.value.taskIds);
+    case "drop":
+      w.array(2).number(KIND[kind.$case]).texts(kind.value.taskIds);
       break;
     case "retry":
-      writeHeader(w, KIND.retry, 3, kind.value.taskIds.length);
-      for (const id of kind.value.taskIds) w.text(id);
+      w.array(3).number(KIND.retry).texts(kind.value.taskIds);
       writeRetryFlags(w, kind.value);
       break;
     case "keep":
       writeKeep(w, kind.value);
       break;
     case "writeVariables":
-      writeVariables(w, kind.value, sequence - (sequence % MAX_TASKS_PER_ENTRY), atMs);
-      break;
-    case "drop":
-      writeIds(w, KIND.drop, kind.value.taskIds);
+      writeVariables(w, kind.value, w.sequence - (w.sequence % MAX_TASKS_PER_ENTRY), atMs);
       break;
     case "overdue":
-      writeHeader(w, KIND.overdue, 3, kind.value.taskIds.length);
-      for (const id of kind.value.taskIds) w.text(id);
+      w.array(3).number(KIND.overdue).texts(kind.value.taskIds);
       w.message(TaskError, DEADLINE_EXCEEDED);
       break;
     case "settle":
@@ -180,50 +164,27 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
       writeOperate(w, kind.value);
       break;
     case "transact":
-    case "edit":
-    case "putSchedule":
-    case "deleteSchedule":
-    case "fireSchedule":
-    case "pauseSchedule":
-    case "syncSchedules":
-    case "resolveOccurrences":
-    case "releaseHolds":
-    case "drainNode":
-    case "configureQueue":
-    case "recordWorkers":
-    case "declareTypes":
-    case "activateVersion":
-    case "transfer":
-    case undefined:
+      writeTransact(w, kind.value, atMs);
       break;
   }
 }
 
-/** Returns the next unused sequence. */
-function writeTransact(
-  w: EntryWriter,
-  command: TransactCommand,
-  firstSequence: number,
-  atMs: number,
-): number {
-  let sequence = firstSequence;
+function writeTransact(w: EntryWriter, command: TransactCommand, atMs: number): void {
+  const shared: SharedEncoders = {
+    submitItem: (task) => writeSubmitItem(w, task),
+    editSource: (edit) => writeEditSource(w, edit),
+    ending: (end) =>
+      end.$case === "release" ? writeReleases(w, [end.value]) : writeFinishes(w, [end.value]),
+  };
   w.array(5).number(KIND.transact);
-  new TransactionEncoder(
-    w,
-    {
-      submitItem: (task) => writeSubmitItem(w, task, sequence++),
-      editSource: (edit) => writeEditSource(w, edit),
-      ending: ({ $case, value }) => {
-        if ($case === "release") writeReleases(w, [value]);
-        else {
-          writeHeader(w, KIND.finish, 2, 7);
-          writeFinishItem(w, value);
-        }
-      },
-    },
-    atMs,
-  ).write(command);
-  return sequence;
+  new TransactionEncoder(w, shared, atMs).write(command);
+}
+
+/** Skips outcomes of a kind that this version does not know. */
+function writeFinishes(w: PackedWriter, finishes: readonly Finish[]): void {
+  const known = finishes.filter(({ outcome }) => outcome !== undefined);
+  writeHeader(w, KIND.finish, 2, known.length * 7);
+  for (const item of known) writeFinishItem(w, item);
 }
 
 function writeExpire(w: EntryWriter, expire: ExpireCommand): void {
@@ -241,14 +202,12 @@ function writeExpire(w: EntryWriter, expire: ExpireCommand): void {
       .number(changedThrough);
   }
   w.number(Math.min(keyLimit, MAX_EXPIRED)).number(maxEventRecords);
-  const { ids = [] } = expire.redacted ?? {};
-  w.array(ids.length);
-  for (const id of ids) w.text(operationKey(id));
+  w.texts(expire.redacted?.ids.map(operationKey) ?? []);
 }
 
-function hasSuspension({ kind }: Command): boolean {
+function hasSuspension(kind: RedisCommand): boolean {
   return (
-    kind?.$case === "release" &&
+    kind.$case === "release" &&
     kind.value.releases.some(({ suspension }) => suspension !== undefined)
   );
 }
@@ -271,10 +230,7 @@ function writeReleases(w: PackedWriter, allReleases: readonly Release[]): void {
       .number(fence)
       .number(snoozeMs)
       .number(children ? AWAITED_RELATIVES[descendants === true ? "descendants" : "children"] : 0);
-    for (const names of [sleeps, events]) {
-      w.array(names.length);
-      for (const name of names) w.text(name);
-    }
+    w.texts(sleeps).texts(events);
   }
 }
 
@@ -290,8 +246,7 @@ function writeOperate(w: EntryWriter, operate: OperateCommand): void {
   const inner = taskOperationOf(operate);
   const { operation } = operate;
   if (inner === undefined || operation === undefined) return;
-  writeHeader(w, KIND.operate, 6, inner.value.taskIds.length);
-  for (const id of inner.value.taskIds) w.text(id);
+  w.array(6).number(KIND.operate).texts(inner.value.taskIds);
   w.number(KIND[inner.$case]).text(operationKey(operation.id)).number(operation.expiresAtMs);
   if (inner.$case === "retry") writeRetryFlags(w, inner.value);
   else if (inner.$case === "cancel" && inner.value.root !== undefined) w.text(inner.value.root);
@@ -355,23 +310,16 @@ function writeVariables(
     w.array(changes.length * 5);
     for (const { taskId, key, value, ttlMs, keepsTtl } of changes) {
       w.text(taskId).text(variableKey(queue, taskId, key));
-      if (value === undefined) w.boolean(false);
-      else w.text(value);
+      w.optional(value);
       w.number(ttlMs === undefined ? NEVER_EXPIRES_MS : atMs + ttlMs).boolean(keepsTtl);
     }
-    w.array(notices.length);
-    for (const notice of notices) w.text(notice);
+    w.texts(notices);
   }
 }
 
 /** Writes the start of a command of `length` values: its kind and the header of its item array. */
 function writeHeader(writer: PackedWriter, kind: number, length: number, itemValues: number): void {
   writer.array(length).number(kind).array(itemValues);
-}
-
-function writeIds(writer: PackedWriter, kind: number, ids: readonly string[]): void {
-  writeHeader(writer, kind, 2, ids.length);
-  for (const id of ids) writer.text(id);
 }
 
 /** Counts characters, so that a task is stored identically whether its payload is text or bytes. */
@@ -381,13 +329,13 @@ function isLarge(data: Payload): boolean {
   return isAscii(data) || data.toString().length > INLINE_TEXT_LENGTH;
 }
 
-function writeSubmitItem(writer: EntryWriter, task: TaskDefinition, sequence: number): void {
+function writeSubmitItem(writer: EntryWriter, task: TaskDefinition): void {
   const isStoredSeparately = isLarge(task.data);
   const stored = isStoredSeparately ? { ...task, data: "" } : task;
   writer
     .text(task.id)
     .text(laneName(task.queue, task.priority))
-    .text(String(sequence))
+    .text(String(writer.sequence++))
     .number(task.runAtMs)
     .text(idempotencyKeyOf(task))
     .message(TaskDefinition, stored);
@@ -421,27 +369,15 @@ function writeFinishItem(writer: PackedWriter, item: Finish): void {
 
 function writeFailure(writer: PackedWriter, { error, timedOut }: Dead, runAtMs: number): void {
   const stack = truncate(error?.stack ?? "", MAX_ERROR_STACK_LENGTH);
-  writer.message(TaskError, storedError(error, stack === "" ? "" : STORED_SEPARATELY));
-  writer.array(4).number(attemptOutcome(timedOut)).text(historyText(error)).number(runAtMs);
-  writer.text(stack);
-}
-
-function attemptOutcome(timedOut: boolean): AttemptOutcome {
-  return timedOut ? AttemptOutcome.TIMED_OUT : AttemptOutcome.FAILED;
-}
-
-function storedError(error: TaskError | undefined, stack: string): TaskError {
   const { name, message } = error ?? { name: "Error", message: "" };
-  return {
+  writer.message(TaskError, {
     name: truncate(name, MAX_HISTORY_ERROR_LENGTH),
     message: truncate(message, MAX_ERROR_MESSAGE_LENGTH),
-    stack,
+    stack: stack === "" ? "" : STORED_SEPARATELY,
     details: error?.details,
-  };
-}
-
-function historyText(error: TaskError | undefined): string {
-  return truncate(error?.message ?? "", MAX_HISTORY_ERROR_LENGTH);
+  });
+  writer.array(4).number(timedOut ? AttemptOutcome.TIMED_OUT : AttemptOutcome.FAILED);
+  writer.text(truncate(message, MAX_HISTORY_ERROR_LENGTH)).number(runAtMs).text(stack);
 }
 
 /**

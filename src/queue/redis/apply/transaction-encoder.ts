@@ -88,9 +88,7 @@ export class TransactionEncoder {
       this.#queue = queue;
       w.array(5).text(queue);
       this.#conditions(conditions);
-      const counters = this.#countersOf(changes, new Set());
-      w.array(counters.size);
-      for (const key of counters) w.text(key);
+      w.texts([...this.#countersOf(changes, new Set())]);
       if (ending === undefined) w.boolean(false);
       else this.#shared.ending(ending);
       this.#changes(changes);
@@ -116,15 +114,15 @@ export class TransactionEncoder {
         case "task":
           w.array(6).number(TEST.task).boolean(negated);
           this.#task(kind.value.task);
-          this.#optional(kind.value.revision).boolean(kind.value.blocked);
+          w.optional(kind.value.revision).boolean(kind.value.blocked);
           this.#task(kind.value.otherParentThan);
           break;
         case "variable":
           w.array(7).number(TEST.variable).boolean(negated);
           this.#variable(kind.value.variable);
-          this.#optional(kind.value.revision);
-          this.#optional(kind.value.atLeast).boolean(kind.value.permanent);
-          this.#optional(kind.value.linksTo);
+          w.optional(kind.value.revision);
+          w.optional(kind.value.atLeast).boolean(kind.value.permanent);
+          w.optional(kind.value.linksTo);
           break;
         case "anyTask":
           w.array(3).number(TEST.anyTask).boolean(negated).text(stateDigits(kind.value.states));
@@ -163,8 +161,8 @@ export class TransactionEncoder {
           w.array(5)
             .number(CHANGE.trim)
             .text(stateDigits([kind.value.state]));
-          this.#optional(kind.value.keep);
-          this.#optional(kind.value.ageMs).number(kind.value.limit);
+          w.optional(kind.value.keep);
+          w.optional(kind.value.ageMs).number(kind.value.limit);
           break;
         case "set":
           this.#set(kind.value);
@@ -198,7 +196,7 @@ export class TransactionEncoder {
     this.#w.array(8).number(CHANGE.submit).array(8);
     this.#shared.submitItem(task.value);
     this.#w.number(this.#atMs + IDEMPOTENCY_WINDOW_MS).boolean(numbered);
-    this.#optional(externalId).number(rank);
+    this.#w.optional(externalId).number(rank);
     this.#placement(placement);
     this.#parentage(parentage);
   }
@@ -207,9 +205,9 @@ export class TransactionEncoder {
     this.#w.array(11).number(CHANGE.edit);
     this.#task(edit.task);
     this.#shared.editSource(edit);
-    this.#optional(edit.priority);
-    this.#optional(edit.externalId);
-    this.#optional(edit.rank);
+    this.#w.optional(edit.priority);
+    this.#w.optional(edit.externalId);
+    this.#w.optional(edit.rank);
     this.#placement(edit.placement);
     this.#parentage(edit.parentage);
     this.#w.boolean(edit.detaches);
@@ -221,8 +219,8 @@ export class TransactionEncoder {
       value?.$case === "text" && variable?.owner !== undefined && !isById(variable.owner);
     this.#w.array(7).number(CHANGE.set);
     this.#variable(variable);
-    this.#optional(value === undefined || isLink ? undefined : String(value.value));
-    this.#optional(isLink ? VARIABLE_KIND.link : isUnbound ? VARIABLE_KIND.unbound : undefined);
+    this.#w.optional(value === undefined || isLink ? undefined : String(value.value));
+    this.#w.optional(isLink ? VARIABLE_KIND.link : isUnbound ? VARIABLE_KIND.unbound : undefined);
     this.#task(isLink ? value.value : undefined)
       .number(this.#expiryOf(ttlMs))
       .boolean(keepsTtl);
@@ -271,11 +269,6 @@ export class TransactionEncoder {
   #task(ref: TaskRef | undefined): PackedWriter {
     writeTaskRef(this.#w, ref, this.#queue);
     return this.#w;
-  }
-
-  #optional(value: string | number | undefined): PackedWriter {
-    if (value === undefined) return this.#w.boolean(false);
-    return typeof value === "string" ? this.#w.text(value) : this.#w.number(value);
   }
 
   #expiryOf(ttlMs: number | undefined): number {

@@ -137,6 +137,18 @@ export class PackedWriter {
     return this;
   }
 
+  texts(values: readonly string[]): this {
+    this.array(values.length);
+    for (const value of values) this.text(value);
+    return this;
+  }
+
+  /** An absent value is written as false, because nil would end a Lua array. */
+  optional(value: string | number | undefined): this {
+    if (value === undefined) return this.boolean(false);
+    return typeof value === "string" ? this.text(value) : this.number(value);
+  }
+
   string(value: Uint8Array): this {
     this.#writeStringHeader(value.length);
     this.#bytes.set(value, this.#offset);

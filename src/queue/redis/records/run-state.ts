@@ -271,8 +271,7 @@ export function encodeOptions(task: TaskDefinition): Uint8Array {
     .text(uniqueKeyOf(task))
     .number(cancelsOnFailure)
     .number(0)
-    .array(after.length);
-  for (const id of after) writer.text(id);
+    .texts(after);
   if (hasFamily) writeFamily(writer, task, parent);
   else if (length > 6) writer.number(0);
   if (length >= 7) writeDebounce(writer, task);
@@ -333,9 +332,7 @@ function writeFamily(writer: PackedWriter, task: TaskDefinition, parent: string)
     .boolean(placement?.parentOrdered === true)
     .boolean(adoptsDuplicate === true)
     .boolean(joinsAncestors === true);
-  if (adoptsWithin === undefined) return;
-  writer.array(adoptsWithin.queues.length);
-  for (const queue of adoptsWithin.queues) writer.text(queue);
+  if (adoptsWithin !== undefined) writer.texts(adoptsWithin.queues);
 }
 
 /** @throws MalformedPacked */
