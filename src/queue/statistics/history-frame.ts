@@ -1,8 +1,15 @@
 // The unit of the history: a frame holds one step of every series. Frames add up without loss, so short steps
 // can be combined into long ones.
-import { HistoryRecord, type Quantiles, type TaskSeries } from "../../gen/mesh/v1/statistics.js";
+import { HistoryRecord, type TaskSeries } from "../../gen/mesh/v1/statistics.js";
 import type { TaskLabels } from "./tally-table.js";
-import type { TaskDepth } from "./task-series.js";
+import {
+  type TaskDepth,
+  type Depth,
+  DEPTHS,
+  EMPTY_TALLY,
+  MEASURES,
+  taskSeries,
+} from "./task-series.js";
 import { TaskTally } from "./task-tally.js";
 
 /** A series is named by one of these prefixes, followed by the name of its queue or type. */
@@ -10,7 +17,6 @@ export const SERIES = { all: "*", queue: "q", type: "t" } as const;
 
 /** In the order of HistoryRecord. */
 const COUNTS = ["submitted", "completed", "failed", "dead"] as const;
-const PEAKS = ["pending", "running", "scheduled", "dead", "oldestWaitingMs"] as const;
 
 /** One step of one series. */
 class Cell {
@@ -18,7 +24,7 @@ class Cell {
   readonly peaks: number[] = [];
 
   sample(depth: TaskDepth): void {
-    this.#raisePeaks(PEAKS.map((name) => Math.round(depth[name] ?? 0)));
+    this.#raisePeaks(DEPTHS.map((name) => Math.round(depth[name] ?? 0)));
   }
 
   add({ tally, peaks }: Cell): void {
@@ -72,12 +78,8 @@ export class Frame {
 
 /** One value per frame. A value is unknown if the series of all tasks lacks it too, and otherwise defaults to 0. */
 export function seriesOf(series: string, frames: readonly Frame[]): TaskSeries {
-  const counts = (name: (typeof COUNTS)[number]): number[] =>
-    frames.map(
-      ({ cells }) => cells.get(series)?.tally.counts[name] ?? (cells.has(SERIES.all) ? 0 : NaN),
-    );
-  const peaks = (name: (typeof PEAKS)[number]): number[] => {
-    const at = PEAKS.indexOf(name);
+  const peaks = (name: Depth): number[] => {
+    const at = DEPTHS.indexOf(name);
     const isCounted = !series.startsWith(SERIES.type) || name === "pending" || name === "running";
     return frames.map(({ cells }) =>
       isCounted && cells.get(SERIES.all)?.peaks[at] !== undefined
@@ -85,23 +87,10 @@ export function seriesOf(series: string, frames: readonly Frame[]): TaskSeries {
         : NaN,
     );
   };
-  const quantiles = (times: "waitTimes" | "runTimes"): Quantiles => {
-    const at = (q: number): number[] =>
-      frames.map(({ cells }) => cells.get(series)?.tally[times].quantileMs(q) ?? NaN);
-    return { p50: at(0.5), p95: at(0.95), p99: at(0.99) };
-  };
-  return {
-    name: series.slice(1),
-    pending: peaks("pending"),
-    running: peaks("running"),
-    scheduled: peaks("scheduled"),
-    dead: peaks("dead"),
-    oldestWaitingMs: peaks("oldestWaitingMs"),
-    submitted: counts("submitted"),
-    completed: counts("completed"),
-    failed: counts("failed"),
-    died: counts("dead"),
-    waitingMs: quantiles("waitTimes"),
-    runningMs: quantiles("runTimes"),
-  };
+  const tallies = frames.map(
+    ({ cells }) => cells.get(series)?.tally ?? (cells.has(SERIES.all) ? EMPTY_TALLY : undefined),
+  );
+  return taskSeries(series.slice(1), peaks, (name) =>
+    tallies.map((tally) => (tally === undefined ? NaN : MEASURES[name](tally))),
+  );
 }

@@ -1,13 +1,15 @@
 // The last hour of statistics for one queue, one type or all tasks, as a ring buffer with one value per step.
 // It has a fixed size of 20 KB.
 import type { TaskSeries } from "../../gen/mesh/v1/statistics.js";
-import type { TaskTally } from "./task-tally.js";
+import { TaskTally } from "./task-tally.js";
 
 /** One hour of steps, plus the one in progress. */
 export const STEPS = 361;
 export const STEP_MS = 10_000;
 /** The same number of these steps covers 6 minutes. */
 export const FINE_STEP_MS = 1_000;
+
+export const EMPTY_TALLY = new TaskTally();
 
 /** Task counts at one moment. Unknown values are undefined. */
 export interface TaskDepth {
@@ -31,94 +33,77 @@ export function combinedDepth(a: TaskDepth, b: TaskDepth = {}): TaskDepth {
   };
 }
 
-/** One number per step, NaN if unknown. */
-class Column {
-  readonly #values = new Float32Array(STEPS).fill(NaN);
+/** In the order of HistoryRecord. */
+export const DEPTHS = ["pending", "running", "scheduled", "dead", "oldestWaitingMs"] as const;
 
-  set(step: number, value: number): void {
-    this.#values[step % STEPS] = value;
-  }
+/** The columns that are derived from the tally of a step. */
+export const MEASURES = {
+  submitted: ({ counts }) => counts.submitted,
+  completed: ({ counts }) => counts.completed,
+  failed: ({ counts }) => counts.failed,
+  died: ({ counts }) => counts.dead,
+  wait50: ({ waitTimes }) => waitTimes.quantileMs(0.5),
+  wait95: ({ waitTimes }) => waitTimes.quantileMs(0.95),
+  wait99: ({ waitTimes }) => waitTimes.quantileMs(0.99),
+  run50: ({ runTimes }) => runTimes.quantileMs(0.5),
+  run95: ({ runTimes }) => runTimes.quantileMs(0.95),
+  run99: ({ runTimes }) => runTimes.quantileMs(0.99),
+} satisfies Record<string, (tally: TaskTally) => number>;
 
-  /** @param to exclusive */
-  read(from: number, to: number): number[] {
-    return Array.from(
-      { length: to - from },
-      (_, offset) => this.#values[(from + offset) % STEPS] ?? NaN,
-    );
-  }
+export type Depth = (typeof DEPTHS)[number];
+export type Measure = keyof typeof MEASURES;
+
+/** Assembles a live or stored series from its columns, which have one number per step, NaN if unknown. */
+export function taskSeries(
+  name: string,
+  depth: (column: Depth) => number[],
+  measure: (column: Measure) => number[],
+): TaskSeries {
+  return {
+    name,
+    pending: depth("pending"),
+    running: depth("running"),
+    scheduled: depth("scheduled"),
+    dead: depth("dead"),
+    oldestWaitingMs: depth("oldestWaitingMs"),
+    submitted: measure("submitted"),
+    completed: measure("completed"),
+    failed: measure("failed"),
+    died: measure("died"),
+    waitingMs: { p50: measure("wait50"), p95: measure("wait95"), p99: measure("wait99") },
+    runningMs: { p50: measure("run50"), p95: measure("run95"), p99: measure("run99") },
+  };
 }
 
-class QuantileColumns {
-  readonly #columns = { p50: new Column(), p95: new Column(), p99: new Column() };
-
-  set(step: number, quantileMs: (q: number) => number): void {
-    const { p50, p95, p99 } = this.#columns;
-    p50.set(step, quantileMs(0.5));
-    p95.set(step, quantileMs(0.95));
-    p99.set(step, quantileMs(0.99));
-  }
-
-  read(from: number, to: number) {
-    const { p50, p95, p99 } = this.#columns;
-    return { p50: p50.read(from, to), p95: p95.read(from, to), p99: p99.read(from, to) };
-  }
-}
+const MEASURE_NAMES = Object.keys(MEASURES) as Measure[];
 
 export class Series {
-  readonly #depths = {
-    pending: new Column(),
-    running: new Column(),
-    scheduled: new Column(),
-    dead: new Column(),
-    oldestWaitingMs: new Column(),
-  };
-  readonly #counts = {
-    submitted: new Column(),
-    completed: new Column(),
-    failed: new Column(),
-    died: new Column(),
-  };
-  readonly #waitingMs = new QuantileColumns();
-  readonly #runningMs = new QuantileColumns();
+  /** Counts of the step in progress. */
+  readonly currentTally = new TaskTally();
+  /** The last step with any activity. */
+  lastStep = 0;
+  readonly #columns = Object.fromEntries(
+    [...DEPTHS, ...MEASURE_NAMES].map((name) => [name, new Float32Array(STEPS).fill(NaN)]),
+  ) as Record<Depth | Measure, Float32Array<ArrayBuffer>>;
 
   /** Records the counts of a step. An undefined tally means that they are unknown. */
   close(step: number, tally: TaskTally | undefined): void {
-    const { submitted, completed, failed, died } = this.#counts;
-    submitted.set(step, tally?.counts.submitted ?? NaN);
-    completed.set(step, tally?.counts.completed ?? NaN);
-    failed.set(step, tally?.counts.failed ?? NaN);
-    died.set(step, tally?.counts.dead ?? NaN);
-    this.#waitingMs.set(step, (q) => tally?.waitTimes.quantileMs(q) ?? NaN);
-    this.#runningMs.set(step, (q) => tally?.runTimes.quantileMs(q) ?? NaN);
+    for (const name of MEASURE_NAMES)
+      this.#columns[name][step % STEPS] = tally === undefined ? NaN : MEASURES[name](tally);
   }
 
   /** Records the depths for a step. */
   sample(step: number, depth: TaskDepth): void {
-    const { pending, running, scheduled, dead, oldestWaitingMs } = this.#depths;
-    pending.set(step, depth.pending ?? NaN);
-    running.set(step, depth.running ?? NaN);
-    scheduled.set(step, depth.scheduled ?? NaN);
-    dead.set(step, depth.dead ?? NaN);
-    oldestWaitingMs.set(step, depth.oldestWaitingMs ?? NaN);
+    for (const name of DEPTHS) this.#columns[name][step % STEPS] = depth[name] ?? NaN;
   }
 
   /** The steps from `from` up to, but excluding, `to`. */
   read(name: string, from: number, to: number): TaskSeries {
-    const { pending, running, scheduled, dead, oldestWaitingMs } = this.#depths;
-    const { submitted, completed, failed, died } = this.#counts;
-    return {
-      name,
-      pending: pending.read(from, to),
-      running: running.read(from, to),
-      scheduled: scheduled.read(from, to),
-      dead: dead.read(from, to),
-      oldestWaitingMs: oldestWaitingMs.read(from, to),
-      submitted: submitted.read(from, to),
-      completed: completed.read(from, to),
-      failed: failed.read(from, to),
-      died: died.read(from, to),
-      waitingMs: this.#waitingMs.read(from, to),
-      runningMs: this.#runningMs.read(from, to),
+    const slots = Array.from({ length: to - from }, (_, offset) => (from + offset) % STEPS);
+    const read = (column: Depth | Measure): number[] => {
+      const values = this.#columns[column];
+      return slots.map((slot) => values[slot] ?? NaN);
     };
+    return taskSeries(name, read, read);
   }
 }

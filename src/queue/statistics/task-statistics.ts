@@ -15,8 +15,9 @@ import {
   STEP_MS,
   STEPS,
   type TaskDepth,
+  EMPTY_TALLY,
 } from "./task-series.js";
-import { TaskTally } from "./task-tally.js";
+import type { TaskTally } from "./task-tally.js";
 
 /** Maximum numbers of queues and types with their own series in memory. */
 export const MAX_QUEUES = 50;
@@ -29,16 +30,6 @@ export interface TaskDepths {
   /** Waiting tasks are not counted by type. */
   readonly runningByType: ReadonlyMap<string, number>;
 }
-
-interface TrackedSeries {
-  readonly series: Series;
-  /** Counts of the step in progress. */
-  readonly currentTally: TaskTally;
-  /** The last step with any activity. */
-  lastStep: number;
-}
-
-const EMPTY_TALLY = new TaskTally();
 
 export class TaskStatistics {
   /** Receives every count once. */
@@ -120,13 +111,9 @@ export class TaskStatistics {
 
 /** All series at one resolution. */
 class LiveWindow {
-  readonly #all: TrackedSeries = {
-    series: new Series(),
-    currentTally: new TaskTally(),
-    lastStep: 0,
-  };
-  readonly #queues = new Map<string, TrackedSeries>();
-  readonly #types = new Map<string, TrackedSeries>();
+  readonly #all = new Series();
+  readonly #queues = new Map<string, Series>();
+  readonly #types = new Map<string, Series>();
   /** The step in progress, counted from the epoch. Undefined until an entry is applied. */
   #step: number | undefined;
   /** The data has no gaps from this step on. */
@@ -140,17 +127,13 @@ class LiveWindow {
     this.#collect = collect;
   }
 
-  advanceTo(atMs: number): void {
-    this.#advanceToStep(this.#stepOf(atMs));
-  }
-
   skipTo(atMs: number): void {
     if (this.#step === undefined) return;
     const step = Math.max(this.#stepOf(atMs), this.#step);
     this.#collect();
-    for (const tracked of this.#allSeries()) {
-      for (const missed of lastSteps(this.#step, step)) tracked.series.close(missed, undefined);
-      tracked.currentTally.clear();
+    for (const series of this.#allSeries()) {
+      for (const missed of lastSteps(this.#step, step)) series.close(missed, undefined);
+      series.currentTally.clear();
     }
     this.#step = step;
     this.#completeFrom = step;
@@ -158,28 +141,28 @@ class LiveWindow {
 
   sample(depths: TaskDepths | undefined, nowMs: number): void {
     if (this.#step === undefined) return;
-    this.#advanceToStep(this.#stepOf(nowMs));
+    this.advanceTo(nowMs);
     if (depths !== undefined) this.#recordDepths(depths, this.#step);
   }
 
   #recordDepths(depths: TaskDepths, step: number): void {
-    this.#all.series.sample(step, depths.all);
-    const sums = new Map<TrackedSeries, TaskDepth>();
+    this.#all.sample(step, depths.all);
+    const sums = new Map<Series, TaskDepth>();
     for (const [name, depth] of depths.queues) {
       const { pending = 0, running = 0, scheduled = 0 } = depth;
       const isIdle = pending + running + scheduled === 0;
-      const tracked = isIdle
+      const series = isIdle
         ? (this.#queues.get(name) ?? this.#queues.get(OTHER))
         : this.#track(this.#queues, name, MAX_QUEUES);
-      if (tracked !== undefined) sums.set(tracked, combinedDepth(depth, sums.get(tracked)));
+      if (series !== undefined) sums.set(series, combinedDepth(depth, sums.get(series)));
     }
-    for (const [{ series }, sum] of sums) series.sample(step, sum);
+    for (const [series, sum] of sums) series.sample(step, sum);
     const running = new Map<string, number>();
     for (const [type, count] of depths.runningByType) {
       const name = this.#types.has(type) ? type : OTHER;
       running.set(name, (running.get(name) ?? 0) + count);
     }
-    for (const [name, { series }] of this.#types) {
+    for (const [name, series] of this.#types) {
       series.sample(step, { running: running.get(name) ?? 0 });
     }
   }
@@ -197,7 +180,7 @@ class LiveWindow {
     if (step === undefined) return this.read(request);
     this.#collect();
     if (depths !== undefined) this.#recordDepths(depths, step);
-    for (const { series, currentTally } of this.#allSeries()) series.close(step, currentTally);
+    for (const series of this.#allSeries()) series.close(step, series.currentTally);
     return {
       ...this.#readUpTo(step + 1, request),
       currentMs: Math.max(0, Math.round(nowMs - step * this.#stepMs)),
@@ -208,24 +191,25 @@ class LiveWindow {
     const steps = windowMs === 0 ? STEPS - 1 : Math.ceil(windowMs / this.#stepMs);
     const from = Math.max(0, to - Math.min(steps, STEPS - 1));
     const select = (
-      seriesByName: Map<string, TrackedSeries>,
+      seriesByName: Map<string, Series>,
       selectedName: string,
       otherFilter: string,
     ): TaskSeries[] =>
       [...seriesByName]
         .filter(([name]) => (selectedName === "" ? otherFilter === "" : name === selectedName))
-        .map(([name, { series }]) => series.read(name, from, to));
+        .map(([name, series]) => series.read(name, from, to));
     return {
       stepMs: this.#stepMs,
       fromMs: from * this.#stepMs,
-      all: this.#all.series.read("", from, to),
+      all: this.#all.read("", from, to),
       queues: select(this.#queues, queue, type),
       types: select(this.#types, type, queue),
     };
   }
 
-  /** Closes the steps before this one. */
-  #advanceToStep(step: number): void {
+  /** Closes the steps before that of `atMs`. */
+  advanceTo(atMs: number): void {
+    const step = this.#stepOf(atMs);
     const previous = this.#step;
     if (previous === undefined) {
       this.#step = step;
@@ -233,13 +217,12 @@ class LiveWindow {
     }
     if (previous === undefined || step <= previous) return;
     this.#collect();
-    for (const tracked of this.#allSeries()) {
-      tracked.series.close(previous, tracked.currentTally);
-      tracked.currentTally.clear();
+    for (const series of this.#allSeries()) {
+      series.close(previous, series.currentTally);
+      series.currentTally.clear();
       // Nothing was committed in between.
-      for (const idleStep of lastSteps(previous + 1, step))
-        tracked.series.close(idleStep, EMPTY_TALLY);
-      for (const next of lastSteps(previous + 1, step + 1)) tracked.series.sample(next, {});
+      for (const idleStep of lastSteps(previous + 1, step)) series.close(idleStep, EMPTY_TALLY);
+      for (const next of lastSteps(previous + 1, step + 1)) series.sample(next, {});
     }
     this.#step = step;
     for (const seriesByName of [this.#queues, this.#types]) {
@@ -258,22 +241,22 @@ class LiveWindow {
     return Math.floor(atMs / this.#stepMs);
   }
 
-  #track(seriesByName: Map<string, TrackedSeries>, name: string, maxSize: number): TrackedSeries {
+  #track(seriesByName: Map<string, Series>, name: string, maxSize: number): Series {
     const step = this.#step ?? 0;
     const label = seriesByName.has(name) || seriesByName.size < maxSize ? name : OTHER;
-    let tracked = seriesByName.get(label);
-    if (tracked === undefined) {
-      tracked = { series: new Series(), currentTally: new TaskTally(), lastStep: step };
+    let series = seriesByName.get(label);
+    if (series === undefined) {
+      series = new Series();
       // The new series had no activity in the earlier steps.
       for (const idleStep of lastSteps(this.#completeFrom, step))
-        tracked.series.close(idleStep, EMPTY_TALLY);
-      seriesByName.set(label, tracked);
+        series.close(idleStep, EMPTY_TALLY);
+      seriesByName.set(label, series);
     }
-    tracked.lastStep = step;
-    return tracked;
+    series.lastStep = step;
+    return series;
   }
 
-  *#allSeries(): Iterable<TrackedSeries> {
+  *#allSeries(): Iterable<Series> {
     yield this.#all;
     yield* this.#queues.values();
     yield* this.#types.values();
