@@ -52,10 +52,6 @@ export type DumpPiece =
 export interface RedisDumpOptions extends KeyspaceOptions {
   readonly maxImageBytes?: number;
   readonly leaseMs?: number;
-  /**
-   * Implements the lease as a TTL. Redis may then evict the dump, but older releases can wait for it to expire.
-   */
-  readonly hasTtl?: boolean;
   /** Tests use a smaller limit. */
   readonly maxItemsPerPiece?: number;
 }
@@ -83,13 +79,7 @@ export class RedisDump {
   static async begin(options: RedisDumpOptions): Promise<RedisDump | undefined> {
     const owner = randomUUID();
     const { leaseMs = LEASE_MS, maxImageBytes = DEFAULT_MAX_IMAGE_BYTES } = options;
-    const args = [
-      owner,
-      leaseMs,
-      MAX_TASKS_PER_ENTRY,
-      maxImageBytes,
-      options.hasTtl === true ? 1 : 0,
-    ];
+    const args = [owner, leaseMs, MAX_TASKS_PER_ENTRY, maxImageBytes];
     const applied = (await beginScript.call(options, args)).toString("latin1");
     if (applied === "") return undefined;
     const [index, term] = applied.split(" ");

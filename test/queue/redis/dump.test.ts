@@ -143,10 +143,10 @@ describe("a dump", () => {
     expect([...(dumped?.tasks.keys() ?? [])]).toEqual(["new"]);
   });
 
-  it.each([false, true])("is exclusive until its lease expires (TTL: %s)", async (hasTtl) => {
+  it("is exclusive until its lease expires", async () => {
     const { redis, log } = await freshRedis(0);
     await log.append(submit("a"));
-    const abandoned = await RedisDump.begin({ redis, keys: log.keys, leaseMs: 40, hasTtl });
+    const abandoned = await RedisDump.begin({ redis, keys: log.keys, leaseMs: 40 });
     expect(abandoned?.index).toBe(1);
     expect(await RedisDump.begin({ redis, keys: log.keys })).toBeUndefined();
 
@@ -165,16 +165,6 @@ describe("a dump", () => {
     await log.append(assign(["a"]));
 
     expect(await leftovers(redis)).toEqual([]);
-  });
-
-  it("has a TTL on every key if older releases need that", async () => {
-    const { redis, log } = await freshRedis(0);
-    await log.append(submit("a"));
-    await RedisDump.begin({ redis, keys: log.keys, hasTtl: true });
-    await log.append(assign(["a"]));
-
-    expect(await leftovers(redis)).toHaveLength(2);
-    for (const key of await leftovers(redis)) expect(await redis.pttl(key)).toBeGreaterThan(0);
   });
 
   it("is abandoned and freed if concurrent changes exceed its memory limit", async () => {

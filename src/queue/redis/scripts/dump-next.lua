@@ -10,7 +10,7 @@
 --- @include "steps.lua"
 local FIELDS = {
   "owner", "step", "index", "max_sequence", "lease_ms", "stage", "lane", "after", "cursor", "images",
-  "keys", "read", "deadline_ms",
+  "keys", "read",
 }
 local values, progress = redis.call("HMGET", DUMP, unpack(FIELDS)), {}
 for i, field in ipairs(FIELDS) do progress[field] = values[i] end
@@ -144,11 +144,5 @@ else
   return { "end" }
 end
 redis.call("HSET", DUMP, "step", tonumber(progress.step) + 1, "stage", stage, "lane", progress.lane,
-  "after", progress.after, "cursor", progress.cursor, "read", images_read)
-if progress.deadline_ms then
-  redis.call("HSET", DUMP, "deadline_ms", clock_ms() + progress.lease_ms)
-else
-  redis.call("PEXPIRE", DUMP, progress.lease_ms)
-  expire_images(progress.lease_ms)
-end
+  "after", progress.after, "cursor", progress.cursor, "read", images_read, "deadline_ms", clock_ms() + progress.lease_ms)
 return reply

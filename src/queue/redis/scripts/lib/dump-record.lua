@@ -19,24 +19,11 @@ local SET_OF_STAGE = {
   [STAGE.COMPLETED] = STATUS_INDEX[COMPLETED],
 }
 local DUMP_FIELDS = {
-  "index", "stage", "lane", "after", "images", "keys", "bytes", "max_bytes", "lease_ms", "deadline_ms", "max_sequence",
+  "index", "stage", "lane", "after", "images", "keys", "bytes", "max_bytes", "deadline_ms", "max_sequence",
 }
 
 local dump -- fields of the dump in progress, all numbers except the lane
 local is_dump_changed = false
-
--- Ends the dump and deletes its before-images.
-local function drop_dump()
-  redis.call("UNLINK", DUMP, DUMP_IMAGES, DUMP_DATA, DUMP_KEYS)
-  dump = nil
-end
-
--- If the dump's lease is a TTL, its before-images expire a little after it.
-local function expire_images(lease_ms)
-  for _, key in ipairs({ DUMP_IMAGES, DUMP_DATA, DUMP_KEYS }) do
-    redis.call("PEXPIRE", key, 2 * lease_ms)
-  end
-end
 
 local function open_dump()
   local values = redis.call("HMGET", DUMP, unpack(DUMP_FIELDS))
@@ -50,9 +37,10 @@ end
 -- Saves the dump's counters. Ends the dump if its lease has expired or it needs too much memory.
 local function close_dump()
   if not dump then return end
-  if dump.deadline_ms and dump.deadline_ms <= clock_ms() then return drop_dump() end
-  if not is_dump_changed then return end
-  if dump.bytes > dump.max_bytes then return drop_dump() end
-  redis.call("HSET", DUMP, "images", dump.images, "keys", dump.keys, "bytes", dump.bytes)
-  if not dump.deadline_ms then expire_images(dump.lease_ms) end
+  -- A dump that the previous release began below mesh version 4 has a TTL instead of a deadline.
+  if (dump.deadline_ms or math.huge) <= clock_ms() or dump.bytes > dump.max_bytes then
+    redis.call("UNLINK", DUMP, DUMP_IMAGES, DUMP_DATA, DUMP_KEYS)
+  elseif is_dump_changed then
+    redis.call("HSET", DUMP, "images", dump.images, "keys", dump.keys, "bytes", dump.bytes)
+  end
 end

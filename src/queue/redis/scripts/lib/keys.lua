@@ -35,7 +35,7 @@ local DEPENDENTS = PREFIX .. "dependents:" -- per task: the tasks that wait for 
 local SETTLING = PREFIX .. "settling" -- finished tasks with waiting dependents; score 1 if completed
 local CHILDREN_OF = PREFIX .. "children:" -- per task: its children, by sequence
 local ADOPTED = PREFIX .. "adopted:" -- per task: the tasks that it links to, see steps.lua
-local HELD = PREFIX .. "held" -- completed tasks that others need, by sequence; for the dumps of older releases
+local HELD = PREFIX .. "held" -- completed tasks that others need, by sequence; the previous release audits it
 local RELEASING = PREFIX .. "releasing" -- "<parent> <its sequence>", by the sequence of its first held child
 -- Tasks whose ancestors have an outdated count of their branch; 0: it is counted as closed
 local STALE_BRANCHES = PREFIX .. "stale-branches"
