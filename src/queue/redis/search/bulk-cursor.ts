@@ -21,18 +21,13 @@ export function encodeBulkCursor({ range, startedAtMs, plan }: BulkCursor): stri
   return Buffer.from(numbers.join(":")).toString("base64url");
 }
 
-/** False for a list cursor, which bulk actions return before mesh version 4. */
-export function isBulkCursor(cursor: string): boolean {
-  return FORMAT.test(textOf(cursor));
-}
-
 /**
- * An empty cursor or a list cursor starts a new action at `nowMs`.
+ * An empty cursor, or the list cursor of a dry run, starts a new action at `nowMs`.
  * @throws InvalidCursor
  */
 export function decodeBulkCursor(cursor: string, nowMs: number): BulkCursor {
   if (cursor === "") return { range: FULL_RANGE, startedAtMs: nowMs };
-  if (!isBulkCursor(cursor)) {
+  if (!FORMAT.test(textOf(cursor))) {
     return { range: { ...FULL_RANGE, below: decodeCursor(cursor) }, startedAtMs: nowMs };
   }
   const numbers = textOf(cursor).split(":").map(Number);
@@ -49,8 +44,7 @@ export function decodeBulkCursor(cursor: string, nowMs: number): BulkCursor {
  */
 export function listCursorOf(clientCursor: string): string {
   const { cursor } = decodeDeletePass(clientCursor);
-  if (!isBulkCursor(cursor)) return cursor;
-  return encodeCursor(decodeBulkCursor(cursor, 0).range.below);
+  return cursor && encodeCursor(decodeBulkCursor(cursor, 0).range.below);
 }
 
 function textOf(cursor: string): string {

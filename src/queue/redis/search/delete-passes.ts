@@ -17,10 +17,10 @@ interface DeletedPage {
   readonly nextCursor: string;
 }
 
-const FORMAT = /^([\w-]*)\.(\d{1,15})\.([01])\.(\d{1,15})$/;
+const PASS_FORMAT = /^([\w-]*)\.(\d{1,15})\.([01])\.(\d{1,15})$/;
 
 export function decodeDeletePass(text: string): DeletePass {
-  const [, cursor = text, skipped = 0, freed, previousSkipped = 0] = FORMAT.exec(text) ?? [];
+  const [, cursor = text, skipped = 0, freed, previousSkipped = 0] = PASS_FORMAT.exec(text) ?? [];
   return {
     cursor,
     skipped: Number(skipped),
