@@ -60,6 +60,8 @@ end
 local revive
 --- @enclose "client-commands.lua"
 --- @enclose "upkeep-commands.lua"
+--- @include "migration.lua"
+  transitions[95], strides[95] = migration.keep, 4
   -- A function has its own limit of 200 local variables.
   local function define_transactions()
 --- @enclose "transaction-commands.lua"
@@ -91,7 +93,7 @@ end
 load(ids)
 --- @include "allow-oom.lua"
 if #entries > 0 then position.write(PARTIALLY_UPDATED, 0, position.index) end
--- Older releases apply entries without maintaining the backlog index. backlog-lines.lua then rebuilds it.
+-- Older releases applied entries without maintaining the backlog index. migration.lua then rebuilds it.
 if (redis.call("SET", BACKLOG_APPLIED, ARGV[2], "GET") or "0") ~= ARGV[1] then
   position.write(PARTIALLY_UPDATED, 0, position.index)
   redis.call("UNLINK", BACKLOG)

@@ -50,7 +50,7 @@ end
 local function check_task(id, state)
   expect_in(id, ALL, state[SEQUENCE])
   expect_in(id, status_set_of(state), state[SEQUENCE])
-  local queue = string.match(state[LANE], ":(.*)$")
+  local queue = queue_of(state[LANE])
   if not redis.call("ZSCORE", QUEUES, queue) then
     report_mismatch(id, "is of the queue " .. queue .. ", which is not listed")
   end
@@ -120,8 +120,7 @@ is_backlog_indexed = tonumber(redis.call("GET", BACKLOG_APPLIED)) == applied_ind
 local set = ARGV[1]
 for i = 2, #ARGV do
   local id = ARGV[i]
-  local value = redis.call("GET", STATE .. id)
-  local state = value and unpack_state(value)
+  local state = read_state(id)
   if set == "" then
     if state then check_task(id, state) end
   elseif not state then

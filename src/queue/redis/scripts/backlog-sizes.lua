@@ -6,7 +6,7 @@
 local function due_at(rank)
   local member = redis.call("ZRANGE", BACKLOG, rank, rank)[1]
   local id = task_id_of(member, #string.match(member, "^%Z*%z%Z*"))
-  return unpack_state(redis.call("GET", STATE .. id))[RUN_AT]
+  return read_state(id)[RUN_AT]
 end
 
 local sizes = {}

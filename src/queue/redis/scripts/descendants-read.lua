@@ -16,9 +16,8 @@ if #redis.call("ZRANGEBYSCORE", STALE_BRANCHES, 0, 0, "LIMIT", 0, 1) > 0 then re
 local root, reply = unpack_state(stored), { stored, redis.call("GET", APPLIED), "" }
 
 local function read_task(id)
-  local value = id and redis.call("GET", STATE .. id)
-  if not value then return nil end
-  local state = unpack_state(value)
+  local state = id and read_state(id)
+  if not state then return nil end
   return { id = id, sequence = state[SEQUENCE], family = family_of(state, true) }
 end
 

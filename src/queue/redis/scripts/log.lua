@@ -3,10 +3,9 @@
 -- task, and lines for a missing task are dropped.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV     id, fence of its newest attempt, count, that many lines, and so on
--- Returns  the number of lines added
 --- @include "ahead.lua"
 local MAX_LINES, MAX_BYTES = 1000, 65536
-local added, at = 0, 1
+local at = 1
 while at < #ARGV do
   local id, count = ARGV[at], tonumber(ARGV[at + 2])
   if is_fence_unapplied(ARGV[at + 1]) or redis.call("EXISTS", STATE .. id) == 1 then
@@ -24,8 +23,6 @@ while at < #ARGV do
     -- The newest line stays even if it is too large: an empty stream would reject the ID of the next one.
     redis.call("XTRIM", key, "MINID", string.format("%.0f", math.max(1, math.min(newest_offset, offset - MAX_BYTES))))
     redis.call("XTRIM", key, "MAXLEN", MAX_LINES)
-    added = added + count
   end
   at = at + 3 + count
 end
-return added

@@ -3,16 +3,11 @@
 -- first before Redis has applied the assignment.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV     id, fence, "<percent>" or "<percent> <data>", and so on
--- Returns  the number of values stored
 --- @include "state.lua"
 --- @include "ahead.lua"
-local stored_count = 0
 for i = 1, #ARGV, 3 do
-  local value = redis.call("GET", STATE .. ARGV[i])
-  local state = value and unpack_state(value)
+  local state = read_state(ARGV[i])
   if is_fence_unapplied(ARGV[i + 1]) or (state and state[FENCE] == tonumber(ARGV[i + 1])) then
     redis.call("SET", PROGRESS .. ARGV[i], ARGV[i + 1] .. " " .. ARGV[i + 2])
-    stored_count = stored_count + 1
   end
 end
-return stored_count

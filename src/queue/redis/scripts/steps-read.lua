@@ -7,9 +7,8 @@
 --- @include "state.lua"
 --- @include "steps.lua"
 local id, position = ARGV[1], tonumber(ARGV[2])
-local stored = redis.call("GET", STATE .. id)
-if not stored then return nil end
-local state, count = unpack_state(stored), steps.count(id)
+local state, count = read_state(id), steps.count(id)
+if not state then return nil end
 local page, bytes_left = {}, tonumber(ARGV[4])
 local last = math.min(count, position + ARGV[3])
 while position < last and bytes_left > 0 do

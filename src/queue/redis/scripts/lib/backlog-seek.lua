@@ -20,7 +20,7 @@ local function head_of(queue, key)
   local id, place = member and task_id_of(member, #name), nil
   while id do
     local child_prefix = name .. "\1" .. id
-    local state = seek(KEY_ORDER, child_prefix, "", "1")[1] and unpack_state(redis.call("GET", STATE .. id))
+    local state = seek(KEY_ORDER, child_prefix, "", "1")[1] and read_state(id)
     -- Only newer tasks, because older ones belong to a removed parent with the same ID.
     local child = state and awaits_children(state) and seek(KEY_ORDER, child_prefix, place_of(state[SEQUENCE]), "1")[1]
     if not child then break end

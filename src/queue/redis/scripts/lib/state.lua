@@ -27,6 +27,12 @@ local function unpack_state(value)
   return state
 end
 
+-- Returns a task's stored state and its bytes, or false if it does not exist.
+local function read_state(id)
+  local stored = redis.call("GET", STATE .. id)
+  return stored and unpack_state(stored), stored
+end
+
 -- The position of an entry's mesh version. An entry always follows the rules of that version, so a replay of an older
 -- log reaches the same state.
 local ENTRY_VERSION = 4

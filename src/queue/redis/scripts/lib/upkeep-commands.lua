@@ -1,4 +1,4 @@
--- The commands that the leader proposes automatically: Promote, Expire, Overdue, Settle and Keep.
+-- The commands that the leader proposes automatically: Promote, Expire, Overdue and Settle.
 
 -- Promote: makes due scheduled tasks pending, earliest first, up to a limit. Reports each one.
 -- command: kind, limit
@@ -181,21 +181,3 @@ local function settle(entry, command)
 end
 
 transitions[33] = settle
-
--- Keep: restores completed tasks that are missing. Only older releases propose it.
--- command: kind, items (id, state, data or "", result or "")
-local function restore_completed(entry, command)
-  local items = command[2]
-  for i = 1, #items, 4 do
-    local id = items[i]
-    if not tasks[id] then
-      tasks[id] = unpack_state(items[i + 1])
-      clear_holds(tasks[id])
-      if items[i + 2] ~= "" then redis.call("SET", DATA .. id, items[i + 2]) end
-      if items[i + 3] ~= "" then redis.call("SET", RESULT_OF .. id, items[i + 3]) end
-      touch(entry, id)
-    end
-  end
-end
-
-transitions[95], strides[95] = restore_completed, 4
