@@ -3,7 +3,7 @@
 -- lease.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  owner   ARGV[2] lease in ms
--- Returns  "OK"; error "COUNTINGLOST …" while a snapshot is being loaded, or has to be, and "LATERLAYOUT <layout>"
+-- Returns  error "COUNTINGLOST …" while a snapshot is being loaded, or has to be, and "LATERLAYOUT <layout>"
 --- @include "applied.lua"
 --- @include "clock.lua"
 local rejection = position.open("-")
@@ -14,4 +14,3 @@ end
 redis.call("UNLINK", COUNTING, COUNTED)
 redis.call("HSET", COUNTING, "owner", ARGV[1], "lease_ms", ARGV[2], "step", 0, "after", "-inf", "queue", "",
   "deadline_ms", clock_ms() + ARGV[2])
-return redis.status_reply("OK")

@@ -4,7 +4,7 @@
 -- ARGV[1]  token   ARGV[2] term of the restoring leader   ARGV[3] index of the snapshot
 -- ARGV[4]  expected applied index, or -1 after an incomplete restore or a script that failed midway
 -- ARGV[5]  identity of the mesh, "-" for none   ARGV[6] 1 if the snapshot includes completed tasks
--- Returns  "OK"; error "RESTOREINTERRUPTED …" if Redis is at another index or a leader of a later
+-- Returns  error "RESTOREINTERRUPTED …" if Redis is at another index or a leader of a later
 --          term is restoring; error "FOREIGNMESH <identity>" if the queue belongs to another mesh;
 --          error "LATERLAYOUT <layout>" if a later release has written it
 --- @include "allow-oom.lua"
@@ -33,4 +33,3 @@ redis.call("HSET", RESTORING, "token", ARGV[1], "term", ARGV[2], "index", ARGV[3
 redis.call("UNLINK", SETTINGS)
 position.write(0, 0, "-")
 redis.call("PUBLISH", APPLIED, 0)
-return redis.status_reply("OK")

@@ -38,8 +38,6 @@ local function delete_unless_type(kind, key)
   if redis.call("TYPE", key).ok ~= kind then redis.call("UNLINK", key) end
 end
 
-local interrupted = advance_restore()
-if interrupted then return interrupted end
 local pass, cursor, keep_through = unpack(redis.call("HMGET", RESTORING, "pass", "cursor", "keep"))
 
 local function delete_keys(key_types, ids)
@@ -49,9 +47,7 @@ local function delete_keys(key_types, ids)
       keys[#keys + 1] = PREFIX .. key_type .. ids[i]
     end
   end
-  for first = 1, #keys, MAX_ARGS do
-    redis.call("UNLINK", unpack(keys, first, math.min(first + MAX_ARGS - 1, #keys)))
-  end
+  call_in_chunks("UNLINK", nil, keys)
 end
 
 -- Flushes the tasks as if they were new, which adds them to every derived set.

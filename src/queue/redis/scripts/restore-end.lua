@@ -6,11 +6,8 @@
 --- @include "allow-oom.lua"
 --- @include "applied.lua"
 --- @include "restoring.lua"
-local interrupted = advance_restore()
-if interrupted then return interrupted end
 position.open(ARGV[5])
 position.write(ARGV[3], ARGV[4], "-")
 redis.call("SET", BACKLOG_APPLIED, ARGV[3])
 redis.call("UNLINK", RESTORING)
 redis.call("PUBLISH", APPLIED, ARGV[3])
-return redis.status_reply("OK")

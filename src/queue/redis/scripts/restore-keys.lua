@@ -4,12 +4,9 @@
 --- @include "allow-oom.lua"
 --- @include "restoring.lua"
 --- @include "variable-index.lua"
-local interrupted = advance_restore()
-if interrupted then return interrupted end
 for i = 3, #ARGV, 2 do
   local until_ms = cmsgpack.unpack(ARGV[i + 1])
   index_variable(ARGV[i], ARGV[i + 1])
   redis.call("SET", IDEMPOTENT .. ARGV[i], ARGV[i + 1])
   redis.call("ZADD", IDEMPOTENT_UNTIL, until_ms, ARGV[i])
 end
-return redis.status_reply("OK")

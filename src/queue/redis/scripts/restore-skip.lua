@@ -3,7 +3,7 @@
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  expected applied index   ARGV[2] new applied index   ARGV[3] its term
 -- ARGV[4]  identity of the mesh, "-" for none
--- Returns  "OK"; error "RESTOREINTERRUPTED …" if Redis is at another index; the errors of position.open
+-- Returns  error "RESTOREINTERRUPTED …" if Redis is at another index; the errors of position.open
 --- @include "allow-oom.lua"
 --- @include "applied.lua"
 local rejection = position.open(ARGV[4])
@@ -15,4 +15,3 @@ redis.call("UNLINK", EVENTS)
 redis.call("SET", BACKLOG_APPLIED, ARGV[2])
 position.write(ARGV[2], ARGV[3], "-")
 redis.call("PUBLISH", APPLIED, ARGV[2])
-return redis.status_reply("OK")

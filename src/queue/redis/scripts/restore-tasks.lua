@@ -4,8 +4,6 @@
 --- @include "allow-oom.lua"
 --- @include "removal.lua"
 --- @include "restoring.lua"
-local interrupted = advance_restore()
-if interrupted then return interrupted end
 local function restore_task(id, data, state)
   -- Remove the old copy, whose sequence and queue may differ.
   if tasks[id] then remove_tasks({ id }) end
@@ -48,4 +46,3 @@ for i = 3, #ARGV, 4 do
   restore_family(id, state)
 end
 flush()
-return redis.status_reply("OK")

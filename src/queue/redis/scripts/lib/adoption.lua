@@ -13,8 +13,7 @@ end
 -- Returns the task that an earlier submission of this ID was linked to, if any.
 function adoption.linked(parent_id, id)
   -- A completed parent may be missing in a replay.
-  if tasks[parent_id] == nil then load({ parent_id }) end
-  if not tasks[parent_id] or tasks[parent_id][STATUS] == COMPLETED then return nil end
+  if not load_task(parent_id) or tasks[parent_id][STATUS] == COMPLETED then return nil end
   local packed = steps.find(parent_id, STEP_LINK, id)
   return packed and cmsgpack.unpack(packed)[STEP_VALUE]
 end
@@ -48,8 +47,7 @@ function adoption.closes_cycle(parent_id, holder_id)
   local visited, is_visited = { parent_id }, { [parent_id] = true }
   for _, id in ipairs(visited) do
     if #visited > MAX_SEARCHED then return nil end
-    if tasks[id] == nil then load({ id }) end
-    for _, waiter in ipairs(tasks[id] and adoption.waiters_of(id, MAX_SEARCHED) or {}) do
+    for _, waiter in ipairs(load_task(id) and adoption.waiters_of(id, MAX_SEARCHED) or {}) do
       if waiter == holder_id then return true end
       if not is_visited[waiter] then visited[#visited + 1], is_visited[waiter] = waiter, true end
     end

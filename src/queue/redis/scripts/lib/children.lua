@@ -20,8 +20,7 @@ end
 function children.yield_keys(entry, family)
   while family[PARENT_SEQUENCE] ~= "" do
     local id = family[PARENT]
-    if tasks[id] == nil then load({ id }) end
-    local parent = tasks[id]
+    local parent = load_task(id)
     if not parent or parent[SEQUENCE] ~= family[PARENT_SEQUENCE] or parent[STATUS] == COMPLETED then return end
     family = family_of(parent)
     if family[KEY_HOLD] == YIELDS_KEY then return end
@@ -39,8 +38,7 @@ function children.join(entry, state)
   if not family or family[PARENT] == "" then return end
   local is_late, is_ordered, is_parent_ordered, _, joins_ancestors = unpack(family[PLACEMENT] or {})
   family[PLACEMENT] = nil
-  if tasks[family[PARENT]] == nil then load({ family[PARENT] }) end
-  local parent = tasks[family[PARENT]]
+  local parent = load_task(family[PARENT])
   if not parent or parent == state or parent[STATUS] == COMPLETED then
     set_family(state, family)
     return is_late
@@ -91,8 +89,7 @@ function children.count(entry, family, status, delta)
   end
   if family[PARENT_SEQUENCE] == "" then return end
   local id = family[PARENT]
-  if tasks[id] == nil then load({ id }) end
-  if tasks[id] and tasks[id][SEQUENCE] == family[PARENT_SEQUENCE] then children.count_in(entry, id, status, delta) end
+  if load_task(id) and tasks[id][SEQUENCE] == family[PARENT_SEQUENCE] then children.count_in(entry, id, status, delta) end
 end
 
 -- Updates the child counts of one parent or adopter.

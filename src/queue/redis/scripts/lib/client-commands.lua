@@ -27,9 +27,7 @@ local function cancel(entry, command)
     if command[3] and state and status ~= COMPLETED then mark_cancellation_root(entry, id, state, command[3]) end
     if status == SCHEDULED or status == PENDING or status == RUNNING then
       if status == RUNNING then record_attempt(state, entry[2], ATTEMPT_CANCELLED, "", entry[1]) end
-      state[STATUS], state[FINISHED_AT] = CANCELLED, entry[2]
-      mark_changed(entry, id)
-      on_finished(entry, id, state)
+      terminate(entry, id, CANCELLED)
       changed[#changed + 1] = id
     end
     report(entry, OUTCOME.CANCELLED, { id, status })

@@ -71,13 +71,17 @@ local function on_finished(entry, id, state)
   report(entry, OUTCOME.SETTLING, id)
 end
 
-local function cancel_dependent(entry, id, awaited)
-  local state = tasks[id]
-  local message, name = "the task " .. awaited .. ", which it waited for, did not complete", "DependencyFailed"
-  state[STATUS], state[FINISHED_AT] = CANCELLED, entry[2]
-  state[ERROR] = "\10" .. string.char(#message) .. message .. "\18" .. string.char(#name) .. name -- a TaskError
+-- Makes an unfinished task cancelled or dead.
+local function terminate(entry, id, status)
+  tasks[id][STATUS], tasks[id][FINISHED_AT] = status, entry[2]
   mark_changed(entry, id)
-  on_finished(entry, id, state)
+  on_finished(entry, id, tasks[id])
+end
+
+local function cancel_dependent(entry, id, awaited)
+  local message, name = "the task " .. awaited .. ", which it waited for, did not complete", "DependencyFailed"
+  tasks[id][ERROR] = "\10" .. string.char(#message) .. message .. "\18" .. string.char(#name) .. name -- a TaskError
+  terminate(entry, id, CANCELLED)
 end
 
 -- A task with no remaining dependencies becomes pending, or stays scheduled until its start time.

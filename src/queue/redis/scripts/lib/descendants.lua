@@ -82,7 +82,7 @@ function descendants.settle(entry, budget)
     local id = redis.call("ZRANGE", STALE_BRANCHES, 0, 0)[1]
     if not id then return end
     if budget <= 0 then return report(entry, OUTCOME.SETTLING, id) end
-    load({ id })
+    load_task(id)
     budget = descendants.update(entry, id, budget)
   end
 end

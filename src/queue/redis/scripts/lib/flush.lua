@@ -127,9 +127,7 @@ do
     end
     if dump then save_images(changed) end
     changed = {}
-    for first = 1, #writes, MAX_ARGS do
-      redis.call("MSET", unpack(writes, first, math.min(first + MAX_ARGS - 1, #writes)))
-    end
+    call_in_chunks("MSET", nil, writes)
     for _, key in ipairs(removes.keys) do call_in_chunks("ZREM", key, removes[key]) end
     for _, key in ipairs(adds.keys) do call_in_chunks("ZADD", key, adds[key]) end
     for key in pairs(changed_lanes) do update_lane_index(key) end

@@ -101,8 +101,7 @@ end
 -- The state of a task's parent if it holds its children. Any other parent may be missing in a replay.
 local function retaining_parent(family)
   if family[PARENT_SEQUENCE] == "" then return nil end
-  if tasks[family[PARENT]] == nil then load({ family[PARENT] }) end
-  local parent = tasks[family[PARENT]]
+  local parent = load_task(family[PARENT])
   return parent and parent[SEQUENCE] == family[PARENT_SEQUENCE] and holds_children(parent) and parent or nil
 end
 
@@ -152,8 +151,7 @@ end
 local function unique_key_holder(key)
   local id = key ~= "" and redis.call("GET", UNIQUE .. key)
   if not id then return nil end
-  load({ id })
-  return tasks[id] and not is_finished(tasks[id]) and id or nil
+  return load_task(id) and not is_finished(tasks[id]) and id or nil
 end
 
 -- The set by which clients find a task by its key. A scope precedes the key, and ends with a control character.

@@ -8,8 +8,7 @@ function parentage.parent_of(state)
   local link = state.listing and state.listing[PARENTAGE] or 0
   if link == 0 then return nil end
   local id = link[BLOCKED_ID]
-  if tasks[id] == nil then load({ id }) end
-  if tasks[id] and tasks[id][SEQUENCE] == link[BLOCKED_SEQUENCE] then return id, tasks[id] end
+  if load_task(id) and tasks[id][SEQUENCE] == link[BLOCKED_SEQUENCE] then return id, tasks[id] end
 end
 
 -- Makes a scheduled task pending, or delays it. Watchers get the details, because no caller asked for this change.

@@ -60,9 +60,7 @@ local function remove_tasks(ids, entry)
     tasks[id], stored_status[id] = false, nil
   end
   if dump then save_images(ids) end
-  for first = 1, #task_keys, MAX_ARGS do
-    redis.call("UNLINK", unpack(task_keys, first, math.min(first + MAX_ARGS - 1, #task_keys)))
-  end
+  call_in_chunks("UNLINK", nil, task_keys)
   for _, key in ipairs(removes.keys) do call_in_chunks("ZREM", key, removes[key]) end
   write_counts()
 end
@@ -80,4 +78,3 @@ local function clear_holds(state)
   end
   set_family(state, family)
 end
-

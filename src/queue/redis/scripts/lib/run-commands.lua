@@ -44,9 +44,7 @@ local function submit(entry, command)
       if is_cancelled then
         local state, family = tasks[id], family_of(tasks[id])
         hold_dependencies(entry, state, options_of(state)[WAITS], family[IS_HOLDING], family[IS_KEEPING])
-        state[STATUS], state[FINISHED_AT] = CANCELLED, at_ms
-        mark_changed(entry, id)
-        on_finished(entry, id, state)
+        terminate(entry, id, CANCELLED)
       elseif is_waiting(tasks[id]) then
         begin_waiting(entry, id)
       else

@@ -23,13 +23,11 @@ local function with_unique_key(queue, key)
   local scoped = "\3" .. queue .. "\3" .. key
   local holder = redis.call("GET", UNIQUE .. scoped)
   if holder then
-    if tasks[holder] == nil then load({ holder }) end
-    if tasks[holder] and not is_finished(tasks[holder]) then return holder end
+    if load_task(holder) and not is_finished(tasks[holder]) then return holder end
     flush() -- this batch has finished it
   end
   for _, id in ipairs(redis.call("ZRANGE", KEYED .. "unique:" .. key, 0, MAX_KEYED_TASKS - 1, "REV")) do
-    if tasks[id] == nil then load({ id }) end
-    if tasks[id] and shared_options[tasks[id][OPTIONS]][UNIQUE_KEY] == scoped then return id end
+    if load_task(id) and shared_options[tasks[id][OPTIONS]][UNIQUE_KEY] == scoped then return id end
   end
 end
 
@@ -43,8 +41,7 @@ function refs.find(ref, at_ms, number)
   end
   if not id and ref[4] ~= "" then id = with_unique_key(queue, ref[4]) end
   if not id and ref[3] ~= "" then id = ref[6] and refs.numbered_id(ref[3], number) or ref[3] end
-  if id and tasks[id] == nil then load({ id }) end
-  local state = id and tasks[id]
+  local state = id and load_task(id)
   if not state or queue_of(state[LANE]) ~= queue
     or (states ~= "" and not string.find(states, listings.state_of(state), 1, true)) then
     return nil, nil, link, state and id

@@ -150,11 +150,8 @@ local function adopt(id, ref, result_key, error_key, policy)
 end
 
 local function cancel_task(id)
-  local state = tasks[id]
   begin_change(id)
-  state[STATUS], state[FINISHED_AT] = CANCELLED, entry[2]
-  mark_changed(entry, id)
-  on_finished(entry, id, state)
+  terminate(entry, id, CANCELLED)
 end
 
 -- Prepares a task that is not running for remove_tasks, and adds it to `ids`.
@@ -194,7 +191,7 @@ changes[SUBMIT] = function(item, keys_until_ms, is_numbered, external_id, rank, 
     item[6] = "\10\26" .. item[1] .. string.sub(item[6], 3 + TASK_ID_LENGTH)
   end
   local id, is_created = item[1], false
-  if tasks[id] == nil then load({ id }) end
+  load_task(id)
   transitions[1](entry, { 1, item, keys_until_ms, function(state)
     is_created = true
     if external_id then state.listing = { external_id, rank, "", "", 0, 0, 0 } end

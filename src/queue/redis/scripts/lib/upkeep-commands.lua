@@ -71,9 +71,8 @@ local function overdue(entry, command)
       if state[STATUS] == RUNNING then
         record_attempt(state, entry[2], ATTEMPT_TIMED_OUT, "deadline exceeded", entry[1])
       end
-      state[STATUS], state[FINISHED_AT], state[ERROR] = DEAD, entry[2], command[3]
-      mark_changed(entry, id)
-      on_finished(entry, id, state)
+      state[ERROR] = command[3]
+      terminate(entry, id, DEAD)
     elseif state and state[STATUS] == PENDING then
       report(entry, OUTCOME.PROMOTED, id)
     end
@@ -108,8 +107,7 @@ end
 -- Records that no task waits for this one any more.
 local function mark_settled(entry, id)
   redis.call("ZREM", SETTLING, id)
-  load({ id })
-  local state = tasks[id]
+  local state = load_task(id)
   if not state or not is_finished(state) then return end
   local options = options_of(state)
   options[AWAITED] = 0
@@ -167,8 +165,7 @@ local function settle(entry, command)
     local processed, cost = {}, 0
     for i, id in ipairs(redis.call("ZRANGE", key, 0, remaining - 1)) do
       if cost >= remaining then break end
-      if tasks[id] == nil then load({ id }) end
-      local count = tasks[id] and #options_of(tasks[id])[WAITS] or 0
+      local count = load_task(id) and #options_of(tasks[id])[WAITS] or 0
       processed[i], cost = id, cost + (count > MAX_EXACT_WAITS and math.floor(count / WAITS_PER_UNIT) or 1)
       settle_one(entry, id, awaited, completed)
     end

@@ -8,8 +8,7 @@ local function write_variables(entry, _, queue, revision, conditions, changes, n
   for i = 1, #changes, 5 do
     local id = changes[i]
     if id ~= "" then
-      if tasks[id] == nil then load({ id }) end
-      if not tasks[id] or queue_of(tasks[id][LANE]) ~= queue then return NO_OWNER end
+      if not load_task(id) or queue_of(tasks[id][LANE]) ~= queue then return NO_OWNER end
     end
   end
   for i = 1, #conditions, 2 do

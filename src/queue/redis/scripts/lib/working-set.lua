@@ -9,28 +9,33 @@ local changed, is_changed = {}, {} -- ids in the order of their first change
 -- Below Lua's stack limit of 8000 values, and even so that pairs stay together.
 local MAX_ARGS = 6000
 
+-- `key` is nil if the list has all the arguments.
 local function call_in_chunks(command, key, list)
   for first = 1, #list, MAX_ARGS do
-    redis.call(command, key, unpack(list, first, math.min(first + MAX_ARGS - 1, #list)))
+    local last = math.min(first + MAX_ARGS - 1, #list)
+    if key then redis.call(command, key, unpack(list, first, last)) else redis.call(command, unpack(list, first, last)) end
   end
+end
+
+-- Returns a task's state, or false. `stored` is its value in Redis, if the caller has read that.
+local function load_task(id, stored)
+  if tasks[id] ~= nil then return tasks[id] end
+  if stored == nil then stored = redis.call("GET", STATE .. id) end
+  local state = stored and unpack_state(stored)
+  tasks[id] = state
+  if not state then return false end
+  stored_status[id] = state[STATUS]
+  if state.listing then listings.remember(id, state) end
+  if dump then remember_original(id, stored, state) end
+  return state
 end
 
 local function load(ids)
   for first = 1, #ids, MAX_ARGS do
     local last, keys = math.min(first + MAX_ARGS - 1, #ids), {}
-    for i = first, last do
-      keys[i - first + 1] = STATE .. ids[i]
-    end
+    for i = first, last do keys[i - first + 1] = STATE .. ids[i] end
     local values = redis.call("MGET", unpack(keys))
-    for i = first, last do
-      local id, value = ids[i], values[i - first + 1]
-      if tasks[id] == nil then
-        tasks[id] = value and unpack_state(value)
-        stored_status[id] = value and tasks[id][STATUS] or nil
-        if value and tasks[id].listing then listings.remember(id, tasks[id]) end
-        if dump and value then remember_original(id, value, tasks[id]) end
-      end
-    end
+    for i = first, last do load_task(ids[i], values[i - first + 1]) end
   end
 end
 
