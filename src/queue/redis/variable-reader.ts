@@ -24,7 +24,7 @@ export const VARIABLE_KIND = { unbound: 1, link: 2, result: 3, error: 4 } as con
 
 const script = new RedisScript("variables-read.lua");
 
-type StoredPage = readonly [count: number, last: Buffer, ...entries: Buffer[]];
+type StoredPage = readonly [count: number, last: Buffer, entries: Buffer[]];
 
 export class VariableReader extends Keyspace {
   /**
@@ -43,7 +43,7 @@ export class VariableReader extends Keyspace {
       isPrefix ? limit : -1,
     ]);
     const pages = await script.call<StoredPage[]>(this, [MAX_RESPONSE_BYTES, ...args]);
-    return pages.map(([count, last, ...entries]) => ({
+    return pages.map(([count, last, entries]) => ({
       variables: decodeVariables(entries, nowMs, this.keyring),
       count,
       nextAfter: last.length === 0 ? undefined : parseVariableKey(last.toString()).key,

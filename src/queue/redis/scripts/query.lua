@@ -4,29 +4,11 @@
 -- Returns  in MessagePack, for each query that fits: {count, cursor, {state, variables, …}, variables}.
 --          Variables are {stored key, stored value, …}.
 --- @include "task-refs.lua"
+--- @include "variable-pages.lua"
 local TASK_QUERY, RANGE_QUERY, VARIABLE_QUERY, UNLISTED_QUERY = 1, 2, 3, 4
 local MAX_TASK_VARIABLES, MAX_PRIORITY = 100, 9
-local queue, now_ms, bytes_left, variable_prefix, queries = unpack((cmsgpack.unpack(ARGV[1])))
-
--- Returns the variables that fit, and the last key if others follow.
-local function read_variables(keys, limit, is_divisible)
-  local list = {}
-  for i, key in ipairs(keys) do
-    if i > limit or (is_divisible and i > 1 and bytes_left <= 0) then return list, keys[i - 1] end
-    local stored = redis.call("GET", IDEMPOTENT .. key)
-    if stored then list[#list + 1], list[#list + 2], bytes_left = key, stored, bytes_left - #key - #stored end
-  end
-  return list, ""
-end
-
-local function keys_with(prefix, after, limit)
-  local from = after == "" and "[" .. prefix or "(" .. after
-  return redis.call("ZRANGEBYLEX", VARIABLES, from, "(" .. prefix .. "\255", "LIMIT", 0, limit)
-end
-
-local function count_with(set, prefix)
-  return listings.count_before(set, prefix .. "\255") - listings.count_before(set, prefix)
-end
+local queue, now_ms, max_bytes, variable_prefix, queries = unpack((cmsgpack.unpack(ARGV[1])))
+bytes_left = max_bytes
 
 local function add_task(list, id)
   local stored = redis.call("GET", STATE .. id)
@@ -81,7 +63,7 @@ run[VARIABLE_QUERY] = function(owner_ref, key, is_prefix, after, limit)
   if owner_ref and not id then return { 0, "", {}, {} } end
   local stored_key = refs.variable_key(queue, id or "", key)
   if not is_prefix then return { 0, "", {}, (read_variables({ stored_key }, 1)) } end
-  local keys = limit == 0 and {} or keys_with(stored_key, after == "" and "" or refs.variable_key(queue, id or "", after), limit + 1)
+  local keys = keys_with(stored_key, after == "" and "" or refs.variable_key(queue, id or "", after), limit)
   local list, last_key = read_variables(keys, limit, true)
   return { count_with(VARIABLES, stored_key), last_key, {}, list }
 end
