@@ -204,6 +204,8 @@ end
 local function index_options(id, state, before)
   local options = shared_options[state[OPTIONS]]
   local key, was_unfinished = options[UNIQUE_KEY], before and not FINISHED_INDEX[before]
+  -- A task may have options only for its retention or its family.
+  if key == "" and not options[DEBOUNCE] and options[DEADLINE] + options[AWAITED] + #options[WAITS] == 0 then return end
   local debouncing, keyed = options[DEBOUNCE] and DEBOUNCING .. options[DEBOUNCE][1], keyed_index(options)
   -- A task from an earlier release is indexed when it finishes.
   if keyed and (not before or is_finished(state)) then redis.call("ZADD", keyed, state[SEQUENCE], id) end

@@ -5,30 +5,30 @@
 
 local ID_GROUP_LENGTH, MAX_ID_GROUP_BYTES = 9, 16384 -- see resendKeys in keys.ts
 
+-- Keeps the IDs whose submission may still be resent. Retention can remove thousands per second, so IDs from the same
+-- 32 ms share a key until it is full. Only the leader reads these keys, because a replay may lack a completed task.
+local function remember_ids(ids, at_ms)
+  local groups, until_ms = argument_lists(), at_ms + RESEND_WINDOW_MS
+  for _, id in ipairs(ids) do
+    -- A listed task comes from a transaction, whose session recognizes resends.
+    if tasks[id][FINISHED_AT] + RESEND_WINDOW_MS > at_ms and not tasks[id].listing then
+      add(groups.of(RESEND_PREFIX .. string.sub(id, 1, ID_GROUP_LENGTH)), id)
+    end
+  end
+  for _, key in ipairs(groups.keys) do
+    local earlier = task_of_key(key, at_ms) or ""
+    if #earlier < MAX_ID_GROUP_BYTES then
+      store_key(key, earlier .. table.concat(groups[key], " ") .. " ", at_ms, until_ms)
+    else
+      for _, id in ipairs(groups[key]) do store_key(key .. id, id, at_ms, until_ms) end
+    end
+  end
+end
+
 -- The tasks must be loaded and finished. A restore that replaces a task passes no entry, and has already loaded the
 -- task's variables.
 local function remove_tasks(ids, entry)
-  -- Keeps the IDs whose submission may still be resent. Retention can remove thousands per second, so IDs from the same
-  -- 32 ms share a key until it is full. Only the leader reads these keys, because a replay may lack a completed task.
-  local function remember_ids(at_ms)
-    local groups, until_ms = argument_lists(), at_ms + RESEND_WINDOW_MS
-    for _, id in ipairs(ids) do
-      -- A listed task comes from a transaction, whose session recognizes resends.
-      if tasks[id][FINISHED_AT] + RESEND_WINDOW_MS > at_ms and not tasks[id].listing then
-        add(groups.of(RESEND_PREFIX .. string.sub(id, 1, ID_GROUP_LENGTH)), id)
-      end
-    end
-    for _, key in ipairs(groups.keys) do
-      local earlier = task_of_key(key, at_ms) or ""
-      if #earlier < MAX_ID_GROUP_BYTES then
-        store_key(key, earlier .. table.concat(groups[key], " ") .. " ", at_ms, until_ms)
-      else
-        for _, id in ipairs(groups[key]) do store_key(key .. id, id, at_ms, until_ms) end
-      end
-    end
-  end
-
-  if entry and entry[ENTRY_VERSION] >= 5 then remember_ids(entry[2]) end
+  if entry and entry[ENTRY_VERSION] >= 5 then remember_ids(ids, entry[2]) end
   flush() -- so that the indexes reflect the batch so far
   local key_prefixes = { STATE, DATA, RESULT_OF, PROGRESS, LOG, STEPS, ADOPTED }
   local removes_variables = entry and redis.call("EXISTS", VARIABLES) == 1

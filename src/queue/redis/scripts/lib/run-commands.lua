@@ -22,7 +22,7 @@ local function submit(entry, command)
     local repeated = tasks[id] and id or (key ~= "" and task_of_key(key, at_ms))
     local existing = repeated or (type(data) == "string" and (resolved_ids[data] or data))
       or (adopts and children.adopt(entry, relations[PARENT], id, items[i + 2], unique, relations[PLACEMENT][6]))
-      or unique_key_holder(unique)
+      or (unique ~= "" and unique_key_holder(unique))
     if not existing and unpacked and unpacked[DEBOUNCE] then
       existing, options = edits.debounce(entry, unpacked, id, items[i + 2], run_at, items[i + 5], data)
     end
@@ -40,7 +40,7 @@ local function submit(entry, command)
       if unique ~= "" then redis.call("SET", UNIQUE .. unique, id) end
       if command[4] then command[4](tasks[id]) end
       local is_late, is_cancelled
-      if options ~= "" then is_late, is_cancelled = children.join(entry, tasks[id]) end
+      if unpacked and (unpacked[FAMILY] or 0) ~= 0 then is_late, is_cancelled = children.join(entry, tasks[id]) end
       if is_cancelled then
         local state, family = tasks[id], family_of(tasks[id])
         hold_dependencies(entry, state, options_of(state)[WAITS], family[IS_HOLDING], family[IS_KEEPING])

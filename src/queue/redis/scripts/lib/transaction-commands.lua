@@ -157,7 +157,7 @@ end
 -- Prepares a task that is not running for remove_tasks, and adds it to `ids`.
 local function release_task(ids, id, cascades)
   local state = tasks[id]
-  local ready_id = state.listing and parentage.leave(entry, id)
+  local ready_id = state.listing and state.listing[PARENTAGE] ~= 0 and parentage.leave(entry, id)
   if not is_finished(state) then cancel_task(id) end
   if not is_awaited(state) and (state.listing or not is_held(state)) then
     if state[STATUS] ~= COMPLETED then release_relatives(entry, id, state) end
