@@ -45,37 +45,6 @@ export interface TaskFilter {
   readonly ids?: readonly string[] | undefined;
 }
 
-/** Every filter field. The compiler checks that none is missing. */
-const FIELDS = Object.keys({
-  statuses: true,
-  types: true,
-  queues: true,
-  workerIds: true,
-  concurrencyKey: true,
-  uniqueKey: true,
-  debounceKey: true,
-  idempotencyKey: true,
-  parent: true,
-  fromMs: true,
-  toMs: true,
-  finishedFromMs: true,
-  finishedToMs: true,
-  waitingFor: true,
-  jobId: true,
-  text: true,
-  error: true,
-  errorGroup: true,
-  ids: true,
-} satisfies Record<keyof TaskFilter, true>) as readonly (keyof TaskFilter)[];
-
-/** Whether the filter sets any field other than these. */
-export function hasOtherFilters(
-  filter: TaskFilter,
-  fields: ReadonlySet<keyof TaskFilter>,
-): boolean {
-  return FIELDS.some((field) => !fields.has(field) && isSet(filter[field]));
-}
-
 /** Whether the filter selects by a key that has an index. */
 export function filtersByKey({ uniqueKey, debounceKey, idempotencyKey }: TaskFilter): boolean {
   return (uniqueKey ?? debounceKey ?? idempotencyKey) !== undefined;
@@ -232,7 +201,7 @@ function mayContain(bytes: Buffer, text: TextPattern): boolean {
   return text.isInBytes(bytes) || bytes.includes(ENCRYPTED_MARKER);
 }
 
-function isSet(value: TaskFilter[keyof TaskFilter]): boolean {
+export function isSet(value: TaskFilter[keyof TaskFilter]): boolean {
   return typeof value === "number" || (value !== undefined && value.length > 0);
 }
 

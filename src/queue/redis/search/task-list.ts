@@ -6,7 +6,7 @@ import { runPipeline, chunksOf } from "../pipeline.js";
 import { decodeRunState, type RunState } from "../records/run-state.js";
 import { storedWaitReason } from "../records/task-view.js";
 import type { Order } from "./sequence-index.js";
-import { type TaskFilter, hasOtherFilters } from "./task-filter.js";
+import { type TaskFilter, isSet } from "./task-filter.js";
 import { type SearchResult, type TaskSearch, sourcesOf } from "./task-search.js";
 
 const MAX_PAGE_TASKS = 1_000;
@@ -137,24 +137,21 @@ export interface TaskCount extends ScanPage {
   readonly waitingFor?: ReadonlyMap<string, number> | undefined;
 }
 
-const BY_STATUS: ReadonlySet<keyof TaskFilter> = new Set(["statuses"]);
-const BY_QUEUE: ReadonlySet<keyof TaskFilter> = new Set(["statuses", "queues"]);
-
 /** @throws InvalidCursor, RedisUnavailable */
 export async function countTasks(
   search: TaskSearch,
-  { cursor, ...query }: CountQuery,
+  { cursor, statuses, waitLimitMs, ...filter }: CountQuery,
 ): Promise<TaskCount> {
   const after = cursor === undefined ? undefined : decodeCursor(cursor);
-  const countedBySize = query.statuses.filter((status) => allMembersMatch(status, query));
-  const countedByScan = query.statuses.filter((status) => !countedBySize.includes(status));
+  const countedBySize = statuses.filter((status) => allMembersMatch(status, filter));
+  const countedByScan = statuses.filter((status) => !countedBySize.includes(status));
   let count =
     after === undefined
-      ? await sizeOf(search, { statuses: countedBySize, queues: query.queues })
+      ? await sizeOf(search, { statuses: countedBySize, queues: filter.queues })
       : 0;
   if (countedByScan.length === 0) return { count, nextCursor: undefined, searched: 0 };
-  const scanQuery = { ...query, statuses: countedByScan, after };
-  const waitingFor = query.waitingFor && new Map<string, number>();
+  const scanQuery = { ...filter, statuses: countedByScan, after, waitLimitMs };
+  const waitingFor = filter.waitingFor && new Map<string, number>();
   const { next, searched } = await search.run(scanQuery, (_, state) => {
     if (waitingFor !== undefined) {
       const reason = storedWaitReason(state);
@@ -176,8 +173,7 @@ async function sizeOf(search: TaskSearch, filter: TaskFilter): Promise<number> {
 }
 
 /** Whether every task in the sets of a status matches the rest of the filter. */
-function allMembersMatch(status: TaskStatus, filter: TaskFilter): boolean {
+function allMembersMatch(status: TaskStatus, { queues, ...others }: TaskFilter): boolean {
   // Only pending tasks have separate sets for each queue.
-  const indexedFields = status === TaskStatus.PENDING ? BY_QUEUE : BY_STATUS;
-  return !hasOtherFilters(filter, indexedFields);
+  return (status === TaskStatus.PENDING || !isSet(queues)) && !Object.values(others).some(isSet);
 }

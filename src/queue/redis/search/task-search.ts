@@ -16,6 +16,7 @@ import {
   type Order,
   type SequenceRange,
   FULL_RANGE,
+  type IndexStep,
 } from "./sequence-index.js";
 import { type TaskFilter, TaskMatcher } from "./task-filter.js";
 import { unindexedKeyCandidates } from "../migration.js";
@@ -58,87 +59,73 @@ interface CheckedTask extends IndexedTask {
   readonly state: Buffer | undefined;
 }
 
+/** The tasks that may match a query. */
+interface Candidates {
+  readonly within: SequenceRange;
+  readonly firstCount: number;
+  readonly read: (range: SequenceRange, count: number) => IndexStep | Promise<IndexStep>;
+}
+
 export class TaskSearch extends TaskStore {
   /** @throws RedisUnavailable */
   async run(query: SearchQuery, visit: Visitor): Promise<SearchResult> {
-    const { ids = [] } = query;
-    const keyCandidates = await this.#keyCandidates(query);
-    if (keyCandidates !== undefined) {
-      return this.#searchIds(
-        ids.length === 0 ? keyCandidates : keyCandidates.filter((id) => ids.includes(id)),
-        query,
-        visit,
-      );
-    }
-    if (ids.length > 0) return this.#searchIds(ids, query, visit);
-    const [sources, range] = await Promise.all([
-      sourcesOf(this, query),
-      // A task is submitted before it finishes.
-      sequenceRangeOf(this, { ...query, toMs: query.toMs ?? query.finishedToMs }),
-    ]);
-    if (sources.length === 0) return { next: undefined, searched: 0 };
-    const { above, below } = query.within ?? FULL_RANGE;
-    const intersection = {
-      above: Math.max(above, range.above),
-      below: Math.min(below, range.below),
-    };
-    return this.#scan(sources, intersection, query, visit);
-  }
-
-  async #scan(
-    sources: readonly string[],
-    within: SequenceRange,
-    query: SearchQuery,
-    visit: Visitor,
-  ): Promise<SearchResult> {
     const { order = "newest", after, maxSearched = Infinity } = query;
+    const { within, firstCount, read } = await this.#candidatesOf(query, order);
     const matcher = new TaskMatcher(query, this.keyring);
     const deadlineMs = performance.now() + query.waitLimitMs;
     let range = after === undefined ? within : rangeAfter(within, after, order);
     let searched = 0;
     // The first step suffices if most tasks match. Otherwise the steps grow.
-    for (let count = FIRST_STEP_TASKS; ; count = Math.min(MAX_STEP_TASKS, count * 4)) {
-      const { tasks, isExhausted } = await readMerged(this.redis, sources, range, order, count);
+    for (let count = firstCount; ; count = Math.min(MAX_STEP_TASKS, count * 4)) {
+      const { tasks, isExhausted } = await read(range, count);
       const checked = await this.#matchTasks(tasks, matcher);
-      const isLastStep = isExhausted && checked.length === tasks.length;
-      const { visitedCount, isFull } = visitMatches(checked, visit);
+      const stoppedAt = checked.findIndex(
+        ({ id, state }) => state !== undefined && !visit(id, state),
+      );
+      const visitedCount = stoppedAt < 0 ? checked.length : stoppedAt + 1;
       searched += visitedCount;
       const last = checked[visitedCount - 1]?.sequence;
-      const isEnd = isLastStep && visitedCount === checked.length;
+      const isEnd = isExhausted && visitedCount === tasks.length;
       if (isEnd || last === undefined) return { next: undefined, searched };
       const isBudgetExhausted = searched >= maxSearched || performance.now() >= deadlineMs;
-      if (isFull || isBudgetExhausted) return { next: last, searched };
+      if (stoppedAt >= 0 || isBudgetExhausted) return { next: last, searched };
       range = rangeAfter(range, last, order);
     }
   }
 
-  /** Searches only the given tasks. */
-  async #searchIds(
-    ids: readonly string[],
-    query: SearchQuery,
-    visit: Visitor,
-  ): Promise<SearchResult> {
-    const { order = "newest", after, within = FULL_RANGE } = query;
-    const { above, below } = after === undefined ? within : rangeAfter(within, after, order);
-    const matcher = new TaskMatcher(query, this.keyring);
-    const tasks: IndexedTask[] = [];
-    for (const [i, state] of (await this.encodedStates(ids)).entries()) {
-      if (state === null) continue;
-      const { sequence } = new StateView(state);
-      if (sequence > above && sequence < below) {
-        tasks.push({ id: ids[i] ?? "", sequence });
-      }
-    }
-    tasks.sort((a, b) => (order === "newest" ? b.sequence - a.sequence : a.sequence - b.sequence));
-    const deadlineMs = performance.now() + query.waitLimitMs;
-    let searched = 0;
-    while (searched < tasks.length) {
-      const step = tasks.slice(searched, searched + MAX_STEP_TASKS);
-      const { visitedCount, isFull } = visitMatches(await this.#matchTasks(step, matcher), visit);
-      searched += visitedCount;
-      if (isFull || performance.now() >= deadlineMs) break;
-    }
-    return { next: searched < tasks.length ? tasks[searched - 1]?.sequence : undefined, searched };
+  async #candidatesOf(query: SearchQuery, order: Order): Promise<Candidates> {
+    const { ids = [], within = FULL_RANGE } = query;
+    const keyed = (await this.#keyCandidates(query))?.filter(
+      (id) => ids.length === 0 || ids.includes(id),
+    );
+    if (keyed !== undefined || ids.length > 0)
+      return {
+        within,
+        firstCount: MAX_STEP_TASKS,
+        read: await this.#readerOf(keyed ?? ids, order),
+      };
+    const [sources, { above, below }] = await Promise.all([
+      sourcesOf(this, query),
+      // A task is submitted before it finishes.
+      sequenceRangeOf(this, { ...query, toMs: query.toMs ?? query.finishedToMs }),
+    ]);
+    return {
+      within: { above: Math.max(above, within.above), below: Math.min(below, within.below) },
+      firstCount: FIRST_STEP_TASKS,
+      read: (range, count) => readMerged(this.redis, sources, range, order, count),
+    };
+  }
+
+  /** Reads only the given tasks. */
+  async #readerOf(ids: readonly string[], order: Order): Promise<Candidates["read"]> {
+    const states = await this.encodedStates(ids);
+    const tasks = ids
+      .flatMap((id, i) => (states[i] ? { id, sequence: new StateView(states[i]).sequence } : []))
+      .sort((a, b) => (order === "newest" ? b.sequence - a.sequence : a.sequence - b.sequence));
+    return ({ above, below }, count) => {
+      const rest = tasks.filter(({ sequence }) => sequence > above && sequence < below);
+      return { tasks: rest.slice(0, count), isExhausted: rest.length <= count };
+    };
   }
 
   /**
@@ -177,18 +164,6 @@ export class TaskSearch extends TaskStore {
     // A search also finds the task of a key that has expired.
     return [...new Set((await this.idempotent(names, 0)).values())];
   }
-}
-
-/**
- * Passes the matching tasks to the visitor.
- * @returns how many tasks were visited or skipped, and whether the visitor stopped the scan
- */
-function visitMatches(
-  tasks: readonly CheckedTask[],
-  visit: Visitor,
-): { visitedCount: number; isFull: boolean } {
-  const last = tasks.findIndex(({ id, state }) => state !== undefined && !visit(id, state));
-  return { visitedCount: last < 0 ? tasks.length : last + 1, isFull: last >= 0 };
 }
 
 // Selects the sets that hold the candidates for a filter.
