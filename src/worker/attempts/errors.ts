@@ -3,7 +3,7 @@
 export type UserModuleErrorCode =
   /** No file at that path. */
   | "not_found"
-  /** It was still loading, or its default export was a promise that had not settled, after 10 s. */
+  /** It was still loading, or its default export was a promise that had not settled, at the timeout. */
   | "never_settles"
   /** It threw, or did not parse, while it was loaded. */
   | "failed_to_load"

@@ -18,7 +18,8 @@ export type MeshRequest =
   | ExistingRequest
   /** Lists the task's children of a type. */
   | { readonly kind: "siblings"; readonly type: string }
-  | ResultsRequest
+  /** Requests the results of the task's dependencies. */
+  | { readonly kind: "results" }
   | RelatedRequest
   | { readonly kind: "childCounts"; readonly relation: DescendantRelation }
   | { readonly kind: "steps" }
@@ -82,11 +83,6 @@ export interface Sibling extends ExistingChild {
 
 export function shortDigest(text: string): string {
   return createHash("sha256").update(text).digest("base64url").slice(0, 8);
-}
-
-/** Requests the results of the task's dependencies. */
-export interface ResultsRequest {
-  readonly kind: "results";
 }
 
 export interface StoredResult extends Omit<AwaitedResult, "result"> {

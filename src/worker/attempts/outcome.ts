@@ -251,11 +251,7 @@ function nameAndMessageOf(
 
 /** The value may be a proxy whose traps throw. */
 function isError(thrown: object): boolean {
-  try {
-    return thrown instanceof Error || types.isNativeError(thrown);
-  } catch {
-    return false;
-  }
+  return tryRead(() => thrown instanceof Error || types.isNativeError(thrown)) === true;
 }
 
 /** The error's stack, followed by those of its causes. */

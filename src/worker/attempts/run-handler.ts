@@ -66,7 +66,7 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
   const { taskId, type } = assignment;
   let data: unknown;
   try {
-    data = parseData(assignment);
+    data = assignment.dataJson === "" ? null : parse(assignment.dataJson);
   } catch {
     return { kind: "failure", failure: failure("BadData", "the task's data is not JSON", false) };
   }
@@ -104,10 +104,10 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
     if (stopOrder.voidsResult) return ABORTED_RESULT;
     const taskFailure = unusableResultFailures.get(error as object) ?? failureOf(error);
     const run = context.run.usedSteps?.run;
-    if (run === undefined || run.isAbandoned) return { kind: "failure", failure: taskFailure };
+    const isFinal = run !== undefined && !run.isAbandoned && run.failures.isFinal(error);
     return {
       kind: "failure",
-      failure: run.failures.isFinal(error) ? { ...taskFailure, retryable: false } : taskFailure,
+      failure: isFinal ? { ...taskFailure, retryable: false } : taskFailure,
     };
   } finally {
     context.close();
@@ -155,10 +155,6 @@ async function recordEarlyReturn({ run }: AttemptContext): Promise<void> {
   if (log.isLoaded) return;
   await log.load().catch(() => undefined);
   await calls.recordUnused(true);
-}
-
-function parseData({ dataJson }: TaskAssignment): unknown {
-  return dataJson === "" ? null : parse(dataJson);
 }
 
 /** Captured because handlers may replace globals. */

@@ -36,27 +36,17 @@ export async function loadUserTypes(
   } catch (cause) {
     throw new UserModuleError("not_found", file, "there is no such file", { cause });
   }
-  return withLoadTimeout(timeoutMs, file, async (setStage) => {
-    const loaded = await importModule(file);
-    if (!("default" in loaded)) {
-      throw new UserModuleError(
-        "no_default_export",
-        file,
-        "has no default export: write `export default { type: handler }`",
-      );
-    }
-    setStage("its default export is a promise that has not settled");
-    return wrapLoadErrors(file, async () => typesOf(await loaded.default, file));
-  });
-}
-
-/** Rejects if `load` takes longer than `timeoutMs`. The error names the last stage that `load` reported. */
-async function withLoadTimeout<Loaded>(
-  timeoutMs: number,
-  file: string,
-  load: (setStage: (stage: string) => void) => Promise<Loaded>,
-): Promise<Loaded> {
   let stage = "a top-level await has not settled";
+  const load = async (): Promise<ReadonlyMap<string, TaskType>> => {
+    await loadTypescriptFor(file);
+    const loaded = (await import(pathToFileURL(file).href)) as object;
+    if (!("default" in loaded)) {
+      const reason = "has no default export: write `export default { type: handler }`";
+      throw new UserModuleError("no_default_export", file, reason);
+    }
+    stage = "its default export is a promise that has not settled";
+    return typesOf(await loaded.default, file);
+  };
   let timer: NodeJS.Timeout | undefined;
   const timeout = new Promise<never>((_, reject) => {
     timer = setTimeout(() => {
@@ -65,28 +55,13 @@ async function withLoadTimeout<Loaded>(
     }, timeoutMs);
   });
   try {
-    return await Promise.race([load((newStage) => (stage = newStage)), timeout]);
-  } finally {
-    clearTimeout(timer);
-  }
-}
-
-function importModule(file: string): Promise<object> {
-  return wrapLoadErrors(file, async () => {
-    await loadTypescriptFor(file);
-    return (await import(pathToFileURL(file).href)) as object;
-  });
-}
-
-/** Reports anything that the module's code throws as a load failure. */
-async function wrapLoadErrors<Loaded>(file: string, load: () => Promise<Loaded>): Promise<Loaded> {
-  try {
-    return await load();
+    return await Promise.race([load(), timeout]);
   } catch (cause) {
     if (isUserModuleError(cause)) throw cause;
-    const location = await errorLocationOf(cause, file);
-    const reason = `failed to load: ${describeThrown(cause)}${location}`;
+    const reason = `failed to load: ${describeThrown(cause)}${await errorLocationOf(cause, file)}`;
     throw new UserModuleError("failed_to_load", file, reason, { cause });
+  } finally {
+    clearTimeout(timer);
   }
 }
 
@@ -179,11 +154,5 @@ function locationIn(stack: string): string {
   const location = locations.find((found) => found !== null && !found[0].includes("node_modules"));
   if (location === undefined || location === null) return "";
   const [, file = "", line = ""] = location;
-  return ` (${pathOf(file)}:${line})`;
-}
-
-function pathOf(file: string): string {
-  if (!file.startsWith("file:")) return file;
-  const [url = file] = file.split("?");
-  return fileURLToPath(url);
+  return ` (${file.startsWith("file:") ? fileURLToPath(file) : file}:${line})`;
 }

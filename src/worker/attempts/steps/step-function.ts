@@ -72,15 +72,11 @@ export class StepFunctions {
     const calls = names.flatMap((name) => this.#unreturned?.get(name) ?? []);
     if (calls.length === 0) return undefined;
     return new Promise((resolve) => {
-      const finish = (): void => {
-        stopTimer();
-        resolve();
-      };
       const stopTimer = startTimer(KEY_HOLD_MS, () => {
         for (const name of names) this.#unreturned?.delete(name);
         resolve();
       });
-      void Promise.allSettled(calls).then(finish);
+      void Promise.allSettled(calls).then(stopTimer).then(resolve);
     });
   }
 

@@ -17,7 +17,7 @@ import type { WatchedWait } from "./open-waits.js";
 import { failureOf } from "../outcome.js";
 import { monotonicMs } from "../real-time.js";
 import { type Call, isStep, labelFor, ReplayDivergedError } from "../replay/calls.js";
-import { type Interruption, never, type RunOptions, RunState } from "../replay/run-state.js";
+import { never, type RunOptions, RunState } from "../replay/run-state.js";
 import {
   calledTwiceError,
   validateDuration,
@@ -73,22 +73,7 @@ export class Steps {
   #nestedCount = 0;
 
   constructor(options: RunOptions) {
-    const onInterrupted = (interruption: Interruption): void =>
-      options.onInterrupted(
-        interruption.kind === "suspended" &&
-          interruption.suspension.children &&
-          this.#awaitsOnlyDescendants()
-          ? { ...interruption, suspension: { ...interruption.suspension, descendants: true } }
-          : interruption,
-      );
-    this.run = new RunState({ ...options, onInterrupted });
-  }
-
-  /** A wait for direct children finishes no later than one for all descendants, so it takes precedence. */
-  #awaitsOnlyDescendants(): boolean {
-    return [...this.run.suspender.waits].every(
-      ({ children, descendants }) => children !== true || descendants === true,
-    );
+    this.run = new RunState(options);
   }
 
   async step<Result>(

@@ -183,10 +183,14 @@ export class Suspender {
     const waits = [...this.waits];
     if (this.hasFinished || waits.length === 0) return undefined;
     const snoozeWait = waits.find((wait) => wait.snoozeMs !== undefined);
+    const childWaits = waits.filter((wait) => wait.children === true);
+    // A wait for direct children finishes no later than one for all descendants, so it takes precedence.
+    const descendants = childWaits.length > 0 && childWaits.every((wait) => wait.descendants);
     return {
       sleeps: waits.flatMap((wait) => wait.sleeps ?? []),
       events: waits.flatMap((wait) => wait.events ?? []),
-      children: waits.some((wait) => wait.children === true),
+      children: childWaits.length > 0,
+      ...(descendants && { descendants }),
       ...(snoozeWait && { snoozeMs: snoozeWait.snoozeMs }),
     };
   }
