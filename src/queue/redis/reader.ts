@@ -34,7 +34,6 @@ import {
 import { BulkSelector } from "./search/bulk-selector.js";
 import { type GroupPage, groupDeadLetters } from "./search/dead-letter-groups.js";
 import { TaskSearch } from "./search/task-search.js";
-import { TaskStore } from "./task-store.js";
 import { pendingTask } from "./records/task-view.js";
 import { callRedis, RedisBehind } from "./errors.js";
 import { readSteps, type StoredSteps } from "./step-reader.js";
@@ -86,12 +85,11 @@ export interface FinishedTaskSet extends RetentionSet {
   readonly oldestMs: number | undefined;
 }
 
-export class TaskReader extends TaskStore {
+export class TaskReader extends TaskSearch {
   readonly family = new FamilyReader(this);
   readonly bulk = new BulkSelector(this);
   /** Redis's maxmemory as of the last call of `memory`. */
   maxMemoryBytes = Infinity;
-  readonly #search = new TaskSearch(this);
 
   /**
    * Runs `read` and verifies that the server has applied the log up to `index`. After a failover, this
@@ -121,7 +119,7 @@ export class TaskReader extends TaskStore {
    * @throws InvalidCursor
    */
   async list(query: ListQuery): Promise<TaskPage> {
-    return listTasks(this.#search, query);
+    return listTasks(this, query);
   }
 
   /**
@@ -129,7 +127,7 @@ export class TaskReader extends TaskStore {
    * @throws InvalidCursor
    */
   async listIds(query: ListQuery): Promise<IdPage> {
-    return listIds(this.#search, query);
+    return listIds(this, query);
   }
 
   /**
@@ -137,7 +135,7 @@ export class TaskReader extends TaskStore {
    * @throws InvalidCursor
    */
   async count(query: CountQuery): Promise<TaskCount> {
-    return countTasks(this.#search, query);
+    return countTasks(this, query);
   }
 
   /**
@@ -145,7 +143,7 @@ export class TaskReader extends TaskStore {
    * @throws InvalidCursor
    */
   async deadLetterGroups(query: ScanQuery): Promise<GroupPage> {
-    return groupDeadLetters(this.#search, query);
+    return groupDeadLetters(this, query);
   }
 
   /** The next pending tasks of a queue and priority, oldest first; fewer than `limit` only at the end. */
@@ -170,9 +168,6 @@ export class TaskReader extends TaskStore {
   async lineSizes(lines: readonly string[]): Promise<[pending: number, dueAtMs: number][]> {
     return await lineSizesScript.call<[number, number][]>(this, lines);
   }
-
-  /** Passes the stored state of each matching task to a visitor. */
-  readonly scan: TaskSearch["run"] = (query, visit) => this.#search.run(query, visit);
 
   /** The queues whose variables have reached a limit. */
   async queuesOverQuota(limits: {

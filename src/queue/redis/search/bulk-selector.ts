@@ -141,7 +141,7 @@ export class BulkSelector extends Keyspace {
     visit: Visitor,
   ): Promise<SequenceRange | undefined> {
     const { order } = limits;
-    const { next } = await this.#search.run(
+    const { next } = await this.#search.scan(
       { ...filter, ...limits, within: range },
       (id, stored) => hasFinishedSince(stored, startedAtMs) || visit(id, stored),
     );

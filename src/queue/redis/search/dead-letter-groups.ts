@@ -36,7 +36,7 @@ export async function groupDeadLetters(
   const after = cursor === undefined ? undefined : decodeCursor(cursor);
   const groups = new Map<string, DeadLetterGroup>();
   const deadQuery = { ...query, statuses: [TaskStatus.DEAD], after };
-  const { next, searched } = await search.run(deadQuery, (id, state) => {
+  const { next, searched } = await search.scan(deadQuery, (id, state) => {
     const view = new StateView(state);
     addToGroup(groups, id, view, decryptError(id, TaskError.decode(view.error), search.keyring));
     return groups.size < MAX_GROUPS;

@@ -71,7 +71,7 @@ function scanPage(
 ): Promise<SearchResult> {
   const pageSize = Math.max(1, Math.min(limit, MAX_PAGE_TASKS));
   const after = cursor === undefined ? undefined : decodeCursor(cursor);
-  return search.run(
+  return search.scan(
     { ...query, after, waitLimitMs },
     (id, state) => addToPage(id, state) < pageSize,
   );
@@ -152,7 +152,7 @@ export async function countTasks(
   if (countedByScan.length === 0) return { count, nextCursor: undefined, searched: 0 };
   const scanQuery = { ...filter, statuses: countedByScan, after, waitLimitMs };
   const waitingFor = filter.waitingFor && new Map<string, number>();
-  const { next, searched } = await search.run(scanQuery, (_, state) => {
+  const { next, searched } = await search.scan(scanQuery, (_, state) => {
     if (waitingFor !== undefined) {
       const reason = storedWaitReason(state);
       waitingFor.set(reason, (waitingFor.get(reason) ?? 0) + 1);

@@ -5,7 +5,7 @@ import { scopedKey } from "../../state/definition-rules.js";
 import { MAX_PRIORITY } from "../../../contract/input/define-task.js";
 import { callRedis } from "../errors.js";
 import { laneName } from "../keys.js";
-import { runPipeline, Keyspace } from "../pipeline.js";
+import { type Keyspace, runPipeline } from "../pipeline.js";
 import { definitionOf } from "../records/run-state.js";
 import { StateView } from "../records/state-view.js";
 import { TaskStore } from "../task-store.js";
@@ -67,8 +67,8 @@ interface Candidates {
 }
 
 export class TaskSearch extends TaskStore {
-  /** @throws RedisUnavailable */
-  async run(query: SearchQuery, visit: Visitor): Promise<SearchResult> {
+  /** Passes the stored state of each matching task to a visitor. */
+  async scan(query: SearchQuery, visit: Visitor): Promise<SearchResult> {
     const { order = "newest", after, maxSearched = Infinity } = query;
     const { within, firstCount, read } = await this.#candidatesOf(query, order);
     const matcher = new TaskMatcher(query, this.keyring);
