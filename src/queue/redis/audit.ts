@@ -4,7 +4,7 @@ import { randomUUID } from "node:crypto";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import { parseApplied } from "./apply/applied-value.js";
 import { callRedis, RedisBehind, CountingLost } from "./errors.js";
-import { storedStatus } from "./records/stored-enums.js";
+import { storedStatus } from "./records/state-layout.js";
 import { RedisScript } from "./script.js";
 import { chunksOf, pairsOf, type KeyspaceOptions } from "./pipeline.js";
 

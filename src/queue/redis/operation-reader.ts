@@ -11,7 +11,7 @@ import {
   readPackedSequence,
 } from "./records/message-pack.js";
 import { decodeRunState } from "./records/run-state.js";
-import { storedStatus } from "./records/stored-enums.js";
+import { storedStatus } from "./records/state-layout.js";
 import { TaskStore } from "./task-store.js";
 import { Keyspace } from "./pipeline.js";
 

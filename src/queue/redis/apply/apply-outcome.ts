@@ -12,7 +12,7 @@ import {
   type Packed,
 } from "../records/message-pack.js";
 import { decodeRunState } from "../records/run-state.js";
-import { storedStatus } from "../records/stored-enums.js";
+import { storedStatus } from "../records/state-layout.js";
 import { pendingTask } from "../records/task-view.js";
 
 /** A submission that created no task because it duplicates `existingId`. */

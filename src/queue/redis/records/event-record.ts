@@ -4,7 +4,7 @@ import { TaskStatus } from "../../../gen/mesh/v1/task.js";
 import type { EndedAttempt, WatchTasksResponse } from "../../../gen/mesh/v1/task_service.js";
 import { parseLaneName } from "../keys.js";
 import { asArray, asNumber, asText, type Packed, readPacked } from "./message-pack.js";
-import { storedOutcome, storedStatus } from "./stored-enums.js";
+import { storedOutcome, storedStatus } from "./state-layout.js";
 
 /** An entry with more changes continues in the next record. */
 const MAX_CHANGES_PER_RECORD = 128;

@@ -21,9 +21,7 @@ import {
   type Packed,
   PackedWriter,
 } from "./message-pack.js";
-import { FIELD } from "./state-layout.js";
-import { StateReader } from "./state-reader.js";
-import { storedOutcome, storedStatus } from "./stored-enums.js";
+import { FIELD, StateReader, storedOutcome, storedStatus } from "./state-layout.js";
 
 /**
  * Marks a result stored in a separate key, or an error stack stored in the history. No real text has this

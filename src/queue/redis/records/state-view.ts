@@ -5,9 +5,7 @@ import { type AttemptRecord, TaskDefinition, type TaskStatus } from "../../../ge
 import { parseLaneName } from "../keys.js";
 import { readPackedSequence } from "./message-pack.js";
 import { decodeOptions, historyOf, listingOf, type TaskOptions } from "./run-state.js";
-import { FIELD } from "./state-layout.js";
-import { StateReader } from "./state-reader.js";
-import { storedStatus } from "./stored-enums.js";
+import { FIELD, StateReader, storedStatus } from "./state-layout.js";
 
 /** Field numbers of TaskDefinition. */
 const TYPE_FIELD = 2;
