@@ -111,7 +111,7 @@ export class NodeRedis {
     const readerOptions = { redis: this.#reader.client, keys, keyring };
     this.reader = new TaskReader(readerOptions);
     this.operations = new OperationReader(readerOptions);
-    this.queues = new QueueReader(this.#reader.client, keys);
+    this.queues = new QueueReader(readerOptions);
     this.variables = new VariableReader(readerOptions);
     this.queries = new QueryReader(readerOptions);
     this.history = new HistoryStore(this.#reader.client, keys.prefix, () =>
@@ -125,10 +125,10 @@ export class NodeRedis {
       owner,
     });
     this.restorer = new RedisRestorer(this.#writer.client, keys, owner);
-    this.erasure = new RedisErasure(this.#reader.client, keys);
-    this.progress = new ProgressWriter(this.#writer.client, keys, keyring);
-    this.logWriter = new LogWriter(this.#writer.client, keys, keyring);
-    this.settings = new SettingsWriter(this.#writer.client, keys);
+    this.erasure = new RedisErasure(readerOptions);
+    this.progress = new ProgressWriter({ redis: this.#writer.client, keys, keyring });
+    this.logWriter = new LogWriter({ redis: this.#writer.client, keys, keyring });
+    this.settings = new SettingsWriter({ redis: this.#writer.client, keys });
     this.logReader = new LogReader(readerOptions);
     this.dump = { redis: this.#reader.client, keys };
     this.eventReader = new EventReader(readerOptions);

@@ -9,12 +9,12 @@ import {
 import { decryptTask } from "../../security/encryption/decrypt.js";
 import { readDescendants, type Relatives } from "./descendant-reader.js";
 import { callRedis } from "./errors.js";
-import { runPipeline } from "./pipeline.js";
+import { runPipeline, Keyspace, chunksOf } from "./pipeline.js";
 import { decodeRunState, definitionOf, type RunState } from "./records/run-state.js";
 import { taskView } from "./records/task-view.js";
 import { readMerged, type IndexedTask, type IndexStep } from "./search/sequence-index.js";
 import { cursorOf, decodeCursor } from "./search/task-list.js";
-import type { TaskSearch, TaskSearchParts } from "./search/task-search.js";
+import { TaskSearch } from "./search/task-search.js";
 
 const MAX_PAGE_BYTES = 2 * 1_048_576;
 /** The message of `cancel_dependent` in dependencies.lua. */
@@ -44,19 +44,12 @@ interface CancelledTask extends IndexedTask {
   readonly isSettled: boolean;
 }
 
-/** Every method throws RedisUnavailable if Redis does not respond. */
-export class FamilyReader {
-  readonly #parts: TaskSearchParts;
-  readonly #search: TaskSearch;
-
-  constructor(parts: TaskSearchParts, search: TaskSearch) {
-    this.#parts = parts;
-    this.#search = search;
-  }
+export class FamilyReader extends Keyspace {
+  readonly #search = new TaskSearch(this);
 
   /** The oldest children whose sequence is greater than `above`. */
   children(id: string, above: number, limit: number): Promise<IndexStep> {
-    const { redis, keys } = this.#parts;
+    const { redis, keys } = this;
     return readMerged(redis, [keys.children(id)], { above, below: Infinity }, "oldest", limit);
   }
 
@@ -65,10 +58,10 @@ export class FamilyReader {
    * @throws InvalidCursor, QueueError "overloaded"
    */
   async results(query: ResultsQuery): Promise<ListTaskResultsResponse | undefined> {
-    const { redis, keys } = this.#parts;
+    const { keys } = this;
     const relatives =
       query.relation === TaskRelation.DESCENDANTS
-        ? await readDescendants(redis, keys, query)
+        ? await readDescendants(this, query)
         : await this.#directRelatives(query);
     if (relatives === undefined) return undefined;
     const { state, tasks, nextCursor, index } = relatives;
@@ -77,9 +70,7 @@ export class FamilyReader {
       MAX_PAGE_BYTES,
     );
     return {
-      results: rows.map(([stored, result], i) =>
-        this.#resultOf(tasks[i]?.id ?? "", stored, result),
-      ),
+      results: rows.map((row, i) => this.#resultOf(tasks[i]?.id ?? "", row)),
       nextCursor: rows.length < tasks.length ? (tasks[rows.length - 1]?.cursor ?? "") : nextCursor,
       index,
       ...countsOf(state, query.relation),
@@ -92,9 +83,9 @@ export class FamilyReader {
     cursor,
     limit,
   }: ResultsQuery): Promise<Relatives | undefined> {
-    const { redis, keys, store } = this.#parts;
+    const { redis, keys } = this;
     const above = cursor === "" ? -1 : decodeCursor(cursor);
-    const state = (await store.states([id])).get(id);
+    const state = (await this.#search.getStates([id])).get(id);
     if (state === undefined) return undefined;
     const step =
       relation === TaskRelation.DEPENDENCIES
@@ -128,7 +119,7 @@ export class FamilyReader {
   ): Promise<CancelledDependents> {
     const byCause = new Map<string, CancelledTask[]>();
     const query = { statuses: [TaskStatus.CANCELLED], error: "DependencyFailed", after: above };
-    await this.#search.run({ ...query, order: "oldest", waitLimitMs: Infinity }, (id, stored) => {
+    await this.#search.scan({ ...query, order: "oldest", waitLimitMs: Infinity }, (id, stored) => {
       const { error, options, changedIndex, queue, sequence } = decodeRunState(stored);
       if (queues?.includes(queue) === false) return true;
       const cause = FAILED_DEPENDENCY.exec(error?.message ?? "")?.[1] ?? "";
@@ -160,7 +151,7 @@ export class FamilyReader {
   }
 
   async #dependentsOf(ids: readonly string[]): Promise<string[]> {
-    const { redis, keys } = this.#parts;
+    const { redis, keys } = this;
     const sets = await runPipeline(redis, (pipeline) => {
       for (const key of ids.flatMap((id) => keys.dependents(id))) pipeline.zrange(key, 0, "-1");
     });
@@ -171,10 +162,10 @@ export class FamilyReader {
   async #readWithinBytes(
     rows: readonly (readonly string[])[],
     maxBytes: number,
-  ): Promise<(Buffer | undefined)[][]> {
+  ): Promise<(Buffer | null)[][]> {
     const width = rows[0]?.length;
     if (width === undefined) return [];
-    const { redis } = this.#parts;
+    const { redis } = this;
     const lengths = (await runPipeline(redis, (pipeline) => {
       for (const key of rows.flat()) pipeline.strlen(key);
     })) as number[];
@@ -182,18 +173,11 @@ export class FamilyReader {
     const overflowIndex = lengths.findIndex((length) => (bytes += length) > maxBytes);
     const rowsThatFit =
       overflowIndex < 0 ? rows : rows.slice(0, Math.max(1, Math.floor(overflowIndex / width)));
-    const values = await callRedis(() => redis.mgetBuffer(rowsThatFit.flat()));
-    return rowsThatFit.map((row, i) =>
-      row.map((_, column) => values[i * width + column] ?? undefined),
-    );
+    return chunksOf(await callRedis(() => redis.mgetBuffer(rowsThatFit.flat())), width);
   }
 
-  #resultOf(
-    id: string,
-    stored: Buffer | undefined,
-    separateResult: Buffer | undefined,
-  ): RelatedResult {
-    if (stored === undefined) return removedTaskResult(id);
+  #resultOf(id: string, [stored, separateResult]: readonly (Buffer | null)[]): RelatedResult {
+    if (!stored) return removedTaskResult(id);
     const state = decodeRunState(stored);
     const text =
       state.result.kind === "inline" ? state.result.text : separateResult?.toString("utf8");
@@ -203,7 +187,7 @@ export class FamilyReader {
       metadata: {},
       history: [],
     };
-    const { type, queue, status, result, error, unopened } = decryptTask(view, this.#parts.keyring);
+    const { type, queue, status, result, error, unopened } = decryptTask(view, this.keyring);
     return { id, type, queue, status, result, error: error && { ...error, stack: "" }, unopened };
   }
 }
