@@ -9,11 +9,11 @@ import {
   resultsCommand,
   taskCommand,
   whyCommand,
+  editCommands,
 } from "./commands/tasks/task.js";
 import { configCommand } from "./commands/cluster/config.js";
 import { jobSchedulersCommand } from "./commands/tasks/job-schedulers.js";
 import { deadLettersCommand } from "./commands/tasks/dead-letters.js";
-import { editCommands } from "./commands/tasks/edit.js";
 import { redisCommand } from "./commands/redis/redis.js";
 import { tokensCommand } from "./commands/security/tokens.js";
 import {

@@ -2,7 +2,7 @@
 import { createWorker } from "taskmesh/worker";
 import { expect, onTestFinished, test } from "vitest";
 import { BUILTIN_TYPE_NAMES } from "../../src/contract/input/identifiers.js";
-import { BUILTIN_TYPES } from "../../src/worker/attempts/executor/builtin-handlers.js";
+import { BUILTIN_TYPES } from "../../src/worker/attempts/executor/handler-registry.js";
 import { startMesh } from "../support/start-mesh.js";
 
 test("the warnings cover every built-in type", () => {

@@ -8,7 +8,7 @@ import { WatchedAttempts } from "../../src/worker/protocol/watched-attempts.js";
 import { DefinitionQueue } from "../../src/worker/agent/definition-queue.js";
 import { MAX_PREFETCH_LENGTH, StartPermit } from "../../src/worker/agent/start-permit.js";
 import type { TaskHandler } from "../../src/worker/attempts/handler.js";
-import { machineMs } from "../../src/worker/attempts/machine-clock.js";
+import { machineMs } from "../../src/worker/attempts/builtins.js";
 import { SharedCell } from "../../src/worker/protocol/shared-cell.js";
 import { runningTask } from "../support/queue-fixtures.js";
 import {

@@ -3,7 +3,7 @@ import { MessageChannel } from "node:worker_threads";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { HandlerRunner } from "../../src/sdk/worker/handler-runner.js";
 import { WatchedAttempts } from "../../src/worker/protocol/watched-attempts.js";
-import { WakeSender } from "../../src/worker/agent/wake-sender.js";
+import { WakeSender } from "../../src/worker/agent/handler-calls.js";
 import type { ExecutorOptions } from "../../src/worker/attempts/executor/executor.js";
 import type { SuspendedRun } from "../../src/worker/attempts/executor/handler-place.js";
 import type { TaskHandler } from "../../src/worker/attempts/handler.js";
@@ -12,7 +12,7 @@ import type { AttemptCommand, AttemptEvent } from "../../src/worker/protocol/mes
 import {
   MAX_RECENT_SUSPENSIONS,
   RecentSuspensions,
-} from "../../src/worker/protocol/recent-suspensions.js";
+} from "../../src/worker/protocol/hosted-attempts.js";
 import { SharedCell } from "../../src/worker/protocol/shared-cell.js";
 import { hostHarness } from "./host-harness.js";
 import { assignmentOf, type Harness, harnessWith, deferred, registryOfUser } from "./support.js";

@@ -1,7 +1,7 @@
 // The login page.
 import { isLoginNeeded, loggedInAs, logIn } from "../state/session.js";
 import { fieldText } from "../views/form-fields.js";
-import { useSubmit } from "../components/submit.js";
+import { useSubmit } from "../components/hooks.js";
 
 export function Login() {
   const { onSubmit, problem, isSending } = useSubmit(async (fields) => {

@@ -6,7 +6,7 @@ import { useEffect, useRef, useErrorBoundary } from "preact/hooks";
 import type { Snapshot } from "../state/history.js";
 import { Dialogs, showError, runAndNotify } from "../components/confirm.js";
 import { Empty } from "../components/empty.js";
-import { useSyncedInput } from "../components/synced-input.js";
+import { useSyncedInput } from "../components/hooks.js";
 import { reasonOf, call } from "../state/calls.js";
 import { activeKeys, type KeyBinding, useKeys } from "../state/keys.js";
 import { currentRoute, goTo, setParams, hrefOf } from "../state/route.js";

@@ -12,8 +12,7 @@ import {
   rejectionOf,
 } from "../../security/access/principal.js";
 import { httpRight } from "../../contract/operations.js";
-import type { KnownTokens } from "../../security/access/known-tokens.js";
-import { LongRunningCalls } from "../../security/access/long-running-calls.js";
+import { type KnownTokens, LongRunningCalls } from "../../security/access/known-tokens.js";
 import { HttpProblem } from "./problem.js";
 import { pathPrefix } from "./public-address.js";
 import { parseCookie, stringifySetCookie } from "cookie";

@@ -11,7 +11,7 @@ import {
   TaskAction,
 } from "../../gen/mesh/v1/task_selection.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
-import { decodeDeletePass, nextDeleteCursor } from "../../queue/redis/search/delete-passes.js";
+import { decodeDeletePass, nextDeleteCursor } from "../../queue/redis/search/bulk-cursor.js";
 import type { IdPage } from "../../queue/redis/search/task-list.js";
 import type { RaftNode } from "../../raft/index.js";
 import { type ChangeableTasks, changeableBy, taskFilterOf } from "../reads/task-filter.js";

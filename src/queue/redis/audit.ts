@@ -6,7 +6,7 @@ import { parseApplied } from "./apply/applied-value.js";
 import { callRedis, RedisBehind, CountingLost } from "./errors.js";
 import { storedStatus } from "./records/state-layout.js";
 import { RedisScript } from "./script.js";
-import { chunksOf, pairsOf, type KeyspaceOptions } from "./pipeline.js";
+import { chunksOf, pairsOf, type KeyspaceOptions } from "./keyspace.js";
 
 /** A step of this size takes about a millisecond of Redis time. */
 const TASKS_PER_STEP = 200;

@@ -6,7 +6,7 @@ import { MAX_TASKS_PER_ENTRY } from "../state/committed-entry.js";
 import { InvalidCursor } from "./errors.js";
 import { decodeRunState, type RunState } from "./records/run-state.js";
 import { RedisScript } from "./script.js";
-import { type Keyspace, pairsOf } from "./pipeline.js";
+import { type Keyspace, pairsOf } from "./keyspace.js";
 
 const script = new RedisScript("descendants-read.lua");
 const START = "-1 -1 -1";

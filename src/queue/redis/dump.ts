@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { callRedis, DumpLost } from "./errors.js";
 import { RedisScript } from "./script.js";
 import { MAX_TASKS_PER_ENTRY } from "../state/committed-entry.js";
-import { chunksOf, pairsOf, type KeyspaceOptions } from "./pipeline.js";
+import { chunksOf, pairsOf, type KeyspaceOptions } from "./keyspace.js";
 
 /** A dump that is not read for this long is considered abandoned. */
 const LEASE_MS = 30_000;

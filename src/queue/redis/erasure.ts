@@ -5,7 +5,7 @@ import { isErrorReply } from "../../platform/redis/error-reply.js";
 import { infoNumber } from "../../platform/redis/eviction.js";
 import { callRedis } from "./errors.js";
 import { RedisScript } from "./script.js";
-import { Keyspace } from "./pipeline.js";
+import { Keyspace } from "./keyspace.js";
 
 const REWRITE_POLL_MS = 100;
 

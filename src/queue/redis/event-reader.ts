@@ -14,7 +14,7 @@ import {
 import { decryptMessage, decryptNotice, decryptResult } from "../../security/encryption/decrypt.js";
 import type { Keyring } from "../../security/encryption/keyring.js";
 import { callRedis } from "./errors.js";
-import { Keyspace, pairsOf } from "./pipeline.js";
+import { Keyspace, pairsOf } from "./keyspace.js";
 
 /** Maximum records per read. */
 export const MAX_RECORDS_PER_READ = 64;

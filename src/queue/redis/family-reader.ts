@@ -9,7 +9,7 @@ import {
 import { decryptTask } from "../../security/encryption/decrypt.js";
 import { readDescendants, type Relatives } from "./descendant-reader.js";
 import { callRedis } from "./errors.js";
-import { runPipeline, Keyspace, chunksOf } from "./pipeline.js";
+import { runPipeline, Keyspace, chunksOf } from "./keyspace.js";
 import { decodeRunState, definitionOf, type RunState } from "./records/run-state.js";
 import { taskView } from "./records/task-view.js";
 import { readMerged, type IndexedTask, type IndexStep } from "./search/sequence-index.js";

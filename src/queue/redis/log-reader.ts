@@ -2,7 +2,7 @@
 import { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import { decryptLine } from "../../security/encryption/decrypt.js";
 import { callRedis, InvalidCursor } from "./errors.js";
-import { Keyspace } from "./pipeline.js";
+import { Keyspace } from "./keyspace.js";
 
 export interface LogQuery {
   /** Undefined for all attempts. */

@@ -4,7 +4,7 @@ import type { TaskStatus } from "../../gen/mesh/v1/task.js";
 import { evictsOnlyVolatileKeys, infoNumber } from "../../platform/redis/eviction.js";
 import { callRedis } from "./errors.js";
 import { type RetentionSet, retentionSuffix } from "./keys.js";
-import type { Keyspace } from "./pipeline.js";
+import type { Keyspace } from "./keyspace.js";
 import { RedisScript } from "./script.js";
 
 /** Redis serves no other client while it measures a page. */

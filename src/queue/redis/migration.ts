@@ -1,6 +1,6 @@
 // Reads the Redis data of releases before mesh version 4. scripts/lib/migration.lua is the part that runs in Redis.
 import { callRedis } from "./errors.js";
-import type { Keyspace } from "./pipeline.js";
+import type { Keyspace } from "./keyspace.js";
 
 /**
  * Those releases had no index by unique key, and their tasks enter it only when they finish. Returns all tasks

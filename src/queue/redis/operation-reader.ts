@@ -13,7 +13,7 @@ import {
 import { decodeRunState } from "./records/run-state.js";
 import { storedStatus } from "./records/state-layout.js";
 import { TaskStore } from "./task-store.js";
-import { Keyspace } from "./pipeline.js";
+import { Keyspace } from "./keyspace.js";
 
 /** An operation's effect on the tasks that it names. */
 export interface OperationResponse {

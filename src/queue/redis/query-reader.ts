@@ -28,7 +28,7 @@ import { decodeRunState, definitionOf, type RunState } from "./records/run-state
 import { RedisScript } from "./script.js";
 import { TaskStore } from "./task-store.js";
 import { decodeVariables } from "./variable-reader.js";
-import { Keyspace, pairsOf } from "./pipeline.js";
+import { Keyspace, pairsOf } from "./keyspace.js";
 
 const MAX_RESPONSE_BYTES = 2 * 1_048_576;
 const KIND = { task: 1, range: 2, variables: 3, unlisted: 4 };

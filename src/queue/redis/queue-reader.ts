@@ -2,7 +2,7 @@
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { laneName } from "./keys.js";
-import { runPipeline, Keyspace, chunksOf, pairsOf } from "./pipeline.js";
+import { runPipeline, Keyspace, chunksOf, pairsOf } from "./keyspace.js";
 import { callRedis } from "./errors.js";
 
 /** A queue's task counts by status. Running tasks are counted in the assignment table. */

@@ -5,7 +5,7 @@ import { uniqueKeyOf } from "../state/definition-rules.js";
 import { isTerminal } from "../task/attempt-ending.js";
 import { readAppliedEntry } from "./apply/applier.js";
 import type { KeyHead, LinePage, LineQuery, QueueKey } from "../task/backlog-query.js";
-import type { StoredPendingTask } from "../task/pending-task.js";
+import { type StoredPendingTask, adjacentPlace } from "../task/pending-task.js";
 import { laneName, parseLaneName, type RetentionSet, retentionSuffix } from "./keys.js";
 import {
   type ByteCutoff,
@@ -16,9 +16,8 @@ import {
 } from "./memory.js";
 import { asArray, asBytes, asText, readPacked } from "./records/message-pack.js";
 import { FamilyReader } from "./family-reader.js";
-import { runPipeline } from "./pipeline.js";
+import { runPipeline } from "./keyspace.js";
 import { decodeRunState, definitionOf } from "./records/run-state.js";
-import { adjacentPlace } from "../task/pending-task.js";
 import { RedisScript } from "./script.js";
 import {
   type IdPage,

@@ -7,7 +7,7 @@ import type { DumpPiece } from "./dump.js";
 import { RestoreInterrupted } from "./errors.js";
 import type { RedisKeys } from "./keys.js";
 import { RedisScript, type ScriptArguments } from "./script.js";
-import { Keyspace } from "./pipeline.js";
+import { Keyspace } from "./keyspace.js";
 
 /** A call blocks Redis, for about 10 ms at this size. */
 const MAX_ITEMS_PER_CALL = 1_024;

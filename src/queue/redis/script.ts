@@ -7,7 +7,7 @@ import type { Redis } from "ioredis";
 import { errorCode, isErrorReply } from "../../platform/redis/error-reply.js";
 import { FIELD, FIELDS } from "./records/state-layout.js";
 import { callRedis, type ScriptErrorMapping } from "./errors.js";
-import type { KeyspaceOptions } from "./pipeline.js";
+import type { KeyspaceOptions } from "./keyspace.js";
 
 const INCLUDE = /^--- @(include|enclose) "([a-z-]+\.lua)"$/gm;
 

@@ -9,7 +9,7 @@ import { decryptSteps } from "../../security/encryption/decrypt.js";
 import { InvalidCursor } from "./errors.js";
 import { asArray, asNumber, asText, type Packed, readPacked } from "./records/message-pack.js";
 import { RedisScript } from "./script.js";
-import type { Keyspace } from "./pipeline.js";
+import type { Keyspace } from "./keyspace.js";
 
 const PAGE_STEPS = 1_000;
 /** A page may exceed this by one value, and still fits in a 4 MiB gRPC message. */

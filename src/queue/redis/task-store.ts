@@ -17,7 +17,7 @@ import {
 } from "./records/run-state.js";
 import { taskView } from "./records/task-view.js";
 import { callRedis } from "./errors.js";
-import { runPipeline, Keyspace, chunksOf } from "./pipeline.js";
+import { runPipeline, Keyspace, chunksOf } from "./keyspace.js";
 import { decodeVariables } from "./variable-reader.js";
 import { asNumber, asText, readPackedSequence } from "./records/message-pack.js";
 

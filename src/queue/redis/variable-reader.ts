@@ -12,7 +12,7 @@ import {
   readPackedSequence,
 } from "./records/message-pack.js";
 import { RedisScript } from "./script.js";
-import { Keyspace, pairsOf } from "./pipeline.js";
+import { Keyspace, pairsOf } from "./keyspace.js";
 
 const MAX_RESPONSE_BYTES = 2 * 1_048_576;
 

@@ -6,7 +6,7 @@
 import { MAX_WORKER_SLOTS, UNSTARTED } from "../../contract/worker-protocol.js";
 import type { AttemptEnding } from "../../gen/mesh/v1/external_worker_service.js";
 import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
-import { machineMs } from "../../worker/attempts/machine-clock.js";
+import { machineMs } from "../../worker/attempts/builtins.js";
 import { type AttemptResult, handedBack } from "../../worker/attempts/outcome.js";
 import { startTimer } from "../../worker/attempts/real-time.js";
 import { AttemptRunner } from "../../worker/host/attempt-runner.js";

@@ -7,7 +7,7 @@ import { BatchSender } from "../../worker/protocol/batch-sender.js";
 import type { Assign, AttemptCommand, AttemptNumber } from "../../worker/protocol/messages.js";
 import type { SharedCell } from "../../worker/protocol/shared-cell.js";
 import type { Capacity, FromApplication } from "./messages.js";
-import { machineMs } from "../../worker/attempts/machine-clock.js";
+import { machineMs } from "../../worker/attempts/builtins.js";
 import { isLate } from "../../worker/attempts/start-deadline.js";
 import { FALLBACK_TYPE, LEASE_EXPIRED, UNSTARTED } from "../../contract/worker-protocol.js";
 

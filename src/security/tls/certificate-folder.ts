@@ -8,8 +8,12 @@ import {
   issueCertificate,
   type IssuedCertificate,
 } from "./authority.js";
-import { type Validity, validityOf } from "./certificate-age.js";
-import { parseCertificates, CertificateError } from "./certificate-files.js";
+import {
+  type Validity,
+  validityOf,
+  parseCertificates,
+  CertificateError,
+} from "./certificate-files.js";
 import { type CertifiedIdentity, identityOf, parseAltNames } from "./identity.js";
 
 const CA_FILE = "ca.crt";

@@ -3,8 +3,9 @@
 import type { X509Certificate } from "node:crypto";
 import { createSecureContext, type SecureContext } from "node:tls";
 import type { Config } from "../../platform/config/schema.js";
-import { validityWarning, validityOf } from "./certificate-age.js";
 import {
+  validityWarning,
+  validityOf,
   certificateFiles,
   type CertificateFiles,
   type Certificates,

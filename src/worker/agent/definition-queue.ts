@@ -8,7 +8,7 @@ import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { HighChurnMap } from "../../platform/collections/high-churn-map.js";
 import type { TransportLogger } from "../../rpc/transport/status.js";
 import { type HasStartDeadline, StartDeadlineTimer } from "../attempts/start-deadline.js";
-import { machineMs } from "../attempts/machine-clock.js";
+import { machineMs } from "../attempts/builtins.js";
 
 /** Delay after a read that returned nothing. */
 const FETCH_RETRY_MS = 250;

@@ -38,6 +38,7 @@ import {
   type StoredResult,
 } from "../attempts/mesh-requests.js";
 import type { StoredStep } from "../attempts/steps/step-log.js";
+import type { SuspendedRun, WakeListener } from "../attempts/executor/handler-place.js";
 
 /** How long new retries may start. */
 const RETRY_FOR_MS = 30_000;
@@ -428,4 +429,49 @@ function childId(parentId: string, type: string, child: string): string {
     .digest();
   const rest = [...digest.subarray(0, REST_LENGTH)].map((byte) => DIGITS[byte % DIGITS.length]);
   return parentId.slice(0, TIME_LENGTH) + rest.join("");
+}
+
+// Sends the wake events of a worker's suspended runs, until the worker has stopped.
+
+/** A host can lose thousands of runs, and their replays are not urgent. */
+const MAX_PARALLEL_REPLAYS = 16;
+
+/** Never rejects, and retries until `signal` is aborted. */
+type SendWake = (taskId: string, fence: number, signal: AbortSignal) => Promise<void>;
+
+export class WakeSender implements WakeListener {
+  readonly #send: SendWake;
+  readonly #stopped = new AbortController();
+  #isStopping = false;
+
+  constructor(send: SendWake) {
+    this.#send = send;
+    setMaxListeners(0, this.#stopped.signal);
+  }
+
+  onWake({ taskId, fence }: SuspendedRun): void {
+    const { signal } = this.#stopped;
+    if (!signal.aborted) void this.#send(taskId, fence, signal);
+  }
+
+  onLost(runs: readonly SuspendedRun[]): void {
+    const remaining = runs.values();
+    for (let lane = 0; lane < MAX_PARALLEL_REPLAYS; lane += 1) void this.#replay(remaining);
+  }
+
+  /** Called when the worker starts to stop. From then on, the leader replays the runs that the worker loses. */
+  beginStop(): void {
+    this.#isStopping = true;
+  }
+
+  stop(): void {
+    this.#stopped.abort();
+  }
+
+  async #replay(runs: Iterable<SuspendedRun>): Promise<void> {
+    for (const { taskId, fence } of runs) {
+      if (this.#isStopping) return;
+      await this.#send(taskId, fence, this.#stopped.signal);
+    }
+  }
 }

@@ -27,7 +27,7 @@ import { decryptDefinition } from "../../security/encryption/decrypt.js";
 import { DecryptionError, EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
 import { Executor, type ExecutorOptions } from "../attempts/executor/executor.js";
 import { Waiters } from "../attempts/executor/waiters.js";
-import { HandlerCalls, type MeshAccess } from "./handler-calls.js";
+import { HandlerCalls, type MeshAccess, WakeSender } from "./handler-calls.js";
 import { TimedLease } from "./lease.js";
 import {
   LogOutbox,
@@ -38,8 +38,7 @@ import {
   isHandBack,
 } from "./outboxes.js";
 import { StartPermit } from "./start-permit.js";
-import { WakeSender } from "./wake-sender.js";
-import { machineMs } from "../attempts/machine-clock.js";
+import { machineMs } from "../attempts/builtins.js";
 import { payloadText } from "../../wire/payload.js";
 
 const STOP_ACK_TIMEOUT_MS = 3_000;

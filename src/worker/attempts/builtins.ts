@@ -45,3 +45,34 @@ const enqueueMicrotask = runInThisContext("queueMicrotask") as typeof queueMicro
 export function afterMicrotasks(callback: () => void): void {
   enqueueMicrotask(() => nextTick(callback));
 }
+
+// The machine's monotonic clock, shared by all its threads and processes. In contrast, performance.now() has a
+// different origin in each.
+
+const NS_PER_MS = 1_000_000;
+
+/** Milliseconds since an arbitrary fixed point. */
+export function machineMs(): number {
+  return Number(builtins.machineNs()) / NS_PER_MS;
+}
+
+// A timer without Node's limit of 24.8 days, beyond which setTimeout fires immediately.
+
+const MAX_TIMER_MS = 2_147_483_647;
+
+export type Timers = Pick<typeof builtins, "setTimeout" | "clearTimeout">;
+
+/** Calls `fire` after `delayMs`. Returns the function that stops the timer. */
+export function startTimeout(
+  delayMs: number,
+  fire: () => void,
+  timers: Timers = builtins,
+): () => void {
+  let timer: NodeJS.Timeout;
+  const arm = (remainingMs: number): void => {
+    const next = remainingMs > MAX_TIMER_MS ? () => arm(remainingMs - MAX_TIMER_MS) : fire;
+    timer = timers.setTimeout(next, Math.min(remainingMs, MAX_TIMER_MS));
+  };
+  arm(delayMs);
+  return () => timers.clearTimeout(timer);
+}

@@ -2,7 +2,7 @@
 // replace them.
 import { performance } from "node:perf_hooks";
 import timers from "node:timers";
-import { startTimeout, type Timers } from "./long-timeout.js";
+import { startTimeout, type Timers } from "./builtins.js";
 import { observeTimers } from "./steps/timer-hook.js";
 
 /** Longer timers are unreferenced, so that a suspended run does not keep a stopped worker's process alive. */

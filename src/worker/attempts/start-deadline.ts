@@ -1,6 +1,6 @@
 // A prefetched task must start by a fixed time or go back to its queue, wherever it is waiting.
 import { UNSTARTED } from "../../contract/worker-protocol.js";
-import { machineMs } from "./machine-clock.js";
+import { machineMs } from "./builtins.js";
 import { handedBack } from "./outcome.js";
 
 export interface HasStartDeadline {

@@ -2,10 +2,9 @@
 // attempt from its assignment to its report. Its owner only decides when the attempt starts.
 import { UNSTARTED } from "../../contract/worker-protocol.js";
 import type { AbortReason, TaskHandler } from "../attempts/handler.js";
-import { machineMs } from "../attempts/machine-clock.js";
+import { machineMs, builtins } from "../attempts/builtins.js";
 import { PendingRequests } from "../attempts/mesh-requests.js";
 import { type AttemptResult, failureOf, handedBack } from "../attempts/outcome.js";
-import { builtins } from "../attempts/builtins.js";
 import { runHandler, type RunHandlerOptions } from "../attempts/run-handler.js";
 import { StopOrder } from "../attempts/stop-order.js";
 import type { BatchSender } from "../protocol/batch-sender.js";

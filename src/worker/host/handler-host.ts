@@ -1,14 +1,12 @@
 // Runs the user's handlers for a node in a separate thread or process, so that they cannot block the node.
 import { runInNewContext } from "node:vm";
 import type { AbortReason, TaskType } from "../attempts/handler.js";
-import { startTimeout } from "../attempts/long-timeout.js";
+import { startTimeout, builtins, machineMs } from "../attempts/builtins.js";
 import { PendingRequests } from "../attempts/mesh-requests.js";
 import { failureOf } from "../attempts/outcome.js";
-import { builtins } from "../attempts/builtins.js";
 import type { AroundHandler } from "../attempts/run-handler.js";
 import { BatchSender } from "../protocol/batch-sender.js";
 import type { Assign, AttemptNumber, FromHost, HostChannel, ToHost } from "../protocol/messages.js";
-import { machineMs } from "../attempts/machine-clock.js";
 import type { SharedCell } from "../protocol/shared-cell.js";
 import { AttemptRunner } from "./attempt-runner.js";
 import { Attribution, type RunOwner } from "./attribution.js";

@@ -2,6 +2,9 @@
 import { getPriority, setPriority } from "node:os";
 import type { HandlerSpans } from "../../platform/tracing/handler-spans.js";
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
+import { type MessagePort, workerData } from "node:worker_threads";
+import { readPending } from "../protocol/message-pipe.js";
+import type { HostChannel, ToHost } from "../protocol/messages.js";
 
 const MAX_NICENESS = 19;
 
@@ -27,4 +30,21 @@ export function interceptOwnSignals(
 export async function loadHandlerSpans(tracing: TracingSubject): Promise<HandlerSpans> {
   const { openHandlerSpans } = await import("../../platform/tracing/handler-spans.js");
   return openHandlerSpans(tracing);
+}
+
+// A thread's end of the channel that `openThread` created.
+
+/** Call it before handlers are loaded: it removes the port from `workerData`, which they can read. */
+export function takeThreadChannel(): { readonly channel: HostChannel; readonly settings: object } {
+  const data = workerData as { port?: MessagePort };
+  const { port, ...settings } = data;
+  delete data.port;
+  if (port === undefined) throw new Error("this file must be run in a worker thread of a node");
+  const deliver = (batch: unknown): void => channel.onBatch?.(batch as readonly ToHost[]);
+  const channel: HostChannel = {
+    send: port.postMessage.bind(port),
+    readNow: () => readPending(port, deliver),
+  };
+  port.on("message", deliver);
+  return { channel, settings };
 }

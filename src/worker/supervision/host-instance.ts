@@ -5,7 +5,7 @@ import type { Logger } from "../../platform/telemetry/logger.js";
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
 import { UserModuleError } from "../attempts/errors.js";
 import type { PlaceEvents } from "../attempts/executor/handler-place.js";
-import { startTimeout } from "../attempts/long-timeout.js";
+import { startTimeout } from "../attempts/builtins.js";
 import type { AttemptNumber, FromHost, HostedType, ToHost } from "../protocol/messages.js";
 import { SharedCell } from "../protocol/shared-cell.js";
 import { WatchedAttempts } from "../protocol/watched-attempts.js";

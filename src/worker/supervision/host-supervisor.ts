@@ -7,7 +7,7 @@ import {
 } from "../attempts/executor/handler-place.js";
 import type { AttemptResult } from "../attempts/outcome.js";
 import type { HostedType } from "../protocol/messages.js";
-import { machineMs } from "../attempts/machine-clock.js";
+import { machineMs } from "../attempts/builtins.js";
 import { HostInstance, type HostInstanceOptions } from "./host-instance.js";
 import type { TaskRef } from "./host-verdict.js";
 

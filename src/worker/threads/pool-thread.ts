@@ -2,7 +2,7 @@
 import type { TaskFailure } from "../../gen/mesh/v1/worker_service.js";
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
 import { type PlacedAttempt, PlaceEvents } from "../attempts/executor/handler-place.js";
-import { startTimeout } from "../attempts/long-timeout.js";
+import { startTimeout } from "../attempts/builtins.js";
 import {
   type AttemptResult,
   describeThrown,
@@ -10,14 +10,13 @@ import {
   failureOf,
   handedBack,
 } from "../attempts/outcome.js";
-import { HostedAttempts } from "../protocol/hosted-attempts.js";
+import { HostedAttempts, isResumable } from "../protocol/hosted-attempts.js";
 import type {
   AttemptEvent,
   CrashReport,
   FromHost,
   PoolThreadSettings,
 } from "../protocol/messages.js";
-import { isResumable } from "../protocol/recent-suspensions.js";
 import { SharedCell } from "../protocol/shared-cell.js";
 import { type HostCarrier, type HostExit, openThread } from "../supervision/carrier.js";
 

@@ -7,7 +7,7 @@ import {
   PlaceEvents,
 } from "../attempts/executor/handler-place.js";
 import { type AttemptResult, failureOf } from "../attempts/outcome.js";
-import { isResumable } from "../protocol/recent-suspensions.js";
+import { isResumable } from "../protocol/hosted-attempts.js";
 import { PoolThread, type PoolThreadOptions } from "./pool-thread.js";
 
 /** Beyond this number, the oldest tasks may be replayed in another thread. */

@@ -2,14 +2,18 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import type { HandlerSpans } from "../../platform/tracing/handler-spans.js";
 import type { TaskAssignment } from "../attempts/executor/attempt.js";
-import { BUILTIN_TYPES } from "../attempts/executor/builtin-handlers.js";
+import { BUILTIN_TYPES } from "../attempts/executor/handler-registry.js";
 import type { TaskType } from "../attempts/handler.js";
 import { type AttemptResult, describeThrown } from "../attempts/outcome.js";
 import { captureBuiltins } from "../attempts/builtins.js";
 import { loadUserTypes } from "../attempts/user-module.js";
 import { AttemptRunner, type RunOptions } from "../host/attempt-runner.js";
-import { interceptOwnSignals, loadHandlerSpans, raiseNiceness } from "../host/host-setup.js";
-import { takeThreadChannel } from "../host/thread-channel.js";
+import {
+  interceptOwnSignals,
+  loadHandlerSpans,
+  raiseNiceness,
+  takeThreadChannel,
+} from "../host/host-setup.js";
 import type { Assign, AttemptCommand, FromHost, PoolThreadSettings } from "../protocol/messages.js";
 import { SharedCell } from "../protocol/shared-cell.js";
 

@@ -2,7 +2,7 @@
 import { readFile } from "node:fs/promises";
 import type { LoadHook } from "node:module";
 import { fileURLToPath } from "node:url";
-import { strip } from "./strip.js";
+import { strip } from "./load-typescript.js";
 
 const TYPESCRIPT = /^file:[^?#]*\.m?ts(?:[?#]|$)/;
 

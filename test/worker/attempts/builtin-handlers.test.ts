@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { fakeContext } from "../../../src/sdk/worker/fake-context.js";
 
-import { BUILTIN_TYPES } from "../../../src/worker/attempts/executor/builtin-handlers.js";
+import { BUILTIN_TYPES } from "../../../src/worker/attempts/executor/handler-registry.js";
 import {
   AttemptAborted,
   NonRetryableError,

@@ -163,7 +163,7 @@ async function renew(options: CertsOptions): Promise<void> {
 
 async function show(options: CertsOptions): Promise<void> {
   const { validityWarning, formatDuration } =
-    await import("../../../security/tls/certificate-age.js");
+    await import("../../../security/tls/certificate-files.js");
   const certificates = (await openFolder(options, incompleteConfigOf(options).config)).list();
   const nowMs = Date.now();
 

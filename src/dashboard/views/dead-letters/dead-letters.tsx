@@ -10,7 +10,7 @@ import { runBulkAction, type BulkAction, bulkProgress } from "../../components/b
 import { curl, Empty } from "../../components/empty.js";
 import { Fact, Facts, LinkFact } from "../../components/facts.js";
 import { Figure, formatNumber } from "../../components/figure.js";
-import { useScrollIntoView } from "../../components/scroll-into-view.js";
+import { useScrollIntoView } from "../../components/hooks.js";
 import { type Column, Table } from "../../components/table.js";
 import { useResponse } from "../../state/responses.js";
 import { currentRoute, goTo, hrefOf } from "../../state/route.js";

@@ -2,7 +2,7 @@
 // Pages load on demand.
 import { useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
-import { useScrollIntoView } from "../../components/scroll-into-view.js";
+import { useScrollIntoView } from "../../components/hooks.js";
 import { reasonOf } from "../../state/calls.js";
 import { currentRoute, hrefOf, setParams } from "../../state/route.js";
 

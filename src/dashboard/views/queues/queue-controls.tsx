@@ -11,7 +11,7 @@ import { runAndNotify } from "../../components/confirm.js";
 import { Fact, Facts } from "../../components/facts.js";
 import { formatNumber } from "../../components/figure.js";
 import { formatSpan } from "../../components/age.js";
-import { useScrollIntoView } from "../../components/scroll-into-view.js";
+import { useScrollIntoView, useSubmit } from "../../components/hooks.js";
 import { StateMark } from "../../components/state-mark.js";
 import { call } from "../../state/calls.js";
 import { canDo } from "../../state/session.js";
@@ -19,7 +19,6 @@ import { parseDurationField, fieldText } from "../form-fields.js";
 import { pauseOrResume } from "./queue.js";
 import { formatExactDuration } from "../../../contract/input/duration.js";
 import { Button } from "../../components/button.js";
-import { useSubmit } from "../../components/submit.js";
 
 type Rate = NonNullable<QueueJson["rate"]>;
 

@@ -9,7 +9,7 @@ import { Age } from "../../components/age.js";
 import { requestConfirmation, runAndNotify } from "../../components/confirm.js";
 import { Fact, Facts, LinkFact } from "../../components/facts.js";
 import { formatNumber } from "../../components/figure.js";
-import { useScrollIntoView } from "../../components/scroll-into-view.js";
+import { useScrollIntoView } from "../../components/hooks.js";
 import { StateMark } from "../../components/state-mark.js";
 import { useResponse } from "../../state/responses.js";
 import { goTo, hrefOf } from "../../state/route.js";

@@ -16,7 +16,7 @@ import {
 } from "./timing-fields.js";
 import { fieldText, parseFormJson } from "../form-fields.js";
 import { Button } from "../../components/button.js";
-import { useSubmit } from "../../components/submit.js";
+import { useSubmit } from "../../components/hooks.js";
 
 export interface ScheduleFormProps {
   /** The schedule to edit. Omit it to create one. */

@@ -9,7 +9,7 @@ import type { WaitCountsJson } from "../../../contract/resources/task.js";
 import type { TaskFilter } from "../../state/calls.js";
 import { formatNumber } from "../../components/figure.js";
 import { StateMark } from "../../components/state-mark.js";
-import { useSyncedInput } from "../../components/synced-input.js";
+import { useSyncedInput } from "../../components/hooks.js";
 import { useResponse } from "../../state/responses.js";
 import { setParams, currentRoute } from "../../state/route.js";
 import { endMs } from "../../state/store.js";

@@ -15,7 +15,7 @@ import { canDo } from "../../state/session.js";
 import { formatSentence } from "./task-history.js";
 import { copiedText, dataOf, EXAMPLES, OPTIONS, submissionOf } from "./submission.js";
 import { useTypes } from "./filters.js";
-import { useSubmit } from "../../components/submit.js";
+import { useSubmit } from "../../components/hooks.js";
 
 export function SubmitForm({ snapshot }: { readonly snapshot: Snapshot }) {
   const types = useTypes();

@@ -8,7 +8,7 @@ import { call } from "../../state/calls.js";
 import { parseDurationField, fieldText, parseJsonField } from "../form-fields.js";
 import { dataOf } from "./submission.js";
 import { Button } from "../../components/button.js";
-import { useSubmit } from "../../components/submit.js";
+import { useSubmit } from "../../components/hooks.js";
 
 export interface TaskDialogProps {
   readonly task: TaskJson;

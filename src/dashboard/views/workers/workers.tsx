@@ -19,8 +19,7 @@ import { call } from "../../state/calls.js";
 import { currentRoute, goTo, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { ExternalWorkerFacts, processOf, stateOf } from "./external.js";
-import { WorkerProblems } from "./worker-problems.js";
-import { WorkerDetails } from "./worker.js";
+import { WorkerProblems, WorkerDetails } from "./worker.js";
 import { Button } from "../../components/button.js";
 
 // Columns shared by nodes and external workers.

@@ -32,9 +32,8 @@ import {
 } from "../../../security/access/principal.js";
 import type { QueueScope } from "../../../security/access/grants.js";
 import { GRPC_RIGHTS } from "../../../security/access/grpc-calls.js";
-import type { KnownTokens } from "../../../security/access/known-tokens.js";
+import { type KnownTokens, LongRunningCalls } from "../../../security/access/known-tokens.js";
 import type { CallRateLimiter } from "../../../security/access/rate-limits.js";
-import { LongRunningCalls } from "../../../security/access/long-running-calls.js";
 import { CARRIED_PATHS, carriedStatus } from "./carried-calls.js";
 
 /** The node named in the caller's certificate. Set here, and never accepted from the caller. */

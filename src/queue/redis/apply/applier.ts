@@ -24,7 +24,7 @@ import {
   RedisUnavailable,
 } from "../errors.js";
 import type { RedisKeys } from "../keys.js";
-import { runPipeline, Keyspace, type KeyspaceOptions } from "../pipeline.js";
+import { runPipeline, Keyspace, type KeyspaceOptions } from "../keyspace.js";
 import { RedisScript } from "../script.js";
 
 /**

@@ -4,7 +4,7 @@ import { TaskLogLine } from "../../../gen/mesh/v1/task_log.js";
 import { encryptLine, encryptProgress } from "../../../security/encryption/decrypt.js";
 import { callRedis } from "../errors.js";
 import type { RedisKeys } from "../keys.js";
-import { runPipeline, Keyspace } from "../pipeline.js";
+import { runPipeline, Keyspace } from "../keyspace.js";
 import { RedisScript } from "../script.js";
 
 /** Drains a buffer of pending writes. A subclass enforces its own size limit. */

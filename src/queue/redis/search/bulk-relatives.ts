@@ -1,7 +1,7 @@
 // Reads the tasks that connect the selected tasks of a bulk action: ancestors, dependents and other tasks of an
 // ordered key.
 import { OnDependencyFailure, TaskStatus } from "../../../gen/mesh/v1/task.js";
-import { runPipeline } from "../pipeline.js";
+import { runPipeline } from "../keyspace.js";
 import { decodeRunState, definitionOf } from "../records/run-state.js";
 import type { RelatedTask, RelatedTasks } from "./bulk-order.js";
 import type { TaskStore } from "../task-store.js";

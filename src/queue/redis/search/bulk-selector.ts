@@ -10,7 +10,7 @@ import { rangeAfter, type Order, type SequenceRange } from "./sequence-index.js"
 import type { TaskFilter } from "./task-filter.js";
 import type { IdPage } from "./task-list.js";
 import { type Visitor, TaskSearch, type SearchQuery } from "./task-search.js";
-import { Keyspace } from "../pipeline.js";
+import { Keyspace } from "../keyspace.js";
 
 /** A plan covers at most `tasks` matching tasks, and scans at most `searched` tasks to find them. */
 export const PLAN_LIMITS = { tasks: 20_000, searched: 200_000 };

@@ -1,6 +1,6 @@
 // Scans one or more sets of tasks by sequence, newest or oldest first, merging them into one.
 import type { Redis } from "ioredis";
-import { runPipeline } from "../pipeline.js";
+import { runPipeline } from "../keyspace.js";
 
 /** Each set is read for this multiple of an even share of the tasks, because the sets differ in size. */
 const OVERREAD_FACTOR = 4;

@@ -2,7 +2,7 @@
 import { approximateTaskBytes } from "../../../contract/input/request-limits.js";
 import { type Task, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { InvalidCursor } from "../errors.js";
-import { runPipeline, chunksOf } from "../pipeline.js";
+import { runPipeline, chunksOf } from "../keyspace.js";
 import { decodeRunState, type RunState } from "../records/run-state.js";
 import { storedWaitReason } from "../records/task-view.js";
 import type { Order } from "./sequence-index.js";

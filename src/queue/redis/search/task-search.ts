@@ -5,7 +5,7 @@ import { scopedKey } from "../../state/definition-rules.js";
 import { MAX_PRIORITY } from "../../../contract/input/define-task.js";
 import { callRedis } from "../errors.js";
 import { laneName } from "../keys.js";
-import { type Keyspace, runPipeline } from "../pipeline.js";
+import { type Keyspace, runPipeline } from "../keyspace.js";
 import { definitionOf } from "../records/run-state.js";
 import { StateView } from "../records/state-view.js";
 import { TaskStore } from "../task-store.js";

@@ -19,7 +19,7 @@ import { StallWatch } from "../../../worker/agent/stall-watch.js";
 import { WorkerAgent, type LeaderChannel } from "../../../worker/agent/worker-agent.js";
 import type { TaskAssignment } from "../../../worker/attempts/executor/attempt.js";
 import type { FailedResult } from "../../../worker/attempts/executor/executor.js";
-import { machineMs } from "../../../worker/attempts/machine-clock.js";
+import { machineMs } from "../../../worker/attempts/builtins.js";
 import { SharedCell } from "../../../worker/protocol/shared-cell.js";
 import { grpcDialer, PresenceStreams } from "../../../worker/presence/presence-streams.js";
 import {

@@ -1,6 +1,6 @@
 // Tracks aborts that were sent to another thread or process and have not reached their handlers. Until an abort
 // arrives, the worker must not report the attempt as finished, or the task could have two owners.
-import { startTimeout } from "../long-timeout.js";
+import { startTimeout } from "../builtins.js";
 import { Waiters } from "./waiters.js";
 
 /**

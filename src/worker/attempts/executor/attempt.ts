@@ -6,10 +6,9 @@ import type { AbortsInFlight } from "./aborts-in-flight.js";
 import type { AbortReason } from "../handler.js";
 import type { RegisteredType } from "./handler-registry.js";
 import type { LogLine } from "../log-line.js";
-import { startTimeout } from "../long-timeout.js";
+import { startTimeout, builtins } from "../builtins.js";
 import { type MeshResponse, type MeshRequest, ABORTED_RESPONSE } from "../mesh-requests.js";
 import { type AttemptResult, timeoutFailure } from "../outcome.js";
-import { builtins } from "../builtins.js";
 import { StopOrder } from "../stop-order.js";
 import type { HasStartDeadline } from "../start-deadline.js";
 

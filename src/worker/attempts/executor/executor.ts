@@ -17,7 +17,7 @@ import { Waiters } from "./waiters.js";
 import { type AttemptResult, DEFAULT_MAX_RESULT_BYTES } from "../outcome.js";
 import { runHandler } from "../run-handler.js";
 import type { StopOrder } from "../stop-order.js";
-import { machineMs } from "../machine-clock.js";
+import { machineMs } from "../builtins.js";
 import { isLate, StartDeadlineTimer } from "../start-deadline.js";
 import { KEY_HOLD_MS, MAX_PREFETCH, UNSTARTED } from "../../../contract/worker-protocol.js";
 

@@ -1,6 +1,6 @@
 // Maps the task types that a node handles to their places. User types change when handler code is reloaded.
-import { BUILTIN_TYPES } from "./builtin-handlers.js";
-import type { TaskHandler } from "../handler.js";
+import { type TaskHandler, NonRetryableError, type TaskType } from "../handler.js";
+import { setImmediate as nextTurn, setTimeout as delay } from "node:timers/promises";
 
 /**
  * Where a type runs. Handlers known not to block run in the node's thread, CPU-bound ones in their own thread,
@@ -26,4 +26,83 @@ export function createHandlerRegistry(
       taskTypes.set(type, thread ? { place: "thread" } : { place: "node", handler });
   }
   return { get: (type) => taskTypes.get(type), types: [...taskTypes.keys()].sort() };
+}
+
+// Built-in task types for trying out a mesh, load testing it and demonstrating retries.
+
+/** Maximum `ms` for sleep and cpu: one day. */
+const MAX_MS = 86_400_000;
+/** Maximum `times` for `fail`, equal to the limit on a task's attempts. */
+const MAX_TIMES = 1_000;
+/** How long cpu runs between checks for an abort. */
+const CPU_SLICE_MS = 4;
+
+/** `process`: returns `{output}`. Uses a string as is, and any other data as JSON text. */
+const processHandler: TaskHandler = (task) => {
+  const text = typeof task.data === "string" ? task.data : JSON.stringify(task.data);
+  return { output: `Processed: ${text}` };
+};
+
+/** `sleep` `{ms}`: finishes after that time, or immediately on abort. */
+const sleepHandler: TaskHandler = async (task, context) => {
+  const ms = numberField(task.data, "ms", MAX_MS);
+  await delay(ms, undefined, { signal: context.signal });
+  return { sleptMs: ms };
+};
+
+/** `fail` `{times}`: its first `times` attempts fail, the next succeeds. */
+const failHandler: TaskHandler = (task, context) => {
+  const times = numberField(task.data, "times", MAX_TIMES);
+  if (context.attempt <= times) {
+    throw new Error(`attempt ${context.attempt} failed on purpose (times: ${times})`);
+  }
+  return { attempts: context.attempt };
+};
+
+/** `cpu` `{ms}`: uses the CPU for that long, checking for an abort between slices. */
+const cpuHandler: TaskHandler = async (task, context) => {
+  const ms = numberField(task.data, "ms", MAX_MS);
+  let burnedMs = 0;
+  let rounds = 0;
+  while (burnedMs < ms) {
+    context.signal.throwIfAborted();
+    const slice = burn(Math.min(CPU_SLICE_MS, ms - burnedMs));
+    burnedMs += slice.durationMs;
+    rounds += slice.rounds;
+    context.progress((burnedMs / ms) * 100);
+    await nextTurn();
+  }
+  return { burnedMs: Math.round(burnedMs), rounds };
+};
+
+/** The types that a node has without a handler module. */
+export const BUILTIN_TYPES: ReadonlyMap<string, TaskType> = new Map([
+  ["process", { handler: processHandler, thread: false }],
+  ["sleep", { handler: sleepHandler, thread: false }],
+  ["fail", { handler: failHandler, thread: false }],
+  ["cpu", { handler: cpuHandler, thread: true }],
+]);
+
+function burn(sliceMs: number): { readonly durationMs: number; readonly rounds: number } {
+  const startedMs = performance.now();
+  let rounds = 0;
+  let elapsedMs: number;
+  do {
+    for (let step = 0; step < 10_000; step += 1) Math.sqrt(step * rounds);
+    rounds += 1;
+    elapsedMs = performance.now() - startedMs;
+  } while (elapsedMs < sliceMs);
+  return { durationMs: elapsedMs, rounds };
+}
+
+/** Reads a number from 0 to `max`; throws a NonRetryableError that names the field. */
+function numberField(data: unknown, field: string, max: number): number {
+  if (typeof data !== "object" || data === null || !(field in data)) {
+    throw new NonRetryableError(`data.${field} is missing: expected {"${field}": number}`);
+  }
+  const value: unknown = Reflect.get(data, field);
+  if (typeof value !== "number" || !Number.isFinite(value) || value < 0 || value > max) {
+    throw new NonRetryableError(`data.${field} must be a number from 0 to ${max}`);
+  }
+  return value;
 }

@@ -1,5 +1,5 @@
 // Waiting for an event, with a timeout.
-import { startTimeout } from "../long-timeout.js";
+import { startTimeout } from "../builtins.js";
 
 export class Waiters {
   readonly #waiting = new Set<(isWoken: boolean) => void>();
