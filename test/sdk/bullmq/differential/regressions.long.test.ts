@@ -348,7 +348,7 @@ describe.for([
       await app.queue().add(name, {});
       if (backend.mesh !== undefined) await backend.redis.flush();
 
-      expect((await worker.getNextJob(name, { block: false }))?.name).toBe(name);
+      expect((await worker.getNextJob(name, { block: false })).name).toBe(name);
     }
   });
 
@@ -367,7 +367,7 @@ describe.for([
 
     const job = await app.worker(null).getNextJob("token", { block: false });
 
-    expect(job?.name).toBe("waiting");
+    expect(job.name).toBe("waiting");
   });
 
   test("getNextJob sees an earlier moveToWait that was not awaited", async () => {
@@ -376,11 +376,11 @@ describe.for([
     const first = await worker.getNextJob("first");
 
     const [, next] = await Promise.all([
-      first?.moveToWait("first"),
+      first.moveToWait("first"),
       worker.getNextJob("second", { block: false }),
     ]);
 
-    expect(next?.name).toBe("a");
+    expect(next.name).toBe("a");
   });
 
   test("the job of a worker that is closed by force stays active until its lock expires", async () => {
@@ -392,7 +392,7 @@ describe.for([
     await closed.close(true);
 
     const rerun = await new Promise<TestJob>((resolve) => {
-      app.worker((job) => Promise.resolve(resolve(job)), options);
+      app.worker((job) => Promise.resolve(job).then(resolve), options);
     });
 
     expect(rerun.stalledCounter).toBe(1);
@@ -407,7 +407,7 @@ describe.for([
       range(4).map((n) => worker.getNextJob(`token-${n}`, { block: false })),
     );
 
-    expect(jobs.map((job) => job?.name)).toEqual(["a", "b", "c", undefined]);
+    expect(jobs.map((job: TestJob | undefined) => job?.name)).toEqual(["a", "b", "c", undefined]);
   });
 
   test("a job keeps its lock while all servers restart", async () => {
