@@ -148,17 +148,8 @@ export function createConsensus(
   };
   const consensus: Consensus = {
     ...parts,
-    ...{
-      raft,
-      machine,
-      links,
-      localLinks,
-      notices,
-      sessions,
-      leadership,
-      addressOf,
-      minimumVersion,
-    },
+    ...{ raft, machine, links, localLinks, notices, sessions, leadership, addressOf },
+    minimumVersion,
     ...{ logTime, now, onIntroduction, introduce, caller, incarnations, peerCredentials },
     version: () => machine.version.active,
     termAt: (index) => storage.term(logIndex(index)),

@@ -1,6 +1,6 @@
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
-import { Assignment, type Command, CommandBatch } from "../../../src/gen/mesh/v1/command.js";
+import { Assignment, type Command, type CommandBatch } from "../../../src/gen/mesh/v1/command.js";
 import { Schedule } from "../../../src/gen/mesh/v1/schedule.js";
 import { BackoffType, TaskDefinition } from "../../../src/gen/mesh/v1/task.js";
 import { encodeEntries } from "../../../src/queue/redis/apply/command-encoder.js";
