@@ -40,6 +40,9 @@ test.each(["n1", "n2"])(
     honest.hello({ session, types: [type] });
     await waitFor("the worker has received its welcome", () => honest.received.length > 0);
     honest.startKeepalives();
+    await waitFor("the leader knows the worker and its type", () =>
+      honest.received.some(({ $case }) => $case === "lease"),
+    );
     const { id } = await mesh.http.submit({ type, queue: "reports", data: "secret" });
     await waitFor("the worker has received the task", () => assigned.length === 1);
     await waitFor(
