@@ -142,7 +142,8 @@ describe("an unprivileged user behind a proxy", { timeout: TIMEOUT_MS }, () => {
     await pressCtrlC(worker);
     const first = await stop();
 
-    await project.run("npm ci");
+    // A second install from git would build the package again, which takes minutes.
+    await project.run(`rm -r node_modules package*.json && npm init -y && npm install ${tarball}`);
     stop = await project.up();
 
     await project.expectTasks(tasks);
