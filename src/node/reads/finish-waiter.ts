@@ -5,7 +5,7 @@ import type { Task } from "../../gen/mesh/v1/task.js";
 import { QueueError } from "../../contract/errors.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
-import { isTerminal } from "../../queue/task/attempt-ending.js";
+import { isTerminal } from "../../contract/resources/task.js";
 import type { TaskFeed } from "./task-feed.js";
 
 /** The initial and maximum delay of the exponential backoff while Redis is unavailable. */

@@ -149,9 +149,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
   #toLeaderHello(id: string, attachment: number, hello: ExternalWorkerHello): WorkerHello {
     const { nodeId, address, meshId } = this.#options;
     const { slots, types, labels, queues, host, pid, version, startedAtMs } = hello;
-    const { stuck = "", paused, fallback } = hello;
-    // An older leader does not support pausing.
-    const draining = hello.draining || paused === true;
+    const { stuck = "", paused, draining, fallback } = hello;
     return {
       nodeId: id,
       attachedBy: nodeId,

@@ -2,7 +2,7 @@
 import type { TaskCounts } from "../../gen/mesh/v1/cluster_service.js";
 import { type Task, type TaskDefinition, TaskStatus } from "../../gen/mesh/v1/task.js";
 import { uniqueKeyOf } from "../state/definition-rules.js";
-import { isTerminal } from "../task/attempt-ending.js";
+import { isTerminal } from "../../contract/resources/task.js";
 import { readAppliedEntry } from "./apply/applier.js";
 import type { KeyHead, LinePage, LineQuery, QueueKey } from "../task/backlog-query.js";
 import { type StoredPendingTask, adjacentPlace } from "../task/pending-task.js";

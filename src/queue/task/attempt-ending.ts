@@ -6,7 +6,6 @@ import {
   type TaskError,
   type Backoff,
   BackoffType,
-  TaskStatus,
 } from "../../gen/mesh/v1/task.js";
 import type { TaskReport } from "../../gen/mesh/v1/worker_service.js";
 import {
@@ -245,11 +244,4 @@ function lossDelayMs(
 ): number {
   if (losses < 2) return 0;
   return Math.min(delayMs * 2 ** Math.min(losses - 2, MAX_DOUBLINGS), maxDelayMs);
-}
-
-/** Whether the status is terminal. */
-export function isTerminal(status: TaskStatus): boolean {
-  return (
-    status === TaskStatus.COMPLETED || status === TaskStatus.DEAD || status === TaskStatus.CANCELLED
-  );
 }

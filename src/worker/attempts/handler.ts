@@ -146,7 +146,7 @@ export interface StepOptions {
 export interface ChildrenOptions {
   /**
    * Also wait for the children's children and so on, and include them in the counts and results.
-   * Requires mesh version 4. Default: false.
+   * Default: false.
    */
   readonly descendants?: boolean | undefined;
 }

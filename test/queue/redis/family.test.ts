@@ -14,7 +14,7 @@ import {
 import { type AuditFinding, RedisAudit } from "../../../src/queue/redis/audit.js";
 import { type DumpPiece, RedisDump } from "../../../src/queue/redis/dump.js";
 import { RedisRestorer } from "../../../src/queue/redis/restorer.js";
-import { isTerminal } from "../../../src/queue/task/attempt-ending.js";
+import { isTerminal } from "../../../src/contract/resources/task.js";
 import {
   type AppliedLog,
   assign,

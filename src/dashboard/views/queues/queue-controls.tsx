@@ -257,7 +257,7 @@ function limitsOf(fields: FormData, { retention: storedRetention }: QueueJson): 
     deadCount: numberOf("deadCount"),
   };
   return {
-    // Omitting an unchanged retention keeps it, and lets a mesh below version 4 accept the other limits.
+    // Omitting an unchanged retention keeps it.
     retention: retentionText(retention) === retentionText(storedRetention) ? undefined : retention,
     concurrency: numberOf("concurrency"),
     rate: rateOf("rate"),

@@ -285,7 +285,7 @@ class Worker:
         self._start_waiting()
 
     def _send_status(self) -> None:
-        # Older nodes do not support pausing, but assign nothing to a draining worker either.
+        # `draining` also stops prefetching here. For the mesh, `paused` overrides it.
         self._registration.draining = self._is_stopping or self._is_paused
         self._registration.paused = self._is_paused and not self._is_stopping
         self._stream.hello_changed()
