@@ -42,7 +42,7 @@ export function comparisonOf(
   name: string,
   title: string,
   suites: readonly Suite[],
-  defaults = { rounds: 3, warmUpMs: 1_500 },
+  defaults = { rounds: 3, warmUpMs: 3_000 },
 ): Command {
   const systems: readonly SystemName[] = [
     "taskmesh",
