@@ -98,12 +98,14 @@ export class LinkedSocket extends Duplex {
     return this;
   }
 
+  /**
+   * Does not wait for the FIN to arrive, and neither does a kernel. If HTTP/2 wrote during that wait, an internal
+   * assertion of Node.js would end the process.
+   */
   override _final(done: Done): void {
     this.#onceConnected((raw) => {
-      this.#outboundGate.send(0, () => {
-        if (raw.destroyed) done();
-        else raw.end(() => done());
-      });
+      this.#outboundGate.send(0, () => raw.end());
+      done();
     });
   }
 

@@ -111,6 +111,17 @@ describe("a cut", () => {
     );
   });
 
+  test("does not delay a shutdown, whose FIN follows the data after healing", async () => {
+    const { socket } = await establishConnection();
+    cut("a", "b");
+
+    await once(socket.end("last"), "finish");
+    table.heal();
+
+    await waitFor("the FIN has arrived", () => accepted[0]?.readableEnded);
+    expect(serverReceived).toBe("last");
+  });
+
   test("in one direction does not affect the other", async () => {
     const { socket, received } = await establishConnection();
     cut("a", "b");
