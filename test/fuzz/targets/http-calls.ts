@@ -17,8 +17,8 @@ import { type FuzzTarget, MishandledInput, type OpenTarget } from "../target.js"
 
 const TIMEOUT_MS = 10_000;
 const IDLE_TIMEOUT_MS = 100;
-/** These would legitimately take down the single-node mesh under test. */
-const DISRUPTIVE_ROUTES = /drain|chaos/;
+/** These would legitimately take down the single-node mesh under test, or stall its Redis on a slow disk. */
+const DISRUPTIVE_ROUTES = /drain|chaos|compact/;
 /** These parameters make a call wait. */
 const BLOCKING_PARAMETERS = ["wait", "timeout"];
 
@@ -97,7 +97,8 @@ async function call(url: string, { method, path, headers, body }: Call): Promise
     return;
   }
   const text = await response.text();
-  if (response.status < 400) return;
+  const isHealthReport = response.status === 503 && path.startsWith("/health?");
+  if (response.status < 400 || isHealthReport) return;
   const isProblem = response.headers.get("content-type") === PROBLEM_CONTENT_TYPE;
   if (response.status === 500 || !isProblem)
     throw new MishandledInput(`${response.status}: ${text}`);
