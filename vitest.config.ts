@@ -1,5 +1,6 @@
 // Vitest configuration. `npm test` runs the tests after the static checks. `npm run test:all` adds the long
 // tests.
+import { randomUUID } from "node:crypto";
 import { readdirSync, readFileSync } from "node:fs";
 import { join, sep } from "node:path";
 import { configDefaults, defineConfig } from "vitest/config";
@@ -71,13 +72,14 @@ export default defineConfig({
   test: {
     sequence: { sequencer: SlowestFirst },
     exclude: [...configDefaults.exclude, ...(includesLongTests ? [] : LONG_TESTS)],
-    setupFiles: ["test/support/wait-timeout.ts"],
+    setupFiles: ["test/support/setup.ts"],
+    provide: { runId: randomUUID() },
     // Sized for two cores. Mesh tests are idle half of the time, but they also start their own processes.
     maxWorkers: 3,
     // Only a guard against hangs: CPU-bound property tests share two cores with meshes.
     testTimeout: 90_000,
     hookTimeout: 90_000,
-    // The default is one second. This matches the `vi.waitFor` timeout in test/support/wait-timeout.ts.
+    // The default is one second. This matches the `vi.waitFor` timeout in test/support/setup.ts.
     expect: { poll: { timeout: 20_000 } },
     projects: [
       {

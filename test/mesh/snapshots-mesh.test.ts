@@ -6,7 +6,7 @@ import { afterEach, describe, expect, test } from "vitest";
 import { type Task, TaskStatus } from "../../src/gen/mesh/v1/task.js";
 import type { GetTaskResponse } from "../../src/gen/mesh/v1/task_service.js";
 import { COMPACTING } from "../support/compacting.js";
-import { submitLoad } from "../support/mesh-load.js";
+import { expectCompletedOnce, submitLoad } from "../support/mesh-load.js";
 import { stateOf } from "../support/queue-fixtures.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
@@ -38,7 +38,7 @@ async function waitForCompaction(...ids: readonly string[]): Promise<void> {
 
 /** Submits tasks that are slow enough to build a backlog. */
 async function submitSlowTasks(count: number, queue: string): Promise<Set<string>> {
-  const ids = await submitLoad(mesh.http, { count, queue, type: "hold", data: { ms: 20 } });
+  const ids = await submitLoad(mesh.http, { count, queue, type: "hold", data: { ms: 70 } });
   return new Set(ids);
 }
 
@@ -66,15 +66,11 @@ function completionCounts(ids: ReadonlySet<string>): Map<string, number> {
 }
 
 async function expectAllCompletedOnce(ids: ReadonlySet<string>): Promise<void> {
-  await waitFor(
-    "every task's handler has completed",
-    () => {
-      const done = completionCounts(ids).size;
-      if (done < ids.size) throw new Error(`${done} of ${ids.size}`);
-      return true;
-    },
-    WAIT_LIMIT_MS,
-  );
+  // The timeout applies to a stall. How long the whole backlog takes depends on the machine.
+  for (let done = 0; done < ids.size; done = completionCounts(ids).size) {
+    const hasProgressed = () => completionCounts(ids).size > done;
+    await waitFor(`more than ${done} of ${ids.size} have completed`, hasProgressed, WAIT_LIMIT_MS);
+  }
   await waitFor("Redis shows nothing unfinished", async () => {
     const { pending, running, scheduled } = await mesh.http.counts();
     return pending + running + scheduled === 0;
@@ -96,7 +92,7 @@ async function expectAllCompletedOnce(ids: ReadonlySet<string>): Promise<void> {
 describe("a mesh whose log is compacted", { timeout: 400_000 }, () => {
   test("completes every task once although Redis loses its data twice", async () => {
     mesh = await startMesh({ raft: COMPACTING, worker: { concurrency: 3 } });
-    const ids = await submitSlowTasks(2_600, "wiped");
+    const ids = await submitSlowTasks(1_200, "wiped");
     await waitForCompaction("n1", "n2", "n3");
     expect(completionCounts(ids).size).toBeLessThan(ids.size);
 
@@ -114,7 +110,7 @@ describe("a mesh whose log is compacted", { timeout: 400_000 }, () => {
 
   test("completes every task after all nodes restart with an empty Redis", async () => {
     mesh = await startMesh({ raft: COMPACTING, worker: { concurrency: 3 } });
-    const ids = await submitSlowTasks(2_000, "restarted");
+    const ids = await submitSlowTasks(800, "restarted");
     const delayed = await mesh.http.submit({ type: "hold", data: { ms: 1 }, delayMs: 3_000 });
     await waitForCompaction("n1", "n2", "n3");
 
@@ -131,7 +127,7 @@ describe("a mesh whose log is compacted", { timeout: 400_000 }, () => {
     const follower = await mesh.follower();
     await mesh.stopNode(follower);
     const others = ["n1", "n2", "n3"].filter((id) => id !== follower);
-    const ids = await submitSlowTasks(2_000, "away");
+    const ids = await submitSlowTasks(1_200, "away");
     await waitForCompaction(...others);
 
     await mesh.startNode(follower);
@@ -189,19 +185,19 @@ describe("a mesh whose log is compacted", { timeout: 400_000 }, () => {
         .map((name) => path.join(mesh.config.nodes.dataDir, "nodes", id, name))
         .reduce((sum, file) => sum + (statSync(file, { throwIfNoEntry: false })?.size ?? 0), 0);
 
+    const load = { count: 100, batchItems: 10, type: "process", data: "x".repeat(3_000) };
+
     for (let round = 0; round < 8; round++) {
-      await submitLoad(mesh.http, { count: 1_500, queue: `round${round}`, type: "process" });
+      const queue = `round${round}`;
+      await expectCompletedOnce(mesh.http, queue, await submitLoad(mesh.http, { ...load, queue }));
       for (const id of ["n1", "n2", "n3"]) {
-        // Several MB pass through the log. It may grow by one snapshot's size before the next snapshot.
+        // Almost 5 MB pass through the log. It may grow by one snapshot's size before the next snapshot, and the
+        // nodes take theirs in turn.
         await expect
-          .poll(() => sizeOf(id, "log-") - sizeOf(id, "snapshot-"))
+          .poll(() => sizeOf(id, "log-") - sizeOf(id, "snapshot-"), { timeout: WAIT_LIMIT_MS })
           .toBeLessThan(1_500_000);
       }
     }
-    await waitFor("no task is pending or running", async () => {
-      const { pending, running } = await mesh.http.counts();
-      return pending + running === 0;
-    });
 
     await waitForCompaction("n1", "n2", "n3");
   });

@@ -24,6 +24,8 @@ export interface JournalLine {
 
 export class Journal {
   readonly folder = mkdtempSync(path.join(tmpdir(), "taskmesh-journal-"));
+  /** What has been parsed of each file. Tests poll the journal on the thread that runs their nodes. */
+  readonly #parsed = new Map<string, { bytes: number; lines: JournalLine[] }>();
 
   /** Writes a module whose handlers record events under the node's name, and returns its path. */
   handlersOf(node: string): string {
@@ -46,9 +48,17 @@ export class Journal {
   all(): JournalLine[] {
     return readdirSync(this.folder)
       .filter((file) => file.endsWith(".jsonl"))
-      .flatMap((file) => readFileSync(path.join(this.folder, file), "utf8").split("\n"))
-      .filter((line) => line !== "")
-      .map((line) => JSON.parse(line) as JournalLine);
+      .flatMap((file) => this.#linesOf(file));
+  }
+
+  #linesOf(file: string): JournalLine[] {
+    const content = readFileSync(path.join(this.folder, file));
+    const { bytes = 0, lines = [] } = this.#parsed.get(file) ?? {};
+    const end = content.lastIndexOf("\n") + 1;
+    for (const line of content.toString("utf8", bytes, end).split("\n").slice(0, -1))
+      lines.push(JSON.parse(line) as JournalLine);
+    this.#parsed.set(file, { bytes: end, lines });
+    return lines;
   }
 
   of(id: string, event?: JournalLine["event"]): JournalLine[] {

@@ -1,7 +1,8 @@
 // Polls for a condition. Fixed sleeps make tests slow when they pass and flaky on a busy machine.
 import { setTimeout as sleep } from "node:timers/promises";
 
-const POLL_MS = 20;
+/** A slow probe is repeated less often. It would otherwise starve a mesh that shares its thread. */
+const PAUSE = { minMs: 20, maxMs: 500, probeFactor: 2 };
 const TIMEOUT_MS = 30_000;
 
 /** A probe's result while the condition does not hold. */
@@ -20,6 +21,7 @@ export async function waitFor<T>(
   const deadline = Date.now() + timeoutMs;
   let failure: unknown;
   for (;;) {
+    const startMs = performance.now();
     try {
       const result = await probe();
       if (result !== false && result !== undefined) return result;
@@ -32,6 +34,7 @@ export async function waitFor<T>(
         cause: failure,
       });
     }
-    await sleep(POLL_MS);
+    const pauseMs = (performance.now() - startMs) * PAUSE.probeFactor;
+    await sleep(Math.min(PAUSE.maxMs, Math.max(PAUSE.minMs, pauseMs)));
   }
 }
