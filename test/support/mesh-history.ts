@@ -12,6 +12,9 @@ const NOT_STORED_CODES: readonly string[] = [
   "stopping",
 ];
 
+/** What the gateway returns if an election on a busy machine outlasts its retries. */
+const ELECTION_CODES: readonly string[] = ["overloaded", "no_leader", "outcome_unknown"];
+
 export type Submission = { readonly mark: string } & (
   | { readonly kind: "acknowledged"; readonly id: string }
   /** The task must not exist. */
@@ -57,7 +60,7 @@ export class MeshHistory {
 
   /**
    * Submits over HTTP and records the outcome. The task's `data` must be an object.
-   * @param resends how often to send it again, as a new submission, if the mesh is overloaded
+   * @param resends how often to send it again, as a new submission, during a slow election
    */
   async submit(
     http: MeshHttp,
@@ -76,7 +79,8 @@ export class MeshHistory {
       const { code } = response.body;
       if (NOT_STORED_CODES.includes(code)) this.submissions.push({ kind: "refused", mark, code });
       else this.submissions.push({ kind: "unknown", mark, reason: `${response.status} ${code}` });
-      if (code === "overloaded" && resends > 0) return await this.submit(http, task, resends - 1);
+      if (ELECTION_CODES.includes(code) && resends > 0)
+        return await this.submit(http, task, resends - 1);
     } catch (error) {
       this.submissions.push({ kind: "unknown", mark, reason: String(error) });
     }

@@ -34,7 +34,6 @@ const SEED = 1;
 
 /** Survives a stall of two seconds, which a busy machine can cause. */
 const LEASE_MS = 3_000;
-/** During an election on a busy machine, the gateway sheds the submissions that wait too long. */
 const MAX_RESENDS = 5;
 const CALL_TIMEOUT_MS = 30_000;
 
