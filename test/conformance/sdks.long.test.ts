@@ -15,7 +15,7 @@ import { Driver } from "./driver.js";
 
 const CONFORMANCE_FOLDER = path.join(packageRoot, "test/conformance");
 const EXAMPLES = path.join(packageRoot, "docs/examples");
-const python = new PythonPackage("conformance");
+const python = new PythonPackage();
 let mesh: MeshProcess;
 let address: string;
 

@@ -5,7 +5,7 @@ import { MeshProcess } from "../support/mesh-process.js";
 import { TestTokens } from "../support/tokens.js";
 import { PythonPackage, RUN_TIMEOUT_MS } from "./python-package.js";
 
-const python = new PythonPackage("celery");
+const python = new PythonPackage();
 
 test("runs Celery despite failures", { timeout: RUN_TIMEOUT_MS }, async (context) => {
   python.skipIfMissing(context);

@@ -1,14 +1,20 @@
-// Installs clients/python and runs its tools. Each test file gets its own copy and virtual environment,
-// because the build rewrites the generated modules and test files run in parallel.
-import { cpSync, existsSync, rmSync } from "node:fs";
+// Installs clients/python and runs its tools. All test files of a run share one copy and virtual environment.
+import { cpSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { beforeAll, expect, onTestFinished, type TestContext } from "vitest";
+import { beforeAll, expect, inject, onTestFinished, type TestContext } from "vitest";
+import { waitForLock } from "../../src/bootstrap/process-lock.mjs";
 import { cliEntry, packageRoot } from "../cli/built-cli.js";
 import { MeshProcess } from "../support/mesh-process.js";
 import { runProgram } from "../support/run-program.js";
 import { TestTokens } from "../support/tokens.js";
 
-const INSTALL_TIMEOUT_MS = 300_000;
+declare module "vitest" {
+  interface ProvidedContext {
+    runId: string;
+  }
+}
+
+const INSTALL_TIMEOUT_MS = 600_000;
 export const RUN_TIMEOUT_MS = 600_000;
 export const SLOW_TESTS = [
   "tests/test_hosts.py",
@@ -21,23 +27,19 @@ const PYTEST = ["pytest", "--quiet", "-o", `taskmesh_command="${process.execPath
 /** What the build and the Python tests read. */
 const SOURCES = ["clients/python", "proto", "docs/examples", "docs/guide", "LICENSE"];
 
+const ROOT = path.join(packageRoot, "node_modules/.cache/taskmesh-python/shared");
+const FOLDER = path.join(ROOT, "clients/python");
+const PYTHON = path.join(ROOT, "venv/bin/python");
+const WHEELS = path.join(ROOT, "wheels");
+
 export class PythonPackage {
-  readonly #root: string;
-  readonly #folder: string;
-  readonly #python: string;
+  readonly interpreter = PYTHON;
   #missing: string | undefined;
 
-  /** Call at the top level of a test file, with a name that no other file uses. */
-  constructor(name: string) {
-    this.#root = path.join(packageRoot, "node_modules/.cache/taskmesh-python", name);
-    this.#folder = path.join(this.#root, "clients/python");
-    this.#python = path.join(this.#root, "venv/bin/python");
+  /** Call at the top level of a test file. */
+  constructor() {
     if (process.env["TASKMESH_TEST_WITHOUT_PYTHON"] === "true") this.#missing = "Python";
-    else beforeAll(() => this.#install(), INSTALL_TIMEOUT_MS);
-  }
-
-  get interpreter(): string {
-    return this.#python;
+    else beforeAll(() => this.#installOnce(), INSTALL_TIMEOUT_MS);
   }
 
   skipIfMissing(context: TestContext): void {
@@ -46,12 +48,12 @@ export class PythonPackage {
 
   /** Runs `python -m` in the package's directory and expects success. */
   async run(args: readonly string[], variables: readonly string[] = []): Promise<void> {
-    await expectSuccess("env", "-C", this.#folder, ...variables, this.#python, "-m", ...args);
+    await expectSuccess("env", "-C", FOLDER, ...variables, PYTHON, "-m", ...args);
   }
 
   /** Runs pytest with the oldest versions that the package allows of its dependencies. */
   async testWithOldestDependencies(args: readonly string[]): Promise<void> {
-    const target = path.join(this.#root, "oldest");
+    const target = path.join(ROOT, "oldest");
     rmSync(target, { recursive: true, force: true });
     await this.run([...INSTALL, "--target", target, "-r", "requirements-oldest.txt"]);
     await this.run([...PYTEST, ...args], [`PYTHONPATH=${target}`]);
@@ -83,13 +85,25 @@ export class PythonPackage {
     const { hostname, port, username } = new URL(postgresUrl);
     const variables = [`PGHOST=${hostname}`, `PGPORT=${port}`, `PGUSER=${username}`];
     if (python !== undefined) {
-      const target = path.join(this.#root, "package");
+      const target = path.join(ROOT, "package");
       rmSync(target, { recursive: true, force: true });
-      await this.run([...INSTALL, "--no-build-isolation", "--no-deps", "--target", target, "."]);
+      await this.run([...INSTALL, "--no-deps", "--target", target, ...wheels()]);
       variables.push(`PYTHONPATH=${target}`);
     }
-    const folder = path.join(this.#folder, "django_tests");
-    await expectSuccess("env", "-C", folder, ...variables, python ?? this.#python, "-m", ...PYTEST);
+    const folder = path.join(FOLDER, "django_tests");
+    await expectSuccess("env", "-C", folder, ...variables, python ?? PYTHON, "-m", ...PYTEST);
+  }
+
+  async #installOnce(): Promise<void> {
+    const stamp = path.join(ROOT, "installed-by");
+    const lock = await waitForLock(ROOT, "install", () => undefined);
+    try {
+      if (existsSync(stamp) && readFileSync(stamp, "utf8") === inject("runId")) return;
+      await this.#install();
+      if (this.#missing === undefined) writeFileSync(stamp, inject("runId"));
+    } finally {
+      lock.release();
+    }
   }
 
   async #install(): Promise<void> {
@@ -99,19 +113,24 @@ export class PythonPackage {
       return;
     }
     for (const source of SOURCES) {
-      const copy = path.join(this.#root, source);
+      const copy = path.join(ROOT, source);
       rmSync(copy, { recursive: true, force: true });
       cpSync(path.join(packageRoot, source), copy, { recursive: true });
     }
-    if (!existsSync(this.#python))
-      await expectSuccess("python3", "-m", "venv", path.join(this.#root, "venv"));
-    const requirements = path.join(this.#folder, "requirements-dev.txt");
-    if (!(await runProgram(this.#python, ["-m", ...INSTALL, "-r", requirements])).ok) {
+    if (!existsSync(PYTHON)) await expectSuccess("python3", "-m", "venv", path.join(ROOT, "venv"));
+    const requirements = path.join(FOLDER, "requirements-dev.txt");
+    if (!(await runProgram(PYTHON, ["-m", ...INSTALL, "-r", requirements])).ok) {
       this.#missing = "PyPI, for clients/python/requirements-dev.txt,";
       return;
     }
-    await this.run([...INSTALL, "--no-build-isolation", "--no-deps", "."]);
+    rmSync(WHEELS, { recursive: true, force: true });
+    await this.run(["hatchling", "build", "--target", "wheel", "--directory", WHEELS]);
+    await this.run([...INSTALL, "--force-reinstall", "--no-deps", ...wheels()]);
   }
+}
+
+function wheels(): string[] {
+  return readdirSync(WHEELS).map((name) => path.join(WHEELS, name));
 }
 
 async function expectSuccess(program: string, ...args: string[]): Promise<void> {

@@ -10,7 +10,7 @@ import { codeBlocks } from "../docs/code-blocks.js";
 import { ShellCommand } from "../docs/shell-command.js";
 import { PythonPackage, RUN_TIMEOUT_MS, SLOW_TESTS } from "./python-package.js";
 
-const python = new PythonPackage("long");
+const python = new PythonPackage();
 /** `.ci/run` installs it. */
 const django6Python = process.env["TASKMESH_TEST_DJANGO6_PYTHON"];
 

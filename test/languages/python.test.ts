@@ -6,7 +6,7 @@ import { startMesh } from "../support/start-mesh.js";
 import { PythonPackage, RUN_TIMEOUT_MS, SLOW_TESTS } from "./python-package.js";
 
 const COMPATIBILITY = fileURLToPath(new URL("../compatibility", import.meta.url));
-const python = new PythonPackage("short");
+const python = new PythonPackage();
 
 test.for([
   ["passes the type check", "mypy"],

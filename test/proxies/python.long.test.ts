@@ -4,7 +4,7 @@ import { packageRoot } from "../cli/built-cli.js";
 import { PythonPackage } from "../languages/python-package.js";
 import { proxyCases } from "./cases.js";
 
-const python = new PythonPackage("proxies");
+const python = new PythonPackage();
 
 beforeEach((context) => python.skipIfMissing(context));
 proxyCases([python.interpreter, path.join(packageRoot, "test/proxies/application.py")]);
