@@ -15,20 +15,24 @@ export interface ProcessResult {
   readonly stderr: string;
 }
 
+let isBuilt = false;
+
 /** Builds the CLI if needed. */
 export function buildCli(): void {
+  if (isBuilt) return;
   const setup = path.join(packageRoot, "src/bootstrap/setup.mjs");
   const result = spawnSync(process.execPath, [setup], { encoding: "utf8" });
   if (result.status !== 0) throw new Error(result.stderr);
+  isBuilt = true;
 }
+
+/** npm may need this to reach its registry. Other processes do not get it, because it adds 0.1 s to each start. */
+export const REGISTRY_CERTIFICATES = { NODE_EXTRA_CA_CERTS: process.env["NODE_EXTRA_CA_CERTS"] };
+const NOT_INHERITED = /^(TASKMESH_(?!REDIS_SERVER$)|npm_|REDIS_URL$|NODE_EXTRA_CA_CERTS$)/;
 
 /** Returns this process's environment without the variables that configure a mesh. */
 export function plainEnvironment(extra: NodeJS.ProcessEnv = {}): NodeJS.ProcessEnv {
-  const inherited = Object.entries(process.env).filter(
-    ([name]) =>
-      name === "TASKMESH_REDIS_SERVER" ||
-      (!name.startsWith("TASKMESH_") && !name.startsWith("npm_") && name !== "REDIS_URL"),
-  );
+  const inherited = Object.entries(process.env).filter(([name]) => !NOT_INHERITED.test(name));
   return { ...Object.fromEntries(inherited), ...extra };
 }
 

@@ -5,7 +5,7 @@ import { homedir } from "node:os";
 import path from "node:path";
 import { promisify } from "node:util";
 import { waitForLock } from "../../src/bootstrap/process-lock.mjs";
-import { packageRoot, plainEnvironment } from "../cli/built-cli.js";
+import { packageRoot, plainEnvironment, REGISTRY_CERTIFICATES } from "../cli/built-cli.js";
 
 export interface Release {
   readonly commit: string;
@@ -28,7 +28,7 @@ export const BUILD_TIMEOUT_MS = 600_000;
 const CACHE_FOLDER = path.join(homedir(), ".cache/taskmesh-test-releases");
 
 const run = (cwd: string, program: string, ...args: string[]) =>
-  promisify(execFile)(program, args, { cwd, env: plainEnvironment() });
+  promisify(execFile)(program, args, { cwd, env: plainEnvironment(REGISTRY_CERTIFICATES) });
 
 /** Returns the root directory of the built release. */
 export function buildRelease({ commit }: Release): Promise<string> {
@@ -62,7 +62,7 @@ export function installCurrentPython(): Promise<string> {
       cpSync(path.join(packageRoot, source), path.join(root, source), { recursive: true });
     }
     if (!existsSync(python)) await run(root, "python3", "-m", "venv", "venv");
-    await run(root, python, "-m", "pip", "install", "--quiet", "--no-compile", "./clients/python");
+    await run(root, python, "-m", "pip", "install", "--quiet", "./clients/python");
     return python;
   };
   return (currentPython ??= install());

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { buildCli, packageRoot } from "../cli/built-cli.js";
+import { buildCli, packageRoot, REGISTRY_CERTIFICATES } from "../cli/built-cli.js";
 import { freePorts } from "../support/free-ports.js";
 import { waitFor } from "../support/wait-for.js";
 import { codeBlocks } from "./code-blocks.js";
@@ -25,6 +25,7 @@ test("the tutorial works as printed", { timeout: 600_000 }, async () => {
     TASKMESH_GATEWAY_PORT: String(gatewayPort),
     TASKMESH_GRPC_PORT: String(grpcPort),
     GATEWAY_URL: `http://localhost:${gatewayPort}`,
+    ...REGISTRY_CERTIFICATES,
     npm_config_audit: "false",
     npm_config_prefer_offline: "true",
   };

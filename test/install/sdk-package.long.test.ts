@@ -14,7 +14,12 @@ import {
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { waitForExit, packageRoot, plainEnvironment } from "../cli/built-cli.js";
+import {
+  waitForExit,
+  packageRoot,
+  plainEnvironment,
+  REGISTRY_CERTIFICATES,
+} from "../cli/built-cli.js";
 import { TestCertificates } from "../support/certificates.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { TestTokens } from "../support/tokens.js";
@@ -97,7 +102,7 @@ const home = mkdtempSync(path.join(tmpdir(), "taskmesh-sdk-test-"));
 const application = path.join(home, "application");
 const modules = path.join(application, "node_modules");
 const tools = path.join(home, "tools");
-const env = plainEnvironment();
+const env = plainEnvironment(REGISTRY_CERTIFICATES);
 const tokens = new TestTokens();
 let certificates: TestCertificates;
 let mesh: TestMesh;

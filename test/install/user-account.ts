@@ -15,7 +15,7 @@ import {
 import { type AddressInfo, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { type ProcessResult, waitForExit } from "../cli/built-cli.js";
+import { type ProcessResult, waitForExit, REGISTRY_CERTIFICATES } from "../cli/built-cli.js";
 
 const NOBODY_ID = 65_534;
 const IDENTITY = process.getuid?.() === 0 ? { uid: NOBODY_ID, gid: NOBODY_ID } : undefined;
@@ -61,7 +61,7 @@ export class UserAccount {
       https_proxy: `http://127.0.0.1:${port}`,
       no_proxy: `localhost,${new URL(registry).hostname}`,
       APT_CONFIG: aptConfig,
-      NODE_EXTRA_CA_CERTS: process.env["NODE_EXTRA_CA_CERTS"],
+      ...REGISTRY_CERTIFICATES,
       npm_config_registry: registry,
       npm_config_audit: "false",
       npm_config_prefer_offline: "true",

@@ -74,20 +74,17 @@ describe("a mesh with certificates and tokens", () => {
     const paths = [...grpcMethods().keys()];
     const actual: Record<string, unknown> = {};
     const expected: Record<string, unknown> = {};
+    const callers = Object.entries(credentialsByCaller).map(([caller, { holder, token }]) => {
+      return { caller, token, channel: channelCredentialsFor(holder && certificates, holder) };
+    });
     for (const path of paths) {
       const right = GRPC_RIGHTS.get(`/${path}`) ?? "mesh";
-      const outcomes = Object.entries(credentialsByCaller).map(
-        async ([caller, { holder: certificateOwner, token }]) => {
-          const channel = channelCredentialsFor(certificateOwner && certificates, certificateOwner);
-          const metadata = new Metadata();
-          if (token !== undefined) metadata.set("authorization", `Bearer ${token}`);
-          const response = await probeAccess(mesh.addressOf("n1"), path, channel, metadata);
-          return [
-            caller,
-            response === "RESOURCE_EXHAUSTED" ? "UNAUTHENTICATED" : response,
-          ] as const;
-        },
-      );
+      const outcomes = callers.map(async ({ caller, token, channel }) => {
+        const metadata = new Metadata();
+        if (token !== undefined) metadata.set("authorization", `Bearer ${token}`);
+        const response = await probeAccess(mesh.addressOf("n1"), path, channel, metadata);
+        return [caller, response === "RESOURCE_EXHAUSTED" ? "UNAUTHENTICATED" : response] as const;
+      });
       actual[path] = Object.fromEntries(await Promise.all(outcomes));
       const rejectionFor = (caller: string): string =>
         UNAUTHENTICATED_CALLERS.includes(caller) ? "UNAUTHENTICATED" : "PERMISSION_DENIED";

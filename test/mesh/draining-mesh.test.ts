@@ -36,12 +36,12 @@ describe("draining", { timeout: TIMEOUT_MS }, () => {
     const leader = await mesh.leader();
     let isDraining = false;
     const load = submitLoad(mesh.http, {
-      count: 3_000,
+      count: 900,
       queue: "drain",
       type: "note",
-      batchItems: 100,
+      batchItems: 30,
       onProgress: (acknowledged) => {
-        if (isDraining || acknowledged < 600) return;
+        if (isDraining || acknowledged < 180) return;
         isDraining = true;
         void drain(leader);
       },

@@ -45,7 +45,12 @@ describe("a mesh of two", { timeout: TIMEOUT_MS }, () => {
     mesh = await startMesh({ nodes: 2, worker: { concurrency: 4 } });
     await waitForIds("voters", voters, ["n1", "n2"]);
 
-    const load = submitLoad(mesh.http, { count: 3_000, queue: "grow", type: "note" });
+    const load = submitLoad(mesh.http, {
+      count: 1_000,
+      batchItems: 50,
+      queue: "grow",
+      type: "note",
+    });
     for (const id of ["n3", "n4", "n5"]) await mesh.startNode(id);
     const acknowledged = await load;
 

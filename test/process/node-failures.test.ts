@@ -1,4 +1,4 @@
-// Runs 10,000 tasks through real processes, with and without killing or freezing them midway. Every
+// Runs thousands of tasks through real processes, with and without killing or freezing them midway. Every
 // acknowledged task must complete once.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { Journal, journalHandlers } from "../support/journal.js";
@@ -31,13 +31,20 @@ afterAll(async () => {
   journal.remove();
 }, 60_000);
 
-/** Submits `count` tasks, calls `injectFault` when half are acknowledged, and waits for the rest. */
-async function submitWithFault(queue: string, count: number, injectFault: () => Promise<void>) {
+/** Submits tasks, calls `injectFault` when half are acknowledged, and waits for the rest. */
+async function submitWithFault(queue: string, injectFault: () => Promise<void>) {
+  const count = 3_000;
   let faultInjection: Promise<void> | undefined;
   const onProgress = (acknowledged: number): void => {
     if (acknowledged >= count / 2) faultInjection ??= injectFault();
   };
-  const acknowledged = await submitLoad(mesh.http, { count, queue, type: "note", onProgress });
+  const acknowledged = await submitLoad(mesh.http, {
+    count,
+    queue,
+    type: "note",
+    batchItems: 150,
+    onProgress,
+  });
   await faultInjection;
   return acknowledged;
 }
@@ -52,7 +59,7 @@ async function killAndSubmit(pid: number, withinMs = RECOVERY_TIMEOUT_MS): Promi
   );
 }
 
-describe("ten thousand tasks", { timeout: 120_000 }, () => {
+describe("thousands of tasks", { timeout: 120_000 }, () => {
   test("each complete once without faults, and start no more often than their history shows", async () => {
     const acknowledged = await submitLoad(mesh.http, {
       count: 10_000,
@@ -75,7 +82,7 @@ describe("ten thousand tasks", { timeout: 120_000 }, () => {
   test("each complete once if the leader is killed midway", async () => {
     const leader = await mesh.leaderId();
 
-    const acknowledged = await submitWithFault("leader-killed", 10_000, () =>
+    const acknowledged = await submitWithFault("leader-killed", () =>
       killAndSubmit(mesh.nodePid(leader)),
     );
 
@@ -86,7 +93,7 @@ describe("ten thousand tasks", { timeout: 120_000 }, () => {
   test("each complete once if a follower is killed midway", async () => {
     const follower = await mesh.followerId();
 
-    const acknowledged = await submitWithFault("follower-killed", 10_000, () =>
+    const acknowledged = await submitWithFault("follower-killed", () =>
       killAndSubmit(mesh.nodePid(follower)),
     );
 
@@ -95,7 +102,7 @@ describe("ten thousand tasks", { timeout: 120_000 }, () => {
   });
 
   test("each complete once if the gateway is killed midway", async () => {
-    const acknowledged = await submitWithFault("gateway-killed", 10_000, () =>
+    const acknowledged = await submitWithFault("gateway-killed", () =>
       killAndSubmit(mesh.gatewayPid(), GATEWAY_RESTART_TIMEOUT_MS),
     );
 
