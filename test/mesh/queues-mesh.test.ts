@@ -1,5 +1,6 @@
 // Tests queue settings on a real mesh. They apply on every node and survive leader changes.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { callMesh } from "../support/mesh-calls.js";
 import type { ProblemView, TaskView } from "../support/mesh-http.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
@@ -230,4 +231,31 @@ test("concurrent updates each change one limit and keep the others", async () =>
   expect(await getQueue("updated")).toMatchObject({ rate: null, workerWaitMs: 600_000 });
   await update({ workerWaitMs: null });
   expect(await getQueue("updated")).not.toHaveProperty("workerWaitMs");
+});
+
+test("a queue counts only its own tasks of a worker", async () => {
+  const { id } = await mesh.http.submit({ type: "sleep", data: { ms: 600_000 }, queue: "own" });
+  const workerId = await waitFor(
+    "it runs",
+    async () => (await mesh.http.task(id)).workerId ?? false,
+  );
+
+  expect(await callMesh(mesh, "getQueue", { name: "own", workerId })).toMatchObject({
+    workerTasks: 1,
+  });
+  expect(await callMesh(mesh, "getQueue", { name: "other", workerId })).toMatchObject({
+    workerTasks: 0,
+  });
+});
+
+test("without Redis, a linearizable read fails instead of omitting the counts", async ({
+  onTestFinished,
+}) => {
+  const read = (linearizable: boolean) => callMesh(mesh, "getQueue", { name: "own", linearizable });
+  await read(true);
+  await mesh.stopRedis();
+  onTestFinished(() => mesh.startRedis());
+
+  await expect(read(true)).rejects.toMatchObject({ code: "redis_unavailable" });
+  expect((await read(false)).queue).toMatchObject({ controls: { name: "own" }, counts: undefined });
 });

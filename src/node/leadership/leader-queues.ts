@@ -9,7 +9,7 @@ import type {
   ListQueuesResponse,
   Queue,
 } from "../../gen/mesh/v1/queue_service.js";
-import { requireThat } from "../../contract/errors.js";
+import { QueueError, requireThat } from "../../contract/errors.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import type { NodeContext } from "../context/node-context.js";
 import { asUnavailable, unlessUnavailable } from "../reads/task-reads.js";
@@ -40,11 +40,19 @@ export function queueHandlers(
   return {
     listQueues: (request) => listQueues(node, request),
     getQueue: async ({ name, linearizable, workerId }) => {
-      const assigned = (): RunningTask[] => [...machine.table.ofNode(workerId ?? "")];
+      const assigned = (): RunningTask[] =>
+        [...machine.table.ofNode(workerId ?? "")].filter(
+          ({ assignment }) => assignment.queue === name,
+        );
       const assignedBefore = assigned();
       if (linearizable === true) await waitForAcknowledged();
       requireThat(isName(name), "name", NAME_RULE);
       const [queue] = await addCounts(node, [leadership.requireLeader().queues.get(name)]);
+      if (linearizable === true && queue?.counts === undefined)
+        throw new QueueError(
+          "redis_unavailable",
+          "the counts are in Redis, which is unavailable or is being rebuilt",
+        );
       const nowMs = Math.floor(now());
       const nextStartMs = machine.queues.nextStartMs(name);
       const workerTasks = new Set(

@@ -51,8 +51,7 @@ export interface Adopter {
 
 interface QueueStatus extends Pick<QueueLimits, "concurrency" | "rate"> {
   readonly paused: boolean;
-  /** Undefined while Redis is unavailable. */
-  readonly pending: number | undefined;
+  readonly pending: number;
   readonly workerTasks: number;
   readonly isMaxed: boolean;
   /** How long the global rate limit stays reached. */
@@ -204,7 +203,7 @@ export class MeshQueue {
     const request = { name: this.meshName, linearizable: true, workerId };
     const response = await this.session.call("getQueue", request);
     const { queue, nowMs = 0, nextStartMs = nowMs, workerTasks = 0 } = response;
-    const { counts: { pending, running = 0 } = {}, controls } = requirePresent(queue);
+    const { counts: { pending = 0, running = 0 } = {}, controls } = requirePresent(queue);
     const { paused, limits: { concurrency = 0, rate } = {} } = requirePresent(controls);
     const isMaxed = concurrency > 0 && running >= concurrency;
     const limitedForMs = nextStartMs - nowMs;
