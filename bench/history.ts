@@ -1,6 +1,8 @@
 // Throughput cost of the history, and load time of the Overview with 500 queues and 30 days. Requires Chromium.
 // BENCH_ROUNDS sets the number of rounds, and BENCH_QUEUES the number of queues that the load is spread over.
 // npm run bench -- history
+import { availableParallelism } from "node:os";
+import { setTimeout as sleep } from "node:timers/promises";
 import { print } from "../src/cli/terminal/output.js";
 import { RESOLUTIONS } from "../src/queue/statistics/history-store.js";
 import { STEP_MS } from "../src/queue/statistics/task-series.js";
@@ -8,7 +10,7 @@ import { DashboardBrowser } from "../test/browser/dashboard-page.js";
 import type { BatchView } from "../test/support/mesh-http.js";
 import type { MeshProcess } from "../test/support/mesh-process.js";
 import { seedHistory } from "../test/support/seed-history.js";
-import { type MeshPair, withMeshPair } from "./measuring/mesh-pair.js";
+import { measureCpuMs, type MeshPair, withMeshPair } from "./measuring/mesh-pair.js";
 import { ratiosOf, spreadOf } from "./measuring/statistics.js";
 
 const ROUNDS = Number(process.env["BENCH_ROUNDS"] ?? 9);
@@ -20,6 +22,7 @@ const PAGE_LOADS = 5;
 await withMeshPair([{}, { config: { history: { maxBytes: 0 } } }], async (meshes) => {
   for (const mesh of meshes) await mesh.waitUntilHealthy();
   if (ROUNDS > 0) await printThroughput(meshes);
+  if (ROUNDS > 0) await printCpuShare(meshes);
   await meshes[1].signal("SIGTERM");
   await fillHistory(meshes[0]);
   await printLoadTime(meshes[0]);
@@ -39,6 +42,27 @@ async function printThroughput(meshes: MeshPair): Promise<void> {
   print(`tasks/s over ${BUSY_QUEUES} queues: ${withHistory} with history, ${without} without`);
   print(
     `ratio of each round: ${ratios.map((ratio) => ratio.toFixed(3)).join(" ")}; median ${spreadOf(ratios).median.toFixed(3)}`,
+  );
+}
+
+/**
+ * The history's work depends on the number of busy queues, not on the number of tasks. A light load that reaches
+ * every queue each second therefore has its full cost, with far less noise than a saturating one.
+ */
+async function printCpuShare(meshes: MeshPair): Promise<void> {
+  const runStep = async (mesh: MeshProcess): Promise<void> => {
+    for (let elapsedMs = 0; elapsedMs < STEP_MS; elapsedMs += 1_000)
+      await Promise.all([runBatch(mesh, BUSY_QUEUES), sleep(1_000)]);
+  };
+  const percents: number[] = [];
+  for (let round = 0; round < ROUNDS; round += 1) {
+    const [withMs = 0, withoutMs = 0] = await Promise.all(
+      meshes.map((mesh) => measureCpuMs(mesh, runStep)),
+    );
+    percents.push((100 * (withMs - withoutMs)) / (STEP_MS * availableParallelism()));
+  }
+  print(
+    `history's share of the machine's CPU time: ${percents.map((one) => one.toFixed(2)).join(" ")} %; median ${spreadOf(percents).median.toFixed(2)} %`,
   );
 }
 
