@@ -313,5 +313,24 @@ describe.skipIf(chromiumPath === undefined)(
       await http.expectOk("DELETE", "/schedules/skipping");
       await window.close();
     }, 60_000);
+
+    test("a queue beyond the first 50 has its own rates", async () => {
+      const items = Array.from({ length: 50 }, (_, at) => ({ type: "process", queue: `z${at}` }));
+      await fixture.mesh.http.expectOk("POST", "/tasks/batch", items);
+      const batch = items.map(() => ({ type: "process", queue: "a-late-queue" }));
+      await fixture.mesh.http.expectOk("POST", "/tasks/batch", batch);
+      const window = await fixture.browser.open("queues");
+      const row = window.page.getByRole("row").filter({ hasText: "a-late-queue" });
+
+      const completedPerSecond = async () => {
+        await fixture.mesh.http.expectOk("POST", "/tasks/batch", batch.slice(0, 10));
+        return row.getByRole("gridcell").nth(8).innerText();
+      };
+      await expect.poll(completedPerSecond, { interval: 1_000, timeout: 60_000 }).toMatch(/[1-9]/);
+      expect(await fixture.mesh.http.expectOk("GET", "/statistics")).not.toHaveProperty(
+        "queues.a-late-queue",
+      );
+      await window.close();
+    });
   },
 );
