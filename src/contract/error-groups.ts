@@ -17,6 +17,17 @@ interface Cause {
   readonly code?: string | undefined;
 }
 
+/** What to call the members of a group. The type of a BullMQ job is its queue. */
+export function groupTitle({
+  type,
+  jobNames,
+}: {
+  readonly type: string;
+  readonly jobNames?: readonly string[] | undefined;
+}): string {
+  return jobNames === undefined ? type : `${jobNames.join(", ")} (${type})`;
+}
+
 /** Returns a pattern that is the same for all messages of a group. */
 export function messagePattern(message: string): string {
   return message

@@ -17,6 +17,7 @@ export const TASK_FILTERS = [
   "finishedTo",
   "waitingFor",
   "jobId",
+  "jobName",
   "error",
   "group",
   "q",

@@ -136,7 +136,7 @@ test("a BullMQ flow with a dead child is reported, and a worker at its rate limi
 
   const { taskId } = await problem("stuck-flow", "orders");
   const { message, filter } = await problem("new-errors", "parts");
-  expect(message).toMatch(/^1 task of type .* died with Error: no part 7$/);
+  expect(message).toMatch(/^1 job of queue parts \([ab]\) died with Error: no part 7$/);
   expect(await get(`/tasks?${new URLSearchParams(filter).toString()}`)).toMatchObject({
     tasks: [{ parent: taskId }],
   });

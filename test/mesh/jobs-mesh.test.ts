@@ -60,6 +60,26 @@ test("a job is shown under its name and ID, and is found by that ID", async () =
   });
 });
 
+test("failed jobs are grouped, listed and deleted under their names", async () => {
+  const app = application("named");
+  app.worker(({ name }) => Promise.reject(new Error(name === "report" ? "no data" : "declined")));
+  const queue = app.queue();
+  await queue.add("charge", "refund");
+  await queue.add("charge", "x".repeat(20_000));
+  await queue.add("refund", "charge".repeat(4_000));
+  await queue.add("report", {});
+  await waitForCounts(queue, { failed: 4 });
+
+  expect(await run("dead-letters", "groups", "--queue", "named")).toMatch(
+    /3 +charge, refund \(bullmq:named\) .*declined\n *1 +report \(/,
+  );
+  expect((await list("queue=named&jobName=charge")).map(({ job }) => job?.id)).toEqual(["2", "1"]);
+  expect((await run("tasks", "--job-name", "refund")).match(/\w+ +dead/g)).toHaveLength(1);
+  const filter = { status: "dead", queue: "named", jobName: "charge" };
+  await mesh.http.expectOk("POST", "/tasks/actions", { action: "delete", filter });
+  expect((await queue.getFailed()).map(({ name }) => name).sort()).toEqual(["refund", "report"]);
+});
+
 test("scheduled tasks are counted, listed and cancelled by reason", async () => {
   const app = application("waits");
   app.worker(() => Promise.reject(new Error("down")));
@@ -89,7 +109,7 @@ test("scheduled tasks are counted, listed and cancelled by reason", async () => 
   await mesh.http.expectOk("POST", "/tasks/actions", { action: "cancel", filter });
   expect(await list("queue=waits&finishedFrom=8h")).toMatchObject([{ job: { name: "later" } }]);
   expect(await list("queue=waits&status=scheduled,cancelled&finishedTo=8h")).toEqual([]);
-  for (const query of ["waitingFor=godot", "finishedFrom=8", "jobId="])
+  for (const query of ["waitingFor=godot", "finishedFrom=8", "jobId=", "jobName="])
     expect((await mesh.http.call("GET", `/tasks?${query}`)).status).toBe(422);
 });
 

@@ -15,6 +15,7 @@ import { splitList } from "../../contract/input/text-rule.js";
 const status = z.enum(Object.keys(statusByName) as [keyof typeof statusByName]);
 const type = plainText(SUBMISSION_LIMITS.typeLength);
 const key = plainText(SUBMISSION_LIMITS.keyLength);
+const jobText = z.string().min(1).max(TRANSACTION_LIMITS.externalIdLength);
 const searchText = plainText(SEARCH_LIMITS.textLength);
 
 /** Accepts an array or comma-separated text. Errors name the field, not an index in it. */
@@ -76,12 +77,8 @@ const filterFields = {
   waitingFor: listOf(z.enum(WAIT_REASONS))
     .describe(`Filter scheduled tasks by reason: ${WAIT_REASONS.join(", ")}.`)
     .optional(),
-  jobId: z
-    .string()
-    .min(1)
-    .max(TRANSACTION_LIMITS.externalIdLength)
-    .describe("Find the BullMQ or Celery jobs with exactly this ID.")
-    .optional(),
+  jobId: jobText.describe("Find the BullMQ or Celery jobs with exactly this ID.").optional(),
+  jobName: jobText.describe("Find the BullMQ or Celery jobs with exactly this name.").optional(),
   q: searchText
     .describe("Match an id, or search `data`, `metadata`, `error` and keys for this text.")
     .optional(),
@@ -150,6 +147,7 @@ export function filterOf(
     finishedToMs: parsed.finishedTo,
     waitingFor: parsed.waitingFor && { reasons: parsed.waitingFor },
     jobId: parsed.jobId,
+    jobName: parsed.jobName,
     text: parsed.q ?? "",
     error: parsed.error ?? "",
     errorGroup: parsed.group ?? "",

@@ -71,12 +71,14 @@ export function taskFilterOf(requested: FilterMessage | undefined): TaskFilter {
     `must be one or more of ${WAIT_REASONS.join(", ")}`,
   );
   const { externalIdLength } = TRANSACTION_LIMITS;
-  const { length } = rest.jobId ?? " ";
-  requireThat(
-    length > 0 && length <= externalIdLength,
-    "jobId",
-    `must have 1 to ${externalIdLength} characters`,
-  );
+  for (const field of ["jobId", "jobName"] as const) {
+    const { length } = rest[field] ?? " ";
+    requireThat(
+      length > 0 && length <= externalIdLength,
+      field,
+      `must have 1 to ${externalIdLength} characters`,
+    );
+  }
   return {
     ...rest,
     waitingFor,

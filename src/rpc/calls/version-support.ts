@@ -12,7 +12,7 @@ interface VersionedRequest {
   readonly dependents?: boolean;
 }
 
-const NEW_FILTERS = ["waitingFor", "jobId", "finishedFromMs", "finishedToMs"] as const;
+const NEW_FILTERS = ["waitingFor", "jobId", "jobName", "finishedFromMs", "finishedToMs"] as const;
 
 /** The field of a unary request that needs mesh version 5, if any does. */
 export function version5FieldOf(name: UnaryName, request: object): string | undefined {

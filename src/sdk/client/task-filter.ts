@@ -49,6 +49,8 @@ export interface TaskFilter {
     OneOrMore<"delay" | "retry" | "sleep" | "event" | "children" | "dependencies"> | undefined;
   /** The exact ID of a BullMQ or Celery job. */
   readonly jobId?: string | undefined;
+  /** The exact name of a BullMQ or Celery job. */
+  readonly jobName?: string | undefined;
   /** Matches an id, or searches `data`, `metadata`, `error` and keys for this text. */
   readonly text?: string | undefined;
   /** Searches `error` for this text. */
@@ -85,6 +87,7 @@ const RULES: Rules<TaskFilter> = {
     `must be one of ${WAIT_REASONS.join(", ")}`,
   ],
   jobId: STRING,
+  jobName: STRING,
   text: STRING,
   error: STRING,
   order: [isOneOf(ORDERS), 'must be "newest" or "oldest"'],
@@ -118,6 +121,7 @@ export function selectionOf(input: TaskFilter): {
       finishedToMs: filter.finishedTo?.getTime(),
       waitingFor: reasons.length === 0 ? undefined : { reasons },
       jobId: filter.jobId,
+      jobName: filter.jobName,
       text: filter.text ?? "",
       error: filter.error ?? "",
       errorGroup: "",

@@ -1,6 +1,6 @@
 // `taskmesh dead-letters`: lists, retries or drops permanently failed tasks.
 import { Argument, type Command } from "commander";
-import { commonCauses, commonMessage } from "../../../contract/error-groups.js";
+import { commonCauses, commonMessage, groupTitle } from "../../../contract/error-groups.js";
 import { messageWithCodes } from "../../../contract/error-text.js";
 import type {
   DeadLetterPage,
@@ -231,7 +231,7 @@ function errorCell(error: ErrorJson): string {
 function groupRow(group: DeadLetterGroupJson): string[] {
   return [
     textOf(group.count),
-    textOf(group.type),
+    textOf(groupTitle(group)),
     textOf(group.lastDiedAt),
     textOf(group.id),
     errorCell(group.error),

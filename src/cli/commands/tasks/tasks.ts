@@ -192,6 +192,7 @@ function withTaskFilter(command: CliCommand): CliCommand {
     .option("--status <list>", "scheduled, pending, running, completed, dead, cancelled")
     .option("--waiting-for <list>", `scheduled for: ${WAIT_REASONS.join(", ")}`)
     .option("--job-id <job>", "filter by the exact ID of a BullMQ or Celery job")
+    .option("--job-name <job>", "filter by the exact name of a BullMQ or Celery job")
     .option("--type <list>", "filter by task types (comma-separated)")
     .option("--queue <list>", "filter by queues (comma-separated)")
     .option("--worker <list>", "filter by the worker of the latest attempt (comma-separated)")

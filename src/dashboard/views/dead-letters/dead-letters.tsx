@@ -1,5 +1,6 @@
 // Shows permanently failed tasks grouped by type and error, with actions to retry or drop them.
 import type { ComponentChildren } from "preact";
+import { groupTitle } from "../../../contract/error-groups.js";
 import { errorLines, errorSummary } from "../../../contract/error-text.js";
 import type { GroupPage } from "../../../contract/resources/responses.js";
 import type { DeadLetterGroupJson, TaskJson } from "../../../contract/resources/task.js";
@@ -75,7 +76,7 @@ const DEAD_FILTER: TaskFilter = { status: "dead" };
 function columnsAt(nowMs: number): readonly Column<DeadLetterGroupJson>[] {
   return [
     { title: "Tasks", width: "7ch", align: "end", cell: ({ count }) => <Figure value={count} /> },
-    { title: "Type", width: "minmax(6ch, 0.3fr)", cell: ({ type }) => type },
+    { title: "Type", width: "minmax(6ch, 0.5fr)", cell: groupTitle },
     {
       title: "Error",
       width: "minmax(12ch, 1fr)",
@@ -131,7 +132,7 @@ export interface GroupProps {
 }
 
 function Group({ group, children }: GroupProps) {
-  const { id, type, count, lastTaskId } = group;
+  const { id, count, lastTaskId } = group;
   const { data: task } = useResponse<TaskJson>(`tasks/${lastTaskId}`);
   const sectionRef = useScrollIntoView(id);
   const lastAttempt = task?.history.at(-1);
@@ -141,7 +142,7 @@ function Group({ group, children }: GroupProps) {
     <section aria-labelledby="group" ref={sectionRef}>
       <div class="heading">
         <h2 id="group">
-          <Figure value={count} /> × {type}
+          <Figure value={count} /> × {groupTitle(group)}
         </h2>
         <a href={hrefOf("tasks", null, { status: "dead", group: id })}>list them</a>
         {children}

@@ -26,6 +26,7 @@ const QUEUES_PATH = "queues?limit=1000";
 
 const KEY_TITLES = {
   jobId: "Job ID",
+  jobName: "Job name",
   concurrencyKey: "Concurrency key",
   uniqueKey: "Unique key",
   debounceKey: "Debounce key",
@@ -104,7 +105,7 @@ function TextFilter({ name }: { readonly name: keyof typeof KEY_TITLES | "error"
       <input
         type="search"
         size={isKey ? 12 : undefined}
-        maxLength={name === "jobId" ? undefined : maxLength}
+        maxLength={name.startsWith("job") ? undefined : maxLength}
         ref={field}
         onChange={({ currentTarget }) => setFilter(name, currentTarget.value)}
       />

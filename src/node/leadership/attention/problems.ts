@@ -7,6 +7,7 @@ import { TaskError, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import type { TaskReader } from "../../../queue/redis/reader.js";
 import { decodeRunState, definitionOf } from "../../../queue/redis/records/run-state.js";
 import { StateView } from "../../../queue/redis/records/state-view.js";
+import { JobNameSample } from "../../../queue/redis/search/dead-letter-groups.js";
 import { errorGroupKey, errorGroupOf } from "../../../queue/redis/search/task-filter.js";
 import type { QueueMachine } from "../../../queue/state/queue-machine.js";
 import { MAX_RUNS } from "../../../queue/state/schedule-runs.js";
@@ -81,6 +82,7 @@ export async function deadTaskProblems(
   nowMs: number,
 ): Promise<DeadTaskProblems> {
   const errors = new ProblemGroups();
+  const sample = new JobNameSample<Problem>();
   const schedulers = new ProblemGroups();
   const blockedSinceMs = new Map<string, number>();
   const { next } = await reader.scan(DEAD_SCAN, (taskId, state) => {
@@ -93,6 +95,7 @@ export async function deadTaskProblems(
       return { kind: "new-errors", message, queue, type, taskId, filter };
     });
     group.message = commonMessage(group.message, message);
+    sample.add(group, taskId);
     const scheduler = SCHEDULED_JOB_ID.exec(view.externalId ?? "")?.[1];
     if (scheduler !== undefined && finishedAtMs > nowMs - DAY_MS) {
       const subject = `job scheduler ${scheduler} of queue ${queue}`;
@@ -115,12 +118,16 @@ export async function deadTaskProblems(
       return { kind: "stuck-flow", message: "", queue, type, taskId, filter };
     });
   }
+  const names = await sample.read(reader);
+  const subjectOf = (group: Problem): string => {
+    const jobNames = names.get(group)?.join(", ").slice(0, MAX_ERROR_LENGTH);
+    return jobNames
+      ? `${countText(group.count, "job")} of queue ${group.queue} (${jobNames})`
+      : `${countText(group.count, "task")} of type "${group.type}"`;
+  };
   const problems = [
     ...errors
-      .describe(
-        ({ count, type, message }) =>
-          `${countText(count, "task")} of type "${type}" died with ${message}`,
-      )
+      .describe((group) => `${subjectOf(group)} died with ${group.message}`)
       .filter(({ sinceMs = 0 }) => sinceMs > nowMs - DAY_MS),
     ...schedulers.describe(
       ({ count, message }) => `${message}: ${countText(count, "run")} died in the last day`,

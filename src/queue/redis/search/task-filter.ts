@@ -36,6 +36,7 @@ export interface TaskFilter {
   readonly waitingFor?: readonly string[] | undefined;
   /** The ID of a job, or an external ID. */
   readonly jobId?: string | undefined;
+  readonly jobName?: string | undefined;
   /** A task ID, or text to find in the data, metadata, keys or the error of any attempt. */
   readonly text?: string | undefined;
   /** Text in the name, message or code of the error or of its causes. */
@@ -85,13 +86,18 @@ export class TaskMatcher {
   match(bytes: Buffer, data?: string): Match {
     const view = new StateView(bytes);
     if (!this.#matchesFields(view) || !this.#matchesError(view)) return "no";
-    const { waitingFor = [], jobId } = this.#filter;
+    const { waitingFor = [], jobId, jobName } = this.#filter;
     if (waitingFor.length > 0 && !waitingFor.includes(storedWaitReason(bytes))) return "no";
     if (jobId !== undefined && view.externalId !== jobId) {
       // A job that is not listed has its ID only in its envelope.
       if (view.externalId !== undefined || frameworkOf(view.definition) === undefined) return "no";
       if (data === undefined && !view.hasData) return "by-data";
       if (jobOf(this.#definitionOf(view, data))?.id !== jobId) return "no";
+    }
+    if (jobName !== undefined) {
+      if (frameworkOf(view.definition) === undefined) return "no";
+      if (data === undefined && !view.hasData) return "by-data";
+      if (jobOf(this.#definitionOf(view, data))?.name !== jobName) return "no";
     }
     const text = this.#text;
     if (text === undefined) return "yes";

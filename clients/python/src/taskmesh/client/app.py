@@ -283,6 +283,7 @@ class App:
         finished_until: datetime | None = None,
         waiting_for: WaitReason | Sequence[WaitReason] = (),
         job_id: Key | None = None,
+        job_name: Key | None = None,
         order: Literal["newest", "oldest"] = "newest",
     ) -> Listing[TaskInfo]:
         """Lists tasks that match every filter. Supports `for` and `async for`.
@@ -293,6 +294,7 @@ class App:
         :param since: the earliest submission time; `until` is exclusive
         :param waiting_for: selects scheduled tasks by reason
         :param job_id: the exact ID of a BullMQ or Celery job
+        :param job_name: the exact name of such a job
         """
         filters = {name: value for name, value in locals().items() if name in FILTERS}
         return list_tasks(self.connection, filter_of(filters), order)

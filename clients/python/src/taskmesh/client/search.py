@@ -40,6 +40,7 @@ class Selection(TypedDict, total=False):
     finished_until: datetime
     waiting_for: WaitReason | Sequence[WaitReason]
     job_id: Key
+    job_name: Key
 
 
 def _epoch_ms(time: datetime) -> int:
@@ -75,9 +76,10 @@ FILTERS: dict[str, tuple[str, Callable[[Any], Any], str]] = {
         STRINGS,
     ),
     "job_id": ("job_id", wire_text, KEY),
+    "job_name": ("job_name", wire_text, KEY),
 }
 #: Older nodes ignore these filters, and would select more tasks.
-NEW_FILTERS = ("finished_since", "finished_until", "waiting_for", "job_id")
+NEW_FILTERS = ("finished_since", "finished_until", "waiting_for", "job_id", "job_name")
 
 
 def filter_of(filters: Mapping[str, Any]) -> TaskFilter:
