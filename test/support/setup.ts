@@ -1,5 +1,5 @@
 // Runs before every test file. Most files share their worker, and with it the objects that this changes.
-import { AsyncLocalStorage } from "node:async_hooks";
+import { AsyncLocalStorage, createHook } from "node:async_hooks";
 import { afterAll, vi } from "vitest";
 
 // Vitest's default timeout of one second is too short on a busy machine.
@@ -19,19 +19,23 @@ function withDefaultTimeout(options: Options): { timeout: number; interval?: num
   return { timeout: TIMEOUT_MS, ...options };
 }
 
-// Before Node.js 24, an AsyncLocalStorage that has been used slows every later promise of the worker severalfold.
+// Handlers with steps leave async hooks enabled, which would slow the promises of every later file severalfold.
 
-const usedStorages = new Set<AsyncLocalStorage<unknown>>();
-const run = Reflect.get(AsyncLocalStorage.prototype, "run");
+disableAfterFile(AsyncLocalStorage.prototype, "run");
+disableAfterFile(Object.getPrototypeOf(createHook({})) as object, "enable");
 
-AsyncLocalStorage.prototype.run = new Proxy(run, {
-  apply(target, storage: AsyncLocalStorage<unknown>, args): unknown {
-    usedStorages.add(storage);
-    return Reflect.apply(target, storage, args);
-  },
-});
-
-afterAll(() => {
-  AsyncLocalStorage.prototype.run = run;
-  for (const storage of usedStorages) storage.disable();
-});
+/** Disables every object on which this file calls `method`. The next call enables it again. */
+function disableAfterFile(prototype: object, method: string): void {
+  const used = new Set<{ disable(): unknown }>();
+  const original = Reflect.get(prototype, method) as (...args: unknown[]) => unknown;
+  Reflect.set(prototype, method, function (this: { disable(): unknown }, ...args: unknown[]) {
+    // A storage that was used between two files can count as enabled although its hook is not.
+    if (!used.has(this)) this.disable();
+    used.add(this);
+    return original.apply(this, args);
+  });
+  afterAll(() => {
+    Reflect.set(prototype, method, original);
+    for (const one of used) one.disable();
+  });
+}

@@ -32,7 +32,8 @@ let userCount = 0;
 
 /** Enables the hook until the returned function is called. */
 export function enableTimerHook(): () => void {
-  if ((userCount += 1) === 1) hook.enable();
+  userCount += 1;
+  hook.enable();
   return () => {
     if ((userCount -= 1) > 0) return;
     hook.disable();
