@@ -62,16 +62,29 @@ export function jobOf(
  * @param edit JSON text: the job's own data, or a whole envelope
  * @throws QueueError "invalid_field"
  */
-export function editedJob(task: TaskKind & Pick<Task, "data">, edit: string): string {
+export function editedJob(task: TaskKind & Pick<Task, "data" | "job">, edit: string): string {
   const [stored, data = null] = [tryParse(task.data), tryParse(edit)];
   const fields = fieldsOf(data);
   if (frameworkOf(task) === "celery")
     return "headers" in fields ? edit : JSON.stringify(withArguments(fieldsOf(stored), data));
   const envelope = bullmqEnvelope(stored);
-  const isWhole =
-    bullmqEnvelope(data) === data &&
-    ("opts" in fields || (envelope === stored && fields["name"] === envelope["name"]));
+  const looksWhole = (value: unknown): boolean =>
+    bullmqEnvelope(value) === value &&
+    ("opts" in fieldsOf(value) ||
+      (envelope === stored && fieldsOf(value)["name"] === envelope["name"]));
+  // The job's own data can look like an envelope too.
+  const isSameJob = ["id", "name", "timestamp"].every((key) => fields[key] === envelope[key]);
+  const isWhole = looksWhole(data) && (isSameJob || !looksWhole(tryParse(task.job?.data)));
   return isWhole ? edit : JSON.stringify({ ...envelope, json: undefined, data });
+}
+
+/**
+ * An edit that `editedJob` takes as the job's own data, whatever that looks like.
+ * @param task with its data parsed
+ */
+export function editOfOwnData(task: TaskKind & { readonly data: unknown }, data: unknown): unknown {
+  if (frameworkOf(task) !== "bullmq") return data;
+  return { opts: {}, ...bullmqEnvelope(task.data), json: undefined, data };
 }
 
 /** A Celery worker holds a message until its ETA, so that must move with the task's start time. */

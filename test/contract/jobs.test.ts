@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { copyOfJob, editedJob, jobOf } from "../../src/contract/jobs.js";
+import { copyOfJob, editedJob, editOfOwnData, jobOf } from "../../src/contract/jobs.js";
 
 const CELERY = { id: "task", type: "shop.add", requires: ["celery"], maxAttempts: 1 };
 const headers = {
@@ -54,4 +54,28 @@ test.each([
     name: "",
     data: expected,
   });
+});
+
+test.each([
+  { name: "signup", data: 1, user: 7 },
+  { data: 1, opts: { format: "pdf" } },
+  { json: "1", opts: {} },
+])("an edit keeps the options of a BullMQ job whose own data is %j", (own) => {
+  const kind = { ...CELERY, type: "bullmq:mail" };
+  const envelope = { id: "e1", name: "signup", opts: { attempts: 4 }, timestamp: 5 };
+  const edit = (before: unknown, sent: unknown): unknown => {
+    const task = { ...kind, data: JSON.stringify({ ...envelope, data: before }) };
+    return JSON.parse(editedJob({ ...task, job: jobOf(task) }, JSON.stringify(sent)));
+  };
+  const changed = { ...own, extra: 2 };
+
+  expect(edit(own, changed)).toEqual({ ...envelope, data: changed });
+  for (const [before, after] of [
+    [own, changed],
+    ["plain", own],
+    [own, "plain"],
+  ]) {
+    const sent = editOfOwnData({ ...kind, data: { ...envelope, data: before } }, after);
+    expect(edit(before, sent)).toEqual({ ...envelope, data: after });
+  }
 });

@@ -6,6 +6,7 @@ import { showNotice } from "../../components/confirm.js";
 import { refetchAll } from "../../state/responses.js";
 import { call } from "../../state/calls.js";
 import { parseDurationField, fieldText, parseJsonField } from "../form-fields.js";
+import { editOfOwnData } from "../../../contract/jobs.js";
 import { dataOf } from "./submission.js";
 import { Button } from "../../components/button.js";
 import { useSubmit } from "../../components/hooks.js";
@@ -24,7 +25,7 @@ export function EditDialog({ task: latest, onClose }: TaskDialogProps) {
       fieldText(fields, name),
     );
     const changes = {
-      ...(text !== data && { data: parseJsonField("data", text ?? "") }),
+      ...(text !== data && { data: editOfOwnData(task, parseJsonField("data", text ?? "")) }),
       ...(Number(priority) !== task.priority && { priority: Number(priority) }),
       ...(delay ? { delayMs: parseDurationField("Start in", delay) } : {}),
       ...(runAt ? { runAt: new Date(runAt).toISOString() } : {}),
