@@ -151,6 +151,7 @@ async function build() {
   ]);
   copyAssets();
   removeOrphans(startedMs);
+  keepOldChunksUnpacked(startedMs);
 }
 
 function buildDashboard() {
@@ -207,6 +208,13 @@ function removeOrphans(startedMs) {
 /** @param {string} file below dist */
 function retentionMsOf(file) {
   return file.startsWith(`chunks${sep}`) ? STALE_CHUNK_RETENTION_MS : 0;
+}
+
+/** @param {number} startedMs when the build began */
+function keepOldChunksUnpacked(startedMs) {
+  const chunks = join(packageRoot, "dist/chunks");
+  const old = listFiles(chunks).filter((file) => statSync(join(chunks, file)).mtimeMs < startedMs);
+  writeFileSync(join(chunks, ".npmignore"), old.join("\n"));
 }
 
 /** A hash of the inputs of the generated code. */
