@@ -182,3 +182,16 @@ test("the reports survive a restart, and end when a worker returns", async () =>
   await waitFor("mail is served", async () => (await problems("no-worker", "mail")).length === 0);
   expect(await departureOf("mail")).toBeUndefined();
 });
+
+test("a queue is marked even if its problem is beyond the listed ones", async () => {
+  const items = Array.from({ length: 55 }, (_, at) => ({ queue: `many-${at}`, type: "send" }));
+  await Promise.all(items.map(({ queue }) => setWait(queue, 100)));
+  await mesh.http.expectOk("POST", "/tasks/batch", items);
+
+  const marked = async () =>
+    (await get<AttentionJson>("/attention")).queues.filter(
+      (one) => one.name.startsWith("many-") && one.problem === "no-worker",
+    );
+  await expect.poll(marked).toHaveLength(55);
+  expect(await problems("no-worker")).toHaveLength(50);
+});

@@ -45,6 +45,10 @@ const PROBLEM = table<WorkProblem>()({
 
 const QUEUE_SUMMARY = table<QueueSummary>()({
   name: text.example("mail"),
+  problem: literal(...PROBLEM_KINDS)
+    .nullable()
+    .describe("The kind of its most urgent problem, even if `problems` omits that.")
+    .from(({ problem }) => problem as ProblemKind | undefined),
   paused: flag,
   pending: count,
   running: count,

@@ -210,10 +210,11 @@ const SHOWN_PER_KIND = 5;
 
 function attentionLines({ problems, omitted, partial, queues }: AttentionJson): string[] {
   const shown = limitPerKind(objectsOf(problems), SHOWN_PER_KIND);
-  const hidden = objectsOf(problems).length - shown.length + omitted;
+  const hidden = objectsOf(problems).length - shown.length;
   const lines = formatPairs(shown.flatMap(problemRows));
   if (lines.length === 0) lines.push("nothing needs attention");
   if (hidden > 0) lines.push(`and ${hidden} more: see --json`);
+  if (omitted > 0) lines.push(`${omitted} further problems are not listed`);
   if (partial) lines.push("only the newest dead tasks were examined");
   const rows = objectsOf(queues).map(summaryRow);
   const columns = ["PENDING", "OLDEST", "RUNNING", "WORKERS", "DONE/S", "FAILING", "DRAINS IN"];

@@ -2,6 +2,7 @@
 import { useSignal } from "@preact/signals";
 import type {
   AttentionJson,
+  ProblemKind,
   QueueSummaryJson,
   WorkProblemJson,
 } from "../../../contract/resources/attention.js";
@@ -63,11 +64,11 @@ function Problems({ attention, failure, snapshot: { frame, nowMs, isPast } }: Pr
           </li>
         ))}
         {shown.map((problem) => {
-          const { title, state, href } = causeOf(problem);
+          const { title, state } = LABELS[problem.kind];
           return (
             <li key={JSON.stringify([problem.kind, problem.filter, problem.schedule])}>
               <StateMark state={state}>{title}</StateMark>
-              <a href={href}>{problem.message}</a>
+              <a href={causeOf(problem)}>{problem.message}</a>
               <span class="aside">
                 {problem.since === null ? null : (
                   <>
@@ -109,46 +110,30 @@ function Problems({ attention, failure, snapshot: { frame, nowMs, isPast } }: Pr
   );
 }
 
-/** A problem's label, and the page that shows its cause. */
-function causeOf({
-  kind,
-  queue,
-  type,
-  filter,
-  taskId,
-  schedule,
-}: WorkProblemJson): Readonly<Record<"title" | "state" | "href", string>> {
-  const taskHref = hrefOf("tasks", taskId, taskId === null ? filter : {});
-  const scheduleHref = schedule === null ? taskHref : hrefOf("schedules", schedule);
-  switch (kind) {
-    case "no-worker":
-      return { title: "No worker", state: "dead", href: hrefOf("workers", null, { queue, type }) };
-    case "growing-backlog":
-      return { title: "Growing backlog", state: "waiting", href: hrefOf("queues", queue) };
-    case "new-errors":
-      return { title: "New error", state: "failed", href: taskHref };
-    case "failing-queue":
-      return { title: "Failing queue", state: "failed", href: taskHref };
-    case "failing-schedule":
-      return { title: "Failing schedule", state: "failed", href: scheduleHref };
-    case "stuck-flow":
-      return { title: "Stuck flow", state: "waiting", href: taskHref };
-  }
+const LABELS: Readonly<Record<ProblemKind, { title: string; state: string }>> = {
+  "no-worker": { title: "No worker", state: "dead" },
+  "growing-backlog": { title: "Growing backlog", state: "waiting" },
+  "new-errors": { title: "New error", state: "failed" },
+  "failing-queue": { title: "Failing queue", state: "failed" },
+  "failing-schedule": { title: "Failing schedule", state: "failed" },
+  "stuck-flow": { title: "Stuck flow", state: "waiting" },
+};
+
+/** The page that shows a problem's cause. */
+function causeOf({ kind, queue, type, filter, taskId, schedule }: WorkProblemJson): string {
+  if (kind === "no-worker") return hrefOf("workers", null, { queue, type });
+  if (kind === "growing-backlog") return hrefOf("queues", queue);
+  if (schedule !== null) return hrefOf("schedules", schedule);
+  return hrefOf("tasks", taskId, taskId === null ? filter : {});
 }
 
-type Row = QueueSummaryJson & { readonly problem: WorkProblemJson | undefined };
-
-const COLUMNS: readonly Column<Row>[] = [
+const COLUMNS: readonly Column<QueueSummaryJson>[] = [
   {
     title: "Queue",
     width: "minmax(8ch, 1fr)",
     cell: ({ name, paused, problem }) => (
       <>
-        {problem === undefined ? (
-          name
-        ) : (
-          <StateMark state={causeOf(problem).state}>{name}</StateMark>
-        )}{" "}
+        {problem === null ? name : <StateMark state={LABELS[problem].state}>{name}</StateMark>}{" "}
         {paused ? <StateMark state="paused" /> : null}
       </>
     ),
@@ -171,13 +156,11 @@ const COLUMNS: readonly Column<Row>[] = [
   }),
 ];
 
-function QueueSummaries({ queues, problems }: AttentionJson) {
+function QueueSummaries({ queues }: AttentionJson) {
   const text = currentRoute().params["queue"] ?? "";
-  const mostUrgent = new Map(problems.toReversed().map((problem) => [problem.queue, problem]));
   const rows = queues
     .filter(({ name }) => name.toLowerCase().includes(text.trim().toLowerCase()))
-    .map((queue) => ({ ...queue, problem: mostUrgent.get(queue.name) }))
-    .sort((a, b) => (b.problem?.count ?? 0) - (a.problem?.count ?? 0));
+    .sort((a, b) => Number(a.problem === null) - Number(b.problem === null));
   return (
     <section aria-labelledby="queues">
       <div class="heading">

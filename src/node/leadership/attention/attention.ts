@@ -123,15 +123,17 @@ export class Attention {
       ...scheduleProblems(machine, nowMs),
     ];
     const found = new Set(problems.map(({ kind, queue }) => `${kind} ${queue}`));
+    const reported = problems
+      .filter(({ kind, queue }) => !found.has(`${EXPLAINED_BY[kind]} ${queue}`))
+      .sort(
+        (a, b) =>
+          PROBLEM_KINDS.indexOf(a.kind) - PROBLEM_KINDS.indexOf(b.kind) || b.count - a.count,
+      );
+    const mostUrgent = new Map(reported.toReversed().map(({ queue, kind }) => [queue, kind]));
     return {
-      problems: problems
-        .filter(({ kind, queue }) => !found.has(`${EXPLAINED_BY[kind]} ${queue}`))
-        .sort(
-          (a, b) =>
-            PROBLEM_KINDS.indexOf(a.kind) - PROBLEM_KINDS.indexOf(b.kind) || b.count - a.count,
-        ),
+      problems: reported,
       queues: assessed
-        .map(({ summary }) => summary)
+        .map(({ summary }) => ({ ...summary, problem: mostUrgent.get(summary.name) }))
         .sort((a, b) => b.pending - a.pending || (a.name < b.name ? -1 : 1)),
       partial: deadTasks.partial,
     };
