@@ -131,6 +131,7 @@ async function treeOf(mesh: CallerMesh, id: string): Promise<object[]> {
 
   // The iteration reaches the tasks that it adds, so the relatives closest to the requested task come first.
   const childrenById = new Map<string, Map<string, TreeTask>>();
+  const truncatedIds = new Set<string>();
   let calls = 0;
   for (const { id: parent, children: counts } of tasks.values()) {
     if (counts === null) continue;
@@ -143,7 +144,10 @@ async function treeOf(mesh: CallerMesh, id: string): Promise<object[]> {
           TREE_LIMITS.children - children.size,
           TREE_LIMITS.tasks - tasks.size,
         );
-        if (limit <= 0 || (calls += 1) > TREE_LIMITS.listCalls) break;
+        if (limit <= 0 || (calls += 1) > TREE_LIMITS.listCalls) {
+          truncatedIds.add(parent);
+          break;
+        }
         const page = await mesh.call("listTasks", { ...request, limit });
         for (const child of page.tasks.map(TREE_TASK.value)) {
           children.set(child.id, child);
@@ -160,7 +164,9 @@ async function treeOf(mesh: CallerMesh, id: string): Promise<object[]> {
     // The path to the requested task is shown even if a limit has excluded it.
     for (const other of tasks.values()) if (other.parent === task.id) children.set(other.id, other);
     const shown = [...children.values()].filter((child) => tasks.delete(child.id));
-    const omitted = Math.max(0, (task.children?.total ?? 0) - shown.length);
+    // The total also counts deleted children.
+    const total = truncatedIds.has(task.id) ? (task.children?.total ?? 0) : 0;
+    const omitted = Math.max(0, total - shown.length);
     return [{ ...task, depth, omitted }, ...shown.flatMap((child) => rowsOf(child, depth + 1))];
   };
   return rowsOf(root, 0);
