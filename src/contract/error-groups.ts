@@ -8,6 +8,8 @@ const PLACEHOLDER = "#";
 const WORD = /([\p{L}\p{Nd}_-]+|#)/gu;
 /** Numbers, ids, times and addresses differ from task to task. */
 const VARIABLE_WORD = /[\p{Nd}#]/u;
+const SHOWN_JOB_NAMES = 3;
+const LONG_JOB_NAME = /^(.{31}).{2,}$/su;
 
 interface Cause {
   readonly relation: string | number;
@@ -17,15 +19,26 @@ interface Cause {
   readonly code?: string | undefined;
 }
 
-/** What to call the members of a group. The type of a BullMQ job is its queue. */
-export function groupTitle({
-  type,
-  jobNames,
-}: {
-  readonly type: string;
-  readonly jobNames?: readonly string[] | undefined;
-}): string {
-  return jobNames === undefined ? type : `${jobNames.join(", ")} (${type})`;
+/** The names in a group of BullMQ jobs, whose type names only their queue. */
+export interface JobNames {
+  readonly jobNames: string[];
+  readonly moreJobNames: boolean;
+}
+
+type NamedGroup = { readonly [Key in keyof JobNames]?: Readonly<JobNames[Key]> | undefined };
+
+/** Empty if no name is known. */
+export function jobNamesText({ jobNames = [], moreJobNames }: NamedGroup): string {
+  const shown = jobNames
+    .slice(0, SHOWN_JOB_NAMES)
+    .map((name) => name.replace(LONG_JOB_NAME, "$1…"));
+  const hasMore = shown.length > 0 && (moreJobNames === true || jobNames.length > shown.length);
+  return shown.join(", ") + (hasMore ? ", …" : "");
+}
+
+export function groupTitle(group: NamedGroup & { readonly type: string }): string {
+  const names = jobNamesText(group);
+  return names === "" ? group.type : `${names} (${group.type})`;
 }
 
 /** Returns a pattern that is the same for all messages of a group. */

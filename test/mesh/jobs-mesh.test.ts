@@ -75,9 +75,22 @@ test("failed jobs are grouped, listed and deleted under their names", async () =
   );
   expect((await list("queue=named&jobName=charge")).map(({ job }) => job?.id)).toEqual(["2", "1"]);
   expect((await run("tasks", "--job-name", "refund")).match(/\w+ +dead/g)).toHaveLength(1);
-  const filter = { status: "dead", queue: "named", jobName: "charge" };
-  await mesh.http.expectOk("POST", "/tasks/actions", { action: "delete", filter });
+  expect(await run("dead-letters", "drop", "--job-name", "charge")).toBe("2 dropped\n");
   expect((await queue.getFailed()).map(({ name }) => name).sort()).toEqual(["refund", "report"]);
+});
+
+test("a group has the names of its oldest jobs, and reports when some may be missing", async () => {
+  const app = application("mixed");
+  app.worker(({ name }) => Promise.reject(new Error(name === "large" ? "too large" : "declined")));
+  const queue = app.queue();
+  const names = ["refund", ...Array.from({ length: 11 }, () => "capture")];
+  await queue.addBulk(names.map((name) => ({ name, data: {} })));
+  for (let count = 0; count < 4; count += 1) await queue.add("large", "x".repeat(800_000));
+  await waitForCounts(queue, { failed: 16 });
+
+  expect(await run("dead-letters", "groups", "--queue", "mixed")).toMatch(
+    /12 +capture, refund \(.*\n *4 +large, … \(/,
+  );
 });
 
 test("scheduled tasks are counted, listed and cancelled by reason", async () => {
@@ -176,6 +189,20 @@ test("an edit replaces the data that a job stored, and a copy is a new job", asy
     data: copyOfJob(task, 4),
   });
   expect((await mesh.http.waitUntilFinished(id)).result).toEqual(["step", id, 4]);
+});
+
+test("a tree does not count a deleted child as omitted", async () => {
+  const app = application("pruned");
+  const children = [{ name: "leaf", queueName: "pruned" }];
+  await app.flows().add({ name: "trunk", queueName: "trunks", children });
+  app.worker(() => Promise.reject(new Error("rotten")));
+  const { id, parent } = await find("queue=pruned&status=dead");
+
+  await mesh.http.expectOk("POST", `/tasks/${id}/delete`);
+
+  expect(await mesh.http.expectOk("GET", `/tasks/${parent}/tree`)).toMatchObject({
+    tasks: [{ omitted: 0 }],
+  });
 });
 
 test("a tree starts at the root, and shows the dead child of a wide flow", async () => {

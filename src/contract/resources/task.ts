@@ -404,9 +404,13 @@ export const DEAD_LETTER_GROUP = table<DeadLetterGroup>()({
   id: text.describe("Use as `group` in a query or filter.").example("5d0c2f4e9b1a7c38"),
   type: text.example("process"),
   jobNames: texts
-    .describe("For BullMQ jobs, the names among the 10 newest members.")
+    .describe("For BullMQ jobs, up to 10 of their names.")
     .optional()
     .from(({ jobNames }) => (jobNames.length > 0 ? jobNames : undefined)),
+  moreJobNames: flag
+    .describe("Present if some members may have other names.")
+    .optional()
+    .from(({ moreJobNames }) => moreJobNames || undefined),
   count: count.example(12),
   lastTaskId: taskId,
   error: ERROR.describe("What the members have in common. `#` replaces a word that differs.").from(

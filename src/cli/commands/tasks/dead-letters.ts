@@ -38,6 +38,7 @@ interface DeadLetterOptions extends PageOptions {
   readonly ids?: readonly string[];
   readonly type?: string;
   readonly queue?: string;
+  readonly jobName?: string;
   readonly all?: boolean;
   readonly dependents?: boolean;
 }
@@ -64,6 +65,7 @@ export function deadLettersCommand(): Command {
     .option("--ids <ids>", "tasks to retry or drop: ID,ID", (text) => text.split(","))
     .option("--type <type>", "filter by task type")
     .option("--queue <name>", "filter by queue")
+    .option("--job-name <job>", "filter by the exact name of a BullMQ or Celery job")
     .integer("--limit <count>", "maximum number of tasks", 1, MAX_PER_CALL)
     .option("--cursor <cursor>", "with list: continue from a previous page")
     .option("--all", "retry or drop all matching tasks")
@@ -81,10 +83,10 @@ export function deadLettersCommand(): Command {
 }
 
 async function list(options: DeadLetterOptions): Promise<void> {
-  const { type, queue, limit, cursor } = options;
+  const { type, queue, jobName, limit, cursor } = options;
   const response = await callGateway<DeadLetterPage>(
     gatewayOf(options),
-    `/dead-letters${queryStringOf({ type, queue, limit, cursor })}`,
+    `/dead-letters${queryStringOf({ type, queue, jobName, limit, cursor })}`,
   );
   printPage(options, response, response.deadLetters, "no dead letters", (letters) =>
     tableWithJobs(COLUMNS, letters.map(deadLetterRow), letters),
@@ -110,8 +112,8 @@ async function retryOrDrop(action: "retry" | "drop", options: DeadLetterOptions)
   const progress = () => ({ text: `${ids.length.toLocaleString("en")} ${PAST_TENSE[action]}` });
   const hasMore = await withProgress(progress, async () => {
     for (let cursor: string | undefined; ;) {
-      const page = await (options.dependents === true
-        ? retryWithDependents(gateway, options, cursor)
+      const page = await ((options.dependents ?? options.jobName) !== undefined
+        ? callBulkAction(gateway, action, options, cursor)
         : call(gateway, action, { ...body, cursor }));
       const changedIds = Array.isArray(page.ids) ? page.ids.map(textOf) : [];
       ids.push(...changedIds);
@@ -133,14 +135,15 @@ function call(gateway: GatewayClient, action: "retry" | "drop", body: object) {
     : gateway.call<DeadLetterActionJson>("/dead-letters", { method: "DELETE", body });
 }
 
-/** Only the general bulk action restores dependents. */
-async function retryWithDependents(
+/** Only the general bulk action restores dependents and selects by job name. */
+async function callBulkAction(
   gateway: GatewayClient,
-  { ids, type, queue, limit }: DeadLetterOptions,
+  action: "retry" | "drop",
+  { ids, type, queue, jobName, limit, dependents }: DeadLetterOptions,
   cursor: string | undefined,
 ): Promise<ChangedPage> {
-  const filter = { status: "dead", type, queue };
-  const body = { action: "retry", dependents: true, ids, filter, limit, cursor };
+  const filter = { status: "dead", type, queue, jobName };
+  const body = { action, dependents, ids, filter, limit, cursor };
   const page = await gateway.call<Omit<ChangedPage, "more">>("/tasks/actions", {
     method: "POST",
     body,
@@ -148,8 +151,8 @@ async function retryWithDependents(
   return { ...page, more: textOf(page.nextCursor) !== "" };
 }
 
-function selectionOf({ ids, type, queue, limit, cursor, all }: DeadLetterOptions): object {
-  const hasFilter = type !== undefined || queue !== undefined;
+function selectionOf({ ids, type, queue, jobName, limit, cursor, all }: DeadLetterOptions): object {
+  const hasFilter = (type ?? queue ?? jobName) !== undefined;
   if (cursor !== undefined) throw usageError("--cursor applies only to list");
   if (ids !== undefined && (hasFilter || limit !== undefined || all === true)) {
     throw usageError("--ids cannot be combined with a filter, --limit or --all");
@@ -174,7 +177,7 @@ const GROUP_COLUMNS: readonly (string | Column)[] = [
 ];
 
 /** Lists all groups of the matching tasks. */
-async function listGroups({ type, queue, ...options }: DeadLetterOptions): Promise<void> {
+async function listGroups({ type, queue, jobName, ...options }: DeadLetterOptions): Promise<void> {
   if (options.limit !== undefined || options.cursor !== undefined) {
     throw usageError("groups is not paginated: omit --limit and --cursor");
   }
@@ -186,7 +189,7 @@ async function listGroups({ type, queue, ...options }: DeadLetterOptions): Promi
   await withProgress(progress, async () => {
     do {
       const response = await gateway.call<GroupPage>(
-        `/dead-letters/groups${queryStringOf({ type, queue, cursor })}`,
+        `/dead-letters/groups${queryStringOf({ type, queue, jobName, cursor })}`,
       );
       for (const group of objectsOf(response.groups)) mergeGroup(byId, group);
       searched += response.searched;
@@ -211,7 +214,16 @@ function mergeGroup(byId: Map<string, DeadLetterGroupJson>, group: DeadLetterGro
   const lastDiedAt = [existing, group].map((one) => textOf(one.lastDiedAt)).sort()[1] ?? "";
   const count = existing.count + group.count;
   const error = commonError(existing.error, group.error);
-  byId.set(id, { ...existing, count, error, firstDiedAt, lastDiedAt });
+  const jobNames = [...new Set([existing, group].flatMap((one) => one.jobNames ?? []))].sort();
+  byId.set(id, {
+    ...group,
+    ...existing,
+    ...(jobNames.length > 0 && { jobNames }),
+    count,
+    error,
+    firstDiedAt,
+    lastDiedAt,
+  });
 }
 
 function commonError(one: ErrorJson, other: ErrorJson): ErrorJson {

@@ -55,7 +55,12 @@ export function tableWithJobs(
 ): string[] {
   if (tasks.every(({ job }) => job === undefined)) return table(columns, rows);
   return table(
-    columns.toSpliced(1, 0, { title: "JOB", minWidth: 8 }),
+    // `--type` does not select a BullMQ job by the name in this column.
+    columns
+      .map((one) =>
+        typeof one === "object" && one.title === "TYPE" ? { ...one, title: "NAME" } : one,
+      )
+      .toSpliced(1, 0, { title: "JOB", minWidth: 8 }),
     rows.map((row, i) => row.toSpliced(1, 0, truncate(textOf(tasks[i]?.job?.id), MAX_CELL_LENGTH))),
   );
 }

@@ -76,7 +76,7 @@ const DEAD_FILTER: TaskFilter = { status: "dead" };
 function columnsAt(nowMs: number): readonly Column<DeadLetterGroupJson>[] {
   return [
     { title: "Tasks", width: "7ch", align: "end", cell: ({ count }) => <Figure value={count} /> },
-    { title: "Type", width: "minmax(6ch, 0.5fr)", cell: groupTitle },
+    { title: "Type", width: "minmax(14ch, 0.5fr)", cell: groupTitle },
     {
       title: "Error",
       width: "minmax(12ch, 1fr)",
@@ -93,6 +93,7 @@ function columnsAt(nowMs: number): readonly Column<DeadLetterGroupJson>[] {
       title: "Last failed",
       width: "12ch",
       align: "end",
+      isHiddenOnPhone: true,
       cell: ({ lastDiedAt }) => <Age atMs={Date.parse(lastDiedAt)} nowMs={nowMs} ago />,
     },
   ];

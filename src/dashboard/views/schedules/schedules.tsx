@@ -144,7 +144,12 @@ function JobSchedulers({ nowMs }: { readonly nowMs: number }) {
         failing ? <StateMark state="failed">{id} is failing</StateMark> : id,
     },
     RUNS_COLUMN,
-    { title: "Queue", width: "minmax(8ch, 0.7fr)", cell: ({ queue }) => queue },
+    {
+      title: "Queue",
+      width: "minmax(8ch, 0.7fr)",
+      isHiddenOnPhone: true,
+      cell: ({ queue }) => queue,
+    },
     { title: "Job name", width: "1fr", isHiddenOnPhone: true, cell: ({ name }) => name },
     REPEATS_COLUMN,
     {

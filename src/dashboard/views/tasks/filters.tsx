@@ -209,7 +209,7 @@ function FilterChips() {
 }
 
 function setFilter(name: string, value: string): void {
-  setParams({ [name]: value.trim() === "" ? null : value.trim() });
+  setParams({ [name]: (name in KEY_TITLES ? value : value.trim()) || null });
 }
 
 /** The filter in the URL. */

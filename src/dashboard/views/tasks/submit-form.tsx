@@ -55,6 +55,7 @@ function Form({ type, types, copyFromId }: FormProps) {
     copyFromId,
     (error) => (problem.value = reasonOf(error)),
   );
+  const job = original?.job;
   const isLoading = copyFromId !== null && original === undefined;
   const { onSubmit, problem, isSending } = useSubmit(async (fields): Promise<void> => {
     const task = await call<SubmittedTaskJson>("POST", "tasks", submissionOf(fields, original));
@@ -76,18 +77,23 @@ function Form({ type, types, copyFromId }: FormProps) {
           ))}
         </select>
       </label>
+      {job && (
+        <p>
+          A new job named “{job.name}”, with the options of job {job.id}.
+        </p>
+      )}
       <label>
         Data, as JSON
         <textarea name="data" rows={8} spellcheck={false} />
       </label>
       <details open={copyFromId !== null || undefined}>
-        <summary>Queue, priority, time, keys and retention</summary>
+        <summary>{job ? "Time and attempts" : "Queue, priority, time, keys and retention"}</summary>
         <div class="options">
           {OPTIONS.map((option) => (
             <OptionField
               key={option.name}
               option={option}
-              isFixed={original?.job !== undefined && !JOB_OPTIONS.has(option.name)}
+              isFixed={job !== undefined && !JOB_OPTIONS.has(option.name)}
             />
           ))}
         </div>

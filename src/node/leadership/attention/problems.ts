@@ -1,5 +1,5 @@
 // The rules that turn schedules, dead tasks and queue statistics into problems.
-import { commonMessage } from "../../../contract/error-groups.js";
+import { commonMessage, jobNamesText } from "../../../contract/error-groups.js";
 import type { ProblemKind } from "../../../contract/resources/attention.js";
 import { failedRuns } from "../../../contract/resources/schedule.js";
 import type { QueueSummary, WorkProblem } from "../../../gen/mesh/v1/attention.js";
@@ -7,7 +7,7 @@ import { TaskError, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import type { TaskReader } from "../../../queue/redis/reader.js";
 import { decodeRunState, definitionOf } from "../../../queue/redis/records/run-state.js";
 import { StateView } from "../../../queue/redis/records/state-view.js";
-import { JobNameSample } from "../../../queue/redis/search/dead-letter-groups.js";
+import { JobNameCollector } from "../../../queue/redis/search/dead-letter-groups.js";
 import { errorGroupKey, errorGroupOf } from "../../../queue/redis/search/task-filter.js";
 import type { QueueMachine } from "../../../queue/state/queue-machine.js";
 import { MAX_RUNS } from "../../../queue/state/schedule-runs.js";
@@ -82,7 +82,7 @@ export async function deadTaskProblems(
   nowMs: number,
 ): Promise<DeadTaskProblems> {
   const errors = new ProblemGroups();
-  const sample = new JobNameSample<Problem>();
+  const names = new JobNameCollector<Problem>(reader);
   const schedulers = new ProblemGroups();
   const blockedSinceMs = new Map<string, number>();
   const { next } = await reader.scan(DEAD_SCAN, (taskId, state) => {
@@ -95,7 +95,7 @@ export async function deadTaskProblems(
       return { kind: "new-errors", message, queue, type, taskId, filter };
     });
     group.message = commonMessage(group.message, message);
-    sample.add(group, taskId);
+    names.add(group, taskId, view);
     const scheduler = SCHEDULED_JOB_ID.exec(view.externalId ?? "")?.[1];
     if (scheduler !== undefined && finishedAtMs > nowMs - DAY_MS) {
       const subject = `job scheduler ${scheduler} of queue ${queue}`;
@@ -118,9 +118,9 @@ export async function deadTaskProblems(
       return { kind: "stuck-flow", message: "", queue, type, taskId, filter };
     });
   }
-  const names = await sample.read(reader);
+  await names.readLargeJobs();
   const subjectOf = (group: Problem): string => {
-    const jobNames = names.get(group)?.join(", ").slice(0, MAX_ERROR_LENGTH);
+    const jobNames = jobNamesText(names.of(group));
     return jobNames
       ? `${countText(group.count, "job")} of queue ${group.queue} (${jobNames})`
       : `${countText(group.count, "task")} of type "${group.type}"`;

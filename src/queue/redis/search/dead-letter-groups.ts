@@ -1,7 +1,7 @@
 // Groups dead tasks by error.
-import { commonCauses, commonMessage } from "../../../contract/error-groups.js";
+import { commonCauses, commonMessage, type JobNames } from "../../../contract/error-groups.js";
 import { frameworkOf, jobOf } from "../../../contract/jobs.js";
-import { TaskError, TaskStatus } from "../../../gen/mesh/v1/task.js";
+import { type TaskDefinition, TaskError, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { decryptDefinitionForSearch, decryptError } from "../../../security/encryption/decrypt.js";
 import { payloadText } from "../../../wire/payload.js";
 import { errorGroupKey, errorGroupOf } from "./task-filter.js";
@@ -11,7 +11,8 @@ import type { TaskSearch } from "./task-search.js";
 
 /** Maximum groups per response. The caller continues with the cursor. */
 const MAX_GROUPS = 1_000;
-const NAME_SAMPLE = { groups: 50, jobs: 10 };
+const MAX_JOB_NAMES = 10;
+const MAX_LARGE_JOBS = 200;
 
 export interface DeadLetterGroup {
   readonly id: string;
@@ -28,7 +29,7 @@ export interface DeadLetterGroup {
 
 export interface GroupPage extends ScanPage {
   /** Largest first. */
-  readonly groups: readonly (DeadLetterGroup & { readonly jobNames: string[] })[];
+  readonly groups: readonly (DeadLetterGroup & JobNames)[];
 }
 
 /** @throws InvalidCursor, RedisUnavailable */
@@ -38,19 +39,19 @@ export async function groupDeadLetters(
 ): Promise<GroupPage> {
   const after = cursor === undefined ? undefined : decodeCursor(cursor);
   const groups = new Map<string, DeadLetterGroup>();
-  const sample = new JobNameSample<DeadLetterGroup>();
+  const names = new JobNameCollector<DeadLetterGroup>(search);
   const deadQuery = { ...query, statuses: [TaskStatus.DEAD], after };
   const { next, searched } = await search.scan(deadQuery, (id, state) => {
     const view = new StateView(state);
     const error = decryptError(id, TaskError.decode(view.error), search.keyring);
-    sample.add(addToGroup(groups, id, view, error), id);
+    names.add(addToGroup(groups, id, view, error), id, view);
     return groups.size < MAX_GROUPS;
   });
-  const names = await sample.read(search);
+  await names.readLargeJobs();
   return {
     groups: [...groups.values()]
       .sort((a, b) => b.count - a.count)
-      .map((group) => ({ ...group, jobNames: names.get(group) ?? [] })),
+      .map((group) => ({ ...group, ...names.of(group) })),
     nextCursor: cursorOf(next),
     searched,
   };
@@ -91,32 +92,52 @@ function commonError(groupError: TaskError, { message, details }: TaskError): Ta
   };
 }
 
-/** Names groups of BullMQ jobs. A name is part of its job's data, so only a few members are read. */
-export class JobNameSample<
-  Group extends { readonly type?: string | undefined; readonly count: number },
-> {
-  readonly #taskIds = new Map<Group, string[]>();
+interface GroupNames {
+  readonly names: Set<string>;
+  /** Members whose name may be missing from `names`. */
+  unnamed: number;
+  readonly largeIds: string[];
+}
 
-  add(group: Group, taskId: string): void {
-    const ids = this.#taskIds.get(group) ?? [];
-    const isJob = frameworkOf({ type: group.type ?? "", requires: [] }) === "bullmq";
-    if (isJob && ids.length < NAME_SAMPLE.jobs) this.#taskIds.set(group, [...ids, taskId]);
+/** Collects the names in groups of BullMQ jobs. A name is part of its job's data, which is stored apart if large. */
+export class JobNameCollector<Group> {
+  readonly #search: TaskSearch;
+  readonly #groups = new Map<Group, GroupNames>();
+
+  constructor(search: TaskSearch) {
+    this.#search = search;
   }
 
-  /** @throws RedisUnavailable */
-  async read(search: TaskSearch): Promise<ReadonlyMap<Group, string[]>> {
-    const largest = [...this.#taskIds]
-      .sort(([a], [b]) => b.count - a.count)
-      .slice(0, NAME_SAMPLE.groups);
-    if (largest.length === 0) return new Map();
-    const definitions = await search.getDefinitions(largest.flatMap(([, ids]) => ids));
-    const nameOf = (id: string): string | [] => {
-      const stored = definitions.get(id);
-      const task = stored && decryptDefinitionForSearch(stored, search.keyring);
-      return (task && jobOf({ ...task, data: payloadText(task.data) })?.name) || [];
-    };
-    return new Map(
-      largest.map(([group, ids]) => [group, [...new Set(ids.flatMap(nameOf))].sort()]),
-    );
+  add(group: Group, taskId: string, view: StateView): void {
+    if (frameworkOf({ type: view.type, requires: [] }) !== "bullmq") return;
+    const found = this.#groups.get(group) ?? { names: new Set(), unnamed: 0, largeIds: [] };
+    this.#groups.set(group, found);
+    found.unnamed += 1;
+    if (view.hasData) this.#addName(found, view.definition);
+    else if (found.largeIds.length < MAX_LARGE_JOBS) found.largeIds.push(taskId);
+  }
+
+  /** The groups take turns, because only the first jobs are read. @throws RedisUnavailable */
+  async readLargeJobs(): Promise<void> {
+    const jobs = [...this.#groups.values()]
+      .flatMap((found) => found.largeIds.map((id, turn) => ({ found, id, turn })))
+      .sort((a, b) => a.turn - b.turn)
+      .slice(0, MAX_LARGE_JOBS);
+    if (jobs.length === 0) return;
+    const definitions = await this.#search.getDefinitions(jobs.map(({ id }) => id));
+    for (const { found, id } of jobs) this.#addName(found, definitions.get(id));
+  }
+
+  of(group: Group): JobNames {
+    const { names = [], unnamed = 0 } = this.#groups.get(group) ?? {};
+    return { jobNames: [...names].sort(), moreJobNames: unnamed > 0 };
+  }
+
+  #addName(found: GroupNames, stored: TaskDefinition | undefined): void {
+    const task = stored && decryptDefinitionForSearch(stored, this.#search.keyring);
+    const name = task && jobOf({ ...task, data: payloadText(task.data) })?.name;
+    if (!name || (found.names.size === MAX_JOB_NAMES && !found.names.has(name))) return;
+    found.names.add(name);
+    found.unnamed -= 1;
   }
 }
