@@ -74,11 +74,11 @@ export default defineConfig({
     exclude: [...configDefaults.exclude, ...(includesLongTests ? [] : LONG_TESTS)],
     setupFiles: ["test/support/setup.ts"],
     provide: { runId: randomUUID() },
-    // Sized for two cores. Mesh tests are idle half of the time, but they also start their own processes.
-    maxWorkers: 3,
+    // Sized for two cores. Long tests start many processes, which starve a mesh that runs on one thread.
+    maxWorkers: includesLongTests ? 2 : 3,
     // Only a guard against hangs: CPU-bound property tests share two cores with meshes.
-    testTimeout: 90_000,
-    hookTimeout: 90_000,
+    testTimeout: 150_000,
+    hookTimeout: 150_000,
     // The default is one second. This matches the `vi.waitFor` timeout in test/support/setup.ts.
     expect: { poll: { timeout: 20_000 } },
     projects: [

@@ -1,10 +1,9 @@
 // Keeps submitting tasks while a test injects faults, and records the responses in the history.
-import { setTimeout as sleep } from "node:timers/promises";
 import type { MeshHistory } from "./mesh-history.js";
 import type { MeshHttp } from "./mesh-http.js";
+import { pauseAfter } from "./wait-for.js";
 
 const CLIENTS = 3;
-const SUBMIT_INTERVAL_MS = 20;
 
 export class BackgroundLoad {
   readonly #http: MeshHttp;
@@ -29,8 +28,9 @@ export class BackgroundLoad {
 
   async #submit(): Promise<void> {
     while (!this.#stopped) {
+      const startMs = performance.now();
       await this.#history.submit(this.#http, this.#task);
-      await sleep(SUBMIT_INTERVAL_MS);
+      await pauseAfter(startMs);
     }
   }
 }

@@ -1,9 +1,9 @@
 // Polls for a condition. Fixed sleeps make tests slow when they pass and flaky on a busy machine.
 import { setTimeout as sleep } from "node:timers/promises";
 
-/** A slow probe is repeated less often. It would otherwise starve a mesh that shares its thread. */
-const PAUSE = { minMs: 20, maxMs: 500, probeFactor: 2 };
-const TIMEOUT_MS = 30_000;
+const PAUSE = { minMs: 20, maxMs: 500, factor: 2 };
+/** Only a guard against hangs. */
+const TIMEOUT_MS = 60_000;
 
 /** A probe's result while the condition does not hold. */
 export type NotYet = false | undefined;
@@ -34,7 +34,12 @@ export async function waitFor<T>(
         cause: failure,
       });
     }
-    const pauseMs = (performance.now() - startMs) * PAUSE.probeFactor;
-    await sleep(Math.min(PAUSE.maxMs, Math.max(PAUSE.minMs, pauseMs)));
+    await pauseAfter(startMs);
   }
+}
+
+/** Pauses longer after slow work. Repeating it immediately would starve a mesh that shares this thread. */
+export function pauseAfter(startMs: number): Promise<void> {
+  const pauseMs = (performance.now() - startMs) * PAUSE.factor;
+  return sleep(Math.min(PAUSE.maxMs, Math.max(PAUSE.minMs, pauseMs)));
 }
