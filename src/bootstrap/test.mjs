@@ -4,7 +4,7 @@ import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runTool } from "./run-tool.mjs";
-import { packageRoot, printSetupError, setup } from "./setup.mjs";
+import { packageRoot, printSetupError, setup, SetupError } from "./setup.mjs";
 
 /**
  * @typedef {{ name: string, script: string, args: readonly string[] }} Check
@@ -54,6 +54,12 @@ const CHECKS = [
 /** The number of cores of the smallest supported machine. */
 const CHECK_CONCURRENCY = 2;
 
+/** TASKMESH_TEST_PART selects one of these parts of the long tests. */
+const PARTS = ["1", "2", "3"];
+/** The long tests that guard released programs and data. */
+const IN_EVERY_PART =
+  /^test\/(compatibility\/|conformance\/|docs\/tutorial|languages\/python\.test)/;
+
 /** @type {Figures} */
 const totals = { passed: 0, failed: 0, skipped: 0 };
 const tempDir = mkdtempSync(join(tmpdir(), "taskmesh-test-"));
@@ -64,8 +70,10 @@ try {
   const args = process.argv.slice(2);
   const isFullRun = args.length === 0;
   if (isFullRun) await runChecks([...CHECKS, ...(await releaseChecks())]);
-  await runTests(args, redisServer);
-  if (isFullRun) await reportLongTests();
+  const { files, omitted } = isFullRun ? await selectFiles() : { files: args, omitted: 0 };
+  await runTests(files, redisServer, isFullRun);
+  if (omitted > 0)
+    console.log(`${String(omitted)} long test files were left out; \`npm run test:all\` runs them`);
 } catch (error) {
   totals.failed += 1;
   printSetupError(error);
@@ -98,8 +106,9 @@ async function runChecks(checks) {
  * Runs vitest with its default reporter and one that records the counts.
  * @param {readonly string[]} args
  * @param {string | undefined} redisServer
+ * @param {boolean} isFullRun
  */
-async function runTests(args, redisServer) {
+async function runTests(args, redisServer, isFullRun) {
   const countsFile = join(tempDir, "figures.json");
   const reporters = ["--reporter=default", "--reporter=./src/bootstrap/figures-reporter.mjs"];
   const result = await runTool(process.execPath, [VITEST, "run", ...reporters, ...args], {
@@ -120,7 +129,7 @@ async function runTests(args, redisServer) {
   for (const test of counts?.skipped ?? []) {
     // A command-line filter also skips tests, so only a full run requires a reason.
     if (test.reason !== "") console.log(`skipped  ${test.name}: ${test.reason}`);
-    else if (args.length === 0) {
+    else if (isFullRun) {
       console.log(`FAILED  ${test.name} is skipped and names no missing tool`);
       totals.failed += 1;
     }
@@ -176,18 +185,31 @@ async function releaseChecks() {
   return [];
 }
 
-/** Prints how many test files only `npm run test:all` runs. */
-async function reportLongTests() {
-  if (process.env["TASKMESH_ALL_TESTS"] === "true") return;
-  const count = async (/** @type {string} */ all) => {
-    const { output } = await runTool(process.execPath, [VITEST, "list", "--filesOnly"], {
-      cwd: packageRoot,
-      env: { ...process.env, TASKMESH_ALL_TESTS: all },
-    });
-    return output.split("\n").length;
-  };
-  const [all, short] = await Promise.all([count("true"), count("false")]);
-  console.log(
-    `${String(all - short)} long test files were left out; \`npm run test:all\` runs them`,
+/**
+ * The parts take the long files in turn, so that each has a sample of every area.
+ * @returns {Promise<{ files: string[], omitted: number }>} no files: all that the configuration includes
+ */
+async function selectFiles() {
+  const { TASKMESH_ALL_TESTS: includesLong, TASKMESH_TEST_PART: part = "" } = process.env;
+  if (includesLong === "true" && part === "") return { files: [], omitted: 0 };
+  const [all, short] = await Promise.all([listFiles("true"), listFiles("false")]);
+  const long = all.filter((file) => !short.includes(file));
+  if (includesLong !== "true") return { files: [], omitted: long.length };
+  if (!PARTS.includes(part))
+    throw new SetupError(`TASKMESH_TEST_PART must be one of ${PARTS.join(", ")}`);
+  const omitted = long.filter(
+    (file, at) => PARTS[at % PARTS.length] !== part && !IN_EVERY_PART.test(file),
   );
+  console.log(`running part ${part} of the long tests`);
+  return { files: all.filter((file) => !omitted.includes(file)), omitted: omitted.length };
+}
+
+/** @param {string} includesLong @returns {Promise<string[]>} */
+async function listFiles(includesLong) {
+  const { ok, output } = await runTool(process.execPath, [VITEST, "list", "--filesOnly"], {
+    cwd: packageRoot,
+    env: { ...process.env, TASKMESH_ALL_TESTS: includesLong },
+  });
+  if (!ok) throw new SetupError("listing the test files failed", output);
+  return (output.match(/test\/\S+\.test\.ts/g) ?? []).toSorted();
 }
