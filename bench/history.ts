@@ -2,15 +2,20 @@
 // BENCH_ROUNDS sets the number of rounds, and BENCH_QUEUES the number of queues that the load is spread over.
 // npm run bench -- history
 import { availableParallelism } from "node:os";
-import { setTimeout as sleep } from "node:timers/promises";
+import { Redis } from "ioredis";
 import { print } from "../src/cli/terminal/output.js";
-import { RESOLUTIONS } from "../src/queue/statistics/history-store.js";
-import { STEP_MS } from "../src/queue/statistics/task-series.js";
+import { HistoryRecorder } from "../src/queue/statistics/history-recorder.js";
+import { HistoryStore, RESOLUTIONS } from "../src/queue/statistics/history-store.js";
+import { FINE_STEP_MS, STEP_MS } from "../src/queue/statistics/task-series.js";
+import { TaskStatistics } from "../src/queue/statistics/task-statistics.js";
+import { TaskTally } from "../src/queue/statistics/task-tally.js";
 import { DashboardBrowser } from "../test/browser/dashboard-page.js";
 import type { BatchView } from "../test/support/mesh-http.js";
 import type { MeshProcess } from "../test/support/mesh-process.js";
+import { RedisServer } from "../test/support/redis-server.js";
 import { seedHistory } from "../test/support/seed-history.js";
-import { measureCpuMs, type MeshPair, withMeshPair } from "./measuring/mesh-pair.js";
+import { cpuMs } from "./measuring/cpu-time.js";
+import { type MeshPair, withMeshPair } from "./measuring/mesh-pair.js";
 import { ratiosOf, spreadOf } from "./measuring/statistics.js";
 
 const ROUNDS = Number(process.env["BENCH_ROUNDS"] ?? 9);
@@ -18,15 +23,67 @@ const WARM_UP_ROUNDS = 2;
 const QUEUES = Array.from({ length: 500 }, (_, at) => `queue-${at}`);
 const BUSY_QUEUES = Number(process.env["BENCH_QUEUES"] ?? QUEUES.length);
 const PAGE_LOADS = 5;
+const TIMED_STEPS = 31;
 
+await printCpuShare();
 await withMeshPair([{}, { config: { history: { maxBytes: 0 } } }], async (meshes) => {
   for (const mesh of meshes) await mesh.waitUntilHealthy();
   if (ROUNDS > 0) await printThroughput(meshes);
-  if (ROUNDS > 0) await printCpuShare(meshes);
   await meshes[1].signal("SIGTERM");
   await fillHistory(meshes[0]);
   await printLoadTime(meshes[0]);
 });
+
+/**
+ * Runs the recorders of three nodes alone, because their cost is below the noise of a whole mesh. It depends on
+ * the number of busy queues, and not on the number of tasks.
+ */
+async function printCpuShare(): Promise<void> {
+  const server = await RedisServer.start({ appendOnly: true });
+  const redis = new Redis(server.url);
+  const store = new HistoryStore(redis, "bench:", () => Infinity);
+  const nodes = [true, false, false].map((isLeader) => {
+    const statistics = new TaskStatistics(() => undefined);
+    return { isLeader, statistics, recorder: new HistoryRecorder(statistics, store) };
+  });
+  const tally = new TaskTally();
+  for (let task = 1; task <= 20; task += 1) {
+    tally.counts.completed += 1;
+    tally.waitTimes.add(task ** 2);
+    tally.runTimes.add(task ** 2);
+  }
+  const queues = new Map(QUEUES.slice(0, BUSY_QUEUES).map((queue) => [queue, { pending: 5 }]));
+  const depths = {
+    all: { pending: 5 * BUSY_QUEUES },
+    queues,
+    runningByType: new Map<string, number>(),
+  };
+  const usedMs = (): number => cpuMs(process.pid) + cpuMs(server.pid);
+  const stepsMs: number[] = [];
+  try {
+    for (let step = 1, atMs = Date.now(); step <= TIMED_STEPS; step += 1, atMs += STEP_MS) {
+      const beforeMs = usedMs();
+      for (const { isLeader, statistics, recorder } of nodes) {
+        recorder.beginEntry(step, 1, atMs);
+        for (let elapsedMs = 0; elapsedMs < STEP_MS; elapsedMs += FINE_STEP_MS)
+          for (const queue of queues.keys())
+            statistics.onCollected?.({ queue, type: "process" }, tally);
+        if (isLeader) recorder.sample(depths, new Map(), atMs);
+        recorder.close(atMs + STEP_MS);
+        await (isLeader ? recorder.save(atMs + STEP_MS) : recorder.dropSaved());
+      }
+      stepsMs.push(usedMs() - beforeMs);
+    }
+  } finally {
+    redis.disconnect();
+    await server.stop();
+  }
+  const { median } = spreadOf(stepsMs);
+  const percent = (100 * median) / (STEP_MS * availableParallelism());
+  print(
+    `CPU time per step: ${stepsMs.join(" ")} ms; median ${median} ms, ${percent.toFixed(1)}% of this machine`,
+  );
+}
 
 async function printThroughput(meshes: MeshPair): Promise<void> {
   // Both meshes run at once, because a machine's speed varies by more than the cost that is being measured.
@@ -42,27 +99,6 @@ async function printThroughput(meshes: MeshPair): Promise<void> {
   print(`tasks/s over ${BUSY_QUEUES} queues: ${withHistory} with history, ${without} without`);
   print(
     `ratio of each round: ${ratios.map((ratio) => ratio.toFixed(3)).join(" ")}; median ${spreadOf(ratios).median.toFixed(3)}`,
-  );
-}
-
-/**
- * The history's work depends on the number of busy queues, not on the number of tasks. A light load that reaches
- * every queue each second therefore has its full cost, with far less noise than a saturating one.
- */
-async function printCpuShare(meshes: MeshPair): Promise<void> {
-  const runStep = async (mesh: MeshProcess): Promise<void> => {
-    for (let elapsedMs = 0; elapsedMs < STEP_MS; elapsedMs += 1_000)
-      await Promise.all([runBatch(mesh, BUSY_QUEUES), sleep(1_000)]);
-  };
-  const percents: number[] = [];
-  for (let round = 0; round < ROUNDS; round += 1) {
-    const [withMs = 0, withoutMs = 0] = await Promise.all(
-      meshes.map((mesh) => measureCpuMs(mesh, runStep)),
-    );
-    percents.push((100 * (withMs - withoutMs)) / (STEP_MS * availableParallelism()));
-  }
-  print(
-    `history's share of the machine's CPU time: ${percents.map((one) => one.toFixed(2)).join(" ")} %; median ${spreadOf(percents).median.toFixed(2)} %`,
   );
 }
 

@@ -66,7 +66,7 @@ export async function printCostPerTask(
 }
 
 /** Returns the CPU time that the mesh's processes use during `work`, in milliseconds. */
-export async function measureCpuMs(
+async function measureCpuMs(
   mesh: MeshProcess,
   work: (mesh: MeshProcess) => Promise<unknown>,
 ): Promise<number> {
