@@ -38,8 +38,9 @@ function waitForTasks(queue: string, status: string, count: number): Promise<Tas
   return waitFor(
     `${count} tasks of ${queue} are ${status}`,
     async () => {
-      const tasks = await mesh.http.tasksOf(queue, status).catch(() => []);
-      return tasks.length === count ? tasks : undefined;
+      const tasks = await mesh.http.tasksOf(queue, status);
+      expect(tasks).toHaveLength(count);
+      return tasks;
     },
     90_000,
   );

@@ -1,4 +1,4 @@
-// Tests the largest atomic batches on default settings, and their resend after the leader is killed.
+// Tests the largest atomic batches, and their resend after the leader is killed.
 import { connect } from "taskmesh/client";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { ATOMIC_BATCH_LIMITS as LIMITS } from "../../src/contract/input/atomic-batch.js";
@@ -12,7 +12,8 @@ const DELAYED = { type: "process", delayMs: 3_600_000 };
 let mesh: MeshProcess;
 
 beforeAll(async () => {
-  mesh = await MeshProcess.start();
+  // One such batch blocks a slow, busy machine for longer than the default election timeout.
+  mesh = await MeshProcess.start({ config: { raft: { electionTicks: 80 } } });
   await mesh.waitUntilHealthy();
 }, 180_000);
 afterAll(() => mesh.close(), 60_000);

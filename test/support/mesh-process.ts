@@ -140,6 +140,8 @@ export class MeshProcess {
       // As under npm, `up` then exits when this process exits, for any reason.
       env: { ...plainEnvironment(this.#options.env), npm_lifecycle_event: "test" },
       stdio: ["ignore", "pipe", "pipe"],
+      // Linux divides the CPU between sessions, so this mesh and other test files cannot starve each other.
+      detached: process.env["VITEST"] !== undefined,
     });
     this.#child = child;
     let output = "";
