@@ -61,6 +61,8 @@ class WorkerProcess:
     def __exit__(self, *_: object) -> None:
         self.process.kill()
         self.process.wait()
+        # pytest shows this if the test fails.
+        print(self.log.read_text())
 
     def wait_for_log(self, text: str) -> None:
         """Waits until the worker's log contains this text."""

@@ -1,15 +1,17 @@
-"""A client on a slow link, at a frozen node, behind a firewall and after a GOAWAY."""
+"""A client on a slow link, at a frozen node, behind a firewall, and after a reset or GOAWAY."""
 
 import asyncio
 import socket
+import struct
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, closing, suppress
 
 import pytest
 from conftest import eventually
 from scripted_leader import Leader
+from scripted_node import scripted_node
 
-from taskmesh import App, TimedOutError, channel
+from taskmesh import App, TimedOutError, Worker, channel
 from taskmesh.gen import task_service_pb2 as messages
 from taskmesh.transport.channel import Channels, RpcError, Service
 from taskmesh.transport.http2 import PING_TIMEOUT_MESSAGE, Download
@@ -95,6 +97,74 @@ def test_an_upload_to_a_frozen_node_fails_on_the_ping_timeout(
         pytest.raises(RpcError, match=PING_TIMEOUT_MESSAGE),
     ):
         asyncio.run(submit(f"127.0.0.1:{listener.getsockname()[1]}"))
+
+
+def reset_on_close(sock: socket.socket) -> None:
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+
+
+def test_a_worker_survives_connections_that_are_reset_on_arrival(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    open_socket, dialed = channel.open_socket, []
+
+    async def dying_node(address: str) -> socket.socket:
+        """Resets every other connection, so both the work and the presence stream meet one."""
+        dialed.append(address)
+        if len(dialed) % 2 == 0:
+            return await open_socket(address)
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            sock = socket.create_connection(listener.getsockname())
+            with listener.accept()[0] as accepted:
+                reset_on_close(accepted)
+        return sock
+
+    async def serve() -> None:
+        worker = Worker(app)
+        running = asyncio.create_task(worker.run())
+        await asyncio.to_thread(eventually, "it pings", lambda: node.pings or running.done())
+        worker.stop()
+        await running
+
+    monkeypatch.setattr(channel, "open_socket", dying_node)
+    with scripted_node(monkeypatch) as node, closing(App()) as app:
+        app.task(name="test")(lambda: None)
+        asyncio.run(serve())
+
+    assert node.pings > 0
+
+
+@pytest.mark.parametrize("is_reset", [True, False])
+def test_a_connection_that_ends_at_any_point_fails_the_call_as_unavailable(
+    node: Node, is_reset: bool
+) -> None:
+    async def outcome_after(limit: int) -> str:
+        async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            async def upload() -> None:
+                with suppress(OSError):
+                    while data := await reader.read(4_096):
+                        to_node.write(data)
+
+            if is_reset:
+                reset_on_close(writer.get_extra_info("socket"))
+            from_node, to_node = await asyncio.open_connection(*node.address.split(":"))
+            uploading, remaining = asyncio.create_task(upload()), limit
+            with closing(writer), closing(to_node):
+                while data := await from_node.read(remaining):
+                    remaining -= len(data)
+                    writer.write(data)
+            uploading.cancel()
+
+        with (
+            closing(await asyncio.start_server(relay, "127.0.0.1", 0)) as server,
+            closing(Channels().open(f"127.0.0.1:{server.sockets[0].getsockname()[1]}")) as link,
+            pytest.raises(RpcError) as failure,
+        ):
+            await link.unary(Service(messages).GetTask, messages.GetTaskRequest(), WAIT_SECONDS)
+        return failure.value.status.name
+
+    limits = [*range(0, 250, 3), *range(250, len(LARGE), 50_000)]
+    assert {asyncio.run(outcome_after(limit)) for limit in limits} == {"UNAVAILABLE"}
 
 
 def test_calls_do_not_wait_for_a_firewalled_leader(

@@ -266,6 +266,10 @@ class Channel(client.Channel):
                 server_hostname=self._verified_name,
                 ssl_shutdown_timeout=TLS_SHUTDOWN_SECONDS if self._context else None,
             )
+        # A dying node or a proxy can accept a connection and then reset it. grpclib would raise
+        # AttributeError for a call on it.
+        if protocol.connection.is_closing():
+            raise ConnectionResetError(f"{self._address} closed the connection")
         self._protocols.add(protocol)
         self.has_connected, self.has_failed = True, False
         return protocol
