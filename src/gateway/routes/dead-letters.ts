@@ -28,6 +28,7 @@ const ids = z.array(z.string().min(1).max(64)).min(1).max(MAX_SELECTED);
 const filter = {
   type: plainText(SUBMISSION_LIMITS.typeLength).optional(),
   queue: name.optional(),
+  jobName: deadLettersQuery.shape.jobName,
 };
 
 /** The selection as a JSON body. */
@@ -60,8 +61,8 @@ function selectionFrom(body: unknown, query?: unknown): DeadLetterSelection {
   const parsed = isInQuery
     ? validated(deadLetterQuery, query)
     : validated(deadLetterBody, body ?? {});
-  const { ids: selectedIds = [], type = "", queue = "", limit = 0 } = parsed;
-  return { ids: selectedIds, type, queue, limit, cursor: parsed.cursor ?? undefined };
+  const { ids: selectedIds = [], type = "", queue = "", jobName, limit = 0 } = parsed;
+  return { ids: selectedIds, type, queue, jobName, limit, cursor: parsed.cursor ?? undefined };
 }
 
 export const deadLetterSection = {

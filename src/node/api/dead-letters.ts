@@ -22,21 +22,22 @@ export async function changeDeadLetters(
   { selection = EMPTY_SELECTION, operation }: RetryDeadLettersRequest,
   change: (request: ChangeTasksRequest) => Promise<ChangeTasksResponse>,
 ): Promise<RetryDeadLettersResponse> {
-  const { ids, type, queue, limit, cursor = "" } = selection;
-  const hasFilter = type !== "" || queue !== "" || limit > 0;
+  const { ids, type, queue, jobName, limit, cursor = "" } = selection;
+  const hasFilter = type !== "" || queue !== "" || jobName !== undefined || limit > 0;
   requireThat(
     ids.length === 0 || !hasFilter,
     "ids",
-    "cannot be combined with type, queue or limit",
+    "cannot be combined with type, queue, jobName or limit",
   );
   requireThat(
     ids.length > 0 || hasFilter,
     "ids",
-    "or at least one of type, queue and limit is required",
+    "or at least one of type, queue, jobName and limit is required",
   );
   const filter = {
     ...EMPTY_FILTER,
     ids,
+    jobName,
     statuses: [TaskStatus.DEAD],
     types: type === "" ? [] : [type],
     queues: queue === "" ? [] : [queue],

@@ -3,9 +3,12 @@
 import type { UnaryName } from "../../contract/operations.js";
 import type { QueueLimits } from "../../gen/mesh/v1/queue.js";
 import type { TaskFilter } from "../../gen/mesh/v1/task_selection.js";
+import type { DeadLetterSelection } from "../../gen/mesh/v1/task_service.js";
 
 interface VersionedRequest {
   readonly fromStep?: string;
+  readonly jobData?: string;
+  readonly selection?: DeadLetterSelection;
   readonly only?: string;
   readonly filter?: TaskFilter;
   readonly limits?: QueueLimits;
@@ -16,8 +19,11 @@ const NEW_FILTERS = ["waitingFor", "jobId", "jobName", "finishedFromMs", "finish
 
 /** The field of a unary request that needs mesh version 5, if any does. */
 export function version5FieldOf(name: UnaryName, request: object): string | undefined {
-  const { fromStep, only, filter, limits, dependents }: VersionedRequest = request;
+  const { fromStep, jobData, selection, only, filter, limits, dependents }: VersionedRequest =
+    request;
   if (fromStep !== undefined) return "fromStep";
+  if (jobData !== undefined) return "jobData";
+  if (selection?.jobName !== undefined) return "jobName";
   if (name === "transact" || name === "queryQueue") return name;
   if (name === "limitQueue" && only !== undefined) return "only";
   if (limits?.workerWaitMs) return "workerWaitMs";

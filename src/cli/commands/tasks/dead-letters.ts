@@ -112,8 +112,8 @@ async function retryOrDrop(action: "retry" | "drop", options: DeadLetterOptions)
   const progress = () => ({ text: `${ids.length.toLocaleString("en")} ${PAST_TENSE[action]}` });
   const hasMore = await withProgress(progress, async () => {
     for (let cursor: string | undefined; ;) {
-      const page = await ((options.dependents ?? options.jobName) !== undefined
-        ? callBulkAction(gateway, action, options, cursor)
+      const page = await (options.dependents === true
+        ? retryWithDependents(gateway, options, cursor)
         : call(gateway, action, { ...body, cursor }));
       const changedIds = Array.isArray(page.ids) ? page.ids.map(textOf) : [];
       ids.push(...changedIds);
@@ -135,15 +135,14 @@ function call(gateway: GatewayClient, action: "retry" | "drop", body: object) {
     : gateway.call<DeadLetterActionJson>("/dead-letters", { method: "DELETE", body });
 }
 
-/** Only the general bulk action restores dependents and selects by job name. */
-async function callBulkAction(
+/** Only the general bulk action restores dependents. */
+async function retryWithDependents(
   gateway: GatewayClient,
-  action: "retry" | "drop",
   { ids, type, queue, jobName, limit, dependents }: DeadLetterOptions,
   cursor: string | undefined,
 ): Promise<ChangedPage> {
   const filter = { status: "dead", type, queue, jobName };
-  const body = { action, dependents, ids, filter, limit, cursor };
+  const body = { action: "retry", dependents, ids, filter, limit, cursor };
   const page = await gateway.call<Omit<ChangedPage, "more">>("/tasks/actions", {
     method: "POST",
     body,
@@ -163,7 +162,7 @@ function selectionOf({ ids, type, queue, jobName, limit, cursor, all }: DeadLett
   if (ids === undefined && !hasFilter && limit === undefined && all !== true) {
     throw usageError("select tasks with --ids, --type, --queue, --limit or --all");
   }
-  return ids === undefined ? { type, queue, limit: limit ?? MAX_PER_CALL } : { ids };
+  return ids === undefined ? { type, queue, jobName, limit: limit ?? MAX_PER_CALL } : { ids };
 }
 
 // `taskmesh dead-letters groups`: groups dead tasks by error, most frequent first.

@@ -82,6 +82,7 @@ export async function deadTaskProblems(
   nowMs: number,
 ): Promise<DeadTaskProblems> {
   const errors = new ProblemGroups();
+  const isNew = ({ sinceMs = 0 }: Problem): boolean => sinceMs > nowMs - DAY_MS;
   const names = new JobNameCollector<Problem>(reader);
   const schedulers = new ProblemGroups();
   const blockedSinceMs = new Map<string, number>();
@@ -95,7 +96,7 @@ export async function deadTaskProblems(
       return { kind: "new-errors", message, queue, type, taskId, filter };
     });
     group.message = commonMessage(group.message, message);
-    names.add(group, taskId, view);
+    if (isNew(group)) names.add(group, taskId, view);
     const scheduler = SCHEDULED_JOB_ID.exec(view.externalId ?? "")?.[1];
     if (scheduler !== undefined && finishedAtMs > nowMs - DAY_MS) {
       const subject = `job scheduler ${scheduler} of queue ${queue}`;
@@ -126,9 +127,7 @@ export async function deadTaskProblems(
       : `${countText(group.count, "task")} of type "${group.type}"`;
   };
   const problems = [
-    ...errors
-      .describe((group) => `${subjectOf(group)} died with ${group.message}`)
-      .filter(({ sinceMs = 0 }) => sinceMs > nowMs - DAY_MS),
+    ...errors.describe((group) => `${subjectOf(group)} died with ${group.message}`).filter(isNew),
     ...schedulers.describe(
       ({ count, message }) => `${message}: ${countText(count, "run")} died in the last day`,
     ),

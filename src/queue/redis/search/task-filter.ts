@@ -88,16 +88,13 @@ export class TaskMatcher {
     if (!this.#matchesFields(view) || !this.#matchesError(view)) return "no";
     const { waitingFor = [], jobId, jobName } = this.#filter;
     if (waitingFor.length > 0 && !waitingFor.includes(storedWaitReason(bytes))) return "no";
-    if (jobId !== undefined && view.externalId !== jobId) {
-      // A job that is not listed has its ID only in its envelope.
-      if (view.externalId !== undefined || frameworkOf(view.definition) === undefined) return "no";
-      if (data === undefined && !view.hasData) return "by-data";
-      if (jobOf(this.#definitionOf(view, data))?.id !== jobId) return "no";
-    }
-    if (jobName !== undefined) {
+    if (jobId !== undefined && (view.externalId ?? jobId) !== jobId) return "no";
+    // A job's name is only in its envelope, and so is the ID of a job that is not listed.
+    if (jobName !== undefined || (jobId !== undefined && view.externalId === undefined)) {
       if (frameworkOf(view.definition) === undefined) return "no";
       if (data === undefined && !view.hasData) return "by-data";
-      if (jobOf(this.#definitionOf(view, data))?.name !== jobName) return "no";
+      const { id, name } = jobOf(this.#definitionOf(view, data)) ?? {};
+      if ((jobId ?? id) !== id || (jobName ?? name) !== name) return "no";
     }
     const text = this.#text;
     if (text === undefined) return "yes";
