@@ -58,15 +58,24 @@ export function jobOf(
 }
 
 /**
- * The task's data after an edit of a job.
- * @param edit JSON text: the job's own data, or a whole envelope
+ * The task's data after the job's own data is replaced.
+ * @param jobData JSON text
  * @throws QueueError "invalid_field"
  */
-export function editedJob(task: TaskKind & Pick<Task, "data" | "job">, edit: string): string {
-  const [stored, data = null] = [tryParse(task.data), tryParse(edit)];
+export function withJobData(task: TaskKind & Pick<Task, "data">, jobData: string): string {
+  const [stored, data = null] = [tryParse(task.data), tryParse(jobData)];
+  return JSON.stringify(
+    frameworkOf(task) === "celery"
+      ? withArguments(fieldsOf(stored), data)
+      : { ...bullmqEnvelope(stored), json: undefined, data },
+  );
+}
+
+/** Whether the `data` of an edit is a whole envelope, as programs written for release 0.2 send it. */
+export function isEnvelopeFor(task: TaskKind & Pick<Task, "data" | "job">, edit: string): boolean {
+  const [stored, data] = [tryParse(task.data), tryParse(edit)];
   const fields = fieldsOf(data);
-  if (frameworkOf(task) === "celery")
-    return "headers" in fields ? edit : JSON.stringify(withArguments(fieldsOf(stored), data));
+  if (frameworkOf(task) === "celery") return "headers" in fields;
   const envelope = bullmqEnvelope(stored);
   const looksWhole = (value: unknown): boolean =>
     bullmqEnvelope(value) === value &&
@@ -74,17 +83,7 @@ export function editedJob(task: TaskKind & Pick<Task, "data" | "job">, edit: str
       (envelope === stored && fieldsOf(value)["name"] === envelope["name"]));
   // The job's own data can look like an envelope too.
   const isSameJob = ["id", "name", "timestamp"].every((key) => fields[key] === envelope[key]);
-  const isWhole = looksWhole(data) && (isSameJob || !looksWhole(tryParse(task.job?.data)));
-  return isWhole ? edit : JSON.stringify({ ...envelope, json: undefined, data });
-}
-
-/**
- * An edit that `editedJob` takes as the job's own data, whatever that looks like.
- * @param task with its data parsed
- */
-export function editOfOwnData(task: TaskKind & { readonly data: unknown }, data: unknown): unknown {
-  if (frameworkOf(task) !== "bullmq") return data;
-  return { opts: {}, ...bullmqEnvelope(task.data), json: undefined, data };
+  return looksWhole(data) && (isSameJob || !looksWhole(tryParse(task.job?.data)));
 }
 
 /** A Celery worker holds a message until its ETA, so that must move with the task's start time. */

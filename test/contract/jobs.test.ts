@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { copyOfJob, editedJob, editOfOwnData, jobOf } from "../../src/contract/jobs.js";
+import { copyOfJob, isEnvelopeFor, jobOf, withJobData } from "../../src/contract/jobs.js";
 
 const CELERY = { id: "task", type: "shop.add", requires: ["celery"], maxAttempts: 1 };
 const headers = {
@@ -24,7 +24,7 @@ test.each(["\u0080pickle", "[[9007199254740993], {}, {}]"])(
   (body) => {
     const task = { ...CELERY, data: JSON.stringify(message(body)) };
     expect(jobOf(task)?.data).toBe('{"args":"(1,)","kwargs":"{}"}');
-    expect(() => editedJob(task, '{"args":[],"kwargs":{}}')).toThrow("not plain JSON");
+    expect(() => withJobData(task, '{"args":[],"kwargs":{}}')).toThrow("not plain JSON");
   },
 );
 
@@ -35,11 +35,11 @@ test("an edit keeps a Celery job in its workflow, and a copy leaves it", () => {
     { args: [2], kwargs: {} },
   ];
   expect(jobOf(task)).toMatchObject({ id: "own", data: '{"args":["é"],"kwargs":{}}' });
-  expect(JSON.parse(editedJob(task, JSON.stringify(own)))).toMatchObject({
+  expect(JSON.parse(withJobData(task, JSON.stringify(own)))).toMatchObject({
     body: '[[2],{},{"chord":1}]',
     headers: { id: "own", group: "g" },
   });
-  expect(() => editedJob(task, "[2]")).toThrow("must have the form");
+  expect(() => withJobData(task, "[2]")).toThrow("must have the form");
   const copy = copyOfJob({ ...CELERY, data }, own);
   expect(copy).toMatchObject({ body: "[[2],{},{}]", headers: { retries: 0 } });
   expect(JSON.stringify(copy)).not.toMatch(/"own"|"group"/);
@@ -63,19 +63,14 @@ test.each([
 ])("an edit keeps the options of a BullMQ job whose own data is %j", (own) => {
   const kind = { ...CELERY, type: "bullmq:mail" };
   const envelope = { id: "e1", name: "signup", opts: { attempts: 4 }, timestamp: 5 };
-  const edit = (before: unknown, sent: unknown): unknown => {
-    const task = { ...kind, data: JSON.stringify({ ...envelope, data: before }) };
-    return JSON.parse(editedJob({ ...task, job: jobOf(task) }, JSON.stringify(sent)));
-  };
+  const task = { ...kind, data: JSON.stringify({ ...envelope, data: own }) };
   const changed = { ...own, extra: 2 };
+  const isEnvelope = (sent: unknown): boolean =>
+    isEnvelopeFor({ ...task, job: jobOf(task) }, JSON.stringify(sent));
 
-  expect(edit(own, changed)).toEqual({ ...envelope, data: changed });
-  for (const [before, after] of [
-    [own, changed],
-    ["plain", own],
-    [own, "plain"],
-  ]) {
-    const sent = editOfOwnData({ ...kind, data: { ...envelope, data: before } }, after);
-    expect(edit(before, sent)).toEqual({ ...envelope, data: after });
-  }
+  expect([changed, { ...envelope, data: changed }].map(isEnvelope)).toEqual([false, true]);
+  expect(JSON.parse(withJobData(task, JSON.stringify(changed)))).toEqual({
+    ...envelope,
+    data: changed,
+  });
 });

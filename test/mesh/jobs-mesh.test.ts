@@ -1,5 +1,6 @@
 // Tests what an operator sees of scheduled tasks, jobs and flows, and how jobs are retried, edited and copied.
 import { setDefaultBackendFactory, UnrecoverableError } from "bullmq";
+import { type Client, createClient } from "taskmesh/client";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import type { AttentionJson } from "../../src/contract/resources/attention.js";
 import { copyOfJob, PARENT_DELAY_MS } from "../../src/contract/jobs.js";
@@ -16,13 +17,17 @@ import { waitFor } from "../support/wait-for.js";
 const tokens = new TestTokens();
 const viewer = tokens.add("viewer", "read:billing");
 let mesh: TestMesh;
+let client: Client;
 beforeAll(async () => {
   buildCli();
   mesh = await startMesh({ nodes: 1, tokens, access: { hidePayloads: true } });
-  setDefaultBackendFactory(taskmeshBackend({ nodes: [mesh.addressOf("n1")], token: tokens.admin }));
+  const connection = { nodes: [mesh.addressOf("n1")], token: tokens.admin };
+  setDefaultBackendFactory(taskmeshBackend(connection));
+  client = createClient(connection);
 }, 300_000);
 afterAll(async () => {
   setDefaultBackendFactory(undefined);
+  await client.close();
   await mesh.close();
   tokens.remove();
 });
@@ -75,6 +80,7 @@ test("failed jobs are grouped, listed and deleted under their names", async () =
   );
   expect((await list("queue=named&jobName=charge")).map(({ job }) => job?.id)).toEqual(["2", "1"]);
   expect((await run("tasks", "--job-name", "refund")).match(/\w+ +dead/g)).toHaveLength(1);
+  expect((await client.find({ jobName: "report" }))?.job?.id).toBe("4");
   expect(await run("dead-letters", "drop", "--job-name", "charge")).toBe("2 dropped\n");
   expect((await queue.getFailed()).map(({ name }) => name).sort()).toEqual(["refund", "report"]);
 });
@@ -189,6 +195,53 @@ test("an edit replaces the data that a job stored, and a copy is a new job", asy
     data: copyOfJob(task, 4),
   });
   expect((await mesh.http.waitUntilFinished(id)).result).toEqual(["step", id, 4]);
+});
+
+test("jobData keeps a job's name and options, even if it looks like an envelope", async () => {
+  const queue = application("forms").queue();
+  await queue.add("export", "plain", { jobId: "form", attempts: 4 });
+  const { id } = await find("jobId=form");
+  const edits = [
+    (jobData: unknown) => mesh.http.expectOk("PATCH", `/tasks/${id}`, { jobData }),
+    (jobData: unknown) => run("edit", "form", "--job-data", JSON.stringify(jobData)),
+    (jobData: unknown) => client.edit(id, { jobData }),
+  ];
+
+  for (const edit of edits) {
+    for (const data of [
+      { data: 1, opts: { format: "pdf" } },
+      Array.from({ length: 20_000 }, () => 0),
+    ]) {
+      await edit(data);
+      expect(await queue.getJob("form")).toMatchObject({
+        name: "export",
+        data,
+        opts: { attempts: 4 },
+      });
+    }
+  }
+
+  const plain = await mesh.http.submit({ type: "process", delayMs: HOUR_MS });
+  await expect(client.edit(plain.id, { jobData: 1 })).rejects.toThrow("set data instead");
+  await expect(client.edit(id, { data: 1, jobData: 1 })).rejects.toThrow("set one of them");
+});
+
+test("concurrent edits of a Celery job's arguments and start time both take effect", async () => {
+  const data = { body: "[[1],{},{}]", headers: { task: "process", id: "both" }, properties: {} };
+  const { id } = await mesh.http.submit({
+    type: "process",
+    requires: ["celery"],
+    data,
+    delayMs: HOUR_MS,
+  });
+  const [jobData, runAt] = [{ args: [2], kwargs: {} }, new Date(Date.now() + 2 * HOUR_MS)];
+
+  await Promise.all([client.edit(id, { jobData }), client.edit(id, { runAt })]);
+
+  expect(await find("jobId=both&jobName=process")).toMatchObject({
+    job: { data: jobData },
+    data: { headers: { eta: runAt.toISOString() } },
+  });
 });
 
 test("a tree does not count a deleted child as omitted", async () => {

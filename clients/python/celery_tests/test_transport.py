@@ -259,9 +259,12 @@ def test_an_operator_finds_edits_and_retries_a_job(site):
     id = site.send("doomed", "first").id
     retry = eventually(lambda: mesh.find(job_id=id, waiting_for="retry"))
     assert retry.job == JobInfo("celery", id, "shop.doomed", {"args": ["first"], "kwargs": {}})
+    arguments = {"args": ["second"], "kwargs": {}}
+    assert mesh.handle(retry.id).edit(job_data=arguments).job.data == arguments
+    assert mesh.find(job_id=id, job_name="shop.add") is None
     http("PATCH", f"/tasks/{retry.id}", {"data": {"args": ["é"], "kwargs": {}}, "delayMs": 0})
     eventually(lambda: mesh.find(job_id=id, finished_since=retry.created_at, status="dead"))
-    assert mesh.retry_many(job_id=id) == 1
+    assert mesh.retry_many(job_id=id, job_name="shop.doomed") == 1
     eventually(lambda: len(site.journal()) == 3)
     assert site.journal() == ["first 0", "é 1", "é 0"]
 

@@ -145,7 +145,13 @@ export function defineEdit(
   nowMs: number,
   maxDataBytes: number,
 ): Pick<EditCommand, "data" | "priority" | "runAtMs"> {
-  const { data, priority } = request;
+  const { jobData, data = jobData, priority } = request;
+  requireThat(
+    request.data === undefined || jobData === undefined,
+    "jobData",
+    "cannot be combined with data: set one of them",
+  );
+  const field = jobData === undefined ? "data" : "jobData";
   const isRescheduled = request.delayMs !== undefined || request.runAtMs !== undefined;
   const isEmpty = data === undefined && priority === undefined && !isRescheduled;
   requireThat(
@@ -155,7 +161,7 @@ export function defineEdit(
   );
   requireThat((priority ?? 0) <= MAX_PRIORITY, "priority", PRIORITY_RULE);
   return {
-    data: data === undefined ? undefined : payloadText(checkedData(data, maxDataBytes)),
+    data: data === undefined ? undefined : payloadText(checkedData(data, maxDataBytes, field)),
     priority,
     runAtMs: isRescheduled ? resolveRunAtMs(request, nowMs) : undefined,
   };
@@ -280,15 +286,15 @@ function truncate(text: string): string {
   return text.length <= MAX_SHOWN_LENGTH ? text : `${text.slice(0, MAX_SHOWN_LENGTH)}…`;
 }
 
-function checkedData(data: Payload, maxBytes: number): Payload {
+function checkedData(data: Payload, maxBytes: number, name = "data"): Payload {
   if (data === "") return "null";
   if (Buffer.byteLength(data) > maxBytes) {
-    requireThat(false, "data", `must have at most ${maxBytes} bytes as JSON`);
+    requireThat(false, name, `must have at most ${maxBytes} bytes as JSON`);
   }
   const fault = jsonFaultOf(payloadText(data));
   if (fault !== undefined) {
     const syntaxRule = 'must be JSON text, such as "\\"hello\\"" or "{\\"ms\\":5}"';
-    const field = ["data", ...fault.path].join(".");
+    const field = [name, ...fault.path].join(".");
     requireThat(fault.key === undefined, `${field}.${fault.key ?? ""}`, "is a duplicate key");
     requireThat(false, field, fault.isSyntax ? syntaxRule : fault.problem);
   }

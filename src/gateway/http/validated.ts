@@ -45,7 +45,8 @@ function rejectHugeCollections(value: unknown, path: readonly string[]): void {
   }
   for (const key of keys) {
     // No schema looks inside a task's data.
-    if (key !== "data") rejectHugeCollections(Reflect.get(value, key), [...path, key]);
+    if (key !== "data" && key !== "jobData")
+      rejectHugeCollections(Reflect.get(value, key), [...path, key]);
   }
 }
 

@@ -305,7 +305,7 @@ export const taskSection = {
     editTask: {
       summary: "Edit a task that is waiting",
       description:
-        "Changes the given fields of a task that is neither running nor finished. For a job, `data` can be its own data or its whole envelope.",
+        "Changes the given fields of a task that is neither running nor finished. To change the data of a BullMQ or Celery job, set `jobData`.",
       body: {
         schema: taskEdit,
         examples: { "Start it now, with high priority": { delayMs: 0, priority: "high" } },

@@ -169,6 +169,12 @@ export const batchItem = z.strictObject({
 /** The body of PATCH /tasks/{id}. */
 export const taskEdit = z.strictObject({
   data: z.unknown().describe("Replaces the data. Any JSON value, including `null`.").optional(),
+  jobData: z
+    .unknown()
+    .describe(
+      "Replaces only the own data of a BullMQ or Celery job. Cannot be combined with `data`.",
+    )
+    .optional(),
   priority: priority.nullish(),
   delayMs: longDuration.describe("Counted from now; 0 starts it as soon as possible.").nullish(),
   runAt: runAt.describe("Cannot be combined with `delayMs`.").nullish(),
@@ -176,10 +182,11 @@ export const taskEdit = z.strictObject({
 
 /** @throws HttpProblem 422 naming every invalid field */
 export function editFrom(id: string, body: unknown): EditTaskRequest {
-  const { data, priority: level, delayMs, runAt: runAtMs } = validated(taskEdit, body);
+  const { data, jobData, priority: level, delayMs, runAt: runAtMs } = validated(taskEdit, body);
   return {
     id,
     data: data === undefined ? undefined : JSON.stringify(data),
+    jobData: jobData === undefined ? undefined : JSON.stringify(jobData),
     priority: typeof level === "string" ? PRIORITY_BY_WORD[level] : (level ?? undefined),
     delayMs: delayMs ?? undefined,
     runAtMs: runAtMs ?? undefined,

@@ -2,7 +2,7 @@
 // command, and stores it for repeated calls.
 import { setTimeout as sleep } from "node:timers/promises";
 import type { RaftNode } from "../../raft/index.js";
-import type { Command, RetryCommand } from "../../gen/mesh/v1/command.js";
+import type { Command, EditCommand, RetryCommand } from "../../gen/mesh/v1/command.js";
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type {
   CancelTaskRequest,
@@ -10,11 +10,11 @@ import type {
   EditTaskRequest,
   RetryTaskRequest,
 } from "../../gen/mesh/v1/task_service.js";
-import { QueueError } from "../../contract/errors.js";
+import { QueueError, requireThat } from "../../contract/errors.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import type { OperationResponse, OperationReader } from "../../queue/redis/operation-reader.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
-import { editedJob, frameworkOf, withEta } from "../../contract/jobs.js";
+import { frameworkOf, isEnvelopeFor, withEta, withJobData } from "../../contract/jobs.js";
 import { isTerminal } from "../../contract/resources/task.js";
 import { definitionOf, type RunState } from "../../queue/redis/records/run-state.js";
 import { FIELD, inputContext } from "../../security/encryption/cipher.js";
@@ -50,6 +50,8 @@ export interface TaskChangesOptions {
 
 export class TaskChanges {
   readonly #options: TaskChangesOptions;
+  /** The latest edit in flight of each job. An edit reads and rewrites the envelope, so it waits for that one. */
+  readonly #lastJobEdits = new Map<string, Promise<Task>>();
 
   constructor(options: TaskChangesOptions) {
     this.#options = options;
@@ -111,27 +113,37 @@ export class TaskChanges {
 
   /** @throws QueueError "invalid_field", "not_found", "not_editable", "already_ended", "redis_unavailable" */
   async edit(request: EditTaskRequest): Promise<Task> {
+    const { id } = request;
+    const values = this.#options.leadership.requireLeader().submissions.defineEdit(request);
+    const state = await this.#stateOf(id);
+    const apply = (): Promise<Task> => this.#applyEdit(request, values, state);
+    if (state === undefined || frameworkOf(definitionOf(state)) === undefined) return apply();
+    const edit = this.#lastJobEdits.get(id)?.then(apply, apply) ?? apply();
+    this.#lastJobEdits.set(id, edit);
+    try {
+      return await edit;
+    } finally {
+      if (this.#lastJobEdits.get(id) === edit) this.#lastJobEdits.delete(id);
+    }
+  }
+
+  async #applyEdit(
+    request: EditTaskRequest,
+    values: Pick<EditCommand, "data" | "priority" | "runAtMs">,
+    state: RunState | undefined,
+  ): Promise<Task> {
     const { id, operation } = request;
     const { operations, submissions } = this.#options.leadership.requireLeader();
-    let values = submissions.defineEdit(request);
-    const state = await this.#stateOf(id);
-    const framework = state && frameworkOf(definitionOf(state));
-    const etaMs = framework === "celery" ? values.runAtMs : undefined;
-    if (framework !== undefined && (request.data ?? etaMs) !== undefined) {
-      const current = await this.#read((reader) => reader.getTask(id));
-      if (current?.job !== undefined) {
-        const edited = request.data === undefined ? current.data : editedJob(current, request.data);
-        const data = etaMs === undefined ? edited : withEta(edited, etaMs);
-        values = { ...values, data: submissions.defineEdit({ ...request, data }).data };
-      }
-    }
+    const envelope = state && (await this.#editedEnvelope(request, state, values.runAtMs));
+    const { data } =
+      envelope === undefined ? values : submissions.defineEdit({ id, data: envelope });
     const dataOwner = state && inputContext(definitionOf(state), FIELD.data).owner;
     const rejection = state && pastDeadlineError(state, request, values.runAtMs);
     const { known } = await (dataOwner === undefined || rejection !== undefined
       ? operations.reject(operation, rejection ?? notFound(id))
       : operations.run(operation, {
           $case: "edit",
-          value: { taskIds: [id], ...values, dataOwner },
+          value: { taskIds: [id], ...values, data, dataOwner },
         }));
     const { task, previousStatus, uniqueKeyOwner: keyHolder = id } = await this.responseTo(known);
     if (task !== undefined) return task;
@@ -151,6 +163,26 @@ export class TaskChanges {
         ? `task ${id} is running and cannot be edited: cancel it and submit another`
         : `task ${id} is suspended until a sleep, event or child wakes it: omit delayMs and runAt`;
     throw new QueueError("not_editable", message);
+  }
+
+  /** The new data of a job's task. Undefined if the edit needs no change to an envelope. */
+  async #editedEnvelope(
+    { id, data, jobData }: EditTaskRequest,
+    state: RunState,
+    runAtMs: number | undefined,
+  ): Promise<string | undefined> {
+    const framework = frameworkOf(definitionOf(state));
+    const etaMs = framework === "celery" ? runAtMs : undefined;
+    if ((data ?? jobData ?? etaMs) === undefined) return undefined;
+    const task = framework && (await this.#read((reader) => reader.getTask(id)));
+    if (task?.job === undefined) {
+      const rule = "applies only to a BullMQ or Celery job: set data instead";
+      requireThat(jobData === undefined, "jobData", rule);
+      return undefined;
+    }
+    const ownData = data === undefined || isEnvelopeFor(task, data) ? jobData : data;
+    const envelope = ownData === undefined ? (data ?? task.data) : withJobData(task, ownData);
+    return etaMs === undefined ? envelope : withEta(envelope, etaMs);
   }
 
   /** @throws QueueError "not_found", "not_deletable", "redis_unavailable" */

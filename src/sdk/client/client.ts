@@ -123,10 +123,13 @@ export interface RetryOptions extends CallOptions {
 /** What `edit` changes. Omitted fields keep their values, and `delayMs` is counted from now. */
 export interface TaskEdit extends Pick<SubmitOptions, "priority" | "delayMs" | "runAt"> {
   readonly data?: unknown;
+  /** Replaces only the own data of a BullMQ or Celery job. Cannot be combined with `data`. */
+  readonly jobData?: unknown;
 }
 
 const EDIT_RULES: Rules<TaskEdit> = {
   data: [() => true, ""],
+  jobData: [() => true, ""],
   priority: SUBMIT_RULES.priority,
   delayMs: SUBMIT_RULES.delayMs,
   runAt: SUBMIT_RULES.runAt,
@@ -344,13 +347,14 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     const request = {
       id,
       data: changes.data === undefined ? undefined : jsonOf(changes.data, "data"),
+      jobData: changes.jobData === undefined ? undefined : jsonOf(changes.jobData, "jobData"),
       priority: typeof priority === "string" ? PRIORITY_BY_WORD[priority] : priority,
       delayMs,
       runAtMs: runAt?.getTime(),
     };
     const { task } = await this.#request("editTask", request, call);
     const edited = taskFrom(requirePresent(task));
-    warnAboutJsonLoss(edited.type, "data", changes.data);
+    warnAboutJsonLoss(edited.type, "data", changes.data ?? changes.jobData);
     return edited;
   }
 

@@ -198,6 +198,7 @@ function entryText(index: string, term: string): string {
 
 interface EditOptions extends ClientOptions {
   readonly data?: string;
+  readonly jobData?: string;
   readonly priority?: string;
   readonly delay?: number;
   readonly runAt?: string;
@@ -208,6 +209,12 @@ export function editCommands(): readonly Command[] {
     clientCommand("edit", "change the data, priority or start time of a waiting task")
       .argument("<id>", ID_HELP)
       .option("--data <data>", "new data as JSON; anything else is sent as a string")
+      .addOption(
+        new Option(
+          "--job-data <data>",
+          "new data of a BullMQ or Celery job; keeps its name and options",
+        ).conflicts("data"),
+      )
       .option("--priority <priority>", "high, normal, low or 0 to 9 (9 first)")
       .duration("--delay <time>", "start this long from now; 0 starts it now")
       .addOption(
@@ -224,12 +231,13 @@ export function editCommands(): readonly Command[] {
 }
 
 async function editTask(id: string, options: EditOptions): Promise<void> {
-  const { data, priority, delay, runAt } = options;
-  if ([data, priority, delay, runAt].every((value) => value === undefined)) {
+  const { data, jobData, priority, delay, runAt } = options;
+  if ([data, jobData, priority, delay, runAt].every((value) => value === undefined)) {
     throw usageError("specify --data, --priority, --delay or --run-at");
   }
   const body = {
     data: data === undefined ? undefined : parseData(data),
+    jobData: jobData === undefined ? undefined : parseData(jobData),
     priority: priority === undefined ? undefined : parsePriority(priority),
     delayMs: delay,
     runAt,

@@ -6,7 +6,6 @@ import { showNotice } from "../../components/confirm.js";
 import { refetchAll } from "../../state/responses.js";
 import { call } from "../../state/calls.js";
 import { parseDurationField, fieldText, parseJsonField } from "../form-fields.js";
-import { editOfOwnData } from "../../../contract/jobs.js";
 import { dataOf } from "./submission.js";
 import { Button } from "../../components/button.js";
 import { useSubmit } from "../../components/hooks.js";
@@ -25,7 +24,7 @@ export function EditDialog({ task: latest, onClose }: TaskDialogProps) {
       fieldText(fields, name),
     );
     const changes = {
-      ...(text !== data && { data: editOfOwnData(task, parseJsonField("data", text ?? "")) }),
+      ...(text !== data && { [task.job ? "jobData" : "data"]: parseJsonField("data", text ?? "") }),
       ...(Number(priority) !== task.priority && { priority: Number(priority) }),
       ...(delay ? { delayMs: parseDurationField("Start in", delay) } : {}),
       ...(runAt ? { runAt: new Date(runAt).toISOString() } : {}),

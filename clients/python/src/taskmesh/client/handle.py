@@ -131,6 +131,7 @@ class Handle(Generic[R]):
         self,
         *,
         data: Any = ...,
+        job_data: Any = ...,
         priority: Priority | None = None,
         delay: Duration | None = None,
         run_at: datetime | None = None,
@@ -138,20 +139,23 @@ class Handle(Generic[R]):
         """Changes the given fields of a task that is neither running nor finished.
 
         :param data: replaces all data; for a Python task, a dict of its arguments by name
+        :param job_data: replaces only the own data of a BullMQ or Celery job
         :param delay: counted from now
         :raises RefusedError: "not_editable", "already_ended"
         """
-        return self._connection.run(self._edit(self._edit_request(data, priority, delay, run_at)))
+        request = self._edit_request(data, job_data, priority, delay, run_at)
+        return self._connection.run(self._edit(request))
 
     async def aedit(
         self,
         *,
         data: Any = ...,
+        job_data: Any = ...,
         priority: Priority | None = None,
         delay: Duration | None = None,
         run_at: datetime | None = None,
     ) -> TaskInfo:
-        request = self._edit_request(data, priority, delay, run_at)
+        request = self._edit_request(data, job_data, priority, delay, run_at)
         return await self._connection.arun(self._edit(request))
 
     async def _delete(self) -> None:
@@ -205,14 +209,20 @@ class Handle(Generic[R]):
             return SendEventRequest(id=self.id, name=name, value=text)
 
     def _edit_request(
-        self, data: Any, priority: Priority | None, delay: Duration | None, run_at: datetime | None
+        self,
+        data: Any,
+        job_data: Any,
+        priority: Priority | None,
+        delay: Duration | None,
+        run_at: datetime | None,
     ) -> EditTaskRequest:
         request = EditTaskRequest(id=self.id)
-        if data is not ...:
-            try:
-                request.data = json_of(data)
-            except ValueError as error:
-                raise invalid("data", f"cannot be sent: {error}") from error
+        for field, value in (("data", data), ("job_data", job_data)):
+            if value is not ...:
+                try:
+                    setattr(request, field, json_of(value))
+                except ValueError as error:
+                    raise invalid(field, f"cannot be sent: {error}") from error
         if priority is not None:
             with converting("priority", priority, '0 to 9, "high", "normal" or "low"'):
                 request.priority = wire_priority(priority)
@@ -225,6 +235,8 @@ class Handle(Generic[R]):
         return request
 
     async def _edit(self, request: EditTaskRequest) -> TaskInfo:
+        if request.HasField("job_data"):
+            await self._connection.require_version("job_data")
         response = await self._connection.change(lambda node: node.tasks.EditTask, request)
         return TaskInfo.of(response.task)
 
