@@ -89,7 +89,7 @@ describe.skipIf(chromiumPath === undefined)(
       );
       expect(await window.accessibilityViolations()).toEqual([]);
       await window.close();
-    }, 60_000);
+    });
 
     test("per-key limits and retention are edited, and survive a change to another limit", async () => {
       const rate = { count: 10, perMs: 2_000, burst: 7 };
@@ -126,7 +126,7 @@ describe.skipIf(chromiumPath === undefined)(
         retention: { ...limits.retention, deadMs: 604_800_000 },
       });
       await window.close();
-    }, 60_000);
+    });
 
     test.for([
       ["window", { fixedWindow: true }, { fixedWindow: true }],
@@ -163,7 +163,7 @@ describe.skipIf(chromiumPath === undefined)(
       await expect.poll(() => page.getByLabel("Concurrency key").inputValue()).toBe("acme & co");
       await expect.poll(() => page.getByRole("row").filter({ hasText: "process" }).count()).toBe(1);
       await window.close();
-    }, 60_000);
+    });
 
     test("a queue's last hour is charted, with the values in the legend", async () => {
       const window = await fixture.browser.open("mesh");
@@ -181,7 +181,7 @@ describe.skipIf(chromiumPath === undefined)(
       await chart.locator(".u-over").hover({ position: { x: width - 1, y: 20 } });
       await chart.getByText(/:07$/).waitFor();
       await window.close();
-    }, 60_000);
+    });
 
     test("dead letters are grouped by error, and a group is retried together", async () => {
       const shop = path.join(folder, "shop");
@@ -214,7 +214,7 @@ describe.skipIf(chromiumPath === undefined)(
         return tasks.every(({ status }) => status === "completed");
       });
       await window.close();
-    }, 60_000);
+    });
 
     test("a schedule is created with a preview of its runs, then paused, run and deleted", async () => {
       const window = await fixture.browser.open("schedules?new=yes");
@@ -244,7 +244,7 @@ describe.skipIf(chromiumPath === undefined)(
 
       await page.getByText("No schedules yet.").waitFor();
       await window.close();
-    }, 60_000);
+    });
 
     test("editing a schedule keeps every other field and an operator's pause", async () => {
       const { http } = fixture.mesh;
@@ -271,7 +271,7 @@ describe.skipIf(chromiumPath === undefined)(
       await page.getByRole("button", { name: "Save", exact: true }).click();
       await page.getByText("run once", { exact: true }).waitFor();
       await window.close();
-    }, 60_000);
+    });
 
     test("an interval schedule with a run limit and a colon in its name is created and finishes", async () => {
       const window = await fixture.browser.open("schedules?new=yes");
@@ -295,7 +295,7 @@ describe.skipIf(chromiumPath === undefined)(
       await page.getByRole("row").filter({ hasText: "app:twice" }).getByText("finished").waitFor();
       await page.getByText("0 of 2 runs left").waitFor();
       await window.close();
-    }, 60_000);
+    });
 
     test("a schedule shows its skipped runs and links to its last submitted task", async () => {
       const { http } = fixture.mesh;
@@ -312,7 +312,7 @@ describe.skipIf(chromiumPath === undefined)(
       await page.getByRole("heading", { name: "Submitted with" }).waitFor();
       await http.expectOk("DELETE", "/schedules/skipping");
       await window.close();
-    }, 60_000);
+    });
 
     test("a queue beyond the first 50 has its own rates", async () => {
       const items = Array.from({ length: 50 }, (_, at) => ({ type: "process", queue: `z${at}` }));

@@ -69,7 +69,7 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
     await page.getByRole("region", { name: "Result" }).getByText('"sent": "grace"').waitFor();
     expect(await window.accessibilityViolations()).toEqual([]);
     await window.close();
-  }, 60_000);
+  });
 
   test("a debounced task is submitted, edited and deleted", async () => {
     const { http } = fixture.mesh;
@@ -207,5 +207,5 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
     await page.getByText("1 task cancelled.").waitFor();
     expect((await fixture.mesh.http.task(id)).status).toBe("cancelled");
     await window.close();
-  }, 60_000);
+  });
 });

@@ -59,4 +59,4 @@ test("a node that cannot write exits with one line that names the directory and 
       /data\/nodes\/n1 could not be written .*: raise the file size limit/,
     ) as string,
   });
-}, 60_000);
+});

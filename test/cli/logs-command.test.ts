@@ -55,4 +55,4 @@ test("results, retry and cancel pass their flags to the gateway", async () => {
     "/tasks/01TASK/retry?dependents=true",
     "/tasks/01TASK?descendants=true",
   ]);
-}, 60_000);
+});

@@ -65,4 +65,4 @@ test("up lists the sentinels that it tried if none responds", async () => {
 
   expect(code).toBe(1);
   expect(stderr).toContain("Redis of the group mymaster (sentinels 127.0.0.1:1) is unreachable");
-}, 60_000);
+});

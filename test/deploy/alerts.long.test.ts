@@ -87,7 +87,7 @@ describe.skipIf(spawnSync("prometheus", ["--version"]).status !== 0)(
     }, 120_000);
     afterAll(async () => {
       for (const cleanup of cleanups.toReversed()) await cleanup();
-    }, 60_000);
+    });
 
     test("a healthy mesh is scraped and has no critical alert", async () => {
       await expect

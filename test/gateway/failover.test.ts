@@ -236,7 +236,7 @@ describe("a read that waits", () => {
       .filter((node) => node !== partitioned)
       .flatMap(({ reads }) => reads);
     expect(next?.waitMs).toBeGreaterThan(0);
-  }, 20_000);
+  });
 });
 
 describe("a gateway whose clock is far from log time", () => {

@@ -43,7 +43,7 @@ test("authenticates with a TLS certificate", { timeout: RUN_TIMEOUT_MS }, async 
   onTestFinished(async () => {
     await tlsMesh.close();
     certificates.remove();
-  }, 60_000);
+  });
 
   await python.run(["pytest", "--quiet", "tests/test_tls.py"], variables);
 });

@@ -26,7 +26,7 @@ beforeAll(async () => {
 afterAll(async () => {
   await mesh.close();
   tokens.remove();
-}, 60_000);
+});
 
 const get = <T>(path: string): Promise<T> => mesh.http.expectOk("GET", path);
 const setWait = (queue: string, workerWaitMs: number): Promise<unknown> =>

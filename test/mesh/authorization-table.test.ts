@@ -62,7 +62,7 @@ describe("a mesh with certificates and tokens", () => {
     });
     const gateway = { clients: "certified", retryForMs: 15_000 };
     mesh = await startMesh({ nodes: 1, certificates, tokens, gateway });
-  }, 60_000);
+  });
 
   afterAll(async () => {
     await mesh.close();

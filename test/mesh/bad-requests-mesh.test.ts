@@ -10,7 +10,7 @@ import { startMesh, type TestMesh } from "../support/start-mesh.js";
 let mesh: TestMesh;
 beforeAll(async () => {
   mesh = await startMesh();
-}, 60_000);
+});
 afterAll(() => mesh.close(), 60_000);
 
 /** Returns the message of a call's INVALID_ARGUMENT error. */

@@ -19,7 +19,7 @@ describe("five nodes that start simultaneously on an empty Redis", () => {
   let mesh: TestMesh;
   beforeAll(async () => {
     mesh = await startMesh({ nodes: 5 });
-  }, 60_000);
+  });
   afterAll(() => mesh.close(), 60_000);
 
   test("form exactly one mesh with one leader and all five as members", async () => {
@@ -71,11 +71,11 @@ describe("a node with the state of one mesh", () => {
   beforeAll(async () => {
     mesh = await startMesh({ nodes: 1 });
     otherMesh = await startMesh({ nodes: 1 });
-  }, 60_000);
+  });
   afterAll(async () => {
     await mesh.close();
     await otherMesh.close();
-  }, 60_000);
+  });
 
   test("rejects another mesh's registry and names both meshes in one line", async () => {
     const { meshId } = await clusterAt(mesh, "n1");

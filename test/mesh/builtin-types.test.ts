@@ -30,4 +30,4 @@ test("without built-in types, tasks wait for the application's worker", async ()
   await worker.start();
 
   expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ result: "from the application" });
-}, 60_000);
+});

@@ -27,7 +27,7 @@ let mesh: TestMesh;
 const useMesh = (options: Parameters<typeof startMesh>[0]) => {
   beforeAll(async () => {
     mesh = await startMesh({ ownLinks: true, ...options });
-  }, 60_000);
+  });
   afterAll(() => mesh.close(), 60_000);
 };
 
@@ -59,7 +59,7 @@ const setRuleAt = (id: string, rule: Partial<LinkRule>, hereOnly = false) =>
     hereOnly,
   });
 
-describe("with chaos enabled", { timeout: 90_000 }, () => {
+describe("with chaos enabled", () => {
   useMesh({});
 
   test("a cut between leader and follower applies at both ends, is reported and heals automatically", async () => {
@@ -186,7 +186,7 @@ describe("with chaos enabled", { timeout: 90_000 }, () => {
   });
 });
 
-describe("with chaos disabled", { timeout: 60_000 }, () => {
+describe("with chaos disabled", () => {
   useMesh({ nodes: 1, chaos: { enabled: false } });
 
   test("every call is rejected with the name of the setting", async () => {

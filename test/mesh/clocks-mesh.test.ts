@@ -9,7 +9,7 @@ const DAY_MS = 86_400_000;
 let mesh: TestMesh;
 beforeAll(async () => {
   mesh = await startMesh();
-}, 60_000);
+});
 afterEach(async () => {
   for (const id of mesh.nodes.keys()) mesh.clocksOf(id).aheadMs = 0;
   await mesh.waitUntilHealthy();
@@ -47,7 +47,7 @@ async function expectTimersWork(name: string): Promise<void> {
   await mesh.http.expectOk("DELETE", `/schedules/${name}`);
 }
 
-describe("a leader whose clock is set", { timeout: 60_000 }, () => {
+describe("a leader whose clock is set", () => {
   test("400 days ahead loses no task or key, delays nothing and is reported", async () => {
     const leader = await mesh.leader();
     const retained = await runTask({ idempotencyKey: "kept" });
@@ -70,7 +70,7 @@ describe("a leader whose clock is set", { timeout: 60_000 }, () => {
   });
 });
 
-describe("a node whose clock is wrong", { timeout: 60_000 }, () => {
+describe("a node whose clock is wrong", () => {
   test("uses the other nodes' clocks when it becomes leader", async () => {
     const next = await mesh.follower();
     mesh.clocksOf(next).aheadMs = 400 * DAY_MS;

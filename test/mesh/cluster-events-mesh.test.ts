@@ -9,11 +9,11 @@ let client: EventClient;
 beforeAll(async () => {
   mesh = await startMesh();
   client = new EventClient(`${mesh.http.url}/events?only=cluster`);
-}, 60_000);
+});
 afterAll(async () => {
   client.close();
   await mesh.close();
-}, 60_000);
+});
 
 const waitForState = (
   label: string,
@@ -22,7 +22,7 @@ const waitForState = (
 const activeMemberIds = ({ members }: ClusterEvent): string[] =>
   members.filter(({ state }) => state === "active").map(({ id }) => id);
 
-describe("cluster events", { timeout: 90_000 }, () => {
+describe("cluster events", () => {
   test("begin with the mesh's current state", async () => {
     const state = await waitForState(
       "all three members are active",

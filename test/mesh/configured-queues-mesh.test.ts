@@ -6,7 +6,7 @@ import { startMesh, type TestMesh } from "../support/start-mesh.js";
 let mesh: TestMesh;
 beforeAll(async () => {
   mesh = await startMesh({ nodes: 1 });
-}, 60_000);
+});
 afterAll(() => mesh.close(), 60_000);
 
 /**
@@ -43,4 +43,4 @@ test("configured limits apply when they change, and runtime limits hold until th
     ...runtimeLimits,
     concurrency: 4,
   });
-}, 60_000);
+});

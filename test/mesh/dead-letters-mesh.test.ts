@@ -22,7 +22,7 @@ beforeAll(async () => {
   mesh = await startMesh({
     retention: { completed: { maxCount: 5 }, cancelled: { maxAgeMs: 500 } },
   });
-}, 60_000);
+});
 afterAll(() => mesh.close(), 60_000);
 
 /** Creates `count` tasks in a queue that fail with a non-retryable error. */

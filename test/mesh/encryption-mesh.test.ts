@@ -25,12 +25,12 @@ let mesh: TestMesh;
 beforeAll(async () => {
   rotateKey();
   mesh = await startMesh({ raft: COMPACTING, encryption: { keysFile } });
-}, 60_000);
+});
 afterEach(() => Promise.all(workers.splice(0).map((worker) => worker.stop())));
 afterAll(async () => {
   await mesh.close();
   rmSync(folder, { recursive: true, force: true });
-}, 60_000);
+});
 
 /** Makes a new key the active encryption key. */
 function rotateKey(): string {
@@ -164,7 +164,7 @@ test("payloads are encrypted on disk and in Redis, and readable by authorized ca
   // As a control, check that the search finds unencrypted data.
   expect(filesWith(logging.id, dataDir).length).toBeGreaterThan(0);
   expect(filesWith(logging.id, redis).length).toBeGreaterThan(0);
-}, 90_000);
+});
 
 test("the tasks of an atomic batch are encrypted", async () => {
   const item = { type: "process", data: SECRET, metadata: { note: SECRET }, uniqueKey: "atomic" };
@@ -212,7 +212,7 @@ test("tasks that are pending during a key rotation run with their original data"
     { output: "Processed: before" },
     ...ids.slice(1).map(() => ({ output: "Processed: after" })),
   ]);
-}, 60_000);
+});
 
 test("a node without the key reports it, runs no unreadable task and loses nothing", async () => {
   const yearly = { cron: "@yearly", task: { type: "process", data: SECRET } };
@@ -263,4 +263,4 @@ test("a node without the key reports it, runs no unreadable task and loses nothi
   expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ result: "Hello, Ada" });
   expect(await mesh.http.expectOk("DELETE", "/schedules/yearly")).toMatchObject(yearly);
   await mesh.waitUntilHealthy();
-}, 90_000);
+});

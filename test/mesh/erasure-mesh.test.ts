@@ -25,12 +25,12 @@ beforeAll(async () => {
   await redis.config("SET", "rdbcompression", "no");
   [, redisFolder = ""] = await redis.config("GET", "dir");
   keptId = await submitDelayed({ to: KEPT });
-}, 60_000);
+});
 
 afterAll(async () => {
   redis.disconnect();
   await mesh.close();
-}, 60_000);
+});
 
 function holdersOf(text: string): string[] {
   return EVERYWHERE.filter((id) => {
@@ -93,7 +93,7 @@ test("compaction erases every copy, and names a member that is down", async () =
   await mesh.ready(NODES.length);
   expect(await compact()).toMatchObject({ done: true, redisRewritten: true });
   expect([holdersOf(text), holdersOf(KEPT)]).toEqual([[], EVERYWHERE]);
-}, 60_000);
+});
 
 test("an idle mesh erases what was deleted before it restarted, and keeps the rest", async () => {
   const text = "alan@example.com";
@@ -110,4 +110,4 @@ test("an idle mesh erases what was deleted before it restarted, and keeps the re
   const kept = await waitFor("Redis is rebuilt", () => mesh.http.task(keptId));
   expect(kept).toMatchObject({ status: "scheduled", data: { to: KEPT } });
   expect(await mesh.contradictions()).toEqual([]);
-}, 60_000);
+});

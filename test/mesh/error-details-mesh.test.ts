@@ -59,7 +59,7 @@ beforeAll(async () => {
 afterAll(async () => {
   await worker.stop();
   await mesh.close();
-}, 60_000);
+});
 
 async function runTask(queue: string, type: string, data?: object): Promise<TaskJson> {
   const { id } = await mesh.http.submit({ queue, type, data, maxAttempts: 1 });

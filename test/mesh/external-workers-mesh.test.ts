@@ -12,7 +12,7 @@ const logLines: LogLine[] = [];
 beforeAll(async () => {
   // Long enough for a worker to keep its lease while it moves to another node on a busy machine.
   mesh = await startMesh({ worker: { leaseMs: 3_000 } });
-}, 60_000);
+});
 afterEach(() => Promise.all(workers.splice(0).map((worker) => worker.stop())));
 afterAll(() => mesh.close(), 60_000);
 

@@ -112,13 +112,13 @@ beforeAll(async () => {
     handlers: { shareScoped: share },
   });
   await Promise.all([worker.start(), mailWorker.start()]);
-}, 60_000);
+});
 
 afterAll(async () => {
   await Promise.all([worker.stop(), mailWorker.stop()]);
   await mesh.close();
   tokens.remove();
-}, 60_000);
+});
 
 function submitAll(items: Partial<SubmitTaskRequest>[], token?: string): Promise<string[]> {
   const client = new TaskServiceClient(mesh.addressOf("n1"), credentials.createInsecure());
@@ -247,7 +247,7 @@ test("lists, pages and cancels more descendants than fit in one entry", async ()
   expect([...page.results, ...rest.results].map(({ id }) => id)).toEqual(children);
   expect(rest.nextCursor).toBeNull();
   expect(await mesh.contradictions()).toEqual([]);
-}, 60_000);
+});
 
 const statusesOf = (ids: string[]): Promise<string[]> =>
   Promise.all(ids.map(async (id) => (await readTask(id)).status));
@@ -311,7 +311,7 @@ test("a parent that is cancelled while submitting completes every child after a 
 
   expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ result: 1_500 });
   expect(await mesh.contradictions()).toEqual([]);
-}, 60_000);
+});
 
 test.each(["default", "albums"])(
   "a parent keeps its ordered key while its children run in %s",

@@ -21,7 +21,7 @@ const connections: { destroy(): void }[] = [];
 beforeAll(async () => {
   // The nodes and the flooding clients share one event loop here.
   mesh = await startMesh({ raft: { electionTicks: 150 } });
-}, 60_000);
+});
 afterEach(() => {
   for (const one of connections.splice(0)) one.destroy();
 });

@@ -17,12 +17,12 @@ const workers: RawWorker[] = [];
 
 beforeAll(async () => {
   mesh = await startMesh({ tokens });
-}, 60_000);
+});
 afterAll(async () => {
   for (const rawWorker of workers) rawWorker.close();
   await mesh.close();
   tokens.remove();
-}, 60_000);
+});
 
 function connectRawWorker(node: string, token: string, assigned: TaskToRun[] = []): RawWorker {
   const raw = new RawWorker(mesh.addressOf(node), (task) => void assigned.push(task), token);

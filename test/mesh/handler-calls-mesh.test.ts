@@ -30,11 +30,11 @@ beforeAll(async () => {
     },
   });
   await worker.start();
-}, 60_000);
+});
 afterAll(async () => {
   await worker.stop();
   await mesh.close();
-}, 60_000);
+});
 
 describe("context.submit", () => {
   test.each(["family", "family-in-thread", "family-outside"])(

@@ -23,7 +23,7 @@ beforeAll(async () => {
         withTokenHeader(fetch, () => Promise.resolve(token)),
       ),
   ) as [MeshHttp, MeshHttp];
-}, 60_000);
+});
 
 afterAll(async () => {
   await mesh.close();

@@ -13,7 +13,7 @@ import { waitFor } from "../support/wait-for.js";
 let mesh: TestMesh;
 beforeAll(async () => {
   mesh = await startMesh({ raft: { electionTicks: 150 } });
-}, 60_000);
+});
 afterAll(() => mesh.close(), 60_000);
 
 async function sendUntilDisconnected(message: Partial<RaftMessage>): Promise<ServiceError> {

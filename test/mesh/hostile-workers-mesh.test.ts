@@ -12,7 +12,7 @@ const workers: RawWorker[] = [];
 
 beforeAll(async () => {
   mesh = await startMesh();
-}, 60_000);
+});
 afterEach(() => {
   for (const worker of workers.splice(0)) worker.close();
 });

@@ -45,5 +45,5 @@ describe.skipIf(!hasLoopback)("a mesh on ::1 (needs IPv6 on the loopback interfa
       await gateway.stop();
       await mesh.close();
     }
-  }, 60_000);
+  });
 });

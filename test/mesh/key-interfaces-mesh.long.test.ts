@@ -26,7 +26,7 @@ beforeAll(async () => {
 afterAll(async () => {
   await client.close();
   await mesh.close();
-}, 60_000);
+});
 
 const putQueue = (name: string, body: object): Promise<QueueJson> =>
   mesh.http.expectOk("PUT", `/queues/${name}`, body);
@@ -153,7 +153,7 @@ test("a handler sees the key of a submitted or scheduled task", async () => {
 
   await expect.poll(() => seen).toEqual(new Set([undefined, "direct", "scheduled"]));
   await client.schedules.delete("keyed");
-}, 60_000);
+});
 
 test("the CLI sets, keeps and removes a rule", async () => {
   await runCli("queue set cli --key-concurrency 1 --key-rate 5/s --key-burst 3 --key-ordered");
@@ -164,11 +164,11 @@ test("the CLI sets, keeps and removes a rule", async () => {
   expect((await runCli("queue set cli --key-burst 3")).stderr).toContain("needs --key-rate");
   await runCli("queue set cli --clear-key-limits");
   expect((await client.queues.get("cli")).perKey).toBeNull();
-}, 60_000);
+});
 
 test("the CLI submits, schedules and selects by key", async () => {
   await runCli("submit process --delay 1h --concurrency-key cli");
   expect((await runCli("tasks cancel --concurrency-key cli --yes")).stdout).toBe("1 cancelled\n");
   await runCli("schedule cli --cron @yearly --type process --concurrency-key cli");
   expect((await client.schedules.get("cli")).task.concurrencyKey).toBe("cli");
-}, 60_000);
+});

@@ -11,7 +11,7 @@ const KEYS = ["a", "b", "c"];
 let mesh: TestMesh;
 beforeAll(async () => {
   mesh = await startMesh();
-}, 60_000);
+});
 afterAll(() => mesh.close(), 60_000);
 
 /** Submits `count` tasks for each key. Later tasks have a higher priority. */

@@ -8,7 +8,7 @@ import { waitFor } from "../support/wait-for.js";
 let mesh: TestMesh;
 beforeAll(async () => {
   mesh = await startMesh();
-}, 60_000);
+});
 afterAll(() => mesh.close(), 60_000);
 
 const submit = (fields: Readonly<Record<string, unknown>>) =>
@@ -219,7 +219,7 @@ describe("a task with dependencies", () => {
     await waitFor("all dependents have completed", async () => {
       return (await mesh.http.tasksOf("fan", "completed")).length === items.length;
     });
-  }, 60_000);
+  });
 });
 
 describe("progress", () => {

@@ -23,7 +23,7 @@ interface Target {
 let mesh: TestMesh;
 beforeAll(async () => {
   mesh = await startMesh();
-}, 60_000);
+});
 afterAll(() => mesh.close(), 60_000);
 
 async function fetchText(url: string): Promise<string> {
@@ -219,5 +219,5 @@ describe("the metrics of a mesh", () => {
       await exited;
       rmSync(folder, { recursive: true, force: true });
     }
-  }, 60_000);
+  });
 });

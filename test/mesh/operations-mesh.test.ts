@@ -9,7 +9,7 @@ import { startMesh, type TestMesh } from "../support/start-mesh.js";
 let mesh: TestMesh;
 beforeAll(async () => {
   mesh = await startMesh();
-}, 60_000);
+});
 afterAll(() => mesh.close(), 60_000);
 
 const send = (method: string, path: string, key: string, body?: unknown) =>

@@ -10,11 +10,11 @@ let client: EventClient;
 beforeAll(async () => {
   mesh = await startMesh();
   client = new EventClient(`${mesh.http.url}/overview`);
-}, 60_000);
+});
 afterAll(async () => {
   client.close();
   await mesh.close();
-}, 60_000);
+});
 
 const waitForFrame = (label: string, matches: (frame: Frame) => boolean): Promise<Frame> =>
   waitFor(label, () => client.frames.slice(-1).find(matches), 30_000);
@@ -25,7 +25,7 @@ const waitForEvent = (
 
 const isAfterTerm = (one: OverviewEvent, term: number): boolean => (one.term ?? 0) > term;
 
-describe("the overview", { timeout: 90_000 }, () => {
+describe("the overview", () => {
   test("shows each node's own status, the links between them and the counts", async () => {
     const leader = await mesh.leader();
     await mesh.submitMany(3, { type: "note" });

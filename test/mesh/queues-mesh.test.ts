@@ -20,7 +20,7 @@ const MAX_START_DELAY_MS = 1_000;
 let mesh: TestMesh;
 beforeAll(async () => {
   mesh = await startMesh();
-}, 60_000);
+});
 afterAll(() => mesh.close(), 60_000);
 
 const putQueue = (name: string, body: unknown) =>

@@ -9,7 +9,7 @@ import { waitFor } from "../support/wait-for.js";
 let mesh: TestMesh;
 beforeAll(async () => {
   mesh = await startMesh();
-}, 60_000);
+});
 afterAll(() => mesh.close(), 60_000);
 
 /** An endless stream, and a call that only `taskmesh up` supports. */

@@ -24,7 +24,7 @@ const runs: Run[] = [];
 
 beforeAll(async () => {
   mesh = await startMesh({ nodes: 1 });
-}, 60_000);
+});
 
 afterEach(() => {
   for (const worker of workers.splice(0)) worker.close();
@@ -149,7 +149,7 @@ test("a resumable task is replayed if its worker disconnects, even if the leader
   await complete(await nextRun(run.taskId));
   expect(await statusOf(settled)).toBe("scheduled");
   expect(await mesh.contradictions()).toEqual([]);
-}, 60_000);
+});
 
 test("two parents wait for one child with a unique key, which runs once", async () => {
   await attachWorker("sharing", 3);

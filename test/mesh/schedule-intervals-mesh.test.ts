@@ -21,11 +21,11 @@ let client: Client;
 beforeAll(async () => {
   mesh = await startMesh();
   client = await connect({ nodes: mesh.addressOf("n1"), timeoutMs: 50_000 });
-}, 60_000);
+});
 afterAll(async () => {
   await client.close();
   await mesh.close();
-}, 60_000);
+});
 
 /** Resends the call while the mesh is unavailable: leaders change on a busy machine. */
 function call<T>(method: string, path: string, body?: unknown, key: string = randomUUID()) {
@@ -75,7 +75,7 @@ async function runNow(name: string, key: string): Promise<{ status: number; task
   return { status, task: body };
 }
 
-describe("an interval", { timeout: 90_000 }, () => {
+describe("an interval", () => {
   test("fires exactly `limit` times, in phase, through edits and a lost leader", async () => {
     const definition = { everyMs: 150, limit: 16, task: { ...task, queue: "limited" } };
     const { nextAt } = await putSchedule("app:limited", definition);
@@ -150,7 +150,7 @@ describe("an interval", { timeout: 90_000 }, () => {
   });
 });
 
-describe("an edit", { timeout: 60_000 }, () => {
+describe("an edit", () => {
   const options = { keyScope: "queue", retention: { completedMs: 5, deadMs: null } };
   const fullDefinition = {
     everyMs: HOUR_MS,
@@ -204,7 +204,7 @@ describe("an edit", { timeout: 60_000 }, () => {
   });
 });
 
-describe("run now", { timeout: 90_000 }, () => {
+describe("run now", () => {
   test("submits one task for a paused schedule, even if it is resent to another leader", async () => {
     const stored = await putSchedule("manual", { ...yearly, paused: true, limit: 1 });
 
@@ -240,7 +240,7 @@ describe("run now", { timeout: 90_000 }, () => {
   });
 });
 
-describe("sync", { timeout: 60_000 }, () => {
+describe("sync", () => {
   test("creates, updates and deletes the owner's schedules, and keeps their progress", async () => {
     const unchanged = { everyMs: HOUR_MS, limit: 5, task };
     await putSchedule("by-hand", yearly);

@@ -26,7 +26,7 @@ interface ScheduleList {
 let mesh: TestMesh;
 beforeAll(async () => {
   mesh = await startMesh();
-}, 60_000);
+});
 afterAll(() => mesh.close(), 60_000);
 
 const cronSchedule = (cron: string, queue: string) => ({ cron, task: { type: "process", queue } });
@@ -38,7 +38,7 @@ const deleteSchedule = (name: string) =>
 const postAction = (name: string, action: "pause" | "resume") =>
   mesh.http.call<ScheduleView & ProblemView>("POST", `/schedules/${name}/${action}`);
 
-describe("schedules", { timeout: 60_000 }, () => {
+describe("schedules", () => {
   test("submit each occurrence once across a leadership transfer and a node failure", async () => {
     expect((await putSchedule("ticking", cronSchedule("* * * * * *", "ticking"))).status).toBe(201);
     const fired = (count: number) =>

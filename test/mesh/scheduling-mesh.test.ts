@@ -12,7 +12,7 @@ describe("a mesh with one slot", () => {
   let mesh: TestMesh;
   beforeAll(async () => {
     mesh = await startMesh({ nodes: 1, worker: { concurrency: 1 } });
-  }, 60_000);
+  });
   afterAll(() => mesh.close(), 60_000);
 
   test("runs tasks by priority, and in FIFO order within a priority", async () => {
@@ -48,7 +48,7 @@ describe("a mesh of three nodes", () => {
   beforeAll(async () => {
     // Service times are kept per term, so a stall of the machine must not cause an election.
     mesh = await startMesh({ raft: { electionTicks: 150 } });
-  }, 60_000);
+  });
   afterAll(() => mesh.close(), 60_000);
 
   test("spreads 300 tasks evenly, to within 20%", async () => {

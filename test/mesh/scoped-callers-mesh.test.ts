@@ -44,7 +44,7 @@ beforeAll(async () => {
   foreignTask = await mesh.http.submit({ ...DELAYED_TASK, queue: "reports", data: "foreign" });
   const task = { type: "process", queue: "reports" };
   await mesh.http.expectOk("PUT", "/schedules/nightly", { cron: "0 0 1 1 *", task });
-}, 60_000);
+});
 
 afterAll(async () => {
   await mesh.close();

@@ -18,7 +18,7 @@ interface StatisticsView {
 let mesh: TestMesh;
 beforeAll(async () => {
   mesh = await startMesh();
-}, 60_000);
+});
 afterAll(() => mesh.close(), 60_000);
 
 const fromGateway = () => mesh.http.expectOk<StatisticsView>("GET", "/statistics");

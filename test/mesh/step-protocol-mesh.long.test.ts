@@ -62,7 +62,7 @@ beforeAll(async () => {
   await waitFor("the worker has a lease", () =>
     worker.received.some(({ $case }) => $case === "lease"),
   );
-}, 60_000);
+});
 
 afterAll(async () => {
   vi.unstubAllEnvs();
@@ -72,7 +72,7 @@ afterAll(async () => {
   await receiver.close();
   tokens.remove();
   rmSync(folder, { recursive: true, force: true });
-}, 60_000);
+});
 
 type Send<T> = (metadata: Metadata, done: (error: Error | null, response: T) => void) => void;
 
@@ -185,7 +185,7 @@ test("a waiting task frees its slot, and resumes with its steps after Redis is w
   expect(stored).toContain("charge");
   expect(stored).not.toContain("secret");
   expect(await mesh.contradictions()).toEqual([]);
-}, 60_000);
+});
 
 test("sleeps, timeouts and snoozes resume a task, and are traced without errors", async () => {
   const traceId = "ab".repeat(16);
@@ -219,7 +219,7 @@ test("sleeps, timeouts and snoozes resume a task, and are traced without errors"
   expect((await mesh.http.workers()).find(({ id }) => id.startsWith("raw"))).toMatchObject({
     failed: 0,
   });
-}, 60_000);
+});
 
 test("invalid writes are rejected one by one, and the valid ones are kept", async () => {
   const run = await startTask();
@@ -268,4 +268,4 @@ test("invalid writes are rejected one by one, and the valid ones are kept", asyn
   expect((await mesh.http.call("GET", `${url}/steps?cursor=x`)).body).toMatchObject({
     code: "invalid_cursor",
   });
-}, 60_000);
+});

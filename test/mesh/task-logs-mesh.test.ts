@@ -18,7 +18,7 @@ interface LogView {
 let mesh: TestMesh;
 beforeAll(async () => {
   mesh = await startMesh();
-}, 60_000);
+});
 afterAll(() => mesh.close(), 60_000);
 
 const logOf = (id: string, query = "") =>

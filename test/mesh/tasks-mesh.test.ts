@@ -8,7 +8,7 @@ import { waitFor } from "../support/wait-for.js";
 let mesh: TestMesh;
 beforeAll(async () => {
   mesh = await startMesh();
-}, 60_000);
+});
 afterAll(() => mesh.close(), 60_000);
 
 /** Starts a task whose handler runs until it is aborted. */

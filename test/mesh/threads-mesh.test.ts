@@ -10,7 +10,7 @@ const RAFT = { tickMs: 150 };
 let mesh: TestMesh;
 beforeAll(async () => {
   mesh = await startMesh({ raft: RAFT, worker: { leaseMs: LEASE_MS, threads: { max: 2 } } });
-}, 60_000);
+});
 afterAll(() => mesh.close(), 60_000);
 
 describe("a handler that never yields, in a thread", () => {

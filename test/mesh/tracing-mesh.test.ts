@@ -30,7 +30,7 @@ afterAll(async () => {
   vi.unstubAllEnvs();
   await mesh.close();
   await receiver.close();
-}, 60_000);
+});
 
 function newTrace(flags = "01"): { readonly traceId: string; readonly traceparent: string } {
   traceCount += 1;

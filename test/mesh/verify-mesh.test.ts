@@ -20,11 +20,11 @@ let redis: Redis;
 beforeAll(async () => {
   mesh = await startMesh();
   redis = new Redis(mesh.redis.url);
-}, 60_000);
+});
 afterAll(async () => {
   redis.disconnect();
   await mesh.close();
-}, 60_000);
+});
 
 const verify = (): Promise<VerifyResult> => mesh.http.expectOk("POST", "/cluster/verify");
 
@@ -35,7 +35,7 @@ async function startLongTask(): Promise<string> {
   return id;
 }
 
-describe("an audit of the mesh", { timeout: 60_000 }, () => {
+describe("an audit of the mesh", () => {
   test("finds no contradictions under load", async () => {
     const longTaskId = await startLongTask();
     const items = Array.from({ length: 300 }, (_, at) => ({ type: "hold", data: { ms: at % 50 } }));

@@ -39,7 +39,7 @@ let mesh: TestMesh;
 beforeAll(async () => {
   const worker = { concurrency: SLOTS, drainGraceMs: 0 };
   mesh = await startMesh({ nodes: 4, worker, tasks: { acceptUnknownTypes: true } });
-}, 60_000);
+});
 afterAll(() => mesh.close(), 60_000);
 
 const why = (id: string) => mesh.http.expectOk<WhyView>("GET", `/tasks/${id}/why`);

@@ -21,7 +21,7 @@ const stateOf = async (id: string): Promise<string | undefined> => {
 const waitForState = (id: string, state: string): Promise<true> =>
   waitFor(`${id} is ${state}`, async () => (await stateOf(id)) === state && true, 30_000);
 
-describe("node processes", { timeout: 90_000 }, () => {
+describe("node processes", () => {
   test("stay frozen until they are resumed or the duration expires", async () => {
     const id = await mesh.followerId();
     const pid = mesh.nodePid(id);

@@ -21,7 +21,7 @@ afterEach(() => Promise.all(workers.splice(0).map((worker) => worker.close())));
 afterAll(async () => {
   await mesh.close();
   journal.remove();
-}, 60_000);
+});
 
 async function attach(name: string, nodes: readonly string[]): Promise<ExternalWorkerProcess> {
   const worker = await ExternalWorkerProcess.start({

@@ -21,12 +21,12 @@ beforeAll(async () => {
 afterAll(async () => {
   await mesh.close();
   journal.remove();
-}, 60_000);
+});
 
 const currentTerm = async () => (await mesh.http.cluster()).leader?.term;
 const nodePids = () => mesh.nodeIds.map((id) => mesh.nodePid(id));
 
-describe("a handler that blocks the event loop", { timeout: 60_000 }, () => {
+describe("a handler that blocks the event loop", () => {
   test("runs once, causes no election and does not block other types, even on every node at once", async () => {
     await mesh.waitUntilHealthy();
     const termBefore = await currentTerm();
@@ -66,7 +66,7 @@ describe("a handler that blocks the event loop", { timeout: 60_000 }, () => {
   });
 });
 
-describe("a handler that exits its host", { timeout: 60_000 }, () => {
+describe("a handler that exits its host", () => {
   test("makes its task dead and degrades health, but kills no node", async () => {
     await mesh.waitUntilHealthy();
     const [termBefore, pidsBefore] = [await currentTerm(), nodePids()];
@@ -96,7 +96,7 @@ describe("a handler that exits its host", { timeout: 60_000 }, () => {
   });
 });
 
-describe("a handler that throws an unreadable value", { timeout: 60_000 }, () => {
+describe("a handler that throws an unreadable value", () => {
   test("fails its task normally", async () => {
     await mesh.waitUntilHealthy();
     const pidsBefore = nodePids();

@@ -26,7 +26,7 @@ beforeAll(async () => {
 afterAll(async () => {
   await client.close();
   await mesh.close();
-}, 60_000);
+});
 
 const runCli = (...args: string[]): Promise<ProcessResult> =>
   cli([...args, "--url", http.url, "--json"]);

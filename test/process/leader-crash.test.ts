@@ -18,7 +18,7 @@ beforeAll(async () => {
 }, 180_000);
 afterAll(async () => {
   await mesh.close();
-}, 60_000);
+});
 
 test("a killed leader is replaced before the election timeout", async () => {
   const killed = await mesh.leaderId();

@@ -29,7 +29,7 @@ beforeAll(async () => {
 afterAll(async () => {
   await mesh.close();
   journal.remove();
-}, 60_000);
+});
 
 /** Submits tasks, calls `injectFault` when half are acknowledged, and waits for the rest. */
 async function submitWithFault(queue: string, injectFault: () => Promise<void>) {
@@ -124,7 +124,7 @@ describe("a task that crashes every node that runs it", { timeout: 150_000 }, ()
   });
 });
 
-describe("a frozen node", { timeout: 60_000 }, () => {
+describe("a frozen node", () => {
   test("loses its task, aborts the handler when it resumes, and has its late result rejected", async () => {
     await mesh.waitUntilHealthy();
     const { id } = await mesh.http.submit({ type: "stubborn", data: { ms: 5_000 } });

@@ -14,7 +14,7 @@ test("a blocked host process dies with its node", { timeout: 120_000 }, async ()
   onTestFinished(async () => {
     await mesh.close();
     journal.remove();
-  }, 60_000);
+  });
   const { id } = await mesh.http.submit({ type: "block", data: { ms: 600_000 } });
   const { pid } = await waitFor("the handler starts", () => journal.of(id, "started")[0]);
   onTestFinished(() => {

@@ -24,7 +24,7 @@ afterEach(() => Promise.all(workers.splice(0).map((worker) => worker.close())));
 afterAll(async () => {
   await mesh.close();
   journal.remove();
-}, 60_000);
+});
 
 function launch(type: string, concurrency = 1): ExternalWorkerProcess {
   const worker = ExternalWorkerProcess.launch({

@@ -68,7 +68,7 @@ async function findContradictions(mesh: MeshProcess): Promise<readonly unknown[]
   return report.contradictions;
 }
 
-describe("the Redis that `up` starts", { timeout: 90_000 }, () => {
+describe("the Redis that `up` starts", () => {
   let mesh: MeshProcess;
   beforeAll(async () => {
     mesh = await MeshProcess.start();
@@ -161,7 +161,7 @@ describe("the Redis that `up` starts", { timeout: 90_000 }, () => {
   });
 });
 
-describe("an external Redis at REDIS_URL", { timeout: 90_000 }, () => {
+describe("an external Redis at REDIS_URL", () => {
   let mesh: MeshProcess;
   let redis: RedisServer;
   beforeAll(async () => {
@@ -171,7 +171,7 @@ describe("an external Redis at REDIS_URL", { timeout: 90_000 }, () => {
   afterAll(async () => {
     await mesh.close();
     await redis.stop();
-  }, 60_000);
+  });
 
   test("can be unavailable for a while, with no submission rejected and every task completed", async () => {
     const submitter = new SteadySubmitter(mesh, "redis-away");

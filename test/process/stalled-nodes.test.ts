@@ -19,14 +19,14 @@ beforeAll(async () => {
 afterAll(async () => {
   await mesh.close();
   journal.remove();
-}, 60_000);
+});
 
 const stallsOf = async (id: string) => {
   const worker = (await mesh.http.workers()).find((one) => one.id === id);
   return { stalls: worker?.stalls ?? 0, longestStallMs: worker?.longestStallMs ?? 0 };
 };
 
-describe("a node that is frozen for longer than the lease", { timeout: 60_000 }, () => {
+describe("a node that is frozen for longer than the lease", () => {
   test("is unreachable, loses its tasks when the lease expires, then aborts them and counts the stall", async () => {
     await mesh.waitUntilHealthy();
     const leader = await mesh.leaderId();

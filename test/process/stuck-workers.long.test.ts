@@ -19,7 +19,7 @@ afterEach(() => Promise.all(workers.splice(0).map((worker) => worker.close())));
 afterAll(async () => {
   await mesh.close();
   journal.remove();
-}, 60_000);
+});
 
 async function attach(name: string, types: readonly string[]): Promise<ExternalWorkerProcess> {
   const nodes = (await mesh.http.workers()).slice(0, 1).map(({ address }) => address);

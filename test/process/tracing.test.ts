@@ -27,7 +27,7 @@ afterAll(async () => {
   await mesh.close();
   await receiver.close();
   rmSync(folder, { recursive: true, force: true });
-}, 60_000);
+});
 
 /** Spans that belong to the same log entry may start in any order. */
 const spansNamed = (name: string): ReceivedSpan[] =>

@@ -19,7 +19,7 @@ beforeAll(async () => {
 afterAll(async () => {
   await mesh.close();
   rmSync(folder, { recursive: true });
-}, 60_000);
+});
 
 /** Returns the distinct results of enough tasks to reach every node. */
 async function distinctResults(type: string): Promise<ReadonlySet<unknown>> {
@@ -52,4 +52,4 @@ test("every node reloads a changed import without restarting", async () => {
   });
   expect(await distinctResults("more")).toEqual(new Set([1]));
   expect(mesh.nodeIds.map((id) => mesh.nodePid(id))).toEqual(pids);
-}, 60_000);
+});

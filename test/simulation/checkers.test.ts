@@ -16,7 +16,7 @@ const firstViolation = ({ createCore }: BrokenCore): SimulationResult | undefine
 
 describe("the simulator", () => {
   for (const broken of BROKEN_CORES) {
-    it(`catches a core that ${broken.bug}`, { timeout: 60_000 }, () => {
+    it(`catches a core that ${broken.bug}`, () => {
       const caught = firstViolation(broken);
       const { violation, seed } = caught ?? {};
       expect(violation, `not caught in ${MAX_SEEDS} seeds`).toBeDefined();

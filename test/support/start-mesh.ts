@@ -126,7 +126,7 @@ export class TestMesh {
     this.config = configSchema.parse({
       mesh: options.name ?? "test",
       chaos: { enabled: true, ...options.chaos },
-      redis: { commandTimeoutMs: 1_000, ...(options.redis?.settings ?? { url: redis.url }) },
+      redis: options.redis?.settings ?? { url: redis.url },
       nodes: { count: options.nodes ?? 3, dataDir: this.#folder, ...options.membership },
       gateway: { port: gatewayPort, retryForMs: 2_000, ...options.gateway },
       tls: certificates === undefined ? {} : { folder: certificates.folder },

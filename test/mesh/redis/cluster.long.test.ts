@@ -34,7 +34,7 @@ afterAll(async () => {
   } finally {
     await cluster.stop();
   }
-}, 60_000);
+});
 
 async function expectNoLossDuring(fault: () => Promise<void>): Promise<void> {
   const meshes = [faultyMesh, stableMesh];

@@ -7,7 +7,7 @@ let mesh: TestMesh;
 beforeAll(async () => {
   mesh = await startMesh();
   for (const node of mesh.nodes.keys()) mesh.faults.impair(node, REDIS_PEER, { delayMs: 150 });
-}, 60_000);
+});
 afterAll(() => mesh.close(), 60_000);
 
 test("a bulk action affects all tasks that were acknowledged before it", async () => {

@@ -13,7 +13,7 @@ let mesh: TestMesh;
 let folder: string;
 beforeAll(async () => {
   mesh = await startMesh({ nodes: 1 });
-}, 60_000);
+});
 afterAll(() => mesh.close(), 60_000);
 beforeEach(() => {
   folder = mkdtempSync(path.join(tmpdir(), "taskmesh-twins-"));
@@ -53,10 +53,10 @@ test("only one of a data directory and its copy continues the log", async () => 
   });
 
   expect(await startBoth([dataDir, folder])).toEqual(REJECTED);
-}, 30_000);
+});
 
 test("only one of two nodes with empty directories bootstraps the mesh", async () => {
   const folders = [path.join(folder, "a"), path.join(folder, "b")] as const;
 
   expect(await startBoth(folders, { mesh: "twins" })).toEqual(REJECTED);
-}, 30_000);
+});

@@ -17,7 +17,7 @@ let mesh: TestMesh;
 let dataDir: string;
 beforeAll(async () => {
   mesh = await startMesh();
-}, 60_000);
+});
 afterAll(() => mesh.close(), 60_000);
 beforeEach(() => {
   dataDir = mkdtempSync(path.join(tmpdir(), "taskmesh-second-"));
@@ -79,7 +79,7 @@ test("a voter's messages are not redirected to an empty process that registers u
   registry.close();
   await mesh.restart(other);
   await expectMembersUnchanged();
-}, 60_000);
+});
 
 test("of two live processes with one ID, the one that started while the other was unresponsive wins", async () => {
   const [id = ""] = await mesh.followers();

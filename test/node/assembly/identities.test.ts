@@ -25,7 +25,7 @@ const OTHER_MESH_CALLER: Caller = { mesh: "another", meshId: () => undefined };
 let mesh: TestMesh;
 beforeAll(async () => {
   mesh = await TestMesh.start({ nodes: 1 });
-}, 60_000);
+});
 afterAll(() => mesh.close());
 
 const nodesFolder = (): string => path.join(mesh.config.nodes.dataDir, "nodes");

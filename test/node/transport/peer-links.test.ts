@@ -145,7 +145,7 @@ test("a message from a peer triggers an immediate reconnect, despite the backoff
   } finally {
     closingServer.server.close();
   }
-}, 20_000);
+});
 
 test("a partition does not declare the peer gone, and messages arrive once it heals", async () => {
   for (const [from, to] of [[SELF, PEER] as const, [PEER, SELF] as const]) {

@@ -173,7 +173,7 @@ describe("a connection over TLS", () => {
   });
 });
 
-describe("a connection through Sentinel", { timeout: 60_000 }, () => {
+describe("a connection through Sentinel", () => {
   it.each([
     ["hangs", "password"],
     ["is killed", "TLS"],

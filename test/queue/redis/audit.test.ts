@@ -89,7 +89,7 @@ describe("the audit", () => {
     });
   });
 
-  it("finds no wrong count while entries are being applied", { timeout: 60_000 }, async () => {
+  it("finds no wrong count while entries are being applied", async () => {
     await fc.assert(
       fc.asyncProperty(randomLog, fc.nat(), async (entries, at) => {
         await redis.flushall();

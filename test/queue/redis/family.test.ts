@@ -675,7 +675,7 @@ it("waits for a chain of descendants through retention and a restore, and then r
   await settleAll(log);
   await log.append(expireAll(2_000));
   expect(await restored.redis.keys("*:task:*")).toEqual([]);
-}, 60_000);
+});
 
 it("reports no outdated counts after the retry of a deep descendant", async () => {
   const { log } = await freshRedis(0);

@@ -233,7 +233,7 @@ describe("restoring Redis from a snapshot", () => {
     expect((await target.log.reader.getTask("large"))?.data).toContain("largelarge");
   });
 
-  it("can be repeated correctly after a failure at any step", { timeout: 60_000 }, async () => {
+  it("can be repeated correctly after a failure at any step", async () => {
     const original = await freshRedis(0);
     await seedTasks(original);
     const content = await piecesOf(original);

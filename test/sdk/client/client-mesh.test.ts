@@ -21,11 +21,11 @@ let client: Client<typeof tasks>;
 beforeAll(async () => {
   mesh = await startMesh();
   client = await connect({ nodes: mesh.addressOf("n1"), tasks, timeoutMs: 20_000 });
-}, 60_000);
+});
 afterAll(async () => {
   await client.close();
   await mesh.close();
-}, 60_000);
+});
 
 async function collect<Item>(items: AsyncIterable<Item>): Promise<Item[]> {
   const found: Item[] = [];
@@ -149,7 +149,7 @@ describe("a watch", () => {
     await reading;
     const ids = [...first, ...second].map(({ handle }) => handle?.id);
     expect([...seen].sort()).toEqual(ids.sort());
-  }, 60_000);
+  });
 
   const batch = (count: number) =>
     Array.from({ length: count }, () => ({ type: "note", data: null, queue: "watched" }) as const);
@@ -226,7 +226,7 @@ describe("during a leader failure", () => {
     expect(stored.map(({ id }) => id).sort()).toEqual([...ids].sort());
     await mesh.restart(leader);
     await mesh.ready(3);
-  }, 60_000);
+  });
 
   test("calls continue if the old leader is partitioned but still responds", async () => {
     const leader = await mesh.leader();
@@ -238,5 +238,5 @@ describe("during a leader failure", () => {
     expect(await client.handle("process", id).result()).toBeDefined();
     mesh.faults.heal();
     await mesh.ready(3);
-  }, 60_000);
+  });
 });

@@ -23,7 +23,7 @@ beforeAll(async () => {
 afterAll(async () => {
   await mesh.close();
   rmSync(folder, { recursive: true });
-}, 60_000);
+});
 
 /**
  * Runs the guide's program for `name`.
@@ -47,4 +47,4 @@ test("both programs print the same result", async () => {
 
   expect(await resultOf("taskmesh")).toBe(result);
   expect(await resultOf("BullMQ")).toBe(result);
-}, 60_000);
+});

@@ -26,7 +26,7 @@ beforeAll(async () => {
 afterAll(async () => {
   await mesh.close();
   rmSync(folder, { recursive: true });
-}, 60_000);
+});
 
 function write(name: string, text: string): string {
   const file = path.join(folder, name);

@@ -71,13 +71,13 @@ beforeAll(async () => {
     },
   });
   await worker.start();
-}, 60_000);
+});
 afterAll(async () => {
   await worker.stop();
   await client.close();
   await mesh.close();
   rmSync(folder, { recursive: true });
-}, 60_000);
+});
 
 const waitForStart = (data: unknown) => vi.waitUntil(() => gates.get(data));
 const waitForRemoval = (id: string) =>
@@ -85,7 +85,7 @@ const waitForRemoval = (id: string) =>
     interval: 200,
   });
 
-describe("debounce", { timeout: 90_000 }, () => {
+describe("debounce", () => {
   test("runs once with the latest data, even if the task was already pending", async () => {
     await client.queues.pause("busy");
     const options = { queue: "busy", debounce: { key: "k", delayMs: 0 } };
@@ -219,7 +219,7 @@ test.each([
   await expect(client.get(id)).rejects.toMatchObject({ code: "not_found" });
 });
 
-describe("keys", { timeout: 60_000 }, () => {
+describe("keys", () => {
   test("stay held by a step that has timed out", async () => {
     await mesh.http.expectOk("PUT", "/queues/slowStep", { perKey: { ordered: true } });
     const options = { queue: "slowStep", concurrencyKey: "k" };
@@ -301,7 +301,7 @@ describe("keys", { timeout: 60_000 }, () => {
   });
 });
 
-describe("an edit", { timeout: 60_000 }, () => {
+describe("an edit", () => {
   test("reaches the handler of a delayed task", async () => {
     const { id } = await client.submit("echo", LARGE_DATA, { delayMs: HOUR_MS });
     const { body } = await mesh.http.call("PATCH", `/tasks/${id}`, {

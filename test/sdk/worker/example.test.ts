@@ -9,7 +9,7 @@ import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 let mesh: TestMesh;
 beforeAll(async () => {
   mesh = await startMesh({ nodes: 1 });
-}, 60_000);
+});
 afterAll(() => mesh.close(), 60_000);
 
 /** Runs an example unmodified. Resolves on its first output. */

@@ -52,7 +52,7 @@ test("a host process protects its node from an array that outgrows the heap in o
 
   expect(error?.message).toContain("swells (task swells) filled the heap");
   expect(await harness.outcome("quick")).toEqual({ $case: "result", value: "1" });
-}, 60_000);
+});
 
 test("a type's middleware wraps its handler", async () => {
   const harness = await hostHarness(
@@ -193,7 +193,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
     expect(await harness.outcome("quick")).toEqual({ $case: "result", value: "1" });
   });
 
-  test("fails only the attempt that fills its heap", { timeout: 60_000 }, async () => {
+  test("fails only the attempt that fills its heap", async () => {
     const harness = await hostHarness(MODULE, { isolation, heapMb: 48 });
 
     const { error } = failureIn(await harness.outcome("hungry"));
@@ -285,7 +285,7 @@ describe("a handler host whose module", () => {
   test("blocks for 13 s while loading, as on an overloaded machine, still starts", async () => {
     const block = "Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 13_000);";
     await expect(startHost(`${block} export default { slow: () => 1 };`)).resolves.toBeDefined();
-  }, 60_000);
+  });
 });
 
 describe("a handler host", () => {

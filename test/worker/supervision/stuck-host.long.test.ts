@@ -63,7 +63,7 @@ test("in a host process, the timeout of a waiting task counts from its start", a
 
   unblock();
   expect(failureIn(await harness.waitForOutcome("hangs")).timedOut).toBe(true);
-}, 60_000);
+});
 
 test("racing threads either claim or recall each attempt, never both", async () => {
   const attempts = 500_000;
@@ -94,4 +94,4 @@ test("racing threads either claim or recall each attempt, never both", async () 
   await once(claimer, "exit");
 
   expect(new Set(decisions.subarray(1))).toEqual(new Set([1]));
-}, 60_000);
+});

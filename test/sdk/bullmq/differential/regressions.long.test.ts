@@ -42,7 +42,7 @@ describe.for([
     const current = (app = new Application(`regression-${++queues}`, backend.connection));
     onTestFinished(async () => {
       await Promise.all([backend.kill(), current.close()]);
-    }, 10_000);
+    });
   });
 
   test("a job that is added while its namesake is being removed survives", async () => {
