@@ -457,6 +457,21 @@ describe("a closed client", () => {
   });
 });
 
+test("a mesh of version 4 receives no field that it would ignore", async () => {
+  for (const node of nodes) node.version = 4;
+  const other = await connect({ nodes: [nodeAt(0).address], timeoutMs: 3_000 });
+  onTestFinished(() => other.close());
+  const { id } = await other.submit("process", 1);
+
+  const outcomes = await Promise.allSettled([
+    other.edit(id, { jobData: 2, delayMs: 0 }),
+    other.retry(id, { fromStep: "charge" }),
+    other.cancelMany({ jobName: "charge" }),
+  ]);
+
+  expect(outcomes).toMatchObject(outcomes.map(() => ({ reason: { code: "not_upgraded" } })));
+});
+
 describe("a mesh below version 4", () => {
   test("receives no call", async () => {
     for (const node of nodes) node.version = 3;
