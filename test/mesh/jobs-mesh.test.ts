@@ -85,6 +85,24 @@ test("failed jobs are grouped, listed and deleted under their names", async () =
   expect((await queue.getFailed()).map(({ name }) => name).sort()).toEqual(["refund", "report"]);
 });
 
+test.each([
+  ["POST", "/dead-letters/retry"],
+  ["DELETE", "/dead-letters"],
+])("%s %s applies the filters of both the query and the body", async (method, path) => {
+  const app = application(method);
+  app.worker(() => Promise.reject(new Error("declined")));
+  const queue = app.queue();
+  await queue.addBulk(["keep", "change"].map((name) => ({ name, data: {} })));
+  await waitForCounts(queue, { failed: 2 });
+  const { id } = await find(`queue=${method}&jobName=change`);
+  const call = async (query: string) =>
+    (await mesh.http.call(method, `${path}?${query}`, { queue: method })).body;
+
+  expect(await call("queue=other")).toMatchObject({ status: 422, field: "queue" });
+  expect(await call("jobname=change")).toMatchObject({ status: 422, field: "jobname" });
+  expect(await call("jobName=change")).toMatchObject({ ids: [id] });
+});
+
 test("a group has the names of its oldest jobs, and reports when some may be missing", async () => {
   const app = application("mixed");
   app.worker(({ name }) => Promise.reject(new Error(name === "large" ? "too large" : "declined")));

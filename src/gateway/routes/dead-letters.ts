@@ -1,4 +1,6 @@
 // /dead-letters: list, retry and drop permanently failed tasks.
+import { isDeepStrictEqual } from "node:util";
+import type { FastifyRequest } from "fastify";
 import { z } from "zod";
 import type { DeadLetterPage, GroupPage, SchemaKeys } from "../../contract/resources/responses.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
@@ -9,6 +11,7 @@ import {
   pageSuffixJson,
 } from "../../contract/resources/task.js";
 import type { DeadLetterSelection } from "../../gen/mesh/v1/task_service.js";
+import { invalidField } from "../http/problem.js";
 import { validated } from "../http/validated.js";
 import { name, pageLimit, pageQuery, plainText, intBetween } from "../schemas/query-schema.js";
 import {
@@ -53,14 +56,16 @@ const deadLetterQuery = z.strictObject({
 });
 
 /**
- * @param query used if there is no body; undefined if the call takes no query
+ * Combines the query and the body, because ignoring either would select too many tasks.
  * @throws HttpProblem 422 naming every invalid field
  */
-function selectionFrom(body: unknown, query?: unknown): DeadLetterSelection {
-  const isInQuery = query !== undefined && (body === undefined || body === null);
-  const parsed = isInQuery
-    ? validated(deadLetterQuery, query)
-    : validated(deadLetterBody, body ?? {});
+function selectionFrom({ query, body }: FastifyRequest): DeadLetterSelection {
+  const inQuery = validated(deadLetterQuery, query);
+  const parsed = { ...inQuery, ...validated(deadLetterBody, body ?? {}) };
+  for (const [field, value] of Object.entries(inQuery)) {
+    if (!isDeepStrictEqual(value, Reflect.get(parsed, field)))
+      throw invalidField(field, "differs between the query and the body: send it once");
+  }
   const { ids: selectedIds = [], type = "", queue = "", jobName, limit = 0 } = parsed;
   return { ids: selectedIds, type, queue, jobName, limit, cursor: parsed.cursor ?? undefined };
 }
@@ -104,23 +109,25 @@ export const deadLetterSection = {
     },
     retryDeadLetters: {
       summary: "Retry dead letters",
+      description: "Send the selection in the query, the body or both.",
+      query: deadLetterQuery,
       body: {
         schema: deadLetterBody,
+        optional: true,
         examples: { "From one queue": { queue: "mail" }, "From any queue": { limit: 1_000 } },
       },
       response: ({ count, deadLetterActionFields }) =>
         z.object({ retried: count, ...deadLetterActionFields }),
       errors: ["invalid_cursor", "not_upgraded"],
-      preHandler: [],
       handle: async ({ rpc, request }) => {
-        const selection = selectionFrom(request.body);
+        const selection = selectionFrom(request);
         const { ids, more, nextCursor = null } = await rpc({ selection });
         return { retried: ids.length, ids, more, nextCursor };
       },
     },
     dropDeadLetters: {
       summary: "Delete dead letters",
-      description: "Deletion is permanent. Send the selection in the query or the body.",
+      description: "Deletion is permanent. Send the selection in the query, the body or both.",
       query: deadLetterQuery,
       body: {
         schema: deadLetterBody,
@@ -131,7 +138,7 @@ export const deadLetterSection = {
         z.object({ dropped: count, ...deadLetterActionFields }),
       errors: ["invalid_cursor", "not_upgraded"],
       handle: async ({ rpc, request }) => {
-        const selection = selectionFrom(request.body, request.query);
+        const selection = selectionFrom(request);
         const { ids, more, nextCursor = null } = await rpc({ selection });
         return { dropped: ids.length, ids, more, nextCursor };
       },
