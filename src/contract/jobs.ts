@@ -71,11 +71,23 @@ export function withJobData(task: TaskKind & Pick<Task, "data">, jobData: string
   );
 }
 
-/** Whether the `data` of an edit is a whole envelope, as programs written for release 0.2 send it. */
-export function isEnvelopeFor(task: TaskKind & Pick<Task, "data" | "job">, edit: string): boolean {
-  const [stored, data] = [tryParse(task.data), tryParse(edit)];
+/**
+ * The task's data after an edit of its `data`. Programs written for release 0.2 send an envelope, whose omitted
+ * fields keep their values. Anything else is the job's own data.
+ * @param edit JSON text
+ * @throws QueueError "invalid_field"
+ */
+export function editedJob(task: TaskKind & Pick<Task, "data" | "job">, edit: string): string {
+  const [stored, sent] = [tryParse(task.data), tryParse(edit)];
+  if (!isEnvelope(task, stored, sent)) return withJobData(task, edit);
+  const kept = frameworkOf(task) === "celery" ? fieldsOf(stored) : bullmqEnvelope(stored);
+  return JSON.stringify({ ...kept, data: undefined, json: undefined, ...fieldsOf(sent) });
+}
+
+function isEnvelope(task: TaskKind & Pick<Task, "job">, stored: unknown, data: unknown): boolean {
   const fields = fieldsOf(data);
-  if (frameworkOf(task) === "celery") return "headers" in fields;
+  if (frameworkOf(task) === "celery")
+    return typeof fieldsOf(fields["headers"])["task"] === "string" && "body" in fields;
   const envelope = bullmqEnvelope(stored);
   const looksWhole = (value: unknown): boolean =>
     bullmqEnvelope(value) === value &&

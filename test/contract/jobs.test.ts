@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { copyOfJob, isEnvelopeFor, jobOf, withJobData } from "../../src/contract/jobs.js";
+import { copyOfJob, editedJob, jobOf, withJobData } from "../../src/contract/jobs.js";
 
 const CELERY = { id: "task", type: "shop.add", requires: ["celery"], maxAttempts: 1 };
 const headers = {
@@ -39,7 +39,8 @@ test("an edit keeps a Celery job in its workflow, and a copy leaves it", () => {
     body: '[[2],{},{"chord":1}]',
     headers: { id: "own", group: "g" },
   });
-  expect(() => withJobData(task, "[2]")).toThrow("must have the form");
+  for (const edit of ["[2]", '{"headers":{"a":1}}', '{"headers":{"task":"a"}}'])
+    expect(() => editedJob(task, edit)).toThrow("must have the form");
   const copy = copyOfJob({ ...CELERY, data }, own);
   expect(copy).toMatchObject({ body: "[[2],{},{}]", headers: { retries: 0 } });
   expect(JSON.stringify(copy)).not.toMatch(/"own"|"group"/);
@@ -63,14 +64,15 @@ test.each([
 ])("an edit keeps the options of a BullMQ job whose own data is %j", (own) => {
   const kind = { ...CELERY, type: "bullmq:mail" };
   const envelope = { id: "e1", name: "signup", opts: { attempts: 4 }, timestamp: 5 };
-  const task = { ...kind, data: JSON.stringify({ ...envelope, data: own }) };
+  const edit = (apply: typeof editedJob, before: unknown, sent: unknown): unknown => {
+    const task = { ...kind, data: JSON.stringify({ ...envelope, data: before }) };
+    return JSON.parse(apply({ ...task, job: jobOf(task) }, JSON.stringify(sent)));
+  };
   const changed = { ...own, extra: 2 };
-  const isEnvelope = (sent: unknown): boolean =>
-    isEnvelopeFor({ ...task, job: jobOf(task) }, JSON.stringify(sent));
+  const expected = { ...envelope, data: changed };
 
-  expect([changed, { ...envelope, data: changed }].map(isEnvelope)).toEqual([false, true]);
-  expect(JSON.parse(withJobData(task, JSON.stringify(changed)))).toEqual({
-    ...envelope,
-    data: changed,
-  });
+  expect(edit(editedJob, own, changed)).toEqual(expected);
+  expect(edit(editedJob, own, expected)).toEqual(expected);
+  expect(edit(editedJob, "plain", { name: "signup", data: changed })).toEqual(expected);
+  expect(edit(withJobData, "plain", changed)).toEqual(expected);
 });

@@ -14,7 +14,7 @@ import { QueueError, requireThat } from "../../contract/errors.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import type { OperationResponse, OperationReader } from "../../queue/redis/operation-reader.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
-import { frameworkOf, isEnvelopeFor, withEta, withJobData } from "../../contract/jobs.js";
+import { editedJob, frameworkOf, withEta, withJobData } from "../../contract/jobs.js";
 import { isTerminal } from "../../contract/resources/task.js";
 import { definitionOf, type RunState } from "../../queue/redis/records/run-state.js";
 import { FIELD, inputContext } from "../../security/encryption/cipher.js";
@@ -180,8 +180,9 @@ export class TaskChanges {
       requireThat(jobData === undefined, "jobData", rule);
       return undefined;
     }
-    const ownData = data === undefined || isEnvelopeFor(task, data) ? jobData : data;
-    const envelope = ownData === undefined ? (data ?? task.data) : withJobData(task, ownData);
+    let envelope = task.data;
+    if (jobData !== undefined) envelope = withJobData(task, jobData);
+    else if (data !== undefined) envelope = editedJob(task, data);
     return etaMs === undefined ? envelope : withEta(envelope, etaMs);
   }
 
