@@ -139,6 +139,7 @@ test("a backup restore prints its plan first, then restores into the node's dire
 
   expect(occupied.stderr).toContain("is not empty");
   expect(planned.stdout).toContain("n1 of mesh taskmesh");
+  expect(planned.stdout).toContain(`n1 in ${folderOf("n1")}:`);
   expect(planned.stdout).toContain("Nothing has been changed");
   expect(restored.stdout).toContain("is now the only member of mesh");
   expect(readdirSync(folderOf("n1"))).toContain("identity");
@@ -165,7 +166,9 @@ test("reports a backup that cannot be written", async () => {
   const { code, stderr } = await run("backup", path.join(folder, "nowhere", "backup.tgz"));
 
   expect(code).toBe(1);
-  expect(stderr).toContain(`cannot write to ${path.join(folder, "nowhere")}`);
+  expect(stderr).toContain(
+    `cannot write to ${path.join(folder, "nowhere")}: the directory does not exist`,
+  );
 });
 
 test("--from-redis requires --yes and a configured Redis", async () => {

@@ -2,6 +2,7 @@
 import path from "node:path";
 import type { Command } from "commander";
 import { joinHostPort } from "../../../contract/input/host-port.js";
+import type { StagedFolder } from "../../../node/recovery/disks.js";
 import type { RecoveryResult, SurvivorPlan } from "../../../node/recovery/recovery.js";
 import type { RedisTarget } from "../../../node/recovery/redis-evidence.js";
 import type { Config } from "../../../platform/config/schema.js";
@@ -55,7 +56,7 @@ async function recover(options: RecoverOptions): Promise<void> {
   const nodesDir = path.join(config.nodes.dataDir, "nodes");
   if (options.fromRedis === true) return fromRedis(options, config, nodesDir);
   if (options.fromBackup !== undefined) return fromBackup(options, options.fromBackup, config);
-  return fromDisk(options, config, { folder: await findSurvivorFolder(nodesDir, options.id) });
+  return fromDisk(options, config, await findSurvivorFolder(nodesDir, options.id));
 }
 
 async function fromBackup(options: RecoverOptions, file: string, config: Config): Promise<void> {
@@ -68,22 +69,18 @@ async function fromBackup(options: RecoverOptions, file: string, config: Config)
     if (options.json !== true) {
       print(`${file}: ${nodeId} of mesh ${mesh}, as of ${takenAt}, up to entry ${lastIndex}`);
     }
-    await fromDisk(options, config, { folder: staged.stagingDir, commit: () => staged.commit() });
+    await fromDisk(options, config, staged.stagingDir, staged);
   } finally {
     await staged.discard();
   }
 }
 
-interface Survivor {
-  readonly folder: string;
-  /** Moves the folder to the node's data directory, if it is not already there. */
-  readonly commit?: () => Promise<void>;
-}
-
+/** @param staged if `folder` is a staging directory, which moves to the node's data directory afterwards */
 async function fromDisk(
   options: RecoverOptions,
   config: Config,
-  { folder, commit }: Survivor,
+  folder: string,
+  staged?: StagedFolder,
 ): Promise<void> {
   const { obstacleOf, planFromSurvivor, recoverFromSurvivor } =
     await import("../../../node/recovery/recovery.js");
@@ -93,7 +90,8 @@ async function fromDisk(
     withRedis(config, (redis) => planFromSurvivor(folder, redis, channel)),
   );
   const obstacle = obstacleOf(plan);
-  printOutput(options, { ...plan, obstacle: obstacle ?? null }, () => planLines(plan, config.mesh));
+  const shown = { ...plan, folder: staged?.folder ?? folder, obstacle: obstacle ?? null };
+  printOutput(options, shown, () => planLines(shown, config.mesh));
   if (obstacle !== undefined) throw new ExitError(`nothing was changed: ${obstacle}`);
   if (options.yes !== true) {
     if (options.json !== true) print("Nothing has been changed. Add --yes to recover.");
@@ -102,7 +100,7 @@ async function fromDisk(
   const recovered = await withProgress("recovering the mesh", () =>
     recoverFromSurvivor(plan, config.mesh, { nowMs: Date.now(), aboveFence: options.aboveFence }),
   );
-  await commit?.();
+  await staged?.commit();
   printOutput(options, recovered, () => nextSteps(config, plan, recovered));
 }
 
