@@ -159,4 +159,44 @@ describe.skipIf(chromiumPath === undefined)("incidents in a browser (needs chrom
 
     await replay.waitFor();
   });
+
+  test("the Type filter has the recent types that no worker has declared", async () => {
+    await window.goTo("tasks");
+
+    await page.getByRole("combobox", { name: "Type" }).selectOption("import-csv");
+
+    expect(param("type")).toBe("import-csv");
+  });
+
+  test("a group of dead jobs links to those of one name", async () => {
+    await window.goTo("dead-letters");
+    await page.getByRole("row", { name: /render-pdf/ }).click();
+    await page.getByRole("link", { name: "render-pdf", exact: true }).click();
+
+    await page.getByRole("grid", { name: "Tasks" }).getByText("render-pdf").waitFor();
+    expect([param("status"), param("jobName")]).toEqual(["dead", "render-pdf"]);
+  });
+
+  test("long names do not widen a page on a phone", async () => {
+    const { http } = fixture.mesh;
+    const queue = "notifications_".repeat(4);
+    await http.expectOk("POST", `/queues/${queue}/pause`);
+    const data = { name: "SendDigest".repeat(20), data: {} };
+    const { id } = await http.submit({ type: "bullmq:billing", queue, data });
+    await page.setViewportSize({ width: 375, height: 800 });
+
+    for (const [view, text] of [
+      [`tasks/${id}`, /notifications_.* paused/],
+      [`queues/${queue}`, queue],
+      ["tasks", data.name],
+      ["", queue],
+    ] as const) {
+      await window.goTo(view);
+      await page.getByRole("main").getByText(text).first().waitFor();
+      const overflow = await page.evaluate(
+        "[...document.querySelectorAll('html, main')].map((one) => one.scrollWidth - one.clientWidth)",
+      );
+      expect(overflow, view).toEqual([0, 0]);
+    }
+  });
 });

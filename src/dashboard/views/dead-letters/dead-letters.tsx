@@ -133,7 +133,7 @@ export interface GroupProps {
 }
 
 function Group({ group, children }: GroupProps) {
-  const { id, count, lastTaskId } = group;
+  const { id, count, lastTaskId, jobNames = [], moreJobNames } = group;
   const { data: task } = useResponse<TaskJson>(`tasks/${lastTaskId}`);
   const sectionRef = useScrollIntoView(id);
   const lastAttempt = task?.history.at(-1);
@@ -150,6 +150,18 @@ function Group({ group, children }: GroupProps) {
       </div>
       <p class="error-text">{errorLines(group.error).join("\n")}</p>
       <Facts>
+        {jobNames.length === 0 ? null : (
+          <Fact name="Jobs by name">
+            {jobNames.map((jobName) => (
+              <p key={jobName}>
+                <a href={hrefOf("tasks", null, { ...DEAD_FILTER, group: id, jobName })}>
+                  {jobName}
+                </a>
+              </p>
+            ))}
+            {moreJobNames ? "and possibly others" : null}
+          </Fact>
+        )}
         <Fact name="Latest task">
           <a href={hrefOf("tasks", lastTaskId)}>
             {task?.job ? `${task.job.name} ${task.job.id}` : lastTaskId}

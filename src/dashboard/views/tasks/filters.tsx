@@ -5,6 +5,7 @@ import { useMemo } from "preact/hooks";
 import { parseTime } from "../../../contract/input/date-time.js";
 import type { Frame } from "../../../contract/resources/overview.js";
 import type { QueuePage } from "../../../contract/resources/responses.js";
+import type { StatisticsJson } from "../../../contract/resources/statistics.js";
 import type { WaitCountsJson } from "../../../contract/resources/task.js";
 import type { TaskFilter } from "../../state/calls.js";
 import { formatNumber } from "../../components/figure.js";
@@ -36,7 +37,7 @@ const KEY_NAMES = Object.keys(KEY_TITLES) as readonly (keyof typeof KEY_TITLES)[
 
 export function Filters({ frame }: { readonly frame: Frame }) {
   const filter = currentFilter();
-  const types = useTypes();
+  const types = [...new Set([...useTypes(), ...useRecentTypes()])].sort();
   const externalWorkers = externalWorkersOf(frame);
   const queues = useResponse<QueuePage>(QUEUES_PATH, {
     minIntervalMs: 10_000,
@@ -323,4 +324,12 @@ const SLOW_REFRESH = { minIntervalMs: 5_000 };
 /** In alphabetical order. Empty until loaded. */
 export function useTypes(): readonly string[] {
   return useResponse<WorkersJson>("workers", SLOW_REFRESH).data?.types ?? [];
+}
+
+/** The types of the last day's tasks. A Celery worker or a fallback handler runs types that it does not declare. */
+function useRecentTypes(): readonly string[] {
+  const { data } = useResponse<StatisticsJson>("statistics?from=24h&breakdown=true", {
+    minIntervalMs: 30_000,
+  });
+  return Object.keys(data?.types ?? {}).filter((type) => type !== "other");
 }
