@@ -14,6 +14,7 @@ from simulation import Simulation
 
 from taskmesh import App, InvalidEventError, NonRetryableError, RetryAfterError, current_task
 from taskmesh.errors import warn_once
+from taskmesh.fake_context import MemoryMesh
 from taskmesh.gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_RUN
 from taskmesh.steps.replay.step_failures import sources_of
 from taskmesh.steps.step_values import error_json, stored_error
@@ -293,6 +294,28 @@ def test_a_race_keeps_its_winner(
 
     assert run((lambda: asyncio.run(handler())) if has_own_loop else handler) == "fast"
     assert caplog.text == ""
+
+
+def test_a_slow_read_does_not_change_a_race_in_the_handlers_own_loop(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    read, timeouts = MemoryMesh.read, iter([60, 1])
+
+    async def slow_read(*args: Any) -> Any:
+        await asyncio.sleep(1.2)
+        return await read(*args)
+
+    async def quote() -> str:
+        async with asyncio.timeout(next(timeouts)):
+            return await current_task().astep("quote", str, "quoted")
+
+    def handler() -> str:
+        result = asyncio.run(quote())
+        monkeypatch.setattr(MemoryMesh, "read", slow_read)
+        current_task().sleep("pause", 5)
+        return result
+
+    assert run(handler) == "quoted"
 
 
 @pytest.mark.usefixtures("long_grace")

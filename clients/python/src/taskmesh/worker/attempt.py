@@ -278,6 +278,11 @@ def call_function(task: Task[..., Any], current: CurrentTask) -> str:
             HandlerErrorScope(current),
             run,
         ):
+            if run.assigned.resumed:
+                # As for a coroutine: the function may race steps in its own loop or threads.
+                with suppress(TaskmeshError):
+                    link.steps.load()
+                run.check()
             return result_of(task, task._call(current))
     finally:
         try:
