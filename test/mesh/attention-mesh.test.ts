@@ -24,6 +24,7 @@ beforeAll(async () => {
   setDefaultBackendFactory(taskmeshBackend({ nodes: mesh.addressOf("n1"), token: tokens.admin }));
 }, 240_000);
 afterAll(async () => {
+  setDefaultBackendFactory(undefined);
   await mesh.close();
   tokens.remove();
 });
