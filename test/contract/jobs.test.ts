@@ -24,7 +24,7 @@ test.each(["\u0080pickle", "[[9007199254740993], {}, {}]"])(
   (body) => {
     const task = { ...CELERY, data: JSON.stringify(message(body)) };
     expect(jobOf(task)?.data).toBe('{"args":"(1,)","kwargs":"{}"}');
-    expect(() => withJobData(task, '{"args":[],"kwargs":{}}')).toThrow("not plain JSON");
+    expect(() => editedJob(task, '{"args":[],"kwargs":{}}')).toThrow("not plain JSON");
   },
 );
 
@@ -35,7 +35,7 @@ test("an edit keeps a Celery job in its workflow, and a copy leaves it", () => {
     { args: [2], kwargs: {} },
   ];
   expect(jobOf(task)).toMatchObject({ id: "own", data: '{"args":["é"],"kwargs":{}}' });
-  expect(JSON.parse(withJobData(task, JSON.stringify(own)))).toMatchObject({
+  expect(JSON.parse(editedJob(task, JSON.stringify(own)))).toMatchObject({
     body: '[[2],{},{"chord":1}]',
     headers: { id: "own", group: "g" },
   });
