@@ -50,6 +50,7 @@ export interface ValueSource {
 /** Settings that hold a file or directory path. */
 const PATH_SETTINGS = [
   ["nodes", "dataDir"],
+  ["backups", "folder"],
   ["worker", "handlers"],
   ["tls", "folder"],
   ["access", "tokensFile"],

@@ -233,6 +233,21 @@ const retention = z
   .prefault({})
   .describe("Retention of finished tasks. Tasks beyond these limits are permanently deleted.");
 
+const backups = z
+  .strictObject({
+    intervalMs: milliseconds(1_000, 365 * DAY_MS)
+      .optional()
+      .describe("How often each node backs up its data. Default: never."),
+    keep: integer(1, 10_000)
+      .default(7)
+      .describe("Number of scheduled backups that each node keeps; the oldest are deleted first."),
+    folder: nonEmpty
+      .optional()
+      .describe("Directory for scheduled backups. Default: `backups` in nodes.dataDir."),
+  })
+  .prefault({})
+  .describe("Scheduled backups. A deleted task remains in the backups taken before its erasure.");
+
 const tasks = z
   .strictObject({
     acceptUnknownTypes: z
@@ -302,6 +317,7 @@ export const incompleteConfigSchema = z.strictObject({
   events,
   history,
   retention,
+  backups,
   tasks,
   queue,
   queues,
