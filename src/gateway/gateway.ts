@@ -11,6 +11,7 @@ import { GATEWAY_PEER } from "../rpc/links/link-rule.js";
 import { createLinkTable, type LinkTable } from "../rpc/links/link-table.js";
 import { LocalLinks } from "../rpc/links/local-links.js";
 import { endpointOf } from "../platform/redis/endpoint.js";
+import { TopologyReader } from "../platform/redis/topology.js";
 import { logField, type Logger } from "../platform/telemetry/logger.js";
 import { openTracing } from "../platform/tracing/open-tracing.js";
 import type { Tracing } from "../platform/tracing/tracing.js";
@@ -58,10 +59,12 @@ export async function startGateway(options: GatewayOptions): Promise<RunningGate
   const channel = access.channel();
   const table = options.links ?? createLinkTable(config.chaos);
   const links = table && new LocalLinks(table, GATEWAY_PEER);
+  const endpoint = endpointOf(config) ?? { url: DEFAULT_REDIS_URL };
+  const redisTopology = new TopologyReader(endpoint);
   const registry = new Registry({
     mesh: config.mesh,
     redis: {
-      endpoint: endpointOf(config) ?? { url: DEFAULT_REDIS_URL },
+      endpoint,
       commandTimeoutMs: config.redis.commandTimeoutMs,
       connector: links?.redisConnector(),
     },
@@ -99,6 +102,7 @@ export async function startGateway(options: GatewayOptions): Promise<RunningGate
     mesh,
     config,
     directory,
+    redisTopology,
     stopping: stopping.signal,
     overview,
     chaos,
@@ -115,6 +119,7 @@ export async function startGateway(options: GatewayOptions): Promise<RunningGate
     mesh.stop();
     chaos?.close();
     registry.close();
+    redisTopology.close();
     certificates.close();
     access.close();
     await tracing?.close();

@@ -93,6 +93,7 @@ describe("health", () => {
       workers: { total: 3, active: 3 },
       queues: { pending: 2, running: 1 },
       reasons: [],
+      faultTolerance: { survivesMachineLoss: "no", reasons: ["all nodes run on one machine"] },
     });
   });
 

@@ -66,6 +66,7 @@ export class FakeMesh {
         gateway: { readOnly: options.readOnly ?? false },
       }),
       directory,
+      redisTopology: { read: () => Promise.resolve({ kind: "single", host: "127.0.0.1" }) },
       overview: this.#overview,
       stopping: this.stopping.signal,
       logger: pino({ level: "silent" }),

@@ -5,12 +5,21 @@ import type { overview } from "./overview-schema.js";
 
 export type HealthStatus = "healthy" | "degraded" | "unhealthy";
 
+export interface FaultTolerance {
+  /** Whether the mesh would keep working if any one machine failed now. */
+  readonly survivesMachineLoss: "yes" | "no" | "unknown";
+  /** Empty for "yes". */
+  readonly reasons: readonly string[];
+}
+
 export interface HealthReport extends Pick<ClusterJson, "leader" | "redis"> {
   readonly status: HealthStatus;
   readonly workers: { readonly total: number; readonly active: number } | null;
   readonly queues: ClusterJson["counts"];
   /** Empty if the mesh is healthy. */
   readonly reasons: readonly string[];
+  /** Has no effect on `status`. Older gateways omit it. */
+  readonly faultTolerance?: FaultTolerance;
 }
 
 /** Each follows the worker's name in a sentence. */

@@ -33,6 +33,14 @@ export const health = z.object({
   workers: z.object({ total: count, active: count }).nullable(),
   queues: schemaOf(COUNTS),
   reasons: z.array(z.string()).meta({ description: "Why it is not healthy.", examples: [[]] }),
+  faultTolerance: z
+    .object({
+      survivesMachineLoss: z.enum(["yes", "no", "unknown"]),
+      reasons: z.array(z.string()).meta({ description: "Why it is not `yes`.", examples: [[]] }),
+    })
+    .describe(
+      "Whether the mesh would survive the loss of any one machine. Does not affect `status`.",
+    ),
 });
 
 export const taskResults = schemaOf(TASK_RESULTS);

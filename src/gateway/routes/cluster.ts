@@ -10,6 +10,7 @@ import {
 } from "../../contract/resources/cluster.js";
 import { validated } from "../http/validated.js";
 import { operationOf } from "../http/idempotency.js";
+import { assessFaultTolerance, runsInContainer } from "../overview/fault-tolerance.js";
 import { healthReport } from "../overview/health.js";
 import { orUndefined } from "../../rpc/calls/mesh-rejection.js";
 import { unavailableProblem } from "../http/problem.js";
@@ -104,10 +105,15 @@ export const clusterSection = {
       },
       response: ({ health }) => health,
       preHandler: [],
-      handle: async ({ mesh, reply, context: { directory, certificates, access } }) => {
-        const [cluster, leader] = await Promise.all([
+      handle: async ({
+        mesh,
+        reply,
+        context: { directory, redisTopology, certificates, access },
+      }) => {
+        const [cluster, leader, redis] = await Promise.all([
           orUndefined(mesh.cluster("short")),
           orUndefined(mesh.workers("short")),
+          redisTopology.read(),
         ]);
         const report = healthReport({
           cluster,
@@ -116,7 +122,11 @@ export const clusterSection = {
           certificateProblem: certificates?.problem ?? access?.problem,
         });
         if (report.status === "unhealthy") reply.code(503).header("retry-after", "1");
-        return report;
+        const isContainerized = runsInContainer(process.env);
+        return {
+          ...report,
+          faultTolerance: assessFaultTolerance({ cluster, redis, isContainerized }),
+        };
       },
     },
     getLiveness: {

@@ -3,6 +3,7 @@ import type { FastifyReply, FastifyRequest } from "fastify";
 import type { ProcessAccess } from "../../security/access/process-access.js";
 import type { LinkControl } from "../../rpc/links/link-control.js";
 import type { Config } from "../../platform/config/schema.js";
+import type { TopologyReader } from "../../platform/redis/topology.js";
 import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
 import type { GatewayCertificates } from "../gateway-certificates.js";
 import type { CallerMesh, Mesh, Registry } from "../mesh.js";
@@ -17,6 +18,7 @@ export interface RouteContext {
   readonly meshOf: (request: FastifyRequest) => CallerMesh;
   readonly config: Pick<Config, "mesh" | "tls" | "access" | "gateway" | "limits" | "retries">;
   readonly directory: Registry;
+  readonly redisTopology: Pick<TopologyReader, "read">;
   readonly stopping: AbortSignal;
   readonly overview: Pick<Overview, "timeline">;
   /** Set if link fault injection is enabled. */

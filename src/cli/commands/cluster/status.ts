@@ -89,7 +89,10 @@ async function fetchStatus(gateway: GatewayClient): Promise<MeshStatus> {
 }
 
 function statusLines(meshStatus: MeshStatus): string[] {
-  const { health, workers } = meshStatus;
+  const {
+    health: { faultTolerance, ...health },
+    workers,
+  } = meshStatus;
   const { queues: queueRows, ...counts } = health.queues ?? {};
   const rows = Object.entries({ ...health, queues: undefined, tasks: counts })
     .map(
@@ -98,6 +101,11 @@ function statusLines(meshStatus: MeshStatus): string[] {
     )
     .filter(([, text]) => text !== "");
   const lines = formatPairs(rows);
+  if (faultTolerance !== undefined) {
+    const { survivesMachineLoss, reasons } = faultTolerance;
+    lines.push("", `survives the loss of a machine: ${textOf(survivesMachineLoss)}`);
+    lines.push(...reasons.map((reason) => `  ${textOf(reason)}`));
+  }
   if (workers.length > 0) lines.push("", ...workerTable(workers));
   const queues = objectsOf(queueRows);
   if (queues.length > 0) lines.push("", ...queueTable(queues));

@@ -6,6 +6,7 @@ import type {
   QueueSummaryJson,
   WorkProblemJson,
 } from "../../../contract/resources/attention.js";
+import type { HealthReport } from "../../../contract/resources/overview.js";
 import type { Snapshot } from "../../state/history.js";
 import { Age, formatDuration } from "../../components/age.js";
 import { curl, Empty } from "../../components/empty.js";
@@ -106,7 +107,27 @@ function Problems({ attention, failure, snapshot: { frame, nowMs, isPast } }: Pr
         )
       )}
       {partial ? <p class="aside">Only the newest dead tasks were checked.</p> : null}
+      {frame.health.status === "unhealthy" ? null : <MachineLoss />}
     </section>
+  );
+}
+
+const MACHINE_LOSS_TEXTS = {
+  yes: "The mesh would survive the loss of any one machine",
+  no: "The mesh would not survive the loss of a machine",
+  unknown: "It is unknown whether the mesh would survive the loss of a machine",
+} as const;
+
+/** Not shown as a problem: one machine is normal in development, and a failed node is listed above. */
+function MachineLoss() {
+  const { data, problem } = useResponse<HealthReport>("health", { minIntervalMs: 2_000 });
+  if (data?.faultTolerance === undefined || problem !== null) return null;
+  const { survivesMachineLoss, reasons } = data.faultTolerance;
+  const text = MACHINE_LOSS_TEXTS[survivesMachineLoss];
+  return (
+    <p class="aside machine-loss">
+      {reasons.length === 0 ? text : `${text}: ${reasons.join("; ")}`}.
+    </p>
   );
 }
 
