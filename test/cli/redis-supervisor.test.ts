@@ -1,7 +1,15 @@
 // Tests the Redis that `up` starts. Its data survives restarts, and it exits with its parent.
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import {
+  appendFileSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  truncateSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { Redis } from "ioredis";
@@ -86,6 +94,25 @@ describe("the Redis supervisor", () => {
     const second = new Redis(url);
     expect(await second.get("key")).toBe("value");
     second.disconnect();
+  });
+
+  test.for<[string, RegExp, (file: string) => void]>([
+    ["zeros at the end of the log", /\.aof$/, (file) => appendFileSync(file, Buffer.alloc(12))],
+    ["an unknown command", /\.aof$/, (file) => appendFileSync(file, "*1\r\n$2\r\nNO\r\n")],
+    ["a truncated base file", /\.rdb$/, (file) => truncateSync(file, 20)],
+    ["a missing base file", /\.rdb$/, (file) => rmSync(file)],
+    ["an invalid manifest", /\.manifest$/, (file) => writeFileSync(file, "invalid\n")],
+  ])("moves the data files aside and starts after %s", async ([, pattern, damage], context) => {
+    const { parent } = await startParent();
+    parent.kill("SIGTERM");
+    await once(parent, "exit");
+    const names = readdirSync(folder, { recursive: true, encoding: "utf8" });
+    const name = names.find((one) => pattern.test(one)) ?? context.skip("Redis 6 has one file");
+    damage(path.join(folder, name));
+
+    await startParent();
+
+    expect(readdirSync(path.join(folder, "damaged"))).toHaveLength(1);
   });
 
   test("replaces a Redis orphaned by a killed supervisor and keeps its data", async () => {

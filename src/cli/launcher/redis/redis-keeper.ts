@@ -6,6 +6,7 @@ import { existsSync, mkdirSync, readFileSync, renameSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { isAlive, startTimeOf } from "../../../lock/holder.mjs";
+import { setAsideDamagedFiles } from "./damaged-files.js";
 import { readRedisInfo, writeRedisInfo } from "./redis-info.js";
 
 const STOP_TIMEOUT_MS = 10_000;
@@ -22,6 +23,10 @@ await supervise(program, folder, port);
 async function supervise(program: string, folder: string, port: string): Promise<void> {
   mkdirSync(folder, { recursive: true });
   await stopLeftoverRedis(folder);
+  startRedis(program, folder, port);
+}
+
+function startRedis(program: string, folder: string, port: string): void {
   const logFile = path.join(folder, LOG_FILE);
   if (existsSync(logFile)) renameSync(logFile, `${logFile}.1`);
   const redis = spawn(program, serverArgs(folder, port, logFile), {
@@ -40,7 +45,13 @@ async function supervise(program: string, folder: string, port: string): Promise
     process.send?.({ kind: "redis", pid });
   });
   redis.on("error", (error) => exitWith(`${program} cannot be run: ${error.message}`));
-  redis.on("exit", (code, signal) => exitWith(describeExit(logFile, code, signal)));
+  redis.on("exit", (code, signal) => {
+    const log = existsSync(logFile) ? readFileSync(logFile, "utf8") : "";
+    const warning = isStopping ? undefined : setAsideDamagedFiles(folder, log);
+    if (warning === undefined) return exitWith(describeExit(log, code, signal));
+    process.stderr.write(`WARNING: ${warning}\n`);
+    startRedis(program, folder, port);
+  });
 }
 
 let isStopping = false;
@@ -54,6 +65,7 @@ function watchParent(redis: ChildProcess): void {
   };
   process.on("disconnect", stop);
   process.on("SIGTERM", stop);
+  redis.on("exit", () => process.off("disconnect", stop).off("SIGTERM", stop));
   // The terminal sends SIGINT to every process, and `up` handles it.
   process.on("SIGINT", () => undefined);
 }
@@ -93,9 +105,9 @@ async function stopLeftoverRedis(folder: string): Promise<void> {
   }
 }
 
-function describeExit(logFile: string, code: number | null, signal: NodeJS.Signals | null): string {
+function describeExit(log: string, code: number | null, signal: NodeJS.Signals | null): string {
   const exitStatus = signal === null ? `exit code ${String(code)}` : `signal ${signal}`;
-  const lines = existsSync(logFile) ? readFileSync(logFile, "utf8").trim().split("\n") : [];
+  const lines = log.trim().split("\n");
   const lastWarning = lines.findLast((line) => line.includes(" # ")) ?? "";
   return `redis-server exited (${exitStatus})${lastWarning === "" ? "" : `: ${lastWarning.replace(/^.* # /, "")}`}`;
 }
