@@ -13,6 +13,7 @@ const ENTRIES = [
   "cli/main",
   "cli/launcher/redis/redis-keeper",
   "cli/launcher/redis/redis-server",
+  "node/recovery/backup-process",
   "platform/config/write-schema",
   "platform/lifeline/lifeline",
   "platform/lifeline/lifeline-thread",

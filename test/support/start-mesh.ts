@@ -49,6 +49,7 @@ export interface MeshOptions {
   readonly raft?: Readonly<Record<string, unknown>>;
   readonly chaos?: Readonly<Record<string, unknown>>;
   readonly tasks?: Readonly<Record<string, unknown>>;
+  readonly backups?: Readonly<Record<string, unknown>>;
   readonly retries?: Readonly<Record<string, unknown>>;
   readonly retention?: Readonly<Record<string, unknown>>;
   /**
@@ -133,6 +134,7 @@ export class TestMesh {
       access: { ...tokens?.access, ...options.access },
       encryption: options.encryption ?? {},
       raft: { tickMs: 20, ...options.raft },
+      backups: options.backups ?? {},
       retries: options.retries ?? {},
       retention: options.retention ?? {},
       tasks: options.tasks ?? {},

@@ -26,13 +26,14 @@ export const PROBLEM_KINDS = [
   "failing-queue",
   "failing-schedule",
   "stuck-flow",
+  "overdue-backup",
 ] as const;
 export type ProblemKind = (typeof PROBLEM_KINDS)[number];
 
 const PROBLEM = table<WorkProblem>()({
   kind: literal(...PROBLEM_KINDS).from(({ kind }) => kind as ProblemKind),
   message: text.example('queue mail has no worker for type "send": 747 tasks pending'),
-  queue: text.example("mail"),
+  queue: text.describe("Empty for `overdue-backup`.").example("mail"),
   type: textOrNull.example("send"),
   count: count.describe("The tasks, attempts or runs that the message refers to.").example(747),
   since: time.nullable().from((problem) => problem.sinceMs),

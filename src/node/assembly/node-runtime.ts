@@ -5,6 +5,7 @@ import { detachedContext } from "../api/forwarding/forwarding.js";
 import { MembershipReconciler } from "../membership/membership-reconciler.js";
 import { ClusterView } from "../reads/cluster-view.js";
 import { TaskFeed } from "../reads/task-feed.js";
+import { BackupSchedule } from "../recovery/backup-schedule.js";
 import { ExternalWorkers } from "../relay/external-workers.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
 import { createErasure, createHealth, createReads, type NodeStage } from "./node-calls.js";
@@ -113,12 +114,11 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   raft.start();
   stage.isUp = true;
   health.update();
-  // Announce immediately too, because peers may be backing off from the previous process.
-  consensus.introduce();
-  const introduceTimer = setInterval(consensus.introduce, INTRODUCE_INTERVAL_MS);
+  const introduceTimer = startIntroductions(consensus);
   agent.start();
   stalls.start();
   erasure.start();
+  const backups = new BackupSchedule(consensus);
   logger.info({ address: server.address, mesh: config.mesh }, "node is up");
   let stopping: Promise<void> | undefined;
   const stop = async (): Promise<void> => {
@@ -140,10 +140,16 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
     await metrics?.close();
     stalls.stop();
     await transferLeadership(consensus);
-    await shutDown(parts, consensus, server, statistics);
+    await Promise.all([backups.stop(), shutDown(parts, consensus, server, statistics)]);
   };
   const reloadHandlers = async (): Promise<void> => parts.host?.reload();
   return { address: server.address, raft, reloadHandlers, stop: () => (stopping ??= stop()) };
+}
+
+function startIntroductions({ introduce }: Consensus): NodeJS.Timeout {
+  // Announce immediately too, because peers may be backing off from the previous process.
+  introduce();
+  return setInterval(introduce, INTRODUCE_INTERVAL_MS);
 }
 
 /** Calls `listener` whenever the leader or its address may have changed. */

@@ -3,6 +3,7 @@ import { z } from "zod";
 import { parseHostPort } from "../../contract/input/host-port.js";
 
 const MAX_LIST_LENGTH = 1_024;
+export const MAX_BACKUP_ERROR_LENGTH = 512;
 const shortText = z.string().min(1).max(256);
 
 const nodeSchema = z.object({
@@ -25,6 +26,12 @@ const nodeSchema = z.object({
   pid: z.int().min(0),
   startedAtMs: z.int().min(0),
   draining: z.boolean(),
+  /** When its latest scheduled backup was taken. */
+  backupAtMs: z.int().optional(),
+  /** When the next one becomes overdue. Undefined if it has no schedule. */
+  backupDeadlineMs: z.int().optional(),
+  /** Why the latest attempt failed, if it did. */
+  backupError: z.string().max(MAX_BACKUP_ERROR_LENGTH).optional(),
 });
 
 /** The record that a node publishes for discovery. */

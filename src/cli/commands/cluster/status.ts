@@ -245,7 +245,8 @@ function problemRows({
     return `--${name.replace(/[A-Z]/g, "-$&").toLowerCase()} ${word}`;
   });
   let command = `tasks ${flags.sort().join(" ")}`;
-  if (schedule !== null) command = `schedule ${schedule}`;
+  if (kind === "overdue-backup") command = "status";
+  else if (schedule !== null) command = `schedule ${schedule}`;
   else if (taskId !== null)
     command = kind === "stuck-flow" ? `tasks --parent ${taskId} --status dead` : `task ${taskId}`;
   return [

@@ -66,17 +66,20 @@ function Problems({ attention, failure, snapshot: { frame, nowMs, isPast } }: Pr
         ))}
         {shown.map((problem) => {
           const { title, state } = LABELS[problem.kind];
+          const hasTasks = problem.queue !== "";
+          const subject = hasTasks ? problem.filter : problem.message;
           return (
-            <li key={JSON.stringify([problem.kind, problem.filter, problem.schedule])}>
+            <li key={JSON.stringify([problem.kind, subject, problem.schedule])}>
               <StateMark state={state}>{title}</StateMark>
               <a href={causeOf(problem)}>{problem.message}</a>
               <span class="aside">
                 {problem.since === null ? null : (
                   <>
-                    began <Age atMs={Date.parse(problem.since)} nowMs={nowMs} ago /> ·{" "}
+                    began <Age atMs={Date.parse(problem.since)} nowMs={nowMs} ago />
+                    {hasTasks ? " · " : null}
                   </>
                 )}
-                <a href={hrefOf("tasks", null, problem.filter)}>list tasks</a>
+                {hasTasks ? <a href={hrefOf("tasks", null, problem.filter)}>list tasks</a> : null}
               </span>
             </li>
           );
@@ -138,11 +141,13 @@ const LABELS: Readonly<Record<ProblemKind, { title: string; state: string }>> = 
   "failing-queue": { title: "Failing queue", state: "failed" },
   "failing-schedule": { title: "Failing schedule", state: "failed" },
   "stuck-flow": { title: "Stuck flow", state: "waiting" },
+  "overdue-backup": { title: "Overdue backup", state: "failed" },
 };
 
 /** The page that shows a problem's cause. */
 function causeOf({ kind, queue, type, filter, taskId, schedule }: WorkProblemJson): string {
   if (kind === "no-worker") return hrefOf("workers", null, { queue, type });
+  if (kind === "overdue-backup") return hrefOf("mesh");
   if (kind === "growing-backlog") return hrefOf("queues", queue);
   if (schedule !== null) return hrefOf("schedules", schedule);
   return hrefOf("tasks", taskId, taskId === null ? filter : {});

@@ -5,6 +5,7 @@ import { recentRatesOf, recentRatesRequest } from "../../../contract/resources/s
 import { FALLBACK_TYPE } from "../../../contract/worker-protocol.js";
 import type { GetAttentionResponse } from "../../../gen/mesh/v1/attention.js";
 import type { WorkerCoverage } from "../../../gen/mesh/v1/cluster_service.js";
+import type { Registry } from "../../../platform/discovery/registry.js";
 import type { QueuedRequirements } from "../../../queue/balancing/offer-pool.js";
 import { servesQueue } from "../../../queue/balancing/policy.js";
 import type { QueueLeader } from "../../../queue/leader/leader.js";
@@ -15,6 +16,7 @@ import type { Keyring } from "../../../security/encryption/keyring.js";
 import type { ClusterReads } from "../../api/handlers.js";
 import type { TaskDepthReader } from "../../reads/task-depths.js";
 import { asUnavailable } from "../../reads/task-reads.js";
+import { backupProblems } from "./backup-problems.js";
 import { assessQueue, DAY_MS, deadTaskProblems, scheduleProblems } from "./problems.js";
 import { isEligible, UnservedTasks, workerWaitMsOf } from "./unserved-tasks.js";
 
@@ -40,6 +42,7 @@ export interface AttentionParts {
   readonly depths: Pick<TaskDepthReader, "read">;
   readonly statistics: ClusterReads["statistics"];
   readonly keyring: Keyring;
+  readonly registry: Registry;
   readonly now: () => number;
 }
 
@@ -121,6 +124,7 @@ export class Attention {
       ...assessed.flatMap((one) => one.problems),
       ...deadTasks.problems,
       ...scheduleProblems(machine, nowMs),
+      ...backupProblems(this.#parts.registry.watch.records(), Date.now()),
     ];
     const found = new Set(problems.map(({ kind, queue }) => `${kind} ${queue}`));
     const reported = problems
