@@ -73,8 +73,13 @@ export function clientCommand(name: string, description: string): CliCommand {
 }
 
 /** Loads the configuration of a client command. Unknown TASKMESH_ variables are not errors here. */
-export function configOf(options: CommonOptions): LoadedConfig {
-  return loadConfig({ file: options.config, allowsUnknownVariables: true, onWarning: warnOnce });
+export function configOf(options: CommonOptions, flags: readonly Override[] = []): LoadedConfig {
+  return loadConfig({
+    file: options.config,
+    flags,
+    allowsUnknownVariables: true,
+    onWarning: warnOnce,
+  });
 }
 
 /**

@@ -1,7 +1,8 @@
 // The CLI entry point. It registers the commands and maps their errors to exit codes.
 import { Command, CommanderError } from "commander";
 import { callCommand } from "./commands/cluster/call.js";
-import { backupCommand, recoverCommand } from "./commands/cluster/recover.js";
+import { backupCommand } from "./commands/cluster/backup.js";
+import { recoverCommand, restoreCommand } from "./commands/cluster/recover.js";
 import {
   cancelCommand,
   retryCommand,
@@ -113,6 +114,7 @@ export function program(): Command {
     verifyCommand(),
     compactCommand(),
     backupCommand(),
+    restoreCommand(),
     recoverCommand(),
     configCommand(),
     certsCommand(),

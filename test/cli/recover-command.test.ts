@@ -1,5 +1,5 @@
 // Tests that `taskmesh recover` and `backup` report errors in one line and change nothing without confirmation.
-import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
+import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { type AddressInfo, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -158,6 +158,36 @@ test("a node does not start from a manually extracted backup", async () => {
   await tar.extract({ file, cwd: folderOf("n1") });
 
   await expect(openRaftStorage({ dir: folderOf("n1") })).rejects.toThrow(StateLost);
+});
+
+test("backup and restore use the configured node, and a restore sets its damaged directory aside", async () => {
+  await createSurvivor();
+  const file = path.join(folder, "backup.tgz");
+  const env = { TASKMESH_DATA: folder, TASKMESH_NODE_ID: "node-0" };
+  await run("backup", file);
+  mkdirSync(folderOf("node-0"));
+  writeFileSync(path.join(folderOf("node-0"), "identity"), "damaged");
+
+  expect((await cli(["restore", file, "--yes"], env)).code).toBe(0);
+
+  const [time = ""] = readdirSync(path.join(folder, "replaced"));
+  expect(readdirSync(path.join(folder, "replaced", time))).toEqual(["n1", "node-0"]);
+  expect(readdirSync(path.join(folder, "nodes"))).toEqual(["node-0"]);
+  await createSurvivor();
+  expect((await cli(["backup", file], env)).stdout).toContain("node-0 of mesh taskmesh");
+});
+
+test("restore --join moves nothing without --yes, or while the node runs", async () => {
+  await createSurvivor();
+  const storage = await openRaftStorage({ dir: folderOf("n1") });
+  const running = await run("restore", "--join", "--yes");
+  await storage.close();
+  await run("restore", "--join");
+
+  expect(running.stderr).toContain("is in use by");
+  expect(readdirSync(path.join(folder, "nodes"))).toEqual(["n1"]);
+  await run("restore", "--join", "--yes");
+  expect(readdirSync(path.join(folder, "nodes"))).toEqual([]);
 });
 
 test("reports a backup that cannot be written", async () => {

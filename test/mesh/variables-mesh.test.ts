@@ -15,7 +15,6 @@ import {
 } from "../../src/gen/mesh/v1/task_service.js";
 import { type Variable, VariableOutcome } from "../../src/gen/mesh/v1/variable.js";
 import { backUp } from "../../src/node/recovery/backup.js";
-import { unpackToStaging } from "../../src/node/recovery/recovery.js";
 import { ClientPool, type PeerClients } from "../../src/rpc/transport/client-pool.js";
 import { problemOf } from "../../src/rpc/transport/status.js";
 import { stubOf } from "../../src/rpc/transport/unary-client.js";
@@ -23,7 +22,7 @@ import { withToken } from "../../src/security/access/token-credentials.js";
 import { updateKeyFile, newKey } from "../../src/security/encryption/key-file.js";
 import { COMPACTING } from "../support/compacting.js";
 import { EventClient } from "../support/event-client.js";
-import { killAllNodes, recoverFolder } from "../support/recovery.js";
+import { killAllNodes, restoreFile } from "../support/recovery.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { TestTokens } from "../support/tokens.js";
 import { everyVariable, variableWrite, type WriteFields } from "../support/variables.js";
@@ -284,9 +283,7 @@ test("values and revisions survive the loss of Redis, and of every disk but a ba
   await killAllNodes(mesh, NODES);
   for (const id of NODES) rmSync(path.join(nodes, id), { recursive: true });
   await mesh.wipeRedis();
-  const { staged } = await unpackToStaging(file, nodes);
-  await recoverFolder(mesh, staged.stagingDir);
-  await staged.commit();
+  await restoreFile(mesh, file);
   await mesh.restart(leader);
 
   await expectRestored();

@@ -4,9 +4,9 @@ import path from "node:path";
 import fc from "fast-check";
 import { expect } from "vitest";
 import { backUp } from "../../src/node/recovery/backup.js";
-import { recoverFromRedis, unpackToStaging } from "../../src/node/recovery/recovery.js";
+import { recoverFromRedis } from "../../src/node/recovery/recovery.js";
 import type { ClusterView } from "../support/mesh-http.js";
-import { killAllNodes, recoverFolder, redisTargetOf } from "../support/recovery.js";
+import { killAllNodes, recoverFolder, redisTargetOf, restoreFile } from "../support/recovery.js";
 import type { TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
 import { command } from "./command.js";
@@ -137,12 +137,7 @@ async function backUpLeader(world: World): Promise<void> {
   const folder = path.join(nodesFolder(mesh), await mesh.leader());
   await backUp({ folder, file, mesh: mesh.config.mesh, version: "0.0.0", now: () => new Date() });
   world.restoreBackup = async () => {
-    await simulateDisaster(world, undefined, async () => {
-      const { manifest, staged } = await unpackToStaging(file, nodesFolder(mesh));
-      await recoverFolder(mesh, staged.stagingDir);
-      await staged.commit();
-      return manifest.nodeId;
-    });
+    await simulateDisaster(world, undefined, () => restoreFile(mesh, file));
     rollBack();
     interrupt(world);
     await expectUnchanged(world, before, true);

@@ -1,4 +1,8 @@
 // Recovers a test mesh whose nodes were killed, as `taskmesh recover` does.
+import path from "node:path";
+import { readManifest, unpackBackup } from "../../src/node/recovery/backup-file.js";
+import { StagedFolder } from "../../src/node/recovery/disks.js";
+import { planRestore, restoreBackup } from "../../src/node/recovery/restore.js";
 import {
   obstacleOf,
   planFromSurvivor,
@@ -22,6 +26,23 @@ export async function killAllNodes(mesh: TestMesh, ids: readonly string[]): Prom
   const keys = new RegistryKeys(mesh.config.mesh);
   const records = ids.flatMap((id) => [keys.node(id), `${keys.prefix}copy:node:${id}`]);
   await mesh.redis.withClient((redis) => redis.del(records));
+}
+
+/** Restores a backup into its node's empty directory, and returns the node's ID. */
+export async function restoreFile(mesh: TestMesh, file: string): Promise<string> {
+  const { nodeId: id } = await readManifest(file);
+  const { dataDir } = mesh.config.nodes;
+  const folder = path.join(dataDir, "nodes", id);
+  const { stagingDir } = await StagedFolder.begin(folder);
+  await unpackBackup(file, stagingDir);
+  const backup = await planFromSurvivor(stagingDir, redisTargetOf(mesh));
+  const blocker = obstacleOf(backup);
+  if (blocker !== undefined) throw new Error(blocker);
+  await restoreBackup(await planRestore(backup, [], false, undefined), {
+    ...{ self: { id, address: mesh.addressOf(id) }, folder, meshName: mesh.config.mesh },
+    ...{ asideDir: path.join(dataDir, "replaced"), nowMs: Date.now() },
+  });
+  return id;
 }
 
 export async function recoverFolder(mesh: TestMesh, folder: string): Promise<RecoveryResult> {

@@ -62,10 +62,12 @@ export async function ensureMembership(options: BootstrapOptions): Promise<strin
     incarnation = await joinMesh({ ...options, meshId, registry: registry.watch });
     if (incarnation === undefined) return ensureMembership(options);
   }
-  const identity = { serverId: nodeId(id), meshId, meshName: mesh, incarnation };
+  // Any member may have to overwrite a replaced mesh's data, if a stale Redis replica is promoted.
+  const supersedes = (outcome.kind === "joiner" ? outcome.supersedes : undefined) ?? [];
+  const identity = { serverId: nodeId(id), meshId, meshName: mesh, incarnation, supersedes };
   await storage.initialise(identity, membership);
   if (outcome.kind === "founder") await registerInitialMember(options, meshId);
-  else await writer.adopt({ meshId, members, incarnation });
+  else await writer.adopt({ meshId, members, incarnation, supersedes });
   return meshId;
 }
 

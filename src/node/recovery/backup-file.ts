@@ -23,6 +23,8 @@ const manifestSchema = z.object({
   commit: z.int(),
   snapshotIndex: z.int(),
   takenAt: z.string(),
+  /** Absent if the log has no changes, and in backups of release 0.3 or earlier. */
+  lastEntryAt: z.string().optional(),
   version: z.string(),
 });
 

@@ -6,6 +6,8 @@ import path from "node:path";
 import { LogCorrupt, openRaftStorage, summarizeStorage, StateLost } from "../../raft/index.js";
 import { BACKUP_FORMAT, type BackupManifest, packBackup } from "./backup-file.js";
 import { RecoveryRefused, rejectionFrom } from "./errors.js";
+import { lastEntryTime } from "./recovered-state.js";
+import type { RedisEvidence } from "./redis-evidence.js";
 
 /** A copy made while files were added or removed may be inconsistent, and is then retried. */
 const MAX_TRIES = 5;
@@ -60,6 +62,31 @@ export async function backUp(options: BackupOptions): Promise<BackupManifest> {
   }
 }
 
+/**
+ * Why a backup may lack acknowledged changes, or undefined if it is current. The age of its last entry cannot show
+ * this, because an idle mesh writes none.
+ * @param redis read before the backup began; undefined if Redis is unavailable
+ */
+export function stalenessOf(
+  { nodeId, meshId, lastIndex, lastEntryAt }: BackupManifest,
+  redis: RedisEvidence | undefined,
+): string | undefined {
+  const content = `it holds no changes${lastEntryAt === undefined ? "" : ` after ${lastEntryAt}`}`;
+  const doubt = (reason: string): string =>
+    `the backup may be stale, because ${reason}: ${content}`;
+  if (redis === undefined) return doubt("Redis is unavailable to compare it with");
+  if ((redis.meshId ?? meshId) !== meshId) return doubt("Redis now holds another mesh");
+  if (redis.index > lastIndex) {
+    return (
+      `the backup lacks the newest ${redis.index - lastIndex} entries, because ${nodeId} is stopped or ` +
+      `behind: ${content}. Back up the leader instead`
+    );
+  }
+  if (!redis.registered.some((node) => node.id === nodeId && node.meshId === meshId))
+    return doubt(`${nodeId} is not running`);
+  return redis.index > 0 ? undefined : doubt("Redis has no data to compare it with");
+}
+
 async function copyFolder(from: string, to: string): Promise<void> {
   await mkdir(to);
   const copyOrder = (name: string): number => (SNAPSHOT_FILE.test(name) ? 1 : 0);
@@ -92,6 +119,7 @@ async function buildManifest(folder: string, options: BackupOptions): Promise<Ba
       commit,
       snapshotIndex,
       takenAt: options.now().toISOString(),
+      lastEntryAt: await lastEntryTime(storage),
       version: options.version,
     };
   } finally {

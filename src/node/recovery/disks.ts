@@ -70,6 +70,11 @@ export class StagedFolder {
   /** @throws RecoveryRefused if the directory is not empty, or cannot be written */
   static async begin(folder: string): Promise<StagedFolder> {
     await requireEmpty(folder);
+    return StagedFolder.nextTo(folder);
+  }
+
+  /** Like `begin`, for a caller that empties the directory before `commit`. */
+  static async nextTo(folder: string): Promise<StagedFolder> {
     try {
       await mkdir(path.dirname(folder), { recursive: true });
       // A unique name, because another recovery may be in progress.

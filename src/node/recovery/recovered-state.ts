@@ -23,7 +23,7 @@ import {
   summarizeStorage,
   SnapshotContent,
 } from "../../raft/index.js";
-import { MAX_INDEX } from "../../queue/state/committed-entry.js";
+import { committedEntry, MAX_INDEX } from "../../queue/state/committed-entry.js";
 import { RecoveryRefused } from "./errors.js";
 
 const ENTRY_FRAME_BYTES = 1024 * 1024;
@@ -60,6 +60,20 @@ export function survivingStateOf(storage: RaftStorage): SurvivingState {
       }
     },
   };
+}
+
+/** The time of the last command in the log or its snapshot, in ISO format. Undefined if there is none. */
+export async function lastEntryTime(storage: RaftStorage): Promise<string | undefined> {
+  const format = (atMs: number) => (atMs > 0 ? new Date(atMs).toISOString() : undefined);
+  for (let index: number = storage.lastIndex(); index >= storage.firstIndex(); index -= 1) {
+    const [entry] = storage.entries(logIndex(index), logIndex(index + 1), ENTRY_FRAME_BYTES);
+    const batch = entry && committedEntry(entry).batch;
+    if (batch !== undefined) return format(batch.atMs);
+  }
+  for await (const frame of framesOf(survivingStateOf(storage))) {
+    if (frame.$case === "header") return format(frame.value.lastAtMs);
+  }
+  return undefined;
 }
 
 /** @throws RecoveryRefused, SnapshotUnreadable, VersionTooNew, LogCorrupt */

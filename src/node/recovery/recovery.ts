@@ -17,10 +17,9 @@ import {
 import { ClientPool } from "../../rpc/transport/client-pool.js";
 import { identifyListener } from "../api/peers/identify-listener.js";
 import type { MemberAddress } from "../membership/cluster-bootstrap.js";
-import { type BackupManifest, readManifest, unpackBackup } from "./backup-file.js";
 import { listDisks, objectionOf, StagedFolder } from "./disks.js";
 import { RecoveryRefused, rejectionFrom } from "./errors.js";
-import { recoveredState, survivingStateOf } from "./recovered-state.js";
+import { lastEntryTime, recoveredState, survivingStateOf } from "./recovered-state.js";
 import {
   connectRedis,
   type RedisEvidence,
@@ -36,6 +35,8 @@ export interface SurvivorPlan {
   /** Undefined if the directory does not record it. */
   readonly meshName: string | undefined;
   readonly remains: PersistedStateSummary;
+  /** The time of its last change, if it has any. */
+  readonly lastEntryAt: string | undefined;
   /** The other members of its configuration, and whether they are alive. */
   readonly others: readonly (ProbedMember & { readonly isVoter: boolean })[];
   /** Why the sibling disks rule out a recovery, if they do. */
@@ -56,7 +57,7 @@ export async function planFromSurvivor(
   target: RedisTarget | undefined,
   channel?: ChannelCredentials,
 ): Promise<SurvivorPlan> {
-  const { identity, remains } = await readDataDir(folder);
+  const { identity, remains, lastEntryAt } = await readDataDir(folder);
   const { serverId, meshId, meshName } = identity;
   const { voters, outgoing, learners } = remains.membership;
   const isOther = ({ id }: { readonly id: string }): boolean => id !== serverId;
@@ -68,7 +69,17 @@ export async function planFromSurvivor(
   ];
   const redisResult = await queryRedis(target, remains.lastIndex);
   const objection = objectionOf(await listDisks(path.dirname(folder)), meshId, remains.membership);
-  return { folder, nodeId: serverId, meshId, meshName, remains, others, objection, ...redisResult };
+  return {
+    folder,
+    nodeId: serverId,
+    meshId,
+    meshName,
+    remains,
+    lastEntryAt,
+    others,
+    objection,
+    ...redisResult,
+  };
 }
 
 /** Why a plan must not be carried out, or undefined if it is safe. */
@@ -132,27 +143,6 @@ export async function recoverFromSurvivor(
     throw rejectionFrom(error, `recovery of ${folder} failed and must be run again`);
   } finally {
     await storage.close();
-  }
-}
-
-/**
- * Unpacks a backup into a staging directory, where it is recovered like a survivor's disk before it is moved
- * into place. It must not start unrecovered, because its node may have voted or acknowledged entries since the
- * backup.
- * @throws RecoveryRefused
- */
-export async function unpackToStaging(
-  file: string,
-  nodesDir: string,
-): Promise<{ readonly manifest: BackupManifest; readonly staged: StagedFolder }> {
-  const manifest = await readManifest(file);
-  const staged = await StagedFolder.begin(path.join(nodesDir, manifest.nodeId));
-  try {
-    await unpackBackup(file, staged.stagingDir);
-    return { manifest, staged };
-  } catch (error) {
-    await staged.discard();
-    throw error;
   }
 }
 
@@ -258,7 +248,7 @@ async function requireNoDisk(nodesDir: string): Promise<void> {
   );
 }
 
-async function readDataDir(folder: string) {
+export async function readDataDir(folder: string) {
   if ((await readdir(folder).catch(() => [])).length === 0) {
     throw new RecoveryRefused(`${folder} contains no node state: there is nothing to recover`);
   }
@@ -268,7 +258,11 @@ async function readDataDir(folder: string) {
     if (identity === undefined) {
       throw new RecoveryRefused(`${folder} contains no node state: there is nothing to recover`);
     }
-    return { identity, remains: summarizeStorage(storage) };
+    return {
+      identity,
+      remains: summarizeStorage(storage),
+      lastEntryAt: await lastEntryTime(storage),
+    };
   } finally {
     await storage.close();
   }
@@ -302,7 +296,7 @@ export interface ProbedMember extends MemberAddress {
  * @param credentials default: no TLS
  * @param meshId a node of another mesh at the address does not count
  */
-async function probeMembers(
+export async function probeMembers(
   members: readonly MemberAddress[],
   meshId: string,
   credentials?: ChannelCredentials,

@@ -9,7 +9,8 @@ import { taskSequence } from "../../queue/state/committed-entry.js";
 import { createClient } from "../../platform/redis/client.js";
 import { connectToShard } from "../../platform/redis/cluster.js";
 import type { RedisEndpoint } from "../../platform/redis/endpoint.js";
-import type { Logger } from "../../platform/telemetry/logger.js";
+import type { Config } from "../../platform/config/schema.js";
+import { createLogger, type Logger } from "../../platform/telemetry/logger.js";
 
 /** Tasks beyond this limit are only counted. */
 const MAX_LISTED_TASKS = 20;
@@ -29,7 +30,11 @@ export interface RedisEvidence {
   /** The mesh whose log Redis reflects, if that is recorded. */
   readonly queueMeshId: string | undefined;
   /** Nodes that registered within the last few seconds. */
-  readonly registered: readonly { readonly id: string; readonly meshId: string | undefined }[];
+  readonly registered: readonly {
+    readonly id: string;
+    readonly address: string;
+    readonly meshId: string | undefined;
+  }[];
 }
 
 export interface RedisTarget {
@@ -37,6 +42,11 @@ export interface RedisTarget {
   readonly mesh: string;
   readonly timeoutMs: number;
   readonly logger: Logger;
+}
+
+export function redisTargetOf({ mesh, redis }: Config, endpoint: RedisEndpoint): RedisTarget {
+  const logger = createLogger({ log: { level: "silent", format: "json" } });
+  return { endpoint, mesh, timeoutMs: redis.commandTimeoutMs, logger };
 }
 
 /**
@@ -91,7 +101,9 @@ async function readRegistry({ endpoint, mesh, timeoutMs, logger }: RedisTarget) 
   });
   try {
     await registry.start();
-    const nodes = registry.watch.records().map(({ id, meshId }) => ({ id, meshId }));
+    const nodes = registry.watch
+      .records()
+      .map(({ id, address, meshId }) => ({ id, address, meshId }));
     const { formation } = registry.watch;
     const { meshId, members = [], supersedes = [] } = formation ?? {};
     return { meshId, members, supersedes, registered: nodes };

@@ -18,7 +18,7 @@ export class MeshMismatch extends Error {
       isSuperseded
         ? `node ${nodeId} belongs to mesh ${ownMeshId}, which "taskmesh recover" replaced ` +
             `with mesh ${foundMeshId}. Move the node's data directory away and start it with ` +
-            "an empty one"
+            'an empty one, as "taskmesh restore --join" does'
         : `the registry holds mesh ${foundMeshId}, but the data directory of node ${nodeId} ` +
             `belongs to mesh ${ownMeshId}: use a matching Redis, mesh name and data directory`,
     );

@@ -30,6 +30,7 @@ export type FormationOutcome =
        * membership before it rejoins.
        */
       readonly stateLost: boolean;
+      readonly supersedes?: Formation["supersedes"];
     };
 
 /**
@@ -76,10 +77,10 @@ export async function joinFormation(
 }
 
 function outcomeOf(nodeId: string, formation: Formation, seenWithState: boolean): FormationOutcome {
-  const { meshId, members, voters = members.length, rewritten } = formation;
+  const { meshId, members, voters = members.length, rewritten, supersedes } = formation;
   const isInitialMember = !rewritten && members.some((member) => member.id === nodeId);
   if (isInitialMember && !seenWithState) return { kind: "founder", meshId, members, voters };
-  return { kind: "joiner", meshId, members, stateLost: seenWithState };
+  return { kind: "joiner", meshId, members, stateLost: seenWithState, supersedes };
 }
 
 /** The reason to log, and the delay before the next attempt if it is shorter than usual. */

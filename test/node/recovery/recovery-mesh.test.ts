@@ -11,12 +11,11 @@ import {
   planFromSurvivor,
   recoverFromRedis,
   recoverFromSurvivor,
-  unpackToStaging,
 } from "../../../src/node/recovery/recovery.js";
 import { COMPACTING } from "../../support/compacting.js";
 import { EventClient } from "../../support/event-client.js";
 import { RawWorker } from "../../support/raw-worker.js";
-import { killAllNodes, recoverFolder, redisTargetOf } from "../../support/recovery.js";
+import { killAllNodes, recoverFolder, redisTargetOf, restoreFile } from "../../support/recovery.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
 
@@ -134,12 +133,8 @@ test("a backup taken under load is restored completely, even without Redis data"
   await simulateDisaster("n1", "n2", "n3");
   await mesh.wipeRedis();
 
-  const { manifest, staged } = await unpackToStaging(file, nodesFolder());
   expect(existsSync(folderOf(leader))).toBe(false);
-  await recoverFolder(mesh, staged.stagingDir);
-  await staged.commit();
-
-  expect(manifest.nodeId).toBe(leader);
+  expect(await restoreFile(mesh, file)).toBe(leader);
   await mesh.restart(leader);
   await mesh.ready(1);
   await waitFor("Redis is restored", async () => (await statusesOf(delayedIds))[0] === "scheduled");
@@ -227,9 +222,7 @@ test("restoring a backup revokes a live worker's attempts, and never repeats a f
     const oldAttempt = assigned.at(-1) as TaskToRun;
     await simulateDisaster("n1");
     if (losesRedis) await mesh.wipeRedis();
-    const { staged } = await unpackToStaging(file, nodesFolder());
-    await recoverFolder(mesh, staged.stagingDir);
-    await staged.commit();
+    await restoreFile(mesh, file);
     await mesh.restart("n1");
     const worker = await attach();
     worker.report(oldAttempt, { $case: "result", value: "1" });

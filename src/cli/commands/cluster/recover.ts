@@ -1,47 +1,56 @@
-// `taskmesh recover`: rebuilds a single-node mesh after a majority of the disks is lost.
+// `taskmesh recover` and `restore`: create a single-node mesh from a surviving disk, a backup or Redis.
 import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Command } from "commander";
 import { joinHostPort } from "../../../contract/input/host-port.js";
-import type { StagedFolder } from "../../../node/recovery/disks.js";
+import type { BackupManifest } from "../../../node/recovery/backup-file.js";
 import type { RecoveryResult, SurvivorPlan } from "../../../node/recovery/recovery.js";
 import type { RedisTarget } from "../../../node/recovery/redis-evidence.js";
 import type { Config } from "../../../platform/config/schema.js";
 import { channelOf } from "../../connect/credentials.js";
 import { advertisedPort, localNodes } from "../../connect/local-addresses.js";
-import {
-  baseCommand,
-  type CommonOptions,
-  serverConfigOf,
-  flagOverride,
-  configOf,
-} from "../../context.js";
+import { baseCommand, type CommonOptions, serverConfigOf, flagOverride } from "../../context.js";
 import { ExitError, usageError } from "../../exit.js";
 import { print, printOutput } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
-import { VERSION } from "../../../platform/config/version.js";
 
-interface RecoverOptions extends CommonOptions {
+/** The registration of a node that was killed, or stopped after this machine's Redis, expires within this time. */
+const REGISTRATION_EXPIRY_MS = 5_500;
+const FENCE_OPTION = [
+  "--above-fence <n>",
+  "make new fences higher than this one",
+  0,
+  Number.MAX_SAFE_INTEGER,
+] as const;
+
+export interface NodeOptions extends CommonOptions {
   readonly id?: string;
   readonly data?: string;
+  readonly json?: boolean;
+}
+
+export const nodeFlags = ({ id, data }: NodeOptions) => [
+  ...flagOverride("--id", "nodes.id", id),
+  ...flagOverride("--data", "nodes.dataDir", data),
+];
+
+export const nodesDirOf = ({ nodes }: Config): string => path.join(nodes.dataDir, "nodes");
+
+interface RecoverOptions extends NodeOptions {
+  readonly join?: boolean;
   readonly fromRedis?: boolean;
   readonly fromBackup?: string;
   readonly aboveFence?: number;
   readonly yes?: boolean;
-  readonly json?: boolean;
 }
 
 export function recoverCommand(): Command {
   return baseCommand("recover", "rebuild a single-node mesh after losing a majority of the disks")
-    .option("--id <node>", "surviving node, such as n2; with --from-redis, the node to create")
+    .option("--id <node>", "surviving node, or the node to create (default: nodes.id)")
     .option("--data <folder>", "data directory (default: nodes.dataDir)")
-    .option("--from-backup <file>", "restore a file created by taskmesh backup")
+    .option("--from-backup <file>", "like taskmesh restore, but only into an empty directory")
     .option("--from-redis", "recover from Redis if no disk survives")
-    .integer(
-      "--above-fence <n>",
-      "make new fences higher than this one",
-      0,
-      Number.MAX_SAFE_INTEGER,
-    )
+    .integer(...FENCE_OPTION)
     .option("--yes", "perform the recovery; otherwise only show the plan and the data loss")
     .option("--json", "print the plan as JSON")
     .action(recover);
@@ -51,37 +60,151 @@ async function recover(options: RecoverOptions): Promise<void> {
   if (options.fromRedis === true && options.fromBackup !== undefined) {
     throw usageError("use --from-redis or --from-backup, not both");
   }
-  const flags = flagOverride("--data", "nodes.dataDir", options.data);
-  const { config } = serverConfigOf(options, flags);
-  const nodesDir = path.join(config.nodes.dataDir, "nodes");
+  const { config } = serverConfigOf(options, nodeFlags(options));
+  const nodesDir = nodesDirOf(config);
   if (options.fromRedis === true) return fromRedis(options, config, nodesDir);
-  if (options.fromBackup !== undefined) return fromBackup(options, options.fromBackup, config);
-  return fromDisk(options, config, await findSurvivorFolder(nodesDir, options.id));
+  if (options.fromBackup !== undefined)
+    return fromBackup(options, options.fromBackup, config, false);
+  return fromDisk(options, config, await findSurvivorFolder(nodesDir, config.nodes.id));
 }
 
-async function fromBackup(options: RecoverOptions, file: string, config: Config): Promise<void> {
-  const { unpackToStaging } = await import("../../../node/recovery/recovery.js");
-  const { manifest, staged } = await withProgress(`unpacking ${file}`, () =>
-    unpackToStaging(file, path.join(config.nodes.dataDir, "nodes")),
+export function restoreCommand(): Command {
+  return baseCommand("restore", "replace a stopped mesh with a backup")
+    .argument("[file]", "backup of any node; restore it on one machine only")
+    .option(
+      "--join",
+      "on each other machine: set its data aside, so that it joins the restored mesh",
+    )
+    .option("--id <node>", "node to create (default: nodes.id, or the backup's node)")
+    .option("--data <folder>", "data directory (default: nodes.dataDir)")
+    .integer(...FENCE_OPTION)
+    .option("--yes", "perform the restore; otherwise only show the plan and the data loss")
+    .option("--json", "print the plan as JSON")
+    .action((file: string | undefined, options: RecoverOptions) => {
+      if ((file === undefined) !== (options.join === true))
+        throw usageError("pass either a backup file (on one machine) or --join (on the others)");
+      const { config } = serverConfigOf(options, nodeFlags(options));
+      return file === undefined
+        ? prepareToJoin(options, config)
+        : fromBackup(options, file, config, true);
+    });
+}
+
+async function prepareToJoin(options: RecoverOptions, config: Config): Promise<void> {
+  const { disksToReplace, setAside } = await import("../../../node/recovery/restore.js");
+  const { id } = config.nodes;
+  const found = await disksToReplace(nodesDirOf(config), config.mesh, id);
+  const disks = found.filter((disk) => id === undefined || disk.id === id);
+  const move = moveOf(config, disks);
+  printOutput(options, move, () =>
+    disks.length === 0 ? [`${nodesDirOf(config)} has no data to set aside`] : moveLines(move),
   );
+  if (!isConfirmed(options, undefined)) return;
+  await setAside(disks, move.asideDir);
+  if (options.json !== true) print("This machine will join the restored mesh when it starts.");
+}
+
+/** @param replaces whether existing node directories are set aside; otherwise they prevent the restore */
+async function fromBackup(
+  options: RecoverOptions,
+  file: string,
+  config: Config,
+  replaces: boolean,
+): Promise<void> {
+  const { readManifest, unpackBackup } = await import("../../../node/recovery/backup-file.js");
+  const { StagedFolder } = await import("../../../node/recovery/disks.js");
+  const { obstacleOf, planFromSurvivor } = await import("../../../node/recovery/recovery.js");
+  const { disksToReplace, planRestore, restoreBackup } =
+    await import("../../../node/recovery/restore.js");
+  const { ownsRedis, withRedis } = await import("./recovery-redis.js");
+  const manifest = await withProgress(`reading ${file}`, () => readManifest(file));
+  const id =
+    config.nodes.id ?? (replaces ? await localIdFor(manifest.nodeId, config) : manifest.nodeId);
+  const folder = path.join(nodesDirOf(config), id);
+  const disks = replaces ? await disksToReplace(nodesDirOf(config), config.mesh, id) : [];
+  const channel = await channelOf(config);
+  const unpacked = await (replaces ? StagedFolder.nextTo(folder) : StagedFolder.begin(folder));
   try {
-    const { nodeId, mesh, takenAt, lastIndex } = manifest;
-    if (options.json !== true) {
-      print(`${file}: ${nodeId} of mesh ${mesh}, as of ${takenAt}, up to entry ${lastIndex}`);
-    }
-    await fromDisk(options, config, staged.stagingDir, staged);
+    await withProgress(`unpacking ${file}`, () => unpackBackup(file, unpacked.stagingDir));
+    const plan = await withProgress("reading the log, and looking for other members", () =>
+      withRedis(config, async (redis) => {
+        let backup = await planFromSurvivor(unpacked.stagingDir, redis, channel);
+        if (replaces && (backup.redis?.registered.length ?? 0) > 0) {
+          await sleep(REGISTRATION_EXPIRY_MS);
+          backup = await planFromSurvivor(unpacked.stagingDir, redis, channel);
+        }
+        return planRestore(backup, disks, replaces && ownsRedis(config), channel);
+      }),
+    );
+    const obstacle = replaces ? plan.obstacle : obstacleOf(plan.backup);
+    const move = moveOf(config, disks);
+    const shown = { ...plan.backup, nodeId: id, folder, ...move, obstacle: obstacle ?? null };
+    printOutput(options, shown, () => [
+      backupLine(file, { ...manifest, lastEntryAt: shown.lastEntryAt }),
+      ...planLines(shown, config.mesh, "every change after the backup"),
+      ...moveLines(move),
+    ]);
+    if (!isConfirmed(options, obstacle)) return;
+    const recovered = await withProgress("restoring the mesh", () =>
+      restoreBackup(plan, {
+        self: { id, address: addressOf(options, config, id) },
+        ...{ folder, meshName: config.mesh, asideDir: move.asideDir },
+        ...{ nowMs: Date.now(), aboveFence: options.aboveFence },
+      }),
+    );
+    printOutput(options, recovered, () => nextSteps(id, recovered));
   } finally {
-    await staged.discard();
+    await unpacked.discard();
   }
 }
 
-/** @param staged if `folder` is a staging directory, which moves to the node's data directory afterwards */
-async function fromDisk(
-  options: RecoverOptions,
-  config: Config,
-  folder: string,
-  staged?: StagedFolder,
-): Promise<void> {
+/** The backup's node, unless this machine runs nodes with other names and would never start it. */
+async function localIdFor(backupId: string, config: Config): Promise<string> {
+  const { listDisks } = await import("../../../node/recovery/disks.js");
+  const { ownsRedis } = await import("./recovery-redis.js");
+  const nodes = ownsRedis(config) ? localNodes(config) : await listDisks(nodesDirOf(config));
+  return nodes.some(({ id }) => id === backupId) ? backupId : (nodes[0]?.id ?? backupId);
+}
+
+/** The address that the node will advertise. */
+function addressOf(options: NodeOptions, config: Config, id: string): string {
+  const { advertise, host, grpcPort } = config.nodes;
+  // Only `up` uses consecutive ports. A node that starts on another port announces it.
+  const hasOwnConfig = options.id === undefined && config.nodes.id !== undefined;
+  const ofUp = hasOwnConfig ? undefined : localNodes(config).find((one) => one.id === id);
+  const node = ofUp ?? { id, port: grpcPort };
+  return joinHostPort(advertise.host ?? host, advertisedPort(config, node) ?? node.port);
+}
+
+/** @throws ExitError if there is an obstacle */
+function isConfirmed({ yes, json }: RecoverOptions, obstacle: string | undefined): boolean {
+  if (obstacle !== undefined) throw new ExitError(`nothing was changed: ${obstacle}`);
+  if (yes !== true && json !== true) print("Nothing has been changed. Add --yes to continue.");
+  return yes === true;
+}
+
+function moveOf({ nodes }: Config, disks: readonly { readonly folder: string }[]) {
+  const time = new Date().toISOString().replaceAll(":", "");
+  return {
+    replaced: disks.map(({ folder }) => folder),
+    asideDir: path.join(nodes.dataDir, "replaced", time),
+  };
+}
+
+function moveLines({ replaced, asideDir }: ReturnType<typeof moveOf>): string[] {
+  if (replaced.length === 0) return [];
+  return [`${replaced.join(", ")} will move to ${asideDir}; delete that once the mesh works`];
+}
+
+export function backupLine(
+  file: string,
+  { nodeId, mesh, lastIndex, lastEntryAt }: BackupManifest,
+): string {
+  const time = lastEntryAt === undefined ? "with no changes" : `last changed at ${lastEntryAt}`;
+  return `${file}: ${nodeId} of mesh ${mesh}, up to entry ${lastIndex}, ${time}`;
+}
+
+async function fromDisk(options: RecoverOptions, config: Config, folder: string): Promise<void> {
   const { obstacleOf, planFromSurvivor, recoverFromSurvivor } =
     await import("../../../node/recovery/recovery.js");
   const { withRedis } = await import("./recovery-redis.js");
@@ -90,26 +213,17 @@ async function fromDisk(
     withRedis(config, (redis) => planFromSurvivor(folder, redis, channel)),
   );
   const obstacle = obstacleOf(plan);
-  const shown = { ...plan, folder: staged?.folder ?? folder, obstacle: obstacle ?? null };
+  const shown = { ...plan, obstacle: obstacle ?? null };
   printOutput(options, shown, () => planLines(shown, config.mesh));
-  if (obstacle !== undefined) throw new ExitError(`nothing was changed: ${obstacle}`);
-  if (options.yes !== true) {
-    if (options.json !== true) print("Nothing has been changed. Add --yes to recover.");
-    return;
-  }
+  if (!isConfirmed(options, obstacle)) return;
   const recovered = await withProgress("recovering the mesh", () =>
     recoverFromSurvivor(plan, config.mesh, { nowMs: Date.now(), aboveFence: options.aboveFence }),
   );
-  await staged?.commit();
-  printOutput(options, recovered, () => nextSteps(config, plan, recovered));
+  printOutput(options, recovered, () => nextSteps(plan.nodeId, recovered));
 }
 
 async function fromRedis(options: RecoverOptions, config: Config, nodesDir: string): Promise<void> {
-  const id = options.id ?? "n1";
-  const localNode = localNodes(config).find((one) => one.id === id);
-  if (localNode === undefined) {
-    throw usageError(`--id ${id}: the config has no such node`);
-  }
+  const id = config.nodes.id ?? "n1";
   if (options.yes !== true) {
     throw usageError(
       "recovering from Redis loses acknowledged changes that had not reached Redis, and " +
@@ -126,10 +240,7 @@ async function fromRedis(options: RecoverOptions, config: Config, nodesDir: stri
       target: redis,
       folder: path.join(nodesDir, id),
       nodeId: id,
-      address: joinHostPort(
-        config.nodes.advertise.host ?? config.nodes.host,
-        advertisedPort(config, localNode) ?? localNode.port,
-      ),
+      address: addressOf(options, config, id),
       nowMs: Date.now(),
       aboveFence: options.aboveFence,
       channel,
@@ -146,7 +257,7 @@ async function fromRedis(options: RecoverOptions, config: Config, nodesDir: stri
       ? "Redis had no record of schedules, paused queues or limits: set them again."
       : `Schedules, queues and drained nodes are as of entry ${recovered.settingsIndex}.`,
     fencesLine(recovered),
-    `Start it: taskmesh up, or taskmesh node --id ${id}`,
+    startLine(id),
   ]);
 }
 
@@ -175,30 +286,32 @@ function fencesLine({ recoveredIndex }: RecoveryResult): string {
   return `Running tasks will be resumed, with fences above ${recoveredIndex}.`;
 }
 
-function nextSteps(config: Config, plan: SurvivorPlan, recovered: RecoveryResult): string[] {
-  const nodesDir = path.join(config.nodes.dataDir, "nodes");
-  const oldFolders = plan.others.map(({ id }) => path.join(nodesDir, id));
+function startLine(id: string): string {
+  return `Start it: taskmesh server, taskmesh up, or taskmesh node --id ${id}`;
+}
+
+function nextSteps(id: string, recovered: RecoveryResult): string[] {
   return [
-    `${plan.nodeId} is now the only member of mesh ${recovered.meshId}.`,
+    `${id} is now the only member of mesh ${recovered.meshId}.`,
     fencesLine(recovered),
-    ...(oldFolders.length === 0
-      ? []
-      : [
-          `Disks of the old mesh cannot join it: move ${oldFolders.join(" and ")} away if still present.`,
-        ]),
-    `Start it: taskmesh up, or taskmesh node --id ${plan.nodeId}; nodes with empty ` +
-      "data directories will join it.",
+    'Disks of the old mesh cannot join it: for each that remains, run "taskmesh restore --join --id NODE --yes" on its machine.',
+    `${startLine(id)}; nodes with empty data directories will join it.`,
   ];
 }
 
 /**
  * Describes what a recovery would keep and lose.
  * @param mesh the name of the new mesh
+ * @param loss what is lost, if the source is not a surviving disk
  */
-function planLines(plan: SurvivorPlan, mesh: string): string[] {
+function planLines(plan: SurvivorPlan, mesh: string, loss?: string): string[] {
   const { nodeId, folder, meshId, meshName = mesh, remains } = plan;
   const { commit, lastIndex, lastTerm } = remains;
   const names = plan.others.filter(({ isVoter }) => isVoter).map(({ id }) => id);
+  const diskLoss =
+    names.length === 0
+      ? "nothing, it had no other voters"
+      : `anything that ${names.join(" and ")} committed without it; its disk cannot show how much`;
   return [
     `${nodeId} in ${folder}: mesh ${meshId}, log up to entry ${lastIndex} of term ${lastTerm}`,
     ...(meshName === mesh ? [] : [`  renamed: from ${meshName} to ${mesh}, as configured`]),
@@ -208,9 +321,8 @@ function planLines(plan: SurvivorPlan, mesh: string): string[] {
           `  kept: entries ${commit + 1} to ${lastIndex}, which may be uncommitted and will now be committed`,
         ]
       : []),
-    names.length === 0
-      ? "  lost: nothing, it had no other voters"
-      : `  lost: anything that ${names.join(" and ")} committed without it; its disk cannot show how much`,
+    ...(plan.lastEntryAt === undefined ? [] : [`  last change: ${plan.lastEntryAt}`]),
+    `  lost: ${loss ?? diskLoss}`,
     ...redisLines(plan).map((line) => `  ${line}`),
     ...plan.others.map(
       ({ id, address, told, isVoter }) =>
@@ -235,35 +347,4 @@ function redisLines({ redis, redisError, remains }: SurvivorPlan): string[] {
       ? "no retained task was submitted in those entries"
       : `tasks submitted in those entries will be lost: ${ids}`,
   ];
-}
-
-// `taskmesh backup`: writes a node's data to one file while the node runs.
-
-interface BackupCommandOptions extends CommonOptions {
-  readonly id: string;
-  readonly data?: string;
-  readonly json?: boolean;
-}
-
-export function backupCommand(): Command {
-  return baseCommand("backup", "back up a node's data to a file, without stopping the node")
-    .argument("<file>", "file to write, such as taskmesh-backup.tgz")
-    .option("--id <node>", "node to back up", "n1")
-    .option("--data <folder>", "data directory (default: nodes.dataDir)")
-    .option("--json", "print the backup manifest as JSON")
-    .action(backup);
-}
-
-async function backup(file: string, options: BackupCommandOptions): Promise<void> {
-  const { config } = configOf(options);
-  const folder = path.join(options.data ?? config.nodes.dataDir, "nodes", options.id);
-  const { backUp } = await import("../../../node/recovery/backup.js");
-  const now = (): Date => new Date();
-  const manifest = await withProgress(`backing up ${options.id}`, () =>
-    backUp({ folder, file, mesh: config.mesh, version: VERSION, now }),
-  );
-  printOutput(options, manifest, () => [
-    `${file}: ${manifest.nodeId} of mesh ${manifest.mesh}, up to entry ` +
-      `${manifest.lastIndex}; restore it with taskmesh recover --from-backup ${file}`,
-  ]);
 }

@@ -1,35 +1,82 @@
-// Provides the Redis of a stopped mesh: either the configured one, or a temporary server started from the data
-// folder.
+// Provides the Redis of a mesh that may be stopped: the running one, or a temporary server on a copy of the files
+// that `up` or `server` keeps in the data directory.
 import path from "node:path";
 import { existsSync } from "node:fs";
+import { cp, mkdtemp, rm } from "node:fs/promises";
+import { isAlive } from "../../../lock/holder.mjs";
+import { redis as redisSchema } from "../../../platform/config/redis-schema.js";
 import type { Config } from "../../../platform/config/schema.js";
-import type { RedisTarget } from "../../../node/recovery/redis-evidence.js";
+import {
+  connectRedis,
+  type RedisTarget,
+  redisTargetOf,
+} from "../../../node/recovery/redis-evidence.js";
 import { endpointOf } from "../../../platform/redis/endpoint.js";
 import { createLogger } from "../../../platform/telemetry/logger.js";
+import { reasonLineOf } from "../../exit.js";
 import { MeshLauncher } from "../../launcher/mesh-launcher.js";
+import { readRedisInfo } from "../../launcher/redis/redis-info.js";
 import { printError } from "../../terminal/output.js";
+
+/** The other files describe the process that ran on them. */
+const DATA_FILE = /^(appendonly|dump\.rdb$)/;
+
+const redisDirOf = ({ nodes }: Config): string => path.join(nodes.dataDir, "redis");
+const report = (line: string): void => printError(`taskmesh: ${line}`);
+
+/** Whether `up` or `server` runs the mesh's Redis. */
+export function ownsRedis(config: Config): boolean {
+  const hasSentinel = existsSync(path.join(config.nodes.dataDir, "sentinel"));
+  return endpointOf(config) === undefined || (config.redis.sentinels.length > 0 && hasSentinel);
+}
+
+/** The configured Redis, or the one that `up` is running. */
+export function runningRedis(config: Config): RedisTarget | undefined {
+  const info = readRedisInfo(redisDirOf(config));
+  const endpoint = endpointOf(config) ?? (info && isAlive(info) ? { url: info.url } : undefined);
+  return endpoint && redisTargetOf(config, endpoint);
+}
 
 /** @param work receives undefined if no Redis is available */
 export async function withRedis<T>(
   config: Config,
   work: (target: RedisTarget | undefined) => Promise<T>,
 ): Promise<T> {
+  const running = runningRedis(config);
+  const source = redisDirOf(config);
+  if (!ownsRedis(config) || !existsSync(source) || (await responds(running))) return work(running);
+  const dataDir = await mkdtemp(path.join(config.nodes.dataDir, ".redis-copy-"));
+  const copy = { ...config, redis: redisSchema.parse({}), nodes: { ...config.nodes, dataDir } };
   const logger = createLogger({ log: { level: "silent", format: "json" } });
-  const { mesh, redis } = config;
-  const targetAt = (endpoint: RedisTarget["endpoint"]): RedisTarget => ({
-    endpoint,
-    mesh,
-    timeoutMs: redis.commandTimeoutMs,
+  const launcher = new MeshLauncher({
+    config: copy,
+    file: undefined,
+    restart: false,
     logger,
+    report,
   });
-  const configured = endpointOf(config);
-  if (configured !== undefined) return work(targetAt(configured));
-  if (!existsSync(path.join(config.nodes.dataDir, "redis"))) return work(undefined);
-  const report = (line: string): void => printError(`taskmesh: ${line}`);
-  const launcher = new MeshLauncher({ config, file: undefined, restart: false, logger, report });
+  let target = running;
   try {
-    return await work(targetAt(await launcher.startRedis()));
+    const filter = (file: string): boolean =>
+      file === source || DATA_FILE.test(path.relative(source, file));
+    await cp(source, redisDirOf(copy), { recursive: true, dereference: true, filter });
+    const endpoint = await launcher.startRedis();
+    const database = config.redis.sentinels.length > 0 ? config.redis.database : 0;
+    if ("url" in endpoint) target = redisTargetOf(config, { url: `${endpoint.url}/${database}` });
+  } catch (error) {
+    // A disk or a backup can be recovered without Redis.
+    report(`${source} cannot be read: ${reasonLineOf(error)}`);
+  }
+  try {
+    return await work(target);
   } finally {
     await launcher.stop();
+    await rm(dataDir, { recursive: true, force: true });
   }
+}
+
+async function responds(target: RedisTarget | undefined): Promise<boolean> {
+  const client = target && (await connectRedis(target).catch(() => undefined));
+  client?.disconnect();
+  return client !== undefined;
 }
