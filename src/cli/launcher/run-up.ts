@@ -11,6 +11,7 @@ import { type CommonOptions, serverConfigOf, flagOverride } from "../context.js"
 import { ExitError, usageError, errorCodeOf } from "../exit.js";
 import { paint, formatPairs, print, printError } from "../terminal/output.js";
 import { Progress, withProgress } from "../terminal/progress.js";
+import { rejectForeignMesh } from "./foreign-mesh.js";
 import { MeshLauncher, meshAddresses } from "./mesh-launcher.js";
 import { ModuleWatch } from "./module-watch.js";
 import { checkPorts, type PortClaim } from "./ports.js";
@@ -45,6 +46,7 @@ export async function up(options: UpOptions): Promise<void> {
   const report = (line: string): void => printError(`taskmesh: ${line}`);
   await waitForLeftovers(config.nodes.dataDir, report);
   await checkPorts(portClaims(config), report);
+  await rejectForeignMesh(config);
   const logger = createLogger({ log: config.log, fields: { [logField.component]: "up" } });
   const { restart } = options;
   const launcher = new MeshLauncher({ config, file, restart, logger, report });

@@ -165,7 +165,9 @@ export class RegistryWriter {
       this.#lastErrorReply = undefined;
       if (reply.kind === "registered") {
         this.#registeredMeshId = mesh?.meshId;
-        this.#written = { record, formation: reply.found };
+        // While this node waits to join, the record may be a member's, which it must not renew.
+        const isJoining = mesh === undefined && reply.found !== undefined;
+        if (!isJoining) this.#written = { record, formation: reply.found };
         this.#heartbeatsSinceWrite = 0;
       }
       this.#recordRegistrationError(this.#rejectionOf(reply, mesh));

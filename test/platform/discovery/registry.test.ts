@@ -44,6 +44,17 @@ describe("a node's record", () => {
 });
 
 describe("two processes with the same id", () => {
+  it("one without state neither replaces nor removes a member's record", async () => {
+    const { writer: member } = await fixture.bench.node("n1", { meshId: "m", members: [] });
+    const stored = () => fixture.redis.withClient((client) => client.get(keys.node("n1")));
+
+    const { writer: empty } = await fixture.bench.node("n1");
+
+    expect(await stored()).toBe(encodeNodeRecord(member.record));
+    await empty.stop();
+    expect(await stored()).toBe(encodeNodeRecord(member.record));
+  });
+
   it("detect each other, and a process's own updates do not count as a rival", async () => {
     const { writer: first } = await fixture.bench.node("n1");
     const rivalStartTimes: number[] = [];

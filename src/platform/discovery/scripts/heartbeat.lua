@@ -28,16 +28,19 @@ local function is_superseded(found_mesh_id)
 end
 
 local previous = get_leased(node_key) or ''
-if mesh_id ~= '' and previous ~= '' and previous ~= record then
+local current = redis.call('GET', formation_key) or ''
+if previous ~= '' and previous ~= record then
   local ok, other = pcall(cjson.decode, previous)
-  if ok and type(other) == 'table' and other.meshId == mesh_id
-    and (tonumber(other.incarnation) or 0) > tonumber(ARGV[8]) then
-    return { 'replaced', previous, '' }
+  if ok and type(other) == 'table' and other.meshId then
+    -- A process without state may be in the wrong Redis. It must not displace a member before it is admitted.
+    if mesh_id == '' and current ~= '' then return { 'registered', current, '' } end
+    if other.meshId == mesh_id and (tonumber(other.incarnation) or 0) > tonumber(ARGV[8]) then
+      return { 'replaced', previous, '' }
+    end
   end
 end
 
 allow_oom()
-local current = redis.call('GET', formation_key) or ''
 local changed = false
 if mesh_id ~= '' then
   if current == '' then
