@@ -9,7 +9,7 @@ import {
   type NodeRecord,
 } from "./records.js";
 import type { RegistryContent, RegistryContext } from "./registry-scripts.js";
-import { SingleFlight } from "./single-flight.js";
+import { SingleFlight } from "../collections/single-flight.js";
 
 export interface RegistryChange {
   readonly added: readonly NodeRecord[];

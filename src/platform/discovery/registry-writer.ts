@@ -11,7 +11,7 @@ import {
   type NodeRecord,
 } from "./records.js";
 import type { HeartbeatReply, RegistryContext } from "./registry-scripts.js";
-import { SingleFlight } from "./single-flight.js";
+import { SingleFlight } from "../collections/single-flight.js";
 
 /**
  * One in this many heartbeats does a full write. The others renew the TTL and check that the node and formation

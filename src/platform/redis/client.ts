@@ -110,15 +110,17 @@ function sentinelOptions(group: SentinelGroup, timeoutMs: number): ClientOptions
     name,
     db: database,
     sentinelCommandTimeout: timeoutMs,
-    // A partitioned primary keeps responding, so disconnect from it when the sentinels announce a failover.
-    failoverDetector: true,
-    sentinelReconnectStrategy: () => timeoutMs,
     ...(tls === undefined
       ? {}
       : { enableTLSForSentinelMode: true, sentinelTLS: tlsOptions(tls), natMap: withServerName }),
     ...(sentinelUsername === undefined ? {} : { sentinelUsername }),
     ...(sentinelPassword === undefined ? {} : { sentinelPassword }),
   };
+}
+
+/** Options for one TLS connection to a server. */
+export function tlsOptionsFor({ host, port }: HostPort, files: RedisTlsFiles): ConnectionOptions {
+  return { host, port, ...(isHostName(host) ? { servername: host } : {}), ...tlsOptions(files) };
 }
 
 /** ioredis copies these options for each connection, so the getters reload the files. */

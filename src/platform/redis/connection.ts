@@ -6,6 +6,7 @@ import { addressOf, type ClientOptions, createClient } from "./client.js";
 import { isClusterDown, movedTo, ShardRouter } from "./cluster.js";
 import type { RedisEndpoint } from "./endpoint.js";
 import { selectFailureOf } from "./error-reply.js";
+import { PrimaryConnector } from "./primary-connector.js";
 
 /** Initial and maximum reconnect delay. The maximum limits how long a node takes to reconnect. */
 const RECONNECT_MIN_MS = 50;
@@ -32,8 +33,9 @@ export interface RedisConnectionOptions {
   readonly probeEveryMs?: number;
   /** Shown by CLIENT LIST. */
   readonly name: string;
-  /** Creates the sockets. Defaults to the ioredis connector. */
-  readonly connector?: (new (target: unknown) => AbstractConnector) | undefined;
+  /** Creates the sockets, or wraps those of `primary` if the endpoint is a Sentinel group. */
+  readonly connector?:
+    (new (target: unknown, primary?: AbstractConnector) => AbstractConnector) | undefined;
   /** Logs disconnections, their reasons and reconnections. */
   readonly logger?: BasicLogger | undefined;
   /**
@@ -58,6 +60,7 @@ export class RedisConnection {
   readonly #options: RedisConnectionOptions;
   readonly client: Redis;
   readonly #router: ShardRouter | undefined;
+  #primary: PrimaryConnector | undefined;
   #currentState: RedisConnectionState = { connected: false, error: undefined };
   readonly #listeners = new Set<(state: RedisConnectionState) => void>();
   readonly #probeTimer: NodeJS.Timeout;
@@ -123,6 +126,7 @@ export class RedisConnection {
     clearTimeout(this.#reconnectTimer);
     this.#listeners.clear();
     this.#closed = true;
+    this.#primary?.close();
     this.client.disconnect();
   }
 
@@ -186,10 +190,7 @@ export class RedisConnection {
     this.#bytesRead = this.client.stream.bytesRead;
   }
 
-  /**
-   * ioredis stops reconnecting if its connector fails, for example when a failover is announced while it is
-   * asking the sentinels for the primary.
-   */
+  /** ioredis stops reconnecting if its connector fails, for example if no sentinel responds. */
   #scheduleReconnect(): void {
     if (this.#closed) return;
     clearTimeout(this.#reconnectTimer);
@@ -209,9 +210,25 @@ export class RedisConnection {
     );
   }
 
-  #clientOptions({ commandTimeoutMs, name, connector }: RedisConnectionOptions): ClientOptions {
+  #connectorOptions({
+    endpoint,
+    commandTimeoutMs,
+    connector,
+  }: RedisConnectionOptions): ClientOptions {
+    if ("url" in endpoint) return connector === undefined ? {} : { Connector: connector };
+    const primary = new PrimaryConnector(endpoint, commandTimeoutMs);
+    this.#primary = primary;
+    // ioredis calls this with `new`, which yields the returned object.
+    function Connector(target: unknown): AbstractConnector {
+      return connector === undefined ? primary : new connector(target, primary);
+    }
+    return { Connector: Connector as unknown as new (target: unknown) => AbstractConnector };
+  }
+
+  #clientOptions(options: RedisConnectionOptions): ClientOptions {
+    const { commandTimeoutMs, name } = options;
     return {
-      ...(connector === undefined ? {} : { Connector: connector }),
+      ...this.#connectorOptions(options),
       connectionName: name,
       // A hung server keeps its sockets open. Without this, commands would time out one by one and all stay
       // queued in the client.
@@ -226,7 +243,6 @@ export class RedisConnection {
           RECONNECT_MAX_MS,
           RECONNECT_MIN_MS * 2 ** Math.min(attempt - 1, RECONNECT_MAX_DOUBLINGS),
         ),
-      sentinelRetryStrategy: () => RECONNECT_MAX_MS,
       // After a failover, the old primary replies READONLY. Reconnecting finds the new one.
       reconnectOnError: (error: Error) => {
         const target = movedTo(this.client, error);

@@ -66,7 +66,7 @@ export function describeEndpoint(endpoint: RedisEndpoint): string {
   return `Redis ${"url" in endpoint ? "at" : "of the group"} ${formatEndpoint(endpoint)}`;
 }
 
-function toHostPort(sentinel: string | HostPort): HostPort {
+export function toHostPort(sentinel: string | HostPort): HostPort {
   if (typeof sentinel !== "string") return sentinel;
   const parsed = parseHostPort(sentinel);
   if (parsed === undefined)

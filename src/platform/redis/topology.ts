@@ -1,10 +1,11 @@
 // Reads how Redis is deployed right now: its servers, and what each Sentinel knows. It works on demand, so it
 // has no connections and no timers while nobody asks.
 import type { Redis } from "ioredis";
-import { type HostPort, joinHostPort } from "../../contract/input/host-port.js";
+import type { HostPort } from "../../contract/input/host-port.js";
 import { createClient } from "./client.js";
 import { isCluster } from "./cluster.js";
 import type { RedisAddress, RedisEndpoint, SentinelGroup } from "./endpoint.js";
+import { addressText, fieldOf, sentinelEndpoint, serverEndpoint } from "./sentinel.js";
 
 /** How long a read waits for a server. */
 const RESPONSE_WAIT_MS = 500;
@@ -84,28 +85,22 @@ export class TopologyReader {
 
   /** Starts from the configured Sentinels, and visits every Sentinel and server that any of them knows. */
   async #readGroup(group: SentinelGroup): Promise<RedisTopology> {
-    const { name, tls, username, password, sentinelUsername, sentinelPassword } = group;
+    const { name } = group;
     const sentinels = new Map<string, SentinelView>();
     const servers: ServerView[] = [];
     const failures: string[] = [];
     const visited = new Set<string>();
-    const urlOf = ({ host, port }: HostPort): string => `redis://${joinHostPort(host, port)}`;
-    const isNew = (at: HostPort): boolean => visited.size < visited.add(urlOf(at)).size;
+    const isNew = (at: HostPort): boolean => visited.size < visited.add(addressText(at)).size;
     const visitServer = async (at: HostPort): Promise<void> => {
-      const address = { url: urlOf(at), tls, username, password };
+      const address = serverEndpoint(group, at);
       const view = await this.#ask(address, (client) => readServer(client, at));
       if (!(view instanceof Error)) servers.push(view);
     };
     const visitSentinel = async (at: HostPort): Promise<void> => {
-      const address = {
-        url: urlOf(at),
-        tls,
-        username: sentinelUsername,
-        password: sentinelPassword,
-      };
+      const address = sentinelEndpoint(group, at);
       const view = await this.#ask(address, (client) => readSentinel(client, at, name));
       if (view instanceof Error) {
-        failures.push(`Sentinel ${joinHostPort(at.host, at.port)}: ${view.message}`);
+        failures.push(`Sentinel ${addressText(at)}: ${view.message}`);
         return;
       }
       sentinels.set(view.id, view);
@@ -215,9 +210,4 @@ function instanceOf(fields: readonly string[]): Instance {
     port: Number(fieldOf(fields, "port")),
     isUp: !/[so]_down|disconnected|failover_in_progress/.test(fieldOf(fields, "flags")),
   };
-}
-
-/** @param fields alternating names and values */
-function fieldOf(fields: readonly string[], name: string): string {
-  return fields.find((_, index) => index % 2 === 1 && fields[index - 1] === name) ?? "";
 }

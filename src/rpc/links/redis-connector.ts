@@ -1,6 +1,6 @@
 // An ioredis connector that injects link faults into Redis connections. Connections to sentinels bypass the
 // link.
-import { AbstractConnector, SentinelConnector } from "ioredis";
+import { AbstractConnector } from "ioredis";
 import { connect as connectTcp, type Socket } from "node:net";
 import { connect as connectTls, type ConnectionOptions } from "node:tls";
 import { asSocket, LinkedSocket, type LinkEnds } from "./linked-socket.js";
@@ -11,28 +11,27 @@ interface RedisTarget {
   readonly port?: number;
   readonly family?: number;
   readonly tls?: ConnectionOptions;
-  readonly sentinels?: { readonly host: string; readonly port: number }[] | null;
   readonly disconnectTimeout: number;
 }
 
-type Emitter = Parameters<SentinelConnector["connect"]>[0];
+type Emitter = Parameters<AbstractConnector["connect"]>[0];
 
-export type RedisConnectorClass = new (target: unknown) => AbstractConnector;
+export type RedisConnectorClass = new (
+  target: unknown,
+  primary?: AbstractConnector,
+) => AbstractConnector;
 
 /** The class to give ioredis as `Connector`. */
 export function redisConnector(ends: LinkEnds): RedisConnectorClass {
   return class LinkedRedisConnector extends AbstractConnector {
     readonly #target: RedisTarget;
-    readonly #sentinels: SentinelConnector | undefined;
+    readonly #primary: AbstractConnector | undefined;
 
-    constructor(target: unknown) {
+    constructor(target: unknown, primary?: AbstractConnector) {
       const redisTarget = target as RedisTarget;
       super(redisTarget.disconnectTimeout);
       this.#target = redisTarget;
-      const { sentinels } = redisTarget;
-      this.#sentinels = sentinels
-        ? new SentinelConnector({ ...redisTarget, sentinels })
-        : undefined;
+      this.#primary = primary;
     }
 
     override async connect(emitter: Emitter): Promise<Socket> {
@@ -43,18 +42,18 @@ export function redisConnector(ends: LinkEnds): RedisConnectorClass {
     }
 
     /** With sentinels, rejects a server that is not the primary. */
-    override check(info: Parameters<SentinelConnector["check"]>[0]): boolean {
-      return this.#sentinels?.check(info) ?? true;
+    override check(info: unknown): boolean {
+      return this.#primary?.check(info) ?? true;
     }
 
     override disconnect(): void {
       super.disconnect();
-      this.#sentinels?.disconnect();
+      this.#primary?.disconnect();
     }
 
     async #dial(emitter: Emitter): Promise<Socket> {
-      if (this.#sentinels !== undefined) {
-        const primarySocket = await this.#sentinels.connect(emitter);
+      if (this.#primary !== undefined) {
+        const primarySocket = await this.#primary.connect(emitter);
         const linked = LinkedSocket.dial(() => primarySocket, ends);
         // With TLS, ioredis waits for this event instead of "connect".
         primarySocket.once("secureConnect", () => linked.emit("secureConnect"));

@@ -11,6 +11,7 @@ import {
   createClient,
   setAddress,
 } from "../../../src/platform/redis/client.js";
+import { RedisConnection } from "../../../src/platform/redis/connection.js";
 import type { RedisEndpoint } from "../../../src/platform/redis/endpoint.js";
 import type { CertificateFiles } from "../../../src/security/tls/certificate-files.js";
 import { TestCertificates } from "../../support/certificates.js";
@@ -111,7 +112,18 @@ describe.each([
     });
     onTestFinished(() => sentinel.stop());
     const sentinels = [{ host: "127.0.0.1", port: sentinel.port }];
-    clientOf({ sentinels, name: "main", database: 0, tls: files }, options);
-    await expect.poll(() => serverNames).toContain("localhost");
+    const endpoint = { sentinels, name: "main", database: 0, tls: files };
+    const namedCount = (): number => serverNames.filter((name) => name === "localhost").length;
+    clientOf(endpoint, {});
+    await expect.poll(namedCount).toBe(1);
+    const { Connector: connector } = options as ClientOptions;
+    const connection = new RedisConnection({
+      endpoint,
+      connector,
+      commandTimeoutMs: 2_000,
+      name: "test",
+    });
+    onTestFinished(() => connection.close());
+    await expect.poll(namedCount).toBeGreaterThan(1);
   });
 });

@@ -1,0 +1,141 @@
+// Keeps a process's connections on the primary of a Sentinel group. The ioredis connector asks one Sentinel at a
+// time and closes sockets gracefully, so a machine that drops packets costs it up to three timeouts after the
+// promotion. This one asks all Sentinels concurrently, and moves as soon as any of them knows a newer primary.
+import { AbstractConnector, type Redis } from "ioredis";
+import { connect as connectTcp, type Socket } from "node:net";
+import { connect as connectTls } from "node:tls";
+import type { HostPort } from "../../contract/input/host-port.js";
+import { SingleFlight } from "../collections/single-flight.js";
+import { createClient, tlsOptionsFor } from "./client.js";
+import type { SentinelGroup } from "./endpoint.js";
+import { addressText, askSentinel, type GroupView, sentinelEndpoint } from "./sentinel.js";
+
+/** The Sentinel that performs a failover publishes the first at the promotion, and the second only at the end. */
+const FAILOVER_EVENTS = ["+promoted-slave", "+switch-master"];
+
+interface WatchedSentinel {
+  readonly subscriber: Redis;
+  readonly refresh: SingleFlight;
+  /** Undefined unless its last response was successful. */
+  view: GroupView | undefined;
+}
+
+const watches = new WeakMap<SentinelGroup, PrimaryWatch>();
+
+/** Shared by the connections to one endpoint. It is connected to the Sentinels while it has listeners. */
+class PrimaryWatch {
+  readonly #group: SentinelGroup;
+  readonly #timeoutMs: number;
+  readonly #sentinels = new Map<string, WatchedSentinel>();
+  readonly #listeners = new Set<(primary: HostPort) => void>();
+  #newest: GroupView | undefined;
+
+  constructor(group: SentinelGroup, timeoutMs: number) {
+    this.#group = group;
+    this.#timeoutMs = timeoutMs;
+  }
+
+  /** Returns a function that unsubscribes. */
+  onPrimary(listener: (primary: HostPort) => void): () => void {
+    this.#listeners.add(listener);
+    for (const sentinel of this.#group.sentinels) this.#watch(sentinel);
+    return () => {
+      this.#listeners.delete(listener);
+      if (this.#listeners.size > 0) return;
+      for (const { subscriber } of this.#sentinels.values()) subscriber.disconnect();
+      this.#sentinels.clear();
+    };
+  }
+
+  /** Resolves on the first response. Listeners learn of a newer primary from a later one. */
+  async locate(): Promise<HostPort> {
+    const requests = [...this.#sentinels.values()].map(({ refresh }) => refresh.run());
+    const failure = await Promise.any(requests).catch((error: unknown) => error as AggregateError);
+    if (failure === undefined && this.#newest !== undefined) return this.#newest.primary;
+    const reasons = new Set(failure?.errors.map((error: Error) => error.message));
+    throw new Error(`no sentinel reports a primary: ${[...reasons].join("; ")}`);
+  }
+
+  #watch(address: HostPort): void {
+    if (this.#sentinels.has(addressText(address)) || this.#listeners.size === 0) return;
+    const subscriber = createClient(sentinelEndpoint(this.#group, address), this.#timeoutMs, {
+      enableReadyCheck: false,
+      autoResubscribe: false,
+      disconnectTimeout: 0,
+      keepAlive: this.#timeoutMs,
+      retryStrategy: () => this.#timeoutMs,
+    });
+    const refresh = new SingleFlight(() => this.#refresh(address, sentinel));
+    const sentinel: WatchedSentinel = { subscriber, refresh, view: undefined };
+    this.#sentinels.set(addressText(address), sentinel);
+    const ignore = (): void => undefined;
+    const update = (): void => void refresh.run().catch(ignore);
+    subscriber.on("error", ignore).on("message", update);
+    subscriber.on(
+      "ready",
+      () => void subscriber.subscribe(...FAILOVER_EVENTS).then(update, ignore),
+    );
+  }
+
+  async #refresh(address: HostPort, sentinel: WatchedSentinel): Promise<void> {
+    if (this.#listeners.size === 0) return;
+    const view = await askSentinel(this.#group, address, this.#timeoutMs).catch(
+      (error: unknown) => {
+        sentinel.view = undefined;
+        throw error;
+      },
+    );
+    const previous = sentinel.view ?? view;
+    sentinel.view = view;
+    for (const peer of view.peers) if (peer.downForMs === 0) this.#watch(peer);
+    // Only current views count, because the epochs restart if the group is created again.
+    let newest = view;
+    for (const other of this.#sentinels.values()) {
+      if (other.view !== undefined && other.view.epoch > newest.epoch) newest = other.view;
+    }
+    // Sentinels can name the same primary differently, so an address is compared only with that Sentinel's last.
+    const hasMoved =
+      newest.epoch !== this.#newest?.epoch ||
+      addressText(view.primary) !== addressText(previous.primary);
+    this.#newest = newest;
+    if (hasMoved) for (const listener of this.#listeners) listener(newest.primary);
+  }
+}
+
+export class PrimaryConnector extends AbstractConnector {
+  readonly #group: SentinelGroup;
+  readonly #watch: PrimaryWatch;
+  #connectedTo: string | undefined;
+  /** Stops following the group. */
+  readonly close: () => void;
+
+  constructor(group: SentinelGroup, timeoutMs: number) {
+    super(timeoutMs);
+    this.#group = group;
+    this.#watch = watches.get(group) ?? new PrimaryWatch(group, timeoutMs);
+    watches.set(group, this.#watch);
+    this.close = this.#watch.onPrimary((primary) => {
+      if (this.#connectedTo === undefined || this.#connectedTo === addressText(primary)) return;
+      this.stream.destroy(new Error(`the primary has moved to ${addressText(primary)}`));
+    });
+  }
+
+  override async connect(): Promise<Socket> {
+    this.connecting = true;
+    return this.#dial(await this.#watch.locate());
+  }
+
+  #dial(primary: HostPort): Socket {
+    if (!this.connecting) throw new Error("Connection is closed.");
+    const { tls } = this.#group;
+    this.stream = tls === undefined ? connectTcp(primary) : connectTls(tlsOptionsFor(primary, tls));
+    this.stream.once("error", (error: Error) => (this.firstError = error));
+    this.#connectedTo = addressText(primary);
+    return this.stream;
+  }
+
+  /** Rejects a server that is not the primary. */
+  override check({ role = "master" }: { readonly role?: string }): boolean {
+    return role === "master";
+  }
+}

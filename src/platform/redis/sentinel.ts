@@ -1,0 +1,97 @@
+// Asks one Sentinel what it knows about its group.
+import type { Redis } from "ioredis";
+import { type HostPort, joinHostPort } from "../../contract/input/host-port.js";
+import { createClient } from "./client.js";
+import type { Credentials, RedisAddress, SentinelGroup } from "./endpoint.js";
+
+/** Another Sentinel of the group. */
+interface Peer extends HostPort {
+  /** How long it has been considered down, or 0. */
+  readonly downForMs: number;
+}
+
+export interface GroupView {
+  readonly primary: HostPort;
+  /** Each failover has a higher epoch, so the view with the highest one is current. */
+  readonly epoch: number;
+  readonly isFailingOver: boolean;
+  readonly downAfterMs: number;
+  readonly peers: readonly Peer[];
+}
+
+export function addressText({ host, port }: HostPort): string {
+  return joinHostPort(host, port);
+}
+
+export function serverEndpoint(credentials: Credentials, server: HostPort): RedisAddress {
+  const { username, password, tls } = credentials;
+  const url = `${tls === undefined ? "redis" : "rediss"}://${addressText(server)}`;
+  return { url, username, password, tls };
+}
+
+export function sentinelEndpoint(group: SentinelGroup, sentinel: HostPort): RedisAddress {
+  const { sentinelUsername: username, sentinelPassword: password, tls } = group;
+  return serverEndpoint({ username, password, tls }, sentinel);
+}
+
+/** Runs `use` on a new connection, without retries. Connecting and each reply take at most `timeoutMs`. */
+export async function withClient<T>(
+  endpoint: RedisAddress,
+  timeoutMs: number,
+  use: (client: Redis) => Promise<T>,
+): Promise<T> {
+  const client = createClient(endpoint, timeoutMs, {
+    lazyConnect: true,
+    enableReadyCheck: false,
+    disableClientInfo: true,
+    disconnectTimeout: 0,
+    retryStrategy: () => null,
+  });
+  // The event has the cause. The rejection only reports that the connection closed.
+  let cause: Error | undefined;
+  client.on("error", (error: Error) => (cause ??= error));
+  try {
+    await client.connect();
+    return await use(client);
+  } catch (error) {
+    throw cause ?? error;
+  } finally {
+    client.disconnect();
+  }
+}
+
+export function askSentinel(
+  group: SentinelGroup,
+  sentinel: HostPort,
+  timeoutMs: number,
+): Promise<GroupView> {
+  const endpoint = sentinelEndpoint(group, sentinel);
+  return withClient(endpoint, timeoutMs, (client) => readView(client, group.name));
+}
+
+export async function readView(sentinel: Redis, name: string): Promise<GroupView> {
+  // Until a failover has finished, MASTER pairs the new epoch with the old address. The address is read second,
+  // so that it is never older than the epoch. An ACL may deny MASTER, which ordinary clients do not send.
+  const [state, address, peers] = await Promise.all([
+    sentinel.call("SENTINEL", "MASTER", name).catch(() => []) as Promise<string[]>,
+    sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name),
+    sentinel.call("SENTINEL", "SENTINELS", name),
+  ]);
+  const [host, port] = address as [string, string];
+  return {
+    primary: { host, port: Number(port) },
+    epoch: Number(fieldOf(state, "config-epoch")),
+    isFailingOver: fieldOf(state, "failover-state") !== "",
+    downAfterMs: Number(fieldOf(state, "down-after-milliseconds")),
+    peers: (peers as string[][]).map((fields) => ({
+      host: fieldOf(fields, "ip"),
+      port: Number(fieldOf(fields, "port")),
+      downForMs: Number(fieldOf(fields, "s-down-time")),
+    })),
+  };
+}
+
+/** Returns a field of a reply with alternating names and values, or "" if it is missing. */
+export function fieldOf(fields: readonly string[], name: string): string {
+  return fields.find((_, index) => index % 2 === 1 && fields[index - 1] === name) ?? "";
+}
