@@ -30,9 +30,15 @@ import { completionCommand } from "./completion/command.js";
 import { describeError, exitCode, exitCodeOf, usageError } from "./exit.js";
 import { mayBeGarbled } from "../contract/input/text-rule.js";
 import { eventsCommand } from "./commands/tasks/events.js";
-import { gatewayCommand, nodeCommand, upCommand } from "./commands/cluster/servers.js";
+import {
+  gatewayCommand,
+  nodeCommand,
+  serverCommand,
+  upCommand,
+} from "./commands/cluster/servers.js";
 import { historyCommand } from "./commands/tasks/history.js";
 import { importCommand } from "./import/command.js";
+import { initCommand } from "./init/command.js";
 import { keysCommand } from "./commands/security/keys.js";
 import { outboxCommand } from "./outbox/command.js";
 import { printError } from "./terminal/output.js";
@@ -84,6 +90,8 @@ export function program(): Command {
     .version(VERSION, "-V, --version");
   const commands = [
     upCommand(),
+    initCommand(),
+    serverCommand(),
     nodeCommand(),
     gatewayCommand(),
     submitCommand(),

@@ -8,7 +8,7 @@ import path from "node:path";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { PortTaken } from "../../src/rpc/transport/errors.js";
 import { exitLineOf } from "../../src/cli/exit.js";
-import { waitForLeftovers } from "../../src/cli/launcher/run-up.js";
+import { waitForLeftovers } from "../../src/cli/launcher/run-launcher.js";
 import { checkPorts } from "../../src/cli/launcher/ports.js";
 import { plainEnvironment } from "./built-cli.js";
 

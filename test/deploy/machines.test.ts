@@ -1,4 +1,4 @@
-// Sets up three machines as in docs/operations/deployment.md, each on its own loopback address.
+// Runs nodes and gateways as separate services with one Redis, each machine on its own loopback address.
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -19,46 +19,59 @@ afterAll(async () => {
   rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
 });
 
-/** Returns the page's config for the first machine. */
-function documentedConfig(): string {
+const FIRST_CONFIG = JSON.stringify({
+  redis: { url: "redis://10.0.0.1:6379" },
+  nodes: { id: "n1", host: "10.0.0.1" },
+  gateway: { host: "10.0.0.1", clients: "certified" },
+  metrics: { host: "10.0.0.1", port: 9464 },
+  tls: { folder: "certs" },
+});
+
+/** The `redis` section that the deployment guide gives for the move to `server`. */
+function documentedRedis(): object {
   const page = readFileSync(path.join(packageRoot, "docs/operations/deployment.md"), "utf8");
-  const [, config] = /```json\n(.*?)```/s.exec(page) ?? [];
-  if (config === undefined) throw new Error("docs/operations/deployment.md has no config");
-  return config;
+  return JSON.parse(/```json\n(.*?)```/s.exec(page)?.[1] ?? "") as object;
 }
 
 describe.skipIf(process.platform !== "linux")("three machines (127.0.0.2 needs Linux)", () => {
-  test("form a mesh that runs tasks even after one is killed", { timeout: 120_000 }, async () => {
+  test("run tasks after one is killed, and keep them in a move to `server`", async () => {
     buildCli();
     const redis = await RedisServer.start({ appendOnly: true, password: PASSWORD });
     cleanups.push(() => redis.stop());
-    const [gatewayPort = 0, grpcPort = 0, metricsPort = 0] = await freePorts(3);
+    const [gatewayPort = 0, grpcPort = 0, metricsPort = 0, redisPort, sentinelPort] =
+      await freePorts(5);
+    const hosts = ["--host", "127.0.0.2", "--host", "127.0.0.3"];
     const certs = path.join(folder, "certs");
-    expect(await cli(["certs", "init", "--folder", certs])).toMatchObject({ code: 0 });
+    expect(await cli(["certs", "init", "--folder", certs, ...hosts])).toMatchObject({ code: 0 });
     const client = readCertificates({
       ca: path.join(certs, "ca.crt"),
       certificate: path.join(certs, "client.crt"),
       key: path.join(certs, "client.key"),
     });
     const start = (at: number, command: string) => {
-      const text = documentedConfig()
-        .replace("redis://10.0.0.1:6379", redis.url)
+      const text = FIRST_CONFIG.replace("redis://10.0.0.1:6379", redis.url)
         .replaceAll("10.0.0.1", `127.0.0.${at}`)
         .replace('"n1"', `"n${at}"`);
       const file = path.join(folder, `${at}.json`);
-      writeFileSync(file, text);
+      const ownRedis = JSON.stringify(documentedRedis())
+        .replaceAll("10.0.0.", "127.0.0.")
+        .replaceAll("node-n1", `node-n${at}`)
+        .replace(/2?6380/g, (port) => String(port === "6380" ? redisPort : sentinelPort));
+      const moved = JSON.stringify({ ...JSON.parse(text), ...JSON.parse(ownRedis) });
+      writeFileSync(file, command === "server" ? moved : text);
       const child = startCli([command], {
         ...{ TASKMESH_CONFIG: file, TASKMESH_DATA: path.join(folder, `${at}`) },
         ...{ TASKMESH_REDIS_PASSWORD: PASSWORD, TASKMESH_GATEWAY_PORT: String(gatewayPort) },
+        TASKMESH_REDIS_SENTINEL_PASSWORD: PASSWORD,
         ...{ TASKMESH_GRPC_PORT: String(grpcPort), TASKMESH_METRICS_PORT: String(metricsPort) },
       });
       const exited = waitForExit(child);
-      cleanups.push(() => child.kill("SIGKILL") && exited);
+      cleanups.push(() => child.kill(command === "server" ? "SIGTERM" : "SIGKILL") && exited);
       return { child, exited };
     };
 
     const machines = [1, 2, 3].map((at) => start(at, "node"));
-    start(2, "gateway");
+    const gateway = start(2, "gateway");
 
     const http = new MeshHttp(
       `https://127.0.0.2:${gatewayPort}`,
@@ -77,5 +90,14 @@ describe.skipIf(process.platform !== "linux")("three machines (127.0.0.2 needs L
       http.submit({ type: "process", data: 1 }),
     );
     expect((await http.waitUntilFinished(id)).status).toBe("completed");
+
+    for (const { child, exited } of [gateway, ...machines]) {
+      child.kill("SIGTERM");
+      await exited;
+    }
+    await redis.kill();
+    for (const at of [1, 2, 3]) start(at, "server");
+    const moved = await waitFor("the new Redis has the task", () => http.waitUntilFinished(id));
+    expect(moved.status).toBe("completed");
   });
 });

@@ -1,5 +1,12 @@
-// Validates the units in deploy/systemd with systemd-analyze.
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+// Validates the systemd units with systemd-analyze.
+import {
+  copyFileSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { expect, test } from "vitest";
@@ -21,6 +28,9 @@ test("systemd-analyze finds no errors in the units", async (context) => {
     });
 
     expect(units).toHaveLength(3);
+    const serverUnit = path.join(folder, "server.service");
+    copyFileSync(path.join(packageRoot, "src/cli/init/taskmesh.service"), serverUnit);
+    units.push(serverUnit);
     expect(await runProgram("systemd-analyze", ["verify", "--man=no", ...units])).toEqual({
       ...{ ok: true, output: "" },
     });

@@ -13,8 +13,8 @@ export type ChildMessage =
   | { readonly kind: "started" }
   /** The child cannot start or continue. `exitLine` gives the reason. */
   | { readonly kind: "failed"; readonly exitLine: string }
-  /** The PID of the Redis server that the Redis supervisor started. */
-  | { readonly kind: "redis"; readonly pid: number }
+  /** The addresses of the Raft voters. A node sends them at startup and on every change. */
+  | { readonly kind: "voters"; readonly addresses: readonly string[] }
   /** A node has reloaded its handlers, or `fault` explains why it could not. */
   | { readonly kind: "handlers-renewed"; readonly fault: string | undefined }
   | ProcessRequest;

@@ -1,8 +1,8 @@
-// Starts a whole mesh as child processes in dependency order, and stops them in reverse order.
+// Starts a whole mesh, or one machine of it, as child processes in dependency order, and stops them in reverse.
 import { availableParallelism } from "node:os";
 import path from "node:path";
 import type { ChannelCredentials } from "@grpc/grpc-js";
-import { fileURLToPath } from "node:url";
+import { parseHostPort } from "../../contract/input/host-port.js";
 import { isAddressList } from "../../platform/config/environment.js";
 import type { Config } from "../../platform/config/schema.js";
 import {
@@ -29,10 +29,14 @@ import {
   progressLine,
   startInGroups,
 } from "./readiness.js";
+import type { Placement } from "./redis/group-config.js";
+import { GroupMaintenance } from "./redis/group-maintenance.js";
+import { GroupMember } from "./redis/group-member.js";
+import { DATA_DIRECTIVES, redisSpec } from "./redis/redis-process.js";
 import { pingRedis, requireRedis } from "./redis/redis-ping.js";
 import { chooseRedisPort } from "./ports.js";
 import { ensureRedisServer } from "./redis/redis-server.js";
-import { nodeStopMs, GATEWAY_STOP_MS, REDIS_STOP_MS, MARGIN_MS } from "./shutdown.js";
+import { nodeStopMs, GATEWAY_STOP_MS, MARGIN_MS } from "./shutdown.js";
 import { type ChildSpec, SupervisedChild } from "./supervised-child.js";
 
 const REDIS_PING_TIMEOUT_MS = 3_000;
@@ -54,12 +58,18 @@ export interface LaunchOptions {
   readonly env?: NodeJS.ProcessEnv;
   /** File descriptor for the children's output. Default: inherited from this process. */
   readonly output?: number;
+  /**
+   * Runs only this machine's node, and with a placement its Redis and Sentinel. Startup then does not wait for a
+   * leader or a Redis primary, because they depend on other machines.
+   */
+  readonly machine?: { readonly node: LocalNode; readonly placement: Placement | undefined };
 }
 
 /** A mesh of child processes: the nodes, the gateway, and Redis unless one is configured. */
 export class MeshLauncher {
   readonly #options: LaunchOptions;
-  #redis: SupervisedChild | undefined;
+  #redis: SupervisedChild | GroupMember | undefined;
+  #voterHosts: readonly string[] = [];
   #redisSpec: ChildSpec | undefined;
   #endpoint: RedisEndpoint | undefined;
   /** Credentials for the nodes' readiness checks. */
@@ -67,7 +77,7 @@ export class MeshLauncher {
   #nodes: readonly SupervisedChild[] = [];
   #gateway: SupervisedChild | undefined;
   #stopped: Promise<void> | undefined;
-  readonly #installAbort = new AbortController();
+  readonly #stopAbort = new AbortController();
   readonly #processes = new NodeProcesses(
     (id) => this.#startedNode(id),
     (held) => this.#gateway?.send({ kind: "held", held }),
@@ -79,14 +89,14 @@ export class MeshLauncher {
 
   /** Starts every process and waits until all are ready. Returns the Redis in use. */
   async start(): Promise<RedisEndpoint> {
-    this.#channelCredentials = await channelOf(this.#options.config);
+    const { config, logger, machine } = this.#options;
+    if (machine === undefined) this.#channelCredentials = await channelOf(config);
     const endpoint = await this.startRedis();
     this.#endpoint = endpoint;
     this.#checkNotStopped();
-    const { config, logger } = this.#options;
     const env = this.#childEnvironment();
     this.#gateway = new SupervisedChild(this.#gatewaySpec(env), logger);
-    const nodes = this.#startNodes(localNodes(config), this.#initialMemberCount);
+    const nodes = this.#startNodes(this.#initialNodes, this.#initialMemberCount);
     await Promise.all([nodes, this.#gateway.start()]);
     return endpoint;
   }
@@ -100,9 +110,9 @@ export class MeshLauncher {
   get readiness(): { readonly done: number; readonly total: number } {
     const { config } = this.#options;
     const children = [this.#redis, this.#gateway, ...this.#nodes];
-    const redis = endpointOf(config) === undefined ? 1 : 0;
+    const redis = endpointOf(config) === undefined || this.#redis !== undefined ? 1 : 0;
     const done = children.filter((child) => child?.wasReady).length;
-    return { done, total: redis + 1 + Math.max(config.nodes.count, this.#nodes.length) };
+    return { done, total: redis + 1 + Math.max(this.#initialNodes.length, this.#nodes.length) };
   }
 
   /**
@@ -160,7 +170,14 @@ export class MeshLauncher {
    */
   get #initialMemberCount(): number {
     const { count, voters } = this.#options.config.nodes;
+    // Machines with different numbers of cores must agree on it.
+    if (this.#options.machine !== undefined) return count;
     return Math.min(count, Math.max(voters, START_CONCURRENCY));
+  }
+
+  get #initialNodes(): readonly LocalNode[] {
+    const { config, machine } = this.#options;
+    return machine === undefined ? localNodes(config) : [machine.node];
   }
 
   async #startNodes(newNodes: readonly LocalNode[], firstGroupSize: number): Promise<void> {
@@ -198,7 +215,7 @@ export class MeshLauncher {
   }
 
   async #stopInOrder(): Promise<void> {
-    this.#installAbort.abort();
+    this.#stopAbort.abort();
     await this.#gateway?.stop();
     await Promise.all(this.#nodes.map((node) => node.stop()));
     await this.#redis?.stop();
@@ -206,36 +223,52 @@ export class MeshLauncher {
 
   /** Starts only Redis, unless one is configured. Returns the Redis in use. */
   async startRedis(): Promise<RedisEndpoint> {
-    const { config, report } = this.#options;
+    const { config, report, restart, machine } = this.#options;
     const configured = endpointOf(config);
     const prefix = keyPrefix(config.mesh);
     if (configured !== undefined) {
-      await requireRedis(configured, REDIS_PING_TIMEOUT_MS, prefix, report);
+      if (machine === undefined)
+        await requireRedis(configured, REDIS_PING_TIMEOUT_MS, prefix, report);
+      else if (machine.placement !== undefined) await this.#joinGroup(machine.placement);
       return configured;
     }
-    const program = await ensureRedisServer(report, this.#environment(), this.#installAbort.signal);
+    const program = await ensureRedisServer(report, this.#environment(), this.#stopAbort.signal);
     const folder = path.join(config.nodes.dataDir, "redis");
     const port = await chooseRedisPort(folder, config.redis.port, report);
     const url = `redis://127.0.0.1:${port}`;
-    const keeper = fileURLToPath(new URL("./redis/redis-keeper.js", import.meta.url));
-    this.#redisSpec = {
-      name: "redis",
-      args: [keeper, program, folder, String(port)],
+    this.#redisSpec = redisSpec({
+      ...{ name: "redis", program, folder, url, restart, report },
       env: this.#environment(),
-      output: this.#options.output,
+      directives: () => [["bind", "127.0.0.1"], ["port", port], ...DATA_DIRECTIVES],
       checkReadiness: () => pingRedis(url, REDIS_PING_TIMEOUT_MS, prefix),
-      readyTimeoutMs: READY_TIMEOUT_MS,
-      stopTimeoutMs: REDIS_STOP_MS + MARGIN_MS,
-      restart: this.#options.restart,
-    };
+    });
     await this.restartRedis();
     // The installed server may be too old.
     await requireRedis({ url }, REDIS_PING_TIMEOUT_MS, prefix, report);
     return { url };
   }
 
+  async #joinGroup(placement: Placement): Promise<void> {
+    const { config, report, restart, logger } = this.#options;
+    const { signal } = this.#stopAbort;
+    const env = this.#environment();
+    const program = await ensureRedisServer(report, env, signal);
+    this.#checkNotStopped();
+    const member = new GroupMember(
+      placement,
+      config.nodes.dataDir,
+      { program, env, restart, report },
+      logger,
+    );
+    this.#redis = member;
+    await member.start();
+    const { eraseWithinMs } = config.retention;
+    const voterHosts = (): readonly string[] => this.#voterHosts;
+    void new GroupMaintenance({ member, voterHosts, eraseWithinMs, logger }).run(signal);
+  }
+
   #nodeSpec(localNode: LocalNode, env: NodeJS.ProcessEnv): ChildSpec {
-    const { config, file, restart } = this.#options;
+    const { config, file, restart, machine } = this.#options;
 
     return {
       name: localNode.id,
@@ -246,16 +279,21 @@ export class MeshLauncher {
       ),
       env: { ...env, ...portSettings(config, localNode) },
       output: this.#options.output,
-      checkReadiness: () =>
-        checkNodeReadiness(nodeAddress(config, localNode.port), this.#channelCredentials),
+      checkReadiness:
+        machine !== undefined
+          ? undefined
+          : () => checkNodeReadiness(nodeAddress(config, localNode.port), this.#channelCredentials),
       readyTimeoutMs: this.#readyTimeoutMs,
       stopTimeoutMs: nodeStopMs(config) + MARGIN_MS,
       restart,
+      onVoters: (addresses) => {
+        this.#voterHosts = addresses.map((address) => parseHostPort(address)?.host ?? address);
+      },
     };
   }
 
   #gatewaySpec(env: NodeJS.ProcessEnv): ChildSpec {
-    const { config, file, restart } = this.#options;
+    const { config, file, restart, machine } = this.#options;
     const send = fetchOf(config);
 
     return {
@@ -263,7 +301,8 @@ export class MeshLauncher {
       args: childArguments(["gateway"], config.gateway.heapMb, file),
       env,
       output: this.#options.output,
-      checkReadiness: () => checkGatewayReadiness(gatewayUrl(config), send),
+      checkReadiness:
+        machine !== undefined ? undefined : () => checkGatewayReadiness(gatewayUrl(config), send),
       readyTimeoutMs: this.#readyTimeoutMs,
       stopTimeoutMs: GATEWAY_STOP_MS + MARGIN_MS,
       restart,

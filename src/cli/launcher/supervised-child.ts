@@ -1,12 +1,11 @@
-// Supervises one child process of `up`. It starts the child, waits for readiness, restarts it with backoff if
+// Supervises one child process of a launcher. It starts the child, waits for readiness, restarts it with backoff if
 // it exits, and stops it with a timeout.
 import { type ChildProcess, spawn } from "node:child_process";
 import { setTimeout as sleep } from "node:timers/promises";
 import { logField, type Logger } from "../../platform/telemetry/logger.js";
 import type { ParentMessage, ProcessRequest, ChildMessage } from "./child-message.js";
-import { ExitError } from "../exit.js";
-import { holdLifeline } from "../../platform/lifeline/lifeline.js";
-import { killQuietly } from "./processes.js";
+import { ExitError, messageOf } from "../exit.js";
+import { holdLifeline, spawnTied } from "../../platform/lifeline/lifeline.js";
 
 const READY_POLL_MS = 100;
 const INITIAL_BACKOFF_MS = 200;
@@ -14,13 +13,29 @@ const MAX_BACKOFF_MS = 10_000;
 /** The backoff resets once a child has run this long. */
 const STABLE_AFTER_MS = 30_000;
 
+/** A program that is not part of taskmesh, and so sends no messages. */
+interface ExternalProgram {
+  readonly file: string;
+  readonly logFile: string;
+  /** Runs before every start. */
+  readonly prepare: () => Promise<void>;
+  readonly onSpawn: (pid: number) => void;
+  /** Called after an unexpected exit. Returns true if it has removed the cause. */
+  readonly repair: () => boolean;
+  readonly explainExit: (exitStatus: string) => string;
+}
+
 export interface ChildSpec {
   readonly name: string;
-  /** Script and arguments for the current Node.js executable. */
+  /** Default: the current Node.js executable. */
+  readonly program?: ExternalProgram;
   readonly args: readonly string[];
   readonly env: NodeJS.ProcessEnv;
-  /** Returns undefined if the child is ready, or else the reason why it is not. */
-  readonly checkReadiness: () => Promise<string | undefined>;
+  /**
+   * Returns undefined if the child is ready, or else the reason why it is not. Without it, the child is ready once
+   * it reports that it has started, however long that takes.
+   */
+  readonly checkReadiness: (() => Promise<string | undefined>) | undefined;
   readonly readyTimeoutMs: number;
   /** The child is killed if stopping takes longer than this. */
   readonly stopTimeoutMs: number;
@@ -29,6 +44,8 @@ export interface ChildSpec {
   readonly output?: number | undefined;
   /** Receives the child's process-control requests. */
   readonly onRequest?: ((request: ProcessRequest) => void) | undefined;
+  /** Receives the addresses of the voters from a node. */
+  readonly onVoters?: (addresses: readonly string[]) => void;
   /** Called when the process exits, for any reason. */
   readonly onExit?: (() => void) | undefined;
 }
@@ -42,7 +59,8 @@ export class SupervisedChild {
   #markStarted: () => void = () => undefined;
   #onReloaded: (failure: string | undefined) => void = () => undefined;
   #exitLine: string | undefined;
-  #redisPid: number | undefined;
+  #isPreparing = false;
+  #isRepaired = false;
   #startedAtMs = 0;
   #backoffMs = INITIAL_BACKOFF_MS;
   #isStopping = false;
@@ -71,18 +89,20 @@ export class SupervisedChild {
 
   /** Starts the child and waits until it is ready. Throws ExitError if it exits first or times out. */
   async start(): Promise<void> {
-    this.#spawn();
-    const { readyTimeoutMs } = this.#spec;
+    await this.#launch();
+    const { readyTimeoutMs, checkReadiness } = this.#spec;
+    if (checkReadiness === undefined) await this.waitUntilRunning();
     const deadlineMs = performance.now() + readyTimeoutMs;
     for (;;) {
+      if (this.#process === undefined && this.#isRepaired) await this.#launch();
       if (this.#process === undefined) {
         throw new ExitError(this.#exitLine ?? `${this.#spec.name} exited before it was ready`);
       }
-      const reason = await this.#spec.checkReadiness();
-      if (reason === undefined) break;
+      const reason = await checkReadiness?.();
+      if (reason === undefined && this.pid !== undefined) break;
       if (performance.now() > deadlineMs) {
         throw new ExitError(
-          `${this.#spec.name} was not ready within ${readyTimeoutMs / 1_000} s (${reason})`,
+          `${this.#spec.name} was not ready within ${readyTimeoutMs / 1_000} s (${reason ?? "it has exited"})`,
         );
       }
       await Promise.race([sleep(READY_POLL_MS), this.#exited]);
@@ -131,7 +151,7 @@ export class SupervisedChild {
   bringUp(): void {
     if (!this.#isTakenDown) return;
     this.#isTakenDown = false;
-    if (!this.#isStopping) this.#spawn();
+    void this.#launch();
   }
 
   /**
@@ -154,20 +174,40 @@ export class SupervisedChild {
   async kill(): Promise<void> {
     this.#isStopping = true;
     this.#process?.kill("SIGKILL");
-    killQuietly(this.#redisPid);
     await this.#exited;
   }
 
-  #spawn(): void {
+  /** Starts the process, unless it is running or must stay down. */
+  async #launch(): Promise<void> {
+    const isWanted = (): boolean => !this.#isStopping && !this.#isTakenDown;
+    if (!isWanted() || this.#isPreparing || this.#process !== undefined) return;
+    const { program, args, env, output = "inherit" } = this.#spec;
     this.#startedAtMs = performance.now();
     this.#exitLine = undefined;
-    const output = this.#spec.output ?? "inherit";
-    const child = spawn(process.execPath, this.#spec.args, {
-      env: this.#spec.env,
+    if (program === undefined) {
       // The last pipe lets the child detect that this process has exited. See lifeline.ts.
-      stdio: ["ignore", output, output, "ipc", "pipe"],
-    });
-    holdLifeline(child);
+      const child = spawn(process.execPath, args, {
+        env,
+        stdio: ["ignore", output, output, "ipc", "pipe"],
+      });
+      holdLifeline(child);
+      this.#observe(child);
+      return;
+    }
+    this.#isPreparing = true;
+    try {
+      await program.prepare();
+      if (isWanted()) this.#observe(spawnTied([program.file, ...args], env, program.logFile));
+      if (this.pid !== undefined) program.onSpawn(this.pid);
+    } catch (error) {
+      this.#exitLine = `${this.name} cannot be started: ${messageOf(error)}`;
+      if (this.pid === undefined) this.#onExit("not started");
+    } finally {
+      this.#isPreparing = false;
+    }
+  }
+
+  #observe(child: ChildProcess): void {
     this.#process = child;
     this.#started = new Promise((resolve) => (this.#markStarted = resolve));
     child.on("message", (message: ChildMessage | null) => this.#onMessage(message));
@@ -196,8 +236,8 @@ export class SupervisedChild {
       case "failed":
         this.#exitLine = message.exitLine;
         return;
-      case "redis":
-        this.#redisPid = message.pid;
+      case "voters":
+        this.#spec.onVoters?.(message.addresses);
         return;
       case "started":
         this.#markStarted();
@@ -209,9 +249,8 @@ export class SupervisedChild {
 
   #onExit(exitStatus: string): void {
     this.#process = undefined;
-    // If the Redis supervisor was killed, its Redis is still running.
-    killQuietly(this.#redisPid, "SIGTERM");
-    this.#redisPid = undefined;
+    this.#isRepaired = !this.#isStopping && this.#spec.program?.repair() === true;
+    this.#exitLine ??= this.#spec.program?.explainExit(exitStatus);
     this.#spec.onExit?.();
     if (this.#isStopping || this.#isTakenDown || !this.#isSupervised) return;
     const reason = this.#exitLine ?? exitStatus;
@@ -227,8 +266,6 @@ export class SupervisedChild {
       { [logField.retryInMs]: retryInMs },
       `${this.#spec.name} exited (${reason}); restarting it in ${retryInMs / 1_000} s`,
     );
-    setTimeout(() => {
-      if (!this.#isStopping && !this.#isTakenDown && this.#process === undefined) this.#spawn();
-    }, retryInMs);
+    setTimeout(() => void this.#launch(), retryInMs);
   }
 }

@@ -258,6 +258,6 @@ function containsMesh(directory: string): boolean {
   return existsSync(path.join(directory, "nodes"));
 }
 
-function shellQuote(text: string): string {
+export function shellQuote(text: string): string {
   return `'${text.replaceAll("'", String.raw`'\''`)}'`;
 }

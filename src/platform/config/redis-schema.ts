@@ -49,8 +49,8 @@ export const redis = z
     port: port
       .optional()
       .describe(
-        "Port of the Redis started by `taskmesh up`. Default: chosen at first start and " +
-          "saved in the data directory.",
+        "Port of the Redis started by `taskmesh up` or `taskmesh server`. Default for `up`: " +
+          "chosen at first start and saved in the data directory.",
       ),
     sentinels: z
       .array(sentinel)
@@ -59,6 +59,19 @@ export const redis = z
       .describe(
         'Redis Sentinel addresses, each as "host:port" or {"host", "port"}. Use instead of ' +
           "`url`.",
+      ),
+    supervised: z
+      .boolean()
+      .default(false)
+      .describe(
+        "`taskmesh server` runs a Redis on `port`, and the Sentinel that `sentinels` lists for " +
+          "this machine. Both use this section's passwords and certificate.",
+      ),
+    maxMemoryMb: integer(16, 16_777_216)
+      .optional()
+      .describe(
+        "`maxmemory` in MB of the Redis started by `taskmesh server`. Default: a quarter of the " +
+          "machine's memory.",
       ),
     tls: z
       .boolean()

@@ -1,6 +1,6 @@
 // Ties a process to its parent through a pipe that the kernel closes when the parent exits. A separate
 // thread watches the pipe, because the main thread may be blocked.
-import type { ChildProcess } from "node:child_process";
+import { type ChildProcess, spawn } from "node:child_process";
 import { Socket } from "node:net";
 import { Worker } from "node:worker_threads";
 
@@ -26,4 +26,24 @@ export function holdLifeline(child: ChildProcess): void {
   if (!(pipe instanceof Socket)) return;
   pipe.on("error", () => undefined);
   pipe.unref();
+}
+
+// The shell replaces itself with the program. Its background job stops the program if the pipe closes without a line.
+const TIED_SCRIPT = `(read -r _ <&${LIFELINE_FD} || kill $$) & exec "$@" >>"$0" 2>&1 ${LIFELINE_FD}<&-`;
+
+/** Starts any program so that it gets SIGTERM when this process exits, even by `kill -9`. */
+export function spawnTied(
+  command: readonly string[],
+  env: NodeJS.ProcessEnv,
+  logFile: string,
+): ChildProcess {
+  const child = spawn("/bin/sh", ["-c", TIED_SCRIPT, logFile, ...command], {
+    env,
+    stdio: ["ignore", "ignore", "ignore", "ignore", "pipe"],
+    // In its own process group, it does not get Ctrl+C before the processes that depend on it have stopped.
+    detached: true,
+  });
+  holdLifeline(child);
+  child.once("exit", () => (child.stdio[LIFELINE_FD] as Socket).end("\n"));
+  return child;
 }

@@ -1,4 +1,4 @@
-// The commands that run servers: `taskmesh gateway`, `node` and `up`.
+// The commands that run servers: `taskmesh gateway`, `node`, `server` and `up`.
 import { type Command, Option } from "commander";
 import { baseCommand, type CommonOptions, serverConfigOf, flagOverride } from "../../context.js";
 import { processControl } from "../../launcher/process-requests.js";
@@ -6,6 +6,7 @@ import { GATEWAY_STOP_MS, nodeStopMs } from "../../launcher/shutdown.js";
 import type { RunningNode } from "../../../node/assembly/node.js";
 import type { ChildMessage, ParentMessage } from "../../launcher/child-message.js";
 import { reasonLineOf, usageError } from "../../exit.js";
+import type { ServerOptions } from "../../launcher/run-server.js";
 import type { UpOptions } from "../../launcher/run-up.js";
 
 interface GatewayOptions extends CommonOptions {
@@ -73,6 +74,7 @@ export function nodeCommand(): Command {
         start: async () => {
           const running = await startNode({ config, id, port, logger });
           reloadOnRequest(running);
+          reportVoters(running);
           return running;
         },
         logger,
@@ -94,6 +96,28 @@ function reloadOnRequest({ reloadHandlers }: Pick<RunningNode, "reloadHandlers">
       (error: unknown) => notifyParent(reasonLineOf(error)),
     );
   });
+}
+
+/** `server` removes machines from its Sentinel according to the voters. */
+function reportVoters({ raft }: Pick<RunningNode, "raft">): void {
+  const notifyParent = (): void => {
+    const { voters, outgoing } = raft.status().membership;
+    const addresses = [...voters, ...outgoing].map(({ address }) => address);
+    const message: ChildMessage = { kind: "voters", addresses };
+    process.send?.(message, () => undefined);
+  };
+  raft.onMembership(notifyParent);
+  notifyParent();
+}
+
+export function serverCommand(): Command {
+  return baseCommand("server", "run one machine of a mesh: its node, gateway, Redis and Sentinel")
+    .option("--data <folder>", "directory for the Raft log and Redis data")
+    .action(async (options: ServerOptions) => {
+      // Imported lazily because client commands do not need it.
+      const { server } = await import("../../launcher/run-server.js");
+      await server(options);
+    });
 }
 
 // Defines the options of `taskmesh up`.

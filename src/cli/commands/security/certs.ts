@@ -10,9 +10,9 @@ import { localNodes } from "../../connect/local-addresses.js";
 import { table } from "../../terminal/table.js";
 import { withProgress } from "../../terminal/progress.js";
 
-const DEFAULT_DAYS = 365;
+export const DEFAULT_DAYS = 365;
 const DEFAULT_FOLDER = "certs";
-const LOCAL_HOSTS = ["localhost", "127.0.0.1", "::1"];
+export const LOCAL_HOSTS = ["localhost", "127.0.0.1", "::1"];
 
 interface CertsOptions extends CommonOptions {
   readonly folder?: string;

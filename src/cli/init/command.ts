@@ -1,0 +1,139 @@
+// `taskmesh init`: validates the machines, writes their folders and prints what to do with them.
+import { isIP } from "node:net";
+import path from "node:path";
+import { Command } from "commander";
+import { isLoopback, isWildcard, joinHostPort } from "../../contract/input/host-port.js";
+import { CONFIG_FILE, shellQuote } from "../../platform/config/load.js";
+import { incompleteConfigSchema } from "../../platform/config/schema.js";
+import { toHostPort } from "../../platform/redis/endpoint.js";
+import { ExitError, usageError } from "../exit.js";
+import { formatPairs, paint, print } from "../terminal/output.js";
+import type { Deployment } from "./deployment.js";
+
+/** The limit of `redis.sentinels`. */
+const MAX_MACHINES = 32;
+/** The last label needs a letter, so that a mistyped IPv4 address is not taken for a name. */
+const HOST_NAME = /^(?=.{1,253}$)([a-z\d][\w-]*\.)*(?=.*[a-z])[a-z\d][\w-]*$/;
+
+interface InitOptions {
+  readonly out: string;
+  readonly mesh?: string;
+  readonly redis?: string;
+  readonly refresh?: boolean;
+}
+
+export function initCommand(): Command {
+  return new Command("init")
+    .description("write a production configuration for each machine of a mesh")
+    .argument("<hosts...>", "the name or IP address of every machine")
+    .option("--out <folder>", "directory for the folders", "taskmesh-cluster")
+    .option("--mesh <name>", "mesh name (default: taskmesh)")
+    .option("--redis <url>", "use this managed Redis instead of one on each machine")
+    .option("--refresh", "copy the admin folder's certificates and tokens to the other folders")
+    .option("--verbose", "show stack traces for unexpected errors")
+    .addHelpText("after", "\nTo add or replace a machine, run it again with the new list of hosts.")
+    .action(init);
+}
+
+async function init(names: readonly string[], options: InitOptions): Promise<void> {
+  const hosts = parseHosts(names);
+  const { out: directory, mesh, redis: redisUrl, refresh = false } = options;
+  const [issue] =
+    incompleteConfigSchema.safeParse({ mesh, redis: { url: redisUrl } }).error?.issues ?? [];
+  if (issue !== undefined) throw usageError(`--${String(issue.path[0])}: ${issue.message}`);
+  // Imported lazily because the certificate library is slow to load.
+  const { writeDeployment } = await import("./deployment.js");
+  const deployment = await writeDeployment({ directory, hosts, mesh, redisUrl, refresh }).catch(
+    (error: unknown) => {
+      if (!(error instanceof Error && "syscall" in error)) throw error;
+      throw new ExitError(`${error.message}; correct that, or choose another --out`);
+    },
+  );
+  printInstructions(deployment, refresh);
+}
+
+function parseHosts(names: readonly string[]): string[] {
+  const hosts = names.map((name) => {
+    // Sentinel compares addresses as text.
+    const host =
+      isIP(name) === 6 && URL.canParse(`http://[${name}]`)
+        ? new URL(`http://[${name}]`).hostname.slice(1, -1)
+        : name.toLowerCase();
+    if ((isIP(host) !== 0 || HOST_NAME.test(host)) && !isWildcard(host)) return host;
+    throw usageError(
+      `${name} is not a machine's name or IP address: separate the hosts with spaces, and omit ports`,
+    );
+  });
+  const repeated = hosts.find((host, at) => hosts.indexOf(host) !== at);
+  if (repeated !== undefined)
+    throw usageError(`${repeated} is listed twice: list each machine once`);
+  const loopback = hosts.find(isLoopback);
+  if (loopback !== undefined && !hosts.every(isLoopback)) {
+    throw usageError(`the other machines cannot reach ${loopback}: use its network address`);
+  }
+  if (hosts.length === 2) {
+    throw usageError("a mesh of two machines stops if either fails: list one, three or five");
+  }
+  if (hosts.length > MAX_MACHINES) throw usageError(`list at most ${MAX_MACHINES} machines`);
+  return hosts;
+}
+
+function printInstructions(deployment: Deployment, isRefreshed: boolean): void {
+  const { admin, application, machines, retired } = deployment;
+  const [first] = machines;
+  if (first === undefined) return;
+  const section = (title: string, lines: readonly string[]): void => {
+    print(paint("bold", title));
+    for (const line of lines) print(`  ${line}`);
+    print();
+  };
+  const keptText = (host: string): string =>
+    isRefreshed ? `copy its certs and tokens.json to ${host}` : `nothing to do on ${host}`;
+  section(
+    `Mesh ${first.config.mesh}`,
+    formatPairs([
+      ...machines.map(({ folder, host, isNew }): [string, string] => [
+        folder,
+        isNew ? `copy it to ${host}, as /var/lib/taskmesh` : keptText(host),
+      ]),
+      ...retired.map(({ folder, host }): [string, string] => [
+        folder,
+        `unused: keep ${host} stopped`,
+      ]),
+      [application, "copy it to your applications"],
+      [admin, "keep it off the servers: it has the CA key and the admin token"],
+    ]),
+  );
+  const { nodes, gateway, redis } = first.config;
+  const redisPorts = redis.supervised ? [redis.port, redis.sentinels.map(toHostPort)[0]?.port] : [];
+  if (machines.some(({ isNew }) => isNew)) {
+    section("Start each new machine, in any order", [
+      `taskmesh server --config /var/lib/taskmesh/${CONFIG_FILE}`,
+      "# or as a service:",
+      "useradd --system --home-dir /var/lib/taskmesh taskmesh",
+      "cp /var/lib/taskmesh/taskmesh.service /etc/systemd/system/",
+      "systemctl enable --now taskmesh",
+      `# Machines call each other on ${[nodes.grpcPort, ...redisPorts].join(", ")}. Clients call ${nodes.grpcPort} and ${gateway.port}.`,
+    ]);
+  }
+  const url = `https://${joinHostPort(first.host, gateway.port)}`;
+  section("Check the mesh from here", [
+    `export TASKMESH_CONFIG=${shellQuote(path.resolve(admin, CONFIG_FILE))}`,
+    `export TASKMESH_TOKEN_FILE=${shellQuote(path.resolve(admin, "admin.token"))}`,
+    `taskmesh status    # or log in at ${url} with that token`,
+  ]);
+  const addresses = machines.map(({ host, config }) => joinHostPort(host, config.nodes.grpcPort));
+  const list = `[${addresses.map((address) => `"${address}"`).join(", ")}]`;
+  const [certs, token] = ["application/certs", "application/application.token"];
+  section("Connect from Node.js: pass these to connect, createWorker or taskmeshBackend", [
+    `{ nodes: ${list},`,
+    `  tls: "${certs}", token: { file: "${token}" } }`,
+  ]);
+  section("Connect from Python, Celery or curl", [
+    `export TASKMESH_NODES=${addresses.join(",")}`,
+    `export TASKMESH_TOKEN=$(cat ${token})`,
+    `App(tls="${certs}")`,
+    `Celery(broker="taskmesh://?tls=${certs}")    # after import taskmesh.celery`,
+    `curl --cacert ${certs}/ca.crt -H "authorization: Bearer $TASKMESH_TOKEN" ${url}/tasks`,
+  ]);
+}

@@ -1,0 +1,87 @@
+// The configuration that `taskmesh init` writes for a machine.
+import { randomBytes } from "node:crypto";
+import { isIP } from "node:net";
+import { applyEdits, modify } from "jsonc-parser";
+import { isLoopback, joinHostPort } from "../../contract/input/host-port.js";
+
+/** Not Redis's default ports, which the service of a distribution's Redis package takes. */
+const REDIS_PORT = 6_380;
+const SENTINEL_PORT = 26_380;
+const METRICS_PORT = 9_464;
+const HOUR_MS = 3_600_000;
+
+export const CERTS_FOLDER = "certs";
+export const TOKENS_FILE = "tokens.json";
+
+export interface Machine {
+  readonly id: string;
+  readonly host: string;
+}
+
+/** Settings by their dotted names. */
+type Settings = Readonly<Record<string, unknown>>;
+
+/**
+ * The settings that all machines of a new mesh share, with new passwords.
+ * @param redisUrl a managed Redis, if any
+ */
+export function sharedConfig(mesh: string, machineCount: number, redisUrl?: string): string {
+  const newPassword = (): string => randomBytes(24).toString("hex");
+  const ownRedis = {
+    ...{ supervised: true, port: REDIS_PORT, name: mesh },
+    ...{ password: newPassword(), sentinelPassword: newPassword() },
+    ...{ tls: true, ca: `${CERTS_FOLDER}/ca.crt` },
+  };
+  const config = {
+    mesh,
+    nodes: { voters: machineCount >= 5 ? 5 : 3, dataDir: "data" },
+    // Long enough for the loss of a machine.
+    gateway: { retryForMs: 10_000 },
+    metrics: { port: METRICS_PORT },
+    redis: redisUrl === undefined ? ownRedis : { url: redisUrl },
+    tls: { folder: CERTS_FOLDER },
+    access: { tokensFile: TOKENS_FILE },
+    backups: { intervalMs: 6 * HOUR_MS, keep: 4 },
+    // The last attempt is due after about eight hours.
+    retries: { maxAttempts: 20, backoff: { delayMs: 1_000, maxMs: HOUR_MS } },
+    worker: { builtinTypes: false },
+  };
+  return `${JSON.stringify(config, null, 2)}\n`;
+}
+
+/** The settings that differ between machines. */
+export function ownSettings({ id, host }: Machine, hasOwnRedis: boolean): Settings {
+  // Many distributions resolve a machine's own name to a loopback address, which peers could not reach.
+  const listenHost = isIP(host) === 0 && !isLoopback(host) ? "0.0.0.0" : host;
+  return {
+    "nodes.id": id,
+    "nodes.host": listenHost,
+    "nodes.advertise.host": host,
+    "gateway.host": listenHost,
+    "metrics.host": listenHost,
+    ...(hasOwnRedis && {
+      "redis.certificate": `${CERTS_FOLDER}/node-${id}.crt`,
+      "redis.key": `${CERTS_FOLDER}/node-${id}.key`,
+    }),
+  };
+}
+
+/** The settings that depend on which machines the mesh has. */
+export function groupSettings(
+  hosts: readonly string[],
+  hasOwnRedis: boolean,
+  sentinelPort = SENTINEL_PORT,
+): Settings {
+  const sentinels = hosts.map((host) => joinHostPort(host, sentinelPort));
+  return { "nodes.count": hosts.length, ...(hasOwnRedis && { "redis.sentinels": sentinels }) };
+}
+
+/** Changes settings in the text of a config file, and keeps the rest as it is. */
+export function withSettings(text: string, settings: Settings): string {
+  const formattingOptions = { insertSpaces: true, tabSize: 2 };
+  return Object.entries(settings).reduce(
+    (result, [name, value]) =>
+      applyEdits(result, modify(result, name.split("."), value, { formattingOptions })),
+    text.replace(/^\uFEFF/, ""),
+  );
+}
