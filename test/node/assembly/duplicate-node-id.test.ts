@@ -2,9 +2,12 @@
 import { cpSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest";
 import { ClientPool } from "../../../src/rpc/transport/client-pool.js";
 import { identifyListener } from "../../../src/node/api/peers/identify-listener.js";
+import { RegistryKeys } from "../../../src/platform/discovery/keys.js";
+import { encodeNodeRecord } from "../../../src/platform/discovery/records.js";
 import { Registry } from "../../../src/platform/discovery/registry.js";
 import { asNodeFailure, NodeFailure } from "../../../src/node/assembly/errors.js";
 import { takeoverFailure, requireNameUnused } from "../../../src/node/assembly/name-conflict.js";
@@ -58,14 +61,27 @@ test("a voter's messages are not redirected to an empty process that registers u
     mesh: "test",
     redis: { endpoint: { url: mesh.redis.url }, commandTimeoutMs: 1_000 },
     logger: createLogger({ log: { level: "silent", format: "json" } }),
-    heartbeatMs: 10,
   });
   await registry.start();
   const record = registry.watch.get(voter);
   if (record === undefined) throw new Error(`${voter} is not registered`);
   const address = "127.0.0.1:1";
-  const writer = registry.createWriter({ ...record, address, startedAtMs: Date.now() }, undefined);
-  await writer.start();
+  // Release 0.3 overwrites the member's record like this.
+  const keys = new RegistryKeys("test");
+  const empty = encodeNodeRecord({
+    ...record,
+    address,
+    startedAtMs: Date.now(),
+    meshId: undefined,
+  });
+  const stopping = new AbortController();
+  const heartbeats = mesh.redis.withClient(async (redis) => {
+    while (!stopping.signal.aborted) {
+      if ((await redis.set(keys.node(voter), empty, "PX", 5_000, "GET")) !== empty)
+        await redis.publish(keys.channel, `changed ${voter}`);
+      await sleep(10);
+    }
+  });
   await waitFor(
     "the registry shows the new address",
     () => registry.watch.get(voter)?.address === address,
@@ -75,7 +91,8 @@ test("a voter's messages are not redirected to an empty process that registers u
   mesh.kill(other);
   await mesh.submitMany(20, { type: "note" });
 
-  await writer.stop();
+  stopping.abort();
+  await heartbeats;
   registry.close();
   await mesh.restart(other);
   await expectMembersUnchanged();

@@ -26,8 +26,7 @@ const report = (line: string): void => printError(`taskmesh: ${line}`);
 
 /** Whether `up` or `server` runs the mesh's Redis. */
 export function ownsRedis(config: Config): boolean {
-  const hasSentinel = existsSync(path.join(config.nodes.dataDir, "sentinel"));
-  return endpointOf(config) === undefined || (config.redis.sentinels.length > 0 && hasSentinel);
+  return endpointOf(config) === undefined || config.redis.supervised;
 }
 
 /** The configured Redis, or the one that `up` is running. */
@@ -61,7 +60,7 @@ export async function withRedis<T>(
       file === source || DATA_FILE.test(path.relative(source, file));
     await cp(source, redisDirOf(copy), { recursive: true, dereference: true, filter });
     const endpoint = await launcher.startRedis();
-    const database = config.redis.sentinels.length > 0 ? config.redis.database : 0;
+    const database = config.redis.supervised ? config.redis.database : 0;
     if ("url" in endpoint) target = redisTargetOf(config, { url: `${endpoint.url}/${database}` });
   } catch (error) {
     // A disk or a backup can be recovered without Redis.
