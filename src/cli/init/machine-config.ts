@@ -38,7 +38,7 @@ export function sharedConfig(mesh: string, machineCount: number, redisUrl?: stri
     // Long enough for the loss of a machine.
     gateway: { retryForMs: 10_000 },
     metrics: { port: METRICS_PORT },
-    redis: redisUrl === undefined ? ownRedis : { url: redisUrl },
+    redis: { ...(redisUrl === undefined ? ownRedis : { url: redisUrl }), failoverWaitMs: 8_000 },
     tls: { folder: CERTS_FOLDER },
     access: { tokensFile: TOKENS_FILE },
     backups: { intervalMs: 6 * HOUR_MS, keep: 4 },

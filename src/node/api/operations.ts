@@ -20,6 +20,7 @@ import type { ServiceBinding } from "../../rpc/transport/caller-identity.js";
 import type { TransportLogger } from "../../rpc/transport/status.js";
 import { withOperation, newOperation } from "../../rpc/transport/operation-id.js";
 import { type PeerStub, stubOf } from "../../rpc/transport/unary-client.js";
+import type { FailoverWait } from "./failover-wait.js";
 import type { Forwarder } from "./forwarding/forwarding.js";
 import { MESH_RULES } from "./scoping/mesh-rules.js";
 import { type FindTask, ScopedCaller, type ScopeRules } from "./scoping/caller.js";
@@ -91,16 +92,21 @@ export interface OperationParts {
   /** Finds the queue of a task, for scoping. */
   readonly reads: Pick<TaskReads, "get">;
   readonly log: TransportLogger;
+  /** Default: calls fail as soon as Redis is unavailable. */
+  readonly failover?: FailoverWait | undefined;
 }
 
 export function serveOperations<Service extends ServiceName>(
   service: Service,
   handlers: Handlers<Service>,
-  { forwarder, reads, log }: OperationParts,
+  { forwarder, reads, log, failover }: OperationParts,
 ): ServiceBinding {
   const definition: ServiceDefinition = DEFINITIONS[service];
-  const findTask: FindTask = (id) =>
-    reads.get({ id, waitMs: 0, linearizable: false, minIndex: 0 }, NEVER_ABORTED);
+  const findTask: FindTask = (id) => {
+    const find = () =>
+      reads.get({ id, waitMs: 0, linearizable: false, minIndex: 0 }, NEVER_ABORTED);
+    return failover?.run(find) ?? find();
+  };
   const scanSlots = new WeightedSemaphore(MAX_SCANS);
   const unscoped = {} as Record<UnaryName, Unary>;
 
@@ -109,7 +115,11 @@ export function serveOperations<Service extends ServiceName>(
     const handler = Reflect.get(handlers, name) as Unary;
     const { runsOn, requiresId, scans }: RpcRow = RPCS[name];
     const limited = scans === true ? withScanLimit(handler, scanSlots) : handler;
-    const routed = runsOn === "leader" ? routeToLeader(name, method, limited, forwarder) : limited;
+    const local: Unary =
+      failover === undefined
+        ? limited
+        : (request, context) => failover.run(() => limited(request, context), context.signal);
+    const routed = runsOn === "leader" ? routeToLeader(name, method, local, forwarder) : local;
     unscoped[name] = requiresId === true ? withRequiredId(routed) : routed;
     const rule = scopeRule(name, method);
     const hasSender = FLOW_CONTROLLED.has(name);

@@ -12,6 +12,7 @@ import {
 } from "../../rpc/transport/caller-identity.js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
 import { chaosHandlers } from "../api/chaos-service.js";
+import { FailoverWait } from "../api/failover-wait.js";
 import { detachedContext, Forwarder } from "../api/forwarding/forwarding.js";
 import type { HealthService } from "../api/server/health-service.js";
 import { LinkControl } from "../../rpc/links/link-control.js";
@@ -84,7 +85,15 @@ export async function serveNode(
   const { config, id, port, certificates, access, instruments, spans, logger: log } = parts;
   const { leadership, sessions, caller, localLinks, now } = node;
   const { reads, cluster, selfWatch, erasure } = served;
-  const tasks = leaderTaskOperations(node, reads, (ms) => instruments?.recordSubmitLatency(ms));
+  const { failoverWaitMs } = config.redis;
+  const failover = failoverWaitMs === 0 ? undefined : new FailoverWait(failoverWaitMs);
+  const leaderTasks = leaderTaskOperations(node, reads, (ms) =>
+    instruments?.recordSubmitLatency(ms),
+  );
+  const tasks: LeaderTaskOperations =
+    failover === undefined
+      ? leaderTasks
+      : { ...leaderTasks, submit: (...call) => failover.submit(leaderTasks, ...call) };
   const operations = new LeaderOperations({
     ...node,
     workers: cluster.workers,
@@ -104,11 +113,13 @@ export async function serveNode(
   const forwarder = new Forwarder({ leadership, clients, now });
   const submissions = new SubmissionForwarder(tasks, forwarder);
   const routing = { forwarder, reads, log };
+  // Monitoring calls must report an outage instead of waiting for it.
+  const waiting = { ...routing, failover };
   const services = [
-    serveOperations("tasks", taskHandlers(tasks, reads, submissions, spans?.calls), routing),
+    serveOperations("tasks", taskHandlers(tasks, reads, submissions, spans?.calls), waiting),
     serveOperations("cluster", clusterHandlers(operations, cluster, selfWatch, erasure), routing),
-    serveOperations("schedules", scheduleHandlers(node), routing),
-    serveOperations("queues", createQueueHandlers(node, reads), routing),
+    serveOperations("schedules", scheduleHandlers(node), waiting),
+    serveOperations("queues", createQueueHandlers(node, reads), waiting),
     serveOperations("chaos", chaosHandlers(chaos, id), routing),
     membershipService(node, served.membershipReconciler, forwarder),
     createLivenessService(node, clients, (probe) => respondToProbe(parts, node, served, probe)),

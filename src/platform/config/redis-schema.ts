@@ -90,6 +90,12 @@ export const redis = z
       .describe("Database number when using `sentinels`. With `url`, put it in the URL."),
     sentinelUsername: nonEmpty.optional().describe("User name for the sentinels."),
     sentinelPassword: nonEmpty.optional().describe("Password for the sentinels."),
+    failoverWaitMs: milliseconds(0, 60_000)
+      .default(0)
+      .describe(
+        "During this much of a Redis outage, calls that need Redis wait instead of returning 503. " +
+          "Keep it below the clients' timeouts and gateway.retryForMs.",
+      ),
     commandTimeoutMs: milliseconds(50, 60_000)
       .default(2_000)
       .describe("Redis is considered down after this long without a response."),
