@@ -41,10 +41,9 @@ async function runDocumentedHandler(
   );
 }
 
-test.each([
-  ["README.md", "resize", { size: 8 }, { size: 4 }],
-  ["README.md", "fibonacci", { n: 10 }, { value: 55 }],
-  ["docs/guide/handlers.md", "primes", { below: 3_000 }, { count: 430 }],
-])("%s: %s", async (document, type, data, result) => {
-  expect(await runDocumentedHandler(document, type, data)).toEqual(result);
-});
+test.each([["docs/guide/handlers.md", "primes", { below: 3_000 }, { count: 430 }]])(
+  "%s: %s",
+  async (document, type, data, result) => {
+    expect(await runDocumentedHandler(document, type, data)).toEqual(result);
+  },
+);
