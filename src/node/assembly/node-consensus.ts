@@ -255,7 +255,7 @@ function openLeader(
       },
     },
     committedLog: committedLog(storage, machine),
-    applier: { ...redisApplier, apply },
+    applier: { ...redisApplier, apply, scrubber: redis.applier.scrubber },
     snapshots: new RedisRestore({
       storage,
       restorer: redis.restorer,

@@ -4,6 +4,7 @@ import type { RunningTask } from "../../contract/worker-protocol.js";
 import { QueueError } from "../../contract/errors.js";
 import { CountingLost } from "../../queue/redis/errors.js";
 import type { AuditFinding, StoredRunningTask } from "../../queue/redis/audit.js";
+import { RedisScrubber } from "../../queue/redis/scrubber.js";
 import { readFrames, currentContent } from "../../queue/state/snapshot-format.js";
 import { SnapshotReplaced, SnapshotContent } from "../../raft/index.js";
 import { committedLog } from "../context/committed-log.js";
@@ -63,6 +64,19 @@ export class Audit {
       const message = "Redis is not in sync with the log: verify it later";
       throw new QueueError("redis_unavailable", message, { retryAfterMs: RETRY_AFTER_MS });
     }
+    const response = (tasks: number, redisIndex: number): VerifyResponse => ({
+      tasks,
+      assignments: assigned.size,
+      tableIndex,
+      redisIndex,
+      contradictions,
+      contradictionCount: count,
+      tookMs: Math.round(performance.now() - startedMs),
+    });
+    const scrubber = new RedisScrubber(this.#node.redis.dump);
+    for (const damage of await scrubber.findDamage(() => signal.throwIfAborted()))
+      report({ taskId: "", text: `${damage}, so Redis is being rebuilt from the log` });
+    if (count > 0) return response(0, 0);
     const audit = this.#node.redis.audit(tableIndex, report);
     const { tasks, running } = await audit.checkAll(signal);
     await audit.checkCounts(signal);
@@ -77,16 +91,7 @@ export class Audit {
         report({ taskId: storedTask.taskId, text: differenceText(owner, storedTask) });
     }
     await this.#checkAssigned(assigned, tableIndex, report);
-    const redisIndex = await this.#checkAppliedEntry(report);
-    return {
-      tasks,
-      assignments: assigned.size,
-      tableIndex,
-      redisIndex,
-      contradictions,
-      contradictionCount: count,
-      tookMs: Math.round(performance.now() - startedMs),
-    };
+    return response(tasks, await this.#checkAppliedEntry(report));
   }
 
   /** Checks that each task in the table is also running in Redis, unless a later entry ended the attempt. */

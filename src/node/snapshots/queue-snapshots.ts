@@ -88,7 +88,7 @@ export class QueueSnapshots implements SnapshotSource {
   async #beginDump(signal: AbortSignal): Promise<RedisDump | undefined> {
     const startMs = performance.now();
     while (!signal.aborted) {
-      const dump = await RedisDump.begin(this.#options.dump);
+      const dump = await RedisDump.begin({ ...this.#options.dump, rejectsDamage: true });
       if (dump !== undefined) return dump;
       const { firstMs, halvesAfterMs, minMs } = BUSY_RETRY;
       const delayMs = firstMs / 2 ** ((performance.now() - startMs) / halvesAfterMs);

@@ -2,8 +2,9 @@
 // scripts dump-*.lua and before-images.lua do the work.
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
-import { callRedis, DumpLost } from "./errors.js";
+import { callRedis, DumpLost, RedisDamaged, RedisRefused } from "./errors.js";
 import { RedisScript } from "./script.js";
+import { RedisScrubber } from "./scrubber.js";
 import { MAX_TASKS_PER_ENTRY } from "../state/committed-entry.js";
 import { chunksOf, pairsOf, type KeyspaceOptions } from "./keyspace.js";
 
@@ -50,6 +51,8 @@ export type DumpPiece =
   | { readonly kind: "keys"; readonly keys: readonly StoredKey[] };
 
 export interface RedisDumpOptions extends KeyspaceOptions {
+  /** Fails if Redis has lost data, and has it rebuilt. Leave it unset if Redis is the only copy. */
+  readonly rejectsDamage?: boolean;
   readonly maxImageBytes?: number;
   readonly leaseMs?: number;
   /** Tests use a smaller limit. */
@@ -100,12 +103,12 @@ export class RedisDump {
    * @throws RedisUnavailable, DumpLost
    */
   async *pieces(): AsyncGenerator<DumpPiece, void, void> {
-    const { maxItemsPerPiece = MAX_ITEMS_PER_PIECE } = this.#options;
     for (;;) {
       const startMs = performance.now();
-      const args = [this.#owner, this.#step, maxItemsPerPiece, MAX_BYTES_PER_PIECE];
-      const [kind, ...values] = await nextScript.call<Buffer[]>(this.#options, args, DUMP_LOST);
-      this.#step += 1;
+      const [kind, ...values] = await this.#next().catch(async (error: unknown) => {
+        if (error instanceof RedisRefused) await this.#rejectDamage();
+        throw error;
+      });
       if (kind?.toString("latin1") === "end") break;
       const elapsedMs = performance.now() - startMs;
       if (values.length === 0) continue;
@@ -113,7 +116,22 @@ export class RedisDump {
       else yield { kind: "tasks", tasks: chunksOf(values, 4).map(taskOf) };
       await sleep(Math.min(MAX_PAUSE_MS, PAUSE_FACTOR * elapsedMs));
     }
+    // A dump cannot see what its indexes have lost. Reading past its end renews the lease, and proves that no
+    // rebuild or failover has removed the evidence.
+    await this.#rejectDamage(() => this.#next());
     await this.finish();
+  }
+
+  #next(): Promise<Buffer[]> {
+    const { maxItemsPerPiece = MAX_ITEMS_PER_PIECE, rejectsDamage = false } = this.#options;
+    const args = [this.#owner, this.#step++, maxItemsPerPiece, MAX_BYTES_PER_PIECE, Number(rejectsDamage)];
+    return nextScript.call<Buffer[]>(this.#options, args, DUMP_LOST);
+  }
+
+  async #rejectDamage(afterStep?: () => unknown): Promise<void> {
+    if (this.#options.rejectsDamage !== true) return;
+    const [damage] = await new RedisScrubber(this.#options).findDamage(afterStep);
+    if (damage !== undefined) throw new RedisDamaged(damage);
   }
 
   /**

@@ -36,6 +36,13 @@ export class RedisBehind extends RedisUnavailable {
   }
 }
 
+/** Redis has lost data. It is marked, so the leader rebuilds it. */
+export class RedisDamaged extends RedisUnavailable {
+  constructor(damage: string) {
+    super(new Error(`${damage}, so it is rebuilt from the log`));
+  }
+}
+
 /** Redis rejected a call permanently, for example because of a script bug or another application's keys. */
 export class RedisRefused extends Error {
   override readonly name = "RedisRefused";
@@ -126,6 +133,7 @@ export class InvalidCursor extends Error {
 /** Codes of transient errors: the server is starting, failing over, full or busy. */
 const TRANSIENT_CODES = new Set([
   "LOADING",
+  "REBUILDING",
   "READONLY",
   "MASTERDOWN",
   "CLUSTERDOWN",
@@ -139,6 +147,9 @@ const TRANSIENT_CODES = new Set([
 /** The reply to a killed script. Redis allows killing a script only before its first write. */
 const SCRIPT_KILLED_PATTERN = /Script killed by user/;
 
+/** See `ledger.fail` in ledger.lua. Each Redis version wraps a script's error in different text. */
+const DAMAGE_PATTERN = /DAMAGED<(.*)>/;
+
 /** Replies of a Redis Cluster while the keys of a slot are split between two shards. */
 const MIGRATING_CODES = new Set(["ASK", "TRYAGAIN"]);
 const MIGRATING_MESSAGE = "the mesh's hash slot is being migrated to another shard";
@@ -151,6 +162,8 @@ export function toRedisError(cause: unknown): RedisUnavailable | RedisRefused {
   // The client attaches the whole command to its errors, which could put megabytes of tasks in a log line.
   if (cause instanceof Error) Reflect.deleteProperty(cause, "command");
   if (!isErrorReply(cause)) return new RedisUnavailable(cause);
+  const damagedKey = DAMAGE_PATTERN.exec(cause.message)?.[1];
+  if (damagedKey !== undefined) return new RedisDamaged(`the key ${damagedKey} has lost data`);
   const code = errorCode(cause);
   const detail = cause.message.slice(cause.message.indexOf(" ") + 1);
   if (code === "FOREIGNMESH") return new ForeignMeshData(detail);

@@ -11,6 +11,7 @@ import {
   ForeignMeshData,
   UnsupportedLayout,
 } from "../../redis/errors.js";
+import type { RedisScrubber } from "../../redis/scrubber.js";
 import type { CommittedEntry } from "../../state/committed-entry.js";
 import { DEFER_MS } from "../../state/deferral.js";
 
@@ -20,6 +21,8 @@ const MAX_ENTRIES_PER_READ = 256;
 const RETRY_AFTER_MS = 250;
 /** While idle, check this often that Redis has not lost data. */
 const IDLE_POLL_MS = 1_000;
+/** One page of Redis is checked for damage this often. It is below the poll interval, so no poll skips it. */
+const SCRUB_INTERVAL_MS = 900;
 
 /** The committed part of the log, as applied by this node's state machine. */
 export interface CommittedLog {
@@ -32,6 +35,7 @@ export interface CommittedLog {
 }
 
 export interface Applier {
+  readonly scrubber?: Pick<RedisScrubber, "step">;
   /** Negative if Redis is partially updated and must be restored. */
   appliedIndex(): Promise<number>;
   /** Checks permissions. Rejects with RedisRefused if Redis denies a command that a script needs. */
@@ -74,6 +78,9 @@ export class RedisSync {
   readonly #detector = new DivergenceDetector();
   #redisIndex: number | undefined;
   #isReadRequested = false;
+  /** Whether Redis was marked as invalid, and has not passed a full scrub since. */
+  #isSuspect = false;
+  #nextScrubMs = performance.now() + SCRUB_INTERVAL_MS;
   /** Entries from `index` onward are not applied until the timer fires or something else wakes the loop. */
   #deferred: { readonly index: number; readonly timer: NodeJS.Timeout } | undefined;
   #wake: (() => void) | undefined;
@@ -154,6 +161,8 @@ export class RedisSync {
     if (next < this.#log.firstIndex()) {
       return this.#restore(found);
     }
+    if (performance.now() >= this.#nextScrubMs && this.#applier.scrubber !== undefined)
+      return this.#scrub(this.#applier.scrubber, found);
     if (this.#redisIndex === undefined) {
       this.#redisIndex = found;
       return this.#reportProgress("read", []);
@@ -168,8 +177,21 @@ export class RedisSync {
       return;
     }
     this.#redisIndex = lastIndex;
-    this.#detector.recordApplied(lastIndex);
+    if (!this.#isSuspect) this.#detector.recordApplied(lastIndex);
     await this.#reportProgress("written", outcomes);
+  }
+
+  /** Only a clean pass resets the backoff, because a Redis that evicts keys is damaged again by every rebuild. */
+  async #scrub(scrubber: Pick<RedisScrubber, "step">, index: number): Promise<void> {
+    const { damage, isPassOver } = await scrubber.step().finally(() => {
+      this.#nextScrubMs = performance.now() + SCRUB_INTERVAL_MS;
+    });
+    if (damage[0] !== undefined) {
+      this.#detector.recordDamage(damage[0]);
+      this.#redisIndex = undefined;
+    } else if (isPassOver) {
+ this.#isSuspect &&= !this.#detector.recordApplied(index);
+}
   }
 
   async #apply(
@@ -193,8 +215,9 @@ export class RedisSync {
     if (this.#snapshots === undefined) {
       return this.#retryLater("stuck", `Redis reflects entry ${found}, the log begins past it`);
     }
+    this.#isSuspect ||= found < 0 && this.#applier.scrubber !== undefined;
     const { divergence, backoffMs } = this.#detector;
-    const state = found < 0 ? "partially updated" : `at entry ${found}, before the log's first`;
+    const state = found < 0 ? "partially updated or damaged" : `at entry ${found}, before the log's first`;
     const index = this.#snapshots.index();
     const reason = `${divergence ?? `Redis is ${state}`}: it is restored from the snapshot of entry ${index}`;
     this.#events.onState({ kind: "waiting", reason });
@@ -330,6 +353,10 @@ export class DivergenceDetector {
     this.#divergence = error.message;
   }
 
+  recordDamage(damage: string): void {
+    this.#divergence = `Redis has lost data (${damage}); check that its maxmemory-policy is noeviction`;
+  }
+
   /** Returns true if the outcomes show a new contradiction. They must then be discarded, and Redis restored. */
   isContradicted(outcomes: readonly ApplyOutcome[]): boolean {
     const found = outcomes.filter(({ index, contradictions }) => {
@@ -358,8 +385,9 @@ export class DivergenceDetector {
     this.#divergence = undefined;
   }
 
-  /** Records that Redis has applied the log up to `index`. */
-  recordApplied(index: number): void {
+  /** Records that Redis has applied the log up to `index`. Returns whether the backoff is reset. */
+  recordApplied(index: number): boolean {
     if (index >= this.#suspectThroughIndex) this.#restoreCount = 0;
+    return this.#restoreCount === 0;
   }
 }

@@ -26,6 +26,7 @@ import {
 import type { RedisKeys } from "../keys.js";
 import { runPipeline, Keyspace, type KeyspaceOptions } from "../keyspace.js";
 import { RedisScript } from "../script.js";
+import { RedisScrubber } from "../scrubber.js";
 
 /**
  * Maximum tasks per script call, unless a single entry has more. A call blocks Redis, for about 10 ms at this
@@ -54,6 +55,7 @@ export interface RedisApplierOptions extends KeyspaceOptions {
 
 /** The only writer of the queue's state. Calls of `apply` must not overlap. */
 export class RedisApplier extends Keyspace {
+  readonly scrubber = new RedisScrubber(this);
   readonly #options: RedisApplierOptions;
   #isApplying = false;
 

@@ -1,7 +1,7 @@
 -- Atomically reads the next piece of a dump and advances past it.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  owner   ARGV[2] step, 0 for the first   ARGV[3] approximate maximum of tasks or keys
--- ARGV[4]  approximate maximum of bytes
+-- ARGV[4]  approximate maximum of bytes   ARGV[5] 1 to fail on lost data, see ledger.lua
 -- Returns  {"tasks", id, state, data or "", steps or "", …}, {"keys", key, value, …}, or {"end"};
 --          error "DUMPLOST …" if the dump is missing or has another owner or step: Redis was emptied,
 --          lost writes, or aborted the dump because it grew too large or its lease expired
@@ -10,13 +10,14 @@
 --- @include "steps.lua"
 local FIELDS = {
   "owner", "step", "index", "max_sequence", "lease_ms", "stage", "lane", "after", "cursor", "images",
-  "keys", "read",
+  "keys", "read", "values",
 }
 local values, progress = redis.call("HMGET", DUMP, unpack(FIELDS)), {}
 for i, field in ipairs(FIELDS) do progress[field] = values[i] end
 if progress.owner ~= ARGV[1] or progress.step ~= ARGV[2] then
   return redis.error_reply("DUMPLOST " .. (progress.owner and "another step or owner" or "no dump"))
 end
+ledger.guards_reads = ARGV[5] == "1"
 local index, limit, max_bytes = tonumber(progress.index), tonumber(ARGV[3]), tonumber(ARGV[4])
 local stage, images_read = tonumber(progress.stage), tonumber(progress.read)
 local reply, reply_bytes, remaining = {}, 0, limit
@@ -121,7 +122,7 @@ local function read_images()
   images_read = images_read + consumed / 2
   if consumed < #images or #images == 2 * limit then return true end
   stage = STAGE.END
-  return images_read == tonumber(progress.images)
+  return images_read == tonumber(progress.images) and redis.call("HLEN", DUMP_DATA) >= (tonumber(progress.values) or 0)
 end
 
 local kind = stage <= STAGE.KEPT_KEYS and "keys" or "tasks"
@@ -141,7 +142,7 @@ elseif SET_OF_STAGE[stage] then
 elseif stage == STAGE.IMAGES then
   if not read_images() then return redis.error_reply("DUMPLOST images that were kept") end
 else
-  return { "end" }
+  reply = { "end" }
 end
 redis.call("HSET", DUMP, "step", tonumber(progress.step) + 1, "stage", stage, "lane", progress.lane,
   "after", progress.after, "cursor", progress.cursor, "read", images_read, "deadline_ms", clock_ms() + progress.lease_ms)

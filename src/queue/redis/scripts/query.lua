@@ -5,6 +5,7 @@
 --          Variables are {stored key, stored value, …}.
 --- @include "task-refs.lua"
 --- @include "variable-pages.lua"
+ledger.guards_reads = true
 local TASK_QUERY, RANGE_QUERY, VARIABLE_QUERY, UNLISTED_QUERY = 1, 2, 3, 4
 local MAX_TASK_VARIABLES, MAX_PRIORITY = 100, 9
 local queue, now_ms, max_bytes, variable_prefix, queries = unpack((cmsgpack.unpack(ARGV[1])))

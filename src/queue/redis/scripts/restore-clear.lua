@@ -43,8 +43,12 @@ local pass, cursor, keep_through = unpack(redis.call("HMGET", RESTORING, "pass",
 local function delete_keys(key_types, ids)
   local keys = {}
   for i, key_type in ipairs(key_types) do
-    if REBUILT_KEY_TYPES[key_type] or (TASK_KEY_TYPES[key_type] and not is_retained(ids[i], tonumber(keep_through))) then
-      keys[#keys + 1] = PREFIX .. key_type .. ids[i]
+    local key = PREFIX .. key_type .. ids[i]
+    if REBUILT_KEY_TYPES[key_type] or (TASK_KEY_TYPES[key_type] and not is_retained(ids[i], tonumber(keep_through)))
+      or ledger.size_of(key) == -1 then
+      keys[#keys + 1] = key
+    else
+      ledger.adopt(key)
     end
   end
   call_in_chunks("UNLINK", nil, keys)

@@ -4,16 +4,16 @@
 --- @include "allow-oom.lua"
 --- @include "removal.lua"
 --- @include "restoring.lua"
-local function restore_task(id, data, state)
-  -- Remove the old copy, whose sequence and queue may differ.
-  if tasks[id] then remove_tasks({ id }) end
+-- Also for a task that Redis has kept, because its copy of these may be damaged.
+local function restore_values(id, state, data, exported_steps)
   if #state[RESULT] > 1 and string.sub(state[RESULT], 1, 1) == STORED_SEPARATELY then
     redis.call("SET", RESULT_OF .. id, string.sub(state[RESULT], 2))
     state[RESULT] = STORED_SEPARATELY
   end
-  tasks[id] = state
-  changed[#changed + 1], is_changed[id] = id, true
   if data ~= "" then redis.call("SET", DATA .. id, data) end
+  if exported_steps == "" then return end
+  redis.call("UNLINK", STEPS .. id, ADOPTED .. id)
+  steps.import(id, exported_steps)
 end
 
 -- A held child is to be released unless its parent holds it. Either may be restored first.
@@ -36,13 +36,15 @@ for i = 3, #ARGV, 4 do
   local existing = tasks[id]
   if existing and existing[STATUS] == COMPLETED and state[STATUS] == COMPLETED
     and existing[SEQUENCE] == state[SEQUENCE] then
-    existing[OPTIONS] = state[OPTIONS] -- Redis already has the task and its result
+    existing[OPTIONS] = state[OPTIONS] -- Redis already has the task
     touch({ state[CHANGED] }, id)
     if is_awaited(state) then redis.call("ZADD", SETTLING, 1, id) end
   else
-    restore_task(id, data, state)
-    if ARGV[i + 3] ~= "" then steps.import(id, ARGV[i + 3]) end
+    -- Remove the old copy, whose sequence and queue may differ.
+    if existing then remove_tasks({ id }) end
+    tasks[id], changed[#changed + 1], is_changed[id] = state, id, true
   end
+  restore_values(id, state, data, ARGV[i + 3])
   restore_family(id, state)
 end
 flush()

@@ -6,6 +6,7 @@
 --          fence of the last ended attempt if it was suspended, or 0}
 --- @include "state.lua"
 --- @include "steps.lua"
+ledger.guards_reads = true
 local id, position = ARGV[1], tonumber(ARGV[2])
 local state, count = read_state(id), steps.count(id)
 if not state then return nil end

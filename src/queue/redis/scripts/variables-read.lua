@@ -4,6 +4,7 @@
 -- ARGV[2…] for each selector: stored key or prefix, the key to start after or "", limit or -1 for one key
 -- Returns  for each selector that fits: {count, the last key if there are more or "", page}
 --- @include "variable-pages.lua"
+ledger.guards_reads = true
 bytes_left = tonumber(ARGV[1])
 local pages = {}
 for at = 2, #ARGV, 3 do

@@ -69,6 +69,7 @@ if dump then
       -- A transaction may copy the result to a parent before it deletes the task or runs it again.
       local result = state.listing and state[FENCE] <= dump.index and redis.call("GET", RESULT_OF .. id) or ""
       if result ~= "" then redis.call("HSET", DUMP_DATA, "result:" .. id, result) end
+      redis.call("HINCRBY", DUMP, "values", 1 + math.min(#exported, 1) + math.min(#result, 1))
       dump.bytes, is_dump_changed = dump.bytes + #data + #exported + #result + IMAGE_OVERHEAD, true
     end
   end

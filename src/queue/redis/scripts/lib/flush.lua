@@ -129,7 +129,11 @@ do
     changed = {}
     call_in_chunks("MSET", nil, writes)
     for _, key in ipairs(removes.keys) do call_in_chunks("ZREM", key, removes[key]) end
-    for _, key in ipairs(adds.keys) do call_in_chunks("ZADD", key, adds[key]) end
+    for _, key in ipairs(adds.keys) do
+      local added = call_in_chunks("ZADD", key, adds[key])
+      -- A new task that is already listed has replaced a lost record.
+      if key == ALL and 2 * added < adds[key].n and ledger.guards_reads then ledger.fail(STATE .. "*") end
+    end
     for key in pairs(changed_lanes) do update_lane_index(key) end
     write_counts()
     for lane in pairs(lanes_with_new_tasks) do

@@ -53,3 +53,4 @@ local DUMP = PREFIX .. "dump"
 local DUMP_IMAGES = PREFIX .. "dump:images" -- list: id, state, id, state, …
 local DUMP_DATA = PREFIX .. "dump:data" -- hash: id -> data of a task that was removed
 local DUMP_KEYS = PREFIX .. "dump:keys" -- hash: idempotency key -> previous value, "" for none
+--- @include "ledger.lua"

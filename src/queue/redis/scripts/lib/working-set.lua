@@ -9,12 +9,15 @@ local changed, is_changed = {}, {} -- ids in the order of their first change
 -- Below Lua's stack limit of 8000 values, and even so that pairs stay together.
 local MAX_ARGS = 6000
 
--- `key` is nil if the list has all the arguments.
+-- `key` is nil if the list has all the arguments. Returns the sum of the numeric replies.
 local function call_in_chunks(command, key, list)
+  local total = 0
   for first = 1, #list, MAX_ARGS do
     local last = math.min(first + MAX_ARGS - 1, #list)
-    if key then redis.call(command, key, unpack(list, first, last)) else redis.call(command, unpack(list, first, last)) end
+    local reply = key and redis.call(command, key, unpack(list, first, last)) or redis.call(command, unpack(list, first, last))
+    total = total + (tonumber(reply) or 0)
   end
+  return total
 end
 
 -- Returns a task's state, or false. `stored` is its value in Redis, if the caller has read that.
