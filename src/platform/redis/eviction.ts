@@ -18,6 +18,10 @@ export function evictsOnlyVolatileKeys(info: string): boolean {
   return policyOf(info).startsWith("volatile-");
 }
 
+export function evictsAnyKey(info: string): boolean {
+  return policyOf(info).startsWith("allkeys-");
+}
+
 /** Whether a key with a TTL could be evicted soon. */
 export function isEvictionNear(info: string): boolean {
   const maxBytes = infoNumber(info, "maxmemory");

@@ -35,6 +35,7 @@ import { SuspensionRecoverer } from "./supervisor/suspension-recoverer.js";
 import { TaskRecall } from "./supervisor/task-recall.js";
 import { TransactionQueue } from "./scheduler/transaction-queue.js";
 import { Transactions } from "./requests/transactions.js";
+import { GrowthLimit } from "./requests/growth-limit.js";
 import { VariableQuota } from "./requests/variable-quota.js";
 import { VariableWriter } from "./requests/variable-writer.js";
 import { Verdicts } from "./redis-pipeline/verdicts.js";
@@ -201,6 +202,7 @@ export function createRequestHandlers(
     flowControl,
     types,
     quota,
+    growthLimit: new GrowthLimit(shared),
     defaults: settings.defaults,
   };
   const submissions = new Submissions(handlerParts);

@@ -1,7 +1,7 @@
 // Measures memory in Redis: the server's total, and what retention can free.
 import type { Redis } from "ioredis";
 import type { TaskStatus } from "../../gen/mesh/v1/task.js";
-import { evictsOnlyVolatileKeys, infoNumber } from "../../platform/redis/eviction.js";
+import { evictsAnyKey, evictsOnlyVolatileKeys, infoNumber } from "../../platform/redis/eviction.js";
 import { callRedis } from "./errors.js";
 import { type RetentionSet, retentionSuffix } from "./keys.js";
 import type { Keyspace } from "./keyspace.js";
@@ -24,6 +24,8 @@ export interface RedisMemory {
   readonly maxBytes: number;
   /** Whether Redis can free memory by evicting the cache keys of other applications. */
   readonly canEvict?: boolean;
+  /** Whether Redis evicts any key when it is full, and has no such cache. */
+  readonly evictsTasks?: boolean;
 }
 
 export interface ByteCutoff {
@@ -46,6 +48,8 @@ export async function readMemory(redis: Redis): Promise<RedisMemory | undefined>
   const maxBytes = infoNumber(info, "maxmemory") || Infinity;
   const canEvict =
     evictsOnlyVolatileKeys(info) && (await countVolatileKeys(redis)) >= MIN_CACHE_KEYS;
+  if (evictsAnyKey(info) && (await countVolatileKeys(redis)) < MIN_CACHE_KEYS)
+    return { usedBytes, maxBytes, evictsTasks: true };
   return { usedBytes, maxBytes, canEvict };
 }
 

@@ -43,6 +43,16 @@ export interface TransactionContext {
   readonly completeTask: (task: TaskDefinition, acceptsUnknownType: boolean) => TaskDefinition;
 }
 
+/** A value that a client stores outside a submission. */
+export interface Growth {
+  readonly queue: string;
+  /** Empty for a queue's variable. "?" if only Redis can resolve the task. */
+  readonly taskId: string;
+  /** Empty if the value is not a variable. */
+  readonly key: string;
+  readonly bytes: number;
+}
+
 /** What transactions may do, counting every branch. */
 export class Footprint {
   submissions = 0;
@@ -50,8 +60,7 @@ export class Footprint {
   bytes = 0;
   /** The queues that must not assign tasks until Redis has applied the transactions. */
   readonly closedQueues = new Set<string>();
-  /** The queues that may gain variables. */
-  readonly growingQueues = new Set<string>();
+  readonly growth: Growth[] = [];
 }
 
 /** Whether a reference selects one task by its full ID. */
@@ -167,6 +176,8 @@ class Definer {
       case "submit":
         return { kind: { $case: "submit", value: this.#defineSubmit(kind.value) } };
       case "edit":
+        if (kind.value.data !== undefined)
+          this.#grow(this.#transaction.queue, kind.value.task, "", kind.value.data);
         return { kind: { $case: "edit", value: this.#defineEdit(kind.value) } };
       case "cancel":
         this.#checkChangedTask(kind.value, "cancel");
@@ -186,14 +197,24 @@ class Definer {
         const { variable, value, ttlMs } = kind.value;
         const queue = this.#checkVariable(variable, "set.variable");
         checkDuration(ttlMs, "set.ttlMs", 1);
-        if (value !== undefined) this.#grow(queue);
+        if (value !== undefined)
+          this.#grow(
+            queue,
+            variable?.owner,
+            variable?.key,
+            value.$case === "text" ? value.value : "",
+          );
         if (value?.$case === "text") this.#checkText("set.text", value.value);
         if (value?.$case === "link") this.#checkTask(value.value, "set.link");
         break;
       }
       case "increment": {
         const { queue, key, ttlMs } = kind.value;
-        this.#grow(this.#checkVariable({ queue, key, owner: undefined }, "increment"));
+        this.#grow(
+          this.#checkVariable({ queue, key, owner: undefined }, "increment"),
+          undefined,
+          key,
+        );
         checkDuration(ttlMs, "increment.ttlMs", 1);
         break;
       }
@@ -350,8 +371,10 @@ class Definer {
   }
 
   /** An attempt must be able to end, so its transaction is exempt from the limits on variables. */
-  #grow(queue: string): void {
-    if (this.#transaction.attempt === undefined) this.#footprint.growingQueues.add(queue);
+  #grow(queue: string, task: TaskRef | undefined, key = "", text = ""): void {
+    if (this.#transaction.attempt !== undefined) return;
+    const taskId = task === undefined ? "" : task.id || "?";
+    this.#footprint.growth.push({ queue, taskId, key, bytes: text.length });
   }
 
   #checkText(field: string, text: string): void {

@@ -10,6 +10,8 @@ const REFRESH_INTERVAL_MS = 1_000;
  * readings.
  */
 const REFRESH_AFTER_BYTES = 262_144;
+/** A Redis that evicts tasks never exceeds maxmemory, and could not be rebuilt if they did not fit below it. */
+const EVICTING_SHARE = 0.85;
 
 type LogBytes = Pick<MeteredLog, "appliedBytes" | "unappliedBytes">;
 
@@ -38,14 +40,27 @@ export class MemoryMonitor {
    */
   get fullReason(): string | undefined {
     if (this.#latest === undefined || this.#latest.canEvict === true) return undefined;
-    const { usedBytes, maxBytes } = this.#latest;
-    const { appliedBytes, unappliedBytes } = this.#log;
-    const unmeasuredBytes = appliedBytes - this.#measuredBytes + unappliedBytes;
-    if (usedBytes + unmeasuredBytes < maxBytes) return undefined;
+    if (this.usedShare < 1) return undefined;
+    const { maxBytes, evictsTasks } = this.#latest;
+    if (evictsTasks === true) {
+      return (
+        `Redis is close to its maxmemory of ${maxBytes} bytes and would evict tasks, so new ones are rejected: ` +
+        "set maxmemory-policy to noeviction, or raise maxmemory"
+      );
+    }
     return (
       `Redis has reached its maxmemory of ${maxBytes} bytes (OOM), so new tasks are rejected until ` +
       "others finish or expire: raise maxmemory, add workers or delete dead letters"
     );
+  }
+
+  /** The share of the usable memory that is taken, counting the entries that Redis has yet to apply. */
+  get usedShare(): number {
+    if (this.#latest === undefined) return 0;
+    const { usedBytes, maxBytes, evictsTasks } = this.#latest;
+    const { appliedBytes, unappliedBytes } = this.#log;
+    const unmeasuredBytes = appliedBytes - this.#measuredBytes + unappliedBytes;
+    return (usedBytes + unmeasuredBytes) / (maxBytes * (evictsTasks === true ? EVICTING_SHARE : 1));
   }
 
   start(): void {

@@ -48,10 +48,11 @@ export class Admission {
   }
 
   /**
-   * Admits a client operation.
+   * Admits a client operation. One that stores task data needs room in Redis, like a submission.
    * @throws QueueError "overloaded"
    */
-  admitOperation(): void {
+  admitOperation(storesData = false): void {
+    if (storesData) this.admitSubmission();
     const { proposer, speculativeState, operations } = this.#parts;
     const inFlight = proposer.waitingOperations + speculativeState.operationsInFlight;
     if (inFlight >= MAX_OPERATIONS_IN_FLIGHT) {

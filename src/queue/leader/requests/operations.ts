@@ -100,7 +100,9 @@ export class Operations {
   ): Promise<OperationResult> {
     const { table, proposer, admission, now } = this.#parts;
     const validated = validate(operation, now());
-    admission.admitOperation();
+    const kind = command?.kind;
+    const storesData = kind?.$case === "edit" && kind.value.data !== undefined;
+    admission.admitOperation(storesData && table.get(validated.id) === undefined);
     const bytes = Buffer.from(note);
     const index = await proposer.operate({ operation: validated, command, note: bytes });
     const known = table.get(validated.id);

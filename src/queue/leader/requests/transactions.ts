@@ -24,6 +24,7 @@ import {
 import type { Admission } from "./admission.js";
 import type { EntryProposer } from "../scheduler/entry-proposer.js";
 import type { FlowController } from "./flow-controller.js";
+import type { GrowthLimit } from "./growth-limit.js";
 import type { KnownTypes } from "./known-types.js";
 import type { RedisProgress } from "../redis-pipeline/redis-progress.js";
 import type { SpeculativeState } from "../scheduler/speculative-state.js";
@@ -48,6 +49,7 @@ export interface TransactionsParts {
   readonly speculativeState: Pick<SpeculativeState, "withPlacement">;
   readonly types: Pick<KnownTypes, "accepts" | "rejectionMessage">;
   readonly quota: Pick<VariableQuota, "check">;
+  readonly growthLimit?: Pick<GrowthLimit, "admit">;
   readonly verdicts: Verdicts;
   readonly defaults: SubmissionDefaults;
   readonly keyring?: Keyring | undefined;
@@ -142,7 +144,7 @@ export class Transactions {
     { transactions, within }: TransactRequest,
     footprint: Footprint,
   ): (LoggedTransaction | QueueError)[] {
-    const { now, defaults, admission, quota } = this.#parts;
+    const { now, defaults, admission, quota, growthLimit } = this.#parts;
     const context: TransactionContext = {
       nowMs: now(),
       defaults,
@@ -152,13 +154,14 @@ export class Transactions {
     const defined = transactions.map((transaction) => {
       const submissionsBefore = footprint.submissions;
       footprint.items += 1;
-      footprint.growingQueues.clear();
+      footprint.growth.length = 0;
       try {
         const logged = defineTransaction(transaction, context, footprint);
-        for (const queue of footprint.growingQueues) quota.check(queue);
+        for (const { queue, key } of footprint.growth) if (key !== "") quota.check(queue);
         // While Redis is full, the other transactions of the call may be what frees memory.
         if (footprint.submissions > submissionsBefore && logged.ending === undefined)
           admission.admitSubmission();
+        growthLimit?.admit(footprint.growth);
         return logged;
       } catch (error) {
         if (error instanceof QueueError) return error;

@@ -8,6 +8,7 @@ import type { VariableOutcome, VariableWrite } from "../../../gen/mesh/v1/variab
 import type { Admission } from "./admission.js";
 import type { EntryProposer } from "../scheduler/entry-proposer.js";
 import type { FlowController } from "./flow-controller.js";
+import type { GrowthLimit } from "./growth-limit.js";
 import type { RedisProgress } from "../redis-pipeline/redis-progress.js";
 import type { VariableQuota } from "./variable-quota.js";
 import type { Verdicts } from "../redis-pipeline/verdicts.js";
@@ -26,6 +27,7 @@ export interface VariableWriterParts {
   readonly admission: Pick<Admission, "admitSteps">;
   /** Default: no limits. */
   readonly quota?: Pick<VariableQuota, "check">;
+  readonly growthLimit?: Pick<GrowthLimit, "admit">;
 }
 
 interface Batch {
@@ -60,8 +62,11 @@ export class VariableWriter {
       const message = "variables cannot be written until Redis is available";
       throw new QueueError("redis_unavailable", message, RETRY);
     }
-    // Running tasks may need variables to finish, so these writes are accepted while Redis is full, as steps
-    // are.
+    this.#parts.growthLimit?.admit(
+      write.changes.flatMap(({ taskId, key, value }) =>
+        value === undefined ? [] : { queue, taskId, key, bytes: value.length },
+      ),
+    );
     admission.admitSteps();
     const bytes = ITEM_CREDIT_BYTES + bytesOf(write);
     const release = await flowControl.enqueue({}, [bytes])[0];
