@@ -110,8 +110,8 @@ test
       await mesh.waitUntilReady();
       await transferLeadershipTo(id);
       await expectProgress();
-      // An older node would store the valid items of an atomic batch.
-      if (id !== NODE_IDS.at(-1)) {
+      // A node before format 5 would store the valid items of an atomic batch.
+      if (release.formatVersion < 5 && id !== NODE_IDS.at(-1)) {
         await expect(submitAtomic()).rejects.toMatchObject({ code: "not_upgraded" });
       }
     }

@@ -36,7 +36,7 @@ describe.skipIf(!hasHistory).each(RELEASES)(
     let redisKeys: (readonly [string, Buffer])[];
     /** Responses of the release, by path. */
     const responses = new Map<string, object>();
-    /** Snapshots do not hold completed tasks: only Redis does. */
+    /** Older snapshots do not hold completed tasks: only Redis does. */
     const onlyInRedis = new Set<string>();
     const pausedIds: string[] = [];
     const keyedTask = { type: "process", data: 1, delayMs: DAY_MS, idempotencyKey: "order-1" };
@@ -93,7 +93,7 @@ describe.skipIf(!hasHistory).each(RELEASES)(
       });
       keyedId = (await http.submit(keyedTask)).id;
       const inSnapshot = [...(await writeTasks()), ...(await writeWorkflows(oldBuild, "snapshot"))];
-      onlyInRedis.add(inSnapshot[0] ?? "");
+      if (release.formatVersion < 5) onlyInRedis.add(inSnapshot[0] ?? "");
       // Fill several segments, so that the beginning of the log is deleted.
       for (let count = 0; count < 100 || !NODE_IDS.every(hasSnapshot); count++) {
         await http.submit({ type: "process", data: SECRET });
