@@ -1,8 +1,9 @@
 // Tests POST /cluster/verify on a real mesh. It must report nothing under load and detect all tampering.
 import { Redis } from "ioredis";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, type MockInstance, test, vi } from "vitest";
 import { TaskStatus } from "../../src/gen/mesh/v1/task.js";
 import { RedisKeys } from "../../src/queue/redis/keys.js";
+import { RedisScrubber } from "../../src/queue/redis/scrubber.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
 
@@ -17,13 +18,18 @@ interface VerifyResult {
 const keys = new RedisKeys("test");
 let mesh: TestMesh;
 let redis: Redis;
+let findDamage: MockInstance;
 beforeAll(async () => {
+  // Otherwise Redis would be repaired before the audit's other checks could see the tampering.
+  vi.spyOn(RedisScrubber.prototype, "step").mockResolvedValue({ damage: [], isPassOver: true });
+  findDamage = vi.spyOn(RedisScrubber.prototype, "findDamage").mockResolvedValue([]);
   mesh = await startMesh();
   redis = new Redis(mesh.redis.url);
 });
 afterAll(async () => {
   redis.disconnect();
   await mesh.close();
+  vi.restoreAllMocks();
 });
 
 const verify = (): Promise<VerifyResult> => mesh.http.expectOk("POST", "/cluster/verify");
@@ -137,5 +143,19 @@ describe("an audit of the mesh", () => {
 
     expect(contradictions.some(({ text }) => text.includes("with term 999"))).toBe(true);
     await redis.set(keys.applied, before);
+  });
+
+  test("finds a missing payload, and has Redis rebuilt", async () => {
+    findDamage.mockRestore();
+    const { id } = await mesh.http.submit({
+      type: "note",
+      data: "x".repeat(20_000),
+      delayMs: 600_000,
+    });
+    await waitFor("the payload is deleted", async () => (await redis.del(keys.data(id))) === 1);
+
+    const text = `the key data:${id} is missing, so Redis is being rebuilt from the log`;
+    expect((await verify()).contradictions).toContainEqual({ taskId: null, text });
+    await waitFor("Redis is consistent", async () => (await verify()).consistent);
   });
 });

@@ -124,7 +124,13 @@ export class RedisDump {
 
   #next(): Promise<Buffer[]> {
     const { maxItemsPerPiece = MAX_ITEMS_PER_PIECE, rejectsDamage = false } = this.#options;
-    const args = [this.#owner, this.#step++, maxItemsPerPiece, MAX_BYTES_PER_PIECE, Number(rejectsDamage)];
+    const args = [
+      this.#owner,
+      this.#step++,
+      maxItemsPerPiece,
+      MAX_BYTES_PER_PIECE,
+      Number(rejectsDamage),
+    ];
     return nextScript.call<Buffer[]>(this.#options, args, DUMP_LOST);
   }
 

@@ -27,7 +27,7 @@ export class RedisScrubber {
     this.#options = options;
   }
 
-  /** Checks the next page. A finished scan starts again, so a short one does not wait for a long one. */
+  /** Checks the next page. The scans of keys and indexes repeat while the scan of the tasks continues. */
   step(): Promise<ScrubStep> {
     return this.#scan(this.#cursors.map((cursor) => cursor || "0"));
   }
@@ -43,10 +43,18 @@ export class RedisScrubber {
 
   async #scan(from: readonly string[]): Promise<ScrubStep> {
     // The last scan adopts the keys of an older release, and runs only while the first is finished.
-    const args = [ITEMS_PER_STEP, this.#finished[0] === true ? "" : (from[0] ?? "0"), ...from.slice(1)];
+    const args = [
+      ITEMS_PER_STEP,
+      this.#finished[0] === true ? "" : (from[0] ?? "0"),
+      ...from.slice(1),
+    ];
     const [cursors, findings] = await scrubScript.call<[Buffer[], Buffer[]]>(this.#options, args);
-    const damage = pairsOf(findings.map(String)).map(([key, problem]) => `the key ${key} ${problem}`);
-    const finished = cursors.map((cursor, scan) => cursor.length === 0 || this.#finished[scan] === true);
+    const damage = pairsOf(findings.map(String)).map(
+      ([key, problem]) => `the key ${key} ${problem}`,
+    );
+    const finished = cursors.map(
+      (cursor, scan) => cursor.length === 0 || this.#finished[scan] === true,
+    );
     const isPassOver = damage.length > 0 || finished.every(Boolean);
     this.#cursors = isPassOver ? START : cursors.map(String);
     this.#finished = isPassOver ? [] : finished;

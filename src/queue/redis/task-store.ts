@@ -20,6 +20,9 @@ import { callRedis } from "./errors.js";
 import { runPipeline, Keyspace, chunksOf } from "./keyspace.js";
 import { decodeVariables } from "./variable-reader.js";
 import { asNumber, asText, readPackedSequence } from "./records/message-pack.js";
+import { RedisScript } from "./script.js";
+
+const confirmAbsentScript = new RedisScript("confirm-absent.lua");
 
 /** Limits one MGET, because Redis blocks other clients while it runs. */
 const MAX_KEYS_PER_READ = 1_000;
@@ -74,6 +77,7 @@ export class TaskStore extends Keyspace {
       if (data === undefined) break;
       definition.data = data;
       if (data.length > 0) definitions.set(definition.id, definition);
+      else await this.#confirmAbsent([this.keys.data(definition.id)]);
     }
     return definitions;
   }
@@ -98,6 +102,7 @@ export class TaskStore extends Keyspace {
       ...ids.map((id) => this.keys.progress(id)),
     ];
     const values = await this.#read(keys);
+    await this.#confirmAbsent(keys.slice(0, ids.length).filter((_, i) => !values[i]));
     const progress = new Map(ids.map((id, i) => [id, values[ids.length + i]?.toString() ?? ""]));
     return this.#assemble(decodeStates(ids, values), progress, "whole");
   }
@@ -200,8 +205,16 @@ export class TaskStore extends Keyspace {
     part: "data" | "result" | "progress",
     ids: readonly string[],
   ): Promise<Map<string, string>> {
-    const values = await this.#read(ids.map((id) => this.keys[part](id)));
+    const keys = ids.map((id) => this.keys[part](id));
+    const values = await this.#read(keys);
+    if (part !== "progress") await this.#confirmAbsent(keys.filter((_, i) => !values[i]));
     return new Map(ids.map((id, i) => [id, values[i]?.toString() ?? ""]));
+  }
+
+  /** @throws RedisDamaged if one of these keys is lost, rather than deleted */
+  async #confirmAbsent(keys: readonly string[]): Promise<void> {
+    for (const batch of chunksOf(keys, MAX_KEYS_PER_READ))
+      await confirmAbsentScript.call(this, batch);
   }
 
   async #read(keys: readonly string[]): Promise<(Buffer | null)[]> {

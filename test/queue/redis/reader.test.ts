@@ -145,12 +145,13 @@ describe("a read that must reflect an entry", () => {
 });
 
 describe("a task", () => {
-  it("is omitted if Redis has lost its separately stored data", async () => {
+  it("cannot be read if Redis has lost its separately stored data", async () => {
     const large = { data: JSON.stringify("large".repeat(500)) };
     await log.append(submit("small", definition("large", large)));
     await redis.del(log.keys.data("large"));
-    const found = await log.reader.getDefinitions(["small", "large"]);
-    expect([...found.keys()]).toEqual(["small"]);
+    await expect(log.reader.getDefinitions(["small", "large"])).rejects.toThrow(
+      "data:large has lost",
+    );
   });
 });
 

@@ -186,12 +186,18 @@ async function findingsOf({ redis, log }: LoggedRedis): Promise<AuditFinding[]> 
   const audit = new RedisAudit({ redis, keys: log.keys, onFinding: (one) => findings.push(one) });
   await audit.checkAll(signal);
   await audit.checkCounts(signal);
+  expect(await log.applier.scrubber.findDamage()).toEqual([]);
   return findings;
 }
 
 /** Takes a snapshot of `source` while `advance` applies more entries, and restores it in a new Redis. */
 async function restoredCopy(source: LoggedRedis, advance: () => Promise<unknown>) {
-  const dump = await RedisDump.begin({ ...source, keys: source.log.keys, maxItemsPerPiece: 2 });
+  const dump = await RedisDump.begin({
+    ...source,
+    keys: source.log.keys,
+    maxItemsPerPiece: 2,
+    rejectsDamage: true,
+  });
   if (dump === undefined) throw new Error("the dump did not begin");
   const content: DumpPiece[] = [];
   await advance();

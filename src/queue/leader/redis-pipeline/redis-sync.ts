@@ -80,6 +80,8 @@ export class RedisSync {
   #isReadRequested = false;
   /** Whether Redis was marked as invalid, and has not passed a full scrub since. */
   #isSuspect = false;
+  /** Whether Redis has had an applied index since the last restore. */
+  #hadData = false;
   #nextScrubMs = performance.now() + SCRUB_INTERVAL_MS;
   /** Entries from `index` onward are not applied until the timer fires or something else wakes the loop. */
   #deferred: { readonly index: number; readonly timer: NodeJS.Timeout } | undefined;
@@ -155,6 +157,10 @@ export class RedisSync {
     const next = found + 1;
     const last = this.#log.appliedIndex();
     if (found < 0 || this.#detector.divergence !== undefined) return this.#restore(found);
+    // Eviction can take the applied index and leave other keys, which a plain replay would mistake for duplicates.
+    if (found === 0 && this.#hadData && this.#applier.scrubber !== undefined)
+      return this.#restore(found);
+    this.#hadData ||= found > 0;
     if (next > last + 1) {
       return this.#retryLater("stuck", `Redis reflects entry ${found}, the log ends at ${last}`);
     }
@@ -190,8 +196,8 @@ export class RedisSync {
       this.#detector.recordDamage(damage[0]);
       this.#redisIndex = undefined;
     } else if (isPassOver) {
- this.#isSuspect &&= !this.#detector.recordApplied(index);
-}
+      this.#isSuspect &&= !this.#detector.recordApplied(index);
+    }
   }
 
   async #apply(
@@ -217,7 +223,8 @@ export class RedisSync {
     }
     this.#isSuspect ||= found < 0 && this.#applier.scrubber !== undefined;
     const { divergence, backoffMs } = this.#detector;
-    const state = found < 0 ? "partially updated or damaged" : `at entry ${found}, before the log's first`;
+    const state =
+      found < 0 ? "partially updated or damaged" : `at entry ${found}, before the log's first`;
     const index = this.#snapshots.index();
     const reason = `${divergence ?? `Redis is ${state}`}: it is restored from the snapshot of entry ${index}`;
     this.#events.onState({ kind: "waiting", reason });
@@ -228,6 +235,7 @@ export class RedisSync {
     if (this.#stopping.signal.aborted) return;
     this.#redisIndex = undefined;
     await this.#snapshots.restore(found, this.#stopping.signal);
+    this.#hadData = false;
     this.#detector.recordRestoreEnd();
   }
 

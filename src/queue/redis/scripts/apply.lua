@@ -73,7 +73,7 @@ local rejection = position.open(ARGV[6])
 if rejection then return rejection end
 if redis.call("EXISTS", RESTORING) == 1 then position.index = PARTIALLY_UPDATED end
 -- If only the position was lost, the log must not be replayed on top of the remaining data.
-if position.index == "0" and redis.call("EXISTS", APPLIED) == 0 and redis.call("EXISTS", ALL, LEDGER) > 0 then
+if position.index == "0" and redis.call("EXISTS", APPLIED) == 0 and redis.call("EXISTS", ALL, QUEUES, LEDGER) > 0 then
   redis.call("UNLINK", LEDGER_APPLIED) -- as the first write, it also lifts the memory limit
   position.index = PARTIALLY_UPDATED
   position.write(PARTIALLY_UPDATED, 0, 0)

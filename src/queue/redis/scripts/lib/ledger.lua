@@ -10,7 +10,7 @@ local LEDGER, LEDGER_APPLIED = PREFIX .. "ledger", PREFIX .. "ledger:applied"
 local IS_COMPLETE = "complete"
 -- A script sets `ledger.guards_reads` to fail if it reads something that is lost.
 local ledger = {}
-local redis = { call = redis.call, pcall = redis.pcall, error_reply = redis.error_reply }
+local redis = setmetatable({}, { __index = redis })
 do
   local call, match, name_start = redis.call, string.match, #PREFIX + 1
   -- The command that measures a key, by its name through the first colon.
