@@ -22,7 +22,6 @@ const KINDS: readonly (readonly [name: string, type: KeyKind["type"], holds: str
   ["steps:<id>", "hash", "steps, waits and events of a task"],
   ["all", "zset", "every task, by sequence: the order of the log"],
   ["ledger", "zset", "expected sizes of the other keys, to detect lost data"],
-  ["ledger:applied", "string", "the last log index that the ledger reflects"],
   ["lanes", "zset", "lanes that hold a pending task"],
   ["pending:<priority>:<queue>", "zset", "pending tasks of a lane, by sequence"],
   ["backlog", "zset", "pending tasks by lane, type, labels, concurrency key and sequence"],

@@ -133,13 +133,20 @@ test.for([
   "finds the loss of %s in data that was written without a ledger",
   async ([name, isAdopted]) => {
     await fill();
-    await redis.del(await redis.keys("*ledger*"));
+    await redis.del(`${log.keys.prefix}ledger`);
+    await redis.set(log.keys.applied, "1 1 1 - 4");
     if (isAdopted) await log.append(submit("new"));
     expect(await findDamage()).toEqual([]);
     await redis.del(log.keys.prefix + name);
     expect(await findDamage()).toEqual([`the key ${name} is missing`]);
   },
 );
+
+test("finds the loss of everything but the applied position", async () => {
+  await fill();
+  await redis.del((await redis.keys("*")).filter((key) => key !== log.keys.applied));
+  expect(await findDamage()).toEqual(["the key ledger is missing"]);
+});
 
 test("no log looks like damage", async () => {
   const property = fc.asyncProperty(randomLog, async (entries) => {

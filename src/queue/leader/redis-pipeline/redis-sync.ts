@@ -234,7 +234,9 @@ export class RedisSync {
     if (backoffMs > 0) await this.#waitForRetry(backoffMs);
     if (this.#stopping.signal.aborted) return;
     this.#redisIndex = undefined;
-    await this.#snapshots.restore(found, this.#stopping.signal);
+    // The marker may have been evicted during the backoff, which must not cost another one.
+    const isEmptied = backoffMs > 0 && (await this.#applier.appliedIndex()) === 0;
+    await this.#snapshots.restore(isEmptied ? 0 : found, this.#stopping.signal);
     this.#hadData = false;
     this.#detector.recordRestoreEnd();
   }

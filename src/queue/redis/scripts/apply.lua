@@ -74,7 +74,7 @@ if rejection then return rejection end
 if redis.call("EXISTS", RESTORING) == 1 then position.index = PARTIALLY_UPDATED end
 -- If only the position was lost, the log must not be replayed on top of the remaining data.
 if position.index == "0" and redis.call("EXISTS", APPLIED) == 0 and redis.call("EXISTS", ALL, QUEUES, LEDGER) > 0 then
-  redis.call("UNLINK", LEDGER_APPLIED) -- as the first write, it also lifts the memory limit
+  redis.call("UNLINK", DUMP) -- as the first write, it also lifts the memory limit
   position.index = PARTIALLY_UPDATED
   position.write(PARTIALLY_UPDATED, 0, 0)
 end
@@ -99,7 +99,7 @@ end
 load(ids)
 --- @include "allow-oom.lua"
 if #entries > 0 then position.write(PARTIALLY_UPDATED, 0, position.index) end
-if redis.call("SET", LEDGER_APPLIED, ARGV[2], "GET") ~= ARGV[1] then ledger.reset(ARGV[1] == "0") end
+if not position.has_ledger then ledger.reset(ARGV[1] == "0") end
 ledger.is_applying, ledger.guards_reads = true, true
 -- Older releases applied entries without maintaining the backlog index. migration.lua then rebuilds it.
 if (redis.call("SET", BACKLOG_APPLIED, ARGV[2], "GET") or "0") ~= ARGV[1] then

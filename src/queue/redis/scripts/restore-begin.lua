@@ -30,7 +30,7 @@ if ARGV[6] == "1" and last_intact_index < tonumber(ARGV[3]) then last_intact_ind
 if not term then redis.call("UNLINK", RESTORING) end
 redis.call("HSET", RESTORING, "token", ARGV[1], "term", ARGV[2], "index", ARGV[3], "step", 0,
   "keep", math.min(last_intact_index, tonumber(ARGV[3])), "pass", "remove", "cursor", "0")
-redis.call("UNLINK", SETTINGS, LEDGER_APPLIED)
+redis.call("UNLINK", SETTINGS)
 ledger.reset(true)
 position.write(0, 0, "-")
 redis.call("PUBLISH", APPLIED, 0)

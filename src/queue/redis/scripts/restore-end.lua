@@ -9,6 +9,5 @@
 position.open(ARGV[5])
 position.write(ARGV[3], ARGV[4], "-")
 redis.call("SET", BACKLOG_APPLIED, ARGV[3])
-redis.call("SET", LEDGER_APPLIED, ARGV[3])
 redis.call("UNLINK", RESTORING)
 redis.call("PUBLISH", APPLIED, ARGV[3])

@@ -13,6 +13,5 @@ if position.index ~= ARGV[1] or redis.call("EXISTS", RESTORING) == 1 then
 end
 redis.call("UNLINK", EVENTS)
 redis.call("SET", BACKLOG_APPLIED, ARGV[2])
-redis.call("SET", LEDGER_APPLIED, ARGV[2])
 position.write(ARGV[2], ARGV[3], "-")
 redis.call("PUBLISH", APPLIED, ARGV[2])

@@ -4,6 +4,8 @@
 -- example on a denied command, a key of the wrong type or a bug. A script therefore first marks the data as
 -- invalid, with "-1 0 <previous index> <mesh>", and writes the new position last. If it fails in between, the
 -- next leader finds the marker and restores Redis.
+-- A leading zero in <layout> means that the writer maintains the ledger. Older releases ignore it and write none. A
+-- separate key could be evicted together with the data.
 --- @include "keys.lua"
 local PARTIALLY_UPDATED = "-1"
 local STATE_LAYOUT = 4 -- as in snapshot-format.ts
@@ -22,6 +24,7 @@ function position.open(owner)
       string.match(text, "^(%-?%d+) ?(%d*) ?([%d-]*) ?(%S*) ?(%d*)$")
     if (tonumber(layout) or 0) > STATE_LAYOUT then return redis.error_reply("LATERLAYOUT " .. layout) end
     position.index, position.term = index or PARTIALLY_UPDATED, term or "0"
+    position.has_ledger = string.sub(layout or "", 1, 1) == "0"
     if last and last ~= "" then position.last = last end
     if found and found ~= "" then position.mesh = found end
   end
@@ -36,5 +39,5 @@ function position.open(owner)
 end
 
 function position.write(index, term, last)
-  redis.call("SET", APPLIED, table.concat({ index, term, last, position.mesh, STATE_LAYOUT }, " "))
+  redis.call("SET", APPLIED, table.concat({ index, term, last, position.mesh, "0" .. STATE_LAYOUT }, " "))
 end

@@ -4,8 +4,8 @@
 -- This file wraps `redis.call`, so no script maintains the ledger itself. A collection's recorded size changes by what
 -- each command adds or removes, so later writes never hide a loss. scrub.lua compares the sizes with the keys.
 --
--- Older releases do not maintain the ledger. It is valid only while LEDGER_APPLIED is the applied index.
-local LEDGER, LEDGER_APPLIED = PREFIX .. "ledger", PREFIX .. "ledger:applied"
+-- Older releases do not maintain the ledger. It is valid only if the applied position says so; see applied.lua.
+local LEDGER = PREFIX .. "ledger"
 -- A member of LEDGER. Its score is 1 if every key is listed, and 0 until scrub.lua has added those of an older release.
 local IS_COMPLETE = "complete"
 -- A script sets `ledger.guards_reads` to fail if it reads something that is lost.
@@ -42,7 +42,7 @@ do
   end
 
   function ledger.is_valid()
-    return ledger.is_applying or redis.pcall("GET", LEDGER_APPLIED) == match(call("GET", APPLIED) or "0", "^%S*")
+    return ledger.is_applying or match(call("GET", APPLIED) or "", "^[1-9]%d* %S+ %S+ %S+ 0%d+$") ~= nil
   end
 
   -- Marks Redis as partially updated (see applied.lua), which stops snapshots and makes the leader rebuild it.
