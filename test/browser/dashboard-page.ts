@@ -103,6 +103,12 @@ export class DashboardWindow {
     await this.page.getByRole("main").getByRole("heading").first().waitFor({ state: "attached" });
   }
 
+  /** Adds one of the task list's optional filters. */
+  async addFilter(name: string): Promise<void> {
+    await this.page.getByRole("button", { name: "Add filter" }).click();
+    await this.page.getByRole("button", { name, exact: true }).click();
+  }
+
   /** Returns the views that the navigation links to: "mesh", "tasks", … */
   async views(): Promise<readonly string[]> {
     const links = await this.page.getByRole("navigation").first().getByRole("link").all();

@@ -64,8 +64,8 @@ describe.skipIf(chromiumPath === undefined)("incidents in a browser (needs chrom
     await openProblem(/^New error.*charge/);
 
     await page
-      .getByText(/PAYMENT_URL is not set\s+at .*shop-application/)
-      .first()
+      .getByRole("region", { name: "Error" })
+      .filter({ hasText: /PAYMENT_URL is not set\s+at .*shop-application/ })
       .waitFor();
   });
 

@@ -75,12 +75,15 @@ describe.skipIf(chromiumPath === undefined)("steps in a browser (needs chromium)
     await window.goTo(`tasks/${(await http.submit({ type: "batch" })).id}`);
     await waitForRow(/children wait.*waiting.*0 of 1 finished/);
 
-    const payment = await http.submit({ type: "pay", maxAttempts: 1 });
+    const payment = await http.submit({ type: "pay", maxAttempts: 3, backoff: { delayMs: 10 } });
     await window.goTo(`tasks/${payment.id}`);
-    await waitForRow(/charge step.*failed.*Error: declined.*Retry from here/);
+    await waitForRow(/charge step.*failed.*3 failed tries.*Error: declined.*Retry from here/);
+    await page.getByLabel("Status explanation").getByText("Its last attempt failed.").waitFor();
+    expect(await timeline.getByRole("listitem").count()).toBe(2);
+    expect((await page.getByRole("main").innerText()).match(/declined/g)).toHaveLength(1);
     await timeline.getByRole("button", { name: "Retry from here" }).last().click();
     await page.getByRole("button", { name: "Discard and retry" }).click();
-    await expect.poll(async () => (await http.task(payment.id)).history).toHaveLength(2);
+    await expect.poll(async () => (await http.task(payment.id)).history).toHaveLength(6);
     await window.close();
   });
 
@@ -110,6 +113,7 @@ describe.skipIf(chromiumPath === undefined)("steps in a browser (needs chromium)
     await page.getByRole("link", { name }).click();
     await page.getByText("Connected to").waitFor();
     await window.goTo("tasks");
+    await window.addFilter("Worker");
     const label = await page.getByRole("option", { name }).innerText();
     await page.getByLabel("Worker").selectOption({ label });
     await page.getByText("1 found", { exact: true }).waitFor();

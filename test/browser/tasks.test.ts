@@ -122,7 +122,8 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
     const window = await fixture.browser.open("tasks");
     const { page } = window;
 
-    await page.getByRole("button", { name: /^retry ?1$/ }).click();
+    await window.addFilter("Waiting for");
+    await page.getByLabel("Waiting for").selectOption({ label: "retry (1)" });
     await page.getByText("1 found", { exact: true }).waitFor();
     await page.getByRole("link", { name: id }).click();
     await page.getByRole("region", { name: "Error" }).getByText("mail-handlers.mjs").waitFor();
@@ -135,6 +136,24 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
     expect(copy.id).not.toBe(id);
     await window.close();
     for (const one of [id, copy.id]) await http.expectOk("DELETE", `/tasks/${one}`);
+  });
+
+  test("the filters in a URL appear as chips, which can be removed and added", async () => {
+    const window = await fixture.browser.open("tasks?jobId=7&finishedFrom=8h&finishedTo=7h");
+    const { page } = window;
+    expect(await page.getByLabel("Job ID").inputValue()).toBe("7");
+    expect(await page.getByLabel("Unique key").count()).toBe(0);
+    expect(await window.accessibilityViolations()).toEqual([]);
+
+    await page.getByRole("button", { name: "remove the filter Finished" }).click();
+    await window.addFilter("Unique key");
+    await page.locator("input:focus").fill("one");
+    await page.keyboard.press("Enter");
+
+    await page.waitForURL(/tasks\?jobId=7&uniqueKey=one$/);
+    await page.getByRole("button", { name: "Clear filters" }).click();
+    await page.getByLabel("Unique key").waitFor({ state: "detached" });
+    await window.close();
   });
 
   test("the finished tasks of a key are deleted together", async () => {
@@ -174,6 +193,7 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
     const window = await fixture.browser.open("tasks");
     const { page } = window;
 
+    await window.addFilter("Error contains");
     await page.getByLabel("Error contains").fill("mail server");
     await page.getByLabel("Error contains").press("Enter");
     await page.getByText(`${FAILED_TASKS} found`, { exact: true }).waitFor();

@@ -13,6 +13,7 @@ import { Fact, Facts, LinkFact } from "../../components/facts.js";
 import { Figure, formatNumber } from "../../components/figure.js";
 import { useScrollIntoView } from "../../components/hooks.js";
 import { type Column, Table } from "../../components/table.js";
+import { StackTrace } from "../../components/stack-trace.js";
 import { useResponse } from "../../state/responses.js";
 import { currentRoute, goTo, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
@@ -138,7 +139,7 @@ function Group({ group, children }: GroupProps) {
   const sectionRef = useScrollIntoView(id);
   const lastAttempt = task?.history.at(-1);
   const workerId = lastAttempt?.workerId ?? null;
-  const stack = lastAttempt?.stack ?? null;
+  const errorText = errorLines(group.error).join("\n");
   return (
     <section aria-labelledby="group" ref={sectionRef}>
       <div class="heading">
@@ -148,7 +149,7 @@ function Group({ group, children }: GroupProps) {
         <a href={hrefOf("tasks", null, { status: "dead", group: id })}>list them</a>
         {children}
       </div>
-      <p class="error-text">{errorLines(group.error).join("\n")}</p>
+      <p class="error-text">{errorText}</p>
       <Facts>
         {jobNames.length === 0 ? null : (
           <Fact name="Jobs by name">
@@ -177,7 +178,7 @@ function Group({ group, children }: GroupProps) {
           </>
         )}
       </Facts>
-      {stack === null ? null : <pre tabIndex={0}>{stack}</pre>}
+      <StackTrace stack={lastAttempt?.stack} shownText={errorText} />
     </section>
   );
 }

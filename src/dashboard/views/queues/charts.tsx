@@ -7,6 +7,7 @@ import { Chart, type ChartProps, type Line } from "../../components/chart.js";
 import { Empty } from "../../components/empty.js";
 import { formatNumber } from "../../components/figure.js";
 import { formatSpan } from "../../components/age.js";
+import { bucketsOf } from "./buckets.js";
 import { type Scope, type ScopeHistory, type TimeRange, useHistory } from "./statistics.js";
 import { currentRange, RangeDetails, RangePicker, selectRange } from "./time-range.js";
 
@@ -27,25 +28,49 @@ interface ChartSpec {
   readonly isQueueOnly?: true;
 }
 
-function chartsOf({ series, stepMs, first, edgesMs }: ScopeHistory): readonly ChartSpec[] {
-  const isRate = stepMs <= MAX_RATE_STEP_MS;
+const THROUGHPUT_LINES = [
+  { key: "submitted", name: "submitted", tone: "ink", dash: [2, 3] },
+  { key: "completed", name: "completed", tone: "done" },
+  { key: "failed", name: "attempts failed", tone: "failed" },
+] as const;
+
+/** The values of the steps within the range. */
+function shownValues(values: Line["values"], { first, edgesMs }: ScopeHistory): Line["values"] {
+  return edgesMs.slice(1).map((_, step) => values[first + step] ?? null);
+}
+
+function ThroughputChart({ history }: { readonly history: ScopeHistory }) {
+  const { series, stepMs, edgesMs } = history;
+  const edgeMs = (at = 0): number => edgesMs[at] ?? 0;
+  const counts = THROUGHPUT_LINES.map(({ key }) => shownValues(series[key], history));
+  const { size, ends, lines } = bucketsOf(counts, edgeMs(0), stepMs);
+  const isRate = size === 1 && stepMs <= MAX_RATE_STEP_MS;
   // A step that has only just begun would understate a rate.
-  const hasRate = (step: number): boolean =>
-    (edgesMs[step + 1] ?? 0) - (edgesMs[step] ?? 0) >= 1_000;
-  const throughput = (name: "submitted" | "completed" | "failed"): Line["values"] =>
-    isRate
-      ? series[`${name}PerSecond`].map((rate, at) => (hasRate(at - first) ? rate : null))
-      : series[name];
+  const ratesOf = (rates: Line["values"]): Line["values"] =>
+    shownValues(rates, history).map((rate, at) =>
+      edgeMs(at + 1) - edgeMs(at) >= 1_000 ? rate : null,
+    );
+  return (
+    <Chart
+      title={`Tasks per ${isRate ? "second" : formatExactDuration(size * stepMs)}`}
+      {...COUNT_SCALE}
+      fromMs={edgeMs(0)}
+      timesMs={ends.map((end) => edgeMs(end))}
+      lines={THROUGHPUT_LINES.map((line, at) => ({
+        ...line,
+        values: isRate ? ratesOf(series[`${line.key}PerSecond`]) : (lines[at] ?? []),
+      }))}
+      onSelect={(start, end) =>
+        selectRange(edgeMs((ends[start] ?? size) - size), edgeMs(ends[end]))
+      }
+    />
+  );
+}
+
+/** The charts after the throughput chart. */
+function chartsOf({ series, stepMs }: ScopeHistory): readonly ChartSpec[] {
+  const isRate = stepMs <= MAX_RATE_STEP_MS;
   return [
-    {
-      title: `Tasks per ${isRate ? "second" : formatExactDuration(stepMs)}`,
-      scale: COUNT_SCALE,
-      lines: [
-        { name: "submitted", tone: "ink", dash: [2, 3], values: throughput("submitted") },
-        { name: "completed", tone: "done", values: throughput("completed") },
-        { name: "attempts failed", tone: "failed", values: throughput("failed") },
-      ],
-    },
     {
       title: isRate ? "Tasks by state" : "Tasks by state, at their peak",
       scale: COUNT_SCALE,
@@ -108,7 +133,7 @@ function RangeCharts({
   scope,
   snapshot,
   range,
-  maxCharts,
+  maxCharts = Infinity,
 }: ChartsProps & { readonly range: TimeRange }) {
   const { history: loaded, problem } = useHistory(scope, range, snapshot);
   // The charts stay while another range loads, so that they keep the keyboard focus.
@@ -120,7 +145,7 @@ function RangeCharts({
     return (
       <Empty>{problem ?? "Nothing was recorded in this range. The history covers 30 days."}</Empty>
     );
-  const { first, edgesMs } = history;
+  const { edgesMs } = history;
   // A step's values describe its end.
   const [fromMs = 0, ...timesMs] = edgesMs;
   return (
@@ -129,9 +154,10 @@ function RangeCharts({
         <p class="error-text">Only the last hour is available: {problem}</p>
       )}
       <div class="charts" aria-busy={loaded === undefined}>
+        <ThroughputChart history={history} />
         {chartsOf(history)
           .filter((one) => scope.kind !== "type" || one.isQueueOnly !== true)
-          .slice(0, maxCharts)
+          .slice(0, maxCharts - 1)
           .map(({ title, scale, lines }, at) => (
             <Chart
               key={at}
@@ -141,7 +167,7 @@ function RangeCharts({
               timesMs={timesMs}
               lines={lines.map((line) => ({
                 ...line,
-                values: timesMs.map((_, step) => line.values[first + step] ?? null),
+                values: shownValues(line.values, history),
               }))}
               onSelect={(start, end) => selectRange(edgesMs[start] ?? 0, timesMs[end] ?? 0)}
             />

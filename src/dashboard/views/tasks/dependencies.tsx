@@ -100,7 +100,7 @@ export function Flow({ id }: { readonly id: string }) {
               in {task.queue}
               {task.waitingFor && `, waiting for ${task.waitingFor}`}
             </span>{" "}
-            {error && task.status !== "completed" ? (
+            {error && task.id !== id && task.status !== "completed" ? (
               <span class="error-text">{errorSummary(error)}</span>
             ) : null}{" "}
             {omitted > 0 ? (

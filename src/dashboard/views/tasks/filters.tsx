@@ -1,7 +1,8 @@
 // The task list's filters. All of them are stored in the URL, including the text of the navigation's search
 // field.
 import { useSignal } from "@preact/signals";
-import { useMemo } from "preact/hooks";
+import type { ComponentChildren } from "preact";
+import { useLayoutEffect, useMemo, useRef } from "preact/hooks";
 import { parseTime } from "../../../contract/input/date-time.js";
 import type { Frame } from "../../../contract/resources/overview.js";
 import type { QueuePage } from "../../../contract/resources/responses.js";
@@ -33,79 +34,141 @@ const KEY_TITLES = {
   debounceKey: "Debounce key",
   idempotencyKey: "Idempotency key",
 } as const;
-const KEY_NAMES = Object.keys(KEY_TITLES) as readonly (keyof typeof KEY_TITLES)[];
+
+/** The filters behind "Add filter", with their URL parameters. */
+const OPTIONAL_FILTERS: readonly OptionalFilter[] = [
+  textFilter("error", "Error contains"),
+  { title: "Worker", params: ["worker"], field: (frame) => <WorkerFilter frame={frame} /> },
+  { title: "Waiting for", params: ["waitingFor"], field: () => <WaitFilter /> },
+  timeFilter("Submitted", ["from", "to"]),
+  timeFilter("Finished", ["finishedFrom", "finishedTo"]),
+  ...Object.entries(KEY_TITLES).map(([name, title]) => textFilter(name as keyof TaskFilter, title)),
+  { title: "Order", params: ["order"], field: () => <OrderField /> },
+];
+
+interface OptionalFilter {
+  readonly title: string;
+  readonly params: readonly string[];
+  readonly field: (frame: Frame) => ComponentChildren;
+}
+
+function textFilter(name: keyof TaskFilter, title: string): OptionalFilter {
+  return { title, params: [name], field: () => <TextFilter name={name} title={title} /> };
+}
+
+function timeFilter(title: string, params: TimeFilterProps["names"]): OptionalFilter {
+  return { title, params, field: () => <TimeFilter title={title} names={params} /> };
+}
 
 export function Filters({ frame }: { readonly frame: Frame }) {
-  const filter = currentFilter();
   const types = [...new Set([...useTypes(), ...useRecentTypes()])].sort();
-  const externalWorkers = externalWorkersOf(frame);
-  const queues = useResponse<QueuePage>(QUEUES_PATH, {
-    minIntervalMs: 10_000,
-  }).data;
-  // Collapsed by default, because on a phone the filters would push the list off the screen.
-  const isOpen = useSignal(
-    Object.keys(filter).some(
-      (name) => !["status", "waitingFor", "q", "group", "parent"].includes(name),
-    ),
-  );
+  const queues = useResponse<QueuePage>(QUEUES_PATH, { minIntervalMs: 10_000 }).data;
   return (
     <form class="filters" aria-label="Filters" onSubmit={(event) => event.preventDefault()}>
       <StateFilter frame={frame} />
-      {frame.counts?.scheduled || filter.waitingFor ? <WaitFilter /> : null}
-      <Button
-        class="quiet more-filters"
-        aria-expanded={isOpen.value}
-        onClick={() => (isOpen.value = !isOpen.value)}
-      >
-        {isOpen.value ? "Fewer filters" : "More filters"}
-      </Button>
-      <div class="choices" data-open={isOpen.value}>
-        <SelectFilter
-          name="queue"
-          title="Queue"
-          options={queues?.queues.map(({ name }) => name) ?? []}
-        />
-        <SelectFilter name="type" title="Type" options={types} />
-        <SelectFilter
-          name="worker"
-          title="Worker"
-          options={[...frame.nodes, ...externalWorkers].map(({ id }) => id)}
-          notes={new Map(externalWorkers.map((worker) => [worker.id, processOf(worker)]))}
-        />
-        <TimeFilter title="Submitted" names={["from", "to"]} />
-        <TimeFilter title="Finished" names={["finishedFrom", "finishedTo"]} />
-        <TextFilter name="error" />
-        <label>
-          Order
-          <select
-            value={currentOrder()}
-            onChange={({ currentTarget: { value } }) =>
-              setParams({ order: value === "newest" ? null : value })
-            }
-          >
-            <option value="newest">newest first</option>
-            <option value="oldest">oldest first</option>
-          </select>
-        </label>
-        {KEY_NAMES.map((name) => (
-          <TextFilter key={name} name={name} />
-        ))}
-      </div>
+      <SelectFilter
+        name="queue"
+        title="Queue"
+        options={queues?.queues.map(({ name }) => name) ?? []}
+      />
+      <SelectFilter name="type" title="Type" options={types} />
       <FilterChips />
+      <OptionalFilters frame={frame} />
     </form>
   );
 }
 
-function TextFilter({ name }: { readonly name: keyof typeof KEY_TITLES | "error" }) {
-  const isKey = name !== "error";
-  const maxLength = isKey ? 256 : 200;
+/** A chip for each filter that has a value or was just added, and the menu that adds the others. */
+function OptionalFilters({ frame }: { readonly frame: Frame }) {
+  const { params } = currentRoute();
+  const added = useSignal<OptionalFilter | null>(null);
+  const isMenuOpen = useSignal(false);
+  const addedChip = useRef<HTMLDivElement>(null);
+  const menuButton = useRef<HTMLButtonElement>(null);
+  useLayoutEffect(() => {
+    addedChip.current?.querySelector<HTMLElement>("input, select, button")?.focus();
+  }, [added.value]);
+  const hasValue = (one: OptionalFilter): boolean => one.params.some((name) => params[name]);
+  // From then on the URL decides, so that "Clear filters" and Back remove the chip.
+  useLayoutEffect(() => {
+    if (added.value !== null && hasValue(added.value)) added.value = null;
+  }, [params]);
+  const shown = OPTIONAL_FILTERS.filter((one) => one === added.value || hasValue(one));
+  const add = (one: OptionalFilter): void => {
+    added.value = one;
+    isMenuOpen.value = false;
+  };
+  const remove = (one: OptionalFilter): void => {
+    if (one === added.value) added.value = null;
+    setParams(Object.fromEntries(one.params.map((name) => [name, null])));
+    menuButton.current?.focus();
+  };
+  return (
+    <>
+      {shown.map((one) => (
+        <div key={one.title} class="chip" ref={one === added.value ? addedChip : null}>
+          <div>{one.field(frame)}</div>
+          <Button class="quiet" onClick={() => remove(one)}>
+            ✕<span class="unseen"> remove the filter {one.title}</span>
+          </Button>
+        </div>
+      ))}
+      <button
+        type="button"
+        ref={menuButton}
+        aria-expanded={isMenuOpen.value}
+        onClick={() => (isMenuOpen.value = !isMenuOpen.value)}
+      >
+        Add filter
+      </button>
+      {isMenuOpen.value ? (
+        <div class="state-filter" role="group" aria-label="Filters to add">
+          {OPTIONAL_FILTERS.filter((one) => !shown.includes(one)).map((one) => (
+            <Button key={one.title} onClick={() => add(one)}>
+              {one.title}
+            </Button>
+          ))}
+        </div>
+      ) : null}
+    </>
+  );
+}
+
+function WorkerFilter({ frame }: { readonly frame: Frame }) {
+  const externalWorkers = externalWorkersOf(frame);
+  return (
+    <SelectFilter
+      name="worker"
+      title="Worker"
+      options={[...frame.nodes, ...externalWorkers].map(({ id }) => id)}
+      notes={new Map(externalWorkers.map((worker) => [worker.id, processOf(worker)]))}
+    />
+  );
+}
+
+function OrderField() {
+  return (
+    <label>
+      Order
+      <select
+        value={currentOrder()}
+        onChange={({ currentTarget: { value } }) => setParams({ order: value })}
+      >
+        <option value="newest">newest first</option>
+        <option value="oldest">oldest first</option>
+      </select>
+    </label>
+  );
+}
+
+function TextFilter({ name, title }: { readonly name: keyof TaskFilter; readonly title: string }) {
+  const maxLength = name === "error" ? 200 : 256;
   const field = useSyncedInput(currentFilter()[name] ?? "");
   return (
     <label>
-      {isKey ? KEY_TITLES[name] : "Error contains"}
+      {title}
       <input
-        type="search"
-        size={isKey ? 12 : undefined}
+        size={16}
         maxLength={name.startsWith("job") ? undefined : maxLength}
         ref={field}
         onChange={({ currentTarget }) => setFilter(name, currentTarget.value)}
@@ -137,32 +200,21 @@ function StateFilter({ frame: { counts } }: { readonly frame: Frame }) {
 
 /** Splits the scheduled tasks by what they wait for. The counts are lower limits if one scan cannot cover them all. */
 function WaitFilter() {
-  const { waitingFor } = currentFilter();
   const { data } = useResponse<WaitCountsJson>("tasks/waiting", { minIntervalMs: 10_000 });
+  const counts = Object.entries(data?.waitingFor ?? {});
+  const suffix = data?.nextCursor ? "+" : "";
   return (
-    <div class="state-filter" role="group" aria-label="Waiting for">
-      <span class="aside">Waiting for</span>
-      {Object.entries(data?.waitingFor ?? {})
-        .filter(([one, count]) => count > 0 || one === waitingFor || data?.nextCursor)
-        .map(([one, count]) => (
-          <Button
-            key={one}
-            aria-pressed={one === waitingFor}
-            onClick={() => setParams({ status: null, waitingFor: one === waitingFor ? null : one })}
-          >
-            {one}
-            <span class="figure">
-              {formatNumber(count)}
-              {data?.nextCursor ? "+" : ""}
-            </span>
-          </Button>
-        ))}
-    </div>
+    <SelectFilter
+      name="waitingFor"
+      title="Waiting for"
+      options={counts.map(([reason]) => reason)}
+      notes={new Map(counts.map(([reason, count]) => [reason, formatNumber(count) + suffix]))}
+    />
   );
 }
 
 interface SelectFilterProps {
-  readonly name: "queue" | "type" | "worker";
+  readonly name: "queue" | "type" | "worker" | "waitingFor";
   readonly title: string;
   readonly options: readonly string[];
   /** Shown in parentheses after an option. */
@@ -203,14 +255,16 @@ function FilterChips() {
   return chips
     .filter(({ name }) => name in filter)
     .map(({ name, text, hint }) => (
-      <Button key={name} onClick={() => setParams({ [name]: null })}>
+      <Button key={name} class="chip" onClick={() => setParams({ [name]: null })}>
         {text} ✕<span class="unseen"> {hint}</span>
       </Button>
     ));
 }
 
 function setFilter(name: string, value: string): void {
-  setParams({ [name]: (name in KEY_TITLES ? value : value.trim()) || null });
+  // A wait reason implies the status.
+  const implied = name === "waitingFor" ? { status: null } : {};
+  setParams({ ...implied, [name]: (name in KEY_TITLES ? value : value.trim()) || null });
 }
 
 /** The filter in the URL. */

@@ -11,6 +11,7 @@ import { StateMark, toneOf } from "../../components/state-mark.js";
 import { call } from "../../state/calls.js";
 import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
+import { isLastError } from "./last-error.js";
 import { JsonText, Section } from "./section.js";
 import { nameOf } from "./submission.js";
 import { Button } from "../../components/button.js";
@@ -29,6 +30,8 @@ interface Row {
   /** Null until it finishes. */
   readonly endMs: number | null;
   readonly detail: ComponentChildren;
+  /** The step's failed tries, oldest first. */
+  readonly failures?: readonly StepFailureJson[];
 }
 
 interface Axis {
@@ -51,8 +54,7 @@ export function StepTimeline({ task, nowMs }: StepTimelineProps) {
     task.children ? `tasks?parent=${task.id}&order=oldest&limit=${MAX_CHILDREN}` : null,
   ).data;
   const rows = [
-    ...(page?.steps ?? []).map((step) => stepRow(step, task, nowMs)),
-    ...(page?.failures ?? []).map(failureRow),
+    ...stepRows(page, task, nowMs),
     ...(childPage?.tasks ?? []).map(childRow),
     ...childWaitRows(task),
   ].sort((a, b) => a.startMs - b.startMs);
@@ -112,7 +114,7 @@ function TimelineRow({
   readonly row: Row;
   readonly axis: Axis;
 }) {
-  const { name, kind, status, startMs, endMs, detail, step } = row;
+  const { name, kind, status, startMs, endMs, detail, step, failures } = row;
   const canRetry = task.status === "dead" || task.status === "cancelled";
   const durationMs = Math.max(0, (endMs ?? axis.toMs) - startMs);
   const percent = (ms: number): string => `${(100 * ms) / Math.max(1, axis.toMs - axis.fromMs)}%`;
@@ -135,6 +137,7 @@ function TimelineRow({
       <span class="figure">{formatSpan(durationMs)}</span>
       <div class="data-text">
         {detail}
+        {failures === undefined ? null : <FailedTries failures={failures} task={task} />}
         {canRetry && step !== undefined ? (
           <div>
             <Button onClick={() => void retryFrom(task.id, step)}>Retry from here…</Button>
@@ -181,17 +184,52 @@ function stepRow(step: StepJson, task: TaskJson, nowMs: number): Row {
   };
 }
 
-function failureRow({ name, error, startedAt, finishedAt }: StepFailureJson, index: number): Row {
-  return {
-    key: `failure ${index}`,
-    step: name,
-    name,
-    kind: "step",
-    status: "failed",
-    startMs: Date.parse(startedAt),
-    endMs: Date.parse(finishedAt),
-    detail: error,
-  };
+/** One row for each step, which spans all its tries. */
+function stepRows(page: StepPageJson | undefined, task: TaskJson, nowMs: number): Row[] {
+  const recorded = (page?.steps ?? []).map((step) => stepRow(step, task, nowMs));
+  const rows = new Map(recorded.map((row) => [row.key, row]));
+  for (const failure of page?.failures ?? []) {
+    const { name } = failure;
+    const key = `run ${name}`;
+    const [startMs, endMs] = [Date.parse(failure.startedAt), Date.parse(failure.finishedAt)];
+    const row: Row = rows.get(key) ?? {
+      key,
+      step: name,
+      name,
+      kind: "step",
+      status: "failed",
+      startMs,
+      endMs,
+      detail: null,
+    };
+    rows.set(key, {
+      ...row,
+      startMs: Math.min(row.startMs, startMs),
+      endMs: Math.max(row.endMs ?? endMs, endMs),
+      failures: [...(row.failures ?? []), failure],
+    });
+  }
+  return [...rows.values()];
+}
+
+function FailedTries({
+  failures,
+  task,
+}: Required<Pick<Row, "failures">> & { readonly task: TaskJson }) {
+  const latest = failures.at(-1)?.error ?? "";
+  return (
+    <details>
+      <summary>
+        {formatNumber(failures.length)} failed {failures.length === 1 ? "try" : "tries"}
+        {isLastError(task, latest) ? "" : `: ${latest}`}
+      </summary>
+      {failures.map(({ startedAt, error }, at) => (
+        <p key={at}>
+          <time dateTime={startedAt}>{formatClock(Date.parse(startedAt))}</time> {error}
+        </p>
+      ))}
+    </details>
+  );
 }
 
 /** A wait for children has no step record while it is in progress. */

@@ -1,5 +1,4 @@
 // The task page: why the task is in its state, its history and all its details.
-import { errorLines } from "../../../contract/error-text.js";
 import { bullmqOptionsOf } from "../../../contract/jobs.js";
 import { debounceText, retentionText } from "../../../contract/option-text.js";
 import type { TaskJson, TaskLogJson } from "../../../contract/resources/task.js";
@@ -13,11 +12,11 @@ import { StateMark } from "../../components/state-mark.js";
 import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
-import { Attempts } from "./attempts.js";
 import { Dependencies, Flow } from "./dependencies.js";
+import { LastError, withoutLastError } from "./last-error.js";
 import { JsonText, Section } from "./section.js";
 import { StepTimeline } from "./step-timeline.js";
-import { historyOf, TaskHistory, formatSentence } from "./task-history.js";
+import { TaskHistory, formatSentence } from "./task-history.js";
 import { dataOf, nameOf } from "./submission.js";
 import { TaskActions } from "./task-actions.js";
 
@@ -48,13 +47,12 @@ export function TaskDetails({ id, snapshot }: TaskDetailsProps) {
       <LastError task={task} />
       <div class="why" role="status" aria-label="Status explanation">
         {why.data?.reasons.map((reason) => (
-          <p key={reason.code}>{formatSentence(reason)}</p>
+          <p key={reason.code}>
+            {formatSentence({ message: withoutLastError(task, reason.message) })}
+          </p>
         ))}
         {why.data === undefined && why.problem !== null ? <p>{why.problem}</p> : null}
       </div>
-      {task.parent === null && task.children === null ? null : <Flow id={id} />}
-      <StepTimeline task={task} nowMs={snapshot.nowMs} />
-      <TaskHistory entries={historyOf(task, why.data, snapshot.nowMs)} />
       <div class="parts">
         <Section title="Data">
           <Payload task={task} value={dataOf(task)} />
@@ -69,28 +67,17 @@ export function TaskDetails({ id, snapshot }: TaskDetailsProps) {
             <Payload task={task} value={task.result} />
           </Section>
         ) : null}
-        <Attempts task={task} why={why.data} workers={snapshot.frame.workers ?? []} />
+      </div>
+      {task.parent === null && task.children === null ? null : <Flow id={id} />}
+      <StepTimeline task={task} nowMs={snapshot.nowMs} />
+      <TaskHistory task={task} why={why.data} snapshot={snapshot} />
+      <div class="parts">
         <TaskLog path={`${path}/logs`} />
         <Dependencies task={task} />
         <Settings task={task} traceId={why.data?.accepted?.traceId ?? null} />
       </div>
       {why.data === undefined ? null : <LogPositions why={why.data} />}
     </article>
-  );
-}
-
-/** The error of a task that has died or will be retried. */
-function LastError({ task: { error, status, history } }: { readonly task: TaskJson }) {
-  if (error === null || status === "completed") return null;
-  // A deadline or a cancellation has no stack trace, and that of an earlier attempt would mislead.
-  const stack = history.findLast((attempt) =>
-    attempt.error?.includes(error.message.slice(0, 100)),
-  )?.stack;
-  return (
-    <section class="last-error" aria-label="Error">
-      <p class="error-text">{errorLines(error).join("\n")}</p>
-      {stack ? <pre tabIndex={0}>{stack}</pre> : null}
-    </section>
   );
 }
 

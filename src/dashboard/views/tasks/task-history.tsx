@@ -4,9 +4,15 @@ import type { ReasonJson, WhyJson } from "../../../contract/resources/why.js";
 import { attemptErrorText } from "../../../contract/worker-protocol.js";
 import { formatSpan, formatClock } from "../../components/age.js";
 import { formatNumber } from "../../components/figure.js";
+import { StackTrace } from "../../components/stack-trace.js";
 import { StateMark } from "../../components/state-mark.js";
+import type { Snapshot } from "../../state/history.js";
+import { hrefOf } from "../../state/route.js";
+import { processOf } from "../workers/external.js";
+import { isLastError } from "./last-error.js";
+import { Section } from "./section.js";
 
-export interface HistoryEntry {
+interface HistoryEntry {
   /** A `StateMark` state. Null if the entry has none. */
   readonly state: string | null;
   readonly title: string;
@@ -14,7 +20,8 @@ export interface HistoryEntry {
   readonly atMs: number;
   /** The preceding wait, such as "waited 1.2 s". Null if there was none. */
   readonly precedingWait: string | null;
-  readonly lines: readonly string[];
+  readonly summary: string;
+  readonly attempt?: Pick<AttemptJson, "error" | "stack"> & Pick<TaskJson, "workerId" | "fence">;
 }
 
 const STATE_OF_OUTCOME: Readonly<Record<string, string>> = {
@@ -28,17 +35,12 @@ const STATE_OF_OUTCOME: Readonly<Record<string, string>> = {
 
 /** Shorter waits are not shown. */
 const MIN_WAIT_MS = 1;
-const MAX_LINE_LENGTH = 160;
+const MAX_ERROR_CHARS = 160;
 
-/** @param why undefined until loaded */
-export function historyOf(
-  task: TaskJson,
-  why: WhyJson | undefined,
-  nowMs: number,
-): readonly HistoryEntry[] {
+function historyOf(task: TaskJson, nowMs: number): readonly HistoryEntry[] {
   let waitingSinceMs = Date.parse(task.createdAt);
   const entries: HistoryEntry[] = [
-    { state: null, title: "Accepted", atMs: waitingSinceMs, precedingWait: null, lines: [] },
+    { state: null, title: "Accepted", atMs: waitingSinceMs, precedingWait: null, summary: "" },
   ];
   for (const finishedAttempt of task.history) {
     const startMs = Date.parse(
@@ -47,11 +49,20 @@ export function historyOf(
     entries.push(attemptEntry(finishedAttempt, { startMs, waitedMs: startMs - waitingSinceMs }));
     waitingSinceMs = Date.parse(finishedAttempt.finishedAt ?? task.createdAt);
   }
-  return [...entries, finalEntry(task, why, { waitingSinceMs, nowMs })];
+  return [...entries, finalEntry(task, { waitingSinceMs, nowMs })];
 }
 
 function attemptEntry(
-  { attempt: attemptNumber, workerId, outcome, startedAt, finishedAt, error }: AttemptJson,
+  {
+    attempt: attemptNumber,
+    workerId,
+    outcome,
+    startedAt,
+    finishedAt,
+    error,
+    stack,
+    fence,
+  }: AttemptJson,
   { startMs, waitedMs }: { readonly startMs: number; readonly waitedMs: number },
 ): HistoryEntry {
   const ranMs = Date.parse(finishedAt ?? "") - Date.parse(startedAt ?? "");
@@ -59,36 +70,35 @@ function attemptEntry(
   const durationSuffix = Number.isNaN(ranMs) ? "" : ` after ${formatSpan(ranMs)}`;
   return {
     state: STATE_OF_OUTCOME[outcome] ?? "cancelled",
-    title: `Attempt ${attemptNumber} on ${workerId ?? "a worker"}`,
+    title: `Attempt ${attemptNumber}`,
     atMs: startMs,
     precedingWait: waitText(waitedMs),
-    lines: [`${outcomeText}${durationSuffix}`, ...firstLine(attemptErrorText({ outcome, error }))],
+    summary: `${outcomeText}${durationSuffix}`,
+    attempt: { workerId, fence, stack, error: attemptErrorText({ outcome, error }) },
   };
 }
 
 /** The task's outcome, or its current state. */
 function finalEntry(
   task: TaskJson,
-  why: WhyJson | undefined,
   { waitingSinceMs, nowMs }: { readonly waitingSinceMs: number; readonly nowMs: number },
 ): HistoryEntry {
   const { status, startedAt, finishedAt } = task;
-  const reason = why?.reasons[0];
   if (status === "running") {
     const startMs = Date.parse(startedAt ?? task.createdAt);
-    const progress = task.progress === null ? [] : [`${formatNumber(task.progress)}% done`];
+    const progress = task.progress === null ? "" : `, ${formatNumber(task.progress)}% done`;
     return {
       state: status,
-      title: `Attempt ${task.attempts} on ${task.workerId ?? "a worker"}`,
+      title: `Attempt ${task.attempts}`,
       atMs: startMs,
       precedingWait: waitText(startMs - waitingSinceMs),
-      lines: [`running for ${formatSpan(nowMs - startMs)}`, ...progress],
+      summary: `running for ${formatSpan(nowMs - startMs)}${progress}`,
+      attempt: { workerId: task.workerId, fence: task.fence, stack: null, error: null },
     };
   }
   if (finishedAt === null) {
-    const lines = reason === undefined ? [] : [formatSentence(reason).slice(0, MAX_LINE_LENGTH)];
     const title = `Waiting for ${formatSpan(nowMs - waitingSinceMs)}`;
-    return { state: status, title, atMs: waitingSinceMs, precedingWait: null, lines };
+    return { state: status, title, atMs: waitingSinceMs, precedingWait: null, summary: "" };
   }
   const endMs = Date.parse(finishedAt);
   const title = { completed: "Completed", dead: "Dead", cancelled: "Cancelled" }[status as string];
@@ -97,7 +107,7 @@ function finalEntry(
     title: title ?? status,
     atMs: endMs,
     precedingWait: waitText(endMs - waitingSinceMs),
-    lines: [`${formatSpan(endMs - Date.parse(task.createdAt))} in total`],
+    summary: `${formatSpan(endMs - Date.parse(task.createdAt))} in total`,
   };
 }
 
@@ -105,27 +115,68 @@ function waitText(ms: number): string | null {
   return ms < MIN_WAIT_MS ? null : `waited ${formatSpan(ms)}`;
 }
 
-function firstLine(error: string | null): readonly string[] {
-  const [line = ""] = error?.split("\n", 1) ?? [];
-  return line === "" ? [] : [line.slice(0, MAX_LINE_LENGTH)];
+export interface TaskHistoryProps {
+  readonly task: TaskJson;
+  /** Undefined until loaded. */
+  readonly why: WhyJson | undefined;
+  readonly snapshot: Snapshot;
 }
 
-// Renders the history from left to right, or from top to bottom on narrow screens.
-
-export function TaskHistory({ entries }: { readonly entries: readonly HistoryEntry[] }) {
+export function TaskHistory(props: TaskHistoryProps) {
+  const entries = historyOf(props.task, props.snapshot.nowMs);
   return (
-    <ol class="tale" aria-label="Task history">
-      {entries.map(({ state, title, atMs, precedingWait, lines }, at) => (
-        <li key={at}>
-          <p class="before">{precedingWait}</p>
-          <h2>{state === null ? title : <StateMark state={state}>{title}</StateMark>}</h2>
-          <time dateTime={new Date(atMs).toISOString()}>{formatClock(atMs)}</time>
-          {lines.map((line) => (
-            <p key={line}>{line}</p>
-          ))}
-        </li>
-      ))}
-    </ol>
+    <Section title="History">
+      <ol class="task-history" aria-label="Task history">
+        {entries.map(({ state, title, atMs, precedingWait, summary, attempt }, at) => {
+          const text = [precedingWait, summary].filter(Boolean).join(", ");
+          const error = attempt?.error ?? "";
+          const isNew =
+            error !== entries[at - 1]?.attempt?.error && !isLastError(props.task, error);
+          return (
+            <li key={at}>
+              <h3>{state === null ? title : <StateMark state={state}>{title}</StateMark>}</h3>
+              <time dateTime={new Date(atMs).toISOString()}>{formatClock(atMs)}</time>
+              {attempt === undefined ? (
+                <p>{text}</p>
+              ) : (
+                <details>
+                  <summary>
+                    {text} on {attempt.workerId ?? "a worker"}{" "}
+                    {isNew ? (
+                      <span class="data-text">{error.slice(0, MAX_ERROR_CHARS)}</span>
+                    ) : null}
+                  </summary>
+                  <AttemptDetails {...props} attempt={attempt} />
+                </details>
+              )}
+            </li>
+          );
+        })}
+      </ol>
+    </Section>
+  );
+}
+
+/** Why an attempt ran on its worker, and why it ended. */
+function AttemptDetails({
+  attempt,
+  why,
+  snapshot,
+}: TaskHistoryProps & Required<Pick<HistoryEntry, "attempt">>) {
+  const { workerId, fence, error, stack } = attempt;
+  const { placed, ended } = why?.attempts.find((one) => one.fence === fence) ?? {};
+  const process = processOf(snapshot.frame.workers?.find(({ id }) => id === workerId));
+  return (
+    <>
+      {workerId === null ? null : (
+        <p class="aside">
+          Worker <a href={hrefOf("workers", workerId)}>{workerId}</a>
+          {process === "" ? "" : ` (${process})`}. {placed && formatSentence(placed)}
+        </p>
+      )}
+      <p>{ended ? formatSentence(ended) : error}</p>
+      <StackTrace stack={stack} shownText={error ?? ""} />
+    </>
   );
 }
 
