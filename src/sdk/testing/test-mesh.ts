@@ -4,7 +4,13 @@ import { createRequire } from "node:module";
 import path from "node:path";
 import { createInterface } from "node:readline";
 import type { TaskTypes } from "../../contract/task-types/index.js";
-import { validateOptions, type Rules, STRING, STRINGS } from "../../rpc/calls/option-rules.js";
+import {
+  FLAG,
+  validateOptions,
+  type Rules,
+  STRING,
+  STRINGS,
+} from "../../rpc/calls/option-rules.js";
 import type { Client } from "../client/client.js";
 import { connect, type ConnectOptions } from "../client/connect.js";
 import type { MeshAddress } from "../client/mesh-location.js";
@@ -20,9 +26,15 @@ export interface TestMeshOptions {
   readonly config?: string | undefined;
   /** The server's command and leading arguments. Default: the installed package, or else the one on PATH. */
   readonly command?: readonly string[] | undefined;
+  /** Accepts tasks of types that no worker has declared, for tests that only submit. Default: false. */
+  readonly acceptUnknownTypes?: boolean | undefined;
 }
 
-const RULES: Rules<TestMeshOptions> = { config: STRING, command: STRINGS };
+const RULES: Rules<TestMeshOptions> = {
+  config: STRING,
+  command: STRINGS,
+  acceptUnknownTypes: FLAG,
+};
 
 export interface TestMesh {
   /** The node's address, for `connect` and `createWorker`. */
@@ -35,10 +47,15 @@ export interface TestMesh {
   connect<const Types extends TaskTypes = TaskTypes>(
     options?: Omit<ConnectOptions<Types>, keyof MeshAddress>,
   ): Promise<Client<Types>>;
-  /** Starts a worker, which is stopped with the mesh. */
+  /** Starts a worker, which runs until `reset` or `stop`. */
   startWorker<Types extends TaskTypes = TaskTypes>(
     options: Omit<WorkerOptions<Types>, keyof MeshAddress>,
   ): Promise<Worker>;
+  /**
+   * Stops the workers of `startWorker`, deletes all schedules and cancels all unfinished tasks. Call it after
+   * each test. Clients stay connected.
+   */
+  reset(): Promise<void>;
   /** Stops the mesh and deletes its data. This also happens if the test process exits. */
   stop(): Promise<void>;
 }
@@ -66,28 +83,57 @@ export async function startTestMesh(options: TestMeshOptions = {}): Promise<Test
   });
   const addresses = await addressesOf(server, logs);
   const nodes = addresses.nodes.map(({ address }) => address);
-  const cleanups: (() => Promise<void>)[] = [];
-  return {
+  const clients: Pick<Client, "close">[] = [];
+  const workers: Worker[] = [];
+  const stopWorkers = () => workers.splice(0).map((worker) => worker.stop());
+  let ownClient: Client | undefined;
+  const mesh: TestMesh = {
     nodes,
     gateway: addresses.gateway,
     logs,
     async connect(settings) {
       const client = await connect({ ...settings, nodes });
-      cleanups.push(() => client.close());
+      clients.push(client);
       return client;
     },
     async startWorker(settings) {
       const worker = createWorker({ stopOnSignals: false, stopGraceMs: 0, ...settings, nodes });
-      cleanups.push(() => worker.stop());
+      workers.push(worker);
       await worker.start();
       return worker;
     },
+    async reset() {
+      await Promise.all(stopWorkers());
+      const client = (ownClient ??= await mesh.connect());
+      for await (const { name } of client.schedules.list()) await client.schedules.delete(name);
+      await client.cancelMany(
+        { status: ["scheduled", "pending", "running"] },
+        { descendants: true },
+      );
+    },
     async stop() {
-      await Promise.allSettled(cleanups.splice(0).map((cleanup) => cleanup()));
+      await Promise.allSettled([
+        ...stopWorkers(),
+        ...clients.splice(0).map((client) => client.close()),
+      ]);
       server.stdin.destroy();
       await exited;
     },
   };
+  if (options.acceptUnknownTypes === true) await declareAllTypes(mesh);
+  return mesh;
+}
+
+/** A mesh accepts every type once it has had a fallback handler. Unlike a setting, this works with any `config`. */
+async function declareAllTypes(mesh: TestMesh): Promise<void> {
+  try {
+    const handlers = { "*": () => undefined };
+    const worker = await mesh.startWorker({ name: "test-mesh", handlers, log: () => undefined });
+    await worker.stop();
+  } catch (error) {
+    await mesh.stop();
+    throw error;
+  }
 }
 
 function installedServer(): readonly string[] {
