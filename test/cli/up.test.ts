@@ -100,6 +100,7 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
     const mesh = await up();
     const pids = [...(await workersOf(mesh)).map((worker) => worker.pid), redisPid()];
     expect(pids).toHaveLength(4);
+    expect(readFileSync(path.join(dataDir, ".gitignore"), "utf8")).toBe("*\n");
 
     const submitted = await cli([
       "submit",

@@ -27,6 +27,12 @@ const POLL_MS = 50;
 /** The range to search for consecutive free ports. It is below the ephemeral range. */
 const SEARCH_RANGE = { first: 15_000, last: 32_000 };
 const SEARCH_ATTEMPTS = 100;
+/** Also the gateway's default port, so this is the first error that many macOS users see. */
+const AIRPLAY_PORT = 5_000;
+/** A variable that is set only for `up` would leave the commands in other terminals calling the old port. */
+const GATEWAY_PORT_HINT =
+  '; on macOS, AirPlay Receiver uses this port: put {"gateway":{"port":5050}} in cluster.config.json, ' +
+  "which the other commands in this directory also read";
 
 /**
  * Checks the ports, waiting for any that a connection occupies.
@@ -55,9 +61,10 @@ export async function checkPorts(
       reason = await persistentListenFailure(host, port, connectionWaitMs);
     }
     if (reason === undefined) continue;
+    const hint = port === AIRPLAY_PORT && setting.includes("gateway.port") ? GATEWAY_PORT_HINT : "";
     throw new ExitError(
       reason === "EADDRINUSE"
-        ? `port ${port} on ${host} is in use${ownerSuffix(port)} (change it with ${setting})`
+        ? `port ${port} on ${host} is in use${ownerSuffix(port)} (change it with ${setting})${hint}`
         : `cannot listen on port ${port} on ${host}: ${reason} (change it with ${setting})`,
     );
   }

@@ -7,6 +7,7 @@ import { hostname } from "node:os";
 import { join } from "node:path";
 import { openAccess, type ProcessAccess } from "../../security/access/process-access.js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
+import { ignoreInGit } from "../../platform/config/data-directory.js";
 import type { Config } from "../../platform/config/schema.js";
 import type { OwnMesh } from "../../platform/discovery/registry-writer.js";
 import { Registry } from "../../platform/discovery/registry.js";
@@ -107,6 +108,7 @@ async function assemble(
   });
   cleanups.push(() => storage.close());
   requireOwnDataDir(dir, storage, id, config.mesh);
+  ignoreInGit(config.nodes.dataDir);
   const links = createLocalLinks(options);
   const connector = links?.redisConnector();
   if (storage.identity === undefined) await requireUsableRedis(endpoint, config);
