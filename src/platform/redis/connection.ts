@@ -239,10 +239,12 @@ export class RedisConnection {
       autoResendUnfulfilledCommands: false,
       maxRetriesPerRequest: 0,
       retryStrategy: (attempt: number) =>
-        Math.min(
-          RECONNECT_MAX_MS,
-          RECONNECT_MIN_MS * 2 ** Math.min(attempt - 1, RECONNECT_MAX_DOUBLINGS),
-        ),
+        this.#primary?.hasMoved === true
+          ? 0
+          : Math.min(
+              RECONNECT_MAX_MS,
+              RECONNECT_MIN_MS * 2 ** Math.min(attempt - 1, RECONNECT_MAX_DOUBLINGS),
+            ),
       // After a failover, the old primary replies READONLY. Reconnecting finds the new one.
       reconnectOnError: (error: Error) => {
         const target = movedTo(this.client, error);

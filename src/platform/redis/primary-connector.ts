@@ -8,13 +8,21 @@ import type { HostPort } from "../../contract/input/host-port.js";
 import { SingleFlight } from "../collections/single-flight.js";
 import { createClient, tlsOptionsFor } from "./client.js";
 import type { SentinelGroup } from "./endpoint.js";
-import { addressText, askSentinel, type GroupView, sentinelEndpoint } from "./sentinel.js";
+import {
+  addressText,
+  type GroupView,
+  OnDemandClient,
+  readView,
+  sentinelEndpoint,
+} from "./sentinel.js";
 
 /** The Sentinel that performs a failover publishes the first at the promotion, and the second only at the end. */
 const FAILOVER_EVENTS = ["+promoted-slave", "+switch-master"];
 
 interface WatchedSentinel {
   readonly subscriber: Redis;
+  /** Stays connected, because TLS handshakes would delay a failover on a busy machine. */
+  readonly reader: OnDemandClient;
   readonly refresh: SingleFlight;
   /** Undefined unless its last response was successful. */
   view: GroupView | undefined;
@@ -42,7 +50,10 @@ class PrimaryWatch {
     return () => {
       this.#listeners.delete(listener);
       if (this.#listeners.size > 0) return;
-      for (const { subscriber } of this.#sentinels.values()) subscriber.disconnect();
+      for (const { subscriber, reader } of this.#sentinels.values()) {
+        subscriber.disconnect();
+        reader.disconnect();
+      }
       this.#sentinels.clear();
     };
   }
@@ -58,7 +69,9 @@ class PrimaryWatch {
 
   #watch(address: HostPort): void {
     if (this.#sentinels.has(addressText(address)) || this.#listeners.size === 0) return;
-    const subscriber = createClient(sentinelEndpoint(this.#group, address), this.#timeoutMs, {
+    const endpoint = sentinelEndpoint(this.#group, address);
+    const reader = new OnDemandClient(endpoint, this.#timeoutMs);
+    const subscriber = createClient(endpoint, this.#timeoutMs, {
       enableReadyCheck: false,
       autoResubscribe: false,
       disconnectTimeout: 0,
@@ -66,7 +79,7 @@ class PrimaryWatch {
       retryStrategy: () => this.#timeoutMs,
     });
     const refresh = new SingleFlight(() => this.#refresh(address, sentinel));
-    const sentinel: WatchedSentinel = { subscriber, refresh, view: undefined };
+    const sentinel: WatchedSentinel = { subscriber, reader, refresh, view: undefined };
     this.#sentinels.set(addressText(address), sentinel);
     const ignore = (): void => undefined;
     const update = (): void => void refresh.run().catch(ignore);
@@ -78,13 +91,13 @@ class PrimaryWatch {
   }
 
   async #refresh(address: HostPort, sentinel: WatchedSentinel): Promise<void> {
-    if (this.#listeners.size === 0) return;
-    const view = await askSentinel(this.#group, address, this.#timeoutMs).catch(
-      (error: unknown) => {
+    if (this.#sentinels.get(addressText(address)) !== sentinel) return;
+    const view = await sentinel.reader
+      .run((client) => readView(client, this.#group.name))
+      .catch((error: unknown) => {
         sentinel.view = undefined;
         throw error;
-      },
-    );
+      });
     const previous = sentinel.view ?? view;
     sentinel.view = view;
     for (const peer of view.peers) if (peer.downForMs === 0) this.#watch(peer);
@@ -106,6 +119,8 @@ export class PrimaryConnector extends AbstractConnector {
   readonly #group: SentinelGroup;
   readonly #watch: PrimaryWatch;
   #connectedTo: string | undefined;
+  /** Whether a failover closed the last connection, so the next one needs no backoff. */
+  hasMoved = false;
   /** Stops following the group. */
   readonly close: () => void;
 
@@ -116,12 +131,14 @@ export class PrimaryConnector extends AbstractConnector {
     watches.set(group, this.#watch);
     this.close = this.#watch.onPrimary((primary) => {
       if (this.#connectedTo === undefined || this.#connectedTo === addressText(primary)) return;
+      this.hasMoved = true;
       this.stream.destroy(new Error(`the primary has moved to ${addressText(primary)}`));
     });
   }
 
   override async connect(): Promise<Socket> {
     this.connecting = true;
+    this.hasMoved = false;
     return this.#dial(await this.#watch.locate());
   }
 

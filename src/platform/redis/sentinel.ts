@@ -34,30 +34,57 @@ export function sentinelEndpoint(group: SentinelGroup, sentinel: HostPort): Redi
   return serverEndpoint({ username, password, tls }, sentinel);
 }
 
-/** Runs `use` on a new connection, without retries. Connecting and each reply take at most `timeoutMs`. */
-export async function withClient<T>(
+/** Connects when it is used, without retries. Connecting and each reply take at most `timeoutMs`. */
+export class OnDemandClient {
+  readonly #endpoint: RedisAddress;
+  readonly #timeoutMs: number;
+  #client: Redis | undefined;
+  /** The cause of a lost connection. A command's rejection only reports that it closed. */
+  #error: Error | undefined;
+
+  constructor(endpoint: RedisAddress, timeoutMs: number) {
+    this.#endpoint = endpoint;
+    this.#timeoutMs = timeoutMs;
+  }
+
+  /** Calls must not overlap. A failure closes the connection. */
+  async run<T>(use: (client: Redis) => Promise<T>): Promise<T> {
+    try {
+      return await use(this.#client?.status === "ready" ? this.#client : await this.#connect());
+    } catch (error) {
+      this.disconnect();
+      throw this.#error ?? error;
+    }
+  }
+
+  disconnect(): void {
+    this.#client?.disconnect();
+    this.#client = undefined;
+  }
+
+  async #connect(): Promise<Redis> {
+    const client = createClient(this.#endpoint, this.#timeoutMs, {
+      lazyConnect: true,
+      enableReadyCheck: false,
+      disableClientInfo: true,
+      disconnectTimeout: 0,
+      retryStrategy: () => null,
+    });
+    this.#client = client.on("error", (error: Error) => (this.#error ??= error));
+    this.#error = undefined;
+    await client.connect();
+    return client;
+  }
+}
+
+/** Runs `use` on a new connection, and closes it. */
+export function withClient<T>(
   endpoint: RedisAddress,
   timeoutMs: number,
   use: (client: Redis) => Promise<T>,
 ): Promise<T> {
-  const client = createClient(endpoint, timeoutMs, {
-    lazyConnect: true,
-    enableReadyCheck: false,
-    disableClientInfo: true,
-    disconnectTimeout: 0,
-    retryStrategy: () => null,
-  });
-  // The event has the cause. The rejection only reports that the connection closed.
-  let cause: Error | undefined;
-  client.on("error", (error: Error) => (cause ??= error));
-  try {
-    await client.connect();
-    return await use(client);
-  } catch (error) {
-    throw cause ?? error;
-  } finally {
-    client.disconnect();
-  }
+  const client = new OnDemandClient(endpoint, timeoutMs);
+  return client.run(use).finally(() => client.disconnect());
 }
 
 export function askSentinel(

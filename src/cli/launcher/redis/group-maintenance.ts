@@ -4,8 +4,12 @@ import { rmSync, statSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Redis } from "ioredis";
-import { createClient } from "../../../platform/redis/client.js";
-import { type GroupView, readView, sentinelEndpoint } from "../../../platform/redis/sentinel.js";
+import {
+  type GroupView,
+  OnDemandClient,
+  readView,
+  sentinelEndpoint,
+} from "../../../platform/redis/sentinel.js";
 import type { Logger } from "../../../platform/telemetry/logger.js";
 import { messageOf } from "../../exit.js";
 import { DOWN_AFTER_MS } from "./group-config.js";
@@ -68,14 +72,11 @@ export class GroupMaintenance {
   async run(signal: AbortSignal): Promise<void> {
     const { member, logger } = this.#options;
     const { group, sentinel: address } = member.placement;
-    const sentinel = createClient(sentinelEndpoint(group, address), ASK_TIMEOUT_MS, {
-      enableReadyCheck: false,
-      enableOfflineQueue: false,
-    }).on("error", () => undefined);
+    const sentinel = new OnDemandClient(sentinelEndpoint(group, address), ASK_TIMEOUT_MS);
     const log = (error: unknown): void => logger.debug(`Redis maintenance: ${messageOf(error)}`);
     while (await sleep(CHECK_EVERY_MS, true, { signal }).catch(() => false)) {
       await this.#reloadCertificates().catch(log);
-      await this.#checkGroup(sentinel).catch(log);
+      await sentinel.run((client) => this.#checkGroup(client)).catch(log);
     }
     sentinel.disconnect();
   }
