@@ -15,6 +15,7 @@ import {
   serverEndpoint,
   withClient,
 } from "../../../platform/redis/sentinel.js";
+import { TopologyReader } from "../../../platform/redis/topology.js";
 import type { Logger } from "../../../platform/telemetry/logger.js";
 import { messageOf } from "../../exit.js";
 import { SupervisedChild } from "../supervised-child.js";
@@ -31,6 +32,8 @@ import { configFileOf, type RedisProcess, redisSpec } from "./redis-process.js";
 export const ASK_TIMEOUT_MS = 2_000;
 /** How long to wait for the Sentinels to promote another Redis. */
 const PROMOTION_TIMEOUT_MS = 8_000;
+/** Sentinel reads a replica's role every 10 s, and needs up to three reads to convert a former primary. */
+const REPLICA_TIMEOUT_MS = 30_000;
 const POLL_MS = 100;
 /** More replicas than any group has. */
 const UNREACHABLE_REPLICA_COUNT = 1_000;
@@ -170,6 +173,7 @@ export class GroupMember {
       let view: GroupView = await readView(client, group.name);
       if (view.primary.host !== redis.host || view.peers.every(({ downForMs }) => downForMs > 0))
         return;
+      await this.#waitForReplicas();
       // Rejects writes, which the new primary would not receive. CLIENT PAUSE would also block the Sentinels.
       await this.withRedis((own) =>
         own.config("SET", "min-replicas-to-write", UNREACHABLE_REPLICA_COUNT),
@@ -183,6 +187,20 @@ export class GroupMember {
       if (view.primary.host === redis.host) throw new Error("no replica was promoted");
       this.#logger.info(`handed the Redis primary over to ${addressText(view.primary)}`);
     });
+  }
+
+  /** A Sentinel that still takes a returned replica for a former primary would undo its promotion. */
+  async #waitForReplicas(): Promise<void> {
+    const reader = new TopologyReader(this.placement.group);
+    const deadlineMs = performance.now() + REPLICA_TIMEOUT_MS;
+    while (performance.now() < deadlineMs) {
+      const topology = await reader.read();
+      const replicas =
+        topology.kind === "group" ? topology.sentinels.flatMap((one) => one.replicas) : undefined;
+      if (replicas?.every(({ isUp, isPromotable }) => isPromotable || !isUp) === true) break;
+      await sleep(POLL_MS);
+    }
+    reader.close();
   }
 
   #savedFile(): string {
