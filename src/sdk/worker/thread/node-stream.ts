@@ -102,6 +102,8 @@ interface Connection {
   incomingBytes: number;
   /** How long the worker may wait before its next keepalive, if it is idle. */
   idleMs: number;
+  /** The part of the timeout that applies only if the node accepts the connection. */
+  extensionMs: number;
   hasProgressed: boolean;
 }
 
@@ -175,6 +177,7 @@ export class NodeStream {
       deliveredBytes: 0,
       incomingBytes: 0,
       idleMs: 0,
+      extensionMs: 0,
       hasProgressed: false,
     };
     this.#connection = connection;
@@ -261,12 +264,14 @@ export class NodeStream {
       this.#timeoutMs === undefined
         ? INITIAL_TIMEOUT_MS
         : Math.max(this.#timeoutMs, this.#responseMs * MIN_TIMEOUT_ROUND_TRIPS);
-    // An address that has never worked may be firewalled, and must not delay the return to one that has.
-    const factor = this.#rotation.isUnconfirmed(connection.node)
-      ? 1 + this.#failures / 8
-      : 2 ** this.#timeoutCount;
-    const timeoutMs = connection.idleMs + Math.min(MAX_TIMEOUT_MS, ms * factor);
-    this.#scheduleTimeoutStep(connection, timeoutMs / TIMEOUT_STEPS, 0);
+    // An address that is firewalled, or whose machine is dead, must not delay the return to one that works.
+    const connectMs = Math.min(MAX_TIMEOUT_MS, ms * (1 + this.#failures / 8));
+    const leaseMs = this.#rotation.isUnconfirmed(connection.node)
+      ? connectMs
+      : Math.min(MAX_TIMEOUT_MS, ms * 2 ** this.#timeoutCount);
+    const firstMs = connection.channel === undefined ? Math.min(connectMs, leaseMs) : leaseMs;
+    connection.extensionMs = leaseMs - firstMs;
+    this.#scheduleTimeoutStep(connection, (connection.idleMs + firstMs) / TIMEOUT_STEPS, 0);
   }
 
   /**
@@ -285,6 +290,15 @@ export class NodeStream {
       }
       const isConnected =
         connection.client.getChannel().getConnectivityState(false) === connectivityState.READY;
+      if (isConnected && connection.extensionMs > 0) {
+        this.#scheduleTimeoutStep(
+          connection,
+          Math.max(stepMs, connection.extensionMs),
+          elapsedSteps - 1,
+        );
+        connection.extensionMs = 0;
+        return;
+      }
       if (isConnected) this.#rotation.markReached(connection.node);
       if (!this.#rotation.isUnconfirmed(connection.node)) this.#timeoutCount += 1;
       this.#failOver(

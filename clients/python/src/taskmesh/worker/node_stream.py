@@ -207,7 +207,9 @@ class NodeStream:
 
         try:
             async with asyncio.timeout(None) as timeout:
-                timeout_task = asyncio.create_task(self._expire(stream, timeout))
+                timeout_task = asyncio.create_task(
+                    self._expire(stream, timeout, lambda: channel.has_connected)
+                )
                 await channel.duplex(WORK, stream.outbox, receive)
             return "the node closed the stream"
         except TimeoutError:
@@ -269,10 +271,23 @@ class NodeStream:
             await asyncio.sleep(min(MAX_KEEPALIVE_SECONDS, seconds / KEEPALIVES_PER_LEASE))
             self._send_keepalive()
 
-    async def _expire(self, stream: StreamState, timeout: asyncio.Timeout) -> None:
+    async def _expire(
+        self,
+        stream: StreamState,
+        timeout: asyncio.Timeout,
+        has_connected: Callable[[], bool] = lambda: True,
+    ) -> None:
         """Ends the stream unless this is cancelled by the next lease."""
+        seconds = self._timeout_seconds(stream.address)
+        first = min(seconds, self._timeout_seconds(stream.address, has_connected()))
+        await self._wait_in_silence(stream, first)
+        if seconds > first and has_connected():
+            await self._wait_in_silence(stream, max(first, seconds - first))
+        timeout.reschedule(asyncio.get_running_loop().time())
+
+    async def _wait_in_silence(self, stream: StreamState, seconds: float) -> None:
         now = asyncio.get_running_loop().time
-        interval = self._timeout_seconds(stream.address) / TIMEOUT_INTERVALS
+        interval = seconds / TIMEOUT_INTERVALS
         silent_intervals = 0
         while silent_intervals < TIMEOUT_INTERVALS + round(
             self._transfer_seconds(stream) / interval
@@ -284,9 +299,8 @@ class NodeStream:
                 silent_intervals = 0
             elif now() - since < interval * STALL_FACTOR:
                 silent_intervals += 1
-        timeout.reschedule(now())
 
-    def _timeout_seconds(self, address: str) -> float:
+    def _timeout_seconds(self, address: str, has_connected: bool = True) -> float:
         seconds = FIRST_TIMEOUT_SECONDS
         if self._short_lease_seconds is not None:
             seconds = max(
@@ -294,8 +308,8 @@ class NodeStream:
                 self._min_timeout_seconds,
                 self._lease.slowest_response_seconds * ROUND_TRIPS_TO_SWITCH,
             )
-        # An address that may be firewalled must not delay the return to one that has worked.
-        if self._rotation.is_unverified(address):
+        # A firewalled address or a dead machine must not delay the return to one that works.
+        if not has_connected or self._rotation.is_unverified(address):
             return min(MAX_TIMEOUT_SECONDS, seconds * (1 + self._failures / 8))
         return exponential_backoff(seconds, self._timeouts, MAX_TIMEOUT_SECONDS)
 
