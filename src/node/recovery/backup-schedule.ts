@@ -3,6 +3,7 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdir, readdir, rename, rm, stat, statfs } from "node:fs/promises";
+import { constants, getPriority, setPriority } from "node:os";
 import path from "node:path";
 import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -177,6 +178,9 @@ async function runInProcess(job: BackupJob, signal: AbortSignal): Promise<void> 
   const kill = (): void => void child.kill("SIGKILL");
   signal.addEventListener("abort", kill);
   try {
+    // Compression must not delay the node.
+    if (child.pid !== undefined)
+      setPriority(child.pid, Math.max(getPriority(), constants.priority.PRIORITY_BELOW_NORMAL));
     const [, reason] = await Promise.all([once(child, "close"), text(child.stdout)]);
     if (child.exitCode === 0) return;
     throw new Error(reason || `its process exited with ${child.signalCode ?? child.exitCode}`);
