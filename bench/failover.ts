@@ -2,6 +2,7 @@
 // npm run bench -- failover
 import { setTimeout as sleep } from "node:timers/promises";
 import { waitFor } from "../test/support/wait-for.js";
+import { measureMachines } from "./failover/machines.js";
 import { run } from "./measuring/command.js";
 import type { Part } from "./measuring/cpu-time.js";
 import { openLoop } from "./measuring/loops.js";
@@ -36,10 +37,21 @@ const command = comparisonBenchmark(
   "Freezes and kills processes while tasks run. A round takes about 3.5 minutes. Asynq takes up to " +
     "3 more, so it is measured only if --only names it, and only with a killed worker.",
   { rounds: 1 },
-).action(measure);
+)
+  .option(
+    "--machines",
+    "instead, lose whole machines of `taskmesh server` (requires root on Linux)",
+  )
+  .action(async (options: ComparisonOptions & { readonly machines?: boolean }) => {
+    const results = await (options.machines === true
+      ? measureMachines(options.rounds)
+      : measure(options));
+    results.print();
+    results.write(options);
+  });
 await run(command);
 
-async function measure(options: ComparisonOptions): Promise<void> {
+async function measure(options: ComparisonOptions): Promise<Results> {
   const systems = await selectedSystems({ only: ["taskmesh", "BullMQ"], ...options });
   const results = new Results("Frozen and killed processes", [...systems.keys()]);
   await measureInRounds({
@@ -71,8 +83,7 @@ async function measure(options: ComparisonOptions): Promise<void> {
       );
     },
   });
-  results.print();
-  results.write(options);
+  return results;
 }
 
 async function measureMesh(

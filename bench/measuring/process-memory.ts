@@ -1,5 +1,5 @@
 // Measures process memory and disk usage.
-import { readdirSync, readFileSync, statSync } from "node:fs";
+import { readdirSync, readFileSync, readlinkSync, statSync } from "node:fs";
 import path from "node:path";
 import { ExitError } from "../../src/cli/exit.js";
 import type { Part } from "./cpu-time.js";
@@ -16,6 +16,19 @@ export interface ResidentMemory {
 export function residentMemory(pid: number): ResidentMemory {
   const status = readFileSync(`/proc/${pid}/status`, "utf8");
   return { now: megabytes(status, "VmRSS"), peak: megabytes(status, "VmHWM") };
+}
+
+/** The resident memory of several processes in MB, with the file pages of each program counted once. */
+export function combinedMemory(pids: readonly number[]): number {
+  const fileMb = new Map<string, number>();
+  let anonymousMb = 0;
+  for (const pid of pids) {
+    const status = readFileSync(`/proc/${pid}/status`, "utf8");
+    const program = readlinkSync(`/proc/${pid}/exe`);
+    fileMb.set(program, Math.max(fileMb.get(program) ?? 0, megabytes(status, "RssFile")));
+    anonymousMb += megabytes(status, "RssAnon");
+  }
+  return [...fileMb.values()].reduce((sum, mb) => sum + mb, anonymousMb);
 }
 
 /** Returns each part's current memory in MB. Excludes this process, which holds the measurements. */

@@ -10,7 +10,7 @@ import { type ProgramResult, runProgram } from "../support/run-program.js";
 
 const READY_MESSAGE = "held";
 /** Longer than any test. If the process that holds the namespaces is orphaned, it exits after this time. */
-const HOLD_SECONDS = 600;
+const HOLD_SECONDS = 3_600;
 
 export type Settings = Readonly<Record<string, string>>;
 
@@ -68,8 +68,20 @@ export class Network {
     const child = spawn("nsenter", [...nsenterArgs, "ip", "netns", "exec", name, ...command], {
       env: plainEnvironment(settings),
       stdio: "ignore",
+      // Linux shares CPU time between sessions, so other tests cannot starve a machine.
+      detached: true,
     });
     this.#processes.set(processName, child);
+  }
+
+  get processNames(): string[] {
+    return [...this.#processes.keys()];
+  }
+
+  /** Undefined if the process has exited. */
+  pidOf(name: string): number | undefined {
+    const child = this.#processes.get(name);
+    return child?.exitCode === null && child.signalCode === null ? child.pid : undefined;
   }
 
   /** Sends SIGTERM, like `docker stop`. @returns the exit code */
