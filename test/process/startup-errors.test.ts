@@ -6,7 +6,7 @@ import { createServer, type Server } from "node:net";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
-import { buildCli, waitForExit, startCli } from "../cli/built-cli.js";
+import { buildCli, waitForExit, isRunning, startCli } from "../cli/built-cli.js";
 import { freePorts, isFree } from "../support/free-ports.js";
 import { descendantsOf } from "../support/process-tree.js";
 
@@ -38,18 +38,9 @@ async function runUp(args: readonly string[], env: NodeJS.ProcessEnv = environme
   }, 100);
   const result = await waitForExit(child);
   clearInterval(pollTimer);
-  const leftover = [...children].filter((pid) => descendantsOf(pid).length > 0 || isAlive(pid));
+  const leftover = [...children].filter((pid) => descendantsOf(pid).length > 0 || isRunning(pid));
   const lines = result.stderr.trimEnd().split("\n");
   return { code: result.code, lines, leftover };
-}
-
-function isAlive(pid: number): boolean {
-  try {
-    process.kill(pid, 0);
-    return true;
-  } catch {
-    return false;
-  }
 }
 
 describe("`up` fails with one line and leaves nothing behind for", () => {

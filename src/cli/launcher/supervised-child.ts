@@ -217,7 +217,9 @@ export class SupervisedChild {
         this.#onExit("not started");
         resolve();
       });
-      child.once("exit", (code, signal) => {
+      // "close" also waits for the shell job that ties a program to this process.
+      const event = this.#spec.program === undefined ? "exit" : "close";
+      child.once(event, (code: number | null, signal: NodeJS.Signals | null) => {
         this.#onExit(signal === null ? `exit code ${String(code)}` : `signal ${signal}`);
         resolve();
       });

@@ -44,6 +44,6 @@ export function spawnTied(
     detached: true,
   });
   holdLifeline(child);
-  child.once("exit", () => (child.stdio[LIFELINE_FD] as Socket).end("\n"));
+  child.once("exit", () => (child.stdio[LIFELINE_FD] as Socket).ref().end("\n"));
   return child;
 }
