@@ -27,7 +27,8 @@ COPY --from=build /app /app
 RUN ln -s /app/src/bootstrap/taskmesh.mjs /usr/local/bin/taskmesh \
   && mkdir /node_modules && ln -s /app /node_modules/taskmesh \
   && install -d -o node -g node /data /certificates /tasks
-ENV NODE_ENV=production TASKMESH_DATA=/data
+# `container` tells the fault tolerance report that an address does not identify a machine.
+ENV NODE_ENV=production TASKMESH_DATA=/data container=oci
 WORKDIR /app
 # A numeric ID lets Kubernetes verify that the user is not root.
 USER 1000:1000

@@ -124,16 +124,19 @@ function printInstructions(deployment: Deployment, isRefreshed: boolean): void {
   ]);
   const addresses = machines.map(({ host, config }) => joinHostPort(host, config.nodes.grpcPort));
   const list = `[${addresses.map((address) => `"${address}"`).join(", ")}]`;
-  const [certs, token] = ["application/certs", "application/application.token"];
+  const [certs, token] = [
+    path.join(application, "certs"),
+    path.join(application, "application.token"),
+  ];
   section("Connect from Node.js: pass these to connect, createWorker or taskmeshBackend", [
     `{ nodes: ${list},`,
     `  tls: "${certs}", token: { file: "${token}" } }`,
   ]);
   section("Connect from Python, Celery or curl", [
     `export TASKMESH_NODES=${addresses.join(",")}`,
-    `export TASKMESH_TOKEN=$(cat ${token})`,
+    `export TASKMESH_TOKEN=$(cat ${shellQuote(token)})`,
     `App(tls="${certs}")`,
     `Celery(broker="taskmesh://?tls=${certs}")    # after import taskmesh.celery`,
-    `curl --cacert ${certs}/ca.crt -H "authorization: Bearer $TASKMESH_TOKEN" ${url}/tasks`,
+    `curl --cacert ${shellQuote(`${certs}/ca.crt`)} -H "authorization: Bearer $TASKMESH_TOKEN" ${url}/tasks`,
   ]);
 }
