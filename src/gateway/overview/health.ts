@@ -71,7 +71,7 @@ export function assessHealth(input: HealthInput): HealthAssessment {
     } else if (error !== "") {
       addDegraded(
         "redis-behind",
-        error.includes("(OOM)") ? error : `Redis is behind the log: ${error}`,
+        error.includes("its maxmemory") ? error : `Redis is behind the log: ${error}`,
       );
     }
     for (const contradiction of cluster.contradictions) {

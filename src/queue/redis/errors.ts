@@ -156,6 +156,10 @@ const MIGRATING_MESSAGE = "the mesh's hash slot is being migrated to another sha
 
 const OOM_MESSAGE = "it has reached its maxmemory and rejects writes: raise maxmemory (OOM)";
 
+export function isOutOfMemory(error: unknown): boolean {
+  return error instanceof RedisUnavailable && error.message.endsWith(OOM_MESSAGE);
+}
+
 /** Converts any error from a Redis call into RedisUnavailable or RedisRefused, keeping the cause. */
 export function toRedisError(cause: unknown): RedisUnavailable | RedisRefused {
   if (cause instanceof RedisUnavailable || cause instanceof RedisRefused) return cause;

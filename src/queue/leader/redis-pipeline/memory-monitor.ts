@@ -50,7 +50,7 @@ export class MemoryMonitor {
     }
     return (
       `Redis has reached its maxmemory of ${maxBytes} bytes (OOM), so new tasks are rejected until ` +
-      "others finish or expire: raise maxmemory, add workers or delete dead letters"
+      "others finish or expire: raise maxmemory, add workers, or delete dead letters or variables"
     );
   }
 

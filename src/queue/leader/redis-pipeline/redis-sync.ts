@@ -252,7 +252,10 @@ export class RedisSync {
       this.#events.onState({ kind: "in-sync" });
     }
     if (await this.#events.onProgress(this.#redisIndex ?? 0, outcomes)) return;
-    await this.#retryLater("waiting", "Redis was not read");
+    await this.#retryLater(
+      "waiting",
+      "Redis failed or lost data during a read; if this persists, check that it does not evict keys",
+    );
   }
 
   async #recover(error: unknown): Promise<void> {

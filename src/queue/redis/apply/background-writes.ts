@@ -5,6 +5,7 @@ import { encryptLine, encryptProgress } from "../../../security/encryption/decry
 import { callRedis } from "../errors.js";
 import type { RedisKeys } from "../keys.js";
 import { runPipeline, Keyspace } from "../keyspace.js";
+import { isOutOfMemory } from "../errors.js";
 import { RedisScript } from "../script.js";
 
 /** Drains a buffer of pending writes. A subclass enforces its own size limit. */
@@ -77,7 +78,12 @@ export class LogWriter extends BackgroundWriter {
   async append(taskId: string, lines: readonly TaskLogLine[], maxLines?: number): Promise<number> {
     const encodedLines = lines.map((line) => this.#encodeLine(taskId, line));
     const key = this.keys.log(taskId);
-    await logScript.call(this, [taskId, 0, encodedLines.length, ...encodedLines]);
+    await logScript
+      .call(this, [taskId, 0, encodedLines.length, ...encodedLines])
+      .catch((error: unknown) => {
+        // A full Redis drops the lines. The task must continue, because finishing is what frees memory.
+        if (!isOutOfMemory(error)) throw error;
+      });
     const replies = await runPipeline(this.redis, (pipeline) => {
       // An empty stream would keep its last ID, and reject the first line of the new log.
       if (maxLines === 0) pipeline.del(key);
