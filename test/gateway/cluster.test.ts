@@ -145,7 +145,7 @@ describe("health", () => {
 
     expect((await mesh.app.inject("/health")).json()).toMatchObject({
       status: "unhealthy",
-      reasons: ["no node of the mesh is responding"],
+      reasons: ["no node of the mesh responded in time"],
     });
     expect((await mesh.app.inject("/health/live")).json()).toEqual({ status: "live" });
   });

@@ -87,8 +87,13 @@ function printInstructions(deployment: Deployment, isRefreshed: boolean): void {
     for (const line of lines) print(`  ${line}`);
     print();
   };
-  const keptText = (host: string): string =>
-    isRefreshed ? `copy its certs and tokens.json to ${host}` : `nothing to do on ${host}`;
+  const hasNewList = retired.length > 0 || machines.some(({ isNew }) => isNew);
+  const keptText = (host: string): string => {
+    if (isRefreshed) return `copy it to ${host} again; no restart is needed`;
+    return hasNewList
+      ? `${host} keeps running; copy the updated config there when convenient`
+      : "unchanged";
+  };
   section(
     `Mesh ${first.config.mesh}`,
     formatPairs([

@@ -46,7 +46,7 @@ export function runsInContainer(env: NodeJS.ProcessEnv): boolean {
 }
 
 function findingsOf({ cluster, redis, isContainerized }: FaultToleranceInput): Finding[] {
-  if (cluster === undefined) return [unknown("no node of the mesh is responding")];
+  if (cluster === undefined) return [unknown("no node of the mesh responded in time")];
   if (cluster.leaderId === "") return [no("the mesh has no leader")];
   const machines = new Set(cluster.members.map(machineOfMember));
   if (machines.size === 1) return [no("all nodes run on one machine")];

@@ -60,7 +60,7 @@ export function assessHealth(input: HealthInput): HealthAssessment {
     degraded.push({ code, message });
   };
   if (cluster === undefined) {
-    fatal.push({ code: "no-node", message: "no node of the mesh is responding" });
+    fatal.push({ code: "no-node", message: "no node of the mesh responded in time" });
   } else {
     if (cluster.leaderId === "") {
       fatal.push({ code: "no-leader", message: "the mesh has no leader" });

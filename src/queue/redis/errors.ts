@@ -165,6 +165,10 @@ export function toRedisError(cause: unknown): RedisUnavailable | RedisRefused {
   if (cause instanceof RedisUnavailable || cause instanceof RedisRefused) return cause;
   // The client attaches the whole command to its errors, which could put megabytes of tasks in a log line.
   if (cause instanceof Error) Reflect.deleteProperty(cause, "command");
+  // The ioredis message advises changing one of its own options.
+  if (cause instanceof Error && cause.name === "MaxRetriesPerRequestError") {
+    return new RedisUnavailable(new Error("the connection was lost", { cause }));
+  }
   if (!isErrorReply(cause)) return new RedisUnavailable(cause);
   const damagedKey = DAMAGE_PATTERN.exec(cause.message)?.[1];
   if (damagedKey !== undefined) return new RedisDamaged(`the key ${damagedKey} has lost data`);
