@@ -11,6 +11,7 @@ from uuid import uuid4
 
 import pytest
 from conftest import eventually
+from django.db import transaction
 from shop.tasks import autoretry, echo, fail, retry_until, spin
 
 from taskmesh import TaskFailedError
@@ -82,6 +83,19 @@ def test_a_revoked_task_finishes_its_run_but_is_not_retried(
         result.handle.wait(60)
         result.revoke(terminate=True)
         assert (result.state, runs) == (state, [0])
+
+
+def test_a_task_revoked_before_its_commit_is_never_sent(transactional_db: None) -> None:
+    with capture(app) as captured:
+        with transaction.atomic():
+            revoked, by_id, kept = (echo.delay(number) for number in range(3))
+            revoked.revoke()
+            revoked.revoke()
+            AsyncResult(by_id.id).revoke()
+        assert [task.id for task in captured.tasks] == [kept.id]
+        assert (revoked.state, by_id.state) == ("REVOKED", "REVOKED")
+        with pytest.raises(TaskFailedError):
+            revoked.get()
 
 
 def test_an_unknown_id_is_pending_and_can_be_revoked(mesh: Any) -> None:

@@ -274,6 +274,9 @@ def test_the_outbox_receives_tasks_if_configured(
         transaction.set_rollback(True)
     with transaction.atomic():
         result = echo.apply_async([1], expires=600)
+        revoked = echo.delay(2)
+        revoked.revoke()
+    assert revoked.state == "REVOKED"
     with connection.cursor() as cursor:
         cursor.execute("SELECT id FROM taskmesh_outbox")
         assert cursor.fetchall() == [(result.id,)]

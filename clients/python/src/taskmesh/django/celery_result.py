@@ -9,6 +9,7 @@ from ..errors import RefusedError, TaskFailedError, TaskmeshError
 from ..task_info import TaskInfo
 from .deferred import not_submitted
 from .registry import app
+from .transactions import withdraw
 from .unsupported import unsupported_attribute, unsupported_option
 
 #: The name of the error of a task that has expired, or was revoked while it ran.
@@ -97,6 +98,8 @@ class AsyncResult:
         """Cancels the task. Without `terminate`, a running one continues but is not retried."""
         for option in options:
             raise unsupported_option("AsyncResult.revoke", option)
+        if withdraw(self.id, app._outbox_alias):
+            return
         task, is_on_mesh = app._look_up(self.id)
         if task is None or task.status in ("completed", "dead", "cancelled"):
             return

@@ -40,11 +40,21 @@ class DeferredHandle(Handle[object]):
     def __init__(self, app: App, id: str) -> None:
         super().__init__(app.connection, id, created=True, result_types=app._result_type)
         self._is_sending = False
+        self._withdrawn: task_pb2.Task | None = None
         self._error: Exception | None = RefusedError(
             "not_committed",
             f"task {id} does not exist: its transaction is still open or was rolled back; "
             "use the handle after the commit, or submit with on_commit=False",
         )
+
+    @property
+    def _is_uncommitted(self) -> bool:
+        return isinstance(self._error, RefusedError) and self._error.code == "not_committed"
+
+    def _withdraw(self, task: task_pb2.Task) -> None:
+        """The task is never sent, so only this handle knows that it was cancelled."""
+        task.status = task_pb2.TASK_STATUS_CANCELLED
+        self._withdrawn, self._error, self.created = task, None, False
 
     @property
     def _connection(self) -> Connection:
@@ -59,14 +69,14 @@ class DeferredHandle(Handle[object]):
     async def _get(self, wait: float, linearizable: bool = False) -> task_pb2.Task:
         if self._is_sending:
             raise not_submitted(self.id)
-        return await super()._get(wait, linearizable)
+        return self._withdrawn or await super()._get(wait, linearizable)
 
     async def _poll_until_finished(self) -> task_pb2.Task:
         while self._is_sending:  # noqa: ASYNC110
             await asyncio.sleep(POLL_SECONDS)
         if self._error is not None:
             raise self._error
-        return await super()._poll_until_finished()
+        return self._withdrawn or await super()._poll_until_finished()
 
 
 class DeferredTask:

@@ -23,6 +23,8 @@ from .deferred import DeferredHandle, DeferredTask, sender
 
 #: By ID. A task disappears with its commit hook, or after its last retry.
 _deferred: WeakValueDictionary[str, DeferredTask] = WeakValueDictionary()
+#: By ID. The commit hook keeps a handle alive.
+_outbox_handles: WeakValueDictionary[str, OutboxHandle] = WeakValueDictionary()
 
 
 def open_transactions(on_commit: object) -> list[Any]:
@@ -90,6 +92,7 @@ class OutboxHandle(DeferredHandle):
 
 def write_to_outbox(app: App, database: Any, submission: Submission) -> Handle[Any]:
     handle = OutboxHandle(app, outbox._submit_within_limit(database, submission, app))
+    _outbox_handles[handle.id] = handle
     after_commit(database, handle._commit)
     return handle
 
@@ -115,9 +118,23 @@ class Deferred:
     def _committed(self) -> None:
         self._uncommitted -= 1
         if self._uncommitted == 0:
-            tasks, self._tasks = self._tasks, []
+            tasks = [one for one in self._tasks if one.handle._withdrawn is None]
+            self._tasks = []
             sender.get().send(tasks)
             self._connection.after_submitting(one.handle.id for one in tasks)
+
+
+def withdraw(id: str, outbox_alias: str | None) -> bool:
+    """Cancels a task whose transaction is still open. Returns whether there was one."""
+    deferred = _deferred.get(id)
+    handle = deferred.handle if deferred else _outbox_handles.get(id)
+    if handle is None or not handle._is_uncommitted or not (task := unsent_task(id, outbox_alias)):
+        return False
+    if deferred is None and outbox_alias is not None:
+        with connections[outbox_alias].cursor() as cursor:
+            cursor.execute("DELETE FROM taskmesh_outbox WHERE id = %s", [id])
+    handle._withdraw(task)
+    return True
 
 
 def unsent_task(id: str, outbox_alias: str | None) -> task_pb2.Task | None:
