@@ -80,7 +80,16 @@ describe("taskmesh schedule", { timeout: 120_000 }, () => {
     onTestFinished(() => rmSync(folder, { recursive: true }));
     const file = path.join(folder, "schedules.json");
     const expired = { everyMs: 90_000, endAt: "2020-01-01T00:00Z", task: { type: "process" } };
-    writeFileSync(file, JSON.stringify({ "app:ended": expired }));
+    const text = JSON.stringify({
+      "app:ended": { ...expired, task: { type: "process", data: "Müller" } },
+    });
+    writeFileSync(file, text, "latin1");
+    const rejected = await run("schedules", "--sync", file, "--owner", "app");
+    expect([rejected.code, rejected.stderr]).toEqual([
+      2,
+      expect.stringContaining("save it in UTF-8"),
+    ]);
+    writeFileSync(file, `\uFEFF${text}`);
 
     expect((await run("schedules", "--sync", file, "--owner", "app")).stdout).toBe(
       "created app:ended\n",

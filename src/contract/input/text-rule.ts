@@ -50,3 +50,12 @@ export function findIllFormedPath(value: unknown): readonly string[] | undefined
 export function splitList(text: string): string[] {
   return text.split(",").map((value) => value.trim());
 }
+
+/** Decodes a file that a user wrote, without its byte order mark. Undefined if it is not valid UTF-8. */
+export function decodeUserFile(bytes: Uint8Array): string | undefined {
+  try {
+    return new TextDecoder("utf-8", { fatal: true }).decode(bytes);
+  } catch {
+    return undefined;
+  }
+}

@@ -1,9 +1,9 @@
 // Loads the configuration from the file, the environment and defaults, and validates it as a whole. All errors
 // are reported together.
-import { isUtf8 } from "node:buffer";
 import { existsSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
+import { decodeUserFile } from "../../contract/input/text-rule.js";
 import { type Environment, type Override, readEnvironment } from "./environment.js";
 import { ConfigError, faultLine } from "./errors.js";
 import { explainIssue, valueAt } from "./explain.js";
@@ -139,9 +139,10 @@ function readFile(file: string | undefined): FileContent {
     const problem = reason === "ENOENT" ? "no such file" : `cannot be read (${reason})`;
     throw fault(problem, "specify an existing file with --config");
   }
-  if (!isUtf8(bytes)) throw fault("is not valid UTF-8", "save it in UTF-8");
+  const text = decodeUserFile(bytes);
+  if (text === undefined) throw fault("is not valid UTF-8", "save it in UTF-8");
   try {
-    return { file, ...parseJson(bytes.toString("utf8")) };
+    return { file, ...parseJson(text) };
   } catch (error) {
     if (!(error instanceof JsonSyntaxError)) throw error;
     throw fault(`malformed JSON: ${error.message}`, "correct the syntax", error.position);

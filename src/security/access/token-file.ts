@@ -2,6 +2,7 @@
 // it.
 import { readFileSync } from "node:fs";
 import { z } from "zod";
+import { decodeUserFile } from "../../contract/input/text-rule.js";
 import { parseDateTime } from "../../contract/input/date-time.js";
 import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
 import { AccessError, isMissing, replaceFile, readFailure } from "./secret-files.js";
@@ -118,9 +119,11 @@ export function readSmallFile(file: string, maxBytes: number, remedy: string): s
   } catch (error) {
     throw new AccessError(readFailure(file, error, remedy));
   }
-  // TextDecoder drops the byte order mark that some editors write.
-  if (content.length <= maxBytes) return new TextDecoder().decode(content);
-  throw new AccessError(`${file} has ${content.length} bytes: the maximum is ${maxBytes}`);
+  if (content.length > maxBytes)
+    throw new AccessError(`${file} has ${content.length} bytes: the maximum is ${maxBytes}`);
+  const text = decodeUserFile(content);
+  if (text === undefined) throw new AccessError(`${file} is not valid UTF-8: save it in UTF-8`);
+  return text;
 }
 
 /**

@@ -1,6 +1,7 @@
 // `taskmesh schedules` and `taskmesh schedule`: manage recurring tasks.
 import { readFileSync } from "node:fs";
 import type { Command } from "commander";
+import { decodeUserFile } from "../../../contract/input/text-rule.js";
 import type { ProblemJson, SchedulePage } from "../../../contract/resources/responses.js";
 import type { ScheduleJson, ScheduleSyncJson } from "../../../contract/resources/schedule.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
@@ -177,7 +178,8 @@ async function sync(options: ListOptions): Promise<void> {
 
 function readSchedules(file: string): unknown {
   try {
-    const text = readFileSync(file, "utf8");
+    const text = decodeUserFile(readFileSync(file));
+    if (text === undefined) throw new Error("the file is not valid UTF-8: save it in UTF-8");
     // JSON.parse would silently drop a schedule whose name is repeated, and round large integers.
     const jsonError = jsonFaultOf(text);
     if (jsonError !== undefined)
