@@ -51,6 +51,9 @@ const ISOLATED = [
   ...filesWithFakeClock(),
 ];
 
+/** Three whole machines need both cores, and would starve the mesh of another file. */
+const ALONE = ["test/deploy/servers/*.test.ts"];
+
 /** These take minutes. If they started last, they would keep running after all other files have finished. */
 const SLOWEST =
   /\/test\/(install\/installed-package|languages\/python|compatibility\/.*\.long|proxies\/(python|typescript))\./;
@@ -87,11 +90,12 @@ export default defineConfig({
         test: {
           name: "together",
           include: ["test/**/*.test.ts"],
-          exclude: ISOLATED,
+          exclude: [...ISOLATED, ...ALONE],
           isolate: false,
         },
       },
       { extends: true, test: { name: "apart", include: ISOLATED } },
+      { extends: true, test: { name: "alone", include: ALONE, sequence: { groupOrder: 1 } } },
     ],
   },
 });
