@@ -17,11 +17,15 @@ import {
   isPrefetched,
   UNSTARTED,
 } from "../../contract/worker-protocol.js";
+import { frameworkOf } from "../../contract/jobs.js";
 import { suspensionProblem } from "./step-rules.js";
 import type { Suspension } from "../../gen/mesh/v1/steps.js";
 
 /** The cause recorded when the leader releases tasks before the lease has expired. */
 export const PROCESS_EXITED = "the worker's process exited or closed all its connections";
+
+/** A BullMQ job may be allowed many stalls, so its delay doubles only after this many. */
+const STALLS_PER_DOUBLING = 20;
 
 const LOST_IN_SHUTDOWN = "the worker was killed or lost while it was shutting down";
 
@@ -143,9 +147,13 @@ export function endingOfLoss(
   const losses = running.assignment.losses + (loss === "gone" ? 1 : 0);
   const lapses = running.assignment.lapses + (loss === "lapsed" ? 1 : 0);
   const { maxLosses, maxLapses } = rules.losses;
-  if (losses < maxLosses && lapses < maxLapses) {
+  // BullMQ's next worker applies the application's `maxStalledCount` before it runs the job.
+  const isBullmq = frameworkOf(running.assignment) === "bullmq";
+  if (isBullmq || (losses < maxLosses && lapses < maxLapses)) {
     const reason = loss === "gone" ? AttemptOutcome.LOST : AttemptOutcome.LAPSED;
-    const delayMs = lossDelayMs(losses + lapses, rules.losses);
+    const count = losses + lapses;
+    const step = isBullmq ? 1 + Math.ceil((count - 1) / STALLS_PER_DOUBLING) : count;
+    const delayMs = lossDelayMs(step, rules.losses);
     return release(running, reason, cause, delayMs === 0 ? 0 : rules.nowMs + delayMs);
   }
   const message =

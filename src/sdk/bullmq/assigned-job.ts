@@ -3,6 +3,7 @@ import type { WorkerOptions } from "bullmq";
 import { TaskState } from "../../gen/mesh/v1/task.js";
 import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
 import { hasOldParent } from "./adoption.js";
+import { exists } from "./changes.js";
 import { failedChildOf } from "./dependencies.js";
 import type { StoredState } from "./held-job.js";
 import {
@@ -11,9 +12,15 @@ import {
   decodeEnvelope,
   ENVELOPE_VERSION,
   type Job,
+  stallsOf,
   UNNAMED_WORKER,
+  writeChanges,
 } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
+
+/** Half of the attempts that a task's history keeps. */
+const LONG_HISTORY = 10;
+const MAX_SAVED_STALLS = 10_000;
 
 export function assignedJob(queue: MeshQueue, assignment: TaskAssignment): Job {
   const { taskId, fence, dataJson, createdAtMs = Date.now() } = assignment;
@@ -40,6 +47,9 @@ export async function readStoredState(
   if (job?.task.fence !== fence)
     throw new Error(`task ${taskId} is no longer assigned to this worker`);
   if (hasOldParent(job)) await queue.adoption.adopt(job);
+  const stalls = stallsOf(job).slice(-MAX_SAVED_STALLS);
+  if (job.task.history.length >= LONG_HISTORY && stalls.at(-1) !== job.changes.stalls?.at(-1))
+    await queue.transact(writeChanges(ref, { stalls }), { conditions: [exists(ref)] });
   const attempts = attemptsOf(job);
   const newFailure =
     (failedChild?.revision ?? 0) > (attempts.failedForChild ?? 0) ? failedChild : undefined;

@@ -12,6 +12,7 @@ import { Limiter } from "./limiter.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { MetricsRecorder } from "./metrics.js";
 import { readableName } from "./names.js";
+import { numberOf, textOf } from "./options.js";
 
 /**
  * Matches the tokens of BullMQ's worker loop. That loop fetches again as soon as a slot is free, so its slots
@@ -22,7 +23,7 @@ const MIN_LEASE_MS = 5_000;
 /** How long BullMQ's loop waits for a pending task to arrive, and how often it checks that the queue still has one. */
 const FETCH_TIMEOUT_MS = 2_000;
 const RECHECK_MS = 50;
-/** How long a job that has finished waits for the task that takes its slot. */
+/** How long a job that has finished waits for the task that takes its slot, before it checks that one is coming. */
 const SUCCESSOR_WAIT_MS = 20;
 const MAX_STALLED_IDS = 1_000;
 
@@ -37,6 +38,7 @@ type Prepared = readonly [stored?: StoredState | undefined, waitMs?: number | un
 export class Consumer implements Holder {
   /** Follows the worker's `concurrency`, which BullMQ does not pass to its backend when it changes. */
   concurrency: number;
+  readonly options: WorkerOptions;
   readonly ready: Promise<void>;
   readonly #queue: MeshQueue;
   readonly #intake: Intake;
@@ -57,18 +59,21 @@ export class Consumer implements Holder {
 
   constructor(
     queue: MeshQueue,
-    readonly options: WorkerOptions,
+    options: WorkerOptions,
     readonly onError: (error: Error) => void,
   ) {
     this.#queue = queue;
-    const { name = "", concurrency = 1, limiter, lockDuration = 0, stalledInterval = 0 } = options;
+    const { name, concurrency = 1, limiter, stalledInterval = 0 } = options;
+    const lockDuration = numberOf(options.lockDuration) ?? 0;
+    this.options = { ...options, lockDuration };
     this.concurrency = concurrency;
-    this.#limiter = limiter && new Limiter(queue, limiter);
+    this.#limiter =
+      limiter && numberOf(limiter.max) !== undefined ? new Limiter(queue, limiter) : undefined;
     const lockMs = Math.ceil(lockDuration + stalledInterval) || 0;
     this.#intake = new Intake(queue.session, {
       queue: queue.meshName,
       type: queue.taskType,
-      name: readableName(name) ?? UNNAMED_WORKER,
+      name: readableName(textOf(name || "")) ?? UNNAMED_WORKER,
       leaseMs: Math.min(Math.max(MIN_LEASE_MS, lockMs), LEASE_LIMITS.maxMs),
       onError,
     });
@@ -119,15 +124,15 @@ export class Consumer implements Holder {
   }
 
   /** Returns the job that takes the slot of one that has just ended. Otherwise BullMQ makes its own fetch. */
-  async fetchNext({ token, isAutomatic }: HeldJob): Promise<Fetched | undefined> {
+  async fetchNext({ token, isAutomatic, attempt: ended }: HeldJob): Promise<Fetched | undefined> {
     if (!isAutomatic)
       return this.fetch(token).then((fetched) =>
         fetched[0] === null && fetched[2] === 0 ? undefined : fetched,
       );
     const intake = this.#intake;
-    if (this.#hasBacklog && !intake.hasTask)
-      await intake.whilePulling(() => intake.waitForTask(SUCCESSOR_WAIT_MS));
-    const attempt = intake.start();
+    let attempt = intake.start();
+    if (attempt === undefined && (ended.leftBacklog || this.#hasBacklog))
+      attempt = await intake.whilePulling(() => this.#startSuccessor());
     if (attempt === undefined) intake.pauseUnlessPulled();
     return attempt && this.#begin(attempt, token);
   }
@@ -165,7 +170,7 @@ export class Consumer implements Holder {
   }
 
   recordMetric(outcome: "completed" | "failed", atMs: number): Promise<unknown> | undefined {
-    const maxMinutes = this.options.metrics?.maxDataPoints;
+    const maxMinutes = numberOf(this.options.metrics?.maxDataPoints);
     if (!maxMinutes) return undefined;
     this.#metrics[outcome] ??= new MetricsRecorder(this.#queue, outcome, maxMinutes);
     return this.#metrics[outcome].record(atMs);
@@ -206,20 +211,46 @@ export class Consumer implements Holder {
       if (this.#hasBacklog) await intake.waitForTask(RECHECK_MS);
       if (isDone()) break;
       let limitedForMs = 0;
-      const check = this.#queue.status(intake.workerId).then((status) => {
-        ({ limitedForMs } = status);
-        const active = [...this.#held].filter((held) => held.isHeld() && !held.isEnding);
-        // BullMQ's loop starts the jobs that it has fetched only after this returns.
-        const mayWait = !this.#isAutomatic || this.#held.size === 0;
-        this.#hasBacklog =
-          (mayWait && status.workerTasks > active.length) ||
-          (status.pending !== 0 && !status.paused && !status.isMaxed && limitedForMs === 0);
-      });
+      // BullMQ's loop starts the jobs that it has fetched only after this returns.
+      const mayWait = (): boolean => !this.#isAutomatic || this.#held.size === 0;
+      const check = this.#checkBacklog(mayWait).then((ms) => (limitedForMs = ms));
       await intake.waitForTask(timeoutMs, check);
       if (!this.#isAutomatic && !isDone()) await check;
       if (!isDone() && !this.#hasBacklog) return limitedForMs;
     }
     return 0;
+  }
+
+  /** On Redis, a job's successor is active before the worker emits "completed", whose listeners may change the worker. */
+  async #startSuccessor(): Promise<Attempt | undefined> {
+    const intake = this.#intake;
+    const deadlineMs = monotonicMs() + FETCH_TIMEOUT_MS;
+    const isWaiting = (): boolean =>
+      this.#hasBacklog && !intake.hasTask && !intake.isPaused && monotonicMs() < deadlineMs;
+    this.#hasBacklog = true;
+    while (isWaiting()) {
+      await intake.waitForTask(SUCCESSOR_WAIT_MS);
+      if (!isWaiting()) break;
+      const check = this.#checkBacklog(() => true);
+      await intake.waitForTask(FETCH_TIMEOUT_MS, check);
+    }
+    return intake.start();
+  }
+
+  /**
+   * Reads whether the queue has a job that may start.
+   * @param countsAssigned whether a task that is on its way to this worker counts
+   * @returns how long the global rate limit stays reached
+   */
+  async #checkBacklog(countsAssigned: () => boolean): Promise<number> {
+    const { workerTasks, pending, paused, isMaxed, limitedForMs } = await this.#queue.status(
+      this.#intake.workerId,
+    );
+    const active = [...this.#held].filter((held) => held.isHeld() && !held.isEnding);
+    this.#hasBacklog =
+      (countsAssigned() && workerTasks > active.length) ||
+      (pending !== 0 && !paused && !isMaxed && limitedForMs === 0);
+    return limitedForMs;
   }
 
   /** Makes an assigned task an active job. Returns undefined if it had to be handed back. */
@@ -247,7 +278,7 @@ export class Consumer implements Holder {
     queue.held.set(job.id, held);
     const active = queue.publish({ event: "active", jobId: job.id, prev: "waiting" });
     queue.transact([active], {}, true).catch(() => undefined);
-    if (this.options.name !== undefined) job.processedBy = this.options.name;
+    if (this.options.name) job.processedBy = textOf(this.options.name);
     return [job, job.id, 0, 0];
   }
 

@@ -27,6 +27,7 @@ import {
 import { checkedDelay, type Draft, type Job, writeChanges } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { COUNTER_KEY, keyOf } from "./names.js";
+import { isEnabled, numberOf, textOf } from "./options.js";
 
 type Options = NonNullable<JobsOptions["deduplication"]>;
 
@@ -46,9 +47,9 @@ export class Claim {
   readonly #follower: TaskRef;
 
   /** @param isKey `id` is already in the form of `keyOf` */
-  constructor(queue: MeshQueue, id: string, isKey = false) {
+  constructor(queue: MeshQueue, id: string | number, isKey = false) {
     const { meshName } = queue;
-    const key = isKey ? id : keyOf(id);
+    const key = isKey ? textOf(id) : keyOf(id);
     this.#queue = queue;
     this.variable = variableRef(meshName, `claim/${key}`);
     this.owner = taskRef(meshName, { link: this.variable.key });
@@ -68,31 +69,38 @@ export class Claim {
    * @param tag reported with the ID of the job that it duplicates
    */
   add(draft: Draft, options: Options, tag: number): Change[] {
-    const { id, ttl = 0, extend = false, keepLastIfActive = false } = options;
+    const ttl = numberOf(options.ttl) ?? 0;
+    const extend = isEnabled(options.extend);
+    const keepLastIfActive = isEnabled(options.keepLastIfActive);
     // BullMQ neither replaces nor reschedules a job for the parent of a flow.
     const isPlain = draft.envelope.hasChildren !== true;
-    const replace = isPlain && options.replace === true;
+    const replace = isPlain && isEnabled(options.replace);
     const ttlMs = ttl > 0 && !keepLastIfActive ? Math.ceil(ttl) : undefined;
     const queue = this.#queue.meshName;
     const delayedOwner = inState(this.owner, TaskState.DELAYED);
     const deduplicated = (
       jobId: Draft["eventId"],
       deduplicatedJobId: Draft["eventId"],
-    ): JobEvent => ({ event: "deduplicated", jobId, deduplicationId: id, deduplicatedJobId });
-    const dropped = [
-      publish(queue, [deduplicated(FROM_MESH.subjectId, draft.eventId)], this.owner),
-      report(tag, this.owner),
+    ): JobEvent => ({
+      event: "deduplicated",
+      jobId,
+      deduplicationId: textOf(options.id),
+      deduplicatedJobId,
+    });
+    const droppedFor = ({ owner }: Claim): Change[] => [
+      publish(queue, [deduplicated(FROM_MESH.subjectId, draft.eventId)], owner),
+      report(tag, owner),
     ];
-    // The mesh can also finish a job without BullMQ, such as one that is cancelled or crashes its workers.
-    const hasFinished = not(exists(inState(this.owner, ...UNFINISHED)));
-    const changes = [
-      when([isSet(this.variable, { permanent: true }), hasFinished], ...this.#delete()),
-    ];
+    const dropped = droppedFor(this);
+    const changes = [this.#freeIfFinished()];
+    const [, twin] = replace || keepLastIfActive ? [] : claimsOf(this.#queue, options.id);
+    if (twin !== undefined)
+      changes.push(twin.#freeIfFinished(), stopWhen([isSet(twin.variable)], ...droppedFor(twin)));
     if (keepLastIfActive) {
       const { opts, name } = draft.envelope;
       const notice = JSON.stringify([{ event: "added", jobId: FROM_MESH.subjectId, name }]);
       const delayMs = checkedDelay(opts.delay ?? 0);
-      const placement = parked({ delayMs, front: opts.lifo === true, notice });
+      const placement = parked({ delayMs, front: isEnabled(opts.lifo), notice });
       changes.push(
         stopWhen(
           [exists(inState(this.owner, TaskState.RUNNING))],
@@ -105,7 +113,7 @@ export class Claim {
       );
     }
     if (!replace && extend && ttl > 0) dropped.unshift(this.link(this.owner, ttlMs));
-    if (isPlain && !replace && options.reschedule === true) {
+    if (isPlain && !replace && isEnabled(options.reschedule)) {
       const { dueAtMs, envelope } = draft;
       const delayed = { event: "delayed", jobId: FROM_MESH.subjectId, delay: dueAtMs };
       dropped.push(
@@ -158,9 +166,21 @@ export class Claim {
     return when([isSet(this.variable, { linksTo: jobId })], ...this.#delete());
   }
 
+  /** The mesh can also finish a job without BullMQ, such as one that is cancelled. */
+  #freeIfFinished(): Change {
+    const hasFinished = not(exists(inState(this.owner, ...UNFINISHED)));
+    return when([isSet(this.variable, { permanent: true }), hasFinished], ...this.#delete());
+  }
+
   #delete(): Change[] {
     return [write(this.variable), deleteTask(this.#follower), write(this.#followerVariable)];
   }
+}
+
+/** A number and its text are one ID, but the stored format gives them different keys. The given form comes first. */
+function claimsOf(queue: MeshQueue, id: string | number): Claim[] {
+  const twin = typeof id === "number" ? String(id) : Number(id);
+  return (String(twin) === String(id) ? [id, twin] : [id]).map((form) => new Claim(queue, form));
 }
 
 export function claimOf(queue: MeshQueue, { envelope }: Job): Claim | undefined {
@@ -169,7 +189,10 @@ export function claimOf(queue: MeshQueue, { envelope }: Job): Claim | undefined 
 }
 
 export async function ownerIdOf(queue: MeshQueue, id: string): Promise<string | null> {
-  return (await queue.readText(new Claim(queue, id).variable))?.value ?? null;
+  const owners = await Promise.all(
+    claimsOf(queue, id).map(({ variable }) => queue.readText(variable)),
+  );
+  return owners.find((owner) => owner !== undefined)?.value ?? null;
 }
 
 /**
@@ -177,9 +200,10 @@ export async function ownerIdOf(queue: MeshQueue, id: string): Promise<string | 
  * @param linksTo the job that must hold it
  */
 export async function releaseId(queue: MeshQueue, id: string, linksTo?: string): Promise<boolean> {
-  const { variable } = new Claim(queue, id);
-  return (await queue.transact([write(variable)], { conditions: [isSet(variable, { linksTo })] }))
-    .applied;
+  const releases = claimsOf(queue, id).map(({ variable }) =>
+    queue.transact([write(variable)], { conditions: [isSet(variable, { linksTo })] }),
+  );
+  return (await Promise.all(releases)).some(({ applied }) => applied);
 }
 
 export function releaseClaim(queue: MeshQueue, job: Job): Change[] {

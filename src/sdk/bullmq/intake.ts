@@ -36,6 +36,8 @@ export interface IntakeOptions {
 
 export interface Attempt {
   readonly assignment: TaskAssignment;
+  /** Whether other tasks were pending when the attempt ended. */
+  leftBacklog: boolean;
   /** False once the attempt has ended or the mesh has revoked it. */
   readonly isHeld: () => boolean;
   /** Returns the task to its queue, and resolves once the attempt has ended. Transactions end it in any other way. */
@@ -83,6 +85,10 @@ export class Intake {
     this.#reportsErrorsFromMs = performance.now() + session.timeoutMs;
     this.attached = new Promise((resolve) => (this.#onAttached = resolve));
     this.#opened = this.#open(session).catch((error: unknown) => options.onError(error as Error));
+  }
+
+  get isPaused(): boolean {
+    return this.#capacity.isPaused;
   }
 
   get hasTask(): boolean {
@@ -280,6 +286,7 @@ export class Intake {
     });
     return {
       assignment,
+      leftBacklog: false,
       isHeld: () => isHeld,
       handBack: (reason, lost) => {
         if (!isHeld) return Promise.resolve();

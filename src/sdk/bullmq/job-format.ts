@@ -13,6 +13,7 @@ import { requirePresent } from "../../rpc/calls/responses.js";
 import { type JobEvent, variableRef, writeJson } from "./changes.js";
 import { unsupported } from "./errors.js";
 import { keyOf, taskTypeOf } from "./names.js";
+import { numberOf, textOf } from "./options.js";
 
 export const CHANGES_PREFIX = "job/";
 /** The default worker name. */
@@ -88,6 +89,8 @@ export interface JobChanges {
   parent?: Parent | null;
   /** Why the job's next attempt fails without being processed. */
   failure?: string;
+  /** The fences of stalled attempts, saved before the task's history drops them. */
+  stalls?: readonly number[];
 }
 
 export interface Job extends Pick<
@@ -187,7 +190,7 @@ export function jobKeyOf(jobId: string): string {
 export function checkedDelay(delayMs: number): number {
   if (delayMs >= SUBMISSION_LIMITS.aheadMs)
     throw unsupported("a delay of over ten years", "use a shorter one");
-  return Math.max(0, Math.ceil(delayMs) || 0);
+  return Math.max(0, Math.ceil(numberOf(delayMs) ?? 0));
 }
 
 /**
@@ -240,14 +243,21 @@ export function parentOf({ envelope, changes }: Job): Parent | undefined {
 }
 
 export function priorityOf({ envelope, changes }: Job): number {
-  return changes.priority ?? envelope.opts.priority ?? 0;
+  return numberOf(changes.priority ?? envelope.opts.priority) ?? 0;
 }
 
-export function countStalls({ task }: Job, afterFence = 0): number {
-  return task.history.filter(
+/** The fences of the attempts that stalled, oldest first. */
+export function stallsOf({ task, changes: { stalls = [] } }: Job): number[] {
+  const savedUpTo = stalls.at(-1) ?? 0;
+  const recent = task.history.filter(
     ({ outcome, fence }) =>
-      fence > afterFence && (outcome === AttemptOutcome.LOST || outcome === AttemptOutcome.LAPSED),
-  ).length;
+      fence > savedUpTo && (outcome === AttemptOutcome.LOST || outcome === AttemptOutcome.LAPSED),
+  );
+  return [...stalls, ...recent.map(({ fence }) => fence)];
+}
+
+export function countStalls(job: Job, afterFence = 0): number {
+  return stallsOf(job).filter((fence) => fence > afterFence).length;
 }
 
 /** Returns the stored counters plus the attempts that the mesh has recorded since. */
@@ -285,6 +295,7 @@ export function jobJsonOf(job: Job): JobJson {
     (task.error === undefined && task.history.at(-1)?.outcome !== AttemptOutcome.SUSPENDED);
   const hasStart =
     state === TaskState.RUNNING || isFinished(job) || !wasRetried || countStalls(job) > 0;
+  const deduplicationId = opts.deduplication?.id && textOf(opts.deduplication.id);
   // BullMQ's type does not allow the undefined values that its own backends return.
   return {
     id: job.id,
@@ -294,7 +305,7 @@ export function jobJsonOf(job: Job): JobJson {
       trace === undefined ? opts : { ...opts, telemetry: { ...opts.telemetry, metadata: trace } },
     timestamp: envelope.timestamp,
     // BullMQ resets the delay when a job becomes due.
-    delay: isWaiting ? (changes.delay ?? opts.delay ?? 0) : 0,
+    delay: isWaiting ? Math.trunc(numberOf(changes.delay ?? opts.delay) ?? 0) : 0,
     priority: priorityOf(job),
     progress: changes.progress ?? 0,
     attemptsMade: made,
@@ -309,8 +320,8 @@ export function jobJsonOf(job: Job): JobJson {
     parent: stored && parent,
     parentKey: parent.id && `${parent.queueKey}:${parent.id}`,
     repeatJobKey: envelope.scheduler,
-    deduplicationId: opts.deduplication?.id,
-    debounceId: opts.deduplication?.id,
+    deduplicationId,
+    debounceId: deduplicationId,
     deferredFailure: changes.failure,
   } as JobJson;
 }

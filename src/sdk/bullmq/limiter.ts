@@ -6,7 +6,7 @@ import type { MeshQueue } from "./mesh-queue.js";
 const KEY = "limiter";
 
 export function isWindowFull(queue: MeshQueue, max: number): Condition {
-  return isSet(queue.variable(KEY), { atLeast: Math.ceil(max) });
+  return isSet(queue.variable(KEY), { atLeast: Math.min(Math.ceil(max), Number.MAX_SAFE_INTEGER) });
 }
 
 export class Limiter {

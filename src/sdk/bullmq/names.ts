@@ -15,7 +15,7 @@ const MAX_KEY_LENGTH = 200;
 const DIGITS = "0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 const NUMBER_LENGTH = 10;
 
-function digestOf(text: string): Buffer {
+function digestOf(text: string | number): Buffer {
   return createHash("sha256").update(JSON.stringify(text)).digest();
 }
 
@@ -41,8 +41,9 @@ export function taskTypeOf(meshQueue: string): string {
 }
 
 /** Converts an application's ID to a form that is valid in any mesh key. */
-export function keyOf(id: string): string {
-  const fits = id.length <= MAX_KEY_LENGTH && isPlain(id) && !id.startsWith("#");
+export function keyOf(id: string | number): string {
+  const fits =
+    typeof id === "string" && id.length <= MAX_KEY_LENGTH && isPlain(id) && !id.startsWith("#");
   return fits ? id : `#${digestOf(id).toString("base64url")}`;
 }
 

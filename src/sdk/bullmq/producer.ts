@@ -1,5 +1,5 @@
 // Adds jobs and flows. Each call is one transaction, in which the mesh also numbers the jobs and detects duplicates.
-import type { JobJson, JobsOptions, ParentKeyOpts } from "bullmq";
+import type { JobJson, ParentKeyOpts } from "bullmq";
 import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
 import { TaskState } from "../../gen/mesh/v1/task.js";
 import type { Change, Placement, TransactionResult } from "../../gen/mesh/v1/transaction.js";
@@ -28,7 +28,7 @@ import {
 } from "./changes.js";
 import { Claim } from "./deduplication.js";
 import { parentageOf, parentRef } from "./dependencies.js";
-import { missingParent, parentNotReplaceable, unsupported } from "./errors.js";
+import { missingParent, parentNotReplaceable } from "./errors.js";
 import {
   checkedDelay,
   type Draft,
@@ -40,6 +40,7 @@ import {
 } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { COUNTER_KEY } from "./names.js";
+import { checkOptions, isEnabled, numberOf } from "./options.js";
 import { hasCode } from "./session.js";
 
 /** What the mesh reports about the job at one position, if it does not add it. */
@@ -51,39 +52,6 @@ const NO_TASK_ID = "0".repeat(26);
 /** Text can take more bytes than characters. */
 const MAX_TRANSACTION_WEIGHT = TRANSACTION_LIMITS.bytes / 2;
 
-const JOB_OPTIONS = new Set<string>([
-  "attempts",
-  "backoff",
-  "continueParentOnFailure",
-  "deduplication",
-  "delay",
-  "failParentOnFailure",
-  "ignoreDependencyOnFailure",
-  "jobId",
-  "keepLogs",
-  "lifo",
-  "parent",
-  "prevMillis",
-  "priority",
-  "removeDependencyOnFailure",
-  "removeOnComplete",
-  "removeOnFail",
-  "repeat",
-  "repeatJobKey",
-  "sizeLimit",
-  "stackTraceLimit",
-  "telemetry",
-  "timestamp",
-]);
-const DEDUPLICATION_OPTIONS = new Set<string>([
-  "extend",
-  "id",
-  "keepLastIfActive",
-  "replace",
-  "reschedule",
-  "ttl",
-]);
-
 const newTaskId = createTaskIdGenerator();
 
 export interface NewJob {
@@ -91,20 +59,6 @@ export interface NewJob {
   readonly job: JobJson;
   readonly jobId: string | undefined;
   readonly parentKeyOpts?: ParentKeyOpts | undefined;
-}
-
-/** Throws for options that the backend would otherwise ignore. */
-export function checkOptions(opts: JobsOptions): void {
-  const check = (options: object, known: ReadonlySet<string>, prefix: string): void => {
-    for (const [name, value] of Object.entries(options))
-      if (value !== undefined && !known.has(name))
-        throw unsupported(`the option ${prefix}${name}`, "remove it");
-  };
-  check(opts, JOB_OPTIONS, "");
-  const { externalIdLength } = TRANSACTION_LIMITS;
-  if ((opts.jobId?.length ?? 0) > externalIdLength)
-    throw unsupported(`a jobId of over ${externalIdLength} characters`, "use a hash of it");
-  check(opts.deduplication ?? {}, DEDUPLICATION_OPTIONS, "deduplication.");
 }
 
 /** @param fields without an ID, the job gets the transaction's number */
@@ -126,7 +80,7 @@ export function draftOf(queue: MeshQueue, fields: Envelope, data: string): Draft
   };
 
   const jobId = id ?? FROM_MESH.number;
-  let placement = opts.lifo === true && rank === 0 ? atEnd(true) : undefined;
+  let placement = isEnabled(opts.lifo) && rank === 0 ? atEnd(true) : undefined;
   let event: JobEvent = { event: "waiting", jobId };
   if (hasChildren === true) {
     placement = awaitingChildren(delayMs);
@@ -140,6 +94,10 @@ export function draftOf(queue: MeshQueue, fields: Envelope, data: string): Draft
   return { envelope, ref, eventId: jobId, dueAtMs, changes, submit };
 }
 
+function customIdOf(jobId: string | number | undefined): string | undefined {
+  return (typeof jobId === "number" ? String(jobId) : jobId) || undefined;
+}
+
 /** The changes that add the job at `position` of its transaction. */
 function additionOf(
   { queue, job, jobId, parentKeyOpts }: NewJob,
@@ -147,15 +105,15 @@ function additionOf(
   flowKeys: ReadonlySet<string>,
 ): Change[] {
   checkOptions(job.opts);
-  // BullMQ passes on a number, although its types do not allow one.
-  const id = (typeof jobId === "number" ? String(jobId) : jobId) || undefined;
+  const id = customIdOf(jobId);
   const parent = job.parent && {
     ...job.parent,
     id: String(job.parent.id),
     childQueueKey: queue.qualifiedName,
     taskId: NO_TASK_ID,
   };
-  const { name, opts, timestamp, repeatJobKey: scheduler } = job;
+  const { name, opts, repeatJobKey: scheduler } = job;
+  const timestamp = Math.trunc(numberOf(job.timestamp) ?? Date.now());
   const hasChildren = parentKeyOpts?.addToWaitingChildren === true || undefined;
   const draft = draftOf(
     queue,
@@ -173,10 +131,9 @@ function additionOf(
   // BullMQ generates a UUID for each job of a flow that has no ID of its own.
   if (id !== undefined && (opts.jobId !== undefined || flowKeys.size === 0)) {
     // With `keepLastIfActive`, a job replaces the one that is parked behind the active owner.
-    const states =
-      opts.deduplication?.keepLastIfActive === true
-        ? VISIBLE_STATES
-        : [...VISIBLE_STATES, TaskState.PARKED];
+    const states = isEnabled(opts.deduplication?.keepLastIfActive)
+      ? VISIBLE_STATES
+      : [...VISIBLE_STATES, TaskState.PARKED];
     const existing = inState(queue.jobRef(id), ...states);
     const attach: Change[] = [];
     if (parent !== undefined && parentTask !== undefined) {
@@ -234,7 +191,7 @@ export async function addJobs(
   const parts = [{ jobs: [] as NewJob[], changes: [] as Change[], weight: 0, submissions: 0 }];
   for (const job of jobs) {
     let part = parts.at(-1) as (typeof parts)[number];
-    const submissions = job.job.opts.deduplication?.keepLastIfActive === true ? 2 : 1;
+    const submissions = isEnabled(job.job.opts.deduplication?.keepLastIfActive) ? 2 : 1;
     if (
       part.weight > MAX_TRANSACTION_WEIGHT ||
       part.submissions + submissions > TRANSACTION_LIMITS.submissions
@@ -277,7 +234,7 @@ function idsOf(
     if (byTag.has(tag + OUTCOME.missingParent)) return missingParent(job.parentKey ?? "", "addJob");
     ownNumber += 1;
     if (byTag.has(tag + OUTCOME.otherParent)) return parentNotReplaceable(job.parentKey ?? "");
-    return byTag.get(tag + OUTCOME.deduplicated) ?? (jobId || String(ownNumber));
+    return byTag.get(tag + OUTCOME.deduplicated) ?? customIdOf(jobId) ?? String(ownNumber);
   });
 }
 

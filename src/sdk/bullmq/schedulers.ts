@@ -4,6 +4,7 @@ import type { JobsOptions, RepeatableOptions } from "bullmq";
 import { SCHEDULER_PREFIX } from "../../contract/jobs.js";
 import { TaskState } from "../../gen/mesh/v1/task.js";
 import type { Change, Condition, VariableRef } from "../../gen/mesh/v1/transaction.js";
+import { monotonicMs, startTimer } from "../../worker/attempts/real-time.js";
 import {
   deleteTask,
   exists,
@@ -19,10 +20,13 @@ import { iterationExists, slotsBusy } from "./errors.js";
 import { isFinished, type Job } from "./job-format.js";
 import { type MeshQueue, prefixQuery, type Stored } from "./mesh-queue.js";
 import { COUNTER_KEY, keyOf } from "./names.js";
-import { checkOptions, draftOf } from "./producer.js";
+import { checkOptions, numberOf } from "./options.js";
+import { draftOf } from "./producer.js";
 
 /** How many later slots BullMQ tries if the next one already has a job. */
 const MAX_SLOTS = 32;
+/** How often an upsert checks whether a worker has added the next job. */
+const ADVANCE_POLL_MS = 20;
 
 export interface Scheduler {
   readonly id: string;
@@ -57,6 +61,12 @@ function nextInterval(
   nowMs: number,
 ): number {
   return nextAtMs + every >= nowMs ? nextAtMs + every : nextSlot(nowMs, every, offset ?? 0);
+}
+
+/** Whether the job has reached its scheduler's limit, so that its worker adds no other. */
+function isLast({ envelope }: Job): boolean {
+  const { repeat } = envelope.opts as { repeat?: { count?: number; limit?: number } };
+  return (repeat?.count ?? 0) >= (repeat?.limit ?? Infinity);
 }
 
 export function findScheduler(
@@ -96,7 +106,15 @@ export async function upsertScheduler(
   jobOptions: JobsOptions,
 ): Promise<[string, number]> {
   checkOptions(jobOptions);
-  const { id, repeat } = definition;
+  const { id } = definition;
+  const repeat = { ...definition.repeat };
+  for (const field of ["every", "offset"] as const)
+    if (repeat[field]) repeat[field] = numberOf(repeat[field]) ?? 0;
+  if (definition.repeat.every && !repeat.every)
+    throw new TypeError(
+      `every must be a number of milliseconds, but is ${definition.repeat.every}`,
+    );
+  const deadlineMs = monotonicMs() + queue.session.timeoutMs;
   const { every } = repeat;
   const nowMs = jobOptions.timestamp ?? Date.now();
   for (;;) {
@@ -112,6 +130,20 @@ export async function upsertScheduler(
       nextAtMs = Math.floor(
         isSameInterval ? (unstartedAtMs ?? nextInterval(old, nowMs)) : firstInterval(repeat, nowMs),
       );
+    } else if (old !== undefined && old.nextAtMs >= patternAtMs) {
+      // The occurrence can start during this call. Only BullMQ can compute the next, which the worker is about to add.
+      const isDue = patternAtMs <= Date.now();
+      if (
+        previous?.state === TaskState.RUNNING &&
+        !isLast(previous) &&
+        monotonicMs() < deadlineMs
+      ) {
+        await new Promise<void>((resolve) => startTimer(ADVANCE_POLL_MS, resolve));
+        continue;
+      }
+      // It must not run again, even if its job has been removed since.
+      const isSamePattern = old.repeat.pattern === repeat.pattern && old.repeat.tz === repeat.tz;
+      if (isSamePattern && isDue && nowMs < patternAtMs) nextAtMs = old.nextAtMs;
     }
     const offset = every ? repeat.offset || nextAtMs % every : 0;
     for (
@@ -140,7 +172,8 @@ export async function upsertScheduler(
     if (nextAtMs !== unstartedAtMs)
       conditions.push(not(exists(queue.jobRef(iterationId(id, nextAtMs)))));
     const changes = replaced === undefined ? [] : [deleteTask(replaced)];
-    if (await storeWithJob(queue, scheduler, stored, jobOptions, conditions, changes))
+    const options = every ? jobOptions : { ...jobOptions, prevMillis: nextAtMs };
+    if (await storeWithJob(queue, scheduler, stored, options, conditions, changes))
       return [iterationId(id, nextAtMs), Math.max(0, nextAtMs - nowMs)];
   }
 }
@@ -160,6 +193,7 @@ export async function advanceScheduler(
     const nextAtMs = old.repeat.every ? nextInterval(old, Date.now()) : patternAtMs;
     const jobId = iterationId(id, nextAtMs);
     if ((await queue.findJob(jobId)) !== undefined) {
+      if ((await findScheduler(queue, id))?.revision !== stored.revision) continue;
       await queue.transact([queue.publish({ event: "duplicated", jobId })]);
       return null;
     }

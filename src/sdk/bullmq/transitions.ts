@@ -26,6 +26,7 @@ import {
   publish,
   pushedBack,
   RELEASED,
+  report,
   when,
 } from "./changes.js";
 import { claimOf, releaseClaim } from "./deduplication.js";
@@ -51,6 +52,7 @@ import {
 } from "./job-format.js";
 import { isWindowFull } from "./limiter.js";
 import type { MeshQueue } from "./mesh-queue.js";
+import { isEnabled, numberOf } from "./options.js";
 
 /** With this token, BullMQ skips the check of the lock. */
 const ANY_TOKEN = "0";
@@ -59,6 +61,8 @@ const MAX_STACKTRACE_LENGTH = 200_000;
 const MAX_REASON_LENGTH = TRANSACTION_LIMITS.errorLength;
 /** How many jobs BullMQ removes at a time for their age. */
 const DEFAULT_AGE_LIMIT = 1_000;
+/** Reported if other jobs are waiting when a job finishes. */
+const BACKLOG_TAG = 0;
 const MAX_KEPT = 2 ** 32 - 1;
 
 export type KeepOption = boolean | number | KeepJobs | null | undefined;
@@ -204,7 +208,7 @@ export class Transitions {
   get #startsOtherJob(): boolean {
     const { job } = this.held;
     return (
-      parentOf(job) !== undefined || job.envelope.opts.deduplication?.keepLastIfActive === true
+      parentOf(job) !== undefined || isEnabled(job.envelope.opts.deduplication?.keepLastIfActive)
     );
   }
 
@@ -230,13 +234,14 @@ export class Transitions {
       keep ?? consumer.options[state === TaskState.DEAD ? "removeOnFail" : "removeOnComplete"];
     changes.push(...removalsOf(rule, this.#ref, state));
     if (state === TaskState.DEAD) changes.push(queue.publish(...events));
+    if (fetchNext) changes.push(when([hasTaskIn(TaskState.PENDING)], report(BACKLOG_TAG)));
     // The queue cannot be drained while this worker runs another job.
     if (consumer.runsOtherJob(this.held)) return changes;
     const isBusy = [hasTaskIn(TaskState.PENDING, TaskState.RUNNING)];
-    const { limiter } = consumer.options;
+    const max = numberOf(consumer.options.limiter?.max);
     // A worker that fetches also sees delayed jobs and its limiter.
     if (fetchNext) isBusy.push(hasTaskIn(TaskState.DELAYED));
-    if (fetchNext && limiter) isBusy.push(isWindowFull(queue, limiter.max));
+    if (fetchNext && max !== undefined) isBusy.push(isWindowFull(queue, max));
     changes.push(when(isBusy.map(not), queue.publish({ event: "drained" })));
     return changes;
   }
@@ -269,19 +274,29 @@ export class Transitions {
     const { id, task } = this.held.job;
     const { fence, startedAtMs = 0 } = task;
     const attempt = { taskId: task.id, fence, startedAtMs, outcome };
-    const { applied } = await this.held.end(
+    const { applied, reports } = await this.held.end(
       this.#queue.transact(changes, { attempt, ordered }, true),
     );
     if (!applied) throw missingLock(id, this.#command);
+    this.held.attempt.leftBacklog = reports.some(({ tag }) => tag === BACKLOG_TAG);
   }
 }
 
 /** Applies `removeOnComplete` or `removeOnFail` after a job has finished in `state`. */
 function removalsOf(keep: KeepOption, job: TaskRef, state: TaskState): Change[] {
-  const { count = -1, age, limit = DEFAULT_AGE_LIMIT } = ruleOf(keep);
+  const rule = ruleOf(keep);
+  const [count = -1, age, limit = DEFAULT_AGE_LIMIT] = [rule.count, rule.age, rule.limit].map(
+    numberOf,
+  );
   if (count === 0) return [deleteTask(inState(job, state))];
   const byAge =
-    age === undefined ? [] : [trim(state, limit, { ageMs: Math.max(0, Math.ceil(age * 1_000)) })];
+    age === undefined
+      ? []
+      : [
+          trim(state, limit, {
+            ageMs: Math.min(Math.max(0, Math.ceil(age * 1_000)), Number.MAX_SAFE_INTEGER),
+          }),
+        ];
   return count < 0
     ? byAge
     : [...byAge, trim(state, Infinity, { keep: Math.min(Math.floor(count), MAX_KEPT) })];
@@ -290,11 +305,14 @@ function removalsOf(keep: KeepOption, job: TaskRef, state: TaskState): Change[] 
 function ruleOf(keep: KeepOption): { count?: number; age?: number; limit?: number } {
   if (typeof keep === "number") return { count: keep };
   if (typeof keep === "object") return keep ?? {};
-  return keep === true ? { count: 0 } : {};
+  return keep ? { count: 0 } : {};
 }
 
 function trim(state: TaskState, max: number, rule: Partial<TrimChange>): Change {
-  const limit = Math.min(Math.max(1, max), TRANSACTION_LIMITS.trimmedTasks);
+  const limit = Math.min(
+    max < 0 ? Infinity : Math.max(1, Math.floor(max)),
+    TRANSACTION_LIMITS.trimmedTasks,
+  );
   return { kind: { $case: "trim", value: { state, limit, ...rule } } };
 }
 

@@ -97,12 +97,11 @@ describe("a program behaves the same on a mesh as on Redis", () => {
 
 describe("only on a mesh", () => {
   test.for<[string, (queue: TestQueue) => Promise<unknown>]>([
-    ["the option retries", (queue) => queue.add("a", {}, { retries: 3 } as object)],
     [
-      "the option deduplication.window",
+      "the option group of BullMQ Pro",
       (queue) =>
         queue.addBulk(
-          [{}, { deduplication: { id: "a", window: 1 } }].map((opts) => ({
+          [{}, { attempts: 1, group: { id: "a" } }].map((opts) => ({
             name: "a",
             data: {},
             opts,

@@ -1,4 +1,5 @@
 // Programs that once lost jobs or hung on a mesh. Each runs on Redis too, which confirms its expectations.
+import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Queue, QueueEvents } from "bullmq";
 import { afterAll, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
@@ -52,6 +53,77 @@ describe.for([
     await Promise.all([queue.remove("a"), queue.add("new", {}, { jobId: "a" })]);
 
     expect(namesOf(await queue.getJobs())).toEqual(["new"]);
+  });
+
+  test("a job stalls as often as maxStalledCount allows", async () => {
+    const queue = app.queue();
+    const { id = "" } = await queue.add("a", {});
+    const options = { maxStalledCount: 21, concurrency: 30, stalledInterval: 50, lockDuration: 50 };
+    const worker = app.worker(() => gate().opened, { ...options, skipLockRenewal: true });
+    const hasStalled = async () => ((await queue.getJob(id))?.stalledCounter ?? 0) > 21;
+    await waitFor("the job has used up its stalls", hasStalled, 120_000);
+    // On a busy machine, such a short lock can expire before the failure is stored.
+    await worker.close(true);
+    app.worker(() => gate().opened, { ...options, lockDuration: 30_000 });
+
+    await waitForCounts(queue, { failed: 1 });
+    expect((await queue.getJob(id))?.failedReason).toBe("job stalled more than allowable limit");
+  });
+
+  test("the next job is active before a listener lowers the concurrency", async () => {
+    const queue = app.queue();
+    const gates = range(12).map(gate);
+    const worker = app.worker(async ({ data }) => gates[data as number]?.opened, {
+      concurrency: 4,
+    });
+    await once(worker, "drained");
+    let started = 0;
+    worker.on("active", () => (started += 1));
+    await queue.addBulk(range(12).map((data) => ({ name: "a", data })));
+    await waitFor("every slot is taken", () => started === 4);
+
+    for (const index of range(7)) {
+      gates[index]?.open();
+      await once(worker, "completed");
+      if (index === 2) worker.concurrency = 2;
+      await expect.poll(() => started).toBe([5, 6, 7, 7, 7, 8, 9][index]);
+    }
+  });
+
+  test.for([false, true])(
+    "upserts that race with a scheduler's jobs run each once, with removeOnComplete %s",
+    async (removeOnComplete, { skip }) => {
+      skip(backend.mesh === undefined, "Redis has the same race, in a shorter window");
+      const started: unknown[] = [];
+      app.worker(({ id }) => Promise.resolve(started.push(id)));
+      const upsert = async (replica: number) => {
+        backend.select();
+        const queue = app.queue();
+        while (started.length < 5) {
+          // Each call begins just before an occurrence.
+          await sleep(1_000 - ((Date.now() + 10 + 5 * replica) % 1_000));
+          await queue.upsertJobScheduler(
+            "s",
+            { pattern: "* * * * * *" },
+            { opts: { removeOnComplete } },
+          );
+        }
+      };
+
+      await Promise.all(range(3).map(upsert));
+
+      expect(started).toEqual([...new Set(started)]);
+    },
+  );
+
+  test("a number and its text are the same deduplication ID", async () => {
+    const queue = app.queue();
+    for (const id of [7, "7", "8", 8])
+      await queue.add("a", {}, { deduplication: { id: id as string } });
+
+    expect(await queue.count()).toBe(2);
+    expect(await queue.getDeduplicationJobId("7")).toBe("1");
+    expect(await queue.removeDeduplicationKey("7")).toBe(1);
   });
 
   test("jobs that move to the front of one priority start in the order of their IDs", async () => {
