@@ -2,6 +2,7 @@
 // on it, to inject faults, and to record which backend methods BullMQ has called.
 import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";
+import { createRequire } from "node:module";
 import { setTimeout as sleep } from "node:timers/promises";
 import { createRedisBackend, setDefaultBackendFactory } from "bullmq";
 import { taskmeshBackend } from "../../../../src/sdk/bullmq/index.js";
@@ -9,6 +10,10 @@ import { plainEnvironment } from "../../../cli/built-cli.js";
 import { MeshProcess } from "../../../support/mesh-process.js";
 import { RedisServer } from "../../../support/redis-server.js";
 import { waitFor } from "../../../support/wait-for.js";
+
+/** The BullMQ objects of this process by kind, and all other processes. */
+export const ROLES = ["producer", "worker", "listener", "remote"] as const;
+export type Role = (typeof ROLES)[number];
 
 /** A process that runs remote.mjs. */
 export class Remote {
@@ -58,6 +63,8 @@ export class Backend {
   readonly #meshOptions: { readonly nodes: string[]; readonly timeoutMs: number } | undefined;
   readonly #remotes = new Map<string, Remote>();
 
+  #released: { readonly sdk: string; readonly roles: readonly Role[] } | undefined;
+
   private constructor(
     /** BullMQ's Redis, or the mesh's. */
     readonly redis: RedisServer,
@@ -80,16 +87,32 @@ export class Backend {
     return new Backend(redis, await MeshProcess.start({ nodes, config }));
   }
 
+  /** From now on, these roles use the SDK of the release that is built in `root`. */
+  async useRelease(root: string, roles: readonly Role[]): Promise<void> {
+    await this.kill();
+    this.#released = { sdk: `${root}/dist/sdk/bullmq/index.js`, roles };
+  }
+
   /** Makes this the backend of the BullMQ objects that are created from now on. */
   select(): void {
     const options = this.#meshOptions;
     const factory = options ? taskmeshBackend(options) : createRedisBackend;
-    setDefaultBackendFactory((...args) => this.#recording(factory(...args)));
+    const { sdk, roles = [] } = this.#released ?? {};
+    const load = createRequire(import.meta.url) as (file: string) => {
+      taskmeshBackend: typeof taskmeshBackend;
+    };
+    const released = options && sdk ? load(sdk).taskmeshBackend(options) : factory;
+    setDefaultBackendFactory((...args) => {
+      const { withBlockingConnection, blocking } = args[2] ?? {};
+      const role = withBlockingConnection ? "worker" : blocking ? "listener" : "producer";
+      return this.#recording((roles.includes(role) ? released : factory)(...args));
+    });
   }
 
   /** Returns the process with this role. It is reused, because starting one takes longer than most programs. */
   remote(role: string): Remote {
-    const settings = { connection: this.connection, mesh: this.#meshOptions };
+    const sdk = this.#released?.roles.includes("remote") ? this.#released.sdk : undefined;
+    const settings = { connection: this.connection, mesh: this.#meshOptions, sdk };
     const remote = this.#remotes.get(role) ?? new Remote(settings);
     this.#remotes.set(role, remote);
     return remote;

@@ -4,12 +4,20 @@ import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { Backend } from "./backends.js";
+import {
+  BUILD_TIMEOUT_MS,
+  buildRelease,
+  hasHistory,
+  RELEASES,
+} from "../../../compatibility/releases.js";
+import { Backend, ROLES } from "./backends.js";
 import { generateProgram, type Program } from "./generator.js";
 import { Interpreter, settle } from "./interpreter.js";
 import { firstDifference, Normalizer } from "./observations.js";
 
 const QUICK_SEEDS = 17;
+/** The SDKs of earlier releases cannot share a queue with this one. */
+const FIRST_MIXABLE_FORMAT = 5;
 const setting = (name: string) => process.env[`DIFF_${name}`];
 const listOf = (name: string) => setting(name)?.split(",") ?? [];
 const firstSeed = Number(setting("SEED") ?? 0);
@@ -59,9 +67,9 @@ async function* observe(program: Program, name: string, backend: Backend, epochM
 }
 
 /** Returns a report if the two backends differ. */
-async function compare(seed: number): Promise<string | undefined> {
+async function compare(seed: number, name = `seed${seed}`): Promise<string | undefined> {
   const program = generateProgram(seed, without);
-  const [name, epochMs] = [`seed${seed}`, Date.now()];
+  const epochMs = Date.now();
   const expected = [];
   for await (const observation of observe(program, name, reference, epochMs)) {
     if (Object.hasOwn(observation as object, "rejected")) {
@@ -137,4 +145,22 @@ if (["SEED", "SEEDS", "MINUTES", "WITHOUT"].every((name) => setting(name) === un
     expect(methods).toContain("addJob");
     expect(methods.filter((name) => !subject.calledMethods.has(name))).toEqual([]);
   });
+
+  // Each role runs alone on the release, and alone on this checkout.
+  const mixes = RELEASES.filter(
+    ({ formatVersion }) => formatVersion >= FIRST_MIXABLE_FORMAT,
+  ).flatMap((release) =>
+    ROLES.flatMap((role) => [[role], ROLES.filter((other) => other !== role)]).map(
+      (roles, seed) => ({ release, roles, seed }),
+    ),
+  );
+  test.runIf(hasHistory && !isSelfCheck).for(mixes)(
+    "program $seed behaves as on Redis with $roles on the SDK of format $release.formatVersion",
+    { timeout: BUILD_TIMEOUT_MS },
+    async ({ release, roles, seed }) => {
+      await subject.useRelease(await buildRelease(release), roles);
+      const failure = await compare(seed, `mixed${release.commit.slice(0, 8)}-${seed}`);
+      if (failure !== undefined) expect.fail(failure);
+    },
+  );
 }

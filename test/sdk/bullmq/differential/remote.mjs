@@ -3,9 +3,9 @@ import { subscribe } from "node:diagnostics_channel";
 import { setTimeout as sleep } from "node:timers/promises";
 import { FlowProducer, Queue, QueueEvents, setDefaultBackendFactory, Worker } from "bullmq";
 
-const { connection, mesh } = JSON.parse(process.argv[2] ?? "");
+const { connection, mesh, sdk = "taskmesh/bullmq" } = JSON.parse(process.argv[2] ?? "");
 if (mesh !== undefined) {
-  setDefaultBackendFactory((await import("taskmesh/bullmq")).taskmeshBackend(mesh));
+  setDefaultBackendFactory((await import(sdk)).taskmeshBackend(mesh));
 }
 
 /** @type {import("node:net").Socket[]} */
