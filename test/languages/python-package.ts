@@ -53,10 +53,15 @@ export class PythonPackage {
 
   /** Runs pytest with the oldest versions that the package allows of its dependencies. */
   async testWithOldestDependencies(args: readonly string[]): Promise<void> {
-    const target = path.join(ROOT, "oldest");
+    await this.run([...PYTEST, ...args], [await this.overlay("requirements-oldest.txt")]);
+  }
+
+  /** Installs a requirements file separately, and returns the variable that selects its versions. */
+  async overlay(requirements: string): Promise<string> {
+    const target = path.join(ROOT, "overlays", requirements);
     rmSync(target, { recursive: true, force: true });
-    await this.run([...INSTALL, "--target", target, "-r", "requirements-oldest.txt"]);
-    await this.run([...PYTEST, ...args], [`PYTHONPATH=${target}`]);
+    await this.run([...INSTALL, "--target", target, "-r", requirements]);
+    return `PYTHONPATH=${target}`;
   }
 
   /** Runs pytest against a new mesh that requires a token. */
