@@ -4,10 +4,12 @@ import json
 import os
 import signal
 import time
+import zlib
 from pathlib import Path
 
-from celery import Celery, Task
+from celery import Celery, Task, signals
 from celery.exceptions import Reject
+from celery.worker.request import Request
 from kombu import Exchange, Queue
 from kombu.common import Broadcast
 
@@ -84,6 +86,41 @@ def requeue(self):
 def crash(entry):
     write(entry)
     os.kill(os.getpid(), signal.SIGKILL)
+
+
+def settle_directly(task, app, consumer):
+    """A strategy that, like those for batches, announces requests without executing them."""
+
+    def receive(message, body, ack, reject, callbacks):
+        request = Request(message, on_ack=ack, on_reject=reject, app=app, task=task)
+        signals.task_received.send(sender=consumer, request=request)
+        owner, method = request.args
+        getattr({"request": request, "message": message}[owner], method)()
+
+    return receive
+
+
+@app.task(Strategy="shop:settle_directly")
+def settled(owner, method):
+    raise AssertionError("its strategy does not run it")
+
+
+class SecondChance(Request):
+    def on_failure(self, *args, **kwargs):
+        if not self.delivery_info["redelivered"]:
+            self.message.requeue()
+            self.acknowledged = True
+        super().on_failure(*args, **kwargs)
+
+
+@app.task(bind=True, acks_late=True, Request=SecondChance)
+def fails_first(self):
+    assert self.request.delivery_info["redelivered"]
+
+
+@app.task
+def digest(data):
+    return zlib.crc32(data.encode() if isinstance(data, str) else data)
 
 
 @app.task

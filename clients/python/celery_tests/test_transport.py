@@ -1,25 +1,33 @@
 """Runs shop.py with Celery's own workers. test/languages/celery.long.test.ts starts the mesh."""
 
+import asyncio
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
 import time
 import urllib.request
+import zlib
 from collections import Counter
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import kombu
 import pytest
 import redis
 import shop
-from celery import chord, group
+from celery import Celery, chord, group
+from kombu.common import Broadcast
+from kombu.exceptions import OperationalError
 
-from taskmesh import App, JobInfo, RefusedError, UnavailableError
+from taskmesh import App, JobInfo, RefusedError, Store, UnavailableError
+from taskmesh.celery.transport import celery_worker
 from taskmesh.gen.steps_pb2 import ListTaskStepsRequest
+from taskmesh.gen.transaction_pb2 import Transaction
 
 WAIT_SECONDS = 90
 TOKEN = os.environ["TASKMESH_TOKEN"]
@@ -156,6 +164,8 @@ def test_a_program_observes_the_same_on_both_brokers(site):
     assert get((add.s(1, 2) | add.s(3)).delay()) == 6
     assert get(group(add.s(n, n) for n in range(3)).delay()) == [0, 2, 4]
     assert get(chord([add.s(n, n) for n in range(5)], total.s()).delay()) == 20
+    large = chord([add.s("x" * 400_000, "") for _ in range(3)], add.s([]))
+    assert get(large.delay()) == ["x" * 400_000] * 3
     assert get(send("route", queue="build:large")) == "build:large"
     assert get(send("route", queue="orders", routing_key="order.eu.paid")) == "order.eu.paid"
     assert get(app.send_task("shop.missing")) == "NotRegistered"
@@ -293,10 +303,190 @@ def test_a_worker_rejects_a_queue_outside_its_token_and_continues(site):
     assert outcome_of(site.send("add", 1, 2, queue="mail")) == ("shop.add", "completed", None)
 
 
-@pytest.mark.parametrize("size", [1_100_000, 20_000_000])
-def test_an_oversized_message_names_the_setting(site, size):
-    with pytest.raises(RefusedError, match=r"limits\.bodyBytes"):
-        site.send("add", "x" * size, "")
+def test_whoever_acknowledges_or_rejects_a_message_decides_its_fate(site):
+    site.worker("--without-mingle")
+    expected = {
+        site.send("settled", "request", "acknowledge"): "completed",
+        site.send("settled", "request", "reject"): "dead",
+        site.send("settled", "message", "ack"): "completed",
+        site.send("settled", "message", "reject"): "dead",
+        site.send("fails_first"): "completed",
+    }
+    assert {result: outcome_of(result)[1] for result in expected} == expected
+
+
+def test_a_poison_task_does_not_kill_a_reserved_one(site):
+    poison, innocent = site.send("hold_late", "poison"), site.send("hold_late", "innocent")
+    for turn in range(1, 6):
+        eventually(lambda: task_of(poison).status == task_of(innocent).status == "pending")
+        # The second task must arrive behind the first.
+        http("PATCH", f"/tasks/{task_of(innocent).id}", {"delayMs": 3_600_000})
+        worker = site.worker("-Psolo", "--without-mingle")
+        site.wait_for(*["poison"] * turn)
+        http("PATCH", f"/tasks/{task_of(innocent).id}", {"delayMs": 0})
+        # Resetting the count of losses takes a delivery of its own.
+        eventually(lambda n=turn: len(task_of(innocent).history) >= n - 1 + (n - 1) // 2)
+        eventually(lambda: task_of(innocent).status == "running")
+        kill(worker)
+    assert outcome_of(poison)[1:] == ("dead", "NodeLost")
+    eventually(lambda: task_of(innocent).status == "pending")
+
+
+def test_a_worker_skips_a_long_series_of_reserved_tasks(site):
+    site.worker("-c1", "--prefetch-multiplier=1000", "--without-mingle")
+    site.send("hold", "first")
+    site.wait_for("first")
+    with ThreadPoolExecutor(8) as pool:
+        sent = list(pool.map(lambda _: site.app.send_task("shop.note", ["skipped"]), range(400)))
+    inspect = site.app.control.inspect(["w0@test"], timeout=WAIT_SECONDS)
+    eventually(lambda: len(inspect.reserved()["w0@test"]) == len(sent))
+    mesh.cancel_many(queue="celery", type="shop.note", status=["running"])
+    last = site.send("add", 1, 2)
+    eventually(lambda: len(inspect.reserved()["w0@test"]) > len(sent))
+    (site.folder / "first").touch()
+    assert outcome_of(last)[1] == "completed"
+    assert site.journal() == ["first"]
+
+
+def test_reserved_tasks_run_once_after_the_leader_freezes(site):
+    site.worker("-c1", "--prefetch-multiplier=20", "--without-mingle")
+    names = [f"task{number}" for number in range(10)]
+    sent = [site.send("hold", name) for name in names]
+    site.wait_for(names[0])
+    eventually(lambda: task_of(sent[-1]).status == "running")
+    leader = eventually(lambda: http("GET", "/cluster")["leader"])["id"]
+    http("POST", f"/chaos/nodes/{leader}", {"action": "freeze", "forMs": 3_000})
+    for name in names:
+        (site.folder / name).touch()
+        # Spreads the starts over the outage.
+        time.sleep(0.2)
+    assert {outcome_of(result)[1] for result in sent} == {"completed"}
+    assert sorted(site.journal()) == names
+
+
+def test_a_large_message_arrives_whole(site):
+    site.worker("-Psolo", "--without-mingle")
+    data, text = os.urandom(16 * 2**20), "é" * 300_000
+    assert site.send("digest", data, serializer="pickle").get(WAIT_SECONDS) == zlib.crc32(data)
+    delayed = site.send("digest", text, countdown=86_400)
+    assert (task_of(delayed).status, task_of(delayed).job.name) == ("scheduled", "shop.digest")
+    delayed.revoke()
+    assert outcome_of(delayed)[1] == "cancelled"
+    assert site.send("digest", text, countdown=1).get(WAIT_SECONDS) == zlib.crc32(text.encode())
+    with pytest.raises(RefusedError, match="32 MiB"):
+        site.send("digest", "x" * 2**25)
+
+
+def connect(prefix, url=None, **options):
+    options["global_keyprefix"] = prefix
+    return kombu.Connection(url or url_with(TOKEN), transport_options=options)
+
+
+def take(queue):
+    message = queue.get(timeout=WAIT_SECONDS)
+    message.ack()
+    return message.payload
+
+
+@pytest.mark.parametrize("is_redis", [True, False])
+def test_a_key_prefix_separates_queues_and_broadcasts(is_redis, redis_url):
+    with ExitStack() as stack:
+        prefixes, url = ["staging:", "production:", ""], redis_url if is_redis else None
+        brokers = [stack.enter_context(connect(prefix, url)) for prefix in prefixes]
+        queues = [broker.SimpleQueue("shared") for broker in brokers]
+        for index in (2, 1, 0):
+            queues[index].put(index)
+        assert [take(queue) for queue in queues] == [0, 1, 2]
+        queues = [broker.SimpleQueue(Broadcast("news", unique=True)) for broker in brokers]
+        for queue in queues:
+            with suppress(queue.Empty):
+                queue.get(timeout=0.2)
+        for index in (2, 1, 0):
+            queues[index].put(index)
+        assert [take(queue) for queue in queues] == [0, 1, 2]
+
+
+def test_a_key_prefix_keeps_the_messages_and_tokens_of_earlier_releases():
+    stored = {"body": "old", "content-type": "text/plain", "properties": {"delivery_info": {}}}
+    change = Store.submit_change("message", stored, queue="inherited", requires=["celery"])
+    mesh.store.transact(Transaction(queue="inherited", changes=[change]))
+    with connect("staging:") as broker:
+        assert take(broker.SimpleQueue("inherited")) == "old"
+    with connect("staging:", url_with(os.environ["TASKMESH_MAIL_TOKEN"])) as broker:
+        queue = broker.SimpleQueue("mail")
+        queue.put("new")
+        assert take(queue) == "new"
+
+
+def test_redis_options_are_honoured_or_reported(caplog):
+    with connect("", priority_steps=[0, 5], queue_order_strategy="priority") as broker:
+        queue = broker.SimpleQueue("steps")
+        for priority in (9, 4, 5, 1):
+            queue.put(priority, priority=priority)
+        assert [take(queue) for _ in range(4)] == [4, 1, 9, 5]
+    assert "queue_order_strategy has no effect" in caplog.text
+
+
+@pytest.mark.parametrize("worker_pid", [0, 1], ids=["client", "worker"])
+@pytest.mark.parametrize("size", [1, 2**20])
+def test_a_retried_publish_stores_one_message(monkeypatch, worker_pid, size):
+    transact, lost = Store._transact, []
+
+    async def lose_response(store, transaction):
+        result = await transact(store, transaction)
+        if transaction.changes[0].HasField("submit") and not lost:
+            lost.append(result)
+            raise UnavailableError("outcome_unknown", "the response was lost")
+        return result
+
+    monkeypatch.setattr(Store, "_transact", lose_response)
+    monkeypatch.setattr(celery_worker, "pid", worker_pid)
+    app = Celery(broker=url_with(TOKEN, "?global_keyprefix=my-"), set_as_current=False)
+    id = app.send_task("once", ["x" * size], queue="retried").id
+    assert lost
+    assert mesh.cancel_many(queue="my-retried", job_id=id, status=["pending", "scheduled"]) == 1
+
+
+def test_a_publish_is_not_retried_after_its_deadline(monkeypatch):
+    calls = []
+
+    async def stall(*_):
+        calls.append(None)
+        await asyncio.Event().wait()
+
+    eventually(lambda: kombu.Connection(url_with(TOKEN, "?timeout=1")).connect())
+    monkeypatch.setattr(Store, "_transact", stall)
+    monkeypatch.setattr(Store, "_query", stall)
+    with pytest.raises(OperationalError, match="within 1 s"):
+        Celery(broker=url_with(TOKEN, "?timeout=1"), set_as_current=False).send_task("late")
+    assert len(calls) == 1
+
+
+def test_a_publish_does_not_wait_for_nodes_that_refuse_connections():
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        url = f"taskmesh://127.0.0.1:{closed.getsockname()[1]}"
+        with pytest.raises(OperationalError, match="connection refused"):
+            Celery(broker=url, set_as_current=False).send_task("refused")
+
+
+def test_settings_switch_an_application_without_an_import(site):
+    (site.folder / "celeryconfig.py").write_text(
+        'broker_transport = "taskmesh.celery.transport:Transport"\n'
+        f"broker_url = result_backend = {url_with(TOKEN)!r}\n"
+    )
+    celery = [sys.executable, "-m", "celery", "--config", "celeryconfig"]
+    worker = [*celery, "worker", "-Psolo", "--without-mingle"]
+    site.processes.append(subprocess.Popen(worker, cwd=site.folder, process_group=0))
+
+    def run(*args):
+        command = [*celery, *args]
+        return subprocess.check_output(command, cwd=site.folder, text=True, timeout=WAIT_SECONDS)
+
+    id = run("call", "celery.accumulate", "--args=[7]").strip()
+    assert run("result", id).strip() == "[7]"
+    eventually(lambda: mesh.find(job_id=id, status="completed"))
+    assert mesh.handle(mesh.find(job_id=id).id).result() == "(7,)"
 
 
 def test_kombu_gets_requeues_and_purges_in_the_order_of_amqp():

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ..client.app import App
-from ..client.store import Subscription
+from ..client.store import Store, Subscription
 from ..errors import RefusedError, TaskmeshError, invalid, warn_once
 from ..gen.transaction_pb2 import Transaction
 from ..transport.forks import PerProcess
@@ -46,27 +46,30 @@ class LocalQueue:
 
 
 class Exchanges:
-    def __init__(self, app: App, control_queue: str) -> None:
+    def __init__(self, app: App, control_queue: str, key_prefix: str) -> None:
         self._store, self._queue = app.store, control_queue
+        self._key_prefix = key_prefix
         self.local: dict[str, LocalQueue] = {}
         self._subscription: Subscription | None = None
         self._lock = threading.Lock()
         #: Set if the subscription has ended while there were local queues.
         self.is_interrupted = False
 
-    def bind(self, exchange: str, binding: Binding, is_bound: bool = True) -> None:
-        key = _binding_prefix(exchange) + json.dumps(binding)
+    def bind(self, store: Store, exchange: str, binding: Binding, is_bound: bool = True) -> None:
+        key = _binding_prefix(self._scoped(exchange)) + json.dumps(binding)
         try:
-            self._store.set(self._queue, key, "1" if is_bound else None)
+            store.set(self._queue, key, "1" if is_bound else None)
         except RefusedError as error:
             # Routing by queue name needs no shared binding.
             if error.code != "forbidden":
                 raise
 
-    def bindings(self, exchange: str) -> list[Binding]:
-        prefix = _binding_prefix(exchange)
-        keys = self._store.scan(self._queue, prefix)
-        return [tuple(json.loads(key.removeprefix(prefix))) for key in keys]
+    def bindings(self, store: Store, exchange: str) -> list[Binding]:
+        # Earlier releases stored bindings without the key prefix.
+        for prefix in map(_binding_prefix, dict.fromkeys([self._scoped(exchange), exchange])):
+            if keys := store.scan(self._queue, prefix):
+                return [tuple(json.loads(key.removeprefix(prefix))) for key in keys]
+        return []
 
     def listen(self, queue: str, exchange: str, pattern: str) -> None:
         self.local.setdefault(queue, LocalQueue()).routes |= {(exchange, pattern)}
@@ -92,7 +95,7 @@ class Exchanges:
                 self._subscription = None
 
     def publish(self, exchange: str, routing_key: str, payload: str) -> Future[Any]:
-        text = f"{PREFIX}{json.dumps([exchange, routing_key])}\n{payload}"
+        text = f"{PREFIX}{json.dumps([self._scoped(exchange), routing_key])}\n{payload}"
         if len(text) > MAX_NOTICE_BYTES:
             rule = f"has {len(text)} bytes, but a broadcast, event or reply can have 1 MiB"
             raise invalid("message", f"{rule}: pass a reference")
@@ -102,6 +105,10 @@ class Exchanges:
     def log_failure(self, sent: Future[Any]) -> None:
         if not sent.cancelled() and (error := sent.exception()):
             self._warn(error)
+
+    def _scoped(self, exchange: str) -> str:
+        """The default exchange carries only replies, whose routing keys are unique."""
+        return exchange and self._key_prefix + exchange
 
     def _warn(self, error: BaseException) -> None:
         if isinstance(error, TaskmeshError) and error.code == "forbidden":
@@ -118,7 +125,10 @@ class Exchanges:
         head, _, payload = text.partition("\n")
         exchange, key = json.loads(head.removeprefix(PREFIX))
         for queue in list(self.local.values()):
-            if any(exchange == name and re.match(pattern, key) for name, pattern in queue.routes):
+            if any(
+                exchange == self._scoped(name) and re.match(pattern, key)
+                for name, pattern in queue.routes
+            ):
                 queue.messages.append(payload)
                 queue.wake()
 
@@ -130,9 +140,9 @@ class Exchanges:
 
 
 @functools.cache
-def exchanges_of(app: App, control_queue: str) -> PerProcess[Exchanges]:
+def exchanges_of(app: App, control_queue: str, key_prefix: str) -> PerProcess[Exchanges]:
     """Connections share it, because one may consume a reply queue that another has declared."""
-    return PerProcess(lambda: Exchanges(app, control_queue))
+    return PerProcess(lambda: Exchanges(app, control_queue, key_prefix))
 
 
 def _binding_prefix(exchange: str) -> str:

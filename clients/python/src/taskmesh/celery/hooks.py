@@ -1,4 +1,4 @@
-"""Observes a Celery worker, because an acknowledgement does not reveal how a task finished."""
+"""Adds what an acknowledgement does not reveal: when a task starts, and how it finishes."""
 
 from __future__ import annotations
 
@@ -8,15 +8,20 @@ from collections.abc import Callable
 from typing import Any
 
 from celery import signals
+from celery.bootsteps import RUN
 from celery.exceptions import Ignore, Retry, TaskRevokedError, Terminated
 from kombu.utils.functional import maybe_list
+from vine import promise
 
 from ..errors import message_of
-from .transport import Channel, Message, Transport, celery_worker, unsettled
+from ..worker.consumer import HeldTask
+from .message import Message, unsettled
+from .transport import Channel, Transport, celery_worker
 
 MAX_RESULT_CHARACTERS = 1_024
 #: The mesh accepts 1,000 types from a worker, including the fallback.
 MAX_DECLARED_TYPES = 999
+RECONNECT_POLL_SECONDS = 0.05
 
 
 def install() -> None:
@@ -28,6 +33,7 @@ def install() -> None:
 
 def _on_worker_init(sender: Any, **_: Any) -> None:
     celery_worker.pid, celery_worker.name = os.getpid(), sender.hostname
+    celery_worker.controller = sender
     # Only such a name can also be that of an example handler on the nodes.
     names = [name for name in sender.app.tasks if name.replace("-", "").isalnum()]
     celery_worker.types = names[:MAX_DECLARED_TYPES]
@@ -70,20 +76,82 @@ def _extend_worker() -> None:
 
 
 def _on_received(request: Any, **_: Any) -> None:
-    if isinstance(request.message, Message) and request.message.task is not None:
-        request.message.is_observed = True
+    message = getattr(request, "message", None)
+    if isinstance(message, Message) and message.task is not None:
         request.__class__ = _observed(request.__class__)
+        _forward_verdicts(request, message)
+
+
+def _forward_verdicts(request: Any, message: Message) -> None:
+    """Celery passes them to kombu in a later turn of its event loop, which may have stopped."""
+    ack, reject = request.on_ack, request.on_reject
+
+    def on_ack(*args: Any) -> None:
+        ack(*args)
+        message.decide("ack")
+
+    def on_reject(logger: Any, errors: Any, requeue: bool = False) -> None:
+        reject(logger, errors, requeue)
+        message.decide("requeue" if requeue else "reject")
+
+    # A strategy may have replaced the consumer's promises with its own functions.
+    if isinstance(ack, promise) and isinstance(reject, promise):
+        request._on_ack, request._on_reject = on_ack, on_reject
 
 
 def _on_revoked(request: Any, expired: bool, terminated: bool, **_: Any) -> None:
     if message := unsettled.get((request.properties or {}).get("delivery_tag", "")):
         reason = "expired" if expired else "terminated" if terminated else "revoked"
-        message.settle().cancel("TaskRevokedError", reason)
+        _finish(message, lambda task: task.cancel("TaskRevokedError", reason))
 
 
 def _on_unknown(message: Any, name: str, **_: Any) -> None:
     if isinstance(message, Message) and message.task is not None:
-        message.settle().fail("NotRegistered", f"the worker has not imported the task {name}")
+        reason = f"the worker has not imported the task {name}"
+        _finish(message, lambda task: task.fail("NotRegistered", reason))
+
+
+def _finish(message: Message, outcome: Callable[[HeldTask], None]) -> None:
+    with message.awaiting_outcome():
+        message.outcome, message.is_running = outcome, False
+
+
+def _report_failure(exc_info: Any, task: HeldTask) -> None:
+    error = exc_info.exception
+    if type(error).__name__ == "ExceptionWithTraceback":
+        error = error.exc
+    if isinstance(error, Ignore):
+        task.complete()
+    else:
+        # A retry is a new message, so this one must not become a dead letter.
+        report = task.cancel if isinstance(error, Retry | Terminated) else task.fail
+        report(type(error).__name__, message_of(error), str(exc_info.traceback or ""))
+
+
+def _start_later(request: Any) -> None:
+    """The request keeps its slot, so the other reserved ones wait behind it."""
+    worker = celery_worker.controller
+
+    def start() -> None:
+        if worker.blueprint.state == RUN:
+            worker._process_task(request)
+
+    worker.timer.call_after(RECONNECT_POLL_SECONDS, start)
+
+
+def _free_slot() -> None:
+    """Releasing a slot starts the next request, so a series of skipped ones must not recurse."""
+    semaphore = celery_worker.controller.semaphore
+    if semaphore is None:
+        return
+    celery_worker.slots_to_free += 1
+    if celery_worker.slots_to_free == 1:
+        try:
+            while celery_worker.slots_to_free:
+                semaphore.release()
+                celery_worker.slots_to_free -= 1
+        finally:
+            celery_worker.slots_to_free = 0
 
 
 @functools.lru_cache(maxsize=1_024)
@@ -93,85 +161,77 @@ def _observed(base: Any) -> type:
 
     class Request(base):
         _is_interrupted = False
+        #: The prefork pool calls `on_accepted` after the task has started.
+        _is_accepted_before_start = False
 
         def execute_using_pool(self, pool: Any, **kwargs: Any) -> Any:
             task = self.message.task
-            # Only the prefork pool calls `on_accepted` after the task has started.
-            self._is_prefork = pool.uses_semaphore
-            self._skip_unless(task.is_owned)
-            if self._is_prefork and not self.task.acks_late:
-                # Its acknowledgement must be able to reach the mesh.
-                self._skip_unless(task.is_connected)
+            self._is_accepted_before_start = not pool.uses_semaphore
+            if pool.uses_semaphore:
+                # An early acknowledgement must be able to reach the mesh.
+                if task.is_owned and not (self.task.acks_late or task.is_connected):
+                    return _start_later(self)
+                if not self._admit(task.record_start):
+                    return _free_slot()
             return super().execute_using_pool(pool, **kwargs)
 
         def on_accepted(self, pid: int, time_accepted: float) -> None:
-            task, acks_late = self.message.task, self.task.acks_late
-            if not self._is_prefork:
-                self._skip_unless(task.is_owned and (acks_late or task.forbid_redelivery()))
-            elif not acks_late:
-                task.forbid_redelivery_soon()
-            self.message.has_started = True
+            task = self.message.task
+            if self._is_accepted_before_start and not self._admit(
+                task.record_start if self.task.acks_late else task.forbid_redelivery
+            ):
+                # The pool skips the request, and stores no result.
+                raise TaskRevokedError(self.id)
+            self.message.is_running = True
             task.start()
             super().on_accepted(pid, time_accepted)
 
-        def on_success(self, outcome: Any, **kwargs: Any) -> Any:
-            has_failed, result, runtime = outcome
-            # The gevent pool reports a killed task as a success without a run time.
-            if not has_failed and not (self._is_interrupted and runtime is None):
-                text = None if result is None else str(result)[:MAX_RESULT_CHARACTERS]
-                self.message.settle().complete(text and text.encode(errors="replace").decode())
-            return super().on_success(outcome, **kwargs)
+        def on_success(self, failed__retval__runtime: Any, **kwargs: Any) -> Any:
+            has_failed, result, runtime = failed__retval__runtime
+            with self.message.awaiting_outcome():
+                # The gevent pool reports a killed task as a success without a run time.
+                if not has_failed and not (self._is_interrupted and runtime is None):
+                    text = None if result is None else str(result)[:MAX_RESULT_CHARACTERS]
+                    text = text and text.encode(errors="replace").decode()
+                    _finish(self.message, lambda task: task.complete(text))
+                return super().on_success(failed__retval__runtime, **kwargs)
 
         def on_failure(self, exc_info: Any, *args: Any, **kwargs: Any) -> Any:
-            try:
+            with self.message.awaiting_outcome():
+                _finish(self.message, functools.partial(_report_failure, exc_info))
                 return super().on_failure(exc_info, *args, **kwargs)
-            finally:
-                self._report_failure(exc_info)
 
         def on_timeout(self, soft: bool, timeout: float) -> None:
-            try:
+            with self.message.awaiting_outcome():
+                if not soft:
+                    reason = f"it ran for {timeout} s"
+                    _finish(self.message, lambda task: task.fail("TimeLimitExceeded", reason))
                 super().on_timeout(soft, timeout)
-            finally:
-                if not soft and self.acknowledged:
-                    self.message.settle().fail("TimeLimitExceeded", f"it ran for {timeout} s")
 
-        def reject(self, requeue: bool = False) -> None:
-            if requeue and not self.acknowledged:
-                self.message.settle().release("Celery requeued it")
-            elif not self.message.has_started:
-                self.message.is_observed = False
-            super().reject(requeue=requeue)
+        def revoked(self) -> Any:
+            with self.message.awaiting_outcome():
+                return super().revoked()
 
         def terminate(self, *args: Any, **kwargs: Any) -> None:
             self._is_interrupted = True
-            super().terminate(*args, **kwargs)
+            with self.message.awaiting_outcome():
+                super().terminate(*args, **kwargs)
 
         def cancel(self, *args: Any, **kwargs: Any) -> None:
             self._is_interrupted = True
-            super().cancel(*args, **kwargs)
-            self.message.settle().release("the worker stopped before the task finished")
+            with self.message.awaiting_outcome():
+                super().cancel(*args, **kwargs)
+                reason = "the worker stopped before the task finished"
+                _finish(self.message, lambda task: task.release(reason))
 
-        def _skip_unless(self, may_start: bool) -> None:
-            if not may_start:
-                from celery.worker.state import task_ready
+        def _admit(self, confirm: Callable[[], bool]) -> bool:
+            """Returns the message to its queue if another worker could receive it meanwhile."""
+            if self.message.is_consumed or (self.message.task.is_owned and confirm()):
+                return True
+            from celery.worker.state import task_ready
 
-                task_ready(self)
-                self.message.settle().release("the worker lost contact before starting it")
-                # The worker skips the request, and stores no result.
-                raise TaskRevokedError(self.id)
-
-        def _report_failure(self, exc_info: Any) -> None:
-            task, error = self.message.settle(), exc_info.exception
-            if type(error).__name__ == "ExceptionWithTraceback":
-                error = error.exc
-            if not self.acknowledged:
-                task.release("Celery did not acknowledge it")
-            elif isinstance(error, Ignore):
-                task.complete()
-            else:
-                # A retry is a new message, so this one must not become a dead letter.
-                is_cancelled = isinstance(error, Retry | Terminated)
-                report: Callable[..., None] = task.cancel if is_cancelled else task.fail
-                report(type(error).__name__, message_of(error), str(exc_info.traceback or ""))
+            task_ready(self)
+            self.message.decide("requeue")
+            return False
 
     return Request

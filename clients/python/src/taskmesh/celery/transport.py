@@ -20,11 +20,15 @@ from typing import Any
 
 from celery._state import _get_active_apps
 from kombu.transport import virtual
+from kombu.utils.encoding import bytes_to_str
 from kombu.utils.json import dumps, loads
 
-from ..errors import RefusedError, TaskmeshError, UnavailableError, converting, invalid, message_of
+from ..client.app import App
+from ..client.store import Store
+from ..errors import RefusedError, TaskmeshError, UnavailableError, converting, invalid, warn_once
 from ..gen.query_pb2 import Query, TaskRange
 from ..gen.task_pb2 import ATTEMPT_OUTCOME_CANCELLED, ATTEMPT_OUTCOME_FAILED
+from ..gen.task_service_pb2 import SubmitTaskRequest
 from ..gen.transaction_pb2 import (
     Change,
     EditChange,
@@ -42,8 +46,27 @@ from ..worker.consumer import Consumer, HeldTask
 from ..worker.runners import MAX_CONCURRENCY
 from .connection import DEFAULT_PORT, client_for, settings_of, without_token
 from .exchanges import FANOUT, Binding, Exchanges, exchanges_of
+from .large_messages import PARTS, PARTS_LABEL, download, upload
+from .message import Message, requeue, unsettled
+from .publishing import PUBLISH_SECONDS, DeadlineStore, task_ids_of
 
-OPTIONS = ("control_queue", "lease", "priority_order")
+OPTIONS = ("control_queue", "global_keyprefix", "lease", "priority_order")
+#: Options of the Redis transport that would change behaviour, with what replaces them.
+REDIS_OPTIONS = {
+    "ack_emulation": "unacknowledged messages are always redelivered",
+    "queue_order_strategy": "use task priorities, or separate workers",
+    "socket_connect_timeout": "set the option timeout",
+    "socket_timeout": "set the option timeout",
+    "visibility_timeout": "a worker keeps a task until it is lost; see the option lease",
+}
+#: Marks the message of an application without `global_keyprefix`. Earlier releases ignored that
+#: option, so their messages can belong to any application.
+UNPREFIXED = "taskmesh.unprefixed"
+FOREIGN_REASON = "the worker has another global_keyprefix"
+#: A call carries 16 MiB, whatever `limits.bodyBytes` is.
+MAX_INLINE_BYTES = 16_700_000
+MAX_CONSUMED_QUEUES = 100
+MAX_CACHED_PERMISSIONS = 10_000
 #: Keeps messages from the mesh's other workers, which may have handlers of the same names.
 LABEL = "celery"
 #: The metadata key by which the mesh recognizes a delayed task as a retry.
@@ -68,11 +91,19 @@ class CeleryWorker:
     types: Sequence[str] = ()
     #: Added to the prefetch count, which does not cover running tasks that are acknowledged.
     extra_slots: int = 0
+    controller: Any = None
+    #: The slots of skipped requests that the pool has yet to get back.
+    slots_to_free: int = 0
+
+    def sees_start_of(self, message: Message) -> bool:
+        """Another strategy may run the task without its request."""
+        task = self.controller and self.controller.app.tasks.get(str(message.headers.get("task")))
+        return bool(task and task.Strategy == "celery.worker.strategy:default")
 
 
 celery_worker = CeleryWorker()
-#: The messages that have been delivered in this process, by delivery tag.
-unsettled: dict[str, Message] = {}
+#: Whether a client's token covers a queue.
+_permissions: dict[tuple[App, str], bool] = {}
 
 
 def mesh_name(name: str) -> str:
@@ -84,49 +115,6 @@ def mesh_name(name: str) -> str:
 
 def _readable(name: str) -> str:
     return re.sub(r"[^A-Za-z0-9._-]", ".", name).lstrip("._-")[:54] or "x"
-
-
-class Message(virtual.Message):
-    #: None for a message of a local queue.
-    task: HeldTask | None = None
-    #: Whether the hooks settle it with its task's outcome, in place of the acknowledgement.
-    is_observed = False
-    has_started = False
-    #: Celery acknowledges a revoked task before it reports the revocation, so an acknowledgement
-    #: during delivery takes effect afterwards.
-    is_being_delivered = False
-    verdict: Callable[[HeldTask], None] | None = None
-    _decode_error: BaseException | None = None
-
-    def decode(self) -> Any:
-        try:
-            return super().decode()
-        except Exception as error:
-            self._decode_error = error
-            raise
-
-    def settle(self) -> HeldTask:
-        """Returns the task, to which the caller must report an outcome."""
-        assert self.task is not None
-        unsettled.pop(self.delivery_tag, None)
-        return self.task
-
-    def decide(self, report: Callable[[HeldTask], None]) -> None:
-        self.verdict = report
-        if not self.is_being_delivered and not self.is_observed:
-            error = self.errors[0][1] if self.errors else self._decode_error
-            if error is None or report is _requeue:
-                report(self.settle())
-            else:
-                self.settle().fail(type(error).__name__, message_of(error))
-
-
-def _requeue(task: HeldTask) -> None:
-    task.release("the consumer requeued it")
-
-
-def _reject(task: HeldTask) -> None:
-    task.fail("Rejected", "the consumer rejected the message")
 
 
 class Channel(virtual.Channel):
@@ -144,15 +132,59 @@ class Channel(virtual.Channel):
         self._consumer: Consumer | None = None
         #: The queues of `_consumer`, by their names in the mesh.
         self._consumed: dict[str, str] = {}
+        #: The queues that it reads only for the messages of earlier releases.
+        self._inherited: set[str] = set()
         self._stopped: list[Consumer] = []
         self._inbox: deque[HeldTask | Exception] = deque()
         self._last_notice: Future[Any] | None = None
+        self._publish_store: DeadlineStore | None = None
+        self.has_returned_messages = False
 
     @property
     def _exchanges(self) -> Exchanges:
         return self._transport.exchanges.get()
 
+    @property
+    def _store(self) -> Store:
+        """A publish that fails in a declaration leaves its store behind."""
+        store = self._publish_store
+        return self._app.store if store is None or store.has_failed else store
+
     # Routing
+
+    def _name_of(self, queue: str) -> str:
+        """The queue's name in the mesh."""
+        name, bare = mesh_name(self._transport.key_prefix + queue), mesh_name(queue)
+        if name == bare or self._may_use(name) or not self._may_use(bare):
+            return name
+        # The token dates from a release that ignored the prefix.
+        warn_once(f"global_keyprefix does not apply to {bare}: add the queue {name} to the token")
+        return bare
+
+    def _sources_of(self, queue: str) -> list[str]:
+        """Includes the queue in which earlier releases stored its messages."""
+        name, bare = self._name_of(queue), mesh_name(queue)
+        is_inherited = name != bare and bare not in self._transport.foreign_queues
+        self._inherited.discard(name)
+        if not is_inherited or not self._may_use(bare):
+            return [name]
+        self._inherited.add(bare)
+        return [bare, name]
+
+    def _is_foreign(self, task: HeldTask) -> bool:
+        return task.queue in self._inherited and f'"{UNPREFIXED}":' in task.data
+
+    def _may_use(self, name: str) -> bool:
+        if (key := (self._app, name)) not in _permissions:
+            if len(_permissions) >= MAX_CACHED_PERMISSIONS:
+                _permissions.clear()
+            try:
+                self._count(name)
+            except RefusedError as error:
+                if error.code != "forbidden":
+                    raise
+                return _permissions.setdefault(key, False)
+        return _permissions.setdefault(key, True)
 
     def _is_broadcast(self, exchange: str) -> bool:
         kind = self.typeof(exchange).type
@@ -178,9 +210,9 @@ class Channel(virtual.Channel):
             self._local_queues.add(queue)
             self._exchanges.listen(queue, exchange, pattern)
             if kind.type == "fanout" and not exchange.endswith(".pidbox"):
-                self._exchanges.bind(exchange, FANOUT)
+                self._exchanges.bind(self._store, exchange, FANOUT)
         elif (exchange, binding) not in self._transport.bindings:
-            self._exchanges.bind(exchange, binding)
+            self._exchanges.bind(self._store, exchange, binding)
             self._transport.bindings.add((exchange, binding))
 
     def queue_unbind(
@@ -190,7 +222,7 @@ class Channel(virtual.Channel):
         if local := self._exchanges.local.get(queue):
             local.routes -= {(exchange, ""), (exchange, _pattern_of(binding))}
         else:
-            self._exchanges.bind(exchange, binding, is_bound=False)
+            self._exchanges.bind(self._store, exchange, binding, is_bound=False)
             self._transport.bindings.discard((exchange, binding))
 
     def queue_delete(
@@ -207,7 +239,7 @@ class Channel(virtual.Channel):
 
     def get_table(self, exchange: str) -> list[Binding]:
         try:
-            return self._exchanges.bindings(exchange)
+            return self._exchanges.bindings(self._store, exchange)
         except RefusedError as error:
             own = [binding for name, binding in self._transport.bindings if name == exchange]
             if error.code != "forbidden" or not own:
@@ -215,8 +247,11 @@ class Channel(virtual.Channel):
             return own
 
     def count_pending(self, queue: str) -> int:
+        return self._count(self._name_of(queue))
+
+    def _count(self, name: str) -> int:
         pending = Query(range=TaskRange(state="TASK_STATE_PENDING"))
-        return self._app.store.query(mesh_name(queue), [pending])[0].count
+        return self._store.query(name, [pending])[0].count
 
     def _size(self, queue: str) -> int:
         if local := self._exchanges.local.get(queue):
@@ -234,7 +269,7 @@ class Channel(virtual.Channel):
             count = len(local.messages)
             local.messages.clear()
             return count
-        return self._app.cancel_many(queue=mesh_name(queue), status=["pending", "scheduled"])
+        return self._app.cancel_many(queue=self._name_of(queue), status=["pending", "scheduled"])
 
     # Publishing
 
@@ -243,7 +278,20 @@ class Channel(virtual.Channel):
         is_text = isinstance(body, str) and body.isascii()
         return (body, None) if is_text else super().encode_body(body, encoding)
 
+    def prepare_message(self, *args: Any, **kwargs: Any) -> Any:
+        """Begins a publish, which declares its queue before `basic_publish`."""
+        # A worker keeps all of its retries, because giving up would break a chain or a retry.
+        if not celery_worker.pid:
+            self._publish_store = DeadlineStore(self._app, self._transport.publish_seconds)
+        return super().prepare_message(*args, **kwargs)
+
     def basic_publish(self, message: Any, exchange: str, routing_key: str, **kwargs: Any) -> None:
+        try:
+            self._route(message, exchange, routing_key)
+        finally:
+            self._publish_store = None
+
+    def _route(self, message: Any, exchange: str, routing_key: str) -> None:
         self._inplace_augment_message(message, exchange, routing_key)
         key = routing_key or ""
         if not exchange:
@@ -259,6 +307,7 @@ class Channel(virtual.Channel):
             self._submit([self.deadletter_queue], message)
 
     def _broadcast(self, exchange: str, routing_key: str, message: Any) -> None:
+        self._transport.require_listener()
         sent = self._exchanges.publish(exchange, routing_key, dumps(message))
         # A worker's event loop must neither wait for commits nor restart because of an event.
         is_worker = celery_worker.pid == os.getpid()
@@ -269,26 +318,43 @@ class Channel(virtual.Channel):
             wait_for(sent)
 
     def _submit(self, queues: Sequence[str], message: Any) -> None:
+        if not self._transport.key_prefix:
+            message[UNPREFIXED] = True
+        names, task_ids = [self._name_of(queue) for queue in queues], task_ids_of(message)
         headers, data, changes = message["headers"], dumps(message), []
         name = CONTROL_CHARACTER.sub(" ", str(headers.get("task") or "message"))
         id = str(headers.get("id") or message["properties"]["delivery_tag"])
-        for queue in map(mesh_name, queues):
+        for queue in names:
             change = self._app.store.submit_change(name[:MAX_TYPE_LENGTH], external_id=id)
             task = change.submit.request
             task.queue, task.data, task.max_attempts, task.timeout_ms = queue, data, 1, 0
-            task.priority = self._get_message_priority(message, self._transport.is_lowest_first)
+            task.id, task.priority = task_ids[queue], self._priority_of(message)
             task.requires.append(LABEL)
             if headers.get("retries"):
                 task.metadata[RETRIES] = str(headers["retries"])
-            changes.append(change)
-            if len(data) > DEFAULT_DATA_LIMIT_BYTES:
-                self._app.connection.validate(task)
             if (delay_ms := (eta_ms := _eta_ms(headers)) - now_ms()) > 0:
                 task.run_at_ms = eta_ms
+            is_large = len(data) > DEFAULT_DATA_LIMIT_BYTES and not self._fits(task)
+            changes.append(upload(self._store, change, message) if is_large else change)
+            if delay_ms > 0:
                 variable = VariableRef(queue=queue, key=DELAYED + id)
                 link = TaskRef(queue=queue, id=task.id)
                 changes.append(Change(set=SetChange(variable=variable, link=link, ttl_ms=delay_ms)))
-        self._app.store.transact(Transaction(queue=mesh_name(queues[0]), changes=changes))
+        self._store.transact(Transaction(queue=names[0], changes=changes))
+        task_ids.clear()
+
+    def _fits(self, task: SubmitTaskRequest) -> bool:
+        with suppress(RefusedError):
+            self._app.connection.validate(task)
+            return len(task.data) <= MAX_INLINE_BYTES
+        return False
+
+    def _priority_of(self, message: Any) -> int:
+        priority: int = self._get_message_priority(message)
+        priority = max(
+            (one for one in self._transport.priority_steps if one <= priority), default=0
+        )
+        return self.max_priority - priority if self._transport.is_lowest_first else priority
 
     def deliver_delayed(self, ids: Iterable[str]) -> None:
         """Moves the delayed tasks with these Celery IDs to the front of the consumed queues."""
@@ -310,14 +376,15 @@ class Channel(virtual.Channel):
             local.wake = self._transport.wake
         else:
             self._stop_consumer()
-            self._consumed[mesh_name(queue)] = queue
+            self._consumed |= dict.fromkeys(self._sources_of(queue), queue)
         self._transport.wake()
 
     def basic_cancel(self, consumer_tag: str) -> None:
         queue = self._tag_to_queue.pop(consumer_tag, None)
         if queue is not None and queue not in self._tag_to_queue.values():
             del self._receivers[queue]
-            if self._consumed.pop(mesh_name(queue), None) is not None:
+            if queue in self._consumed.values():
+                self._consumed = {name: one for name, one in self._consumed.items() if one != queue}
                 self._stop_consumer()
                 self._transport.wake()
 
@@ -332,10 +399,14 @@ class Channel(virtual.Channel):
         if local := self._exchanges.local.get(queue):
             return Message(loads(local.messages.popleft()), self) if local.messages else None
         self._flush()
-        if not self._size(queue):
-            return None
+        for name in self._sources_of(queue):
+            if self._count(name) and (message := self._get_from(name, no_ack)):
+                return message
+        return None
+
+    def _get_from(self, name: str, no_ack: bool) -> Any:
         inbox: deque[HeldTask | Exception] = deque()
-        consumer = self._start_consumer([mesh_name(queue)], inbox.append, 1)
+        consumer = self._start_consumer([name], inbox.append, 1)
         deadline = time.monotonic() + GET_SECONDS
         try:
             while not inbox and time.monotonic() < deadline:
@@ -347,17 +418,17 @@ class Channel(virtual.Channel):
 
     def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
         if message := unsettled.get(delivery_tag):
-            message.decide(HeldTask.complete)
+            message.decide("ack")
 
     def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
         if message := unsettled.get(delivery_tag):
-            message.decide(_requeue if requeue else _reject)
+            message.decide("requeue" if requeue else "reject")
 
     def basic_recover(self, requeue: bool = False) -> None:
         """A task that has started keeps its lease, even if Celery replaces its connection."""
         for message in list(unsettled.values()):
-            if message.channel is self and not message.has_started:
-                _requeue(message.settle())
+            if message.channel is self and not message.is_running:
+                message.decide("requeue")
 
     def deliver_notice(self) -> bool:
         exchanges = self._exchanges
@@ -372,7 +443,12 @@ class Channel(virtual.Channel):
     def deliver_task(self) -> bool:
         # A session's queues are fixed, so it starts only after every `basic_consume`.
         if self._consumer is None and self._consumed:
-            self._consumer = self._start_consumer(list(self._consumed), self._receive, self._limit)
+            own = [name for name in self._consumed if name not in self._inherited]
+            inherited = [name for name in self._consumed if name in self._inherited]
+            if len(self._consumed) > MAX_CONSUMED_QUEUES:
+                inherited.sort(key=self._count, reverse=True)
+            names = own + inherited[: max(0, MAX_CONSUMED_QUEUES - len(own))]
+            self._consumer = self._start_consumer(names, self._receive, self._limit)
         while self._inbox:
             task = self._inbox.popleft()
             if isinstance(task, Exception):
@@ -380,29 +456,35 @@ class Channel(virtual.Channel):
                 raise task
             callback, no_ack = self._receivers[self._consumed[task.queue]]
             if message := self._message_of(task, no_ack):
-                message.is_being_delivered = True
-                try:
+                with message.awaiting_outcome():
                     callback(message)
-                finally:
-                    message.is_being_delivered = False
-                    if message.verdict is not None:
-                        message.decide(message.verdict)
                 return True
         return False
 
     def _receive(self, task: HeldTask | Exception) -> None:
+        # Another application must not wait for this one's event loop.
+        if isinstance(task, HeldTask) and self._is_foreign(task):
+            task.decline(FOREIGN_REASON)
         self._inbox.append(task)
         self._transport.wake()
 
     def _message_of(self, task: HeldTask | Exception, no_ack: bool) -> Any:
         if isinstance(task, Exception):
             raise task
+        if self._is_foreign(task):
+            self._leave(task)
+            return None
         if not task.is_owned:
-            _requeue(task)
+            requeue(task)
             return None
         try:
             # kombu's decoder is slower, and differs only for tagged values.
             payload = (loads if '"__type__"' in task.data else json.loads)(task.data)
+            if PARTS in payload:
+                if (text := download(self._app.store, task, payload[PARTS])) is None:
+                    task.fail("DecodeError", "its publisher failed before it had stored every part")
+                    return None
+                payload = loads(text)
             payload["properties"]["delivery_tag"] = f"{task.id}:{next(self._delivery_tags)}"
             payload["properties"]["delivery_info"]["redelivered"] = task.is_redelivered
             headers = payload.get("headers") or {}
@@ -410,16 +492,27 @@ class Channel(virtual.Channel):
                 headers["retries"] = 0
             message = Message(payload, self)
         except TaskmeshError:
-            _requeue(task)
+            requeue(task)
             return None
         except Exception:
             task.fail("DecodeError", "its data is not a kombu message: use another queue for it")
             return None
         if no_ack:
             task.complete()
-        else:
+        elif celery_worker.sees_start_of(message) or task.record_start():
             message.task, unsettled[message.delivery_tag] = task, message
+        else:
+            requeue(task)
+            return None
         return message
+
+    def _leave(self, task: HeldTask) -> None:
+        """Leaves the task and its queue to the application that has no prefix."""
+        self._transport.foreign_queues.add(task.queue)
+        self._consumed.pop(task.queue, None)
+        self._stop_consumer()
+        task.release(FOREIGN_REASON)
+        self._transport.wake()
 
     def _was_retried(self, task: HeldTask) -> bool:
         """A task has one attempt, so only an operator's retry runs it again after a failure."""
@@ -439,7 +532,8 @@ class Channel(virtual.Channel):
             receive,
             limit=limit,
             name=_readable(celery_worker.name),
-            labels=[LABEL],
+            labels=[LABEL, PARTS_LABEL],
+            records_starts=True,
             types=celery_worker.types,
             lease=self._transport.lease,
         )
@@ -451,7 +545,7 @@ class Channel(virtual.Channel):
             self._stopped.append(consumer)
         while self._inbox:
             if isinstance(task := self._inbox.popleft(), HeldTask):
-                _requeue(task)
+                requeue(task)
 
     def _flush(self) -> None:
         self._stopped = [consumer for consumer in self._stopped if not consumer.is_closed]
@@ -462,6 +556,7 @@ class Channel(virtual.Channel):
         # A forked child must leave its parent's messages alone.
         if not self.closed and self._pid == os.getpid():
             self._stop_consumer()
+            self.has_returned_messages = True
             self.basic_recover()
             self._flush()
             for queue in self._local_queues:
@@ -500,10 +595,25 @@ class Transport(virtual.Transport):
         super().__init__(client, **kwargs)
         settings = settings_of(client.alt or client.hostname, client.transport_options, OPTIONS)
         self.app = client_for(settings)
+        # The client fails over between nodes. kombu would fail on a URL with options.
+        client.cycle = None
         if client.ssl and not any(name.startswith("tls") for name in settings):
             raise invalid("broker_use_ssl", "is not supported: set the transport option tls")
         control_queue = mesh_name(str(settings.get("control_queue", "celery")))
-        self.exchanges = exchanges_of(self.app, control_queue)
+        self.key_prefix: str = bytes_to_str(settings.get("global_keyprefix") or "")
+        #: Queues without the prefix that another application has turned out to use.
+        self.foreign_queues: set[str] = set()
+        self.exchanges = exchanges_of(self.app, control_queue, self.key_prefix)
+        self.publish_seconds = (
+            self.app.connection.timeout if settings.get("timeout") else PUBLISH_SECONDS
+        )
+        # kombu would retry the first connection of a publisher for 6 s, whatever its retry policy.
+        if not celery_worker.pid and "connect_retries_timeout" not in settings:
+            client.transport_options = {"max_retries": 0, **client.transport_options}
+        for name in REDIS_OPTIONS.keys() & settings.keys():
+            warn_once(f"the transport option {name} has no effect: {REDIS_OPTIONS[name]}")
+        with converting("priority_steps", steps := settings.get("priority_steps"), "integers"):
+            self.priority_steps = [int(step) for step in steps or range(10)]
         with converting("lease", lease := settings.get("lease"), "0.1 to 3600 seconds"):
             self.lease = None if lease is None else float(lease)
             if self.lease is not None and not MIN_LEASE_SECONDS <= self.lease <= MAX_LEASE_SECONDS:
@@ -526,7 +636,17 @@ class Transport(virtual.Transport):
     def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> str:
         return uri if include_password else without_token(uri)
 
+    def require_listener(self) -> None:
+        """Fails if every node refuses connections. A worker waits for them to restart instead."""
+
+        async def check() -> None:
+            await self.app.connection.mesh.require_listener()
+
+        if not celery_worker.pid:
+            self.app.connection.background.run(check())
+
     def establish_connection(self) -> Any:
+        self.require_listener()
         connection = self.app.connection
         connection.run(connection.require_version("the Celery transport"))
         return super().establish_connection()

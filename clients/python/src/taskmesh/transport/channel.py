@@ -87,6 +87,8 @@ class Channel(client.Channel):
         self.has_connected = False
         #: Whether the latest connection attempt that has finished was unsuccessful.
         self.has_failed = False
+        #: Whether that attempt found no listener at the address.
+        self.was_refused = False
         self._connecting_since = 0.0
         host, port = host_and_port(address)
         self._context = None if tls is None else tls.context()
@@ -118,6 +120,10 @@ class Channel(client.Channel):
         """The age of the current connection attempt, or 0."""
         is_pending = self._connecting is not None and not self._connecting.done()
         return time.monotonic() - self._connecting_since if is_pending else 0.0
+
+    @property
+    def is_open(self) -> bool:
+        return self._connected
 
     async def is_ready(self, seconds: float) -> bool:
         """Connects if necessary. An attempt that takes longer continues in the background."""
@@ -248,8 +254,8 @@ class Channel(client.Channel):
     async def _try_to_connect(self) -> bool:
         try:
             await self.__connect__()
-        except OSError:
-            self.has_failed = True
+        except OSError as error:
+            self.has_failed, self.was_refused = True, isinstance(error, ConnectionRefusedError)
             return False
         return True
 
@@ -271,7 +277,7 @@ class Channel(client.Channel):
         if protocol.connection.is_closing():
             raise ConnectionResetError(f"{self._address} closed the connection")
         self._protocols.add(protocol)
-        self.has_connected, self.has_failed = True, False
+        self.has_connected, self.has_failed, self.was_refused = True, False, False
         return protocol
 
     def __del__(self) -> None:

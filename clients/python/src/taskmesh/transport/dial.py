@@ -130,6 +130,7 @@ async def dial(host: str, port: int) -> socket.socket:
     untried = await resolve(host, port)
     pending: set[asyncio.Task[socket.socket]] = set()
     error: BaseException | None = None
+    was_refused = False
     try:
         while untried or pending:
             if untried:
@@ -141,10 +142,12 @@ async def dial(host: str, port: int) -> socket.socket:
             for task in done:
                 if (error := task.exception()) is None:
                     return task.result()
+                was_refused |= isinstance(error, ConnectionRefusedError)
     finally:
         for task in pending:
             task.cancel()
-    raise ConnectionError(f"cannot connect to {host}:{port}: {error}")
+    kind = ConnectionRefusedError if was_refused else ConnectionError
+    raise kind(f"cannot connect to {host}:{port}: {error}")
 
 
 def proxy_for(host: str) -> SplitResult | None:

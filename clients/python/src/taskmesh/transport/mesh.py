@@ -18,7 +18,7 @@ from grpclib.const import Status
 from ..errors import RefusedError, TaskmeshError, UnavailableError
 from ..gen.cluster_service_pb2 import GetClusterRequest, GetClusterResponse
 from ..gen.operation_pb2 import Operation
-from .channel import Channels, RpcError
+from .channel import Channel, Channels, RpcError
 from .delivery import current_delivery
 from .dial import seeds_of
 from .node import CONNECT_SECONDS, Method, Node, Reachability
@@ -225,6 +225,25 @@ class Mesh:
     def close(self) -> None:
         for node in self._nodes.values():
             node.channel.abort()
+
+    async def is_refused(self) -> bool:
+        """Whether every node refuses a new connection."""
+        channels = [node.channel for node in self._nodes.values()]
+        if any(channel.is_open for channel in channels):
+            return False
+
+        async def refuses(channel: Channel) -> bool:
+            await channel.is_ready(CONNECT_SECONDS)
+            return channel.was_refused and not channel.connecting_seconds
+
+        for result in asyncio.as_completed([refuses(channel) for channel in channels]):
+            if not await result:
+                return False
+        return True
+
+    async def require_listener(self) -> None:
+        if await self.is_refused():
+            raise not_accepted(no_node(f"connection refused by {', '.join(self._nodes)}"))
 
     async def reachable_node(self) -> Node | None:
         await self._refresh_leader()

@@ -13,8 +13,14 @@ from typing import Any, TypeVar
 
 from ..client.app import FALLBACK, App
 from ..errors import TaskmeshError, is_temporary
-from ..gen.steps_pb2 import ListTaskStepsRequest, StepWrite
-from ..gen.task_pb2 import ATTEMPT_OUTCOME_CANCELLED, ATTEMPT_OUTCOME_FAILED
+from ..gen.steps_pb2 import ListTaskStepsRequest, StepWrite, Suspension
+from ..gen.task_pb2 import (
+    ATTEMPT_OUTCOME_CANCELLED,
+    ATTEMPT_OUTCOME_FAILED,
+    ATTEMPT_OUTCOME_LAPSED,
+    ATTEMPT_OUTCOME_LOST,
+    ATTEMPT_OUTCOME_SUSPENDED,
+)
 from ..gen.transaction_pb2 import AttemptEnd, Change, TaskRef, Transaction
 from ..task_info import Duration
 from ..values import json_of
@@ -28,6 +34,13 @@ T = TypeVar("T")
 FINAL_STEP = "taskmesh:final:"
 #: These steps are collected for this long. A task that finishes meanwhile needs none.
 FINAL_BATCH_SECONDS = 0.005
+#: With the attempt's fence, the name of the step that shows that a task started after a loss.
+START_STEP = "taskmesh:start:"
+#: Starts are recorded only after a loss, so it takes a second to show that a task was only waiting.
+LOSSES_BEFORE_RESET = 2
+LOSSES = (ATTEMPT_OUTCOME_LOST, ATTEMPT_OUTCOME_LAPSED)
+#: Reading the earlier attempts of many redelivered tasks together would delay lease renewals.
+MAX_CONCURRENT_RESUMES = 16
 RETRY_SECONDS = 0.2
 LOST_MESSAGE = (
     "an earlier worker acknowledged it and was lost without reporting its outcome, so it was not "
@@ -43,6 +56,7 @@ class Consumer:
     :param on_error: receives the error with which the mesh has rejected the consumer
     :param limit: the most unsettled tasks. At most 1,024 are delivered
     :param types: taken even if the nodes have example handlers for them
+    :param records_starts: lost workers count against a task only after `HeldTask.record_start`
     """
 
     def __init__(
@@ -57,12 +71,14 @@ class Consumer:
         labels: Sequence[str] = (),
         types: Sequence[str] = (),
         lease: Duration | None = None,
+        records_starts: bool = False,
     ) -> None:
         self._background = app.connection.background
         self._worker = _Relay(
             app,
             on_task,
             types,
+            records_starts,
             concurrency=min(limit, MAX_CONCURRENCY),
             queues=queues,
             name=name,
@@ -105,8 +121,8 @@ class HeldTask:
     The first call of `complete`, `fail`, `cancel` or `release` settles it; later ones are ignored.
     """
 
-    def __init__(self, worker: _Relay, attempt: Attempt) -> None:
-        self._worker, self._attempt = worker, attempt
+    def __init__(self, worker: _Relay, attempt: Attempt, is_suspect: bool = False) -> None:
+        self._worker, self._attempt, self._is_suspect = worker, attempt, is_suspect
         self.id: str = attempt.assigned.task_id
         self.queue: str = attempt.assigned.queue
         #: JSON text.
@@ -129,16 +145,26 @@ class HeldTask:
         """Starts the clock for its run time."""
         self._attempt.start_clock()
 
+    def record_start(self) -> bool:
+        """Returns whether the task may start. Blocks for a commit if it has lost a worker before."""
+        if self._is_suspect and self.is_owned:
+            recording = self._worker.record(self._attempt, START_STEP)
+            self._is_suspect = not self._worker._background.run(recording)
+        return self.is_owned and not self._is_suspect
+
     def forbid_redelivery(self) -> bool:
         """Losing this consumer then makes the task dead instead of pending. Blocks until that is
         durable, and returns False if the task was lost first."""
-        self._is_final = self._worker._background.run(self._worker.record_final(self._attempt))
+        self._is_final = self._worker._background.run(
+            self._worker.record(self._attempt, FINAL_STEP)
+        )
         return self._is_final
 
     def forbid_redelivery_soon(self) -> None:
         """Like `forbid_redelivery`, but does not wait."""
-        self._is_final = True
-        self._worker._mailbox.post(self._worker.record_final_soon, self._attempt)
+        if not self._is_final:
+            self._is_final = True
+            self._worker._mailbox.post(self._worker.record_final_soon, self._attempt)
 
     def complete(self, result: Any = None) -> None:
         self._finish({"result": json_of(result)})
@@ -162,6 +188,11 @@ class HeldTask:
         else:
             self._finish({"handed_back": reason})
 
+    def decline(self, reason: str) -> None:
+        """Releases the task and stops its consumer, which would receive it again. Does not block."""
+        self._worker.stop()
+        self.release(reason)
+
     def _finish(self, outcome: Outcome) -> None:
         if self._settle():
             self._attempt.finish(outcome)
@@ -178,14 +209,21 @@ class _Relay(Worker):
     """A worker that passes its attempts to a callback. It runs in the background loop."""
 
     def __init__(
-        self, app: App, on_task: Callable[[HeldTask], object], types: Sequence[str], **options: Any
+        self,
+        app: App,
+        on_task: Callable[[HeldTask], object],
+        types: Sequence[str],
+        records_starts: bool,
+        **options: Any,
     ) -> None:
         self._on_task, self._types = on_task, [FALLBACK, *types]
+        self._records_starts = records_starts
         super().__init__(app, stop_grace=math.inf, **options)
         self._coroutines = LoopRunner(self._background.loop)
         self._connection = app.connection
         self._reporter.has_progress_and_logs = False
         self.unsettled: set[Attempt] = set()
+        self._resuming = asyncio.Semaphore(MAX_CONCURRENT_RESUMES)
         self._final: list[Attempt] = []
         self._calls: set[asyncio.Task[object]] = set()
 
@@ -235,42 +273,52 @@ class _Relay(Worker):
         else:
             self._deliver(attempt)
 
-    def _deliver(self, attempt: Attempt) -> None:
+    def _deliver(self, attempt: Attempt, is_suspect: bool = False) -> None:
         if attempt.begin():
             self.unsettled.add(attempt)
-            self._on_task(HeldTask(self, attempt))
+            self._on_task(HeldTask(self, attempt, is_suspect))
 
     async def _redeliver(self, attempt: Attempt) -> None:
         try:
-            if await self._retrying(attempt, partial(self._was_final, attempt)):
-                lost = failure("WorkerLostError", LOST_MESSAGE, retryable=False)
-                attempt.finish({"failure": lost})
-            else:
-                self._deliver(attempt)
+            async with self._resuming:
+                await self._retrying(attempt, partial(self._resume, attempt))
         except TaskmeshError as error:
             attempt.finish({"handed_back": f"its earlier attempts cannot be read: {error.code}"})
 
-    async def _was_final(self, attempt: Attempt) -> bool:
+    async def _resume(self, attempt: Attempt) -> None:
         id, fence = attempt.assigned.task_id, attempt.assigned.fence
         request = ListTaskStepsRequest(id=id, fence=fence)
         page = await self._connection.read(lambda node: node.tasks.ListTaskSteps, request)
         fences = [step.fence for step in page.steps if step.name.startswith(FINAL_STEP)]
-        if not fences:
-            return False
-        # A task that has finished since then was retried by an operator.
-        task = await self._connection.get_task(id, 0, fence, False)
+        has_started = any(step.name.startswith(START_STEP) for step in page.steps)
+        is_unstarted = self._records_starts and not has_started
+        if not fences and not is_unstarted:
+            self._deliver(attempt)
+            return
+        history = (await self._connection.get_task(id, 0, fence, False)).history
+        # A task that has finished since its final step was retried by an operator.
         finished = (ATTEMPT_OUTCOME_FAILED, ATTEMPT_OUTCOME_CANCELLED)
-        return not any(one.fence >= max(fences) and one.outcome in finished for one in task.history)
+        finished_at = max((one.fence for one in history if one.outcome in finished), default=0)
+        resets = [one.fence for one in history if one.outcome == ATTEMPT_OUTCOME_SUSPENDED]
+        reset_at = max([finished_at, *resets])
+        losses = sum(one.outcome in LOSSES and one.fence > reset_at for one in history)
+        if max(fences, default=0) > finished_at:
+            attempt.finish({"failure": failure("WorkerLostError", LOST_MESSAGE, retryable=False)})
+        elif is_unstarted and losses >= LOSSES_BEFORE_RESET:
+            # A suspension resets the mesh's count of losses.
+            attempt.finish({"suspended": Suspension(snooze_ms=0)})
+        else:
+            self._deliver(attempt, is_suspect=is_unstarted and losses > 0)
 
     def _record_final_steps(self) -> None:
         attempts, self._final = self._final, []
         for attempt in attempts:
             if attempt.outcome is None:
-                self.spawn(self.record_final(attempt))
+                self.spawn(self.record(attempt, FINAL_STEP))
 
-    async def record_final(self, attempt: Attempt) -> bool:
+    async def record(self, attempt: Attempt, prefix: str) -> bool:
         id, fence = attempt.assigned.task_id, attempt.assigned.fence
-        step = StepWrite(task_id=id, fence=fence, kind="STEP_KIND_RUN", name=f"{FINAL_STEP}{fence}")
+        step = StepWrite(task_id=id, fence=fence, kind="STEP_KIND_RUN", name=f"{prefix}{fence}")
         # It is rejected if the attempt has ended.
         with suppress(TaskmeshError):
             await self._retrying(attempt, partial(self._connection.record_step, step))

@@ -1,0 +1,100 @@
+"""Gives a publish one deadline and one identity, however often it is retried."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Sequence
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from typing import Any, TypeVar
+
+from kombu.exceptions import OperationalError
+
+from ..client.app import App
+from ..client.store import RETRY_SECONDS, Store
+from ..errors import UnavailableError
+from ..gen.query_pb2 import Query, QueryResult
+from ..gen.transaction_pb2 import Transaction, TransactionResult
+from ..transport.outcomes import outcome_unknown
+from ..transport.writes import new_id
+from .large_messages import PART_LENGTH
+
+T = TypeVar("T")
+
+#: The loss of a machine can pause a busy mesh for about 10 s.
+PUBLISH_SECONDS = 15.0
+#: How often a waiting call checks whether all nodes have exited.
+REFUSAL_CHECK_SECONDS = 0.2
+
+
+@dataclass
+class Publication:
+    #: kombu passes the same object to every try.
+    properties: object
+    #: By queue. The mesh ignores a second submission with the same ID.
+    task_ids: dict[str, str] = field(default_factory=lambda: defaultdict(new_id))
+
+
+_latest: ContextVar[Publication | None] = ContextVar("taskmesh_publication", default=None)
+
+
+def task_ids_of(message: Any) -> dict[str, str]:
+    """Clear the result once the message is stored."""
+    latest = _latest.get()
+    if latest is None or latest.properties is not message["properties"]:
+        _latest.set(latest := Publication(message["properties"]))
+    return latest.task_ids
+
+
+class DeadlineStore(Store):
+    """Retries calls until a common deadline, so its transactions must be idempotent.
+
+    It then raises OperationalError, which kombu does not retry. If every node refuses connections,
+    it raises UnavailableError immediately, and the application's retry policy applies.
+    """
+
+    def __init__(self, app: App, seconds: float) -> None:
+        self._app, self._seconds = app, seconds
+        #: Only calls use it up, because encoding a large message takes seconds.
+        self._seconds_left = seconds
+        self.has_failed = False
+
+    def transact(self, transaction: Transaction) -> TransactionResult:
+        result = self._run(lambda: self._app.store._transact(transaction))
+        # An upload that makes progress must not fail for its size.
+        if transaction.ByteSize() >= PART_LENGTH:
+            self._seconds_left = self._seconds
+        return result
+
+    def query(self, queue: str, queries: Sequence[Query]) -> list[QueryResult]:
+        return self._run(lambda: self._app.store._query(queue, queries))
+
+    def _run(self, call: Callable[[], Awaitable[T]]) -> T:
+        try:
+            return self._app.connection.background.run(self._until_deadline(call))
+        except (OperationalError, UnavailableError):
+            self.has_failed = True
+            raise
+
+    async def _until_deadline(self, call: Callable[[], Awaitable[T]]) -> T:
+        mesh, cause = self._app.connection.mesh, None
+        deadline = time.monotonic() + self._seconds_left
+        await mesh.require_listener()
+        work = asyncio.ensure_future(call())
+        try:
+            while (seconds := deadline - time.monotonic()) > 0:
+                await asyncio.wait([work], timeout=min(seconds, REFUSAL_CHECK_SECONDS))
+                if work.done():
+                    if not isinstance(cause := work.exception(), UnavailableError):
+                        return work.result()
+                    await asyncio.sleep(RETRY_SECONDS)
+                    work = asyncio.ensure_future(call())
+                elif await mesh.is_refused():
+                    raise outcome_unknown()
+        finally:
+            work.cancel()
+            self._seconds_left = deadline - time.monotonic()
+        reason = f"the mesh did not confirm the message within {self._seconds:g} s"
+        raise OperationalError(f"{reason}: it may or may not be stored") from cause
