@@ -337,7 +337,7 @@ def test_a_worker_skips_a_long_series_of_reserved_tasks(site):
     site.send("hold", "first")
     site.wait_for("first")
     with ThreadPoolExecutor(8) as pool:
-        sent = list(pool.map(lambda _: site.app.send_task("shop.note", ["skipped"]), range(400)))
+        sent = list(pool.map(lambda _: site.app.send_task("shop.note", ["skipped"]), range(600)))
     inspect = site.app.control.inspect(["w0@test"], timeout=WAIT_SECONDS)
     eventually(lambda: len(inspect.reserved()["w0@test"]) == len(sent))
     mesh.cancel_many(queue="celery", type="shop.note", status=["running"])
