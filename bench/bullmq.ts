@@ -6,6 +6,7 @@ import { print } from "../src/cli/terminal/output.js";
 import { type Server, type System, SYSTEMS, withServer } from "./bullmq/servers.js";
 import {
   LIST_GROWTH_METRIC,
+  LOGGING_METRICS,
   measureTakeover,
   type Metrics,
   type Sizes,
@@ -32,6 +33,7 @@ interface Options extends OutputOptions, Sizes {
 const MEMORY_METRIC = "peak MB of a node";
 const MIN_REDIS_RATIO = { plain: 0.8, withOptions: 0.5 };
 const MIN_POSTGRES_RATIO = 2;
+const MAX_LOGGING_RATIO = { time: 3, memory: 2 };
 const MAX_TAKEOVER_S = 2;
 const MAX_NODE_MB = 350;
 /** Listing should take constant time. The margin is for noise. */
@@ -48,7 +50,7 @@ const command = benchmark(
   .option("--rounds <count>", "measurements of each system", integerParser("--rounds", 1, 100), 3)
   .option(
     "--jobs <count>",
-    "jobs per workload; its warm-up has half as many",
+    "jobs or log rows per workload; its warm-up has half as many",
     integerParser("--jobs", 1, 20_000),
     5_000,
   )
@@ -69,6 +71,12 @@ const command = benchmark(
     "jobs in the queue while it is listed",
     integerList("--backlogs", 10, MAX_BACKLOG),
     [1_000, MAX_BACKLOG],
+  )
+  .option(
+    "--bursts <counts>",
+    "unawaited calls of each method",
+    integerList("--bursts", 1, MAX_BACKLOG),
+    [1_000, 10_000],
   )
   .option("--queues <count>", "idle queues", integerParser("--queues", 1, 1_000), 200)
   .option(
@@ -134,6 +142,8 @@ async function measure(options: Options): Promise<void> {
 
 function runsInRounds(workload: Workload, system: System): boolean {
   if (workload === "takeover") return system === "taskmesh";
+  // A connection pool does not keep the order of unawaited calls.
+  if (["burst", "logging", "progress"].includes(workload)) return system !== "postgres";
   // PostgreSQL allows too few connections for the idle workers, and its getFailed(-1, -1) returns every job.
   return system !== "postgres" || (workload !== "idle" && workload !== "list");
 }
@@ -166,6 +176,9 @@ function printTargets({ workload, metric, samples }: Row): void {
   if (isPlain && metric.endsWith("completed per s"))
     check(ratioTo("postgres"), " times PostgreSQL", "least", MIN_POSTGRES_RATIO);
   if (metric.endsWith(LIST_GROWTH_METRIC)) check(median, "", "most", MAX_LIST_GROWTH);
+  for (const cost of ["time", "memory"] as const)
+    if (metric === LOGGING_METRICS[cost])
+      check(ratioTo("redis"), " times Redis", "most", MAX_LOGGING_RATIO[cost]);
   if (metric === TAKEOVER_METRIC) check(median, "", "most", MAX_TAKEOVER_S);
   if (metric === MEMORY_METRIC) check(max, "", "most", MAX_NODE_MB);
 }

@@ -1,6 +1,7 @@
 // The measured BullMQ program. Only its first lines depend on the backend. It reads one JSON request per
 // line, and prints one response for each.
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import {
@@ -24,7 +25,7 @@ if (postgres !== undefined) setDefaultBackendFactory(createPostgresBackend);
 const connection = postgres ?? redis;
 
 /** @typedef {"plain" | "ids" | "deduplication" | "limiter" | "flows"} Variant */
-/** @typedef {{name: string, variant?: Variant, jobs: number, concurrency: number, queues: number}} Request */
+/** @typedef {{name: string, variant?: Variant, jobs: number, concurrency: number, queues: number, withProgress?: boolean}} Request */
 
 const BATCH = 500;
 /** A parent and its children. */
@@ -36,7 +37,7 @@ const LIST_CALLS = 101;
 const LIST_BUDGET_MS = 3_000;
 const POLL_MS = 5;
 const TIMEOUT_MS = 300_000;
-const COMMANDS = { backlog, stream, list, idle, errors, add, hold, held };
+const COMMANDS = { backlog, stream, burst, logging, list, idle, errors, add, hold, held };
 /** `error` events of the queues and workers that `idle` has opened. */
 let errorEvents = 0;
 /** Jobs that `hold` has started. */
@@ -74,6 +75,61 @@ async function stream(request) {
   );
   await Promise.all([worker.close(), close()]);
   return { "add while a worker runs, completed per s": completed };
+}
+
+/** Calls each frequent method `jobs` times without awaiting, and returns its time in ms. @param {Request} request */
+async function burst({ name, jobs: count }) {
+  const queue = await openQueue(name);
+  const worker = new Worker(name, null, { connection, lockDuration: TIMEOUT_MS });
+  await queue.add("active", {});
+  const active = await worker.getNextJob("token");
+  assert.ok(active);
+  /** @type {import("bullmq").Job[]} */
+  const jobs = [];
+  /** @type {Record<string, (n: number) => Promise<unknown>>} */
+  const calls = {
+    "log of one active job": (n) => active.log(`row ${n}`),
+    "updateProgress of one active job": (n) => active.updateProgress(n),
+    "updateData of one active job": (n) => active.updateData({ n }),
+    add: async (n) =>
+      jobs.push(await queue.add("job", {}, { jobId: `job-${n}`, delay: 3_600_000 })),
+    getJob: (n) => queue.getJob(`job-${n}`),
+    getState: (n) => queue.getJobState(`job-${n}`),
+    getDelayedCount: () => queue.getDelayedCount(),
+    log: (n) => queue.addJobLog(`job-${n}`, "row"),
+    updateData: async (n) => jobs[n]?.updateData({ n }),
+    changePriority: async (n) => jobs[n]?.changePriority({ priority: 1 }),
+    promote: async (n) => jobs[n]?.promote(),
+    remove: (n) => queue.remove(`job-${n}`),
+  };
+  /** @type {Record<string, number>} */
+  const timesMs = {};
+  for (const [method, call] of Object.entries(calls)) {
+    const startMs = performance.now();
+    await Promise.all(Array.from({ length: count }, (_, n) => call(n)));
+    timesMs[method] = performance.now() - startMs;
+  }
+  await active.moveToCompleted(null, "token", false);
+  await Promise.all([worker.close(), queue.close()]);
+  return timesMs;
+}
+
+/** Runs one sandboxed job that logs `jobs` rows. @param {Request} request */
+async function logging({ name, jobs: rows, withProgress }) {
+  const queue = await openQueue(name);
+  const worker = new Worker(name, new URL("logging-processor.mjs", import.meta.url), {
+    connection,
+  });
+  await worker.waitUntilReady();
+  const startMs = performance.now();
+  const [{ id = "" }] = await Promise.all([
+    queue.add("job", { rows, withProgress }),
+    once(worker, "completed"),
+  ]);
+  const ms = performance.now() - startMs;
+  assert.equal((await queue.getJobLogs(id)).logs.at(-1), `row ${rows}`);
+  await Promise.all([worker.close(), queue.close()]);
+  return { ms, megabytes: process.resourceUsage().maxRSS / 1_024 };
 }
 
 /**

@@ -9,6 +9,7 @@ export interface Sizes {
   readonly jobs: number;
   readonly concurrency: number;
   readonly backlogs: readonly number[];
+  readonly bursts: readonly number[];
   readonly queues: number;
   readonly idleSeconds: number;
 }
@@ -19,6 +20,7 @@ export type Metrics = Readonly<Record<string, number>>;
 const RUNNING_JOBS = 10;
 export const TAKEOVER_METRIC = "seconds until all run on another worker";
 export const LIST_GROWTH_METRIC = "largest backlog / smallest";
+export const LOGGING_METRICS = { time: "ms until it completes", memory: "peak MB of the worker" };
 
 export const WORKLOADS = {
   plain: { label: "plain jobs", measure: throughputOf("plain") },
@@ -29,6 +31,12 @@ export const WORKLOADS = {
   },
   limiter: { label: "a worker with a limiter that never blocks", measure: throughputOf("limiter") },
   flows: { label: "jobs in flows of a parent and four children", measure: throughputOf("flows") },
+  burst: { label: "unawaited calls", measure: measureBursts },
+  logging: { label: "a sandboxed job that logs rows", measure: loggingOf(false) },
+  progress: {
+    label: "a sandboxed job that logs rows and reports progress",
+    measure: loggingOf(true),
+  },
   list: { label: "listing jobs behind a backlog", measure: measureListing },
   idle: { label: "idle queues, each with a worker", measure: measureIdle },
   takeover: {
@@ -54,6 +62,30 @@ function throughputOf(variant: string): (server: Server, sizes: Sizes) => Promis
       };
       await pass("warm-up", Math.ceil(jobs / 2));
       return pass("measured", jobs);
+    });
+}
+
+function measureBursts(server: Server, { bursts }: Sizes): Promise<Metrics> {
+  return withApplication(server, async (application) => {
+    const burst = (name: string, jobs: number) =>
+      application.request<Metrics>({ command: "burst", name, jobs });
+    await burst("warm-up", Math.min(...bursts));
+    const metrics: Record<string, number> = {};
+    for (const calls of bursts)
+      for (const [method, ms] of Object.entries(await burst(`burst-${calls}`, calls)))
+        metrics[`${method}, ms for ${formatAmount(calls)}`] = ms;
+    return metrics;
+  });
+}
+
+function loggingOf(withProgress: boolean): (server: Server, sizes: Sizes) => Promise<Metrics> {
+  return (server, { jobs }) =>
+    withApplication(server, async (application) => {
+      const request = { command: "logging", name: "logging", jobs, withProgress };
+      const { ms, megabytes } = await application.request<{ ms: number; megabytes: number }>(
+        request,
+      );
+      return { [LOGGING_METRICS.time]: ms, [LOGGING_METRICS.memory]: megabytes };
     });
 }
 

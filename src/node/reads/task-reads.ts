@@ -30,6 +30,7 @@ import type {
   ListTaskLogsResponse,
 } from "../../gen/mesh/v1/task_log.js";
 import { attemptFinishedError, QueueError, requireThat } from "../../contract/errors.js";
+import { MAX_APPENDED_LENGTH, MAX_APPENDED_LINES } from "../../contract/jobs.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import {
   InvalidCursor,
@@ -64,8 +65,6 @@ const LIST_CATCH_UP_TIMEOUT_MS = 250;
 /** Retry delay if the Redis server being read is behind the index that another one published. */
 const BEHIND_RETRY_MS = 50;
 const RETRY_AFTER_MS = 1_000;
-const MAX_APPENDED_LINES = 100;
-const MAX_APPENDED_LENGTH = 16_384;
 
 export interface TaskReadsOptions {
   readonly raft: Pick<RaftNode, "readIndex">;

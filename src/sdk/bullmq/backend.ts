@@ -37,6 +37,7 @@ import {
   stateOf,
   UNNAMED_WORKER,
 } from "./job-format.js";
+import { appendLog, LogBatches, readLog } from "./job-logs.js";
 import { obliterate, removeInState, removeJob, removeUnprocessedChildren } from "./job-removal.js";
 import * as updates from "./job-updates.js";
 import { fillWindow, limitTtlMs, removeWindow, windowTtlMs } from "./limiter.js";
@@ -58,6 +59,9 @@ type Result<Name extends keyof IQueueBackend> = IQueueBackend[Name] extends (
   : never;
 type Work<T> = (queue: MeshQueue) => Promise<T>;
 
+/** A log line may overtake these kinds of call. Otherwise, a job that alternates them could not batch its lines. */
+const KEEPS_LOG_BATCH = new Set(["log", "updateProgress", "updateData"]);
+
 function sliceRange<Item>(items: readonly Item[], start: number, end: number): Item[] {
   return items.slice(start, end === -1 ? undefined : end + 1);
 }
@@ -73,6 +77,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   /** The jobs of the latest listing. BullMQ reads each of them by ID immediately after the listing. */
   readonly #listedJobs = new Map<string, Job>();
   readonly #order: CallOrder;
+  readonly #logs = new LogBatches((jobId, write) => this.#plan(jobId, "log", write));
   readonly #release: (() => Promise<void>) | undefined;
   #consumer: Consumer | undefined;
   #events: EventReader | undefined;
@@ -292,19 +297,17 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   updateProgress(jobId: string, progress: JobProgress): Promise<void> {
-    return this.#run({ mode: "send", jobId }, (queue) =>
+    return this.#run({ mode: "send", jobId, kind: "updateProgress" }, (queue) =>
       updates.updateProgress(queue, jobId, progress),
     );
   }
 
   addLog(jobId: string, logRow: unknown, keepLogs?: number): Promise<number> {
-    return this.#plan(jobId, "log", (queue) =>
-      updates.appendLog(queue, jobId, [String(logRow)], keepLogs || undefined),
-    );
+    return this.#logs.add(jobId, String(logRow), keepLogs || undefined);
   }
 
   async clearLogs(jobId: string, keepLogs = 0): Promise<void> {
-    await this.#plan(jobId, "log", (queue) => updates.appendLog(queue, jobId, [], keepLogs));
+    await this.#plan(jobId, "clearLogs", (queue) => appendLog(queue, jobId, [], keepLogs));
   }
 
   changeDelay(jobId: string, delay: number): Promise<void> {
@@ -507,7 +510,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   async getJobLogs(jobId: string, start: number, end: number, asc: boolean): Result<"getJobLogs"> {
-    const lines = await this.#read(jobId, (queue) => updates.readLog(queue, jobId));
+    const lines = await this.#read(jobId, (queue) => readLog(queue, jobId));
     return { count: lines.length, logs: sliceRange(asc ? lines : lines.reverse(), start, end) };
   }
 
@@ -667,6 +670,8 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   #run<T>(call: Call, work: Work<T>, ready?: Promise<unknown>): Promise<T> {
     if (this.closing !== undefined) return Promise.reject(connectionClosed());
     const queue = this.#queue;
+    if (!KEEPS_LOG_BATCH.has(call.kind ?? ""))
+      this.#logs.close(this.#role === "worker" ? call.jobId : undefined);
     let waits = ready;
     if (call.mode !== "read") {
       this.#listedJobs.clear();
@@ -775,6 +780,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   async #close(): Promise<void> {
+    this.#logs.close();
     if (this.#events !== undefined) this.#queue.listeners.delete(this.#events);
     this.#events?.close();
     this.#consumer?.interrupt();

@@ -17,7 +17,6 @@ import {
   writeChanges,
 } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
-import { hasCode } from "./session.js";
 
 export function isUnchanged(queue: MeshQueue, { task, revision }: Job): Condition {
   return exists(queue.taskRef(task.id), { revision });
@@ -206,37 +205,4 @@ export async function removeFromParent(
     return isRemoved ? [edit(ref, { detaches: true }), ...writeChanges(ref, { parent: null })] : [];
   });
   return isRemoved;
-}
-
-/** Returns the number of lines. Logs bypass the Raft log, like those of any task. */
-export async function appendLog(
-  queue: MeshQueue,
-  jobId: string,
-  messages: string[],
-  keep: number | undefined,
-): Promise<number> {
-  const held = queue.held.get(jobId);
-  const id = (held?.job ?? (await queue.findJob(jobId)))?.task.id;
-  if (id === undefined && messages.length === 0) return 0;
-  if (id === undefined) throw missingJob(jobId, "addLog");
-  const append = (): Promise<{ count: number }> =>
-    queue.session.call("appendTaskLog", { id, messages, keep });
-  try {
-    return (await (held?.retry(append) ?? append())).count;
-  } catch (error) {
-    throw hasCode(error, "not_found") ? missingJob(jobId, "addLog") : error;
-  }
-}
-
-/** A task's log has at most one page. */
-export async function readLog(queue: MeshQueue, jobId: string): Promise<string[]> {
-  const job = await queue.findJob(jobId);
-  if (job === undefined) return [];
-  const { lines } = await queue.session.call("listTaskLogs", {
-    id: job.task.id,
-    attempt: 0,
-    limit: 0,
-    cursor: "",
-  });
-  return lines.map(({ message }) => message);
 }

@@ -222,14 +222,14 @@ export class MeshQueue {
     const waiting = this.#waitingQueries;
     this.#waitingQueries = [];
     try {
-      while (waiting.length > 0) {
-        const queries = waiting.slice(0, PAGE_SIZE).map(({ query }) => query);
+      for (let next = 0; next < waiting.length;) {
+        const queries = waiting.slice(next, next + PAGE_SIZE).map(({ query }) => query);
         const results = await this.session.query({
           name: this.meshName,
           queries,
           variablePrefix: CHANGES_PREFIX,
         });
-        for (const result of results) waiting.shift()?.resolve(result);
+        for (const result of results) waiting[next++]?.resolve(result);
       }
     } catch (error) {
       for (const { reject } of waiting) reject(error);
