@@ -16,6 +16,8 @@ const PUBLIC_ENTRIES = [
   "bullmq/index",
   "testing/index",
 ];
+/** It has no exports, so it needs no ES module wrapper. */
+const REGISTER_ENTRY = "bullmq/register";
 const THREAD_ENTRY = "worker/thread/thread";
 /** Valid from every entry point and chunk. */
 const THREAD_MODULES = "../worker/thread-modules.cjs";
@@ -147,11 +149,14 @@ const collectLicenses: Plugin = {
 
 export default defineConfig({
   input: Object.fromEntries(
-    [...PUBLIC_ENTRIES, THREAD_ENTRY].map((entry) => [entry, path.join(src, `sdk/${entry}.ts`)]),
+    [...PUBLIC_ENTRIES, REGISTER_ENTRY, THREAD_ENTRY].map((entry) => [
+      entry,
+      path.join(src, `sdk/${entry}.ts`),
+    ]),
   ),
   platform: "node",
-  // The outbox relay loads the application's own `pg`.
-  external: [THREAD_MODULES, "pg"],
+  // The outbox relay loads the application's own `pg`, and the register entry its `bullmq`.
+  external: [THREAD_MODULES, "pg", "bullmq"],
   makeAbsoluteExternalsRelative: false,
   transform: { inject: Object.fromEntries(TIMERS.map((name) => [name, [REAL_TIMERS, name]])) },
   plugins: [embedFiles, captureTimers, loadBuiltins, embedThread, wrapAsModules, collectLicenses],

@@ -30,6 +30,7 @@ const manifest = {
         { require: `./${entry}/index.cjs`, default: `./${entry}/index.js` },
       ]),
     ),
+    "./bullmq/register": "./bullmq/register.cjs",
     "./package.json": "./package.json",
   },
 };
@@ -57,6 +58,7 @@ async function writeTypes(folder) {
     chunkFileNames: "chunks/types.d.cts",
   });
   await bundle.close();
+  writeFileSync(join(folder, "bullmq/register.d.cts"), "export {};\n");
   for (const entry of ENTRIES) {
     writeFileSync(join(folder, entry, "index.d.ts"), 'export * from "./index.cjs";\n');
   }

@@ -4,6 +4,7 @@ import { Adoption } from "./adoption.js";
 import { TaskmeshBackend } from "./backend.js";
 import { MeshQueue } from "./mesh-queue.js";
 import { DEFAULT_PREFIX } from "./names.js";
+import { FACTORY_OPTIONS, passToSandboxes } from "./sandbox.js";
 import { type BackendOptions, checkOptions, Session } from "./session.js";
 
 const QUEUES = new WeakMap<Session, Map<string, MeshQueue>>();
@@ -34,10 +35,17 @@ export function openQueue(session: Session, name: string, prefix = DEFAULT_PREFI
 export function taskmeshBackend(options: BackendOptions): BackendFactory {
   checkOptions(options);
   let session: Session | undefined;
-  return (name, queueOptions, { blocking = false, withBlockingConnection = false } = {}) => {
+  const factory: BackendFactory = (
+    name,
+    queueOptions,
+    { blocking = false, withBlockingConnection = false } = {},
+  ) => {
     if (session === undefined || session.isClosed) session = new Session(options);
     const role = withBlockingConnection ? "worker" : blocking ? "events" : "queue";
+    if (role === "worker") passToSandboxes(queueOptions, factory);
     const { prefix } = queueOptions as { readonly prefix?: string };
     return new TaskmeshBackend(openQueue(session, name, prefix), queueOptions, role);
   };
+  FACTORY_OPTIONS.set(factory, options);
+  return factory;
 }

@@ -1,0 +1,154 @@
+// Passes the default backend on to the processes and threads of sandboxed processors. Each loads its own BullMQ, whose
+// queues would otherwise write to Redis.
+import { createRequire } from "node:module";
+import path from "node:path";
+import { getEnvironmentData, setEnvironmentData } from "node:worker_threads";
+import type { BackendFactory, WorkerOptions } from "bullmq";
+import type { BackendOptions } from "./session.js";
+
+export const FACTORY_OPTIONS = new WeakMap<BackendFactory, BackendOptions>();
+
+/**
+ * The environment variable of a process, or the environment data of a thread. An argument would expose the token.
+ * It must not start with TASKMESH_, because the CLI rejects unknown variables with that prefix.
+ */
+const SETTINGS_KEY = "BULLMQ_TASKMESH_BACKEND";
+
+interface Settings {
+  readonly options: BackendOptions;
+  readonly mapsPriority: boolean;
+  /** The files from which packages are resolved. */
+  readonly origins: readonly string[];
+}
+
+/**
+ * Runs before the processor. It is text, because an application that bundles the SDK has no file to preload. The SDK
+ * loads with the first queue, since most processors have none.
+ */
+const PRELOAD = `
+import { createRequire } from "node:module";
+import { getEnvironmentData } from "node:worker_threads";
+const settings = getEnvironmentData("${SETTINGS_KEY}") ?? process.env.${SETTINGS_KEY};
+const { options, mapsPriority, origins = [] } = JSON.parse(settings ?? "{}");
+function load(names, files) {
+  for (const file of files) for (const name of names) {
+    try { createRequire(file).resolve(name); } catch { continue; }
+    return createRequire(file)(name);
+  }
+}
+function fail(problem) {
+  throw new Error(problem + ": call setDefaultBackendFactory in the processor's file");
+}
+function createFactory() {
+  const sdk = load(["taskmesh/bullmq", "taskmesh-sdk/bullmq"], origins) ?? fail("the sandbox cannot find taskmesh");
+  if (mapsPriority) options.priority = () => fail("a sandbox cannot inherit the priority function");
+  return sdk.taskmeshBackend(options);
+}
+const bullmq = options && load(["bullmq"], [process.argv[1], ...origins]);
+let factory;
+if (bullmq && bullmq.getDefaultBackendFactory() === bullmq.createRedisBackend)
+  bullmq.setDefaultBackendFactory((...args) => (factory ??= createFactory())(...args));
+//# sourceURL=taskmesh-sandbox-preload
+`;
+const PRELOAD_FLAG = `--import=data:text/javascript,${encodeURIComponent(PRELOAD)}`;
+
+/** The options that this sandbox has received from its worker. Undefined outside a sandbox. */
+export function inheritedOptions(): BackendOptions | undefined {
+  const text =
+    (getEnvironmentData(SETTINGS_KEY) as string | undefined) ?? process.env[SETTINGS_KEY];
+  return text === undefined ? undefined : (JSON.parse(text) as Settings).options;
+}
+
+/** @param worker BullMQ's own copy of the options, from which it creates its pool of sandboxes next */
+export function passToSandboxes(worker: WorkerOptions, factory: BackendFactory): void {
+  const ownFile = typeof __filename === "string" ? __filename : undefined;
+  const origins = [ownFile, process.argv[1], "package.json"].flatMap((file) =>
+    file === undefined ? [] : path.resolve(file),
+  );
+  const bullmq = loadedBullmq(origins);
+  const defaultFactory = bullmq?.getDefaultBackendFactory() ?? factory;
+  // The application has moved only this worker, so its other queues stay on Redis.
+  if (defaultFactory === bullmq?.createRedisBackend) return;
+  // The default may be the application's own wrapper around the factory.
+  const options = FACTORY_OPTIONS.get(defaultFactory) ?? FACTORY_OPTIONS.get(factory);
+  if (options === undefined) return;
+  const settings = (): string =>
+    JSON.stringify({
+      options: withAbsolutePaths(options),
+      mapsPriority: options.priority !== undefined,
+      origins,
+    } satisfies Settings);
+
+  // BullMQ reads these getters immediately before it starts each sandbox.
+  const { workerForkOptions: fork, workerThreadsOptions: thread } = worker;
+  const workerForkOptions = {
+    ...fork,
+    get execArgv() {
+      return withPreload(fork?.execArgv);
+    },
+    get env() {
+      return { ...(fork?.env ?? process.env), [SETTINGS_KEY]: settings() };
+    },
+  };
+  const workerThreadsOptions = {
+    ...thread,
+    get execArgv() {
+      setEnvironmentData(SETTINGS_KEY, settings());
+      return withPreload(thread?.execArgv);
+    },
+  };
+  // Not enumerable, because BullMQ's telemetry serializes the options, and these contain secrets.
+  for (const [name, value] of Object.entries({ workerForkOptions, workerThreadsOptions }))
+    Object.defineProperty(worker, name, {
+      value,
+      enumerable: false,
+      configurable: true,
+      writable: true,
+    });
+}
+
+interface Bullmq {
+  readonly createRedisBackend: BackendFactory;
+  getDefaultBackendFactory(): BackendFactory;
+}
+
+/** The application's BullMQ. The SDK cannot import it, because it must also load without it. */
+function loadedBullmq(origins: readonly string[]): Bullmq | undefined {
+  for (const origin of origins) {
+    try {
+      const loader = createRequire(origin);
+      const loaded = loader.cache[loader.resolve("bullmq")]?.exports as Partial<Bullmq> | undefined;
+      if (loaded?.getDefaultBackendFactory !== undefined) return loaded as Bullmq;
+    } catch {
+      // It is not installed there.
+    }
+  }
+  return undefined;
+}
+
+/** As in BullMQ, a sandbox inherits the flags of its process by default, with a free port for the inspector. */
+function withPreload(execArgv: readonly string[] | undefined): string[] {
+  const flags =
+    execArgv ??
+    process.execArgv.map((flag) =>
+      flag.replace(/^(--inspect(?:-brk|-port|-wait)?)(?:=.*)?$/, "$1=0"),
+    );
+  return [PRELOAD_FLAG, ...flags];
+}
+
+/** A sandbox can have another working directory. */
+function withAbsolutePaths(options: BackendOptions): BackendOptions {
+  const { tls, token } = options;
+  return {
+    ...options,
+    token: typeof token === "object" ? { file: path.resolve(token.file) } : token,
+    tls:
+      typeof tls === "object"
+        ? {
+            ca: path.resolve(tls.ca),
+            certificate: path.resolve(tls.certificate),
+            key: path.resolve(tls.key),
+          }
+        : tls && path.resolve(tls),
+  };
+}
