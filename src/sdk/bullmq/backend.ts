@@ -43,6 +43,7 @@ import * as updates from "./job-updates.js";
 import { fillWindow, limitTtlMs, removeWindow, windowTtlMs } from "./limiter.js";
 import { countByPriority, countJobs, listJobs } from "./listing.js";
 import type { MeshQueue } from "./mesh-queue.js";
+import { numberOf } from "./options.js";
 import { readMetrics } from "./metrics.js";
 import { addJobs, type NewJob, outsideParentsOf } from "./producer.js";
 import { isShared, readMeta, setPaused, writeMeta } from "./queue-settings.js";
@@ -276,7 +277,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   extendLock(jobId: string, token: string, duration: number): Promise<number> {
     const held = this.#queue.held.get(jobId);
     const ownsLock = held?.token === token && held.isHeld();
-    if (ownsLock) held.lockedUntilMs = monotonicMs() + duration;
+    if (ownsLock) held.lockedUntilMs = monotonicMs() + (numberOf(duration) ?? 0);
     return Promise.resolve(Number(ownsLock));
   }
 

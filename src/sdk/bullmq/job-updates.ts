@@ -17,6 +17,7 @@ import {
   writeChanges,
 } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
+import { isEnabled } from "./options.js";
 
 export function isUnchanged(queue: MeshQueue, { task, revision }: Job): Condition {
   return exists(queue.taskRef(task.id), { revision });
@@ -134,7 +135,7 @@ export function retryJob(
   return changeJob(queue, jobId, "reprocessJob", (job, ref) => {
     if (stateOf(job) !== state) throw notInState(jobId, state, "reprocessJob");
     const priority = priorityOf(job);
-    const isFront = job.envelope.opts.lifo === true && priority === 0;
+    const isFront = isEnabled(job.envelope.opts.lifo) && priority === 0;
     return moveToWait(queue, job, ref, priority, isFront, options);
   });
 }
