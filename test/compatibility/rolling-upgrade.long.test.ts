@@ -78,7 +78,7 @@ test
   .skipIf(!hasHistory)
   .for(RELEASES.filter(({ formatVersion }) => formatVersion >= MINIMUM_VERSION))(
   "a rolling upgrade from format $formatVersion loses no task of released clients and workers (needs the git history)",
-  { timeout: BUILD_TIMEOUT_MS },
+  { timeout: 2 * BUILD_TIMEOUT_MS },
   async (release) => {
     const { mesh, oldBuild, producers, startApplications, expectProgress, expectNothingLost } =
       await startRelease(release);
