@@ -104,7 +104,8 @@ export class Backend {
     const released = options && sdk ? load(sdk).taskmeshBackend(options) : factory;
     setDefaultBackendFactory((...args) => {
       const { withBlockingConnection, blocking } = args[2] ?? {};
-      const role = withBlockingConnection ? "worker" : blocking ? "listener" : "producer";
+      const isWorker = withBlockingConnection === true || "actsAsWorker" in args[1];
+      const role = isWorker ? "worker" : blocking ? "listener" : "producer";
       return this.#recording((roles.includes(role) ? released : factory)(...args));
     });
   }

@@ -40,6 +40,8 @@ interface Site {
   /** Calls `getNextJob`. */
   readonly worker: TestWorker;
   readonly events: QueueEventsProducer;
+  /** Uses the worker's SDK and session, so that a mark cannot overtake an `active` event. */
+  readonly marks: QueueEventsProducer;
   readonly listener: Listener;
   readonly held: TestJob[];
   /** The job IDs in each state after the previous step. */
@@ -330,7 +332,7 @@ export class Interpreter {
     return normalizer.normalize(arrangeEvents(normalizer.normalize(events) as QueueEvent[]));
   }
 
-  async #catchUp({ events }: Site, listener: Listener): Promise<string> {
+  async #catchUp({ marks }: Site, listener: Listener): Promise<string> {
     const text = `mark-${++this.#serial}`;
     const arrived = new Promise<void>((resolve) => {
       const check = () => {
@@ -340,7 +342,7 @@ export class Interpreter {
       };
       listener.addListener("mark", check);
     });
-    await Promise.all([events.publishEvent({ eventName: "mark", text }, 5_000), arrived]);
+    await Promise.all([marks.publishEvent({ eventName: "mark", text }, 5_000), arrived]);
     return text;
   }
 
@@ -349,6 +351,7 @@ export class Interpreter {
     return {
       queue: this.#track(new Queue(name, this.#options(queueOptions))),
       worker: this.#worker(name, workerOptions),
+      marks: this.#track(new QueueEventsProducer(name, this.#options({ actsAsWorker: true }))),
       events: this.#track(new QueueEventsProducer(name, this.#options())),
       listener: this.#track(new Listener(name, this.#options())),
       held: [],
