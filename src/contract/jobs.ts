@@ -211,4 +211,4 @@ export function tryParse(text: unknown): unknown {
 /** Maximum number of lines in one call that appends to a job's log. */
 export const MAX_APPENDED_LINES = 100;
 /** Maximum length of each of those lines, in characters. */
-export const MAX_APPENDED_LENGTH = 16_384;
+export const MAX_APPENDED_LENGTH = 65_536;

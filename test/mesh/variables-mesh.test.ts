@@ -180,12 +180,12 @@ test("a finished task keeps its unique key, variables and log until it is delete
   });
   expect(await read("mail", id)).toMatchObject([{ key: "k", value: SECRET }]);
   const append = (...messages: string[]) => call("appendTaskLog", { id, messages, keep: 1 });
-  expect(await append("€".repeat(16_384))).toEqual({ count: 1 });
+  expect(await append("€".repeat(65_536))).toEqual({ count: 1 });
   expect(await append(SECRET)).toEqual({ count: 1 });
   expect(await mesh.http.expectOk("GET", `/tasks/${id}/logs`)).toMatchObject({
     lines: [{ message: SECRET }],
   });
-  for (const messages of [["x".repeat(16_385)], Array.from({ length: 101 }, () => "")]) {
+  for (const messages of [["x".repeat(65_537)], Array.from({ length: 101 }, () => "")]) {
     await expect(append(...messages)).rejects.toMatchObject({ field: "messages" });
   }
   expect(hasFileWith(SECRET, await mesh.redis.saveRdb())).toBe(false);

@@ -304,11 +304,11 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   addLog(jobId: string, logRow: unknown, keepLogs?: number): Promise<number> {
-    return this.#logs.add(jobId, String(logRow), keepLogs || undefined);
+    return this.#logs.add(jobId, String(logRow), Number(keepLogs) || undefined);
   }
 
   async clearLogs(jobId: string, keepLogs = 0): Promise<void> {
-    await this.#plan(jobId, "clearLogs", (queue) => appendLog(queue, jobId, [], keepLogs));
+    await this.#plan(jobId, "clearLogs", (queue) => appendLog(queue, jobId, [], keepLogs || 0));
   }
 
   changeDelay(jobId: string, delay: number): Promise<void> {

@@ -2,7 +2,12 @@
 import { MAX_APPENDED_LENGTH, MAX_APPENDED_LINES } from "../../contract/jobs.js";
 import { missingJob } from "./errors.js";
 import type { MeshQueue } from "./mesh-queue.js";
+import { numberOf } from "./options.js";
 import { hasCode } from "./session.js";
+
+/** Keeps a request well below the maximum message size. */
+const MAX_PAGE_LENGTH = 1_048_576;
+const MAX_KEPT_LINES = 2 ** 32 - 1;
 
 interface Batch {
   readonly lines: string[];
@@ -67,7 +72,7 @@ async function appendBatch(
 ): Promise<number[]> {
   const counts = [await appendLog(queue, jobId, lines.slice(0, 1), keep)];
   while (counts.length < lines.length) {
-    const page = lines.slice(counts.length, counts.length + MAX_APPENDED_LINES);
+    const page = pageOf(lines, counts.length);
     const before = counts.at(-1) ?? 0;
     const after = await appendLog(queue, jobId, page, keep);
     counts.push(...page.map((_, index) => Math.min(before + index + 1, after)));
@@ -75,13 +80,22 @@ async function appendBatch(
   return counts;
 }
 
+function pageOf(lines: readonly string[], start: number): string[] {
+  let length = 0;
+  return lines
+    .slice(start, start + MAX_APPENDED_LINES)
+    .filter((line) => (length += line.length) <= MAX_PAGE_LENGTH);
+}
+
 /** Returns the number of lines. Logs bypass the Raft log, like those of any task. */
 export async function appendLog(
   queue: MeshQueue,
   jobId: string,
   messages: string[],
-  keep: number | undefined,
+  keepLogs: number | undefined,
 ): Promise<number> {
+  const count = numberOf(keepLogs) ?? -1;
+  const keep = count < 0 ? undefined : Math.min(Math.ceil(count), MAX_KEPT_LINES);
   const held = queue.held.get(jobId);
   const id = (held?.job ?? (await queue.findJob(jobId)))?.task.id;
   if (id === undefined && messages.length === 0) return 0;
@@ -95,15 +109,15 @@ export async function appendLog(
   }
 }
 
-/** A task's log has at most one page. */
 export async function readLog(queue: MeshQueue, jobId: string): Promise<string[]> {
   const job = await queue.findJob(jobId);
   if (job === undefined) return [];
-  const { lines } = await queue.session.call("listTaskLogs", {
-    id: job.task.id,
-    attempt: 0,
-    limit: 0,
-    cursor: "",
-  });
-  return lines.map(({ message }) => message);
+  const messages: string[] = [];
+  const request = { id: job.task.id, attempt: 0, limit: 0, cursor: "" };
+  do {
+    const { lines, nextCursor } = await queue.session.call("listTaskLogs", request);
+    messages.push(...lines.map(({ message }) => message));
+    request.cursor = nextCursor;
+  } while (request.cursor !== "");
+  return messages;
 }

@@ -177,11 +177,22 @@ test("unawaited log calls return the same results as on Redis", async () => {
   });
 });
 
-test("long log lines are truncated", async () => {
-  const body = `
+test.each([
+  { keepLogs: "1200", lines: 1_300, length: 100 },
+  { keepLogs: 1e10, lines: 101, length: 60_000 },
+])(
+  "keepLogs: $keepLogs overrides the default limits of a log",
+  async ({ keepLogs, lines, length }) => {
+    const body = `
     const queue = new Queue(name, { connection });
-    const job = await queue.add("job", {});
-    await Promise.all(Array.from({ length: 101 }, () => job.log("€".repeat(20_000))));
-    return (await queue.getJobLogs(job.id)).logs.at(-1).length;`;
-  expect((await run(body, ["--import", REGISTER], meshEnvironment())).result).toBe(16_384);
-});
+    const job = await queue.add("job", {}, ${JSON.stringify({ keepLogs })});
+    const counts = await Promise.all(Array.from({ length: ${lines} }, (_, n) => job.log(n + "€".repeat(${length}))));
+    const { logs } = await queue.getJobLogs(job.id);
+    return { counts, lines: logs.map((line) => [parseInt(line), line.length]) };`;
+    const { result } = await run(body);
+    expect(await run(body, ["--import", REGISTER], meshEnvironment())).toEqual({
+      result,
+      usesRedis: false,
+    });
+  },
+);

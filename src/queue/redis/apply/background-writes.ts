@@ -72,14 +72,14 @@ export class LogWriter extends BackgroundWriter {
 
   /**
    * Writes lines immediately, and returns the length of the log.
-   * @param maxLines how many of the newest lines to keep
+   * @param maxLines how many of the newest lines to keep, instead of the default limits
    * @throws RedisUnavailable
    */
   async append(taskId: string, lines: readonly TaskLogLine[], maxLines?: number): Promise<number> {
     const encodedLines = lines.map((line) => this.#encodeLine(taskId, line));
     const key = this.keys.log(taskId);
     await logScript
-      .call(this, [taskId, 0, encodedLines.length, ...encodedLines])
+      .call(this, [maxLines === undefined ? 1 : 0, taskId, 0, encodedLines.length, ...encodedLines])
       .catch((error: unknown) => {
         // A full Redis drops the lines. The task must continue, because finishing is what frees memory.
         if (!isOutOfMemory(error)) throw error;
@@ -101,7 +101,7 @@ export class LogWriter extends BackgroundWriter {
     const batch = this.#buffer.splice(0, MAX_LINES_PER_WRITE);
     if (batch.length === 0) return undefined;
     for (const { line } of batch) this.#bufferedBytes -= line.length;
-    return logScript.call(this, argumentsOf(batch));
+    return logScript.call(this, [1, ...argumentsOf(batch)]);
   }
 
   protected discard(): void {

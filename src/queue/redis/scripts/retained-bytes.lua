@@ -8,7 +8,6 @@
 --- @include "steps.lua"
 local STEP_OVERHEAD_BYTES = 150 -- allowance for the two hash fields of a step
 local TASK_OVERHEAD_BYTES = 400 -- allowance for a task's key and its entries in three sorted sets
-local MAX_LOG_BYTES = 65536 -- as in log.lua
 
 local function bytes_of(id)
   local bytes = TASK_OVERHEAD_BYTES + redis.call("STRLEN", STATE .. id)
@@ -18,7 +17,8 @@ local function bytes_of(id)
   local line = redis.call("XREVRANGE", LOG .. id, "+", "-", "COUNT", 1)[1]
   if line then
     local offset, length = string.match(line[1], "^(%d+)-(%d+)$")
-    bytes = bytes + math.min(offset + length, MAX_LOG_BYTES)
+    local oldest = redis.call("XRANGE", LOG .. id, "-", "+", "COUNT", 1)[1]
+    bytes = bytes + offset + length - string.match(oldest[1], "^%d+")
   end
   return bytes + redis.call("STRLEN", DATA .. id) + redis.call("STRLEN", RESULT_OF .. id)
 end
