@@ -18,7 +18,7 @@ from shop.models import Order
 from shop.tasks import cleanup, echo, note_of, submit_in_transaction
 
 from taskmesh import Backoff, Debounce, RefusedError, Retention, UnavailableError
-from taskmesh.django import app, submission_failed, task
+from taskmesh.django import AsyncResult, app, submission_failed, task
 from taskmesh.gen.cluster_service_pb2 import GetClusterResponse
 from taskmesh.testing import LocalMesh, capture
 from taskmesh.transport.connection import Connection
@@ -259,6 +259,25 @@ def test_a_handler_submits_a_committed_child_once(mesh: Any) -> None:
         assert submit_in_transaction.submit().result(60) == ["shop"]
 
 
+def test_a_task_can_be_revoked_while_its_submission_is_retried(mesh: Any, monkeypatch: Any) -> None:
+    async def overloaded(*_: Any) -> None:
+        raise UnavailableError("overloaded", "injected")
+
+    monkeypatch.setattr("taskmesh.django.deferred.RETRY_INTERVAL_SECONDS", 0.01)
+    with monkeypatch.context() as patch:
+        patch.setattr(Connection, "submit", overloaded)
+        with transaction.atomic():
+            result = echo.delay(1)
+        result.revoke()
+    assert result.handle.wait(60).status == "cancelled"
+
+
+def outbox_ids() -> list[str]:
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT id FROM taskmesh_outbox")
+        return [id for (id,) in cursor.fetchall()]
+
+
 def test_the_outbox_receives_tasks_if_configured(
     start_worker: Any, settings: Any, pytestconfig: pytest.Config
 ) -> None:
@@ -277,13 +296,24 @@ def test_the_outbox_receives_tasks_if_configured(
         revoked = echo.delay(2)
         revoked.revoke()
     assert revoked.state == "REVOKED"
-    with connection.cursor() as cursor:
-        cursor.execute("SELECT id FROM taskmesh_outbox")
-        assert cursor.fetchall() == [(result.id,)]
+    assert outbox_ids() == [result.id]
     with pytest.raises(UnavailableError, match="relay"):
         result.handle.info()
-    with pytest.raises(UnavailableError, match="has not reached the mesh"):
-        result.revoke()
+    with transaction.atomic():
+        transaction.on_commit(lambda: in_callback.revoke())
+        in_callback, in_savepoint, by_id, resent = (
+            echo.apply_async([number], concurrency_key="k") for number in range(4)
+        )
+        with transaction.atomic():
+            in_savepoint.revoke()
+            transaction.set_rollback(True)
+    AsyncResult(by_id.id).revoke()
+    assert (by_id.state, by_id.id in outbox_ids()) == ("REVOKED", False)
+    # The row remains, so the relay sends it as if it had already read it.
+    with transaction.atomic():
+        resent.revoke()
+        transaction.set_rollback(True)
+    assert resent.id in outbox_ids()
     if django.VERSION >= (6,):
         with transaction.atomic():
             enqueued = billing.describe.enqueue(7)
@@ -293,5 +323,10 @@ def test_the_outbox_receives_tasks_if_configured(
     with start_worker(), subprocess.Popen(relay, env=variables) as process:
         try:
             assert result.get(60) == "((1,), {})"
+            eventually("the outbox is empty", lambda: not outbox_ids())
+            for one in (in_callback, in_savepoint, by_id, resent):
+                assert (AsyncResult(one.id).state, one.handle.info().attempts) == ("REVOKED", 0)
+            by_id.handle.retry()
+            assert by_id.get(60) == "((2,), {})"
         finally:
             process.terminate()

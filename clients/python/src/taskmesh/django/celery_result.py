@@ -7,9 +7,8 @@ from typing import Any
 from ..client.handle import Handle
 from ..errors import RefusedError, TaskFailedError, TaskmeshError
 from ..task_info import TaskInfo
-from .deferred import not_submitted
 from .registry import app
-from .transactions import withdraw
+from .transactions import cancel_unsent, withdraw
 from .unsupported import unsupported_attribute, unsupported_option
 
 #: The name of the error of a task that has expired, or was revoked while it ran.
@@ -101,15 +100,19 @@ class AsyncResult:
         if withdraw(self.id, app._outbox_alias):
             return
         task, is_on_mesh = app._look_up(self.id)
+        if task is not None and not is_on_mesh and task.status == "pending":
+            cancel_unsent(app, self.id, app._outbox_alias)
+            # The submission may have arrived first.
+            task = app._read(self.id)
         if task is None or task.status in ("completed", "dead", "cancelled"):
             return
-        if not is_on_mesh:
-            raise not_submitted(self.id)
+        # The original handle may not have seen the commit yet.
+        handle = app.handle(self.id)
         try:
             if terminate or task.status != "running":
-                self.handle.cancel()
+                handle.cancel()
             else:
-                self.handle.send_event(REVOKE_EVENT)
+                handle.send_event(REVOKE_EVENT)
         except RefusedError as error:
             if error.code not in ("already_ended", "not_found", "gone"):
                 raise

@@ -18,9 +18,21 @@ from ..client.handle import Handle
 from ..client.options import Submission
 from ..errors import RefusedError, UnavailableError, invalid
 from ..gen import task_pb2
+from ..gen.task_service_pb2 import SubmitTaskRequest
+from ..gen.transaction_pb2 import Change, SubmitChange, TaskRef, Transaction
 from ..transport.writes import time_ms_of
 from .deferred import DeferredHandle, DeferredTask, sender
 
+#: What a task that is cancelled before its submission keeps for a manual retry, by its outbox name.
+KEPT_OPTIONS = {
+    "concurrencyKey": "concurrency_key",
+    "maxAttempts": "max_attempts",
+    "priority": "priority",
+    "queue": "queue",
+    "metadata": "metadata",
+    "requires": "requires",
+    "timeoutMs": "timeout_ms",
+}
 #: By ID. A task disappears with its commit hook, or after its last retry.
 _deferred: WeakValueDictionary[str, DeferredTask] = WeakValueDictionary()
 #: By ID. The commit hook keeps a handle alive.
@@ -77,6 +89,9 @@ def _run_commit_hooks(database: Any, run_hooks: Callable[[], None]) -> None:
 
 
 class OutboxHandle(DeferredHandle):
+    #: Those that were open when its row was written.
+    _savepoints: frozenset[str | None] = frozenset()
+
     def _commit(self) -> None:
         self._error = None
 
@@ -92,6 +107,7 @@ class OutboxHandle(DeferredHandle):
 
 def write_to_outbox(app: App, database: Any, submission: Submission) -> Handle[Any]:
     handle = OutboxHandle(app, outbox._submit_within_limit(database, submission, app))
+    handle._savepoints = frozenset(database.savepoint_ids)
     _outbox_handles[handle.id] = handle
     after_commit(database, handle._commit)
     return handle
@@ -130,23 +146,50 @@ def withdraw(id: str, outbox_alias: str | None) -> bool:
     handle = deferred.handle if deferred else _outbox_handles.get(id)
     if handle is None or not handle._is_uncommitted or not (task := unsent_task(id, outbox_alias)):
         return False
-    if deferred is None and outbox_alias is not None:
-        with connections[outbox_alias].cursor() as cursor:
-            cursor.execute("DELETE FROM taskmesh_outbox WHERE id = %s", [id])
+    if isinstance(handle, OutboxHandle):
+        database = connections[outbox_alias]
+        # A relay may have read a committed row, and a later savepoint could restore a deleted one.
+        if not (database.in_atomic_block and handle._savepoints.issuperset(database.savepoint_ids)):
+            return False
+        _delete_row(database, id)
     handle._withdraw(task)
     return True
 
 
+def cancel_unsent(app: App, id: str, outbox_alias: str | None) -> None:
+    """Creates the task as cancelled, so that a submission in flight or a later one is a duplicate."""
+    if not (fields := _unsent_fields(id, outbox_alias)):
+        return
+    kept = {name: fields[name] for name in fields.keys() & {"type", "data", *KEPT_OPTIONS.values()}}
+    request = SubmitTaskRequest(id=id, accepts_unknown_type=True, **kept)
+    changes = [Change(submit=SubmitChange(request=request)), Change(cancel=TaskRef(id=id))]
+    app.store.transact(Transaction(queue=request.queue or "default", changes=changes))
+    if outbox_alias is not None:
+        # The row could outlast the task's retention. A lock on it would stall the relay until the
+        # caller's commit.
+        database = connections[outbox_alias]
+        after_commit(database, partial(_delete_row, database, id))
+
+
+def _delete_row(database: Any, id: str) -> None:
+    with database.cursor() as cursor:
+        cursor.execute("DELETE FROM taskmesh_outbox WHERE id = %s", [id])
+
+
 def unsent_task(id: str, outbox_alias: str | None) -> task_pb2.Task | None:
     """A task that waits in the outbox, or in this process for a commit or a retry."""
-    fields: dict[str, Any]
-    if (deferred := _deferred.get(id)) and deferred.handle.created:
-        names = ("type", "data", "queue", "metadata", "run_at_ms")
-        fields = {name: getattr(deferred.request, name) or None for name in names}
-    elif outbox_alias is None or not (fields := _outbox_row(id, outbox_alias)):
+    if not (fields := _unsent_fields(id, outbox_alias)):
         return None
     fields.setdefault("status", task_pb2.TASK_STATUS_PENDING)
-    return task_pb2.Task(id=id, created_at_ms=time_ms_of(id), **fields)
+    names = ("type", "data", "queue", "metadata", "run_at_ms", "status")
+    shown = {name: fields[name] for name in names if name in fields}
+    return task_pb2.Task(id=id, created_at_ms=time_ms_of(id), **shown)
+
+
+def _unsent_fields(id: str, outbox_alias: str | None) -> dict[str, Any]:
+    if (deferred := _deferred.get(id)) and deferred.handle.created:
+        return {field.name: value for field, value in deferred.request.ListFields()}
+    return {} if outbox_alias is None else _outbox_row(id, outbox_alias)
 
 
 def _outbox_row(id: str, alias: str) -> dict[str, Any]:
@@ -163,8 +206,7 @@ def _outbox_row(id: str, alias: str) -> dict[str, Any]:
     return {
         "type": type,
         "data": data,
-        "queue": options.get("queue"),
-        "metadata": options.get("metadata"),
+        **{field: options.get(name) for name, field in KEPT_OPTIONS.items()},
         "run_at_ms": run_at if isinstance(run_at := options.get("runAt"), int) else None,
         "status": task_pb2.TASK_STATUS_DEAD
         if status == "rejected"
