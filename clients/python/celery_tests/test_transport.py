@@ -332,6 +332,36 @@ def test_a_poison_task_does_not_kill_a_reserved_one(site):
     eventually(lambda: task_of(innocent).status == "pending")
 
 
+class Exit:
+    def __reduce__(self):
+        return os._exit, (1,)
+
+
+# Celery exits with a TypeError if a body is a number.
+@pytest.mark.parametrize("body", [Exit(), 7], ids=["crash", "exception"])
+def test_a_message_that_kills_its_worker_during_decoding_becomes_a_dead_letter(site, body):
+    (site.folder / "impatient.py").write_text(
+        "from taskmesh.celery import decoding\ndecoding.MAX_INTERRUPTIONS = 2"
+    )
+    # An ETA without a time zone keeps a task reserved, so every worker decodes this one.
+    reserved = site.send("add", 1, 2, eta="2099-01-01T00:00:00")
+    poison = site.app.AsyncResult(kombu.uuid())
+    with site.app.producer_or_acquire() as producer:
+        headers = {"task": "shop.add", "id": poison.id}
+        producer.publish(body, "celery", headers=headers, serializer="pickle")
+    behind = site.send("note", "behind", priority=9)
+    while task_of(poison).status != "dead":
+        assert len(site.processes) < 8
+        eventually(lambda: task_of(poison).status == task_of(reserved).status == "pending")
+        worker = site.worker("-Psolo", "--without-mingle", "--include=impatient")
+        eventually(lambda one=worker: one.poll() is not None or task_of(poison).status == "dead")
+    assert "while decoding" in task_of(poison).error
+    assert outcome_of(behind)[1] == "completed"
+    inspect = site.app.control.inspect(timeout=WAIT_SECONDS, limit=1)
+    eventually(lambda: reserved.id in str(inspect.scheduled()))
+    eventually(lambda: not mesh.store.scan("celery", f"kombu:decoding:{task_of(poison).id}"))
+
+
 def test_a_worker_skips_a_long_series_of_reserved_tasks(site):
     site.worker("-c1", "--prefetch-multiplier=1000", "--without-mingle")
     site.send("hold", "first")
@@ -416,6 +446,24 @@ def test_a_key_prefix_keeps_the_messages_and_tokens_of_earlier_releases():
         queue = broker.SimpleQueue("mail")
         queue.put("new")
         assert take(queue) == "new"
+
+
+def test_a_key_prefix_separates_messages_if_the_token_lacks_the_prefixed_queue():
+    url = url_with(os.environ["TASKMESH_MAIL_TOKEN"])
+    with ExitStack() as stack:
+        staging, production, plain = (
+            stack.enter_context(connect(prefix, url)).SimpleQueue("mail")
+            for prefix in ("staging-", "production-", "")
+        )
+        production.put("production")
+        staging.put("purged")
+        assert staging.clear() == 1
+        staging.put("staging")
+        assert take(staging) == "staging"
+        plain.put("plain")
+        with pytest.raises(RefusedError, match="add the queue staging-mail"):
+            take(staging)
+        assert [take(plain), take(production)] == ["plain", "production"]
 
 
 def test_redis_options_are_honoured_or_reported(caplog):

@@ -78,6 +78,7 @@ def _extend_worker() -> None:
 def _on_received(request: Any, **_: Any) -> None:
     message = getattr(request, "message", None)
     if isinstance(message, Message) and message.task is not None:
+        message.decoding.finish()
         request.__class__ = _observed(request.__class__)
         _forward_verdicts(request, message)
 
@@ -156,8 +157,9 @@ def _free_slot() -> None:
 
 @functools.lru_cache(maxsize=1_024)
 def _observed(base: Any) -> type:
-    """Celery derives a class from `Task.Request` whose `on_success` does not call its base's, so
-    that extension point cannot see outcomes."""
+    """Signals cannot replace this class: the prefork pool sends those for a start and an outcome in
+    a child process, which does not hold the message, and a receiver cannot prevent a start.
+    Nor can `Task.Request`: Celery derives a class from it whose `on_success` skips its base's."""
 
     class Request(base):
         _is_interrupted = False

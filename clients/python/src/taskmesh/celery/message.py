@@ -10,6 +10,7 @@ from kombu.transport import virtual
 
 from ..errors import message_of
 from ..worker.consumer import HeldTask
+from .decoding import Decoding
 
 Verdict = Literal["ack", "reject", "requeue"]
 
@@ -20,6 +21,8 @@ unsettled: dict[str, Message] = {}
 class Message(virtual.Message):
     #: None for a message of a local queue.
     task: HeldTask | None = None
+    #: Set for the message of a task.
+    decoding: Decoding
     #: Reports how its Celery task finished. It applies only once the message is consumed.
     outcome: Callable[[HeldTask], None] | None = None
     #: An acknowledged message waits for the outcome of its running task.

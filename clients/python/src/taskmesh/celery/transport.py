@@ -24,6 +24,7 @@ from kombu.utils.encoding import bytes_to_str
 from kombu.utils.json import dumps, loads
 
 from ..client.app import App
+from ..client.search import Selection
 from ..client.store import Store
 from ..errors import RefusedError, TaskmeshError, UnavailableError, converting, invalid, warn_once
 from ..gen.query_pb2 import Query, TaskRange
@@ -45,6 +46,7 @@ from ..worker.attempt import now_ms
 from ..worker.consumer import Consumer, HeldTask
 from ..worker.runners import MAX_CONCURRENCY
 from .connection import DEFAULT_PORT, client_for, settings_of, without_token
+from .decoding import Decoding
 from .exchanges import FANOUT, Binding, Exchanges, exchanges_of
 from .large_messages import PARTS, PARTS_LABEL, download, upload
 from .message import Message, requeue, unsettled
@@ -71,6 +73,8 @@ MAX_CACHED_PERMISSIONS = 10_000
 LABEL = "celery"
 #: The metadata key by which the mesh recognizes a delayed task as a retry.
 RETRIES = "taskmesh.retries"
+#: The metadata key by which a purge finds the application's own tasks in a shared queue.
+PREFIX = "celery.prefix"
 #: With a Celery ID, the key of the variable that links to its delayed task.
 DELAYED = "kombu:eta:"
 #: Celery names the reply queues of `rpc://` with name-based UUIDs.
@@ -134,6 +138,8 @@ class Channel(virtual.Channel):
         self._consumed: dict[str, str] = {}
         #: The queues that it reads only for the messages of earlier releases.
         self._inherited: set[str] = set()
+        #: The queues that the token covers only without the prefix, with the names that it lacks.
+        self._shared: dict[str, str] = {}
         self._stopped: list[Consumer] = []
         self._inbox: deque[HeldTask | Exception] = deque()
         self._last_notice: Future[Any] | None = None
@@ -158,7 +164,8 @@ class Channel(virtual.Channel):
         if name == bare or self._may_use(name) or not self._may_use(bare):
             return name
         # The token dates from a release that ignored the prefix.
-        warn_once(f"global_keyprefix does not apply to {bare}: add the queue {name} to the token")
+        warn_once(f"{bare} is used without global_keyprefix: add the queue {name} to the token")
+        self._shared[bare] = name
         return bare
 
     def _sources_of(self, queue: str) -> list[str]:
@@ -172,7 +179,8 @@ class Channel(virtual.Channel):
         return [bare, name]
 
     def _is_foreign(self, task: HeldTask) -> bool:
-        return task.queue in self._inherited and f'"{UNPREFIXED}":' in task.data
+        is_bare = task.queue in self._inherited or task.queue in self._shared
+        return is_bare and f'"{UNPREFIXED}":' in task.data
 
     def _may_use(self, name: str) -> bool:
         if (key := (self._app, name)) not in _permissions:
@@ -269,7 +277,11 @@ class Channel(virtual.Channel):
             count = len(local.messages)
             local.messages.clear()
             return count
-        return self._app.cancel_many(queue=self._name_of(queue), status=["pending", "scheduled"])
+        name = self._name_of(queue)
+        waiting = Selection(queue=name, status=["pending", "scheduled"])
+        if name in self._shared:
+            waiting["text"] = self._transport.prefix_label
+        return self._app.cancel_many(**waiting)
 
     # Publishing
 
@@ -330,6 +342,9 @@ class Channel(virtual.Channel):
             task.queue, task.data, task.max_attempts, task.timeout_ms = queue, data, 1, 0
             task.id, task.priority = task_ids[queue], self._priority_of(message)
             task.requires.append(LABEL)
+            if queue in self._shared:
+                task.requires.append(self._transport.prefix_label)
+                task.metadata[PREFIX] = self._transport.prefix_label
             if headers.get("retries"):
                 task.metadata[RETRIES] = str(headers["retries"])
             if (delay_ms := (eta_ms := _eta_ms(headers)) - now_ms()) > 0:
@@ -414,7 +429,9 @@ class Channel(virtual.Channel):
         finally:
             consumer.stop()
             self._stopped.append(consumer)
-        return self._message_of(inbox[0], no_ack) if inbox else None
+        if message := self._message_of(inbox[0], no_ack) if inbox else None:
+            message.decoding.finish()
+        return message
 
     def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
         if message := unsettled.get(delivery_tag):
@@ -458,6 +475,7 @@ class Channel(virtual.Channel):
             if message := self._message_of(task, no_ack):
                 with message.awaiting_outcome():
                     callback(message)
+                    message.decoding.finish()
                 return True
         return False
 
@@ -477,6 +495,25 @@ class Channel(virtual.Channel):
         if not task.is_owned:
             requeue(task)
             return None
+        decoding = Decoding(self._app.store, task)
+        message = self._read(task) if decoding.begin() else None
+        # Celery's strategy decodes the body before the start of the task is recorded.
+        if message is None or not celery_worker.sees_start_of(message):
+            decoding.finish()
+        if message is None:
+            return None
+        message.decoding = decoding
+        if no_ack:
+            task.complete()
+        elif celery_worker.sees_start_of(message) or task.record_start():
+            message.task, unsettled[message.delivery_tag] = task, message
+        else:
+            requeue(task)
+            return None
+        return message
+
+    def _read(self, task: HeldTask) -> Any:
+        """Settles the task if it has no readable message."""
         try:
             # kombu's decoder is slower, and differs only for tagged values.
             payload = (loads if '"__type__"' in task.data else json.loads)(task.data)
@@ -490,21 +527,13 @@ class Channel(virtual.Channel):
             headers = payload.get("headers") or {}
             if task.is_redelivered and headers.get("retries") and self._was_retried(task):
                 headers["retries"] = 0
-            message = Message(payload, self)
+            return Message(payload, self)
         except TaskmeshError:
             requeue(task)
             return None
         except Exception:
             task.fail("DecodeError", "its data is not a kombu message: use another queue for it")
             return None
-        if no_ack:
-            task.complete()
-        elif celery_worker.sees_start_of(message) or task.record_start():
-            message.task, unsettled[message.delivery_tag] = task, message
-        else:
-            requeue(task)
-            return None
-        return message
 
     def _leave(self, task: HeldTask) -> None:
         """Leaves the task and its queue to the application that has no prefix."""
@@ -512,6 +541,10 @@ class Channel(virtual.Channel):
         self._consumed.pop(task.queue, None)
         self._stop_consumer()
         task.release(FOREIGN_REASON)
+        # Labels cannot exclude these messages, and the worker has no other queue to read.
+        if name := self._shared.get(task.queue):
+            reason = f"an application without global_keyprefix uses the queue {task.queue}"
+            raise RefusedError("forbidden", f"{reason}: add the queue {name} to the token")
         self._transport.wake()
 
     def _was_retried(self, task: HeldTask) -> bool:
@@ -532,7 +565,7 @@ class Channel(virtual.Channel):
             receive,
             limit=limit,
             name=_readable(celery_worker.name),
-            labels=[LABEL, PARTS_LABEL],
+            labels=[LABEL, PARTS_LABEL, self._transport.prefix_label],
             records_starts=True,
             types=celery_worker.types,
             lease=self._transport.lease,
@@ -601,6 +634,8 @@ class Transport(virtual.Transport):
             raise invalid("broker_use_ssl", "is not supported: set the transport option tls")
         control_queue = mesh_name(str(settings.get("control_queue", "celery")))
         self.key_prefix: str = bytes_to_str(settings.get("global_keyprefix") or "")
+        #: Keeps the messages in a shared queue from workers that have another prefix.
+        self.prefix_label = f"celery-{hashlib.sha256(self.key_prefix.encode()).hexdigest()[:16]}"
         #: Queues without the prefix that another application has turned out to use.
         self.foreign_queues: set[str] = set()
         self.exchanges = exchanges_of(self.app, control_queue, self.key_prefix)
