@@ -24,6 +24,8 @@ import { TaskState } from "../../gen/mesh/v1/task.js";
 import type { TaskRef } from "../../gen/mesh/v1/transaction.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
 import { type Call, CallOrder } from "./call-order.js";
+import { CallBatches } from "./call-batches.js";
+import { MAX_APPENDED_LENGTH } from "../../contract/jobs.js";
 import { AUTOMATIC_TOKEN, Consumer, type Fetched } from "./consumer.js";
 import { ownerIdOf, releaseId } from "./deduplication.js";
 import { childrenOf, countChildren, dependenciesOf, type Outcome } from "./dependencies.js";
@@ -36,8 +38,9 @@ import {
   jobJsonOf,
   stateOf,
   UNNAMED_WORKER,
+  jsonOf,
 } from "./job-format.js";
-import { appendLog, LogBatches, readLog } from "./job-logs.js";
+import { appendBatch, appendLog, readLog } from "./job-logs.js";
 import { obliterate, removeInState, removeJob, removeUnprocessedChildren } from "./job-removal.js";
 import * as updates from "./job-updates.js";
 import { fillWindow, limitTtlMs, removeWindow, windowTtlMs } from "./limiter.js";
@@ -62,6 +65,8 @@ type Work<T> = (queue: MeshQueue) => Promise<T>;
 
 /** A log line may overtake these kinds of call. Otherwise, a job that alternates them could not batch its lines. */
 const KEEPS_LOG_BATCH = new Set(["log", "updateProgress", "updateData"]);
+/** The events of a batch share one notice, whose size is limited. */
+const MAX_PROGRESS_BATCH = 100;
 
 function sliceRange<Item>(items: readonly Item[], start: number, end: number): Item[] {
   return items.slice(start, end === -1 ? undefined : end + 1);
@@ -78,7 +83,16 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   /** The jobs of the latest listing. BullMQ reads each of them by ID immediately after the listing. */
   readonly #listedJobs = new Map<string, Job>();
   readonly #order: CallOrder;
-  readonly #logs = new LogBatches((jobId, write) => this.#plan(jobId, "log", write));
+  readonly #logs = new CallBatches<number[]>((jobId, write) => this.#plan(jobId, "log", write));
+  /** A worker's updates wait for each other, so that they can merge. */
+  readonly #progress = new CallBatches<void>(
+    (jobId, write) =>
+      this.#run(
+        { mode: this.#role === "worker" ? "plan" : "send", jobId, kind: "updateProgress" },
+        write,
+      ),
+    MAX_PROGRESS_BATCH,
+  );
   readonly #release: (() => Promise<void>) | undefined;
   #consumer: Consumer | undefined;
   #events: EventReader | undefined;
@@ -297,14 +311,21 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     );
   }
 
-  updateProgress(jobId: string, progress: JobProgress): Promise<void> {
-    return this.#run({ mode: "send", jobId, kind: "updateProgress" }, (queue) =>
-      updates.updateProgress(queue, jobId, progress),
+  async updateProgress(jobId: string, progress: JobProgress): Promise<void> {
+    await this.#progress.add(jobId, jsonOf(progress) ?? "", (queue, values) =>
+      updates.updateProgress(queue, jobId, values),
     );
   }
 
-  addLog(jobId: string, logRow: unknown, keepLogs?: number): Promise<number> {
-    return this.#logs.add(jobId, String(logRow), Number(keepLogs) || undefined);
+  async addLog(jobId: string, logRow: unknown, keepLogs?: number): Promise<number> {
+    const keep = Number(keepLogs) || undefined;
+    const [counts, position] = await this.#logs.add(
+      jobId,
+      String(logRow).slice(0, MAX_APPENDED_LENGTH),
+      (queue, lines) => appendBatch(queue, jobId, lines, keep),
+      keep,
+    );
+    return counts[position] ?? 0;
   }
 
   async clearLogs(jobId: string, keepLogs = 0): Promise<void> {
@@ -671,8 +692,10 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   #run<T>(call: Call, work: Work<T>, ready?: Promise<unknown>): Promise<T> {
     if (this.closing !== undefined) return Promise.reject(connectionClosed());
     const queue = this.#queue;
-    if (!KEEPS_LOG_BATCH.has(call.kind ?? ""))
-      this.#logs.close(this.#role === "worker" ? call.jobId : undefined);
+    const isWorker = this.#role === "worker";
+    const orderedJob = isWorker ? call.jobId : undefined;
+    if (!KEEPS_LOG_BATCH.has(call.kind ?? "")) this.#logs.close(orderedJob);
+    if (call.kind !== "updateProgress" || !isWorker) this.#progress.close(orderedJob);
     let waits = ready;
     if (call.mode !== "read") {
       this.#listedJobs.clear();
@@ -782,6 +805,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   async #close(): Promise<void> {
     this.#logs.close();
+    this.#progress.close();
     if (this.#events !== undefined) this.#queue.listeners.delete(this.#events);
     this.#events?.close();
     this.#consumer?.interrupt();

@@ -75,16 +75,19 @@ export function updateData(queue: MeshQueue, jobId: string, data: unknown): Prom
   );
 }
 
+/** Stores the last value, and publishes all. Each is JSON text, or empty for undefined. */
 export function updateProgress(
   queue: MeshQueue,
   jobId: string,
-  progress: JobProgress,
+  values: readonly string[],
 ): Promise<void> {
-  queue.held.get(jobId)?.showProgress(progress);
-  const event = { event: "progress", jobId, data: JSON.stringify(progress) };
+  const last = values.at(-1);
+  const progress = last ? (JSON.parse(last) as JobProgress) : undefined;
+  if (progress !== undefined) queue.held.get(jobId)?.showProgress(progress);
+  const events = values.map((data) => ({ event: "progress", jobId, data: data || "null" }));
   return writeToJob(queue, jobId, "updateProgress", (ref) => [
     ...writeChanges(ref, { progress }),
-    queue.publish(event),
+    queue.publish(...events),
   ]);
 }
 

@@ -70,7 +70,7 @@ async function run(
     tls: certificates.folder,
     timeoutMs: 60_000,
   };
-  const names = "{ Queue, Worker, setDefaultBackendFactory }";
+  const names = "{ Queue, QueueEvents, Worker, setDefaultBackendFactory }";
   const source = `
     ${extension === "mjs" ? `import ${names} from "bullmq"` : `const ${names} = require("bullmq")`};
     const name = "${name}", connection = { host: "127.0.0.1", port: ${redis.port} };
@@ -196,3 +196,22 @@ test.each([
     });
   },
 );
+
+test("merged progress updates each publish their event, in order", async () => {
+  const body = `
+    const queue = new Queue(name, { connection });
+    const events = new QueueEvents(name, { connection, lastEventId: "0" });
+    const seen = [];
+    events.on("progress", ({ data }) => seen.push(data.row));
+    const completed = new Promise((resolve) => events.once("completed", resolve));
+    const { id } = await queue.add("job", {});
+    new Worker(name, async (job) => {
+      await Promise.all(Array.from({ length: 250 }, (_, row) => [job.log("row"), job.updateProgress({ row })]).flat());
+    }, { connection });
+    await completed;
+    return { seen, progress: (await queue.getJob(id)).progress };`;
+  expect((await run(body, ["--import", REGISTER], meshEnvironment())).result).toEqual({
+    seen: Array.from({ length: 250 }, (_, row) => row),
+    progress: { row: 249 },
+  });
+});
