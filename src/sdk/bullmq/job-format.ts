@@ -299,7 +299,7 @@ export function jobJsonOf(job: Job): JobJson {
   // BullMQ's type does not allow the undefined values that its own backends return.
   return {
     id: job.id,
-    name: envelope.name,
+    name: textOf(envelope.name),
     data: "data" in changes ? JSON.stringify(changes.data) : job.data,
     opts:
       trace === undefined ? opts : { ...opts, telemetry: { ...opts.telemetry, metadata: trace } },

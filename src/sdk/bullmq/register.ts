@@ -1,5 +1,11 @@
 // `node --import taskmesh/bullmq/register` makes the mesh that the environment names BullMQ's default backend.
-import { setDefaultBackendFactory } from "bullmq";
+import { EventEmitter } from "node:events";
+import {
+  type BackendFactory,
+  type QueueBaseOptions,
+  RedisQueueBackend,
+  setDefaultBackendFactory,
+} from "bullmq";
 import { parseHostPort } from "../../contract/input/host-port.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
 import { taskmeshBackend } from "./factory.js";
@@ -27,4 +33,52 @@ function readOptions(): BackendOptions {
   return { nodes, token, insecure, tls: variable("TASKMESH_TLS_FOLDER") };
 }
 
-setDefaultBackendFactory(taskmeshBackend(readOptions()));
+/** A queue, worker, listener or flow producer, during its constructor. */
+interface BullmqObject {
+  readonly name?: string;
+  readonly opts: QueueBaseOptions;
+  readonly hasBlockingConnection?: boolean;
+}
+
+/**
+ * A bundle or a second installation has its own copy of BullMQ, with a default that no import reaches. The copies share
+ * only their base class, so this replaces a Redis backend at the moment that an object of such a copy stores it.
+ */
+function switchOtherCopies(factory: BackendFactory): void {
+  Object.defineProperty(EventEmitter.prototype, "backend", {
+    configurable: true,
+    set(this: BullmqObject, backend: unknown) {
+      let value = backend;
+      if (isRedisOfOtherCopy(backend)) {
+        backend.on("error", () => undefined);
+        backend.close(true).catch(() => undefined);
+        value = factory(this.name ?? "", this.opts, {
+          blocking: this.hasBlockingConnection === true,
+          withBlockingConnection: "getNextJob" in this,
+        });
+      }
+      Object.defineProperty(this, "backend", {
+        value,
+        writable: true,
+        enumerable: true,
+        configurable: true,
+      });
+    },
+  });
+}
+
+/** This copy creates a Redis backend only if the application asks for one. */
+function isRedisOfOtherCopy(backend: unknown): backend is RedisQueueBackend {
+  return (
+    backend instanceof EventEmitter &&
+    "moveToFinishedArgs" in backend &&
+    !(backend instanceof RedisQueueBackend)
+  );
+}
+
+let created: BackendFactory | undefined;
+/** A framework's build step loads the application without its environment, so that is read on first use. */
+const lazyFactory: BackendFactory = (...args) =>
+  (created ??= taskmeshBackend(readOptions()))(...args);
+setDefaultBackendFactory(lazyFactory);
+switchOtherCopies(lazyFactory);

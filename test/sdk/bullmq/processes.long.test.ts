@@ -153,10 +153,27 @@ test("NODE_OPTIONS switches a NestJS application with a sandboxed processor", as
   expect(await run(body, [], env, "cjs")).toEqual({ result: 1, usesRedis: false });
 });
 
+test("the preload switches a second copy of BullMQ", async () => {
+  const body = `
+    for (const file of Object.keys(require.cache)) if (file.includes("/bullmq/dist/")) delete require.cache[file];
+    const copy = require("bullmq");
+    const events = new copy.QueueEvents(name, { connection });
+    new copy.Worker(name, async (job) => job.name, { connection });
+    const jobs = [
+      await new copy.Queue(name, { connection }).add(5, {}),
+      (await new copy.FlowProducer({ connection }).add({ name: "flow", queueName: name })).job,
+    ];
+    return [copy.Queue === Queue, ...(await Promise.all(jobs.map((job) => job.waitUntilFinished(events))))];`;
+  expect(await run(body, ["--import", REGISTER], meshEnvironment(), "cjs")).toEqual({
+    result: [false, "5", "flow"],
+    usesRedis: false,
+  });
+});
+
 test.for(["", "3"])("the preload rejects TASKMESH_NODES=%s", async (nodes) => {
-  await expect(run("return 1;", ["--import", REGISTER], { TASKMESH_NODES: nodes })).rejects.toThrow(
-    /TASKMESH_NODES.*must be host:port/,
-  );
+  await expect(
+    run("new Queue(name, { connection });", ["--import", REGISTER], { TASKMESH_NODES: nodes }),
+  ).rejects.toThrow(/TASKMESH_NODES.*must be host:port/);
 });
 
 test("unawaited log calls return the same results as on Redis", async () => {
