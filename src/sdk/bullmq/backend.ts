@@ -31,6 +31,7 @@ import { ownerIdOf, releaseId } from "./deduplication.js";
 import { childrenOf, countChildren, dependenciesOf, type Outcome } from "./dependencies.js";
 import { connectionClosed, unsupported } from "./errors.js";
 import { EventReader } from "./event-reader.js";
+import { EXTRA_LANE_LABEL } from "./intake.js";
 import {
   attemptsOf,
   decodeResult,
@@ -153,6 +154,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
       const { workers } = await session.call("listWorkers", {});
       const lines = workers
         .filter(({ types, state }) => types.includes(taskType) && state !== WorkerState.LOST)
+        .filter(({ labels }) => !labels.includes(EXTRA_LANE_LABEL))
         .map(({ id, host }) => {
           const [name] = id.split("~");
           return `id=${id} addr=${host} name=${this.clientName(name === UNNAMED_WORKER ? "" : `:w:${name}`)}`;
@@ -311,13 +313,15 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     );
   }
 
-  async updateProgress(jobId: string, progress: JobProgress): Promise<void> {
+  async updateProgress(id: string | number, progress: JobProgress): Promise<void> {
+    const jobId = String(id);
     await this.#progress.add(jobId, jsonOf(progress) ?? "", (queue, values) =>
       updates.updateProgress(queue, jobId, values),
     );
   }
 
-  async addLog(jobId: string, logRow: unknown, keepLogs?: number): Promise<number> {
+  async addLog(id: string | number, logRow: unknown, keepLogs?: number): Promise<number> {
+    const jobId = String(id);
     const keep = Number(keepLogs) || undefined;
     const [counts, position] = await this.#logs.add(
       jobId,
@@ -328,7 +332,8 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     return counts[position] ?? 0;
   }
 
-  async clearLogs(jobId: string, keepLogs = 0): Promise<void> {
+  async clearLogs(id: string | number, keepLogs = 0): Promise<void> {
+    const jobId = String(id);
     await this.#plan(jobId, "clearLogs", (queue) => appendLog(queue, jobId, [], keepLogs || 0));
   }
 
@@ -531,7 +536,13 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     return withValue ? outcome : outcome[0];
   }
 
-  async getJobLogs(jobId: string, start: number, end: number, asc: boolean): Result<"getJobLogs"> {
+  async getJobLogs(
+    id: string | number,
+    start: number,
+    end: number,
+    asc: boolean,
+  ): Result<"getJobLogs"> {
+    const jobId = String(id);
     const lines = await this.#read(jobId, (queue) => readLog(queue, jobId));
     return { count: lines.length, logs: sliceRange(asc ? lines : lines.reverse(), start, end) };
   }
@@ -737,9 +748,10 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   #readChildren<T>(
-    jobId: string,
+    id: string | number,
     read: (queue: MeshQueue, job: TaskRef) => Promise<T>,
   ): Promise<T> {
+    const jobId = String(id);
     return this.#read(jobId, async (queue) => {
       const job = queue.held.get(jobId)?.job ?? (await queue.findJob(jobId));
       return read(queue, job === undefined ? queue.jobRef(jobId) : queue.taskRef(job.task.id));

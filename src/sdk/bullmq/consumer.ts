@@ -6,8 +6,9 @@ import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
 import { assignedJob, hasStoredState, readStoredState } from "./assigned-job.js";
 import { HeldJob, type Holder, type StoredState } from "./held-job.js";
-import { type Attempt, Intake } from "./intake.js";
+import { Intake } from "./intake.js";
 import { jobJsonOf, UNNAMED_WORKER } from "./job-format.js";
+import type { Attempt } from "./lane.js";
 import { Limiter } from "./limiter.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { MetricsRecorder } from "./metrics.js";
@@ -187,12 +188,15 @@ export class Consumer implements Holder {
     this.interrupt();
     const active = [...this.#held];
     for (const held of active) this.forget(held);
-    await this.#intake.close(active.map(({ attempt }) => attempt.assignment));
+    await this.#intake.close(active.map(({ attempt }) => attempt));
   }
 
   #openSlots(): void {
     const needed = this.#held.size + 1;
-    this.#intake.open(this.#isAutomatic ? Math.max(this.concurrency, needed) : needed);
+    this.#intake.open(
+      this.#isAutomatic ? Math.max(this.concurrency, needed) : needed,
+      this.#held.size,
+    );
   }
 
   /**
@@ -203,7 +207,7 @@ export class Consumer implements Holder {
   async #awaitTask(isInterrupted: () => boolean): Promise<number> {
     const intake = this.#intake;
     const isDone = (): boolean => intake.hasTask || isInterrupted();
-    while (intake.workerId === undefined && !isDone())
+    while (intake.workerIds.length === 0 && !isDone())
       await intake.waitForTask(FETCH_TIMEOUT_MS, intake.attached);
     const timeoutMs = this.#isAutomatic ? FETCH_TIMEOUT_MS : this.#queue.session.timeoutMs;
     const deadlineMs = monotonicMs() + timeoutMs;
@@ -243,9 +247,13 @@ export class Consumer implements Holder {
    * @returns how long the global rate limit stays reached
    */
   async #checkBacklog(countsAssigned: () => boolean): Promise<number> {
-    const { workerTasks, pending, paused, isMaxed, limitedForMs } = await this.#queue.status(
-      this.#intake.workerId,
-    );
+    const [firstId, ...otherIds] = this.#intake.workerIds;
+    const statuses = await Promise.all([
+      this.#queue.status(firstId),
+      ...otherIds.map((id) => this.#queue.status(id)),
+    ]);
+    const [{ pending, paused, isMaxed, limitedForMs }] = statuses;
+    const workerTasks = statuses.reduce((sum, status) => sum + status.workerTasks, 0);
     const active = [...this.#held].filter((held) => held.isHeld() && !held.isEnding);
     this.#hasBacklog =
       (countsAssigned() && workerTasks > active.length) ||

@@ -31,6 +31,16 @@ import { isEnabled, numberOf, textOf } from "./options.js";
 
 type Options = NonNullable<JobsOptions["deduplication"]>;
 
+/** The options as they apply to one job. */
+interface Rule {
+  readonly id: string;
+  readonly ttlMs: number | undefined;
+  readonly extend: boolean;
+  readonly keepLastIfActive: boolean;
+  readonly replace: boolean;
+  readonly reschedule: boolean;
+}
+
 const UNFINISHED = [
   TaskState.DELAYED,
   TaskState.PENDING,
@@ -64,40 +74,17 @@ export class Claim {
     return write(this.variable, { $case: "link", value: task }, { ttlMs, keepsTtl });
   }
 
-  /**
-   * Adds a job unless it is a duplicate.
-   * @param tag reported with the ID of the job that it duplicates
-   */
-  add(draft: Draft, options: Options, tag: number): Change[] {
-    const ttl = numberOf(options.ttl) ?? 0;
-    const extend = isEnabled(options.extend);
-    const keepLastIfActive = isEnabled(options.keepLastIfActive);
-    // BullMQ neither replaces nor reschedules a job for the parent of a flow.
-    const isPlain = draft.envelope.hasChildren !== true;
-    const replace = isPlain && isEnabled(options.replace);
-    const ttlMs = ttl > 0 && !keepLastIfActive ? Math.ceil(ttl) : undefined;
+  /** Exits if the ID is held, unless the job may replace the owner. */
+  dropDuplicate(draft: Draft, rule: Rule, tag: number): Change[] {
     const queue = this.#queue.meshName;
+    const { opts, name } = draft.envelope;
     const delayedOwner = inState(this.owner, TaskState.DELAYED);
-    const deduplicated = (
-      jobId: Draft["eventId"],
-      deduplicatedJobId: Draft["eventId"],
-    ): JobEvent => ({
-      event: "deduplicated",
-      jobId,
-      deduplicationId: textOf(options.id),
-      deduplicatedJobId,
-    });
-    const droppedFor = ({ owner }: Claim): Change[] => [
-      publish(queue, [deduplicated(FROM_MESH.subjectId, draft.eventId)], owner),
-      report(tag, owner),
+    const dropped = [
+      publish(queue, [deduplicated(rule, FROM_MESH.subjectId, draft.eventId)], this.owner),
+      report(tag, this.owner),
     ];
-    const dropped = droppedFor(this);
     const changes = [this.#freeIfFinished()];
-    const [, twin] = replace || keepLastIfActive ? [] : claimsOf(this.#queue, options.id);
-    if (twin !== undefined)
-      changes.push(twin.#freeIfFinished(), stopWhen([isSet(twin.variable)], ...droppedFor(twin)));
-    if (keepLastIfActive) {
-      const { opts, name } = draft.envelope;
+    if (rule.keepLastIfActive) {
       const notice = JSON.stringify([{ event: "added", jobId: FROM_MESH.subjectId, name }]);
       const delayMs = checkedDelay(opts.delay ?? 0);
       const placement = parked({ delayMs, front: isEnabled(opts.lifo), notice });
@@ -112,39 +99,39 @@ export class Claim {
         ),
       );
     }
-    if (!replace && extend && ttl > 0) dropped.unshift(this.link(this.owner, ttlMs));
-    if (isPlain && !replace && isEnabled(options.reschedule)) {
-      const { dueAtMs, envelope } = draft;
+    // BullMQ emits no event if it cannot replace the owner.
+    if (rule.replace)
+      return [
+        ...changes,
+        stopWhen([isSet(this.variable), not(exists(delayedOwner))], report(tag, this.owner)),
+      ];
+    if (rule.extend) dropped.unshift(this.link(this.owner, rule.ttlMs));
+    if (rule.reschedule) {
+      const { dueAtMs } = draft;
       const delayed = { event: "delayed", jobId: FROM_MESH.subjectId, delay: dueAtMs };
       dropped.push(
         when(
           [exists(delayedOwner)],
           edit(delayedOwner, { placement: atTime(this.#queue.session.clock.meshTimeOf(dueAtMs)) }),
-          ...writeChanges(delayedOwner, { delay: envelope.opts.delay ?? 0 }),
+          ...writeChanges(delayedOwner, { delay: opts.delay ?? 0 }),
           publish(queue, [delayed], this.owner),
         ),
       );
     }
-    if (!replace)
-      return [
-        ...changes,
-        stopWhen([isSet(this.variable)], ...dropped),
-        ...draft.changes,
-        this.link(draft.ref, ttlMs),
-      ];
-    const removed = { event: "removed", jobId: FROM_MESH.subjectId, prev: "delayed" };
-    return [
-      ...changes,
-      // BullMQ emits no event if it cannot replace the owner.
-      stopWhen([isSet(this.variable), not(exists(delayedOwner))], report(tag, this.owner)),
-      when(
-        [exists(delayedOwner)],
-        publish(queue, [removed, deduplicated(draft.eventId, FROM_MESH.subjectId)], this.owner),
-        deleteTask(delayedOwner),
-      ),
-      ...draft.changes,
-      this.link(draft.ref, ttlMs, ttlMs !== undefined && !extend),
+    return [...changes, stopWhen([isSet(this.variable)], ...dropped)];
+  }
+
+  removeDelayedOwner(draft: Draft, rule: Rule): Change {
+    const delayedOwner = inState(this.owner, TaskState.DELAYED);
+    const events = [
+      { event: "removed", jobId: FROM_MESH.subjectId, prev: "delayed" },
+      deduplicated(rule, draft.eventId, FROM_MESH.subjectId),
     ];
+    return when(
+      [exists(delayedOwner)],
+      publish(this.#queue.meshName, events, this.owner),
+      deleteTask(delayedOwner),
+    );
   }
 
   /** Frees the ID after its owner has finished, unless it has a TTL, and adds the job that follows the owner. */
@@ -177,15 +164,72 @@ export class Claim {
   }
 }
 
-/** A number and its text are one ID, but the stored format gives them different keys. The given form comes first. */
-function claimsOf(queue: MeshQueue, id: string | number): Claim[] {
-  const twin = typeof id === "number" ? String(id) : Number(id);
-  return (String(twin) === String(id) ? [id, twin] : [id]).map((form) => new Claim(queue, form));
+function ruleOf(options: Options, { envelope }: Draft): Rule {
+  const ttl = numberOf(options.ttl) ?? 0;
+  const keepLastIfActive = isEnabled(options.keepLastIfActive);
+  // BullMQ neither replaces nor reschedules a job for the parent of a flow.
+  const isPlain = envelope.hasChildren !== true;
+  return {
+    id: textOf(options.id),
+    ttlMs: ttl > 0 && !keepLastIfActive ? Math.ceil(ttl) : undefined,
+    extend: ttl > 0 && isEnabled(options.extend),
+    keepLastIfActive,
+    replace: isPlain && isEnabled(options.replace),
+    reschedule: isPlain && isEnabled(options.reschedule),
+  };
 }
 
-export function claimOf(queue: MeshQueue, { envelope }: Job): Claim | undefined {
-  const id = envelope.opts.deduplication?.id;
-  return id ? new Claim(queue, id) : undefined;
+function deduplicated(
+  { id }: Rule,
+  jobId: Draft["eventId"],
+  deduplicatedJobId: Draft["eventId"],
+): JobEvent {
+  return { event: "deduplicated", jobId, deduplicationId: id, deduplicatedJobId };
+}
+
+/** A number and its text are one ID, but the stored format gives them different keys. The given form comes first. */
+function formsOf(id: string | number): (string | number)[] {
+  const twin = typeof id === "number" ? String(id) : Number(id);
+  return String(twin) === String(id) ? [id, twin] : [id];
+}
+
+function claimsOf(queue: MeshQueue, id: string | number | undefined): Claim[] {
+  return id ? formsOf(id).map((form) => new Claim(queue, form)) : [];
+}
+
+/**
+ * Adds a job unless it is a duplicate.
+ * @param tag reported with the ID of the job that it duplicates
+ */
+export function addDeduplicated(
+  queue: MeshQueue,
+  draft: Draft,
+  options: Options,
+  tag: number,
+): Change[] {
+  const rule = ruleOf(options, draft);
+  const claims = claimsOf(queue, options.id);
+  const [own, ...twins] = claims as [Claim, ...Claim[]];
+  const checks = claims.flatMap((claim) => claim.dropDuplicate(draft, rule, tag));
+  if (!rule.replace) return [...checks, ...draft.changes, own.link(draft.ref, rule.ttlMs)];
+  const takeOver = (claim: Claim): Change =>
+    claim.link(draft.ref, rule.ttlMs, rule.ttlMs !== undefined && !rule.extend);
+  return [
+    ...checks,
+    ...claims.map((claim) => claim.removeDelayedOwner(draft, rule)),
+    ...draft.changes,
+    // The job takes over the claim that has the remaining TTL. Release 0.3 may have set both.
+    ...twins.flatMap((twin) => [
+      stopWhen([isSet(twin.variable), not(isSet(own.variable))], takeOver(twin)),
+      write(twin.variable),
+    ]),
+    takeOver(own),
+  ];
+}
+
+/** How many branches of a transaction submit a job with these options. */
+export function countSubmissions(options: Options | undefined): number {
+  return options && isEnabled(options.keepLastIfActive) ? 1 + formsOf(options.id).length : 1;
 }
 
 export async function ownerIdOf(queue: MeshQueue, id: string): Promise<string | null> {
@@ -207,6 +251,11 @@ export async function releaseId(queue: MeshQueue, id: string, linksTo?: string):
 }
 
 export function releaseClaim(queue: MeshQueue, job: Job): Change[] {
-  const claim = claimOf(queue, job);
-  return claim === undefined ? [] : [claim.remove(job.id)];
+  return claimsOf(queue, job.envelope.opts.deduplication?.id).map((claim) => claim.remove(job.id));
+}
+
+export function finishClaim(queue: MeshQueue, job: Job): Change[] {
+  return claimsOf(queue, job.envelope.opts.deduplication?.id).flatMap((claim) =>
+    claim.finish(job.id),
+  );
 }

@@ -6,6 +6,7 @@ import { requirePresent } from "../../rpc/calls/responses.js";
 import { memberKey, memberOf, variableRef } from "./changes.js";
 import { decodeResult, type Job, type Parent, parentOf } from "./job-format.js";
 import { type MeshQueue, prefixQuery } from "./mesh-queue.js";
+import { numberOf } from "./options.js";
 
 export const OUTCOMES = ["processed", "unprocessed", "ignored", "failed"] as const;
 export type Outcome = (typeof OUTCOMES)[number];
@@ -117,10 +118,11 @@ export async function dependenciesOf(
   job: TaskRef,
   options: DependenciesOpts,
 ): Promise<Dependencies> {
-  const requested = OUTCOMES.filter((outcome) => options[outcome] !== undefined);
+  const requested = OUTCOMES.filter((outcome) => options[outcome]);
   const read = async (outcome: Outcome): Promise<[string, unknown][]> => {
-    const { cursor = 0, count = requested.length === 0 ? Infinity : DEFAULT_PAGE_SIZE } =
-      options[outcome] ?? {};
+    const cursor = numberOf(options[outcome]?.cursor) ?? 0;
+    const count =
+      requested.length === 0 ? Infinity : (numberOf(options[outcome]?.count) ?? DEFAULT_PAGE_SIZE);
     const children = await childrenOf(queue, job, outcome, cursor + count + 1);
     const page = children.slice(cursor, cursor + count);
     const hasValues = outcome === "processed" || outcome === "ignored";

@@ -4,8 +4,8 @@ import pRetry from "p-retry";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { UnavailableError } from "../../rpc/calls/client-errors.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
-import type { Attempt } from "./intake.js";
 import type { Job } from "./job-format.js";
+import type { Attempt } from "./lane.js";
 import { RETRY } from "./session.js";
 
 const MAX_DASHBOARD_PROGRESS = 2_048;

@@ -1,124 +1,72 @@
-// An external worker from which BullMQ pulls jobs. The mesh pushes tasks into free slots, but BullMQ requests
-// one job at a time, so this class opens and closes the slots to match.
-//
-// It runs in the application's thread, so an application with forty workers does not need forty threads. As
-// with BullMQ's locks, a processor that blocks the event loop for longer than the lease loses its job.
-import { MAX_WORKER_SLOTS, UNSTARTED } from "../../contract/worker-protocol.js";
-import type { AttemptEnding } from "../../gen/mesh/v1/external_worker_service.js";
+// The source from which BullMQ pulls jobs. The mesh pushes tasks into free slots, but BullMQ requests one job at a
+// time, so this class opens and closes the slots to match.
+import { MAX_WORKER_SLOTS } from "../../contract/worker-protocol.js";
 import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
-import { machineMs } from "../../worker/attempts/builtins.js";
-import { type AttemptResult, handedBack } from "../../worker/attempts/outcome.js";
 import { startTimer } from "../../worker/attempts/real-time.js";
-import { AttemptRunner } from "../../worker/host/attempt-runner.js";
-import { BatchSender } from "../../worker/protocol/batch-sender.js";
-import type { Assign, AttemptEvent } from "../../worker/protocol/messages.js";
-import { SharedCell } from "../../worker/protocol/shared-cell.js";
-import type { Capacity, ToApplication } from "../worker/messages.js";
-import { WatchedAttempts } from "../../worker/protocol/watched-attempts.js";
-import { MeshWorker } from "../worker/thread/mesh-worker.js";
+import { type Attempt, Lane, type LaneOptions } from "./lane.js";
 import type { Session } from "./session.js";
 
+/** Marks every lane but the first, so that BullMQ lists a worker once. */
+export const EXTRA_LANE_LABEL = "bullmq-extra-slots";
 /** A task that BullMQ does not pull within this time returns to its queue. */
 const UNCLAIMED_TIMEOUT_MS = 100;
-/** Shorter waits for a rate limit are not worth a message. */
-const THROTTLE_MS = { min: 1_000, max: 2 ** 31 };
-/** Above this many workers in a process, their keepalives cost more than a slower start after an idle period. */
-const MAX_ALWAYS_ACTIVE = 8;
-const openIntakes = new Set<Intake>();
-
-export interface IntakeOptions {
-  readonly name: string;
-  readonly queue: string;
-  readonly type: string;
-  readonly leaseMs: number;
-  readonly onError: (error: Error) => void;
-}
-
-export interface Attempt {
-  readonly assignment: TaskAssignment;
-  /** Whether other tasks were pending when the attempt ended. */
-  leftBacklog: boolean;
-  /** False once the attempt has ended or the mesh has revoked it. */
-  readonly isHeld: () => boolean;
-  /** Returns the task to its queue, and resolves once the attempt has ended. Transactions end it in any other way. */
-  readonly handBack: (reason: string, lost: boolean) => Promise<void>;
-  readonly progress: (percent: number | undefined, data: string | undefined) => void;
-}
 
 export class Intake {
   /** Resolves once the worker has attached to the leader or has been closed. */
   readonly attached: Promise<void>;
-  /** Undefined until the worker has attached. */
-  workerId: string | undefined;
-  readonly #options: IntakeOptions;
-  readonly #cell = new SharedCell();
-  readonly #application = new WatchedAttempts<ToApplication>(
-    (batch) => this.#receive(batch),
-    this.#cell,
-  );
-  readonly #outbox = new BatchSender<AttemptEvent>((events) => {
-    for (const event of events) this.#application.handle(event);
-  });
-  readonly #runner = new AttemptRunner({
-    outbox: this.#outbox,
-    createMap: () => new Map(),
-    cell: this.#cell,
-    reportsTimes: true,
-  });
-  /** Resolves the hand-backs that are not durable yet, by task ID and fence. */
-  readonly #handBacks = new Map<string, () => void>();
+  readonly #lanes: [Lane, ...Lane[]];
+  readonly #createLane: (...labels: string[]) => Lane;
   readonly #waiters = new Set<() => void>();
-  readonly #opened: Promise<void>;
-  #worker: MeshWorker | undefined;
-  #capacity: Capacity = { slots: 1, isPaused: true };
-  /** A busy machine can fail the first tries of many workers that start together. */
-  readonly #reportsErrorsFromMs: number;
   #isClosed = false;
   #activePulls = 0;
   #startCount = 0;
   #stopUnclaimedTimer: (() => void) | undefined;
-  #onAttached: () => void = () => undefined;
 
-  constructor(session: Session, options: IntakeOptions) {
-    this.#options = options;
-    openIntakes.add(this);
-    this.#reportsErrorsFromMs = performance.now() + session.timeoutMs;
-    this.attached = new Promise((resolve) => (this.#onAttached = resolve));
-    this.#opened = this.#open(session).catch((error: unknown) => options.onError(error as Error));
+  constructor(session: Session, options: Omit<LaneOptions, "labels" | "onChange">) {
+    const onChange = (): void => {
+      if (this.hasTask) this.interrupt();
+      this.#watchUnclaimed();
+    };
+    this.#createLane = (...labels) => new Lane(session, { ...options, labels, onChange });
+    this.#lanes = [this.#createLane()];
+    this.attached = this.#lanes[0].attached;
+  }
+
+  /** The mesh's IDs of the lanes that have attached. */
+  get workerIds(): string[] {
+    return this.#lanes.flatMap(({ workerId }) => workerId ?? []);
   }
 
   get isPaused(): boolean {
-    return this.#capacity.isPaused;
+    return this.#lanes[0].isPaused;
   }
 
   get hasTask(): boolean {
-    return this.#nextStartable() !== undefined;
+    return this.#lanes.some(({ nextFence }) => nextFence < Infinity);
   }
 
   /** The tasks that have not started, in order. */
   get assignments(): TaskAssignment[] {
-    return Array.from(this.#runner.waiting, ([, { assignment }]) => assignment);
-  }
-
-  /** Starts accepting tasks, with this many slots. The worker stays paused once it is closed. */
-  open(slots: number): void {
-    this.#setCapacity({
-      slots: Math.min(Math.floor(slots), MAX_WORKER_SLOTS),
-      isPaused: this.#isClosed,
-    });
+    return this.#lanes.flatMap((lane) => lane.assignments).sort((a, b) => a.fence - b.fence);
   }
 
   /**
-   * Stops accepting tasks, and hands back those that have not started.
-   * @param waitMs how long a rate limit blocks, during which the mesh does not report a missing worker
+   * Starts accepting tasks, with up to this many slots.
+   * @param active how many jobs are running. A lane is added only when they fill all others.
    */
-  pause(waitMs = 0): void {
-    const throttledMs =
-      waitMs < THROTTLE_MS.min
-        ? this.#capacity.throttledMs
-        : Math.min(Math.ceil(waitMs), THROTTLE_MS.max);
-    this.#setCapacity({ ...this.#capacity, isPaused: true, throttledMs });
-    this.#runner.handBackWaiting(UNSTARTED);
+  open(slots: number, active: number): void {
+    if (active >= this.#lanes.length * MAX_WORKER_SLOTS && !this.#isClosed)
+      this.#lanes.push(this.#createLane(EXTRA_LANE_LABEL));
+    for (const [index, lane] of this.#lanes.entries()) {
+      const share = Math.min(Math.floor(slots) - index * MAX_WORKER_SLOTS, MAX_WORKER_SLOTS);
+      if (share > 0) lane.open(share);
+      else lane.pause();
+    }
+  }
+
+  /** See `Lane.pause`. */
+  pause(waitMs?: number): void {
+    for (const lane of this.#lanes) lane.pause(waitMs);
   }
 
   /** Pauses if BullMQ does not ask for a job right away, as it does unless the worker was paused. */
@@ -160,101 +108,24 @@ export class Intake {
 
   /** Starts the oldest task, if one may start. */
   start(): Attempt | undefined {
-    for (let assign = this.#nextStartable(); assign !== undefined; assign = this.#nextStartable()) {
-      let settle: (result: AttemptResult) => void = () => undefined;
-      const result = new Promise<AttemptResult>((resolve) => (settle = resolve));
-      if (this.#runner.start(assign, () => result)) return this.#attemptOf(assign, settle);
-    }
-    return undefined;
+    const attempt = this.#lanes.reduce((a, b) => (b.nextFence < a.nextFence ? b : a)).start();
+    if (attempt !== undefined) this.#startCount += 1;
+    return attempt;
   }
 
   /** Resolves once the reports are durable or the wait for them has timed out. */
-  async close(abandoned: readonly TaskAssignment[]): Promise<void> {
+  async close(abandoned: readonly Attempt[]): Promise<void> {
     this.#isClosed = true;
-    openIntakes.delete(this);
-    this.pause();
     this.interrupt();
     this.#stopUnclaimedTimer?.();
-    await this.#opened;
-    // The last reports need a few more microtasks to reach the outbox.
-    await new Promise((resolve) => setImmediate(resolve));
-    this.#outbox.flush();
-    await this.#worker?.stop(0, abandoned);
-    for (const resolve of this.#handBacks.values()) resolve();
-    this.#onAttached();
+    const closings = this.#lanes.map((lane) =>
+      lane.close(abandoned.filter((one) => one.lane === lane).map((one) => one.assignment)),
+    );
+    await Promise.all(closings);
   }
 
-  async #open(session: Session): Promise<void> {
-    const { credentials, directory } = await session.prepareConnection();
-    if (this.#isClosed) return;
-    this.#worker = new MeshWorker({
-      mesh: { directory, channel: credentials.channel },
-      setting: {
-        ...this.#capacity,
-        name: this.#options.name,
-        types: [this.#options.type],
-        queues: [this.#options.queue],
-        labels: [],
-        leaseMs: this.#options.leaseMs,
-        fastTakeover: true,
-        // A job that waits in the worker could not be removed or overtaken.
-        prefetch: false,
-        cell: this.#cell.buffer,
-      },
-      application: this.#application,
-      onAttemptsEnded: (attempts) => this.#handleFinishedAttempts(attempts),
-      isReportAwaited: () => true,
-      // BullMQ cannot stop a processor, so giving up a job early would only make it run twice.
-      outlivesWitnesses: true,
-      mayIdle: () => openIntakes.size > MAX_ALWAYS_ACTIVE,
-    });
-    this.#worker.start();
-  }
-
-  #setCapacity(capacity: Capacity): void {
-    const { slots, isPaused, throttledMs } = this.#capacity;
-    const hasSameSlots = capacity.slots === slots && capacity.isPaused === isPaused;
-    if (hasSameSlots && capacity.throttledMs === throttledMs) return;
-    this.#capacity = capacity;
-    this.#worker?.setCapacity(capacity);
-  }
-
-  #receive(batch: readonly ToApplication[]): void {
-    for (const message of batch) {
-      switch (message.kind) {
-        case "ping":
-          this.#application.handle({ kind: "pong" });
-          break;
-        case "attached":
-          this.workerId = message.workerId;
-          this.#onAttached();
-          break;
-        case "said":
-          // As with Redis, failing to connect is an error. BullMQ reports later problems in its own way.
-          if (this.workerId || this.#isClosed || performance.now() < this.#reportsErrorsFromMs)
-            break;
-          if (message.line.level === "warn" && !("stallMs" in message.line.fields))
-            this.#options.onError(new Error(message.line.message));
-          break;
-        case "refused":
-          this.#options.onError(new Error(`the mesh rejected the worker: ${message.message}`));
-          break;
-        case "stopped":
-          break;
-        default:
-          this.#runner.handle(message);
-          if (message.kind === "assign" && this.#capacity.isPaused)
-            this.#runner.handBack(message.number, UNSTARTED);
-      }
-    }
-    if (this.hasTask) this.interrupt();
-    this.#watchUnclaimed();
-  }
-
-  #nextStartable(): Assign | undefined {
-    for (const [, assign] of this.#runner.waiting)
-      return this.#runner.mayStart && machineMs() < this.#cell.leaseUntilMs ? assign : undefined;
-    return undefined;
+  get #hasUnstarted(): boolean {
+    return this.#lanes.some((lane) => lane.hasUnstarted);
   }
 
   /**
@@ -262,46 +133,13 @@ export class Intake {
    * paused or its concurrency is lowered.
    */
   #watchUnclaimed(): void {
-    if (this.#stopUnclaimedTimer !== undefined || this.#runner.waiting.size === 0) return;
+    if (this.#stopUnclaimedTimer !== undefined || !this.#hasUnstarted) return;
     const startCount = this.#startCount;
     this.#stopUnclaimedTimer = startTimer(UNCLAIMED_TIMEOUT_MS, () => {
       this.#stopUnclaimedTimer = undefined;
-      if (
-        this.#runner.waiting.size > 0 &&
-        startCount === this.#startCount &&
-        this.#activePulls === 0
-      )
+      if (this.#hasUnstarted && startCount === this.#startCount && this.#activePulls === 0)
         this.pause();
       else this.#watchUnclaimed();
     });
-  }
-
-  #attemptOf({ number, assignment }: Assign, settle: (result: AttemptResult) => void): Attempt {
-    const { taskId, fence } = assignment;
-    let isHeld = true;
-    this.#startCount += 1;
-    this.#runner.running.get(number)?.onRequested((reason) => {
-      isHeld = false;
-      settle(handedBack(reason));
-    });
-    return {
-      assignment,
-      leftBacklog: false,
-      isHeld: () => isHeld,
-      handBack: (reason, lost) => {
-        if (!isHeld) return Promise.resolve();
-        isHeld = false;
-        settle({ kind: "handed-back", reason, lost });
-        return new Promise((resolve) => this.#handBacks.set(`${taskId} ${fence}`, resolve));
-      },
-      progress: (percent, data) => this.#outbox.add({ kind: "progress", number, percent, data }),
-    };
-  }
-
-  #handleFinishedAttempts(attempts: readonly AttemptEnding[]): void {
-    for (const { taskId, fence } of this.#handBacks.size === 0 ? [] : attempts) {
-      this.#handBacks.get(`${taskId} ${fence}`)?.();
-      this.#handBacks.delete(`${taskId} ${fence}`);
-    }
   }
 }

@@ -317,7 +317,10 @@ export function jobJsonOf(job: Job): JobJson {
     returnvalue: task.result && decodeResult(task.result),
     failedReason,
     stacktrace,
-    parent: stored && parent,
+    // As on Redis, an ID that was given as a number stays one.
+    parent:
+      stored &&
+      (String(opts.parent?.id) === parent.id ? { ...parent, id: opts.parent?.id } : parent),
     parentKey: parent.id && `${parent.queueKey}:${parent.id}`,
     repeatJobKey: envelope.scheduler,
     deduplicationId,

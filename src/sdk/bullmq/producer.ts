@@ -26,7 +26,7 @@ import {
   write,
   writeJson,
 } from "./changes.js";
-import { Claim } from "./deduplication.js";
+import { addDeduplicated, countSubmissions } from "./deduplication.js";
 import { parentageOf, parentRef } from "./dependencies.js";
 import { missingParent, parentNotReplaceable } from "./errors.js";
 import {
@@ -85,7 +85,8 @@ export function draftOf(queue: MeshQueue, fields: Envelope, data: string): Draft
   if (hasChildren === true) {
     placement = awaitingChildren(delayMs);
     event = { event: "waiting-children", jobId };
-  } else if (delayMs > 0) {
+  } else if (delayMs > 0 && typeof opts.delay === "number") {
+    // BullMQ tests the type only here. Its scripts, which wake a parent or reschedule a job, convert a string.
     placement = atTime(session.clock.meshTimeOf(dueAtMs));
     event = { event: "delayed", jobId, delay: dueAtMs };
   }
@@ -112,7 +113,8 @@ function additionOf(
     childQueueKey: queue.qualifiedName,
     taskId: NO_TASK_ID,
   };
-  const { name, opts, repeatJobKey: scheduler } = job;
+  const { opts, repeatJobKey: scheduler } = job;
+  const name = typeof job.name === "number" ? String(job.name) : job.name;
   const timestamp = Math.trunc(numberOf(job.timestamp) ?? Date.now());
   const hasChildren = parentKeyOpts?.addToWaitingChildren === true || undefined;
   const draft = draftOf(
@@ -152,9 +154,7 @@ function additionOf(
   }
   const { deduplication } = opts;
   if (deduplication?.id)
-    changes.push(
-      ...new Claim(queue, deduplication.id).add(draft, deduplication, tag + OUTCOME.deduplicated),
-    );
+    changes.push(...addDeduplicated(queue, draft, deduplication, tag + OUTCOME.deduplicated));
   else changes.push(...draft.changes);
   // The branch limits how far an exit skips.
   return changes.length === 1 + draft.changes.length ? changes : [when([], ...changes)];
@@ -191,7 +191,7 @@ export async function addJobs(
   const parts = [{ jobs: [] as NewJob[], changes: [] as Change[], weight: 0, submissions: 0 }];
   for (const job of jobs) {
     let part = parts.at(-1) as (typeof parts)[number];
-    const submissions = isEnabled(job.job.opts.deduplication?.keepLastIfActive) ? 2 : 1;
+    const submissions = countSubmissions(job.job.opts.deduplication);
     if (
       part.weight > MAX_TRANSACTION_WEIGHT ||
       part.submissions + submissions > TRANSACTION_LIMITS.submissions

@@ -145,7 +145,9 @@ export async function upsertScheduler(
       const isSamePattern = old.repeat.pattern === repeat.pattern && old.repeat.tz === repeat.tz;
       if (isSamePattern && isDue && nowMs < patternAtMs) nextAtMs = old.nextAtMs;
     }
-    const offset = every ? repeat.offset || nextAtMs % every : 0;
+    // BullMQ keeps the stored offset when it replaces a job.
+    const keptOffset = isUnstarted ? old?.repeat.offset : undefined;
+    const offset = every ? repeat.offset || (keptOffset ?? nextAtMs % every) : 0;
     for (
       let slots = 0;
       nextAtMs !== unstartedAtMs && (await queue.findJob(iterationId(id, nextAtMs)));

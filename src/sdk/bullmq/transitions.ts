@@ -29,7 +29,7 @@ import {
   report,
   when,
 } from "./changes.js";
-import { claimOf, releaseClaim } from "./deduplication.js";
+import { finishClaim, releaseClaim } from "./deduplication.js";
 import { countChildren } from "./dependencies.js";
 import {
   failedChildren,
@@ -173,11 +173,11 @@ export class Transitions {
     const { job } = this.held;
     const [[unprocessed, failed], named] = await Promise.all([
       this.#countChildren(),
-      child && queue.qualifiedSibling(child.queue).findJob(child.id),
+      child && queue.qualifiedSibling(child.queue).findJob(textOf(child.id)),
     ]);
     if (failed > 0) throw failedChildren(job.id, this.#command);
     const isBlockedByChild = named?.blocks === true && parentOf(named)?.id === job.id;
-    if (unprocessed === 0 || (child !== undefined && !isBlockedByChild)) return false;
+    if (unprocessed === 0 || (child && !isBlockedByChild)) return false;
     const changes = [
       this.#place(awaitingChildren()),
       ...writeChanges(this.#ref, { delay: 0 }),
@@ -227,7 +227,7 @@ export class Transitions {
   ): Change[] {
     const queue = this.#queue;
     const { job, consumer } = this.held;
-    const changes = claimOf(queue, job)?.finish(job.id) ?? [];
+    const changes = finishClaim(queue, job);
     // The event must copy a result before the job is removed, but follows that of a parent that a removal wakes.
     if (state === TaskState.COMPLETED) changes.push(publish(queue.meshName, events, this.#ref));
     const rule =

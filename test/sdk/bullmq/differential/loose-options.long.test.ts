@@ -29,8 +29,7 @@ const JOB_VALUES = {
       each(flag, [1, null], { id: "d" }),
     ),
   ],
-  // Redis ignores a numeric string, whereas a mesh delays the job.
-  delay: [...DURATIONS.slice(1), true, "soon"],
+  delay: [...DURATIONS, true, "soon"],
   jobId: [...IDS, 0],
   keepLogs: COUNTS.slice(2, 6),
   lifo: FLAGS,
@@ -63,6 +62,28 @@ const REPEAT_VALUES = {
   offset: ["1000", "", null],
   limit: ["2"],
   tz: [null],
+};
+
+/** Each is given to a parent and its children, as a field of the node and as an option. */
+const FLOW_VALUES = {
+  name: [7],
+  data: [undefined, null],
+  prefix: ["", null],
+  delay: [String(HOUR_MS), null],
+  jobId: ["", 0, null],
+  parent: [null, false],
+  failParentOnFailure: [1, 0],
+  continueParentOnFailure: ["true"],
+  ignoreDependencyOnFailure: [1, ""],
+  removeDependencyOnFailure: ["true", null],
+};
+
+const PARENT_VALUES = {
+  parentId: [1],
+  childId: [2, 9],
+  child: [null, false],
+  unprocessed: [null, false, true, { cursor: "0", count: "20" }],
+  maxChildren: ["5", null],
 };
 
 let backends: Backend[];
@@ -108,12 +129,48 @@ async function runScheduler(app: Application, repeat: object): Promise<unknown> 
   return [hoursUntil(next), every, limit, await queue.getJobCounts()];
 }
 
+async function runFlow(app: Application, loose: object): Promise<unknown> {
+  const [queue, worker] = [app.queue(), app.worker(null)];
+  const node = { name: "a", queueName: app.name, data: {}, opts: loose, ...loose };
+  const { job: parent } = await app.flows().add({ ...node, children: [node, node] });
+  const seen: unknown[] = [];
+  for (const fails of [false, Object.keys(loose).some((name) => name.endsWith("OnFailure"))]) {
+    const job = await worker.getNextJob("token", { block: false });
+    seen.push([job.name, job.data, job.parent?.id === parent.id]);
+    await (fails
+      ? job.moveToFailed(new Error("no"), "token", false)
+      : job.moveToCompleted(1, "token", false));
+  }
+  return [seen, await parent.getDependenciesCount(), await queue.getJobCounts()];
+}
+
+/** Job 1 adds job 2 as its child, and waits for it. */
+async function runParent(app: Application, loose: object): Promise<unknown> {
+  const [queue, worker, flows] = [app.queue(), app.worker(null), app.flows()];
+  const { parentId, childId } = { parentId: "1", childId: "2", ...loose };
+  const keyOf = (id: string) => ({ id, queue: queue.qualifiedName });
+  await queue.add("parent", {});
+  const parent = await worker.getNextJob("token", { block: false });
+  await queue.add("child", {}, { parent: keyOf(parentId) });
+  const seen: unknown[] = [
+    await parent.moveToWaitingChildren("token", { child: keyOf(childId), ...loose }),
+    JSON.parse(JSON.stringify(await parent.getDependencies(loose)).replaceAll(app.name, "")),
+    (await flows.getFlow({ id: parentId, prefix: "bull", queueName: app.name, ...loose })).children
+      ?.length,
+  ];
+  const child = await worker.getNextJob("token", { block: false });
+  await child.moveToCompleted(1, "token", false);
+  return [seen, child.parent?.id, await queue.getJobCounts()];
+}
+
 const casesOf = (kind: string, table: Record<string, unknown[]>, run: typeof runScheduler) =>
   Object.entries(table).map(([name, values]) => ({ kind, name, values, run }));
 
 test.for([
   ...casesOf("job", JOB_VALUES, runJobs),
   ...casesOf("worker", WORKER_VALUES, (app, options) => runJobs(app, {}, options)),
+  ...casesOf("flow", FLOW_VALUES, runFlow),
+  ...casesOf("parent", PARENT_VALUES, runParent),
   ...casesOf("scheduler", REPEAT_VALUES, runScheduler),
 ])("the $kind option $name accepts what Redis accepts", async ({ name, values, run }) => {
   expect.hasAssertions();

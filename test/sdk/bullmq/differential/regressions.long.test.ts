@@ -3,6 +3,7 @@ import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Queue, QueueEvents } from "bullmq";
 import { afterAll, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
+import { MAX_WORKER_SLOTS } from "../../../../src/contract/worker-protocol.js";
 import { WorkerAgent } from "../../../../src/worker/agent/worker-agent.js";
 import { waitFor } from "../../../support/wait-for.js";
 import {
@@ -124,6 +125,62 @@ describe.for([
     expect(await queue.count()).toBe(2);
     expect(await queue.getDeduplicationJobId("7")).toBe("1");
     expect(await queue.removeDeduplicationKey("7")).toBe(1);
+  });
+
+  test.for([
+    [7, "7"],
+    ["7", 7],
+  ])("the deduplication ID %j is replaced and followed by %j", async ([first, second]) => {
+    const [queue, worker] = [app.queue(), app.worker(null)];
+    const add = (name: string, id: unknown, rule: object, delay = 0) =>
+      queue.add(name, {}, { delay, deduplication: { id: id as string, ...rule } });
+    await add("replaced", first, { replace: true }, HOUR_MS);
+    await add("owner", second, { replace: true });
+    expect(namesOf(await queue.getJobs())).toEqual(["owner"]);
+
+    const owner = await worker.getNextJob("token");
+    await add("overwritten", first, { keepLastIfActive: true });
+    await add("follower", second, { keepLastIfActive: true });
+    expect(await queue.count()).toBe(0);
+    await owner.moveToCompleted(1, "token", false);
+    expect(namesOf(await queue.getWaiting())).toEqual(["follower"]);
+
+    await queue.remove("4");
+    expect(await queue.getDeduplicationJobId("7")).toBeNull();
+  });
+
+  test("a job's number works as its ID", async () => {
+    const queue = app.queue();
+    const id = 1 as unknown as string;
+    await queue.add("a", {});
+    await queue.updateJobProgress(id, 50);
+    await queue.addJobLog(id, "line");
+
+    expect((await queue.getJob(id))?.progress).toBe(50);
+    expect(await queue.getJobLogs(id)).toEqual({ count: 1, logs: ["line"] });
+  });
+
+  test("an upsert that replaces a scheduler's job keeps its offset", async () => {
+    const queue = app.queue();
+    await queue.upsertJobScheduler("s", { every: HOUR_MS, offset: 1_234 });
+    await queue.upsertJobScheduler("s", { every: 2 * HOUR_MS });
+
+    expect((await queue.getJobScheduler("s"))?.offset).toBe(1_234);
+  });
+
+  test("a concurrency above the slots of a mesh's worker is reached", async () => {
+    const [queue, finish] = [app.queue(), gate()];
+    const concurrency = MAX_WORKER_SLOTS + 6;
+    await queue.addBulk(range(concurrency + 4).map((data) => ({ name: "a", data })));
+    let started = 0;
+    app.worker(() => finish.opened, { concurrency }).on("active", () => (started += 1));
+
+    await waitFor("every slot is taken", () => started === concurrency, 120_000);
+    await waitForCounts(queue, { active: concurrency, waiting: 4 });
+    expect(await queue.getWorkersCount()).toBe(1);
+    finish.open();
+    await waitForCounts(queue, { completed: concurrency + 4 });
+    expect(started).toBe(concurrency + 4);
   });
 
   test("jobs that move to the front of one priority start in the order of their IDs", async () => {

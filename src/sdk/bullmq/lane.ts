@@ -1,0 +1,246 @@
+// One external worker of the mesh. A BullMQ worker has one lane, or more if it runs more jobs than one has slots.
+//
+// It runs in the application's thread, so an application with forty workers does not need forty threads. As
+// with BullMQ's locks, a processor that blocks the event loop for longer than the lease loses its job.
+import { UNSTARTED } from "../../contract/worker-protocol.js";
+import type { AttemptEnding } from "../../gen/mesh/v1/external_worker_service.js";
+import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
+import { machineMs } from "../../worker/attempts/builtins.js";
+import { type AttemptResult, handedBack } from "../../worker/attempts/outcome.js";
+import { AttemptRunner } from "../../worker/host/attempt-runner.js";
+import { BatchSender } from "../../worker/protocol/batch-sender.js";
+import type { Assign, AttemptEvent } from "../../worker/protocol/messages.js";
+import { SharedCell } from "../../worker/protocol/shared-cell.js";
+import type { Capacity, ToApplication } from "../worker/messages.js";
+import { WatchedAttempts } from "../../worker/protocol/watched-attempts.js";
+import { MeshWorker } from "../worker/thread/mesh-worker.js";
+import type { Session } from "./session.js";
+
+/** Shorter waits for a rate limit are not worth a message. */
+const THROTTLE_MS = { min: 1_000, max: 2 ** 31 };
+/** Above this many workers in a process, their keepalives cost more than a slower start after an idle period. */
+const MAX_ALWAYS_ACTIVE = 8;
+const openLanes = new Set<Lane>();
+
+export interface LaneOptions {
+  readonly name: string;
+  readonly queue: string;
+  readonly type: string;
+  readonly leaseMs: number;
+  readonly labels: readonly string[];
+  /** Called when a task may have arrived or become startable. */
+  readonly onChange: () => void;
+  readonly onError: (error: Error) => void;
+}
+
+export interface Attempt {
+  readonly lane: Lane;
+  readonly assignment: TaskAssignment;
+  /** Whether other tasks were pending when the attempt ended. */
+  leftBacklog: boolean;
+  /** False once the attempt has ended or the mesh has revoked it. */
+  readonly isHeld: () => boolean;
+  /** Returns the task to its queue, and resolves once the attempt has ended. Transactions end it in any other way. */
+  readonly handBack: (reason: string, lost: boolean) => Promise<void>;
+  readonly progress: (percent: number | undefined, data: string | undefined) => void;
+}
+
+export class Lane {
+  /** Resolves once the worker has attached to the leader or has been closed. */
+  readonly attached: Promise<void>;
+  /** Undefined until the worker has attached. */
+  workerId: string | undefined;
+  readonly #options: LaneOptions;
+  readonly #cell = new SharedCell();
+  readonly #application = new WatchedAttempts<ToApplication>(
+    (batch) => this.#receive(batch),
+    this.#cell,
+  );
+  readonly #outbox = new BatchSender<AttemptEvent>((events) => {
+    for (const event of events) this.#application.handle(event);
+  });
+  readonly #runner = new AttemptRunner({
+    outbox: this.#outbox,
+    createMap: () => new Map(),
+    cell: this.#cell,
+    reportsTimes: true,
+  });
+  /** Resolves the hand-backs that are not durable yet, by task ID and fence. */
+  readonly #handBacks = new Map<string, () => void>();
+  readonly #opened: Promise<void>;
+  #worker: MeshWorker | undefined;
+  #capacity: Capacity = { slots: 1, isPaused: true };
+  /** A busy machine can fail the first tries of many workers that start together. */
+  readonly #reportsErrorsFromMs: number;
+  #isClosed = false;
+  #onAttached: () => void = () => undefined;
+
+  constructor(session: Session, options: LaneOptions) {
+    this.#options = options;
+    openLanes.add(this);
+    this.#reportsErrorsFromMs = performance.now() + session.timeoutMs;
+    this.attached = new Promise((resolve) => (this.#onAttached = resolve));
+    this.#opened = this.#open(session).catch((error: unknown) => options.onError(error as Error));
+  }
+
+  get isPaused(): boolean {
+    return this.#capacity.isPaused;
+  }
+
+  /** The fence of the task that can start next, or Infinity if none can. */
+  get nextFence(): number {
+    return this.#nextStartable()?.assignment.fence ?? Infinity;
+  }
+
+  get hasUnstarted(): boolean {
+    return this.#runner.waiting.size > 0;
+  }
+
+  /** The tasks that have not started, in order. */
+  get assignments(): TaskAssignment[] {
+    return Array.from(this.#runner.waiting, ([, { assignment }]) => assignment);
+  }
+
+  /** Starts accepting tasks, with this many slots. The worker stays paused once it is closed. */
+  open(slots: number): void {
+    this.#setCapacity({ slots, isPaused: this.#isClosed });
+  }
+
+  /**
+   * Stops accepting tasks, and hands back those that have not started.
+   * @param waitMs how long a rate limit blocks, during which the mesh does not report a missing worker
+   */
+  pause(waitMs = 0): void {
+    const throttledMs =
+      waitMs < THROTTLE_MS.min
+        ? this.#capacity.throttledMs
+        : Math.min(Math.ceil(waitMs), THROTTLE_MS.max);
+    this.#setCapacity({ ...this.#capacity, isPaused: true, throttledMs });
+    this.#runner.handBackWaiting(UNSTARTED);
+  }
+
+  /** Starts the oldest task, if one may start. */
+  start(): Attempt | undefined {
+    for (let assign = this.#nextStartable(); assign !== undefined; assign = this.#nextStartable()) {
+      let settle: (result: AttemptResult) => void = () => undefined;
+      const result = new Promise<AttemptResult>((resolve) => (settle = resolve));
+      if (this.#runner.start(assign, () => result)) return this.#attemptOf(assign, settle);
+    }
+    return undefined;
+  }
+
+  /** Resolves once the reports are durable or the wait for them has timed out. */
+  async close(abandoned: readonly TaskAssignment[]): Promise<void> {
+    this.#isClosed = true;
+    openLanes.delete(this);
+    this.pause();
+    await this.#opened;
+    // The last reports need a few more microtasks to reach the outbox.
+    await new Promise((resolve) => setImmediate(resolve));
+    this.#outbox.flush();
+    await this.#worker?.stop(0, abandoned);
+    for (const resolve of this.#handBacks.values()) resolve();
+    this.#onAttached();
+  }
+
+  async #open(session: Session): Promise<void> {
+    const { credentials, directory } = await session.prepareConnection();
+    if (this.#isClosed) return;
+    this.#worker = new MeshWorker({
+      mesh: { directory, channel: credentials.channel },
+      setting: {
+        ...this.#capacity,
+        name: this.#options.name,
+        types: [this.#options.type],
+        queues: [this.#options.queue],
+        labels: this.#options.labels,
+        leaseMs: this.#options.leaseMs,
+        fastTakeover: true,
+        // A job that waits in the worker could not be removed or overtaken.
+        prefetch: false,
+        cell: this.#cell.buffer,
+      },
+      application: this.#application,
+      onAttemptsEnded: (attempts) => this.#handleFinishedAttempts(attempts),
+      isReportAwaited: () => true,
+      // BullMQ cannot stop a processor, so giving up a job early would only make it run twice.
+      outlivesWitnesses: true,
+      mayIdle: () => openLanes.size > MAX_ALWAYS_ACTIVE,
+    });
+    this.#worker.start();
+  }
+
+  #setCapacity(capacity: Capacity): void {
+    const { slots, isPaused, throttledMs } = this.#capacity;
+    const hasSameSlots = capacity.slots === slots && capacity.isPaused === isPaused;
+    if (hasSameSlots && capacity.throttledMs === throttledMs) return;
+    this.#capacity = capacity;
+    this.#worker?.setCapacity(capacity);
+  }
+
+  #receive(batch: readonly ToApplication[]): void {
+    for (const message of batch) {
+      switch (message.kind) {
+        case "ping":
+          this.#application.handle({ kind: "pong" });
+          break;
+        case "attached":
+          this.workerId = message.workerId;
+          this.#onAttached();
+          break;
+        case "said":
+          // As with Redis, failing to connect is an error. BullMQ reports later problems in its own way.
+          if (this.workerId || this.#isClosed || performance.now() < this.#reportsErrorsFromMs)
+            break;
+          if (message.line.level === "warn" && !("stallMs" in message.line.fields))
+            this.#options.onError(new Error(message.line.message));
+          break;
+        case "refused":
+          this.#options.onError(new Error(`the mesh rejected the worker: ${message.message}`));
+          break;
+        case "stopped":
+          break;
+        default:
+          this.#runner.handle(message);
+          if (message.kind === "assign" && this.#capacity.isPaused)
+            this.#runner.handBack(message.number, UNSTARTED);
+      }
+    }
+    this.#options.onChange();
+  }
+
+  #nextStartable(): Assign | undefined {
+    for (const [, assign] of this.#runner.waiting)
+      return this.#runner.mayStart && machineMs() < this.#cell.leaseUntilMs ? assign : undefined;
+    return undefined;
+  }
+
+  #attemptOf({ number, assignment }: Assign, settle: (result: AttemptResult) => void): Attempt {
+    const { taskId, fence } = assignment;
+    let isHeld = true;
+    this.#runner.running.get(number)?.onRequested((reason) => {
+      isHeld = false;
+      settle(handedBack(reason));
+    });
+    return {
+      lane: this,
+      assignment,
+      leftBacklog: false,
+      isHeld: () => isHeld,
+      handBack: (reason, lost) => {
+        if (!isHeld) return Promise.resolve();
+        isHeld = false;
+        settle({ kind: "handed-back", reason, lost });
+        return new Promise((resolve) => this.#handBacks.set(`${taskId} ${fence}`, resolve));
+      },
+      progress: (percent, data) => this.#outbox.add({ kind: "progress", number, percent, data }),
+    };
+  }
+
+  #handleFinishedAttempts(attempts: readonly AttemptEnding[]): void {
+    for (const { taskId, fence } of this.#handBacks.size === 0 ? [] : attempts) {
+      this.#handBacks.get(`${taskId} ${fence}`)?.();
+      this.#handBacks.delete(`${taskId} ${fence}`);
+    }
+  }
+}
