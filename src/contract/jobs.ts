@@ -12,6 +12,8 @@ export const PARENT_DELAY_MS = 3_285 * 86_400_000;
 export const RETRIES_KEY = "taskmesh.retries";
 /** The variables of a BullMQ job that replace parts of its envelope. */
 export const JOB_VARIABLES = ["job/data", "job/attempts"] as const;
+/** The label of a BullMQ worker that also counts the stalls that a task's history has dropped. */
+export const COUNTS_STALLS_LABEL = "bullmq-counts-stalls";
 export const SCHEDULER_PREFIX = "scheduler/";
 
 /** The options and headers that tie a job to its ID, its time or other jobs. */

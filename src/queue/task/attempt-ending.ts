@@ -17,7 +17,7 @@ import {
   isPrefetched,
   UNSTARTED,
 } from "../../contract/worker-protocol.js";
-import { frameworkOf } from "../../contract/jobs.js";
+import { COUNTS_STALLS_LABEL, frameworkOf } from "../../contract/jobs.js";
 import { suspensionProblem } from "./step-rules.js";
 import type { Suspension } from "../../gen/mesh/v1/steps.js";
 
@@ -26,6 +26,8 @@ export const PROCESS_EXITED = "the worker's process exited or closed all its con
 
 /** A BullMQ job may be allowed many stalls, so its delay doubles only after this many. */
 const STALLS_PER_DOUBLING = 20;
+/** A worker of release 0.3 counts only the stalls in a task's history, which has this many attempts. */
+const STALLS_IN_HISTORY = 20;
 
 const LOST_IN_SHUTDOWN = "the worker was killed or lost while it was shutting down";
 
@@ -52,6 +54,8 @@ export interface EndingRules {
   readonly nowMs: number;
   /** In [0, 1). */
   readonly random: () => number;
+  /** Undefined if the attempt's worker has not attached to this leader. */
+  readonly workerLabels?: readonly string[] | undefined;
 }
 
 export type Ending =
@@ -149,9 +153,11 @@ export function endingOfLoss(
   const { maxLosses, maxLapses } = rules.losses;
   // BullMQ's next worker applies the application's `maxStalledCount` before it runs the job.
   const isBullmq = frameworkOf(running.assignment) === "bullmq";
-  if (isBullmq || (losses < maxLosses && lapses < maxLapses)) {
+  const count = losses + lapses;
+  const isCounted =
+    count <= STALLS_IN_HISTORY || (rules.workerLabels?.includes(COUNTS_STALLS_LABEL) ?? true);
+  if ((isBullmq && isCounted) || (losses < maxLosses && lapses < maxLapses)) {
     const reason = loss === "gone" ? AttemptOutcome.LOST : AttemptOutcome.LAPSED;
-    const count = losses + lapses;
     const step = isBullmq ? 1 + Math.ceil((count - 1) / STALLS_PER_DOUBLING) : count;
     const delayMs = lossDelayMs(step, rules.losses);
     return release(running, reason, cause, delayMs === 0 ? 0 : rules.nowMs + delayMs);

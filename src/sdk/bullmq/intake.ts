@@ -1,5 +1,6 @@
 // The source from which BullMQ pulls jobs. The mesh pushes tasks into free slots, but BullMQ requests one job at a
 // time, so this class opens and closes the slots to match.
+import { COUNTS_STALLS_LABEL } from "../../contract/jobs.js";
 import { MAX_WORKER_SLOTS } from "../../contract/worker-protocol.js";
 import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
 import { startTimer } from "../../worker/attempts/real-time.js";
@@ -27,7 +28,8 @@ export class Intake {
       if (this.hasTask) this.interrupt();
       this.#watchUnclaimed();
     };
-    this.#createLane = (...labels) => new Lane(session, { ...options, labels, onChange });
+    this.#createLane = (...labels) =>
+      new Lane(session, { ...options, labels: [COUNTS_STALLS_LABEL, ...labels], onChange });
     this.#lanes = [this.#createLane()];
     this.attached = this.#lanes[0].attached;
   }

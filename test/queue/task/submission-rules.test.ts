@@ -232,6 +232,16 @@ describe("the outcome of an attempt", () => {
     expect([lost(0), lost(1), lost(2)]).toEqual(["LOST", "LOST", "dead"]);
   });
 
+  test("the loss limit applies to a BullMQ job once its worker cannot count the stalls", () => {
+    const lost = (losses: number, workerLabels?: string[]) => {
+      const running = runningTask("a", 7, { losses, type: "bullmq:mail" });
+      return outcomeOf(endingOfLoss(running, "gone", { ...rules, workerLabels }, RESTARTED));
+    };
+
+    expect([lost(19, []), lost(20, [])]).toEqual(["LOST", "dead"]);
+    expect([lost(99, ["bullmq-counts-stalls"]), lost(99)]).toEqual(["LOST", "LOST"]);
+  });
+
   test("an expired lease on a live process does not count as a node loss", () => {
     const oftenLost = runningTask("a", 7, { losses: 2, lapses: 3 });
 

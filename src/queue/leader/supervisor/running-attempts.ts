@@ -60,7 +60,7 @@ export class RunningAttempts {
    * ignored.
    */
   report(nodeId: string, reports: readonly TaskReport[]): void {
-    const rules = this.#rules();
+    const rules = this.#rules(nodeId);
     const { table, workers, committedLog, credit } = this.#parts;
     const worker = workers.get(nodeId);
     const appliedIndex = committedLog.appliedIndex();
@@ -193,7 +193,7 @@ export class RunningAttempts {
 
   #releaseAll(nodeId: string, loss: Loss, cause: string): void {
     const { table, workers, logger } = this.#parts;
-    const rules = this.#rules();
+    const rules = this.#rules(nodeId);
     const isShuttingDown = workers.isShuttingDown(nodeId);
     const taskCount = [...table.ofNode(nodeId)].filter((running) =>
       this.#endAttempt(
@@ -219,8 +219,9 @@ export class RunningAttempts {
     return proposer.release(release);
   }
 
-  #rules(): EndingRules {
-    const { settings, now, random } = this.#parts;
-    return { losses: settings.losses, nowMs: now(), random };
+  #rules(nodeId: string): EndingRules {
+    const { settings, now, random, workers } = this.#parts;
+    const workerLabels = workers.get(nodeId)?.hello.labels;
+    return { losses: settings.losses, nowMs: now(), random, workerLabels };
   }
 }
