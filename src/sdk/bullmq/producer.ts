@@ -85,8 +85,7 @@ export function draftOf(queue: MeshQueue, fields: Envelope, data: string): Draft
   if (hasChildren === true) {
     placement = awaitingChildren(delayMs);
     event = { event: "waiting-children", jobId };
-  } else if (delayMs > 0 && typeof opts.delay === "number") {
-    // BullMQ tests the type only here. Its scripts, which wake a parent or reschedule a job, convert a string.
+  } else if (delayMs > 0) {
     placement = atTime(session.clock.meshTimeOf(dueAtMs));
     event = { event: "delayed", jobId, delay: dueAtMs };
   }

@@ -29,7 +29,8 @@ const JOB_VALUES = {
       each(flag, [1, null], { id: "d" }),
     ),
   ],
-  delay: [...DURATIONS, true, "soon"],
+  // Redis ignores a numeric string, whereas a mesh delays the job, as released programs expect.
+  delay: [...DURATIONS.slice(1), true, "soon"],
   jobId: [...IDS, 0],
   keepLogs: COUNTS.slice(2, 6),
   lifo: FLAGS,
@@ -69,7 +70,7 @@ const FLOW_VALUES = {
   name: [7],
   data: [undefined, null],
   prefix: ["", null],
-  delay: [String(HOUR_MS), null],
+  delay: [HOUR_MS, null],
   jobId: ["", 0, null],
   parent: [null, false],
   failParentOnFailure: [1, 0],
