@@ -537,6 +537,28 @@ def test_settings_switch_an_application_without_an_import(site):
     assert mesh.handle(mesh.find(job_id=id).id).result() == "(7,)"
 
 
+# This file also runs on the oldest Celery, which tracks only one result per ID.
+@pytest.mark.parametrize("twin", ["pending", "collected before", "collected meanwhile"])
+def test_another_result_with_the_same_id_does_not_stall_a_wait(twin):
+    app, id = (
+        Celery(broker="memory://", backend=url_with(TOKEN), set_as_current=False),
+        kombu.uuid(),
+    )
+    other = app.AsyncResult(id)
+    other.then(lambda _: None)
+    results = app.GroupResult("group", [app.AsyncResult(id)])
+    if twin == "collected before":
+        other.__del__()
+
+    def finish():
+        if twin == "collected meanwhile":
+            other.__del__()
+        app.backend.mark_as_done(id, 1)
+
+    assert results.get(WAIT_SECONDS, on_interval=finish) == [1]
+    assert app.backend.result_consumer._waits == {}
+
+
 def test_kombu_gets_requeues_and_purges_in_the_order_of_amqp():
     with kombu.Connection(url_with(TOKEN), transport_options={"priority_order": "amqp"}) as broker:
         assert TOKEN not in broker.as_uri()

@@ -11,11 +11,13 @@ import threading
 import time
 import weakref
 from collections import deque
-from dataclasses import dataclass
+from collections.abc import Iterator
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from celery.backends.asynchronous import BaseResultConsumer
 from celery.result import ResultSet
+from celery.states import READY_STATES
 
 from ..client.store import Store, Subscription
 from ..errors import UnavailableError
@@ -43,6 +45,16 @@ class Wait:
     task_id: Any
     #: The value that was last delivered.
     text: str | None = None
+    #: The `AsyncResult` objects on which callers are blocked, by a token for each.
+    blocked: dict[object, Any] = field(default_factory=dict)
+
+
+def _unresolved(result: Any) -> Iterator[Any]:
+    if isinstance(result, ResultSet):
+        for child in result.results:
+            yield from _unresolved(child)
+    elif not result._cache:
+        yield result
 
 
 class ResultConsumer(BaseResultConsumer):
@@ -60,16 +72,39 @@ class ResultConsumer(BaseResultConsumer):
         self.consume_from(initial_task_id)
 
     def consume_from(self, task_id: Any) -> None:
+        self._watch(task_id, {}).text = None
+
+    def _watch(self, task_id: Any, blocked: dict[object, Any]) -> Wait:
         key = self.backend.get_key_for_task(task_id)
-        self._waits[key] = Wait(key, task_id)
+        wait = self._waits.setdefault(key, Wait(key, task_id))
+        wait.blocked.update(blocked)
+        # The garbage collector may have cancelled it in between.
+        self._waits[key] = wait
         self._unread.add(key)
         self._inbox.get().wake()
+        return wait
 
     def cancel_for(self, task_id: Any) -> None:
         if task_id:
             key = self.backend.get_key_for_task(task_id)
-            self._unread.discard(key)
-            self._waits.pop(key, None)
+            if (wait := self._waits.get(key)) and not wait.blocked:
+                self._unread.discard(key)
+                self._waits.pop(key, None)
+
+    def _wait_for_pending(self, result: Any, *args: Any, **kwargs: Any) -> Iterator[None]:
+        """Before 5.7, Celery tracks one `AsyncResult` per ID, and drops it when any with that ID
+        is collected."""
+        entries = []
+        for node in _unresolved(result):
+            token = object()
+            entries.append((self._watch(node.id, {token: node}), token))
+        try:
+            yield from super()._wait_for_pending(result, *args, **kwargs)
+        finally:
+            for wait, token in entries:
+                del wait.blocked[token]
+                if not any(wait.task_id in table for table in self._pending_results):
+                    self.cancel_for(wait.task_id)
 
     def on_wait_for_pending(self, result: Any, timeout: float | None = None, **kwargs: Any) -> None:
         if not isinstance(result, ResultSet):
@@ -124,6 +159,13 @@ class ResultConsumer(BaseResultConsumer):
             wait.text = None
             self._unread.add(wait.key)
             raise
+        if meta["status"] in READY_STATES:
+            self._waits.pop(wait.key, None)
+            for node in wait.blocked.copy().values():
+                if not node._cache:
+                    node._maybe_set_cache(meta)
+                if (bucket := self.buckets.pop(node, None)) is not None:
+                    bucket.append(node)
 
 
 class Inbox:
