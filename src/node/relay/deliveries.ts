@@ -102,6 +102,7 @@ function taskToRun(
     tracestate,
     after,
     createdAtMs: definition.createdAtMs,
+    backoff: definition.backoff,
     // A listed task is marked as edited if it has variables or children, which its worker must read as well.
     resumed: assignment.resumed ?? (assignment.place === undefined ? undefined : definition.edited),
     ordered: isOrdered ? true : undefined,
