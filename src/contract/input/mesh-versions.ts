@@ -2,19 +2,21 @@
 // fields, so a caller must not send them before the mesh has reached their version.
 import { QueueError } from "../errors.js";
 
-/** The version of the previous release. Leaders do not serve an older mesh, and clients do not call one. */
+/** The version of release 0.2. Leaders do not serve an older mesh, and clients do not call one. */
 export const MINIMUM_VERSION = 4;
-/** Gates everything that the previous release would misread. docs/operations/upgrades.md lists the features. */
+/** Gates everything that release 0.2 would misread. docs/operations/upgrades.md lists the features. */
 export const VERSION_5 = 5;
+/** Gates everything that release 0.3 would misread. */
+export const VERSION_6 = 6;
 
 const RETRY_AFTER_MS = 1_000;
 
-export function notUpgraded(field: string): QueueError {
-  const message = `${field} requires mesh version ${VERSION_5}: upgrade and start every node, or omit it`;
+export function notUpgraded(field: string, version: number): QueueError {
+  const message = `${field} requires mesh version ${version}: upgrade and start every node, or omit it`;
   return new QueueError("not_upgraded", message, { field, retryAfterMs: RETRY_AFTER_MS });
 }
 
 /** @throws QueueError "not_upgraded" */
 export function requireVersion5(activeVersion: number, field: string): void {
-  if (activeVersion < VERSION_5) throw notUpgraded(field);
+  if (activeVersion < VERSION_5) throw notUpgraded(field, VERSION_5);
 }

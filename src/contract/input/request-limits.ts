@@ -34,13 +34,15 @@ export function wakeEventOf(fence: number): string {
 /** Limits of steps and events. step-commands.lua enforces the per-task limits, using the stored size. */
 export const STEP_LIMITS = {
   nameLength: 256,
+  /** Leaves room for "#" and the number of any slot that the limits below allow. */
+  queuedNameLength: 250,
   valueBytes: 1_048_576,
   /** Per task, including waits. */
   steps: 10_000,
   stepBytes: 8 * 1_048_576,
   /** Per task. */
-  events: 1_000,
-  eventBytes: 4 * 1_048_576,
+  events: 10_000,
+  eventBytes: 8 * 1_048_576,
   /** Per task, for names with the reserved prefix. These do not count toward the limits above. */
   reservedSteps: 40_000,
   reservedStepBytes: 16 * 1_048_576,

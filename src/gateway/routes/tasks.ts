@@ -78,6 +78,12 @@ const taskActionBody = z.strictObject({
   cursor: pageQuery.cursor.nullable(),
 });
 
+const eventQuery = z.strictObject({
+  eventId: z
+    .string()
+    .describe("Queues the event behind earlier ones of its name. A repeated ID is ignored.")
+    .optional(),
+});
 const stepsQuery = z.strictObject({ cursor: pageQuery.cursor });
 
 export const taskSection = {
@@ -271,7 +277,8 @@ export const taskSection = {
       summary: "Send an event to a task",
       description:
         "The body is the event's value: any JSON, or null if empty. An event that arrives before " +
-        "the wait is kept. The first event of a name wins, so resending is safe.",
+        "the wait is kept. Without `eventId`, the first event of a name wins. Resending is safe.",
+      query: eventQuery,
       body: {
         schema: z.unknown(),
         optional: true,
@@ -285,6 +292,7 @@ export const taskSection = {
           id: taskIdFrom(params.id),
           name: params.name,
           value: JSON.stringify(request.body ?? null),
+          eventId: validated(eventQuery, request.query).eventId,
         }),
     },
     listTaskResults: {

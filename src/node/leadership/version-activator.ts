@@ -40,7 +40,7 @@ export class VersionActivator {
       .finally(() => (this.#isProposing = false));
   }
 
-  /** The latest version that every member supports. A disconnected member may be of the previous release. */
+  /** The latest version that every member supports. A disconnected member may support only the minimum. */
   #commonVersion({ workers }: Pick<QueueLeader, "workers">): number {
     const { voters, outgoing, learners } = this.#options.raft.status().membership;
     let commonVersion = SUPPORTED_VERSION;

@@ -30,6 +30,8 @@ interface StepRecord {
   readonly atMs: number;
   readonly kind: number;
   readonly name: string;
+  /** Differs from `name` for an event in a numbered slot. */
+  readonly sentName: string;
   readonly fence: number;
   readonly attempt: number;
   readonly durationMs: number | undefined;
@@ -51,12 +53,13 @@ export async function readSteps(
   if (reply === null) return undefined;
   const [fence, startedAtMs, next, items, suspendedFence] = asArray(readPacked(reply));
   const steps = asArray(items).map((item) => {
-    const [record, event] = asArray(item);
-    return stepOf(
-      recordOf(record),
-      event === undefined ? undefined : recordOf(event),
-      asNumber(startedAtMs),
-    );
+    const [first, second] = asArray(item);
+    const record = recordOf(first);
+    const event = second === undefined ? undefined : recordOf(second);
+    return {
+      step: stepOf(record, event, asNumber(startedAtMs)),
+      sentName: (event ?? record).sentName,
+    };
   });
   const nextCursor = next === 0 ? "" : String(asNumber(next));
   return {
@@ -67,11 +70,13 @@ export async function readSteps(
 }
 
 function recordOf(packed: Packed | undefined): StepRecord {
-  const [, atMs, kind, name, fence, attempt, durationMs, value] = asArray(packed);
+  const [, atMs, kind, name, fence, attempt, durationMs, value, , sentName = name] =
+    asArray(packed);
   return {
     atMs: asNumber(atMs),
     kind: asNumber(kind),
     name: asText(name),
+    sentName: asText(sentName),
     fence: asNumber(fence),
     attempt: asNumber(attempt),
     durationMs: asNumber(durationMs) < 0 ? undefined : asNumber(durationMs),

@@ -60,6 +60,21 @@ export function checkFromStep(name: string, dependents = false): void {
   );
 }
 
+/** @throws QueueError "invalid_field" */
+export function checkEventId(name: string, eventId: string): void {
+  requireThat(isStepName(eventId), "eventId", NAME_RULE);
+  requireThat(
+    isQueueable(name),
+    "name",
+    `must have at most ${STEP_LIMITS.queuedNameLength} characters and not start with "${RESERVED_STEP_PREFIX}" if eventId is set`,
+  );
+}
+
+/** Whether an event can be stored under a numbered form of its name. */
+export function isQueueable(name: string): boolean {
+  return isStepName(name, STEP_LIMITS.queuedNameLength) && !name.startsWith(RESERVED_STEP_PREFIX);
+}
+
 /** Whether the name has the form of `wakeEventOf`. */
 export function isWakeEvent(name: string): boolean {
   return WAKE_EVENT.test(name);
@@ -82,13 +97,13 @@ export function suspensionProblem({
   if (waitCount > STEP_LIMITS.openWaits) {
     return `a task can wait for ${STEP_LIMITS.openWaits} sleeps and events at a time, not ${waitCount}: use child tasks`;
   }
-  if (![...sleeps, ...events].every(isStepName)) return `the name of a wait ${NAME_RULE}`;
+  if (![...sleeps, ...events].every((name) => isStepName(name)))
+    return `the name of a wait ${NAME_RULE}`;
   return (snoozeMs ?? 0) > SUBMISSION_LIMITS.aheadMs ? `a snooze ${DURATION_RULE}` : undefined;
 }
 
-function isStepName(name: string): boolean {
+function isStepName(name: string, nameLength: number = STEP_LIMITS.nameLength): boolean {
   // A character can take two UTF-16 units.
-  const { nameLength } = STEP_LIMITS;
   const isWithinLimit =
     name.length <= nameLength ||
     (name.length <= 2 * nameLength && Array.from(name).length <= nameLength);

@@ -11,7 +11,7 @@ import { outcomeOf } from "./submission-outcome.js";
 import { VERSION_5 } from "../../contract/input/mesh-versions.js";
 
 export interface AtomicSender {
-  readonly caller: Pick<MeshCaller, "call" | "inLogTime" | "requireVersion5">;
+  readonly caller: Pick<MeshCaller, "call" | "inLogTime" | "requireVersion">;
   /** Identifies the caller to the leader's flow control. */
   readonly sender: string;
 }
@@ -31,7 +31,7 @@ export async function sendAtomic(
   } catch (error) {
     throw error instanceof QueueError ? new MeshRejection(problemFrom(error)) : error;
   }
-  await caller.requireVersion5("atomic", limits);
+  await caller.requireVersion(VERSION_5, "atomic", limits);
   const localExpiryMs = Date.now() + OPERATION_LIFETIME_MS;
   const options = { items, sender, atomic: true, brief: true, withoutData: true };
   const { results, atomic } = await caller.inLogTime((logTimeOf) => {

@@ -31,7 +31,7 @@ import {
   type UnaryName,
 } from "../../contract/operations.js";
 import { problemFrom } from "../transport/status.js";
-import { MINIMUM_VERSION, notUpgraded, VERSION_5 } from "../../contract/input/mesh-versions.js";
+import { MINIMUM_VERSION, notUpgraded } from "../../contract/input/mesh-versions.js";
 
 /** Per-call limits that override the defaults. */
 export interface CallLimits {
@@ -173,10 +173,10 @@ export class MeshCaller {
   }
 
   /** @throws MeshRejection "not_upgraded", or as `call` does */
-  async requireVersion5(field: string, limits: CallLimits = {}): Promise<void> {
-    if (this.#leaders.version >= VERSION_5) return;
+  async requireVersion(required: number, field: string, limits: CallLimits = {}): Promise<void> {
+    if (this.#leaders.version >= required) return;
     const version = await this.#readVersion(limits).catch(throwNotAccepted);
-    if (version < VERSION_5) throw new MeshRejection(problemFrom(notUpgraded(field)));
+    if (version < required) throw new MeshRejection(problemFrom(notUpgraded(field, required)));
   }
 
   /**

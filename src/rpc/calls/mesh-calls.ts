@@ -29,7 +29,7 @@ import {
   WAIT_SLACK_MS,
 } from "./fixed-limits.js";
 import { type CallLimits, MeshCaller } from "./mesh-caller.js";
-import { version5FieldOf } from "./version-support.js";
+import { requiredVersionOf } from "./version-support.js";
 import { unavailable } from "./mesh-rejection.js";
 import { requirePresent } from "./responses.js";
 import { batchSender, SubmissionBatcher, type SubmissionTracing } from "./submission-batcher.js";
@@ -107,8 +107,9 @@ export class MeshCalls {
     request: RequestOf<Name>,
     limits?: CallLimits,
   ): Promise<ResponseOf<Name>> {
-    const newField = version5FieldOf(name, request);
-    if (newField !== undefined) await this.#caller.requireVersion5(newField, limits);
+    const required = requiredVersionOf(name, request);
+    if (required !== undefined)
+      await this.#caller.requireVersion(required.version, required.field, limits);
     const invoke = (): Promise<ResponseOf<Name>> => this.#caller.invoke(name, request, limits);
     const { right, scans }: RpcRow = RPCS[name];
     if (right !== "read") return invoke();

@@ -1,11 +1,13 @@
 // Keeps new fields away from a mesh that predates them. An older node ignores unknown fields, so it could apply a
 // bulk action to more tasks than the caller selected.
+import { VERSION_5, VERSION_6 } from "../../contract/input/mesh-versions.js";
 import type { UnaryName } from "../../contract/operations.js";
 import type { QueueLimits } from "../../gen/mesh/v1/queue.js";
 import type { TaskFilter } from "../../gen/mesh/v1/task_selection.js";
 import type { DeadLetterSelection } from "../../gen/mesh/v1/task_service.js";
 
 interface VersionedRequest {
+  readonly eventId?: string;
   readonly fromStep?: string;
   readonly jobData?: string;
   readonly selection?: DeadLetterSelection;
@@ -17,8 +19,19 @@ interface VersionedRequest {
 
 const NEW_FILTERS = ["waitingFor", "jobId", "jobName", "finishedFromMs", "finishedToMs"] as const;
 
-/** The field of a unary request that needs mesh version 5, if any does. */
-export function version5FieldOf(name: UnaryName, request: object): string | undefined {
+/** The field of a unary request that needs more than the minimum mesh version, if any does. */
+export function requiredVersionOf(
+  name: UnaryName,
+  request: object,
+): { readonly version: number; readonly field: string } | undefined {
+  const { eventId }: VersionedRequest = request;
+  if (name === "sendEvent" && eventId !== undefined)
+    return { version: VERSION_6, field: "eventId" };
+  const field = version5FieldOf(name, request);
+  return field === undefined ? undefined : { version: VERSION_5, field };
+}
+
+function version5FieldOf(name: UnaryName, request: object): string | undefined {
   const { fromStep, jobData, selection, only, filter, limits, dependents }: VersionedRequest =
     request;
   if (fromStep !== undefined) return "fromStep";

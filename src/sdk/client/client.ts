@@ -113,6 +113,11 @@ export interface CancelOptions extends CallOptions {
   readonly descendants?: boolean | undefined;
 }
 
+export interface SendEventOptions extends CallOptions {
+  /** Queues the event behind earlier ones of its name. A repeated ID is ignored. Requires mesh version 6. */
+  readonly eventId?: string | undefined;
+}
+
 export interface RetryOptions extends CallOptions {
   /** Discards this step and all later ones. Children and events are kept. */
   readonly fromStep?: string | undefined;
@@ -384,8 +389,8 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   }
 
   /**
-   * Delivers an event to `ctx.waitForEvent`, whether or not the task is waiting yet. The first event
-   * of a name wins; `created` is false for later ones.
+   * Delivers an event to `ctx.waitForEvent`, whether or not the task is waiting yet. Without `eventId`,
+   * the first event of a name wins. `created` is false for an event that is ignored.
    *
    * @throws RefusedError "not_found", "already_ended"
    */
@@ -393,12 +398,12 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     id: string,
     name: string,
     value: unknown = null,
-    call: CallOptions = {},
+    { eventId, ...call }: SendEventOptions = {},
   ): Promise<{ readonly created: boolean }> {
     requireString("id", id);
     requireString("name", name);
-    validateOptions({ name: KEY }, { name });
-    const request = { id, name, value: jsonOf(value, "value") };
+    validateOptions({ name: KEY, eventId: KEY }, { name, eventId });
+    const request = { id, name, eventId, value: jsonOf(value, "value") };
     warnAboutJsonLoss(name, "value", value, "event");
     const { created } = await this.#request("sendEvent", request, call);
     return { created };

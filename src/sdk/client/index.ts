@@ -22,6 +22,7 @@ export type {
   ClientMiddleware,
   OutgoingTask,
   RetryOptions,
+  SendEventOptions,
   StepFailure,
   Step,
   Submission,

@@ -58,16 +58,23 @@ export function decryptTask(task: Task, keyring: Keyring): Task {
   };
 }
 
+/** A value is bound to the name that it was sent with, because Redis numbers an event after it was encrypted. */
 export function decryptSteps(
   id: string,
-  stored: readonly Step[],
+  stored: readonly { readonly step: Step; readonly sentName: string }[],
   keyring: Keyring,
 ): Pick<ListTaskStepsResponse, "steps" | "unopened"> {
   const decryptor = new LenientDecryptor(keyring);
-  const steps = stored.map((step) =>
+  const steps = stored.map(({ step, sentName }) =>
     step.value === undefined
       ? step
-      : { ...step, value: decryptor.json(step.value, taskContext(id, stepField(step))) },
+      : {
+          ...step,
+          value: decryptor.json(
+            step.value,
+            taskContext(id, stepField({ kind: step.kind, name: sentName })),
+          ),
+        },
   );
   return { steps, unopened: decryptor.failure };
 }

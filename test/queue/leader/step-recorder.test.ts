@@ -39,6 +39,7 @@ function recorderWith(
     verdicts,
     table,
     startIndex: 1,
+    version: () => 6,
     flowControl: new FlowController({ monotonicMs: () => 0, redisLagMs: () => 0 }),
     committedLog: { appliedIndex: () => 1 },
     admission: admission(),
@@ -124,3 +125,21 @@ test("the writes in flight are limited in size", async () => {
   ]);
   expect(await recorder.sendEvent(large)).toEqual({ created: true });
 });
+
+test.each([
+  [5, "ok", "1", "not_upgraded", "eventId requires mesh version 6"],
+  [6, "ok", "", "invalid_field", "eventId"],
+  [6, "x".repeat(251), "1", "invalid_field", "at most 250"],
+  [6, "taskmesh:wake:1", "1", "invalid_field", "not start with"],
+])(
+  "an event ID that cannot be honored is rejected (%#)",
+  async (version, name, eventId, code, text) => {
+    const sent = recorderWith("stored", { version: () => version }).sendEvent({
+      ...EVENT,
+      name,
+      eventId,
+    });
+    await expect(sent).rejects.toMatchObject({ code });
+    await expect(sent).rejects.toThrow(text);
+  },
+);

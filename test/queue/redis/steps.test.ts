@@ -1,6 +1,6 @@
 // Tests how Redis applies steps, events and suspensions.
 import type { Redis } from "ioredis";
-import { expect, test } from "vitest";
+import { beforeEach, describe, expect, test } from "vitest";
 import { STEP_LIMITS, wakeEventOf } from "../../../src/contract/input/request-limits.js";
 import {
   type Step,
@@ -61,6 +61,20 @@ function suspend(waits: Partial<Suspension>, fence = 1): CommandKind {
     { taskId: "a", fence, reason: AttemptOutcome.SUSPENDED, cause: "", runAtMs: 0, suspension },
   ];
   return { $case: "release", value: { releases } };
+}
+
+function retryFrom(fromStep: string): CommandKind {
+  return { $case: "retry", value: { taskIds: ["a"], onlyDead: false, fromStep } };
+}
+
+async function rebuildFromSnapshot(): Promise<void> {
+  const dump = await RedisDump.begin({ redis, keys: log.keys });
+  const content: DumpPiece[] = [];
+  if (dump !== undefined) for await (const piece of dump.pieces()) content.push(piece);
+  await new RedisRestorer(redis, log.keys).restore(
+    { index: log.lastIndex, term: 1, content },
+    { foundIndex: log.lastIndex, leaderTerm: 1, signal },
+  );
 }
 
 async function start(...ids: string[]): Promise<void> {
@@ -177,6 +191,7 @@ test.each([
   ["step bytes", step, event, 8, STEP_LIMITS.stepBytes / 8],
   ["event bytes", event, step, 8, STEP_LIMITS.eventBytes / 8],
 ])("the limit on %s rejects only the excess", async (_, write, other, count, bytes) => {
+  log.version = 6;
   await start("a");
   const names = Array.from({ length: count }, (_item, i) => String(i));
   await log.append(
@@ -303,10 +318,6 @@ test("reserved records have their own budgets, even after a restore", async () =
 });
 
 test("a retry from a step keeps earlier steps and events, and does not affect an open dump", async () => {
-  const retryFrom = (fromStep: string): CommandKind => ({
-    $case: "retry",
-    value: { taskIds: ["a"], onlyDead: false, fromStep },
-  });
   await start("a");
   await log.append([
     record(step("x"), step("taskmesh:failed:1:y"), wait("ok"), event("ok"), step("y")),
@@ -329,4 +340,92 @@ test("a retry from a step keeps earlier steps and events, and does not affect an
   expect(await stepsOf("a")).toEqual(before);
   await log.applier.apply(log.entries.slice(index));
   expect(await stepsOf("a")).toEqual(after);
+});
+
+test("an entry of version 5 keeps its limit of 1,000 events", async () => {
+  log.version = 5;
+  await start("a");
+  await log.append(record(...Array.from({ length: 999 }, (_, i) => event(String(i)))));
+  expect(await recordAndGetVerdicts(event("x"), event("y"))).toEqual(["stored", "over-limit"]);
+});
+
+describe("version 6", () => {
+  const WORKFLOW = step("taskmesh:workflow", { reserved: true });
+  const message = (n: number, eventId = String(n)): StepWrite =>
+    event("m", { value: String(n), eventId });
+  const slots = async (): Promise<string[]> =>
+    (await stepsOf("a"))
+      .filter(({ kind }) => kind === StepKind.EVENT)
+      .map(({ name, value = "" }) => `${name}=${value}`);
+
+  beforeEach(async () => {
+    log.version = 6;
+    await start("a");
+  });
+
+  test("events queue in order and ignore a repeated ID, also after a rebuild", async () => {
+    await log.append(record(message(1, ""), message(2)));
+    await rebuildFromSnapshot();
+    expect(await recordAndGetVerdicts(message(9, "2"), message(9, ""), message(3))).toEqual([
+      "repeated",
+      "repeated",
+      "stored",
+    ]);
+    expect(await slots()).toEqual(["m=1", "m#2=2", "m#3=3"]);
+    expect(await audit()).toEqual([]);
+  });
+
+  test.each([
+    ["with an ID before the timeout", step("x"), "1", 9, ["m=1", "m#2="]],
+    ["with an ID at the timeout", step("x"), "1", 10, ["m=", "m#2=1"]],
+    ["without an ID that is late for a workflow", WORKFLOW, "", 10, ["m=", "m#2=1"]],
+    ["without an ID that is late for a plain handler", step("x"), "", 10, ["m=", "m#2="]],
+  ])("an event %s finds its slot", async (_, first, eventId, afterMs, expected) => {
+    await log.append([record(first, wait("m", 10), wait("m#2")), suspend({ events: ["m#2"] })]);
+    const outcome = await log.append(
+      record(message(1, eventId), message(2, eventId)),
+      AT_MS + afterMs,
+    );
+    expect(outcome.stepVerdicts).toEqual(["stored", "repeated"]);
+    expect(outcome.promoted).toHaveLength(expected.includes("m#2=1") ? 1 : 0);
+    expect(await slots()).toEqual(expected);
+  });
+
+  test("a retry from a step closes the gaps of discarded timeouts", async () => {
+    await log.append(
+      record(
+        wait("m", 0),
+        wait("m#2", 10),
+        step("x"),
+        message(1),
+        wait("m#3", 0),
+        message(2),
+        wait("m#5", 0),
+        message(3),
+      ),
+    );
+    await log.append([cancel("a"), retryFrom("x"), record(message(3), message(4))], AT_MS + 50);
+    expect(await slots()).toEqual(["m=", "m#2=1", "m#3=2", "m#4=3", "m#5=4"]);
+    expect(await audit()).toEqual([]);
+  });
+
+  test("a retry from a step moves no event onto one that was sent to its slot", async () => {
+    await log.append(record(message(1), wait("m#2", 0), message(2), event("m#2", { value: "9" })));
+    await log.append([cancel("a"), retryFrom("m#2")]);
+    expect(await slots()).toEqual(["m=1", "m#3=2", "m#2=9"]);
+  });
+
+  test.each([
+    ["x#2", WORKFLOW, ["x"]],
+    ["x#2/b", WORKFLOW, ["x", "taskmesh:failed:1:x#2/a", "x#2/a"]],
+    ["x#2", step("plain"), ["x", "taskmesh:failed:1:x#2/a", "x#2/a", "x#2/b"]],
+  ])("a retry from %s includes nested steps only in a workflow (%#)", async (from, first, kept) => {
+    const names = ["x", "taskmesh:failed:1:x#2/a", "x#2/a", "x#2/b", "x#2"];
+    await log.append([
+      record(first, ...names.map((name) => step(name))),
+      cancel("a"),
+      retryFrom(from),
+    ]);
+    expect((await stepsOf("a")).slice(1, -1).map(({ name }) => name)).toEqual(kept);
+  });
 });

@@ -472,6 +472,16 @@ test("a mesh of version 4 receives no field that it would ignore", async () => {
   expect(outcomes).toMatchObject(outcomes.map(() => ({ reason: { code: "not_upgraded" } })));
 });
 
+test("a mesh of version 5 receives no event ID", async () => {
+  for (const node of nodes) node.version = 5;
+  const other = await connect({ nodes: [nodeAt(0).address], timeoutMs: 3_000 });
+  onTestFinished(() => other.close());
+
+  await expect(other.sendEvent("a", "message", 1, { eventId: "1" })).rejects.toThrow(
+    "eventId requires mesh version 6",
+  );
+});
+
 describe("a mesh below version 4", () => {
   test("receives no call", async () => {
     for (const node of nodes) node.version = 3;

@@ -86,6 +86,10 @@ export function sendEventCommand(): Command {
     .argument("<id>", "task ID")
     .argument("<event>", "event name")
     .argument("[data]", "event value as JSON; anything else is sent as a string", "null")
+    .option(
+      "--event-id <id>",
+      "queue it behind earlier events of its name; a repeated ID is ignored",
+    )
     .action(sendEvent);
 }
 
@@ -93,14 +97,20 @@ async function sendEvent(
   id: string,
   name: string,
   data: string,
-  options: ClientOptions,
+  options: ClientOptions & { readonly eventId?: string },
 ): Promise<void> {
-  const path = `/tasks/${encodeURIComponent(id)}/events/${encodeURIComponent(name)}`;
+  const { eventId } = options;
+  const path = `/tasks/${encodeURIComponent(id)}/events/${encodeURIComponent(name)}${queryStringOf({ eventId })}`;
   const response = await callGateway<{ readonly created: boolean }>(gatewayOf(options), path, {
     method: "POST",
     body: parseData(data),
   });
   if (options.json === true) printJson(response);
   else if (response.created) print(`sent ${name} to ${id}`);
-  else print(`ignored: ${id} already has the event ${name}, and keeps its first value`);
+  else if (eventId !== undefined)
+    print(`ignored: ${id} already has the event ${name} with the ID ${eventId}`);
+  else
+    print(
+      `ignored: ${id} already has the event ${name}, and keeps its first value; use --event-id to queue another`,
+    );
 }

@@ -2,6 +2,7 @@
 // Redis has applied its entry and returned a verdict. If the leader has seen every step of a task, it can check
 // the limits itself and acknowledges at the commit.
 import { attemptFinishedError, QueueError } from "../../../contract/errors.js";
+import { notUpgraded, VERSION_6 } from "../../../contract/input/mesh-versions.js";
 import {
   ITEM_CREDIT_BYTES,
   RESERVED_STEP_PREFIX,
@@ -17,7 +18,13 @@ import {
 } from "../../../gen/mesh/v1/steps.js";
 import type { RecordStepsRequest } from "../../../gen/mesh/v1/task_service.js";
 import type { StepVerdict } from "../../redis/apply/apply-outcome.js";
-import { checkNameAndValue, checkStep, isWakeEvent } from "../../task/step-rules.js";
+import {
+  checkEventId,
+  checkNameAndValue,
+  checkStep,
+  isQueueable,
+  isWakeEvent,
+} from "../../task/step-rules.js";
 import type { Admission } from "./admission.js";
 import type { EntryProposer, ProposedEntry } from "../scheduler/entry-proposer.js";
 import type { FlowController } from "./flow-controller.js";
@@ -46,8 +53,10 @@ const BUDGETS = {
     eventBytes: STEP_LIMITS.reservedEventBytes,
   },
 };
+const EVENT_BUDGET_BEFORE_VERSION_6 = { events: 1_000, eventBytes: 4 * 1_048_576 };
 
 export interface StepRecorderParts extends Pick<LeaderParts, "table" | "onStep" | "startIndex"> {
+  readonly version: () => number;
   readonly flowControl: Pick<FlowController, "enqueue">;
   readonly committedLog: Pick<LeaderParts["committedLog"], "appliedIndex">;
   readonly proposer: Pick<EntryProposer, "recordSteps">;
@@ -116,15 +125,26 @@ export class StepRecorder {
   }
 
   /** @throws QueueError "invalid_field", "not_found", "already_ended", "too_many_items", or a transient one */
-  async sendEvent({ id, name, value }: SendEventRequest): Promise<SendEventResponse> {
+  async sendEvent({ id, name, value, eventId }: SendEventRequest): Promise<SendEventResponse> {
     checkNameAndValue(name, value);
+    const hasVersion6 = this.#parts.version() >= VERSION_6;
+    if (eventId !== undefined) {
+      checkEventId(name, eventId);
+      if (!hasVersion6) throw notUpgraded("eventId", VERSION_6);
+    }
     if (id.length > TASK_ID_LENGTH) throw taskNotFound(`${id.slice(0, TASK_ID_LENGTH)}…`);
     this.#requireReady();
     // A wake event lets a task finish, so it is accepted while Redis is full, as steps are.
     if (isWakeEvent(name) && value === "") this.#parts.admission.admitSteps();
     else this.#parts.admission.admitSubmission();
-    const event = this.#eventOf(id, name, value);
-    const { events, eventBytes } = BUDGETS[budgetOf(event)];
+    const event = {
+      ...this.#eventOf(id, name, value),
+      eventId: hasVersion6 && isQueueable(name) ? (eventId ?? "") : undefined,
+    };
+    const { events, eventBytes } =
+      hasVersion6 || event.reserved === true
+        ? BUDGETS[budgetOf(event)]
+        : EVENT_BUDGET_BEFORE_VERSION_6;
     const release = await this.#parts.flowControl.enqueue({}, [creditBytesOf([event])])[0];
     const verdictOf = await this.#commit([event]).finally(release);
     switch (verdictOf(event)) {
@@ -247,10 +267,12 @@ export class StepRecorder {
   }
 }
 
-/** The budget is recorded in the log, so that older entries keep their meaning. */
+/** Replaces the fields that only the leader may set. The budget is recorded in the log, so that older entries keep their meaning. */
 function withBudget(step: StepWrite): StepWrite {
   const reserved = step.name.startsWith(RESERVED_STEP_PREFIX) || undefined;
-  return step.reserved === reserved ? step : { ...step, reserved };
+  return step.reserved === reserved && step.eventId === undefined
+    ? step
+    : { ...step, reserved, eventId: undefined };
 }
 
 function budgetOf({ reserved }: StepWrite): keyof typeof BUDGETS {

@@ -238,8 +238,8 @@ function taskLength(task: TaskDefinition): number {
   );
 }
 
-export function stepLength({ taskId, name, value }: StepWrite): number {
-  return taskId.length + name.length + value.length;
+export function stepLength({ taskId, name, value, eventId = "" }: StepWrite): number {
+  return taskId.length + name.length + value.length + eventId.length;
 }
 
 function releaseLength({ suspension }: Release): number {

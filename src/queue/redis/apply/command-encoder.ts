@@ -235,10 +235,12 @@ function writeReleases(w: PackedWriter, allReleases: readonly Release[]): void {
 }
 
 function writeSteps(w: PackedWriter, steps: readonly StepWrite[]): void {
-  writeHeader(w, KIND.recordSteps, 2, steps.length * 6);
-  for (const { taskId, fence, kind, name, durationMs = -1, value, reserved } of steps) {
+  writeHeader(w, KIND.recordSteps, 2, steps.length * 7);
+  for (const { taskId, fence, kind, name, durationMs = -1, value, reserved, eventId } of steps) {
     const storedKind = reserved === true ? kind + RESERVED_KIND : kind;
     w.text(taskId).number(fence).number(storedKind).text(name).number(durationMs).text(value);
+    if (eventId === undefined) w.number(0);
+    else w.text(eventId);
   }
 }
 

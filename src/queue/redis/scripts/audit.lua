@@ -88,7 +88,8 @@ local function check_task(id, state)
   end
   local step_fields = redis.call("HLEN", STEPS .. id)
   local is_sleeping = state.suspension and #state.suspension[FOR_SLEEPS] > 0
-  if (step_fields > 0 or is_sleeping) and step_fields ~= 2 * steps.count(id) + 1 then
+  local lookups = redis.call("HGET", STEPS .. id, "lookups") or 0
+  if (step_fields > 0 or is_sleeping) and step_fields ~= 2 * steps.count(id) + 1 + lookups then
     report_mismatch(id, "has lost steps")
   end
   if state[CHANGED] > applied_index then

@@ -121,20 +121,28 @@ local function with_late_children(requested_ids, from)
   return ids
 end
 
--- The position of the first try, result or wait with this name, or nil.
-local function first_position(id, name, digest)
+-- The position of the first try, result or wait with this name, or nil. In a workflow, a step begins with the steps
+-- that are nested in it. step-listing.ts predicts this position.
+local function first_position(entry, id, name, digest)
   local failed, first = STEP_RUN .. ":taskmesh:failed:1:", nil
   for _, found in ipairs(redis.call("HMGET", STEPS .. id, failed .. name, failed .. digest,
     STEP_RUN .. ":" .. name, STEP_SLEEP .. ":" .. name, STEP_WAIT .. ":" .. name)) do
     if found then first = math.min(first or math.huge, tonumber(found)) end
   end
+  if entry[ENTRY_VERSION] < 6 or not steps.is_workflow(id) then return first end
+  for at = 1, first or steps.count(id) do
+    local record = cmsgpack.unpack(redis.call("HGET", STEPS .. id, at))
+    local step = string.gsub(record[STEP_NAME], "^taskmesh:failed:1:", "")
+    if record[STEP_KIND] == STEP_RUN and string.sub(step, 1, #name + 1) == name .. "/" then return at end
+  end
   return first
 end
 
--- Discards the records from a position on, except events and links to shared children.
+-- Discards the records from a position on, except events and links to shared children. Queued events move up, in
+-- order, into the slots of discarded waits that had timed out.
 local function discard_steps(entry, id, from)
   if dump then save_data_image(id, tasks[id], true) end
-  local usage, kept = { 0, 0, 0, 0 }, {}
+  local usage, kept, unqueued, last_slots = { 0, 0, 0, 0 }, {}, {}, {}
   for at = 1, steps.count(id) do
     local record = cmsgpack.unpack(redis.call("HGET", STEPS .. id, at))
     local kind = record[STEP_KIND]
@@ -143,12 +151,18 @@ local function discard_steps(entry, id, from)
     else
       redis.call("HDEL", STEPS .. id, at, kind .. ":" .. record[STEP_NAME])
       if kind == STEP_EVENT or kind == STEP_LINK then kept[#kept + 1] = record end
+      if kind == STEP_EVENT and not record[steps.SLOT] then unqueued[record[STEP_NAME]] = true end
     end
   end
   -- A record with a newer fence keeps a worker from continuing a suspended run that it has in memory.
   local name = string.format("taskmesh:retried:%.0f:%d", entry[1], from)
   kept[#kept + 1] = { entry[1], entry[2], STEP_RUN, name, entry[1], 0, -1, "", 1 }
   for _, record in ipairs(kept) do
+    local sent_name = record[steps.SENT_NAME]
+    if sent_name then
+      steps.assign_slot(id, record, last_slots[sent_name] or 0, unqueued)
+      last_slots[sent_name] = record[steps.SLOT]
+    end
     steps.charge(usage, record)
     steps.append(id, usage, record)
   end
@@ -171,7 +185,7 @@ local function retry(entry, command)
     local run_at = is_retryable and state[RUN_AT]
     local keeps_delay = is_retryable and run_at > entry[2] and state[HISTORY] == ""
       and (entry[ENTRY_VERSION] >= 5 or ((keeps_delays or i > #command[2]) and family_of(state, true)[BY_ANCESTOR] == 1))
-    local cut = step and first_position(id, step, digest)
+    local cut = step and first_position(entry, id, step, digest)
     if is_retryable and (cut or not step) and revive(entry, id, state) then
       if cut then discard_steps(entry, id, cut) end
       if keeps_delay then

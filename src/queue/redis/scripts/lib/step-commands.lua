@@ -5,29 +5,43 @@
 local STORED, REPEATED, TOO_LATE, NO_TASK, OVER_LIMIT = 0, 1, 2, 3, 4
 -- The values of STEP_LIMITS, in the order of a usage array (see steps.lua). They affect what an entry means, so
 -- a change needs a mesh version.
-local LIMITS = { 10000, 8388608, 1000, 4194304, 40000, 16777216, 40000, 8388608 }
+local LIMITS = { 10000, 8388608, 10000, 8388608, 40000, 16777216, 40000, 8388608 }
+local LIMITS_BEFORE_VERSION_6 = { 10000, 8388608, 1000, 4194304, 40000, 16777216, 40000, 8388608 }
 -- Added to the step kind of a reserved write, as in command-encoder.ts.
 local RESERVED_KIND = 16
 
-local function store_record(id, record)
+local function store_record(entry, id, record)
+  local limits = entry[ENTRY_VERSION] >= 6 and LIMITS or LIMITS_BEFORE_VERSION_6
   local usage = steps.usage(id)
   local at = steps.charge(usage, record)
-  if usage[at] > LIMITS[at] or usage[at + 1] > LIMITS[at + 1] then return OVER_LIMIT end
+  if usage[at] > limits[at] or usage[at + 1] > limits[at + 1] then return OVER_LIMIT end
   steps.append(id, usage, record)
   return STORED
 end
 
+-- An event without an ID repeats any earlier one of its name.
+local function is_repeated(id, name, event_id)
+  if event_id and event_id ~= "" then return redis.call("HGET", STEPS .. id, "id:" .. name .. "\1" .. event_id) end
+  return steps.position(id, STEP_EVENT, name) or redis.call("HGET", STEPS .. id, "last:" .. name)
+end
+
 -- Stores an event and wakes the task if it waits for it. A dead task accepts events, for use after a retry.
-local function deliver_event(entry, id, name, value, reserved)
+local function deliver_event(entry, id, name, value, reserved, event_id)
   local state = tasks[id]
   if not state then return NO_TASK end
-  if steps.position(id, STEP_EVENT, name) then return REPEATED end
+  if is_repeated(id, name, event_id) then return REPEATED end
   if state[STATUS] == COMPLETED or state[STATUS] == CANCELLED then return TOO_LATE end
-  local verdict = store_record(id, { entry[1], entry[2], STEP_EVENT, name, 0, 0, -1, value, reserved })
+  local event = { entry[1], entry[2], STEP_EVENT, name, 0, 0, -1, value, reserved }
+  if event_id and (event_id ~= "" or steps.is_workflow(id)) then
+    event[STEP_RESERVED], event[steps.SENT_NAME], event[steps.EVENT_ID] = 0, name, event_id
+    -- The slots up to the latest event stay closed, so each is examined once.
+    steps.assign_slot(id, event, tonumber(redis.call("HGET", STEPS .. id, "last:" .. name)) or 0, {})
+  end
+  local verdict = store_record(entry, id, event)
   -- A reserved event wakes the task even if it exceeds the limit, or the task would wait forever.
   if (verdict ~= STORED and not reserved) or not state.suspension then return verdict end
   for _, awaited in ipairs(state.suspension[FOR_EVENTS]) do
-    if awaited == name then
+    if awaited == event[STEP_NAME] then
       resume(entry, id)
       break
     end
@@ -35,41 +49,37 @@ local function deliver_event(entry, id, name, value, reserved)
   return verdict
 end
 
-local function write_step(entry, id, fence, kind, name, duration, value)
+local function write_step(entry, id, fence, kind, name, duration, value, event_id)
   local reserved = kind > RESERVED_KIND and 1 or nil
   if reserved then kind = kind - RESERVED_KIND end
-  if kind == STEP_WAIT and fence == 0 then return deliver_event(entry, id, name, value, reserved) end
+  if kind == STEP_WAIT and fence == 0 then
+    return deliver_event(entry, id, name, value, reserved, event_id ~= 0 and event_id)
+  end
   local state = tasks[id]
   if not has_fence(state, fence) then return TOO_LATE end
   if steps.position(id, kind, name) then return REPEATED end
   -- If the event has already arrived, no wait is needed and it cannot time out.
   if kind == STEP_WAIT and steps.position(id, STEP_EVENT, name) then return REPEATED end
   local record = { entry[1], entry[2], kind, name, fence, state[ATTEMPTS], duration, value, reserved }
-  return store_record(id, record)
+  return store_record(entry, id, record)
 end
 
 -- RecordSteps: stores steps and events, and reports a verdict for each.
--- command: kind, items (id, fence, step kind, name, duration or -1, value)
+-- command: kind, items (id, fence, step kind, name, duration or -1, value, StepWrite.event_id or 0)
 local function record_steps(entry, command)
   local items = command[2]
-  for i = 1, #items, 6 do report(entry, OUTCOME.STEP_VERDICTS, write_step(entry, unpack(items, i, i + 5))) end
+  for i = 1, #items, 7 do report(entry, OUTCOME.STEP_VERDICTS, write_step(entry, unpack(items, i, i + 6))) end
 end
 
-transitions[90], strides[90] = record_steps, 6
-
-local function wait_deadline(id, kind, name)
-  local packed = steps.find(id, kind, name)
-  local record = packed and cmsgpack.unpack(packed)
-  return record and record[STEP_DURATION] >= 0 and record[STEP_AT] + record[STEP_DURATION]
-end
+transitions[90], strides[90] = record_steps, 7
 
 -- The end of the earliest wait; math.huge if none has a time limit.
 local function wake_time(entry, id, snooze_ms, sleeps, events)
   local wake_at = snooze_ms >= 0 and entry[2] + snooze_ms or math.huge
-  for _, name in ipairs(sleeps) do wake_at = math.min(wake_at, wait_deadline(id, STEP_SLEEP, name) or 0) end
+  for _, name in ipairs(sleeps) do wake_at = math.min(wake_at, steps.deadline(id, STEP_SLEEP, name) or 0) end
   for _, name in ipairs(events) do
     if steps.position(id, STEP_EVENT, name) then return 0 end
-    wake_at = math.min(wake_at, wait_deadline(id, STEP_WAIT, name) or math.huge)
+    wake_at = math.min(wake_at, steps.deadline(id, STEP_WAIT, name) or math.huge)
   end
   return wake_at
 end
