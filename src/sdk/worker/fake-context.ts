@@ -5,6 +5,7 @@ import {
   type AbortReason,
   AttemptAborted,
   type AwaitedResult,
+  type ChildTask,
   type EventOptions,
   type FinishedChildren,
   type HandledTask,
@@ -16,7 +17,9 @@ import {
 import type { LogLevel } from "../../worker/attempts/log-line.js";
 import { DEFAULT_MAX_RESULT_BYTES, resultOf } from "../../worker/attempts/outcome.js";
 import type { StepLog } from "../../worker/attempts/steps/step-log.js";
-import type { ChildrenWait, Positioned } from "../../worker/attempts/steps/steps.js";
+import type { ChildrenWait, Positioned } from "../../worker/attempts/steps/children-wait.js";
+import type { Steps } from "../../worker/attempts/steps/steps.js";
+import { type Declarable, DECLARE } from "../../worker/attempts/workflow/declaration.js";
 import { progressOf } from "../../worker/attempts/progress.js";
 import type { Handler } from "./handlers.js";
 import { MemorySteps } from "./memory-steps.js";
@@ -100,8 +103,9 @@ export function fakeContext({
       void lines.push({ level, message, fields });
   const store = new MemorySteps(stored.steps ?? {}, stored.events ?? {}, controller.signal);
   const fakeChildren = new FakeChildren(children, descendants);
-  const runs = new SimulatedRuns(store, FAKE_TASK.type, () => fakeChildren.beginRun());
-  const context: FakeContext = {
+  const task = { type: FAKE_TASK.type, maxAttempts, isLastAttempt: attempt >= maxAttempts };
+  const runs = new SimulatedRuns(store, task, () => fakeChildren.beginRun());
+  const context: FakeContext & Declarable = {
     ...{
       attempt,
       maxAttempts,
@@ -126,14 +130,8 @@ export function fakeContext({
     retryAfter: (ms, message) => {
       throw new RetryAfterError(ms, message);
     },
-    submit: (type, data = null, options = {}) => {
-      const child = { type, data: jsonRoundTrip(data), options };
-      const { steps } = runs;
-      return steps.request(`submit "${type}"`, () => {
-        const id = fakeChildren.submit(child, steps.run.functions.scope?.name);
-        return () => Promise.resolve({ id });
-      });
-    },
+    submit: (type, data = null, options = {}) =>
+      fakeChildren.submit(runs.steps, { type, data: jsonRoundTrip(data), options }),
     results: () => Promise.resolve(results),
     abort: (reason = "cancelled") => controller.abort(new AttemptAborted(reason)),
     iterateResults: () =>
@@ -153,6 +151,7 @@ export function fakeContext({
     waitForChildren: (options) =>
       runs.steps.waitForChildren(options, (all) => fakeChildren.wait(runs.steps.run.log, all)),
     snooze: (ms) => runs.steps.snooze(ms),
+    [DECLARE]: (defaults) => runs.steps.declareWorkflow(defaults),
   };
   runners.set(context, (code) => {
     fakeChildren.beginAttempt();
@@ -193,9 +192,26 @@ class FakeChildren {
     this.#waitCount = 0;
   }
 
+  submit(steps: Steps, child: SubmittedChild): Promise<ChildTask> {
+    const { type, data, options } = child;
+    return steps.request(`submit "${type}"`, () => {
+      if (steps.workflow !== undefined) {
+        const submit = ({ child: key }: { child: string }) =>
+          Promise.resolve({ id: this.#add(child, undefined, key) });
+        return steps.workflow.children.prepare(
+          { submit, existing: () => Promise.resolve([]) },
+          type,
+          data,
+          options,
+        );
+      }
+      const id = this.#add(child, steps.run.functions.scope?.name);
+      return () => Promise.resolve({ id });
+    });
+  }
+
   /** Returns the child's ID. */
-  submit(child: SubmittedChild, step: string | undefined): string {
-    const { key } = child.options;
+  #add(child: SubmittedChild, step: string | undefined, key = child.options.key): string {
     const group = JSON.stringify([child.type, key ?? [step]]);
     const position = key === undefined ? (this.#positions.get(group) ?? 0) + 1 : 0;
     this.#positions.set(group, position);

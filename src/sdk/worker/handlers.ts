@@ -18,6 +18,7 @@ import {
   NonRetryableError,
   type TaskHandler,
 } from "../../worker/attempts/handler.js";
+import { workflow, workflowOptionsOf } from "../../worker/attempts/workflow/declaration.js";
 
 /** The task as its handler sees it. */
 export interface TaskOf<Data> extends HandledTask {
@@ -117,16 +118,27 @@ export function wrapHandlers<Types extends TaskTypes>(
       throw new TypeError(`handlers.${type} must be a function`);
     }
     if (type === FALLBACK_TYPE) {
-      checked.set(type, withChildDefinitions(withSchemasOfTask(handler, tasks), tasks));
+      checked.set(
+        type,
+        declareLike(handler, withChildDefinitions(withSchemasOfTask(handler, tasks), tasks)),
+      );
       continue;
     }
     if (tasks !== undefined && !Object.hasOwn(tasks, type)) {
       throw new TypeError(`handlers.${type} is not defined in tasks`);
     }
-    checked.set(type, withChildDefinitions(withSchemas(handler, tasks?.[type]), tasks));
+    checked.set(
+      type,
+      declareLike(handler, withChildDefinitions(withSchemas(handler, tasks?.[type]), tasks)),
+    );
   }
   if (checked.size === 0) throw new TypeError("handlers must have at least one type");
   return checked;
+}
+
+function declareLike(handler: TaskHandler, wrapper: TaskHandler): TaskHandler {
+  const options = workflowOptionsOf(handler);
+  return options === undefined ? wrapper : workflow(wrapper, options);
 }
 
 function withChildDefinitions(handler: TaskHandler, tasks: TaskTypes | undefined): TaskHandler {

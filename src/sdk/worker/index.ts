@@ -39,6 +39,7 @@ export {
   type TaskResult,
   type WorkerMiddleware,
 } from "../../worker/attempts/handler.js";
+export { workflow, type WorkflowOptions } from "../../worker/attempts/workflow/declaration.js";
 export { ReplayDivergedError } from "../../worker/attempts/replay/calls.js";
 export { type ErrorClass, registerErrors } from "../../worker/attempts/steps/step-errors.js";
 export type { HandlerFields } from "../../contract/resources/submission.js";

@@ -1,7 +1,7 @@
 // Runs a handler against in-memory steps. It replays after each wait, as in a mesh, but waits take no time.
 import { AsyncLocalStorage } from "node:async_hooks";
 import { monotonicMs, setImmediate, startTimer } from "../../worker/attempts/real-time.js";
-import type { Interruption } from "../../worker/attempts/replay/run-state.js";
+import type { Interruption, RunOptions } from "../../worker/attempts/replay/run-state.js";
 import type { StoredStep } from "../../worker/attempts/steps/step-log.js";
 import { type SettledOutcome, Steps, TaskSnoozed } from "../../worker/attempts/steps/steps.js";
 import { enableTimerHook, observeTimers } from "../../worker/attempts/steps/timer-hook.js";
@@ -18,14 +18,14 @@ type RunOutcome = Interruption | (SettledOutcome & { readonly kind: "settled" })
 
 export class SimulatedRuns {
   readonly #store: MemorySteps;
-  readonly #taskType: string;
+  readonly #task: RunOptions["task"];
   readonly #onRun: () => void;
   #latestSteps: Steps;
 
   /** @param onRun is called before each call of the handler */
-  constructor(store: MemorySteps, taskType: string, onRun: () => void) {
+  constructor(store: MemorySteps, task: RunOptions["task"], onRun: () => void) {
     this.#store = store;
-    this.#taskType = taskType;
+    this.#task = task;
     this.#onRun = onRun;
     // These steps serve a test that calls the handler directly. Nothing can replay that call, so it resumes in
     // place after each wait.
@@ -91,11 +91,7 @@ export class SimulatedRuns {
       const finish = async (outcome: SettledOutcome): Promise<void> =>
         resolve({ ...(await steps.finishHandler(outcome, true)), kind: "settled" });
       void new Promise((settle) =>
-        settle(
-          currentRun.run({ store: this.#store, steps }, () =>
-            observeTimers(steps.run.onTimer, code),
-          ),
-        ),
+        settle(currentRun.run({ store: this.#store, steps }, () => observeTimers(steps.run, code))),
       ).then(
         (value) => finish({ isThrown: false, value }),
         (value: unknown) => finish({ isThrown: true, value }),
@@ -109,7 +105,7 @@ export class SimulatedRuns {
     onActivity: () => void = () => undefined,
   ): Steps {
     return new Steps({
-      ...{ store: this.#store, taskType: this.#taskType, steps, onInterrupted, onActivity },
+      ...{ store: this.#store, task: this.#task, steps, onInterrupted, onActivity },
       isSimulated: true,
       isDraining: () => false,
     });

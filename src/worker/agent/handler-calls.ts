@@ -166,7 +166,10 @@ export class HandlerCalls {
         return { kind: "childCounts", counts: children ?? NO_CHILDREN, index, incomplete };
       }
       case "steps":
-        return this.#listStoredSteps(task, signal);
+        return this.#listStoredSteps(
+          meshRequest.isLinearizable ? { ...task, fence: 0 } : task,
+          signal,
+        );
       case "record": {
         const step = { ...meshRequest.step, taskId: task.taskId, fence: task.fence };
         // Failing would repeat the step's work, so retry for as long as the attempt lasts.

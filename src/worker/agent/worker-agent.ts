@@ -359,6 +359,7 @@ export class WorkerAgent {
       createdAtMs: definition.createdAtMs,
       attempt: assignment.attempt,
       maxAttempts: assignment.maxAttempts,
+      backoff: assignment.backoff,
       resumed: assignment.resumed,
       timeoutMs: definition.timeoutMs,
       traceparent: definition.traceparent,

@@ -16,6 +16,7 @@ import {
 import { builtins } from "./builtins.js";
 import { type Progress, progressOf } from "./progress.js";
 import { observeTimers } from "./steps/timer-hook.js";
+import { type Declarable, DECLARE } from "./workflow/declaration.js";
 
 /** Minimum interval between progress reports, so that a handler cannot flood the node. */
 const PROGRESS_INTERVAL_MS = 200;
@@ -119,6 +120,7 @@ export class AttemptContext {
           run.steps.waitForChildren(wait, (descendants) => run.children.wait(descendants)),
         ),
       snooze: (ms) => run.steps.snooze(ms),
+      [DECLARE]: (defaults) => run.declareWorkflow(defaults),
     });
   }
 
@@ -209,7 +211,7 @@ export class AttemptContext {
 
 function withSignal(
   getSignal: () => AbortSignal,
-  members: Omit<HandlerContext, "signal">,
+  members: Omit<HandlerContext, "signal"> & Declarable,
 ): HandlerContext {
   const hidden = { __proto__: null, value: getSignal };
   defineProperty(members, GET_SIGNAL, hidden);

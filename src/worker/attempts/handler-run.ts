@@ -1,6 +1,7 @@
 // One run of a handler and its middleware. A suspension unwinds the middleware and ends the attempt, but leaves
 // the handler pending, so that a later attempt can continue it.
 import { AsyncLocalStorage } from "node:async_hooks";
+import { BackoffType } from "../../gen/mesh/v1/task.js";
 import { AwaitedCalls } from "./steps/awaited-calls.js";
 import { Children } from "./steps/children.js";
 import type { AttemptListener, TaskAssignment } from "./executor/attempt.js";
@@ -14,8 +15,10 @@ import {
   EarlyTimers,
   observeTimers,
   type TimerListener,
-  type TimerObserver,
+  type HandlerObserver,
 } from "./steps/timer-hook.js";
+import { WorkflowChildren } from "./workflow/children.js";
+import type { WorkflowOptions } from "./workflow/declaration.js";
 
 /** The attempt that a run currently belongs to. */
 export interface RunAttempt {
@@ -56,13 +59,13 @@ export class HandlerRun {
    * to it.
    */
   readonly #stopOrder: StopOrder;
-  readonly #timerObserver: TimerObserver | undefined;
+  readonly #timerObserver: HandlerObserver | undefined;
   readonly #listener: RunListener;
   readonly #startedAtMs = monotonicMs();
   #lazyMesh: MeshRequests | undefined;
   #lazySteps: Steps | undefined;
   #earlyTimers: EarlyTimers | undefined;
-  #lazyChildren: Children | undefined;
+  #lazyChildren: Children | WorkflowChildren | undefined;
   /** Used only if there is middleware. */
   #awaitedCalls: AwaitedCalls | undefined;
   #frame: Frame | undefined;
@@ -83,7 +86,10 @@ export class HandlerRun {
     this.#attempt = attempt;
     this.#stopOrder = attempt.stopOrder;
     if (observesTimers)
-      this.#timerObserver = (delayMs, isLibrary) => this.#onTimer(delayMs, isLibrary);
+      this.#timerObserver = {
+        onTimer: (delayMs, isLibrary) => this.#onTimer(delayMs, isLibrary),
+        onRace: (...race) => this.#lazySteps?.run.onRace(...race),
+      };
     this.#listener = listener;
   }
 
@@ -113,9 +119,18 @@ export class HandlerRun {
 
   get steps(): Steps {
     if (this.#lazySteps !== undefined) return this.#lazySteps;
+    const { type, attempt, maxAttempts, backoff } = this.#attempt.assignment;
     const { run } = (this.#lazySteps = new Steps({
       store: this.mesh,
-      taskType: this.#attempt.assignment.type,
+      task: {
+        type,
+        maxAttempts,
+        isLastAttempt: attempt >= maxAttempts,
+        backoff: backoff && {
+          ...backoff,
+          type: backoff.type === BackoffType.FIXED ? "fixed" : "exponential",
+        },
+      },
       hasOrderedKey: this.#attempt.assignment.hasOrderedKey,
       timeoutMs: this.#attempt.assignment.timeoutMs || undefined,
       unobservedSinceMs: this.#timerObserver === undefined ? this.#startedAtMs : undefined,
@@ -136,8 +151,19 @@ export class HandlerRun {
     return this.#lazySteps;
   }
 
-  get children(): Children {
-    return (this.#lazyChildren ??= new Children(this.mesh, this.steps));
+  get children(): Children | WorkflowChildren {
+    const { run, workflow } = this.steps;
+    return (this.#lazyChildren ??=
+      workflow === undefined
+        ? new Children(this.mesh, this.steps)
+        : new WorkflowChildren(this.mesh, run, workflow.children));
+  }
+
+  declareWorkflow(options: WorkflowOptions): Promise<void> | undefined {
+    return this.steps.declareWorkflow(
+      options,
+      async () => (await this.mesh.childCounts("children")).counts.total > 0,
+    );
   }
 
   /** Settles as `code` does, or resolves with undefined when the run is interrupted. */

@@ -64,8 +64,8 @@ export interface HandlerContext {
   readonly retryAfter: (ms: number, message?: string) => never;
   /**
    * Submits a child task in the same trace and resolves once it is stored durably. Retries do not
-   * create duplicates: a child is identified by its `key`, or else by its position among children
-   * of its type, in call order.
+   * create duplicates: a child is identified by its `key`, or else by its type and data. A plain
+   * handler falls back on the position among the children of that type.
    *
    * @throws MeshRequestError if the mesh rejects the task or remains unreachable
    */
@@ -80,11 +80,12 @@ export interface HandlerContext {
   readonly iterateResults: () => AsyncIterable<TaskResult>;
   /**
    * Runs `run` and stores its result durably. Later runs of the task return the stored result
-   * instead. A step that is interrupted, or whose error fails the attempt, runs again. If the handler
-   * catches the error and continues, later runs get a copy of that error; see `registerErrors`.
+   * instead. A step that is interrupted runs again. In a `workflow`, a step retries itself, and in
+   * a plain handler it runs again if its error fails the attempt. Later runs get a copy of a caught
+   * error; see `registerErrors`.
    * With options, `run` gets a signal that is aborted at its timeout and when the attempt ends.
    *
-   * @throws NonRetryableError if the name was already used in this run, or a limit is exceeded
+   * @throws NonRetryableError if a plain handler has already used the name in this run, or a limit is exceeded
    */
   readonly step: {
     <Result>(name: string, run: () => Result): Promise<AsJson<Awaited<Result>>>;
@@ -130,10 +131,10 @@ export interface StepOptions {
   readonly timeoutMs?: number | undefined;
   /**
    * How often the function is called before the handler gets its error. If the handler does not catch
-   * that error, the task is dead. Default: the step shares the attempts of its task.
+   * that error, the task is dead. Default: the task's `maxAttempts`, which the steps of a plain handler share.
    */
   readonly maxAttempts?: number | undefined;
-  /** The wait between those calls. Default: exponential, from 1 s up to an hour. */
+  /** The wait between those calls. Default: the task's backoff in a workflow, or else exponential, from 1 s up to an hour. */
   readonly backoff?:
     | {
         readonly type?: "exponential" | "fixed" | undefined;

@@ -22,7 +22,7 @@ export type MeshRequest =
   | { readonly kind: "results" }
   | RelatedRequest
   | { readonly kind: "childCounts"; readonly relation: DescendantRelation }
-  | { readonly kind: "steps" }
+  | { readonly kind: "steps"; readonly isLinearizable?: boolean }
   | { readonly kind: "record"; readonly step: NewStep };
 
 export type DescendantRelation = "children" | "descendants";
@@ -186,8 +186,10 @@ export class MeshRequests implements StepStore {
     return (await this.#request("siblings", { kind: "siblings", type })).children;
   }
 
-  async list(): Promise<readonly StoredStep[]> {
-    return (await this.#request("steps", { kind: "steps" })).steps;
+  async list(isLinearizable = false): Promise<readonly StoredStep[]> {
+    return (
+      await this.#request("steps", { kind: "steps", ...(isLinearizable && { isLinearizable }) })
+    ).steps;
   }
 
   async record(step: NewStep): Promise<void> {

@@ -23,10 +23,11 @@ import {
 } from "./outcome.js";
 import type { TaskAssignment } from "./executor/attempt.js";
 import type { PlacedAttempt } from "./executor/handler-place.js";
-import type { Interruption } from "./replay/run-state.js";
+import { type Interruption, StartedAsWorkflow } from "./replay/run-state.js";
 import { isLate, UNSTARTED_RESULT } from "./start-deadline.js";
 import { enableTimerHook } from "./steps/timer-hook.js";
 import { monotonicMs } from "./real-time.js";
+import { workflowOptionsOf } from "./workflow/declaration.js";
 
 // Holds this thread's suspended runs that may continue in place when their task is assigned here again.
 //
@@ -117,7 +118,10 @@ const ABORTED_RESULT = handedBack("it was told to stop");
  * Runs one attempt. Its synchronous part runs before this returns. Never rejects. After a stop order, only a
  * successful result can be reported. See `StopOrder.voidsResult`.
  */
-export async function runHandler(options: RunHandlerOptions): Promise<AttemptResult> {
+export async function runHandler(
+  options: RunHandlerOptions,
+  workflow = workflowOptionsOf(options.handler),
+): Promise<AttemptResult> {
   const { assignment, stopOrder, maxResultBytes } = options;
   const { taskId, type } = assignment;
   let data: unknown;
@@ -132,7 +136,7 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
   // A replay would restart the native timers of such a task, so its runs continue in place if they can.
   const hasNativeWork = assignment.resumed === true && resumableRuns.has(taskId);
   const suspendedContext = hasNativeWork ? resumableRuns.take(taskId) : undefined;
-  const mayUseSteps = usesSteps[type] ?? options.handler.length > 1;
+  const mayUseSteps = workflow !== undefined || (usesSteps[type] ?? options.handler.length > 1);
   const disableHook = mayUseSteps || assignment.resumed === true ? enableTimerHook() : undefined;
   const context =
     suspendedContext !== undefined && (await suspendedContext.continueIn(options))
@@ -141,6 +145,8 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
   try {
     // The task may have been cancelled during the wait above.
     if (suspendedContext !== undefined && stopOrder.isRequested) return ABORTED_RESULT;
+    const reading = workflow && context.run.declareWorkflow(workflow);
+    if (reading !== undefined) await reading;
     const value = await callHandler(options, data, context);
     // Serializing runs the user's toJSON and takes time, so skip it if the result will be discarded.
     if (stopOrder.voidsResult) return ABORTED_RESULT;
@@ -158,9 +164,14 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
   } catch (error) {
     // Throwing in response to an abort is not a task failure.
     if (stopOrder.voidsResult) return ABORTED_RESULT;
+    const { interruption } = context.run;
+    if (interruption?.kind === "diverged" && interruption.error instanceof StartedAsWorkflow)
+      return await runHandler(
+        { ...options, assignment: { ...assignment, startByMs: undefined } },
+        {},
+      );
     const taskFailure = unusableResultFailures.get(error as object) ?? failureOf(error);
-    const run = context.run.usedSteps?.run;
-    const isFinal = run !== undefined && !run.isAbandoned && run.failures.isFinal(error);
+    const isFinal = context.run.usedSteps?.run.errors.isFinal(error) === true;
     return {
       kind: "failure",
       failure: isFinal ? { ...taskFailure, retryable: false } : taskFailure,

@@ -80,6 +80,7 @@ export class AssignedTasks {
         maxAttempts,
         deadlineAtMs,
         behindSlots,
+        backoff: task.backoff,
         resumed: task.resumed,
       };
       const running = { nodeId, fence, assignedAtMs: nowMs, assignment };

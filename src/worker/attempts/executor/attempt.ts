@@ -1,6 +1,7 @@
 // One attempt of a task. It starts once and settles once, whatever the handler does.
 import type { HandlerFields } from "../../../contract/resources/submission.js";
 import { KEY_HOLD_MS } from "../../../contract/worker-protocol.js";
+import type { Backoff } from "../../../gen/mesh/v1/task.js";
 import type { TaskReport } from "../../../gen/mesh/v1/worker_service.js";
 import type { AbortsInFlight } from "./aborts-in-flight.js";
 import type { AbortReason } from "../handler.js";
@@ -24,6 +25,8 @@ export interface TaskAssignment extends HandlerFields, HasStartDeadline {
   readonly createdAtMs?: number | undefined;
   readonly attempt: number;
   readonly maxAttempts: number;
+  /** A node of release 0.3 does not send it to its workers. */
+  readonly backoff?: Backoff | undefined;
   /** Whether the task may have stored steps. */
   readonly resumed?: boolean | undefined;
   /** 0 means no timeout. */

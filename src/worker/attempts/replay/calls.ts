@@ -57,6 +57,10 @@ export class Calls {
     return last === undefined || this.wasCalled(last.key) ? undefined : last;
   }
 
+  get isEmpty(): boolean {
+    return this.#counts.size === 0;
+  }
+
   begin(label: string, isUnprompted: boolean): Call {
     this.hasUnprompted ||= isUnprompted && this.#counts.size > 0;
     this.hasOverlapped ||= this.open.size > 0;

@@ -28,6 +28,8 @@ export interface Submission {
 export interface Placement<Call> {
   readonly position: number;
   readonly exists: boolean;
+  /** The child has other data, and was matched by position. */
+  readonly isAssumed?: boolean;
   /** A call that had assumed this child, and must be submitted at another position. */
   readonly displaced?: { readonly call: Call; readonly position: number };
 }
@@ -150,7 +152,7 @@ export class ChildMatching<Call extends Submission> {
       this.#assumed.set(assumed, call);
       this.#contradictsRecord ||= this.#hasPassed(assumed);
       warnAboutChangedChild(this.#type);
-      return this.#claim(assumed);
+      return { ...this.#claim(assumed), isAssumed: true };
     }
     let position = this.#claimed.has(call.position) ? this.#lastPosition + 1 : call.position;
     while (this.#claimed.has(position)) position += 1;

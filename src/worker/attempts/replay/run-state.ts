@@ -1,14 +1,17 @@
 // The state of one handler run, and the choice of the outcome that it receives next. A replay never waits for a
 // call, because a guard or a deploy may have removed it. See docs/internals/decisions/0030-invisible-suspension.md.
+import { warnAboutJsonLoss } from "../../../contract/task-types/warnings.js";
 import { StepKind, type Suspension } from "../../../gen/mesh/v1/steps.js";
 import { NonRetryableError } from "../handler.js";
 import { OpenWaits } from "../steps/open-waits.js";
 import { monotonicMs, setImmediate } from "../real-time.js";
-import { StepFunctions } from "../steps/step-function.js";
+import { type StepFunction, StepFunctions } from "../steps/step-function.js";
 import { StepLog, type StepStore, type StoredStep } from "../steps/step-log.js";
 import { type OpenWait, Suspender } from "../steps/suspender.js";
-import type { TimerObserver } from "../steps/timer-hook.js";
+import { serializeResult, type StepDefaults, type StepPolicy } from "../steps/step-arguments.js";
+import { type HandlerObserver, observeRaces, type TimerObserver } from "../steps/timer-hook.js";
 import { type Call, Calls, isStep } from "./calls.js";
+import { Races } from "./races.js";
 import { StepFailures } from "./step-failures.js";
 import { Timers } from "./timers.js";
 import { endOfMicrotasks, type Turn, Turns } from "./turns.js";
@@ -18,11 +21,32 @@ export type Interruption =
   | { readonly kind: "suspended"; readonly suspension: Suspension; readonly isResumable: boolean }
   | { readonly kind: "diverged"; readonly error: Error };
 
+/** What becomes of the errors of steps. Plain handlers and workflows each have their own rules. */
+export interface ErrorRules {
+  onCall(call: Call): void;
+  /** Returns an error if the handler has inspected an inexact copy of an error, and now does something new. */
+  wrongBranchError(label: string): Error | undefined;
+  /** Called when the handler or a middleware has thrown. Resolves with the error to pass on. */
+  onThrown(thrown: unknown, isOutermost: boolean): Promise<unknown>;
+  /** Whether the error makes the task dead, although it may have attempts left. */
+  isFinal(thrown: unknown): boolean;
+}
+
+/** The marker of a task that has started as a workflow. */
+export const WORKFLOW_MARKER = "workflow";
+
+/** Ends a plain run whose task has started as a workflow, before any of its calls has an effect. */
+export class StartedAsWorkflow extends Error {
+  override readonly name = "StartedAsWorkflow";
+  override readonly message =
+    "the task has started as a workflow, so its handler restarts with those rules";
+}
+
 export interface RunOptions {
   readonly store: StepStore;
   /** The stored steps, if they have already been read. */
   readonly steps?: readonly StoredStep[];
-  readonly taskType: string;
+  readonly task: StepDefaults & { readonly type: string; readonly isLastAttempt: boolean };
   readonly hasOrderedKey?: boolean | undefined;
   /** The run's timeout. Default: none. */
   readonly timeoutMs?: number | undefined;
@@ -52,7 +76,12 @@ export class RunState {
   readonly calls: Calls;
   readonly turns = new Turns(() => this.#startTurn());
   readonly timers: Timers;
+  readonly races: Races;
+  /** The errors of a plain handler. */
   readonly failures: StepFailures;
+  errors: ErrorRules;
+  /** May append markers that must precede any other write. */
+  beforeAppend: (() => void) | undefined;
   readonly functions: StepFunctions;
   readonly suspender: Suspender;
   readonly waits: OpenWaits;
@@ -64,14 +93,18 @@ export class RunState {
   #timerWait: OpenWait | undefined;
   #isAbandoned = false;
   #isRead = false;
+  #nestedCount = 0;
 
   constructor(options: RunOptions) {
     const { store } = options;
     this.options = options;
-    this.log = new StepLog(store, options.steps, () => void this.recordRaces());
+    this.log = new StepLog(store, options.steps, () => {
+      this.beforeAppend?.();
+      void this.recordRaces();
+    });
     this.calls = new Calls(this.log);
     this.timers = new Timers(this.log, this.calls, this.turns);
-    this.failures = new StepFailures(this.log, this.calls, this.turns);
+    this.errors = this.failures = new StepFailures(this.log, this.calls, this.turns);
     this.functions = new StepFunctions(() => store.signal, options.hasOrderedKey === true);
     this.suspender = new Suspender(
       {
@@ -89,6 +122,8 @@ export class RunState {
       () => Math.max(this.#replayLingerMs, options.minLingerMs?.() ?? 0),
     );
     this.waits = new OpenWaits(store, this.suspender);
+    this.races = new Races(this.log, this.calls, this.turns, this.suspender);
+    observeRaces();
   }
 
   get isInStep(): boolean {
@@ -109,6 +144,10 @@ export class RunState {
       ? undefined
       : this.timers.onTimer(delayMs, isLibrary());
 
+  readonly onRace: HandlerObserver["onRace"] = (...race) => {
+    if (this.functions.scope === undefined && !this.suspender.isEnding) this.races.onRace(...race);
+  };
+
   /** Call it synchronously, when the handler makes a request whose response is not stored. */
   beginRequest(label: string): Call {
     const { turns, calls, suspender, options } = this;
@@ -119,8 +158,9 @@ export class RunState {
     if (suspender.isEnding) return call;
     if (options.unobservedSinceMs !== undefined && this.hasSteps && turns.number > turnBefore)
       this.#writeRace("call:", this.timers.unobserved.markerFor(call, options.unobservedSinceMs));
-    const divergence = this.failures.wrongBranchError(label);
-    this.failures.onCall(call);
+    const divergence = this.errors.wrongBranchError(label);
+    this.errors.onCall(call);
+    this.races.onCall(call, turns.number > turnBefore);
     if (divergence !== undefined) this.diverge(divergence);
     return call;
   }
@@ -134,6 +174,46 @@ export class RunState {
     return call;
   }
 
+  /** Starts a step inside another. Returns its stored result, if it has one. */
+  beginNested(name: string): StoredStep | undefined {
+    const {
+      log,
+      options,
+      functions: { scope },
+    } = this;
+    options.store.signal.throwIfAborted();
+    const stored = log.find(StepKind.RUN, name);
+    if (
+      stored === undefined &&
+      scope !== undefined &&
+      scope.parent === undefined &&
+      scope.hasNested !== true
+    ) {
+      scope.hasNested = true;
+      // A replay must not expect the steps from here until the end of the outer one.
+      const marker = `nested:${(this.#nestedCount += 1)}:${log.steps.length}`;
+      log.appendMarker(marker, JSON.stringify(scope.name)).catch(() => undefined);
+    }
+    return stored;
+  }
+
+  async callFunction(
+    name: string,
+    fn: StepFunction,
+    policy: StepPolicy | undefined,
+  ): Promise<{ readonly value: string; readonly durationMs: number }> {
+    const { suspender, functions, options } = this;
+    const startedAtMs = monotonicMs();
+    const result = await suspender.run(
+      () => functions.run(name, fn, policy),
+      policy?.timeoutMs !== undefined,
+    );
+    const durationMs = Math.round(monotonicMs() - startedAtMs);
+    const value = serializeResult(name, result);
+    warnAboutJsonLoss(options.task.type, "step result", result);
+    return { value, durationMs };
+  }
+
   /** Resolves once the run has its task and its record. */
   async ready(): Promise<void> {
     await this.suspender.ensureResumed();
@@ -142,14 +222,22 @@ export class RunState {
     } finally {
       this.turns.schedule();
     }
-    if (!this.#isRead) this.timers.read();
+    if (!this.#isRead) {
+      this.timers.read();
+      this.races.read();
+      if (this.errors === this.failures && this.log.findMarker(WORKFLOW_MARKER) !== undefined)
+        this.diverge(new StartedAsWorkflow());
+    }
     this.#isRead = true;
     if (this.#isAbandoned) return never();
   }
 
-  /** Resolves once the races so far are durable. No call may have an effect before that. */
+  /** Resolves once the races and other decisions so far are durable. No call may have an effect before that. */
   recordRaces(): Promise<unknown> | undefined {
     for (const value of this.timers.takeMarkers()) this.#writeRace("timers:", value);
+    const races = this.races.takeMarker();
+    if (races !== undefined)
+      this.beforeNextEffect(this.log.appendNumbered("races:", races), "a race");
     return this.#racesWritten;
   }
 
@@ -182,7 +270,7 @@ export class RunState {
 
   /** Called when the handler returns. Abandons the run if its result cannot be trusted. */
   async checkResult(): Promise<void> {
-    const divergence = this.failures.wrongBranchError("the end of the handler");
+    const divergence = this.errors.wrongBranchError("the end of the handler");
     // Lets the calls start that the handler did not await.
     await endOfMicrotasks();
     if (this.log.isLoading) await this.ready().then(endOfMicrotasks, () => undefined);
@@ -195,6 +283,7 @@ export class RunState {
     this.suspender.hasFinished = true;
     this.waits.clear();
     this.timers.close();
+    this.races.close();
     this.functions.abortAll();
     if (this.suspender.snoozeMs === undefined && !this.suspender.isBusy) return true;
     return this.suspender.drain(willRunAgain);
@@ -215,14 +304,19 @@ export class RunState {
   close(): void {
     this.waits.clear();
     this.timers.close();
+    this.races.close();
     this.suspender.close();
   }
 
   #startTurn(): void {
     const { timers, turns, suspender } = this;
+    this.races.update();
     if (timers.advance()) return;
     const next = turns.waiting.findLast(
-      (turn) => timers.blockerOf(turn) === undefined && !this.#waitsForAddedStep(turn),
+      (turn) =>
+        turn.isHeld !== true &&
+        timers.blockerOf(turn) === undefined &&
+        !this.#waitsForAddedStep(turn),
     );
     if (this.#timerWait !== undefined) suspender.waits.delete(this.#timerWait);
     const held = next === undefined ? turns.waiting.at(-1) : undefined;
@@ -271,20 +365,27 @@ export class RunState {
   }
 
   #writeRace(prefix: string, value: string): void {
-    const written = Promise.all([this.#racesWritten, this.log.appendNumbered(prefix, value)]);
+    this.beforeNextEffect(this.log.appendNumbered(prefix, value), "a native timer");
+  }
+
+  /** Makes the handler's next effect wait for the write of a marker. */
+  beforeNextEffect(write: Promise<unknown>, subject: string): void {
+    const written = Promise.all([this.#racesWritten, write]);
     this.#racesWritten = written.catch((cause: unknown) => {
       this.options.store.signal.throwIfAborted();
       // A replay could not follow anything that the handler did next, including its catch blocks.
-      this.diverge(cause instanceof NonRetryableError ? recordFullError(cause) : (cause as Error));
+      this.diverge(
+        cause instanceof NonRetryableError ? recordFullError(subject, cause) : (cause as Error),
+      );
       return never();
     });
     this.#racesWritten.catch(() => undefined);
   }
 }
 
-function recordFullError(cause: Error): Error {
+function recordFullError(subject: string, cause: Error): Error {
   return new NonRetryableError(
-    `the task's step storage is too full to record a native timer: ${cause.message}. ` +
+    `the task's step storage is too full to record ${subject}: ${cause.message}. ` +
       "Move loops with timers inside a step, or split the work into child tasks",
     { cause },
   );

@@ -1,4 +1,4 @@
-// Stores the errors of steps. Each is stored before the handler sees it, so a replay takes the same branch.
+// Stores the errors of a plain handler's steps. Each is stored before the handler sees it, so a replay takes the same branch.
 //
 // The markers of one failure share its ID:
 // - `failed:` holds the error.
@@ -6,7 +6,6 @@
 // - `rethrown:` voids the error, because it failed the attempt. The next attempt runs the step again.
 // - `unclear:` lists later calls that may belong to other branches. A replay delivers the error after them, and
 //   voids it if the handler has made them all without it.
-import { createHash } from "node:crypto";
 import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js";
 import { NonRetryableError } from "../handler.js";
 import {
@@ -14,13 +13,13 @@ import {
   type RestoredError,
   restoreError,
   serializeError,
+  sourcesOf,
+  tryIdOf,
 } from "../steps/step-errors.js";
 import type { StepLog } from "../steps/step-log.js";
-import { type Call, type Calls, labelOf, ReplayDivergedError } from "./calls.js";
+import { type Call, type Calls, isStep, labelOf, ReplayDivergedError } from "./calls.js";
 import type { Turns } from "./turns.js";
 
-/** A longer step name is hashed to fit into the name of a marker. */
-const MAX_PLAIN_NAME_LENGTH = 200;
 /** An error that more calls have followed counts as caught. */
 const MAX_LATER_CALLS = 1_000;
 
@@ -61,7 +60,7 @@ export class StepFailures {
 
   /** Whether an earlier run called the step, even if its error has been voided. */
   hasFailedBefore(step: string): boolean {
-    return this.#log.findMarker(`failed:${idOf(step, 1)}`) !== undefined;
+    return this.#log.findMarker(`failed:${tryIdOf(step, 1)}`) !== undefined;
   }
 
   /** Whether an error that was stored before `position` has been voided, so that its step runs again. */
@@ -79,12 +78,24 @@ export class StepFailures {
   async find(call: Call, step: string): Promise<Failure | undefined> {
     for (;;) {
       const marker = this.#log.findMarker(
-        `failed:${idOf(step, (this.#counts.get(step) ?? 0) + 1)}`,
+        `failed:${tryIdOf(step, (this.#counts.get(step) ?? 0) + 1)}`,
       );
       call.stored = marker;
       if (marker === undefined) return undefined;
       const id = this.#nextId(step);
-      if (this.#log.findMarker(`rethrown:${id}`) !== undefined) continue;
+      const rethrown = this.#log.findMarker(`rethrown:${id}`);
+      if (rethrown !== undefined) {
+        const hasActed =
+          this.#log.findMarker(`caught:${id}`) !== undefined &&
+          this.#calls.recorded.some(
+            (one) =>
+              isStep(one) &&
+              marker.position < one.step.position &&
+              one.step.position < rethrown.position,
+          );
+        if (hasActed) this.#log.addNotice("step-rerun", step);
+        continue;
+      }
       const unclear = this.#log.findMarker(`unclear:${id}`);
       if (unclear !== undefined) {
         await this.#turns.waitForTurn(call, unclear.position);
@@ -162,8 +173,14 @@ export class StepFailures {
     );
   }
 
+  async onThrown(thrown: unknown): Promise<unknown> {
+    const missedCatch = this.#missedCatchError(thrown);
+    if (missedCatch === undefined) await this.voidUnhandled(thrown);
+    return missedCatch ?? thrown;
+  }
+
   /** Returns an error to report instead, if the handler caught a step's error before but not on replay. */
-  missedCatchError(thrown: unknown): Error | undefined {
+  #missedCatchError(thrown: unknown): Error | undefined {
     const sources = sourcesOf(thrown);
     const missed = [...this.#uncaught.keys()].find((failure) => {
       const loss = failure.loss?.();
@@ -236,22 +253,6 @@ export class StepFailures {
     const count = (this.#counts.get(step) ?? 0) + 1;
     this.#counts.set(step, count);
     this.#latest.delete(step);
-    return idOf(step, count);
+    return tryIdOf(step, count);
   }
-}
-
-function idOf(step: string, count: number): string {
-  const name =
-    step.length > MAX_PLAIN_NAME_LENGTH ? createHash("sha256").update(step).digest("hex") : step;
-  return `${count}:${name}`;
-}
-
-/** An error and all the errors that it wraps. */
-function sourcesOf(thrown: unknown): ReadonlySet<unknown> {
-  const sources = new Set([thrown]);
-  for (const source of sources) {
-    if (source instanceof Error && source.cause !== undefined) sources.add(source.cause);
-    if (source instanceof AggregateError) for (const member of source.errors) sources.add(member);
-  }
-  return sources;
 }

@@ -242,7 +242,9 @@ export class Timers {
     if (timer.isLibrary && timer.neighbors.length === 0) return false;
     if (this.#log.isLoading) return true;
     const [order = Infinity] = timer.orders;
-    const stored = this.#turns.waiting.filter(({ call }) => call.stored !== undefined);
+    const stored = this.#turns.waiting.filter(
+      ({ call, isHeld }) => call.stored !== undefined && isHeld !== true,
+    );
     const first = stored.at(-1);
     const blocks = (turn: Turn): boolean => this.blockerOf(turn, [timer]) !== undefined;
     const earlier = this.#firedWhileOpen(timer.key, order);

@@ -12,6 +12,8 @@ export interface Turn {
   readonly call: Call;
   readonly order: number;
   readonly deliver: () => void;
+  /** It waits for the winner of a race. See races.ts. */
+  isHeld?: boolean;
 }
 
 export function endOfMicrotasks(): Promise<void> {
@@ -25,13 +27,13 @@ export class Turns {
   number = 0;
   /** Whether an outcome started the current turn, rather than a native timer or I/O. */
   isPrompted = false;
+  isInTurn = false;
   readonly #betweenTurns: () => void;
   /** Requests that have a response, by their number. */
   readonly #responses = new Map<number, () => void>();
   #requestsMade = 0;
   #requestsDelivered = 0;
   #isScheduled = false;
-  #isInTurn = false;
 
   /** @param betweenTurns is called when the next turn may start */
   constructor(betweenTurns: () => void) {
@@ -40,8 +42,8 @@ export class Turns {
 
   /** Called when the handler is active. Starts a turn unless one is in progress. */
   enter(isPrompted = false): void {
-    if (this.#isInTurn) return;
-    this.#isInTurn = true;
+    if (this.isInTurn) return;
+    this.isInTurn = true;
     this.isPrompted = isPrompted;
     this.number += 1;
     this.schedule();
@@ -74,7 +76,7 @@ export class Turns {
     if (this.#isScheduled) return;
     this.#isScheduled = true;
     afterMicrotasks(() => {
-      this.#isScheduled = this.#isInTurn = false;
+      this.#isScheduled = this.isInTurn = false;
       this.#betweenTurns();
     });
   }

@@ -50,8 +50,11 @@ export class AwaitedCalls {
    */
   #observe<Value>(promise: Promise<Value>, call: PendingCall, isCounted: boolean): Promise<Value> {
     const nativeThen = promise.then.bind(promise);
+    // A workflow observes its waits for events in the same way.
+    const observed = Object.getOwnPropertyDescriptor(promise, "constructor");
     let wasRead = false;
     const readConstructor = (): PromiseConstructor => {
+      observed?.get?.();
       if (!isCounted) call.subscribers += 1;
       isCounted = false;
       wasRead = true;

@@ -1,14 +1,12 @@
-// Identifies, submits and waits for the children of one run of a handler.
+// Identifies, submits and waits for the children of one run of a plain handler.
 import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js";
 import type { ChildOptions } from "../../../contract/task-types/index.js";
-import { warnAboutJsonLoss } from "../../../contract/task-types/warnings.js";
 import {
   AttemptAborted,
   type ChildCounts,
   type ChildTask,
   type FinishedChildren,
   NonRetryableError,
-  type TaskResult,
 } from "../handler.js";
 import {
   type ChildRequest,
@@ -16,7 +14,6 @@ import {
   shortDigest,
   type Sibling,
 } from "../mesh-requests.js";
-import { DEFAULT_MAX_RESULT_BYTES, jsonText } from "../outcome.js";
 import { isStep, type RecordedCall, ReplayDivergedError } from "../replay/calls.js";
 import {
   ChildMatching,
@@ -26,7 +23,15 @@ import {
 } from "../replay/child-matching.js";
 import { never, type RunState } from "../replay/run-state.js";
 import type { StepScope } from "./step-function.js";
-import type { ChildrenWait, Positioned, Steps } from "./steps.js";
+import { childRequestOf, splitChildOptions } from "./step-arguments.js";
+import {
+  checkpointNameOf,
+  type ChildrenWait,
+  findCheckpoint,
+  finishedChildren,
+  type Positioned,
+} from "./children-wait.js";
+import type { Steps } from "./steps.js";
 
 /** The number of children without a key, by type. */
 type Positions = Record<string, number | undefined>;
@@ -70,6 +75,7 @@ const MAX_CHECKPOINT_KEYS = 50_000;
  */
 const MAX_DIGESTS = 10_000;
 const DIGEST_LENGTH = 4;
+const OPERATOR_MARKER = new RegExp(`^${RESERVED_STEP_PREFIX}(unused|notice):`);
 const COUNT_FIELDS = ["total", "completed", "dead", "cancelled"] as const;
 const SHIFTED =
   "could skip a child or run it twice: this replay submits the children of that type with other data and at other " +
@@ -125,25 +131,15 @@ export class Children {
   /** Assigns the child's identity, and returns the function that submits it. See `HandlerContext.submit`. */
   prepare(type: string, data: unknown, options: ChildOptions = {}): () => Promise<ChildTask> {
     const { scope } = this.#run.functions;
-    // Null means omitted. It is dropped here because JSON also turns NaN and invalid dates into null.
-    const definedOptions = Object.entries(options).filter(([, value]) => value !== null);
-    const { key, ...submitOptions }: ChildOptions = Object.fromEntries(definedOptions);
-    if (typeof type !== "string") throw new TypeError("type must be a string");
-    if (key !== undefined && typeof key !== "string") throw new TypeError("key must be a string");
+    const { key, submitOptions } = splitChildOptions(type, options);
     const wereExact = this.#arePositionsExact;
     // Stays false if the arguments are invalid.
     this.#arePositionsExact = false;
     const position = key === undefined ? this.#nextPosition(scope, type) : Infinity;
-    const request: ChildRequest = {
-      kind: "submit",
-      type,
-      child: key === undefined ? identityOf(scope, position) : `key ${key}`,
-      dataJson: jsonText("data", data, DEFAULT_MAX_RESULT_BYTES),
-      optionsJson: jsonText("options", submitOptions, DEFAULT_MAX_RESULT_BYTES),
-    };
+    const child = key === undefined ? identityOf(scope, position) : `key ${key}`;
+    const request = childRequestOf(type, child, data, submitOptions);
     this.#arePositionsExact =
       wereExact && submitOptions.uniqueKey === undefined && !("idempotencyKey" in submitOptions);
-    warnAboutJsonLoss(type, "data", data);
     const mayBeDeduplicated = submitOptions.uniqueKey !== undefined;
     const { dataJson } = request;
     const call: ChildCall = { request, scope, position, dataJson, mayBeDeduplicated };
@@ -201,7 +197,7 @@ export class Children {
         data: this.#arePositionsExact ? data : undefined,
         [this.#arePositionsExact ? "positions" : "calls"]: calls,
       };
-      const name = markerNameOf(number, outcome.revision);
+      const name = checkpointNameOf(number, outcome.revision);
       const position = await this.#run.log.appendMarker(name, JSON.stringify(checkpoint));
       return { value: this.#toFinishedChildren(outcome), position };
     };
@@ -214,13 +210,11 @@ export class Children {
     await log.appendMarker(name).catch(() => undefined);
   }
 
-  #toFinishedChildren({ total, completed, dead, cancelled, tree }: Outcome): FinishedChildren {
-    const results = (): AsyncIterable<TaskResult> =>
-      this.#mesh.related(tree === undefined ? "children" : "descendants", total, tree?.index);
-    // Not enumerable, so that a handler can return the counts as JSON.
-    return Object.defineProperty({ total, completed, dead, cancelled, results }, "results", {
-      enumerable: false,
-    });
+  #toFinishedChildren(outcome: Outcome): FinishedChildren {
+    const { total, tree } = outcome;
+    return finishedChildren(outcome, () =>
+      this.#mesh.related(tree === undefined ? "children" : "descendants", total, tree?.index),
+    );
   }
 
   async #count(descendants: boolean): Promise<Outcome> {
@@ -241,7 +235,7 @@ export class Children {
     // stored ones.
     const hasActed = this.#run.log.steps
       .slice(position + 1)
-      .some(({ fence, name }) => fence !== 0 && !name.startsWith(`${RESERVED_STEP_PREFIX}unused:`));
+      .some(({ fence, name }) => fence !== 0 && !OPERATOR_MARKER.test(name));
     if (hasActed) return stored;
     const current = await this.#count(true);
     const isSame = COUNT_FIELDS.every((count) => current[count] === stored[count]);
@@ -302,6 +296,7 @@ export class Children {
       : { position: call.position, exists: Boolean(existing) };
     if (placement?.position !== call.position) this.#arePositionsExact = false;
     if (placement?.exists !== true) return placement?.position;
+    if (placement.isAssumed === true) this.#run.log.addNotice("child-changed", type);
     if (placement.displaced !== undefined) {
       await this.#submitAt(placement.displaced.call, placement.displaced.position, false);
       // The displaced call has received this child's ID. In the next run, it finds its own child.
@@ -437,10 +432,7 @@ export class Children {
 
   #checkpoint(wait: number): (Positioned<Checkpoint> & { keys?: Set<string> }) | undefined {
     if (!this.#checkpoints.has(wait)) {
-      const { log } = this.#run;
-      let revision = 0;
-      while (log.findMarker(markerNameOf(wait, revision + 1)) !== undefined) revision += 1;
-      const { value, position = 0 } = log.findMarker(markerNameOf(wait, revision)) ?? {};
+      const { value, position = 0 } = findCheckpoint(this.#run.log, wait) ?? {};
       this.#checkpoints.set(
         wait,
         value === undefined ? undefined : { value: JSON.parse(value) as Checkpoint, position },
@@ -486,10 +478,6 @@ function coversCall(checkpoint: Checkpoint | undefined, { request, position }: C
 
 function dataDigestOf({ dataJson }: ChildRequest): string {
   return shortDigest(dataJson).slice(0, DIGEST_LENGTH);
-}
-
-function markerNameOf(wait: number, revision = 0): string {
-  return revision === 0 ? `children:${wait}` : `children:${wait}:${revision}`;
 }
 
 function digestOf({ type, child }: ChildRequest): string {

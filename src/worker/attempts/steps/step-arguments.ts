@@ -1,4 +1,4 @@
-// Validates the arguments and results of steps and waits. An invalid one fails the task without a retry.
+// Validates the arguments and results of steps, waits and children. An invalid step or wait fails the task without a retry.
 import {
   RESERVED_STEP_PREFIX,
   STEP_LIMITS,
@@ -11,13 +11,22 @@ import {
   NonRetryableError,
   type StepOptions,
 } from "../handler.js";
-import { resultOf } from "../outcome.js";
+import type { ChildOptions } from "../../../contract/task-types/index.js";
+import { warnAboutJsonLoss } from "../../../contract/task-types/warnings.js";
+import type { ChildRequest } from "../mesh-requests.js";
+import { DEFAULT_MAX_RESULT_BYTES, jsonText, resultOf } from "../outcome.js";
 
+const SHORT_BACKOFF_MS = 1_000;
 const MAX_STEP_ATTEMPTS = 1_000;
 const DEFAULT_BACKOFF = { type: "exponential", delayMs: 1_000, maxMs: 3_600_000 } as const;
 
 /** Captured because handlers may replace JSON.parse. */
 const parse: (text: string) => unknown = JSON.parse;
+
+/** The options of a workflow, or the policy of its task. */
+export interface StepDefaults extends StepOptions {
+  readonly backoff?: (StepOptions["backoff"] & { readonly jitter?: number }) | undefined;
+}
 
 export interface StepPolicy {
   readonly timeoutMs: number | undefined;
@@ -45,7 +54,9 @@ export function calledTwiceError(method: string, name: string): Error {
     method === "waitForEvent"
       ? "to wait repeatedly, call it once without a timeout and race that promise against ctx.sleep"
       : `give each call a unique name, such as "${name}-2"`;
-  return new NonRetryableError(`ctx.${method}("${name}") was called twice in one run; ${remedy}`);
+  return new NonRetryableError(
+    `ctx.${method}("${name}") was called twice in one run; ${remedy}, or wrap the handler in workflow()`,
+  );
 }
 
 /** A negative duration counts as zero, because `deadline - Date.now()` is negative on replay. */
@@ -69,11 +80,13 @@ export function includesDescendants(options: ChildrenOptions | undefined): boole
   throw new NonRetryableError("ctx.waitForChildren: descendants must be true or false");
 }
 
-export function validatePolicy(options: StepOptions): StepPolicy {
+export function validatePolicy(options: StepOptions, defaults: StepDefaults = {}): StepPolicy {
   checkKeys("ctx.step: options", options, ["timeoutMs", "maxAttempts", "backoff"]);
-  const { timeoutMs, maxAttempts, backoff = {} } = options;
-  checkKeys("ctx.step: backoff", backoff, Object.keys(DEFAULT_BACKOFF));
-  const { type = DEFAULT_BACKOFF.type } = backoff;
+  const { timeoutMs = defaults.timeoutMs, maxAttempts } = options;
+  if (options.backoff !== undefined)
+    checkKeys("ctx.step: backoff", options.backoff, Object.keys(DEFAULT_BACKOFF));
+  const backoff: StepDefaults["backoff"] = options.backoff ?? defaults.backoff ?? {};
+  const { type = DEFAULT_BACKOFF.type, jitter = 0 } = backoff;
   const delayMs = validateDuration(
     "ctx.step: backoff.delayMs",
     backoff.delayMs ?? DEFAULT_BACKOFF.delayMs,
@@ -98,11 +111,18 @@ export function validatePolicy(options: StepOptions): StepPolicy {
     throw new NonRetryableError(
       `ctx.step: maxAttempts must be an integer from 1 to ${MAX_STEP_ATTEMPTS}`,
     );
-  if (options.backoff !== undefined && maxAttempts === undefined)
+  if (options.backoff !== undefined && (maxAttempts ?? defaults.maxAttempts) === undefined)
     throw new NonRetryableError("ctx.step: backoff needs maxAttempts");
-  const backoffMs = (failures: number): number =>
-    Math.min(maxMs, type === "fixed" ? delayMs : delayMs * 2 ** Math.min(failures - 1, 40));
-  return { timeoutMs, maxAttempts, backoffMs };
+  const backoffMs = (failures: number): number => {
+    const factor = type === "fixed" ? 1 : 2 ** Math.min(failures - 1, 40);
+    return Math.min(maxMs, Math.round(delayMs * factor * (1 + jitter * Math.random())));
+  };
+  return { timeoutMs, maxAttempts: maxAttempts ?? defaults.maxAttempts, backoffMs };
+}
+
+/** How long a run keeps its slot during a backoff. Undefined if the backoff is too long for that. */
+export function backoffLingerMs(delayMs: number): number | undefined {
+  return delayMs <= SHORT_BACKOFF_MS ? 1.5 * SHORT_BACKOFF_MS : undefined;
 }
 
 function checkKeys(subject: string, options: unknown, keys: readonly string[]): void {
@@ -124,4 +144,28 @@ export function serializeResult(name: string, value: unknown): string {
 
 export function parseResult(json: string | undefined): unknown {
   return json === undefined || json === "" ? undefined : parse(json);
+}
+
+export function splitChildOptions(
+  type: string,
+  options: ChildOptions = {},
+): { key: string | undefined; submitOptions: Omit<ChildOptions, "key"> } {
+  // Null means omitted. It is dropped here because JSON also turns NaN and invalid dates into null.
+  const definedOptions = Object.entries(options).filter(([, value]) => value !== null);
+  const { key, ...submitOptions }: ChildOptions = Object.fromEntries(definedOptions);
+  if (typeof type !== "string") throw new TypeError("type must be a string");
+  if (key !== undefined && typeof key !== "string") throw new TypeError("key must be a string");
+  return { key, submitOptions };
+}
+
+export function childRequestOf(
+  type: string,
+  child: string,
+  data: unknown,
+  options: object,
+): ChildRequest {
+  const dataJson = jsonText("data", data, DEFAULT_MAX_RESULT_BYTES);
+  const optionsJson = jsonText("options", options, DEFAULT_MAX_RESULT_BYTES);
+  warnAboutJsonLoss(type, "data", data);
+  return { kind: "submit", type, child, dataJson, optionsJson };
 }

@@ -1,8 +1,11 @@
 // Stores a step's error as JSON, and makes a copy of it for a replay.
+import { createHash } from "node:crypto";
 import { NonRetryableError, RetryAfterError, StepTimeoutError } from "../handler.js";
 import { propertyOf, taskErrorOf } from "../outcome.js";
 
 const MAX_CAUSES = 3;
+/** A longer step name is hashed to fit into the name of a marker. */
+const MAX_PLAIN_NAME_LENGTH = 200;
 /** The property that holds the name of the error's class. */
 const CLASS_KEY = "taskmesh:class";
 const CAUSE_KEY = "taskmesh:cause";
@@ -63,6 +66,23 @@ export function registerErrors(...errorClasses: readonly ErrorClass[]): void {
       );
     registeredClasses.set(errorClass.name, errorClass);
   }
+}
+
+/** Identifies a step's nth failed try in the names of markers. */
+export function tryIdOf(step: string, count: number): string {
+  const name =
+    step.length > MAX_PLAIN_NAME_LENGTH ? createHash("sha256").update(step).digest("hex") : step;
+  return `${count}:${name}`;
+}
+
+/** An error and all the errors that it wraps. */
+export function sourcesOf(thrown: unknown): ReadonlySet<unknown> {
+  const sources = new Set([thrown]);
+  for (const source of sources) {
+    if (source instanceof Error && source.cause !== undefined) sources.add(source.cause);
+    if (source instanceof AggregateError) for (const member of source.errors) sources.add(member);
+  }
+  return sources;
 }
 
 /** Keeps the name, the message, small plain data, the codes in objects such as `response`, and causes. */

@@ -16,8 +16,11 @@ export type NewStep = Omit<StepWrite, "taskId" | "fence">;
 export interface StepStore {
   /** False if the task cannot have steps yet. */
   readonly isResumed: boolean;
-  /** All steps as they are now, in the order of recording. */
-  list(): Promise<readonly StoredStep[]>;
+  /**
+   * All steps as they are now, in the order of recording.
+   * @param isLinearizable includes every committed write, but omits the markers
+   */
+  list(isLinearizable?: boolean): Promise<readonly StoredStep[]>;
   /** Resolves once the step is durable. */
   record(step: NewStep): Promise<void>;
   /** The attempt's signal. */
@@ -26,11 +29,13 @@ export interface StepStore {
 
 /** The writes of this run are numbered from here, after everything that an earlier run can have stored. */
 const FIRST_NEW_POSITION = 2 ** 24;
+const MAX_NOTICE_SUBJECT = 200;
 
 export class StepLog {
   isLoading = false;
   readonly #store: StepStore;
   readonly #beforeAppend: () => void;
+  readonly #notices = new Set<string>();
   #steps: readonly StoredStep[] | undefined;
   #byName: ReadonlyMap<string, StoredStep> = new Map();
   #loading: Promise<void> | undefined;
@@ -132,6 +137,16 @@ export class StepLog {
     while (this.findMarker(`${prefix}${number}`) !== undefined) number += 1;
     this.#lastNumber = number;
     return this.appendMarker(`${prefix}${number}`, value);
+  }
+
+  /** Reports a hazard of a plain handler. Only operators read the marker, so it has no position and may be lost. */
+  addNotice(kind: "child-changed" | "step-rerun", subject: string): void {
+    const name = `notice:${kind}:${Array.from(subject).slice(0, MAX_NOTICE_SUBJECT).join("")}`;
+    if (this.findMarker(name) !== undefined || this.#notices.has(name)) return;
+    this.#notices.add(name);
+    this.#store
+      .record({ kind: StepKind.RUN, name: RESERVED_STEP_PREFIX + name, value: "", durationMs: 0 })
+      .catch(() => undefined);
   }
 
   /** The mesh derives a step's start from its duration, so that must include the wait for earlier writes. */

@@ -3,7 +3,6 @@
 // An unfinished wait returns a promise that does not settle, so no `catch` block can mistake it for a failure.
 import { setTimeout as delay } from "node:timers/promises";
 import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js";
-import { warnAboutJsonLoss } from "../../../contract/task-types/warnings.js";
 import { StepKind, StepStatus } from "../../../gen/mesh/v1/steps.js";
 import {
   type AsJson,
@@ -17,15 +16,18 @@ import type { WatchedWait } from "./open-waits.js";
 import { failureOf } from "../outcome.js";
 import { monotonicMs } from "../real-time.js";
 import { type Call, isStep, labelFor, ReplayDivergedError } from "../replay/calls.js";
-import { never, type RunOptions, RunState } from "../replay/run-state.js";
+import { never, type RunOptions, RunState, WORKFLOW_MARKER } from "../replay/run-state.js";
+import type { WorkflowOptions } from "../workflow/declaration.js";
+import { Workflow } from "../workflow/workflow.js";
+import type { ChildrenWait } from "./children-wait.js";
 import {
+  backoffLingerMs,
   calledTwiceError,
   validateDuration,
   validatePolicy,
   validateTimeout,
   checkName,
   includesDescendants,
-  serializeResult,
   type StepPolicy,
   parseResult,
 } from "./step-arguments.js";
@@ -42,15 +44,6 @@ export class TaskSnoozed extends Error {
   }
 }
 
-/** An outcome, and the position of the step that stores it. */
-export interface Positioned<Value> {
-  readonly value: Value;
-  readonly position: number;
-}
-
-/** Checks one wait for children. Returns undefined while a child is unfinished. */
-export type ChildrenWait<Children> = () => Promise<Positioned<Children> | undefined>;
-
 export interface SettledOutcome {
   readonly isThrown: boolean;
   readonly value: unknown;
@@ -62,18 +55,47 @@ type Wait = Pick<StoredStep, "kind" | "name">;
 const UNPOSITIONED_ORDER = 2 ** 32;
 /** The marker value for a wait that timed out during a run, before the mesh reported the timeout. */
 const TIMED_OUT = "true";
-/** A backoff up to this long keeps its slot. */
-const SHORT_BACKOFF_MS = 1_000;
 /** The maximum number of times that a replay repeats the last error of a step. */
 const MAX_REPEATS = 1_000;
 
 export class Steps {
   readonly run: RunState;
+  /** Undefined if the task has the rules of a plain handler. */
+  workflow: Workflow | undefined;
   readonly #usedNames = new Set<string>();
-  #nestedCount = 0;
+  #isDeclared = false;
 
   constructor(options: RunOptions) {
     this.run = new RunState(options);
+  }
+
+  /**
+   * Selects the rules of a workflow, unless the task has started without them.
+   * @param hasChildren is omitted in a unit test, whose stored steps have no rules
+   */
+  declareWorkflow(
+    options: WorkflowOptions,
+    hasChildren?: () => Promise<boolean>,
+  ): Promise<void> | undefined {
+    const { run } = this;
+    if (this.#isDeclared) return undefined;
+    if (!run.calls.isEmpty)
+      throw new NonRetryableError(
+        "a step, wait or child came before the workflow; apply workflow() to the outermost handler",
+      );
+    this.#isDeclared = true;
+    const start = (): Workflow =>
+      (this.workflow = new Workflow(run, options, () => this.snoozeFor(0)));
+    if (hasChildren === undefined || !run.options.store.isResumed) {
+      start();
+      return undefined;
+    }
+    return run.log.load().then(async () => {
+      const isPlain =
+        run.log.findMarker(WORKFLOW_MARKER) === undefined &&
+        (run.log.steps.some(({ fence }) => fence !== 0) || (await hasChildren()));
+      if (!isPlain) start();
+    });
   }
 
   async step<Result>(
@@ -84,6 +106,8 @@ export class Steps {
     if (typeof run !== "function")
       throw new NonRetryableError("ctx.step takes a name and a function");
     checkName("step", name);
+    if (this.workflow !== undefined)
+      return parseResult(await this.workflow.step(name, run, options)) as AsJson<Awaited<Result>>;
     const policy = options === undefined ? undefined : validatePolicy(options);
     const key = this.#claimName("step", { kind: StepKind.RUN, name });
     try {
@@ -104,10 +128,15 @@ export class Steps {
     await this.#wait(wait, validateDuration("ctx.sleep: ms", ms));
   }
 
-  async waitForEvent<Value>(name: string, options: EventOptions = {}): Promise<Value | undefined> {
+  waitForEvent<Value>(name: string, options: EventOptions = {}): Promise<Value | undefined> {
+    const start = (): Promise<unknown> => this.#waitForNextEvent(name, options);
+    return (this.workflow?.events.wait(name, start) ?? start()) as Promise<Value | undefined>;
+  }
+
+  async #waitForNextEvent(name: string, options: EventOptions): Promise<unknown> {
     const wait = this.#claimWait("waitForEvent", StepKind.EVENT, name);
     const { status, value } = await this.#wait(wait, validateTimeout(options));
-    return status === StepStatus.TIMED_OUT ? undefined : ((parseResult(value) ?? null) as Value);
+    return status === StepStatus.TIMED_OUT ? undefined : (parseResult(value) ?? null);
   }
 
   /** @param start is called synchronously, and determines the children that the wait covers */
@@ -170,9 +199,11 @@ export class Steps {
     if (run.isInterrupted) return never();
     if (isOutermost) await run.calls.recordUnused(!outcome.isThrown);
     if (!outcome.isThrown) return { ...outcome, hasRunningSteps };
-    const missedCatch = run.failures.missedCatchError(outcome.value);
-    if (missedCatch === undefined) await run.failures.voidUnhandled(outcome.value);
-    return { isThrown: true, value: missedCatch ?? outcome.value, hasRunningSteps };
+    return {
+      isThrown: true,
+      value: await run.errors.onThrown(outcome.value, isOutermost),
+      hasRunningSteps,
+    };
   }
 
   async #sendInOrder<Value>(send: () => Promise<Value>): Promise<Value> {
@@ -187,13 +218,15 @@ export class Steps {
 
   /** Suspends the run without using an attempt, once its steps have committed. Returns the delay. */
   snoozeFor(ms: number): number {
-    const { suspender, failures, timers } = this.run;
+    const { suspender, failures, timers, races } = this.run;
     if (suspender.snoozeMs === undefined) {
       void suspender.ensureResumed()?.then(() => this.snoozeFor(ms));
       if (suspender.isSuspended) return ms;
       suspender.snoozeMs = ms;
       timers.close();
-      void suspender.track(() => failures.voidUnhandled(undefined));
+      races.close();
+      if (this.workflow === undefined)
+        void suspender.track(() => failures.voidUnhandled(undefined));
     }
     suspender.check();
     return suspender.snoozeMs;
@@ -219,7 +252,7 @@ export class Steps {
         kind: StepKind.SLEEP,
         name: `${RESERVED_STEP_PREFIX}backoff:${outcome.id}`,
       };
-      await this.#wait(backoff, retryAfterMs, retryAfterMs <= SHORT_BACKOFF_MS);
+      await this.#wait(backoff, retryAfterMs, backoffLingerMs(retryAfterMs));
     }
   }
 
@@ -270,7 +303,7 @@ export class Steps {
     await run.recordRaces();
     const startedAtMs = monotonicMs();
     try {
-      const { value, durationMs } = await this.#callFunction(name, fn, policy);
+      const { value, durationMs } = await this.run.callFunction(name, fn, policy);
       const wasAbandoned = run.isAbandoned;
       run.checkChildren?.(name);
       if (run.isAbandoned !== wasAbandoned) return await never();
@@ -301,20 +334,12 @@ export class Steps {
     fn: StepFunction,
     policy: StepPolicy | undefined,
   ): Promise<string | undefined> {
-    const { log, options, functions } = this.run;
-    options.store.signal.throwIfAborted();
-    const stored = log.find(StepKind.RUN, name);
+    const { log, options } = this.run;
+    const stored = this.run.beginNested(name);
     if (stored !== undefined) return stored.value;
-    const { scope } = functions;
-    if (scope !== undefined && scope.parent === undefined && scope.hasNested !== true) {
-      scope.hasNested = true;
-      // A replay must not expect the steps from here until the end of the outer one.
-      const marker = `nested:${(this.#nestedCount += 1)}:${log.steps.length}`;
-      log.appendMarker(marker, JSON.stringify(scope.name)).catch(() => undefined);
-    }
     for (let attempt = 1; ; attempt += 1) {
       try {
-        const { value, durationMs } = await this.#callFunction(name, fn, policy);
+        const { value, durationMs } = await this.run.callFunction(name, fn, policy);
         await log.append({ kind: StepKind.RUN, name, value, durationMs });
         return value;
       } catch (error) {
@@ -328,27 +353,10 @@ export class Steps {
     }
   }
 
-  async #callFunction(
-    name: string,
-    fn: StepFunction,
-    policy: StepPolicy | undefined,
-  ): Promise<{ readonly value: string; readonly durationMs: number }> {
-    const { suspender, functions, options } = this.run;
-    const startedAtMs = monotonicMs();
-    const result = await suspender.run(
-      () => functions.run(name, fn, policy),
-      policy?.timeoutMs !== undefined,
-    );
-    const durationMs = Math.round(monotonicMs() - startedAtMs);
-    const value = serializeResult(name, result);
-    warnAboutJsonLoss(options.taskType, "step result", result);
-    return { value, durationMs };
-  }
-
   async #wait(
     wait: Wait,
     durationMs: number | undefined,
-    keepsSlot = false,
+    lingerMs?: number,
   ): Promise<Pick<StoredStep, "status" | "value">> {
     const { run } = this;
     if (run.suspender.isEnding) return never();
@@ -370,13 +378,23 @@ export class Steps {
     const step = await this.#watch({
       ...(isSleep ? { sleeps: [wait.name] } : { events: [wait.name] }),
       dueMs: monotonicMs() + remainingMs,
-      lingerMs: keepsSlot ? SHORT_BACKOFF_MS + SHORT_BACKOFF_MS / 2 : undefined,
+      lingerMs,
       check: async (find, isDue) => {
         const current = await find(wait);
         return isDue || current?.status !== StepStatus.WAITING ? current : undefined;
       },
     });
-    return this.#finishWait(call, step);
+    const mayMissEvent =
+      this.workflow !== undefined && !isSleep && step.status === StepStatus.WAITING;
+    return this.#finishWait(call, mayMissEvent ? await this.#confirmTimeout(step) : step);
+  }
+
+  /** An event that arrived just in time belongs to this wait, and no later one gets it. Any such event precedes a new write. */
+  async #confirmTimeout(step: StoredStep): Promise<StoredStep> {
+    const { log, options } = this.run;
+    await log.appendMarker(`due:${step.position}`);
+    const current = (await options.store.list(true)).find((one) => keyOf(one) === keyOf(step));
+    return { ...step, ...current, position: step.position };
   }
 
   #watch<Outcome>(wait: WatchedWait<Outcome>): Promise<Outcome> {
@@ -417,6 +435,7 @@ export class Steps {
   #claimWait(method: string, kind: StepKind, name: string): Wait {
     this.#requireBetweenSteps(method);
     checkName(method, name);
+    if (this.workflow !== undefined) return { kind, name: this.workflow.nameOf(kind, name) };
     this.#claimName(method, { kind, name });
     return { kind, name };
   }

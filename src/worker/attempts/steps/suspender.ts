@@ -62,6 +62,10 @@ export class Suspender {
     return this.#resumption !== undefined;
   }
 
+  get hasRunningSteps(): boolean {
+    return this.#running.size > 0;
+  }
+
   get isBusy(): boolean {
     return this.#inFlight + this.#running.size > 0;
   }

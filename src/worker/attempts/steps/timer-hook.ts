@@ -1,5 +1,6 @@
 // Intercepts the native timers that a handler starts: setTimeout, setInterval, timers/promises and
 // AbortSignal.timeout. An async hook slows every promise in the thread, so it is enabled only on demand.
+// It also reports the handler's calls of Promise.race and Promise.any, which no hook can identify.
 import { AsyncLocalStorage, AsyncResource, createHook } from "node:async_hooks";
 import { promiseHooks } from "node:v8";
 import { afterMicrotasks } from "../builtins.js";
@@ -16,6 +17,15 @@ export type TimerObserver = (
   isLibrary: () => boolean,
 ) => TimerListener | undefined;
 
+export interface HandlerObserver {
+  readonly onTimer: TimerObserver;
+  readonly onRace: (
+    result: Promise<unknown>,
+    members: readonly unknown[],
+    isLibrary: () => boolean,
+  ) => void;
+}
+
 /** The fields of Node's `Timeout`. Clearing a timer sets its callback to null. */
 interface Timeout {
   readonly _idleTimeout: number;
@@ -26,9 +36,10 @@ const TIMER_MODULE = /^node:(?:internal\/)?(?:timers|async_hooks|abort_controlle
 const LIBRARY_MODULE = /^node:|[\\/]node_modules[\\/]/;
 const CALLER_DEPTH = 10;
 
-const observers = new AsyncLocalStorage<TimerObserver | undefined>();
+const observers = new AsyncLocalStorage<HandlerObserver | undefined>();
 const hook = createHook({ init });
 let userCount = 0;
+let observesRaces = false;
 
 /** Enables the hook until the returned function is called. */
 export function enableTimerHook(): () => void {
@@ -43,7 +54,7 @@ export function enableTimerHook(): () => void {
 
 /** Reports the timers of `code` and of all that follows from it. Without an observer, it hides them. */
 export function observeTimers<Value>(
-  observer: TimerObserver | undefined,
+  observer: HandlerObserver | undefined,
   code: () => Value,
 ): Value {
   return observers.getStore() === observer ? code() : observers.run(observer, code);
@@ -95,7 +106,9 @@ function init(_id: number, type: string, _triggerId: number, resource: object): 
   if (type !== "Timeout") return;
   const timeout = resource as Timeout;
   const callback = timeout._onTimeout;
-  const listener = observers.getStore()?.(timeout._idleTimeout, isCalledByLibrary);
+  const listener = observers
+    .getStore()
+    ?.onTimer(timeout._idleTimeout, () => isCalledByLibrary(init));
   if (listener === undefined) return;
   let current: Timeout["_onTimeout"] = (...args) => {
     current = callback;
@@ -110,6 +123,30 @@ function init(_id: number, type: string, _triggerId: number, resource: object): 
   });
 }
 
+/** Call it once a handler uses steps. The combinators behave as before, also outside handlers. */
+export function observeRaces(): void {
+  if (observesRaces) return;
+  observesRaces = true;
+  for (const name of ["race", "any"])
+    Reflect.set(
+      Promise,
+      name,
+      new Proxy(Reflect.get(Promise, name) as Combinator, { apply: startRace }),
+    );
+}
+
+type Combinator = (members: unknown) => Promise<unknown>;
+
+function startRace(combine: Combinator, receiver: unknown, [members]: unknown[]): Promise<unknown> {
+  const result = combine.call(receiver, members);
+  observers
+    .getStore()
+    ?.onRace(result, Array.isArray(members) ? members.slice() : [], () =>
+      isCalledByLibrary(startRace),
+    );
+  return result;
+}
+
 function settlesPromise(code: () => void): boolean {
   let hasSettled = false;
   const stop = promiseHooks.onSettled(() => (hasSettled = true)) as () => void;
@@ -121,7 +158,7 @@ function settlesPromise(code: () => void): boolean {
   return hasSettled;
 }
 
-function isCalledByLibrary(): boolean {
+function isCalledByLibrary(callee: (...args: never[]) => unknown): boolean {
   const { prepareStackTrace, stackTraceLimit } = Error as { [key in keyof typeof Error]: unknown };
   const trace: { stack?: unknown } = {};
   Reflect.set(Error, "stackTraceLimit", CALLER_DEPTH);
@@ -132,7 +169,7 @@ function isCalledByLibrary(): boolean {
     }
     return "";
   });
-  Error.captureStackTrace(trace, init);
+  Error.captureStackTrace(trace, callee);
   const caller = String(trace.stack);
   Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
   Reflect.set(Error, "prepareStackTrace", prepareStackTrace);

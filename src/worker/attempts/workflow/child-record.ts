@@ -1,0 +1,262 @@
+// Identifies and submits the children of a workflow, and records them in `submitted:` markers.
+//
+// A child's ID is recorded with the task's next write, so a child with a key costs no commit of its own. An identity
+// that depends on data is recorded before its submission, because a replay with other data could not find that child.
+// A retry from a step discards the later markers, which detaches their children.
+import { createHash } from "node:crypto";
+import type { ChildOptions } from "../../../contract/task-types/index.js";
+import { StepKind } from "../../../gen/mesh/v1/steps.js";
+import { AttemptAborted, type ChildTask } from "../handler.js";
+import { type ChildRequest, type MeshRequests, shortDigest } from "../mesh-requests.js";
+import { labelFor, ReplayDivergedError } from "../replay/calls.js";
+import { never, type RunState } from "../replay/run-state.js";
+import { endOfMicrotasks } from "../replay/turns.js";
+import { childRequestOf, splitChildOptions } from "../steps/step-arguments.js";
+import { tryIdOf } from "../steps/step-errors.js";
+import type { StepScope } from "../steps/step-function.js";
+import type { StoredStep } from "../steps/step-log.js";
+
+/** Keeps a marker below the size limit of a step. */
+const MAX_MARKER_ENTRIES = 1_000;
+const DIGEST_LENGTH = 16;
+
+type ChildStore = Pick<MeshRequests, "submit" | "existing">;
+
+/** What is known about a child. Later entries of its `slot` add to earlier ones. */
+interface Entry {
+  /** The digest of its type and identity. */
+  readonly slot: string;
+  /** For a child without a key: the digest of its type and step. */
+  readonly group?: string;
+  /** For a key that a detached child has too: the digest of the data that distinguishes them. */
+  readonly variant?: string;
+  readonly id?: string;
+}
+
+interface Marker {
+  /** The steps in which the children were submitted, innermost first. */
+  readonly steps: readonly string[];
+  readonly entries: Entry[];
+}
+
+/** The calls without a key for one type, in one try of a step or outside steps. */
+interface Claims {
+  readonly group: string;
+  readonly unclaimed: Set<string>;
+  /** By the digest of their data. */
+  readonly counts: Map<string, number>;
+}
+
+interface ChildCall {
+  readonly request: ChildRequest;
+  readonly slot: string;
+  readonly steps: readonly string[];
+  readonly claims: Claims | undefined;
+}
+
+export class ChildRecord {
+  /** The latest retry from a step. Without one, no child is detached. */
+  readonly lastRetry: StoredStep | undefined;
+  /** The children by ID, with their positions in the task's steps. New ones follow all stored steps. */
+  readonly positions = new Map<string, number>();
+  readonly submitting = new Set<Promise<unknown>>();
+  readonly #run: RunState;
+  readonly #markWorkflow: () => void;
+  readonly #entries = new Map<string, Entry>();
+  /** The recorded slots of each group. */
+  readonly #groups = new Map<string, string[]>();
+  readonly #claims = new WeakMap<StepScope | this, Map<string, Claims>>();
+  /** The position of the last child of each outermost step, by the key of its call. */
+  readonly #lastInStep = new Map<string, number>();
+  readonly #ambiguousSteps = new Set<string>();
+  readonly #unwritten: Marker[] = [];
+  #lastClaimed = -1;
+  /** Keeps submissions in call order, although only some wait for a write. */
+  #identified: Promise<unknown> | undefined;
+
+  constructor(run: RunState, markWorkflow: () => void) {
+    this.#run = run;
+    this.#markWorkflow = markWorkflow;
+    const retries = Array.from(run.log.markers("retried:"), ([, marker]) => marker);
+    this.lastRetry = retries.at(-1);
+    for (const [, { position, value = "" }] of run.log.markers("submitted:")) {
+      const { steps, entries } = JSON.parse(value) as Marker;
+      if (
+        this.#wasDiscarded(
+          steps[0],
+          retries.find((retry) => retry.position > position),
+        )
+      )
+        continue;
+      entries.forEach((entry, index) => this.#remember(entry, position + index / entries.length));
+      const name = steps.at(-1);
+      if (name !== undefined)
+        this.#lastInStep.set(`1 ${labelFor({ kind: StepKind.RUN, name })}`, position);
+    }
+  }
+
+  /** The position of the next new child. */
+  get nextPosition(): number {
+    return this.#run.log.steps.length + this.positions.size;
+  }
+
+  /** Whether this run has passed the submission of a child that is recorded after that position. */
+  hasPassedChildAfter(position: number): boolean {
+    const { calls } = this.#run;
+    return (
+      this.#lastClaimed > position ||
+      [...this.#lastInStep].some(
+        ([key, last]) => last > position && calls.wasCalled(key) && !calls.open.has(key),
+      )
+    );
+  }
+
+  isAmbiguousIn(step: string): boolean {
+    return this.#ambiguousSteps.has(step);
+  }
+
+  /** Assigns the child's identity, and returns the function that submits it. */
+  prepare(
+    store: ChildStore,
+    type: string,
+    data: unknown,
+    options?: ChildOptions,
+  ): () => Promise<ChildTask> {
+    const { key, submitOptions } = splitChildOptions(type, options);
+    const steps: string[] = [];
+    for (let { scope } = this.#run.functions; scope !== undefined; scope = scope.parent)
+      steps.push(scope.name);
+    let request = childRequestOf(type, `key ${key}`, data, submitOptions);
+    const claims = key === undefined ? this.#claimsFor(type) : undefined;
+    if (claims !== undefined) {
+      const digest = dataDigestOf(request);
+      const occurrence = (claims.counts.get(digest) ?? 0) + 1;
+      claims.counts.set(digest, occurrence);
+      request = { ...request, child: `data ${claims.group} ${digest} #${occurrence}` };
+    }
+    const slot = digestOf(JSON.stringify([type, request.child]));
+    claims?.unclaimed.delete(slot);
+    return () => {
+      const submission = this.#submit(store, { request, slot, steps, claims });
+      this.submitting.add(submission);
+      return submission.finally(() => this.submitting.delete(submission));
+    };
+  }
+
+  /** Starts to write the new entries. They are durable before the handler's next effect. */
+  write(): void {
+    const run = this.#run;
+    this.#markWorkflow();
+    for (const marker of this.#unwritten.splice(0))
+      run.beforeNextEffect(run.log.appendNumbered("submitted:", JSON.stringify(marker)), "a child");
+  }
+
+  async #submit(store: ChildStore, call: ChildCall): Promise<ChildTask> {
+    const { request, slot, steps } = call;
+    let id = this.#entries.get(slot)?.id;
+    if (id === undefined) {
+      const identifying = this.#identify(store, call);
+      await (this.#identified = Promise.allSettled([this.#identified, identifying]).then(
+        () => undefined,
+      ));
+      await identifying;
+      // An abandoned run waits for the functions of its steps, so a call inside a step must settle.
+      if (this.#run.isAbandoned) {
+        for (const step of steps) this.#ambiguousSteps.add(step);
+        return steps.length === 0 ? never() : Promise.reject(new AttemptAborted("superseded"));
+      }
+      const variant = this.#entries.get(slot)?.variant;
+      ({ id } = await store.submit(
+        variant ? { ...request, child: `${variant} ${request.child}` } : request,
+      ));
+      this.#add(steps, { slot, id });
+    }
+    this.#lastClaimed = Math.max(this.#lastClaimed, this.positions.get(id) ?? -1);
+    return { id };
+  }
+
+  /** Resolves once every later run would give the call the same child. */
+  async #identify(store: ChildStore, call: ChildCall): Promise<void> {
+    const entry = this.#entries.has(call.slot) ? undefined : await this.#identityOf(store, call);
+    if (entry !== undefined && !this.#entries.has(call.slot)) {
+      this.#add(call.steps, entry);
+      await endOfMicrotasks();
+      this.write();
+    }
+    this.#markWorkflow();
+    await this.#run.recordRaces();
+  }
+
+  /** The entry that must precede the submission of a new child, if it needs one. */
+  async #identityOf(
+    store: ChildStore,
+    { request, slot, claims }: ChildCall,
+  ): Promise<Entry | undefined> {
+    if (claims === undefined) {
+      if (this.lastRetry === undefined) return undefined;
+      const [detached] = await store.existing(request.type, [request.child]);
+      const isChanged = detached && detached.digest !== shortDigest(request.dataJson);
+      return isChanged ? { slot, variant: dataDigestOf(request) } : { slot };
+    }
+    // The other calls of this turn may claim the remaining children.
+    await endOfMicrotasks();
+    if (claims.unclaimed.size === 0) return { slot, group: claims.group };
+    this.#run.diverge(
+      new ReplayDivergedError(
+        `ctx.submit("${request.type}") has new data, while an earlier child of that type has not been submitted again, ` +
+          "so it could be that child or another. Give each child a { key }, such as the ID of its row",
+      ),
+    );
+    return undefined;
+  }
+
+  #claimsFor(type: string): Claims {
+    const { scope } = this.#run.functions;
+    const byType = this.#claims.get(scope ?? this) ?? new Map<string, Claims>();
+    const group = digestOf(JSON.stringify([type, scope?.name]));
+    const claims = byType.get(type) ?? {
+      group,
+      unclaimed: new Set(this.#groups.get(group)),
+      counts: new Map<string, number>(),
+    };
+    this.#claims.set(scope ?? this, byType.set(type, claims));
+    return claims;
+  }
+
+  /** The markers of a step's children precede the step's own record, so a retry from that step leaves them. */
+  #wasDiscarded(step: string | undefined, retry: StoredStep | undefined): boolean {
+    if (step === undefined || retry === undefined) return false;
+    const { log } = this.#run;
+    const first = log.findMarker(`failed:${tryIdOf(step, 1)}`) ?? log.find(StepKind.RUN, step);
+    return first === undefined || first.position > retry.position;
+  }
+
+  #add(steps: readonly string[], entry: Entry): void {
+    this.#remember(entry, this.nextPosition);
+    const marker = this.#unwritten.findLast((one) => one.steps[0] === steps[0]);
+    if (marker !== undefined && marker.entries.length < MAX_MARKER_ENTRIES)
+      marker.entries.push(entry);
+    else this.#unwritten.push({ steps, entries: [entry] });
+  }
+
+  #remember(entry: Entry, position: number): void {
+    const { slot, group, id } = entry;
+    this.#entries.set(slot, { ...this.#entries.get(slot), ...entry });
+    if (id !== undefined && !this.positions.has(id)) this.positions.set(id, position);
+    if (group !== undefined && this.#groups.get(group)?.push(slot) === undefined)
+      this.#groups.set(group, [slot]);
+  }
+}
+
+function digestOf(text: string): string {
+  return createHash("sha256").update(text).digest("base64url").slice(0, DIGEST_LENGTH);
+}
+
+/** It does not depend on the order of properties. */
+function dataDigestOf({ dataJson }: ChildRequest): string {
+  const sorted = (_: string, value: unknown): unknown =>
+    typeof value === "object" && value !== null && !Array.isArray(value)
+      ? Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)))
+      : value;
+  return digestOf(JSON.stringify(JSON.parse(dataJson || "null", sorted)));
+}

@@ -1,0 +1,145 @@
+// Stores the errors of a workflow's steps. The markers of one try share its ID:
+// - `failed:` holds the error.
+// - `final:` shows that the step stopped retrying. Every replay gets this error, even under another policy.
+// - `handled:` shows that the handler made a call after it received the error. That call may be a compensation.
+// - `ended:` shows that the task died with the error. If it is not handled, an operator's retry runs the step again.
+import { NonRetryableError } from "../handler.js";
+import { failureOf } from "../outcome.js";
+import { type Call, labelOf, ReplayDivergedError } from "../replay/calls.js";
+import type { ErrorRules, RunState } from "../replay/run-state.js";
+import {
+  type RestoredError,
+  restoreError,
+  serializeError,
+  sourcesOf,
+  tryIdOf,
+} from "../steps/step-errors.js";
+
+export interface FinalError extends Partial<RestoredError> {
+  readonly step: string;
+  readonly id: string;
+  readonly error: unknown;
+  readonly position: number;
+}
+
+export class FinalErrors implements ErrorRules {
+  readonly #run: RunState;
+  /** The number of failed tries, by step. */
+  readonly #counts = new Map<string, number>();
+  readonly #received: FinalError[] = [];
+  /** The received errors that no call of this run has followed, with the turn in which each arrived. */
+  readonly #unhandled = new Map<FinalError, number>();
+
+  constructor(run: RunState) {
+    this.#run = run;
+  }
+
+  /** The ID of the step's latest failed try. */
+  lastId(step: string): string {
+    return tryIdOf(step, this.#countOf(step));
+  }
+
+  /** The failed tries since the step last got a full set of attempts. */
+  usedAttempts(step: string): number {
+    const count = this.#countOf(step);
+    let used = 0;
+    while (used < count && !this.#has("final", tryIdOf(step, count - used))) used += 1;
+    return used;
+  }
+
+  find(call: Call, step: string): FinalError | undefined {
+    const id = this.lastId(step);
+    if (!this.#has("final", id) || (this.#has("ended", id) && !this.#has("handled", id)))
+      return undefined;
+    call.stored = this.#run.log.findMarker(`failed:${id}`);
+    const { position = 0, value = "{}" } = call.stored ?? {};
+    return { step, id, position, ...restoreError(value) };
+  }
+
+  /** Counts the try synchronously, and resolves with the position of its error. */
+  storeTry(step: string, error: unknown, durationMs: number): Promise<number> {
+    this.#counts.set(step, this.#countOf(step) + 1);
+    return this.#run.log.appendMarker(
+      `failed:${this.lastId(step)}`,
+      serializeError(error),
+      durationMs,
+    );
+  }
+
+  async storeFinal(step: string, error: unknown, durationMs: number): Promise<FinalError> {
+    const stored = this.storeTry(step, error, durationMs);
+    const id = this.lastId(step);
+    const [position] = await Promise.all([stored, this.#run.log.appendMarker(`final:${id}`)]);
+    return { step, id, error, position };
+  }
+
+  onReceived(error: FinalError): void {
+    this.#received.push(error);
+    this.#unhandled.set(error, this.#run.turns.number);
+  }
+
+  onCall(call: Call): void {
+    const run = this.#run;
+    for (const [{ id }, turn] of this.#unhandled) {
+      const nextCall = this.#isNextOnBranch(turn) ? JSON.stringify(call.key) : "";
+      if (!this.#has("handled", id))
+        run.beforeNextEffect(run.log.appendMarker(`handled:${id}`, nextCall), "a caught error");
+    }
+    this.#unhandled.clear();
+  }
+
+  wrongBranchError(label: string): Error | undefined {
+    for (const [{ id, step, noticedLoss }, turn] of this.#unhandled) {
+      const [loss, nextCall] = [noticedLoss?.(), this.#run.log.findMarker(`handled:${id}`)?.value];
+      if (loss === undefined || !nextCall || !this.#isNextOnBranch(turn)) continue;
+      const expected = labelOf(JSON.parse(nextCall) as string);
+      if (expected !== label)
+        return new ReplayDivergedError(
+          `this replay reached ${label} instead of ${expected}, after an error of step "${step}" that ${loss}`,
+        );
+    }
+    return undefined;
+  }
+
+  isFinal(thrown: unknown): boolean {
+    return thrown instanceof ReplayDivergedError || this.#causesOf(thrown).length > 0;
+  }
+
+  async onThrown(thrown: unknown, isOutermost: boolean): Promise<unknown> {
+    if (!isOutermost) return thrown;
+    const divergence = this.wrongBranchError("a throw");
+    if (divergence !== undefined) return divergence;
+    const causes = this.#causesOf(thrown);
+    const { retryable, error } = failureOf(thrown);
+    if (causes.length === 0 && retryable && !this.#run.options.task.isLastAttempt) return thrown;
+    const ended = [...new Set([...causes, ...this.#unhandled.keys()])];
+    await Promise.allSettled(ended.map(({ id }) => this.#run.log.appendMarker(`ended:${id}`)));
+    const repeated = causes.find(({ id }) => this.#has("ended", id));
+    if (repeated === undefined) return thrown;
+    return new NonRetryableError(
+      `step "${repeated.step}" was not run again, because later steps have acted on its error (${error.message}). ` +
+        "They may have undone earlier steps, so retry with --from-step and the first step that must run again",
+      { cause: thrown },
+    );
+  }
+
+  /** Whether the handler's current action is certain to be on the branch that received an error in that turn. */
+  #isNextOnBranch(turn: number): boolean {
+    return turn === this.#run.turns.number || !this.#run.calls.hasOverlapped;
+  }
+
+  #causesOf(thrown: unknown): FinalError[] {
+    const sources = sourcesOf(thrown);
+    return this.#received.filter(({ error }) => sources.has(error));
+  }
+
+  #countOf(step: string): number {
+    let count = this.#counts.get(step) ?? 0;
+    while (this.#has("failed", tryIdOf(step, count + 1))) count += 1;
+    return count;
+  }
+
+  #has(marker: string, id: string): boolean {
+    return this.#run.log.findMarker(`${marker}:${id}`) !== undefined;
+  }
+}
