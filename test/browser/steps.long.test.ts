@@ -81,6 +81,9 @@ describe.skipIf(chromiumPath === undefined)("steps in a browser (needs chromium)
     await page.getByLabel("Status explanation").getByText("Its last attempt failed.").waitFor();
     expect(await timeline.getByRole("listitem").count()).toBe(2);
     expect((await page.getByRole("main").innerText()).match(/declined/g)).toHaveLength(1);
+    await timeline.getByRole("button", { name: "Retry from here" }).first().click();
+    await expect.poll(() => page.getByRole("dialog").getByRole("listitem").count()).toBe(1);
+    await page.getByRole("button", { name: "Go back" }).click();
     await timeline.getByRole("button", { name: "Retry from here" }).last().click();
     await page.getByRole("button", { name: "Discard and retry" }).click();
     await expect.poll(async () => (await http.task(payment.id)).history).toHaveLength(6);

@@ -99,12 +99,16 @@ test
     const setRule = () => client.queues.limit("keyed", { perKey: { ordered: true } });
     const submitAtomic = () =>
       client.submitMany([{ type: "process", data: "", queue: "atomic" }], { atomic: true });
+    const inbox = await client.submit("process", "", { queue: "inbox", delayMs: 3_600_000 });
+    const queueEvent = (eventId: string) => client.sendEvent(inbox.id, "message", 1, { eventId });
 
     for (const id of NODE_IDS) {
       // Both builds lead the mixed mesh in turn.
       await transferLeadershipTo(id);
       await expectProgress();
       expect((await http.cluster()).version).toBe(release.formatVersion);
+      if (release.formatVersion < 6)
+        await expect(queueEvent(id)).rejects.toMatchObject({ code: "not_upgraded" });
       await mesh.stop(id);
       mesh.startNode(id, packageRoot);
       await mesh.waitUntilReady();
@@ -125,6 +129,12 @@ test
     await expectProgress();
     expect(await http.tasksOf("atomic")).toEqual([]);
     await submitAtomic();
+    for (const eventId of ["1", "2"]) await queueEvent(eventId);
+    expect(await client.steps(inbox.id)).toMatchObject([
+      { name: "message" },
+      { name: "message#2" },
+    ]);
+    await client.cancel(inbox.id);
     const { perKey } = await setRule();
     await mesh.cli(oldBuild, "queue", "set", "keyed", "--weight", "2");
     expect(await client.queues.get("keyed")).toMatchObject({ weight: 2, perKey });

@@ -4,6 +4,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { credentials, Metadata } from "@grpc/grpc-js";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import type { AttentionJson } from "../../src/contract/resources/attention.js";
 import type { StepPageJson } from "../../src/contract/resources/step.js";
 import type { TaskToRun } from "../../src/gen/mesh/v1/external_worker_service.js";
 import {
@@ -19,6 +20,7 @@ import { isTransient } from "../../src/rpc/transport/call-outcome.js";
 import { isServiceError, problemOf } from "../../src/rpc/transport/status.js";
 import { withTokenHeader } from "../../src/security/access/token-header.js";
 import { updateKeyFile, newKey } from "../../src/security/encryption/key-file.js";
+import { buildCli, cli } from "../cli/built-cli.js";
 import { MeshHttp, type TaskView } from "../support/mesh-http.js";
 import { OtlpReceiver } from "../support/otlp-receiver.js";
 import { RawWorker } from "../support/raw-worker.js";
@@ -39,6 +41,7 @@ let client: TaskServiceClient;
 let webhook: MeshHttp;
 
 beforeAll(async () => {
+  buildCli();
   const keysFile = path.join(folder, "keys.json");
   updateKeyFile(keysFile, () => [newKey(Date.now())]);
   receiver = await OtlpReceiver.start();
@@ -114,6 +117,18 @@ function listStepsForReplay({ taskId: id, fence }: TaskToRun): Promise<ListTaskS
   return call(workerToken, (metadata, done) =>
     client.listTaskSteps({ id, fence, cursor: "" }, metadata, done),
   );
+}
+
+async function output(...args: string[]): Promise<string> {
+  const { code, stdout, stderr } = await cli([
+    ...args,
+    "--url",
+    mesh.http.url,
+    "--token",
+    tokens.admin,
+  ]);
+  expect(code, stderr).toBe(0);
+  return stdout;
 }
 
 function nextRun(): Promise<TaskToRun> {
@@ -268,4 +283,60 @@ test("invalid writes are rejected one by one, and the valid ones are kept", asyn
   expect((await mesh.http.call("GET", `${url}/steps?cursor=x`)).body).toMatchObject({
     code: "invalid_cursor",
   });
+});
+
+test("a retry from a step lists what it discards, and moved events can still be decrypted", async () => {
+  const run = await startTask();
+  const id = run.taskId;
+  const backoff = "taskmesh:backoff:1:pay#2/card";
+  expect(run.backoff?.delayMs).toBeGreaterThan(0);
+  await recordSteps(run, [
+    ...["taskmesh:workflow", "pay", "pay#2/quote", "taskmesh:failed:1:pay#2/card"].map((name) => ({
+      name,
+    })),
+    { kind: StepKind.EVENT, name: "m", durationMs: 0 },
+    { kind: StepKind.SLEEP, name: backoff, durationMs: 3_600_000 },
+  ]);
+  suspend(run, { sleeps: [backoff] });
+  await webhook.expectOk("POST", `/tasks/${id}/events/m?eventId=a`, [1]);
+  expect(await output("send-event", id, "m", "[2]", "--event-id", "b")).toContain("sent");
+  await waitFor("it is suspended", async () => (await mesh.http.task(id)).status === "scheduled");
+  expect(await output("why", id)).toContain('waiting to retry the step "pay#2/card"');
+  await mesh.http.expectOk("DELETE", `/tasks/${id}`);
+
+  expect((await webhook.call("GET", `/tasks/${id}/steps?fromStep=typo`)).body).toMatchObject({
+    code: "invalid_field",
+  });
+  expect(await output("retry", id, "--from-step", "pay#2/card", "--dry-run")).toContain(
+    "would discard these committed steps:\n  m\n",
+  );
+  expect(await output("retry", id, "--from-step", "pay#2")).toContain(
+    "discarded these committed steps:\n  pay#2/quote\n  m\n",
+  );
+
+  const retried = await nextRun();
+  expect((await listStepsForReplay(retried)).steps.slice(1, -1)).toMatchObject([
+    { name: "pay" },
+    { name: "m", value: "[1]" },
+    { name: "m#2", value: "[2]" },
+  ]);
+  await complete(retried);
+});
+
+test("the notices of a completed task are shown with their remedies", async () => {
+  const run = await startTask();
+  await recordSteps(run, [
+    { name: "taskmesh:notice:child-changed:mail" },
+    { name: "taskmesh:notice:step-rerun:charge" },
+  ]);
+  await complete(run);
+
+  for (const command of ["task", "steps"])
+    expect(await output(command, run.taskId)).toMatch(
+      /"mail".*child a key.*"charge".*in a workflow/s,
+    );
+  const { problems } = await mesh.http.expectOk<AttentionJson>("GET", "/attention");
+  expect(problems.filter(({ kind }) => kind === "unsafe-replay")).toMatchObject([
+    { queue: "orders", type: "order", count: 1, taskId: run.taskId },
+  ]);
 });

@@ -26,6 +26,7 @@ export const PROBLEM_KINDS = [
   "failing-queue",
   "failing-schedule",
   "stuck-flow",
+  "unsafe-replay",
   "overdue-backup",
 ] as const;
 export type ProblemKind = (typeof PROBLEM_KINDS)[number];

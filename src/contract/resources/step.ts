@@ -1,6 +1,7 @@
 // The public fields of a task's steps.
 import {
   type ListTaskStepsResponse,
+  type ReplayNotice,
   type Step,
   type StepFailure,
   StepKind,
@@ -52,6 +53,9 @@ export const STEP = table<Step>()({
     .describe("When the sleep ends or the wait times out.")
     .from((step) => step.wakeAtMs),
   unused: flag.describe("Set if a replay passed it without asking for it.").optional(false),
+  discarded: flag
+    .describe("With `fromStep`: whether a retry from that step would discard it.")
+    .optional(),
 });
 
 export const STEP_FAILURE = table<StepFailure>()({
@@ -62,9 +66,18 @@ export const STEP_FAILURE = table<StepFailure>()({
   finishedAt: time.from((failure) => failure.finishedAtMs),
 });
 
+const NOTICE = table<ReplayNotice>()({
+  kind: text.describe("`child-changed` or `step-rerun`.").example("step-rerun"),
+  name: text.describe("The child's type or the step's name.").example("charge"),
+  message: text.describe("What happened, and the remedy."),
+});
+
 export const STEP_PAGE = table<ListTaskStepsResponse, "unopened" | "suspendedFence">()({
   steps: list(STEP),
   failures: list(STEP_FAILURE).describe("The failed tries of steps.").optional(),
+  notices: list(NOTICE)
+    .describe("Signs that a replay may have repeated or skipped work. Every page has the first 20.")
+    .optional(),
   nextCursor: cursor,
   payloadHidden: flag
     .describe("Set if the caller may not read the values, which then hold placeholders.")

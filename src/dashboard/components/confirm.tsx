@@ -10,6 +10,8 @@ export interface Confirmation {
   readonly title: string;
   /** What will happen, and whether it can be undone. */
   readonly consequence: string;
+  /** The names of what it affects. */
+  readonly items?: readonly string[] | undefined;
   /** The label of the confirm button: "Drop 12". */
   readonly action: string;
 }
@@ -86,13 +88,20 @@ export function Dialogs() {
   );
 }
 
-function ConfirmDialog({ title, consequence, action, respond }: PendingConfirmation) {
+function ConfirmDialog({ title, consequence, items = [], action, respond }: PendingConfirmation) {
   const dialog = useRef<HTMLDialogElement>(null);
   useEffect(() => dialog.current?.showModal(), []);
   return (
     <dialog ref={dialog} aria-labelledby="question" onClose={() => respond(false)}>
       <h2 id="question">{title}</h2>
       <p>{consequence}</p>
+      {items.length === 0 ? null : (
+        <ul class="affected data-text" tabIndex={0}>
+          {items.map((item, at) => (
+            <li key={at}>{item}</li>
+          ))}
+        </ul>
+      )}
       <div class="actions">
         <Button onClick={() => respond(false)}>Go back</Button>
         <Button class="danger" onClick={() => respond(true)}>

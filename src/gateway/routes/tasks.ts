@@ -84,7 +84,13 @@ const eventQuery = z.strictObject({
     .describe("Queues the event behind earlier ones of its name. A repeated ID is ignored.")
     .optional(),
 });
-const stepsQuery = z.strictObject({ cursor: pageQuery.cursor });
+const stepsQuery = z.strictObject({
+  cursor: pageQuery.cursor,
+  fromStep: z
+    .string()
+    .describe("Mark the steps that a retry from this step would discard.")
+    .optional(),
+});
 
 export const taskSection = {
   title: "Tasks",
@@ -266,10 +272,10 @@ export const taskSection = {
       response: ({ schemaOf }) => schemaOf(STEP_PAGE),
       errors: ["not_found", "invalid_cursor"],
       handle: async ({ rpc, params, request, reply }) => {
-        const { cursor = "" } = validated(stepsQuery, request.query);
+        const { cursor = "", fromStep } = validated(stepsQuery, request.query);
         return sendJson(
           reply,
-          STEP_PAGE.json(await rpc({ id: taskIdFrom(params.id), fence: 0, cursor })),
+          STEP_PAGE.json(await rpc({ id: taskIdFrom(params.id), fence: 0, cursor, fromStep })),
         );
       },
     },

@@ -19,7 +19,7 @@ import { isTerminal } from "../../contract/resources/task.js";
 import { definitionOf, type RunState } from "../../queue/redis/records/run-state.js";
 import { FIELD, inputContext } from "../../security/encryption/cipher.js";
 import type { KnownOperation } from "../../queue/state/operation-table.js";
-import { checkFromStep } from "../../queue/task/step-rules.js";
+import { checkFromStep, unknownStepError } from "../../queue/task/step-rules.js";
 import { asUnavailable } from "../reads/task-reads.js";
 import type { LeadershipTracker } from "../context/leadership-tracker.js";
 import { requireVersion5 } from "../../contract/input/mesh-versions.js";
@@ -102,8 +102,7 @@ export class TaskChanges {
       throw new QueueError("not_retryable", message, { field: "debounce" });
     }
     if (fromStep !== undefined && uniqueKeyOwner === undefined) {
-      const message = `task ${id} has no step ${JSON.stringify(fromStep)}: set fromStep to a step, sleep or wait that it has recorded`;
-      throw new QueueError("invalid_field", message, { field: "fromStep" });
+      throw unknownStepError(id, fromStep);
     }
     const field = state && definitionOf(state).debounce ? "debounce" : "uniqueKey";
     const key = field === "debounce" ? "debounce key" : field;

@@ -1,42 +1,112 @@
-// Turns the markers that the SDKs store into failed tries and unused steps.
+// Turns the markers that the SDKs store into failed tries, notices and unused steps, and previews a retry from a step.
+import { createHash } from "node:crypto";
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
+import { unknownStepError } from "../../queue/task/step-rules.js";
 import {
   type ListTaskStepsResponse,
+  type ReplayNotice,
   type Step,
   type StepFailure,
   StepKind,
+  StepStatus,
 } from "../../gen/mesh/v1/steps.js";
 
 const FAILED_MARKER = new RegExp(`^${RESERVED_STEP_PREFIX}failed:\\d+:`);
 const UNUSED_MARKER = `${RESERVED_STEP_PREFIX}unused:`;
+const FIRST_FAILURE = `${RESERVED_STEP_PREFIX}failed:1:`;
+const WORKFLOW_MARKER = `${RESERVED_STEP_PREFIX}workflow`;
+const NOTICE_MARKER = new RegExp(
+  `^${RESERVED_STEP_PREFIX}notice:(child-changed|step-rerun):(.*)$`,
+  "s",
+);
+const MAX_NOTICES = 20;
 
 type ReadPage = (cursor: string) => Promise<ListTaskStepsResponse>;
 
-export async function publicPage(cursor: string, read: ReadPage): Promise<ListTaskStepsResponse> {
-  const page = await read(cursor);
-  const unused = await unusedKeys((at) => (at === cursor ? Promise.resolve(page) : read(at)));
-  const steps = page.steps
-    .filter(({ name }) => !name.startsWith(RESERVED_STEP_PREFIX))
-    .map((step) => (unused.has(keyOf(step)) ? { ...step, unused: true } : step));
-  return { ...page, steps, failures: page.steps.flatMap(failuresOf) };
+export interface RetryPreview {
+  readonly id: string;
+  readonly fromStep: string;
+  /** Whether a workflow's step includes its nested steps, as it does since mesh version 6. */
+  readonly includesNested: boolean;
 }
 
-/** The latest marker wins, and its positions count from the first page, so this reads every page. */
-async function unusedKeys(read: ReadPage): Promise<ReadonlySet<string>> {
-  const keys: string[] = [];
-  let positions: unknown;
+/** @throws QueueError "invalid_field" if the task lacks the step to preview */
+export async function publicPage(
+  cursor: string,
+  read: ReadPage,
+  preview?: RetryPreview,
+): Promise<ListTaskStepsResponse> {
+  const page = await read(cursor);
+  const records = await readOutline((at) => (at === cursor ? Promise.resolve(page) : read(at)));
+  const unused = unusedKeys(records);
+  const discarded = preview && discardedKeys(records, preview);
+  const steps = page.steps
+    .filter(({ name }) => !name.startsWith(RESERVED_STEP_PREFIX))
+    .map((step) => ({
+      ...step,
+      unused: unused.has(keyOf(step)) || undefined,
+      discarded: discarded?.has(keyOf(step)),
+    }));
+  const notices = records.flatMap(noticesOf).slice(0, MAX_NOTICES);
+  return { ...page, steps, failures: page.steps.flatMap(failuresOf), notices };
+}
+
+/** A marker can affect any page, so this reads them all. It keeps only the values of unused markers. */
+async function readOutline(read: ReadPage): Promise<Step[]> {
+  const records: Step[] = [];
   let cursor = "";
   do {
     const page = await read(cursor);
-    for (const step of page.steps) {
-      keys.push(keyOf(step));
-      if (step.kind === StepKind.RUN && step.name.startsWith(UNUSED_MARKER))
-        positions = JSON.parse(step.value ?? "[]");
-    }
+    for (const step of page.steps)
+      records.push(isUnusedMarker(step) ? step : { ...step, value: undefined });
     cursor = page.nextCursor;
   } while (cursor !== "");
+  return records;
+}
+
+function isUnusedMarker({ kind, name }: Step): boolean {
+  return kind === StepKind.RUN && name.startsWith(UNUSED_MARKER);
+}
+
+/** The latest marker wins, and its positions count from the first page. */
+function unusedKeys(records: readonly Step[]): ReadonlySet<string> {
+  const positions: unknown = JSON.parse(records.findLast(isUnusedMarker)?.value ?? "[]");
   const listed = new Set<unknown>(Array.isArray(positions) ? positions : []);
-  return new Set(keys.filter((_, position) => listed.has(position)));
+  return new Set(records.filter((_, position) => listed.has(position)).map(keyOf));
+}
+
+/** Follows `first_position` in client-commands.lua. Received events are kept. */
+function discardedKeys(
+  records: readonly Step[],
+  { id, fromStep, includesNested }: RetryPreview,
+): ReadonlySet<string> {
+  const own = records.filter(({ fence }) => fence !== 0);
+  const digest = createHash("sha256").update(fromStep).digest("hex");
+  const names = [fromStep, FIRST_FAILURE + fromStep];
+  const nests = includesNested && own.some(({ name }) => name === WORKFLOW_MARKER);
+  const first = own.findIndex(
+    ({ kind, name }) =>
+      names.includes(name) ||
+      name === FIRST_FAILURE + digest ||
+      (nests && kind === StepKind.RUN && names.some((outer) => name.startsWith(`${outer}/`))),
+  );
+  if (first < 0) throw unknownStepError(id, fromStep);
+  return new Set(
+    own
+      .slice(first)
+      .filter(({ kind, status }) => kind !== StepKind.EVENT || status !== StepStatus.COMPLETED)
+      .map(keyOf),
+  );
+}
+
+function noticesOf(step: Step): ReplayNotice[] {
+  const [, kind, name = ""] = NOTICE_MARKER.exec(step.name) ?? [];
+  if (step.kind !== StepKind.RUN || kind === undefined) return [];
+  const message =
+    kind === "child-changed"
+      ? `A replay submitted a child of type ${JSON.stringify(name)} with different data and received the earlier child, so work may be missing. Give the child a key.`
+      : `Step ${JSON.stringify(name)} ran again after later steps had acted on its error, so it may have followed its own compensation. Wrap the handler in a workflow.`;
+  return [{ kind, name, message }];
 }
 
 function keyOf({ kind, name }: Step): string {

@@ -47,6 +47,8 @@ import { taskFromLog } from "../../queue/task/task-from-log.js";
 import { NodeStopped, NoLeader, type RaftNode } from "../../raft/index.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
 import { taskNotFound } from "../api/scoping/caller.js";
+import { VERSION_6 } from "../../contract/input/mesh-versions.js";
+import { checkFromStep } from "../../queue/task/step-rules.js";
 import { publicPage } from "./step-listing.js";
 import { FinishWaiter } from "./finish-waiter.js";
 import type { TaskEvents } from "./task-events.js";
@@ -68,7 +70,7 @@ const RETRY_AFTER_MS = 1_000;
 
 export interface TaskReadsOptions {
   readonly raft: Pick<RaftNode, "readIndex">;
-  readonly machine: Pick<QueueMachine, "appliedIndex" | "definitions" | "table">;
+  readonly machine: Pick<QueueMachine, "version" | "appliedIndex" | "definitions" | "table">;
   readonly reader: Pick<
     TaskReader,
     "readAtIndex" | "getTask" | "getSteps" | "list" | "count" | "deadLetterGroups"
@@ -203,8 +205,14 @@ export class NodeTaskReads implements TaskReads {
    * round trip to the leader. Any other read needs one, because the steps of a first attempt are acknowledged
    * before Redis has them.
    */
-  async steps({ id, fence, cursor }: ListTaskStepsRequest): Promise<ListTaskStepsResponse> {
+  async steps({
+    id,
+    fence,
+    cursor,
+    fromStep,
+  }: ListTaskStepsRequest): Promise<ListTaskStepsResponse> {
     const { reader, appliedWatch, machine } = this.#options;
+    if (fromStep !== undefined) checkFromStep(fromStep);
     const running = machine.table.get(id);
     const isReplay = running?.fence === fence && running.assignment.resumed === true;
     const requiredIndex = isReplay ? fence : await this.#readIndex();
@@ -216,7 +224,11 @@ export class NodeTaskReads implements TaskReads {
       if (fence !== 0) return { ...stored.page, suspendedFence: stored.suspendedFence };
       return stored.page;
     };
-    return fence === 0 ? publicPage(cursor, read) : read(cursor);
+    const preview =
+      fromStep === undefined
+        ? undefined
+        : { id, fromStep, includesNested: machine.version.active >= VERSION_6 };
+    return fence === 0 ? publicPage(cursor, read, preview) : read(cursor);
   }
 
   /**

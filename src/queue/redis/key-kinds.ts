@@ -66,6 +66,7 @@ const KINDS: readonly (readonly [name: string, type: KeyKind["type"], holds: str
   ["held", "zset", "completed tasks that other tasks still need, by sequence"],
   ["releasing", "zset", "parents whose children are being released for retention"],
   ["stale-branches", "zset", "tasks whose ancestors have yet to count their descendants"],
+  ["noticed", "zset", "tasks with a replay notice, by its time"],
   ["settling", "zset", "finished tasks whose dependents have not been updated yet"],
   ["events", "stream", "task changes for resuming watchers, limited in length"],
   ["large-events", "zset", "large records of the events, which are limited in total size"],

@@ -37,6 +37,8 @@ export class RedisKeys {
   readonly deadlines: string;
   /** ZSET of finished tasks whose dependents have not been updated yet. */
   readonly settling: string;
+  /** Tasks with a replay notice, by its time. */
+  readonly noticed: string;
   /** ZSET of completed tasks that other tasks still need, by sequence. */
   readonly held: string;
   /** ZSET of parents whose children are being released for retention. */
@@ -72,6 +74,7 @@ export class RedisKeys {
     this.endedDead = `${this.prefix}ended:dead`;
     this.endedCancelled = `${this.prefix}ended:cancelled`;
     this.deadlines = `${this.prefix}deadlines`;
+    this.noticed = `${this.prefix}noticed`;
     this.settling = `${this.prefix}settling`;
     this.held = `${this.prefix}held`;
     this.releasing = `${this.prefix}releasing`;

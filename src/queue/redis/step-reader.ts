@@ -65,7 +65,7 @@ export async function readSteps(
   return {
     runningFence: asNumber(fence),
     suspendedFence: asNumber(suspendedFence),
-    page: { ...decryptSteps(id, steps, keyspace.keyring), nextCursor, failures: [] },
+    page: { ...decryptSteps(id, steps, keyspace.keyring), nextCursor, failures: [], notices: [] },
   };
 }
 

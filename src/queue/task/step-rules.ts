@@ -70,6 +70,11 @@ export function checkEventId(name: string, eventId: string): void {
   );
 }
 
+export function unknownStepError(id: string, fromStep: string): QueueError {
+  const message = `task ${id} has no step ${JSON.stringify(fromStep)}: set fromStep to a step, sleep or wait that it has recorded`;
+  return new QueueError("invalid_field", message, { field: "fromStep" });
+}
+
 /** Whether an event can be stored under a numbered form of its name. */
 export function isQueueable(name: string): boolean {
   return isStepName(name, STEP_LIMITS.queuedNameLength) && !name.startsWith(RESERVED_STEP_PREFIX);

@@ -1,5 +1,6 @@
 // Explains why a task is not running, from the state that the leader schedules by. The cost does not depend on
 // the size of the backlog.
+import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import type { Reason } from "../../gen/mesh/v1/task_why.js";
 import { AttemptOutcome, type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { BalancerPolicy } from "../balancing/policy.js";
@@ -166,6 +167,9 @@ function aheadReasons(queue: string, ahead: number | undefined): Reason[] {
   return [reason("tasks_ahead", message, { count: ahead })];
 }
 
+/** The sleep between two tries of a step. */
+const STEP_BACKOFF = new RegExp(`^${RESERVED_STEP_PREFIX}backoff:\\d+:(.+)$`);
+
 /** One reason per kind of open wait; none once the task is due. */
 function suspensionReasons(
   suspension: NonNullable<Task["suspension"]>,
@@ -183,8 +187,16 @@ function suspensionReasons(
     const message = `it is waiting for the event${events.length === 1 ? "" : "s"} ${quoted(events)}${resumeText}`;
     reasons.push(reason("waiting_for_event", message, { atMs }));
   }
-  if (sleeps.length > 0) {
-    reasons.push(reason("sleeping", `it is sleeping in ${quoted(sleeps)}${resumeText}`, { atMs }));
+  const retried = sleeps.flatMap((name) => STEP_BACKOFF.exec(name)?.[1] ?? []);
+  if (retried.length > 0) {
+    const message = `it is waiting to retry the step${retried.length === 1 ? "" : "s"} ${quoted(retried)}${resumeText}`;
+    reasons.push(reason("sleeping", message, { atMs }));
+  }
+  const ownSleeps = sleeps.filter((name) => !STEP_BACKOFF.test(name));
+  if (ownSleeps.length > 0) {
+    reasons.push(
+      reason("sleeping", `it is sleeping in ${quoted(ownSleeps)}${resumeText}`, { atMs }),
+    );
   }
   if (children && counts !== undefined) {
     const { total, completed, dead, cancelled } = counts;

@@ -139,7 +139,8 @@ export class FakeQueue implements LeaderTaskOperations, TaskReads, ClusterReads 
     Promise.resolve({ count: this.storedTasks.size, waitingFor: [], nextCursor: "", searched: 0 });
   deadLetterGroups: TaskReads["deadLetterGroups"] = () =>
     Promise.resolve({ groups: [], nextCursor: "", searched: 0 });
-  steps: TaskReads["steps"] = () => Promise.resolve({ steps: [], failures: [], nextCursor: "" });
+  steps: TaskReads["steps"] = () =>
+    Promise.resolve({ steps: [], failures: [], notices: [], nextCursor: "" });
   recordSteps: LeaderTaskOperations["recordSteps"] = () => Promise.resolve({ rejected: [] });
   sendEvent: LeaderTaskOperations["sendEvent"] = () => Promise.resolve({ created: true });
   results: TaskReads["results"] = () =>

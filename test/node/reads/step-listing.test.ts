@@ -14,6 +14,7 @@ test("the latest unused marker wins, even from a later page", async () => {
   const { steps } = await publicPage("", (cursor) =>
     Promise.resolve({
       failures: [],
+      notices: [],
       steps: cursor === "" ? first : [step("taskmesh:unused:2", "[2]")],
       nextCursor: cursor === "" ? "3" : "",
     }),

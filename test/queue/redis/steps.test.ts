@@ -3,6 +3,7 @@ import type { Redis } from "ioredis";
 import { beforeEach, describe, expect, test } from "vitest";
 import { STEP_LIMITS, wakeEventOf } from "../../../src/contract/input/request-limits.js";
 import {
+  type ListTaskStepsResponse,
   type Step,
   StepKind,
   StepStatus,
@@ -10,6 +11,7 @@ import {
   type Suspension,
 } from "../../../src/gen/mesh/v1/steps.js";
 import { AttemptOutcome, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
+import { publicPage } from "../../../src/node/reads/step-listing.js";
 import { type AuditFinding, RedisAudit } from "../../../src/queue/redis/audit.js";
 import { type DumpPiece, RedisDump } from "../../../src/queue/redis/dump.js";
 import { RedisRestorer } from "../../../src/queue/redis/restorer.js";
@@ -427,5 +429,40 @@ describe("version 6", () => {
       retryFrom(from),
     ]);
     expect((await stepsOf("a")).slice(1, -1).map(({ name }) => name)).toEqual(kept);
+  });
+
+  test.each([
+    ["x", ["x/a", "x", "late", "y"]],
+    ["failed", ["late", "y"]],
+    ["late", ["late", "y"]],
+    ["m", ["y"]],
+  ])("the preview of a retry from %s lists what the retry discards", async (fromStep, expected) => {
+    const steps = ["first", "x/a", "x", "taskmesh:failed:1:failed"].map((name) => step(name));
+    await log.append(
+      record(WORKFLOW, ...steps, wait("late", 0), wait("m"), message(1), message(2), step("y")),
+    );
+    const read = async (at: string): Promise<ListTaskStepsResponse> =>
+      (await log.reader.getSteps("a", at))?.page ?? expect.unreachable();
+    const preview = await publicPage("", read, { id: "a", fromStep, includesNested: true });
+    await log.append([cancel("a"), retryFrom(fromStep)]);
+    const kept = (await stepsOf("a")).map(({ name }) => name);
+    expect(preview.steps.filter((one) => one.discarded).map(({ name }) => name)).toEqual(expected);
+    expect(preview.steps.map(({ name }) => name).filter((name) => !kept.includes(name))).toEqual(
+      expected,
+    );
+  });
+
+  test("a notice survives a retry from a step and a rebuild, and is removed with its task", async () => {
+    await log.append([
+      record(step("x"), step("taskmesh:notice:step-rerun:x")),
+      cancel("a"),
+      retryFrom("x"),
+    ]);
+    await rebuildFromSnapshot();
+    expect([...(await log.reader.getNoticeTimes(0, 9))]).toEqual([["a", AT_MS]]);
+    expect((await log.reader.getNoticeTimes(AT_MS + 1, 9)).size).toBe(0);
+    const { index } = await log.append(assign(["a"]));
+    await log.append([finish(dead("a", index)), drop("a")]);
+    expect((await log.reader.getNoticeTimes(0, 9)).size).toBe(0);
   });
 });

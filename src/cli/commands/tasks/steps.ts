@@ -9,6 +9,7 @@ import {
   print,
   printJson,
   printNextCursor,
+  paint,
   paintStatus,
 } from "../../terminal/output.js";
 import { type Column, relativeTime, table } from "../../terminal/table.js";
@@ -50,20 +51,31 @@ async function showSteps(id: string, options: ClientOptions & { cursor?: string 
   if (rows.length > 0) printLines(table(COLUMNS, rows));
   else if (failures.length === 0) print("no steps");
   printFailures(failures);
+  printNotices(page.notices);
   printNextCursor(textOf(page.nextCursor));
 }
 
-export async function showRecentFailures(id: string, options: ClientOptions): Promise<void> {
+export async function showStepProblems(id: string, options: ClientOptions): Promise<void> {
   let failures: StepFailureJson[] = [];
+  let notices: StepPageJson["notices"];
   let cursor: string | undefined;
   do {
     const path = `/tasks/${encodeURIComponent(id)}/steps${queryStringOf({ cursor })}`;
     // A task can be shown while its steps cannot, such as during a Redis outage.
     const page = await callGateway<StepPageJson>(gatewayOf(options), path).catch(() => undefined);
     failures = [...failures, ...objectsOf(page?.failures ?? [])].slice(-RECENT_FAILURES);
+    notices ??= page?.notices;
     cursor = page?.nextCursor ?? undefined;
   } while (cursor !== undefined);
   printFailures(failures);
+  printNotices(notices);
+}
+
+function printNotices(notices: StepPageJson["notices"]): void {
+  const lines = objectsOf(notices ?? []).map(
+    ({ message }) => `${paint("yellow", "notice")}: ${textOf(message)}`,
+  );
+  if (lines.length > 0) printLines(["", ...lines]);
 }
 
 function printFailures(failures: readonly StepFailureJson[]): void {

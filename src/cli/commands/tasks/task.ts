@@ -7,6 +7,7 @@ import type {
   TaskResultsJson,
 } from "../../../contract/resources/task.js";
 import type { ReasonJson, WhyJson } from "../../../contract/resources/why.js";
+import { COMPENSATION_WARNING, discardedSteps } from "../../../contract/retry-preview.js";
 import { queryStringOf, textOf, objectsOf } from "../../connect/gateway-client.js";
 import {
   clientCommand,
@@ -14,8 +15,14 @@ import {
   type PageOptions,
   dateTimeParser,
 } from "../../context.js";
-import { printOutput, paintStatus, paint, printNextCursor } from "../../terminal/output.js";
-import { showRecentFailures } from "./steps.js";
+import {
+  printLines,
+  printOutput,
+  paintStatus,
+  paint,
+  printNextCursor,
+} from "../../terminal/output.js";
+import { showStepProblems } from "./steps.js";
 import { callTask, ID_HELP } from "./task-call.js";
 import { taskDetails, treeLines } from "./task-view.js";
 import { usageError } from "../../exit.js";
@@ -54,7 +61,7 @@ async function showTask(id: string, options: TaskOptions): Promise<void> {
   });
   const task = await callTask<TaskJson>(options, id, search, { waitMs: options.wait ?? 0 });
   printOutput(options, task, () => taskDetails(task));
-  if (options.json !== true) await showRecentFailures(task.id, options);
+  if (options.json !== true) await showStepProblems(task.id, options);
 }
 
 // `taskmesh cancel`: cancels a task.
@@ -74,18 +81,59 @@ export function cancelCommand(): Command {
 
 // `taskmesh retry`: runs one task again; `taskmesh dead-letters retry` runs many.
 
+interface RetryOptions extends ClientOptions {
+  readonly dependents?: true;
+  readonly fromStep?: string;
+  readonly dryRun?: true;
+}
+
 export function retryCommand(): Command {
   return clientCommand("retry", "retry a dead or cancelled task, resetting its attempt count")
     .argument("<id>", ID_HELP)
     .option("--dependents", "also retry the dependents and descendants that were cancelled with it")
-    .option("--from-step <name>", "discard this step and all later ones")
-    .action(
-      async (id: string, options: ClientOptions & { dependents?: true; fromStep?: string }) => {
-        const { dependents, fromStep } = options;
-        const path = `/retry${queryStringOf({ dependents: dependents && "true", fromStep })}`;
-        printStatus(options, await callTask(options, id, path, { method: "POST" }));
-      },
+    .option("--from-step <name>", "discard this step and all later ones, and list them")
+    .option("--dry-run", "with --from-step: only list the steps that it would discard")
+    .action((id: string, options: RetryOptions) =>
+      (options.dryRun ? previewRetry : retry)(id, options),
     );
+}
+
+async function retry(id: string, options: RetryOptions): Promise<void> {
+  const { dependents, fromStep } = options;
+  // An older gateway has no preview, and the retry reports any other error itself.
+  const discarded =
+    fromStep === undefined || options.json === true
+      ? undefined
+      : await readDiscarded(id, fromStep, options).catch(() => undefined);
+  const path = `/retry${queryStringOf({ dependents: dependents && "true", fromStep })}`;
+  const task = await callTask<TaskJson>(options, id, path, { method: "POST" });
+  printStatus(options, task);
+  if (discarded !== undefined) printLines(discardLines("discarded", discarded));
+}
+
+async function previewRetry(id: string, options: RetryOptions): Promise<void> {
+  if (options.fromStep === undefined) throw usageError("--dry-run requires --from-step");
+  const discarded = await readDiscarded(id, options.fromStep, options);
+  if (discarded === undefined)
+    throw usageError("--dry-run is not supported by this mesh: upgrade every node");
+  printOutput(options, { discarded }, () => discardLines("would discard", discarded));
+}
+
+function readDiscarded(
+  id: string,
+  fromStep: string,
+  options: ClientOptions,
+): Promise<string[] | undefined> {
+  return discardedSteps(fromStep, (query) => callTask(options, id, `/steps${query}`));
+}
+
+function discardLines(verb: string, names: readonly string[]): string[] {
+  if (names.length === 0) return [`${verb} no committed steps`];
+  return [
+    `${verb} these committed steps:`,
+    ...names.map((name) => `  ${textOf(name)}`),
+    COMPENSATION_WARNING,
+  ];
 }
 
 function printStatus(options: ClientOptions, task: TaskJson): void {
@@ -160,7 +208,7 @@ export function whyCommand(): Command {
 async function why(id: string, options: ClientOptions): Promise<void> {
   const response = await callTask<WhyJson>(options, id, "/why");
   printOutput(options, response, () => whyLines(response));
-  if (options.json !== true) await showRecentFailures(response.id, options);
+  if (options.json !== true) await showStepProblems(response.id, options);
 }
 
 function whyLines(response: WhyJson): string[] {

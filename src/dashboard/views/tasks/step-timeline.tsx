@@ -4,8 +4,9 @@ import type { ComponentChildren } from "preact";
 import type { TaskPage } from "../../../contract/resources/responses.js";
 import type { StepFailureJson, StepJson, StepPageJson } from "../../../contract/resources/step.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
+import { COMPENSATION_WARNING, discardedSteps } from "../../../contract/retry-preview.js";
 import { formatClock, formatSpan } from "../../components/age.js";
-import { requestConfirmation, runAndNotify } from "../../components/confirm.js";
+import { requestConfirmation, runAndNotify, showError } from "../../components/confirm.js";
 import { formatNumber } from "../../components/figure.js";
 import { StateMark, toneOf } from "../../components/state-mark.js";
 import { call } from "../../state/calls.js";
@@ -41,15 +42,18 @@ interface Axis {
 
 export interface StepTimelineProps {
   readonly task: TaskJson;
+  readonly firstPage: StepPageJson | undefined;
   readonly nowMs: number;
 }
 
-export function StepTimeline({ task, nowMs }: StepTimelineProps) {
+export function StepTimeline({ task, firstPage, nowMs }: StepTimelineProps) {
   // The cursors that lead to the current page.
   const cursors = useSignal<readonly string[]>([]);
   const cursor = cursors.value.at(-1);
-  const query = cursor === undefined ? "" : `?cursor=${encodeURIComponent(cursor)}`;
-  const page = useResponse<StepPageJson>(`tasks/${task.id}/steps${query}`).data;
+  const laterPage = useResponse<StepPageJson>(
+    cursor === undefined ? null : `tasks/${task.id}/steps?cursor=${encodeURIComponent(cursor)}`,
+  ).data;
+  const page = cursor === undefined ? firstPage : laterPage;
   const childPage = useResponse<TaskPage>(
     task.children ? `tasks?parent=${task.id}&order=oldest&limit=${MAX_CHILDREN}` : null,
   ).data;
@@ -84,6 +88,19 @@ export function StepTimeline({ task, nowMs }: StepTimelineProps) {
         )}
         <ChildCounts task={task} shown={childPage?.tasks.length ?? 0} />
       </div>
+    </Section>
+  );
+}
+
+export function ReplayNotices({ notices = [] }: { readonly notices: StepPageJson["notices"] }) {
+  if (notices.length === 0) return null;
+  return (
+    <Section title="Needs attention">
+      {notices.map(({ message }) => (
+        <p key={message}>
+          <StateMark state="waiting">Unsafe replay</StateMark> {message}
+        </p>
+      ))}
     </Section>
   );
 }
@@ -140,7 +157,9 @@ function TimelineRow({
         {failures === undefined ? null : <FailedTries failures={failures} task={task} />}
         {canRetry && step !== undefined ? (
           <div>
-            <Button onClick={() => void retryFrom(task.id, step)}>Retry from here…</Button>
+            <Button onClick={() => void retryFrom(task.id, step).catch(showError)}>
+              Retry from here…
+            </Button>
           </div>
         ) : null}
       </div>
@@ -149,10 +168,14 @@ function TimelineRow({
 }
 
 async function retryFrom(id: string, step: string): Promise<void> {
+  const items = await discardedSteps(step, (query) => call("GET", `tasks/${id}/steps${query}`));
+  const warning = items?.length
+    ? ` The committed steps below are discarded. ${COMPENSATION_WARNING}`
+    : "";
   const isConfirmed = await requestConfirmation({
     title: `Retry from "${step}"?`,
-    consequence:
-      "This step and all later ones are discarded and run again. Children and received events are kept.",
+    consequence: `The task runs again from this step. Children and received events are kept.${warning}`,
+    items,
     action: "Discard and retry",
   });
   if (!isConfirmed) return;

@@ -2,6 +2,7 @@
 import { bullmqOptionsOf } from "../../../contract/jobs.js";
 import { debounceText, retentionText } from "../../../contract/option-text.js";
 import type { TaskJson, TaskLogJson } from "../../../contract/resources/task.js";
+import type { StepPageJson } from "../../../contract/resources/step.js";
 import type { WhyJson } from "../../../contract/resources/why.js";
 import type { Snapshot } from "../../state/history.js";
 import { formatClock, formatSpan } from "../../components/age.js";
@@ -15,7 +16,7 @@ import { canDo } from "../../state/session.js";
 import { Dependencies, Flow } from "./dependencies.js";
 import { LastError, withoutLastError } from "./last-error.js";
 import { JsonText, Section } from "./section.js";
-import { StepTimeline } from "./step-timeline.js";
+import { ReplayNotices, StepTimeline } from "./step-timeline.js";
 import { TaskHistory, formatSentence } from "./task-history.js";
 import { dataOf, nameOf } from "./submission.js";
 import { TaskActions } from "./task-actions.js";
@@ -29,6 +30,7 @@ export function TaskDetails({ id, snapshot }: TaskDetailsProps) {
   const path = `tasks/${encodeURIComponent(id)}`;
   const { data: task, problem } = useResponse<TaskJson>(path);
   const why = useResponse<WhyJson>(`${path}/why`);
+  const steps = useResponse<StepPageJson>(task === undefined ? null : `${path}/steps`).data;
   if (task === undefined) return <MissingTask id={id} problem={problem} isPast={snapshot.isPast} />;
   const canAct = canDo(snapshot, "operate", task.queue);
   return (
@@ -47,12 +49,13 @@ export function TaskDetails({ id, snapshot }: TaskDetailsProps) {
       <LastError task={task} />
       <div class="why" role="status" aria-label="Status explanation">
         {why.data?.reasons.map((reason) => (
-          <p key={reason.code}>
+          <p key={reason.message}>
             {formatSentence({ message: withoutLastError(task, reason.message) })}
           </p>
         ))}
         {why.data === undefined && why.problem !== null ? <p>{why.problem}</p> : null}
       </div>
+      <ReplayNotices notices={steps?.notices} />
       <div class="parts">
         <Section title="Data">
           <Payload task={task} value={dataOf(task)} />
@@ -69,7 +72,7 @@ export function TaskDetails({ id, snapshot }: TaskDetailsProps) {
         ) : null}
       </div>
       {task.parent === null && task.children === null ? null : <Flow id={id} />}
-      <StepTimeline task={task} nowMs={snapshot.nowMs} />
+      <StepTimeline task={task} firstPage={steps} nowMs={snapshot.nowMs} />
       <TaskHistory task={task} why={why.data} snapshot={snapshot} />
       <div class="parts">
         <TaskLog path={`${path}/logs`} />

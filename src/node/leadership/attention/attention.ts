@@ -17,7 +17,13 @@ import type { ClusterReads } from "../../api/handlers.js";
 import type { TaskDepthReader } from "../../reads/task-depths.js";
 import { asUnavailable } from "../../reads/task-reads.js";
 import { backupProblems } from "./backup-problems.js";
-import { assessQueue, DAY_MS, deadTaskProblems, scheduleProblems } from "./problems.js";
+import {
+  assessQueue,
+  DAY_MS,
+  deadTaskProblems,
+  replayProblems,
+  scheduleProblems,
+} from "./problems.js";
 import { isEligible, UnservedTasks, workerWaitMsOf } from "./unserved-tasks.js";
 
 /** A result is reused for this multiple of the time that it took to read, within these limits. */
@@ -96,11 +102,12 @@ export class Attention {
   async #report(): Promise<GetAttentionResponse> {
     const { machine, reader, keyring, depths, statistics, now } = this.#parts;
     const nowMs = Math.floor(now());
-    const [lines, { queues }, recent, deadTasks] = await Promise.all([
+    const [lines, { queues }, recent, deadTasks, replays] = await Promise.all([
       this.#scanLines(),
       depths.read(),
       statistics(recentRatesRequest(nowMs)),
       deadTaskProblems(reader, keyring, nowMs),
+      replayProblems(reader, nowMs),
     ]);
     const { stepMs, currentMs = stepMs } = recent;
     const rates = recentRatesOf(recent);
@@ -123,6 +130,7 @@ export class Attention {
       ...this.#unserved.problems,
       ...assessed.flatMap((one) => one.problems),
       ...deadTasks.problems,
+      ...replays,
       ...scheduleProblems(machine, nowMs),
       ...backupProblems(this.#parts.registry.watch.records(), Date.now()),
     ];

@@ -1,4 +1,4 @@
-// The rules that turn schedules, dead tasks and queue statistics into problems.
+// The rules that turn schedules, dead tasks, replay notices and queue statistics into problems.
 import { commonMessage, jobNamesText } from "../../../contract/error-groups.js";
 import type { ProblemKind } from "../../../contract/resources/attention.js";
 import { failedRuns } from "../../../contract/resources/schedule.js";
@@ -20,6 +20,7 @@ const DEAD_SCAN = { statuses: [TaskStatus.DEAD], maxSearched: 10_000, waitLimitM
 const SCHEDULED_JOB_ID = /^repeat:(.+):\d+$/;
 const MAX_BLOCKED_PARENTS = 1_000;
 const MAX_ERROR_GROUPS = 1_000;
+const MAX_NOTICED_TASKS = 1_000;
 const MIN_BACKLOG = 10;
 const MAX_ERROR_LENGTH = 200;
 /** A queue is failing if at least this many recent attempts failed, and at least this share. */
@@ -65,6 +66,25 @@ export function scheduleProblems(
       filter: { status: "dead", queue, type },
     };
   });
+}
+
+/**
+ * Groups the tasks that stored a replay notice in the last day, whatever their status.
+ * @throws RedisUnavailable
+ */
+export async function replayProblems(reader: TaskReader, nowMs: number): Promise<Problem[]> {
+  const times = await reader.getNoticeTimes(nowMs - DAY_MS, MAX_NOTICED_TASKS);
+  const groups = new ProblemGroups();
+  for (const [taskId, state] of await reader.getStates([...times.keys()])) {
+    const { queue, type } = definitionOf(state);
+    groups.add(`${queue} ${type}`, 1, times.get(taskId) ?? nowMs, () => {
+      return { kind: "unsafe-replay", message: "", queue, type, taskId, filter: { queue, type } };
+    });
+  }
+  return groups.describe(
+    ({ count, queue, type }) =>
+      `${countText(count, "task")} of type ${JSON.stringify(type)} in queue ${queue} may have repeated or skipped work in a replay: give each child a key, and wrap the handler in a workflow`,
+  );
 }
 
 export interface DeadTaskProblems {

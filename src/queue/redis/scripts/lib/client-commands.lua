@@ -138,8 +138,8 @@ local function first_position(entry, id, name, digest)
   return first
 end
 
--- Discards the records from a position on, except events and links to shared children. Queued events move up, in
--- order, into the slots of discarded waits that had timed out.
+-- Discards the records from a position on, except events, notices and links to shared children. Queued events move
+-- up, in order, into the slots of discarded waits that had timed out.
 local function discard_steps(entry, id, from)
   if dump then save_data_image(id, tasks[id], true) end
   local usage, kept, unqueued, last_slots = { 0, 0, 0, 0 }, {}, {}, {}
@@ -150,7 +150,9 @@ local function discard_steps(entry, id, from)
       steps.charge(usage, record)
     else
       redis.call("HDEL", STEPS .. id, at, kind .. ":" .. record[STEP_NAME])
-      if kind == STEP_EVENT or kind == STEP_LINK then kept[#kept + 1] = record end
+      if kind == STEP_EVENT or kind == STEP_LINK or (entry[ENTRY_VERSION] >= 6 and steps.is_notice(record)) then
+        kept[#kept + 1] = record
+      end
       if kind == STEP_EVENT and not record[steps.SLOT] then unqueued[record[STEP_NAME]] = true end
     end
   end

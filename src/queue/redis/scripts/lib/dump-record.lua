@@ -37,7 +37,7 @@ end
 -- Saves the dump's counters. Ends the dump if its lease has expired or it needs too much memory.
 local function close_dump()
   if not dump then return end
-  -- A dump that the previous release began below mesh version 4 has a TTL instead of a deadline.
+  -- A dump that release 0.2 began below mesh version 4 has a TTL instead of a deadline.
   if (dump.deadline_ms or math.huge) <= clock_ms() or dump.bytes > dump.max_bytes then
     redis.call("UNLINK", DUMP, DUMP_IMAGES, DUMP_DATA, DUMP_KEYS)
   elseif is_dump_changed then

@@ -35,10 +35,11 @@ local DEPENDENTS = PREFIX .. "dependents:" -- per task: the tasks that wait for 
 local SETTLING = PREFIX .. "settling" -- finished tasks with waiting dependents; score 1 if completed
 local CHILDREN_OF = PREFIX .. "children:" -- per task: its children, by sequence
 local ADOPTED = PREFIX .. "adopted:" -- per task: the tasks that it links to, see steps.lua
-local HELD = PREFIX .. "held" -- completed tasks that others need, by sequence; the previous release audits it
+local HELD = PREFIX .. "held" -- completed tasks that others need, by sequence; older releases audit it
 local RELEASING = PREFIX .. "releasing" -- "<parent> <its sequence>", by the sequence of its first held child
 -- Tasks whose ancestors have an outdated count of their branch; 0: it is counted as closed
 local STALE_BRANCHES = PREFIX .. "stale-branches"
+local NOTICED = PREFIX .. "noticed" -- tasks with a replay notice, by its time; see steps.lua
 local EVENTS = PREFIX .. "events"
 local LARGE_EVENTS = PREFIX .. "large-events" -- IDs of large records of EVENTS, by their cumulative size
 -- Hash: the audit that is counting tasks, and the sequence it has reached. See counting-next.lua.

@@ -32,6 +32,7 @@ local function remove_tasks(ids, entry)
   flush() -- so that the indexes reflect the batch so far
   local key_prefixes = { STATE, DATA, RESULT_OF, PROGRESS, LOG, STEPS, ADOPTED }
   local removes_variables = entry and redis.call("EXISTS", VARIABLES) == 1
+  local has_notices = redis.call("EXISTS", NOTICED) == 1
   local task_keys, removes = { n = 0 }, argument_lists()
   for _, id in ipairs(ids) do
     local status = stored_status[id]
@@ -45,6 +46,7 @@ local function remove_tasks(ids, entry)
     for _, prefix in ipairs(key_prefixes) do add(task_keys, prefix .. id) end
     count_transition(tasks[id], status)
     add(removes.of(ALL), id)
+    if has_notices then add(removes.of(NOTICED), id) end
     add(removes.of(STATUS_INDEX[status]), id)
     unindex_finished(removes, id, tasks[id], status)
     local options = shared_options[tasks[id][OPTIONS]]

@@ -79,6 +79,11 @@ function steps.charge(usage, record)
   return at
 end
 
+-- Whether an SDK stored the record to report that a replay may have repeated or skipped work.
+function steps.is_notice(record)
+  return record[STEP_KIND] == STEP_RUN and string.find(record[STEP_NAME], "^taskmesh:notice:")
+end
+
 -- The usage must include the record.
 function steps.append(id, usage, record)
   local position = tostring((steps.totals(usage)))
@@ -86,6 +91,9 @@ function steps.append(id, usage, record)
     record[STEP_KIND] .. ":" .. record[STEP_NAME], position)
   if record[STEP_KIND] == STEP_LINK then
     redis.call("ZADD", ADOPTED .. id, "NX", record[STEP_FENCE], record[STEP_VALUE])
+  elseif steps.is_notice(record) then
+    -- Not in the ledger, because a leader of release 0.3 does not maintain it.
+    redis.call("ZADD", NOTICED, record[STEP_AT], id)
   elseif record[steps.SLOT] then
     local name, event_id, slot = unpack(record, steps.SENT_NAME, steps.SLOT)
     local added = redis.call("HSET", STEPS .. id, "id:" .. name .. "\1" .. event_id, slot, "last:" .. name, slot)

@@ -1,0 +1,26 @@
+// What the CLI and the dashboard show before a retry from a step.
+import type { StepPageJson } from "./resources/step.js";
+
+export const COMPENSATION_WARNING =
+  "Their effects are not undone. If one of them compensated an earlier step, retry from that earlier step.";
+
+/**
+ * The committed steps, sleeps and waits that a retry would discard. Undefined if the node cannot preview a retry.
+ * @param read gets a page of the task's steps with this query string
+ */
+export async function discardedSteps(
+  fromStep: string,
+  read: (query: string) => Promise<StepPageJson>,
+): Promise<string[] | undefined> {
+  const query = new URLSearchParams({ fromStep });
+  const names: string[] = [];
+  for (;;) {
+    const { steps, nextCursor } = await read(`?${query.toString()}`);
+    for (const { name, discarded } of steps) {
+      if (discarded === undefined) return undefined;
+      if (discarded) names.push(name);
+    }
+    if (nextCursor === null) return names;
+    query.set("cursor", nextCursor);
+  }
+}
