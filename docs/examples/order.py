@@ -13,7 +13,7 @@ def call(action: str, item: str, idempotency_key: str) -> str:
     return f"{action}-{idempotency_key}"
 
 
-@app.task
+@app.workflow
 def order(item: str) -> dict[str, str]:
     ctx = current_task()
     ctx.step("reserve", call, "reserve", item, ctx.id)

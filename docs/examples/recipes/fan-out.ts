@@ -1,6 +1,6 @@
 // Counts the words of each document in its own task, then adds up the results.
 import { connect, defineTasks, task } from "taskmesh/client";
-import { createWorker, NonRetryableError } from "taskmesh/worker";
+import { createWorker, NonRetryableError, workflow } from "taskmesh/worker";
 
 const nodes = process.env["TASKMESH_NODES"] ?? "localhost:50051";
 const tasks = defineTasks({
@@ -23,10 +23,8 @@ const worker = createWorker({
       if (text === undefined) throw new NonRetryableError(`${name} does not exist`);
       return text.split(" ").length;
     },
-    report: async ({ data: { names } }, ctx) => {
-      await ctx.step("submit", async () => {
-        await Promise.all(names.map((name) => ctx.submit("count", { name })));
-      });
+    report: workflow(async ({ data: { names } }, ctx) => {
+      await Promise.all(names.map((name) => ctx.submit("count", { name }, { key: name })));
       const children = await ctx.waitForChildren();
 
       let words = 0;
@@ -36,7 +34,7 @@ const worker = createWorker({
         else errors.push(error?.message ?? status);
       }
       return { counted: children.completed, words, errors };
-    },
+    }),
   },
 });
 await worker.start();
