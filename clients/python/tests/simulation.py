@@ -153,7 +153,7 @@ class Simulation:
         #: How long each run has kept its slot, in seconds.
         self.runs: list[float] = []
 
-    def run(self, handler: Any) -> Any:
+    def run(self, handler: Any, is_workflow: bool = False) -> Any:
         loop = asyncio.SelectorEventLoop(self.clock)
         loop.time = lambda: self.clock.now
         loop.set_exception_handler(lambda *_: None)
@@ -164,9 +164,11 @@ class Simulation:
         ):
             for module in TIMED_MODULES:
                 patch.setattr(module, "time", SimpleNamespace(monotonic=loop.time, time=loop.time))
-            patch.setattr("taskmesh.steps.random", self.random, raising=False)
+            patch.setattr("taskmesh.steps.plain.plain_steps.random", self.random)
+            patch.setattr("taskmesh.steps.workflow.policy.random", self.random)
             patch.setattr("taskmesh.attempt.log_failure", lambda *_: None)
-            return runner.run(self._until_finished(self.app.task(handler)))
+            declare = self.app.workflow(step_max_attempts=3) if is_workflow else self.app.task
+            return runner.run(self._until_finished(declare(handler)))
 
     async def _until_finished(self, task: Any) -> Any:
         faults, attempt = 0, 1

@@ -115,7 +115,7 @@ def test_a_retry_loop_with_a_time_limit_reaches_it_in_a_replay() -> None:
 
 
 def test_an_endless_retry_loop_diverges(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("taskmesh.steps.REPEAT_DELAY_SECONDS", 0)
+    monkeypatch.setattr("taskmesh.steps.plain.plain_steps.REPEAT_DELAY_SECONDS", 0)
     card, tries = Mock(side_effect=OSError), Mock(side_effect=[1, 10**9])
 
     def handler() -> None:

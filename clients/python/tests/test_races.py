@@ -361,7 +361,7 @@ def test_an_endless_background_task_does_not_keep_the_slot(is_timer: bool) -> No
 def test_a_timer_in_a_thread_keeps_its_win_over_a_step_that_finished_before_the_next(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("taskmesh.steps.elapsed_ms", lambda _: 3_600_000)
+    monkeypatch.setattr("taskmesh.steps.step_runner.elapsed_ms", lambda _: 3_600_000)
     timed_out, ship = threading.Event(), Mock(return_value=None)
 
     def handler() -> None:

@@ -118,4 +118,4 @@ def test_the_delay_after_the_third_failure(backoff: Any, error: Exception, expec
 )
 def test_an_invalid_option_is_named(options: dict[str, Any]) -> None:
     with pytest.raises(NonRetryableError, match=next(iter(options))):
-        Step("a", **options)
+        FakeContext().run(App().task(lambda: current_task().step(Step("a", **options), int)))

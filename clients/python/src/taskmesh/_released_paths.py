@@ -5,6 +5,8 @@ from dataclasses import is_dataclass
 from types import ModuleType
 
 PACKAGES = ("taskmesh.client.", "taskmesh.steps.", "taskmesh.transport.", "taskmesh.worker.")
+#: These never had a path at the top level.
+LATER_MODULES = ("taskmesh.steps.plain", "taskmesh.steps.workflow", "taskmesh.worker.worker")
 
 
 def register() -> None:
@@ -12,7 +14,7 @@ def register() -> None:
     modules = {
         path.rpartition(".")[2]: module
         for path, module in sys.modules.copy().items()
-        if path.startswith(PACKAGES)
+        if path.startswith(PACKAGES) and not path.startswith(LATER_MODULES)
     }
     modules["replay"] = modules.pop("sequencer")
     for name, module in modules.items():

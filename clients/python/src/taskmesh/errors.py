@@ -116,6 +116,22 @@ def leaves_of(error: BaseException) -> list[BaseException]:
     return [error]
 
 
+def sources_of(error: BaseException, follows_context: bool = False) -> list[BaseException]:
+    """The error and all that it wraps.
+
+    `__context__` counts only on request: a failed compensation must not void the error it handles.
+    """
+    seen: dict[int, BaseException] = {}
+    stack = [error]
+    while stack:
+        if id(one := stack.pop()) not in seen:
+            seen[id(one)] = one
+            stack += [] if one.__cause__ is None else [one.__cause__]
+            stack += [one.__context__] if follows_context and one.__context__ is not None else []
+            stack += one.exceptions if isinstance(one, BaseExceptionGroup) else ()
+    return list(seen.values())
+
+
 def is_retryable(error: BaseException, retry_on: tuple[type[BaseException], ...] | None) -> bool:
     """Whether a task with this `retry_on` may be retried. A group needs only listed members."""
     if isinstance(error, NonRetryableError):

@@ -43,6 +43,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 TASK_ID = "test"
+DEFAULT_MAX_ATTEMPTS = 3
 #: Ends a loop that sends reminders until an event arrives.
 MAX_WAKES_WITHOUT_EVENT = 100
 
@@ -63,6 +64,7 @@ class FakeContext:
     :param children: a result or an exception for each child, in order. Default: None for each
     :param descendants: the same for further descendants, which follow the children
     :param results: the same for the task's dependencies
+    :param max_attempts: default: 3, or what a workflow declares
     """
 
     def __init__(
@@ -74,10 +76,11 @@ class FakeContext:
         descendants: Sequence[Any] = (),
         results: Sequence[Any] = (),
         attempt: int = 1,
-        max_attempts: int = 3,
+        max_attempts: int | None = None,
         metadata: Mapping[str, str] | None = None,
     ) -> None:
         self._mesh = MemoryMesh(children, results, descendants)
+        self._max_attempts = max_attempts
         self._submitted: list[Submission] = []
         self._progress: deque[Progress] = deque()
         self._assigned = TaskToRun(
@@ -85,7 +88,6 @@ class FakeContext:
             queue="default",
             priority=5,
             attempt=attempt,
-            max_attempts=max_attempts,
             metadata=metadata,
             after=[one.id for one in self._mesh.dependencies],
             resumed=True,
@@ -155,6 +157,8 @@ class FakeContext:
         app = task.app
         self._assigned.type, self._assigned.data = task.name, app._encode(task.name, call.data)
         self._assigned.queue = task.options.get("queue") or "default"
+        declared = task.options.get("max_attempts") if task._step_defaults else None
+        self._assigned.max_attempts = self._max_attempts or declared or DEFAULT_MAX_ATTEMPTS
         saved = app._connection, app._client_chain
         app._connection = PerProcess(lambda: self._mesh)
         app._client_chain = app._client_chain.extended(self._record)
@@ -174,6 +178,7 @@ class FakeContext:
         current = current_task_of(self._assigned)
         current._unsent_progress = self._progress
         run = start_run(task, self._assigned, current)
+        run.skips_backoff = True
         try:
             yield current
         except asyncio.CancelledError:

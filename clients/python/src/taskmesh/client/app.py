@@ -31,7 +31,9 @@ from ..listing import Listing
 from ..round_trip import FOR_PYTHON, encode_as
 from ..soft_timeout import run_coroutine_with_limit, run_function_with_limit
 from ..steps.current_task import CurrentTask
-from ..task_info import Duration, Key, Status, TaskInfo, WaitReason, seconds_of
+from ..steps.step_options import Step
+from ..steps.workflow.policy import step_defaults
+from ..task_info import Backoff, Duration, Key, Status, TaskInfo, WaitReason, seconds_of
 from ..transport.channel import Channels
 from ..transport.connection import Connection
 from ..transport.forks import PerProcess
@@ -45,7 +47,7 @@ from .queues import Queues
 from .schedules import Schedules
 from .search import FILTERS, Selection, change_tasks, filter_of, list_tasks, strict_filter_of
 from .store import Store
-from .submitting import GROUP_SIZE, AtomicGroup, Group, Outgoing, SubmissionOutcome
+from .submitting import GROUP_SIZE, AtomicGroup, Group, Outgoing, SubmissionOutcome, admit, deliver
 from .watch import Watch
 
 P = ParamSpec("P")
@@ -173,6 +175,52 @@ class App:
 
         return declare if function is None else declare(function)
 
+    @overload
+    def workflow(self, function: Callable[P, R], /) -> Task[P, R]: ...
+    @overload
+    def workflow(
+        self,
+        /,
+        *,
+        name: str = ...,
+        retry_on: ErrorTypes | None = ...,
+        soft_timeout: Duration | None = ...,
+        step_max_attempts: int | None = ...,
+        step_backoff: Backoff | None = ...,
+        step_timeout: Duration | None = ...,
+        **options: Unpack[Options],
+    ) -> Callable[[Callable[P, R]], Task[P, R]]: ...
+    def workflow(
+        self,
+        function: Callable[..., Any] | None = None,
+        /,
+        *,
+        step_max_attempts: int | None = None,
+        step_backoff: Backoff | None = None,
+        step_timeout: Duration | None = None,
+        **options: Any,
+    ) -> Any:
+        """Declares a task with steps, waits or children. It also takes the options of `task`.
+
+        Each step retries itself, so the handler sees only its final error. Repeated names are
+        numbered, and a child is identified by its key, or else by its type and data.
+
+        :param step_max_attempts: the default for each step; otherwise the task's `max_attempts`
+        :param step_backoff: the default for each step; otherwise the task's `backoff`
+        :param step_timeout: the default time limit for one try of a step
+        """
+        if isinstance(function, str):
+            raise TypeError(f"pass the name as a keyword: @app.workflow(name={function!r})")
+        defaults = step_defaults(step_max_attempts, step_backoff, step_timeout)
+        declare_task = self.task(**options)
+
+        def declare(function: Callable[P, R]) -> Task[P, R]:
+            task: Task[P, R] = declare_task(function)
+            task._step_defaults = defaults
+            return task
+
+        return declare if function is None else declare(function)
+
     def worker_middleware(self, middleware: WorkerMiddleware) -> WorkerMiddleware:
         """Registers a generator that wraps every handler. The handler runs at its `yield`, which
         raises the handler's exception. Middleware can replace the exception, but not suppress it.
@@ -206,7 +254,9 @@ class App:
 
     async def asubmit(self, name: str, data: Any = None, **options: Unpack[Options]) -> Handle[Any]:
         with self._outgoing(Submission(name, data, options)) as task:
-            handle = await self.connection.arun(task.send())
+            await admit([task])
+            handle = task.recorded() or await self.connection.arun(task.send())
+        await deliver([task])
         await self.connection.aafter_submitting([handle.id])
         return handle
 
@@ -251,7 +301,9 @@ class App:
         outcomes: list[SubmissionOutcome] = []
         for group in self._groups(tasks, atomic):
             with group:
-                outcomes += await self.connection.background.arun(group.send())
+                await admit(group.entered)
+                outcomes += group.recorded() or await self.connection.background.arun(group.send())
+            await deliver(group.entered)
         await self.connection.aafter_submitting(
             one.id for one in outcomes if isinstance(one, Handle)
         )
@@ -486,6 +538,8 @@ class Task(Generic[P, R]):
         self.is_async = inspect.iscoroutinefunction(function)
         self.retry_on = None if retry_on is None else error_types("retry_on", retry_on)
         self.soft_timeout = positive_seconds("soft_timeout", soft_timeout)
+        #: Set for a workflow.
+        self._step_defaults: Step | None = None
         self._signature = self._signature_of(function)
         # Resolved on first use, because they may name classes that are defined later.
         self._annotation = functools.cache(functools.partial(annotation_of, function))

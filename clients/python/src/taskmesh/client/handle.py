@@ -43,6 +43,8 @@ LONG_POLL_SECONDS = 20.0
 MIN_LONG_POLL_SECONDS = 1.0
 #: The delay between reads if the nodes allow no waiting or are unreachable.
 POLL_SECONDS = 0.25
+#: An earlier mesh would ignore `event_id`, and drop the second event of a name.
+EVENT_ID_VERSION = 6
 FINISHED = (
     task_pb2.TASK_STATUS_COMPLETED,
     task_pb2.TASK_STATUS_DEAD,
@@ -168,15 +170,20 @@ class Handle(Generic[R]):
 
     delete, adelete = variants(_delete)
 
-    def send_event(self, name: str, value: Any = None) -> bool:
+    def send_event(self, name: str, value: Any = None, *, event_id: str | None = None) -> bool:
         """Delivers a value to `wait_for_event`, even if the task is not waiting yet.
 
-        :returns: False if the task already has an event of this name, whose value is kept
+        :param event_id: queues the event behind earlier ones of its name, and makes a resend safe
+        :returns: False if the task already has an event with this ID or, without an ID, this name
         """
-        return self._connection.run(self._send_event(self._event_request(name, value)))
+        return self._connection.run(self._send_event(self._event_request(name, value, event_id)))
 
-    async def asend_event(self, name: str, value: Any = None) -> bool:
-        return await self._connection.arun(self._send_event(self._event_request(name, value)))
+    async def asend_event(
+        self, name: str, value: Any = None, *, event_id: str | None = None
+    ) -> bool:
+        return await self._connection.arun(
+            self._send_event(self._event_request(name, value, event_id))
+        )
 
     def steps(self) -> Listing[StepInfo]:
         """The recorded steps, sleeps and events, oldest first. Supports `for` and `async for`."""
@@ -197,7 +204,7 @@ class Handle(Generic[R]):
             rule = f"of task {self.id} does not match the return annotation: {error}"
             raise invalid("result", rule) from error
 
-    def _event_request(self, name: str, value: Any) -> SendEventRequest:
+    def _event_request(self, name: str, value: Any, event_id: str | None) -> SendEventRequest:
         try:
             # The receiver's type is unknown, but a value's own class must be able to restore it.
             text, change = encode_as(value, type(value), "value", FOR_ANY_READER)
@@ -206,7 +213,11 @@ class Handle(Generic[R]):
         except ValueError as error:
             raise invalid("value", f"cannot be sent: {error}") from error
         with converting("name", name, "a string"):
-            return SendEventRequest(id=self.id, name=name, value=text)
+            request = SendEventRequest(id=self.id, name=name, value=text)
+        if event_id is not None:
+            with converting("event_id", event_id, "a string"):
+                request.event_id = event_id
+        return request
 
     def _edit_request(
         self,
@@ -272,6 +283,8 @@ class Handle(Generic[R]):
         return await self._connection.get_task(self.id, wait, self._index, linearizable)
 
     async def _send_event(self, request: SendEventRequest) -> bool:
+        if request.HasField("event_id"):
+            await self._connection.require_version("event_id", EVENT_ID_VERSION)
         response = await self._connection.mesh.call(
             lambda node: node.tasks.SendEvent,
             lambda _: request,

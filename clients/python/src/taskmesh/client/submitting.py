@@ -92,6 +92,11 @@ class Outgoing:
             earlier_ids[one] if type(one) is int else one for one in after
         ]
 
+    def recorded(self) -> Handle[Any] | None:
+        """The handle of a child that needs no request."""
+        response = self._parent.family.recorded(self._site) if self._parent else None
+        return None if response is None else self._handle_of(response, created=False)
+
     async def send(self) -> Handle[Any]:
         request = self._request
         if self._parent is None:
@@ -115,6 +120,17 @@ class Outgoing:
                 "to separate them, or to 'mesh' if they share keys on purpose"
             )
         return Handle(self._connection, id, created, response.index, self._result_types, differs)
+
+
+async def admit(tasks: Sequence[Outgoing]) -> None:
+    """With `deliver`, gives an async submission the same turn in every run of its parent."""
+    if parent := next((task._parent for task in tasks if task._parent), None):
+        await parent.family.admit([task._site for task in tasks if task._parent])
+
+
+async def deliver(tasks: Sequence[Outgoing]) -> None:
+    if parent := next((task._parent for task in tasks if task._parent), None):
+        await parent.family.deliver([task._site for task in tasks if task._parent])
 
 
 def _differences(task: Task, request: SubmitTaskRequest) -> tuple[Difference, ...]:
@@ -155,6 +171,18 @@ class Group:
 
     def __exit__(self, *error: Any) -> None:  # noqa: PYI036
         self._stack.__exit__(*error)
+
+    @property
+    def entered(self) -> list[Outgoing]:
+        return [self._tasks[index] for index in self._entered]
+
+    def recorded(self) -> list[SubmissionOutcome] | None:
+        """The outcomes, if no task needs a request."""
+        for index in self._entered:
+            if (handle := self._tasks[index].recorded()) is None:
+                return None
+            self._outcomes[index] = handle
+        return [self._outcomes[index] for index in range(len(self._tasks))]
 
     async def send(self) -> list[SubmissionOutcome]:
         await asyncio.gather(*map(self._send_one, self._entered))

@@ -23,10 +23,10 @@ from ..listing import Listing
 from ..task_info import Duration
 from ..transport.connection import Connection
 from ..values import Match, MismatchError, annotation_of, restore
-from . import Steps
-from .family import Children, Family, ResultTypes, TaskResult
+from .family import Children, TaskResult
+from .link import Link
 from .progress import Progress, ignored_warning, progress_of
-from .run import Run, is_step_aborted
+from .run import is_step_aborted
 from .step_function import awaited
 from .step_options import Step, step_of, wait_ms
 from .step_values import step_json, step_result
@@ -39,32 +39,6 @@ D = TypeVar("D")
 #: The limit on unsent lines, which is the mesh's limit per batch. The oldest are dropped.
 MAX_LINES = 1_000
 MAX_CHARACTERS = 4_096
-
-
-class Link:
-    """Connects a task's context to the mesh. Its parts are created on first use."""
-
-    def __init__(self, run: Run, result_types: ResultTypes) -> None:
-        self.run = run
-        self._result_types = result_types
-        self._steps: Steps | None = None
-        self._family: Family | None = None
-
-    @property
-    def steps(self) -> Steps:
-        with self.run.lock:
-            self._steps = self._steps or Steps(self.run)
-            return self._steps
-
-    @property
-    def steps_if_used(self) -> Steps | None:
-        return self._steps
-
-    @property
-    def family(self) -> Family:
-        with self.run.lock:
-            self._family = self._family or Family(self.run, self.steps, self._result_types)
-            return self._family
 
 
 @dataclass
@@ -125,6 +99,9 @@ class CurrentTask:
 
     def will_retry(self, error: BaseException) -> bool:
         """Whether another attempt follows if the handler raises this error."""
+        steps = self._link and self._link.steps_if_used
+        if steps and steps.ends_task(error):
+            return False
         return not self.is_last_attempt and is_retryable(error, self._retry_on)
 
     def progress(self, percent: Any) -> None:

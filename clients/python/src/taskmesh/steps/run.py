@@ -43,6 +43,8 @@ class Scope:
     step: str | None = None
     #: The number of children without a `key`, by the digest of their input.
     occurrences: dict[str, int] = field(default_factory=dict)
+    #: In a workflow: the names in use, by kind, each with its highest number.
+    names: dict[tuple[int, str], int] = field(default_factory=dict)
     parent: Scope | None = None
     #: Whether nothing awaits the step's function any more.
     is_aborted: bool = False
@@ -116,6 +118,8 @@ class Run:
         self.is_snoozed = False
         #: Whether a thread made a call after another one had suspended the run.
         self.has_interrupted_thread = False
+        #: Whether a workflow retries its steps without a delay, as it does in a unit test.
+        self.skips_backoff = False
         self.on_change: Callable[[], object] = bool
         self.on_exit: Callable[[], object] = bool
         self.is_stopped = is_stopped

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import itertools
 import json
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
@@ -32,6 +34,15 @@ UNUSED_PREFIX = f"{RESERVED_PREFIX}unused:"
 #: The sleeps that represent asyncio timers, and those after which a task is revisited.
 TIMER_PREFIX = f"{RESERVED_PREFIX}timer:"
 REVISIT_PREFIX = f"{RESERVED_PREFIX}revisit:"
+BACKOFF_PREFIX = f"{RESERVED_PREFIX}backoff:"
+#: A longer step name is hashed to fit into the name of a marker.
+MAX_PLAIN_NAME_LENGTH = 200
+
+
+def try_id(step: str, number: int) -> str:
+    """Identifies a failed try in the names of markers."""
+    is_long = len(step) > MAX_PLAIN_NAME_LENGTH
+    return f"{number}:{hashlib.sha256(step.encode()).hexdigest() if is_long else step}"
 
 
 class Stored(NamedTuple):
@@ -68,6 +79,8 @@ class StepLog:
         #: The stored markers by kind and category, such as `call` for `taskmesh:call:7:1`.
         self._markers_by_category: dict[tuple[int, str], list[Stored]] = {}
         self._call_lock = asyncio.Lock()
+        #: Appends what must precede the next write. It is called with the run's lock.
+        self.before_append: Callable[[], object] = bool
 
     def find(self, name: str, kind: StepKind = STEP_KIND_RUN) -> Stored | None:
         """Returns what an earlier run stored. Requires `load`."""
@@ -77,6 +90,10 @@ class StepLog:
 
     def has(self, name: str, kind: StepKind = STEP_KIND_RUN) -> bool:
         return (kind, name) in self._stored
+
+    def records(self) -> list[Stored]:
+        """What earlier runs have stored, without the events that no run has waited for."""
+        return [one for one in self._stored.values() if one.step.fence]
 
     def step_names(self) -> list[str]:
         names = (name for kind, name in self._stored if kind == STEP_KIND_RUN)
@@ -154,6 +171,7 @@ class StepLog:
             duration_ms=duration_ms,
         )
         with self._run.lock:
+            self.before_append()
             self._unsent.append(write := Write(step, next(self._positions)))
         return write
 

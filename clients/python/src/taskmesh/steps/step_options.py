@@ -22,9 +22,9 @@ class Step:
     #: Time limit for one call of the function, which then fails with StepTimeoutError.
     timeout: Duration | None = None
     #: Calls of the function. If the last error is not caught, the task is dead.
-    #: Without this option, the step shares the attempts of its task.
+    #: Default: that of the workflow. A step of a plain handler shares the attempts of its task.
     max_attempts: int | None = None
-    #: Delays between those calls. Default: exponential, from 1 second to 1 hour.
+    #: Delays between those calls. Default: that of the workflow, or exponential from 1 second to 1 hour.
     backoff: Backoff | None = None
 
     def __post_init__(self) -> None:
@@ -35,8 +35,6 @@ class Step:
             raise NonRetryableError(f"max_attempts must be an integer from 1 to {MAX_ATTEMPTS}")
         if (backoff := self.backoff) is None:
             return
-        if count is None:
-            raise NonRetryableError("backoff requires max_attempts")
         if not isinstance(backoff, Backoff) or backoff.type not in ("exponential", "fixed"):
             raise NonRetryableError('backoff must be a Backoff of type "exponential" or "fixed"')
         if not (isinstance(backoff.jitter, int | float) and 0 <= backoff.jitter <= 1):

@@ -183,12 +183,14 @@ class Mesh:
 
         return await self.with_log_time_expiry(send)
 
-    async def require_version(self, field: str, retry_for: float) -> None:
+    async def require_version(
+        self, field: str, retry_for: float, version: int = LATEST_VERSION
+    ) -> None:
         """Nodes of the previous release would silently ignore the field."""
-        if self._version < LATEST_VERSION:
+        if self._version < version:
             await self._read_version(self._clock.now() + retry_for, is_write=True)
-        if self._version < LATEST_VERSION:
-            message = f"{field} requires mesh version {LATEST_VERSION}: {UPGRADE}, or omit it"
+        if self._version < version:
+            message = f"{field} requires mesh version {version}: {UPGRADE}, or omit it"
             raise UnavailableError("not_upgraded", message, field=field, retry_after=1.0)
 
     async def _read_version(self, deadline: float, is_write: bool) -> None:

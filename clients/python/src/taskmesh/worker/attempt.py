@@ -28,10 +28,11 @@ from ..gen.external_worker_service_pb2 import TaskToRun
 from ..gen.task_pb2 import TaskError
 from ..gen.worker_service_pb2 import TaskFailure, TaskReport
 from ..round_trip import FOR_ANY_READER, encode_as
-from ..steps import Steps
-from ..steps.current_task import CurrentTask, Link, ObservedTask, running, sanitize_text
+from ..steps.current_task import CurrentTask, ObservedTask, running, sanitize_text
 from ..steps.idleness import is_sdk_frame
+from ..steps.link import Link
 from ..steps.run import DRAIN_SECONDS, Run
+from ..steps.step_runner import Steps
 from ..task_info import time_of
 from ..values import native_json
 from .error_details import details_of
@@ -213,10 +214,10 @@ async def prepare_coroutine(
     task: Task[..., Any], assigned: TaskToRun, current: ObservedTask
 ) -> None:
     """Reads a resumed task's steps now, as nothing may be awaited after `Attempt.begin`."""
-    run = start_run(task, assigned, current)
+    start_run(task, assigned, current)
     if assigned.resumed:
         with suppress(TaskmeshError):
-            await run.arun(current._worker_link.steps.log.load())
+            await current._worker_link.aload()
 
 
 async def run_coroutine(task: Task[..., Any], current: ObservedTask) -> Outcome:
@@ -243,6 +244,7 @@ async def call_coroutine(task: Task[..., Any], current: CurrentTask) -> str:
     link, run = current._worker_link, current._worker_link.run
     run.attach_current_task()
     try:
+        await link.aload()
         with (
             running(current),
             task.app._worker_chain.around(current),
@@ -272,6 +274,7 @@ async def call_coroutine(task: Task[..., Any], current: CurrentTask) -> str:
 def call_function(task: Task[..., Any], current: CurrentTask) -> str:
     link, run = current._worker_link, current._worker_link.run
     try:
+        link.load()
         with (
             running(current),
             task.app._worker_chain.around(current),
@@ -298,7 +301,7 @@ def call_function(task: Task[..., Any], current: CurrentTask) -> str:
 
 
 @contextmanager
-def final_marker_flush(run: Run, steps: Steps) -> Iterator[None]:
+def final_marker_flush(run: Run, steps: Steps[Any]) -> Iterator[None]:
     """Encloses the run's last write to the log."""
     steps.store_remaining_failures()
     is_waiting = run.suspension is not None and not run.suspension.HasField("snooze_ms")
@@ -326,9 +329,12 @@ class HandlerErrorScope:
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         if self._current._timeout is not None:
             raise self._current._timeout
+        is_fatal = isinstance(error, BaseExceptionGroup) and error.subgroup(NonRetryableError)
         if steps := self._current._worker_link.steps_if_used:
-            steps.finish(error)
-        if isinstance(error, BaseExceptionGroup) and error.subgroup(NonRetryableError):
+            steps.finish(
+                error, error is not None and not is_fatal and self._current.will_retry(error)
+            )
+        if error is not None and is_fatal:
             raise NonRetryableError(message_of(error)) from error
 
 
@@ -348,7 +354,7 @@ def start_run(task: Task[..., Any], assigned: TaskToRun, current: ObservedTask) 
     run = Run(
         task.app.connection, assigned, current.is_attempt_cancelled, lambda: current.is_draining()
     )
-    current._link = Link(run, task.app._result_type)
+    current._link = Link(run, task.app._result_type, task._step_defaults, task.retry_on)
     current._retry_on = task.retry_on
     return run
 
@@ -360,7 +366,7 @@ def outcome_of_run(run: Run, current: ObservedTask, error: BaseException) -> Out
         return {"handed_back": LEASE_EXPIRED}
     outcome = outcome_of(error)
     steps = current._worker_link.steps_if_used
-    if (steps and steps.failures.is_final) or not is_retryable(error, current._retry_on):
+    if (steps and steps.is_final) or not is_retryable(error, current._retry_on):
         outcome["failure"].retryable = False
     if not current.saw_cancellation and current._timeout is None:
         log_failure(run.assigned, outcome["failure"], error)

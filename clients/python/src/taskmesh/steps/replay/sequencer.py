@@ -15,14 +15,15 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
+from typing import Protocol
 
+from ...errors import sources_of
 from ...gen.steps_pb2 import STEP_KIND_SLEEP, STEP_STATUS_WAITING
 from ..idleness import is_blocked
 from ..run import Run, current_branch
 from ..step_log import END_OF_REPLAY, RESERVED_PREFIX, StepLog, Stored
 from .branches import Branch, Call, Timer, digest
 from .call_record import CallRecord
-from .step_failures import StepFailures, sources_of
 from .timeouts import Timeouts
 from .turns import POLL_SECONDS, UNRECORDED_RANK, Turn, Turns
 
@@ -30,11 +31,19 @@ from .turns import POLL_SECONDS, UNRECORDED_RANK, Turn, Turns
 MAX_SLEEPS_BETWEEN_CALLS = 1_000
 
 
+class BranchObserver(Protocol):
+    """Follows the handler's calls from one asyncio task to another."""
+
+    def on_begin(self, call: Call) -> None: ...
+    def pass_on(self, source: object, target: object) -> None: ...
+    def on_task_finished(self, branch: Branch) -> None: ...
+
+
 class Replay:
     """Safe to use from any thread."""
 
-    def __init__(self, run: Run, log: StepLog, failures: StepFailures) -> None:
-        self._run, self._log, self._failures = run, log, failures
+    def __init__(self, run: Run, log: StepLog, observer: BranchObserver | None) -> None:
+        self._run, self._log, self._observer = run, log, observer
         self.record, self.turns, self._timeouts = CallRecord(log), Turns(run), Timeouts()
         #: How often this run has made each call. A step is called again after it has failed.
         self.counts: Counter[str] = Counter()
@@ -72,7 +81,8 @@ class Replay:
         self.counts[label] += 1
         self.idle_wakes = self._sleeps = 0
         self._unrepeated.pop(f"+{call.key}", None)
-        self._failures.calls[call.key] = None
+        if self._observer:
+            self._observer.on_begin(call)
         return call
 
     @contextmanager
@@ -181,12 +191,14 @@ class Replay:
         return found
 
     def task_started(self, branch: Branch) -> None:
-        self._failures.pass_on(current_branch(), branch.task)
+        if self._observer:
+            self._observer.pass_on(current_branch(), branch.task)
 
     def task_finished(self, winner: Branch, has_failed: bool) -> None:
         with self._run.lock:
             self.follows_error = has_failed
-            self._failures.on_task_finished(winner)
+            if self._observer:
+                self._observer.on_task_finished(winner)
             for loser in winner.rivals():
                 name, calls = winner.name_beside(loser), loser.latest_calls()
                 loser.defeats += [] if calls else [name]

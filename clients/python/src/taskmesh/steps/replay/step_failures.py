@@ -8,17 +8,23 @@ next attempt runs those steps again.
 
 from __future__ import annotations
 
-import hashlib
 import json
 import sys
 from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any
 
-from ...errors import NonRetryableError
+from ...errors import NonRetryableError, sources_of
 from ..idleness import awaited_from
 from ..run import Run, current_branch
-from ..step_log import END_OF_REPLAY, FAILED_PREFIX, RESERVED_PREFIX, RETHROWN_PREFIX, StepLog
+from ..step_log import (
+    END_OF_REPLAY,
+    FAILED_PREFIX,
+    RESERVED_PREFIX,
+    RETHROWN_PREFIX,
+    StepLog,
+    try_id,
+)
 from ..step_values import error_json, is_distinguishable_copy, stored_error
 from .branches import Branch, Call, digest
 
@@ -30,8 +36,6 @@ MAX_NEXT_CALLS = 3
 MAX_LATER_CALLS = 10_000
 #: Further tries of a step are stored only if a replay needs them.
 MAX_DISPLAYED_TRIES = 1_000
-#: A longer step name is hashed to fit into the name of a marker.
-MAX_PLAIN_NAME_LENGTH = 200
 
 
 @dataclass(eq=False)
@@ -128,6 +132,9 @@ class StepFailures:
         if failure.stored.get("later"):
             self._amend(failure, later=[])
 
+    def on_begin(self, call: Call) -> None:
+        self.calls[call.key] = None
+
     def pass_on(self, source: object, target: object) -> None:
         if failures := self._pending.get(source):
             self._pending[target] = list(dict.fromkeys(self._pending.get(target, []) + failures))
@@ -216,22 +223,4 @@ class StepFailures:
         self._log.append_json(AMENDED_PREFIX, {"id": failure.id, **fields})
 
     def _next_id(self, step: str) -> str:
-        is_long = len(step) > MAX_PLAIN_NAME_LENGTH
-        name = hashlib.sha256(step.encode()).hexdigest() if is_long else step
-        return f"{self._counts[step] + 1}:{name}"
-
-
-def sources_of(error: BaseException, follows_context: bool = False) -> list[BaseException]:
-    """The error and all that it wraps.
-
-    `__context__` counts only on request: a failed compensation must not void the error it handles.
-    """
-    seen: dict[int, BaseException] = {}
-    stack = [error]
-    while stack:
-        if id(one := stack.pop()) not in seen:
-            seen[id(one)] = one
-            stack += [] if one.__cause__ is None else [one.__cause__]
-            stack += [one.__context__] if follows_context and one.__context__ is not None else []
-            stack += one.exceptions if isinstance(one, BaseExceptionGroup) else ()
-    return list(seen.values())
+        return try_id(step, self._counts[step] + 1)

@@ -10,9 +10,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from types import FrameType, TracebackType
 
+from ...errors import sources_of
 from ..idleness import frames_of
 from .branches import Call, Timer
-from .step_failures import sources_of
 
 #: Earlier timeouts count as handled.
 MAX_TIMEOUTS = 1_000

@@ -1,0 +1,93 @@
+"""Connects a task's context to the mesh, under the rules with which the task started."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from ..errors import TaskmeshError
+from ..gen.task_family_pb2 import TASK_RELATION_CHILDREN, ListTaskResultsRequest
+from .family import Family, ResultTypes
+from .plain.plain_family import PlainFamily
+from .plain.plain_steps import PlainSteps
+from .run import Run
+from .step_log import StepLog
+from .step_options import Step
+from .workflow.policy import Policy
+from .workflow.workflow_family import WorkflowFamily
+from .workflow.workflow_steps import WORKFLOW_MARKER, WorkflowSteps
+
+
+class Link:
+    """Its parts are created on first use.
+
+    :param step_defaults: None unless the handler is declared as a workflow
+    """
+
+    def __init__(
+        self,
+        run: Run,
+        result_types: ResultTypes,
+        step_defaults: Step | None = None,
+        retry_on: tuple[type[BaseException], ...] | None = None,
+    ) -> None:
+        self.run = run
+        self._result_types, self._defaults, self._retry_on = result_types, step_defaults, retry_on
+        self._is_workflow = step_defaults is not None
+        self._knows_rules = not run.assigned.resumed
+        self._log: StepLog | None = None
+        self.steps_if_used: PlainSteps | WorkflowSteps | None = None
+        self._family: Family[Any] | None = None
+
+    def load(self) -> None:
+        """Reads the rules of a resumed task. Call it before any application code."""
+        if not self._knows_rules:
+            self.run.run(self._read_rules())
+
+    async def aload(self) -> None:
+        if not self._knows_rules:
+            await self.run.arun(self._read_rules())
+
+    @property
+    def steps(self) -> PlainSteps | WorkflowSteps:
+        run = self.run
+        with run.lock:
+            if self.steps_if_used is None:
+                log = self._log or StepLog(run)
+                if self._is_workflow:
+                    policy = Policy(run.assigned, self._defaults, self._retry_on)
+                    self.steps_if_used = WorkflowSteps(run, log, policy)
+                else:
+                    self.steps_if_used = PlainSteps(run, log)
+            return self.steps_if_used
+
+    @property
+    def family(self) -> Family[Any]:
+        with self.run.lock:
+            if self._family is None:
+                if isinstance(steps := self.steps, WorkflowSteps):
+                    self._family = WorkflowFamily(self.run, steps, self._result_types)
+                else:
+                    self._family = PlainFamily(self.run, steps, self._result_types)
+            return self._family
+
+    async def _read_rules(self) -> None:
+        log = self._log = StepLog(self.run)
+        try:
+            await log.load()
+        except TaskmeshError:
+            # A plain handler may have no steps. Otherwise its first one reports the error.
+            if self._is_workflow:
+                raise
+        self._is_workflow = log.has(WORKFLOW_MARKER) or (
+            self._is_workflow and not log.records() and not await self._has_children()
+        )
+        self._knows_rules = True
+
+    async def _has_children(self) -> bool:
+        run, task = self.run, self.run.assigned
+        request = ListTaskResultsRequest(
+            id=task.task_id, min_index=task.fence, relation=TASK_RELATION_CHILDREN, limit=1
+        )
+        read = partial(run.connection.read, lambda node: node.tasks.ListTaskResults, request)
+        return bool((await run.retrying(read)).children.total)

@@ -1,0 +1,1 @@
+"""The rules of handlers that are not declared as workflows."""

@@ -1,0 +1,65 @@
+"""Assigns event waits to the slots `name`, `name#2` and so on, which the mesh fills in order."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, field
+from typing import Any
+
+from ...gen.steps_pb2 import STEP_KIND_EVENT
+from ..idleness import race_of
+from ..replay.branches import Branch
+from ..run import Run
+from .names import next_name
+
+
+@dataclass(eq=False)
+class Claim:
+    """One wait's hold on a slot."""
+
+    slot: str
+    #: How many waits have abandoned the slot before.
+    predecessors: int
+    branch: Branch
+    task: asyncio.Task[Any] | None
+    #: The enclosing asyncio tasks that were in a race when the wait began.
+    contenders: list[Branch]
+    is_released: bool = False
+    _cancellations: int = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._cancellations = self.task.cancelling() if self.task else 0
+
+    @property
+    def is_abandoned(self) -> bool:
+        """A cancellation counts before it arrives, because the next wait may start first."""
+        if self.is_released or (self.task and self.task.cancelling() > self._cancellations):
+            return True
+        *_, outermost = self.branch.lineage(while_awaited=True)
+        return outermost in self.contenders
+
+
+class EventSlots:
+    def __init__(self, run: Run) -> None:
+        self._run = run
+        #: By event name, in the order of their slots.
+        self._unconsumed: dict[str, list[Claim]] = {}
+
+    def claim(self, name: str) -> Claim:
+        """Takes the first slot whose wait was cancelled or has lost a race, or else a new one."""
+        branch = self._run.branches.current()
+        task = asyncio.current_task() if asyncio._get_running_loop() else None
+        waiter = branch, task, [one for one in branch.lineage() if race_of(one.task)]
+        with self._run.lock:
+            claims = self._unconsumed.setdefault(name, [])
+            for index, earlier in enumerate(claims):
+                if earlier.is_abandoned:
+                    claims[index] = Claim(earlier.slot, earlier.predecessors + 1, *waiter)
+                    return claims[index]
+            claims.append(Claim(next_name(self._run.scope, STEP_KIND_EVENT, name), 0, *waiter))
+            return claims[-1]
+
+    def consume(self, name: str, claim: Claim) -> None:
+        """The wait has received the slot's event or timeout."""
+        with self._run.lock:
+            self._unconsumed[name] = [one for one in self._unconsumed[name] if one is not claim]

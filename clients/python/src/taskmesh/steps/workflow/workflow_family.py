@@ -1,0 +1,196 @@
+"""The children of a workflow, identified by key, or else by step, type, data and occurrence."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from ...gen.task_family_pb2 import RelatedResult
+from ...gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
+from ...listing import Listing, Page
+from ...transport.connection import Connection
+from ...values import json_of
+from ..family import Children, Family, ResultTypes, TaskResult, child_id
+from ..replay.branches import Call
+from ..run import Run, Scope, step_scope
+from ..step_log import FAILED_PREFIX, RESERVED_PREFIX
+from ..suspender import OpenWait
+from .child_record import CHILD_PREFIX, Child, ChildRecord, Origin
+from .child_waits import ChildWait, Tally
+from .workflow_steps import WORKFLOW_MARKER, WorkflowSteps
+
+#: Threads and the inside of a step have no recorded order, so each gets this long to claim a child.
+CLAIM_SECONDS = 0.5
+
+
+@dataclass(frozen=True)
+class Site:
+    identity: str
+    key: str | None
+    scope: Scope
+    #: None inside a step.
+    call: Call | None
+    #: Set if the mesh had already accepted the child.
+    confirmed: Child | None
+
+
+class WorkflowFamily(Family[Site]):
+    def __init__(self, run: Run, steps: WorkflowSteps, result_types: ResultTypes) -> None:
+        super().__init__(run, result_types)
+        self._steps, self._log, self._record = steps, steps.log, ChildRecord(steps.log)
+        self._waits = 0
+        #: By scope and type: the recorded children without a key that it has yet to submit.
+        self._unclaimed: dict[tuple[Scope, str], set[str]] = {}
+        #: A first child commits the task to its rules, or to the outcome of the preceding wait.
+        self._must_commit = not self._log.has(WORKFLOW_MARKER)
+        commits = (one.position for one in self._log.records() if _is_commit(one.step.name))
+        self._last_commit = max(commits, default=-1)
+
+    def adopt(self, task: SubmitTaskRequest, key: str | None) -> Site:
+        scope = step_scope.get() or self._run.scope
+        if key is not None:
+            key = f"key {key}"
+        elif task.idempotency_key:
+            key = f"idempotency {task.idempotency_key}"
+        with self._run.lock:
+            self._make_child(task, key or _next_occurrence(scope, task))
+            call = None if scope.step else self._steps.submission(task.type, task.id)
+            self._steps.tries.on_call()
+            if key is None:
+                if (group := (scope, task.type)) not in self._unclaimed:
+                    self._unclaimed[group] = self._record.keyless[task.type, scope.step].copy()
+                self._unclaimed[group].discard(task.id)
+            child = self._record.children.get(task.id)
+        return Site(task.id, key, scope, call, child if child and child.is_confirmed else None)
+
+    def recorded(self, site: Site) -> SubmitTaskResponse | None:
+        if site.confirmed is None:
+            return None
+        return SubmitTaskResponse(task={"id": site.confirmed.id}, index=self._index)
+
+    async def admit(self, sites: Sequence[Site]) -> None:
+        if (call := sites[0].call) and _rank_of(sites) is None:
+            await self._steps.replay.admit(call)
+
+    async def deliver(self, sites: Sequence[Site]) -> None:
+        if call := sites[0].call:
+            await self._steps.replay.deliver(call, _rank_of(sites))
+
+    def wait(self, descendants: bool) -> Children:
+        steps = self._steps
+        wait, tally, rank = self._next_wait(descendants)
+        with steps.call(wait.label) as call:
+            if tally is None:
+                steps.replay.start(call)
+                steps.prepare()
+                tally = self._run.run(wait.check()) or steps.suspender.park_blocking(_open(wait))
+            steps.replay.deliver_blocking(call, rank, None)
+            return self._children_of(wait, tally)
+
+    async def await_(self, descendants: bool) -> Children:
+        steps = self._steps
+        await steps.aload()
+        wait, tally, rank = self._next_wait(descendants)
+        with steps.call(wait.label) as call:
+            if tally is None:
+                await steps.replay.admit(call)
+                await steps.aprepare()
+                tally = await self._run.arun(wait.check()) or await steps.suspender.park(
+                    _open(wait)
+                )
+            await steps.replay.deliver(call, rank)
+            return self._children_of(wait, tally)
+
+    def _next_wait(self, descendants: bool) -> tuple[ChildWait, Tally | None, int | None]:
+        """Returns the wait and, if its stored outcome stands, that outcome and its position."""
+        self._run.require_outside_step("wait for children")
+        with self._run.lock:
+            self._waits += 1
+            wait = ChildWait(
+                self._run, self._log, self._record, self._list, self._waits, descendants
+            )
+            tally = wait.settled(self._last_commit)
+        return wait, tally, wait.stored.position if tally and wait.stored else None
+
+    def _children_of(self, wait: ChildWait, tally: Tally) -> Children:
+        async def page(cursor: str) -> Page[TaskResult]:
+            tasks, cursor = await wait.page(tally, cursor)
+            return map(self._result_of, tasks), cursor
+
+        self._must_commit |= tally.counts.completed < tally.counts.total
+        return Children(tally.counts, Listing(self._run, page, limit=tally.counts.total))
+
+    # The remaining methods run in the background loop.
+
+    async def submit(
+        self, connection: Connection, task: SubmitTaskRequest, site: Site
+    ) -> SubmitTaskResponse:
+        if (response := self.recorded(site)) is not None:
+            return response
+        origin = Origin(task.type, site.scope.step, site.key is not None, self._waits)
+        if child := self._record.children.get(site.identity):
+            task.id = child.id
+        elif site.key is None or self._must_commit or self._record.may_have_detached:
+            await self._record_first(task, site, origin)
+        if self._log.needs_flush:
+            await self._run.connection.background.arun(self._log.require_markers())
+        response = await self._send(connection, task)
+        with self._run.lock:
+            self._record.add(site.identity, Child(origin, response.task.id or task.id, True))
+        return response
+
+    async def _record_first(self, task: SubmitTaskRequest, site: Site, origin: Origin) -> None:
+        if site.key is None:
+            await self._require_all_claimed(site.scope, task.type)
+        elif self._record.may_have_detached:
+            earlier = await self._run.connection.background.arun(self._get(task.id))
+            content = _data_digest(task.data)
+            if not isinstance(earlier, RelatedResult) and _data_digest(earlier.data) != content:
+                task.id = child_id(task.parent, task.type, f"changed {content} {site.key}")
+        with self._run.lock:
+            self._record.add(site.identity, Child(origin, task.id, False))
+        await asyncio.sleep(0)  # The rest of a batch joins the same marker.
+        with self._run.lock:
+            self._record.store()
+            self._must_commit = False
+
+    async def _require_all_claimed(self, scope: Scope, type: str) -> None:
+        unclaimed = self._unclaimed[scope, type]
+        while count := len(unclaimed):
+            await asyncio.sleep(CLAIM_SECONDS)
+            if len(unclaimed) == count:
+                self._steps.is_final = True
+                self._run.diverge(
+                    f"the workflow submitted a new child {type!r}, but not one that it had "
+                    "submitted earlier with other data. Give each child a key, as in "
+                    "with_options(key=...), or compute its data in a step"
+                )
+
+
+def _next_occurrence(scope: Scope, task: SubmitTaskRequest) -> str:
+    content = json_of([scope.step, task.type, _data_digest(task.data)])
+    count = scope.occurrences[content] = scope.occurrences.get(content, 0) + 1
+    return f"data {content} #{count}"
+
+
+def _data_digest(data: str) -> str:
+    canonical = json.dumps(json.loads(data or "null"), sort_keys=True)
+    return hashlib.sha256(canonical.encode()).hexdigest()[:32]
+
+
+def _rank_of(sites: Sequence[Site]) -> float | None:
+    """None if any of the children needs a request."""
+    positions = [site.confirmed.position for site in sites if site.confirmed]
+    return max(positions) if len(positions) == len(sites) else None
+
+
+def _is_commit(name: str) -> bool:
+    """Whether the record shows an effect of the handler."""
+    return name.startswith((FAILED_PREFIX, CHILD_PREFIX)) or not name.startswith(RESERVED_PREFIX)
+
+
+def _open(wait: ChildWait) -> OpenWait:
+    return OpenWait(wait.suspension, lambda *_: wait.check())
