@@ -75,7 +75,9 @@ export async function interpret(program, ctx, native, work) {
       case "guarded":
         return (async () => {
           try {
-            await step();
+            await (ms % 3 === 0
+              ? ctx.step(id, () => work(id, ms, failures), { maxAttempts: 1 })
+              : step());
             await act(`${id}=succeeded`);
           } catch {
             await act(`${id}=caught`, ms % 2 === 0 ? 0 : ms);

@@ -15,6 +15,7 @@ const LEAVES = [
   "timer race",
   "sleep race",
   "step race",
+  "I/O race",
   "sleep",
 ] as const;
 const GROUPS = ["sequence", "all", "guard", "loop", "map"] as const;
@@ -179,6 +180,15 @@ class Run {
         return race(() => this.sleep(`${name} limit`, rivalMs));
       case "step race":
         return race(() => this.step(`${name} rival`, rivalMs));
+      case "I/O race": {
+        const branch = this.step(name, ms)
+          .then(query)
+          .then(() => "step");
+        // If the sleep ends during the query, and a parallel race delays its replay, the query can win instead.
+        const limitMs = Math.abs(rivalMs - ms) < 150 ? rivalMs + 400 : rivalMs;
+        const limit = this.sleep(`${name} limit`, limitMs).then(() => "rival");
+        return this.act(id, await Promise.race([branch, limit]));
+      }
       case "sequence":
         return this.sequence(body, item);
       case "all":
@@ -218,6 +228,8 @@ export async function checkOrdinaryProgram(seed: number): Promise<string[]> {
     await run.sleep("second", 3_000);
     run.checkPace();
   });
+  task.isWorkflow = seed % 5 < 2;
+  task.backoffMs = 10;
   task.hasBusyWorkers = seed % 2 === 0;
   if (random.chance(0.5)) task.injectAt(random.below(4_000), "crash");
 

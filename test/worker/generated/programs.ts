@@ -90,6 +90,7 @@ export async function checkStopped(seed: number, run: typeof interpret): Promise
     if (ending === "makes another call") await ctx.step("late", () => work("late", 1));
     return "partial";
   });
+  task.isWorkflow = seed % 5 < 2;
   if (seed % 3 === 0) task.middleware = [(_task, _ctx, next) => next()];
   for (const { kind, id, ms } of flatten(program)) {
     if (kind.endsWith("event") && ms < Infinity) task.sendEventAt(random.below(5_000), id);
@@ -149,6 +150,7 @@ export async function checkProgram(seed: number, run: typeof interpret): Promise
       if (count <= failures) throw new Error(`${name} failed`);
     }),
   );
+  task.isWorkflow = seed % 5 < 2;
   if (seed % 3 === 0) task.middleware = [(_task, _ctx, next) => next()];
   for (const { kind, id, ms } of flatten(program)) {
     if (kind.endsWith("event") && ms < Infinity) task.sendEventAt(random.below(5_000), id);

@@ -1,7 +1,11 @@
 // Simulates one task in a mesh, under the virtual clock. Its worker can crash, stall and shut down, and the
 // task can time out or be cancelled.
 import { StepKind, StepStatus, type Suspension } from "../../../src/gen/mesh/v1/steps.js";
-import type { HandlerContext, WorkerMiddleware } from "../../../src/worker/attempts/handler.js";
+import type {
+  HandlerContext,
+  TaskHandler,
+  WorkerMiddleware,
+} from "../../../src/worker/attempts/handler.js";
 import {
   type MeshResponse,
   type MeshRequest,
@@ -11,6 +15,7 @@ import type { AttemptResult } from "../../../src/worker/attempts/outcome.js";
 import { runHandler } from "../../../src/worker/attempts/run-handler.js";
 import type { NewStep, StoredStep } from "../../../src/worker/attempts/steps/step-log.js";
 import { StopOrder } from "../../../src/worker/attempts/stop-order.js";
+import { workflow } from "../../../src/worker/attempts/workflow/declaration.js";
 import { assignmentOf } from "../support.js";
 import {
   monotonicMs as now,
@@ -68,6 +73,9 @@ export class SimulatedTask {
   /** The aborted runs, and what each has reported since. */
   readonly stopped = new Map<StopOrder, AttemptResult | undefined>();
   handler: SimulatedHandler;
+  isWorkflow = false;
+  backoffMs = 600;
+  eventValue = (_name: string) => "true";
   middleware: readonly WorkerMiddleware[] = [];
   /** Whether every run goes to another worker, because the previous one has no free slot. */
   hasBusyWorkers = false;
@@ -97,6 +105,13 @@ export class SimulatedTask {
     this.#assign();
     await runUntil(() => this.outcome !== undefined, this.maxMs);
     return this.outcome;
+  }
+
+  /** An operator's retry of the dead task. */
+  retry(): Promise<AttemptResult | undefined> {
+    this.outcome = undefined;
+    this.#attempt = 1;
+    return this.finish();
   }
 
   /** The names of the steps that the last replay passed without asking for them. */
@@ -171,17 +186,21 @@ export class SimulatedTask {
       await process.io(HOP_MS);
       return response;
     };
+    const handler: TaskHandler = (_, ctx) => {
+      this.calls += 1;
+      return this.handler(ctx, process);
+    };
     void runHandler({
-      handler: (_, ctx) => {
-        this.calls += 1;
-        return this.handler(ctx, process);
-      },
+      handler: this.isWorkflow
+        ? workflow(handler, { backoff: { delayMs: this.backoffMs } })
+        : handler,
       middleware: this.middleware,
       stopOrder: order,
       assignment: assignmentOf("job", {
         taskId,
         fence,
         attempt: this.#attempt,
+        maxAttempts: MAX_ATTEMPTS,
         resumed: fence > 1,
       }),
       listener: { progress: () => undefined, line: () => undefined, sendRequest },
@@ -300,7 +319,8 @@ export class SimulatedTask {
       return { ...step, value, startedAtMs: atMs - (durationMs ?? 0), finishedAtMs: atMs };
     const wakeAtMs = atMs + (durationMs ?? Infinity);
     const arrivedAtMs = kind === StepKind.EVENT ? (this.#events.get(name) ?? Infinity) : Infinity;
-    if (arrivedAtMs < wakeAtMs) return { ...step, value: "true", finishedAtMs: arrivedAtMs };
+    if (arrivedAtMs < wakeAtMs)
+      return { ...step, value: this.eventValue(name), finishedAtMs: arrivedAtMs };
     if (this.#startedAtMs < wakeAtMs) return { ...step, wakeAtMs, status: StepStatus.WAITING };
     const status = kind === StepKind.SLEEP ? StepStatus.COMPLETED : StepStatus.TIMED_OUT;
     return { ...step, status, wakeAtMs, finishedAtMs: wakeAtMs };

@@ -110,9 +110,7 @@ export class Races {
       const isListed = listed.size > 0 && listed.has(shortDigest(turn.call.key));
       // The held outcomes keep their order, because they may race each other.
       isBehindHeld ||=
-        isListed ||
-        turn.order > (first?.position ?? Infinity) ||
-        (hasUnrecorded && this.#wouldOvertake(turn));
+        turn.order > (first?.position ?? Infinity) || (hasUnrecorded && this.#wouldOvertake(turn));
       // A new step may belong to the winning branch.
       turn.isHeld =
         isListed || (isBehindHeld && !(isStep(turn.call) && turn.call.stored === undefined));

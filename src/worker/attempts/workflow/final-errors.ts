@@ -26,6 +26,8 @@ export class FinalErrors implements ErrorRules {
   readonly #run: RunState;
   /** The number of failed tries, by step. */
   readonly #counts = new Map<string, number>();
+  /** The steps that had no stored result, by the key of their call. */
+  readonly #steps = new Map<string, string>();
   readonly #received: FinalError[] = [];
   /** The received errors that no call of this run has followed, with the turn in which each arrived. */
   readonly #unhandled = new Map<FinalError, number>();
@@ -43,11 +45,12 @@ export class FinalErrors implements ErrorRules {
   usedAttempts(step: string): number {
     const count = this.#countOf(step);
     let used = 0;
-    while (used < count && !this.#has("final", tryIdOf(step, count - used))) used += 1;
+    while (used < count && !this.#has("ended", tryIdOf(step, count - used))) used += 1;
     return used;
   }
 
   find(call: Call, step: string): FinalError | undefined {
+    this.#steps.set(call.key, step);
     const id = this.lastId(step);
     if (!this.#has("final", id) || (this.#has("ended", id) && !this.#has("handled", id)))
       return undefined;
@@ -112,8 +115,11 @@ export class FinalErrors implements ErrorRules {
     const causes = this.#causesOf(thrown);
     const { retryable, error } = failureOf(thrown);
     if (causes.length === 0 && retryable && !this.#run.options.task.isLastAttempt) return thrown;
-    const ended = [...new Set([...causes, ...this.#unhandled.keys()])];
-    await Promise.allSettled(ended.map(({ id }) => this.#run.log.appendMarker(`ended:${id}`)));
+    const ended = new Set([...causes, ...this.#unhandled.keys()].map(({ id }) => id));
+    // Parallel steps that were still retrying get new attempts too.
+    for (const [key, step] of this.#steps)
+      if (this.#run.calls.open.has(key) && this.#countOf(step) > 0) ended.add(this.lastId(step));
+    await Promise.allSettled(Array.from(ended, (id) => this.#run.log.appendMarker(`ended:${id}`)));
     const repeated = causes.find(({ id }) => this.#has("ended", id));
     if (repeated === undefined) return thrown;
     return new NonRetryableError(

@@ -116,7 +116,7 @@ export class Workflow {
   ): Promise<FinalError | Pick<StoredStep, "value" | "position">> {
     const [run, errors, { name }] = [this.#run, this.#errors, step];
     const backoff = run.log.find(StepKind.SLEEP, this.#backoffName(name));
-    if (backoff?.status === StepStatus.WAITING)
+    if (backoff?.status === StepStatus.WAITING && errors.usedAttempts(name) > 0)
       await this.#backOff(name, (backoff.wakeAtMs ?? 0) - run.log.newestAtMs);
     for (let attempt = errors.usedAttempts(name) + 1; ; attempt += 1) {
       if (run.options.isDraining()) this.#snooze();
