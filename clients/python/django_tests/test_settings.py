@@ -3,6 +3,7 @@
 import subprocess
 import sys
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from conftest import HERE, environment
@@ -12,6 +13,7 @@ from django.db import transaction
 from shop.models import Order
 from shop.tasks import cleanup, count_orders, note_of
 
+from taskmesh import current_task
 from taskmesh.django import app, task
 
 at_import = cleanup.submit().info()
@@ -90,3 +92,14 @@ def test_eager_tasks_share_the_transaction_of_the_test(
         count = count_orders.submit()
         Order.objects.create()
     assert count.result() == 2
+
+
+def test_a_workflow_is_named_like_a_task_and_retries_its_steps(settings: Any) -> None:
+    settings.TASKMESH = {"TEST_MODE": "eager"}
+    charge = Mock(side_effect=[OSError, "paid"])
+
+    @app.workflow(on_commit=False)
+    def checkout() -> Any:
+        return [current_task().step("charge", charge), current_task().attempt]
+
+    assert app.tasks[f"{__name__}.checkout"].submit().result() == ["paid", 1]

@@ -42,8 +42,10 @@ def test_a_blocked_loop_returns_unstarted_tasks_without_timing_them_out(node, tm
 
 @pytest.mark.parametrize("cause", ["shutdown", "timeout", "blocked"])
 def test_a_report_waits_until_the_coroutine_is_cancelled(node, monkeypatch, cause):
-    monkeypatch.setattr("taskmesh.worker.FINAL_REPORTS_TIMEOUT_SECONDS", 60)
-    monkeypatch.setattr("taskmesh.worker.ABORT_WAIT_SECONDS", 0 if cause == "blocked" else 600)
+    monkeypatch.setattr("taskmesh.worker.worker.FINAL_REPORTS_TIMEOUT_SECONDS", 60)
+    monkeypatch.setattr(
+        "taskmesh.worker.worker.ABORT_WAIT_SECONDS", 0 if cause == "blocked" else 600
+    )
     app, unblocked, started = App(), threading.Event(), []
 
     @app.task

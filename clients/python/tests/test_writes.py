@@ -12,7 +12,7 @@ import pytest
 from conftest import eventually
 from scripted_leader import Leader
 
-from taskmesh import App, RefusedError, Submission, UnavailableError
+from taskmesh import App, Handle, RefusedError, Submission, UnavailableError
 from taskmesh.gen.steps_pb2 import StepWrite
 from taskmesh.gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResult
 from taskmesh.transport.batcher import ITEM_CREDIT_BYTES, MAX_CALLS_IN_FLIGHT
@@ -280,6 +280,15 @@ def test_nothing_is_sent_to_a_mesh_below_version_4(leader: Leader, connect: Conn
         connection.run(connection.submit(task()))
 
     assert (raised.value.code, leader.calls) == ("not_upgraded", [])
+
+
+def test_an_event_id_is_not_sent_to_a_mesh_that_ignores_it(
+    leader: Leader, connect: Connect
+) -> None:
+    leader.version = 5
+
+    with pytest.raises(UnavailableError, match="event_id requires mesh version 6"):
+        Handle(connect(), "task").send_event("message", event_id="1")
 
 
 def test_a_call_waits_for_a_mesh_that_is_starting(leader: Leader, connect: Connect) -> None:

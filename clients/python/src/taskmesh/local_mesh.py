@@ -13,8 +13,11 @@ from .client.app import FALLBACK, App, Task
 from .client.handle import FINISHED
 from .errors import RefusedError
 from .gen import task_pb2 as pb
+from .gen.external_worker_service_pb2 import TaskToRun
 from .gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
 from .steps.current_task import CurrentTask, running
+from .steps.workflow.local_steps import LocalSteps
+from .steps.workflow.policy import Policy
 from .task_info import TaskInfo, time_of
 from .transport.channel import Channels
 from .transport.connection import Connection
@@ -198,6 +201,9 @@ class LocalMesh(Connection):
             created_at=time_of(stored.created_at_ms),
         )
         current._data, current._retry_on = stored.data, task.retry_on
+        if task._step_defaults is not None:
+            assigned = TaskToRun(max_attempts=stored.max_attempts)
+            current._local_steps = LocalSteps(Policy(assigned, task._step_defaults, task.retry_on))
         record = stored.history.add(attempt=stored.attempts, started_at_ms=stored.started_at_ms)
         try:
             with running(current), self._app._worker_chain.around(current):

@@ -118,7 +118,8 @@ class Handle(Generic[R]):
         """Runs a dead or cancelled task again. It keeps its steps.
 
         :param dependents: also retry the dependents and descendants that were cancelled with it
-        :param from_step: discard this step and all later ones; children and events are kept
+        :param from_step: discard this step and all later ones; events are kept, and so are
+            children, except that a workflow detaches those that it does not submit again
         :raises RefusedError: "not_retryable"
         """
         if from_step is not None:

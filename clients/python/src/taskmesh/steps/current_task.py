@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import logging
 import os
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -31,6 +32,7 @@ from .step_function import awaited
 from .step_options import Step, step_of, wait_ms
 from .step_values import step_json, step_result
 from .suspender import OpenWait
+from .workflow.local_steps import LocalSteps
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -77,6 +79,8 @@ class CurrentTask:
 
     def __post_init__(self) -> None:
         self._link: Link | None = None
+        #: Set for a workflow that runs without a mesh.
+        self._local_steps: LocalSteps | None = None
         #: The latest progress, until the worker takes it.
         self._unsent_progress: deque[Progress] = deque(maxlen=1)
         self._has_warned_of_progress = False
@@ -99,7 +103,7 @@ class CurrentTask:
 
     def will_retry(self, error: BaseException) -> bool:
         """Whether another attempt follows if the handler raises this error."""
-        steps = self._link and self._link.steps_if_used
+        steps = self._link.steps_if_used if self._link else self._local_steps
         if steps and steps.ends_task(error):
             return False
         return not self.is_last_attempt and is_retryable(error, self._retry_on)
@@ -138,9 +142,11 @@ class CurrentTask:
         """
         call = partial(function, *args, **kwargs)
         if self._link is None:
-            return cast(T, _copy_as_step_result(step_of(name).name, call, call()))
+            for attempt in itertools.count(1):
+                with self._local_try(name, attempt):
+                    return cast(T, _copy_as_step_result(step_of(name).name, call, call()))
         with running(self):
-            return cast(T, self._link.steps.step(step_of(name), call))
+            return cast(T, self._worker_link.steps.step(step_of(name), call))
 
     @overload
     async def astep(
@@ -158,9 +164,15 @@ class CurrentTask:
     async def astep(self, name: str | Step, function: Any, /, *args: Any, **kwargs: Any) -> Any:
         call = partial(function, *args, **kwargs)
         if self._link is None:
-            return _copy_as_step_result(step_of(name).name, call, await awaited(call()))
+            for attempt in itertools.count(1):
+                with self._local_try(name, attempt):
+                    return _copy_as_step_result(step_of(name).name, call, await awaited(call()))
         with running(self):
-            return await self._link.steps.astep(step_of(name), call)
+            return await self._worker_link.steps.astep(step_of(name), call)
+
+    def _local_try(self, name: str | Step, attempt: int) -> AbstractContextManager[None]:
+        steps = self._local_steps
+        return steps.trying(step_of(name), attempt) if steps else nullcontext()
 
     def sleep(self, name: str, duration: Duration) -> None:
         """Suspends the task. The first call with this name fixes the wake time."""

@@ -14,10 +14,10 @@ import traceback
 from collections.abc import Collection, Iterator
 from inspect import isasyncgen, iscoroutine
 from types import FrameType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    from .replay.branches import Branch, Branches
+from .introspection import callbacks_of, module_of
+from .replay.branches import Branch, Branches
 
 #: The attribute that holds what a coroutine, async generator or generator awaits, by prefix.
 AWAITED_ATTRIBUTES = {"cr": "await", "ag": "await", "gi": "yieldfrom"}
@@ -104,20 +104,14 @@ def is_busy(branch: Branch, waits: Collection[Any]) -> bool:
 def is_blocked(thread: threading.Thread | None) -> bool:
     """Whether the thread waits for other threads, without a timeout or a race."""
     top = sys._current_frames().get((thread and thread.ident) or 0)
-    if top is None or _module(top) != "threading":
+    if top is None or module_of(top) != "threading":
         return False
     return top.f_locals.get("timeout", 0) in (None, -1) and not any(
         frame.f_code is threading.Thread.start.__code__
-        or _module(frame) == "taskmesh.transport.background"
-        or (_module(frame) == "concurrent.futures._base" and _returns_first(frame))
+        or module_of(frame) == "taskmesh.transport.background"
+        or (module_of(frame) == "concurrent.futures._base" and _returns_first(frame))
         for frame, _ in traceback.walk_stack(top)
     )
-
-
-def race_of(task: Any) -> object:
-    """Identifies the `asyncio.wait` or `as_completed` that awaits the task, if any."""
-    callbacks = _callbacks(task)
-    return callbacks.get("_on_completion") or callbacks.get("_handle_completion")
 
 
 def _awaited_by(
@@ -133,7 +127,7 @@ def _awaited_by(
         return [waiter]
     found: Any = ()
     for frame in frames[-2:]:
-        match _module(frame), frame.f_code.co_name:
+        match module_of(frame), frame.f_code.co_name:
             case "asyncio.tasks", "_wait":
                 found = frame.f_locals.get("fs", ())
             case "asyncio.tasks", "wait_for":
@@ -162,50 +156,34 @@ def frames_of(task: Any) -> Iterator[FrameType]:
             call = next((one for one in found if isasyncgen(one) or iscoroutine(one)), None)
 
 
-def _callbacks(future: Any) -> dict[str, Any]:
-    pairs = getattr(future, "_callbacks", None) or ()
-    return {getattr(callback, "__name__", ""): callback for callback, _ in pairs}
-
-
 def _captured(function: Any, name: str) -> Any:
     cells = dict(zip(function.__code__.co_freevars, function.__closure__ or (), strict=True))
     return cells[name].cell_contents if name in cells else None
 
 
 def _is_main(task: Any) -> bool:
-    return "_run_until_complete_cb" in _callbacks(task)
+    return "_run_until_complete_cb" in callbacks_of(task)
 
 
 def _wrapped_by(future: Any) -> list[Any]:
     """The arguments of the `gather` or `shield` that returned this future."""
-    shield = _callbacks(future).get("_outer_done_callback")
+    shield = callbacks_of(future).get("_outer_done_callback")
     inner = shield and _captured(shield, "inner")
     return [inner] if inner else getattr(future, "_children", [])
 
 
 def _completes_into(task: Any, queue: Any) -> bool:
     """Whether the task was passed to the `as_completed` that reads this queue."""
-    callbacks = _callbacks(task)
+    callbacks = callbacks_of(task)
     if method := callbacks.get("_handle_completion"):  # Python 3.13 and later.
         return getattr(method.__self__, "_done", None) is queue
     function = callbacks.get("_on_completion")
     return function is not None and _captured(function, "done") is queue
 
 
-def is_sdk_frame(frame: FrameType) -> bool:
-    """Whether it belongs to this package, apart from the framework integrations."""
-    module = _module(frame)
-    is_integration = module.startswith(("taskmesh.celery.", "taskmesh.django."))
-    return module.startswith("taskmesh.") and not is_integration
-
-
-def _module(frame: FrameType) -> str:
-    return str(frame.f_globals.get("__name__"))
-
-
 def _is_synchronizing(frames: list[FrameType]) -> bool:
     """Whether the application awaits a lock, event or queue. Libraries use them to await I/O."""
-    modules = set(map(_module, frames))
+    modules = set(map(module_of, frames))
     packages = {module.partition(".")[0] for module in modules} - {"asyncio", "taskmesh"}
     return len(packages) <= 1 and not modules.isdisjoint(("asyncio.locks", "asyncio.queues"))
 

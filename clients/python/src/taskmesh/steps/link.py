@@ -13,7 +13,9 @@ from .plain.plain_steps import PlainSteps
 from .run import Run
 from .step_log import StepLog
 from .step_options import Step
+from .workflow.event_slots import TASK_CLASSES
 from .workflow.policy import Policy
+from .workflow.start_order import StartOrder
 from .workflow.workflow_family import WorkflowFamily
 from .workflow.workflow_steps import WORKFLOW_MARKER, WorkflowSteps
 
@@ -33,7 +35,7 @@ class Link:
     ) -> None:
         self.run = run
         self._result_types, self._defaults, self._retry_on = result_types, step_defaults, retry_on
-        self._is_workflow = step_defaults is not None
+        self._select_rules(is_workflow=step_defaults is not None)
         self._knows_rules = not run.assigned.resumed
         self._log: StepLog | None = None
         self.steps_if_used: PlainSteps | WorkflowSteps | None = None
@@ -71,6 +73,11 @@ class Link:
                     self._family = PlainFamily(self.run, steps, self._result_types)
             return self._family
 
+    def _select_rules(self, is_workflow: bool) -> None:
+        self._is_workflow = is_workflow
+        self.run.branches.start_gate = StartOrder() if is_workflow else None
+        self.run.branches.task_classes = TASK_CLASSES if is_workflow else {}
+
     async def _read_rules(self) -> None:
         log = self._log = StepLog(self.run)
         try:
@@ -79,9 +86,8 @@ class Link:
             # A plain handler may have no steps. Otherwise its first one reports the error.
             if self._is_workflow:
                 raise
-        self._is_workflow = log.has(WORKFLOW_MARKER) or (
-            self._is_workflow and not log.records() and not await self._has_children()
-        )
+        is_new_workflow = self._is_workflow and not log.records() and not await self._has_children()
+        self._select_rules(is_new_workflow or log.has(WORKFLOW_MARKER))
         self._knows_rules = True
 
     async def _has_children(self) -> bool:

@@ -23,7 +23,7 @@ from .background import BackgroundLoop, create_loop
 from .channel import Channels
 from .delivery import Delivery, current_delivery
 from .forks import PerProcess
-from .mesh import LATEST_VERSION, Mesh
+from .mesh import OPTIONAL_FIELDS_VERSION, Mesh
 from .node import Method
 from .transfer_clock import TransferClock
 from .writes import Writes
@@ -134,7 +134,7 @@ class Connection:
     async def record_step(self, step: StepWrite) -> None:
         await self._writes.get().record_step(step)
 
-    async def require_version(self, field: str, version: int = LATEST_VERSION) -> None:
+    async def require_version(self, field: str, version: int = OPTIONAL_FIELDS_VERSION) -> None:
         await self.mesh.require_version(field, self.retry_for, version)
 
     async def read(self, method: Method, request: Any) -> Any:

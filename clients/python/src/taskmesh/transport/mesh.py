@@ -36,8 +36,8 @@ T = TypeVar("T")
 
 #: An older mesh would silently ignore options and filters, so no call is sent to it.
 MINIMUM_VERSION = 4
-#: Introduced transactions, atomic batches and the other features that call `require_version`.
-LATEST_VERSION = 5
+#: Introduced transactions, atomic batches and most other features that call `require_version`.
+OPTIONAL_FIELDS_VERSION = 5
 UPGRADE = "upgrade and start every node"
 
 TRY_TIMEOUT_SECONDS = 2.0
@@ -184,7 +184,7 @@ class Mesh:
         return await self.with_log_time_expiry(send)
 
     async def require_version(
-        self, field: str, retry_for: float, version: int = LATEST_VERSION
+        self, field: str, retry_for: float, version: int = OPTIONAL_FIELDS_VERSION
     ) -> None:
         """Nodes of the previous release would silently ignore the field."""
         if self._version < version:

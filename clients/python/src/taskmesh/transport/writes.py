@@ -20,7 +20,7 @@ from ..gen.task_service_pb2 import (
 )
 from .batcher import Batch, Batcher, BatchResponse
 from .delivery import current_delivery
-from .mesh import LATEST_VERSION, Mesh
+from .mesh import OPTIONAL_FIELDS_VERSION, Mesh
 from .outcomes import error_of, outcome_unknown
 
 #: The limits of an atomic batch. The mesh also counts options toward the size.
@@ -79,7 +79,7 @@ class Writes:
         if not response.atomic:
             raise UnavailableError(
                 "outcome_unknown",
-                f"a node older than mesh version {LATEST_VERSION} ignored atomic, "
+                f"a node older than mesh version {OPTIONAL_FIELDS_VERSION} ignored atomic, "
                 "so any of the tasks may have been stored: upgrade it",
             )
         outcomes = outcomes_of(tasks, response.results)

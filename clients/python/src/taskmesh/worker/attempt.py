@@ -29,7 +29,7 @@ from ..gen.task_pb2 import TaskError
 from ..gen.worker_service_pb2 import TaskFailure, TaskReport
 from ..round_trip import FOR_ANY_READER, encode_as
 from ..steps.current_task import CurrentTask, ObservedTask, running, sanitize_text
-from ..steps.idleness import is_sdk_frame
+from ..steps.introspection import is_sdk_frame
 from ..steps.link import Link
 from ..steps.run import DRAIN_SECONDS, Run
 from ..steps.step_runner import Steps

@@ -24,9 +24,9 @@ from ..gen.task_pb2 import (
 from ..gen.transaction_pb2 import AttemptEnd, Change, TaskRef, Transaction
 from ..task_info import Duration
 from ..values import json_of
-from . import FINAL_REPORTS_TIMEOUT_SECONDS, GIL_SWITCH_INTERVAL_SECONDS, Worker
 from .attempt import Attempt, Outcome, failure
 from .runners import MAX_CONCURRENCY, LoopRunner
+from .worker import FINAL_REPORTS_TIMEOUT_SECONDS, GIL_SWITCH_INTERVAL_SECONDS, Worker
 
 T = TypeVar("T")
 

@@ -22,7 +22,14 @@ from ..replay.branches import Call, branch_scope
 from ..replay.step_failures import Failure, StepFailures
 from ..replay.turns import Turn
 from ..run import Run, current_branch, step_scope
-from ..step_log import BACKOFF_PREFIX, RESERVED_PREFIX, StepLog, Stored, Write
+from ..step_log import (
+    BACKOFF_PREFIX,
+    MAX_PLAIN_NAME_LENGTH,
+    RESERVED_PREFIX,
+    StepLog,
+    Stored,
+    Write,
+)
 from ..step_options import Step, retry_delay_ms
 from ..step_runner import SHORT_BACKOFF_MS, Steps
 from ..step_values import step_result
@@ -35,6 +42,8 @@ REPEAT_DELAY_SECONDS = 0.001
 THREAD_ERROR_HOLD_SECONDS = 1.0
 #: Holds the earlier and the new name of a step whose children were matched.
 RENAMED_PREFIX = f"{RESERVED_PREFIX}renamed:"
+#: The mesh shows this marker on the task.
+RERUN_NOTICE_PREFIX = f"{RESERVED_PREFIX}notice:step-rerun:"
 REPEATED_WAIT_REMEDY = (
     "to wait repeatedly, start await_for_event once, without a timeout, with asyncio.create_task, "
     "and race that task against asleep with asyncio.wait"
@@ -112,6 +121,7 @@ class PlainSteps(Steps[Failure]):
                     break
                 outcome = self._replay(name)
             if outcome is None:
+                self._notice_rerun(name)
                 if call:
                     self.replay.start(call)
                 outcome = self._try(step, function, annotation, call)
@@ -131,6 +141,7 @@ class PlainSteps(Steps[Failure]):
                     break
                 outcome = self._replay(name)
             if outcome is None:
+                self._notice_rerun(name)
                 if call:
                     await self.replay.admit(call)
                 has_options = step.timeout is not None or step.max_attempts is not None
@@ -156,6 +167,13 @@ class PlainSteps(Steps[Failure]):
                 self.replay.void([call], None)
                 self.failures.void([failure])
             return is_independent
+
+    def _notice_rerun(self, name: str) -> None:
+        marker = RERUN_NOTICE_PREFIX + name[:MAX_PLAIN_NAME_LENGTH]
+        with self._run.lock:
+            if self.failures.has_voided_reaction(name) and not self.log.has(marker):
+                # It joins the step's own write, and a rejection does not fail the attempt.
+                self.log.append(marker)
 
     def _sticky_error(self, name: str) -> Failure | None:
         """Returns the stored error that takes the place of another call of the step."""

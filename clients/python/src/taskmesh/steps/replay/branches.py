@@ -14,15 +14,13 @@ import sys
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from contextvars import Context, ContextVar, copy_context
+from functools import partial
 from itertools import islice
 from types import FrameType
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 from uuid import UUID
 
-from ..idleness import is_sdk_frame, race_of
-
-if TYPE_CHECKING:
-    from .sequencer import Replay
+from ..introspection import is_sdk_frame, race_of
 
 MAX_NAME_PARTS = 20
 #: A larger race keeps its order only among the outcomes that the handler has asked for.
@@ -163,6 +161,16 @@ class Timer(asyncio.TimerHandle):
             self.native.cancel()
 
 
+class Sequencer(Protocol):
+    """Records the events of tasks and timers, and decides when a due timer fires."""
+
+    def task_started(self, branch: Branch) -> None: ...
+    def task_finished(self, winner: Branch, has_failed: bool) -> None: ...
+    def timer_set(self, timer: Timer) -> None: ...
+    def timer_due(self, timer: Timer) -> None: ...
+    def timer_cancelled(self, timer: Timer) -> None: ...
+
+
 class Branches:
     """The unfinished tasks and timers of one run."""
 
@@ -170,7 +178,11 @@ class Branches:
         self.root = Branch(self)
         self.tasks: dict[asyncio.Task[Any], Branch] = {}
         self.timers: dict[str, Timer] = {}
-        self.replay: Replay | None = None
+        self.replay: Sequencer | None = None
+        #: Given the frame of `as_completed` and a coroutine, returns what its task awaits first.
+        self.start_gate: Callable[[FrameType, Any], asyncio.Future[None]] | None = None
+        #: The classes of the tasks of some coroutines, by qualified name.
+        self.task_classes: dict[str, type[asyncio.Task[Any]]] = {}
         #: Timers that the handler's own loop had before it was observed.
         self.foreign_timers: list[asyncio.TimerHandle] = []
         self.is_closed = False
@@ -250,13 +262,16 @@ def observe(loop: Any) -> bool:
         parent = _observed_branch(options.get("context"))
         if parent is None or not asyncio.iscoroutine(coro):
             return create_task(coro, **options)
-        is_unordered = _is_in_as_completed()
+        caller, start_gate = _as_completed_frame(), parent.branches.start_gate
+        is_unordered = caller is not None
+        gate = start_gate(caller, coro) if caller and start_gate else None
         branch = Branch(parent.branches, parent, f"task {_name_of(coro, is_unordered)}")
         parent.started += not is_unordered
         parent.children[branch] = None
-        wrapper: Any = _run_branch(branch, coro)
+        wrapper: Any = _run_branch(branch, coro, gate)
         wrapper.__qualname__ = getattr(coro, "__qualname__", "")
-        task = branch.task = create_task(wrapper, **options)
+        kind = parent.branches.task_classes.get(wrapper.__qualname__)
+        task = branch.task = (partial(kind, loop=loop) if kind else create_task)(wrapper, **options)
         # A task that is cancelled before it starts never awaits its coroutine.
         parent.branches.add(task, branch, coro.close)
         if replay := parent.branches.replay:
@@ -277,14 +292,24 @@ def _observed_branch(context: Context | None) -> Branch | None:
     return None if branch is None or branch.branches.is_closed else branch
 
 
-async def _run_branch(branch: Branch, coro: Coroutine[Any, Any, Any]) -> Any:
+async def _run_branch(
+    branch: Branch, coro: Coroutine[Any, Any, Any], gate: asyncio.Future[None] | None
+) -> Any:
     _branch.set(branch)
+    if gate is not None:
+        await gate
     try:
         return await coro
     finally:
         error, replay = sys.exception(), branch.branches.replay
         if replay and isinstance(error, Exception | None):
             replay.task_finished(branch, error is not None)
+
+
+def arguments_of(coroutine: Any) -> str:
+    """Describes a coroutine that has not started, with all its simple arguments."""
+    frame = _frame_of(coroutine)
+    return _name_of([coroutine, *(frame.f_locals.values() if frame else ())], True, depth=5)
 
 
 def _name_of(value: Any, has_arguments: bool, depth: int = 4) -> str:
@@ -314,14 +339,14 @@ def _frame_of(coroutine: Any) -> FrameType | None:
     return frame if isinstance(frame, FrameType) else None
 
 
-def _is_in_as_completed() -> bool:
+def _as_completed_frame() -> FrameType | None:
     """`as_completed` starts its coroutines in the order of a set."""
     frame: FrameType | None = sys._getframe(2)
     while frame is not None and frame.f_globals.get("__name__") == "asyncio.tasks":
-        if frame.f_code.co_qualname.startswith(("as_completed", "_AsCompleted")):
-            return True
+        if frame.f_code.co_qualname == "as_completed":
+            return frame
         frame = frame.f_back
-    return False
+    return None
 
 
 def _caller() -> FrameType:

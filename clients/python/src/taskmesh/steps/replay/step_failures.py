@@ -117,6 +117,19 @@ class StepFailures:
         has_continued = failure.call.is_alone and self._log.unreached_after(since)
         return failure if has_continued or set(failure.earlier_calls) - self._labels else None
 
+    def has_voided_reaction(self, step: str) -> bool:
+        """Whether the step's latest error is void, although steps had committed in reaction to it."""
+        id = try_id(step, self._counts[step])
+        failed = self._log.find(FAILED_PREFIX + id)
+        if failed is None or not self._log.has(RETHROWN_PREFIX + id):
+            return False
+        stored = json.loads(failed.step.value) | (self._amendments or {}).get(id, {})
+        reactions = stored.get("next", "").split()
+        return bool(reactions) and any(
+            self._log.position_of(name) > failed.position and digest(f"step {name!r}") in reactions
+            for name in self._log.step_names()
+        )
+
     def has_next(self, step: str) -> bool:
         """Whether an earlier run stored an error for the next call of the step."""
         return self._log.has(FAILED_PREFIX + self._next_id(step))

@@ -3,14 +3,44 @@
 from __future__ import annotations
 
 import asyncio
+import sys
+from collections.abc import Generator
 from dataclasses import dataclass, field
 from typing import Any
 
 from ...gen.steps_pb2 import STEP_KIND_EVENT
-from ..idleness import race_of
+from ..introspection import is_sdk_frame, race_of
 from ..replay.branches import Branch
 from ..run import Run
 from .names import next_name
+
+
+class EventTask(asyncio.Task[Any]):
+    """An asyncio task that only waits for an event.
+
+    After it has lost a race, the handler may keep it or drop it. Only a later use shows which.
+    """
+
+    is_used = False
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        self._on_use()
+        return super().__await__()
+
+    def done(self) -> bool:
+        self._on_use()
+        return super().done()
+
+    def result(self) -> Any:
+        self._on_use()
+        return super().result()
+
+    def _on_use(self) -> None:
+        if super().done() and not is_sdk_frame(sys._getframe(2)):
+            self.is_used = True
+
+
+TASK_CLASSES: dict[str, type[asyncio.Task[Any]]] = {"CurrentTask.await_for_event": EventTask}
 
 
 @dataclass(eq=False)
@@ -25,6 +55,8 @@ class Claim:
     #: The enclosing asyncio tasks that were in a race when the wait began.
     contenders: list[Branch]
     is_released: bool = False
+    #: The task that has received the event after it lost a race.
+    unread: EventTask | None = None
     _cancellations: int = field(init=False)
 
     def __post_init__(self) -> None:
@@ -52,6 +84,7 @@ class EventSlots:
         waiter = branch, task, [one for one in branch.lineage() if race_of(one.task)]
         with self._run.lock:
             claims = self._unconsumed.setdefault(name, [])
+            claims[:] = [one for one in claims if not (one.unread and one.unread.is_used)]
             for index, earlier in enumerate(claims):
                 if earlier.is_abandoned:
                     claims[index] = Claim(earlier.slot, earlier.predecessors + 1, *waiter)
@@ -61,5 +94,12 @@ class EventSlots:
 
     def consume(self, name: str, claim: Claim) -> None:
         """The wait has received the slot's event or timeout."""
+        with self._run.lock:
+            if isinstance(claim.task, EventTask) and claim.is_abandoned:
+                claim.unread = claim.task
+            else:
+                self.discard(name, claim)
+
+    def discard(self, name: str, claim: Claim) -> None:
         with self._run.lock:
             self._unconsumed[name] = [one for one in self._unconsumed[name] if one is not claim]

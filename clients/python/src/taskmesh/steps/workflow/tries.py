@@ -64,6 +64,9 @@ class Tries:
             self._finals.append(history.final)
         return history
 
+    def on_result(self, step: str) -> None:
+        self._histories.pop(step, None)
+
     def on_received(self, final: FinalError, call: Call | None) -> None:
         final.call = call
         self._received.setdefault(step_scope.get(), []).append(final)
@@ -84,9 +87,9 @@ class Tries:
         return [one.call for one in self._finals if one.call and not self._is_handled(one.id)]
 
     def end(self, raised: list[FinalError]) -> None:
-        """The task dies. That also ends the errors that this run has not reached."""
+        """The task dies. That includes unreached errors, and steps that were still retrying."""
         ids = [id for id, _ in self._log.with_prefix(FINAL_PREFIX)]
-        ids += [final.id for final in self._finals]
+        ids += [try_id(step, one.total) for step, one in self._histories.items() if one.used]
         for id in [one.id for one in raised] + [id for id in ids if not self._is_handled(id)]:
             self._mark(ENDED_PREFIX + id)
 
@@ -95,15 +98,14 @@ class Tries:
         while failed := log.find(FAILED_PREFIX + (id := try_id(step, history.total + 1))):
             history.total += 1
             history.used += 1
-            if not log.has(FINAL_PREFIX + id):
-                continue
-            if self._is_handled(id) or not log.has(ENDED_PREFIX + id):
+            if log.has(ENDED_PREFIX + id) and not self._is_handled(id):
+                history.used = 0
+            elif log.has(FINAL_PREFIX + id):
                 history.final = FinalError(
                     step, id, stored_error(failed.step.value), failed.position
                 )
                 self._finals.append(history.final)
                 break
-            history.used = 0
         return history
 
     def _is_handled(self, id: str) -> bool:

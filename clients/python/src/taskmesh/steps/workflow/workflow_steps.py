@@ -20,7 +20,7 @@ from ...gen.steps_pb2 import (
 from ...gen.steps_pb2 import Step as StoredStep
 from ...values import annotation_of
 from ..replay.branches import Call, branch_scope, digest
-from ..run import Run, step_scope
+from ..run import Interrupted, Run, step_scope
 from ..step_log import BACKOFF_PREFIX, RESERVED_PREFIX, StepLog, Stored, Write, try_id
 from ..step_options import Step
 from ..step_runner import SHORT_BACKOFF_MS, Steps
@@ -109,7 +109,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
                 return result
             history = self.tries.history(name)
         sleep = self.log.find(BACKOFF_PREFIX + try_id(name, history.total), STEP_KIND_SLEEP)
-        if sleep and sleep.step.status == STEP_STATUS_WAITING:
+        if history.used and sleep and sleep.step.status == STEP_STATUS_WAITING:
             return NextTry(sleep=sleep.step.name)
         return history.final or NextTry()
 
@@ -117,6 +117,9 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         if isinstance(error, SoftTimeoutError):
             raise error  # It limits the handler, and has only interrupted the step.
         scope = step_scope.get()
+        if self._run.is_stopped() or (scope and scope.parent and scope.parent.is_aborted):
+            # The function may have failed because it was asked to stop.
+            raise Interrupted("the attempt has ended") from error
         with self._run.lock:
             attempt = self.tries.history(step.name).used + 1
             is_from_nested = bool(self.tries.raised_as(error))
@@ -140,6 +143,8 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
                 self.replay.follows_error |= call is not None
                 self.tries.on_received(outcome, call)
             raise outcome.error
+        with self._run.lock:
+            self.tries.on_result(outcome.step.name)
         if call is None and isinstance(outcome, Write):
             self._nested_results[outcome.step.name] = outcome
         return step_result(outcome.step.name, outcome.step.value, annotation)
@@ -171,10 +176,11 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
                     step = await self._await_with_limit(claim.slot, limit, duration_ms)
                 if step.kind == STEP_KIND_SLEEP:
                     return StoredStep(kind=kind, name=claim.slot, status=STEP_STATUS_TIMED_OUT)
-                self._slots.consume(name, claim)
                 if step.status != STEP_STATUS_TIMED_OUT:
+                    self._slots.consume(name, claim)
                     return step
                 # That was the deadline of an earlier wait.
+                self._slots.discard(name, claim)
                 claim = self._slots.claim(name)
         finally:
             claim.is_released = True
