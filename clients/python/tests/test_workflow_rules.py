@@ -7,6 +7,7 @@ from unittest.mock import Mock
 
 import pool_workflow
 import pytest
+from conftest import eventually
 
 from taskmesh import (
     App,
@@ -16,6 +17,7 @@ from taskmesh import (
     ReplayDivergedError,
     RetryAfterError,
     Step,
+    Submission,
     TaskFailedError,
     current_task,
 )
@@ -272,3 +274,63 @@ def test_a_retry_from_a_step_detaches_changed_children(
         handle.retry(from_step="address")
         assert handle.result(timeout=60) == ["archive", "audited archive", "right", "audited right"]
     assert sorted(sent) == ["archive", "right", "wrong"]
+
+
+def test_a_wait_ignores_an_unfinished_detached_child(taskmesh_mesh: TemporaryMesh) -> None:
+    app, look_up = App(), Mock(side_effect=["wrong", "right"])
+
+    @app.workflow
+    def mail(to: str) -> None:
+        current_task().wait_for_event("send")
+
+    @app.workflow
+    async def order() -> int:
+        ctx = current_task()
+        child = await mail.with_options(key="customer").asubmit(
+            to := await ctx.astep("to", look_up)
+        )
+        if to == "wrong":
+            raise NonRetryableError("wrong address")
+        try:
+            return (await ctx.await_for_children()).total
+        except asyncio.CancelledError:
+            suspended_for.append(child)
+            raise
+
+    suspended_for: list[Any] = []
+    with taskmesh_mesh.run(app):
+        handle = order.submit()
+        assert handle.wait(timeout=60).status == "dead"
+        handle.retry(from_step="to")
+        eventually("the parent waits", lambda: suspended_for)[0].send_event("send")
+        assert handle.result(timeout=60) == 1
+
+
+def test_an_event_after_a_local_timeout_reaches_the_next_wait(taskmesh_mesh: TemporaryMesh) -> None:
+    app = App()
+
+    @app.workflow
+    async def chat() -> Any:
+        ctx, timed_out = current_task(), asyncio.Event()
+        keeps_slot = asyncio.create_task(ctx.astep("busy", timed_out.wait))
+        first = await ctx.await_for_event("message", 0.01)
+        timed_out.set()
+        await keeps_slot
+        await ctx.astep("send", app.handle(ctx.id).asend_event, "message", "late")
+        return [first, await ctx.await_for_event("message")]
+
+    with taskmesh_mesh.run(app):
+        assert chat.submit().result(timeout=60) == [None, "late"]
+
+
+def test_a_batch_of_children_shares_its_markers() -> None:
+    app, context = App(), FakeContext()
+
+    @app.workflow
+    async def fan_out() -> int:
+        await app.asubmit_many(Submission("mail", row) for row in range(100))
+        await current_task().asleep("replay", 60)
+        return (await current_task().await_for_children()).total
+
+    assert context.run(fan_out) == 100
+    assert sum(name.startswith("taskmesh:submitted:") for _, name in context._mesh.steps) == 2
