@@ -334,3 +334,23 @@ def test_a_batch_of_children_shares_its_markers() -> None:
 
     assert context.run(fan_out) == 100
     assert sum(name.startswith("taskmesh:submitted:") for _, name in context._mesh.steps) == 2
+
+
+def test_a_replay_does_not_take_another_branch_for_an_inexact_error() -> None:
+    class Declined(Exception):
+        """A replay cannot import it."""
+
+    def pay() -> None:
+        ctx = current_task()
+        try:
+            ctx.step("charge", Mock(side_effect=Declined))
+        except Declined:
+            ctx.step("invoice", int)
+        except Exception:
+            ctx.step("cancel", int)
+        ctx.sleep("replay", 60)
+
+    context = FakeContext()
+    with pytest.raises(ReplayDivergedError, match="module level"):
+        context.run(App().workflow(pay))
+    assert list(context.steps) == ["invoice"]

@@ -146,3 +146,18 @@ def test_a_loser_that_the_handler_keeps_consumes_its_event(simulation: Simulatio
         return simulation.clock.now
 
     assert simulation.run(chat, is_workflow=True) >= 5_000
+
+
+def test_only_the_last_wait_for_a_slot_receives_its_event(simulation: Simulation) -> None:
+    simulation.mesh.arrivals = {"message": 5_000}
+
+    async def reply() -> None:
+        await current_task().astep("reply", int, await current_task().await_for_event("message"))
+
+    async def chat() -> None:
+        await asyncio.wait([asyncio.create_task(reply())], timeout=10)
+        await reply()
+        await current_task().asleep("pause", 60)
+
+    simulation.run(chat, is_workflow=True)
+    assert stored(simulation) == ["reply"]

@@ -95,6 +95,7 @@ class EventSlots:
     def consume(self, name: str, claim: Claim) -> None:
         """The wait has received the slot's event or timeout."""
         with self._run.lock:
+            self._require_current(name, claim)
             if isinstance(claim.task, EventTask) and claim.is_abandoned:
                 claim.unread = claim.task
             else:
@@ -102,4 +103,9 @@ class EventSlots:
 
     def discard(self, name: str, claim: Claim) -> None:
         with self._run.lock:
-            self._unconsumed[name] = [one for one in self._unconsumed[name] if one is not claim]
+            self._require_current(name, claim)
+            self._unconsumed[name].remove(claim)
+
+    def _require_current(self, name: str, claim: Claim) -> None:
+        if claim not in self._unconsumed[name]:
+            raise asyncio.CancelledError(f"a later wait has taken event {name!r}")

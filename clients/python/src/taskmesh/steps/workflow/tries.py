@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import json
+import sys
 from dataclasses import dataclass
 
 from ...errors import sources_of
 from ..replay.branches import Call
-from ..run import Scope, step_scope
+from ..run import Run, Scope, step_scope
 from ..step_log import FAILED_PREFIX, RESERVED_PREFIX, StepLog, try_id
-from ..step_values import error_json, stored_error
+from ..step_values import error_json, is_distinguishable_copy, stored_error
 
 #: The try was the step's last, whatever the policy is now.
 FINAL_PREFIX = f"{RESERVED_PREFIX}final:"
 #: The handler has made a call after it received the error, so the error must stay.
+#: It names that call if the call was made in an `except` or `finally` block for the error.
 HANDLED_PREFIX = f"{RESERVED_PREFIX}handled:"
 #: The task has died since. Unless the error was handled, a retry gives the step new attempts.
 ENDED_PREFIX = f"{RESERVED_PREFIX}ended:"
@@ -39,8 +42,8 @@ class History:
 class Tries:
     """Hold the run's lock while using it."""
 
-    def __init__(self, log: StepLog) -> None:
-        self._log = log
+    def __init__(self, run: Run, log: StepLog) -> None:
+        self._run, self._log = run, log
         self._histories: dict[str, History] = {}
         self._written: set[str] = set()
         self._finals: list[FinalError] = []
@@ -71,9 +74,13 @@ class Tries:
         final.call = call
         self._received.setdefault(step_scope.get(), []).append(final)
 
-    def on_call(self) -> None:
+    def on_call(self, label: str) -> None:
         for final in self._received.pop(step_scope.get(), ()):
-            self._mark(HANDLED_PREFIX + final.id)
+            error = sys.exception()
+            is_reaction = error is not None and final in self.raised_as(error)
+            if is_reaction:
+                self._require_same_reaction(final, label)
+            self._mark(HANDLED_PREFIX + final.id, json.dumps(label) if is_reaction else "")
 
     def raised_as(self, error: BaseException) -> list[FinalError]:
         """The final errors that `error` is or wraps."""
@@ -108,13 +115,27 @@ class Tries:
                 break
         return history
 
+    def _require_same_reaction(self, final: FinalError, label: str) -> None:
+        """An inexact copy of an error may match another `except` block than the original did."""
+        failed = self._log.find(FAILED_PREFIX + final.id)
+        handled = self._log.find(HANDLED_PREFIX + final.id)
+        earlier = handled and json.loads(handled.step.value or "null")
+        if failed is None or earlier in (None, label):
+            return
+        if is_distinguishable_copy(json.loads(failed.step.value), final.error):
+            self._run.diverge(
+                f"the error of step {final.step!r} cannot be restored with its class and all its "
+                f"attributes, and this replay reached {label} instead of {earlier}. Define and "
+                "import the class at module level, or catch the error inside the step"
+            )
+
     def _is_handled(self, id: str) -> bool:
         return self._has(HANDLED_PREFIX + id)
 
     def _has(self, marker: str) -> bool:
         return marker in self._written or self._log.has(marker)
 
-    def _mark(self, marker: str) -> None:
+    def _mark(self, marker: str, value: str = "") -> None:
         if not self._has(marker):
             self._written.add(marker)
-            self._log.append_marker(marker)
+            self._log.append_marker(marker, value)

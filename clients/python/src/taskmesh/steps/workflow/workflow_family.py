@@ -58,7 +58,7 @@ class WorkflowFamily(Family[Site]):
         with self._run.lock:
             self._make_child(task, key or _next_occurrence(scope, task))
             call = None if scope.step else self._steps.submission(task.type, task.id)
-            self._steps.tries.on_call()
+            self._steps.tries.on_call(f"submit {task.type!r}")
             if key is None:
                 if (group := (scope, task.type)) not in self._unclaimed:
                     self._unclaimed[group] = self._record.keyless[task.type, scope.step].copy()
@@ -162,7 +162,6 @@ class WorkflowFamily(Family[Site]):
         while count := len(unclaimed):
             await asyncio.sleep(CLAIM_SECONDS)
             if len(unclaimed) == count:
-                self._steps.is_final = True
                 self._run.diverge(
                     f"the workflow submitted a new child {type!r}, but not one that it had "
                     "submitted earlier with other data. Give each child a key, as in "

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any
 
-from ...errors import NonRetryableError, SoftTimeoutError, message_of
+from ...errors import NonRetryableError, ReplayDivergedError, SoftTimeoutError, message_of
 from ...gen.steps_pb2 import (
     STEP_KIND_EVENT,
     STEP_KIND_RUN,
@@ -52,7 +52,7 @@ Outcome = Stored | Write | FinalError
 class WorkflowSteps(Steps[NextTry | FinalError]):
     def __init__(self, run: Run, log: StepLog, policy: Policy) -> None:
         super().__init__(run, log)
-        self._policy, self.tries, self._slots = policy, Tries(log), EventSlots(run)
+        self._policy, self.tries, self._slots = policy, Tries(run, log), EventSlots(run)
         #: The next try of an outer step reuses these results.
         self._nested_results: dict[str, Write] = {}
         #: Set if the task dies: the final errors that the handler has raised.
@@ -104,7 +104,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
 
     def _resume(self, name: str) -> Outcome | NextTry:
         with self._run.lock:
-            self.tries.on_call()
+            self.tries.on_call(f"step {name!r}")
             if result := self.log.find(name) or self._nested_results.get(name):
                 return result
             history = self.tries.history(name)
@@ -155,7 +155,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
             return next_name(step_scope.get() or self._run.scope, kind, name)
 
     def _on_call(self, label: str) -> None:
-        self.tries.on_call()
+        self.tries.on_call(label)
 
     async def await_(self, kind: StepKind, name: str, duration_ms: int | None) -> StoredStep:
         if kind != STEP_KIND_EVENT:
@@ -216,7 +216,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
 
     def ends_task(self, error: BaseException) -> bool:
         with self._run.lock:
-            return self.is_final or bool(self.tries.raised_as(error))
+            return isinstance(error, ReplayDivergedError) or bool(self.tries.raised_as(error))
 
     def finish(self, error: BaseException | None, will_retry: bool) -> None:
         run = self._run
