@@ -17,11 +17,11 @@ beforeAll(async () => {
 });
 afterAll(() => mesh.close());
 
-describe.concurrent.for([
+describe.for([
   ["typescript", process.execPath, "programs.mjs"],
   ["python-async", python.interpreter, "programs_async.py"],
   ["python-blocking", python.interpreter, "programs_blocking.py"],
-] as const)("%s", ([sdk, ...command]) => {
+] as const)("%s", { concurrent: true }, ([sdk, ...command]) => {
   const cases = sdk === "python-blocking" ? CASES : [...RACE_CASES, ...CASES];
   let deployment: Deployment | undefined;
   let started: Promise<void> | undefined;
