@@ -183,6 +183,21 @@ test.for([false, true])(
   },
 );
 
+test("a wait that takes over from a race's loser has its own timeout", async () => {
+  const task = workflowTask(async (ctx) => {
+    await Promise.race([
+      ctx.waitForEvent("message", { timeoutMs: 20_000 }),
+      ctx.sleep("idle", 2_000),
+    ]);
+    const early = await ctx.waitForEvent("message", { timeoutMs: 3_000 });
+    const isPrompt = await ctx.step("clock", () => monotonicMs() < 10_000);
+    return [early === undefined && isPrompt, await ctx.waitForEvent("message")];
+  });
+  task.sendEventAt(30_000, "message#2");
+
+  expect(await task.finish()).toMatchObject({ json: "[true,true]" });
+});
+
 describe.for([false, true])("a branch that does I/O (workflow: %s)", (isWorkflow) => {
   function order(combine: (branches: Promise<string>[]) => Promise<string>, ioMs: number) {
     const { done, act } = service();

@@ -129,8 +129,21 @@ export class Steps {
   }
 
   waitForEvent<Value>(name: string, options: EventOptions = {}): Promise<Value | undefined> {
-    const start = (): Promise<unknown> => this.#waitForNextEvent(name, options);
-    return (this.workflow?.events.wait(name, start) ?? start()) as Promise<Value | undefined>;
+    const { workflow } = this;
+    const start = (withTimeout: boolean): Promise<unknown> =>
+      this.#waitForNextEvent(name, withTimeout ? options : {});
+    const startTimeout = (): Promise<unknown> | undefined => {
+      const timeoutMs = validateTimeout(options);
+      if (timeoutMs === undefined || workflow === undefined) return undefined;
+      const kind = StepKind.SLEEP;
+      return this.#wait(
+        { kind, name: workflow.nameOf(kind, `${RESERVED_STEP_PREFIX}timeout:${name}`) },
+        timeoutMs,
+      );
+    };
+    return (workflow?.events.wait(name, { start, startTimeout }) ?? start(true)) as Promise<
+      Value | undefined
+    >;
   }
 
   async #waitForNextEvent(name: string, options: EventOptions): Promise<unknown> {

@@ -1,6 +1,5 @@
 // Passes the event of a wait that has lost a race on to the next wait of its name. JavaScript cannot cancel the loser,
 // so in a loop such as `Promise.race([ctx.waitForEvent("message"), ctx.sleep("idle", ms)])` it would drop a message.
-import { never } from "../replay/run-state.js";
 
 interface Wait {
   readonly name: string;
@@ -9,24 +8,42 @@ interface Wait {
   state: "open" | "received" | "timed-out" | "replaced";
 }
 
+interface WaitSource {
+  /** Starts a wait for the next event of the name. */
+  start(withTimeout: boolean): Promise<unknown>;
+  /** Starts the call's timeout alone. Undefined if it has none. */
+  startTimeout(): Promise<unknown> | undefined;
+}
+
 export class EventWaits {
   /** The promises that the handler has received, and those that it has derived from them. */
   readonly #waits = new WeakMap<object, Wait>();
   /** The losers that the handler has not used since, oldest first. */
   readonly #lost = new Set<Wait>();
 
-  /** @param start starts a wait for the next event of the name */
-  wait(name: string, start: () => Promise<unknown>): Promise<unknown> {
+  wait(name: string, source: WaitSource): Promise<unknown> {
     const loser = [...this.#lost].find((one) => one.name === name && one.state !== "timed-out");
     if (loser !== undefined) {
       this.#lost.delete(loser);
       loser.state = "replaced";
     }
-    const wait: Wait = { name, event: loser?.event ?? start(), state: "open" };
-    const received = wait.event.then((value) => {
-      if (wait.state === "replaced") return never();
-      wait.state = value === undefined ? "timed-out" : "received";
-      return value;
+    // The loser's timeout does not apply to this call.
+    const inherited = loser?.event.then((value) =>
+      value === undefined ? source.start(false) : value,
+    );
+    const wait: Wait = { name, event: inherited ?? source.start(true), state: "open" };
+    const received = new Promise((resolve, reject) => {
+      const settle = (value: unknown): void => {
+        if (wait.state !== "open") return;
+        wait.state = value === undefined ? "timed-out" : "received";
+        resolve(value);
+      };
+      wait.event.then(settle, reject);
+      if (loser === undefined) return;
+      source.startTimeout()?.then(() => {
+        if (wait.state === "open") this.#lost.add({ ...wait });
+        settle(undefined);
+      }, reject);
     });
     return this.#track(received, wait);
   }
