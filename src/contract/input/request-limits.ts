@@ -34,7 +34,7 @@ export function wakeEventOf(fence: number): string {
 /** Limits of steps and events. step-commands.lua enforces the per-task limits, using the stored size. */
 export const STEP_LIMITS = {
   nameLength: 256,
-  /** Leaves room for "#" and the number of any slot that the limits below allow. */
+  /** In UTF-16 code units. Leaves room for the number of any slot, so that no SDK shortens the name of its wait. */
   queuedNameLength: 250,
   valueBytes: 1_048_576,
   /** Per task, including waits. */

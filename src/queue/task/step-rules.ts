@@ -66,7 +66,7 @@ export function checkEventId(name: string, eventId: string): void {
   requireThat(
     isQueueable(name),
     "name",
-    `must have at most ${STEP_LIMITS.queuedNameLength} characters and not start with "${RESERVED_STEP_PREFIX}" if eventId is set`,
+    `must have at most ${STEP_LIMITS.queuedNameLength} UTF-16 code units and not start with "${RESERVED_STEP_PREFIX}" if eventId is set`,
   );
 }
 
@@ -77,7 +77,7 @@ export function unknownStepError(id: string, fromStep: string): QueueError {
 
 /** Whether an event can be stored under a numbered form of its name. */
 export function isQueueable(name: string): boolean {
-  return isStepName(name, STEP_LIMITS.queuedNameLength) && !name.startsWith(RESERVED_STEP_PREFIX);
+  return name.length <= STEP_LIMITS.queuedNameLength && !name.startsWith(RESERVED_STEP_PREFIX);
 }
 
 /** Whether the name has the form of `wakeEventOf`. */
@@ -102,13 +102,13 @@ export function suspensionProblem({
   if (waitCount > STEP_LIMITS.openWaits) {
     return `a task can wait for ${STEP_LIMITS.openWaits} sleeps and events at a time, not ${waitCount}: use child tasks`;
   }
-  if (![...sleeps, ...events].every((name) => isStepName(name)))
-    return `the name of a wait ${NAME_RULE}`;
+  if (![...sleeps, ...events].every(isStepName)) return `the name of a wait ${NAME_RULE}`;
   return (snoozeMs ?? 0) > SUBMISSION_LIMITS.aheadMs ? `a snooze ${DURATION_RULE}` : undefined;
 }
 
-function isStepName(name: string, nameLength: number = STEP_LIMITS.nameLength): boolean {
+function isStepName(name: string): boolean {
   // A character can take two UTF-16 units.
+  const { nameLength } = STEP_LIMITS;
   const isWithinLimit =
     name.length <= nameLength ||
     (name.length <= 2 * nameLength && Array.from(name).length <= nameLength);

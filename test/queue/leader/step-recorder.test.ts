@@ -129,7 +129,7 @@ test("the writes in flight are limited in size", async () => {
 test.each([
   [5, "ok", "1", "not_upgraded", "eventId requires mesh version 6"],
   [6, "ok", "", "invalid_field", "eventId"],
-  [6, "x".repeat(251), "1", "invalid_field", "at most 250"],
+  [6, "😀".repeat(126), "1", "invalid_field", "at most 250"],
   [6, "taskmesh:wake:1", "1", "invalid_field", "not start with"],
 ])(
   "an event ID that cannot be honored is rejected (%#)",
