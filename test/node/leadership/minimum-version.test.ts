@@ -5,12 +5,12 @@ import {
   type MinimumVersionParts,
 } from "../../../src/node/context/minimum-version.js";
 import { decodeBatch } from "../../../src/queue/state/entry-codec.js";
-import { MeshVersion } from "../../../src/queue/state/mesh-version.js";
+import { MeshVersion, SUPPORTED_VERSION } from "../../../src/queue/state/mesh-version.js";
 import { NOW_MS, workerHello } from "../../support/queue-fixtures.js";
 
 test.each([
-  { log: "new", member: "silent", active: 5, transfers: [] },
-  { log: "new", member: "offline", active: 5, transfers: [] },
+  { log: "new", member: "silent", active: SUPPORTED_VERSION, transfers: [] },
+  { log: "new", member: "offline", active: SUPPORTED_VERSION, transfers: [] },
   { log: "old", member: "silent", active: 1, transfers: [] },
   { log: "old", member: "offline", active: 4, transfers: [] },
   { log: "old", member: 3, active: 1, transfers: ["n2"] },
