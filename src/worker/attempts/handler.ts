@@ -45,7 +45,10 @@ export interface HandlerContext {
   /** Attempt number, starting at 1. */
   readonly attempt: number;
   readonly maxAttempts: number;
-  /** Whether a failure now marks the task dead. A `NonRetryableError` does so in any attempt. */
+  /**
+   * Whether a failure now marks the task dead. A `NonRetryableError` does so in any attempt. For middleware, it
+   * becomes true when the handler throws the final error of a step.
+   */
   readonly isLastAttempt: boolean;
   /** For middleware: true once the run has ended in a wait or a snooze. */
   readonly isSuspended: boolean;

@@ -254,7 +254,14 @@ function runChain(
   return attempt.run.enter(index, async () => {
     let result: unknown;
     const next = async (): Promise<unknown> => {
-      result = await runChain(options, task, attempt, index + 1);
+      try {
+        result = await runChain(options, task, attempt, index + 1);
+      } catch (error) {
+        // Error reporters skip the failures that will be retried.
+        if (attempt.run.usedSteps?.run.errors.isFinal(error) === true)
+          Object.assign(attempt.context, { isLastAttempt: true });
+        throw error;
+      }
       if (index + 1 === options.middleware?.length) requireStorable(result, options.maxResultBytes);
       return result;
     };

@@ -66,6 +66,17 @@ describe("an operator's retry", () => {
   });
 });
 
+test("middleware learns that a renamed NonRetryableError of a step is final", async () => {
+  const error = Object.assign(new NonRetryableError("declined"), { name: "Declined" });
+  const charge = vi.fn(() => Promise.reject(error));
+  const task = workflowTask((ctx) => ctx.step("charge", charge));
+  const seen: boolean[] = [];
+  task.middleware = [(_, ctx, next) => next().finally(() => seen.push(ctx.isLastAttempt))];
+
+  expect(await task.finish()).toMatchObject(deadWith("declined"));
+  expect([charge.mock.calls.length, seen]).toEqual([1, [true]]);
+});
+
 test("a saga rolls back exactly once, whenever its worker crashes", async () => {
   for (let atMs = 1; atMs < 1_900; atMs += atMs < 30 || atMs > 1_800 ? 1 : 37) {
     const { done, saga } = service({ charge: Infinity });

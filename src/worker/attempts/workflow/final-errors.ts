@@ -15,6 +15,8 @@ import {
   tryIdOf,
 } from "../steps/step-errors.js";
 
+const MAX_NAMED_CALLS = 5;
+
 export interface FinalError extends Partial<RestoredError> {
   readonly step: string;
   readonly id: string;
@@ -122,9 +124,13 @@ export class FinalErrors implements ErrorRules {
     await Promise.allSettled(Array.from(ended, (id) => this.#run.log.appendMarker(`ended:${id}`)));
     const repeated = causes.find(({ id }) => this.#has("ended", id));
     if (repeated === undefined) return thrown;
+    const later = this.#run.calls.recorded
+      .filter(({ step }) => step.position > repeated.position)
+      .slice(0, MAX_NAMED_CALLS)
+      .map(({ key }) => labelOf(key));
     return new NonRetryableError(
-      `step "${repeated.step}" was not run again, because later steps have acted on its error (${error.message}). ` +
-        "They may have undone earlier steps, so retry with --from-step and the first step that must run again",
+      `step "${repeated.step}" was not run again, because its error (${error.message}) was followed by ${later.join(", ") || "other calls"}. ` +
+        "Retry with --from-step and the first step that was undone, or with this step if none was",
       { cause: thrown },
     );
   }

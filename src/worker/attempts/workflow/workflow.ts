@@ -1,7 +1,7 @@
 // One run under the rules of a workflow: it numbers repeated names, and retries each step until its outcome is final.
 import { RESERVED_STEP_PREFIX, STEP_LIMITS } from "../../../contract/input/request-limits.js";
 import { StepKind, StepStatus } from "../../../gen/mesh/v1/steps.js";
-import { AttemptAborted, type StepOptions } from "../handler.js";
+import { AttemptAborted, NonRetryableError, type StepOptions } from "../handler.js";
 import { shortDigest } from "../mesh-requests.js";
 import { failureOf } from "../outcome.js";
 import { monotonicMs, startTimer } from "../real-time.js";
@@ -79,7 +79,7 @@ export class Workflow {
     const step: Step = {
       policy: validatePolicy(options ?? {}, this.#defaults),
       name: this.nameOf(StepKind.RUN, name),
-      run: options === undefined ? () => (fn as () => unknown)() : fn,
+      run: (options ?? this.#defaults.timeoutMs) === undefined ? () => (fn as () => unknown)() : fn,
     };
     if (run.isInStep) return this.#runNested(step);
     if (run.suspender.isEnding) return never();
@@ -190,7 +190,12 @@ export class Workflow {
   /** Undefined if the error is final. */
   #delayAfter(error: unknown, attempt: number, { policy }: Step): number | undefined {
     const { retryable, retryAfterMs } = failureOf(error);
-    if (this.#exhausted.delete(error) || !retryable || attempt >= (policy.maxAttempts ?? 1))
+    if (
+      this.#exhausted.delete(error) ||
+      !retryable ||
+      error instanceof NonRetryableError ||
+      attempt >= (policy.maxAttempts ?? 1)
+    )
       return undefined;
     return retryAfterMs ?? policy.backoffMs(attempt);
   }
