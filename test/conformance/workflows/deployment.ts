@@ -21,9 +21,9 @@ export class Deployment {
   #stderr = "";
 
   constructor(
-    private readonly mesh: MeshProcess,
-    private readonly sdk: string,
-    private readonly command: readonly string[],
+    readonly mesh: MeshProcess,
+    readonly sdk: string,
+    readonly command: readonly string[],
   ) {}
 
   async start(cases: readonly (readonly [string, Case])[]): Promise<void> {

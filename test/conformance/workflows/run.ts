@@ -44,10 +44,10 @@ export class Run {
 
   /** @param requestKill resolves once the worker has been killed and replaced by the new release */
   constructor(
-    private readonly http: MeshHttp,
-    private readonly id: Promise<string>,
-    private readonly spec: Case,
-    private readonly requestKill: () => Promise<void>,
+    readonly http: MeshHttp,
+    readonly id: Promise<string>,
+    readonly spec: Case,
+    readonly requestKill: () => Promise<void>,
   ) {
     this.#failures = [...(spec.failures ?? [])];
     this.#killAt = spec.killAt;
