@@ -1,30 +1,12 @@
-// Vitest configuration. `npm test` runs the tests after the static checks. `npm run test:all` adds the long
-// tests.
+// Vitest configuration. `npm test` runs the tests after the static checks. `npm run test:all` adds
+// test/e2e.
 import { randomUUID } from "node:crypto";
 import { readdirSync, readFileSync } from "node:fs";
 import { join, sep } from "node:path";
 import { configDefaults, defineConfig } from "vitest/config";
 import { BaseSequencer, type TestSpecification } from "vitest/node";
 
-/** These start many processes or meshes, or take more than about 10 s. `npm test` keeps a sample of each kind. */
-const LONG_TESTS = [
-  "test/**/*.long.test.ts",
-  "test/{browser,fuzz}/**",
-  "test/mesh/!(tasks-mesh|harness-mesh).test.ts",
-  "test/mesh/*/!(halves).test.ts",
-  "test/process/!(leader-crash).test.ts",
-  "test/cli/{*-command,*-commands,command-line,progress,up}.test.ts",
-  "test/deploy/{containers,machines,pods,redis-group,secured-containers,secured-pods}.test.ts",
-  "test/gateway/{failover,slow-clients}.test.ts",
-  "test/languages/python.test.ts",
-  "test/node/{presence/crash-detection,recovery/recovery-mesh}.test.ts",
-  "test/raft/storage/directory-lock.test.ts",
-  "test/sdk/{client/task-control,worker/control}.test.ts",
-  "test/simulation/checkers.test.ts",
-  "test/torture/{histories,torture}.test.ts",
-  "test/worker/{host/handler-host,host/hostile-handlers,resumable-runtimes,typescript/typescript}.test.ts",
-];
-const includesLongTests = process.env["TASKMESH_ALL_TESTS"] === "true";
+const includesEndToEnd = process.env["TASKMESH_ALL_TESTS"] === "true";
 
 /**
  * A fake clock also captures the timers of whatever an earlier file in the same worker left running, such as
@@ -43,20 +25,21 @@ function filesWithFakeClock(): string[] {
  * These get a worker of their own: they replace the clock, or observe the first use of a module.
  */
 const ISOLATED = [
-  "test/model/*.test.ts",
-  "test/node/presence/*.test.ts",
-  "test/worker/generated/*.test.ts",
-  "test/queue/leader/**/*.test.ts",
-  "test/security/access/early-exit.test.ts",
+  "test/e2e/model/*.test.ts",
+  "test/**/presence/*.test.ts",
+  "test/simulation/handlers/*.test.ts",
+  "test/*/queue/leader/**/*.test.ts",
+  "test/simulation/queue/*.test.ts",
+  "test/unit/security/access/early-exit.test.ts",
   ...filesWithFakeClock(),
 ];
 
 /** Three whole machines need both cores, and would starve the mesh of another file. */
-const ALONE = ["test/deploy/servers/*.test.ts"];
+const ALONE = ["test/e2e/deploy/servers/*.test.ts"];
 
 /** These take minutes. If they started last, they would keep running after all other files have finished. */
 const SLOWEST =
-  /\/test\/(install\/installed-package|languages\/python|compatibility\/.*\.long|proxies\/(python|typescript))\./;
+  /\/e2e\/(install\/installed-package|languages\/(python|python-hosts|celery)|compatibility\/.*|proxies\/(python|typescript))\./;
 
 /** Without the timings of an earlier run, Vitest orders files by size. */
 class SlowestFirst extends BaseSequencer {
@@ -74,11 +57,12 @@ class SlowestFirst extends BaseSequencer {
 export default defineConfig({
   test: {
     sequence: { sequencer: SlowestFirst },
-    exclude: [...configDefaults.exclude, ...(includesLongTests ? [] : LONG_TESTS)],
+    exclude: [...configDefaults.exclude, ...(includesEndToEnd ? [] : ["test/e2e/**"])],
+    experimental: { fsModuleCache: true },
     setupFiles: ["test/support/setup.ts"],
     provide: { runId: randomUUID() },
-    // Sized for two cores. Long tests start many processes, which starve a mesh that runs on one thread.
-    maxWorkers: includesLongTests ? 2 : 3,
+    // Sized for two cores. End-to-end tests start many processes, which starve a mesh that runs on one thread.
+    maxWorkers: includesEndToEnd ? 2 : 3,
     // Only a guard against hangs: CPU-bound property tests share two cores with meshes.
     testTimeout: 150_000,
     hookTimeout: 150_000,

@@ -9,7 +9,7 @@ import { HistoryStore, RESOLUTIONS } from "../src/queue/statistics/history-store
 import { FINE_STEP_MS, STEP_MS } from "../src/queue/statistics/task-series.js";
 import { TaskStatistics } from "../src/queue/statistics/task-statistics.js";
 import { TaskTally } from "../src/queue/statistics/task-tally.js";
-import { DashboardBrowser } from "../test/browser/dashboard-page.js";
+import { DashboardBrowser } from "../test/e2e/browser/dashboard-page.js";
 import type { BatchView } from "../test/support/mesh-http.js";
 import type { MeshProcess } from "../test/support/mesh-process.js";
 import { RedisServer } from "../test/support/redis-server.js";

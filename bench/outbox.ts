@@ -6,7 +6,7 @@ import { Argument } from "commander";
 import { integerParser } from "../src/cli/context.js";
 import { ExitError } from "../src/cli/exit.js";
 import { print } from "../src/cli/terminal/output.js";
-import { waitForExit } from "../test/cli/built-cli.js";
+import { waitForExit } from "../test/support/built-cli.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { killProcess } from "./measuring/kill-process.js";
 import { cancelStopOnInterrupt, stopOnInterrupt } from "./measuring/interrupted.js";

@@ -6,7 +6,7 @@ import { Argument } from "commander";
 import { integerParser } from "../src/cli/context.js";
 import { ExitError } from "../src/cli/exit.js";
 import { print, printError } from "../src/cli/terminal/output.js";
-import { waitForExit } from "../test/cli/built-cli.js";
+import { waitForExit } from "../test/support/built-cli.js";
 import { MissingToolError } from "./headline/environments.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { killProcess } from "./measuring/kill-process.js";

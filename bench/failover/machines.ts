@@ -2,7 +2,7 @@
 // pause when the machine with the leader and the Redis primary is lost.
 import { setTimeout as sleep } from "node:timers/promises";
 import { ExitError } from "../../src/cli/exit.js";
-import { type JournalEntry, Servers } from "../../test/deploy/servers/servers.js";
+import { type JournalEntry, Servers } from "../../test/e2e/deploy/servers/servers.js";
 import { combinedMemory } from "../measuring/process-memory.js";
 import { Results } from "../measuring/results.js";
 

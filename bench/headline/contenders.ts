@@ -2,7 +2,7 @@
 import path from "node:path";
 import { pathToFileURL } from "node:url";
 import { Redis } from "ioredis";
-import { packageRoot } from "../../test/cli/built-cli.js";
+import { packageRoot } from "../../test/support/built-cli.js";
 import { waitFor } from "../../test/support/wait-for.js";
 import type { Part } from "../measuring/cpu-time.js";
 import { cancelStopOnInterrupt, stopOnInterrupt } from "../measuring/interrupted.js";

@@ -1,7 +1,7 @@
 // PostgreSQL with an outbox, a mesh of three nodes, and relays in their own processes.
 import { type ChildProcess, spawn } from "node:child_process";
 import { Database } from "../../src/sdk/outbox/database.js";
-import { cliEntry, plainEnvironment } from "../../test/cli/built-cli.js";
+import { cliEntry, plainEnvironment } from "../../test/support/built-cli.js";
 import { MeshProcess } from "../../test/support/mesh-process.js";
 import { killProcess } from "../measuring/kill-process.js";
 import { cancelStopOnInterrupt, stopOnInterrupt } from "../measuring/interrupted.js";

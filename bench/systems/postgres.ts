@@ -3,7 +3,7 @@ import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { chownSync, copyFileSync, existsSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { waitForExit } from "../../test/cli/built-cli.js";
+import { waitForExit } from "../../test/support/built-cli.js";
 import { freePorts } from "../../test/support/free-ports.js";
 import { descendantsOf } from "../../test/support/process-tree.js";
 import { runProgram } from "../../test/support/run-program.js";

@@ -5,7 +5,7 @@ import { Pool } from "undici";
 import { print } from "../../src/cli/terminal/output.js";
 import type { Part } from "../measuring/cpu-time.js";
 import { cancelStopOnInterrupt, stopOnInterrupt } from "../measuring/interrupted.js";
-import { cliEntry } from "../../test/cli/built-cli.js";
+import { cliEntry } from "../../test/support/built-cli.js";
 import type { Counts, ProblemView } from "../../test/support/mesh-http.js";
 import { MeshProcess } from "../../test/support/mesh-process.js";
 import { descendantsOf } from "../../test/support/process-tree.js";

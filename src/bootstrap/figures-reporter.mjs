@@ -1,8 +1,10 @@
 // A vitest reporter that records how many tests passed and failed, and which were skipped and why. vitest's
-// JSON reporter omits the reasons.
+// JSON reporter omits the reasons. It also prints the slowest files.
 import { writeFileSync } from "node:fs";
 
 /** @import { Reporter, TestCase, TestModule, TestResultSkipped } from "vitest/node" */
+
+const LISTED_FILES = 20;
 
 /** @implements {Reporter} */
 export default class FiguresReporter {
@@ -31,7 +33,21 @@ export default class FiguresReporter {
     }
     const file = process.env["TASKMESH_FIGURES_FILE"];
     if (file !== undefined) writeFileSync(file, JSON.stringify({ passed, failed, skipped }));
+    if (modules.length > LISTED_FILES) printSlowest(modules);
   }
+}
+
+/** @param {readonly TestModule[]} modules */
+function printSlowest(modules) {
+  const files = modules.map((module) => {
+    const { collectDuration, duration } = module.diagnostic();
+    return { name: module.relativeModuleId, seconds: (collectDuration + duration) / 1_000 };
+  });
+  console.log("slowest files:");
+  for (const { name, seconds } of files
+    .sort((a, b) => b.seconds - a.seconds)
+    .slice(0, LISTED_FILES))
+    console.log(`${seconds.toFixed(0).padStart(6)} s  ${name}`);
 }
 
 /**

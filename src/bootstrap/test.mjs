@@ -4,7 +4,7 @@ import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runTool } from "./run-tool.mjs";
-import { packageRoot, printSetupError, setup, SetupError } from "./setup.mjs";
+import { packageRoot, printSetupError, setup } from "./setup.mjs";
 
 /**
  * @typedef {{ name: string, script: string, args: readonly string[] }} Check
@@ -54,12 +54,6 @@ const CHECKS = [
 /** The number of cores of the smallest supported machine. */
 const CHECK_CONCURRENCY = 2;
 
-/** TASKMESH_TEST_PART selects one of these parts of the long tests. */
-const PARTS = ["1", "2", "3"];
-/** The long tests that guard released programs and data. */
-const IN_EVERY_PART =
-  /^test\/(compatibility\/|conformance\/|docs\/tutorial|languages\/python\.test)/;
-
 /** @type {Figures} */
 const totals = { passed: 0, failed: 0, skipped: 0 };
 const tempDir = mkdtempSync(join(tmpdir(), "taskmesh-test-"));
@@ -70,10 +64,9 @@ try {
   const args = process.argv.slice(2);
   const isFullRun = args.length === 0;
   if (isFullRun) await runChecks([...CHECKS, ...(await releaseChecks())]);
-  const { files, omitted } = isFullRun ? await selectFiles() : { files: args, omitted: 0 };
-  await runTests(files, redisServer, isFullRun);
-  if (omitted > 0)
-    console.log(`${String(omitted)} long test files were left out; \`npm run test:all\` runs them`);
+  await runTests(args, redisServer, isFullRun);
+  if (isFullRun && process.env["TASKMESH_ALL_TESTS"] !== "true")
+    console.log("test/e2e was left out; `npm run test:all` includes it");
 } catch (error) {
   totals.failed += 1;
   printSetupError(error);
@@ -171,7 +164,7 @@ async function provideRedis() {
  * @returns {Promise<Check[]>}
  */
 async function releaseChecks() {
-  const releases = readFileSync(join(packageRoot, "test/compatibility/releases.json"), "utf8");
+  const releases = readFileSync(join(packageRoot, "test/e2e/compatibility/releases.json"), "utf8");
   /** @type {string} */
   const commit = JSON.parse(releases).at(-1).commit;
   const name = `wire compatible with release ${commit.slice(0, 7)}`;
@@ -183,33 +176,4 @@ async function releaseChecks() {
   console.log(`skipped  ${name}: needs the git history (git fetch --unshallow)`);
   totals.skipped += 1;
   return [];
-}
-
-/**
- * The parts take the long files in turn, so that each has a sample of every area.
- * @returns {Promise<{ files: string[], omitted: number }>} no files: all that the configuration includes
- */
-async function selectFiles() {
-  const { TASKMESH_ALL_TESTS: includesLong, TASKMESH_TEST_PART: part = "" } = process.env;
-  if (includesLong === "true" && part === "") return { files: [], omitted: 0 };
-  const [all, short] = await Promise.all([listFiles("true"), listFiles("false")]);
-  const long = all.filter((file) => !short.includes(file));
-  if (includesLong !== "true") return { files: [], omitted: long.length };
-  if (!PARTS.includes(part))
-    throw new SetupError(`TASKMESH_TEST_PART must be one of ${PARTS.join(", ")}`);
-  const omitted = long.filter(
-    (file, at) => PARTS[at % PARTS.length] !== part && !IN_EVERY_PART.test(file),
-  );
-  console.log(`running part ${part} of the long tests`);
-  return { files: all.filter((file) => !omitted.includes(file)), omitted: omitted.length };
-}
-
-/** @param {string} includesLong @returns {Promise<string[]>} */
-async function listFiles(includesLong) {
-  const { ok, output } = await runTool(process.execPath, [VITEST, "list", "--filesOnly"], {
-    cwd: packageRoot,
-    env: { ...process.env, TASKMESH_ALL_TESTS: includesLong },
-  });
-  if (!ok) throw new SetupError("listing the test files failed", output);
-  return (output.match(/test\/\S+\.test\.ts/g) ?? []).toSorted();
 }

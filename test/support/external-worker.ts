@@ -2,7 +2,7 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import type { Credentials } from "../../src/sdk/client/credentials.js";
-import { type ProcessResult, waitForExit } from "../cli/built-cli.js";
+import { type ProcessResult, waitForExit } from "./built-cli.js";
 import type { Journal } from "./journal.js";
 import { waitFor } from "./wait-for.js";
 

@@ -17,7 +17,7 @@ import {
   waitForExit,
   isRunning,
   plainEnvironment,
-} from "../cli/built-cli.js";
+} from "./built-cli.js";
 import { TestCertificates } from "./certificates.js";
 import { freePorts } from "./free-ports.js";
 import { MeshHttp } from "./mesh-http.js";

@@ -1,6 +1,6 @@
 // Runs a program that may not be installed, and captures all its output.
 import { spawn } from "node:child_process";
-import { plainEnvironment } from "../cli/built-cli.js";
+import { plainEnvironment } from "./built-cli.js";
 
 export interface ProgramResult {
   readonly ok: boolean;

@@ -3,7 +3,7 @@ import { execFileSync } from "node:child_process";
 import path from "node:path";
 import ts from "typescript";
 import manifest from "../../package.json" with { type: "json" };
-import { packageRoot } from "../cli/built-cli.js";
+import { packageRoot } from "./built-cli.js";
 import { page } from "./reference-pages.js";
 
 /** The entry points, each with its guide. */

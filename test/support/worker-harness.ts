@@ -10,7 +10,7 @@ import type { TaskAssignment } from "../../src/worker/attempts/executor/attempt.
 import type { HandlerPlace } from "../../src/worker/attempts/executor/handler-place.js";
 import type { HandlerContext } from "../../src/worker/attempts/handler.js";
 import { runningTask, taskDefinition, turns } from "./queue-fixtures.js";
-import { NO_ACCESS, registryOf, registryOfUser } from "../worker/support.js";
+import { NO_ACCESS, registryOf, registryOfUser } from "./worker/support.js";
 
 export const LEASE_MS = 1_000;
 type Kind = NonNullable<CommandBatch["commands"][number]["kind"]>;

@@ -1,4 +1,4 @@
-"""Runs shop.py with Celery's own workers. test/languages/celery.long.test.ts starts the mesh."""
+"""Runs shop.py with Celery's own workers. test/e2e/languages/celery.test.ts starts the mesh."""
 
 import asyncio
 import json

@@ -1,6 +1,6 @@
 """Helpers for the test mesh and for workers in separate processes.
 
-`npm run test:all -- test/languages` starts the mesh and runs these tests. To run them manually,
+`npm run test:all -- test/e2e/languages` starts the mesh and runs these tests. To run them manually,
 start `TASKMESH_CHAOS_ENABLED=true npm start` and run `pytest` in clients/python.
 """
 

@@ -492,7 +492,7 @@ function headJson({ id, type, data, concurrencyKey }: Task): string {
 
 /**
  * Whether the task has none of the optional fields that rule out the cached JSON. Together with `hasSameTail`, this
- * must cover every field; test/gateway/task-json.test.ts checks it.
+ * must cover every field; test/unit/gateway/task-json.test.ts checks it.
  */
 function canUseCachedJson(task: Task): boolean {
   return (

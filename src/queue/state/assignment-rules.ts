@@ -1,6 +1,6 @@
 // Defines what each log command does to a task's assignment. The assignment table applies these rules to
 // committed entries, and the leader's speculative state applies them to proposals. The Lua scripts implement
-// the same rules, which test/queue/state/assignment-rules.test.ts checks.
+// the same rules, which test/integration/queue/state/assignment-rules.test.ts checks.
 //
 //   Assign           starts an attempt, unless one is running. The entry's index is its fence.
 //   Finish, Release  end the running attempt if they carry its fence.

@@ -1,6 +1,6 @@
 // Searches an exercise's runs for a failure, then replays the failing run to record its trace.
 import { format } from "node:util";
-import { Violation } from "../../simulation/violation.js";
+import { Violation } from "../../simulation/raft/violation.js";
 import type { Exercise } from "../exercises.js";
 import type { Observer, Run } from "../scenarios/run.js";
 import { SCENARIOS } from "../scenarios/scenarios.js";

@@ -3,7 +3,7 @@ import { Assignment, type Command, Finish, Release } from "../../../src/gen/mesh
 import { WorkerHello } from "../../../src/gen/mesh/v1/worker_service.js";
 import { WorkerDirectory } from "../../../src/queue/leader/scheduler/worker-directory.js";
 import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
-import { US_PER_MS } from "../../simulation/event-queue.js";
+import { US_PER_MS } from "../../simulation/raft/event-queue.js";
 import { PropertyViolation } from "../check/properties.js";
 import type { SimWorker } from "./ownership-worker.js";
 import {

@@ -1,10 +1,10 @@
 // A leader and two workers pass tasks over the simulator's network, under freezes, cuts and delays.
 // Leases and fences are above Raft, so the log is reduced to a counter.
 import { keepaliveIntervalMs } from "../../../src/worker/agent/lease.js";
-import { EventQueue, US_PER_MS, US_PER_S } from "../../simulation/event-queue.js";
-import { HEALTHY_NETWORK, Network, type NetworkConditions } from "../../simulation/network.js";
-import { Prng } from "../../simulation/prng.js";
-import { Trace } from "../../simulation/trace.js";
+import { EventQueue, US_PER_MS, US_PER_S } from "../../simulation/raft/event-queue.js";
+import { HEALTHY_NETWORK, Network, type NetworkConditions } from "../../simulation/raft/network.js";
+import { Prng } from "../../simulation/raft/prng.js";
+import { Trace } from "../../simulation/raft/trace.js";
 import { PropertyViolation } from "../check/properties.js";
 import { SimLeader } from "./ownership-leader.js";
 import { SimWorker } from "./ownership-worker.js";

@@ -1,7 +1,7 @@
 // The Raft simulator, as `npm run simulate` runs it.
 import { RaftCore } from "../../../src/raft/core/index.js";
-import type { CoreFactory } from "../../simulation/node.js";
-import { simulate } from "../../simulation/simulation.js";
+import type { CoreFactory } from "../../simulation/raft/node.js";
+import { simulate } from "../../simulation/raft/simulation.js";
 import type { Observer, Run } from "./run.js";
 
 export function raftRun(seed: number, nodes: number): Run {

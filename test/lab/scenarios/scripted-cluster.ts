@@ -1,12 +1,12 @@
 // A simulated cluster whose only faults are those that a script injects. The simulator's safety checks
 // still run at every step.
-import { Cluster } from "../../simulation/cluster.js";
-import { EventQueue, US_PER_S } from "../../simulation/event-queue.js";
-import type { SimNode } from "../../simulation/node.js";
-import { Prng } from "../../simulation/prng.js";
-import { encodeWrite } from "../../simulation/state-machine.js";
-import { chooseSwarm, type Swarm } from "../../simulation/swarm.js";
-import { Trace } from "../../simulation/trace.js";
+import { Cluster } from "../../simulation/raft/cluster.js";
+import { EventQueue, US_PER_S } from "../../simulation/raft/event-queue.js";
+import type { SimNode } from "../../simulation/raft/node.js";
+import { Prng } from "../../simulation/raft/prng.js";
+import { encodeWrite } from "../../simulation/raft/state-machine.js";
+import { chooseSwarm, type Swarm } from "../../simulation/raft/swarm.js";
+import { Trace } from "../../simulation/raft/trace.js";
 import { PropertyViolation } from "../check/properties.js";
 import { coresFor } from "./raft.js";
 import type { Observer } from "./run.js";

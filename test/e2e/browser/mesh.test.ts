@@ -1,0 +1,124 @@
+// Tests the dashboard's mesh view: watching events, injecting faults and replaying history.
+import { describe, expect, test } from "vitest";
+import { waitFor } from "../../support/wait-for.js";
+import { chromiumPath, useDashboard, type DashboardWindow } from "./dashboard-page.js";
+
+describe.skipIf(chromiumPath === undefined)("the mesh in a browser (needs chromium)", () => {
+  const fixture = useDashboard({ config: { chaos: { enabled: true } } });
+
+  const nodeLink = ({ page }: DashboardWindow, id: string, role: string) =>
+    page.getByRole("link", { name: new RegExp(`^${id} .*${role}`) });
+
+  test("a partitioned leader is replaced, and the election can be replayed", async () => {
+    const window = await fixture.browser.open("mesh");
+    const { page } = window;
+    const oldLeader = await fixture.mesh.leaderId();
+    const others = fixture.mesh.nodeIds.filter((id) => id !== oldLeader);
+    await nodeLink(window, oldLeader, "leader").waitFor();
+
+    for (const id of others) {
+      await page
+        .getByRole("link", { name: new RegExp(`^Link (${oldLeader}–${id}|${id}–${oldLeader})`) })
+        .click();
+      await page.getByRole("button", { name: "Cut", exact: true }).click();
+      await page.getByRole("status").getByText("Cut: ").waitFor();
+    }
+    const firstWon = page.getByRole("listitem").filter({ hasText: `${others[0]} won` });
+    const secondWon = page.getByRole("listitem").filter({ hasText: `${others[1]} won` });
+    await firstWon.or(secondWon).first().waitFor();
+    const successor = (await firstWon.count()) > 0 ? others[0] : others[1];
+    await nodeLink(window, successor ?? "", "leader").waitFor();
+    await page.getByRole("button", { name: "Heal all" }).click();
+    await nodeLink(window, oldLeader, "follower").waitFor();
+
+    await firstWon.or(secondWon).first().getByRole("button").click();
+    await page.getByRole("button", { name: "back to now" }).waitFor();
+    await page.getByRole("button", { name: "Step back" }).click();
+
+    await nodeLink(window, successor ?? "", "candidate").waitFor();
+    expect(await page.getByRole("button", { name: "Heal all" }).count()).toBe(0);
+    await page.getByRole("button", { name: "back to now" }).click();
+    await nodeLink(window, successor ?? "", "leader").waitFor();
+    await window.close();
+  }, 120_000);
+
+  test("a frozen node is shown as keeping its tasks", async () => {
+    const { http } = fixture.mesh;
+    const id = await fixture.mesh.followerId();
+    await waitFor("the node is running a task", async () => {
+      await http.submit({ type: "sleep", data: { ms: 600_000 } });
+      return (await http.workers()).some((one) => one.id === id && one.running > 0);
+    });
+    const window = await fixture.browser.open("workers");
+    const notice = window.page.getByText(`${id}: not responding. It keeps its`);
+
+    await http.expectOk("POST", `/chaos/nodes/${id}`, { action: "freeze" });
+    await notice.waitFor();
+    await http.expectOk("DELETE", "/chaos");
+
+    await notice.waitFor({ state: "detached" });
+    await window.close();
+  }, 120_000);
+
+  test("the last ten minutes can be saved to a file and reopened", async () => {
+    const window = await fixture.browser.open("mesh");
+    const { page } = window;
+    const download = page.waitForEvent("download");
+
+    await page.getByRole("button", { name: "Save recording" }).click();
+    const file = await (await download).path();
+    await page.getByLabel("Open recording").setInputFiles(file);
+
+    await page.getByRole("button", { name: "Close the recording" }).click();
+    await page.getByText("live", { exact: true }).waitFor();
+
+    await page.getByLabel("Open recording").setInputFiles(file);
+    await page.getByRole("link", { name: "Overview" }).click();
+    await page.getByRole("button", { name: "back to now" }).click();
+    await page.getByText("live", { exact: true }).waitFor();
+    await window.close();
+  }, 120_000);
+
+  test("the page reports a lost gateway and reconnects to its replacement", async () => {
+    const window = await fixture.browser.open("workers");
+    const { page } = window;
+
+    process.kill(fixture.mesh.gatewayPid(), "SIGKILL");
+
+    await page.getByText("reconnecting").waitFor();
+    await page.getByText("live", { exact: true }).waitFor();
+    await window.close();
+  }, 120_000);
+
+  test("the view links to pages that explain it", async () => {
+    const window = await fixture.browser.open("mesh");
+    const { page } = window;
+
+    await page.getByRole("link", { name: "(Learn: replication)", exact: true }).click();
+    await page.getByRole("heading", { name: "Replication" }).waitFor();
+    await page.getByRole("link", { name: "pre-vote, §9.6" }).first().click();
+    await page.getByRole("heading", { name: "Pre-vote" }).waitFor();
+    await window.close();
+  }, 120_000);
+
+  test("keyboard shortcuts navigate, and a dialog lists them", async () => {
+    const window = await fixture.browser.open("mesh");
+    const { page } = window;
+
+    await page.keyboard.press("?");
+    await page
+      .getByRole("dialog", { name: "Keyboard shortcuts" })
+      .getByText("go to Workers")
+      .waitFor();
+    await page.keyboard.press("Escape");
+    await page.keyboard.press("g");
+    await page.keyboard.press("w");
+    await page.getByRole("grid", { name: "Workers" }).focus();
+    await page.keyboard.press("ArrowDown");
+    await page.keyboard.press("Enter");
+
+    await page.getByRole("heading", { name: "n1" }).waitFor();
+    expect(page.url()).toContain("#/workers/n1");
+    await window.close();
+  }, 120_000);
+});

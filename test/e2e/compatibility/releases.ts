@@ -1,0 +1,86 @@
+// Builds released commits from the git history, each with its own lock file and build tools.
+import { execFile, spawnSync } from "node:child_process";
+import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { homedir } from "node:os";
+import path from "node:path";
+import { promisify } from "node:util";
+import { waitForLock } from "../../../src/bootstrap/process-lock.mjs";
+import { packageRoot, plainEnvironment, REGISTRY_CERTIFICATES } from "../../support/built-cli.js";
+
+export interface Release {
+  readonly commit: string;
+  readonly formatVersion: number;
+}
+
+/** Oldest first. */
+export const RELEASES = JSON.parse(
+  readFileSync(new URL("releases.json", import.meta.url), "utf8"),
+) as readonly Release[];
+
+/** False in a shallow clone or a source archive. */
+export const hasHistory = RELEASES.every(
+  ({ commit }) => spawnSync("git", ["cat-file", "-e", commit], { cwd: packageRoot }).status === 0,
+);
+
+export const BUILD_TIMEOUT_MS = 600_000;
+
+// Outside the checkout, so that a release cannot resolve the checkout's node_modules.
+const CACHE_FOLDER = path.join(homedir(), ".cache/taskmesh-test-releases");
+
+const run = (cwd: string, program: string, ...args: string[]) =>
+  promisify(execFile)(program, args, { cwd, env: plainEnvironment(REGISTRY_CERTIFICATES) });
+
+/** Returns the root directory of the built release. */
+export function buildRelease({ commit }: Release): Promise<string> {
+  return cached(commit, async (root) => {
+    await run(packageRoot, "git", "archive", "--output", path.join(root, "source.tar"), commit);
+    await run(root, "tar", "-xf", "source.tar");
+    await run(root, process.execPath, "src/bootstrap/setup.mjs");
+  });
+}
+
+/** Returns a Python interpreter that has the release's SDK installed. */
+export async function installReleasedPython(release: Release): Promise<string> {
+  const sdk = path.join(await buildRelease(release), "clients/python");
+  const environment = await cached(`${release.commit}-python`, async (root) => {
+    await run(root, "python3", "-m", "venv", ".");
+    await run(root, path.join(root, "bin/python"), "-m", "pip", "install", "--quiet", sdk);
+  });
+  return path.join(environment, "bin/python");
+}
+
+let currentPython: Promise<string> | undefined;
+
+/** Returns a Python interpreter that has this checkout's SDK installed. */
+export function installCurrentPython(): Promise<string> {
+  const install = async (): Promise<string> => {
+    const root = path.join(packageRoot, "node_modules/.cache/taskmesh-python/compatibility");
+    const python = path.join(root, "venv/bin/python");
+    // A copy, because the build rewrites the generated modules.
+    for (const source of ["clients/python", "proto", "LICENSE"]) {
+      rmSync(path.join(root, source), { recursive: true, force: true });
+      cpSync(path.join(packageRoot, source), path.join(root, source), { recursive: true });
+    }
+    if (!existsSync(python)) await run(root, "python3", "-m", "venv", "venv");
+    await run(root, python, "-m", "pip", "install", "--quiet", "./clients/python");
+    return python;
+  };
+  return (currentPython ??= install());
+}
+
+async function cached(name: string, build: (root: string) => Promise<void>): Promise<string> {
+  const root = path.join(CACHE_FOLDER, name);
+  const stamp = path.join(root, ".complete");
+  const lock = await waitForLock(CACHE_FOLDER, name, () => undefined);
+  try {
+    if (!existsSync(stamp)) {
+      rmSync(root, { recursive: true, force: true });
+      mkdirSync(root);
+      await build(root);
+      writeFileSync(stamp, "");
+    }
+  } finally {
+    lock.release();
+  }
+  return root;
+}

@@ -1,0 +1,209 @@
+// Installs the package in each supported way, as an unprivileged user behind a dead proxy.
+import { execFileSync } from "node:child_process";
+import { cpSync, existsSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
+import { findRedisServer } from "../../../src/cli/launcher/redis/redis-server.js";
+import {
+  buildCli,
+  type ProcessResult,
+  packageRoot,
+  plainEnvironment,
+} from "../../support/built-cli.js";
+import { freePorts } from "../../support/free-ports.js";
+import { waitFor } from "../../support/wait-for.js";
+import { pressCtrlC, UserAccount } from "./user-account.js";
+
+const TIMEOUT_MS = 900_000;
+const LOCAL_COMMAND = "node_modules/.bin/taskmesh";
+
+const WORKER = `
+import { createWorker } from "taskmesh/worker";
+const handlers = { greet: ({ data }) => "Hello, " + data };
+await createWorker({ nodes: process.env.TASKMESH_NODES.split(","), handlers }).start();
+console.log("started");
+`;
+// TypeScript handlers and threaded handlers both need dependencies that are not bundled.
+const HANDLERS = `
+export default { greet: { thread: true, handler: (task: { data: string }) => "Hello, " + task.data } };
+`;
+
+interface Task {
+  readonly id: string;
+  readonly status: string;
+  readonly result: unknown;
+}
+
+let user: UserAccount;
+let tarball: string;
+
+beforeAll(async () => {
+  buildCli();
+  user = await UserAccount.create();
+  const pack = ["pack", "--silent", "--ignore-scripts", "--pack-destination", user.home];
+  const name = execFileSync("npm", pack, {
+    cwd: packageRoot,
+    env: plainEnvironment(),
+    encoding: "utf8",
+  });
+  tarball = path.join(user.home, name.trim());
+}, TIMEOUT_MS);
+beforeEach((context) => {
+  for (const tool of ["npm", "git", "apt-get"]) {
+    if (!user.has(tool)) context.skip(`${tool} is missing for an unprivileged user`);
+  }
+});
+afterAll(() => user.remove(), TIMEOUT_MS);
+
+/** An empty directory in which the user runs a mesh on free ports. */
+class Project {
+  private constructor(
+    readonly directory: string,
+    readonly command: string,
+    readonly env: NodeJS.ProcessEnv,
+  ) {}
+
+  static async create(name: string, command = LOCAL_COMMAND): Promise<Project> {
+    const [gatewayPort, grpcPort] = await freePorts(4);
+    return new Project(user.createDirectory(name), command, {
+      TASKMESH_GATEWAY_PORT: String(gatewayPort),
+      TASKMESH_GRPC_PORT: String(grpcPort),
+      // This address is not in the no_proxy list, like the address of a node on another machine.
+      TASKMESH_NODES_HOST: "127.0.0.2",
+      TASKMESH_NODES: `127.0.0.2:${String(grpcPort)}`,
+    });
+  }
+
+  run(line: string): Promise<string> {
+    return user.run(this.directory, line, { ...this.env, TASKMESH_UNRELATED: "1" });
+  }
+
+  async task(args: string): Promise<Task> {
+    return JSON.parse(await this.run(`${this.command} ${args} --json`)) as Task;
+  }
+
+  /** Starts the mesh, and returns the function that stops it. */
+  async up(flags = ""): Promise<() => Promise<ProcessResult>> {
+    const up = user.start(this.directory, `exec ${this.command} up ${flags}`, this.env);
+    await up.waitForOutput("taskmesh is ready");
+    return () => pressCtrlC(up);
+  }
+
+  useHandlers(): void {
+    writeFileSync(path.join(this.directory, "handlers.mts"), HANDLERS);
+    this.env["TASKMESH_WORKER_HANDLERS"] = "handlers.mts";
+  }
+
+  /** Completes one task and leaves one scheduled. */
+  async submitTasks(): Promise<Task[]> {
+    // The first call is rejected until the handler's type is known to the mesh.
+    const delayed = await waitFor("a task is accepted", () =>
+      this.task("submit greet Bob --delay 10h"),
+    );
+    const done = await this.task("submit greet Ada --wait 120s");
+    expect([delayed, done]).toMatchObject([
+      { status: "scheduled" },
+      { status: "completed", result: "Hello, Ada" },
+    ]);
+    return [delayed, done];
+  }
+
+  async expectTasks(tasks: readonly Task[]): Promise<void> {
+    for (const { id, status, result } of tasks) {
+      const found = await waitFor(`task ${id} is found`, () => this.task(`task ${id}`));
+      expect([found.status, found.result]).toEqual([status, result]);
+    }
+  }
+}
+
+/** Commits the working tree to a repository of the user, and returns its URL. */
+async function publishWorkingTree(): Promise<string> {
+  const repository = user.createDirectory("repository");
+  const list = ["ls-files", "-z", "--cached", "--others", "--exclude-standard"];
+  for (const file of execFileSync("git", list, { cwd: packageRoot, encoding: "utf8" }).split(
+    "\0",
+  )) {
+    const source = path.join(packageRoot, file);
+    if (file !== "" && existsSync(source)) cpSync(source, path.join(repository, file));
+  }
+  await user.run(
+    repository,
+    "git init -q && git add -A && git -c user.name=test -c user.email=test@example.org commit -qm test",
+  );
+  return `git+file://${repository}`;
+}
+
+describe("an unprivileged user behind a proxy", { timeout: TIMEOUT_MS }, () => {
+  test("installs from git, runs their own worker, reinstalls, and still has every task", async () => {
+    const project = await Project.create("from-git");
+    await project.run(`npm init -y && npm install ${await publishWorkingTree()}`);
+    const hadRedis = findRedisServer(user.env) !== undefined;
+    let stop = await project.up();
+    writeFileSync(path.join(project.directory, "worker.mjs"), WORKER);
+    const worker = user.start(project.directory, "exec node worker.mjs", project.env);
+    await worker.waitForOutput("started");
+    const tasks = await project.submitTasks();
+    await project.run(`${LOCAL_COMMAND} status`);
+    await pressCtrlC(worker);
+    const first = await stop();
+
+    // A second install from git would build the package again, which takes minutes.
+    await project.run(`rm -r node_modules package*.json && npm init -y && npm install ${tarball}`);
+    stop = await project.up();
+
+    await project.expectTasks(tasks);
+    const second = await stop();
+    expect([first.code, second.code]).toEqual([0, 0]);
+    expect(first.stderr.includes("apt-get download, without root")).toBe(!hadRedis);
+    expect(second.stderr).not.toContain("installing");
+    expect(user.proxiedRequests).toEqual([]);
+  });
+
+  test("installs a tarball, and moves data out of the package with the printed command", async () => {
+    const project = await Project.create("user's project");
+    await project.run(`echo {} > package.json && npm install ${tarball}`);
+    // An optional peer, which npm must not install.
+    expect(existsSync(path.join(project.directory, "node_modules/bullmq"))).toBe(false);
+    for (const load of ["require", "import"])
+      await project.run(`node -e '${load}("taskmesh/bullmq")'`);
+    project.useHandlers();
+    let stop = await project.up("--nodes 1 --data node_modules/taskmesh/.taskmesh");
+    const tasks = await project.submitTasks();
+    await stop();
+
+    stop = await project.up("--nodes 1");
+    await project.expectTasks(tasks);
+    const [, move = "false"] = /then run: (.*)/.exec((await stop()).stderr) ?? [];
+    await project.run(`${move} && npm ci`);
+    stop = await project.up("--nodes 1");
+
+    await project.expectTasks(tasks);
+    expect((await stop()).stderr).not.toContain("node_modules");
+  });
+
+  test("installs globally", async () => {
+    const project = await Project.create("global", "~/prefix/bin/taskmesh");
+    await project.run(`npm install --global --prefix ~/prefix ${tarball}`);
+
+    await expectWorkingMesh(project);
+    expect(await project.run("~/prefix/bin/taskmesh-js --help")).toContain("Usage: taskmesh");
+  });
+
+  test("installs with pnpm", async () => {
+    const project = await Project.create("with-pnpm");
+    cpSync(path.join(packageRoot, "node_modules/pnpm"), user.createDirectory("pnpm"), {
+      recursive: true,
+    });
+    await project.run(`echo {} > package.json && node ~/pnpm/bin/pnpm.cjs add ${tarball}`);
+
+    await expectWorkingMesh(project);
+  });
+});
+
+async function expectWorkingMesh(project: Project): Promise<void> {
+  project.useHandlers();
+  const stop = await project.up("--nodes 1");
+  await project.submitTasks();
+  await stop();
+  expect(existsSync(path.join(project.directory, ".taskmesh/nodes/n1"))).toBe(true);
+}

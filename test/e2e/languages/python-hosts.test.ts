@@ -1,0 +1,83 @@
+// The Python tests that start web servers, process pools and Django projects.
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { expect, onTestFinished, test, type TestContext } from "vitest";
+import { startTestMesh } from "taskmesh/testing";
+import { hasPostgres, startPostgres } from "../../../bench/systems/postgres.js";
+import { packageRoot } from "../../support/built-cli.js";
+import { codeBlocks } from "../docs/code-blocks.js";
+import { ShellCommand } from "../docs/shell-command.js";
+import { PythonPackage, RUN_TIMEOUT_MS, SLOW_TESTS } from "./python-package.js";
+
+const python = new PythonPackage();
+/** `.ci/run` installs it. */
+const django6Python = process.env["TASKMESH_TEST_DJANGO6_PYTHON"];
+
+test(
+  "works in web servers and with a process pool",
+  { timeout: RUN_TIMEOUT_MS },
+  async (context) => {
+    python.skipIfMissing(context);
+    await python.testWithMesh(SLOW_TESTS);
+  },
+);
+
+test.concurrent("works in Django 5.2", { timeout: RUN_TIMEOUT_MS }, async (context) => {
+  python.skipIfMissing(context);
+  if (!hasPostgres()) context.skip("PostgreSQL is missing");
+  await python.testDjango(await postgresUrl(context));
+});
+
+test.concurrent("works in Django 6", { timeout: RUN_TIMEOUT_MS }, async (context) => {
+  python.skipIfMissing(context);
+  if (!hasPostgres()) context.skip("PostgreSQL is missing");
+  if (django6Python === undefined) context.skip("TASKMESH_TEST_DJANGO6_PYTHON is missing");
+  await python.testDjango(await postgresUrl(context), django6Python);
+});
+
+test("the Django recipe prints the page's output", { timeout: RUN_TIMEOUT_MS }, async (context) => {
+  python.skipIfMissing(context);
+  const blocks = (language: string) => codeBlocks("recipes/django.md", language);
+  const folder = path.join(packageRoot, "docs/examples/recipes");
+  expect(blocks("python")).toEqual([readFileSync(path.join(folder, "signup.py"), "utf8")]);
+  const mesh = await startTestMesh();
+  onTestFinished(() => mesh.stop());
+  const env = {
+    TASKMESH_NODES: mesh.nodes[0],
+    PATH: [path.dirname(python.interpreter), process.env["PATH"]].join(path.delimiter),
+  };
+  const [worker = "", client = ""] = blocks("sh");
+
+  await new ShellCommand(worker, folder, env).waitForOutput("takes tasks");
+
+  expect([await new ShellCommand(client, folder, env).expectExit()]).toEqual(blocks("text"));
+});
+
+test("the retry example prints the page's output", { timeout: RUN_TIMEOUT_MS }, async (context) => {
+  python.skipIfMissing(context);
+  const blocks = (language: string) => codeBlocks("guide/retries.md", language);
+  const [program = ""] = blocks("python");
+  expect(program).toBe(readFileSync(path.join(packageRoot, "docs/examples/retries.py"), "utf8"));
+  // The program writes to its working directory.
+  const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-retries-"));
+  onTestFinished(() => rmSync(folder, { recursive: true }));
+  writeFileSync(path.join(folder, "retries.py"), program);
+  const mesh = await startTestMesh();
+  onTestFinished(() => mesh.stop());
+  const env = {
+    TASKMESH_NODES: mesh.nodes[0],
+    PATH: [path.dirname(python.interpreter), process.env["PATH"]].join(path.delimiter),
+  };
+  const [, worker = "", client = ""] = blocks("sh");
+
+  await new ShellCommand(worker, folder, env).waitForOutput("takes tasks");
+
+  expect([await new ShellCommand(client, folder, env).expectExit()]).toEqual(blocks("text"));
+});
+
+async function postgresUrl(context: TestContext): Promise<string> {
+  const postgres = await startPostgres();
+  context.onTestFinished(() => postgres.stop());
+  return postgres.url;
+}

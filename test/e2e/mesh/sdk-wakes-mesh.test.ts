@@ -1,0 +1,46 @@
+// A suspended run in an application's thread resumes its task through the mesh.
+import type { Worker as Thread } from "node:worker_threads";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { createWorker } from "taskmesh/worker";
+import type { TaskView } from "../../support/mesh-http.js";
+import { startMesh, type TestMesh } from "../../support/start-mesh.js";
+import { deferred } from "../../support/worker/support.js";
+
+let mesh: TestMesh;
+
+beforeAll(async () => {
+  mesh = await startMesh({ worker: { leaseMs: 3_000 } });
+});
+afterAll(() => mesh.close());
+
+test.each([
+  ["its connection thread is running", false],
+  ["its connection thread has exited", true],
+])("a suspended run wakes its task when %s", async (_when, exits) => {
+  const type = `races-${exits}`;
+  const io = deferred<string>();
+  const thread = new Promise<Thread>((resolve) => process.once("worker", resolve));
+  const worker = createWorker({
+    nodes: mesh.addressOf("n1"),
+    stopOnSignals: false,
+    log: () => undefined,
+    handlers: {
+      [type]: (_task, ctx) => Promise.race([ctx.waitForEvent("never"), io.promise]),
+    },
+  });
+  onTestFinished(() => worker.stop());
+  await worker.start();
+  const { id } = await mesh.http.submit({ type });
+  await expect
+    .poll(async () => (await mesh.http.expectOk<TaskView>("GET", `/tasks/${id}`)).history)
+    // On a starved machine, the worker may lose its lease once before the task suspends.
+    .toContainEqual(expect.objectContaining({ outcome: "suspended" }));
+
+  if (exits) await (await thread).terminate();
+  io.resolve("read");
+
+  expect(await mesh.http.waitUntilFinished(id)).toMatchObject({
+    status: "completed",
+    result: "read",
+  });
+});

@@ -1,0 +1,345 @@
+// The step protocol without an SDK, on a mesh with scoped tokens, encryption and tracing.
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { credentials, Metadata } from "@grpc/grpc-js";
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import type { AttentionJson } from "../../../src/contract/resources/attention.js";
+import type { StepPageJson } from "../../../src/contract/resources/step.js";
+import type { TaskToRun } from "../../../src/gen/mesh/v1/external_worker_service.js";
+import {
+  type ListTaskStepsResponse,
+  StepKind,
+  StepStatus,
+  type StepWrite,
+  type Suspension,
+} from "../../../src/gen/mesh/v1/steps.js";
+import {
+  type RecordStepsResponse,
+  TaskServiceClient,
+} from "../../../src/gen/mesh/v1/task_service.js";
+import { RedisKeys } from "../../../src/queue/redis/keys.js";
+import { isTransient } from "../../../src/rpc/transport/call-outcome.js";
+import { isServiceError, problemOf } from "../../../src/rpc/transport/status.js";
+import { withTokenHeader } from "../../../src/security/access/token-header.js";
+import { updateKeyFile, newKey } from "../../../src/security/encryption/key-file.js";
+import { buildCli, cli } from "../../support/built-cli.js";
+import { MeshHttp, type TaskView } from "../../support/mesh-http.js";
+import { OtlpReceiver } from "../../support/otlp-receiver.js";
+import { RawWorker } from "../../support/raw-worker.js";
+import { startMesh, type TestMesh } from "../../support/start-mesh.js";
+import { TestTokens } from "../../support/tokens.js";
+import { waitFor } from "../../support/wait-for.js";
+
+const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-steps-"));
+const tokens = new TestTokens();
+const workerToken = tokens.add("worker", "operate:orders");
+const otherToken = tokens.add("other", "operate:mail");
+const webhookToken = tokens.add("webhook", "submit:orders", "read:orders");
+const assigned: TaskToRun[] = [];
+let receiver: OtlpReceiver;
+let mesh: TestMesh;
+let worker: RawWorker;
+let client: TaskServiceClient;
+let webhook: MeshHttp;
+
+beforeAll(async () => {
+  buildCli();
+  const keysFile = path.join(folder, "keys.json");
+  updateKeyFile(keysFile, () => [newKey(Date.now())]);
+  receiver = await OtlpReceiver.start();
+  vi.stubEnv("OTEL_TRACES_SAMPLER", "parentbased_always_off");
+  for (const [name, value] of Object.entries(receiver.environment)) vi.stubEnv(name, value);
+  mesh = await startMesh({
+    nodes: 1,
+    tokens,
+    access: { hidePayloads: true },
+    encryption: { keysFile },
+  });
+  webhook = new MeshHttp(
+    mesh.http.url,
+    withTokenHeader(fetch, () => Promise.resolve(webhookToken)),
+  );
+  client = new TaskServiceClient(mesh.addressOf("n1"), credentials.createInsecure());
+  worker = new RawWorker(mesh.addressOf("n1"), (task) => assigned.push(task), workerToken);
+  worker.hello({ types: ["order"], queues: ["orders"], slots: 1, longLeaseMs: 60_000 });
+  await waitFor("the worker is welcomed", () => worker.received.length > 0);
+  worker.startKeepalives();
+  await waitFor("the worker has a lease", () =>
+    worker.received.some(({ $case }) => $case === "lease"),
+  );
+});
+
+afterAll(async () => {
+  vi.unstubAllEnvs();
+  worker.close();
+  client.close();
+  await mesh.close();
+  await receiver.close();
+  tokens.remove();
+  rmSync(folder, { recursive: true, force: true });
+});
+
+type Send<T> = (metadata: Metadata, done: (error: Error | null, response: T) => void) => void;
+
+/** Resends after transient errors, as a worker must. */
+async function call<T>(token: string, send: Send<T>): Promise<T> {
+  const metadata = new Metadata();
+  metadata.set("authorization", `Bearer ${token}`);
+  const [error, response] = await waitFor("the call succeeds or fails permanently", async () => {
+    const result = await new Promise<[Error | null, T]>((resolve) =>
+      send(metadata, (...args) => resolve(args)),
+    );
+    const problem = isServiceError(result[0]) ? problemOf(result[0]) : undefined;
+    return !(problem !== undefined && isTransient(problem)) && result;
+  });
+  if (error !== null) throw error;
+  return response;
+}
+
+async function recordSteps(
+  { taskId, fence }: TaskToRun,
+  writes: Partial<StepWrite>[],
+  token = workerToken,
+): Promise<string[]> {
+  const steps = writes.map((write) => ({
+    taskId,
+    fence,
+    kind: StepKind.RUN,
+    name: "charge",
+    value: "",
+    ...write,
+  }));
+  const { rejected } = await call<RecordStepsResponse>(token, (metadata, done) =>
+    client.recordSteps({ steps, queues: [] }, metadata, done),
+  );
+  return rejected.map(({ position, problem }) => `${position} ${problem?.code} ${problem?.field}`);
+}
+
+function listStepsForReplay({ taskId: id, fence }: TaskToRun): Promise<ListTaskStepsResponse> {
+  return call(workerToken, (metadata, done) =>
+    client.listTaskSteps({ id, fence, cursor: "" }, metadata, done),
+  );
+}
+
+async function output(...args: string[]): Promise<string> {
+  const { code, stdout, stderr } = await cli([
+    ...args,
+    "--url",
+    mesh.http.url,
+    "--token",
+    tokens.admin,
+  ]);
+  expect(code, stderr).toBe(0);
+  return stdout;
+}
+
+function nextRun(): Promise<TaskToRun> {
+  return waitFor("a task is assigned", () => assigned.shift());
+}
+
+async function startTask(headers: Record<string, string> = {}): Promise<TaskToRun> {
+  await mesh.http.call(
+    "POST",
+    "/tasks",
+    { type: "order", queue: "orders", maxAttempts: 1 },
+    headers,
+  );
+  return nextRun();
+}
+
+function suspend(run: TaskToRun, waits: Partial<Suspension>): void {
+  worker.report(run, {
+    $case: "suspended",
+    value: { sleeps: [], events: [], children: false, ...waits },
+  });
+}
+
+function complete(run: TaskToRun): Promise<TaskView> {
+  worker.report(run, { $case: "result", value: "null" });
+  return mesh.http.waitUntilFinished(run.taskId);
+}
+
+test("a waiting task frees its slot, and resumes with its steps after Redis is wiped", async () => {
+  const first = await startTask();
+  const url = `/tasks/${first.taskId}`;
+  expect(first.resumed).toBeUndefined();
+  expect(
+    await recordSteps(first, [{ value: '"secret card"' }, { kind: StepKind.EVENT, name: "ok" }]),
+  ).toEqual([]);
+  suspend(first, { events: ["ok"] });
+  await complete(await startTask());
+  expect(await mesh.http.task(first.taskId)).toMatchObject({
+    status: "scheduled",
+    attempts: 0,
+    suspension: { events: ["ok"], wakeAt: null },
+  });
+  await mesh.wipeRedis();
+  await waitFor(
+    "the event is accepted",
+    async () => (await webhook.call("POST", `${url}/events/ok`, ["secret yes"])).status === 200,
+  );
+
+  const second = await nextRun();
+  expect(second).toMatchObject({ attempt: 1, resumed: true });
+  expect((await listStepsForReplay(second)).steps).toMatchObject([
+    { value: '"secret card"' },
+    { value: '["secret yes"]' },
+  ]);
+  await expect(listStepsForReplay(first)).rejects.toThrow("no running attempt");
+  expect(await recordSteps(first, [{ name: "late" }])).toEqual(["0 already_ended fence"]);
+  expect(await complete(second)).toMatchObject({
+    history: [{ outcome: "suspended" }, { outcome: "completed" }],
+  });
+  expect(await webhook.expectOk("POST", `${url}/events/ok`, ["again"])).toEqual({ created: false });
+  expect((await webhook.call("POST", `${url}/events/other`)).status).toBe(409);
+
+  expect(await webhook.expectOk("GET", `${url}/steps`)).toMatchObject({
+    steps: [{ value: "(hidden)" }, { value: "(hidden)" }],
+    payloadHidden: true,
+  });
+  const key = `${new RedisKeys(mesh.config.mesh).prefix}steps:${first.taskId}`;
+  const stored = (await mesh.redis.withClient((redis) => redis.hvals(key))).join();
+  expect(stored).toContain("charge");
+  expect(stored).not.toContain("secret");
+  expect(await mesh.contradictions()).toEqual([]);
+});
+
+test("sleeps, timeouts and snoozes resume a task, and are traced without errors", async () => {
+  const traceId = "ab".repeat(16);
+  let run = await startTask({ traceparent: `00-${traceId}-b7ad6b7169203331-01` });
+  await recordSteps(run, [
+    {},
+    { kind: StepKind.SLEEP, name: "nap", durationMs: 100 },
+    { kind: StepKind.EVENT, name: "ok", durationMs: 200 },
+  ]);
+  for (const waits of [{ sleeps: ["nap"] }, { events: ["ok"] }, { snoozeMs: 20 }]) {
+    suspend(run, waits);
+    run = await nextRun();
+  }
+  expect((await listStepsForReplay(run)).steps.map(({ status }) => status)).toEqual([
+    StepStatus.COMPLETED,
+    StepStatus.COMPLETED,
+    StepStatus.TIMED_OUT,
+  ]);
+  expect(await complete(run)).toMatchObject({ status: "completed", attempts: 1 });
+  await waitFor("the steps are traced", () =>
+    ["step charge", "sleep nap", "wait ok"].every((name) =>
+      receiver.of(traceId).some((span) => span.name === name),
+    ),
+  );
+  const charge = receiver.of(traceId).find(({ name }) => name === "step charge");
+  const attempt = await waitFor("the step's attempt is traced", () =>
+    receiver.of(traceId).find(({ spanId }) => spanId === charge?.parentSpanId),
+  );
+  expect(attempt.attributes).toMatchObject({ "taskmesh.attempt.outcome": "suspended" });
+  expect(receiver.of(traceId).filter(({ isError }) => isError)).toEqual([]);
+  expect((await mesh.http.workers()).find(({ id }) => id.startsWith("raw"))).toMatchObject({
+    failed: 0,
+  });
+});
+
+test("invalid writes are rejected one by one, and the valid ones are kept", async () => {
+  const run = await startTask();
+  const url = `/tasks/${run.taskId}`;
+  const largest = JSON.stringify("x".repeat(1_048_574));
+  const longName = "ü/".repeat(128);
+  expect(await recordSteps(run, [{}], otherToken)).toEqual(["0 already_ended fence"]);
+  expect(
+    await recordSteps(run, [
+      { name: "" },
+      { value: "{" },
+      { value: `${largest} ` },
+      { kind: StepKind.SLEEP },
+      { kind: StepKind.EVENT, fence: 0 },
+      { name: "large", value: largest },
+      { name: "small" },
+      // Stored, but listed only for a replay.
+      { name: "taskmesh:order:1" },
+    ]),
+  ).toEqual([
+    "0 invalid_field name",
+    "1 invalid_field value",
+    "2 invalid_field value",
+    "3 invalid_field durationMs",
+    "4 already_ended fence",
+  ]);
+  await webhook.expectOk("POST", `${url}/events/${encodeURIComponent(longName)}`);
+  expect((await webhook.call("POST", `${url}/events/${"x".repeat(257)}`)).body).toMatchObject({
+    code: "invalid_field",
+  });
+  suspend(run, {});
+  expect(await mesh.http.waitUntilFinished(run.taskId)).toMatchObject({
+    status: "dead",
+    error: { name: "SuspensionRejected" },
+  });
+
+  const page = await mesh.http.expectOk<StepPageJson>("GET", `${url}/steps`);
+  expect(page.steps.map(({ name }) => name)).toEqual(["large"]);
+  expect(await mesh.http.expectOk("GET", `${url}/steps?cursor=${page.nextCursor}`)).toMatchObject({
+    steps: [
+      { name: "small", kind: "run" },
+      { name: longName, kind: "event", value: null },
+    ],
+    nextCursor: null,
+  });
+  expect((await mesh.http.call("GET", `${url}/steps?cursor=x`)).body).toMatchObject({
+    code: "invalid_cursor",
+  });
+});
+
+test("a retry from a step lists what it discards, and moved events can still be decrypted", async () => {
+  const run = await startTask();
+  const id = run.taskId;
+  const backoff = "taskmesh:backoff:1:pay#2/card";
+  expect(run.backoff?.delayMs).toBeGreaterThan(0);
+  await recordSteps(run, [
+    ...["taskmesh:workflow", "pay", "pay#2/quote", "taskmesh:failed:1:pay#2/card"].map((name) => ({
+      name,
+    })),
+    { kind: StepKind.EVENT, name: "m", durationMs: 0 },
+    { kind: StepKind.SLEEP, name: backoff, durationMs: 3_600_000 },
+  ]);
+  suspend(run, { sleeps: [backoff] });
+  await webhook.expectOk("POST", `/tasks/${id}/events/m?eventId=a`, [1]);
+  expect(await output("send-event", id, "m", "[2]", "--event-id", "b")).toContain("sent");
+  await waitFor("it is suspended", async () => (await mesh.http.task(id)).status === "scheduled");
+  expect(await output("why", id)).toContain('waiting to retry the step "pay#2/card"');
+  await mesh.http.expectOk("DELETE", `/tasks/${id}`);
+
+  expect((await webhook.call("GET", `/tasks/${id}/steps?fromStep=typo`)).body).toMatchObject({
+    code: "invalid_field",
+  });
+  expect(await output("retry", id, "--from-step", "pay#2/card", "--dry-run")).toContain(
+    "would discard these committed steps:\n  m\n",
+  );
+  expect(await output("retry", id, "--from-step", "pay#2")).toContain(
+    "discarded these committed steps:\n  pay#2/quote\n  m\n",
+  );
+
+  const retried = await nextRun();
+  expect((await listStepsForReplay(retried)).steps.slice(1, -1)).toMatchObject([
+    { name: "pay" },
+    { name: "m", value: "[1]" },
+    { name: "m#2", value: "[2]" },
+  ]);
+  await complete(retried);
+});
+
+test("the notices of a completed task are shown with their remedies", async () => {
+  const run = await startTask();
+  await recordSteps(run, [
+    { name: "taskmesh:notice:child-changed:mail" },
+    { name: "taskmesh:notice:step-rerun:charge" },
+  ]);
+  await complete(run);
+
+  for (const command of ["task", "steps"])
+    expect(await output(command, run.taskId)).toMatch(
+      /"mail".*child a key.*"charge".*in a workflow/s,
+    );
+  const { problems } = await mesh.http.expectOk<AttentionJson>("GET", "/attention");
+  expect(problems.filter(({ kind }) => kind === "unsafe-replay")).toMatchObject([
+    { queue: "orders", type: "order", count: 1, taskId: run.taskId },
+  ]);
+});

@@ -1,0 +1,143 @@
+// Code blocks of the guide run as printed, against a real mesh.
+import { readFileSync } from "node:fs";
+import { setTimeout as delay } from "node:timers/promises";
+import { compileFunction } from "node:vm";
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import type { Client } from "taskmesh/client";
+import { startTestMesh, type TestMesh } from "taskmesh/testing";
+import { type Handler, registerErrors, type WorkerOptions } from "taskmesh/worker";
+
+let mesh: TestMesh;
+let client: Client;
+
+beforeAll(async () => {
+  mesh = await startTestMesh();
+  client = await mesh.connect({ timeoutMs: 60_000 });
+}, 120_000);
+afterAll(() => mesh.stop());
+
+/** Runs the JavaScript block that contains `text`, with `scope` as its free variables. */
+function runBlock(page: string, text: string, scope: object): Promise<unknown> {
+  const markdown = readFileSync(new URL(`../../../docs/guide/${page}`, import.meta.url), "utf8");
+  const code = [...markdown.matchAll(/```js\n(.*?)```/gs)].find(([block]) =>
+    block.includes(text),
+  )?.[1];
+  expect(code).toBeDefined();
+  const run = compileFunction(`return (async () => { ${code} })()`, [], {
+    contextExtensions: [scope],
+  });
+  return (run as () => Promise<unknown>)();
+}
+
+test("the examples of a delayed task and of schedules run as printed", async () => {
+  await runBlock("schedules.md", "delayMs", { client });
+  await runBlock("schedules.md", "nightly", { client });
+
+  expect(await client.schedules.get("nightly")).toMatchObject({ task: { uniqueKey: "nightly" } });
+  await runBlock("schedules.md", "startAt", { client });
+  await runBlock("schedules.md", "sync(", { client });
+  expect((await client.schedules.get("trial:reminders")).limit).toBe(3);
+  expect((await client.schedules.get("billing:rates")).owner).toBe("billing");
+});
+
+test("an ordered key waits for its oldest task, and another key does not", async () => {
+  const posted: number[] = [];
+  const post: Handler = ({ data }, ctx) => {
+    const { amount } = data as { amount: number };
+    if (amount === 100 && !posted.includes(50)) ctx.snooze(20);
+    posted.push(amount);
+  };
+  await mesh.startWorker({ handlers: { post } });
+
+  await runBlock("concurrency-keys.md", "ledger", { client });
+
+  await vi.waitFor(() => expect(posted).toEqual([50, 100, -30]));
+});
+
+test("a declined card falls back to an invoice, and the reminder loop exits on approval", async () => {
+  class CardDeclined extends Error {}
+  const chargeCard = vi.fn().mockRejectedValueOnce(new CardDeclined("no funds"));
+  const sendInvoice = vi.fn();
+  const order: Handler = async (_, ctx) => {
+    await runBlock("steps.md", "chargeCard", {
+      ctx,
+      chargeCard,
+      sendInvoice,
+      registerErrors,
+      CardDeclined,
+    });
+    await runBlock("steps.md", "sendReminder", { ctx, sendReminder: vi.fn() });
+  };
+  await mesh.startWorker({ handlers: { order } });
+
+  const handle = await client.submit("order", null);
+  await client.sendEvent(handle.id, "approval", null);
+  await handle.result();
+
+  expect(chargeCard).toHaveBeenCalledOnce();
+  expect(sendInvoice).toHaveBeenCalledOnce();
+});
+
+test("the middleware reports errors, timeouts and unusable results", async () => {
+  const reported: string[] = [];
+  const handlers: Record<string, Handler> = {
+    throws: () => Promise.reject(new Error("no")),
+    hangs: (_, { signal }) => delay(600_000, null, { signal }),
+    bigint: () => 1n,
+  };
+  const Sentry = {
+    captureException: (_: unknown, { tags }: { tags: { type: string } }) =>
+      reported.push(tags.type),
+  };
+  const createWorker = vi.fn((options: WorkerOptions) =>
+    mesh.startWorker({ ...options, log: vi.fn() }),
+  );
+  await runBlock("middleware.md", "reportErrors", {
+    Sentry,
+    createWorker,
+    handlers,
+    nodes: mesh.nodes,
+  });
+  await createWorker.mock.results[0]?.value;
+
+  await client.submit("throws", null, { maxAttempts: 1 });
+  await client.submit("hangs", null, { maxAttempts: 1, timeoutMs: 100 });
+  await client.submit("bigint", null);
+
+  await vi.waitFor(() => expect(reported.toSorted()).toEqual(["bigint", "hangs", "throws"]));
+});
+
+test("a shutdown lets an aborted handler clean up", async () => {
+  const events: string[] = [];
+  const long: Handler = async (_, { signal }) => {
+    events.push("started");
+    await delay(600_000, null, { signal }).catch(() => delay(700));
+    events.push("cleaned up");
+  };
+  const worker = await mesh.startWorker({ handlers: { long }, stopGraceMs: 0 });
+  await client.submit("long", null);
+  await vi.waitFor(() => expect(events).toEqual(["started"]));
+
+  await worker.stop();
+
+  expect(events).toEqual(["started", "cleaned up"]);
+});
+
+test("a retry that submits different data for an unkeyed child causes a warning", async () => {
+  const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
+  onTestFinished(() => warn.mockRestore());
+  const parent: Handler = async ({ attempt }, ctx) => {
+    await ctx.submit("sleep", { ms: 1, text: "größe" });
+    await ctx.submit("sleep");
+    await ctx.submit("sleep", { ms: attempt }, { key: "stable" });
+    await ctx.submit("process", `attempt ${attempt}`);
+    if (attempt === 1) ctx.retryAfter(0);
+  };
+  await mesh.startWorker({ handlers: { parent }, log: vi.fn() });
+
+  await (await client.submit("parent", null)).result();
+
+  expect(warn.mock.calls.map(([message]) => message)).toEqual([
+    expect.stringContaining('ctx.submit("process")'),
+  ]);
+});

@@ -1,0 +1,213 @@
+import { describe, expect, it, onTestFinished } from "vitest";
+import {
+  assessFaultTolerance,
+  type FaultToleranceInput,
+} from "../../../src/gateway/overview/fault-tolerance.js";
+import { configSchema } from "../../../src/platform/config/schema.js";
+import { endpointOf } from "../../../src/platform/redis/endpoint.js";
+import { TopologyReader } from "../../../src/platform/redis/topology.js";
+import { TestCertificates } from "../../support/certificates.js";
+import { RedisServer } from "../../support/redis-server.js";
+
+/** A node on each machine. Each letter names a machine. */
+function clusterOn(hosts: string, down = "") {
+  const members = hosts.split("").map((host, index) => ({
+    id: `n${index}`,
+    address: `${host}:${50_051 + index}`,
+    voter: true,
+    reachable: !down.includes(host),
+  }));
+  return { nodeId: "n0", leaderId: "n0", redis: { connected: true, error: "" }, members };
+}
+
+/** A Redis and a Sentinel on each machine, with the primary on "a". */
+function groupOn(hosts: string, down = "") {
+  const all = hosts.split("");
+  const live = all.filter((host) => !down.includes(host));
+  const at = (host: string, port: number) => ({ id: host, host, port, isUp: live.includes(host) });
+  return {
+    kind: "group" as const,
+    sentinels: live.map((host) => ({
+      ...at(host, 26_379),
+      quorum: 2,
+      isTilted: false,
+      primary: at("a", 6_379),
+      replicas: all.slice(1).map((one) => ({ ...at(one, 6_379), isPromotable: true })),
+      peers: all.filter((one) => one !== host).map((one) => at(one, 26_379)),
+    })),
+    servers: live.map((host) => ({
+      ...at(host, 6_379),
+      role: host === "a" ? ("primary" as const) : ("synced-replica" as const),
+      connectedReplicas: host === "a" ? live.length - 1 : 0,
+    })),
+  };
+}
+
+type Sentinel = ReturnType<typeof groupOn>["sentinels"][number];
+type Case = Partial<FaultToleranceInput>;
+const GROUP = groupOn("abc");
+
+function withSentinelB(change: (sentinel: Sentinel) => Partial<Sentinel>): Case {
+  const sentinels = GROUP.sentinels.map((one) =>
+    one.id === "b" ? { ...one, ...change(one) } : one,
+  );
+  return { redis: { ...GROUP, sentinels } };
+}
+
+function verdictOf(input: Case): string {
+  const defaults = { cluster: clusterOn("abc"), redis: GROUP, isContainerized: false };
+  const { survivesMachineLoss, reasons } = assessFaultTolerance({ ...defaults, ...input });
+  return [survivesMachineLoss, ...reasons].join("; ");
+}
+
+describe("surviving the loss of a machine", () => {
+  const unsynced = GROUP.servers.map((one) =>
+    one.role === "primary" ? one : { ...one, role: "unsynced-replica" as const },
+  );
+
+  it.each<[string, Case, RegExp]>([
+    ["three machines", {}, /^yes$/],
+    [
+      "four of five machines",
+      { cluster: clusterOn("abcde", "e"), redis: groupOn("abcde", "e") },
+      /^yes$/,
+    ],
+    ["one machine", { cluster: clusterOn("aaa") }, /^no; all nodes run on one machine$/],
+    [
+      "two voters on a machine",
+      { cluster: clusterOn("abb") },
+      /^no; 3 of 3 voters.*losing b would/,
+    ],
+    ["a dead voter", { cluster: clusterOn("abc", "c") }, /^no; 2 of 3 voters.*losing a or b would/],
+    ["no leader", { cluster: { ...clusterOn("abc"), leaderId: "" } }, /^no; .*no leader/],
+    [
+      "a follower's view",
+      { cluster: { ...clusterOn("abc"), nodeId: "n1" } },
+      /^unknown; the leader/,
+    ],
+    ["one Redis beside a node", { redis: { kind: "single", host: "B" } }, /^no; the only Redis/],
+    ["a managed Redis", { redis: { kind: "single", host: "cache" } }, /^unknown; .*external/],
+    ["Redis Cluster", { redis: { kind: "cluster" } }, /^unknown; Redis Cluster/],
+    ["containers", { isContainerized: true }, /^unknown; .*containers/],
+    ["too few containers", { isContainerized: true, cluster: clusterOn("ab") }, /^no; [^;]*$/],
+    ["a dead Sentinel", { redis: groupOn("abc", "c") }, /^no; 2 of 3 Sentinels[^;]*$/],
+    [
+      "a Sentinel that was never forgotten",
+      { redis: groupOn("abcd", "d") },
+      /^no; 3 of 4.*needs 3/,
+    ],
+    ["a quorum of all Sentinels", withSentinelB(() => ({ quorum: 3 })), /^no; 3 of 3.*needs 3/],
+    ["a stalled Sentinel", withSentinelB(() => ({ isTilted: true })), /^no; .*b:26379 is in TILT/],
+    [
+      "an undiscovered peer",
+      withSentinelB(({ peers }) => ({ peers: peers.slice(1) })),
+      /^no; .*other Sentinels yet/,
+    ],
+    [
+      "an undiscovered replica",
+      withSentinelB(({ replicas }) => ({ replicas: replicas.slice(1) })),
+      /^no; .*replicas yet/,
+    ],
+    [
+      "replicas on the primary's machine",
+      withSentinelB(({ replicas }) => ({
+        replicas: replicas.map((one) => ({ ...one, host: "a" })),
+      })),
+      /^no; .*no in-sync replica/,
+    ],
+    [
+      "replicas that have just lost their link",
+      { redis: { ...GROUP, servers: unsynced } },
+      /^no; .*no in-sync replica/,
+    ],
+    [
+      "two primaries",
+      withSentinelB(({ primary }) => ({ primary: { ...primary, host: "c" } })),
+      /^no; .*disagree/,
+    ],
+    ["a dead primary", { redis: groupOn("abcde", "a") }, /^no; the Redis primary a:6379 is down/],
+    [
+      "a Sentinel that only its peers see",
+      { redis: { ...GROUP, sentinels: GROUP.sentinels.slice(1) } },
+      /^unknown; .*Sentinel a:26379$/,
+    ],
+  ])("%s", (_name, input, expected) => {
+    expect(verdictOf(input)).toMatch(expected);
+  });
+});
+
+describe("reading Redis", () => {
+  async function start(...options: Parameters<typeof RedisServer.start>): Promise<RedisServer> {
+    const server = await RedisServer.start(...options);
+    onTestFinished(() => server.stop());
+    return server;
+  }
+
+  function readerFor(redis: object): TopologyReader {
+    const reader = new TopologyReader(endpointOf(configSchema.parse({ redis })) ?? { url: "" });
+    onTestFinished(() => reader.close());
+    return reader;
+  }
+
+  it("distinguishes a single server, a cluster and a rejected password", async () => {
+    const { url } = await start({ password: "secret" });
+    const cluster = await start({ args: ["--cluster-enabled", "yes"] });
+    const cases = [
+      [{ url, password: "secret" }, /^no; the only Redis runs on 127.0.0.1/],
+      [{ url, password: "wrong" }, /^unknown; .*WRONGPASS/],
+      [{ url: cluster.url }, /^unknown; Redis Cluster/],
+    ] as const;
+    for (const [settings, expected] of cases) {
+      const reader = readerFor(settings);
+      await expect.poll(async () => verdictOf({ redis: await reader.read() })).toMatch(expected);
+    }
+  });
+
+  // Only Linux routes all of 127.0.0.0/8.
+  it.runIf(process.platform === "linux")(
+    "follows a group from one Sentinel, with TLS and passwords",
+    async () => {
+      const hosts = ["127.0.0.1", "127.0.0.2", "127.0.0.3"];
+      const certificates = await TestCertificates.create("test");
+      onTestFinished(() => certificates.remove());
+      const tls = await certificates.issue({ role: "node", id: "redis" }, undefined, hosts);
+      const bind = ["--bind", ...hosts];
+      const args = [...bind, "--masterauth", "secret", "--repl-diskless-sync-delay", "0"];
+      const primary = await start({ tls, password: "secret", args });
+      const follow = [
+        "--replicaof",
+        "127.0.0.1",
+        `${primary.port}`,
+        "--replica-announce-ip",
+        "127.0.0.2",
+      ];
+      const replica = await start({ tls, password: "secret", args: [...args, ...follow] });
+      await expect.poll(() => replica.withClient((client) => client.role())).toContain("connected");
+      const startSentinel = (host: string) => {
+        const sentinel = [
+          "requirepass other",
+          `sentinel announce-ip ${host}`,
+          `sentinel monitor tasks 127.0.0.1 ${primary.port} 2`,
+          "sentinel auth-pass tasks secret",
+          "sentinel down-after-milliseconds tasks 1500",
+        ];
+        return start({ tls, password: "other", args: bind, sentinel });
+      };
+      const [first, , third] = await Promise.all(hosts.map(startSentinel));
+      const reader = readerFor({
+        ...{ sentinels: [`127.0.0.1:${first?.port}`], name: "tasks", tls: true, ...tls },
+        ...{ password: "secret", sentinelPassword: "other" },
+      });
+      const verdict = async () => verdictOf({ redis: await reader.read() });
+      await expect.poll(verdict, { timeout: 60_000 }).toBe("yes");
+
+      third?.freeze();
+      expect(await verdict()).not.toBe("yes");
+      await replica.kill();
+      await expect
+        .poll(verdict, { timeout: 60_000 })
+        .toMatch(/^no; 2 of 3 Sentinels.*no in-sync replica/);
+    },
+    120_000,
+  );
+});

@@ -1,0 +1,468 @@
+// Tests how Redis applies steps, events and suspensions.
+import type { Redis } from "ioredis";
+import { beforeEach, describe, expect, test } from "vitest";
+import { STEP_LIMITS, wakeEventOf } from "../../../../src/contract/input/request-limits.js";
+import {
+  type ListTaskStepsResponse,
+  type Step,
+  StepKind,
+  StepStatus,
+  type StepWrite,
+  type Suspension,
+} from "../../../../src/gen/mesh/v1/steps.js";
+import { AttemptOutcome, TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
+import { publicPage } from "../../../../src/node/reads/step-listing.js";
+import { type AuditFinding, RedisAudit } from "../../../../src/queue/redis/audit.js";
+import { type DumpPiece, RedisDump } from "../../../../src/queue/redis/dump.js";
+import { RedisRestorer } from "../../../../src/queue/redis/restorer.js";
+import { suspensionProblem } from "../../../../src/queue/task/step-rules.js";
+import {
+  type AppliedLog,
+  assign,
+  AT_MS,
+  cancel,
+  completed,
+  dead,
+  drop,
+  finish,
+  type CommandKind,
+  promote,
+  release,
+  retry,
+  submit,
+} from "../../../support/queue/redis/applied-log.js";
+import { taskOf, withFreshRedis } from "./fresh-redis.js";
+
+let log: AppliedLog;
+let redis: Redis;
+withFreshRedis((freshRedis, freshLog) => {
+  redis = freshRedis;
+  log = freshLog;
+});
+const { signal } = new AbortController();
+
+function step(name: string, overrides: Partial<StepWrite> = {}): StepWrite {
+  return { taskId: "a", fence: 1, kind: StepKind.RUN, name, value: "1", ...overrides };
+}
+
+function event(name: string, overrides: Partial<StepWrite> = {}): StepWrite {
+  return step(name, { kind: StepKind.EVENT, fence: 0, ...overrides });
+}
+
+function wait(name: string, durationMs?: number, kind = StepKind.EVENT): StepWrite {
+  return step(name, { kind, value: "", durationMs });
+}
+
+function record(...steps: StepWrite[]): CommandKind {
+  return { $case: "recordSteps", value: { steps } };
+}
+
+function suspend(waits: Partial<Suspension>, fence = 1): CommandKind {
+  const suspension = { sleeps: [], events: [], children: false, ...waits };
+  const releases = [
+    { taskId: "a", fence, reason: AttemptOutcome.SUSPENDED, cause: "", runAtMs: 0, suspension },
+  ];
+  return { $case: "release", value: { releases } };
+}
+
+function retryFrom(fromStep: string): CommandKind {
+  return { $case: "retry", value: { taskIds: ["a"], onlyDead: false, fromStep } };
+}
+
+async function rebuildFromSnapshot(): Promise<void> {
+  const dump = await RedisDump.begin({ redis, keys: log.keys });
+  const content: DumpPiece[] = [];
+  if (dump !== undefined) for await (const piece of dump.pieces()) content.push(piece);
+  await new RedisRestorer(redis, log.keys).restore(
+    { index: log.lastIndex, term: 1, content },
+    { foundIndex: log.lastIndex, leaderTerm: 1, signal },
+  );
+}
+
+async function start(...ids: string[]): Promise<void> {
+  await log.append([submit(...ids), assign(ids)]);
+}
+
+async function recordAndGetVerdicts(...steps: StepWrite[]): Promise<unknown> {
+  return (await log.append(record(...steps))).stepVerdicts;
+}
+
+async function stepsOf(id: string, cursor = ""): Promise<Step[]> {
+  const { steps = [], nextCursor = "" } = (await log.reader.getSteps(id, cursor))?.page ?? {};
+  return nextCursor === "" ? steps : [...steps, ...(await stepsOf(id, nextCursor))];
+}
+
+async function audit(): Promise<AuditFinding[]> {
+  const found: AuditFinding[] = [];
+  await new RedisAudit({ redis, keys: log.keys, onFinding: (one) => found.push(one) }).checkAll(
+    signal,
+  );
+  return found;
+}
+
+test("the first write under the current fence wins", async () => {
+  await start("a");
+  expect(
+    await recordAndGetVerdicts(step("x"), step("x", { value: "2" }), step("void", { value: "" })),
+  ).toEqual(["stored", "repeated", "stored"]);
+  await log.append([release("a", 1), assign(["a"])]);
+  expect(await recordAndGetVerdicts(step("y"))).toEqual(["too-late"]);
+  expect((await log.append(suspend({ snoozeMs: 1 }))).stale).toEqual(["a"]);
+  expect(await stepsOf("a")).toMatchObject([
+    { name: "x", value: "1" },
+    { name: "void", value: undefined },
+  ]);
+});
+
+test("a sleep keeps its wake time, uses no attempt and clears earlier losses", async () => {
+  await start("a");
+  await log.append(record(wait("nap", 100, StepKind.SLEEP)));
+  const { index } = await log.append([release("a", 1), assign(["a"])], AT_MS + 50);
+  const { wakeAtMs } = await log.append(
+    suspend({ sleeps: ["nap"], snoozeMs: 500 }, index),
+    AT_MS + 60,
+  );
+  expect(wakeAtMs).toBe(AT_MS + 100);
+  expect(await taskOf(log, "a")).toMatchObject({
+    status: TaskStatus.SCHEDULED,
+    suspension: { sleeps: ["nap"], wakeAtMs },
+  });
+  expect((await log.append(promote(9), AT_MS + 99)).promoted).toEqual([]);
+  expect((await log.append(promote(9), wakeAtMs)).promoted).toMatchObject([
+    { attempts: 0, losses: 0, resumed: true },
+  ]);
+  await log.append(assign(["a"]), wakeAtMs);
+  expect(await stepsOf("a")).toMatchObject([{ status: StepStatus.COMPLETED }]);
+  expect((await taskOf(log, "a")).suspension).toBeUndefined();
+});
+
+test.each([0, 1, 2])(
+  "an event resumes the task if it arrives at position %i relative to the wait and the suspension",
+  async (position) => {
+    await start("a");
+    const commands = [record(wait("ok")), suspend({ events: ["ok"] })].toSpliced(
+      position,
+      0,
+      record(event("ok")),
+    );
+    expect((await log.append(commands)).promoted).toMatchObject([{ id: "a" }]);
+    expect(await stepsOf("a")).toMatchObject([{ status: StepStatus.COMPLETED, value: "1" }]);
+    expect(await audit()).toEqual([]);
+  },
+);
+
+test("neither time nor another event ends a wait without a timeout", async () => {
+  await start("a");
+  await log.append([record(wait("ok")), suspend({ events: ["ok"] })]);
+  expect((await log.append([record(event("other")), promote(9)], 2 * AT_MS)).promoted).toEqual([]);
+  expect(await audit()).toEqual([]);
+});
+
+test("a late event does not change a timeout", async () => {
+  await start("a");
+  await log.append([record(wait("ok", 10)), suspend({ events: ["ok"] })]);
+  await log.append([promote(9), assign(["a"])], AT_MS + 10);
+  const before = await stepsOf("a");
+  await log.append(record(event("ok")), AT_MS + 10);
+  expect(before).toMatchObject([{ status: StepStatus.TIMED_OUT }]);
+  expect(await stepsOf("a")).toEqual(before);
+});
+
+test("a dead task keeps steps and events for a retry, and other finished tasks reject events", async () => {
+  await start("a", "b", "c", "d");
+  await log.append([
+    record(step("x"), event("ok", { taskId: "d" })),
+    finish(dead("a", 1), completed("b", 1), completed("d", 1)),
+    cancel("c"),
+  ]);
+  const events = ["a", "b", "c", "d", "e"].map((taskId) => event("ok", { taskId }));
+  expect(await recordAndGetVerdicts(...events)).toEqual([
+    "stored",
+    "too-late",
+    "too-late",
+    "repeated",
+    "no-task",
+  ]);
+  await log.append(retry("a"));
+  expect(await stepsOf("a")).toMatchObject([{ name: "x" }, { name: "ok" }]);
+});
+
+test.each([
+  ["steps", step, event, STEP_LIMITS.steps, 10],
+  ["events", event, step, STEP_LIMITS.events, 10],
+  ["step bytes", step, event, 8, STEP_LIMITS.stepBytes / 8],
+  ["event bytes", event, step, 8, STEP_LIMITS.eventBytes / 8],
+])("the limit on %s rejects only the excess", async (_, write, other, count, bytes) => {
+  log.version = 6;
+  await start("a");
+  const names = Array.from({ length: count }, (_item, i) => String(i));
+  await log.append(
+    record(...names.map((name) => write(name, { value: "1".repeat(bytes - name.length) }))),
+  );
+  expect(await recordAndGetVerdicts(write("x"), write("0"), other("y"))).toEqual([
+    "over-limit",
+    "repeated",
+    "stored",
+  ]);
+  expect((await stepsOf("a")).map(({ name }) => name)).toEqual([...names, "y"]);
+});
+
+test("a snapshot holds the steps as of its index, whatever happens while it is read", async () => {
+  const ids = ["a", "grows", "dropped"];
+  const readState = (): Promise<unknown> =>
+    Promise.all([log.reader.getTasks(ids), ...ids.map((id) => stepsOf(id))]);
+  await start(...ids);
+  const { index } = await log.append([
+    record(...ids.map((taskId) => step("x", { taskId })), wait("ok")),
+    suspend({ events: ["ok"] }),
+  ]);
+  const before = await readState();
+  const dump = await RedisDump.begin({ redis, keys: log.keys });
+  await log.append([
+    record(event("ok"), ...ids.map((taskId) => step("y", { taskId }))),
+    finish(dead("dropped", 1)),
+    drop("dropped"),
+  ]);
+  expect(await redis.keys("*steps:dropped")).toEqual([]);
+  const after = await readState();
+  const content: DumpPiece[] = [];
+  if (dump !== undefined) for await (const piece of dump.pieces()) content.push(piece);
+
+  await new RedisRestorer(redis, log.keys).restore(
+    { index, term: 1, content },
+    { foundIndex: log.lastIndex, leaderTerm: 1, signal },
+  );
+  expect(await readState()).toEqual(before);
+  expect(await audit()).toEqual([]);
+  await log.applier.apply(log.entries.slice(index));
+  expect(await readState()).toEqual(after);
+});
+
+test("the audit reports a missing record", async () => {
+  await start("a");
+  await log.append(record(step("x")));
+  await redis.hdel(`${log.keys.prefix}steps:a`, "1");
+  expect(JSON.stringify(await audit())).toContain("has lost steps");
+});
+
+test("a wake event resumes a task, but is not shown in its suspension", async () => {
+  await start("a");
+  await log.append([record(wait("ok")), suspend({ events: ["ok", wakeEventOf(1)] })]);
+  expect((await taskOf(log, "a")).suspension?.events).toEqual(["ok"]);
+  expect((await log.append(record(event(wakeEventOf(1))))).promoted).toMatchObject([{ id: "a" }]);
+});
+
+test("one wake event does not count toward the limit on parallel waits", () => {
+  const sleeps = Array.from({ length: STEP_LIMITS.openWaits }, (_, i) => String(i));
+  const errorOf = (...events: string[]): unknown =>
+    suspensionProblem({ sleeps, events, children: false });
+  expect(errorOf(wakeEventOf(1))).toBeUndefined();
+  expect(errorOf(wakeEventOf(1), "ok")).toContain("not 1001");
+  expect(errorOf(wakeEventOf(1), wakeEventOf(2))).toContain("not 1001");
+});
+
+test("a listing has the fence of the previous run only if that run was suspended", async () => {
+  const suspendedFence = async (): Promise<unknown> =>
+    (await log.reader.getSteps("a", ""))?.suspendedFence;
+  await start("a");
+  expect(await suspendedFence()).toBe(0);
+  const { index } = await log.append([record(wait("ok")), suspend({ snoozeMs: 0 }), assign(["a"])]);
+  expect(await suspendedFence()).toBe(1);
+  await log.append([release("a", index), assign(["a"])]);
+  expect(await suspendedFence()).toBe(0);
+});
+
+test("reserved records have their own budgets, even after a restore", async () => {
+  const reserved = { reserved: true };
+  const valueOfSize = (name: string, bytes: number): string => "1".repeat(bytes - name.length);
+  await start("a");
+  expect(
+    await recordAndGetVerdicts(
+      step("taskmesh:a", {
+        ...reserved,
+        value: valueOfSize("taskmesh:a", STEP_LIMITS.reservedStepBytes),
+      }),
+      event("taskmesh:b", {
+        ...reserved,
+        value: valueOfSize("taskmesh:b", STEP_LIMITS.reservedEventBytes),
+      }),
+      step("x"),
+      event("y"),
+    ),
+  ).toEqual(["stored", "stored", "stored", "stored"]);
+  const index = log.lastIndex;
+  const dump = await RedisDump.begin({ redis, keys: log.keys });
+  const content: DumpPiece[] = [];
+  if (dump !== undefined) for await (const piece of dump.pieces()) content.push(piece);
+  await new RedisRestorer(redis, log.keys).restore(
+    { index, term: 1, content },
+    { foundIndex: index, leaderTerm: 1, signal },
+  );
+
+  // Without the flag, as in an older log, the name counts against the user's limits.
+  expect(
+    await recordAndGetVerdicts(step("taskmesh:c", reserved), step("taskmesh:old"), event("z")),
+  ).toEqual(["over-limit", "stored", "stored"]);
+  expect((await stepsOf("a")).map(({ kind, name }) => [kind, name])).toEqual([
+    [StepKind.RUN, "taskmesh:a"],
+    [StepKind.EVENT, "taskmesh:b"],
+    [StepKind.RUN, "x"],
+    [StepKind.EVENT, "y"],
+    [StepKind.RUN, "taskmesh:old"],
+    [StepKind.EVENT, "z"],
+  ]);
+  await log.append(suspend({ events: [wakeEventOf(1)] }));
+  expect(await log.append(record(event(wakeEventOf(1), reserved)))).toMatchObject({
+    stepVerdicts: ["over-limit"],
+    promoted: [{ id: "a" }],
+  });
+  expect(await audit()).toEqual([]);
+});
+
+test("a retry from a step keeps earlier steps and events, and does not affect an open dump", async () => {
+  await start("a");
+  await log.append([
+    record(step("x"), step("taskmesh:failed:1:y"), wait("ok"), event("ok"), step("y")),
+    cancel("a"),
+  ]);
+  const { index } = await log.append(retryFrom("unknown"));
+  expect((await taskOf(log, "a")).status).toBe(TaskStatus.CANCELLED);
+  const before = await stepsOf("a");
+  const dump = await RedisDump.begin({ redis, keys: log.keys });
+  await log.append(retryFrom("y"));
+  const after = await stepsOf("a");
+  expect(after).toMatchObject([{ name: "x" }, { name: "ok", value: "1" }, { fence: index + 1 }]);
+  expect(await audit()).toEqual([]);
+  const content: DumpPiece[] = [];
+  if (dump !== undefined) for await (const piece of dump.pieces()) content.push(piece);
+  await new RedisRestorer(redis, log.keys).restore(
+    { index, term: 1, content },
+    { foundIndex: log.lastIndex, leaderTerm: 1, signal },
+  );
+  expect(await stepsOf("a")).toEqual(before);
+  await log.applier.apply(log.entries.slice(index));
+  expect(await stepsOf("a")).toEqual(after);
+});
+
+test("an entry of version 5 keeps its limit of 1,000 events", async () => {
+  log.version = 5;
+  await start("a");
+  await log.append(record(...Array.from({ length: 999 }, (_, i) => event(String(i)))));
+  expect(await recordAndGetVerdicts(event("x"), event("y"))).toEqual(["stored", "over-limit"]);
+});
+
+describe("version 6", () => {
+  const WORKFLOW = step("taskmesh:workflow", { reserved: true });
+  const message = (n: number, eventId = String(n)): StepWrite =>
+    event("m", { value: String(n), eventId });
+  const slots = async (): Promise<string[]> =>
+    (await stepsOf("a"))
+      .filter(({ kind }) => kind === StepKind.EVENT)
+      .map(({ name, value = "" }) => `${name}=${value}`);
+
+  beforeEach(async () => {
+    log.version = 6;
+    await start("a");
+  });
+
+  test("events queue in order and ignore a repeated ID, also after a rebuild", async () => {
+    await log.append(record(message(1, ""), message(2)));
+    await rebuildFromSnapshot();
+    expect(await recordAndGetVerdicts(message(9, "2"), message(9, ""), message(3))).toEqual([
+      "repeated",
+      "repeated",
+      "stored",
+    ]);
+    expect(await slots()).toEqual(["m=1", "m#2=2", "m#3=3"]);
+    expect(await audit()).toEqual([]);
+  });
+
+  test.each([
+    ["with an ID before the timeout", step("x"), "1", 9, ["m=1", "m#2="]],
+    ["with an ID at the timeout", step("x"), "1", 10, ["m=", "m#2=1"]],
+    ["without an ID that is late for a workflow", WORKFLOW, "", 10, ["m=", "m#2=1"]],
+    ["without an ID that is late for a plain handler", step("x"), "", 10, ["m=", "m#2="]],
+  ])("an event %s finds its slot", async (_, first, eventId, afterMs, expected) => {
+    await log.append([record(first, wait("m", 10), wait("m#2")), suspend({ events: ["m#2"] })]);
+    const outcome = await log.append(
+      record(message(1, eventId), message(2, eventId)),
+      AT_MS + afterMs,
+    );
+    expect(outcome.stepVerdicts).toEqual(["stored", "repeated"]);
+    expect(outcome.promoted).toHaveLength(expected.includes("m#2=1") ? 1 : 0);
+    expect(await slots()).toEqual(expected);
+  });
+
+  test("a retry from a step closes the gaps of discarded timeouts", async () => {
+    await log.append(
+      record(
+        wait("m", 0),
+        wait("m#2", 10),
+        step("x"),
+        message(1),
+        wait("m#3", 0),
+        message(2),
+        wait("m#5", 0),
+        message(3),
+      ),
+    );
+    await log.append([cancel("a"), retryFrom("x"), record(message(3), message(4))], AT_MS + 50);
+    expect(await slots()).toEqual(["m=", "m#2=1", "m#3=2", "m#4=3", "m#5=4"]);
+    expect(await audit()).toEqual([]);
+  });
+
+  test("a retry from a step moves no event onto one that was sent to its slot", async () => {
+    await log.append(record(message(1), wait("m#2", 0), message(2), event("m#2", { value: "9" })));
+    await log.append([cancel("a"), retryFrom("m#2")]);
+    expect(await slots()).toEqual(["m=1", "m#3=2", "m#2=9"]);
+  });
+
+  test.each([
+    ["x#2", WORKFLOW, ["x"]],
+    ["x#2/b", WORKFLOW, ["x", "taskmesh:failed:1:x#2/a", "x#2/a"]],
+    ["x#2", step("plain"), ["x", "taskmesh:failed:1:x#2/a", "x#2/a", "x#2/b"]],
+  ])("a retry from %s includes nested steps only in a workflow (%#)", async (from, first, kept) => {
+    const names = ["x", "taskmesh:failed:1:x#2/a", "x#2/a", "x#2/b", "x#2"];
+    await log.append([
+      record(first, ...names.map((name) => step(name))),
+      cancel("a"),
+      retryFrom(from),
+    ]);
+    expect((await stepsOf("a")).slice(1, -1).map(({ name }) => name)).toEqual(kept);
+  });
+
+  test.each([
+    ["x", ["x/a", "x", "late", "y"]],
+    ["failed", ["late", "y"]],
+    ["late", ["late", "y"]],
+    ["m", ["y"]],
+  ])("the preview of a retry from %s lists what the retry discards", async (fromStep, expected) => {
+    const steps = ["first", "x/a", "x", "taskmesh:failed:1:failed"].map((name) => step(name));
+    await log.append(
+      record(WORKFLOW, ...steps, wait("late", 0), wait("m"), message(1), message(2), step("y")),
+    );
+    const read = async (at: string): Promise<ListTaskStepsResponse> =>
+      (await log.reader.getSteps("a", at))?.page ?? expect.unreachable();
+    const preview = await publicPage("", read, { id: "a", fromStep, includesNested: true });
+    await log.append([cancel("a"), retryFrom(fromStep)]);
+    const kept = (await stepsOf("a")).map(({ name }) => name);
+    expect(preview.steps.filter((one) => one.discarded).map(({ name }) => name)).toEqual(expected);
+    expect(preview.steps.map(({ name }) => name).filter((name) => !kept.includes(name))).toEqual(
+      expected,
+    );
+  });
+
+  test("a notice survives a retry from a step and a rebuild, and is removed with its task", async () => {
+    await log.append([
+      record(step("x"), step("taskmesh:notice:step-rerun:x")),
+      cancel("a"),
+      retryFrom("x"),
+    ]);
+    await rebuildFromSnapshot();
+    expect([...(await log.reader.getNoticeTimes(0, 9))]).toEqual([["a", AT_MS]]);
+    expect((await log.reader.getNoticeTimes(AT_MS + 1, 9)).size).toBe(0);
+    const { index } = await log.append(assign(["a"]));
+    await log.append([finish(dead("a", index)), drop("a")]);
+    expect((await log.reader.getNoticeTimes(0, 9)).size).toBe(0);
+  });
+});

@@ -1,0 +1,197 @@
+// Tests a worker's stream against slow nodes. The worker leaves a silent node, but does not cycle through nodes
+// that are all slow.
+import { once } from "node:events";
+import type { AddressInfo } from "node:net";
+import { createServer } from "node:tls";
+import { Server, ServerCredentials, type ServerDuplexStream } from "@grpc/grpc-js";
+import { afterEach, expect, test } from "vitest";
+import { NodeStream } from "../../../../src/sdk/worker/thread/node-stream.js";
+import {
+  ExternalWorkerHello,
+  ExternalWorkerServiceService,
+  WorkerWelcome,
+  type WorkRequest,
+  type WorkResponse,
+} from "../../../../src/gen/mesh/v1/external_worker_service.js";
+import type { LeaderChannel } from "../../../../src/worker/agent/worker-agent.js";
+import { waitFor } from "../../../support/wait-for.js";
+
+const LEASE_MS = 200;
+/** Longer than the worker's initial timeout of half a lease. */
+const SLOW_RESPONSE_MS = 150;
+const CONSECUTIVE_LEASES = 20;
+const STALLS = 5;
+const SLOWDOWN_SEQUENCE = 5;
+
+const cleanups: (() => void)[] = [];
+afterEach(() => {
+  for (const cleanup of cleanups.splice(0)) cleanup();
+});
+
+/**
+ * Starts a node that responds to each keepalive after `initialDelayMs`. From keepalive `SLOWDOWN_SEQUENCE` on, it responds
+ * after `laterDelayMs`, or never if that is Infinity.
+ * @param others the other nodes that it lists in its welcome
+ */
+async function startNode(
+  initialDelayMs: number,
+  laterDelayMs = initialDelayMs,
+  others: readonly string[] = [],
+  longLeaseMs?: number,
+): Promise<string> {
+  let address = "";
+  const server = new Server();
+  const work = (stream: ServerDuplexStream<WorkRequest, WorkResponse>): void => {
+    const send = (kind: WorkResponse["kind"]): void => void stream.write({ kind });
+    stream.on("error", () => undefined);
+    stream.on("data", ({ kind }: WorkRequest) => {
+      if (kind?.$case === "hello") {
+        const welcome = WorkerWelcome.decode(new Uint8Array());
+        const nodes = [address, ...others];
+        send({
+          $case: "welcome",
+          value: { ...welcome, workerId: "late", leaseMs: LEASE_MS, longLeaseMs, nodes },
+        });
+      }
+      if (kind?.$case !== "keepalive") return;
+      const { sequence } = kind.value;
+      const lease = { sequence, leaseMs: LEASE_MS, term: 1, index: 1 };
+      const delayMs = sequence < SLOWDOWN_SEQUENCE ? initialDelayMs : laterDelayMs;
+      if (delayMs < Infinity) setTimeout(() => send({ $case: "lease", value: lease }), delayMs);
+    });
+  };
+  server.addService(ExternalWorkerServiceService, { work });
+  cleanups.push(() => server.forceShutdown());
+  const port = await new Promise<number>((resolve, reject) => {
+    server.bindAsync("127.0.0.1:0", ServerCredentials.createInsecure(), (error, boundPort) => {
+      if (error === null) resolve(boundPort);
+      else reject(error);
+    });
+  });
+  address = `127.0.0.1:${port}`;
+  return address;
+}
+
+/**
+ * Starts a worker stream that renews its lease continuously.
+ * @param onLease receives the number of consecutive leases from the current node
+ */
+function startStream(
+  addresses: readonly string[],
+  onLease: (streak: number) => void,
+  reasons: string[] = [],
+): string[] {
+  const records = () => addresses.map((address) => ({ id: address, address }));
+  const abandonedNodes: string[] = [];
+  let streak = 0;
+  let channel: LeaderChannel | undefined;
+  const stream = new NodeStream({
+    directory: { records, formation: undefined },
+    channel: undefined,
+    random: () => 0,
+    hello: (attachment) => ({ ...ExternalWorkerHello.decode(new Uint8Array()), attachment }),
+    onWelcome: (_, opened) => {
+      channel = opened;
+      streak = 0;
+      opened.sendKeepalive({ sequence: 1 });
+    },
+    onMessage: () => {
+      streak += 1;
+      onLease(streak);
+      channel?.sendKeepalive({ sequence: streak + 1 });
+    },
+    onDisconnected: () => undefined,
+    onReset: () => undefined,
+    onRejected: () => undefined,
+    onNoNodes: () => undefined,
+    onStreamFailed: (node, reason) => {
+      abandonedNodes.push(node);
+      reasons.push(reason);
+    },
+  });
+  cleanups.push(() => stream.stop());
+  stream.start();
+  return abandonedNodes;
+}
+
+test("a worker stays on one node if all nodes are equally slow", async () => {
+  const addresses = [await startNode(SLOW_RESPONSE_MS), await startNode(SLOW_RESPONSE_MS)];
+  let longestStreak = 0;
+
+  startStream(addresses, (streak) => (longestStreak = Math.max(longestStreak, streak)));
+
+  await waitFor(
+    "one node has granted many consecutive leases",
+    () => longestStreak >= CONSECUTIVE_LEASES,
+  );
+});
+
+test("a worker stays on a node that slows down gradually", async () => {
+  const addresses = [await startNode(SLOW_RESPONSE_MS / 2, SLOW_RESPONSE_MS), await startNode(0)];
+  let leases = 0;
+
+  const abandonedNodes = startStream(addresses, () => (leases += 1));
+
+  await waitFor("the worker has received many leases", () => leases >= CONSECUTIVE_LEASES);
+  expect(abandonedNodes).toEqual([]);
+});
+
+test("a worker with a long lease tolerates a sudden delay", async () => {
+  const addresses = [await startNode(0, 2 * SLOW_RESPONSE_MS, [], 30_000), await startNode(0)];
+  let leases = 0;
+
+  const abandonedNodes = startStream(addresses, () => (leases += 1));
+
+  await waitFor("a delayed lease arrives", () => leases > SLOWDOWN_SEQUENCE);
+  expect(abandonedNodes).toEqual([]);
+});
+
+test("a worker does not leave a node because of its own stall", async () => {
+  const addresses = [await startNode(0), await startNode(0)];
+  let leases = 0;
+
+  const abandonedNodes = startStream(addresses, () => {
+    leases += 1;
+    // After the stall, expired timers fire before the node's response is read.
+    if (leases <= STALLS) setImmediate(() => blockEventLoop(2 * LEASE_MS));
+  });
+
+  await waitFor("the worker has received a lease after each stall", () => leases > STALLS);
+  expect(abandonedNodes).toEqual([]);
+});
+
+test("a worker does not retry a silent node under another address", async () => {
+  const successor = await startNode(0);
+  const silent = await startNode(0, Infinity, [successor]);
+  const name = silent.replace("127.0.0.1", "localhost");
+  let longestStreak = 0;
+
+  const abandonedNodes = startStream(
+    [name],
+    (streak) => (longestStreak = Math.max(longestStreak, streak)),
+  );
+
+  await waitFor(
+    "the other node has granted many consecutive leases",
+    () => longestStreak >= CONSECUTIVE_LEASES,
+  );
+  expect(abandonedNodes).toEqual([name]);
+});
+
+function blockEventLoop(ms: number): void {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT)), 0, 0, ms);
+}
+
+test("a plaintext worker at a TLS port suggests the tls option", async () => {
+  const server = createServer().listen(0, "127.0.0.1");
+  cleanups.push(() => server.close());
+  await once(server, "listening");
+  const reasons: string[] = [];
+
+  startStream([`127.0.0.1:${(server.address() as AddressInfo).port}`], () => undefined, reasons);
+
+  await waitFor("the hint is logged", () =>
+    reasons.some((reason) => reason.endsWith("set the tls option")),
+  );
+  expect(reasons.join()).not.toContain("Resolution note");
+});

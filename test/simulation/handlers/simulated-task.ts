@@ -1,0 +1,332 @@
+// Simulates one task in a mesh, under the virtual clock. Its worker can crash, stall and shut down, and the
+// task can time out or be cancelled.
+import { StepKind, StepStatus, type Suspension } from "../../../src/gen/mesh/v1/steps.js";
+import type {
+  HandlerContext,
+  TaskHandler,
+  WorkerMiddleware,
+} from "../../../src/worker/attempts/handler.js";
+import {
+  type MeshResponse,
+  type MeshRequest,
+  shortDigest,
+} from "../../../src/worker/attempts/mesh-requests.js";
+import type { AttemptResult } from "../../../src/worker/attempts/outcome.js";
+import { runHandler } from "../../../src/worker/attempts/run-handler.js";
+import type { NewStep, StoredStep } from "../../../src/worker/attempts/steps/step-log.js";
+import { StopOrder } from "../../../src/worker/attempts/stop-order.js";
+import { workflow } from "../../../src/worker/attempts/workflow/declaration.js";
+import { assignmentOf } from "../../support/worker/support.js";
+import {
+  monotonicMs as now,
+  sleep,
+  reset,
+  runUntil,
+  startNativeTimer,
+  startTimer,
+} from "./virtual-clock.js";
+
+export type Fault = "crash" | "stall" | "shutdown" | "timeout" | "cancel";
+
+/** The worker's process, as a handler sees it. */
+export interface Process {
+  readonly isAlive: boolean;
+  /** Native I/O. It never resolves once the process has exited. */
+  readonly io: (ms: number) => Promise<void>;
+  /** The same for a native timer. */
+  readonly native: (ms: number) => Promise<void>;
+}
+
+export type SimulatedHandler = (ctx: HandlerContext, process: Process) => unknown;
+
+const HOP_MS = 2;
+const TAKEOVER_MS = 1_000;
+const PROVISIONAL_MS = 60_000;
+const CHILD_MS = 700;
+const MAX_ATTEMPTS = 3;
+let processCount = 0;
+
+class WorkerProcess implements Process {
+  isAlive = true;
+  /** Suspended runs are stored by task ID and must not outlive their process, so each process uses a new ID. */
+  readonly taskId = `task-${(processCount += 1)}`;
+  readonly native = (ms: number): Promise<void> =>
+    new Promise((resolve) => startNativeTimer(ms, resolve, () => this.isAlive));
+  readonly io = (ms: number): Promise<void> =>
+    new Promise((resolve) => startTimer(ms, () => this.isAlive && resolve()));
+}
+
+export class SimulatedTask {
+  readonly records: (NewStep & { readonly fence: number; readonly atMs: number })[] = [];
+  /** When each child was submitted, by its identity. */
+  readonly children = new Map<string, number>();
+  /** The JSON data of each child, by its identity. */
+  readonly childData = new Map<string, string>();
+  /** The outcome of each run that was reported. */
+  readonly history: AttemptResult[] = [];
+  /** How often the handler was called, and how long the task held a slot. */
+  calls = 0;
+  slotMs = 0;
+  finishedAtMs = Infinity;
+  outcome: AttemptResult | undefined;
+  isCancelled = false;
+  /** The aborted runs, and what each has reported since. */
+  readonly stopped = new Map<StopOrder, AttemptResult | undefined>();
+  handler: SimulatedHandler;
+  isWorkflow = false;
+  backoffMs = 600;
+  eventValue = (_name: string) => "true";
+  middleware: readonly WorkerMiddleware[] = [];
+  /** Whether every run goes to another worker, because the previous one has no free slot. */
+  hasBusyWorkers = false;
+  /** The task counts as stuck after this much virtual time. */
+  maxMs = 300_000;
+  /** Returns the error code with which the mesh rejects a write, if it does. */
+  rejectWrite: (step: NewStep) => string | undefined = () => undefined;
+  /**
+   * Between these times the mesh is frozen. `target` selects whether requests or only responses are delayed.
+   */
+  outage: { readonly fromMs: number; readonly toMs: number; readonly target: string } | undefined;
+  readonly #events = new Map<string, number>();
+  #process = new WorkerProcess();
+  #running: { readonly fence: number; readonly order: StopOrder } | undefined;
+  #suspended: { readonly suspension: Suspension; readonly atMs: number } | undefined;
+  #fence = 0;
+  #suspendedFence = 0;
+  #attempt = 1;
+  #startedAtMs = 0;
+
+  constructor(handler: SimulatedHandler) {
+    reset();
+    this.handler = handler;
+  }
+
+  async finish(): Promise<AttemptResult | undefined> {
+    this.#assign();
+    await runUntil(() => this.outcome !== undefined, this.maxMs);
+    return this.outcome;
+  }
+
+  /** An operator's retry of the dead task. */
+  retry(): Promise<AttemptResult | undefined> {
+    this.outcome = undefined;
+    this.#attempt = 1;
+    return this.finish();
+  }
+
+  /** The names of the steps that the last replay passed without asking for them. */
+  get unused(): (string | undefined)[] {
+    const marker = this.records.findLast(({ name }) => name.startsWith("taskmesh:unused:"));
+    return (JSON.parse(marker?.value ?? "[]") as number[]).map((at) => this.records[at]?.name);
+  }
+
+  sendEventAt(atMs: number, name: string): void {
+    startTimer(atMs, () => this.#sendEvent(name));
+  }
+
+  injectAt(atMs: number, fault: Fault): void {
+    startTimer(atMs, () => {
+      const running = this.#running;
+      if (fault === "cancel") {
+        this.#cancel();
+        return;
+      }
+      if (fault === "shutdown" && running !== undefined) running.order.isDraining = true;
+      else if (fault === "stall") running?.order.request("lease-lost");
+      else if (fault === "timeout") running?.order.request("timed-out");
+      else this.#exitProcess();
+      if (fault === "shutdown" || running === undefined) return;
+      this.#running = undefined;
+      this.#suspendedFence = 0;
+      startTimer(TAKEOVER_MS, () => this.#assign());
+    });
+  }
+
+  /** The worker stays alive, and its handler continues. */
+  #cancel(): void {
+    this.isCancelled = true;
+    this.#running?.order.request("cancelled");
+    this.#running = this.#suspended = undefined;
+  }
+
+  #isDown(target: string): boolean {
+    return (
+      this.outage?.target === target && now() >= this.outage.fromMs && now() < this.outage.toMs
+    );
+  }
+
+  #exitProcess(): void {
+    this.#process.isAlive = false;
+    this.#process = new WorkerProcess();
+    const fence = this.#fence;
+    if (now() - (this.#suspended?.atMs ?? -Infinity) < PROVISIONAL_MS)
+      startTimer(TAKEOVER_MS, () => this.#sendEvent(`taskmesh:wake:${fence}`));
+  }
+
+  #sendEvent(name: string): void {
+    if (!this.#events.has(name)) this.#events.set(name, now());
+    this.#resumeIfDue();
+  }
+
+  #assign(): void {
+    if (this.isCancelled) return;
+    const running = (this.#running = { fence: (this.#fence += 1), order: new StopOrder() });
+    const { fence, order } = running;
+    if (this.hasBusyWorkers) this.#process = new WorkerProcess();
+    const process = this.#process;
+    this.#startedAtMs = now();
+    order.onRequested(() => running === this.#running && this.stopped.set(order, undefined));
+    const { taskId } = process;
+    const sendRequest = async (request: MeshRequest): Promise<MeshResponse> => {
+      if (!process.isAlive) await process.io(0);
+      await sleep(HOP_MS);
+      if (this.#isDown("requests")) await sleep((this.outage?.toMs ?? 0) - now());
+      const response = this.#respond(request, running === this.#running);
+      if (this.#isDown("responses")) await sleep((this.outage?.toMs ?? 0) - now());
+      await process.io(HOP_MS);
+      return response;
+    };
+    const handler: TaskHandler = (_, ctx) => {
+      this.calls += 1;
+      return this.handler(ctx, process);
+    };
+    void runHandler({
+      handler: this.isWorkflow
+        ? workflow(handler, { backoff: { delayMs: this.backoffMs } })
+        : handler,
+      middleware: this.middleware,
+      stopOrder: order,
+      assignment: assignmentOf("job", {
+        taskId,
+        fence,
+        attempt: this.#attempt,
+        maxAttempts: MAX_ATTEMPTS,
+        resumed: fence > 1,
+      }),
+      listener: { progress: () => undefined, line: () => undefined, sendRequest },
+      wake: (_, target) =>
+        void process.io(HOP_MS).then(() => this.#sendEvent(`taskmesh:wake:${target}`)),
+      maxResultBytes: 1_000_000,
+      nowMs: now,
+    }).then(async (result) => {
+      if (this.stopped.has(order)) this.stopped.set(order, result);
+      await process.io(HOP_MS);
+      if (running !== this.#running) return;
+      this.#running = undefined;
+      this.#report(result);
+      if (order.isDraining) this.#exitProcess();
+    });
+  }
+
+  #report(result: AttemptResult): void {
+    this.history.push(result);
+    this.slotMs += now() - this.#startedAtMs;
+    this.#suspendedFence = result.kind === "suspended" ? this.#fence : 0;
+    if (result.kind === "suspended") {
+      this.#suspended = { suspension: result.suspension, atMs: now() };
+      this.#resumeIfDue();
+    } else if (
+      result.kind === "failure" &&
+      result.failure.retryable &&
+      this.#attempt < MAX_ATTEMPTS
+    ) {
+      this.#attempt += 1;
+      startTimer(TAKEOVER_MS, () => this.#assign());
+    } else {
+      this.outcome = result;
+      this.finishedAtMs = now();
+    }
+  }
+
+  #resumeIfDue(): void {
+    const suspended = this.#suspended;
+    if (suspended === undefined) return;
+    const { sleeps, events, children, snoozeMs = Infinity } = suspended.suspension;
+    const dueAtOf = (kind: StepKind, name: string): number => {
+      const wait = this.records.find((one) => one.kind === kind && one.name === name);
+      return (wait?.atMs ?? 0) + (wait?.durationMs ?? Infinity);
+    };
+    const dueMs = Math.min(
+      suspended.atMs + snoozeMs,
+      children ? Math.max(0, ...this.children.values()) + CHILD_MS : Infinity,
+      ...sleeps.map((name) => dueAtOf(StepKind.SLEEP, name)),
+      ...events.map((name) => this.#events.get(name) ?? dueAtOf(StepKind.EVENT, name)),
+    );
+    if (dueMs === Infinity) return;
+    startTimer(Math.max(HOP_MS, dueMs - now()), () => {
+      if (this.#suspended !== suspended) return;
+      this.#suspended = undefined;
+      this.#assign();
+    });
+  }
+
+  #respond(request: MeshRequest, isCurrent: boolean): MeshResponse {
+    if (!isCurrent) return rejection("already_ended");
+    if (request.kind === "record") {
+      const { step } = request;
+      const code = this.rejectWrite(step);
+      if (code !== undefined) return rejection(code);
+      if (!this.records.some(({ kind, name }) => kind === step.kind && name === step.name))
+        this.records.push({ ...step, fence: this.#fence, atMs: now() });
+      return { kind: "recorded" };
+    }
+    if (request.kind === "submit") {
+      const id = `${request.type} ${request.child}`;
+      if (request.exists !== true && !this.children.has(id)) {
+        this.children.set(id, now());
+        this.childData.set(id, request.dataJson);
+      }
+      return { kind: "submitted", id };
+    }
+    if (request.kind === "existing") {
+      const children = request.children.map((child) => {
+        const id = `${request.type} ${child}`;
+        const createdAtMs = this.children.get(id);
+        const digest = shortDigest(this.childData.get(id) ?? "");
+        return createdAtMs === undefined ? null : { digest, createdAtMs };
+      });
+      return { kind: "existing", children };
+    }
+    if (request.kind === "siblings") {
+      const children = [...this.childData]
+        .filter(([id]) => id.startsWith(`${request.type} `))
+        .map(([id, data]) => ({
+          id,
+          digest: shortDigest(data),
+          createdAtMs: this.children.get(id) ?? 0,
+        }));
+      return { kind: "siblings", children };
+    }
+    if (request.kind === "childCounts") {
+      const completed = [...this.children.values()].filter(
+        (atMs) => atMs + CHILD_MS <= now(),
+      ).length;
+      return {
+        kind: "childCounts",
+        counts: { total: this.children.size, completed, dead: 0, cancelled: 0 },
+      };
+    }
+    const steps = this.records.map((_, position) => this.#stepAt(position));
+    return { kind: "steps", steps, suspendedFence: this.#suspendedFence };
+  }
+
+  #stepAt(position: number): StoredStep {
+    const { kind, name, value, fence, atMs, durationMs } = this.records[
+      position
+    ] as (typeof this.records)[0];
+    const step = { kind, name, fence, position, startedAtMs: atMs, status: StepStatus.COMPLETED };
+    if (kind === StepKind.RUN)
+      return { ...step, value, startedAtMs: atMs - (durationMs ?? 0), finishedAtMs: atMs };
+    const wakeAtMs = atMs + (durationMs ?? Infinity);
+    const arrivedAtMs = kind === StepKind.EVENT ? (this.#events.get(name) ?? Infinity) : Infinity;
+    if (arrivedAtMs < wakeAtMs)
+      return { ...step, value: this.eventValue(name), finishedAtMs: arrivedAtMs };
+    if (this.#startedAtMs < wakeAtMs) return { ...step, wakeAtMs, status: StepStatus.WAITING };
+    const status = kind === StepKind.SLEEP ? StepStatus.COMPLETED : StepStatus.TIMED_OUT;
+    return { ...step, status, wakeAtMs, finishedAtMs: wakeAtMs };
+  }
+}
+
+function rejection(code: string): MeshResponse {
+  return { kind: "refused", code, message: code, field: "", retryAfterMs: 0 };
+}

@@ -1,0 +1,82 @@
+// Tests which untrusted JSON is rejected, and the path reported for each error.
+import { describe, expect, it } from "vitest";
+import { jsonFaultOf, MAX_JSON_DEPTH, readJson } from "../../../../src/contract/input/json-text.js";
+
+const nested = (levels: number): string => `${"[".repeat(levels)}${"]".repeat(levels)}`;
+
+/** Prepends the start of the text as the test title. */
+const withTitle = <Rest extends readonly unknown[]>([text, ...rest]: readonly [string, ...Rest]) =>
+  [text.slice(0, 40), text, ...rest] as const;
+
+/** Returns the error as `path problem`. */
+function errorOf(text: string): string | undefined {
+  const fault = jsonFaultOf(text);
+  return fault && `${fault.path.join(".")} ${fault.problem}`.trim();
+}
+
+describe("invalid JSON is rejected with the error's path", () => {
+  it.each(
+    (
+      [
+        ["1e999", /^is outside the supported number range/],
+        ['{"a":[1,-1e999]}', /^a\.1 is outside the supported number range/],
+        [
+          "9007199254740993",
+          /^is outside the safe integer range and would be read as 9007199254740992/,
+        ],
+        ['{"ids":[1,12345678901234567890]}', /^ids\.1 is outside the safe integer range/],
+        ['{"x":"9007199254740993","y":-9007199254740993}', /^y is outside the safe integer range/],
+        ['{"a":1,"b":{"c":1,"c":2}}', /^b has a duplicate key "c"/],
+        ['{"a":1,"\\u0061":2}', /^ ?has a duplicate key "a"/],
+        ['[{"__proto__":1,"__proto__":2}]', /^0 has a duplicate key "__proto__"/],
+        ['{"a":["\\ud800"]}', /^a\.0 contains an unpaired surrogate/],
+        ['{"\\udc00":1}', /^\uFFFD contains an unpaired surrogate/],
+        [nested(MAX_JSON_DEPTH + 1), /is nested more than 100 levels deep$/],
+        [nested(200_000), /is nested more than 100 levels deep$/],
+      ] as const
+    ).map(withTitle),
+  )("%s", (_title, text, expectedError) => {
+    expect(errorOf(text)).toMatch(expectedError);
+  });
+
+  it.each(["", "{", "[1,]", "nul", "'a'"])("invalid syntax: %s", (text) => {
+    expect(jsonFaultOf(text)).toMatchObject({ isSyntax: true, path: [] });
+  });
+});
+
+describe("valid JSON is accepted unchanged", () => {
+  it.each(
+    [
+      nested(MAX_JSON_DEPTH),
+      "9007199254740991",
+      // Outside the safe integer range, but it round-trips to the same digits.
+      "1152921504606847000",
+      "6.02214076e23",
+      "1e-400",
+      "0.1234567890123456789",
+      '"\\ud83d\\ude00"',
+      '{"a":{"a":{"a":1}},"b":[{"a":1},{"a":1}]}',
+      // Text that looks like keys.
+      '{"a":"\\"b\\":1,\\"b\\":2"}',
+      '{"a\\"":1,"a":"\\\\"}',
+      '[{},[],"","\\u0000",null,true,false,-0]',
+    ].map((text) => withTitle([text])),
+  )("%s", (_title, text) => {
+    expect(errorOf(text)).toBeUndefined();
+  });
+
+  it("a `__proto__` key, as an ordinary key", () => {
+    const parsed = readJson('{"__proto__":{"isAdmin":true}}', 10);
+
+    expect(parsed.kind === "value" && JSON.stringify(parsed.value)).toBe(
+      '{"__proto__":{"isAdmin":true}}',
+    );
+    expect("isAdmin" in {}).toBe(false);
+  });
+});
+
+it("accepts any finite number written by JSON.stringify", () => {
+  const numbers = [2 ** 53, 2 ** 60, 2 ** 64, 1e21, 1e300, 123456789012345680000, -(2 ** 63)];
+
+  expect(errorOf(JSON.stringify(numbers))).toBeUndefined();
+});

@@ -1,0 +1,42 @@
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import ts from "typescript";
+import { afterAll, describe, expect, test } from "vitest";
+import { packageRoot } from "../../../src/bootstrap/setup.mjs";
+import { withBodies } from "../../lab/solution-files.js";
+import { findImplementation, parse } from "../../lab/declarations.js";
+import { EXERCISES } from "../../lab/exercises.js";
+import { stubOf } from "../../lab/stub.js";
+
+const directory = mkdtempSync(path.join(tmpdir(), "taskmesh-lab-test-"));
+afterAll(() => rmSync(directory, { recursive: true }));
+
+const read = (file: string): string => readFileSync(path.join(packageRoot, file), "utf8");
+
+describe.each(EXERCISES)("$name", (exercise) => {
+  test("the stub has each target's contract and none of its code", () => {
+    const stub = parse("stub.ts", stubOf(exercise));
+
+    for (const { name } of exercise.targets) {
+      expect(ts.getJSDocCommentsAndTags(findImplementation(stub, name))).toHaveLength(1);
+    }
+    expect(stub.text).not.toMatch(/^\s*(return|const|import) |#\w/m);
+  });
+
+  test("the concept page and the lab page link to each other", () => {
+    expect(read(exercise.page)).toContain(`npm run lab -- ${exercise.name}\``);
+    expect(read(exercise.page)).toContain("](lab.md)");
+    expect(read("docs/concepts/lab.md")).toMatch(
+      new RegExp(`\`${exercise.name}\`.*\\(${path.basename(exercise.page)}\\)`),
+    );
+  });
+});
+
+test("the stubs declare every type that they use", () => {
+  const bodies = Array.from({ length: 10 }, () => "throw new Error();");
+  const files = EXERCISES.map(({ name }) => withBodies(directory, name, ...bodies).file);
+  const program = ts.createProgram(files, { strict: true, lib: ["lib.es5.d.ts"], types: [] });
+
+  expect(ts.getPreEmitDiagnostics(program).map(({ messageText }) => messageText)).toEqual([]);
+});

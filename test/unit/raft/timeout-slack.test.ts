@@ -1,0 +1,90 @@
+import { describe, expect, test } from "vitest";
+import { logIndex, term } from "../../../src/raft/core/index.js";
+import { TimeoutSlack } from "../../../src/raft/timeout-slack.js";
+import { A, B, elect, start, processAll } from "../../support/raft-lone-server.js";
+
+type Server = ReturnType<typeof start>;
+type Core = Server["core"];
+
+describe("slack", () => {
+  function setUp() {
+    const slack = new TimeoutSlack(50, 12);
+    let nowMs = 0;
+    const tick = (times: number, intervalMs: number) => {
+      for (let count = 0; count < times; count += 1) slack.tick((nowMs += intervalMs));
+      return slack.slackMs;
+    };
+    tick(1, 0);
+    return { slack, tick };
+  }
+
+  test("is zero while timers are about on time", () => {
+    expect(setUp().tick(100, 55)).toBe(0);
+  });
+
+  test("follows sustained delays, up to ten election timeouts, and then decays", () => {
+    const { tick } = setUp();
+    expect([tick(3, 260), tick(5, 5_000), tick(1_200, 50)]).toEqual([1_600, 6_000, 0]);
+  });
+
+  test("stays below one election timeout after a single long pause", () => {
+    expect(setUp().tick(1, 30_000)).toBe(320);
+  });
+
+  test("includes a peer's delay until the peer recovers or has long been silent", () => {
+    const { slack, tick } = setUp();
+    slack.recordPeerDelay(B, 100);
+    expect(tick(200, 50)).toBe(800);
+    expect(tick(200, 50)).toBe(0);
+    slack.recordPeerDelay(B, 100);
+    slack.recordPeerDelay(B, 0);
+    expect(tick(1, 50)).toBe(0);
+  });
+});
+
+describe("with 30 ticks of slack and an election timeout of 10", () => {
+  function ticksUntil(server: Server, isDone: (core: Core) => boolean, slackTicks = 30) {
+    server.core.setSlack(slackTicks);
+    let ticks = 0;
+    for (; !isDone(server.core) && ticks < 1_000; ticks += 1) {
+      server.core.tick();
+      processAll(server);
+    }
+    return ticks;
+  }
+  const isCampaigning = (core: Core) => core.status().role === "pre-candidate";
+
+  function follower() {
+    const server = start([], 1);
+    const heartbeat = { from: B, to: A, term: term(1), commit: logIndex(0), readRound: 0 };
+    server.core.step({ kind: "heartbeat", ...heartbeat });
+    processAll(server);
+    return server;
+  }
+
+  test("a follower waits 40 ticks for a silent leader", () => {
+    expect(ticksUntil(follower(), isCampaigning)).toBe(40);
+  });
+
+  test("a follower does not wait for a leader whose process has exited", () => {
+    const server = follower();
+    server.core.reportExited(B);
+    expect(ticksUntil(server, isCampaigning)).toBe(2);
+  });
+
+  test("the first election is not delayed", () => {
+    expect(ticksUntil(start([], 0), isCampaigning)).toBe(10);
+  });
+
+  test("a leader reports a missing quorum at the time when it would have stepped down without slack", () => {
+    const [plain, slow] = [start([], 0), start([], 0)];
+    elect(plain);
+    elect(slow);
+    const hasSteppedDown = (core: Core) => core.status().role !== "leader";
+
+    expect(ticksUntil(slow, (core) => core.isQuorumOverdue())).toBe(
+      ticksUntil(plain, hasSteppedDown, 0),
+    );
+    expect(ticksUntil(slow, hasSteppedDown)).toBe(30);
+  });
+});

@@ -1,0 +1,49 @@
+import { connectivityState, Metadata, status } from "@grpc/grpc-js";
+import { afterEach, expect, test, vi } from "vitest";
+import { LeaderTracker } from "../../../../src/rpc/calls/leader-tracker.js";
+import { MeshCaller } from "../../../../src/rpc/calls/mesh-caller.js";
+import { Peers } from "../../../../src/rpc/calls/peers.js";
+import type { ClientPool, PeerClients } from "../../../../src/rpc/transport/client-pool.js";
+import type { PeerStub } from "../../../../src/rpc/transport/unary-client.js";
+
+afterEach(() => vi.useRealTimers());
+
+test("a call to a CPU-starved mesh tries a second node after a timeout", async () => {
+  vi.useFakeTimers();
+  const members = ["a:1", "b:1"].map((address) => ({ id: address, address }));
+  const channel = { getConnectivityState: () => connectivityState.READY };
+  const view = { members, leaderAddress: "b:1", term: 2 };
+  const getCluster = (...args: [unknown, unknown, unknown, (error: null, view: object) => void]) =>
+    void setTimeout(args[3], 0, null, view);
+  const peer = {
+    tasks: { getChannel: () => channel },
+    cluster: { getCluster },
+  } as unknown as PeerClients;
+  const pool = { clientsFor: () => peer } as unknown as ClientPool;
+  const peers = new Peers({ records: () => members, formation: undefined });
+  const leaders = new LeaderTracker(pool, peers);
+  leaders.learn({ members, leaderAddress: "a:1", term: 1, version: 4, slackMs: 3_000 });
+  let attempts = 0;
+  const timesOutOnce: PeerStub<null, string> =
+    () =>
+    (_request, _metadata, { deadline }, callback) => {
+      const timeout = Object.assign(new Error(), {
+        code: status.DEADLINE_EXCEEDED,
+        details: "",
+        metadata: new Metadata(),
+      });
+      attempts += 1;
+      if (attempts > 1) setTimeout(callback, 0, null, "response");
+      else setTimeout(callback, Number(deadline) - Date.now(), timeout, "");
+      return { cancel: () => undefined };
+    };
+
+  const call = new MeshCaller(pool, peers, leaders, 3_000).call({
+    stub: timesOutOnce,
+    request: () => null,
+    target: "leader",
+    repeat: "none",
+  });
+
+  await Promise.all([expect(call).resolves.toBe("response"), vi.advanceTimersByTimeAsync(10_000)]);
+});
