@@ -56,6 +56,15 @@ export class PythonPackage {
     await this.run([...PYTEST, ...args], [await this.overlay("requirements-oldest.txt")]);
   }
 
+  /** Runs pytest with another interpreter, in an environment that has only the package. */
+  async testWithInterpreter(interpreter: string, args: readonly string[]): Promise<void> {
+    const environment = path.join(ROOT, "other-venv");
+    const python = path.join(environment, "bin/python");
+    await expectSuccess(interpreter, "-m", "venv", "--clear", environment);
+    await expectSuccess(python, "-m", ...INSTALL, "pytest", ...wheels());
+    await expectSuccess("env", "-C", FOLDER, python, "-m", ...PYTEST, ...args);
+  }
+
   /** Installs a requirements file separately, and returns the variable that selects its versions. */
   async overlay(requirements: string): Promise<string> {
     const target = path.join(ROOT, "overlays", requirements);
