@@ -14,6 +14,7 @@ import {
 import type { RedisScrubber } from "../../redis/scrubber.js";
 import type { CommittedEntry } from "../../state/committed-entry.js";
 import { DEFER_MS } from "../../state/deferral.js";
+import { FailingEntry } from "./failing-entry.js";
 
 /** Maximum entries read from the log at a time. */
 const MAX_ENTRIES_PER_READ = 256;
@@ -76,6 +77,7 @@ export class RedisSync {
   readonly #events: RedisSyncEvents;
   readonly #snapshots: SnapshotRestorer | undefined;
   readonly #detector = new DivergenceDetector();
+  readonly #failingEntry = new FailingEntry();
   #redisIndex: number | undefined;
   #isReadRequested = false;
   /** Whether Redis was marked as invalid, and has not passed a full scrub since. */
@@ -175,7 +177,9 @@ export class RedisSync {
     }
     if (next > last || next >= (this.#deferred?.index ?? Infinity))
       return this.#isReadRequested ? this.#reportProgress("read", []) : this.#pollWhileIdle(found);
-    const entries = this.#log.read(next, MAX_ENTRIES_PER_READ);
+    const maxEntries = Math.min(MAX_ENTRIES_PER_READ, this.#failingEntry.maxEntriesFrom(next));
+    if (maxEntries === 0) return this.#retryLater("stuck", `entry ${next} fails`);
+    const entries = this.#log.read(next, maxEntries);
     const lastIndex = entries.at(-1)?.index ?? found;
     const outcomes = await this.#apply(entries, lastIndex);
     if (this.#snapshots !== undefined && this.#detector.isContradicted(outcomes)) {
@@ -209,6 +213,8 @@ export class RedisSync {
     } catch (error) {
       if (error instanceof RedisRefused && this.#snapshots !== undefined) {
         this.#detector.recordRejection(error, lastIndex);
+        if (this.#detector.divergence !== undefined)
+          this.#failingEntry.recordRejection(entries, error);
         // The permission check throws an error that lists every denied command.
         if (error.code === "NOPERM") await this.#applier.checkPermissions();
       }
@@ -222,12 +228,14 @@ export class RedisSync {
       return this.#retryLater("stuck", `Redis reflects entry ${found}, the log begins past it`);
     }
     this.#isSuspect ||= found < 0 && this.#applier.scrubber !== undefined;
-    const { divergence, backoffMs } = this.#detector;
+    const { divergence } = this.#detector;
+    // A failing entry has its own delay, during which Redis should be whole.
+    const backoffMs = this.#failingEntry.reason === undefined ? this.#detector.backoffMs : 0;
     const state =
       found < 0 ? "partially updated or damaged" : `at entry ${found}, before the log's first`;
     const index = this.#snapshots.index();
     const reason = `${divergence ?? `Redis is ${state}`}: it is restored from the snapshot of entry ${index}`;
-    this.#events.onState({ kind: "waiting", reason });
+    this.#setState({ kind: "waiting", reason });
     // Check permissions first. Otherwise every restore would fail partway through.
     await this.#applier.checkPermissions();
     this.#detector.recordRestoreStart(this.#log.appliedIndex());
@@ -246,10 +254,11 @@ export class RedisSync {
     outcomes: readonly ApplyOutcome[],
   ): Promise<void> {
     this.#isReadRequested = false;
+    this.#failingEntry.recordApplied(this.#redisIndex ?? 0);
     // A readable Redis may still reject writes, and a writable one may be far behind.
     const lagEntries = this.#log.appliedIndex() - (this.#redisIndex ?? 0);
     if (lagEntries <= (cause === "read" ? 0 : MAX_ENTRIES_PER_READ)) {
-      this.#events.onState({ kind: "in-sync" });
+      this.#setState({ kind: "in-sync" });
     }
     if (await this.#events.onProgress(this.#redisIndex ?? 0, outcomes)) return;
     await this.#retryLater(
@@ -258,10 +267,15 @@ export class RedisSync {
     );
   }
 
+  #setState(state: SyncState): void {
+    const { reason } = this.#failingEntry;
+    this.#events.onState(reason === undefined ? state : { kind: "stuck", reason });
+  }
+
   async #recover(error: unknown): Promise<void> {
     if (error instanceof AppliedIndexMismatch) {
       // Writes were lost or arrived late. Either way, outcomes may have been missed.
-      this.#events.onState({ kind: "waiting", reason: error.message });
+      this.#setState({ kind: "waiting", reason: error.message });
       this.#redisIndex = error.applied < 0 ? undefined : error.applied;
       if (error.applied >= 0) return this.#reportProgress("read", error.outcomes);
       await this.#events.onProgress(0, error.outcomes);
@@ -287,7 +301,7 @@ export class RedisSync {
   /** Reports the problem and waits. The next step reads the applied index again. */
   #retryLater(kind: "waiting" | "stuck", reason: string): Promise<void> {
     this.#redisIndex = undefined;
-    this.#events.onState({ kind, reason });
+    this.#setState({ kind, reason });
     return this.#waitForRetry();
   }
 
@@ -296,7 +310,7 @@ export class RedisSync {
     if ((await this.#waitForWork()) === "woken") return;
     const applied = await this.#applier.appliedIndex();
     if (applied === expected) return;
-    this.#events.onState({
+    this.#setState({
       kind: "waiting",
       reason: `Redis has applied entry ${applied}, not ${expected}`,
     });

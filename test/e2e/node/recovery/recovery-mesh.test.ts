@@ -12,6 +12,8 @@ import {
   recoverFromRedis,
   recoverFromSurvivor,
 } from "../../../../src/node/recovery/recovery.js";
+import { RedisKeys } from "../../../../src/queue/redis/keys.js";
+import { RedisScript } from "../../../../src/queue/redis/script.js";
 import { COMPACTING } from "../../../support/compacting.js";
 import { EventClient } from "../../../support/event-client.js";
 import { RawWorker } from "../../../support/raw-worker.js";
@@ -190,6 +192,62 @@ test("recovery from Redis alone restores tasks and settings, and reruns running 
   expect(await mesh.http.expectOk("GET", "/queues/mail")).toMatchObject({ paused: true });
   expect(await mesh.contradictions()).toEqual([]);
 });
+
+test.for(["a fixed release", "a recovery from Redis"])(
+  "an entry that fails in every rebuild is reported, until %s",
+  async (remedy) => {
+    mesh = await startMesh({ nodes: 1 });
+    const { applied } = new RedisKeys("test");
+    const earlier = await mesh.http.submit(DELAYED_TASK);
+    const run = Reflect.get(RedisScript.prototype, "run");
+    let failures = 0;
+    const bug = vi.spyOn(RedisScript.prototype, "run").mockImplementation(function (
+      this: RedisScript,
+      redis,
+      prefix,
+      args,
+    ) {
+      if (!args.some((arg) => String(arg).includes("poison")))
+        return run.call(this, redis, prefix, args);
+      failures += 1;
+      return redis.eval("error('a bug')", 0);
+    });
+    onTestFinished(() => bug.mockRestore());
+    const poison = await mesh.http.submit({ ...DELAYED_TASK, data: "poison" });
+
+    const [, index] = await waitFor(
+      "the health report names the entry",
+      async () =>
+        /entry (\d+) of the log \(submit\) fails even in a rebuilt Redis.*a bug/.exec(
+          JSON.stringify((await mesh.http.call("GET", "/health")).body),
+        ) ?? false,
+    );
+    // The report precedes the last rebuild.
+    let stablePolls = 0;
+    await waitFor("Redis stays at the entry before it", async () => {
+      const value = await mesh.redis.withClient((redis) => redis.get(applied));
+      stablePolls = value?.startsWith(`${Number(index) - 1} `) ? stablePolls + 1 : 0;
+      return stablePolls >= 20;
+    });
+    expect(failures).toBe(2);
+
+    const isFixed = remedy === "a fixed release";
+    await simulateDisaster(...(isFixed ? [] : ["n1"]));
+    if (isFixed) bug.mockRestore();
+    else
+      await recoverFromRedis({
+        target: redisTargetOf(mesh),
+        address: mesh.addressOf("n1"),
+        folder: folderOf("n1"),
+        nodeId: "n1",
+        nowMs: Date.now(),
+      });
+    await mesh.restart("n1");
+    await mesh.waitUntilHealthy();
+    expect(await statusesOf([earlier.id])).toEqual(["scheduled"]);
+    expect((await mesh.http.call("GET", `/tasks/${poison.id}`)).status).toBe(isFixed ? 200 : 404);
+  },
+);
 
 test("restoring a backup revokes a live worker's attempts, and never repeats a fence", async () => {
   mesh = await startMesh({ nodes: 1 });
