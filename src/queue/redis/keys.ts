@@ -159,12 +159,18 @@ export function operationKey(operationId: string): string {
   return `\u0001${operationId}`;
 }
 
+/** How many of the newest tasks with a unique key are searched for a match. */
+export const MAX_KEYED_TASKS = 1_000;
+
+/** IDs from the same 32 ms share a prefix of this length. */
+export const ID_GROUP_LENGTH = 9;
+
 /**
  * The two idempotency keys that can list the ID of a recently removed task: that of its group, and its own if the
  * group was full. See removal.lua.
  */
 export function resendKeys(id: string): [string, string] {
-  const group = `\u0002${id.slice(0, 9)}`;
+  const group = `\u0002${id.slice(0, ID_GROUP_LENGTH)}`;
   return [group, group + id];
 }
 

@@ -14,6 +14,7 @@ import { decodeRunState } from "./records/run-state.js";
 import { storedStatus } from "./records/state-layout.js";
 import { TaskStore } from "./task-store.js";
 import { Keyspace } from "./keyspace.js";
+import { RESPONSE } from "./records/layouts.js";
 
 /** An operation's effect on the tasks that it names. */
 export interface OperationResponse {
@@ -39,11 +40,12 @@ export class OperationReader extends Keyspace {
     const value = await callRedis(() => this.redis.getBuffer(key));
     if (value === null) return undefined;
     const [, packed] = readPackedSequence(value);
-    const [changed, previousStatus, state, uniqueKeyOwner] = asArray(readPacked(asBytes(packed)));
-    const copy = asBytes(state);
+    const fields = asArray(readPacked(asBytes(packed)));
+    const uniqueKeyOwner = fields[RESPONSE.KEY_HOLDER];
+    const copy = asBytes(fields[RESPONSE.STATE]);
     return {
-      changed: asArray(changed).map(asText),
-      previousStatus: storedStatus(asNumber(previousStatus)),
+      changed: asArray(fields[RESPONSE.CHANGED_IDS]).map(asText),
+      previousStatus: storedStatus(asNumber(fields[RESPONSE.STATUS])),
       task: copy.length === 0 ? undefined : await this.#store.taskFromCopy(decodeRunState(copy)),
       uniqueKeyOwner: asText(uniqueKeyOwner) === "" ? undefined : asText(uniqueKeyOwner),
     };

@@ -29,9 +29,16 @@ import { RedisScript } from "./script.js";
 import { TaskStore } from "./task-store.js";
 import { decodeVariables } from "./variable-reader.js";
 import { Keyspace, pairsOf } from "./keyspace.js";
+import {
+  QUERY_KIND,
+  QUERY_REQUEST,
+  RANGE_QUERY,
+  TASK_QUERY,
+  UNLISTED_QUERY,
+  VARIABLE_QUERY,
+} from "./records/layouts.js";
 
 const MAX_RESPONSE_BYTES = 2 * 1_048_576;
-const KIND = { task: 1, range: 2, variables: 3, unlisted: 4 };
 /** Sorts after every digit and every character of a task ID. */
 const LAST = "~";
 const MAX_TIME_MS = 99_999_999_999_999;
@@ -133,7 +140,7 @@ function encodeRequest(
     `must have at most ${LIMITS.queries} items`,
   );
   const w = new PackedWriter(1_024)
-    .array(5)
+    .array(QUERY_REQUEST.LENGTH)
     .text(name)
     .number(Math.floor(nowMs))
     .number(MAX_RESPONSE_BYTES);
@@ -149,13 +156,13 @@ function writeQuery(w: PackedWriter, { kind }: Query, queue: string): void {
   };
   switch (kind?.$case) {
     case "task":
-      w.array(2).number(KIND.task);
+      w.array(TASK_QUERY.LENGTH).number(QUERY_KIND.TASK);
       writeRef(kind.value, "queries.task");
       return;
     case "range": {
       const { blocking, reversed, start, end, limit, cursor } = kind.value;
       const [from, to] = blocking === undefined ? boundsOf(kind.value) : ["", LAST];
-      w.array(9).number(KIND.range);
+      w.array(RANGE_QUERY.LENGTH).number(QUERY_KIND.RANGE);
       writeRef(blocking, "queries.range.blocking");
       w.text(from).text(to).boolean(reversed).number(start).number(end);
       w.number(checkedLimit(limit, "queries.range.limit")).string(cursor);
@@ -168,7 +175,7 @@ function writeQuery(w: PackedWriter, { kind }: Query, queue: string): void {
         "queries.variables.after",
         "must be the nextAfter of the previous page",
       );
-      w.array(6).number(KIND.variables);
+      w.array(VARIABLE_QUERY.LENGTH).number(QUERY_KIND.VARIABLE);
       writeRef(owner, "queries.variables.owner");
       w.text(key)
         .boolean(isPrefix)
@@ -179,8 +186,8 @@ function writeQuery(w: PackedWriter, { kind }: Query, queue: string): void {
     case "unlisted": {
       const states = kind.value === TaskStatus.RUNNING ? undefined : STATES_OF_STATUS[kind.value];
       requireThat(states !== undefined, "queries.unlisted", "must be a status other than running");
-      w.array(3)
-        .number(KIND.unlisted)
+      w.array(UNLISTED_QUERY.LENGTH)
+        .number(QUERY_KIND.UNLISTED)
         .number(kind.value)
         .text(stateDigits(states ?? []));
       return;

@@ -6,7 +6,13 @@ import { isTerminal } from "../../contract/resources/task.js";
 import { readAppliedEntry } from "./apply/applier.js";
 import type { KeyHead, LinePage, LineQuery, QueueKey } from "../task/backlog-query.js";
 import { type StoredPendingTask, adjacentPlace } from "../task/pending-task.js";
-import { laneName, parseLaneName, type RetentionSet, retentionSuffix } from "./keys.js";
+import {
+  laneName,
+  parseLaneName,
+  type RetentionSet,
+  retentionSuffix,
+  MAX_KEYED_TASKS,
+} from "./keys.js";
 import {
   type ByteCutoff,
   findByteCutoff,
@@ -41,7 +47,7 @@ import { readSteps, type StoredSteps } from "./step-reader.js";
  * The search depth of each round: how many of the newest tasks with a key are checked for one in the right
  * scope.
  */
-const KEY_SEARCH_DEPTHS = [16, 128, 1_000];
+const KEY_SEARCH_DEPTHS = [16, 128, MAX_KEYED_TASKS];
 
 /** Maximum tasks per `pendingHead` call. */
 export const MAX_HEAD_TASKS = 4_096;

@@ -1,15 +1,20 @@
-// Loads the Lua scripts and runs them by digest. `--- @include "name.lua"` inserts a file from scripts/lib/,
-// once per script; that file includes its own dependencies. `--- @enclose` inserts it in a block of its own,
-// because Lua allows only 200 local variables in a scope. The end of this file lists the other macros.
+// Assembles the Lua scripts and runs them by digest. These directives insert a file of scripts/lib/, once per script:
+//
+//   --- @uses name.lua: a, b     for the names that it defines, unless this file inserts it with a directive below
+//   --- @include "name.lua"      at this line, because it has an effect or is not always needed
+//   --- @enclose "name.lua"      likewise, in a block of its own, because Lua allows only 200 locals in a scope
+//
+// script-constants.ts and the end of this file list the macros.
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import type { Redis } from "ioredis";
 import { errorCode, isErrorReply } from "../../platform/redis/error-reply.js";
 import { FIELD, FIELDS } from "./records/state-layout.js";
 import { callRedis, type ScriptErrorMapping } from "./errors.js";
+import { expandSharedConstants } from "./script-constants.js";
 import type { KeyspaceOptions } from "./keyspace.js";
 
-const INCLUDE = /^--- @(include|enclose) "([a-z-]+\.lua)"$/gm;
+const INCLUDE = /^ *--- @(uses|include|enclose) "?([a-z-]+\.lua)[":].*$/gm;
 
 export type ScriptArguments = readonly (string | number | Buffer)[];
 
@@ -20,7 +25,7 @@ export class RedisScript {
 
   /** @param file name of a file in scripts/ */
   constructor(file: string) {
-    this.#source = inlineConstants(expandStateMacros(readScript(file, new Set())));
+    this.#source = assembleScript(file);
     this.#digest = createHash("sha1").update(this.#source).digest("hex");
   }
 
@@ -47,14 +52,24 @@ export class RedisScript {
   }
 }
 
-function readScript(file: string, included: Set<string>): string {
-  const source = readFileSync(new URL(`./scripts/${file}`, import.meta.url), "utf8");
-  return source.replace(INCLUDE, (_line, directive: string, name: string) => {
-    if (included.has(name)) return "";
-    included.add(name);
-    const text = readScript(`lib/${name}`, included);
-    return directive === "enclose" ? `do\n${text}end\n` : text;
-  });
+/**
+ * Returns the source that Redis runs.
+ * @param read returns the text of a file in scripts/
+ */
+export function assembleScript(file: string, read: (file: string) => string = readScript): string {
+  const included = new Set<string>();
+  const withIncludes = (source: string): string =>
+    source.replace(INCLUDE, (_line, directive: string, name: string) => {
+      if (included.has(name) || (directive === "uses" && source.includes(`"${name}"`))) return "";
+      included.add(name);
+      const text = withIncludes(read(`lib/${name}`));
+      return directive === "enclose" ? `do\n${text}end\n` : text;
+    });
+  return inlineConstants(expandStateMacros(expandSharedConstants(withIncludes(read(file)))));
+}
+
+function readScript(file: string): string {
+  return readFileSync(new URL(`./scripts/${file}`, import.meta.url), "utf8");
 }
 
 // Constants are inlined for speed. Lua 5.1 has no constants, and Redis runs a script from the top on every
@@ -100,20 +115,12 @@ export function inlineConstants(source: string): string {
 // Expands the Lua macros that depend on the run state's layout (records/state-layout.ts). They are expanded when
 // a script is assembled, so they cost nothing at run time.
 //
-//   --- @state-fields            declares each field's position, STATE_FIELD_COUNT and STATE_FORMAT
 //   STATE_VALUES(s)              the arguments of `struct.pack` for the state `s`
 //   NEW_STATE { NAME = value }   a state whose other fields are 0 or ""; a value cannot contain a comma
-
-const DECLARATIONS = [
-  ...FIELDS.map(({ name, index }) => `local ${name} = ${index + 1}`),
-  `local STATE_FIELD_COUNT = ${FIELDS.length}`,
-  `local STATE_FORMAT = ">${FIELDS.map(({ format }) => format).join("")}"`,
-].join("\n");
 
 /** @throws if NEW_STATE names an unknown field */
 export function expandStateMacros(source: string): string {
   return source
-    .replace(/^--- @state-fields$/m, DECLARATIONS)
     .replace(/\bSTATE_VALUES\((\w+)\)/g, (_macro, state: string) => packArguments(state))
     .replace(/\bNEW_STATE \{([^}]*)\}/g, (_macro, body: string) => tableConstructor(body));
 }

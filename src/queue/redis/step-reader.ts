@@ -10,11 +10,11 @@ import { InvalidCursor } from "./errors.js";
 import { asArray, asNumber, asText, type Packed, readPacked } from "./records/message-pack.js";
 import { RedisScript } from "./script.js";
 import type { Keyspace } from "./keyspace.js";
+import { STEP, STEP_KIND } from "./records/layouts.js";
 
 const PAGE_STEPS = 1_000;
 /** A page may exceed this by one value, and still fits in a 4 MiB gRPC message. */
 const PAGE_BYTES = 1_048_576;
-const STORED_KIND = { run: 1, sleep: 2, wait: 3, event: 4 };
 
 const readScript = new RedisScript("steps-read.lua");
 
@@ -70,17 +70,18 @@ export async function readSteps(
 }
 
 function recordOf(packed: Packed | undefined): StepRecord {
-  const [, atMs, kind, name, fence, attempt, durationMs, value, , sentName = name] =
-    asArray(packed);
+  const fields = asArray(packed);
+  const name = fields[STEP.NAME];
+  const durationMs = fields[STEP.DURATION];
   return {
-    atMs: asNumber(atMs),
-    kind: asNumber(kind),
+    atMs: asNumber(fields[STEP.AT]),
+    kind: asNumber(fields[STEP.KIND]),
     name: asText(name),
-    sentName: asText(sentName),
-    fence: asNumber(fence),
-    attempt: asNumber(attempt),
+    sentName: asText(fields[STEP.SENT_NAME] ?? name),
+    fence: asNumber(fields[STEP.FENCE]),
+    attempt: asNumber(fields[STEP.ATTEMPT]),
     durationMs: asNumber(durationMs) < 0 ? undefined : asNumber(durationMs),
-    value: asText(value) || undefined,
+    value: asText(fields[STEP.VALUE]) || undefined,
   };
 }
 
@@ -91,7 +92,7 @@ function recordOf(packed: Packed | undefined): StepRecord {
 function stepOf(record: StepRecord, event: StepRecord | undefined, lastStartMs: number): Step {
   const { name, attempt, fence, atMs, durationMs, value } = record;
   const step = { name, attempt, fence, startedAtMs: atMs, status: StepStatus.COMPLETED };
-  if (record.kind === STORED_KIND.run) {
+  if (record.kind === STEP_KIND.RUN) {
     return {
       ...step,
       kind: StepKind.RUN,
@@ -100,9 +101,9 @@ function stepOf(record: StepRecord, event: StepRecord | undefined, lastStartMs: 
       finishedAtMs: atMs,
     };
   }
-  if (record.kind === STORED_KIND.event)
+  if (record.kind === STEP_KIND.EVENT)
     return { ...step, kind: StepKind.EVENT, value, finishedAtMs: atMs };
-  const isSleep = record.kind === STORED_KIND.sleep;
+  const isSleep = record.kind === STEP_KIND.SLEEP;
   const wakeAtMs = durationMs === undefined ? undefined : atMs + durationMs;
   const wait = { ...step, kind: isSleep ? StepKind.SLEEP : StepKind.EVENT, wakeAtMs };
   if (event !== undefined && event.atMs < (wakeAtMs ?? Infinity)) {

@@ -13,14 +13,9 @@ import {
 } from "./records/message-pack.js";
 import { RedisScript } from "./script.js";
 import { Keyspace, pairsOf } from "./keyspace.js";
+import { VARIABLE, VARIABLE_KIND } from "./records/layouts.js";
 
 const MAX_RESPONSE_BYTES = 2 * 1_048_576;
-
-/**
- * What a variable holds, unless it is plain text; as in kept-keys.lua. "unbound" is text whose owner's ID was unknown
- * when it was encrypted. The last two are copies of a child's outcome.
- */
-export const VARIABLE_KIND = { unbound: 1, link: 2, result: 3, error: 4 } as const;
 
 const script = new RedisScript("variables-read.lua");
 
@@ -63,13 +58,14 @@ export function decodeVariables(
   const variables: Variable[] = [];
   for (const [storedKey, stored] of pairsOf(entries)) {
     const [until, fields] = readPackedSequence(stored);
-    const [revision, text, ...origin] = asArray(fields);
+    const variable = asArray(fields);
+    const origin = variable.slice(VARIABLE.KIND);
     const untilMs = asNumber(until);
     if (untilMs <= nowMs) continue;
     variables.push({
       key: parseVariableKey(storedKey.toString()).key,
-      value: variableText(storedKey.toString(), asText(text), origin, keyring),
-      revision: asNumber(revision),
+      value: variableText(storedKey.toString(), asText(variable[VARIABLE.TEXT]), origin, keyring),
+      revision: asNumber(variable[VARIABLE.REVISION]),
       ttlMs: untilMs === NEVER_EXPIRES_MS ? undefined : Math.ceil(untilMs - nowMs),
     });
   }
@@ -89,16 +85,16 @@ export function variableText(
 ): string {
   const { queue, taskId, key } = parseVariableKey(storedKey);
   switch (kind) {
-    case VARIABLE_KIND.link:
+    case VARIABLE_KIND.LINK:
       return text;
-    case VARIABLE_KIND.result:
+    case VARIABLE_KIND.RESULT:
       return keyring.decrypt(text, taskContext(asText(source), FIELD.result));
-    case VARIABLE_KIND.error:
+    case VARIABLE_KIND.ERROR:
       return JSON.stringify(decryptMessage(asText(source), text, keyring));
     default:
       return keyring.decrypt(
         text,
-        variableContext(queue, kind === VARIABLE_KIND.unbound ? ANY_TASK : taskId, key),
+        variableContext(queue, kind === VARIABLE_KIND.UNBOUND ? ANY_TASK : taskId, key),
       );
   }
 }

@@ -27,40 +27,44 @@ local function is_superseded(found_mesh_id)
   return false
 end
 
-local previous = get_leased(node_key) or ''
-local current = redis.call('GET', formation_key) or ''
-if previous ~= '' and previous ~= record then
+local previous = get_leased(node_key) or ""
+local current = redis.call("GET", formation_key) or ""
+if previous ~= "" and previous ~= record then
   local ok, other = pcall(cjson.decode, previous)
-  if ok and type(other) == 'table' and other.meshId then
+  if ok and type(other) == "table" and other.meshId then
     -- A process without state may be in the wrong Redis. It must not displace a member before it is admitted.
-    if mesh_id == '' and current ~= '' then return { 'registered', current, '' } end
+    if mesh_id == "" and current ~= "" then return { "registered", current, "" } end
     if other.meshId == mesh_id and (tonumber(other.incarnation) or 0) > tonumber(ARGV[8]) then
-      return { 'replaced', previous, '' }
+      return { "replaced", previous, "" }
     end
   end
 end
 
 allow_oom()
 local changed = false
-if mesh_id ~= '' then
-  if current == '' then
-    redis.call('SET', formation_key, own_formation)
+if mesh_id ~= "" then
+  if current == "" then
+    redis.call("SET", formation_key, own_formation)
     current, changed = own_formation, true
   else
     local ok, decoded = pcall(cjson.decode, current)
-    local found_mesh_id = ok and type(decoded) == 'table' and decoded.meshId
+    local found_mesh_id = ok and type(decoded) == "table" and decoded.meshId
     if found_mesh_id ~= mesh_id then
-      if not is_superseded(found_mesh_id) then return { 'mismatch', current, '' } end
-      redis.call('SET', formation_key, own_formation)
-      redis.call('DEL', stateful_ids)
+      if not is_superseded(found_mesh_id) then return { "mismatch", current, "" } end
+      redis.call("SET", formation_key, own_formation)
+      redis.call("DEL", stateful_ids)
       current, changed = own_formation, true
     end
   end
-  redis.call('SADD', stateful_ids, id)
+  redis.call("SADD", stateful_ids, id)
 end
 
-if previous == record then previous = '' else changed = true end
+if previous == record then
+  previous = ""
+else
+  changed = true
+end
 set_leased(node_key, record, ttl_ms)
-redis.call('SADD', index_key, id)
-if changed then redis.call('PUBLISH', channel, 'changed ' .. id) end
-return { 'registered', current, previous }
+redis.call("SADD", index_key, id)
+if changed then redis.call("PUBLISH", channel, "changed " .. id) end
+return { "registered", current, previous }

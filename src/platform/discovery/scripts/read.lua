@@ -4,7 +4,7 @@
 -- KEYS[2] formation record
 --
 -- Returns {formation record or "", id, record, id, record, …}.
-local reply = { redis.call('GET', KEYS[2]) or '' }
+local reply = { redis.call("GET", KEYS[2]) or "" }
 local ids, records = live_nodes()
 for _, id in ipairs(ids) do
   reply[#reply + 1] = id

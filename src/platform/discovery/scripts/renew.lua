@@ -8,5 +8,5 @@
 local node_key, ttl_ms = KEYS[1], ARGV[1]
 
 allow_oom()
-if redis.call('PEXPIRE', node_key, ttl_ms) == 1 then set_deadline(node_key, ttl_ms) end
-return redis.call('MGET', node_key, KEYS[2])
+if redis.call("PEXPIRE", node_key, ttl_ms) == 1 then set_deadline(node_key, ttl_ms) end
+return redis.call("MGET", node_key, KEYS[2])

@@ -17,4 +17,4 @@ if ttl_ms > 0 then
   return caller
 end
 delete_leased(lock_key)
-return ''
+return ""

@@ -12,6 +12,6 @@ local id, record, channel = ARGV[1], ARGV[2], ARGV[3]
 
 if get_leased(node_key) ~= record then return 0 end
 delete_leased(node_key)
-redis.call('SREM', index_key, id)
-redis.call('PUBLISH', channel, 'left ' .. id)
+redis.call("SREM", index_key, id)
+redis.call("PUBLISH", channel, "left " .. id)
 return 1

@@ -14,6 +14,14 @@ import {
 import { decodeRunState } from "../records/run-state.js";
 import { storedStatus } from "../records/state-layout.js";
 import { pendingTask } from "../records/task-view.js";
+import {
+  DUPLICATE,
+  OUTCOME,
+  PROMOTION,
+  STEP_VERDICT,
+  TASK_RESULT,
+  WRITE_RESULT,
+} from "../records/layouts.js";
 
 /** A submission that created no task because it duplicates `existingId`. */
 export interface DuplicateTask {
@@ -41,9 +49,14 @@ export interface Contradiction {
   readonly reason: "not-found" | "not-due" | "running" | "ended";
 }
 
-/** The order matches the verdict codes in step-commands.lua. */
-const STEP_VERDICTS = ["stored", "repeated", "too-late", "no-task", "over-limit"] as const;
-export type StepVerdict = (typeof STEP_VERDICTS)[number];
+export type StepVerdict = "stored" | "repeated" | "too-late" | "no-task" | "over-limit";
+const STEP_VERDICTS: Readonly<Record<number, StepVerdict>> = {
+  [STEP_VERDICT.STORED]: "stored",
+  [STEP_VERDICT.REPEATED]: "repeated",
+  [STEP_VERDICT.TOO_LATE]: "too-late",
+  [STEP_VERDICT.NO_TASK]: "no-task",
+  [STEP_VERDICT.OVER_LIMIT]: "over-limit",
+};
 
 /** The outcome of one entry. Only entries with something to report have one, and they arrive in log order. */
 export interface ApplyOutcome {
@@ -72,40 +85,45 @@ export interface ApplyOutcome {
   readonly wakeAtMs?: number | undefined;
 }
 
-// Decodes the apply script's reply. scripts/lib/outcome.lua defines the same fields.
+// Decodes the apply script's reply, which scripts/lib/outcome.lua collects.
 
 /** @throws MalformedPacked if the reply is not in the script's format */
 export function decodeOutcomes(bytes: Buffer): readonly ApplyOutcome[] {
   if (bytes.length === 0) return [];
   return asArray(readPacked(bytes)).map((packed) => {
     const fields = asArray(packed);
-    const verdicts = asArray(fields[9]).map((code) => STEP_VERDICTS[asNumber(code)]);
-    const wakeTimes = asArray(fields[10]).map(asNumber);
-    const writes = asArray(fields[11]).map((item) => {
-      const [id, outcome] = asArray(item);
-      return [asText(id), asNumber(outcome)] as const;
+    const verdicts = asArray(fields[OUTCOME.STEP_VERDICTS]).map(
+      (code) => STEP_VERDICTS[asNumber(code)],
+    );
+    const wakeTimes = asArray(fields[OUTCOME.WAKE_TIMES]).map(asNumber);
+    const writes = asArray(fields[OUTCOME.VARIABLE_WRITES]).map((item) => {
+      const write = asArray(item);
+      return [asText(write[WRITE_RESULT.ID]), asNumber(write[WRITE_RESULT.OUTCOME])] as const;
     });
-    const transactions = asArray(fields[12] ?? []).map(asBytes);
+    const transactions = asArray(fields[OUTCOME.TRANSACTIONS] ?? []).map(asBytes);
     return {
       transactions: transactions.length > 0 ? transactions : undefined,
-      evicted: transactions.length > 0 ? asArray(fields[13]).map(asText) : undefined,
-      index: asNumber(fields[0]),
-      duplicates: asArray(fields[1]).map((item) => {
-        const [id, existingId] = asArray(item);
-        return { id: asText(id), existingId: asText(existingId) };
+      evicted: transactions.length > 0 ? asArray(fields[OUTCOME.EVICTED]).map(asText) : undefined,
+      index: asNumber(fields[OUTCOME.INDEX]),
+      duplicates: asArray(fields[OUTCOME.DUPLICATES]).map((item) => {
+        const duplicate = asArray(item);
+        return {
+          id: asText(duplicate[DUPLICATE.ID]),
+          existingId: asText(duplicate[DUPLICATE.EXISTING_ID]),
+        };
       }),
-      stale: asArray(fields[2]).map(asText),
-      cancelled: asArray(fields[3]).map(decodeCancelResult),
-      retried: asArray(fields[4]).map(decodeRetryResult),
-      promoted: asArray(fields[5]).map((item) =>
-        pendingTask(decodeRunState(asBytes(asArray(item)[1]))),
+      stale: asArray(fields[OUTCOME.STALE]).map(asText),
+      cancelled: asArray(fields[OUTCOME.CANCELLED]).map(decodeCancelResult),
+      retried: asArray(fields[OUTCOME.RETRIED]).map(decodeRetryResult),
+      promoted: asArray(fields[OUTCOME.PROMOTED]).map((item) =>
+        pendingTask(decodeRunState(asBytes(asArray(item)[PROMOTION.STATE]))),
       ),
-      contradictions: asArray(fields[6]).map(decodeContradiction),
-      settling: asArray(fields[7]).map(asText),
+      contradictions: asArray(fields[OUTCOME.CONTRADICTIONS]).map(decodeContradiction),
+      settling: asArray(fields[OUTCOME.SETTLING]).map(asText),
       stepVerdicts: verdicts.length > 0 ? verdicts : undefined,
       variableWrites: writes.length > 0 ? writes : undefined,
       wakeAtMs: wakeTimes.length > 0 ? wakeTimes.reduce((a, b) => Math.min(a, b)) : undefined,
-      releasedKeys: asArray(fields[8]).map((item) => {
+      releasedKeys: asArray(fields[OUTCOME.RELEASED_KEYS]).map((item) => {
         const [queue = "", key = ""] = asText(item).split("\0");
         return { queue, key };
       }),
@@ -133,7 +151,7 @@ function decodeCancelResult(packed: Packed): CancelResult {
 
 function decodeRetryResult(packed: Packed): RetryResult {
   const { id, status } = idAndStatus(packed);
-  const state = asBytes(asArray(packed)[2]);
+  const state = asBytes(asArray(packed)[TASK_RESULT.STATE]);
   if (state.length > 0) {
     const current = decodeRunState(state);
     if (current.status === TaskStatus.SCHEDULED) return { id, result: "waiting", status };
@@ -149,6 +167,9 @@ function decodeContradiction(packed: Packed): Contradiction {
 }
 
 function idAndStatus(packed: Packed): { id: string; status: TaskStatus } {
-  const [id, status] = asArray(packed);
-  return { id: asText(id), status: storedStatus(asNumber(status)) };
+  const fields = asArray(packed);
+  return {
+    id: asText(fields[TASK_RESULT.ID]),
+    status: storedStatus(asNumber(fields[TASK_RESULT.STATUS])),
+  };
 }

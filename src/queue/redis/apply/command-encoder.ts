@@ -33,10 +33,40 @@ import {
   redisCommandsOf,
 } from "./command-cost.js";
 import { PackedWriter } from "../records/message-pack.js";
-import { AWAITED_RELATIVES, encodeOptions, STORED_SEPARATELY } from "../records/run-state.js";
+import { encodeOptions, STORED_SEPARATELY } from "../records/run-state.js";
 import { TransactionEncoder, type SharedEncoders } from "./transaction-encoder.js";
 import type { Payload } from "../../../wire/payload.js";
 import type { StepWrite } from "../../../gen/mesh/v1/steps.js";
+import {
+  ASSIGN,
+  ASSIGN_ITEM,
+  CLIENT_COMMAND,
+  COMMAND,
+  COMMAND_KIND,
+  EDIT_VALUES,
+  ENTRY,
+  EXPIRE,
+  EXPIRE_RULE,
+  FAILURE,
+  FINISH_ITEM,
+  KEEP_ITEM,
+  OPERATE,
+  OVERDUE,
+  PROMOTE,
+  RELATIVES,
+  RELEASE_ITEM,
+  RETRY_FLAGS,
+  SETTLE,
+  STEP_FLAG,
+  STEP_ITEM,
+  SUBMIT,
+  SUBMIT_ITEM,
+  SUSPEND_ITEM,
+  TRANSACT,
+  VARIABLE_WRITE,
+  WRITE_CHANGE,
+  WRITE_CONDITION,
+} from "../records/layouts.js";
 
 /** Longer data and results are stored in separate keys, so that listings and task states stay small. */
 const INLINE_TEXT_LENGTH = 512;
@@ -53,30 +83,12 @@ const DEADLINE_EXCEEDED: TaskError = {
   stack: "",
 };
 
-/** Command kinds, as numbered in apply.lua. */
-const KIND = {
-  submit: 1,
-  assign: 2,
-  finish: 3,
-  release: 4,
-  cancel: 5,
-  retry: 6,
-  promote: 7,
-  edit: 8,
-  drop: 30,
-  expire: 31,
-  overdue: 32,
-  settle: 33,
-  operate: 60,
-  recordSteps: 90,
-  suspend: 91,
-  keep: 95,
-  writeVariables: 96,
-  transact: 97,
+const CLIENT_KINDS = {
+  cancel: COMMAND_KIND.CANCEL,
+  retry: COMMAND_KIND.RETRY,
+  edit: COMMAND_KIND.EDIT,
+  drop: COMMAND_KIND.DROP,
 };
-
-/** Added to the step kind of a reserved write, as in step-commands.lua. */
-const RESERVED_KIND = 16;
 
 export interface EncodedEntries {
   /** Empty if no entry has a command. */
@@ -100,7 +112,7 @@ export function encodeEntries(entries: readonly CommittedEntry[]): EncodedEntrie
   for (const { index, batch, commands } of batches) {
     const { atMs = 0, version = 0 } = batch ?? {};
     const count = commands.length + commands.filter(hasSuspension).length;
-    w.array(4).number(index).number(atMs).array(count);
+    w.array(ENTRY.LENGTH).number(index).number(atMs).array(count);
     w.sequence = index * MAX_TASKS_PER_ENTRY;
     for (const command of commands) writeCommand(w, command, atMs);
     w.number(version);
@@ -112,14 +124,14 @@ function writeCommand(w: EntryWriter, kind: RedisCommand, atMs: number): void {
   switch (kind.$case) {
     case "submit": {
       const { tasks } = kind.value;
-      writeHeader(w, KIND.submit, 3, tasks.length * 8);
+      writeHeader(w, COMMAND_KIND.SUBMIT, SUBMIT.LENGTH, tasks.length * SUBMIT_ITEM.LENGTH);
       for (const task of tasks) writeSubmitItem(w, task);
       w.number(atMs + IDEMPOTENCY_WINDOW_MS);
       break;
     }
     case "assign": {
       const { assignments, nodeId } = kind.value;
-      writeHeader(w, KIND.assign, 3, assignments.length * 2);
+      writeHeader(w, COMMAND_KIND.ASSIGN, ASSIGN.LENGTH, assignments.length * ASSIGN_ITEM.LENGTH);
       for (const { taskId, attempt } of assignments) w.text(taskId).number(attempt);
       w.text(nodeId);
       break;
@@ -135,10 +147,10 @@ function writeCommand(w: EntryWriter, kind: RedisCommand, atMs: number): void {
       break;
     case "cancel":
     case "drop":
-      w.array(2).number(KIND[kind.$case]).texts(kind.value.taskIds);
+      w.array(COMMAND.LENGTH).number(CLIENT_KINDS[kind.$case]).texts(kind.value.taskIds);
       break;
     case "retry":
-      w.array(3).number(KIND.retry).texts(kind.value.taskIds);
+      w.array(CLIENT_COMMAND.LENGTH).number(COMMAND_KIND.RETRY).texts(kind.value.taskIds);
       writeRetryFlags(w, kind.value);
       break;
     case "keep":
@@ -148,17 +160,21 @@ function writeCommand(w: EntryWriter, kind: RedisCommand, atMs: number): void {
       writeVariables(w, kind.value, w.sequence - (w.sequence % MAX_TASKS_PER_ENTRY), atMs);
       break;
     case "overdue":
-      w.array(3).number(KIND.overdue).texts(kind.value.taskIds);
+      w.array(OVERDUE.LENGTH).number(COMMAND_KIND.OVERDUE).texts(kind.value.taskIds);
       w.message(TaskError, DEADLINE_EXCEEDED);
       break;
     case "settle":
-      w.array(2).number(KIND.settle).number(Math.min(kind.value.limit, MAX_SETTLED));
+      w.array(SETTLE.LENGTH)
+        .number(COMMAND_KIND.SETTLE)
+        .number(Math.min(kind.value.limit, MAX_SETTLED));
       break;
     case "expire":
       writeExpire(w, kind.value);
       break;
     case "promote":
-      w.array(2).number(KIND.promote).number(Math.min(kind.value.limit, MAX_PROMOTED));
+      w.array(PROMOTE.LENGTH)
+        .number(COMMAND_KIND.PROMOTE)
+        .number(Math.min(kind.value.limit, MAX_PROMOTED));
       break;
     case "operate":
       writeOperate(w, kind.value);
@@ -176,23 +192,23 @@ function writeTransact(w: EntryWriter, command: TransactCommand, atMs: number): 
     ending: (end) =>
       end.$case === "release" ? writeReleases(w, [end.value]) : writeFinishes(w, [end.value]),
   };
-  w.array(5).number(KIND.transact);
+  w.array(TRANSACT.LENGTH).number(COMMAND_KIND.TRANSACT);
   new TransactionEncoder(w, shared, atMs).write(command);
 }
 
 /** Skips outcomes of a kind that this version does not know. */
 function writeFinishes(w: PackedWriter, finishes: readonly Finish[]): void {
   const known = finishes.filter(({ outcome }) => outcome !== undefined);
-  writeHeader(w, KIND.finish, 2, known.length * 7);
+  writeHeader(w, COMMAND_KIND.FINISH, COMMAND.LENGTH, known.length * FINISH_ITEM.LENGTH);
   for (const item of known) writeFinishItem(w, item);
 }
 
 function writeExpire(w: EntryWriter, expire: ExpireCommand): void {
   const { rules, limit, keyLimit = 0, maxEventRecords = 0 } = expire;
-  w.array(6)
-    .number(KIND.expire)
+  w.array(EXPIRE.LENGTH)
+    .number(COMMAND_KIND.EXPIRE)
     .number(Math.min(limit, MAX_EXPIRED))
-    .array(rules.length * 5);
+    .array(rules.length * EXPIRE_RULE.LENGTH);
   for (const rule of rules) {
     const { status, endedBeforeMs, maxCount, changedThrough = 0 } = rule;
     w.number(status)
@@ -215,29 +231,35 @@ function hasSuspension(kind: RedisCommand): boolean {
 /** Suspensions follow as a separate command, so that the script loads their code only if needed. */
 function writeReleases(w: PackedWriter, allReleases: readonly Release[]): void {
   const releases = allReleases.filter(({ suspension }) => suspension === undefined);
-  writeHeader(w, KIND.release, 2, releases.length * 5);
+  writeHeader(w, COMMAND_KIND.RELEASE, COMMAND.LENGTH, releases.length * RELEASE_ITEM.LENGTH);
   for (const { taskId, fence, reason, cause, runAtMs, unstarted } of releases) {
     const outcome = unstarted === true ? AttemptOutcome.UNSPECIFIED : reason;
     w.text(taskId).number(fence).number(outcome).text(truncate(cause, MAX_HISTORY_ERROR_LENGTH));
     w.number(runAtMs);
   }
   if (releases.length === allReleases.length) return;
-  writeHeader(w, KIND.suspend, 2, (allReleases.length - releases.length) * 6);
+  writeHeader(
+    w,
+    COMMAND_KIND.SUSPEND,
+    COMMAND.LENGTH,
+    (allReleases.length - releases.length) * SUSPEND_ITEM.LENGTH,
+  );
   for (const { taskId, fence, suspension } of allReleases) {
     if (suspension === undefined) continue;
     const { snoozeMs = -1, children, descendants, sleeps, events } = suspension;
+    const relatives = descendants === true ? RELATIVES.ALL_DESCENDANTS : RELATIVES.DIRECT_CHILDREN;
     w.text(taskId)
       .number(fence)
       .number(snoozeMs)
-      .number(children ? AWAITED_RELATIVES[descendants === true ? "descendants" : "children"] : 0);
+      .number(children ? relatives : 0);
     w.texts(sleeps).texts(events);
   }
 }
 
 function writeSteps(w: PackedWriter, steps: readonly StepWrite[]): void {
-  writeHeader(w, KIND.recordSteps, 2, steps.length * 7);
+  writeHeader(w, COMMAND_KIND.RECORD_STEPS, COMMAND.LENGTH, steps.length * STEP_ITEM.LENGTH);
   for (const { taskId, fence, kind, name, durationMs = -1, value, reserved, eventId } of steps) {
-    const storedKind = reserved === true ? kind + RESERVED_KIND : kind;
+    const storedKind = reserved === true ? kind + STEP_FLAG.RESERVED : kind;
     w.text(taskId).number(fence).number(storedKind).text(name).number(durationMs).text(value);
     if (eventId === undefined) w.number(0);
     else w.text(eventId);
@@ -248,8 +270,10 @@ function writeOperate(w: EntryWriter, operate: OperateCommand): void {
   const inner = taskOperationOf(operate);
   const { operation } = operate;
   if (inner === undefined || operation === undefined) return;
-  w.array(6).number(KIND.operate).texts(inner.value.taskIds);
-  w.number(KIND[inner.$case]).text(operationKey(operation.id)).number(operation.expiresAtMs);
+  w.array(OPERATE.LENGTH).number(COMMAND_KIND.OPERATE).texts(inner.value.taskIds);
+  w.number(CLIENT_KINDS[inner.$case])
+    .text(operationKey(operation.id))
+    .number(operation.expiresAtMs);
   if (inner.$case === "retry") writeRetryFlags(w, inner.value);
   else if (inner.$case === "cancel" && inner.value.root !== undefined) w.text(inner.value.root);
   else if (inner.$case === "edit") writeEdit(w, inner.value);
@@ -259,7 +283,7 @@ function writeOperate(w: EntryWriter, operate: OperateCommand): void {
 const EMPTY_DEFINITION = TaskDefinition.decode(new Uint8Array());
 
 function writeEdit(w: EntryWriter, edit: EditCommand): void {
-  writeEditSource(w.array(5), edit);
+  writeEditSource(w.array(EDIT_VALUES.LENGTH), edit);
   w.number(edit.priority ?? -1).number(edit.runAtMs ?? -1);
 }
 
@@ -276,7 +300,7 @@ function writeEditSource(
 
 function writeRetryFlags(w: PackedWriter, command: RetryCommand): void {
   const { onlyDead, awaitsDependencies, keepsDelays, descendantsReadAt, fromStep } = command;
-  w.array(fromStep === undefined ? 4 : 6)
+  w.array(fromStep === undefined ? RETRY_FLAGS.STEP : RETRY_FLAGS.LENGTH)
     .boolean(onlyDead)
     .boolean(awaitsDependencies === true)
     .boolean(keepsDelays === true);
@@ -288,7 +312,7 @@ function writeRetryFlags(w: PackedWriter, command: RetryCommand): void {
 }
 
 function writeKeep(w: PackedWriter, { tasks }: KeepCommand): void {
-  writeHeader(w, KIND.keep, 2, tasks.length * 4);
+  writeHeader(w, COMMAND_KIND.KEEP, COMMAND.LENGTH, tasks.length * KEEP_ITEM.LENGTH);
   for (const { id, state, data, result } of tasks)
     w.text(id).string(state).string(data).string(result);
 }
@@ -299,17 +323,17 @@ function writeVariables(
   firstRevision: number,
   atMs: number,
 ): void {
-  writeHeader(w, KIND.writeVariables, 2, writes.length);
+  writeHeader(w, COMMAND_KIND.WRITE_VARIABLES, COMMAND.LENGTH, writes.length);
   for (const [position, { id, queue, write }] of writes.entries()) {
     const { conditions = [], changes = [], notices = [] } = write ?? {};
-    w.array(6)
+    w.array(VARIABLE_WRITE.LENGTH)
       .text(id)
       .text(queue)
       .number(firstRevision + position);
-    w.array(conditions.length * 2);
+    w.array(conditions.length * WRITE_CONDITION.LENGTH);
     for (const { taskId, key, revision = -1 } of conditions)
       w.text(variableKey(queue, taskId, key)).number(revision);
-    w.array(changes.length * 5);
+    w.array(changes.length * WRITE_CHANGE.LENGTH);
     for (const { taskId, key, value, ttlMs, keepsTtl } of changes) {
       w.text(taskId).text(variableKey(queue, taskId, key));
       w.optional(value);
@@ -378,7 +402,7 @@ function writeFailure(writer: PackedWriter, { error, timedOut }: Dead, runAtMs: 
     stack: stack === "" ? "" : STORED_SEPARATELY,
     details: error?.details,
   });
-  writer.array(4).number(timedOut ? AttemptOutcome.TIMED_OUT : AttemptOutcome.FAILED);
+  writer.array(FAILURE.LENGTH).number(timedOut ? AttemptOutcome.TIMED_OUT : AttemptOutcome.FAILED);
   writer.text(truncate(message, MAX_HISTORY_ERROR_LENGTH)).number(runAtMs).text(stack);
 }
 

@@ -16,22 +16,32 @@ import { IDEMPOTENCY_WINDOW_MS } from "../../state/definition-rules.js";
 import { isById } from "../../task/define-transaction.js";
 import { NEVER_EXPIRES_MS, variableKey } from "../keys.js";
 import type { PackedWriter } from "../records/message-pack.js";
-import { VARIABLE_KIND } from "../variable-reader.js";
-
-const TEST = { task: 1, variable: 2, anyTask: 3 };
-const PLACEMENT = { front: 1, runAtMs: 2, park: 3, release: 4 };
-const CHANGE = {
-  branch: 1,
-  submit: 2,
-  edit: 3,
-  cancel: 4,
-  delete: 5,
-  trim: 6,
-  set: 7,
-  increment: 8,
-  publish: 9,
-  report: 10,
-};
+import {
+  ANY_TASK_TEST,
+  BRANCH_CHANGE,
+  CANCEL_CHANGE,
+  CHANGE_KIND,
+  DELETE_CHANGE,
+  EDIT_CHANGE,
+  INCREMENT_CHANGE,
+  PARENT_REF,
+  PARK_PLACEMENT,
+  PLACEMENT,
+  PLACEMENT_KIND,
+  PUBLISH_CHANGE,
+  REPORT_CHANGE,
+  SET_CHANGE,
+  SUBMIT_CHANGE,
+  SUBMIT_ITEM,
+  TASK_REF,
+  TASK_TEST,
+  TEST_KIND,
+  TRANSACTION,
+  TRIM_CHANGE,
+  VARIABLE_KIND,
+  VARIABLE_REF,
+  VARIABLE_TEST,
+} from "../records/layouts.js";
 
 /** The parts that transactions share with other commands. */
 export interface SharedEncoders {
@@ -59,7 +69,7 @@ export function writeTaskRef(
     return;
   }
   const { queue, states, id, uniqueKey, link, numbered } = ref;
-  w.array(6)
+  w.array(TASK_REF.LENGTH)
     .text(queue || defaultQueue)
     .text(stateDigits(states))
     .text(id)
@@ -86,7 +96,7 @@ export class TransactionEncoder {
     w.text(session).number(sequence).number(settledThrough).array(transactions.length);
     for (const { queue, conditions, ending, changes } of transactions) {
       this.#queue = queue;
-      w.array(5).text(queue);
+      w.array(TRANSACTION.LENGTH).text(queue);
       this.#conditions(conditions);
       w.texts([...this.#countersOf(changes, new Set())]);
       if (ending === undefined) w.boolean(false);
@@ -112,20 +122,23 @@ export class TransactionEncoder {
     for (const { negated, kind } of conditions) {
       switch (kind?.$case) {
         case "task":
-          w.array(6).number(TEST.task).boolean(negated);
+          w.array(TASK_TEST.LENGTH).number(TEST_KIND.TASK).boolean(negated);
           this.#task(kind.value.task);
           w.optional(kind.value.revision).boolean(kind.value.blocked);
           this.#task(kind.value.otherParentThan);
           break;
         case "variable":
-          w.array(7).number(TEST.variable).boolean(negated);
+          w.array(VARIABLE_TEST.LENGTH).number(TEST_KIND.VARIABLE).boolean(negated);
           this.#variable(kind.value.variable);
           w.optional(kind.value.revision);
           w.optional(kind.value.atLeast).boolean(kind.value.permanent);
           w.optional(kind.value.linksTo);
           break;
         case "anyTask":
-          w.array(3).number(TEST.anyTask).boolean(negated).text(stateDigits(kind.value.states));
+          w.array(ANY_TASK_TEST.LENGTH)
+            .number(TEST_KIND.ANY_TASK)
+            .boolean(negated)
+            .text(stateDigits(kind.value.states));
           break;
         case undefined:
           throw new Error("cannot encode a condition without a kind");
@@ -138,7 +151,7 @@ export class TransactionEncoder {
     for (const { kind } of changes) {
       switch (kind?.$case) {
         case "branch":
-          w.array(4).number(CHANGE.branch);
+          w.array(BRANCH_CHANGE.LENGTH).number(CHANGE_KIND.BRANCH);
           this.#conditions(kind.value.conditions);
           this.#changes(kind.value.changes);
           w.boolean(kind.value.exits);
@@ -150,16 +163,16 @@ export class TransactionEncoder {
           this.#edit(kind.value);
           break;
         case "cancel":
-          w.array(2).number(CHANGE.cancel);
+          w.array(CANCEL_CHANGE.LENGTH).number(CHANGE_KIND.CANCEL);
           this.#task(kind.value);
           break;
         case "delete":
-          w.array(3).number(CHANGE.delete);
+          w.array(DELETE_CHANGE.LENGTH).number(CHANGE_KIND.DELETE);
           this.#task(kind.value.task).boolean(kind.value.cascades);
           break;
         case "trim":
-          w.array(5)
-            .number(CHANGE.trim)
+          w.array(TRIM_CHANGE.LENGTH)
+            .number(CHANGE_KIND.TRIM)
             .text(stateDigits([kind.value.state]));
           w.optional(kind.value.keep);
           w.optional(kind.value.ageMs).number(kind.value.limit);
@@ -168,12 +181,14 @@ export class TransactionEncoder {
           this.#set(kind.value);
           break;
         case "increment":
-          w.array(4).number(CHANGE.increment).text(this.#counterKey(kind.value));
+          w.array(INCREMENT_CHANGE.LENGTH)
+            .number(CHANGE_KIND.INCREMENT)
+            .text(this.#counterKey(kind.value));
           w.number(kind.value.amount || 1).number(this.#expiryOf(kind.value.ttlMs));
           break;
         case "publish":
-          w.array(6)
-            .number(CHANGE.publish)
+          w.array(PUBLISH_CHANGE.LENGTH)
+            .number(CHANGE_KIND.PUBLISH)
             .text(kind.value.queue || this.#queue)
             .text(kind.value.text);
           this.#task(kind.value.subject)
@@ -181,7 +196,7 @@ export class TransactionEncoder {
             .boolean(kind.value.withNumber);
           break;
         case "report":
-          w.array(4).number(CHANGE.report).number(kind.value.tag);
+          w.array(REPORT_CHANGE.LENGTH).number(CHANGE_KIND.REPORT).number(kind.value.tag);
           this.#task(kind.value.task);
           this.#variable(kind.value.variable);
           break;
@@ -193,7 +208,7 @@ export class TransactionEncoder {
 
   #submit({ task, numbered, externalId, rank, placement, parentage }: SubmitChange): void {
     if (task?.$case !== "definition") throw new Error("cannot encode a task without a definition");
-    this.#w.array(8).number(CHANGE.submit).array(8);
+    this.#w.array(SUBMIT_CHANGE.LENGTH).number(CHANGE_KIND.SUBMIT).array(SUBMIT_ITEM.LENGTH);
     this.#shared.submitItem(task.value);
     this.#w.number(this.#atMs + IDEMPOTENCY_WINDOW_MS).boolean(numbered);
     this.#w.optional(externalId).number(rank);
@@ -202,7 +217,7 @@ export class TransactionEncoder {
   }
 
   #edit(edit: EditChange): void {
-    this.#w.array(11).number(CHANGE.edit);
+    this.#w.array(EDIT_CHANGE.LENGTH).number(CHANGE_KIND.EDIT);
     this.#task(edit.task);
     this.#shared.editSource(edit);
     this.#w.optional(edit.priority);
@@ -217,10 +232,10 @@ export class TransactionEncoder {
     const isLink = value?.$case === "link";
     const isUnbound =
       value?.$case === "text" && variable?.owner !== undefined && !isById(variable.owner);
-    this.#w.array(7).number(CHANGE.set);
+    this.#w.array(SET_CHANGE.LENGTH).number(CHANGE_KIND.SET);
     this.#variable(variable);
     this.#w.optional(value === undefined || isLink ? undefined : String(value.value));
-    this.#w.optional(isLink ? VARIABLE_KIND.link : isUnbound ? VARIABLE_KIND.unbound : undefined);
+    this.#w.optional(isLink ? VARIABLE_KIND.LINK : isUnbound ? VARIABLE_KIND.UNBOUND : undefined);
     this.#task(isLink ? value.value : undefined)
       .number(this.#expiryOf(ttlMs))
       .boolean(keepsTtl);
@@ -230,13 +245,18 @@ export class TransactionEncoder {
     const w = this.#w;
     const kind = placement?.kind;
     if (kind === undefined) w.boolean(false);
-    else if (kind.$case === "runAtMs") w.array(2).number(PLACEMENT.runAtMs).number(kind.value);
-    else if (kind.$case === "sortKey") w.array(2).number(PLACEMENT.front).text(kind.value);
-    else if (kind.$case !== "park") w.array(2).number(PLACEMENT[kind.$case]).boolean(kind.value);
+    else if (kind.$case === "runAtMs")
+      w.array(PLACEMENT.LENGTH).number(PLACEMENT_KIND.AT_TIME).number(kind.value);
+    else if (kind.$case === "sortKey")
+      w.array(PLACEMENT.LENGTH).number(PLACEMENT_KIND.AT_END).text(kind.value);
+    else if (kind.$case !== "park")
+      w.array(PLACEMENT.LENGTH)
+        .number(kind.$case === "front" ? PLACEMENT_KIND.AT_END : PLACEMENT_KIND.RELEASE)
+        .boolean(kind.value);
     else {
       const { forChildren, held, delayMs, front, notice } = kind.value;
-      w.array(6)
-        .number(PLACEMENT.park)
+      w.array(PARK_PLACEMENT.LENGTH)
+        .number(PLACEMENT_KIND.PARK)
         .boolean(forChildren)
         .boolean(held)
         .number(delayMs)
@@ -250,7 +270,7 @@ export class TransactionEncoder {
       this.#w.boolean(false);
       return;
     }
-    this.#w.array(4);
+    this.#w.array(PARENT_REF.LENGTH);
     this.#task(parentage.parent)
       .text(parentage.resultKey)
       .text(parentage.errorKey)
@@ -262,7 +282,7 @@ export class TransactionEncoder {
       this.#w.boolean(false);
       return;
     }
-    this.#w.array(3).text(ref.queue || this.#queue);
+    this.#w.array(VARIABLE_REF.LENGTH).text(ref.queue || this.#queue);
     this.#task(ref.owner).text(ref.key);
   }
 

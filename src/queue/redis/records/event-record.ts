@@ -1,13 +1,14 @@
 // Decodes the event stream. Each record holds up to 128 changes from one log entry. scripts/lib/events.lua
-// writes it and defines the same layout.
+// writes it.
 import { TaskStatus } from "../../../gen/mesh/v1/task.js";
 import type { EndedAttempt, WatchTasksResponse } from "../../../gen/mesh/v1/task_service.js";
 import { parseLaneName } from "../keys.js";
 import { asArray, asNumber, asText, type Packed, readPacked } from "./message-pack.js";
 import { storedOutcome, storedStatus } from "./state-layout.js";
+import { DETAILS, ENDED_ATTEMPTS, EVENT_RECORD, EVENT_RUN } from "./layouts.js";
 
 /** An entry with more changes continues in the next record. */
-const MAX_CHANGES_PER_RECORD = 128;
+export const MAX_CHANGES_PER_RECORD = 128;
 
 const NO_CHANGES: WatchTasksResponse[] = [];
 const NO_ENDED_ATTEMPTS: ReadonlyMap<number, EndedAttempt> = new Map();
@@ -46,17 +47,18 @@ export function decodeEventRecord(
   details?: Buffer,
 ): EventRecord {
   const { index, position } = parseRecordId(id);
-  const [previousIndex, packedAtMs, isLastRecord, ...runs] = asArray(readPacked(bytes));
-  const atMs = asNumber(packedAtMs);
+  const fields = asArray(readPacked(bytes));
+  const runs = fields.slice(EVENT_RECORD.LENGTH);
+  const atMs = asNumber(fields[EVENT_RECORD.AT_MS]);
   const endedByPosition = endedAttempts(attempts);
   const changes: TaskChange[] = [];
-  for (let n = 0; n < runs.length; n += 6) {
-    const status = storedStatus(asNumber(runs[n]));
-    const attempt = asNumber(runs[n + 1]);
-    const workerId = asText(runs[n + 2]);
-    const { queue } = parseLaneName(asText(runs[n + 3]));
-    const type = asText(runs[n + 4]);
-    for (const packed of asArray(runs[n + 5])) {
+  for (let n = 0; n < runs.length; n += EVENT_RUN.LENGTH) {
+    const status = storedStatus(asNumber(runs[n + EVENT_RUN.STATUS]));
+    const attempt = asNumber(runs[n + EVENT_RUN.ATTEMPTS]);
+    const workerId = asText(runs[n + EVENT_RUN.WORKER]);
+    const { queue } = parseLaneName(asText(runs[n + EVENT_RUN.LANE]));
+    const type = asText(runs[n + EVENT_RUN.TYPE]);
+    for (const packed of asArray(runs[n + EVENT_RUN.IDS])) {
       const changePosition = position + changes.length;
       const ended = endedByPosition.get(changes.length);
       const shared = { status, attempt, workerId, queue, type, atMs, ended, changes: NO_CHANGES };
@@ -70,24 +72,24 @@ export function decodeEventRecord(
   }
   if (details !== undefined) addDetails(changes, asArray(readPacked(details)));
   const next =
-    isLastRecord === true
+    fields[EVENT_RECORD.IS_LAST] === true
       ? { index: index + 1, position: 0 }
       : { index, position: position + changes.length };
-  return { index, position, previousIndex: asNumber(previousIndex), changes, next };
+  return { index, position, previousIndex: asNumber(fields[EVENT_RECORD.PREVIOUS]), changes, next };
 }
 
 function addDetails(changes: readonly TaskChange[], list: readonly Packed[]): void {
   for (let n = 0; n < list.length; n += 2) {
     const change = changes[asNumber(list[n])];
-    const [externalId, number = 0, previous = 0, runAtMs = 0, result, taskId] = asArray(
-      list[n + 1],
-    );
+    const fields = asArray(list[n + 1]);
+    const result = fields[DETAILS.RESULT];
+    const taskId = fields[DETAILS.TASK];
     if (change === undefined) continue;
     change.details = {
-      externalId: asText(externalId),
-      number: asNumber(number),
-      previous: asNumber(previous),
-      runAtMs: asNumber(runAtMs),
+      externalId: asText(fields[DETAILS.EXTERNAL_ID]),
+      number: asNumber(fields[DETAILS.NUMBER] ?? 0),
+      previous: asNumber(fields[DETAILS.PREVIOUS] ?? 0),
+      runAtMs: asNumber(fields[DETAILS.RUN_AT] ?? 0),
       result: result === undefined ? undefined : asText(result),
       taskId: taskId === undefined ? "" : asText(taskId),
     };
@@ -99,10 +101,10 @@ function endedAttempts(bytes: Buffer | undefined): ReadonlyMap<number, EndedAtte
   if (bytes === undefined) return NO_ENDED_ATTEMPTS;
   const endedByPosition = new Map<number, EndedAttempt>();
   const groups = asArray(readPacked(bytes));
-  for (let n = 0; n < groups.length; n += 3) {
-    const outcome = storedOutcome(asNumber(groups[n]));
-    const error = asText(groups[n + 1]);
-    const positions = asArray(groups[n + 2]).map(asNumber);
+  for (let n = 0; n < groups.length; n += ENDED_ATTEMPTS.LENGTH) {
+    const outcome = storedOutcome(asNumber(groups[n + ENDED_ATTEMPTS.OUTCOME]));
+    const error = asText(groups[n + ENDED_ATTEMPTS.ERROR]);
+    const positions = asArray(groups[n + ENDED_ATTEMPTS.CHANGES]).map(asNumber);
     for (let i = 0; i < positions.length; i += 2) {
       endedByPosition.set(positions[i] ?? 0, { attempt: positions[i + 1] ?? 0, outcome, error });
     }

@@ -22,6 +22,23 @@ import {
   PackedWriter,
 } from "./message-pack.js";
 import { FIELD, StateReader, storedOutcome, storedStatus } from "./state-layout.js";
+import {
+  ATTEMPT,
+  CHILD_PLACEMENT,
+  DATA_AGE,
+  DEBOUNCE,
+  FAMILY,
+  KEY_HOLD,
+  LISTING,
+  OMISSION,
+  OPTION,
+  PARENTAGE,
+  RELATIVES,
+  RETENTION,
+  SUM,
+  SUSPENSION,
+  TREE,
+} from "./layouts.js";
 
 /**
  * Marks a result stored in a separate key, or an error stack stored in the history. No real text has this
@@ -29,10 +46,7 @@ import { FIELD, StateReader, storedOutcome, storedStatus } from "./state-layout.
  */
 export const STORED_SEPARATELY = "\u0001";
 /** Marks an attempt's stack as equal to that of the next attempt that has one. */
-const SAME_AS_NEXT = "\u0001";
-
-/** The relatives that a suspended task waits for, as in state.lua. */
-export const AWAITED_RELATIVES = { children: 1, descendants: 2 };
+export const SAME_AS_NEXT = "\u0001";
 
 export interface RunState {
   readonly status: TaskStatus;
@@ -68,7 +82,7 @@ export interface RunState {
   readonly listing?: Listing | undefined;
 }
 
-/** What a transaction has added to a listed task. listing.lua defines the same layout. */
+/** What a transaction has added to a listed task. */
 export interface Listing {
   readonly externalId: string;
   readonly rank: number;
@@ -128,27 +142,29 @@ export function definitionOf(state: RunState): TaskDefinition {
 }
 
 export function listingOf(stored: Packed): Listing {
-  const [externalId, rank, sortKey, place, blockers, , parentage] = asArray(stored);
+  const fields = asArray(stored);
+  const parentage = fields[LISTING.PARENTAGE];
   return {
-    externalId: asText(externalId),
-    rank: asNumber(rank),
-    state: Number(asText(sortKey).charAt(0)),
-    place: asText(place),
-    blockers: asNumber(blockers),
-    blocks: parentage !== 0 && asArray(parentage)[2] === true,
+    externalId: asText(fields[LISTING.EXTERNAL_ID]),
+    rank: asNumber(fields[LISTING.RANK]),
+    state: Number(asText(fields[LISTING.SORT_KEY]).charAt(0)),
+    place: asText(fields[LISTING.PLACE]),
+    blockers: asNumber(fields[LISTING.BLOCKERS]),
+    blocks: parentage !== 0 && asArray(parentage)[PARENTAGE.IS_BLOCKING] === true,
   };
 }
 
 function suspensionOf(stored: Packed, runAtMs: number): TaskSuspension {
-  const [isTimed, children, sleeps, events] = asArray(stored);
+  const fields = asArray(stored);
+  const children = fields[SUSPENSION.FOR_CHILDREN];
   return {
-    sleeps: asArray(sleeps).map(asText),
-    events: asArray(events)
+    sleeps: asArray(fields[SUSPENSION.FOR_SLEEPS]).map(asText),
+    events: asArray(fields[SUSPENSION.FOR_EVENTS])
       .map(asText)
       .filter((name) => !isWakeEvent(name)),
     children: children !== 0,
-    descendants: children === AWAITED_RELATIVES.descendants || undefined,
-    wakeAtMs: isTimed === 1 ? runAtMs : undefined,
+    descendants: children === RELATIVES.ALL_DESCENDANTS || undefined,
+    wakeAtMs: fields[SUSPENSION.IS_TIMED] === 1 ? runAtMs : undefined,
   };
 }
 
@@ -178,21 +194,20 @@ export function historyOf(stored: Buffer): AttemptRecord[] {
 function attemptOf(packed: Packed): AttemptRecord {
   const fields = asArray(packed);
   return {
-    attempt: asNumber(fields[0]),
-    workerId: asText(fields[1]),
-    fence: asNumber(fields[2]),
-    startedAtMs: asNumber(fields[3]),
-    finishedAtMs: asNumber(fields[4]),
-    outcome: storedOutcome(asNumber(fields[5])),
-    error: asText(fields[6]),
+    attempt: asNumber(fields[ATTEMPT.NUMBER]),
+    workerId: asText(fields[ATTEMPT.WORKER]),
+    fence: asNumber(fields[ATTEMPT.FENCE]),
+    startedAtMs: asNumber(fields[ATTEMPT.STARTED_AT]),
+    finishedAtMs: asNumber(fields[ATTEMPT.FINISHED_AT]),
+    outcome: storedOutcome(asNumber(fields[ATTEMPT.OUTCOME])),
+    error: asText(fields[ATTEMPT.MESSAGE]),
     // Attempts that were stored before the field existed have none.
-    endedIndex: asNumber(fields[7] ?? 0),
-    stack: fields[8] === undefined ? "" : asText(fields[8]),
+    endedIndex: asNumber(fields[ATTEMPT.ENDED_INDEX] ?? 0),
+    stack: fields[ATTEMPT.STACK] === undefined ? "" : asText(fields[ATTEMPT.STACK]),
   };
 }
 
-// The optional parts of a run state, such as a deadline, a unique key and dependencies. scripts/lib/options.lua
-// defines the same layout.
+// The optional parts of a run state, such as a deadline, a unique key and dependencies.
 
 export interface TaskOptions {
   /** Milliseconds since the epoch. 0 if there is no deadline or a retry removed it. */
@@ -210,7 +225,7 @@ export interface TaskOptions {
    */
   readonly descendants?: ChildCounts | undefined;
   /** Why the task could not adopt the task that holds a child's unique key, if that has happened. */
-  readonly omission?: (typeof OMISSIONS)[number];
+  readonly omission?: "out-of-scope" | "too-many" | undefined;
   /** The task whose cascading cancellation reached this one. It may be this task itself. */
   readonly closedBy?: string | undefined;
   /** Whether the task was unfinished at that cancellation, and `closedBy` is an ancestor. */
@@ -225,29 +240,13 @@ export interface TaskOptions {
   readonly sharesTurn?: boolean;
 }
 
-/** Above this many dependencies, `waitsFor` may include finished ones. Must match options.lua. */
+/** Above this many dependencies, `waitsFor` may include finished ones. */
 export const MAX_EXACT_WAITS = 100;
 
-/** Positions in the FAMILY array of options.lua, from 0. */
-const FAMILY = {
-  parent: 2,
-  parentSequence: 3,
-  childCounts: 5,
-  keepsResults: 10,
-  closedBy: 11,
-  byAncestor: 12,
-  keyHold: 13,
-  sharesTurn: 14,
-  length: 15,
-  adopters: 17,
-  tree: 18,
+const OMISSIONS: Readonly<Record<number, TaskOptions["omission"]>> = {
+  [OMISSION.OUT_OF_SCOPE]: "out-of-scope",
+  [OMISSION.TOO_MANY]: "too-many",
 };
-/** Positions in the TREE array of options.lua. */
-const TREE = { owned: 3, shared: 4, branches: 5, omission: 7 };
-/** A DATA_AGE of options.lua. */
-const OUTDATED_DATA = 2;
-/** Omission reasons, indexed by the stored OMISSION value. */
-const OMISSIONS = [undefined, "out-of-scope", "too-many"] as const;
 
 const NO_OPTIONS: TaskOptions = { deadlineAtMs: 0, waitsFor: [] };
 const EMPTY_BYTES = new Uint8Array(0);
@@ -259,20 +258,26 @@ export function encodeOptions(task: TaskDefinition): Uint8Array {
   const holdsDependencies = task.holdsDependencies === true;
   const hasFamily = holdsDependencies || parent !== "";
   const hasRetention = task.retention !== undefined || task.queueRetention !== undefined;
-  const length = hasRetention ? 8 : task.debounce !== undefined ? 7 : hasFamily ? 6 : 5;
-  if (deadlineMs === 0 && uniqueKey === "" && after.length === 0 && length === 5)
+  const last = hasRetention
+    ? OPTION.RETENTION
+    : task.debounce !== undefined
+      ? OPTION.DEBOUNCE
+      : hasFamily
+        ? OPTION.FAMILY
+        : OPTION.WAITS;
+  if (deadlineMs === 0 && uniqueKey === "" && after.length === 0 && last === OPTION.WAITS)
     return EMPTY_BYTES;
   const cancelsOnFailure = onDependencyFailure === OnDependencyFailure.RUN ? 0 : 1;
   const writer = new PackedWriter(256 + after.length * 32)
-    .array(length)
+    .array(last + 1)
     .number(deadlineAtMs(task))
     .text(uniqueKeyOf(task))
     .number(cancelsOnFailure)
     .number(0)
     .texts(after);
   if (hasFamily) writeFamily(writer, task, parent);
-  else if (length > 6) writer.number(0);
-  if (length >= 7) writeDebounce(writer, task);
+  else if (last > OPTION.FAMILY) writer.number(0);
+  if (last >= OPTION.DEBOUNCE) writeDebounce(writer, task);
   if (hasRetention) writeRetention(writer, task);
   return writer.finish();
 }
@@ -285,7 +290,7 @@ function writeDebounce(
   else {
     const { key, maxDelayMs } = debounce;
     writer
-      .array(2)
+      .array(DEBOUNCE.LATEST_RUN_AT + 1)
       .text(`${queue}\u0001${type}\u0001${key}`)
       .number(maxDelayMs === undefined ? 0 : createdAtMs + maxDelayMs);
   }
@@ -296,7 +301,7 @@ function writeRetention(
   { retention, queueRetention, countedByQueue }: TaskDefinition,
 ): void {
   writer
-    .array(3)
+    .array(RETENTION.LENGTH)
     .number(retention?.completedMs ?? queueRetention?.completedMs ?? -1)
     .number(retention?.deadMs ?? queueRetention?.deadMs ?? -1)
     .number(Number(countedByQueue === true));
@@ -313,18 +318,18 @@ function writeFamily(writer: PackedWriter, task: TaskDefinition, parent: string)
   } = task;
   const hasPlacement =
     placement !== undefined || adoptsDuplicate === true || joinsAncestors === true;
-  writer.array(FAMILY.length + Number(hasPlacement));
+  writer.array(FAMILY.PLACEMENT + Number(hasPlacement));
   writer
     .number(0)
     .number(Number(holdsDependencies === true))
     .text(parent)
     .text("");
-  for (let slot = 4; slot < FAMILY.length; slot += 1) {
-    writer.number(Number(slot === FAMILY.keepsResults && keepsResults === true));
+  for (let slot = FAMILY.HELD_BY_PARENT; slot < FAMILY.PLACEMENT; slot += 1) {
+    writer.number(Number(slot === FAMILY.IS_KEEPING && keepsResults === true));
   }
   if (!hasPlacement) return;
   writer
-    .array(adoptsWithin === undefined ? 5 : 6)
+    .array(adoptsWithin === undefined ? CHILD_PLACEMENT.SCOPE : CHILD_PLACEMENT.LENGTH)
     .boolean(placement?.late === true)
     .boolean(placement?.ordered === true)
     .boolean(placement?.parentOrdered === true)
@@ -337,39 +342,45 @@ function writeFamily(writer: PackedWriter, task: TaskDefinition, parent: string)
 export function decodeOptions(bytes: Buffer): TaskOptions {
   if (bytes.length === 0) return NO_OPTIONS;
   const fields = asArray(readPacked(bytes));
-  const family = (fields[5] ?? 0) === 0 ? [] : asArray(fields[5]);
-  const closedBy = family[FAMILY.closedBy] ?? 0;
-  const isCountedByParent = family.length > 0 && asText(family[FAMILY.parentSequence]) !== "";
+  const family = (fields[OPTION.FAMILY] ?? 0) === 0 ? [] : asArray(fields[OPTION.FAMILY]);
+  const debounce = fields[OPTION.DEBOUNCE];
+  const closedBy = family[FAMILY.CANCELLED_BY] ?? 0;
+  const isCountedByParent = family.length > 0 && asText(family[FAMILY.PARENT_SEQUENCE]) !== "";
   return {
-    deadlineAtMs: asNumber(fields[0]),
-    waitsFor: asArray(fields[4]).map(asText),
-    isAwaited: fields[3] === 1,
-    isOutdated: Array.isArray(fields[6]) && fields[6][2] === OUTDATED_DATA,
+    deadlineAtMs: asNumber(fields[OPTION.DEADLINE]),
+    waitsFor: asArray(fields[OPTION.WAITS]).map(asText),
+    isAwaited: fields[OPTION.AWAITED] === 1,
+    isOutdated: Array.isArray(debounce) && debounce[DEBOUNCE.DATA_AGE] === DATA_AGE.OUTDATED,
     children: childCountsOf(family),
     descendants: descendantCountsOf(family),
-    omission: OMISSIONS[asNumber(asArray(family[FAMILY.tree] ?? [])[TREE.omission] ?? 0)],
+    omission: OMISSIONS[asNumber(asArray(family[FAMILY.TREE] ?? [])[TREE.OMISSION] ?? 0)],
     closedBy: closedBy === 0 ? undefined : asText(closedBy),
-    isCancelledByAncestor: family[FAMILY.byAncestor] === 1,
-    parent: isCountedByParent ? asText(family[FAMILY.parent]) : undefined,
-    adopters: asArray(family[FAMILY.adopters] ?? []).map(asText),
-    keepsKey: family[FAMILY.keyHold] === 1,
-    sharesTurn: family[FAMILY.sharesTurn] === 1,
+    isCancelledByAncestor: family[FAMILY.BY_ANCESTOR] === 1,
+    parent: isCountedByParent ? asText(family[FAMILY.PARENT]) : undefined,
+    adopters: asArray(family[FAMILY.ADOPTERS] ?? []).map(asText),
+    keepsKey: family[FAMILY.KEY_HOLD] === KEY_HOLD.KEEPS,
+    sharesTurn: family[FAMILY.INHERITS_POSITION] === 1,
   };
 }
 
 function childCountsOf(family: readonly Packed[]): ChildCounts | undefined {
   const [total = 0, completed = 0, dead = 0, cancelled = 0] = family
-    .slice(FAMILY.childCounts, FAMILY.childCounts + 4)
+    .slice(FAMILY.CHILD_TOTAL, FAMILY.CHILD_TOTAL + SUM.LENGTH)
     .map(asNumber);
   return total === 0 ? undefined : { total, completed, dead, cancelled };
 }
 
 function descendantCountsOf(family: readonly Packed[]): ChildCounts | undefined {
-  const tree = asArray(family[FAMILY.tree] ?? []);
-  if ((tree[TREE.branches] ?? 0) === 0 || tree[TREE.branches] !== family[FAMILY.childCounts])
+  const tree = asArray(family[FAMILY.TREE] ?? []);
+  if ((tree[TREE.BRANCHES] ?? 0) === 0 || tree[TREE.BRANCHES] !== family[FAMILY.CHILD_TOTAL])
     return undefined;
-  const sums = [tree[TREE.owned], tree[TREE.shared]].map((sum) => (sum === 0 ? [] : asArray(sum)));
+  const sums = [tree[TREE.OWNED], tree[TREE.SHARED]].map((sum) => (sum === 0 ? [] : asArray(sum)));
   const count = (position: number): number =>
     sums.reduce((total, sum) => total + asNumber(sum[position] ?? 0), 0);
-  return { total: count(0), completed: count(1), dead: count(2), cancelled: count(3) };
+  return {
+    total: count(SUM.TOTAL),
+    completed: count(SUM.COMPLETED),
+    dead: count(SUM.DEAD),
+    cancelled: count(SUM.CANCELLED),
+  };
 }

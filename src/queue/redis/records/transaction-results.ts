@@ -6,8 +6,7 @@ import type { Keyring } from "../../../security/encryption/keyring.js";
 import { parseVariableKey } from "../keys.js";
 import { variableText } from "../variable-reader.js";
 import { asArray, asNumber, asText, type Packed, readPacked } from "./message-pack.js";
-
-const [APPLIED, NOT_A_COUNTER, REJECTED] = [1, 2, 3];
+import { REPORT, TRANSACTION_RESULT, VERDICT } from "./layouts.js";
 
 export function rejectedResult(rejected: Problem | undefined): TransactionResult {
   return { applied: false, number: 0, reports: [], found: [], rejected };
@@ -21,17 +20,20 @@ export function decodeResults(
   const reportsOf = (list: Packed | undefined): Report[] =>
     asArray(list).map((report) => reportOf(asArray(report), keyring));
   return asArray(readPacked(packed)).map((result) => {
-    const [verdict, first, second] = asArray(result);
-    if (verdict === APPLIED) {
-      const [number, reports] = [asNumber(first), reportsOf(second)];
+    const fields = asArray(result);
+    const verdict = fields[TRANSACTION_RESULT.VERDICT];
+    const value = fields[TRANSACTION_RESULT.VALUE];
+    if (verdict === VERDICT.APPLIED) {
+      const [number, reports] = [asNumber(value), reportsOf(fields[TRANSACTION_RESULT.REPORTS])];
       return { applied: true, number, reports, found: [], rejected: undefined };
     }
-    if (verdict === REJECTED) {
+    if (verdict === VERDICT.REJECTED) {
       const message = "an earlier try of this transaction was rejected: send it in a new call";
       return rejectedResult(toProblem(new QueueError("overloaded", message)));
     }
-    if (verdict !== NOT_A_COUNTER) return { ...rejectedResult(undefined), found: reportsOf(first) };
-    const message = `the variable ${parseVariableKey(asText(first)).key} is not a counter: set it to one first`;
+    if (verdict !== VERDICT.NOT_A_COUNTER)
+      return { ...rejectedResult(undefined), found: reportsOf(value) };
+    const message = `the variable ${parseVariableKey(asText(value)).key} is not a counter: set it to one first`;
     return rejectedResult(
       toProblem(new QueueError("invalid_field", message, { field: "increment.key" })),
     );
@@ -39,15 +41,17 @@ export function decodeResults(
 }
 
 function reportOf(fields: readonly Packed[], keyring: Keyring): Report {
-  const [tag, revision = 0, state = 0, text, ttlMs = 0, storedKey, ...origin] = fields;
+  const text = fields[REPORT.VALUE];
+  const storedKey = fields[REPORT.KEY];
+  const origin = fields.slice(REPORT.KIND);
   let value = text === undefined || text === false ? "" : asText(text);
   if (storedKey !== undefined) value = variableText(asText(storedKey), value, origin, keyring);
   return {
-    tag: asNumber(tag),
-    revision: asNumber(revision),
-    state: asNumber(state),
+    tag: asNumber(fields[REPORT.TAG]),
+    revision: asNumber(fields[REPORT.REVISION] ?? 0),
+    state: asNumber(fields[REPORT.STATE] ?? 0),
     value,
-    ttlMs: asNumber(ttlMs),
+    ttlMs: asNumber(fields[REPORT.TTL_MS] ?? 0),
     omitsValue: text === false || undefined,
   };
 }

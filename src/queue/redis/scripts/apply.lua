@@ -3,7 +3,7 @@
 -- split into calls.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  index before the first entry   ARGV[2] index of the last entry   ARGV[3] its term
--- ARGV[4]  entries in MessagePack: {index, at_ms, {command, …}, mesh version or 0}; a command: {kind, …}
+-- ARGV[4]  ENTRY records in MessagePack; see records/layouts.ts
 -- ARGV[5]  limits of the event stream: "<records> <bytes>"   ARGV[6] identity of the mesh, "-" for none
 -- ARGV[7…] large payloads, which submit commands refer to by position
 -- Returns  outcomes in MessagePack, or "" if there are none;
@@ -27,44 +27,50 @@ local entries = ARGV[4] ~= "" and cmsgpack.unpack(ARGV[4]) or {}
 local transitions, strides = {}, {}
 --- @enclose "run-commands.lua"
 -- Redis recreates every function on each call, so the less common commands are defined only if needed.
-local FIRST_STEP_KIND, LAST_STEP_KIND, VARIABLES_KIND, TRANSACT_KIND = 90, 91, 96, 97
 local has_other_commands, has_transactions = false, false
 do
   local has_steps, has_variables = false, false
   for _, entry in ipairs(entries) do
-    for _, command in ipairs(entry[3]) do
-      local kind = command[1]
-      if kind >= FIRST_STEP_KIND and kind <= LAST_STEP_KIND then has_steps = true
-      elseif kind == VARIABLES_KIND then has_variables = true
-      elseif kind == TRANSACT_KIND then has_other_commands, has_transactions = true, true
-      elseif not transitions[kind] then has_other_commands = true end
+    for _, command in ipairs(entry[ENTRY.COMMANDS]) do
+      local kind = command[COMMAND.KIND]
+      if kind >= COMMAND_KIND.RECORD_STEPS and kind <= COMMAND_KIND.SUSPEND then
+        has_steps = true
+      elseif kind == COMMAND_KIND.WRITE_VARIABLES then
+        has_variables = true
+      elseif kind == COMMAND_KIND.TRANSACT then
+        has_other_commands, has_transactions = true, true
+      elseif not transitions[kind] then
+        has_other_commands = true
+      end
     end
   end
   if has_steps then
---- @enclose "step-commands.lua"
+    --- @enclose "step-commands.lua"
   end
   if has_variables then
---- @enclose "variable-commands.lua"
+    --- @enclose "variable-commands.lua"
   end
 end
 if has_other_commands then
---- @include "removal.lua"
--- Releases the children and dependencies of a dead or cancelled task. Call it before removing the task.
-local function release_relatives(entry, id, state)
-  local ready_id = state.listing and state.listing[PARENTAGE] ~= 0 and parentage.unblock(entry, id)
-  if ready_id then parentage.wake_after_removal(entry, ready_id) end
-  children.begin_release(entry, id, state)
-  local family = family_of(state)
-  if family and family[IS_KEEPING] == 1 then hold_dependencies(entry, state, (dependencies_of(state)), 0, -1) end
-end
-local revive
---- @enclose "client-commands.lua"
---- @enclose "upkeep-commands.lua"
---- @include "migration.lua"
-  transitions[95], strides[95] = migration.keep, 4
+  --- @include "removal.lua"
+  -- Releases the children and dependencies of a dead or cancelled task. Call it before removing the task.
+  local function release_relatives(entry, id, state)
+    local ready_id = state.listing and state.listing[LISTING.PARENTAGE] ~= 0 and parentage.unblock(entry, id)
+    if ready_id then parentage.wake_after_removal(entry, ready_id) end
+    children.begin_release(entry, id, state)
+    local family = family_of(state)
+    if family and family[FAMILY.IS_KEEPING] == 1 then
+      hold_dependencies(entry, state, (dependencies_of(state)), 0, -1)
+    end
+  end
+  local revive
+  --- @enclose "client-commands.lua"
+  --- @enclose "upkeep-commands.lua"
+  --- @include "migration.lua"
+  transitions[COMMAND_KIND.KEEP], strides[COMMAND_KIND.KEEP] = migration.keep, KEEP_ITEM.LENGTH
   -- A function has its own limit of 200 local variables.
   local function define_transactions()
---- @enclose "transaction-commands.lua"
+    --- @enclose "transaction-commands.lua"
   end
   if has_transactions then define_transactions() end
 end
@@ -78,20 +84,18 @@ if position.index == "0" and redis.call("EXISTS", APPLIED) == 0 and redis.call("
   position.index = PARTIALLY_UPDATED
   position.write(PARTIALLY_UPDATED, 0, 0)
 end
-if position.index ~= ARGV[1] then
-  return redis.error_reply("APPLIEDMISMATCH " .. position.index)
-end
+if position.index ~= ARGV[1] then return redis.error_reply("APPLIEDMISMATCH " .. position.index) end
 previous_event_index = tonumber(position.last) or tonumber(position.index)
 
 local ids, count = {}, 0
 for _, entry in ipairs(entries) do
-  for _, command in ipairs(entry[3]) do
-    local stride = strides[command[1]]
+  for _, command in ipairs(entry[ENTRY.COMMANDS]) do
+    local stride = strides[command[COMMAND.KIND]]
     if stride then
-      local items = command[2]
+      local items = command[COMMAND.ITEMS]
       for i = 1, #items, stride do
         count = count + 1
-        ids[count] = items[i]
+        ids[count] = items[i + ITEM.ID]
       end
     end
   end
@@ -108,7 +112,9 @@ if (redis.call("SET", BACKLOG_APPLIED, ARGV[2], "GET") or "0") ~= ARGV[1] then
   redis.call("HSET", BACKLOG_REBUILD, "lane", "", "after", "-1")
 end
 for _, entry in ipairs(entries) do
-  for _, command in ipairs(entry[3]) do transitions[command[1]](entry, command) end
+  for _, command in ipairs(entry[ENTRY.COMMANDS]) do
+    transitions[command[COMMAND.KIND]](entry, command)
+  end
   close_outcome(entry)
   append_events(entry, ARGV[5])
 end

@@ -28,13 +28,17 @@ end
 -- Checks the indexes of deadlines, dependencies, and debounce and unique keys.
 local function check_options(id, state, options)
   if is_finished(state) then
-    if options[AWAITED] == 1 then expect_in(id, SETTLING, state[STATUS] == COMPLETED and 1 or 0) end
+    if options[OPTION.AWAITED] == 1 then expect_in(id, SETTLING, state[STATUS] == COMPLETED and 1 or 0) end
     return
   end
-  if options[DEADLINE] > 0 then expect_in(id, DEADLINES, options[DEADLINE]) end
-  index_waits(options, function(key) expect_in(id, key, state[SEQUENCE]) end)
-  if options[DEBOUNCE] then expect_in(id, DEBOUNCING .. options[DEBOUNCE][1], state[SEQUENCE]) end
-  local key = options[UNIQUE_KEY]
+  if options[OPTION.DEADLINE] > 0 then expect_in(id, DEADLINES, options[OPTION.DEADLINE]) end
+  index_waits(options, function(key)
+    expect_in(id, key, state[SEQUENCE])
+  end)
+  if options[OPTION.DEBOUNCE] then
+    expect_in(id, DEBOUNCING .. options[OPTION.DEBOUNCE][DEBOUNCE.KEY], state[SEQUENCE])
+  end
+  local key = options[OPTION.UNIQUE_KEY]
   if key ~= "" and redis.call("GET", UNIQUE .. key) ~= id then
     report_mismatch(id, "does not hold its unique key " .. key)
   end
@@ -56,9 +60,13 @@ local function check_task(id, state)
   end
   local status = state[STATUS]
   local family, held = family_of(state), is_held(state)
-  if family and family[PARENT] ~= "" then expect_in(id, CHILDREN_OF .. family[PARENT], state[SEQUENCE]) end
-  local tree = family and family[TREE]
-  if tree and tree[IS_STALE] == 1 then expect_in(id, STALE_BRANCHES, tree[REPORTED_COUNTS] == 0 and 1 or 0) end
+  if family and family[FAMILY.PARENT] ~= "" then
+    expect_in(id, CHILDREN_OF .. family[FAMILY.PARENT], state[SEQUENCE])
+  end
+  local tree = family and family[FAMILY.TREE]
+  if tree and tree[TREE.IS_STALE] == 1 then
+    expect_in(id, STALE_BRANCHES, tree[TREE.REPORTED_COUNTS] == 0 and 1 or 0)
+  end
   if held and status == COMPLETED and not is_awaited(state) then expect_in(id, HELD, state[SEQUENCE]) end
   if FINISHED_INDEX[status] and not held then
     local key, score, queue_set = retention_of(state, status)
@@ -80,14 +88,17 @@ local function check_task(id, state)
   for _, member in ipairs(prefix and { order_members(id, state, prefix) } or {}) do
     local is_listed = redis.call("ZSCORE", KEY_ORDER, member) ~= false
     if is_listed ~= blocks_key(state) then
-      report_mismatch(id, is_listed and "still blocks its key in the set key-order" or "is missing in the set key-order")
+      report_mismatch(
+        id,
+        is_listed and "still blocks its key in the set key-order" or "is missing in the set key-order"
+      )
     end
   end
   if state[RESULT] == STORED_SEPARATELY and redis.call("EXISTS", RESULT_OF .. id) == 0 then
     report_mismatch(id, "has lost its result")
   end
   local step_fields = redis.call("HLEN", STEPS .. id)
-  local is_sleeping = state.suspension and #state.suspension[FOR_SLEEPS] > 0
+  local is_sleeping = state.suspension and #state.suspension[SUSPENSION.FOR_SLEEPS] > 0
   local lookups = redis.call("HGET", STEPS .. id, "lookups") or 0
   if (step_fields > 0 or is_sleeping) and step_fields ~= 2 * steps.count(id) + 1 + lookups then
     report_mismatch(id, "has lost steps")
@@ -107,7 +118,7 @@ local function belongs_in(name, state)
   local key = PREFIX .. name
   if key == ALL then return true end
   if key == DUE then return state[STATUS] == SCHEDULED and has_due_time(state) end
-  if key == DEADLINES then return not is_finished(state) and options_of(state)[DEADLINE] > 0 end
+  if key == DEADLINES then return not is_finished(state) and options_of(state)[OPTION.DEADLINE] > 0 end
   if key == HELD then return state[STATUS] == COMPLETED and is_held(state) end
   return key == status_set_of(state)
     or (is_finished(state) and key == retention_of(state, state[STATUS]) and not is_held(state))

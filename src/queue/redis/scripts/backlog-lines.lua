@@ -7,8 +7,8 @@
 local limit = tonumber(ARGV[2])
 
 if redis.call("EXISTS", BACKLOG_REBUILD) == 1 then
---- @include "allow-oom.lua"
---- @include "migration.lua"
+  --- @include "allow-oom.lua"
+  --- @include "migration.lua"
   if not migration.rebuild_backlog(limit) then return nil end
 end
 

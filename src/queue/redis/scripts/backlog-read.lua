@@ -10,7 +10,9 @@ local line, pages = ARGV[1], {}
 for i = 5, #ARGV, 3 do
   local name, limit = line .. "\0" .. ARGV[i], tonumber(ARGV[i + 2])
   local members, keys = seek(BACKLOG, name, place_of(ARGV[i + 1]), limit + 1), {}
-  for n = 1, math.min(limit, #members) do keys[n] = STATE .. task_id_of(members[n], #name) end
+  for n = 1, math.min(limit, #members) do
+    keys[n] = STATE .. task_id_of(members[n], #name)
+  end
   pages[#pages + 1] = { ARGV[i], #members > limit and 1 or 0, #keys > 0 and redis.call("MGET", unpack(keys)) or {} }
 end
 
@@ -31,7 +33,9 @@ while remaining > 0 do
       local id, states = task_id_of(member, #line + 1 + #key), {}
       pages[#pages + 1] = { key, 0, states }
       local head, place = id, nil
-      if ARGV[4] == "1" then head, place = head_of(queue, key) end
+      if ARGV[4] == "1" then
+        head, place = head_of(queue, key)
+      end
       if head == id or (place and redis.call("ZSCORE", BACKLOG, line .. "\0" .. key .. "\0" .. place)) then
         state_keys[#state_keys + 1], targets[#targets + 1] = STATE .. head, states
       end
@@ -42,6 +46,8 @@ while remaining > 0 do
   page_size = found * MEMBERS_PER_SEEK >= page_size and math.min(2 * page_size, MAX_PAGE) or MIN_PAGE
 end
 if #state_keys > 0 then
-  for n, state in ipairs(redis.call("MGET", unpack(state_keys))) do targets[n][1] = state end
+  for n, state in ipairs(redis.call("MGET", unpack(state_keys))) do
+    targets[n][1] = state
+  end
 end
 return cmsgpack.pack(pages)

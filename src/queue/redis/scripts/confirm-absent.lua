@@ -3,4 +3,6 @@
 -- ARGV     string keys
 --- @include "keys.lua"
 ledger.guards_reads = true
-for _, key in ipairs(ARGV) do redis.call("GET", key) end
+for _, key in ipairs(ARGV) do
+  redis.call("GET", key)
+end

@@ -12,5 +12,19 @@ if redis.call("EXISTS", RESTORING) == 1 or position.index == PARTIALLY_UPDATED t
   return redis.error_reply("COUNTINGLOST a snapshot is loaded")
 end
 redis.call("UNLINK", COUNTING, COUNTED)
-redis.call("HSET", COUNTING, "owner", ARGV[1], "lease_ms", ARGV[2], "step", 0, "after", "-inf", "queue", "",
-  "deadline_ms", clock_ms() + ARGV[2])
+redis.call(
+  "HSET",
+  COUNTING,
+  "owner",
+  ARGV[1],
+  "lease_ms",
+  ARGV[2],
+  "step",
+  0,
+  "after",
+  "-inf",
+  "queue",
+  "",
+  "deadline_ms",
+  clock_ms() + ARGV[2]
+)

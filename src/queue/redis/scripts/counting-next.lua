@@ -18,7 +18,9 @@ end
 local function count_tasks()
   local page, keys, counted =
     redis.call("ZRANGEBYSCORE", ALL, "(" .. after, "+inf", "WITHSCORES", "LIMIT", 0, ARGV[3]), {}, {}
-  for i = 1, #page, 2 do keys[#keys + 1] = STATE .. page[i] end
+  for i = 1, #page, 2 do
+    keys[#keys + 1] = STATE .. page[i]
+  end
   for _, value in ipairs(#keys > 0 and redis.call("MGET", unpack(keys)) or {}) do
     local state = value and unpack_state(value)
     if state and HAS_COUNT[state[STATUS]] then
@@ -26,13 +28,17 @@ local function count_tasks()
       counted[field] = (counted[field] or 0) + 1
     end
   end
-  for field, count in pairs(counted) do redis.call("HINCRBY", COUNTED, field, count) end
+  for field, count in pairs(counted) do
+    redis.call("HINCRBY", COUNTED, field, count)
+  end
   after = #keys < tonumber(ARGV[3]) and "+inf" or page[#page]
 end
 
 local function compare_queue(name, differences)
   local stored, counts = {}, redis.call("ZRANGE", COUNTS .. name, 0, -1, "WITHSCORES")
-  for i = 1, #counts, 2 do stored[counts[i]] = counts[i + 1] end
+  for i = 1, #counts, 2 do
+    stored[counts[i]] = counts[i + 1]
+  end
   for status in pairs(HAS_COUNT) do
     local count = redis.call("HGET", COUNTED, status .. ":" .. name) or "0"
     local stored_count = stored[tostring(status)] or "0"
@@ -50,7 +56,9 @@ if after ~= "+inf" then
 else
   local from = queue == "" and "-" or "(" .. queue
   local names = redis.call("ZRANGEBYLEX", QUEUES, from, "+", "LIMIT", 0, ARGV[4])
-  for _, name in ipairs(names) do compare_queue(name, reply) end
+  for _, name in ipairs(names) do
+    compare_queue(name, reply)
+  end
   if #names < tonumber(ARGV[4]) then
     redis.call("UNLINK", COUNTING, COUNTED)
     reply[1] = 1
@@ -58,6 +66,16 @@ else
   end
   queue = names[#names]
 end
-redis.call("HSET", COUNTING, "step", tonumber(step) + 1, "after", after, "queue", queue,
-  "deadline_ms", clock_ms() + lease_ms)
+redis.call(
+  "HSET",
+  COUNTING,
+  "step",
+  tonumber(step) + 1,
+  "after",
+  after,
+  "queue",
+  queue,
+  "deadline_ms",
+  clock_ms() + lease_ms
+)
 return reply

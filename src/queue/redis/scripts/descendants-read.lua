@@ -26,14 +26,14 @@ local function first_member_after(key, sequence)
 end
 
 local function is_shared(task)
-  for _, adopter in ipairs(task.family[TREE] and task.family[TREE][SHARED_WITH] or {}) do
+  for _, adopter in ipairs(task.family[FAMILY.TREE] and task.family[FAMILY.TREE][TREE.SHARED_WITH] or {}) do
     if adopter == root_id then return true end
   end
   return false
 end
 
 local function is_child(task, parent_sequence)
-  return task ~= nil and task.family[PARENT_SEQUENCE] == parent_sequence
+  return task ~= nil and task.family[FAMILY.PARENT_SEQUENCE] == parent_sequence
 end
 
 local current = read_task(redis.call("ZRANGEBYSCORE", ALL, ARGV[5], ARGV[5])[1])
@@ -69,18 +69,29 @@ end
 
 local function move_in_branch()
   local id, sequence
-  if current.family[CHILD_TOTAL] > 0 then id, sequence = first_member_after(CHILDREN_OF .. current.id, last_child) end
+  if current.family[FAMILY.CHILD_TOTAL] > 0 then
+    id, sequence = first_member_after(CHILDREN_OF .. current.id, last_child)
+  end
   if id then
     local task = read_task(id)
-    if is_child(task, current.sequence) then visit(task) else last_child = sequence end
+    if is_child(task, current.sequence) then
+      visit(task)
+    else
+      last_child = sequence
+    end
   else
-    last_child, current = current.sequence, current.id ~= branch_root_id and read_task(current.family[PARENT]) or nil
+    last_child, current =
+      current.sequence, current.id ~= branch_root_id and read_task(current.family[FAMILY.PARENT]) or nil
   end
 end
 
 for _ = 1, MAX_MOVES do
   if limit == 0 then break end
-  if current then move_in_branch() elseif not next_branch() then return reply end
+  if current then
+    move_in_branch()
+  elseif not next_branch() then
+    return reply
+  end
 end
 reply[3] = position()
 return reply

@@ -18,8 +18,38 @@ if rejection then return rejection end
 local index = position.index
 if index == PARTIALLY_UPDATED then return "" end
 redis.call("UNLINK", DUMP, DUMP_IMAGES, DUMP_DATA, DUMP_KEYS)
-redis.call("HSET", DUMP, "owner", ARGV[1], "index", index, "lease_ms", ARGV[2], "step", 0,
-  "max_sequence", string.format("%.0f", (tonumber(index) + 1) * ARGV[3] - 1), "max_bytes", ARGV[4],
-  "stage", 1, "lane", "", "after", -1, "cursor", "0",
-  "images", 0, "keys", 0, "bytes", 0, "read", 0, "deadline_ms", clock_ms() + ARGV[2])
+redis.call(
+  "HSET",
+  DUMP,
+  "owner",
+  ARGV[1],
+  "index",
+  index,
+  "lease_ms",
+  ARGV[2],
+  "step",
+  0,
+  "max_sequence",
+  string.format("%.0f", (tonumber(index) + 1) * ARGV[3] - 1),
+  "max_bytes",
+  ARGV[4],
+  "stage",
+  1,
+  "lane",
+  "",
+  "after",
+  -1,
+  "cursor",
+  "0",
+  "images",
+  0,
+  "keys",
+  0,
+  "bytes",
+  0,
+  "read",
+  0,
+  "deadline_ms",
+  clock_ms() + ARGV[2]
+)
 return index .. " " .. position.term

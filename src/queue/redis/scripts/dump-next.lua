@@ -9,11 +9,24 @@
 --- @include "dump-record.lua"
 --- @include "steps.lua"
 local FIELDS = {
-  "owner", "step", "index", "max_sequence", "lease_ms", "stage", "lane", "after", "cursor", "images",
-  "keys", "read", "values",
+  "owner",
+  "step",
+  "index",
+  "max_sequence",
+  "lease_ms",
+  "stage",
+  "lane",
+  "after",
+  "cursor",
+  "images",
+  "keys",
+  "read",
+  "values",
 }
 local values, progress = redis.call("HMGET", DUMP, unpack(FIELDS)), {}
-for i, field in ipairs(FIELDS) do progress[field] = values[i] end
+for i, field in ipairs(FIELDS) do
+  progress[field] = values[i]
+end
 if progress.owner ~= ARGV[1] or progress.step ~= ARGV[2] then
   return redis.error_reply("DUMPLOST " .. (progress.owner and "another step or owner" or "no dump"))
 end
@@ -37,7 +50,10 @@ local function read_keys()
   for i = 1, #scanned[2], 2 do
     local key = scanned[2][i]
     local value = redis.call("HEXISTS", DUMP_KEYS, key) == 0 and redis.call("GET", IDEMPOTENT .. key)
-    if value then append(key) append(value) end
+    if value then
+      append(key)
+      append(value)
+    end
   end
   progress.cursor = scanned[1]
   if progress.cursor == "0" then stage = STAGE.KEPT_KEYS end
@@ -48,7 +64,10 @@ local function read_key_images()
   if progress.cursor == "0" and redis.call("HLEN", DUMP_KEYS) ~= tonumber(progress.keys) then return false end
   local scanned = redis.call("HSCAN", DUMP_KEYS, progress.cursor, "COUNT", scan_count)
   for i = 1, #scanned[2], 2 do
-    if scanned[2][i + 1] ~= "" then append(scanned[2][i]) append(scanned[2][i + 1]) end
+    if scanned[2][i + 1] ~= "" then
+      append(scanned[2][i])
+      append(scanned[2][i + 1])
+    end
   end
   progress.cursor = scanned[1]
   if progress.cursor == "0" then
@@ -74,12 +93,15 @@ local function read_set(key)
   local ids = redis.call("ZRANGEBYSCORE", key, "(" .. progress.after, progress.max_sequence, "LIMIT", 0, remaining)
   if #ids == 0 then return true end
   local keys = {}
-  for i, id in ipairs(ids) do keys[i] = STATE .. id end
+  for i, id in ipairs(ids) do
+    keys[i] = STATE .. id
+  end
   local states = redis.call("MGET", unpack(keys))
   for i, id in ipairs(ids) do
     local state = unpack_state(states[i])
     if state[CHANGED] <= index then
-      append(id) append(state[RESULT] == STORED_SEPARATELY and with_result(id, states[i]) or states[i])
+      append(id)
+      append(state[RESULT] == STORED_SEPARATELY and with_result(id, states[i]) or states[i])
       append(redis.call("GET", DATA .. id) or "")
       append(steps.export(id, index))
     end
@@ -113,7 +135,8 @@ local function read_images()
   local consumed = 0
   while consumed < #images and reply_bytes < max_bytes do
     local id = images[consumed + 1]
-    append(id) append(with_result(id, images[consumed + 2]))
+    append(id)
+    append(with_result(id, images[consumed + 2]))
     append(redis.call("HGET", DUMP_DATA, id) or redis.call("GET", DATA .. id) or "")
     append(redis.call("HGET", DUMP_DATA, "steps:" .. id) or steps.export(id, index))
     consumed = consumed + 2
@@ -130,11 +153,15 @@ reply[1] = kind
 if stage <= STAGE.KEPT_KEYS then
   local first_stage = stage
   repeat
-    if stage == STAGE.KEYS then read_keys()
-    elseif not read_key_images() then return redis.error_reply("DUMPLOST keys that were kept") end
+    if stage == STAGE.KEYS then
+      read_keys()
+    elseif not read_key_images() then
+      return redis.error_reply("DUMPLOST keys that were kept")
+    end
     remaining = remaining - scan_count
   until stage ~= first_stage or remaining <= 0 or reply_bytes >= max_bytes
-elseif stage == STAGE.PENDING then read_lanes()
+elseif stage == STAGE.PENDING then
+  read_lanes()
 elseif SET_OF_STAGE[stage] then
   if read_set(SET_OF_STAGE[stage]) then
     stage, progress.after = stage == STAGE.CANCELLED and STAGE.COMPLETED or math.floor(stage) + 1, "-1"
@@ -144,6 +171,22 @@ elseif stage == STAGE.IMAGES then
 else
   reply = { "end" }
 end
-redis.call("HSET", DUMP, "step", tonumber(progress.step) + 1, "stage", stage, "lane", progress.lane,
-  "after", progress.after, "cursor", progress.cursor, "read", images_read, "deadline_ms", clock_ms() + progress.lease_ms)
+redis.call(
+  "HSET",
+  DUMP,
+  "step",
+  tonumber(progress.step) + 1,
+  "stage",
+  stage,
+  "lane",
+  progress.lane,
+  "after",
+  progress.after,
+  "cursor",
+  progress.cursor,
+  "read",
+  images_read,
+  "deadline_ms",
+  clock_ms() + progress.lease_ms
+)
 return reply

@@ -13,5 +13,7 @@ if length > 2 * NODE_RECORDS then
 else
   local records = redis.call("XRANGE", EVENTS, "-", "+")
   redis.call("UNLINK", EVENTS)
-  for _, record in ipairs(records) do redis.call("XADD", EVENTS, record[1], unpack(record[2])) end
+  for _, record in ipairs(records) do
+    redis.call("XADD", EVENTS, record[1], unpack(record[2]))
+  end
 end

@@ -6,5 +6,7 @@
 local ids = redis.call("ZRANGEBYSCORE", PENDING_IN .. ARGV[1], "(" .. ARGV[2], "+inf", "LIMIT", 0, ARGV[3])
 if #ids == 0 then return {} end
 local keys = {}
-for i, id in ipairs(ids) do keys[i] = STATE .. id end
+for i, id in ipairs(ids) do
+  keys[i] = STATE .. id
+end
 return redis.call("MGET", unpack(keys))

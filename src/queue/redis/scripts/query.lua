@@ -1,33 +1,36 @@
 -- Runs the queries of one call; see query.proto and query-reader.ts.
 -- KEYS[1]  prefix of the mesh, see keys.lua
--- ARGV[1]  in MessagePack: {queue, log time, approximate limit of the response in bytes, variable prefix, queries}
+-- ARGV[1]  a QUERY_REQUEST in MessagePack
 -- Returns  in MessagePack, for each query that fits: {count, cursor, {state, variables, …}, variables}.
 --          Variables are {stored key, stored value, …}.
 --- @include "task-refs.lua"
 --- @include "variable-pages.lua"
 ledger.guards_reads = true
-local TASK_QUERY, RANGE_QUERY, VARIABLE_QUERY, UNLISTED_QUERY = 1, 2, 3, 4
-local MAX_TASK_VARIABLES, MAX_PRIORITY = 100, 9
+local MAX_TASK_VARIABLES = 100
+--- @unpacks QUERY_REQUEST
 local queue, now_ms, max_bytes, variable_prefix, queries = unpack((cmsgpack.unpack(ARGV[1])))
 bytes_left = max_bytes
 
 local function add_task(list, id)
   local stored = redis.call("GET", STATE .. id)
-  local keys = variable_prefix == "" and {} or keys_with(refs.variable_key(queue, id, variable_prefix), "", MAX_TASK_VARIABLES)
+  local keys = variable_prefix == "" and {}
+    or keys_with(refs.variable_key(queue, id, variable_prefix), "", MAX_TASK_VARIABLES)
   list[#list + 1], list[#list + 2] = stored, (read_variables(keys, MAX_TASK_VARIABLES))
   bytes_left = bytes_left - #stored - redis.call("STRLEN", DATA .. id) - redis.call("STRLEN", RESULT_OF .. id)
 end
 
 local run = {}
 
-run[TASK_QUERY] = function(ref)
+--- @unpacks TASK_QUERY
+run[QUERY_KIND.TASK] = function(ref)
   local id, list = refs.find(ref, now_ms, 0), {}
   if id then add_task(list, id) end
   return { id and 1 or 0, "", list, {} }
 end
 
 -- A cursor is the last member that was returned, and the number of members that the slice still had.
-run[RANGE_QUERY] = function(blocked_ref, from, to, is_reversed, start, stop, limit, cursor)
+--- @unpacks RANGE_QUERY
+run[QUERY_KIND.RANGE] = function(blocked_ref, from, to, is_reversed, start, stop, limit, cursor)
   local prefix = queue .. "\0"
   if blocked_ref then
     local _, parent = refs.find(blocked_ref, now_ms, 0)
@@ -59,7 +62,8 @@ run[RANGE_QUERY] = function(blocked_ref, from, to, is_reversed, start, stop, lim
   return { count, "", list, {} }
 end
 
-run[VARIABLE_QUERY] = function(owner_ref, key, is_prefix, after, limit)
+--- @unpacks VARIABLE_QUERY
+run[QUERY_KIND.VARIABLE] = function(owner_ref, key, is_prefix, after, limit)
   local id = owner_ref and refs.find(owner_ref, now_ms, 0)
   if owner_ref and not id then return { 0, "", {}, {} } end
   local stored_key = refs.variable_key(queue, id or "", key)
@@ -69,18 +73,21 @@ run[VARIABLE_QUERY] = function(owner_ref, key, is_prefix, after, limit)
   return { count_with(VARIABLES, stored_key), last_key, {}, list }
 end
 
-run[UNLISTED_QUERY] = function(status, digits)
+--- @unpacks UNLISTED_QUERY
+run[QUERY_KIND.UNLISTED] = function(status, digits)
   local count = tonumber(redis.call("ZSCORE", COUNTS .. queue, status)) or 0
-  for priority = 0, status == PENDING and MAX_PRIORITY or -1 do
+  for priority = 0, status == PENDING and LIMIT.PRIORITY or -1 do
     count = count + redis.call("ZCARD", PENDING_IN .. priority .. ":" .. queue)
   end
-  for digit in string.gmatch(digits, ".") do count = count - count_with(LISTED, queue .. "\0" .. digit) end
+  for digit in string.gmatch(digits, ".") do
+    count = count - count_with(LISTED, queue .. "\0" .. digit)
+  end
   return { math.max(0, count), "", {}, {} }
 end
 
 local results = {}
 for i, query in ipairs(queries) do
   if bytes_left <= 0 then break end
-  results[i] = run[query[1]](unpack(query, 2))
+  results[i] = run[query[QUERY.KIND]](unpack(query, QUERY.FIRST_ARGUMENT))
 end
 return cmsgpack.pack(results)

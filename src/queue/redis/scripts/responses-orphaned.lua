@@ -7,8 +7,9 @@ local cursor, members = unpack(redis.call("ZSCAN", IDEMPOTENT_UNTIL, ARGV[1], "M
 local found = { cursor }
 for i = 1, #members, 2 do
   local _, packed = cmsgpack.unpack(redis.call("GET", IDEMPOTENT .. members[i]))
-  local changed, _, state = unpack(cmsgpack.unpack(packed))
-  if state ~= "" and redis.call("EXISTS", STATE .. changed[1]) == 0 then
+  --- @unpacks RESPONSE
+  local changed_ids, _, state = unpack(cmsgpack.unpack(packed))
+  if state ~= "" and redis.call("EXISTS", STATE .. changed_ids[1]) == 0 then
     found[#found + 1] = string.sub(members[i], 2)
   end
 end

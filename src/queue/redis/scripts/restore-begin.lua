@@ -28,8 +28,24 @@ if ARGV[6] == "1" and last_intact_index < tonumber(ARGV[3]) then last_intact_ind
 
 -- Write the marker first, so that the state is not trusted until the restore finishes.
 if not term then redis.call("UNLINK", RESTORING) end
-redis.call("HSET", RESTORING, "token", ARGV[1], "term", ARGV[2], "index", ARGV[3], "step", 0,
-  "keep", math.min(last_intact_index, tonumber(ARGV[3])), "pass", "remove", "cursor", "0")
+redis.call(
+  "HSET",
+  RESTORING,
+  "token",
+  ARGV[1],
+  "term",
+  ARGV[2],
+  "index",
+  ARGV[3],
+  "step",
+  0,
+  "keep",
+  math.min(last_intact_index, tonumber(ARGV[3])),
+  "pass",
+  "remove",
+  "cursor",
+  "0"
+)
 redis.call("UNLINK", SETTINGS)
 ledger.reset(true)
 position.write(0, 0, "-")

@@ -11,25 +11,62 @@
 
 -- The keys that a snapshot replaces, by their name up to the first colon, or by their whole name.
 local TASK_KEY_TYPES = {
-  ["task:"] = true, ["data:"] = true, ["result:"] = true, ["progress:"] = true, ["log:"] = true, ["steps:"] = true,
+  ["task:"] = true,
+  ["data:"] = true,
+  ["result:"] = true,
+  ["progress:"] = true,
+  ["log:"] = true,
+  ["steps:"] = true,
   ["adopted:"] = true,
 }
 local REBUILT_KEY_TYPES = {
-  ["pending:"] = true, ["counts:"] = true, ["idempotent:"] = true, ["unique:"] = true, ["dependents:"] = true,
-  ["children:"] = true, ["debouncing:"] = true, ["keyed:"] = true, ["ended:"] = true,
+  ["pending:"] = true,
+  ["counts:"] = true,
+  ["idempotent:"] = true,
+  ["unique:"] = true,
+  ["dependents:"] = true,
+  ["children:"] = true,
+  ["debouncing:"] = true,
+  ["keyed:"] = true,
+  ["ended:"] = true,
 }
 local SETS = {
-  ALL, DUE, LANES, IDEMPOTENT_UNTIL, DEADLINES, SETTLING, HELD, RELEASING, STALE_BRANCHES, COUNTING, COUNTED,
-  DUMP, DUMP_IMAGES, DUMP_DATA, DUMP_KEYS, BACKLOG, BACKLOG_APPLIED, BACKLOG_REBUILD, KEY_ORDER, VARIABLES,
-  VARIABLE_COUNTS, VARIABLE_BYTES, LISTED, NOTICED,
+  ALL,
+  DUE,
+  LANES,
+  IDEMPOTENT_UNTIL,
+  DEADLINES,
+  SETTLING,
+  HELD,
+  RELEASING,
+  STALE_BRANCHES,
+  COUNTING,
+  COUNTED,
+  DUMP,
+  DUMP_IMAGES,
+  DUMP_DATA,
+  DUMP_KEYS,
+  BACKLOG,
+  BACKLOG_APPLIED,
+  BACKLOG_REBUILD,
+  KEY_ORDER,
+  VARIABLES,
+  VARIABLE_COUNTS,
+  VARIABLE_BYTES,
+  LISTED,
+  NOTICED,
 }
-for _, key in pairs(STATUS_INDEX) do SETS[#SETS + 1] = key end
+for _, key in pairs(STATUS_INDEX) do
+  SETS[#SETS + 1] = key
+end
 
 -- Whether the task is completed, has its result, and is unchanged since entry `keep_through`.
 local function is_retained(id, keep_through)
   local value = redis.pcall("GET", STATE .. id)
   local is_state, state = pcall(unpack_state, value)
-  return is_state and state[STATUS] == COMPLETED and state[CHANGED] <= keep_through
+  return is_state
+    and state[STATUS] == COMPLETED
+    and state[CHANGED] <= keep_through
     and (state[RESULT] ~= STORED_SEPARATELY or redis.call("EXISTS", RESULT_OF .. id) == 1)
 end
 
@@ -44,8 +81,11 @@ local function delete_keys(key_types, ids)
   local keys = {}
   for i, key_type in ipairs(key_types) do
     local key = PREFIX .. key_type .. ids[i]
-    if REBUILT_KEY_TYPES[key_type] or (TASK_KEY_TYPES[key_type] and not is_retained(ids[i], tonumber(keep_through)))
-      or ledger.size_of(key) == -1 then
+    if
+      REBUILT_KEY_TYPES[key_type]
+      or (TASK_KEY_TYPES[key_type] and not is_retained(ids[i], tonumber(keep_through)))
+      or ledger.size_of(key) == -1
+    then
       keys[#keys + 1] = key
     else
       ledger.adopt(key)
@@ -82,7 +122,11 @@ local key_types, ids = {}, {}
 for i, key in ipairs(scanned[2]) do
   key_types[i], ids[i] = string.match(string.sub(key, #PREFIX + 1), "^([^:]*:?)(.*)$")
 end
-if pass == "remove" then delete_keys(key_types, ids) else reindex_tasks(key_types, ids) end
+if pass == "remove" then
+  delete_keys(key_types, ids)
+else
+  reindex_tasks(key_types, ids)
+end
 local is_scan_done = scanned[1] == "0"
 if is_scan_done and pass == "list" then return 0 end
 redis.call("HSET", RESTORING, "cursor", scanned[1], "pass", is_scan_done and "list" or pass)

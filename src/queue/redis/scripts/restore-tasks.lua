@@ -20,24 +20,32 @@ end
 local function restore_family(id, state)
   local family = family_of(state)
   if not family then return end
-  if family[CHILD_TOTAL] > 0 and holds_children(state) then
+  if family[FAMILY.CHILD_TOTAL] > 0 and holds_children(state) then
     redis.call("ZREM", RELEASING, id .. " " .. state[SEQUENCE])
   end
-  if family[TREE] and family[TREE][IS_STALE] == 1 then index_stale_branch(id, family[TREE]) end
-  if family[HELD_BY_PARENT] == 0 or retaining_parent(family) then return end
-  redis.call("ZADD", RELEASING, "LT", state[SEQUENCE], family[PARENT] .. " " .. family[PARENT_SEQUENCE])
+  if family[FAMILY.TREE] and family[FAMILY.TREE][TREE.IS_STALE] == 1 then
+    index_stale_branch(id, family[FAMILY.TREE])
+  end
+  if family[FAMILY.HELD_BY_PARENT] == 0 or retaining_parent(family) then return end
+  redis.call("ZADD", RELEASING, "LT", state[SEQUENCE], family[FAMILY.PARENT] .. " " .. family[FAMILY.PARENT_SEQUENCE])
 end
 
 local ids = {}
-for i = 3, #ARGV, 4 do ids[#ids + 1] = ARGV[i] end
+for i = 3, #ARGV, 4 do
+  ids[#ids + 1] = ARGV[i]
+end
 load(ids)
 for i = 3, #ARGV, 4 do
   local id, data, state = ARGV[i], ARGV[i + 2], unpack_state(ARGV[i + 1])
   local existing = tasks[id]
-  if existing and existing[STATUS] == COMPLETED and state[STATUS] == COMPLETED
-    and existing[SEQUENCE] == state[SEQUENCE] then
+  if
+    existing
+    and existing[STATUS] == COMPLETED
+    and state[STATUS] == COMPLETED
+    and existing[SEQUENCE] == state[SEQUENCE]
+  then
     existing[OPTIONS] = state[OPTIONS] -- Redis already has the task
-    touch({ state[CHANGED] }, id)
+    touch(ENTRY { INDEX = state[CHANGED] }, id)
     if is_awaited(state) then redis.call("ZADD", SETTLING, 1, id) end
   else
     -- Remove the old copy, whose sequence and queue may differ.

@@ -27,12 +27,16 @@ local function scan(which, set, visit)
   if cursor == "" or kind == "none" then return end
   if kind ~= "zset" then return report_unreadable(set) end
   local next_cursor, page = unpack(redis.call("ZSCAN", set, cursor, "COUNT", ARGV[1]))
-  for i = 1, #page, 2 do visit(page[i], page[i + 1]) end
+  for i = 1, #page, 2 do
+    visit(page[i], page[i + 1])
+  end
   if next_cursor ~= "0" then cursors[which] = next_cursor end
 end
 
 -- A denied command is no damage, so it must fail here, before its errors are caught below.
-for _, command in ipairs({ "GET", "STRLEN", "HLEN", "ZCARD" }) do redis.call(command, PREFIX) end
+for _, command in ipairs({ "GET", "STRLEN", "HLEN", "ZCARD" }) do
+  redis.call(command, PREFIX)
+end
 redis.call("ZSCORE", PREFIX, "")
 
 local is_valid = ledger.is_valid()
@@ -63,13 +67,19 @@ scan(TASK_SCAN, ALL, function(id)
   if state[RESULT] == STORED_SEPARATELY then require_string(RESULT_OF .. id) end
 end)
 
-scan(KEY_SCAN, IDEMPOTENT_UNTIL, function(key) require_string(IDEMPOTENT .. key) end)
+scan(KEY_SCAN, IDEMPOTENT_UNTIL, function(key)
+  require_string(IDEMPOTENT .. key)
+end)
 
 if not completeness then cursors[LEDGER_SCAN] = "" end
 scan(LEDGER_SCAN, LEDGER, function(key, expected)
   local size = key ~= IS_COMPLETE and ledger.size_of(key)
   if not size or size == tonumber(expected) then return end
-  if size <= 0 then report_unreadable(key) else report(key, "has size " .. size .. " instead of " .. expected) end
+  if size <= 0 then
+    report_unreadable(key)
+  else
+    report(key, "has size " .. size .. " instead of " .. expected)
+  end
 end)
 
 if #findings > 0 then
@@ -77,10 +87,12 @@ if #findings > 0 then
 elseif completeness ~= 0 then
   cursors[ADOPTION_SCAN] = ""
 elseif cursors[TASK_SCAN] == "" and cursors[ADOPTION_SCAN] ~= "" then
---- @include "allow-oom.lua"
+  --- @include "allow-oom.lua"
   local pattern = string.gsub(PREFIX, "[%*%?%[%]\\]", "\\%0") .. "*"
   local cursor, keys = unpack(redis.call("SCAN", cursors[ADOPTION_SCAN], "MATCH", pattern, "COUNT", ARGV[1]))
-  for _, key in ipairs(keys) do ledger.adopt(key) end
+  for _, key in ipairs(keys) do
+    ledger.adopt(key)
+  end
   cursors[ADOPTION_SCAN] = cursor == "0" and "" or cursor
   if cursor == "0" then redis.call("ZADD", LEDGER, 1, IS_COMPLETE) end
 end

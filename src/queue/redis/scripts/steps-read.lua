@@ -16,16 +16,17 @@ while position < last and bytes_left > 0 do
   position = position + 1
   local packed = redis.call("HGET", STEPS .. id, position)
   local record = cmsgpack.unpack(packed)
-  local kind, name = record[STEP_KIND], record[STEP_NAME]
+  local kind, name = record[STEP.KIND], record[STEP.NAME]
   -- An event that has a wait is listed with that wait.
-  if kind ~= STEP_LINK and (kind ~= STEP_EVENT or not steps.position(id, STEP_WAIT, name)) then
-    local event = kind == STEP_WAIT and steps.find(id, STEP_EVENT, name)
+  if kind ~= STEP_KIND.LINK and (kind ~= STEP_KIND.EVENT or not steps.position(id, STEP_KIND.WAIT, name)) then
+    local event = kind == STEP_KIND.WAIT and steps.find(id, STEP_KIND.EVENT, name)
     page[#page + 1] = event and { record, (cmsgpack.unpack(event)) } or { record }
     bytes_left = bytes_left - #packed - #(event or "")
   end
 end
 local fence = state[STATUS] == RUNNING and state[FENCE] or 0
 local history = state[HISTORY] ~= "" and cmsgpack.unpack(state[HISTORY]) or {}
+--- @unpacks ATTEMPT
 local _, _, last_fence, _, _, outcome = unpack(history[#history] or {})
-local suspended_fence = outcome == ATTEMPT_SUSPENDED and last_fence or 0
+local suspended_fence = outcome == ATTEMPT_OUTCOME.SUSPENDED and last_fence or 0
 return cmsgpack.pack({ fence, state[STARTED_AT], position < count and position or 0, page, suspended_fence })

@@ -3,5 +3,7 @@
 -- ARGV[1]  maximum number of variables   ARGV[2] maximum size in bytes
 --- @include "keys.lua"
 local queues = redis.call("ZRANGEBYSCORE", VARIABLE_COUNTS, ARGV[1], "+inf")
-for _, queue in ipairs(redis.call("ZRANGEBYSCORE", VARIABLE_BYTES, ARGV[2], "+inf")) do queues[#queues + 1] = queue end
+for _, queue in ipairs(redis.call("ZRANGEBYSCORE", VARIABLE_BYTES, ARGV[2], "+inf")) do
+  queues[#queues + 1] = queue
+end
 return queues

@@ -11,7 +11,8 @@ for at = 2, #ARGV, 3 do
   if bytes_left <= 0 then break end
   local key, after, limit = ARGV[at], ARGV[at + 1], tonumber(ARGV[at + 2])
   local is_prefix = limit >= 0
-  local list, last_key = read_variables(is_prefix and keys_with(key, after, limit) or { key }, is_prefix and limit or 1, true)
+  local list, last_key =
+    read_variables(is_prefix and keys_with(key, after, limit) or { key }, is_prefix and limit or 1, true)
   pages[#pages + 1] = { is_prefix and count_with(VARIABLES, key) or 0, last_key, list }
 end
 return pages

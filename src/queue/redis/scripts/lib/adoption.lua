@@ -14,13 +14,14 @@ end
 function adoption.linked(parent_id, id)
   -- A completed parent may be missing in a replay.
   if not load_task(parent_id) or tasks[parent_id][STATUS] == COMPLETED then return nil end
-  local packed = steps.find(parent_id, STEP_LINK, id)
-  return packed and cmsgpack.unpack(packed)[STEP_VALUE]
+  local packed = steps.find(parent_id, STEP_KIND.LINK, id)
+  return packed and cmsgpack.unpack(packed)[STEP.VALUE]
 end
 
 function adoption.family_of(state)
   local family = family_of(state, true)
-  family[PLACEMENT], family[HAS_LINKS], family[ADOPTERS] = 0, family[HAS_LINKS] or 0, family[ADOPTERS] or {}
+  family[FAMILY.PLACEMENT], family[FAMILY.HAS_LINKS], family[FAMILY.ADOPTERS] =
+    0, family[FAMILY.HAS_LINKS] or 0, family[FAMILY.ADOPTERS] or {}
   return family
 end
 
@@ -28,12 +29,14 @@ end
 function adoption.waiters_of(id, limit)
   local state = tasks[id]
   local family = family_of(state, true)
-  local ids = { unpack(family[ADOPTERS] or {}) }
-  if retaining_parent(family) then ids[#ids + 1] = family[PARENT] end
+  local ids = { unpack(family[FAMILY.ADOPTERS] or {}) }
+  if retaining_parent(family) then ids[#ids + 1] = family[FAMILY.PARENT] end
   if state[STATUS] == COMPLETED or not is_awaited(state) then return ids end
   flush() -- the dependents that this batch has added
   for _, key in ipairs({ DEPENDENTS .. id, DEPENDENTS .. id .. ON_FAILURE }) do
-    for _, dependent in ipairs(redis.call("ZRANGE", key, 0, limit - 1)) do ids[#ids + 1] = dependent end
+    for _, dependent in ipairs(redis.call("ZRANGE", key, 0, limit - 1)) do
+      ids[#ids + 1] = dependent
+    end
   end
   return ids
 end
@@ -43,13 +46,17 @@ end
 function adoption.closes_cycle(parent_id, holder_id)
   local MAX_SEARCHED = 1000
   if holder_id == parent_id then return true end
-  if family_of(tasks[holder_id], true)[CHILD_TOTAL] == 0 and not is_waiting(tasks[holder_id]) then return false end
+  if family_of(tasks[holder_id], true)[FAMILY.CHILD_TOTAL] == 0 and not is_waiting(tasks[holder_id]) then
+    return false
+  end
   local visited, is_visited = { parent_id }, { [parent_id] = true }
   for _, id in ipairs(visited) do
     if #visited > MAX_SEARCHED then return nil end
     for _, waiter in ipairs(load_task(id) and adoption.waiters_of(id, MAX_SEARCHED) or {}) do
       if waiter == holder_id then return true end
-      if not is_visited[waiter] then visited[#visited + 1], is_visited[waiter] = waiter, true end
+      if not is_visited[waiter] then
+        visited[#visited + 1], is_visited[waiter] = waiter, true
+      end
     end
   end
   return false
@@ -60,11 +67,13 @@ end
 function adoption.verdict(parent_id, holder_id, scope, has_capacity)
   local MAX_ADOPTERS = 1000
   local family = family_of(tasks[holder_id], true)
-  if family[PARENT_SEQUENCE] == tasks[parent_id][SEQUENCE] then return false end
-  if scope and not index_in(scope, queue_of(tasks[holder_id][LANE])) then return false, OUT_OF_SCOPE end
+  if family[FAMILY.PARENT_SEQUENCE] == tasks[parent_id][SEQUENCE] then return false end
+  if scope and not index_in(scope, queue_of(tasks[holder_id][LANE])) then return false, OMISSION.OUT_OF_SCOPE end
   local is_cycle = adoption.closes_cycle(parent_id, holder_id)
   if is_cycle then return false end
-  if is_cycle == nil or not has_capacity or #(family[ADOPTERS] or {}) >= MAX_ADOPTERS then return false, TOO_MANY end
+  if is_cycle == nil or not has_capacity or #(family[FAMILY.ADOPTERS] or {}) >= MAX_ADOPTERS then
+    return false, OMISSION.TOO_MANY
+  end
   return true
 end
 
@@ -72,11 +81,11 @@ end
 function adoption.is_counted(family, parent_id)
   local MAX_HEIGHT = 100
   for _ = 1, MAX_HEIGHT do
-    local parent = family[TREE] and family[TREE][IS_BRANCH] == 1 and retaining_parent(family)
+    local parent = family[FAMILY.TREE] and family[FAMILY.TREE][TREE.IS_BRANCH] == 1 and retaining_parent(family)
     if not parent then return false end
-    if family[PARENT] == parent_id then return true end
+    if family[FAMILY.PARENT] == parent_id then return true end
     family = family_of(parent)
-    if index_in(family[TREE][SHARED_WITH], parent_id) then return true end
+    if index_in(family[FAMILY.TREE][TREE.SHARED_WITH], parent_id) then return true end
   end
   return false
 end
@@ -85,12 +94,12 @@ end
 function adoption.share_branch(family, parent_id, parent_family)
   local tree, parent_tree = descendants.tree_of(family), descendants.tree_of(parent_family)
   -- Its children from before mesh version 4 are not counted, so the parent's sums do not cover it.
-  if tree[BRANCHES] < family[CHILD_TOTAL] then return end
+  if tree[TREE.BRANCHES] < family[FAMILY.CHILD_TOTAL] then return end
   if adoption.is_counted(family, parent_id) then
-    parent_tree[BRANCHES] = parent_tree[BRANCHES] + 1
+    parent_tree[TREE.BRANCHES] = parent_tree[TREE.BRANCHES] + 1
   else
-    table.insert(tree[SHARED_WITH], parent_id)
-    descendants.add_branch(parent_family, SHARED)
+    table.insert(tree[TREE.SHARED_WITH], parent_id)
+    descendants.add_branch(parent_family, TREE.SHARED)
   end
 end
 
@@ -100,23 +109,34 @@ function adoption.link(entry, parent_id, id, sequence, holder_id, scope)
   local parent, holder = tasks[parent_id], tasks[holder_id]
   if not parent or parent[STATUS] == COMPLETED then return false end
   local usage = steps.usage(parent_id)
-  local record = { entry[1], entry[2], STEP_LINK, id, "-" .. sequence, 0, -1, holder_id }
+  local record = STEP {
+    INDEX = entry[ENTRY.INDEX],
+    AT = entry[ENTRY.AT_MS],
+    KIND = STEP_KIND.LINK,
+    NAME = id,
+    FENCE = "-" .. sequence,
+    ATTEMPT = 0,
+    DURATION = -1,
+    VALUE = holder_id,
+  }
   local has_capacity = usage[steps.charge(usage, record)] <= MAX_LINKS
   local is_new, is_child, omission = not redis.call("ZSCORE", ADOPTED .. parent_id, holder_id), false, nil
-  if is_new then is_child, omission = adoption.verdict(parent_id, holder_id, scope, has_capacity) end
-  if is_child then record[STEP_FENCE] = sequence end
+  if is_new then
+    is_child, omission = adoption.verdict(parent_id, holder_id, scope, has_capacity)
+  end
+  if is_child then record[STEP.FENCE] = sequence end
   if has_capacity then steps.append(parent_id, usage, record) end
 
   local family = adoption.family_of(holder)
   local parent_family = holder == parent and family or adoption.family_of(parent)
-  if is_new and has_capacity then family[UNCOMPLETED_DEPENDENTS] = family[UNCOMPLETED_DEPENDENTS] + 1 end
+  if is_new and has_capacity then family[FAMILY.UNCOMPLETED_DEPENDENTS] = family[FAMILY.UNCOMPLETED_DEPENDENTS] + 1 end
   if is_child then
-    table.insert(family[ADOPTERS], parent_id)
+    table.insert(family[FAMILY.ADOPTERS], parent_id)
     adoption.share_branch(family, parent_id, parent_family)
-    parent_family[CHILD_TOTAL] = parent_family[CHILD_TOTAL] + 1
+    parent_family[FAMILY.CHILD_TOTAL] = parent_family[FAMILY.CHILD_TOTAL] + 1
   end
-  if omission then descendants.tree_of(parent_family)[OMISSION] = omission end
-  parent_family[HAS_LINKS] = 1
+  if omission then descendants.tree_of(parent_family)[TREE.OMISSION] = omission end
+  parent_family[FAMILY.HAS_LINKS] = 1
   set_family(holder, family)
   touch(entry, holder_id)
   set_family(parent, parent_family)
@@ -129,19 +149,21 @@ end
 function adoption.release(entry, parent_id, parent)
   local links = redis.call("ZRANGE", ADOPTED .. parent_id, 0, -1, "WITHSCORES")
   local ids, unshared, unfinished = {}, {}, 0
-  for i = 1, #links, 2 do ids[#ids + 1] = links[i] end
+  for i = 1, #links, 2 do
+    ids[#ids + 1] = links[i]
+  end
   load(ids)
   for i, id in ipairs(ids) do
     local state, score = tasks[id], tonumber(links[2 * i])
     -- Ignore a newer task that reuses the ID of a removed one.
     if state and tonumber(state[SEQUENCE]) < math.abs(score) then
       local family = adoption.family_of(state)
-      family[UNCOMPLETED_DEPENDENTS] = math.max(0, family[UNCOMPLETED_DEPENDENTS] - 1)
-      local at = index_in(family[ADOPTERS], parent_id)
-      if at then table.remove(family[ADOPTERS], at) end
-      at = family[TREE] and index_in(family[TREE][SHARED_WITH], parent_id)
+      family[FAMILY.UNCOMPLETED_DEPENDENTS] = math.max(0, family[FAMILY.UNCOMPLETED_DEPENDENTS] - 1)
+      local at = index_in(family[FAMILY.ADOPTERS], parent_id)
+      if at then table.remove(family[FAMILY.ADOPTERS], at) end
+      at = family[FAMILY.TREE] and index_in(family[FAMILY.TREE][TREE.SHARED_WITH], parent_id)
       if at then
-        table.remove(family[TREE][SHARED_WITH], at)
+        table.remove(family[FAMILY.TREE][TREE.SHARED_WITH], at)
         unshared[#unshared + 1] = id
       end
       set_family(state, family)
@@ -153,7 +175,7 @@ function adoption.release(entry, parent_id, parent)
     end
   end
   local parent_family = adoption.family_of(parent)
-  parent_family[HAS_LINKS], parent_family[CHILD_TOTAL] = 0, parent_family[CHILD_TOTAL] - unfinished
+  parent_family[FAMILY.HAS_LINKS], parent_family[FAMILY.CHILD_TOTAL] = 0, parent_family[FAMILY.CHILD_TOTAL] - unfinished
   set_family(parent, parent_family)
   return unshared
 end

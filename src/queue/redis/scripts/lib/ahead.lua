@@ -2,4 +2,6 @@
 -- that assigned its attempt, so its task may not exist yet.
 --- @include "applied.lua"
 position.open("-")
-local function is_fence_unapplied(fence) return tonumber(fence) > tonumber(position.index) end
+local function is_fence_unapplied(fence)
+  return tonumber(fence) > tonumber(position.index)
+end

@@ -8,7 +8,6 @@
 -- separate key could be evicted together with the data.
 --- @include "keys.lua"
 local PARTIALLY_UPDATED = "-1"
-local STATE_LAYOUT = 4 -- as in snapshot-format.ts
 local position = { index = "0", term = "0", last = "-", mesh = "-" }
 
 -- Reads the position for `owner`, which is "<mesh ID> <superseded IDs> …", or "-" for any mesh. A superseded
@@ -20,8 +19,7 @@ function position.open(owner)
   if stored then
     -- Another application's value counts as PARTIALLY_UPDATED.
     local text = type(stored) == "string" and stored or ""
-    local index, term, last, found, layout =
-      string.match(text, "^(%-?%d+) ?(%d*) ?([%d-]*) ?(%S*) ?(%d*)$")
+    local index, term, last, found, layout = string.match(text, "^(%-?%d+) ?(%d*) ?([%d-]*) ?(%S*) ?(%d*)$")
     if (tonumber(layout) or 0) > STATE_LAYOUT then return redis.error_reply("LATERLAYOUT " .. layout) end
     position.index, position.term = index or PARTIALLY_UPDATED, term or "0"
     position.has_ledger = string.sub(layout or "", 1, 1) == "0"
@@ -33,7 +31,9 @@ function position.open(owner)
     if not string.find(superseded .. " ", " " .. position.mesh .. " ", 1, true) then
       return redis.error_reply("FOREIGNMESH " .. position.mesh)
     end
-    if position.index ~= PARTIALLY_UPDATED then position.index, position.last = PARTIALLY_UPDATED, position.index end
+    if position.index ~= PARTIALLY_UPDATED then
+      position.index, position.last = PARTIALLY_UPDATED, position.index
+    end
   end
   position.mesh = mesh
 end

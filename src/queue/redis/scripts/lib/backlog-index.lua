@@ -16,7 +16,7 @@ local ENCODED_KEY_TAG = "\234\2"
 -- must call release_key.
 local function blocks_key(state)
   return not FINISHED_INDEX[state[STATUS]]
-    and (not awaits_children(state) or family_of(state, true)[KEY_HOLD] == KEEPS_KEY)
+    and (not awaits_children(state) or family_of(state, true)[FAMILY.KEY_HOLD] == KEY_HOLD.KEEPS)
 end
 
 -- Above the length prefix of any sequence. A listed task has at least 27 digits.
@@ -43,7 +43,11 @@ local function line_and_key(state)
   local line, at, size = state[LANE], 1, #bytes
   while at < size do
     local tag, value, third = byte(bytes, at, at + 2)
-    if tag < 128 then at = at + 2 else tag, value, at = tag + (value - 1) * 128, third, at + 3 end
+    if tag < 128 then
+      at = at + 2
+    else
+      tag, value, at = tag + (value - 1) * 128, third, at + 3
+    end
     if tag > last_tag then break end
     if tag % 8 == 2 then
       local part, scale = value, 128
@@ -64,7 +68,12 @@ end
 -- `digits` defaults to the task's current position.
 local function backlog_member(id, state, digits)
   local line, key = line_and_key(state)
-  return line .. "\0" .. key .. "\0" .. place_of(digits or state.listing and state.listing[PLACE] or state[SEQUENCE]) .. id
+  return line
+    .. "\0"
+    .. key
+    .. "\0"
+    .. place_of(digits or state.listing and state.listing[LISTING.PLACE] or state[SEQUENCE])
+    .. id
 end
 
 -- Returns "<queue>\0<key>\0", or false for a task without a key.
@@ -80,6 +89,6 @@ end
 -- Returns the members that list a task in KEY_ORDER while it blocks its key: one or two.
 local function order_members(id, state, prefix)
   local place, family = place_of(state[SEQUENCE]) .. id, family_of(state)
-  if not family or family[INHERITS_POSITION] == 0 then return prefix .. place end
-  return prefix .. place, string.sub(prefix, 1, -2) .. "\1" .. family[PARENT] .. "\0" .. place
+  if not family or family[FAMILY.INHERITS_POSITION] == 0 then return prefix .. place end
+  return prefix .. place, string.sub(prefix, 1, -2) .. "\1" .. family[FAMILY.PARENT] .. "\0" .. place
 end

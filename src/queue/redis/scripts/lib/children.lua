@@ -5,11 +5,11 @@
 
 -- Whether a new child waits for a task other than its siblings.
 function children.waits_outside(state, parent)
-  local waits = options_of(state)[WAITS]
+  local waits = options_of(state)[OPTION.WAITS]
   load(waits)
   for _, id in ipairs(waits) do
     local other = tasks[id]
-    if other and other[STATUS] ~= COMPLETED and family_of(other, true)[PARENT_SEQUENCE] ~= parent[SEQUENCE] then
+    if other and other[STATUS] ~= COMPLETED and family_of(other, true)[FAMILY.PARENT_SEQUENCE] ~= parent[SEQUENCE] then
       return true
     end
   end
@@ -18,13 +18,13 @@ end
 -- Makes a task's ancestors release their ordered keys while they wait. A descendant may have to wait for an
 -- unrelated task, so ancestors that kept their keys could deadlock.
 function children.yield_keys(entry, family)
-  while family[PARENT_SEQUENCE] ~= "" do
-    local id = family[PARENT]
+  while family[FAMILY.PARENT_SEQUENCE] ~= "" do
+    local id = family[FAMILY.PARENT]
     local parent = load_task(id)
-    if not parent or parent[SEQUENCE] ~= family[PARENT_SEQUENCE] or parent[STATUS] == COMPLETED then return end
+    if not parent or parent[SEQUENCE] ~= family[FAMILY.PARENT_SEQUENCE] or parent[STATUS] == COMPLETED then return end
     family = family_of(parent)
-    if family[KEY_HOLD] == YIELDS_KEY then return end
-    family[KEY_HOLD] = YIELDS_KEY
+    if family[FAMILY.KEY_HOLD] == KEY_HOLD.YIELDS then return end
+    family[FAMILY.KEY_HOLD] = KEY_HOLD.YIELDS
     set_family(parent, family)
     touch(entry, id)
     if awaits_children(parent) then release_key(entry, parent) end
@@ -35,38 +35,43 @@ end
 -- Returns whether the task is late (its parent was not running), and whether it must be cancelled.
 function children.join(entry, state)
   local family = family_of(state)
-  if not family or family[PARENT] == "" then return end
-  local is_late, is_ordered, is_parent_ordered, _, joins_ancestors = unpack(family[PLACEMENT] or {})
-  family[PLACEMENT] = nil
-  local parent = load_task(family[PARENT])
+  if not family or family[FAMILY.PARENT] == "" then return end
+  --- @unpacks CHILD_PLACEMENT
+  local is_late, is_ordered, is_parent_ordered, _, joins_ancestors = unpack(family[FAMILY.PLACEMENT] or {})
+  family[FAMILY.PLACEMENT] = nil
+  local parent = load_task(family[FAMILY.PARENT])
   if not parent or parent == state or parent[STATUS] == COMPLETED then
     set_family(state, family)
     return is_late
   end
-  family[PARENT_SEQUENCE], family[HELD_BY_PARENT] = parent[SEQUENCE], 1
+  family[FAMILY.PARENT_SEQUENCE], family[FAMILY.HELD_BY_PARENT] = parent[SEQUENCE], 1
   local parent_family = family_of(parent, true)
-  if is_parent_ordered and parent_family[CHILD_TOTAL] == 0 then parent_family[KEY_HOLD] = KEEPS_KEY end
-  if parent_family[KEY_HOLD] == KEEPS_KEY and order_prefix(state) == order_prefix(parent) then
-    family[INHERITS_POSITION] = 1
+  if is_parent_ordered and parent_family[FAMILY.CHILD_TOTAL] == 0 then
+    parent_family[FAMILY.KEY_HOLD] = KEY_HOLD.KEEPS
   end
-  if is_late and parent_family[CANCELLED_BY] ~= 0 then
-    family[CANCELLED_BY], family[BY_ANCESTOR] = parent_family[CANCELLED_BY], 1
+  if parent_family[FAMILY.KEY_HOLD] == KEY_HOLD.KEEPS and order_prefix(state) == order_prefix(parent) then
+    family[FAMILY.INHERITS_POSITION] = 1
+  end
+  if is_late and parent_family[FAMILY.CANCELLED_BY] ~= 0 then
+    family[FAMILY.CANCELLED_BY], family[FAMILY.BY_ANCESTOR] = parent_family[FAMILY.CANCELLED_BY], 1
   end
   if joins_ancestors then
-    descendants.tree_of(family)[IS_BRANCH] = 1
-    descendants.add_branch(parent_family, OWNED)
+    descendants.tree_of(family)[TREE.IS_BRANCH] = 1
+    descendants.add_branch(parent_family, TREE.OWNED)
   end
   set_family(state, family)
-  parent_family[CHILD_TOTAL] = parent_family[CHILD_TOTAL] + 1
+  parent_family[FAMILY.CHILD_TOTAL] = parent_family[FAMILY.CHILD_TOTAL] + 1
   set_family(parent, parent_family)
   parent.has_new_children = true -- they enter the index at the next flush
-  touch(entry, family[PARENT])
-  if is_finished(parent) then descendants.update(entry, family[PARENT]) end
-  if (is_ordered and family[INHERITS_POSITION] == 0)
-    or (family[IS_HOLDING] == 1 and children.waits_outside(state, parent)) then
+  touch(entry, family[FAMILY.PARENT])
+  if is_finished(parent) then descendants.update(entry, family[FAMILY.PARENT]) end
+  if
+    (is_ordered and family[FAMILY.INHERITS_POSITION] == 0)
+    or (family[FAMILY.IS_HOLDING] == 1 and children.waits_outside(state, parent))
+  then
     children.yield_keys(entry, family)
   end
-  return is_late, family[BY_ANCESTOR] == 1
+  return is_late, family[FAMILY.BY_ANCESTOR] == 1
 end
 
 -- Returns the existing task that a child submission resolves to, if any, and adopts the holder of its
@@ -76,20 +81,24 @@ function children.adopt(entry, parent_id, id, sequence, unique, scope)
   if linked then return linked end
   local holder = unique_key_holder(unique)
   if holder and adoption.link(entry, parent_id, id, sequence, holder, scope) then
-    children.yield_keys(entry, { [PARENT] = parent_id, [PARENT_SEQUENCE] = tasks[parent_id][SEQUENCE] })
+    children.yield_keys(entry, { [FAMILY.PARENT] = parent_id, [FAMILY.PARENT_SEQUENCE] = tasks[parent_id][SEQUENCE] })
   end
   return holder
 end
 
 -- Counts a child that has reached (+1) or left (-1) a final status. The last one wakes a waiting parent.
 function children.count(entry, family, status, delta)
-  if family[ADOPTERS] then
-    load(family[ADOPTERS])
-    for _, id in ipairs(family[ADOPTERS]) do children.count_in(entry, id, status, delta) end
+  if family[FAMILY.ADOPTERS] then
+    load(family[FAMILY.ADOPTERS])
+    for _, id in ipairs(family[FAMILY.ADOPTERS]) do
+      children.count_in(entry, id, status, delta)
+    end
   end
-  if family[PARENT_SEQUENCE] == "" then return end
-  local id = family[PARENT]
-  if load_task(id) and tasks[id][SEQUENCE] == family[PARENT_SEQUENCE] then children.count_in(entry, id, status, delta) end
+  if family[FAMILY.PARENT_SEQUENCE] == "" then return end
+  local id = family[FAMILY.PARENT]
+  if load_task(id) and tasks[id][SEQUENCE] == family[FAMILY.PARENT_SEQUENCE] then
+    children.count_in(entry, id, status, delta)
+  end
 end
 
 -- Updates the child counts of one parent or adopter.
@@ -97,11 +106,17 @@ function children.count_in(entry, id, status, delta)
   local parent = tasks[id]
   local parent_family = parent and family_of(parent)
   if not parent_family then return end
-  local slot = status == COMPLETED and CHILD_COMPLETED or status == DEAD and CHILD_DEAD or CHILD_CANCELLED
+  local slot = status == COMPLETED and FAMILY.CHILD_COMPLETED
+    or status == DEAD and FAMILY.CHILD_DEAD
+    or FAMILY.CHILD_CANCELLED
   parent_family[slot] = math.max(0, parent_family[slot] + delta)
   set_family(parent, parent_family)
   local has_open = awaits_descendants(parent) and has_open_descendants or has_open_children
-  if not awaits_children(parent) or parent.suspension[FOR_CHILDREN] == BLOCKING_CHILDREN or has_open(parent_family) then
+  if
+    not awaits_children(parent)
+    or parent.suspension[SUSPENSION.FOR_CHILDREN] == RELATIVES.BLOCKING_CHILDREN
+    or has_open(parent_family)
+  then
     return touch(entry, id)
   end
   resume(entry, id)
@@ -111,11 +126,17 @@ end
 function children.begin_release(entry, id, state)
   local family = family_of(state)
   if not family then return end
-  if family[HAS_LINKS] == 1 then
-    for _, adopted in ipairs(adoption.release(entry, id, state)) do children.release_unless_held(entry, adopted) end
+  if family[FAMILY.HAS_LINKS] == 1 then
+    for _, adopted in ipairs(adoption.release(entry, id, state)) do
+      children.release_unless_held(entry, adopted)
+    end
   end
-  if family[CHILD_TOTAL] == 0 then return end
-  if state[STATUS] == COMPLETED then children.release_unless_held(entry, id) else children.release(entry, id) end
+  if family[FAMILY.CHILD_TOTAL] == 0 then return end
+  if state[STATUS] == COMPLETED then
+    children.release_unless_held(entry, id)
+  else
+    children.release(entry, id)
+  end
 end
 
 -- Call it when a task may have stopped holding its children, and held them until now.
@@ -128,7 +149,7 @@ function children.release(entry, id)
   local state = tasks[id]
   local family = family_of(state)
   -- The children of a listed task are not held; see parentage.lua.
-  if not family or family[CHILD_TOTAL] == 0 or (state.listing and not family[TREE]) then return end
+  if not family or family[FAMILY.CHILD_TOTAL] == 0 or (state.listing and not family[FAMILY.TREE]) then return end
   local key, after = CHILDREN_OF .. id, "(" .. state[SEQUENCE]
   if state.has_new_children then flush() end
   local first = redis.call("ZRANGEBYSCORE", key, after, "+inf", "WITHSCORES", "LIMIT", 0, 1)[2]

@@ -4,81 +4,86 @@
 -- joins its parent's cancellation, if any, and is otherwise the root itself.
 local function mark_cancellation_root(entry, id, state, root)
   local family = family_of(state, true)
-  if family[CANCELLED_BY] ~= 0 then return end
+  if family[FAMILY.CANCELLED_BY] ~= 0 then return end
   if root == "" then
     local parent = retaining_parent(family)
-    local parent_root = parent and family_of(parent, true)[CANCELLED_BY] or 0
+    local parent_root = parent and family_of(parent, true)[FAMILY.CANCELLED_BY] or 0
     root = parent_root ~= 0 and parent_root or id
   end
-  family[CANCELLED_BY], family[BY_ANCESTOR] = root, (id == root or is_finished(state)) and 0 or 1
+  family[FAMILY.CANCELLED_BY], family[FAMILY.BY_ANCESTOR] = root, (id == root or is_finished(state)) and 0 or 1
   set_family(state, family)
   touch(entry, id)
 end
 
 -- Cancel: cancels unfinished tasks. Reports for each: id, previous status (0: no such task). Returns the IDs
 -- of the cancelled tasks.
--- command: kind, items (id), the task that is being cancelled with its descendants, or "" if each item is
---          (optional)
+-- The optional argument is the task that is being cancelled with its descendants, or "" if each item is.
 local function cancel(entry, command)
   local changed = {}
-  for _, id in ipairs(command[2]) do
+  for _, id in ipairs(command[CLIENT_COMMAND.ITEMS]) do
     local state = tasks[id]
     local status = state and state[STATUS] or 0
-    if command[3] and state and status ~= COMPLETED then mark_cancellation_root(entry, id, state, command[3]) end
+    if command[CLIENT_COMMAND.ARGUMENT] and state and status ~= COMPLETED then
+      mark_cancellation_root(entry, id, state, command[CLIENT_COMMAND.ARGUMENT])
+    end
     if status == SCHEDULED or status == PENDING or status == RUNNING then
-      if status == RUNNING then record_attempt(state, entry[2], ATTEMPT_CANCELLED, "", entry[1]) end
+      if status == RUNNING then
+        record_attempt(state, entry[ENTRY.AT_MS], ATTEMPT_OUTCOME.CANCELLED, "", entry[ENTRY.INDEX])
+      end
       terminate(entry, id, CANCELLED)
       changed[#changed + 1] = id
     end
-    report(entry, OUTCOME.CANCELLED, { id, status })
+    report(entry, OUTCOME.CANCELLED, TASK_RESULT { ID = id, STATUS = status })
   end
   return changed
 end
 
-transitions[5], strides[5] = cancel, 1
+transitions[COMMAND_KIND.CANCEL], strides[COMMAND_KIND.CANCEL] = cancel, ITEM.LENGTH
 
 -- Clears a retried task's deadline and waits, and reacquires its unique or debounce key.
 local function reset_options(id, state)
   local options = options_of(state)
   remove_from_wait_indexes(id, options)
   redis.call("ZREM", SETTLING, id) -- remaining dependents now wait for it to finish again
-  options[DEADLINE], options[WAITS] = 0, {}
+  options[OPTION.DEADLINE], options[OPTION.WAITS] = 0, {}
   set_options(state, options)
-  local key = options[UNIQUE_KEY]
+  local key = options[OPTION.UNIQUE_KEY]
   if key ~= "" then redis.call("SET", UNIQUE .. key, id) end
-  if options[DEBOUNCE] then redis.call("ZADD", DEBOUNCING .. options[DEBOUNCE][1], state[SEQUENCE], id) end
+  if options[OPTION.DEBOUNCE] then
+    redis.call("ZADD", DEBOUNCING .. options[OPTION.DEBOUNCE][DEBOUNCE.KEY], state[SEQUENCE], id)
+  end
 end
 
 -- The unfinished task that has this task's unique or debounce key, if any.
 local function key_holder(state)
   if state[OPTIONS] == "" then return nil end
   local options = options_of(state)
-  if options[DEBOUNCE] then return edits.newest_of(options[DEBOUNCE][1]) end
-  return unique_key_holder(options[UNIQUE_KEY])
+  if options[OPTION.DEBOUNCE] then return edits.newest_of(options[OPTION.DEBOUNCE][DEBOUNCE.KEY]) end
+  return unique_key_holder(options[OPTION.UNIQUE_KEY])
 end
 
 local function rejoin_family(entry, id, state)
   local family = family_of(state)
   if not family then return end
   if state.listing then parentage.reopen(entry, id) end
-  family[CANCELLED_BY], family[BY_ANCESTOR] = 0, 0
+  family[FAMILY.CANCELLED_BY], family[FAMILY.BY_ANCESTOR] = 0, 0
   set_family(state, family)
   children.count(entry, family, state[STATUS], -1)
   -- Dependents that were retried first are already waiting for it.
-  if family[UNFINISHED_DEPENDENTS] > 0 then mark_awaited(entry, id) end
+  if family[FAMILY.UNFINISHED_DEPENDENTS] > 0 then mark_awaited(entry, id) end
 end
 
 -- Makes a finished task pending, with no attempts and no deadline. Returns false if another task has its key, or
 -- had newer data for it.
 function revive(entry, id, state)
-  local debounce = shared_options[state[OPTIONS]][DEBOUNCE]
-  if key_holder(state) or (debounce and debounce[DATA_AGE] == OUTDATED_DATA) then return false end
+  local debounce = shared_options[state[OPTIONS]][OPTION.DEBOUNCE]
+  if key_holder(state) or (debounce and debounce[DEBOUNCE.DATA_AGE] == DATA_AGE.OUTDATED) then return false end
   if state[STATUS] == COMPLETED and dump then save_data_image(id, state, true) end
   if state[RESULT] == STORED_SEPARATELY then redis.call("DEL", RESULT_OF .. id) end
   if state[OPTIONS] ~= "" then reset_options(id, state) end
   rejoin_family(entry, id, state)
   state[STATUS], state[ATTEMPTS], state[ERROR], state[RESULT] = PENDING, 0, "", ""
-  state[LOSSES], state[LAPSES], state[RUN_AT], state[FINISHED_AT] = 0, 0, entry[2], 0
+  state[LOSSES], state[LAPSES], state[RUN_AT], state[FINISHED_AT] = 0, 0, entry[ENTRY.AT_MS], 0
   return true
 end
 
@@ -87,7 +92,7 @@ local function wait_for_dependencies(entry, id, state)
   local ids, cancels = dependencies_of(state)
   if #ids == 0 then return end
   local family, waits = family_of(state, true), {}
-  family[IS_HOLDING] = 1
+  family[FAMILY.IS_HOLDING] = 1
   set_family(state, family)
   for _, awaited in ipairs(hold_dependencies(entry, state, ids, 1, 0)) do
     local is_open = not is_finished(tasks[awaited])
@@ -95,7 +100,7 @@ local function wait_for_dependencies(entry, id, state)
     if is_open or (cancels == 1 and tasks[awaited][STATUS] ~= COMPLETED) then waits[#waits + 1] = awaited end
   end
   local options = options_of(state)
-  options[CANCEL_ON_FAILURE], options[WAITS] = cancels, waits
+  options[OPTION.CANCEL_ON_FAILURE], options[OPTION.WAITS] = cancels, waits
   set_options(state, options)
   add_to_wait_indexes(id, state, options) -- flush does not if the same batch ended the task
   if #waits > 0 then state[STATUS] = SCHEDULED end
@@ -107,12 +112,12 @@ local function with_late_children(requested_ids, from)
   local ids = { unpack(requested_ids) }
   for _, id in ipairs(ids) do
     local family = tasks[id] and family_of(tasks[id])
-    if family and family[CANCELLED_BY] ~= 0 and family[CHILD_TOTAL] > 0 then
+    if family and family[FAMILY.CANCELLED_BY] ~= 0 and family[FAMILY.CHILD_TOTAL] > 0 then
       local late = redis.call("ZRANGEBYSCORE", CHILDREN_OF .. id, from, "+inf")
       load(late)
       for _, child in ipairs(late) do
         local child_family = family_of(tasks[child])
-        if child_family[BY_ANCESTOR] == 1 and child_family[PARENT_SEQUENCE] == tasks[id][SEQUENCE] then
+        if child_family[FAMILY.BY_ANCESTOR] == 1 and child_family[FAMILY.PARENT_SEQUENCE] == tasks[id][SEQUENCE] then
           ids[#ids + 1] = child
         end
       end
@@ -124,16 +129,27 @@ end
 -- The position of the first try, result or wait with this name, or nil. In a workflow, a step begins with the steps
 -- that are nested in it. step-listing.ts predicts this position.
 local function first_position(entry, id, name, digest)
-  local failed, first = STEP_RUN .. ":taskmesh:failed:1:", nil
-  for _, found in ipairs(redis.call("HMGET", STEPS .. id, failed .. name, failed .. digest,
-    STEP_RUN .. ":" .. name, STEP_SLEEP .. ":" .. name, STEP_WAIT .. ":" .. name)) do
+  local failed, first = STEP_KIND.RUN .. ":taskmesh:failed:1:", nil
+  for _, found in
+    ipairs(
+      redis.call(
+        "HMGET",
+        STEPS .. id,
+        failed .. name,
+        failed .. digest,
+        STEP_KIND.RUN .. ":" .. name,
+        STEP_KIND.SLEEP .. ":" .. name,
+        STEP_KIND.WAIT .. ":" .. name
+      )
+    )
+  do
     if found then first = math.min(first or math.huge, tonumber(found)) end
   end
-  if entry[ENTRY_VERSION] < 6 or not steps.is_workflow(id) then return first end
+  if entry[ENTRY.VERSION] < 6 or not steps.is_workflow(id) then return first end
   for at = 1, first or steps.count(id) do
     local record = cmsgpack.unpack(redis.call("HGET", STEPS .. id, at))
-    local step = string.gsub(record[STEP_NAME], "^taskmesh:failed:1:", "")
-    if record[STEP_KIND] == STEP_RUN and string.sub(step, 1, #name + 1) == name .. "/" then return at end
+    local step = string.gsub(record[STEP.NAME], "^taskmesh:failed:1:", "")
+    if record[STEP.KIND] == STEP_KIND.RUN and string.sub(step, 1, #name + 1) == name .. "/" then return at end
   end
   return first
 end
@@ -142,28 +158,42 @@ end
 -- up, in order, into the slots of discarded waits that had timed out.
 local function discard_steps(entry, id, from)
   if dump then save_data_image(id, tasks[id], true) end
-  local usage, kept, unqueued, last_slots = { 0, 0, 0, 0 }, {}, {}, {}
+  local usage, kept, unqueued, last_slots = USAGE { STEPS = 0, STEP_BYTES = 0, EVENTS = 0, EVENT_BYTES = 0 }, {}, {}, {}
   for at = 1, steps.count(id) do
     local record = cmsgpack.unpack(redis.call("HGET", STEPS .. id, at))
-    local kind = record[STEP_KIND]
+    local kind = record[STEP.KIND]
     if at < from then
       steps.charge(usage, record)
     else
-      redis.call("HDEL", STEPS .. id, at, kind .. ":" .. record[STEP_NAME])
-      if kind == STEP_EVENT or kind == STEP_LINK or (entry[ENTRY_VERSION] >= 6 and steps.is_notice(record)) then
+      redis.call("HDEL", STEPS .. id, at, kind .. ":" .. record[STEP.NAME])
+      if
+        kind == STEP_KIND.EVENT
+        or kind == STEP_KIND.LINK
+        or (entry[ENTRY.VERSION] >= 6 and steps.is_notice(record))
+      then
         kept[#kept + 1] = record
       end
-      if kind == STEP_EVENT and not record[steps.SLOT] then unqueued[record[STEP_NAME]] = true end
+      if kind == STEP_KIND.EVENT and not record[STEP.SLOT] then unqueued[record[STEP.NAME]] = true end
     end
   end
   -- A record with a newer fence keeps a worker from continuing a suspended run that it has in memory.
-  local name = string.format("taskmesh:retried:%.0f:%d", entry[1], from)
-  kept[#kept + 1] = { entry[1], entry[2], STEP_RUN, name, entry[1], 0, -1, "", 1 }
+  local name = string.format("taskmesh:retried:%.0f:%d", entry[ENTRY.INDEX], from)
+  kept[#kept + 1] = STEP {
+    INDEX = entry[ENTRY.INDEX],
+    AT = entry[ENTRY.AT_MS],
+    KIND = STEP_KIND.RUN,
+    NAME = name,
+    FENCE = entry[ENTRY.INDEX],
+    ATTEMPT = 0,
+    DURATION = -1,
+    VALUE = "",
+    RESERVED = 1,
+  }
   for _, record in ipairs(kept) do
-    local sent_name = record[steps.SENT_NAME]
+    local sent_name = record[STEP.SENT_NAME]
     if sent_name then
       steps.assign_slot(id, record, last_slots[sent_name] or 0, unqueued)
-      last_slots[sent_name] = record[steps.SLOT]
+      last_slots[sent_name] = record[STEP.SLOT]
     end
     steps.charge(usage, record)
     steps.append(id, usage, record)
@@ -172,21 +202,26 @@ end
 
 -- Retry: returns dead or cancelled tasks to their original queue position, with no attempts and no deadline.
 -- It skips a task if an unfinished one has its unique or debounce key. Reports for each: id, previous status
--- (0: no such task), new state or "". Returns the IDs of the retried tasks.
--- command: kind, items (id), {whether to skip cancelled tasks, whether to wait for dependencies,
---          whether descendants keep their delay, the first sequence that the leader has not read, or false,
---          the step to retry from and its digest (optional)}
+-- (0: no such task), new state or "". Returns the IDs of the retried tasks. The argument is a RETRY_FLAGS record.
 local function retry(entry, command)
-  local only_dead, awaits_dependencies, keeps_delays, unread_from, step, digest = unpack(command[3])
-  local ids = unread_from and with_late_children(command[2], unread_from) or command[2]
+  --- @unpacks RETRY_FLAGS
+  local only_dead, awaits_dependencies, keeps_delays, unread_from, step, digest =
+    unpack(command[CLIENT_COMMAND.ARGUMENT])
+  local ids = unread_from and with_late_children(command[CLIENT_COMMAND.ITEMS], unread_from)
+    or command[CLIENT_COMMAND.ITEMS]
   local changed, previous_status, is_retried = {}, {}, {}
   for i, id in ipairs(ids) do
     local state = tasks[id]
     previous_status[i] = state and state[STATUS] or 0
     local is_retryable = previous_status[i] == DEAD or (previous_status[i] == CANCELLED and not only_dead)
     local run_at = is_retryable and state[RUN_AT]
-    local keeps_delay = is_retryable and run_at > entry[2] and state[HISTORY] == ""
-      and (entry[ENTRY_VERSION] >= 5 or ((keeps_delays or i > #command[2]) and family_of(state, true)[BY_ANCESTOR] == 1))
+    local keeps_delay = is_retryable
+      and run_at > entry[ENTRY.AT_MS]
+      and state[HISTORY] == ""
+      and (
+        entry[ENTRY.VERSION] >= 5
+        or ((keeps_delays or i > #command[CLIENT_COMMAND.ITEMS]) and family_of(state, true)[FAMILY.BY_ANCESTOR] == 1)
+      )
     local cut = step and first_position(entry, id, step, digest)
     if is_retryable and (cut or not step) and revive(entry, id, state) then
       if cut then discard_steps(entry, id, cut) end
@@ -204,30 +239,31 @@ local function retry(entry, command)
       descendants.update(entry, id)
       mark_changed(entry, id)
     end
-    report(entry, OUTCOME.RETRIED, { id, previous_status[i], is_retried[i] and pack_state(tasks[id]) or "" })
+    report(
+      entry,
+      OUTCOME.RETRIED,
+      TASK_RESULT { ID = id, STATUS = previous_status[i], STATE = is_retried[i] and pack_state(tasks[id]) or "" }
+    )
   end
   return changed
 end
 
-transitions[6], strides[6] = retry, 1
+transitions[COMMAND_KIND.RETRY], strides[COMMAND_KIND.RETRY] = retry, ITEM.LENGTH
 
--- Edit: see edits.lua. Returns the ID if the task was changed.
--- command: kind, items (id), {definition with the new values, whether it has data, position of large data
---          or 0, priority or -1, run at or -1}
-transitions[8] = function(entry, command)
-  local id = command[2][1]
-  return edits.edit(entry, id, unpack(command[3])) and { id } or {}
+-- Edit: see edits.lua. Returns the ID if the task was changed. The argument is an EDIT_VALUES record.
+transitions[COMMAND_KIND.EDIT] = function(entry, command)
+  local id = command[CLIENT_COMMAND.ITEMS][1 + ITEM.ID]
+  return edits.edit(entry, id, unpack(command[CLIENT_COMMAND.ARGUMENT])) and { id } or {}
 end
 
 -- Drop: removes dead tasks, or optionally any finished ones. It skips held tasks, and tasks whose dependents
 -- have not been updated yet, because a snapshot needs the task to update them. Returns the IDs of the removed
--- tasks.
--- command: kind, items (id), whether completed and cancelled tasks are removed too (optional)
+-- tasks. The optional argument is whether completed and cancelled tasks are removed too.
 local function drop(entry, command)
   local removed, seen = {}, {}
-  for _, id in ipairs(command[2]) do
+  for _, id in ipairs(command[CLIENT_COMMAND.ITEMS]) do
     local state = tasks[id]
-    local is_selected = state and (state[STATUS] == DEAD or (command[3] and is_finished(state)))
+    local is_selected = state and (state[STATUS] == DEAD or (command[CLIENT_COMMAND.ARGUMENT] and is_finished(state)))
     if is_selected and not is_awaited(state) and not is_held(state) and not seen[id] then
       seen[id] = true
       if state[STATUS] ~= COMPLETED then release_relatives(entry, id, state) end
@@ -238,24 +274,24 @@ local function drop(entry, command)
   return removed
 end
 
-transitions[30], strides[30] = drop, 1
+transitions[COMMAND_KIND.DROP], strides[COMMAND_KIND.DROP] = drop, ITEM.LENGTH
 
--- The stored outcome of an operation: {{changed id, …}, previous status of the first task (0: no such task),
--- its new state if it is the only task and was changed, or "", the task that holds its key, or ""}
 local function outcome_of(ids, changed, status)
   local id = ids[1]
   local state = #ids == 1 and tasks[id]
-  if not state then return { changed, status, "", "" } end
-  if #changed > 0 then return { changed, status, pack_state(state), "" } end
-  return { changed, status, "", key_holder(state) or "" }
+  if not state then return RESPONSE { CHANGED_IDS = changed, STATUS = status, STATE = "", KEY_HOLDER = "" } end
+  if #changed > 0 then
+    return RESPONSE { CHANGED_IDS = changed, STATUS = status, STATE = pack_state(state), KEY_HOLDER = "" }
+  end
+  return RESPONSE { CHANGED_IDS = changed, STATUS = status, STATE = "", KEY_HOLDER = key_holder(state) or "" }
 end
 
 -- Operate: a client operation. It takes effect only if it is new and has not expired. Its outcome is stored
 -- until it expires, so a repeated call gets the same response. A repeat with a later expiry extends that time.
 -- operation-table.ts implements the same rules for the nodes.
--- command: kind, items (id), kind of the command, key of the operation, expiry, the command's other values
 local function operate(entry, command)
-  local ids, key, expires_at_ms, at_ms = command[2], command[4], command[5], entry[2]
+  local ids, key, expires_at_ms, at_ms =
+    command[OPERATE.ITEMS], command[OPERATE.KEY], command[OPERATE.EXPIRES_AT_MS], entry[ENTRY.AT_MS]
   local stored = redis.call("GET", IDEMPOTENT .. key)
   if stored then
     local until_ms, outcome = cmsgpack.unpack(stored)
@@ -267,8 +303,11 @@ local function operate(entry, command)
   if expires_at_ms <= at_ms then return end
   local first = ids[1] and tasks[ids[1]]
   local status = first and first[STATUS] or 0
-  local changed = transitions[command[3]](entry, { command[3], ids, command[6] })
+  local changed = transitions[command[OPERATE.INNER_KIND]](
+    entry,
+    CLIENT_COMMAND { KIND = command[OPERATE.INNER_KIND], ITEMS = ids, ARGUMENT = command[OPERATE.ARGUMENT] }
+  )
   store_key(key, cmsgpack.pack(outcome_of(ids, changed, status)), at_ms, expires_at_ms)
 end
 
-transitions[60], strides[60] = operate, 1
+transitions[COMMAND_KIND.OPERATE], strides[COMMAND_KIND.OPERATE] = operate, ITEM.LENGTH

@@ -4,7 +4,7 @@
 --- @include "options.lua"
 --- @include "backlog-index.lua"
 --- @include "family.lua"
-local AFTER_TAG, POLICY_TAG, POLICY_RUN = 258, 264, 2 -- protobuf tags of TaskDefinition
+local AFTER_TAG, POLICY_TAG = 258, 264 -- protobuf tags of TaskDefinition
 
 -- Returns the IDs in the task's `after` field, and its CANCEL_ON_FAILURE value. It parses the definition,
 -- because the options no longer contain them once the task has stopped waiting.
@@ -14,7 +14,7 @@ local function dependencies_of(state)
     local tag, value
     tag, at = varint_at(bytes, at)
     value, at = varint_at(bytes, at)
-    if tag >= POLICY_TAG then return ids, (tag == POLICY_TAG and value == POLICY_RUN) and 0 or 1 end
+    if tag >= POLICY_TAG then return ids, (tag == POLICY_TAG and value == ON_DEPENDENCY_FAILURE.RUN) and 0 or 1 end
     if tag == AFTER_TAG then ids[#ids + 1] = string.sub(bytes, at, at + value - 1) end
     if tag % 8 == 2 then at = at + value end
   end
@@ -31,8 +31,8 @@ local function hold_dependencies(entry, state, ids, holders_delta, keepers_delta
     -- Ignore a newer task that reuses the ID of a removed dependency.
     if dependency and tonumber(dependency[SEQUENCE]) < sequence then
       local family = family_of(dependency, true)
-      family[UNFINISHED_DEPENDENTS] = math.max(0, family[UNFINISHED_DEPENDENTS] + holders_delta)
-      family[UNCOMPLETED_DEPENDENTS] = math.max(0, family[UNCOMPLETED_DEPENDENTS] + keepers_delta)
+      family[FAMILY.UNFINISHED_DEPENDENTS] = math.max(0, family[FAMILY.UNFINISHED_DEPENDENTS] + holders_delta)
+      family[FAMILY.UNCOMPLETED_DEPENDENTS] = math.max(0, family[FAMILY.UNCOMPLETED_DEPENDENTS] + keepers_delta)
       set_family(dependency, family)
       touch(entry, id)
       existing[#existing + 1] = id
@@ -43,8 +43,8 @@ end
 
 local function mark_awaited(entry, id)
   local options = options_of(tasks[id])
-  if options[AWAITED] == 1 then return end
-  options[AWAITED] = 1
+  if options[OPTION.AWAITED] == 1 then return end
+  options[OPTION.AWAITED] = 1
   set_options(tasks[id], options)
   touch(entry, id)
 end
@@ -55,15 +55,15 @@ local function on_finished(entry, id, state)
   if state[OPTIONS] == "" then return end
   local family = family_of(state)
   if family then
-    if family[IS_HOLDING] == 1 then
-      local was_keeping = state[STATUS] == COMPLETED and family[IS_KEEPING] or 0
-      family[IS_HOLDING], family[IS_KEEPING] = 0, family[IS_KEEPING] - was_keeping
+    if family[FAMILY.IS_HOLDING] == 1 then
+      local was_keeping = state[STATUS] == COMPLETED and family[FAMILY.IS_KEEPING] or 0
+      family[FAMILY.IS_HOLDING], family[FAMILY.IS_KEEPING] = 0, family[FAMILY.IS_KEEPING] - was_keeping
       set_family(state, family)
       hold_dependencies(entry, state, (dependencies_of(state)), -1, -was_keeping)
     end
     children.count(entry, family, state[STATUS], 1)
-    if state.listing and state.listing[PARENTAGE] ~= 0 then parentage.finished(entry, id) end
-    if family[TREE] then descendants.update(entry, id) end
+    if state.listing and state.listing[LISTING.PARENTAGE] ~= 0 then parentage.finished(entry, id) end
+    if family[FAMILY.TREE] then descendants.update(entry, id) end
     if state[STATUS] == COMPLETED then children.begin_release(entry, id, state) end
   end
   if not is_awaited(state) then return end
@@ -73,7 +73,7 @@ end
 
 -- Makes an unfinished task cancelled or dead.
 local function terminate(entry, id, status)
-  tasks[id][STATUS], tasks[id][FINISHED_AT] = status, entry[2]
+  tasks[id][STATUS], tasks[id][FINISHED_AT] = status, entry[ENTRY.AT_MS]
   mark_changed(entry, id)
   on_finished(entry, id, tasks[id])
 end
@@ -87,7 +87,7 @@ end
 -- A task with no remaining dependencies becomes pending, or stays scheduled until its start time.
 local function make_ready(entry, id)
   local state = tasks[id]
-  if state[RUN_AT] > entry[2] then return touch(entry, id) end
+  if state[RUN_AT] > entry[ENTRY.AT_MS] then return touch(entry, id) end
   state[STATUS] = PENDING
   mark_changed(entry, id)
   report(entry, OUTCOME.PROMOTED, id) -- the leader has not loaded it yet
@@ -99,21 +99,21 @@ local function begin_waiting(entry, id)
   local state = tasks[id]
   local options, waits, failed = options_of(state), {}, nil
   local family = family_of(state)
-  if family and family[IS_HOLDING] == 1 then
-    hold_dependencies(entry, state, options[WAITS], 1, family[IS_KEEPING])
+  if family and family[FAMILY.IS_HOLDING] == 1 then
+    hold_dependencies(entry, state, options[OPTION.WAITS], 1, family[FAMILY.IS_KEEPING])
   else
-    load(options[WAITS])
+    load(options[OPTION.WAITS])
   end
-  for _, awaited in ipairs(options[WAITS]) do
+  for _, awaited in ipairs(options[OPTION.WAITS]) do
     local dependency = tasks[awaited]
     if dependency and not is_finished(dependency) then
       waits[#waits + 1] = awaited
       mark_awaited(entry, awaited)
-    elseif options[CANCEL_ON_FAILURE] == 1 and not (dependency and dependency[STATUS] == COMPLETED) then
+    elseif options[OPTION.CANCEL_ON_FAILURE] == 1 and not (dependency and dependency[STATUS] == COMPLETED) then
       failed = failed or awaited
     end
   end
-  options[WAITS] = waits
+  options[OPTION.WAITS] = waits
   set_options(state, options)
   state[STATUS] = SCHEDULED
   if failed then return cancel_dependent(entry, id, failed) end

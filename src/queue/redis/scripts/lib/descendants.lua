@@ -10,33 +10,37 @@ local MAX_INLINE_UPDATES = 20
 
 -- Returns the task's record in its family, and creates it if necessary.
 function descendants.tree_of(family)
-  if not family[TREE] then
-    family[PLACEMENT], family[HAS_LINKS], family[ADOPTERS] = 0, family[HAS_LINKS] or 0, family[ADOPTERS] or {}
-    family[TREE] = { 0, 0, 0, 0, 0, 0, {} }
+  if not family[FAMILY.TREE] then
+    family[FAMILY.PLACEMENT], family[FAMILY.HAS_LINKS], family[FAMILY.ADOPTERS] =
+      0, family[FAMILY.HAS_LINKS] or 0, family[FAMILY.ADOPTERS] or {}
+    family[FAMILY.TREE] =
+      TREE { IS_BRANCH = 0, REPORTED_COUNTS = 0, IS_STALE = 0, OWNED = 0, SHARED = 0, BRANCHES = 0, SHARED_WITH = {} }
   end
-  return family[TREE]
+  return family[FAMILY.TREE]
 end
 
 -- Replaces a branch's counts `before` with `after` in a sum. Either is nil for no branch, and 0 for an open one.
 function descendants.replace(sum, before, after)
-  if sum == 0 then sum = { 0, 0, 0, 0 } end
-  if before == 0 then before = { 1 } end
-  if after == 0 then after = { 1 } end
-  for at = 1, 4 do sum[at] = sum[at] - (before and before[at] or 0) + (after and after[at] or 0) end
+  if sum == 0 then sum = SUM { TOTAL = 0, COMPLETED = 0, DEAD = 0, CANCELLED = 0 } end
+  if before == 0 then before = SUM { TOTAL = 1 } end
+  if after == 0 then after = SUM { TOTAL = 1 } end
+  for at = 1, SUM.LENGTH do
+    sum[at] = sum[at] - (before and before[at] or 0) + (after and after[at] or 0)
+  end
   return sum
 end
 
 -- Starts to count an unfinished child in a sum of its parent: OWNED or SHARED.
 function descendants.add_branch(parent_family, slot)
   local tree = descendants.tree_of(parent_family)
-  tree[slot], tree[BRANCHES] = descendants.replace(tree[slot], nil, 0), tree[BRANCHES] + 1
+  tree[slot], tree[TREE.BRANCHES] = descendants.replace(tree[slot], nil, 0), tree[TREE.BRANCHES] + 1
 end
 
 -- Passes a branch's new counts to a task that counts it. Wakes that task if it waits and no branch is open.
 function descendants.deliver(entry, id, slot, before, after)
   local state = tasks[id]
   local family = family_of(state)
-  family[TREE][slot] = descendants.replace(family[TREE][slot], before, after)
+  family[FAMILY.TREE][slot] = descendants.replace(family[FAMILY.TREE][slot], before, after)
   set_family(state, family)
   if not awaits_descendants(state) or has_open_descendants(family) then return touch(entry, id) end
   resume(entry, id)
@@ -48,30 +52,44 @@ function descendants.update(entry, id, budget)
   while true do
     local state = tasks[id]
     local family = family_of(state)
-    local tree = family and family[TREE]
+    local tree = family and family[FAMILY.TREE]
     if not tree then return budget end
-    local before, after = tree[REPORTED_COUNTS], 0
-    if is_finished(state) and not is_open_sum(tree[OWNED]) then
+    local before, after = tree[TREE.REPORTED_COUNTS], 0
+    if is_finished(state) and not is_open_sum(tree[TREE.OWNED]) then
       local status = state[STATUS]
-      after = descendants.replace({ 1, status == COMPLETED and 1 or 0, status == DEAD and 1 or 0,
-        status == CANCELLED and 1 or 0 }, nil, tree[OWNED] ~= 0 and tree[OWNED] or nil)
+      after = descendants.replace(
+        SUM {
+          TOTAL = 1,
+          COMPLETED = status == COMPLETED and 1 or 0,
+          DEAD = status == DEAD and 1 or 0,
+          CANCELLED = status == CANCELLED and 1 or 0,
+        },
+        nil,
+        tree[TREE.OWNED] ~= 0 and tree[TREE.OWNED] or nil
+      )
     end
-    if before == 0 and after == 0 and tree[IS_STALE] == 0 then return budget end
-    if tree[IS_STALE] == 1 then redis.call("ZREM", STALE_BRANCHES, id) end
-    if budget > 0 then tree[REPORTED_COUNTS], tree[IS_STALE] = after, 0 else tree[IS_STALE] = 1 end
+    if before == 0 and after == 0 and tree[TREE.IS_STALE] == 0 then return budget end
+    if tree[TREE.IS_STALE] == 1 then redis.call("ZREM", STALE_BRANCHES, id) end
+    if budget > 0 then
+      tree[TREE.REPORTED_COUNTS], tree[TREE.IS_STALE] = after, 0
+    else
+      tree[TREE.IS_STALE] = 1
+    end
     set_family(state, family)
     touch(entry, id)
-    if tree[IS_STALE] == 1 then
+    if tree[TREE.IS_STALE] == 1 then
       index_stale_branch(id, tree)
       report(entry, OUTCOME.SETTLING, id)
       return budget
     end
-    budget = budget - 1 - #tree[SHARED_WITH]
-    load(tree[SHARED_WITH])
-    for _, adopter in ipairs(tree[SHARED_WITH]) do descendants.deliver(entry, adopter, SHARED, before, after) end
-    if tree[IS_BRANCH] == 0 or not retaining_parent(family) then return budget end
-    id = family[PARENT]
-    descendants.deliver(entry, id, OWNED, before, after)
+    budget = budget - 1 - #tree[TREE.SHARED_WITH]
+    load(tree[TREE.SHARED_WITH])
+    for _, adopter in ipairs(tree[TREE.SHARED_WITH]) do
+      descendants.deliver(entry, adopter, TREE.SHARED, before, after)
+    end
+    if tree[TREE.IS_BRANCH] == 0 or not retaining_parent(family) then return budget end
+    id = family[FAMILY.PARENT]
+    descendants.deliver(entry, id, TREE.OWNED, before, after)
     if not is_finished(tasks[id]) then return budget end
   end
 end

@@ -3,23 +3,43 @@
 --- @include "clock.lua"
 --- @include "state.lua"
 local STAGE = {
-  KEYS = 1, KEPT_KEYS = 2, -- idempotency keys, then the before-images of changed ones
-  PENDING = 3, RUNNING = 4, SCHEDULED = 5,
-  DEAD = 6, CANCELLED = 7,
+  KEYS = 1,
+  KEPT_KEYS = 2, -- idempotency keys, then the before-images of changed ones
+  PENDING = 3,
+  RUNNING = 4,
+  SCHEDULED = 5,
+  DEAD = 6,
+  CANCELLED = 7,
   COMPLETED = 7.5, -- older releases share the record, so the other stages keep their numbers
-  IMAGES = 8, END = 9,
+  IMAGES = 8,
+  END = 9,
 }
 local STAGE_OF = {
-  [PENDING] = STAGE.PENDING, [RUNNING] = STAGE.RUNNING, [SCHEDULED] = STAGE.SCHEDULED,
-  [DEAD] = STAGE.DEAD, [CANCELLED] = STAGE.CANCELLED, [COMPLETED] = STAGE.COMPLETED,
+  [PENDING] = STAGE.PENDING,
+  [RUNNING] = STAGE.RUNNING,
+  [SCHEDULED] = STAGE.SCHEDULED,
+  [DEAD] = STAGE.DEAD,
+  [CANCELLED] = STAGE.CANCELLED,
+  [COMPLETED] = STAGE.COMPLETED,
 }
 local SET_OF_STAGE = {
-  [STAGE.RUNNING] = STATUS_INDEX[RUNNING], [STAGE.SCHEDULED] = STATUS_INDEX[SCHEDULED],
-  [STAGE.DEAD] = STATUS_INDEX[DEAD], [STAGE.CANCELLED] = STATUS_INDEX[CANCELLED],
+  [STAGE.RUNNING] = STATUS_INDEX[RUNNING],
+  [STAGE.SCHEDULED] = STATUS_INDEX[SCHEDULED],
+  [STAGE.DEAD] = STATUS_INDEX[DEAD],
+  [STAGE.CANCELLED] = STATUS_INDEX[CANCELLED],
   [STAGE.COMPLETED] = STATUS_INDEX[COMPLETED],
 }
 local DUMP_FIELDS = {
-  "index", "stage", "lane", "after", "images", "keys", "bytes", "max_bytes", "deadline_ms", "max_sequence",
+  "index",
+  "stage",
+  "lane",
+  "after",
+  "images",
+  "keys",
+  "bytes",
+  "max_bytes",
+  "deadline_ms",
+  "max_sequence",
 }
 
 local dump -- fields of the dump in progress, all numbers except the lane

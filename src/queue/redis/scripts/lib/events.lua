@@ -1,19 +1,14 @@
 -- Records every task change in batch order, and appends the changes of each log entry to the event stream in
--- the same atomic step. event-record.ts reads the same layout.
+-- the same atomic step. event-record.ts decodes them.
 --
--- Field "e" of a record is MessagePack {previous, at_ms, last, status, attempts, worker, lane, type, {id, …},
--- status, …}: runs of changes that differ only in the task.
---   previous  index of the previous entry that changed a task, so that a reader can detect a gap
---   last      whether these are the last changes of the entry
--- Field "d" is present if changes have details: {change, {external ID, number, previous state, run at, result, task},
--- change, …}, where the values after the first are optional.
+-- Field "e" of a record is an EVENT_RECORD in MessagePack.
+-- Field "d" is present if changes have details. It alternates between a position in the record and its DETAILS.
 -- Field "a" is present if the changes ended attempts (see add_ended_attempt). The record's ID is <log index>-<position
 -- of its first change in the entry>. The same log produces the same records.
 --- @include "attempt-history.lua"
 
--- Adds an attempt that ended without completing its task. The list is {outcome, error, {change, attempt, …},
--- outcome, …}, where change is a position in the record. They are grouped because many are often lost for the
--- same reason.
+-- Adds an attempt that ended without completing its task. The list consists of ENDED_ATTEMPTS groups, because
+-- many attempts are often lost for the same reason.
 local function add_ended_attempt(list, change, attempt, outcome, message)
   local MAX_ERROR_BYTES = 200
   local n, text = #list, truncate_utf8(message, MAX_ERROR_BYTES)
@@ -29,7 +24,6 @@ end
 local previous_event_index -- set by apply.lua
 local record_change, record_notice, append_events
 do
-  local MAX_CHANGES = 128 -- per record
   local records, record, remaining = {}, nil, 0
   local RECORD_OVERHEAD_BYTES = 128 -- its ID, and its member of LARGE_EVENTS
   local ended_attempts, all_details = {}, {} -- by record number
@@ -51,21 +45,27 @@ do
     local status, attempts, worker, lane = state[STATUS], state[ATTEMPTS], state[WORKER], state[LANE]
     local type = type_of(id, state[DEFINITION])
     if remaining == 0 then
-      record, remaining, run_status = { 0, 0, false }, MAX_CHANGES, nil
+      record, remaining, run_status =
+        EVENT_RECORD { PREVIOUS = 0, AT_MS = 0, IS_LAST = false }, LIMIT.CHANGES_PER_RECORD, nil
       records[#records + 1] = record
     end
     if state.ended then
       ended_attempts[#records] =
-        add_ended_attempt(ended_attempts[#records] or {}, MAX_CHANGES - remaining, unpack(state.ended))
+        add_ended_attempt(ended_attempts[#records] or {}, LIMIT.CHANGES_PER_RECORD - remaining, unpack(state.ended))
       state.ended = nil
     end
     if details then
       local list = all_details[#records] or {}
-      all_details[#records], list[#list + 1], list[#list + 2] = list, MAX_CHANGES - remaining, details
+      all_details[#records], list[#list + 1], list[#list + 2] = list, LIMIT.CHANGES_PER_RECORD - remaining, details
     end
     remaining = remaining - 1
-    if status == run_status and attempts == run_attempts and worker == run_worker
-      and lane == run_lane and type == run_type then
+    if
+      status == run_status
+      and attempts == run_attempts
+      and worker == run_worker
+      and lane == run_lane
+      and type == run_type
+    then
       run_size = run_size + 1
       run[run_size] = id
       return
@@ -108,19 +108,24 @@ do
     local max_records, max_bytes = string.match(limits, "(%d+) (%d+)")
     local half = math.floor(max_bytes / 2)
     for n, event_record in ipairs(records) do
-      event_record[1], event_record[2], event_record[3] = previous_event_index, entry[2], n == count
-      local id = entry[1] .. "-" .. (n - 1) * MAX_CHANGES
+      event_record[EVENT_RECORD.PREVIOUS], event_record[EVENT_RECORD.AT_MS], event_record[EVENT_RECORD.IS_LAST] =
+        previous_event_index, entry[ENTRY.AT_MS], n == count
+      local id = entry[ENTRY.INDEX] .. "-" .. (n - 1) * LIMIT.CHANGES_PER_RECORD
       local fields = { "e", cmsgpack.pack(event_record) }
-      if ended_attempts[n] then fields[3], fields[4] = "a", cmsgpack.pack(ended_attempts[n]) end
-      local details = all_details[n] and cmsgpack.pack(all_details[n]) or ""
-      if details ~= "" then fields[#fields + 1], fields[#fields + 2] = "d", details end
-      local reply = redis.pcall("XADD", EVENTS, "MAXLEN", "~", max_records, id, unpack(fields))
-      if reply.err and not string.find(reply.err, "equal or smaller", 1, true) then
-        error(reply.err)
+      if ended_attempts[n] then
+        fields[3], fields[4] = "a", cmsgpack.pack(ended_attempts[n])
       end
+      local details = all_details[n] and cmsgpack.pack(all_details[n]) or ""
+      if details ~= "" then
+        fields[#fields + 1], fields[#fields + 2] = "d", details
+      end
+      local reply = redis.pcall("XADD", EVENTS, "MAXLEN", "~", max_records, id, unpack(fields))
+      if reply.err and not string.find(reply.err, "equal or smaller", 1, true) then error(reply.err) end
       local size = #fields[2] + #(fields[4] or "") + #(fields[6] or "")
-      if size > half / max_records and not reply.err then limit_large_records(id, size + RECORD_OVERHEAD_BYTES, half) end
+      if size > half / max_records and not reply.err then
+        limit_large_records(id, size + RECORD_OVERHEAD_BYTES, half)
+      end
     end
-    previous_event_index, records, remaining, ended_attempts, all_details = entry[1], {}, 0, {}, {}
+    previous_event_index, records, remaining, ended_attempts, all_details = entry[ENTRY.INDEX], {}, 0, {}, {}
   end
 end

@@ -14,10 +14,10 @@ local children, descendants, adoption, parentage = {}, {}, {}, {}
 do
   local on_first_use = {}
   function on_first_use.__index(module, name)
---- @include "descendants.lua"
---- @include "adoption.lua"
---- @include "children.lua"
---- @include "parentage.lua"
+    --- @include "descendants.lua"
+    --- @include "adoption.lua"
+    --- @include "children.lua"
+    --- @include "parentage.lua"
     return rawget(module, name)
   end
   setmetatable(children, on_first_use)

@@ -74,8 +74,10 @@ do
         add(adds.of(key), sequence, id)
         if status == PENDING then changed_lanes[key] = true end
       end
-      if before ~= status or (state.listing and state.listing[PLACE] ~= state.indexed_place) then
-        if before == PENDING then add(removes.of(BACKLOG), backlog_member(id, state, state.indexed_place or sequence)) end
+      if before ~= status or (state.listing and state.listing[LISTING.PLACE] ~= state.indexed_place) then
+        if before == PENDING then
+          add(removes.of(BACKLOG), backlog_member(id, state, state.indexed_place or sequence))
+        end
         if status == PENDING then add(adds.of(BACKLOG), "0", backlog_member(id, state)) end
       end
       if state.listing then
@@ -116,7 +118,9 @@ do
       if state[OPTIONS] ~= "" then
         index_options(id, state, before)
         local family = not before and family_of(state)
-        if family and family[PARENT] ~= "" then add(adds.of(CHILDREN_OF .. family[PARENT]), sequence, id) end
+        if family and family[FAMILY.PARENT] ~= "" then
+          add(adds.of(CHILDREN_OF .. family[FAMILY.PARENT]), sequence, id)
+        end
       end
       if status == SCHEDULED and has_due_time(state) then
         add(adds.of(DUE), time_text(state[RUN_AT]), id)
@@ -128,13 +132,17 @@ do
     if dump then save_images(changed) end
     changed = {}
     call_in_chunks("MSET", nil, writes)
-    for _, key in ipairs(removes.keys) do call_in_chunks("ZREM", key, removes[key]) end
+    for _, key in ipairs(removes.keys) do
+      call_in_chunks("ZREM", key, removes[key])
+    end
     for _, key in ipairs(adds.keys) do
       local added = call_in_chunks("ZADD", key, adds[key])
       -- A new task that is already listed has replaced a lost record.
       if key == ALL and 2 * added < adds[key].n and ledger.guards_reads then ledger.fail(STATE .. "*") end
     end
-    for key in pairs(changed_lanes) do update_lane_index(key) end
+    for key in pairs(changed_lanes) do
+      update_lane_index(key)
+    end
     write_counts()
     for lane in pairs(lanes_with_new_tasks) do
       redis.call("ZADD", QUEUES, 0, queue_of(lane)) -- listed once it has had a task

@@ -13,12 +13,7 @@ local function task_of_key(key, at_ms)
   end
 end
 
--- A variable is stored like a key, so it expires and is snapshotted likewise. Its value is {revision, text}, followed
--- by a kind and a task ID if it is not plain text. variable-reader.ts decodes it.
-local VARIABLE_TEXT, VARIABLE_KIND, VARIABLE_TASK = 2, 3, 4
-local LINK_VARIABLE, RESULT_VARIABLE, ERROR_VARIABLE = 2, 3, 4
-local NEVER, TASKS_PER_ENTRY = 9007199254740991, 16384 -- as in keys.ts and committed-entry.ts
-
+-- A variable is stored like a key, so it expires and is snapshotted likewise. Its value is a VARIABLE record.
 -- Returns the variable and its expiry, or nil.
 local function variable_of(key, at_ms)
   local stored = redis.call("GET", IDEMPOTENT .. key)
@@ -31,7 +26,7 @@ end
 -- The transactions of an entry share a revision until one of them reports it. WriteVariables uses lower ones.
 local FIRST_REVISION, MAX_REPORTED_REVISIONS = 2048, 14335
 local function revision_of_entry(entry)
-  return entry[1] * TASKS_PER_ENTRY + FIRST_REVISION + (entry.reported_revisions or 0)
+  return entry[ENTRY.INDEX] * LIMIT.TASKS_PER_ENTRY + FIRST_REVISION + (entry.reported_revisions or 0)
 end
 
 local function delete_key(key)
@@ -43,7 +38,9 @@ end
 
 local function remove_expired_keys(at_ms, limit)
   local expired = redis.call("ZRANGEBYSCORE", IDEMPOTENT_UNTIL, "-inf", at_ms, "LIMIT", 0, limit)
-  for _, key in ipairs(expired) do delete_key(key) end
+  for _, key in ipairs(expired) do
+    delete_key(key)
+  end
 end
 
 -- Storing a key also removes up to two expired keys. This bounds the work, keeps up with new keys, and depends

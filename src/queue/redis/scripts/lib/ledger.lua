@@ -15,13 +15,39 @@ do
   local call, match, name_start = redis.call, string.match, #PREFIX + 1
   -- The command that measures a key, by its name through the first colon.
   local measures = {
-    ["data:"] = "STRLEN", ["result:"] = "STRLEN", ["unique:"] = "STRLEN", ["steps:"] = "HLEN",
-    ["pending:"] = "ZCARD", ["counts:"] = "ZCARD", ["ended:"] = "ZCARD", ["debouncing:"] = "ZCARD", ["keyed:"] = "ZCARD",
-    ["dependents:"] = "ZCARD", ["children:"] = "ZCARD", ["adopted:"] = "ZCARD", ["key-order"] = "ZCARD",
-    ["idempotent-until"] = "ZCARD", ["variable-counts"] = "ZCARD", ["variable-bytes"] = "ZCARD",
-    ["stale-branches"] = "ZCARD", all = "ZCARD", due = "ZCARD", queues = "ZCARD", lanes = "ZCARD", backlog = "ZCARD",
-    scheduled = "ZCARD", running = "ZCARD", completed = "ZCARD", dead = "ZCARD", cancelled = "ZCARD", held = "ZCARD",
-    variables = "ZCARD", listed = "ZCARD", deadlines = "ZCARD", settling = "ZCARD", releasing = "ZCARD",
+    ["data:"] = "STRLEN",
+    ["result:"] = "STRLEN",
+    ["unique:"] = "STRLEN",
+    ["steps:"] = "HLEN",
+    ["pending:"] = "ZCARD",
+    ["counts:"] = "ZCARD",
+    ["ended:"] = "ZCARD",
+    ["debouncing:"] = "ZCARD",
+    ["keyed:"] = "ZCARD",
+    ["dependents:"] = "ZCARD",
+    ["children:"] = "ZCARD",
+    ["adopted:"] = "ZCARD",
+    ["key-order"] = "ZCARD",
+    ["idempotent-until"] = "ZCARD",
+    ["variable-counts"] = "ZCARD",
+    ["variable-bytes"] = "ZCARD",
+    ["stale-branches"] = "ZCARD",
+    all = "ZCARD",
+    due = "ZCARD",
+    queues = "ZCARD",
+    lanes = "ZCARD",
+    backlog = "ZCARD",
+    scheduled = "ZCARD",
+    running = "ZCARD",
+    completed = "ZCARD",
+    dead = "ZCARD",
+    cancelled = "ZCARD",
+    held = "ZCARD",
+    variables = "ZCARD",
+    listed = "ZCARD",
+    deadlines = "ZCARD",
+    settling = "ZCARD",
+    releasing = "ZCARD",
   }
 
   -- Returns nil for a key that the ledger does not cover, and -1 for one of the wrong type.
@@ -68,14 +94,24 @@ do
   local function forget(keys)
     local listed, count = {}, 0
     for _, key in ipairs(keys) do
-      if measures[match(key, "^[^:]*:?", name_start)] then listed[count + 1], count = key, count + 1 end
+      if measures[match(key, "^[^:]*:?", name_start)] then
+        listed[count + 1], count = key, count + 1
+      end
     end
     if count > 0 then call("ZREM", LEDGER, unpack(listed)) end
   end
 
   local effects = {
-    ["ZADD"] = "add", ["HSET"] = "add", ["ZREM"] = "remove", ["HDEL"] = "remove", ["ZINCRBY"] = "increment",
-    ["SET"] = "set", ["DEL"] = "delete", ["UNLINK"] = "delete", ["GET"] = "read", ["HGET"] = "read",
+    ["ZADD"] = "add",
+    ["HSET"] = "add",
+    ["ZREM"] = "remove",
+    ["HDEL"] = "remove",
+    ["ZINCRBY"] = "increment",
+    ["SET"] = "set",
+    ["DEL"] = "delete",
+    ["UNLINK"] = "delete",
+    ["GET"] = "read",
+    ["HGET"] = "read",
   }
 
   function redis.call(command, ...)
@@ -90,7 +126,11 @@ do
       elseif effect ~= "increment" or tonumber(reply) == value then -- a counter is removed at zero, so this one is new
         local change = effect == "add" and reply or effect == "remove" and -reply or 1
         local size = call("ZADD", LEDGER, "XX", "INCR", change, key)
-        if not size then ledger.adopt(key) elseif size == "0" then call("ZREM", LEDGER, key) end
+        if not size then
+          ledger.adopt(key)
+        elseif size == "0" then
+          call("ZREM", LEDGER, key)
+        end
       end
     end
     return reply

@@ -1,41 +1,34 @@
 -- Listed tasks: those that a transaction has given an external ID. They are ordered by rank, and indexed by queue and
--- state. The index is derived from `state.listing`, and records/run-state.ts reads the same layout.
+-- state. The index is derived from `state.listing`, a LISTING record.
 --   LISTED  <queue> \0 <sort key> <task ID>
 --           \1 <sequence of a parent> \1 <ID of a child that blocks it>
 -- A sort key is the digit of a mesh.v1.TaskState, followed by the place of a pending task, or by a time and a tick.
 --- @include "state.lua"
-local EXTERNAL_ID, RANK, SORT_KEY = 1, 2, 3
-local PLACE = 4 -- digits that order it in its line; "" unless it is pending or running
-local BLOCKERS = 5 -- number of children that block it
-local PARK = 6 -- 0, or an array of:
-local PARK_HELD, PARK_DELAY, PARK_FRONT, PARK_NOTICE = 1, 2, 3, 4
-local PARENTAGE = 7 -- 0, or an array of:
-local BLOCKED_ID, BLOCKED_SEQUENCE, IS_BLOCKING, RESULT_KEY, ERROR_KEY, FAILURE_POLICY = 1, 2, 3, 4, 5, 6
-local IS_DELAYED, IS_PENDING, IS_WAITING_FOR_CHILDREN, IS_PARKED = "1", "2", "7", "8"
 local TASK_ID_LENGTH = 26
 
 local listings = {}
 
 -- Returns the digit of a task's mesh.v1.TaskState.
 function listings.state_of(state)
-  if state.suspension and state.listing and state.listing[PARK] ~= 0 then
-    return state.suspension[FOR_CHILDREN] == 0 and IS_PARKED or IS_WAITING_FOR_CHILDREN
+  if state.suspension and state.listing and state.listing[LISTING.PARK] ~= 0 then
+    return state.suspension[SUSPENSION.FOR_CHILDREN] == 0 and STATE_DIGIT.PARKED or STATE_DIGIT.WAITING_FOR_CHILDREN
   end
   return string.sub("1234?56", state[STATUS], state[STATUS])
 end
 
 -- Orders the changes of one entry. Lower ticks are the positions of its submissions, for tasks that are listed later.
-local FIRST_TICK = 16384
 function listings.tick(entry)
-  entry.ticks = (entry.ticks or FIRST_TICK) + 1
-  return entry[1], entry.ticks
+  entry.ticks = (entry.ticks or LIMIT.TASKS_PER_ENTRY) + 1
+  return entry[ENTRY.INDEX], entry.ticks
 end
 
 -- A place in a rank: at its back, at its front, or before that if `front` is a sort key. Places compare as text, and
 -- none is a prefix of another.
 function listings.place(rank, front, index, tick)
   if type(front) == "string" then
-    local digits = string.gsub(front, ".", function(char) return string.format("%03d", string.byte(char) + 1) end)
+    local digits = string.gsub(front, ".", function(char)
+      return string.format("%03d", string.byte(char) + 1)
+    end)
     return string.format("1%07d0", rank) .. digits .. string.format("000%012d%06d", index, tick)
   end
   if front then return string.format("1%07d0%012d%06d", rank, 999999999999 - index, 999999 - tick) end
@@ -46,21 +39,21 @@ end
 -- it was running or has been given a place.
 function listings.update(entry, state)
   local listing, status = state.listing, state[STATUS]
-  if not state.suspension then listing[PARK] = 0 end
+  if not state.suspension then listing[LISTING.PARK] = 0 end
   if status ~= PENDING and status ~= RUNNING then
-    listing[PLACE] = ""
-  elseif listing[PLACE] == "" then
-    listing[PLACE] = listings.place(listing[RANK], false, listings.tick(entry))
+    listing[LISTING.PLACE] = ""
+  elseif listing[LISTING.PLACE] == "" then
+    listing[LISTING.PLACE] = listings.place(listing[LISTING.RANK], false, listings.tick(entry))
   end
-  state.previous = string.sub(listing[SORT_KEY], 1, 1)
+  state.previous = string.sub(listing[LISTING.SORT_KEY], 1, 1)
   if status == PENDING then
-    listing[SORT_KEY] = IS_PENDING .. listing[PLACE]
+    listing[LISTING.SORT_KEY] = STATE_DIGIT.PENDING .. listing[LISTING.PLACE]
     return
   end
   local at_ms = state[status == SCHEDULED and RUN_AT or status == RUNNING and STARTED_AT or FINISHED_AT]
   local prefix = string.format("%s%014d", listings.state_of(state), at_ms)
-  if string.sub(listing[SORT_KEY], 1, #prefix) ~= prefix then
-    listing[SORT_KEY] = string.format("%s%012d%06d", prefix, listings.tick(entry))
+  if string.sub(listing[LISTING.SORT_KEY], 1, #prefix) ~= prefix then
+    listing[LISTING.SORT_KEY] = string.format("%s%012d%06d", prefix, listings.tick(entry))
   end
 end
 
@@ -70,14 +63,16 @@ end
 
 -- Returns a listed task's members of LISTED. The second is false unless it blocks its parent.
 function listings.members(id, state, listing)
-  local parentage = listing[PARENTAGE]
-  return queue_of(state[LANE]) .. "\0" .. listing[SORT_KEY] .. id,
-    parentage ~= 0 and parentage[IS_BLOCKING] and listings.blockers_prefix(parentage[BLOCKED_SEQUENCE]) .. id
+  local parentage = listing[LISTING.PARENTAGE]
+  return queue_of(state[LANE]) .. "\0" .. listing[LISTING.SORT_KEY] .. id,
+    parentage ~= 0 and parentage[PARENTAGE.IS_BLOCKING] and listings.blockers_prefix(
+      parentage[PARENTAGE.BLOCKED_SEQUENCE]
+    ) .. id
 end
 
 -- Records what the indexes hold for a task, so that a flush can remove it.
 function listings.remember(id, state)
-  state.indexed_place = state.listing[PLACE]
+  state.indexed_place = state.listing[LISTING.PLACE]
   state.indexed_member, state.indexed_blocker = listings.members(id, state, state.listing)
 end
 

@@ -18,21 +18,24 @@ function migration.rebuild_backlog(remaining)
       lane, after = redis.call("ZRANGE", LANES, "(" .. lane, "+", "BYLEX", "LIMIT", 0, 1)[1], "-1"
     end
   end
-  if lane then redis.call("HSET", BACKLOG_REBUILD, "lane", lane, "after", after) else redis.call("DEL", BACKLOG_REBUILD) end
+  if lane then
+    redis.call("HSET", BACKLOG_REBUILD, "lane", lane, "after", after)
+  else
+    redis.call("DEL", BACKLOG_REBUILD)
+  end
   return not lane
 end
 
 -- Keep: restores completed tasks that are missing, because the snapshots of those releases omitted them.
--- command: kind, items (id, state, data or "", result or "")
 function migration.keep(entry, command)
-  local items = command[2]
-  for i = 1, #items, 4 do
-    local id = items[i]
+  local items = command[COMMAND.ITEMS]
+  for i = 1, #items, KEEP_ITEM.LENGTH do
+    local id = items[i + KEEP_ITEM.ID]
     if not tasks[id] then
-      tasks[id] = unpack_state(items[i + 1])
+      tasks[id] = unpack_state(items[i + KEEP_ITEM.STATE])
       clear_holds(tasks[id])
-      if items[i + 2] ~= "" then redis.call("SET", DATA .. id, items[i + 2]) end
-      if items[i + 3] ~= "" then redis.call("SET", RESULT_OF .. id, items[i + 3]) end
+      if items[i + KEEP_ITEM.DATA] ~= "" then redis.call("SET", DATA .. id, items[i + KEEP_ITEM.DATA]) end
+      if items[i + KEEP_ITEM.RESULT] ~= "" then redis.call("SET", RESULT_OF .. id, items[i + KEEP_ITEM.RESULT]) end
       touch(entry, id)
     end
   end

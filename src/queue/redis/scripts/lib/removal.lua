@@ -3,7 +3,7 @@
 --- @include "flush.lua"
 --- @include "kept-keys.lua"
 
-local ID_GROUP_LENGTH, MAX_ID_GROUP_BYTES = 9, 16384 -- see resendKeys in keys.ts
+local MAX_ID_GROUP_BYTES = 16384
 
 -- Keeps the IDs whose submission may still be resent. Retention can remove thousands per second, so IDs from the same
 -- 32 ms share a key until it is full. Only the leader reads these keys, because a replay may lack a completed task.
@@ -12,7 +12,7 @@ local function remember_ids(ids, at_ms)
   for _, id in ipairs(ids) do
     -- A listed task comes from a transaction, whose session recognizes resends.
     if tasks[id][FINISHED_AT] + RESEND_WINDOW_MS > at_ms and not tasks[id].listing then
-      add(groups.of(RESEND_PREFIX .. string.sub(id, 1, ID_GROUP_LENGTH)), id)
+      add(groups.of(RESEND_PREFIX .. string.sub(id, 1, LIMIT.ID_GROUP_LENGTH)), id)
     end
   end
   for _, key in ipairs(groups.keys) do
@@ -20,7 +20,9 @@ local function remember_ids(ids, at_ms)
     if #earlier < MAX_ID_GROUP_BYTES then
       store_key(key, earlier .. table.concat(groups[key], " ") .. " ", at_ms, until_ms)
     else
-      for _, id in ipairs(groups[key]) do store_key(key .. id, id, at_ms, until_ms) end
+      for _, id in ipairs(groups[key]) do
+        store_key(key .. id, id, at_ms, until_ms)
+      end
     end
   end
 end
@@ -28,7 +30,7 @@ end
 -- The tasks must be loaded and finished. A restore that replaces a task passes no entry, and has already loaded the
 -- task's variables.
 local function remove_tasks(ids, entry)
-  if entry and entry[ENTRY_VERSION] >= 5 then remember_ids(ids, entry[2]) end
+  if entry and entry[ENTRY.VERSION] >= 5 then remember_ids(ids, entry[ENTRY.AT_MS]) end
   flush() -- so that the indexes reflect the batch so far
   local key_prefixes = { STATE, DATA, RESULT_OF, PROGRESS, LOG, STEPS, ADOPTED }
   local removes_variables = entry and redis.call("EXISTS", VARIABLES) == 1
@@ -40,10 +42,14 @@ local function remove_tasks(ids, entry)
     if removes_variables then
       local prefix = VARIABLE_MARK .. queue_of(tasks[id][LANE]) .. VARIABLE_MARK .. id .. VARIABLE_MARK
       variables = redis.call("ZRANGEBYLEX", VARIABLES, "[" .. prefix, "(" .. prefix .. "\255")
-      for _, key in ipairs(variables) do delete_key(key) end
+      for _, key in ipairs(variables) do
+        delete_key(key)
+      end
     end
     if dump then save_data_image(id, tasks[id], #variables > 0 or tasks[id].listing) end
-    for _, prefix in ipairs(key_prefixes) do add(task_keys, prefix .. id) end
+    for _, prefix in ipairs(key_prefixes) do
+      add(task_keys, prefix .. id)
+    end
     count_transition(tasks[id], status)
     add(removes.of(ALL), id)
     if has_notices then add(removes.of(NOTICED), id) end
@@ -51,32 +57,37 @@ local function remove_tasks(ids, entry)
     unindex_finished(removes, id, tasks[id], status)
     local options = shared_options[tasks[id][OPTIONS]]
     local keyed = keyed_index(options)
-    if options[DEBOUNCE] then add(removes.of(DEBOUNCING .. options[DEBOUNCE][1]), id) end
+    if options[OPTION.DEBOUNCE] then add(removes.of(DEBOUNCING .. options[OPTION.DEBOUNCE][DEBOUNCE.KEY]), id) end
     if keyed then add(removes.of(keyed), id) end
     if tasks[id].listing then
       add(removes.of(LISTED), tasks[id].indexed_member, tasks[id].indexed_blocker)
       add(removes.of(HELD), id) -- only a listed task can be deleted while it is held
     end
     local family = family_of(tasks[id])
-    if family and family[PARENT] ~= "" then add(removes.of(CHILDREN_OF .. family[PARENT]), id) end
+    if family and family[FAMILY.PARENT] ~= "" then add(removes.of(CHILDREN_OF .. family[FAMILY.PARENT]), id) end
     tasks[id], stored_status[id] = false, nil
   end
   if dump then save_images(ids) end
   call_in_chunks("UNLINK", nil, task_keys)
-  for _, key in ipairs(removes.keys) do call_in_chunks("ZREM", key, removes[key]) end
+  for _, key in ipairs(removes.keys) do
+    call_in_chunks("ZREM", key, removes[key])
+  end
   write_counts()
 end
 
 -- Makes an outdated copy of a completed task removable. The snapshot or the log determines what needs it now.
 local function clear_holds(state)
   local options = options_of(state)
-  options[AWAITED] = 0
+  options[OPTION.AWAITED] = 0
   set_options(state, options)
   local family = family_of(state)
   if not family then return end
-  family[UNFINISHED_DEPENDENTS], family[UNCOMPLETED_DEPENDENTS], family[HELD_BY_PARENT], family[TREE] = 0, 0, 0, nil
+  family[FAMILY.UNFINISHED_DEPENDENTS], family[FAMILY.UNCOMPLETED_DEPENDENTS], family[FAMILY.HELD_BY_PARENT], family[FAMILY.TREE] =
+    0, 0, 0, nil
   if has_open_children(family) then
-    for slot = CHILD_TOTAL, CHILD_CANCELLED do family[slot] = 0 end
+    for slot = FAMILY.CHILD_TOTAL, FAMILY.CHILD_CANCELLED do
+      family[slot] = 0
+    end
   end
   set_family(state, family)
 end

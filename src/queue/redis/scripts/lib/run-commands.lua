@@ -4,52 +4,85 @@
 -- unfinished task makes a submission a duplicate, which is reported with the existing task's ID. Anything that
 -- depends on other tasks is decided only here, so the leader is notified if such a task is pending. A debounced
 -- submission may be merged into another task, see edits.lua.
--- command: kind, items (id, lane, sequence, run at, idempotency key, definition,
---          position of its data among the payload arguments (0: in the definition) or else the ID that the leader
---          has matched it with, options as in a state),
---          expiry of the idempotency keys, a transaction's function that completes a new state (optional)
 local function submit(entry, command)
-  local at_ms, items, until_ms = entry[2], command[2], command[3]
+  local at_ms, items, until_ms = entry[ENTRY.AT_MS], command[SUBMIT.ITEMS], command[SUBMIT.KEYS_UNTIL_MS]
   local resolved_ids = {}
-  for i = 1, #items, 8 do
-    local id, run_at, key, data = items[i], items[i + 3], items[i + 4], items[i + 6]
-    local options = items[i + 7]
+  for i = 1, #items, SUBMIT_ITEM.LENGTH do
+    local id, run_at, key, data =
+      items[i + SUBMIT_ITEM.ID],
+      items[i + SUBMIT_ITEM.RUN_AT],
+      items[i + SUBMIT_ITEM.IDEMPOTENCY_KEY],
+      items[i + SUBMIT_ITEM.DATA_POSITION]
+    local options = items[i + SUBMIT_ITEM.OPTIONS]
     local unpacked = options ~= "" and shared_options[options]
-    if unpacked and unpacked[DEBOUNCE] then unpacked = cmsgpack.unpack(options) end -- debouncing changes them
-    local unique = unpacked and unpacked[UNIQUE_KEY] or ""
-    local relations = unique ~= "" and unpacked[FAMILY] ~= 0 and unpacked[FAMILY]
-    local adopts = relations and relations[PLACEMENT] and relations[PLACEMENT][4]
+    if unpacked and unpacked[OPTION.DEBOUNCE] then unpacked = cmsgpack.unpack(options) end -- debouncing changes them
+    local unique = unpacked and unpacked[OPTION.UNIQUE_KEY] or ""
+    local relations = unique ~= "" and unpacked[OPTION.FAMILY] ~= 0 and unpacked[OPTION.FAMILY]
+    local adopts = relations and relations[FAMILY.PLACEMENT] and relations[FAMILY.PLACEMENT][CHILD_PLACEMENT.ADOPTS]
     local repeated = tasks[id] and id or (key ~= "" and task_of_key(key, at_ms))
-    local existing = repeated or (type(data) == "string" and (resolved_ids[data] or data))
-      or (adopts and children.adopt(entry, relations[PARENT], id, items[i + 2], unique, relations[PLACEMENT][6]))
+    local existing = repeated
+      or (type(data) == "string" and (resolved_ids[data] or data))
+      or (adopts and children.adopt(
+        entry,
+        relations[FAMILY.PARENT],
+        id,
+        items[i + SUBMIT_ITEM.SEQUENCE],
+        unique,
+        relations[FAMILY.PLACEMENT][CHILD_PLACEMENT.SCOPE]
+      ))
       or (unique ~= "" and unique_key_holder(unique))
-    if not existing and unpacked and unpacked[DEBOUNCE] then
-      existing, options = edits.debounce(entry, unpacked, id, items[i + 2], run_at, items[i + 5], data)
+    if not existing and unpacked and unpacked[OPTION.DEBOUNCE] then
+      existing, options = edits.debounce(
+        entry,
+        unpacked,
+        id,
+        items[i + SUBMIT_ITEM.SEQUENCE],
+        run_at,
+        items[i + SUBMIT_ITEM.DEFINITION],
+        data
+      )
     end
     if existing then
       resolved_ids[id] = existing
-      local records_key = key ~= "" and not repeated and (unique == "" or entry[ENTRY_VERSION] >= 5)
+      local records_key = key ~= "" and not repeated and (unique == "" or entry[ENTRY.VERSION] >= 5)
       if records_key then store_key(key, existing, at_ms, until_ms) end
-      if not command[4] then report(entry, OUTCOME.DUPLICATES, { id, existing }) end
+      if not command[INNER_SUBMIT.ON_CREATED] then
+        report(entry, OUTCOME.DUPLICATES, DUPLICATE { ID = id, EXISTING_ID = existing })
+      end
     else
       local status = run_at <= at_ms and PENDING or SCHEDULED
       tasks[id] = NEW_STATE {
-        STATUS = status, RUN_AT = run_at, SEQUENCE = items[i + 2], LANE = items[i + 1],
-        DEFINITION = items[i + 5], OPTIONS = options,
+        STATUS = status,
+        RUN_AT = run_at,
+        SEQUENCE = items[i + SUBMIT_ITEM.SEQUENCE],
+        LANE = items[i + SUBMIT_ITEM.LANE],
+        DEFINITION = items[i + SUBMIT_ITEM.DEFINITION],
+        OPTIONS = options,
       }
       if unique ~= "" then redis.call("SET", UNIQUE .. unique, id) end
-      if command[4] then command[4](tasks[id]) end
+      if command[INNER_SUBMIT.ON_CREATED] then command[INNER_SUBMIT.ON_CREATED](tasks[id]) end
       local is_late, is_cancelled
-      if unpacked and (unpacked[FAMILY] or 0) ~= 0 then is_late, is_cancelled = children.join(entry, tasks[id]) end
+      if unpacked and (unpacked[OPTION.FAMILY] or 0) ~= 0 then
+        is_late, is_cancelled = children.join(entry, tasks[id])
+      end
       if is_cancelled then
         local state, family = tasks[id], family_of(tasks[id])
-        hold_dependencies(entry, state, options_of(state)[WAITS], family[IS_HOLDING], family[IS_KEEPING])
+        hold_dependencies(
+          entry,
+          state,
+          options_of(state)[OPTION.WAITS],
+          family[FAMILY.IS_HOLDING],
+          family[FAMILY.IS_KEEPING]
+        )
         terminate(entry, id, CANCELLED)
       elseif is_waiting(tasks[id]) then
         begin_waiting(entry, id)
       else
         mark_changed(entry, id)
-        local is_unknown_to_leader = unique ~= "" or is_late or (unpacked and unpacked[DEBOUNCE]) or command[4]
+        local is_unknown_to_leader = unique ~= ""
+          or is_late
+          or (unpacked and unpacked[OPTION.DEBOUNCE])
+          or command[INNER_SUBMIT.ON_CREATED]
         if is_unknown_to_leader and tasks[id][STATUS] == PENDING then report(entry, OUTCOME.PROMOTED, id) end
       end
       if data > 0 then redis.call("SET", DATA .. id, ARGV[6 + data]) end
@@ -58,51 +91,58 @@ local function submit(entry, command)
   end
 end
 
-transitions[1], strides[1] = submit, 8
+transitions[COMMAND_KIND.SUBMIT], strides[COMMAND_KIND.SUBMIT] = submit, SUBMIT_ITEM.LENGTH
 
 -- Assign: starts pending or due tasks on a node, with the entry's index as their fence. A task in any other
 -- state is left unchanged and reported as a contradiction.
--- command: kind, items (id, attempt), node id
 local function assign(entry, command)
-  local items, at_ms = command[2], entry[2]
-  for i = 1, #items, 2 do
-    local id, state = items[i], tasks[items[i]]
+  local items, at_ms = command[ASSIGN.ITEMS], entry[ENTRY.AT_MS]
+  for i = 1, #items, ASSIGN_ITEM.LENGTH do
+    local id, state = items[i + ASSIGN_ITEM.ID], tasks[items[i + ASSIGN_ITEM.ID]]
     local status = state and state[STATUS] or 0
     if status == PENDING or (status == SCHEDULED and state[RUN_AT] <= at_ms and has_due_time(state)) then
-      state[STATUS], state[ATTEMPTS], state[WORKER] = RUNNING, items[i + 1], command[3]
-      state[FENCE], state[STARTED_AT], state[FINISHED_AT] = entry[1], at_ms, 0
+      state[STATUS], state[ATTEMPTS], state[WORKER] = RUNNING, items[i + ASSIGN_ITEM.ATTEMPT], command[ASSIGN.NODE_ID]
+      state[FENCE], state[STARTED_AT], state[FINISHED_AT] = entry[ENTRY.INDEX], at_ms, 0
       mark_changed(entry, id)
     else
-      report(entry, OUTCOME.CONTRADICTIONS, { id, status })
+      report(entry, OUTCOME.CONTRADICTIONS, TASK_RESULT { ID = id, STATUS = status })
     end
   end
 end
 
-transitions[2], strides[2] = assign, 2
+transitions[COMMAND_KIND.ASSIGN], strides[COMMAND_KIND.ASSIGN] = assign, ASSIGN_ITEM.LENGTH
 
 -- Finish: ends running attempts. An item whose fence does not match the running attempt changes nothing and is
 -- reported as stale.
--- command: kind, items (id, fence, started at, finished at, next status, value, detail)
---   COMPLETED: value = result, detail = true when the result is large
---   SCHEDULED or DEAD: value = TaskError, detail = {attempt outcome, message, run at, stack}
 local function finish(entry, command)
-  local items = command[2]
-  for i = 1, #items, 7 do
-    local id, state = items[i], tasks[items[i]]
-    if has_fence(state, items[i + 1]) then
-      local finished_at, status, value, detail = items[i + 3], items[i + 4], items[i + 5], items[i + 6]
-      state[STARTED_AT], state[STATUS] = items[i + 2], status
+  local items = command[COMMAND.ITEMS]
+  for i = 1, #items, FINISH_ITEM.LENGTH do
+    local id, state = items[i + FINISH_ITEM.ID], tasks[items[i + FINISH_ITEM.ID]]
+    if has_fence(state, items[i + FINISH_ITEM.FENCE]) then
+      local finished_at, status, value, detail =
+        items[i + FINISH_ITEM.FINISHED_AT],
+        items[i + FINISH_ITEM.STATUS],
+        items[i + FINISH_ITEM.VALUE],
+        items[i + FINISH_ITEM.DETAIL]
+      state[STARTED_AT], state[STATUS] = items[i + FINISH_ITEM.STARTED_AT], status
       if status == COMPLETED then
         state[FINISHED_AT], state[ERROR] = finished_at, ""
         state[RESULT] = detail and STORED_SEPARATELY or value
         if detail then redis.call("SET", RESULT_OF .. id, value) end
       else
-        record_attempt(state, finished_at, detail[1], detail[2], entry[1], detail[4])
+        record_attempt(
+          state,
+          finished_at,
+          detail[FAILURE.OUTCOME],
+          detail[FAILURE.MESSAGE],
+          entry[ENTRY.INDEX],
+          detail[FAILURE.STACK]
+        )
         state[ERROR] = value
         if status == DEAD then
           state[FINISHED_AT] = finished_at
         else
-          state[RUN_AT] = detail[3]
+          state[RUN_AT] = detail[FAILURE.RUN_AT]
         end
       end
       mark_changed(entry, id)
@@ -113,27 +153,36 @@ local function finish(entry, command)
   end
 end
 
-transitions[3], strides[3] = finish, 7
+transitions[COMMAND_KIND.FINISH], strides[COMMAND_KIND.FINISH] = finish, FINISH_ITEM.LENGTH
 
 -- Release: returns running tasks to their original queue position, as pending or, if they must wait, as
 -- scheduled. The attempt does not count. An item with another fence changes nothing and is reported as stale.
--- command: kind, items (id, fence, attempt outcome or 0 if a prefetched task never started, reason, run at)
 local function release(entry, command)
-  local items = command[2]
-  for i = 1, #items, 5 do
-    local id, reason, run_at, state = items[i], items[i + 2], items[i + 4], tasks[items[i]]
-    if has_fence(state, items[i + 1]) then
+  local items = command[COMMAND.ITEMS]
+  for i = 1, #items, RELEASE_ITEM.LENGTH do
+    local id, reason, run_at, state =
+      items[i + RELEASE_ITEM.ID],
+      items[i + RELEASE_ITEM.OUTCOME],
+      items[i + RELEASE_ITEM.RUN_AT],
+      tasks[items[i + RELEASE_ITEM.ID]]
+    if has_fence(state, items[i + RELEASE_ITEM.FENCE]) then
       if reason == 0 then
         -- The task never started, so restore the fields of its previous attempt, if any.
         local history = state[HISTORY] ~= "" and cmsgpack.unpack(state[HISTORY]) or {}
-        state[WORKER], state[FENCE], state[STARTED_AT] = unpack(history[#history] or { 0, "", 0, 0 }, 2, 4)
+        state[WORKER], state[FENCE], state[STARTED_AT] = unpack(
+          history[#history] or ATTEMPT { NUMBER = 0, WORKER = "", FENCE = 0, STARTED_AT = 0 },
+          ATTEMPT.WORKER,
+          ATTEMPT.STARTED_AT
+        )
       else
-        record_attempt(state, entry[2], reason, items[i + 3], entry[1])
+        record_attempt(state, entry[ENTRY.AT_MS], reason, items[i + RELEASE_ITEM.CAUSE], entry[ENTRY.INDEX])
       end
       state[STATUS], state[ATTEMPTS] = PENDING, math.max(0, state[ATTEMPTS] - 1)
-      if run_at > entry[2] then state[STATUS], state[RUN_AT] = SCHEDULED, run_at end
-      if reason == ATTEMPT_LOST then state[LOSSES] = state[LOSSES] + 1 end
-      if reason == ATTEMPT_LAPSED then state[LAPSES] = state[LAPSES] + 1 end
+      if run_at > entry[ENTRY.AT_MS] then
+        state[STATUS], state[RUN_AT] = SCHEDULED, run_at
+      end
+      if reason == ATTEMPT_OUTCOME.LOST then state[LOSSES] = state[LOSSES] + 1 end
+      if reason == ATTEMPT_OUTCOME.LAPSED then state[LAPSES] = state[LAPSES] + 1 end
       mark_changed(entry, id)
     else
       report(entry, OUTCOME.STALE, id)
@@ -141,4 +190,4 @@ local function release(entry, command)
   end
 end
 
-transitions[4], strides[4] = release, 5
+transitions[COMMAND_KIND.RELEASE], strides[COMMAND_KIND.RELEASE] = release, RELEASE_ITEM.LENGTH

@@ -1,16 +1,9 @@
 -- The run state of a task, packed into one string. struct packs and unpacks it in half the time of a MessagePack
--- array. records/state-layout.ts declares the fields (STATUS, FENCE and so on), and script.ts inserts them.
+-- array. records/state-layout.ts declares the fields (STATUS, FENCE and so on).
 --- @include "keys.lua"
---- @state-fields
--- Marks a result in a separate key, or an error's stack in the history. It cannot start JSON.
-local STORED_SEPARATELY = "\1"
--- A suspended task has MessagePack after the fields, unpacked as `state.suspension`:
--- {1 if it resumes at RUN_AT, 0 or the relatives that it waits for, {sleep, …}, {event, …}}.
-local IS_TIMED, FOR_CHILDREN, FOR_SLEEPS, FOR_EVENTS = 1, 2, 3, 4
-local DIRECT_CHILDREN, ALL_DESCENDANTS, BLOCKING_CHILDREN = 1, 2, 3
--- A listed task has a second value there, `state.listing`; see listing.lua. The first is then false unless it is
--- suspended.
 
+-- MessagePack follows the fields of a suspended or listed task: `state.suspension` (a SUSPENSION or false), and then
+-- `state.listing` (a LISTING) if it is listed.
 local function pack_state(state)
   local packed = struct.pack(STATE_FORMAT, STATE_VALUES(state))
   if state.listing then return packed .. cmsgpack.pack(state.suspension or false, state.listing) end
@@ -32,14 +25,6 @@ local function read_state(id)
   local stored = redis.call("GET", STATE .. id)
   return stored and unpack_state(stored), stored
 end
-
--- The position of an entry's mesh version. An entry always follows the rules of that version, so a replay of an older
--- log reaches the same state.
-local ENTRY_VERSION = 4
--- mesh.v1.TaskStatus
-local SCHEDULED, PENDING, RUNNING, COMPLETED, DEAD, CANCELLED = 1, 2, 3, 4, 6, 7
--- mesh.v1.AttemptOutcome
-local ATTEMPT_TIMED_OUT, ATTEMPT_LOST, ATTEMPT_CANCELLED, ATTEMPT_LAPSED, ATTEMPT_SUSPENDED = 3, 4, 6, 7, 8
 
 local STATUS_INDEX = {
   [SCHEDULED] = PREFIX .. "scheduled",

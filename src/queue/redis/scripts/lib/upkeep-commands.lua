@@ -1,10 +1,9 @@
 -- The commands that the leader proposes automatically: Promote, Expire, Overdue and Settle.
 
 -- Promote: makes due scheduled tasks pending, earliest first, up to a limit. Reports each one.
--- command: kind, limit
 local function promote(entry, command)
   flush() -- include this batch's changes so far
-  local due = redis.call("ZRANGEBYSCORE", DUE, "-inf", entry[2], "LIMIT", 0, command[2])
+  local due = redis.call("ZRANGEBYSCORE", DUE, "-inf", entry[ENTRY.AT_MS], "LIMIT", 0, command[PROMOTE.LIMIT])
   load(due)
   for _, id in ipairs(due) do
     local state = tasks[id]
@@ -14,32 +13,46 @@ local function promote(entry, command)
   end
 end
 
-transitions[7] = promote
+transitions[COMMAND_KIND.PROMOTE] = promote
 
 -- Expire: removes finished tasks that exceed their retention, oldest first, up to one limit for all rules. It
 -- skips a task whose dependents are not settled yet, because a snapshot needs that task to settle them.
--- command: kind, limit, rules (status, finished before, maximum kept, suffix of the set in retention_of,
---          last entry that may have changed a task or 0 for any),
---          expired idempotency keys to remove, event records to keep (0: all), keys of operations to redact
 local function expire(entry, command)
-  if command[4] > 0 then remove_expired_keys(entry[2], command[4]) end
-  if command[5] > 0 then redis.call("XTRIM", EVENTS, "MAXLEN", command[5]) end
-  for _, key in ipairs(command[6]) do
+  if command[EXPIRE.KEY_LIMIT] > 0 then remove_expired_keys(entry[ENTRY.AT_MS], command[EXPIRE.KEY_LIMIT]) end
+  if command[EXPIRE.MAX_EVENT_RECORDS] > 0 then
+    redis.call("XTRIM", EVENTS, "MAXLEN", command[EXPIRE.MAX_EVENT_RECORDS])
+  end
+  for _, key in ipairs(command[EXPIRE.REDACTED]) do
     local stored = redis.call("GET", IDEMPOTENT .. key)
     if stored then
       -- A resend still has no effect, and reports that the task does not exist.
       local until_ms, outcome = cmsgpack.unpack(stored)
-      store_key(key, cmsgpack.pack({ cmsgpack.unpack(outcome)[1], 0, "", "" }), entry[2], until_ms)
+      store_key(
+        key,
+        cmsgpack.pack(
+          RESPONSE {
+            CHANGED_IDS = cmsgpack.unpack(outcome)[RESPONSE.CHANGED_IDS],
+            STATUS = 0,
+            STATE = "",
+            KEY_HOLDER = "",
+          }
+        ),
+        entry[ENTRY.AT_MS],
+        until_ms
+      )
     end
   end
   flush() -- include the tasks that this batch has finished
-  local remaining, rules = command[2], command[3]
-  for i = 1, #rules, 5 do
-    local key = FINISHED_INDEX[rules[i]] and FINISHED_INDEX[rules[i]] .. rules[i + 3]
-    local changed_through = rules[i + 4] > 0 and rules[i + 4] or math.huge
+  local remaining, rules = command[EXPIRE.LIMIT], command[EXPIRE.RULES]
+  for i = 1, #rules, EXPIRE_RULE.LENGTH do
+    local key = FINISHED_INDEX[rules[i + EXPIRE_RULE.STATUS]]
+      and FINISHED_INDEX[rules[i + EXPIRE_RULE.STATUS]] .. rules[i + EXPIRE_RULE.SET_SUFFIX]
+    local changed_through = rules[i + EXPIRE_RULE.CHANGED_THROUGH] > 0 and rules[i + EXPIRE_RULE.CHANGED_THROUGH]
+      or math.huge
     if key and remaining > 0 then
-      local excess = redis.call("ZCARD", key) - rules[i + 2]
-      local due = redis.call("ZRANGEBYSCORE", key, "-inf", "(" .. rules[i + 1], "LIMIT", 0, remaining)
+      local excess = redis.call("ZCARD", key) - rules[i + EXPIRE_RULE.MAX_COUNT]
+      local due =
+        redis.call("ZRANGEBYSCORE", key, "-inf", "(" .. rules[i + EXPIRE_RULE.FINISHED_BEFORE], "LIMIT", 0, remaining)
       local count = math.min(remaining, math.max(excess, #due))
       if count > 0 then
         local ids = count == #due and due or redis.call("ZRANGE", key, 0, count - 1)
@@ -48,7 +61,7 @@ local function expire(entry, command)
         for _, id in ipairs(ids) do
           if not is_awaited(tasks[id]) and tasks[id][CHANGED] <= changed_through then
             removable[#removable + 1] = id
-            if rules[i] ~= COMPLETED then release_relatives(entry, id, tasks[id]) end
+            if rules[i + EXPIRE_RULE.STATUS] ~= COMPLETED then release_relatives(entry, id, tasks[id]) end
           end
         end
         if #removable > 0 then remove_tasks(removable, entry) end
@@ -58,20 +71,19 @@ local function expire(entry, command)
   end
 end
 
-transitions[31] = expire
+transitions[COMMAND_KIND.EXPIRE] = expire
 
 -- Overdue: marks tasks past their deadline as dead, whatever they are waiting for. Finished tasks and those
 -- whose deadline was cleared are unchanged. A pending one is reported so that the leader reloads it.
--- command: kind, items (id), TaskError
 local function overdue(entry, command)
-  for _, id in ipairs(command[2]) do
+  for _, id in ipairs(command[OVERDUE.ITEMS]) do
     local state = tasks[id]
-    local deadline = state and not is_finished(state) and options_of(state)[DEADLINE] or 0
-    if deadline > 0 and deadline <= entry[2] then
+    local deadline = state and not is_finished(state) and options_of(state)[OPTION.DEADLINE] or 0
+    if deadline > 0 and deadline <= entry[ENTRY.AT_MS] then
       if state[STATUS] == RUNNING then
-        record_attempt(state, entry[2], ATTEMPT_TIMED_OUT, "deadline exceeded", entry[1])
+        record_attempt(state, entry[ENTRY.AT_MS], ATTEMPT_OUTCOME.TIMED_OUT, "deadline exceeded", entry[ENTRY.INDEX])
       end
-      state[ERROR] = command[3]
+      state[ERROR] = command[OVERDUE.ERROR]
       terminate(entry, id, DEAD)
     elseif state and state[STATUS] == PENDING then
       report(entry, OUTCOME.PROMOTED, id)
@@ -79,29 +91,37 @@ local function overdue(entry, command)
   end
 end
 
-transitions[32], strides[32] = overdue, 1
+transitions[COMMAND_KIND.OVERDUE], strides[COMMAND_KIND.OVERDUE] = overdue, ITEM.LENGTH
 
 -- Updates one dependent of the finished task `awaited`.
 local function settle_one(entry, id, awaited, completed)
   local state = tasks[id]
   if not state or state[STATUS] ~= SCHEDULED or not is_waiting(state) then return end
   local options, waits = options_of(state), {}
-  if not completed and options[CANCEL_ON_FAILURE] == 1 then return cancel_dependent(entry, id, awaited) end
-  local is_wide = #options[WAITS] > MAX_EXACT_WAITS
+  if not completed and options[OPTION.CANCEL_ON_FAILURE] == 1 then return cancel_dependent(entry, id, awaited) end
+  local is_wide = #options[OPTION.WAITS] > LIMIT.EXACT_WAITS
   if is_wide then
-    load(options[WAITS])
+    load(options[OPTION.WAITS])
     remove_from_wait_indexes(id, options)
   end
-  for _, other in ipairs(options[WAITS]) do
+  for _, other in ipairs(options[OPTION.WAITS]) do
     local dependency = tasks[other]
-    local is_resolved = is_wide and (not dependency or dependency[STATUS] == COMPLETED
-      or (options[CANCEL_ON_FAILURE] == 0 and is_finished(dependency)))
+    local is_resolved = is_wide
+      and (
+        not dependency
+        or dependency[STATUS] == COMPLETED
+        or (options[OPTION.CANCEL_ON_FAILURE] == 0 and is_finished(dependency))
+      )
     if other ~= awaited and not is_resolved then waits[#waits + 1] = other end
   end
-  options[WAITS] = waits
+  options[OPTION.WAITS] = waits
   if is_wide then add_to_wait_indexes(id, state, options) end
   set_options(state, options)
-  if #waits == 0 then make_ready(entry, id) else touch(entry, id) end
+  if #waits == 0 then
+    make_ready(entry, id)
+  else
+    touch(entry, id)
+  end
 end
 
 -- Records that no task waits for this one any more.
@@ -110,7 +130,7 @@ local function mark_settled(entry, id)
   local state = load_task(id)
   if not state or not is_finished(state) then return end
   local options = options_of(state)
-  options[AWAITED] = 0
+  options[OPTION.AWAITED] = 0
   set_options(state, options)
   touch(entry, id)
 end
@@ -127,31 +147,30 @@ local function release_children(entry, remaining)
     redis.call("ZREM", RELEASING, member)
     for _, id in ipairs(ids) do
       local family = family_of(tasks[id])
-      if family[PARENT_SEQUENCE] ~= sequence then break end
+      if family[FAMILY.PARENT_SEQUENCE] ~= sequence then break end
       if remaining == 0 then
         redis.call("ZADD", RELEASING, tasks[id][SEQUENCE], member)
         break
       end
-      family[HELD_BY_PARENT], remaining = 0, remaining - 1
+      family[FAMILY.HELD_BY_PARENT], remaining = 0, remaining - 1
       set_family(tasks[id], family)
       touch(entry, id)
-      if family[CHILD_TOTAL] > 0 and family[TREE] and family[TREE][IS_BRANCH] == 1 then
+      if family[FAMILY.CHILD_TOTAL] > 0 and family[FAMILY.TREE] and family[FAMILY.TREE][TREE.IS_BRANCH] == 1 then
         children.release_unless_held(entry, id)
       end
     end
   end
 end
 
--- A task with more than MAX_EXACT_WAITS dependencies costs one unit of the limit per this many dependencies.
+-- A task with more than LIMIT.EXACT_WAITS dependencies costs one unit of the limit per this many dependencies.
 local WAITS_PER_UNIT = 10
 
 -- Settle: updates the dependents of finished tasks, up to a limit. A task with no dependencies left becomes
 -- ready. A task whose dependency failed is cancelled unless it runs regardless, and this cascades to its own
 -- dependents. Also updates branches and releases children, each up to the same limit. Reports whether there is
 -- more to do.
--- command: kind, limit
 local function settle(entry, command)
-  local remaining = command[2]
+  local remaining = command[SETTLE.LIMIT]
   flush()
   descendants.settle(entry, remaining)
   release_children(entry, remaining)
@@ -165,8 +184,8 @@ local function settle(entry, command)
     local processed, cost = {}, 0
     for i, id in ipairs(redis.call("ZRANGE", key, 0, remaining - 1)) do
       if cost >= remaining then break end
-      local count = load_task(id) and #options_of(tasks[id])[WAITS] or 0
-      processed[i], cost = id, cost + (count > MAX_EXACT_WAITS and math.floor(count / WAITS_PER_UNIT) or 1)
+      local count = load_task(id) and #options_of(tasks[id])[OPTION.WAITS] or 0
+      processed[i], cost = id, cost + (count > LIMIT.EXACT_WAITS and math.floor(count / WAITS_PER_UNIT) or 1)
       settle_one(entry, id, awaited, completed)
     end
     call_in_chunks("ZREM", key, processed)
@@ -177,4 +196,4 @@ local function settle(entry, command)
   if #rest > 0 then report(entry, OUTCOME.SETTLING, rest[1]) end
 end
 
-transitions[33] = settle
+transitions[COMMAND_KIND.SETTLE] = settle

@@ -19,7 +19,9 @@ local function read_variables(keys, limit, is_divisible)
   for i, key in ipairs(keys) do
     if i > limit or (is_divisible and i > 1 and bytes_left <= 0) then return list, keys[i - 1] end
     local stored = redis.call("GET", IDEMPOTENT .. key)
-    if stored then list[#list + 1], list[#list + 2], bytes_left = key, stored, bytes_left - #key - #stored end
+    if stored then
+      list[#list + 1], list[#list + 2], bytes_left = key, stored, bytes_left - #key - #stored
+    end
   end
   return list, ""
 end

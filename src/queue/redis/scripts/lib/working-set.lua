@@ -14,7 +14,8 @@ local function call_in_chunks(command, key, list)
   local total = 0
   for first = 1, #list, MAX_ARGS do
     local last = math.min(first + MAX_ARGS - 1, #list)
-    local reply = key and redis.call(command, key, unpack(list, first, last)) or redis.call(command, unpack(list, first, last))
+    local reply = key and redis.call(command, key, unpack(list, first, last))
+      or redis.call(command, unpack(list, first, last))
     total = total + (tonumber(reply) or 0)
   end
   return total
@@ -36,16 +37,20 @@ end
 local function load(ids)
   for first = 1, #ids, MAX_ARGS do
     local last, keys = math.min(first + MAX_ARGS - 1, #ids), {}
-    for i = first, last do keys[i - first + 1] = STATE .. ids[i] end
+    for i = first, last do
+      keys[i - first + 1] = STATE .. ids[i]
+    end
     local values = redis.call("MGET", unpack(keys))
-    for i = first, last do load_task(ids[i], values[i - first + 1]) end
+    for i = first, last do
+      load_task(ids[i], values[i - first + 1])
+    end
   end
 end
 
 -- Marks a task to be written at the next flush, without an event for watchers.
 local function touch(entry, id)
   local state = tasks[id]
-  state[CHANGED] = entry[1]
+  state[CHANGED] = entry[ENTRY.INDEX]
   if state.suspension and state[STATUS] ~= SCHEDULED then state.suspension = nil end
   if state.listing then listings.update(entry, state) end
   if not is_changed[id] then
@@ -60,8 +65,15 @@ local function mark_changed(entry, id)
   local state, details = tasks[id], nil
   -- A transaction publishes its own notices about the changes that it asks for.
   if state.listing and state[STATUS] ~= RUNNING and (state.is_announced or not entry.is_requested) then
-    details = { state.listing[EXTERNAL_ID], 0, tonumber(state.previous) or 0, state[RUN_AT] }
-    if state[STATUS] == COMPLETED then details[5], details[6] = result_of(id, state), id end
+    details = DETAILS {
+      EXTERNAL_ID = state.listing[LISTING.EXTERNAL_ID],
+      NUMBER = 0,
+      PREVIOUS = tonumber(state.previous) or 0,
+      RUN_AT = state[RUN_AT],
+    }
+    if state[STATUS] == COMPLETED then
+      details[DETAILS.RESULT], details[DETAILS.TASK] = result_of(id, state), id
+    end
     state.is_announced = nil
   end
   record_change(id, state, details)
@@ -71,7 +83,9 @@ end
 local function add(list, first, second)
   local n = list.n + 1
   list[n], list.n = first, n
-  if second then list[n + 1], list.n = second, n + 1 end
+  if second then
+    list[n + 1], list.n = second, n + 1
+  end
 end
 
 -- Argument lists by key. Keys are kept in order of first use.
