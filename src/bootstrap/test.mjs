@@ -12,6 +12,7 @@ import { packageRoot, printSetupError, setup } from "./setup.mjs";
  */
 
 const VITEST = "node_modules/vitest/vitest.mjs";
+const STYLUA = "node_modules/@johnnymorganz/stylua-bin/run.js";
 const BUF = "node_modules/@bufbuild/buf/bin/buf";
 
 /**
@@ -48,6 +49,7 @@ const CHECKS = [
     args: ["--config", ".dependency-cruiser.cjs", "--output-type", "err", "src"],
   },
   { name: "unused code", script: "node_modules/knip/bin/knip.js", args: ["--no-progress"] },
+  { name: "format of the Lua", script: STYLUA, args: ["--check", "src"] },
   { name: "wire format", script: BUF, args: ["lint"] },
 ];
 
@@ -63,7 +65,7 @@ try {
   const redisServer = await provideRedis();
   const args = process.argv.slice(2);
   const isFullRun = args.length === 0;
-  if (isFullRun) await runChecks([...CHECKS, ...(await releaseChecks())]);
+  if (isFullRun) await runChecks([...CHECKS, ...(await luaChecks()), ...(await releaseChecks())]);
   await runTests(args, redisServer, isFullRun);
   if (isFullRun && process.env["TASKMESH_ALL_TESTS"] !== "true")
     console.log("test/e2e was left out; `npm run test:all` includes it");
@@ -157,6 +159,17 @@ async function provideRedis() {
     totals.failed += 1;
     return undefined;
   }
+}
+
+/** @returns {Promise<Check[]>} */
+async function luaChecks() {
+  const name = "lint of the Lua";
+  if ((await runTool("luacheck", ["--version"], { cwd: packageRoot })).ok) {
+    return [{ name, script: "test/support/lua/luacheck.mjs", args: [] }];
+  }
+  console.log(`skipped  ${name}: needs luacheck (Debian's lua-check)`);
+  totals.skipped += 1;
+  return [];
 }
 
 /**

@@ -19,6 +19,8 @@
 -- {"waiting", number of nodes without state}
 -- {"settling", milliseconds left}
 -- {"living", ID of a node that has state and will write its formation record}
+--- @uses leases.lua: allow_oom, live_nodes, now_ms
+
 local formation_key, stateful_ids, first_call_key = KEYS[2], KEYS[3], KEYS[4]
 local required_nodes, mesh_id, settle_ms = tonumber(ARGV[1]), ARGV[2], tonumber(ARGV[3])
 local caller, channel, voters = ARGV[4], ARGV[5], tonumber(ARGV[6])

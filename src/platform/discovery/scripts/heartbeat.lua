@@ -16,6 +16,8 @@
 --
 -- Returns {"registered" | "mismatch", formation record or "", previous record if different or ""}, or
 -- {"replaced", the other node's record, ""}.
+--- @uses leases.lua: allow_oom, get_leased, set_leased
+
 local node_key, index_key, formation_key, stateful_ids = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
 local id, record, ttl_ms, channel = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 local mesh_id, own_formation = ARGV[5], ARGV[6]

@@ -5,6 +5,8 @@
 -- The key takes precedence, because an older release may have written it since.
 --
 -- The last ARGV is the prefix of the registry's keys; keys.ts builds the same names.
+--- @defines allow_oom, delete_leased, get_leased, live_nodes, now_ms, set_deadline, set_leased
+
 local REGISTRY = ARGV[#ARGV]
 local INDEX, DEADLINES = REGISTRY .. "index", REGISTRY .. "deadlines"
 local NODE, COPY = REGISTRY .. "node:", REGISTRY .. "copy:"

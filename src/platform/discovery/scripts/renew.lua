@@ -5,6 +5,8 @@
 -- ARGV[1] TTL in milliseconds
 --
 -- Returns {record, formation record}, with nil for one that is missing or was evicted.
+--- @uses leases.lua: allow_oom, set_deadline
+
 local node_key, ttl_ms = KEYS[1], ARGV[1]
 
 allow_oom()

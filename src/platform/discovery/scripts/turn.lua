@@ -6,6 +6,8 @@
 -- ARGV[2] TTL in milliseconds, or 0 to release
 --
 -- Returns the holder, or "" if the lock was released.
+--- @uses leases.lua: allow_oom, delete_leased, get_leased, set_leased
+
 local lock_key = KEYS[1]
 local caller, ttl_ms = ARGV[1], tonumber(ARGV[2])
 

@@ -7,6 +7,8 @@
 -- ARGV[3] channel
 --
 -- Returns 1 if it was removed, otherwise 0.
+--- @uses leases.lua: delete_leased, get_leased
+
 local node_key, index_key = KEYS[1], KEYS[2]
 local id, record, channel = ARGV[1], ARGV[2], ARGV[3]
 

@@ -11,20 +11,21 @@
 --          "APPLIEDMISMATCH -1" while a snapshot is being loaded, or after a script failed midway;
 --          error "FOREIGNMESH <identity>" if the queue belongs to another mesh;
 --          error "LATERLAYOUT <layout>" if a later release has written it
---- @include "applied.lua"
---- @include "events.lua"
---- @include "dump-record.lua"
-open_dump()
---- @include "flush.lua"
+--- @uses dump-record.lua: close_dump, open_dump
+open_dump() -- before-images.lua defines its functions only during a dump
+--- @uses applied.lua: PARTIALLY_UPDATED, position
+--- @uses commands.lua: strides, transitions
+--- @uses events.lua: append_events, previous_event_index
+--- @uses flush.lua: flush
+--- @uses keys.lua: KEY
+--- @uses ledger.lua: ledger
+--- @uses migration.lua: migration
+--- @uses outcome.lua: close_outcome, outcomes
+--- @uses working-set.lua: load
 --- @include "dependencies.lua"
---- @include "kept-keys.lua"
---- @include "edits.lua"
 
 local entries = ARGV[4] ~= "" and cmsgpack.unpack(ARGV[4]) or {}
 
--- Indexed by command kind, as numbered in command-encoder.ts. The stride is the number of values per item, of
--- which the first is the task ID. A command without a stride names no tasks.
-local transitions, strides = {}, {}
 --- @enclose "run-commands.lua"
 -- Redis recreates every function on each call, so the less common commands are defined only if needed.
 local has_other_commands, has_transactions = false, false
@@ -53,17 +54,8 @@ do
 end
 if has_other_commands then
   --- @include "removal.lua"
-  -- Releases the children and dependencies of a dead or cancelled task. Call it before removing the task.
-  local function release_relatives(entry, id, state)
-    local ready_id = state.listing and state.listing[LISTING.PARENTAGE] ~= 0 and parentage.unblock(entry, id)
-    if ready_id then parentage.wake_after_removal(entry, ready_id) end
-    children.begin_release(entry, id, state)
-    local family = family_of(state)
-    if family and family[FAMILY.IS_KEEPING] == 1 then
-      hold_dependencies(entry, state, (dependencies_of(state)), 0, -1)
-    end
-  end
-  local revive
+  --- @include "relatives.lua"
+  --- @include "revival.lua"
   --- @enclose "client-commands.lua"
   --- @enclose "upkeep-commands.lua"
   --- @include "migration.lua"
@@ -77,10 +69,14 @@ end
 
 local rejection = position.open(ARGV[6])
 if rejection then return rejection end
-if redis.call("EXISTS", RESTORING) == 1 then position.index = PARTIALLY_UPDATED end
+if redis.call("EXISTS", KEY.RESTORING) == 1 then position.index = PARTIALLY_UPDATED end
 -- If only the position was lost, the log must not be replayed on top of the remaining data.
-if position.index == "0" and redis.call("EXISTS", APPLIED) == 0 and redis.call("EXISTS", ALL, QUEUES, LEDGER) > 0 then
-  redis.call("UNLINK", DUMP) -- as the first write, it also lifts the memory limit
+if
+  position.index == "0"
+  and redis.call("EXISTS", KEY.APPLIED) == 0
+  and redis.call("EXISTS", KEY.ALL, KEY.QUEUES, KEY.LEDGER) > 0
+then
+  redis.call("UNLINK", KEY.DUMP) -- as the first write, it also lifts the memory limit
   position.index = PARTIALLY_UPDATED
   position.write(PARTIALLY_UPDATED, 0, 0)
 end
@@ -106,10 +102,10 @@ if #entries > 0 then position.write(PARTIALLY_UPDATED, 0, position.index) end
 if not position.has_ledger then ledger.reset(ARGV[1] == "0") end
 ledger.is_applying, ledger.guards_reads = true, true
 -- Older releases applied entries without maintaining the backlog index. migration.lua then rebuilds it.
-if (redis.call("SET", BACKLOG_APPLIED, ARGV[2], "GET") or "0") ~= ARGV[1] then
+if (redis.call("SET", KEY.BACKLOG_APPLIED, ARGV[2], "GET") or "0") ~= ARGV[1] then
   position.write(PARTIALLY_UPDATED, 0, position.index)
-  redis.call("UNLINK", BACKLOG)
-  redis.call("HSET", BACKLOG_REBUILD, "lane", "", "after", "-1")
+  redis.call("UNLINK", KEY.BACKLOG)
+  redis.call("HSET", KEY.BACKLOG_REBUILD, "lane", "", "after", "-1")
 end
 for _, entry in ipairs(entries) do
   for _, command in ipairs(entry[ENTRY.COMMANDS]) do
@@ -121,5 +117,5 @@ end
 flush()
 close_dump()
 position.write(ARGV[2], ARGV[3], previous_event_index)
-redis.call("PUBLISH", APPLIED, ARGV[2])
+redis.call("PUBLISH", KEY.APPLIED, ARGV[2])
 return #outcomes > 0 and cmsgpack.pack(outcomes) or ""

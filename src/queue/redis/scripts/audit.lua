@@ -4,9 +4,12 @@
 -- ARGV[2…] ids
 -- Returns  {applied entry as stored, mismatches, running}: mismatches as {id, text, id, text, …},
 --          running tasks as {id, worker, fence, changed, …}, the last two in decimal
---- @include "options.lua"
---- @include "backlog-index.lua"
---- @include "steps.lua"
+--- @uses backlog-index.lua: backlog_member, blocks_key, order_members, order_prefix
+--- @uses keys.lua: KEY, PREFIX
+--- @uses listing.lua: listings
+--- @uses options.lua: family_of, has_due_time, index_waits, is_awaited, is_finished, is_held, options_of, retention_of
+--- @uses state.lua: FINISHED_INDEX, STATUS_INDEX, queue_of, read_state
+--- @uses steps.lua: steps
 
 local applied_index, is_backlog_indexed = 0, false
 local mismatches, running = {}, {}
@@ -28,18 +31,18 @@ end
 -- Checks the indexes of deadlines, dependencies, and debounce and unique keys.
 local function check_options(id, state, options)
   if is_finished(state) then
-    if options[OPTION.AWAITED] == 1 then expect_in(id, SETTLING, state[STATUS] == COMPLETED and 1 or 0) end
+    if options[OPTION.AWAITED] == 1 then expect_in(id, KEY.SETTLING, state[STATUS] == COMPLETED and 1 or 0) end
     return
   end
-  if options[OPTION.DEADLINE] > 0 then expect_in(id, DEADLINES, options[OPTION.DEADLINE]) end
+  if options[OPTION.DEADLINE] > 0 then expect_in(id, KEY.DEADLINES, options[OPTION.DEADLINE]) end
   index_waits(options, function(key)
     expect_in(id, key, state[SEQUENCE])
   end)
   if options[OPTION.DEBOUNCE] then
-    expect_in(id, DEBOUNCING .. options[OPTION.DEBOUNCE][DEBOUNCE.KEY], state[SEQUENCE])
+    expect_in(id, KEY.DEBOUNCING .. options[OPTION.DEBOUNCE][DEBOUNCE.KEY], state[SEQUENCE])
   end
   local key = options[OPTION.UNIQUE_KEY]
-  if key ~= "" and redis.call("GET", UNIQUE .. key) ~= id then
+  if key ~= "" and redis.call("GET", KEY.UNIQUE .. key) ~= id then
     report_mismatch(id, "does not hold its unique key " .. key)
   end
 end
@@ -47,46 +50,48 @@ end
 local STATUS_NAME = { "scheduled", "pending", "running", "completed", "failed", "dead", "cancelled" }
 
 local function status_set_of(state)
-  return STATUS_INDEX[state[STATUS]] or (PENDING_IN .. state[LANE])
+  return STATUS_INDEX[state[STATUS]] or (KEY.PENDING_IN .. state[LANE])
 end
 
 -- Checks that the sets agree with a task's state.
 local function check_task(id, state)
-  expect_in(id, ALL, state[SEQUENCE])
+  expect_in(id, KEY.ALL, state[SEQUENCE])
   expect_in(id, status_set_of(state), state[SEQUENCE])
   local queue = queue_of(state[LANE])
-  if not redis.call("ZSCORE", QUEUES, queue) then
+  if not redis.call("ZSCORE", KEY.QUEUES, queue) then
     report_mismatch(id, "is of the queue " .. queue .. ", which is not listed")
   end
   local status = state[STATUS]
   local family, held = family_of(state), is_held(state)
   if family and family[FAMILY.PARENT] ~= "" then
-    expect_in(id, CHILDREN_OF .. family[FAMILY.PARENT], state[SEQUENCE])
+    expect_in(id, KEY.CHILDREN_OF .. family[FAMILY.PARENT], state[SEQUENCE])
   end
   local tree = family and family[FAMILY.TREE]
   if tree and tree[TREE.IS_STALE] == 1 then
-    expect_in(id, STALE_BRANCHES, tree[TREE.REPORTED_COUNTS] == 0 and 1 or 0)
+    expect_in(id, KEY.STALE_BRANCHES, tree[TREE.REPORTED_COUNTS] == 0 and 1 or 0)
   end
-  if held and status == COMPLETED and not is_awaited(state) then expect_in(id, HELD, state[SEQUENCE]) end
+  if held and status == COMPLETED and not is_awaited(state) then expect_in(id, KEY.HELD, state[SEQUENCE]) end
   if FINISHED_INDEX[status] and not held then
     local key, score, queue_set = retention_of(state, status)
     expect_in(id, key, score)
     if queue_set then expect_in(id, queue_set, state[FINISHED_AT]) end
   end
-  if status == SCHEDULED and has_due_time(state) then expect_in(id, DUE, state[RUN_AT]) end
+  if status == SCHEDULED and has_due_time(state) then expect_in(id, KEY.DUE, state[RUN_AT]) end
   if state[OPTIONS] ~= "" then check_options(id, state, options_of(state)) end
-  if status == PENDING and not redis.call("ZSCORE", LANES, state[LANE]) then
+  if status == PENDING and not redis.call("ZSCORE", KEY.LANES, state[LANE]) then
     report_mismatch(id, "is pending in the lane " .. state[LANE] .. ", which is not listed")
   end
-  if status == PENDING and is_backlog_indexed and not redis.call("ZSCORE", BACKLOG, backlog_member(id, state)) then
+  if status == PENDING and is_backlog_indexed and not redis.call("ZSCORE", KEY.BACKLOG, backlog_member(id, state)) then
     report_mismatch(id, "is missing in the set backlog")
   end
   for _, member in ipairs(state.listing and { listings.members(id, state, state.listing) } or {}) do
-    if member and not redis.call("ZSCORE", LISTED, member) then report_mismatch(id, "is missing in the set listed") end
+    if member and not redis.call("ZSCORE", KEY.LISTED, member) then
+      report_mismatch(id, "is missing in the set listed")
+    end
   end
   local prefix = order_prefix(state)
   for _, member in ipairs(prefix and { order_members(id, state, prefix) } or {}) do
-    local is_listed = redis.call("ZSCORE", KEY_ORDER, member) ~= false
+    local is_listed = redis.call("ZSCORE", KEY.KEY_ORDER, member) ~= false
     if is_listed ~= blocks_key(state) then
       report_mismatch(
         id,
@@ -94,12 +99,12 @@ local function check_task(id, state)
       )
     end
   end
-  if state[RESULT] == STORED_SEPARATELY and redis.call("EXISTS", RESULT_OF .. id) == 0 then
+  if state[RESULT] == STORED_SEPARATELY and redis.call("EXISTS", KEY.RESULT_OF .. id) == 0 then
     report_mismatch(id, "has lost its result")
   end
-  local step_fields = redis.call("HLEN", STEPS .. id)
+  local step_fields = redis.call("HLEN", KEY.STEPS .. id)
   local is_sleeping = state.suspension and #state.suspension[SUSPENSION.FOR_SLEEPS] > 0
-  local lookups = redis.call("HGET", STEPS .. id, "lookups") or 0
+  local lookups = redis.call("HGET", KEY.STEPS .. id, "lookups") or 0
   if (step_fields > 0 or is_sleeping) and step_fields ~= 2 * steps.count(id) + 1 + lookups then
     report_mismatch(id, "has lost steps")
   end
@@ -116,18 +121,18 @@ end
 -- Whether a task in this state belongs in the named set.
 local function belongs_in(name, state)
   local key = PREFIX .. name
-  if key == ALL then return true end
-  if key == DUE then return state[STATUS] == SCHEDULED and has_due_time(state) end
-  if key == DEADLINES then return not is_finished(state) and options_of(state)[OPTION.DEADLINE] > 0 end
-  if key == HELD then return state[STATUS] == COMPLETED and is_held(state) end
+  if key == KEY.ALL then return true end
+  if key == KEY.DUE then return state[STATUS] == SCHEDULED and has_due_time(state) end
+  if key == KEY.DEADLINES then return not is_finished(state) and options_of(state)[OPTION.DEADLINE] > 0 end
+  if key == KEY.HELD then return state[STATUS] == COMPLETED and is_held(state) end
   return key == status_set_of(state)
     or (is_finished(state) and key == retention_of(state, state[STATUS]) and not is_held(state))
 end
 
-local applied = redis.call("GET", APPLIED) or "0"
+local applied = redis.call("GET", KEY.APPLIED) or "0"
 applied_index = tonumber(string.match(applied, "^%-?%d+"))
-is_backlog_indexed = tonumber(redis.call("GET", BACKLOG_APPLIED)) == applied_index
-  and redis.call("EXISTS", BACKLOG_REBUILD) == 0
+is_backlog_indexed = tonumber(redis.call("GET", KEY.BACKLOG_APPLIED)) == applied_index
+  and redis.call("EXISTS", KEY.BACKLOG_REBUILD) == 0
 
 local set = ARGV[1]
 for i = 2, #ARGV do

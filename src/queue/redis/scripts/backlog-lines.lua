@@ -3,10 +3,12 @@
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  line to start after   ARGV[2] maximum number of lines to list and of tasks to index
 -- Returns  line names, or nil while the index is incomplete
---- @include "backlog-index.lua"
+--- @uses keys.lua: KEY
+--- @uses migration.lua: migration
+
 local limit = tonumber(ARGV[2])
 
-if redis.call("EXISTS", BACKLOG_REBUILD) == 1 then
+if redis.call("EXISTS", KEY.BACKLOG_REBUILD) == 1 then
   --- @include "allow-oom.lua"
   --- @include "migration.lua"
   if not migration.rebuild_backlog(limit) then return nil end
@@ -14,7 +16,7 @@ end
 
 local lines, line = {}, ARGV[1]
 while #lines < limit do
-  local member = redis.call("ZRANGE", BACKLOG, "[" .. line .. "\1", "+", "BYLEX", "LIMIT", 0, 1)[1]
+  local member = redis.call("ZRANGE", KEY.BACKLOG, "[" .. line .. "\1", "+", "BYLEX", "LIMIT", 0, 1)[1]
   if not member then break end
   line = string.match(member, "^%Z*")
   lines[#lines + 1] = line

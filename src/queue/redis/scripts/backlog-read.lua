@@ -4,14 +4,17 @@
 -- ARGV[4]  "1" to scan only for the head of each key
 -- ARGV[5…] key, first sequence, limit, and so on
 -- Returns  in MessagePack, for each key: {key, 1 if it has more tasks, {state, …}}
---- @include "backlog-seek.lua"
+--- @uses backlog-index.lua: place_of
+--- @uses backlog-seek.lua: head_of, seek, task_id_of
+--- @uses keys.lua: KEY
+
 local line, pages = ARGV[1], {}
 
 for i = 5, #ARGV, 3 do
   local name, limit = line .. "\0" .. ARGV[i], tonumber(ARGV[i + 2])
-  local members, keys = seek(BACKLOG, name, place_of(ARGV[i + 1]), limit + 1), {}
+  local members, keys = seek(KEY.BACKLOG, name, place_of(ARGV[i + 1]), limit + 1), {}
   for n = 1, math.min(limit, #members) do
-    keys[n] = STATE .. task_id_of(members[n], #name)
+    keys[n] = KEY.STATE .. task_id_of(members[n], #name)
   end
   pages[#pages + 1] = { ARGV[i], #members > limit and 1 or 0, #keys > 0 and redis.call("MGET", unpack(keys)) or {} }
 end
@@ -21,7 +24,7 @@ local MIN_PAGE, MAX_PAGE, MEMBERS_PER_SEEK = 2, 512, 4
 local queue, key, remaining = string.match(line, ":([^\1]*)"), ARGV[2], tonumber(ARGV[3])
 local page_size, state_keys, targets = MIN_PAGE, {}, {}
 while remaining > 0 do
-  local members, found = seek(BACKLOG, line, key .. "\1", page_size), 0
+  local members, found = seek(KEY.BACKLOG, line, key .. "\1", page_size), 0
   for n, member in ipairs(members) do
     local member_key = string.match(member, "^%Z*", #line + 2)
     if member_key == key then
@@ -36,8 +39,8 @@ while remaining > 0 do
       if ARGV[4] == "1" then
         head, place = head_of(queue, key)
       end
-      if head == id or (place and redis.call("ZSCORE", BACKLOG, line .. "\0" .. key .. "\0" .. place)) then
-        state_keys[#state_keys + 1], targets[#targets + 1] = STATE .. head, states
+      if head == id or (place and redis.call("ZSCORE", KEY.BACKLOG, line .. "\0" .. key .. "\0" .. place)) then
+        state_keys[#state_keys + 1], targets[#targets + 1] = KEY.STATE .. head, states
       end
     end
   end

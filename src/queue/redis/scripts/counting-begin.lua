@@ -4,17 +4,19 @@
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  owner   ARGV[2] lease in ms
 -- Returns  error "COUNTINGLOST …" while a snapshot is being loaded, or has to be, and "LATERLAYOUT <layout>"
---- @include "applied.lua"
---- @include "clock.lua"
+--- @uses applied.lua: PARTIALLY_UPDATED, position
+--- @uses clock.lua: clock_ms
+--- @uses keys.lua: KEY
+
 local rejection = position.open("-")
 if rejection then return rejection end
-if redis.call("EXISTS", RESTORING) == 1 or position.index == PARTIALLY_UPDATED then
+if redis.call("EXISTS", KEY.RESTORING) == 1 or position.index == PARTIALLY_UPDATED then
   return redis.error_reply("COUNTINGLOST a snapshot is loaded")
 end
-redis.call("UNLINK", COUNTING, COUNTED)
+redis.call("UNLINK", KEY.COUNTING, KEY.COUNTED)
 redis.call(
   "HSET",
-  COUNTING,
+  KEY.COUNTING,
   "owner",
   ARGV[1],
   "lease_ms",

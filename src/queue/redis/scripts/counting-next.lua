@@ -6,8 +6,12 @@
 --          error "COUNTINGLOST …" if the recount is missing or has another owner or step: Redis was emptied,
 --          lost writes, is being restored, or another audit has started
 --- @include "allow-oom.lua"
---- @include "counts.lua"
-local progress = redis.call("HMGET", COUNTING, "owner", "step", "lease_ms", "after", "queue")
+--- @uses clock.lua: clock_ms
+--- @uses counts.lua: HAS_COUNT
+--- @uses keys.lua: KEY
+--- @uses state.lua: queue_of, unpack_state
+
+local progress = redis.call("HMGET", KEY.COUNTING, "owner", "step", "lease_ms", "after", "queue")
 local owner, step, lease_ms, after, queue = unpack(progress)
 if owner ~= ARGV[1] or step ~= ARGV[2] then
   return redis.error_reply("COUNTINGLOST " .. (owner and "another step or owner" or "no count"))
@@ -17,9 +21,9 @@ end
 -- counted.
 local function count_tasks()
   local page, keys, counted =
-    redis.call("ZRANGEBYSCORE", ALL, "(" .. after, "+inf", "WITHSCORES", "LIMIT", 0, ARGV[3]), {}, {}
+    redis.call("ZRANGEBYSCORE", KEY.ALL, "(" .. after, "+inf", "WITHSCORES", "LIMIT", 0, ARGV[3]), {}, {}
   for i = 1, #page, 2 do
-    keys[#keys + 1] = STATE .. page[i]
+    keys[#keys + 1] = KEY.STATE .. page[i]
   end
   for _, value in ipairs(#keys > 0 and redis.call("MGET", unpack(keys)) or {}) do
     local state = value and unpack_state(value)
@@ -29,18 +33,18 @@ local function count_tasks()
     end
   end
   for field, count in pairs(counted) do
-    redis.call("HINCRBY", COUNTED, field, count)
+    redis.call("HINCRBY", KEY.COUNTED, field, count)
   end
   after = #keys < tonumber(ARGV[3]) and "+inf" or page[#page]
 end
 
 local function compare_queue(name, differences)
-  local stored, counts = {}, redis.call("ZRANGE", COUNTS .. name, 0, -1, "WITHSCORES")
+  local stored, counts = {}, redis.call("ZRANGE", KEY.COUNTS .. name, 0, -1, "WITHSCORES")
   for i = 1, #counts, 2 do
     stored[counts[i]] = counts[i + 1]
   end
   for status in pairs(HAS_COUNT) do
-    local count = redis.call("HGET", COUNTED, status .. ":" .. name) or "0"
+    local count = redis.call("HGET", KEY.COUNTED, status .. ":" .. name) or "0"
     local stored_count = stored[tostring(status)] or "0"
     if tonumber(stored_count) ~= tonumber(count) then
       for _, value in ipairs({ name, tostring(status), stored_count, count }) do
@@ -55,12 +59,12 @@ if after ~= "+inf" then
   count_tasks()
 else
   local from = queue == "" and "-" or "(" .. queue
-  local names = redis.call("ZRANGEBYLEX", QUEUES, from, "+", "LIMIT", 0, ARGV[4])
+  local names = redis.call("ZRANGEBYLEX", KEY.QUEUES, from, "+", "LIMIT", 0, ARGV[4])
   for _, name in ipairs(names) do
     compare_queue(name, reply)
   end
   if #names < tonumber(ARGV[4]) then
-    redis.call("UNLINK", COUNTING, COUNTED)
+    redis.call("UNLINK", KEY.COUNTING, KEY.COUNTED)
     reply[1] = 1
     return reply
   end
@@ -68,7 +72,7 @@ else
 end
 redis.call(
   "HSET",
-  COUNTING,
+  KEY.COUNTING,
   "step",
   tonumber(step) + 1,
   "after",

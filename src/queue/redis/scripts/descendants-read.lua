@@ -5,15 +5,18 @@
 -- ARGV[1]  id   ARGV[2] page size   ARGV[3] the first sequence to omit, or "+inf"   ARGV[4…6] position
 -- Returns  nil if there is no such task; "stale" while an ancestor may still count a reopened branch as
 --          closed; or {state, applied entry as stored, position to continue from or "", id, position, …}
---- @include "options.lua"
+--- @uses keys.lua: KEY
+--- @uses options.lua: family_of
+--- @uses state.lua: read_state, unpack_state
+
 -- Backtracking from a long chain lists nothing, so the page size does not limit the work.
 local MAX_MOVES = 2000
 local root_id, limit, upper_bound = ARGV[1], tonumber(ARGV[2]), "(" .. ARGV[3]
 local branch, last_child = ARGV[4], ARGV[6]
-local stored = redis.call("GET", STATE .. root_id)
+local stored = redis.call("GET", KEY.STATE .. root_id)
 if not stored then return nil end
-if #redis.call("ZRANGEBYSCORE", STALE_BRANCHES, 0, 0, "LIMIT", 0, 1) > 0 then return "stale" end
-local root, reply = unpack_state(stored), { stored, redis.call("GET", APPLIED), "" }
+if #redis.call("ZRANGEBYSCORE", KEY.STALE_BRANCHES, 0, 0, "LIMIT", 0, 1) > 0 then return "stale" end
+local root, reply = unpack_state(stored), { stored, redis.call("GET", KEY.APPLIED), "" }
 
 local function read_task(id)
   local state = id and read_state(id)
@@ -36,9 +39,9 @@ local function is_child(task, parent_sequence)
   return task ~= nil and task.family[FAMILY.PARENT_SEQUENCE] == parent_sequence
 end
 
-local current = read_task(redis.call("ZRANGEBYSCORE", ALL, ARGV[5], ARGV[5])[1])
-local branch_root_id = redis.call("ZRANGEBYSCORE", ADOPTED .. root_id, branch, branch)[1]
-  or redis.call("ZRANGEBYSCORE", CHILDREN_OF .. root_id, branch, branch)[1]
+local current = read_task(redis.call("ZRANGEBYSCORE", KEY.ALL, ARGV[5], ARGV[5])[1])
+local branch_root_id = redis.call("ZRANGEBYSCORE", KEY.ADOPTED .. root_id, branch, branch)[1]
+  or redis.call("ZRANGEBYSCORE", KEY.CHILDREN_OF .. root_id, branch, branch)[1]
 
 local function position()
   return branch .. " " .. (current and current.sequence or "-1") .. " " .. last_child
@@ -52,8 +55,8 @@ end
 
 -- Returns false after the last branch.
 local function next_branch()
-  local own, own_sequence = first_member_after(CHILDREN_OF .. root_id, branch)
-  local adopted, adopted_sequence = first_member_after(ADOPTED .. root_id, branch)
+  local own, own_sequence = first_member_after(KEY.CHILDREN_OF .. root_id, branch)
+  local adopted, adopted_sequence = first_member_after(KEY.ADOPTED .. root_id, branch)
   local is_own = own and (not adopted or tonumber(own_sequence) < tonumber(adopted_sequence))
   if is_own then
     branch_root_id, branch = own, own_sequence
@@ -70,7 +73,7 @@ end
 local function move_in_branch()
   local id, sequence
   if current.family[FAMILY.CHILD_TOTAL] > 0 then
-    id, sequence = first_member_after(CHILDREN_OF .. current.id, last_child)
+    id, sequence = first_member_after(KEY.CHILDREN_OF .. current.id, last_child)
   end
   if id then
     local task = read_task(id)

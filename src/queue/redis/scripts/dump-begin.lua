@@ -6,21 +6,23 @@
 -- ARGV[4]  maximum total size of the before-images, in bytes
 -- Returns  the applied "<index> <term>"; "" while another dump or a restore is running, or a restore is needed;
 --          error "LATERLAYOUT <layout>"
---- @include "applied.lua"
---- @include "clock.lua"
-if redis.call("EXISTS", RESTORING) == 1 then return "" end
-if redis.call("EXISTS", DUMP) == 1 then
-  local deadline_ms = tonumber(redis.call("HGET", DUMP, "deadline_ms"))
+--- @uses applied.lua: PARTIALLY_UPDATED, position
+--- @uses clock.lua: clock_ms
+--- @uses keys.lua: KEY
+
+if redis.call("EXISTS", KEY.RESTORING) == 1 then return "" end
+if redis.call("EXISTS", KEY.DUMP) == 1 then
+  local deadline_ms = tonumber(redis.call("HGET", KEY.DUMP, "deadline_ms"))
   if not deadline_ms or deadline_ms > clock_ms() then return "" end
 end
 local rejection = position.open("-")
 if rejection then return rejection end
 local index = position.index
 if index == PARTIALLY_UPDATED then return "" end
-redis.call("UNLINK", DUMP, DUMP_IMAGES, DUMP_DATA, DUMP_KEYS)
+redis.call("UNLINK", KEY.DUMP, KEY.DUMP_IMAGES, KEY.DUMP_DATA, KEY.DUMP_KEYS)
 redis.call(
   "HSET",
-  DUMP,
+  KEY.DUMP,
   "owner",
   ARGV[1],
   "index",

@@ -6,8 +6,13 @@
 --          error "DUMPLOST …" if the dump is missing or has another owner or step: Redis was emptied,
 --          lost writes, or aborted the dump because it grew too large or its lease expired
 --- @include "allow-oom.lua"
---- @include "dump-record.lua"
---- @include "steps.lua"
+--- @uses clock.lua: clock_ms
+--- @uses dump-record.lua: SET_OF_STAGE, STAGE
+--- @uses keys.lua: KEY
+--- @uses ledger.lua: ledger
+--- @uses state.lua: pack_state, unpack_state
+--- @uses steps.lua: steps
+
 local FIELDS = {
   "owner",
   "step",
@@ -23,7 +28,7 @@ local FIELDS = {
   "read",
   "values",
 }
-local values, progress = redis.call("HMGET", DUMP, unpack(FIELDS)), {}
+local values, progress = redis.call("HMGET", KEY.DUMP, unpack(FIELDS)), {}
 for i, field in ipairs(FIELDS) do
   progress[field] = values[i]
 end
@@ -36,7 +41,7 @@ local stage, images_read = tonumber(progress.stage), tonumber(progress.read)
 local reply, reply_bytes, remaining = {}, 0, limit
 -- A scan cannot stop at a size, and a variable can be far larger than an idempotency key. So keys are scanned
 -- a few at a time, until the piece is full.
-local scan_count = redis.call("EXISTS", VARIABLES) == 1 and math.min(limit, 32) or limit
+local scan_count = redis.call("EXISTS", KEY.VARIABLES) == 1 and math.min(limit, 32) or limit
 
 local function append(value)
   reply[#reply + 1] = value
@@ -46,10 +51,10 @@ end
 -- Reads the idempotency keys that are unchanged since the dump's index. The others are read later, from their
 -- before-images.
 local function read_keys()
-  local scanned = redis.call("ZSCAN", IDEMPOTENT_UNTIL, progress.cursor, "COUNT", scan_count)
+  local scanned = redis.call("ZSCAN", KEY.IDEMPOTENT_UNTIL, progress.cursor, "COUNT", scan_count)
   for i = 1, #scanned[2], 2 do
     local key = scanned[2][i]
-    local value = redis.call("HEXISTS", DUMP_KEYS, key) == 0 and redis.call("GET", IDEMPOTENT .. key)
+    local value = redis.call("HEXISTS", KEY.DUMP_KEYS, key) == 0 and redis.call("GET", KEY.IDEMPOTENT .. key)
     if value then
       append(key)
       append(value)
@@ -61,8 +66,8 @@ end
 
 -- Reads the before-images of changed keys. Returns false if Redis has lost some.
 local function read_key_images()
-  if progress.cursor == "0" and redis.call("HLEN", DUMP_KEYS) ~= tonumber(progress.keys) then return false end
-  local scanned = redis.call("HSCAN", DUMP_KEYS, progress.cursor, "COUNT", scan_count)
+  if progress.cursor == "0" and redis.call("HLEN", KEY.DUMP_KEYS) ~= tonumber(progress.keys) then return false end
+  local scanned = redis.call("HSCAN", KEY.DUMP_KEYS, progress.cursor, "COUNT", scan_count)
   for i = 1, #scanned[2], 2 do
     if scanned[2][i + 1] ~= "" then
       append(scanned[2][i])
@@ -71,7 +76,7 @@ local function read_key_images()
   end
   progress.cursor = scanned[1]
   if progress.cursor == "0" then
-    redis.call("UNLINK", DUMP_KEYS)
+    redis.call("UNLINK", KEY.DUMP_KEYS)
     stage = STAGE.PENDING
   end
   return true
@@ -82,7 +87,7 @@ end
 local function with_result(id, stored)
   local state = unpack_state(stored)
   if state[RESULT] ~= STORED_SEPARATELY then return stored end
-  local result = redis.call("HGET", DUMP_DATA, "result:" .. id) or redis.call("GET", RESULT_OF .. id)
+  local result = redis.call("HGET", KEY.DUMP_DATA, "result:" .. id) or redis.call("GET", KEY.RESULT_OF .. id)
   state[RESULT] = STORED_SEPARATELY .. (result or "")
   return pack_state(state)
 end
@@ -94,7 +99,7 @@ local function read_set(key)
   if #ids == 0 then return true end
   local keys = {}
   for i, id in ipairs(ids) do
-    keys[i] = STATE .. id
+    keys[i] = KEY.STATE .. id
   end
   local states = redis.call("MGET", unpack(keys))
   for i, id in ipairs(ids) do
@@ -102,7 +107,7 @@ local function read_set(key)
     if state[CHANGED] <= index then
       append(id)
       append(state[RESULT] == STORED_SEPARATELY and with_result(id, states[i]) or states[i])
-      append(redis.call("GET", DATA .. id) or "")
+      append(redis.call("GET", KEY.DATA .. id) or "")
       append(steps.export(id, index))
     end
     progress.after, remaining = state[SEQUENCE], remaining - 1
@@ -113,12 +118,12 @@ end
 
 local function next_lane()
   local from = progress.lane == "" and "-" or "(" .. progress.lane
-  return redis.call("ZRANGEBYLEX", LANES, from, "+", "LIMIT", 0, 1)[1]
+  return redis.call("ZRANGEBYLEX", KEY.LANES, from, "+", "LIMIT", 0, 1)[1]
 end
 
 local function read_lanes()
   while remaining > 0 and reply_bytes < max_bytes do
-    if progress.lane == "" or read_set(PENDING_IN .. progress.lane) then
+    if progress.lane == "" or read_set(KEY.PENDING_IN .. progress.lane) then
       local lane = next_lane()
       if not lane then
         stage, progress.after = STAGE.RUNNING, "-1"
@@ -131,21 +136,22 @@ end
 
 -- Reads the before-images of changed tasks. Returns false if Redis has lost some.
 local function read_images()
-  local images = redis.call("LRANGE", DUMP_IMAGES, 0, 2 * limit - 1)
+  local images = redis.call("LRANGE", KEY.DUMP_IMAGES, 0, 2 * limit - 1)
   local consumed = 0
   while consumed < #images and reply_bytes < max_bytes do
     local id = images[consumed + 1]
     append(id)
     append(with_result(id, images[consumed + 2]))
-    append(redis.call("HGET", DUMP_DATA, id) or redis.call("GET", DATA .. id) or "")
-    append(redis.call("HGET", DUMP_DATA, "steps:" .. id) or steps.export(id, index))
+    append(redis.call("HGET", KEY.DUMP_DATA, id) or redis.call("GET", KEY.DATA .. id) or "")
+    append(redis.call("HGET", KEY.DUMP_DATA, "steps:" .. id) or steps.export(id, index))
     consumed = consumed + 2
   end
-  redis.call("LTRIM", DUMP_IMAGES, consumed, -1)
+  redis.call("LTRIM", KEY.DUMP_IMAGES, consumed, -1)
   images_read = images_read + consumed / 2
   if consumed < #images or #images == 2 * limit then return true end
   stage = STAGE.END
-  return images_read == tonumber(progress.images) and redis.call("HLEN", DUMP_DATA) >= (tonumber(progress.values) or 0)
+  return images_read == tonumber(progress.images)
+    and redis.call("HLEN", KEY.DUMP_DATA) >= (tonumber(progress.values) or 0)
 end
 
 local kind = stage <= STAGE.KEPT_KEYS and "keys" or "tasks"
@@ -173,7 +179,7 @@ else
 end
 redis.call(
   "HSET",
-  DUMP,
+  KEY.DUMP,
   "step",
   tonumber(progress.step) + 1,
   "stage",

@@ -3,17 +3,19 @@
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  the first index whose events may stay
 --- @include "allow-oom.lua"
---- @include "keys.lua"
+--- @uses keys.lua: KEY
+
 local NODE_RECORDS = 100 -- the default of stream-node-max-entries
-redis.call("XTRIM", EVENTS, "MINID", ARGV[1])
-local length = redis.call("XLEN", EVENTS)
+redis.call("XTRIM", KEY.EVENTS, "MINID", ARGV[1])
+local length = redis.call("XLEN", KEY.EVENTS)
 if length > 2 * NODE_RECORDS then
   -- Too many to copy, so the first node is dropped whole.
-  redis.call("XTRIM", EVENTS, "MAXLEN", "~", length - NODE_RECORDS)
+  redis.call("XTRIM", KEY.EVENTS, "MAXLEN", "~", length - NODE_RECORDS)
 else
-  local records = redis.call("XRANGE", EVENTS, "-", "+")
-  redis.call("UNLINK", EVENTS)
+  local records = redis.call("XRANGE", KEY.EVENTS, "-", "+")
+  redis.call("UNLINK", KEY.EVENTS)
   for _, record in ipairs(records) do
-    redis.call("XADD", EVENTS, record[1], unpack(record[2]))
+    local id, fields = unpack(record)
+    redis.call("XADD", KEY.EVENTS, id, unpack(fields))
   end
 end

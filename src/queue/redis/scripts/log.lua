@@ -4,14 +4,16 @@
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  1 to apply the default limits, 0 if the caller trims the log
 -- ARGV[2:] id, fence of its newest attempt, count, that many lines, and so on
---- @include "ahead.lua"
+--- @uses ahead.lua: is_fence_unapplied
+--- @uses keys.lua: KEY
+
 local MAX_LINES, MAX_BYTES = 1000, 65536
 local has_default_limits = ARGV[1] == "1"
 local at = 2
 while at < #ARGV do
   local id, count = ARGV[at], tonumber(ARGV[at + 2])
-  if is_fence_unapplied(ARGV[at + 1]) or redis.call("EXISTS", STATE .. id) == 1 then
-    local key = LOG .. id
+  if is_fence_unapplied(ARGV[at + 1]) or redis.call("EXISTS", KEY.STATE .. id) == 1 then
+    local key = KEY.LOG .. id
     local last = redis.call("XREVRANGE", key, "+", "-", "COUNT", 1)[1]
     local offset, newest_offset = 1, 1
     if last then

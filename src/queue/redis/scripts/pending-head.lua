@@ -2,11 +2,12 @@
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  lane "<priority>:<queue>"   ARGV[2] sequence to start after   ARGV[3] maximum count
 -- Returns  states
---- @include "keys.lua"
-local ids = redis.call("ZRANGEBYSCORE", PENDING_IN .. ARGV[1], "(" .. ARGV[2], "+inf", "LIMIT", 0, ARGV[3])
+--- @uses keys.lua: KEY
+
+local ids = redis.call("ZRANGEBYSCORE", KEY.PENDING_IN .. ARGV[1], "(" .. ARGV[2], "+inf", "LIMIT", 0, ARGV[3])
 if #ids == 0 then return {} end
 local keys = {}
 for i, id in ipairs(ids) do
-  keys[i] = STATE .. id
+  keys[i] = KEY.STATE .. id
 end
 return redis.call("MGET", unpack(keys))

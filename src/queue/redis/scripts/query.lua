@@ -3,8 +3,12 @@
 -- ARGV[1]  a QUERY_REQUEST in MessagePack
 -- Returns  in MessagePack, for each query that fits: {count, cursor, {state, variables, …}, variables}.
 --          Variables are {stored key, stored value, …}.
---- @include "task-refs.lua"
---- @include "variable-pages.lua"
+--- @uses keys.lua: KEY
+--- @uses ledger.lua: ledger
+--- @uses listing.lua: TASK_ID_LENGTH, listings
+--- @uses task-refs.lua: refs
+--- @uses variable-pages.lua: bytes_left, count_with, keys_with, read_variables
+
 ledger.guards_reads = true
 local MAX_TASK_VARIABLES = 100
 --- @unpacks QUERY_REQUEST
@@ -12,11 +16,11 @@ local queue, now_ms, max_bytes, variable_prefix, queries = unpack((cmsgpack.unpa
 bytes_left = max_bytes
 
 local function add_task(list, id)
-  local stored = redis.call("GET", STATE .. id)
+  local stored = redis.call("GET", KEY.STATE .. id)
   local keys = variable_prefix == "" and {}
     or keys_with(refs.variable_key(queue, id, variable_prefix), "", MAX_TASK_VARIABLES)
   list[#list + 1], list[#list + 2] = stored, (read_variables(keys, MAX_TASK_VARIABLES))
-  bytes_left = bytes_left - #stored - redis.call("STRLEN", DATA .. id) - redis.call("STRLEN", RESULT_OF .. id)
+  bytes_left = bytes_left - #stored - redis.call("STRLEN", KEY.DATA .. id) - redis.call("STRLEN", KEY.RESULT_OF .. id)
 end
 
 local run = {}
@@ -37,11 +41,11 @@ run[QUERY_KIND.RANGE] = function(blocked_ref, from, to, is_reversed, start, stop
     if not parent then return { 0, "", {}, {} } end
     prefix = listings.blockers_prefix(parent[SEQUENCE])
   end
-  local first = listings.count_before(LISTED, prefix .. from)
-  local count = math.max(0, listings.count_before(LISTED, prefix .. to) - first)
+  local first = listings.count_before(KEY.LISTED, prefix .. from)
+  local count = math.max(0, listings.count_before(KEY.LISTED, prefix .. to) - first)
   local remaining, last_member = string.match(cursor, "^(%d+) (.*)$")
   if remaining then
-    local position = listings.count_before(LISTED, prefix .. last_member .. (is_reversed and "" or "\0")) - first
+    local position = listings.count_before(KEY.LISTED, prefix .. last_member .. (is_reversed and "" or "\0")) - first
     start = math.max(0, is_reversed and count - position or position)
     stop = start + remaining - 1
   else
@@ -51,7 +55,7 @@ run[QUERY_KIND.RANGE] = function(blocked_ref, from, to, is_reversed, start, stop
   local size, list = math.min(limit, stop - start + 1), {}
   if size <= 0 then return { count, "", list, {} } end
   local lowest = first + (is_reversed and count - start - size or start)
-  local members = redis.call("ZRANGE", LISTED, lowest, lowest + size - 1)
+  local members = redis.call("ZRANGE", KEY.LISTED, lowest, lowest + size - 1)
   for n = 1, size do
     local member = members[is_reversed and size + 1 - n or n]
     add_task(list, string.sub(member, -TASK_ID_LENGTH))
@@ -70,17 +74,17 @@ run[QUERY_KIND.VARIABLE] = function(owner_ref, key, is_prefix, after, limit)
   if not is_prefix then return { 0, "", {}, (read_variables({ stored_key }, 1)) } end
   local keys = keys_with(stored_key, after == "" and "" or refs.variable_key(queue, id or "", after), limit)
   local list, last_key = read_variables(keys, limit, true)
-  return { count_with(VARIABLES, stored_key), last_key, {}, list }
+  return { count_with(KEY.VARIABLES, stored_key), last_key, {}, list }
 end
 
 --- @unpacks UNLISTED_QUERY
 run[QUERY_KIND.UNLISTED] = function(status, digits)
-  local count = tonumber(redis.call("ZSCORE", COUNTS .. queue, status)) or 0
+  local count = tonumber(redis.call("ZSCORE", KEY.COUNTS .. queue, status)) or 0
   for priority = 0, status == PENDING and LIMIT.PRIORITY or -1 do
-    count = count + redis.call("ZCARD", PENDING_IN .. priority .. ":" .. queue)
+    count = count + redis.call("ZCARD", KEY.PENDING_IN .. priority .. ":" .. queue)
   end
   for digit in string.gmatch(digits, ".") do
-    count = count - count_with(LISTED, queue .. "\0" .. digit)
+    count = count - count_with(KEY.LISTED, queue .. "\0" .. digit)
   end
   return { math.max(0, count), "", {}, {} }
 end

@@ -8,16 +8,19 @@
 --          term is restoring; error "FOREIGNMESH <identity>" if the queue belongs to another mesh;
 --          error "LATERLAYOUT <layout>" if a later release has written it
 --- @include "allow-oom.lua"
---- @include "applied.lua"
+--- @uses applied.lua: PARTIALLY_UPDATED, position
+--- @uses keys.lua: KEY
+--- @uses ledger.lua: ledger
+
 local rejection = position.open(ARGV[5])
 if rejection then return rejection end
 local applied, term = position.index, nil
 
 -- The last fully applied entry, regardless of any failed script or restore since.
 local last_intact_index = tonumber(applied == PARTIALLY_UPDATED and position.last or applied) or 0
-if redis.call("EXISTS", RESTORING) == 1 then
-  local previous = redis.pcall("HMGET", RESTORING, "term", "keep")
-  applied, term, last_intact_index = PARTIALLY_UPDATED, tonumber(previous[1]), tonumber(previous[2]) or 0
+if redis.call("EXISTS", KEY.RESTORING) == 1 then
+  local previous_term, keep = unpack(redis.pcall("HMGET", KEY.RESTORING, "term", "keep"))
+  applied, term, last_intact_index = PARTIALLY_UPDATED, tonumber(previous_term), tonumber(keep) or 0
 end
 if applied ~= ARGV[4] or (term and term > tonumber(ARGV[2])) then
   return redis.error_reply("RESTOREINTERRUPTED Redis has applied entry " .. applied)
@@ -27,10 +30,10 @@ end
 if ARGV[6] == "1" and last_intact_index < tonumber(ARGV[3]) then last_intact_index = 0 end
 
 -- Write the marker first, so that the state is not trusted until the restore finishes.
-if not term then redis.call("UNLINK", RESTORING) end
+if not term then redis.call("UNLINK", KEY.RESTORING) end
 redis.call(
   "HSET",
-  RESTORING,
+  KEY.RESTORING,
   "token",
   ARGV[1],
   "term",
@@ -46,7 +49,7 @@ redis.call(
   "cursor",
   "0"
 )
-redis.call("UNLINK", SETTINGS)
+redis.call("UNLINK", KEY.SETTINGS)
 ledger.reset(true)
 position.write(0, 0, "-")
-redis.call("PUBLISH", APPLIED, 0)
+redis.call("PUBLISH", KEY.APPLIED, 0)

@@ -6,7 +6,12 @@
 -- ARGV[1]  token   ARGV[2] step   ARGV[3] approximate number of keys
 -- Returns  1 while there is more to do, 0 at the end
 --- @include "allow-oom.lua"
---- @include "removal.lua"
+--- @uses flush.lua: flush
+--- @uses keys.lua: KEY, PREFIX
+--- @uses ledger.lua: ledger
+--- @uses removal.lua: clear_holds
+--- @uses state.lua: STATUS_INDEX, unpack_state
+--- @uses working-set.lua: call_in_chunks, changed, is_changed, load, stored_status, tasks
 --- @include "restoring.lua"
 
 -- The keys that a snapshot replaces, by their name up to the first colon, or by their whole name.
@@ -31,30 +36,30 @@ local REBUILT_KEY_TYPES = {
   ["ended:"] = true,
 }
 local SETS = {
-  ALL,
-  DUE,
-  LANES,
-  IDEMPOTENT_UNTIL,
-  DEADLINES,
-  SETTLING,
-  HELD,
-  RELEASING,
-  STALE_BRANCHES,
-  COUNTING,
-  COUNTED,
-  DUMP,
-  DUMP_IMAGES,
-  DUMP_DATA,
-  DUMP_KEYS,
-  BACKLOG,
-  BACKLOG_APPLIED,
-  BACKLOG_REBUILD,
-  KEY_ORDER,
-  VARIABLES,
-  VARIABLE_COUNTS,
-  VARIABLE_BYTES,
-  LISTED,
-  NOTICED,
+  KEY.ALL,
+  KEY.DUE,
+  KEY.LANES,
+  KEY.IDEMPOTENT_UNTIL,
+  KEY.DEADLINES,
+  KEY.SETTLING,
+  KEY.HELD,
+  KEY.RELEASING,
+  KEY.STALE_BRANCHES,
+  KEY.COUNTING,
+  KEY.COUNTED,
+  KEY.DUMP,
+  KEY.DUMP_IMAGES,
+  KEY.DUMP_DATA,
+  KEY.DUMP_KEYS,
+  KEY.BACKLOG,
+  KEY.BACKLOG_APPLIED,
+  KEY.BACKLOG_REBUILD,
+  KEY.KEY_ORDER,
+  KEY.VARIABLES,
+  KEY.VARIABLE_COUNTS,
+  KEY.VARIABLE_BYTES,
+  KEY.LISTED,
+  KEY.NOTICED,
 }
 for _, key in pairs(STATUS_INDEX) do
   SETS[#SETS + 1] = key
@@ -62,12 +67,12 @@ end
 
 -- Whether the task is completed, has its result, and is unchanged since entry `keep_through`.
 local function is_retained(id, keep_through)
-  local value = redis.pcall("GET", STATE .. id)
+  local value = redis.pcall("GET", KEY.STATE .. id)
   local is_state, state = pcall(unpack_state, value)
   return is_state
     and state[STATUS] == COMPLETED
     and state[CHANGED] <= keep_through
-    and (state[RESULT] ~= STORED_SEPARATELY or redis.call("EXISTS", RESULT_OF .. id) == 1)
+    and (state[RESULT] ~= STORED_SEPARATELY or redis.call("EXISTS", KEY.RESULT_OF .. id) == 1)
 end
 
 -- For append-only keys, which remain valid after a restore unless they have the wrong type.
@@ -75,7 +80,7 @@ local function delete_unless_type(kind, key)
   if redis.call("TYPE", key).ok ~= kind then redis.call("UNLINK", key) end
 end
 
-local pass, cursor, keep_through = unpack(redis.call("HMGET", RESTORING, "pass", "cursor", "keep"))
+local pass, cursor, keep_through = unpack(redis.call("HMGET", KEY.RESTORING, "pass", "cursor", "keep"))
 
 local function delete_keys(key_types, ids)
   local keys = {}
@@ -98,7 +103,7 @@ end
 local function reindex_tasks(key_types, ids)
   local found = {}
   for i, key_type in ipairs(key_types) do
-    if key_type == "task:" and not redis.call("ZSCORE", ALL, ids[i]) then found[#found + 1] = ids[i] end
+    if key_type == "task:" and not redis.call("ZSCORE", KEY.ALL, ids[i]) then found[#found + 1] = ids[i] end
   end
   load(found)
   for _, id in ipairs(found) do
@@ -112,9 +117,9 @@ end
 
 if pass == "remove" and cursor == "0" then
   redis.call("UNLINK", unpack(SETS))
-  delete_unless_type("zset", QUEUES)
-  delete_unless_type("stream", EVENTS)
-  delete_unless_type("zset", LARGE_EVENTS)
+  delete_unless_type("zset", KEY.QUEUES)
+  delete_unless_type("stream", KEY.EVENTS)
+  delete_unless_type("zset", KEY.LARGE_EVENTS)
 end
 local pattern = string.gsub(PREFIX, "[%*%?%[%]\\]", "\\%0") .. "*"
 local scanned = redis.call("SCAN", cursor, "MATCH", pattern, "COUNT", ARGV[3])
@@ -129,5 +134,5 @@ else
 end
 local is_scan_done = scanned[1] == "0"
 if is_scan_done and pass == "list" then return 0 end
-redis.call("HSET", RESTORING, "cursor", scanned[1], "pass", is_scan_done and "list" or pass)
+redis.call("HSET", KEY.RESTORING, "cursor", scanned[1], "pass", is_scan_done and "list" or pass)
 return 1

@@ -4,10 +4,11 @@
 -- ARGV[1]  token   ARGV[2] step   ARGV[3] index of the snapshot   ARGV[4] its term
 -- ARGV[5]  identity of the mesh, "-" for none
 --- @include "allow-oom.lua"
---- @include "applied.lua"
+--- @uses applied.lua: position
+--- @uses keys.lua: KEY
 --- @include "restoring.lua"
 position.open(ARGV[5])
 position.write(ARGV[3], ARGV[4], "-")
-redis.call("SET", BACKLOG_APPLIED, ARGV[3])
-redis.call("UNLINK", RESTORING)
-redis.call("PUBLISH", APPLIED, ARGV[3])
+redis.call("SET", KEY.BACKLOG_APPLIED, ARGV[3])
+redis.call("UNLINK", KEY.RESTORING)
+redis.call("PUBLISH", KEY.APPLIED, ARGV[3])

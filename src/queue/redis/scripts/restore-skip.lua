@@ -5,13 +5,15 @@
 -- ARGV[4]  identity of the mesh, "-" for none
 -- Returns  error "RESTOREINTERRUPTED …" if Redis is at another index; the errors of position.open
 --- @include "allow-oom.lua"
---- @include "applied.lua"
+--- @uses applied.lua: position
+--- @uses keys.lua: KEY
+
 local rejection = position.open(ARGV[4])
 if rejection then return rejection end
-if position.index ~= ARGV[1] or redis.call("EXISTS", RESTORING) == 1 then
+if position.index ~= ARGV[1] or redis.call("EXISTS", KEY.RESTORING) == 1 then
   return redis.error_reply("RESTOREINTERRUPTED Redis has applied entry " .. position.index)
 end
-redis.call("UNLINK", EVENTS)
-redis.call("SET", BACKLOG_APPLIED, ARGV[2])
+redis.call("UNLINK", KEY.EVENTS)
+redis.call("SET", KEY.BACKLOG_APPLIED, ARGV[2])
 position.write(ARGV[2], ARGV[3], "-")
-redis.call("PUBLISH", APPLIED, ARGV[2])
+redis.call("PUBLISH", KEY.APPLIED, ARGV[2])

@@ -4,23 +4,27 @@
 -- ARGV[5]  suffix of the set, see retention_of in options.lua
 -- Returns  {tasks measured, their bytes, id to continue from or "",
 --           score of the first task that exceeds the budget or ""}
---- @include "state.lua"
---- @include "steps.lua"
+--- @uses keys.lua: KEY
+--- @uses state.lua: FINISHED_INDEX
+--- @uses steps.lua: steps
+
 local STEP_OVERHEAD_BYTES = 150 -- allowance for the two hash fields of a step
 local TASK_OVERHEAD_BYTES = 400 -- allowance for a task's key and its entries in three sorted sets
 
 local function bytes_of(id)
-  local bytes = TASK_OVERHEAD_BYTES + redis.call("STRLEN", STATE .. id)
-  if redis.call("EXISTS", DATA .. id, RESULT_OF .. id, LOG .. id, STEPS .. id) == 0 then return bytes end
+  local bytes = TASK_OVERHEAD_BYTES + redis.call("STRLEN", KEY.STATE .. id)
+  if redis.call("EXISTS", KEY.DATA .. id, KEY.RESULT_OF .. id, KEY.LOG .. id, KEY.STEPS .. id) == 0 then
+    return bytes
+  end
   local step_count, step_bytes = steps.totals(steps.usage(id))
   bytes = bytes + step_bytes + step_count * STEP_OVERHEAD_BYTES
-  local line = redis.call("XREVRANGE", LOG .. id, "+", "-", "COUNT", 1)[1]
+  local line = redis.call("XREVRANGE", KEY.LOG .. id, "+", "-", "COUNT", 1)[1]
   if line then
     local offset, length = string.match(line[1], "^(%d+)-(%d+)$")
-    local oldest = redis.call("XRANGE", LOG .. id, "-", "+", "COUNT", 1)[1]
+    local oldest = redis.call("XRANGE", KEY.LOG .. id, "-", "+", "COUNT", 1)[1]
     bytes = bytes + offset + length - string.match(oldest[1], "^%d+")
   end
-  return bytes + redis.call("STRLEN", DATA .. id) + redis.call("STRLEN", RESULT_OF .. id)
+  return bytes + redis.call("STRLEN", KEY.DATA .. id) + redis.call("STRLEN", KEY.RESULT_OF .. id)
 end
 
 local key, budget = FINISHED_INDEX[tonumber(ARGV[1])] .. ARGV[5], tonumber(ARGV[4])

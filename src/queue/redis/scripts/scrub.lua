@@ -3,11 +3,15 @@
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  approximate size of a page   ARGV[2…5] cursors: "0" to start a scan, "" to skip it
 -- Returns  {cursors, {key, problem, …}}, with "" for a finished scan; error "REBUILDING …" if a rebuild is due or running
---- @include "applied.lua"
---- @include "backlog-index.lua"
+--- @uses applied.lua: PARTIALLY_UPDATED, position
+--- @uses backlog-index.lua: varint_at
+--- @uses keys.lua: KEY, PREFIX
+--- @uses ledger.lua: IS_COMPLETE, ledger
+--- @uses state.lua: unpack_state
+
 local rejection = position.open("-")
 if rejection then return rejection end
-if position.index == PARTIALLY_UPDATED or redis.call("EXISTS", RESTORING) == 1 then
+if position.index == PARTIALLY_UPDATED or redis.call("EXISTS", KEY.RESTORING) == 1 then
   return redis.error_reply("REBUILDING its data is being restored from the log")
 end
 local TASK_SCAN, KEY_SCAN, LEDGER_SCAN, ADOPTION_SCAN = 1, 2, 3, 4
@@ -40,8 +44,8 @@ end
 redis.call("ZSCORE", PREFIX, "")
 
 local is_valid = ledger.is_valid()
-local completeness = is_valid and tonumber(redis.pcall("ZSCORE", LEDGER, IS_COMPLETE))
-if is_valid and not completeness then report_unreadable(LEDGER) end
+local completeness = is_valid and tonumber(redis.pcall("ZSCORE", KEY.LEDGER, IS_COMPLETE))
+if is_valid and not completeness then report_unreadable(KEY.LEDGER) end
 
 -- The fields of a definition up to its data are all length-delimited.
 local INLINE_DATA_TAG = 26
@@ -58,21 +62,21 @@ local function require_string(key)
   if (tonumber(redis.pcall("STRLEN", key)) or 0) == 0 then report_unreadable(key) end
 end
 
-scan(TASK_SCAN, ALL, function(id)
-  local is_state, state = pcall(unpack_state, redis.pcall("GET", STATE .. id))
-  if not is_state then return report_unreadable(STATE .. id) end
+scan(TASK_SCAN, KEY.ALL, function(id)
+  local is_state, state = pcall(unpack_state, redis.pcall("GET", KEY.STATE .. id))
+  if not is_state then return report_unreadable(KEY.STATE .. id) end
   -- A rebuild completes the ledger. What the snapshot itself lacks must not cause another one.
   if completeness == 1 then return end
-  if not has_inline_data(state[DEFINITION]) then require_string(DATA .. id) end
-  if state[RESULT] == STORED_SEPARATELY then require_string(RESULT_OF .. id) end
+  if not has_inline_data(state[DEFINITION]) then require_string(KEY.DATA .. id) end
+  if state[RESULT] == STORED_SEPARATELY then require_string(KEY.RESULT_OF .. id) end
 end)
 
-scan(KEY_SCAN, IDEMPOTENT_UNTIL, function(key)
-  require_string(IDEMPOTENT .. key)
+scan(KEY_SCAN, KEY.IDEMPOTENT_UNTIL, function(key)
+  require_string(KEY.IDEMPOTENT .. key)
 end)
 
 if not completeness then cursors[LEDGER_SCAN] = "" end
-scan(LEDGER_SCAN, LEDGER, function(key, expected)
+scan(LEDGER_SCAN, KEY.LEDGER, function(key, expected)
   local size = key ~= IS_COMPLETE and ledger.size_of(key)
   if not size or size == tonumber(expected) then return end
   if size <= 0 then
@@ -94,6 +98,6 @@ elseif cursors[TASK_SCAN] == "" and cursors[ADOPTION_SCAN] ~= "" then
     ledger.adopt(key)
   end
   cursors[ADOPTION_SCAN] = cursor == "0" and "" or cursor
-  if cursor == "0" then redis.call("ZADD", LEDGER, 1, IS_COMPLETE) end
+  if cursor == "0" then redis.call("ZADD", KEY.LEDGER, 1, IS_COMPLETE) end
 end
 return { cursors, findings }

@@ -4,8 +4,9 @@
 -- ARGV[1]  log index that the settings reflect   ARGV[2] the tables, as snapshot frames
 -- Returns  1, or 0 if a newer copy is stored
 --- @include "allow-oom.lua"
---- @include "keys.lua"
-local stored_index = tonumber(redis.call("HGET", SETTINGS, "index") or "0")
+--- @uses keys.lua: KEY
+
+local stored_index = tonumber(redis.call("HGET", KEY.SETTINGS, "index") or "0")
 if stored_index > tonumber(ARGV[1]) then return 0 end
-redis.call("HSET", SETTINGS, "index", ARGV[1], "tables", ARGV[2])
+redis.call("HSET", KEY.SETTINGS, "index", ARGV[1], "tables", ARGV[2])
 return 1

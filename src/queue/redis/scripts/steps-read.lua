@@ -4,8 +4,11 @@
 -- Returns  nil if there is no such task, or MessagePack {fence of the running attempt or 0, start of the
 --          latest attempt, position to continue from or 0, {{record, event that it waits for, if sent}, …},
 --          fence of the last ended attempt if it was suspended, or 0}
---- @include "state.lua"
---- @include "steps.lua"
+--- @uses keys.lua: KEY
+--- @uses ledger.lua: ledger
+--- @uses state.lua: read_state
+--- @uses steps.lua: steps
+
 ledger.guards_reads = true
 local id, position = ARGV[1], tonumber(ARGV[2])
 local state, count = read_state(id), steps.count(id)
@@ -14,7 +17,7 @@ local page, bytes_left = {}, tonumber(ARGV[4])
 local last = math.min(count, position + ARGV[3])
 while position < last and bytes_left > 0 do
   position = position + 1
-  local packed = redis.call("HGET", STEPS .. id, position)
+  local packed = redis.call("HGET", KEY.STEPS .. id, position)
   local record = cmsgpack.unpack(packed)
   local kind, name = record[STEP.KIND], record[STEP.NAME]
   -- An event that has a wait is listed with that wait.

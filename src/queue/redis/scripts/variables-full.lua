@@ -1,9 +1,10 @@
 -- Lists the queues whose variables have reached a limit; see variable-index.lua.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  maximum number of variables   ARGV[2] maximum size in bytes
---- @include "keys.lua"
-local queues = redis.call("ZRANGEBYSCORE", VARIABLE_COUNTS, ARGV[1], "+inf")
-for _, queue in ipairs(redis.call("ZRANGEBYSCORE", VARIABLE_BYTES, ARGV[2], "+inf")) do
+--- @uses keys.lua: KEY
+
+local queues = redis.call("ZRANGEBYSCORE", KEY.VARIABLE_COUNTS, ARGV[1], "+inf")
+for _, queue in ipairs(redis.call("ZRANGEBYSCORE", KEY.VARIABLE_BYTES, ARGV[2], "+inf")) do
   queues[#queues + 1] = queue
 end
 return queues

@@ -3,7 +3,10 @@
 -- ARGV[1]  approximate limit of the response, in bytes
 -- ARGV[2…] for each selector: stored key or prefix, the key to start after or "", limit or -1 for one key
 -- Returns  for each selector that fits: {count, the last key if there are more or "", page}
---- @include "variable-pages.lua"
+--- @uses keys.lua: KEY
+--- @uses ledger.lua: ledger
+--- @uses variable-pages.lua: bytes_left, count_with, keys_with, read_variables
+
 ledger.guards_reads = true
 bytes_left = tonumber(ARGV[1])
 local pages = {}
@@ -13,6 +16,6 @@ for at = 2, #ARGV, 3 do
   local is_prefix = limit >= 0
   local list, last_key =
     read_variables(is_prefix and keys_with(key, after, limit) or { key }, is_prefix and limit or 1, true)
-  pages[#pages + 1] = { is_prefix and count_with(VARIABLES, key) or 0, last_key, list }
+  pages[#pages + 1] = { is_prefix and count_with(KEY.VARIABLES, key) or 0, last_key, list }
 end
 return pages

@@ -2,7 +2,14 @@
 -- counts it, lists it and keeps its result, but does not own it: cancelling the parent's descendants
 -- skips it. A link record in the parent's steps maps the submitted ID to it, for later submissions.
 -- The limits here bound the work of one transition. Changing them needs a mesh version.
--- family.lua includes this file and provides the table `adoption`.
+--- @uses family.lua: adoption, descendants
+--- @uses flush.lua: flush
+--- @uses holders.lua: retaining_parent
+--- @uses keys.lua: KEY
+--- @uses options.lua: ON_FAILURE, family_of, is_awaited, is_finished, is_waiting, set_family
+--- @uses state.lua: queue_of
+--- @uses steps.lua: steps
+--- @uses working-set.lua: load, load_task, tasks, touch
 
 local function index_in(list, value)
   for at, other in ipairs(list) do
@@ -33,7 +40,7 @@ function adoption.waiters_of(id, limit)
   if retaining_parent(family) then ids[#ids + 1] = family[FAMILY.PARENT] end
   if state[STATUS] == COMPLETED or not is_awaited(state) then return ids end
   flush() -- the dependents that this batch has added
-  for _, key in ipairs({ DEPENDENTS .. id, DEPENDENTS .. id .. ON_FAILURE }) do
+  for _, key in ipairs({ KEY.DEPENDENTS .. id, KEY.DEPENDENTS .. id .. ON_FAILURE }) do
     for _, dependent in ipairs(redis.call("ZRANGE", key, 0, limit - 1)) do
       ids[#ids + 1] = dependent
     end
@@ -120,7 +127,7 @@ function adoption.link(entry, parent_id, id, sequence, holder_id, scope)
     VALUE = holder_id,
   }
   local has_capacity = usage[steps.charge(usage, record)] <= MAX_LINKS
-  local is_new, is_child, omission = not redis.call("ZSCORE", ADOPTED .. parent_id, holder_id), false, nil
+  local is_new, is_child, omission = not redis.call("ZSCORE", KEY.ADOPTED .. parent_id, holder_id), false, nil
   if is_new then
     is_child, omission = adoption.verdict(parent_id, holder_id, scope, has_capacity)
   end
@@ -147,7 +154,7 @@ end
 -- The parent cannot run again, so it releases its linked tasks and stops counting the unfinished ones.
 -- Returns the IDs of those whose branches it counted.
 function adoption.release(entry, parent_id, parent)
-  local links = redis.call("ZRANGE", ADOPTED .. parent_id, 0, -1, "WITHSCORES")
+  local links = redis.call("ZRANGE", KEY.ADOPTED .. parent_id, 0, -1, "WITHSCORES")
   local ids, unshared, unfinished = {}, {}, 0
   for i = 1, #links, 2 do
     ids[#ids + 1] = links[i]
@@ -170,7 +177,7 @@ function adoption.release(entry, parent_id, parent)
       touch(entry, id)
       if score > 0 and not is_finished(state) then
         unfinished = unfinished + 1
-        redis.call("ZREM", ADOPTED .. parent_id, id)
+        redis.call("ZREM", KEY.ADOPTED .. parent_id, id)
       end
     end
   end

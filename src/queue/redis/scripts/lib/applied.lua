@@ -6,7 +6,9 @@
 -- next leader finds the marker and restores Redis.
 -- A leading zero in <layout> means that the writer maintains the ledger. Older releases ignore it and write none. A
 -- separate key could be evicted together with the data.
---- @include "keys.lua"
+--- @uses keys.lua: KEY
+--- @defines PARTIALLY_UPDATED, position
+
 local PARTIALLY_UPDATED = "-1"
 local position = { index = "0", term = "0", last = "-", mesh = "-" }
 
@@ -15,7 +17,7 @@ local position = { index = "0", term = "0", last = "-", mesh = "-" }
 -- another mesh's data or a later release's layout.
 function position.open(owner)
   local mesh, superseded = string.match(owner, "^(%S+)(.*)$")
-  local stored = redis.pcall("GET", APPLIED)
+  local stored = redis.pcall("GET", KEY.APPLIED)
   if stored then
     -- Another application's value counts as PARTIALLY_UPDATED.
     local text = type(stored) == "string" and stored or ""
@@ -39,5 +41,5 @@ function position.open(owner)
 end
 
 function position.write(index, term, last)
-  redis.call("SET", APPLIED, table.concat({ index, term, last, position.mesh, "0" .. STATE_LAYOUT }, " "))
+  redis.call("SET", KEY.APPLIED, table.concat({ index, term, last, position.mesh, "0" .. STATE_LAYOUT }, " "))
 end

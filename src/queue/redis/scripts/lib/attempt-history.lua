@@ -1,5 +1,5 @@
 -- Maintains the history of a task's ended attempts.
---- @include "state.lua"
+--- @defines record_attempt, truncate_utf8
 
 -- Truncates text to `max` bytes without splitting a character.
 local function truncate_utf8(text, max)

@@ -7,8 +7,10 @@
 -- parts joined by \1; none of them contains a control character. <key> is the concurrency key. <place> orders
 -- tasks by submission: the sequence number, prefixed with its length, followed by the task ID. A listed task
 -- has LISTED_MARK and its own digits instead.
---- @include "options.lua"
---- @include "listing.lua"
+--- @uses options.lua: awaits_children, family_of
+--- @uses state.lua: FINISHED_INDEX, queue_of
+--- @defines LISTED_MARK, backlog_member, blocks_key, order_members, order_prefix, place_of, varint_at
+
 local TYPE_TAG, LABEL_TAG, KEY_TAG = 18, 74, 362 -- protobuf tags of TaskDefinition
 local ENCODED_KEY_TAG = "\234\2"
 

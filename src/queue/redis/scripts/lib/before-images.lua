@@ -1,8 +1,11 @@
 -- While a dump is in progress, saves the original value of anything unread before a later entry first changes
 -- it. This keeps the dump consistent while the mesh runs. A dump reads stage by stage, in sequence order, so
 -- what it has already read needs no image.
---- @include "dump-record.lua"
---- @include "steps.lua"
+--- @uses dump-record.lua: STAGE, STAGE_OF, dump, is_dump_changed
+--- @uses keys.lua: KEY
+--- @uses steps.lua: steps
+--- @defines remember_original, save_data_image, save_images, save_key_image
+
 local remember_original, save_images, save_data_image, save_key_image
 if dump then
   local originals = {} -- id -> state as stored, of tasks that need an image if they change
@@ -49,7 +52,7 @@ if dump then
     dump.images, is_dump_changed = dump.images + list.n / 2, true
     for first = 1, list.n, MAX_IMAGE_ARGS do
       local last = math.min(first + MAX_IMAGE_ARGS - 1, list.n)
-      redis.call("RPUSH", DUMP_IMAGES, unpack(list, first, last))
+      redis.call("RPUSH", KEY.DUMP_IMAGES, unpack(list, first, last))
     end
   end
 
@@ -62,14 +65,14 @@ if dump then
     if tonumber(state[SEQUENCE]) > dump.max_sequence then return end
     if dump.stage > STAGE.IMAGES or (state[CHANGED] <= dump.index and not originals[id]) then return end
     -- Store "" for no data, because a new task with the same ID might have some.
-    local data = redis.call("GET", DATA .. id) or ""
-    if redis.call("HSETNX", DUMP_DATA, id, data) == 1 then
+    local data = redis.call("GET", KEY.DATA .. id) or ""
+    if redis.call("HSETNX", KEY.DUMP_DATA, id, data) == 1 then
       local exported = steps.export(id, dump.index)
-      if exported ~= "" then redis.call("HSET", DUMP_DATA, "steps:" .. id, exported) end
+      if exported ~= "" then redis.call("HSET", KEY.DUMP_DATA, "steps:" .. id, exported) end
       -- A transaction may copy the result to a parent before it deletes the task or runs it again.
-      local result = state.listing and state[FENCE] <= dump.index and redis.call("GET", RESULT_OF .. id) or ""
-      if result ~= "" then redis.call("HSET", DUMP_DATA, "result:" .. id, result) end
-      redis.call("HINCRBY", DUMP, "values", 1 + math.min(#exported, 1) + math.min(#result, 1))
+      local result = state.listing and state[FENCE] <= dump.index and redis.call("GET", KEY.RESULT_OF .. id) or ""
+      if result ~= "" then redis.call("HSET", KEY.DUMP_DATA, "result:" .. id, result) end
+      redis.call("HINCRBY", KEY.DUMP, "values", 1 + math.min(#exported, 1) + math.min(#result, 1))
       dump.bytes, is_dump_changed = dump.bytes + #data + #exported + #result + IMAGE_OVERHEAD, true
     end
   end
@@ -77,8 +80,8 @@ if dump then
   -- Saves the value of an idempotency key that is about to change.
   function save_key_image(key)
     if dump.stage ~= STAGE.KEYS then return end
-    local value = redis.call("GET", IDEMPOTENT .. key) or ""
-    if redis.call("HSETNX", DUMP_KEYS, key, value) == 1 then
+    local value = redis.call("GET", KEY.IDEMPOTENT .. key) or ""
+    if redis.call("HSETNX", KEY.DUMP_KEYS, key, value) == 1 then
       dump.keys, dump.bytes = dump.keys + 1, dump.bytes + #key + #value + IMAGE_OVERHEAD
       is_dump_changed = true
     end

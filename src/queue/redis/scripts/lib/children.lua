@@ -1,7 +1,15 @@
 -- A parent counts its children, and holds them (exempts them from retention) while it can run again: until it
 -- has completed or is removed. A completed parent holds them while its own branch is counted (see
 -- descendants.lua). The Settle command then releases them in batches of limited size.
--- family.lua includes this file and provides the table `children`.
+--- @uses backlog-index.lua: order_prefix
+--- @uses family.lua: adoption, children, descendants, release_key
+--- @uses flush.lua: flush
+--- @uses holders.lua: unique_key_holder
+--- @uses keys.lua: KEY
+--- @uses options.lua: awaits_children, awaits_descendants, family_of, has_open_children, has_open_descendants
+--- @uses options.lua: holds_children, is_finished, options_of, set_family
+--- @uses outcome.lua: report, resume
+--- @uses working-set.lua: load, load_task, tasks, touch
 
 -- Whether a new child waits for a task other than its siblings.
 function children.waits_outside(state, parent)
@@ -150,10 +158,10 @@ function children.release(entry, id)
   local family = family_of(state)
   -- The children of a listed task are not held; see parentage.lua.
   if not family or family[FAMILY.CHILD_TOTAL] == 0 or (state.listing and not family[FAMILY.TREE]) then return end
-  local key, after = CHILDREN_OF .. id, "(" .. state[SEQUENCE]
+  local key, after = KEY.CHILDREN_OF .. id, "(" .. state[SEQUENCE]
   if state.has_new_children then flush() end
   local first = redis.call("ZRANGEBYSCORE", key, after, "+inf", "WITHSCORES", "LIMIT", 0, 1)[2]
   if not first then return end
-  redis.call("ZADD", RELEASING, first, id .. " " .. state[SEQUENCE])
+  redis.call("ZADD", KEY.RELEASING, first, id .. " " .. state[SEQUENCE])
   report(entry, OUTCOME.SETTLING, id)
 end

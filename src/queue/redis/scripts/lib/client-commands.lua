@@ -1,4 +1,24 @@
 -- The commands that clients request: Cancel, Retry, Edit and Drop, and Operate, which makes them idempotent.
+--- @uses attempt-history.lua: record_attempt
+--- @uses before-images.lua: save_data_image
+--- @uses commands.lua: strides, transitions
+--- @uses dependencies.lua: dependencies_of, hold_dependencies, mark_awaited, terminate
+--- @uses dump-record.lua: dump
+--- @uses edits.lua: edits
+--- @uses family.lua: descendants
+--- @uses flush.lua: flush
+--- @uses holders.lua: retaining_parent
+--- @uses kept-keys.lua: store_key
+--- @uses keys.lua: KEY
+--- @uses options.lua: add_to_wait_indexes, family_of, is_awaited, is_finished, is_held, options_of, set_family
+--- @uses options.lua: set_options
+--- @uses outcome.lua: mark_changed, report
+--- @uses relatives.lua: release_relatives
+--- @uses removal.lua: remove_tasks
+--- @uses revival.lua: key_holder, revive
+--- @uses state.lua: pack_state
+--- @uses steps.lua: steps
+--- @uses working-set.lua: load, tasks, touch
 
 -- Records that a cancellation of `root` and its descendants has reached this task. If `root` is "", the task
 -- joins its parent's cancellation, if any, and is otherwise the root itself.
@@ -40,53 +60,6 @@ end
 
 transitions[COMMAND_KIND.CANCEL], strides[COMMAND_KIND.CANCEL] = cancel, ITEM.LENGTH
 
--- Clears a retried task's deadline and waits, and reacquires its unique or debounce key.
-local function reset_options(id, state)
-  local options = options_of(state)
-  remove_from_wait_indexes(id, options)
-  redis.call("ZREM", SETTLING, id) -- remaining dependents now wait for it to finish again
-  options[OPTION.DEADLINE], options[OPTION.WAITS] = 0, {}
-  set_options(state, options)
-  local key = options[OPTION.UNIQUE_KEY]
-  if key ~= "" then redis.call("SET", UNIQUE .. key, id) end
-  if options[OPTION.DEBOUNCE] then
-    redis.call("ZADD", DEBOUNCING .. options[OPTION.DEBOUNCE][DEBOUNCE.KEY], state[SEQUENCE], id)
-  end
-end
-
--- The unfinished task that has this task's unique or debounce key, if any.
-local function key_holder(state)
-  if state[OPTIONS] == "" then return nil end
-  local options = options_of(state)
-  if options[OPTION.DEBOUNCE] then return edits.newest_of(options[OPTION.DEBOUNCE][DEBOUNCE.KEY]) end
-  return unique_key_holder(options[OPTION.UNIQUE_KEY])
-end
-
-local function rejoin_family(entry, id, state)
-  local family = family_of(state)
-  if not family then return end
-  if state.listing then parentage.reopen(entry, id) end
-  family[FAMILY.CANCELLED_BY], family[FAMILY.BY_ANCESTOR] = 0, 0
-  set_family(state, family)
-  children.count(entry, family, state[STATUS], -1)
-  -- Dependents that were retried first are already waiting for it.
-  if family[FAMILY.UNFINISHED_DEPENDENTS] > 0 then mark_awaited(entry, id) end
-end
-
--- Makes a finished task pending, with no attempts and no deadline. Returns false if another task has its key, or
--- had newer data for it.
-function revive(entry, id, state)
-  local debounce = shared_options[state[OPTIONS]][OPTION.DEBOUNCE]
-  if key_holder(state) or (debounce and debounce[DEBOUNCE.DATA_AGE] == DATA_AGE.OUTDATED) then return false end
-  if state[STATUS] == COMPLETED and dump then save_data_image(id, state, true) end
-  if state[RESULT] == STORED_SEPARATELY then redis.call("DEL", RESULT_OF .. id) end
-  if state[OPTIONS] ~= "" then reset_options(id, state) end
-  rejoin_family(entry, id, state)
-  state[STATUS], state[ATTEMPTS], state[ERROR], state[RESULT] = PENDING, 0, "", ""
-  state[LOSSES], state[LAPSES], state[RUN_AT], state[FINISHED_AT] = 0, 0, entry[ENTRY.AT_MS], 0
-  return true
-end
-
 -- A task that needs its dependencies to complete also waits for failed ones, which may be retried next.
 local function wait_for_dependencies(entry, id, state)
   local ids, cancels = dependencies_of(state)
@@ -113,7 +86,7 @@ local function with_late_children(requested_ids, from)
   for _, id in ipairs(ids) do
     local family = tasks[id] and family_of(tasks[id])
     if family and family[FAMILY.CANCELLED_BY] ~= 0 and family[FAMILY.CHILD_TOTAL] > 0 then
-      local late = redis.call("ZRANGEBYSCORE", CHILDREN_OF .. id, from, "+inf")
+      local late = redis.call("ZRANGEBYSCORE", KEY.CHILDREN_OF .. id, from, "+inf")
       load(late)
       for _, child in ipairs(late) do
         local child_family = family_of(tasks[child])
@@ -130,24 +103,21 @@ end
 -- that are nested in it. step-listing.ts predicts this position.
 local function first_position(entry, id, name, digest)
   local failed, first = STEP_KIND.RUN .. ":taskmesh:failed:1:", nil
-  for _, found in
-    ipairs(
-      redis.call(
-        "HMGET",
-        STEPS .. id,
-        failed .. name,
-        failed .. digest,
-        STEP_KIND.RUN .. ":" .. name,
-        STEP_KIND.SLEEP .. ":" .. name,
-        STEP_KIND.WAIT .. ":" .. name
-      )
-    )
-  do
+  local positions = redis.call(
+    "HMGET",
+    KEY.STEPS .. id,
+    failed .. name,
+    failed .. digest,
+    STEP_KIND.RUN .. ":" .. name,
+    STEP_KIND.SLEEP .. ":" .. name,
+    STEP_KIND.WAIT .. ":" .. name
+  )
+  for _, found in ipairs(positions) do
     if found then first = math.min(first or math.huge, tonumber(found)) end
   end
   if entry[ENTRY.VERSION] < 6 or not steps.is_workflow(id) then return first end
   for at = 1, first or steps.count(id) do
-    local record = cmsgpack.unpack(redis.call("HGET", STEPS .. id, at))
+    local record = cmsgpack.unpack(redis.call("HGET", KEY.STEPS .. id, at))
     local step = string.gsub(record[STEP.NAME], "^taskmesh:failed:1:", "")
     if record[STEP.KIND] == STEP_KIND.RUN and string.sub(step, 1, #name + 1) == name .. "/" then return at end
   end
@@ -160,12 +130,12 @@ local function discard_steps(entry, id, from)
   if dump then save_data_image(id, tasks[id], true) end
   local usage, kept, unqueued, last_slots = USAGE { STEPS = 0, STEP_BYTES = 0, EVENTS = 0, EVENT_BYTES = 0 }, {}, {}, {}
   for at = 1, steps.count(id) do
-    local record = cmsgpack.unpack(redis.call("HGET", STEPS .. id, at))
+    local record = cmsgpack.unpack(redis.call("HGET", KEY.STEPS .. id, at))
     local kind = record[STEP.KIND]
     if at < from then
       steps.charge(usage, record)
     else
-      redis.call("HDEL", STEPS .. id, at, kind .. ":" .. record[STEP.NAME])
+      redis.call("HDEL", KEY.STEPS .. id, at, kind .. ":" .. record[STEP.NAME])
       if
         kind == STEP_KIND.EVENT
         or kind == STEP_KIND.LINK
@@ -292,7 +262,7 @@ end
 local function operate(entry, command)
   local ids, key, expires_at_ms, at_ms =
     command[OPERATE.ITEMS], command[OPERATE.KEY], command[OPERATE.EXPIRES_AT_MS], entry[ENTRY.AT_MS]
-  local stored = redis.call("GET", IDEMPOTENT .. key)
+  local stored = redis.call("GET", KEY.IDEMPOTENT .. key)
   if stored then
     local until_ms, outcome = cmsgpack.unpack(stored)
     if until_ms > at_ms then

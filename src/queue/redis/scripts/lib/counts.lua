@@ -1,7 +1,10 @@
 -- Counts each queue's scheduled and finished tasks. Pending and running tasks are counted by the sizes of
 -- their lanes and of the assignment table.
---- @include "clock.lua"
---- @include "state.lua"
+--- @uses clock.lua: clock_ms
+--- @uses keys.lua: KEY
+--- @uses state.lua: queue_of
+--- @defines HAS_COUNT, count_transition, write_counts
+
 local HAS_COUNT = { [SCHEDULED] = true, [COMPLETED] = true, [DEAD] = true, [CANCELLED] = true }
 
 local count_transition, write_counts
@@ -9,7 +12,7 @@ do
   -- Lane -> status -> change, for all tasks and for those that a running audit has counted.
   local tallies, audit_tallies = {}, {}
   -- The sequence that the audit has reached, or nil if none is running. See counting-next.lua.
-  local audited_sequence = tonumber(redis.call("HGET", COUNTING, "after"))
+  local audited_sequence = tonumber(redis.call("HGET", KEY.COUNTING, "after"))
 
   local function add_change(changes, lane, before, after)
     local lane_deltas = changes[lane]
@@ -34,7 +37,7 @@ do
   -- order.
   function write_counts()
     for lane, lane_deltas in pairs(tallies) do
-      local key = COUNTS .. queue_of(lane)
+      local key = KEY.COUNTS .. queue_of(lane)
       for status, delta in pairs(lane_deltas) do
         if delta ~= 0 and tonumber(redis.call("ZINCRBY", key, delta, status)) == 0 then
           redis.call("ZREM", key, status)
@@ -43,14 +46,14 @@ do
     end
     for lane, lane_deltas in pairs(audit_tallies) do
       for status, delta in pairs(lane_deltas) do
-        redis.call("HINCRBY", COUNTED, status .. ":" .. queue_of(lane), delta)
+        redis.call("HINCRBY", KEY.COUNTED, status .. ":" .. queue_of(lane), delta)
       end
     end
     tallies, audit_tallies = {}, {}
     -- An audit of an older release has a TTL instead of a deadline.
-    local deadline_ms = audited_sequence and tonumber(redis.call("HGET", COUNTING, "deadline_ms"))
+    local deadline_ms = audited_sequence and tonumber(redis.call("HGET", KEY.COUNTING, "deadline_ms"))
     if deadline_ms and deadline_ms <= clock_ms() then
-      redis.call("UNLINK", COUNTING, COUNTED)
+      redis.call("UNLINK", KEY.COUNTING, KEY.COUNTED)
       audited_sequence = nil
     end
   end

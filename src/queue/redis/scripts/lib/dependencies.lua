@@ -1,9 +1,14 @@
 -- Updates dependents when a task finishes. The task is added to a set and reported to the leader. Settle then
 -- processes a limited number of its dependents per entry.
---- @include "outcome.lua"
---- @include "options.lua"
---- @include "backlog-index.lua"
---- @include "family.lua"
+--- @uses backlog-index.lua: varint_at
+--- @uses family.lua: children, descendants, parentage, release_key
+--- @uses keys.lua: KEY
+--- @uses options.lua: family_of, is_awaited, is_finished, options_of, set_family, set_options
+--- @uses outcome.lua: mark_changed, report
+--- @uses working-set.lua: load, tasks, touch
+--- @defines begin_waiting, cancel_dependent, dependencies_of, hold_dependencies, make_ready, mark_awaited, on_finished
+--- @defines terminate
+
 local AFTER_TAG, POLICY_TAG = 258, 264 -- protobuf tags of TaskDefinition
 
 -- Returns the IDs in the task's `after` field, and its CANCEL_ON_FAILURE value. It parses the definition,
@@ -67,7 +72,7 @@ local function on_finished(entry, id, state)
     if state[STATUS] == COMPLETED then children.begin_release(entry, id, state) end
   end
   if not is_awaited(state) then return end
-  redis.call("ZADD", SETTLING, state[STATUS] == COMPLETED and 1 or 0, id)
+  redis.call("ZADD", KEY.SETTLING, state[STATUS] == COMPLETED and 1 or 0, id)
   report(entry, OUTCOME.SETTLING, id)
 end
 

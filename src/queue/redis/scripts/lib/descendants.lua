@@ -3,7 +3,13 @@
 -- A branch is a task with all the descendants that it owns. It is open while any of them is unfinished.
 -- An open branch counts as one unfinished task in its parent, and a closed one counts exactly. A parent
 -- therefore changes only when a branch opens or closes. See docs/internals/decisions/0028-held-tasks.md.
--- family.lua includes this file and provides the table `descendants`.
+--- @uses family.lua: descendants
+--- @uses holders.lua: retaining_parent
+--- @uses keys.lua: KEY
+--- @uses options.lua: awaits_descendants, family_of, has_open_descendants, index_stale_branch, is_finished
+--- @uses options.lua: is_open_sum, set_family
+--- @uses outcome.lua: report, resume
+--- @uses working-set.lua: load, load_task, tasks, touch
 
 -- One transition updates this many ancestors, and Settle continues from there.
 local MAX_INLINE_UPDATES = 20
@@ -69,7 +75,7 @@ function descendants.update(entry, id, budget)
       )
     end
     if before == 0 and after == 0 and tree[TREE.IS_STALE] == 0 then return budget end
-    if tree[TREE.IS_STALE] == 1 then redis.call("ZREM", STALE_BRANCHES, id) end
+    if tree[TREE.IS_STALE] == 1 then redis.call("ZREM", KEY.STALE_BRANCHES, id) end
     if budget > 0 then
       tree[TREE.REPORTED_COUNTS], tree[TREE.IS_STALE] = after, 0
     else
@@ -97,7 +103,7 @@ end
 -- Continues the updates that exceeded their budget.
 function descendants.settle(entry, budget)
   while true do
-    local id = redis.call("ZRANGE", STALE_BRANCHES, 0, 0)[1]
+    local id = redis.call("ZRANGE", KEY.STALE_BRANCHES, 0, 0)[1]
     if not id then return end
     if budget <= 0 then return report(entry, OUTCOME.SETTLING, id) end
     load_task(id)

@@ -1,7 +1,10 @@
 -- Loads and saves the record of the dump in progress around each batch of entries. dump-begin.lua creates it,
 -- and dump-next.lua advances it.
---- @include "clock.lua"
---- @include "state.lua"
+--- @uses clock.lua: clock_ms
+--- @uses keys.lua: KEY
+--- @uses state.lua: STATUS_INDEX
+--- @defines SET_OF_STAGE, STAGE, STAGE_OF, close_dump, dump, is_dump_changed, open_dump
+
 local STAGE = {
   KEYS = 1,
   KEPT_KEYS = 2, -- idempotency keys, then the before-images of changed ones
@@ -46,7 +49,7 @@ local dump -- fields of the dump in progress, all numbers except the lane
 local is_dump_changed = false
 
 local function open_dump()
-  local values = redis.call("HMGET", DUMP, unpack(DUMP_FIELDS))
+  local values = redis.call("HMGET", KEY.DUMP, unpack(DUMP_FIELDS))
   if not values[1] then return end
   dump = {}
   for i, field in ipairs(DUMP_FIELDS) do
@@ -59,8 +62,8 @@ local function close_dump()
   if not dump then return end
   -- A dump that release 0.2 began below mesh version 4 has a TTL instead of a deadline.
   if (dump.deadline_ms or math.huge) <= clock_ms() or dump.bytes > dump.max_bytes then
-    redis.call("UNLINK", DUMP, DUMP_IMAGES, DUMP_DATA, DUMP_KEYS)
+    redis.call("UNLINK", KEY.DUMP, KEY.DUMP_IMAGES, KEY.DUMP_DATA, KEY.DUMP_KEYS)
   elseif is_dump_changed then
-    redis.call("HSET", DUMP, "images", dump.images, "keys", dump.keys, "bytes", dump.bytes)
+    redis.call("HSET", KEY.DUMP, "images", dump.images, "keys", dump.keys, "bytes", dump.bytes)
   end
 end

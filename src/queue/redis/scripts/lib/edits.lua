@@ -1,9 +1,17 @@
 -- Changes to a task that is waiting: an edit, and the merging of debounced submissions. Both rewrite its
 -- stored definition. Most calls need neither, so the functions are defined on first use.
---- @include "outcome.lua"
---- @include "backlog-index.lua"
---- @include "flush.lua"
---- @include "kept-keys.lua"
+--- @uses backlog-index.lua: varint_at
+--- @uses before-images.lua: save_data_image
+--- @uses dump-record.lua: dump
+--- @uses flush.lua: flush
+--- @uses kept-keys.lua: RESEND_PREFIX, RESEND_WINDOW_MS, delete_key, store_key, task_of_key, variable_of
+--- @uses keys.lua: KEY, VARIABLE_MARK
+--- @uses options.lua: is_finished, is_waiting, options_of, set_options
+--- @uses outcome.lua: mark_changed, report
+--- @uses state.lua: queue_of
+--- @uses working-set.lua: load, tasks, touch
+--- @defines edits
+
 local DATA_TAG, PRIORITY_TAG, EDITED_TAG = 26, 40, 392 -- protobuf tags of TaskDefinition
 local WAKE_EVENT = "^taskmesh:wake:"
 
@@ -14,7 +22,8 @@ setmetatable(edits, {
     local function field_span(bytes, tag)
       local at = 1
       while at <= #bytes do
-        local start, field_tag, value = at
+        local start = at
+        local field_tag, value
         field_tag, at = varint_at(bytes, at)
         if field_tag > tag then return start, start end
         value, at = varint_at(bytes, at)
@@ -53,9 +62,9 @@ setmetatable(edits, {
       if dump then save_data_image(id, tasks[id], true) end
       copy_field(tasks[id], source, DATA_TAG)
       if data_position > 0 then
-        redis.call("SET", DATA .. id, ARGV[6 + data_position])
+        redis.call("SET", KEY.DATA .. id, ARGV[6 + data_position])
       else
-        redis.call("DEL", DATA .. id)
+        redis.call("DEL", KEY.DATA .. id)
       end
       touch(entry, id)
     end
@@ -131,7 +140,7 @@ setmetatable(edits, {
 
     -- The newest unfinished task of a debounce key. The set also lists some finished tasks.
     function edits.newest_of(key)
-      local ids = redis.call("ZRANGE", DEBOUNCING .. key, 0, -1)
+      local ids = redis.call("ZRANGE", KEY.DEBOUNCING .. key, 0, -1)
       load(ids)
       for i = #ids, 1, -1 do
         local id = ids[i]
@@ -141,7 +150,7 @@ setmetatable(edits, {
 
     -- Marks the data of the key's tasks as outdated, which prevents their retry after the newer task is removed too.
     local function supersede(entry, key)
-      for _, id in ipairs(redis.call("ZRANGE", DEBOUNCING .. key, 0, -1)) do
+      for _, id in ipairs(redis.call("ZRANGE", KEY.DEBOUNCING .. key, 0, -1)) do
         local options = tasks[id] and tasks[id][STATUS] ~= COMPLETED and options_of(tasks[id])
         if options and options[OPTION.DEBOUNCE][DEBOUNCE.DATA_AGE] == DATA_AGE.NEWEST then
           options[OPTION.DEBOUNCE][DEBOUNCE.DATA_AGE] = DATA_AGE.OUTDATED
@@ -166,7 +175,7 @@ setmetatable(edits, {
           supersede(entry, key)
           options[OPTION.DEBOUNCE][DEBOUNCE.DATA_AGE] = DATA_AGE.NEWEST
         end
-        redis.call("ZADD", DEBOUNCING .. key, sequence, id)
+        redis.call("ZADD", KEY.DEBOUNCING .. key, sequence, id)
         return nil, cmsgpack.pack(options)
       end
       replace_data(entry, newest, definition, data_position)

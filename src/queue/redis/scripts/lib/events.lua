@@ -5,17 +5,21 @@
 -- Field "d" is present if changes have details. It alternates between a position in the record and its DETAILS.
 -- Field "a" is present if the changes ended attempts (see add_ended_attempt). The record's ID is <log index>-<position
 -- of its first change in the entry>. The same log produces the same records.
---- @include "attempt-history.lua"
+--- @uses attempt-history.lua: truncate_utf8
+--- @uses keys.lua: KEY
+--- @defines append_events, previous_event_index, record_change, record_notice
 
 -- Adds an attempt that ended without completing its task. The list consists of ENDED_ATTEMPTS groups, because
 -- many attempts are often lost for the same reason.
 local function add_ended_attempt(list, change, attempt, outcome, message)
   local MAX_ERROR_BYTES = 200
-  local n, text = #list, truncate_utf8(message, MAX_ERROR_BYTES)
-  if list[n - 2] ~= outcome or list[n - 1] ~= text then
-    list[n + 1], list[n + 2], list[n + 3], n = outcome, text, {}, n + 3
+  local at, text = #list + 1 - ENDED_ATTEMPTS.LENGTH, truncate_utf8(message, MAX_ERROR_BYTES)
+  if list[at + ENDED_ATTEMPTS.OUTCOME] ~= outcome or list[at + ENDED_ATTEMPTS.ERROR] ~= text then
+    at = at + ENDED_ATTEMPTS.LENGTH
+    list[at + ENDED_ATTEMPTS.OUTCOME], list[at + ENDED_ATTEMPTS.ERROR] = outcome, text
+    list[at + ENDED_ATTEMPTS.CHANGES] = {}
   end
-  local group = list[n]
+  local group = list[at + ENDED_ATTEMPTS.CHANGES]
   group[#group + 1] = change
   group[#group + 1] = attempt
   return list
@@ -72,9 +76,10 @@ do
     end
     run, run_size, run_status, run_attempts, run_worker = { id }, 1, status, attempts, worker
     run_lane, run_type = lane, type
-    local n = #record
-    record[n + 1], record[n + 2], record[n + 3] = status, attempts, worker
-    record[n + 4], record[n + 5], record[n + 6] = lane, type, run
+    local n = #record + 1
+    record[n + EVENT_RUN.STATUS], record[n + EVENT_RUN.ATTEMPTS], record[n + EVENT_RUN.WORKER] =
+      status, attempts, worker
+    record[n + EVENT_RUN.LANE], record[n + EVENT_RUN.TYPE], record[n + EVENT_RUN.IDS] = lane, type, run
   end
 
   -- A notice is a change without a status whose ID is the text.
@@ -86,16 +91,16 @@ do
 
   -- Counts a large record, and trims the stream to the newest of them that fit.
   local function limit_large_records(id, size, max_bytes)
-    local total = size + (tonumber(redis.call("ZRANGE", LARGE_EVENTS, -1, -1, "WITHSCORES")[2]) or 0)
-    redis.call("ZADD", LARGE_EVENTS, total, id)
+    local total = size + (tonumber(redis.call("ZRANGE", KEY.LARGE_EVENTS, -1, -1, "WITHSCORES")[2]) or 0)
+    redis.call("ZADD", KEY.LARGE_EVENTS, total, id)
     local excess = total - max_bytes
     if excess <= 0 then return end
-    for _, old in ipairs(redis.call("ZRANGEBYSCORE", LARGE_EVENTS, "-inf", excess - 1)) do
-      redis.call("ZREM", LARGE_EVENTS, old)
+    for _, old in ipairs(redis.call("ZRANGEBYSCORE", KEY.LARGE_EVENTS, "-inf", excess - 1)) do
+      redis.call("ZREM", KEY.LARGE_EVENTS, old)
     end
     -- The first member is now the newest record that does not fit.
-    local index, position = string.match(redis.call("ZRANGE", LARGE_EVENTS, 0, 0)[1], "(%d+)-(%d+)")
-    redis.call("XTRIM", EVENTS, "MINID", index .. "-" .. position + 1)
+    local index, position = string.match(redis.call("ZRANGE", KEY.LARGE_EVENTS, 0, 0)[1], "(%d+)-(%d+)")
+    redis.call("XTRIM", KEY.EVENTS, "MINID", index .. "-" .. position + 1)
   end
 
   -- Appends the entry's changes to the stream. A record may already exist if Redis kept the stream and lost the
@@ -111,17 +116,16 @@ do
       event_record[EVENT_RECORD.PREVIOUS], event_record[EVENT_RECORD.AT_MS], event_record[EVENT_RECORD.IS_LAST] =
         previous_event_index, entry[ENTRY.AT_MS], n == count
       local id = entry[ENTRY.INDEX] .. "-" .. (n - 1) * LIMIT.CHANGES_PER_RECORD
-      local fields = { "e", cmsgpack.pack(event_record) }
-      if ended_attempts[n] then
-        fields[3], fields[4] = "a", cmsgpack.pack(ended_attempts[n])
-      end
+      local changes = cmsgpack.pack(event_record)
+      local attempts = ended_attempts[n] and cmsgpack.pack(ended_attempts[n]) or ""
+      local fields = attempts == "" and { "e", changes } or { "e", changes, "a", attempts }
       local details = all_details[n] and cmsgpack.pack(all_details[n]) or ""
       if details ~= "" then
         fields[#fields + 1], fields[#fields + 2] = "d", details
       end
-      local reply = redis.pcall("XADD", EVENTS, "MAXLEN", "~", max_records, id, unpack(fields))
+      local reply = redis.pcall("XADD", KEY.EVENTS, "MAXLEN", "~", max_records, id, unpack(fields))
       if reply.err and not string.find(reply.err, "equal or smaller", 1, true) then error(reply.err) end
-      local size = #fields[2] + #(fields[4] or "") + #(fields[6] or "")
+      local size = #changes + #attempts + #details
       if size > half / max_records and not reply.err then
         limit_large_records(id, size + RECORD_OVERHEAD_BYTES, half)
       end

@@ -1,8 +1,12 @@
 -- The modules for tasks that have a parent or children. Redis creates all functions again for each call,
 -- and most calls have no such tasks, so the modules are defined on first use.
---- @include "outcome.lua"
---- @include "flush.lua"
+--- @uses backlog-index.lua: order_prefix
+--- @uses outcome.lua: report
+--- @defines adoption, children, descendants, parentage, release_key
+
+-- The modules share these files with the rest of the script, so they must be outside the function below.
 --- @include "edits.lua"
+--- @include "holders.lua"
 
 -- Reports that the head of a task's key may have changed, so that the leader reloads it.
 local function release_key(entry, state)

@@ -1,8 +1,15 @@
 -- Writes the changed tasks of the working set and moves them between the status sets.
---- @include "working-set.lua"
---- @include "options.lua"
---- @include "counts.lua"
---- @include "backlog-index.lua"
+--- @uses backlog-index.lua: backlog_member, blocks_key, order_members, order_prefix
+--- @uses before-images.lua: save_images
+--- @uses counts.lua: count_transition, write_counts
+--- @uses dump-record.lua: dump
+--- @uses keys.lua: KEY
+--- @uses ledger.lua: ledger
+--- @uses listing.lua: listings
+--- @uses options.lua: family_of, has_due_time, index_options, is_awaited, is_held, retention_of
+--- @uses state.lua: FINISHED_INDEX, STATUS_INDEX, pack_state, queue_of
+--- @uses working-set.lua: add, argument_lists, call_in_chunks, changed, is_changed, stored_status, tasks
+--- @defines flush, unindex_finished
 
 local flush, unindex_finished
 do
@@ -12,7 +19,7 @@ do
   local function status_set_of(state, status)
     local key = STATUS_INDEX[status] or lane_keys[state[LANE]]
     if not key then
-      key = PENDING_IN .. state[LANE]
+      key = KEY.PENDING_IN .. state[LANE]
       lane_keys[state[LANE]] = key
     end
     return key
@@ -33,18 +40,18 @@ do
 
   -- A lane is listed while it holds a task.
   local function update_lane_index(key)
-    local name = string.sub(key, #PENDING_IN + 1)
+    local name = string.sub(key, #KEY.PENDING_IN + 1)
     if redis.call("EXISTS", key) == 1 then
-      redis.call("ZADD", LANES, 0, name)
+      redis.call("ZADD", KEY.LANES, 0, name)
     else
-      redis.call("ZREM", LANES, name)
+      redis.call("ZREM", KEY.LANES, name)
     end
   end
 
   local function replace_member(adds, removes, old, new)
     if old == new then return end
-    if old then add(removes.of(LISTED), old) end
-    if new then add(adds.of(LISTED), "0", new) end
+    if old then add(removes.of(KEY.LISTED), old) end
+    if new then add(adds.of(KEY.LISTED), "0", new) end
   end
 
   function unindex_finished(removes, id, state, status)
@@ -59,7 +66,7 @@ do
     for n, id in ipairs(changed) do
       local state, before = tasks[id], stored_status[id]
       local status, sequence = state[STATUS], state[SEQUENCE]
-      writes[2 * n - 1], writes[2 * n] = STATE .. id, pack_state(state)
+      writes[2 * n - 1], writes[2 * n] = KEY.STATE .. id, pack_state(state)
       if before ~= status then
         count_transition(state, before, status)
         if before then
@@ -68,7 +75,7 @@ do
           if before == PENDING then changed_lanes[key] = true end
         else
           lanes_with_new_tasks[state[LANE]] = true
-          add(adds.of(ALL), sequence, id)
+          add(adds.of(KEY.ALL), sequence, id)
         end
         local key = status_set_of(state, status)
         add(adds.of(key), sequence, id)
@@ -76,9 +83,9 @@ do
       end
       if before ~= status or (state.listing and state.listing[LISTING.PLACE] ~= state.indexed_place) then
         if before == PENDING then
-          add(removes.of(BACKLOG), backlog_member(id, state, state.indexed_place or sequence))
+          add(removes.of(KEY.BACKLOG), backlog_member(id, state, state.indexed_place or sequence))
         end
-        if status == PENDING then add(adds.of(BACKLOG), "0", backlog_member(id, state)) end
+        if status == PENDING then add(adds.of(KEY.BACKLOG), "0", backlog_member(id, state)) end
       end
       if state.listing then
         local old_member, old_blocker = before and state.indexed_member, before and state.indexed_blocker
@@ -90,10 +97,10 @@ do
       if prefix then
         local own, shared = order_members(id, state, prefix)
         if blocks_key(state) then
-          add(adds.of(KEY_ORDER), "0", own)
-          if shared then add(adds.of(KEY_ORDER), "0", shared) end
+          add(adds.of(KEY.KEY_ORDER), "0", own)
+          if shared then add(adds.of(KEY.KEY_ORDER), "0", shared) end
         else
-          add(removes.of(KEY_ORDER), own, shared)
+          add(removes.of(KEY.KEY_ORDER), own, shared)
         end
       end
       if FINISHED_INDEX[status] then
@@ -107,25 +114,25 @@ do
         end
         -- An older release finds awaited tasks in SETTLING.
         if held and status == COMPLETED and not is_awaited(state) then
-          add(adds.of(HELD), sequence, id)
+          add(adds.of(KEY.HELD), sequence, id)
         elseif before == COMPLETED then
-          add(removes.of(HELD), id)
+          add(removes.of(KEY.HELD), id)
         end
       end
       -- One batch may retry a task and finish it with a different status.
       if before ~= status and FINISHED_INDEX[before] then unindex_finished(removes, id, state, before) end
-      if before == COMPLETED and not FINISHED_INDEX[status] then add(removes.of(HELD), id) end
+      if before == COMPLETED and not FINISHED_INDEX[status] then add(removes.of(KEY.HELD), id) end
       if state[OPTIONS] ~= "" then
         index_options(id, state, before)
         local family = not before and family_of(state)
         if family and family[FAMILY.PARENT] ~= "" then
-          add(adds.of(CHILDREN_OF .. family[FAMILY.PARENT]), sequence, id)
+          add(adds.of(KEY.CHILDREN_OF .. family[FAMILY.PARENT]), sequence, id)
         end
       end
       if status == SCHEDULED and has_due_time(state) then
-        add(adds.of(DUE), time_text(state[RUN_AT]), id)
+        add(adds.of(KEY.DUE), time_text(state[RUN_AT]), id)
       elseif before == SCHEDULED then
-        add(removes.of(DUE), id)
+        add(removes.of(KEY.DUE), id)
       end
       stored_status[id], is_changed[id] = status, nil
     end
@@ -138,14 +145,14 @@ do
     for _, key in ipairs(adds.keys) do
       local added = call_in_chunks("ZADD", key, adds[key])
       -- A new task that is already listed has replaced a lost record.
-      if key == ALL and 2 * added < adds[key].n and ledger.guards_reads then ledger.fail(STATE .. "*") end
+      if key == KEY.ALL and 2 * added < adds[key].n and ledger.guards_reads then ledger.fail(KEY.STATE .. "*") end
     end
     for key in pairs(changed_lanes) do
       update_lane_index(key)
     end
     write_counts()
     for lane in pairs(lanes_with_new_tasks) do
-      redis.call("ZADD", QUEUES, 0, queue_of(lane)) -- listed once it has had a task
+      redis.call("ZADD", KEY.QUEUES, 0, queue_of(lane)) -- listed once it has had a task
     end
   end
 end

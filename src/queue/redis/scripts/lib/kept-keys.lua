@@ -1,12 +1,17 @@
 -- Keys that are kept until their window expires. An idempotency key maps to the task submitted with it, and an
 -- operation's key to what the operation changed.
---- @include "working-set.lua"
---- @include "variable-index.lua"
+--- @uses before-images.lua: save_key_image
+--- @uses dump-record.lua: dump
+--- @uses keys.lua: KEY
+--- @uses variable-index.lua: index_variable
+--- @defines MAX_REPORTED_REVISIONS, RESEND_PREFIX, RESEND_WINDOW_MS, delete_key, remove_expired_keys
+--- @defines revision_of_entry, store_key, task_of_key, variable_of
+
 -- These keys recognize a resent submission that has no task: it was merged into another, or its task was removed.
 local RESEND_PREFIX, RESEND_WINDOW_MS = "\2", 120000
 
 local function task_of_key(key, at_ms)
-  local stored = redis.call("GET", IDEMPOTENT .. key)
+  local stored = redis.call("GET", KEY.IDEMPOTENT .. key)
   if stored then
     local until_ms, id = cmsgpack.unpack(stored)
     return until_ms > at_ms and id
@@ -16,7 +21,7 @@ end
 -- A variable is stored like a key, so it expires and is snapshotted likewise. Its value is a VARIABLE record.
 -- Returns the variable and its expiry, or nil.
 local function variable_of(key, at_ms)
-  local stored = redis.call("GET", IDEMPOTENT .. key)
+  local stored = redis.call("GET", KEY.IDEMPOTENT .. key)
   if not stored then return nil end
   local until_ms, variable = cmsgpack.unpack(stored)
   if until_ms <= at_ms then return nil end
@@ -32,12 +37,12 @@ end
 local function delete_key(key)
   if dump then save_key_image(key) end
   index_variable(key, nil)
-  redis.call("DEL", IDEMPOTENT .. key)
-  redis.call("ZREM", IDEMPOTENT_UNTIL, key)
+  redis.call("DEL", KEY.IDEMPOTENT .. key)
+  redis.call("ZREM", KEY.IDEMPOTENT_UNTIL, key)
 end
 
 local function remove_expired_keys(at_ms, limit)
-  local expired = redis.call("ZRANGEBYSCORE", IDEMPOTENT_UNTIL, "-inf", at_ms, "LIMIT", 0, limit)
+  local expired = redis.call("ZRANGEBYSCORE", KEY.IDEMPOTENT_UNTIL, "-inf", at_ms, "LIMIT", 0, limit)
   for _, key in ipairs(expired) do
     delete_key(key)
   end
@@ -49,7 +54,7 @@ local function store_key(key, id, at_ms, until_ms)
   if dump then save_key_image(key) end
   local value = cmsgpack.pack(until_ms, id)
   index_variable(key, value)
-  redis.call("SET", IDEMPOTENT .. key, value)
-  redis.call("ZADD", IDEMPOTENT_UNTIL, until_ms, key)
+  redis.call("SET", KEY.IDEMPOTENT .. key, value)
+  redis.call("ZADD", KEY.IDEMPOTENT_UNTIL, until_ms, key)
   remove_expired_keys(at_ms, 2)
 end

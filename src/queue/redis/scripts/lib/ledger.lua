@@ -5,7 +5,9 @@
 -- each command adds or removes, so later writes never hide a loss. scrub.lua compares the sizes with the keys.
 --
 -- Older releases do not maintain the ledger. It is valid only if the applied position says so; see applied.lua.
-local LEDGER = PREFIX .. "ledger"
+--- @uses keys.lua: KEY, PREFIX
+--- @defines IS_COMPLETE, ledger
+
 -- A member of LEDGER. Its score is 1 if every key is listed, and 0 until scrub.lua has added those of an older release.
 local IS_COMPLETE = "complete"
 -- A script sets `ledger.guards_reads` to fail if it reads something that is lost.
@@ -59,23 +61,23 @@ do
   -- Lists a key with its current size, unless it is listed.
   function ledger.adopt(key)
     local size = ledger.size_of(key)
-    if size and size > 0 then call("ZADD", LEDGER, "NX", size, key) end
+    if size and size > 0 then call("ZADD", KEY.LEDGER, "NX", size, key) end
   end
 
   function ledger.reset(is_complete)
-    call("UNLINK", LEDGER)
-    call("ZADD", LEDGER, is_complete and 1 or 0, IS_COMPLETE)
+    call("UNLINK", KEY.LEDGER)
+    call("ZADD", KEY.LEDGER, is_complete and 1 or 0, IS_COMPLETE)
   end
 
   function ledger.is_valid()
-    return ledger.is_applying or match(call("GET", APPLIED) or "", "^[1-9]%d* %S+ %S+ %S+ 0%d+$") ~= nil
+    return ledger.is_applying or match(call("GET", KEY.APPLIED) or "", "^[1-9]%d* %S+ %S+ %S+ 0%d+$") ~= nil
   end
 
   -- Marks Redis as partially updated (see applied.lua), which stops snapshots and makes the leader rebuild it.
   function ledger.mark_damaged()
-    local index, rest = match(call("GET", APPLIED) or "", "^(%d+) %S+ %S+(.*)$")
-    call("UNLINK", DUMP) -- as the first write, it also lifts the memory limit
-    if index then call("SET", APPLIED, "-1 0 " .. index .. rest) end
+    local index, rest = match(call("GET", KEY.APPLIED) or "", "^(%d+) %S+ %S+(.*)$")
+    call("UNLINK", KEY.DUMP) -- as the first write, it also lifts the memory limit
+    if index then call("SET", KEY.APPLIED, "-1 0 " .. index .. rest) end
   end
 
   -- Ends the script. errors.ts recognizes the message.
@@ -86,8 +88,8 @@ do
 
   local function check_miss(key)
     local kind, name = match(key, "^([^:]*:?)(.*)$", name_start)
-    local index = kind == "task:" and ALL or kind == "idempotent:" and IDEMPOTENT_UNTIL
-    local listed = index and call("ZSCORE", index, name) or measures[kind] and call("ZSCORE", LEDGER, key)
+    local index = kind == "task:" and KEY.ALL or kind == "idempotent:" and KEY.IDEMPOTENT_UNTIL
+    local listed = index and call("ZSCORE", index, name) or measures[kind] and call("ZSCORE", KEY.LEDGER, key)
     if listed and (index or tonumber(listed) ~= ledger.size_of(key)) and ledger.is_valid() then ledger.fail(key) end
   end
 
@@ -98,7 +100,7 @@ do
         listed[count + 1], count = key, count + 1
       end
     end
-    if count > 0 then call("ZREM", LEDGER, unpack(listed)) end
+    if count > 0 then call("ZREM", KEY.LEDGER, unpack(listed)) end
   end
 
   local effects = {
@@ -122,14 +124,14 @@ do
       forget({ ... })
     elseif effect and reply ~= 0 and measures[match(key, "^[^:]*:?", name_start)] then
       if effect == "set" then
-        call("ZADD", LEDGER, #value, key)
+        call("ZADD", KEY.LEDGER, #value, key)
       elseif effect ~= "increment" or tonumber(reply) == value then -- a counter is removed at zero, so this one is new
         local change = effect == "add" and reply or effect == "remove" and -reply or 1
-        local size = call("ZADD", LEDGER, "XX", "INCR", change, key)
+        local size = call("ZADD", KEY.LEDGER, "XX", "INCR", change, key)
         if not size then
           ledger.adopt(key)
         elseif size == "0" then
-          call("ZREM", LEDGER, key)
+          call("ZREM", KEY.LEDGER, key)
         end
       end
     end

@@ -3,7 +3,9 @@
 --   LISTED  <queue> \0 <sort key> <task ID>
 --           \1 <sequence of a parent> \1 <ID of a child that blocks it>
 -- A sort key is the digit of a mesh.v1.TaskState, followed by the place of a pending task, or by a time and a tick.
---- @include "state.lua"
+--- @uses state.lua: queue_of
+--- @defines TASK_ID_LENGTH, listings
+
 local TASK_ID_LENGTH = 26
 
 local listings = {}

@@ -1,6 +1,11 @@
 -- Optional task attributes, such as a deadline, a unique key and dependencies. The state stores them as one
 -- packed OPTION record, "" for none. Their indexes are derived from that record and the status.
---- @include "state.lua"
+--- @uses keys.lua: KEY
+--- @uses state.lua: FINISHED_INDEX, queue_of
+--- @defines ON_FAILURE, add_to_wait_indexes, awaits_children, awaits_descendants, family_of, has_due_time
+--- @defines has_open_children, has_open_descendants, holds_children, index_options, index_stale_branch, index_waits
+--- @defines is_awaited, is_finished, is_held, is_open_sum, is_waiting, keyed_index, options_of
+--- @defines remove_from_wait_indexes, retention_of, set_family, set_options, shared_options
 
 local ON_FAILURE = ":failure"
 
@@ -79,15 +84,8 @@ local function holds_children(state)
     and ((tree[TREE.IS_BRANCH] == 1 and family[FAMILY.HELD_BY_PARENT] == 1) or #tree[TREE.SHARED_WITH] > 0)
 end
 
--- The state of a task's parent if it holds its children. Any other parent may be missing in a replay.
-local function retaining_parent(family)
-  if family[FAMILY.PARENT_SEQUENCE] == "" then return nil end
-  local parent = load_task(family[FAMILY.PARENT])
-  return parent and parent[SEQUENCE] == family[FAMILY.PARENT_SEQUENCE] and holds_children(parent) and parent or nil
-end
-
 local function index_stale_branch(id, tree)
-  redis.call("ZADD", STALE_BRANCHES, tree[TREE.REPORTED_COUNTS] == 0 and 1 or 0, id)
+  redis.call("ZADD", KEY.STALE_BRANCHES, tree[TREE.REPORTED_COUNTS] == 0 and 1 or 0, id)
 end
 
 -- A held task is needed by another one: it is in every snapshot, and in no retention index.
@@ -129,14 +127,6 @@ local function is_awaited(state)
   return state[OPTIONS] ~= "" and shared_options[state[OPTIONS]][OPTION.AWAITED] == 1
 end
 
--- Returns the unfinished task that holds a unique key, or nil. It checks the task's state, so that a stale key
--- cannot block submissions.
-local function unique_key_holder(key)
-  local id = key ~= "" and redis.call("GET", UNIQUE .. key)
-  if not id then return nil end
-  return load_task(id) and not is_finished(tasks[id]) and id or nil
-end
-
 -- The set by which clients find a task by its key. A scope precedes the key, and ends with a control character.
 local function keyed_index(options)
   local debounce, key = options[OPTION.DEBOUNCE], options[OPTION.UNIQUE_KEY]
@@ -145,7 +135,7 @@ local function keyed_index(options)
   elseif key == "" then
     return nil
   end
-  return KEYED .. (debounce and "debounce:" or "unique:") .. (string.match(key, "^.*[\1-\31](.*)$") or key)
+  return KEY.KEYED .. (debounce and "debounce:" or "unique:") .. (string.match(key, "^.*[\1-\31](.*)$") or key)
 end
 
 -- The retention sets of a task that has finished with `status`. Returns the set that expires it by age, its
@@ -170,15 +160,15 @@ local function index_waits(options, action)
     and tonumber(string.sub(redis.sha1hex(waits[1] .. #waits), 1, 7), 16) % #waits + 1
   for i, awaited in ipairs(waits) do
     if not watched or i == watched then
-      action(DEPENDENTS .. awaited)
+      action(KEY.DEPENDENTS .. awaited)
     elseif options[OPTION.CANCEL_ON_FAILURE] == 1 then
-      action(DEPENDENTS .. awaited .. ON_FAILURE)
+      action(KEY.DEPENDENTS .. awaited .. ON_FAILURE)
     end
   end
 end
 
 local function add_to_wait_indexes(id, state, options)
-  if options[OPTION.DEADLINE] > 0 then redis.call("ZADD", DEADLINES, options[OPTION.DEADLINE], id) end
+  if options[OPTION.DEADLINE] > 0 then redis.call("ZADD", KEY.DEADLINES, options[OPTION.DEADLINE], id) end
   index_waits(options, function(key)
     redis.call("ZADD", key, state[SEQUENCE], id)
   end)
@@ -186,7 +176,7 @@ end
 
 -- Removes a task from the deadline and dependency indexes.
 local function remove_from_wait_indexes(id, options)
-  if options[OPTION.DEADLINE] > 0 then redis.call("ZREM", DEADLINES, id) end
+  if options[OPTION.DEADLINE] > 0 then redis.call("ZREM", KEY.DEADLINES, id) end
   index_waits(options, function(key)
     redis.call("ZREM", key, id)
   end)
@@ -205,7 +195,7 @@ local function index_options(id, state, before)
     return
   end
   local debouncing, keyed =
-    options[OPTION.DEBOUNCE] and DEBOUNCING .. options[OPTION.DEBOUNCE][DEBOUNCE.KEY], keyed_index(options)
+    options[OPTION.DEBOUNCE] and KEY.DEBOUNCING .. options[OPTION.DEBOUNCE][DEBOUNCE.KEY], keyed_index(options)
   -- A task from an earlier release is indexed when it finishes.
   if keyed and (not before or is_finished(state)) then redis.call("ZADD", keyed, state[SEQUENCE], id) end
   if is_finished(state) then
@@ -216,12 +206,12 @@ local function index_options(id, state, before)
     end
     -- A task restored from a snapshot may have dependents that are not settled yet.
     if not before and options[OPTION.AWAITED] == 1 then
-      redis.call("ZADD", SETTLING, state[STATUS] == COMPLETED and 1 or 0, id)
+      redis.call("ZADD", KEY.SETTLING, state[STATUS] == COMPLETED and 1 or 0, id)
     end
     remove_from_wait_indexes(id, options)
-    if key ~= "" and redis.call("GET", UNIQUE .. key) == id then redis.call("DEL", UNIQUE .. key) end
+    if key ~= "" and redis.call("GET", KEY.UNIQUE .. key) == id then redis.call("DEL", KEY.UNIQUE .. key) end
   elseif not was_unfinished then
-    if key ~= "" then redis.call("SET", UNIQUE .. key, id) end
+    if key ~= "" then redis.call("SET", KEY.UNIQUE .. key, id) end
     if debouncing then redis.call("ZADD", debouncing, state[SEQUENCE], id) end
     add_to_wait_indexes(id, state, options)
   end

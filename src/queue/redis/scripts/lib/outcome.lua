@@ -1,5 +1,9 @@
--- Collects the results of an entry that the leader needs. apply-outcome.ts decodes them.
---- @include "working-set.lua"
+-- Collects the results of an entry that the leader needs, which apply-outcome.ts decodes, and announces its changes.
+--- @uses events.lua: record_change
+--- @uses state.lua: pack_state, result_of
+--- @uses working-set.lua: tasks, touch
+--- @defines close_outcome, mark_changed, outcomes, report, resume
+
 local outcomes = {}
 
 -- Reduces OUTCOME.PROMOTED to the tasks that are still pending after the whole entry, and adds their states. A
@@ -39,6 +43,26 @@ local function report(entry, list, value)
   end
   local values = entry.outcome[list]
   values[#values + 1] = value
+end
+
+-- Like touch, but also emits an event. Call it once per transition, after the state has been updated.
+local function mark_changed(entry, id)
+  touch(entry, id)
+  local state, details = tasks[id], nil
+  -- A transaction publishes its own notices about the changes that it asks for.
+  if state.listing and state[STATUS] ~= RUNNING and (state.is_announced or not entry.is_requested) then
+    details = DETAILS {
+      EXTERNAL_ID = state.listing[LISTING.EXTERNAL_ID],
+      NUMBER = 0,
+      PREVIOUS = tonumber(state.previous) or 0,
+      RUN_AT = state[RUN_AT],
+    }
+    if state[STATUS] == COMPLETED then
+      details[DETAILS.RESULT], details[DETAILS.TASK] = result_of(id, state), id
+    end
+    state.is_announced = nil
+  end
+  record_change(id, state, details)
 end
 
 -- Makes a suspended task pending, at its original place in the queue.

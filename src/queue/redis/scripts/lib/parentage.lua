@@ -1,5 +1,16 @@
 -- Listed children that block their parent, and the parked tasks that wait for them. See mesh.v1.Parentage.
--- family.lua includes this file and provides the table `parentage`.
+--- @uses backlog-index.lua: varint_at
+--- @uses edits.lua: edits
+--- @uses events.lua: record_notice
+--- @uses family.lua: children, parentage
+--- @uses kept-keys.lua: delete_key, revision_of_entry, store_key, variable_of
+--- @uses keys.lua: KEY, VARIABLE_MARK
+--- @uses listing.lua: listings
+--- @uses options.lua: family_of, is_finished, set_family
+--- @uses outcome.lua: mark_changed, report
+--- @uses state.lua: queue_of, result_of
+--- @uses working-set.lua: load_task, stored_status, tasks, touch
+
 local PARENT_TAG, MESSAGE_TAG = 330, 10 -- protobuf tags of TaskDefinition and TaskError
 
 -- Returns the ID and the state of a listed task's parent, if that still exists.
@@ -145,7 +156,7 @@ function parentage.leave(entry, id)
     set_family(parent, parent_family)
     touch(entry, parent_id)
   end
-  redis.call("ZREM", CHILDREN_OF .. family[FAMILY.PARENT], id)
+  redis.call("ZREM", KEY.CHILDREN_OF .. family[FAMILY.PARENT], id)
   family[FAMILY.PARENT], family[FAMILY.PARENT_SEQUENCE], state.listing[LISTING.PARENTAGE] = "", "", 0
   set_family(state, family)
   edits.set_field(state, PARENT_TAG, "")
@@ -164,7 +175,7 @@ function parentage.join(entry, id, parent_id, result_key, error_key, policy)
   local parent_family = family_of(parent, true)
   parent_family[FAMILY.CHILD_TOTAL] = parent_family[FAMILY.CHILD_TOTAL] + 1
   set_family(parent, parent_family)
-  if stored_status[id] then redis.call("ZADD", CHILDREN_OF .. parent_id, state[SEQUENCE], id) end
+  if stored_status[id] then redis.call("ZADD", KEY.CHILDREN_OF .. parent_id, state[SEQUENCE], id) end
   parent.has_new_children = true
   if is_finished(state) then children.count_in(entry, parent_id, state[STATUS], 1) end
   edits.set_field(state, PARENT_TAG, "\202\2" .. string.char(#parent_id) .. parent_id)

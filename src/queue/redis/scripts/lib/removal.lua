@@ -1,7 +1,15 @@
 -- Removes finished tasks and all their keys. Idempotency keys remain until their window expires, so that
 -- removing a task does not let it run again.
---- @include "flush.lua"
---- @include "kept-keys.lua"
+--- @uses before-images.lua: save_data_image, save_images
+--- @uses counts.lua: count_transition, write_counts
+--- @uses dump-record.lua: dump
+--- @uses flush.lua: flush, unindex_finished
+--- @uses kept-keys.lua: RESEND_PREFIX, RESEND_WINDOW_MS, delete_key, store_key, task_of_key
+--- @uses keys.lua: KEY, VARIABLE_MARK
+--- @uses options.lua: family_of, has_open_children, keyed_index, options_of, set_family, set_options, shared_options
+--- @uses state.lua: STATUS_INDEX, queue_of
+--- @uses working-set.lua: add, argument_lists, call_in_chunks, stored_status, tasks
+--- @defines clear_holds, remove_tasks
 
 local MAX_ID_GROUP_BYTES = 16384
 
@@ -32,16 +40,16 @@ end
 local function remove_tasks(ids, entry)
   if entry and entry[ENTRY.VERSION] >= 5 then remember_ids(ids, entry[ENTRY.AT_MS]) end
   flush() -- so that the indexes reflect the batch so far
-  local key_prefixes = { STATE, DATA, RESULT_OF, PROGRESS, LOG, STEPS, ADOPTED }
-  local removes_variables = entry and redis.call("EXISTS", VARIABLES) == 1
-  local has_notices = redis.call("EXISTS", NOTICED) == 1
+  local key_prefixes = { KEY.STATE, KEY.DATA, KEY.RESULT_OF, KEY.PROGRESS, KEY.LOG, KEY.STEPS, KEY.ADOPTED }
+  local removes_variables = entry and redis.call("EXISTS", KEY.VARIABLES) == 1
+  local has_notices = redis.call("EXISTS", KEY.NOTICED) == 1
   local task_keys, removes = { n = 0 }, argument_lists()
   for _, id in ipairs(ids) do
     local status = stored_status[id]
     local variables = {}
     if removes_variables then
       local prefix = VARIABLE_MARK .. queue_of(tasks[id][LANE]) .. VARIABLE_MARK .. id .. VARIABLE_MARK
-      variables = redis.call("ZRANGEBYLEX", VARIABLES, "[" .. prefix, "(" .. prefix .. "\255")
+      variables = redis.call("ZRANGEBYLEX", KEY.VARIABLES, "[" .. prefix, "(" .. prefix .. "\255")
       for _, key in ipairs(variables) do
         delete_key(key)
       end
@@ -51,20 +59,20 @@ local function remove_tasks(ids, entry)
       add(task_keys, prefix .. id)
     end
     count_transition(tasks[id], status)
-    add(removes.of(ALL), id)
-    if has_notices then add(removes.of(NOTICED), id) end
+    add(removes.of(KEY.ALL), id)
+    if has_notices then add(removes.of(KEY.NOTICED), id) end
     add(removes.of(STATUS_INDEX[status]), id)
     unindex_finished(removes, id, tasks[id], status)
     local options = shared_options[tasks[id][OPTIONS]]
     local keyed = keyed_index(options)
-    if options[OPTION.DEBOUNCE] then add(removes.of(DEBOUNCING .. options[OPTION.DEBOUNCE][DEBOUNCE.KEY]), id) end
+    if options[OPTION.DEBOUNCE] then add(removes.of(KEY.DEBOUNCING .. options[OPTION.DEBOUNCE][DEBOUNCE.KEY]), id) end
     if keyed then add(removes.of(keyed), id) end
     if tasks[id].listing then
-      add(removes.of(LISTED), tasks[id].indexed_member, tasks[id].indexed_blocker)
-      add(removes.of(HELD), id) -- only a listed task can be deleted while it is held
+      add(removes.of(KEY.LISTED), tasks[id].indexed_member, tasks[id].indexed_blocker)
+      add(removes.of(KEY.HELD), id) -- only a listed task can be deleted while it is held
     end
     local family = family_of(tasks[id])
-    if family and family[FAMILY.PARENT] ~= "" then add(removes.of(CHILDREN_OF .. family[FAMILY.PARENT]), id) end
+    if family and family[FAMILY.PARENT] ~= "" then add(removes.of(KEY.CHILDREN_OF .. family[FAMILY.PARENT]), id) end
     tasks[id], stored_status[id] = false, nil
   end
   if dump then save_images(ids) end

@@ -1,4 +1,16 @@
 -- The commands that every task goes through: Submit, Assign, Finish and Release.
+--- @uses attempt-history.lua: record_attempt
+--- @uses commands.lua: strides, transitions
+--- @uses dependencies.lua: begin_waiting, hold_dependencies, on_finished, terminate
+--- @uses edits.lua: edits
+--- @uses family.lua: children
+--- @uses holders.lua: unique_key_holder
+--- @uses kept-keys.lua: store_key, task_of_key
+--- @uses keys.lua: KEY
+--- @uses options.lua: family_of, has_due_time, is_waiting, options_of, shared_options
+--- @uses outcome.lua: mark_changed, report
+--- @uses state.lua: has_fence
+--- @uses working-set.lua: tasks
 
 -- Submit: creates pending or scheduled tasks. A known ID, an unexpired idempotency key or the unique key of an
 -- unfinished task makes a submission a duplicate, which is reported with the existing task's ID. Anything that
@@ -59,7 +71,7 @@ local function submit(entry, command)
         DEFINITION = items[i + SUBMIT_ITEM.DEFINITION],
         OPTIONS = options,
       }
-      if unique ~= "" then redis.call("SET", UNIQUE .. unique, id) end
+      if unique ~= "" then redis.call("SET", KEY.UNIQUE .. unique, id) end
       if command[INNER_SUBMIT.ON_CREATED] then command[INNER_SUBMIT.ON_CREATED](tasks[id]) end
       local is_late, is_cancelled
       if unpacked and (unpacked[OPTION.FAMILY] or 0) ~= 0 then
@@ -85,7 +97,7 @@ local function submit(entry, command)
           or command[INNER_SUBMIT.ON_CREATED]
         if is_unknown_to_leader and tasks[id][STATUS] == PENDING then report(entry, OUTCOME.PROMOTED, id) end
       end
-      if data > 0 then redis.call("SET", DATA .. id, ARGV[6 + data]) end
+      if data > 0 then redis.call("SET", KEY.DATA .. id, ARGV[6 + data]) end
       if key ~= "" then store_key(key, id, at_ms, until_ms) end
     end
   end
@@ -128,7 +140,7 @@ local function finish(entry, command)
       if status == COMPLETED then
         state[FINISHED_AT], state[ERROR] = finished_at, ""
         state[RESULT] = detail and STORED_SEPARATELY or value
-        if detail then redis.call("SET", RESULT_OF .. id, value) end
+        if detail then redis.call("SET", KEY.RESULT_OF .. id, value) end
       else
         record_attempt(
           state,

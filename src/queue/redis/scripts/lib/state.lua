@@ -1,6 +1,7 @@
 -- The run state of a task, packed into one string. struct packs and unpacks it in half the time of a MessagePack
 -- array. records/state-layout.ts declares the fields (STATUS, FENCE and so on).
---- @include "keys.lua"
+--- @uses keys.lua: KEY, PREFIX
+--- @defines FINISHED_INDEX, STATUS_INDEX, has_fence, pack_state, queue_of, read_state, result_of, unpack_state
 
 -- MessagePack follows the fields of a suspended or listed task: `state.suspension` (a SUSPENSION or false), and then
 -- `state.listing` (a LISTING) if it is listed.
@@ -22,7 +23,7 @@ end
 
 -- Returns a task's stored state and its bytes, or false if it does not exist.
 local function read_state(id)
-  local stored = redis.call("GET", STATE .. id)
+  local stored = redis.call("GET", KEY.STATE .. id)
   return stored and unpack_state(stored), stored
 end
 
@@ -54,7 +55,7 @@ end
 -- The result of a completed task. A snapshot may lack a large one that the log removes later.
 local function result_of(id, state)
   if state[RESULT] ~= STORED_SEPARATELY then return state[RESULT] end
-  return redis.call("GET", RESULT_OF .. id) or "null"
+  return redis.call("GET", KEY.RESULT_OF .. id) or "null"
 end
 
 -- Whether a report with this fence takes effect, as in state/assignment-rules.ts.

@@ -1,5 +1,13 @@
 -- RecordSteps, and the part of Release that suspends a task.
---- @include "steps.lua"
+--- @uses attempt-history.lua: record_attempt
+--- @uses commands.lua: strides, transitions
+--- @uses family.lua: children, release_key
+--- @uses keys.lua: KEY
+--- @uses options.lua: family_of, has_open_children, has_open_descendants
+--- @uses outcome.lua: mark_changed, report, resume
+--- @uses state.lua: has_fence
+--- @uses steps.lua: steps
+--- @uses working-set.lua: tasks
 
 local LIMITS = USAGE {
   STEPS = LIMIT.STEPS,
@@ -35,8 +43,8 @@ end
 
 -- An event without an ID repeats any earlier one of its name.
 local function is_repeated(id, name, event_id)
-  if event_id and event_id ~= "" then return redis.call("HGET", STEPS .. id, "id:" .. name .. "\1" .. event_id) end
-  return steps.position(id, STEP_KIND.EVENT, name) or redis.call("HGET", STEPS .. id, "last:" .. name)
+  if event_id and event_id ~= "" then return redis.call("HGET", KEY.STEPS .. id, "id:" .. name .. "\1" .. event_id) end
+  return steps.position(id, STEP_KIND.EVENT, name) or redis.call("HGET", KEY.STEPS .. id, "last:" .. name)
 end
 
 -- Stores an event and wakes the task if it waits for it. A dead task accepts events, for use after a retry.
@@ -59,7 +67,7 @@ local function deliver_event(entry, id, name, value, reserved, event_id)
   if event_id and (event_id ~= "" or steps.is_workflow(id)) then
     event[STEP.RESERVED], event[STEP.SENT_NAME], event[STEP.EVENT_ID] = 0, name, event_id
     -- The slots up to the latest event stay closed, so each is examined once.
-    steps.assign_slot(id, event, tonumber(redis.call("HGET", STEPS .. id, "last:" .. name)) or 0, {})
+    steps.assign_slot(id, event, tonumber(redis.call("HGET", KEY.STEPS .. id, "last:" .. name)) or 0, {})
   end
   local verdict = store_record(entry, id, event)
   -- A reserved event wakes the task even if it exceeds the limit, or the task would wait forever.

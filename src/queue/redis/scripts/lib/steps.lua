@@ -10,11 +10,13 @@
 -- the submission's sequence in place of the fence, negated if it added no child. ADOPTED indexes the links.
 -- Records never change, so the hash as of an earlier log index is a prefix of the current one. Only a retry
 -- from a step removes records, and it saves a before-image.
---- @include "keys.lua"
+--- @uses keys.lua: KEY
+--- @defines steps
+
 local steps = {}
 
 function steps.usage(id)
-  local packed = redis.call("HGET", STEPS .. id, "usage")
+  local packed = redis.call("HGET", KEY.STEPS .. id, "usage")
   return packed and cmsgpack.unpack(packed) or USAGE { STEPS = 0, STEP_BYTES = 0, EVENTS = 0, EVENT_BYTES = 0 }
 end
 
@@ -31,13 +33,13 @@ function steps.count(id)
 end
 
 function steps.position(id, kind, name)
-  return redis.call("HGET", STEPS .. id, kind .. ":" .. name)
+  return redis.call("HGET", KEY.STEPS .. id, kind .. ":" .. name)
 end
 
 -- Returns the packed record, or false.
 function steps.find(id, kind, name)
   local position = steps.position(id, kind, name)
-  return position and redis.call("HGET", STEPS .. id, position)
+  return position and redis.call("HGET", KEY.STEPS .. id, position)
 end
 
 function steps.is_workflow(id)
@@ -87,7 +89,7 @@ function steps.append(id, usage, record)
   local position = tostring((steps.totals(usage)))
   redis.call(
     "HSET",
-    STEPS .. id,
+    KEY.STEPS .. id,
     "usage",
     cmsgpack.pack(usage),
     position,
@@ -96,14 +98,14 @@ function steps.append(id, usage, record)
     position
   )
   if record[STEP.KIND] == STEP_KIND.LINK then
-    redis.call("ZADD", ADOPTED .. id, "NX", record[STEP.FENCE], record[STEP.VALUE])
+    redis.call("ZADD", KEY.ADOPTED .. id, "NX", record[STEP.FENCE], record[STEP.VALUE])
   elseif steps.is_notice(record) then
     -- Not in the ledger, because a leader of release 0.3 does not maintain it.
-    redis.call("ZADD", NOTICED, record[STEP.AT], id)
+    redis.call("ZADD", KEY.NOTICED, record[STEP.AT], id)
   elseif record[STEP.SLOT] then
     local name, event_id, slot = unpack(record, STEP.SENT_NAME, STEP.SLOT)
-    local added = redis.call("HSET", STEPS .. id, "id:" .. name .. "\1" .. event_id, slot, "last:" .. name, slot)
-    redis.call("HSET", STEPS .. id, "lookups", (redis.call("HGET", STEPS .. id, "lookups") or 1) + added)
+    local added = redis.call("HSET", KEY.STEPS .. id, "id:" .. name .. "\1" .. event_id, slot, "last:" .. name, slot)
+    redis.call("HSET", KEY.STEPS .. id, "lookups", (redis.call("HGET", KEY.STEPS .. id, "lookups") or 1) + added)
   end
 end
 
@@ -111,7 +113,7 @@ end
 function steps.export(id, index)
   local records = {}
   for position = 1, steps.count(id) do
-    local record = cmsgpack.unpack(redis.call("HGET", STEPS .. id, position))
+    local record = cmsgpack.unpack(redis.call("HGET", KEY.STEPS .. id, position))
     if record[STEP.INDEX] > index then break end
     records[position] = record
   end

@@ -1,6 +1,13 @@
 -- Resolves the TASK_REF records of transactions and queries.
---- @include "flush.lua"
---- @include "kept-keys.lua"
+--- @uses flush.lua: flush
+--- @uses kept-keys.lua: variable_of
+--- @uses keys.lua: KEY, VARIABLE_MARK
+--- @uses listing.lua: TASK_ID_LENGTH, listings
+--- @uses options.lua: is_finished, shared_options
+--- @uses state.lua: queue_of
+--- @uses working-set.lua: load_task, tasks
+--- @defines refs
+
 local refs = {}
 
 function refs.numbered_id(prefix, number)
@@ -19,12 +26,12 @@ end
 
 local function with_unique_key(queue, key)
   local scoped = "\3" .. queue .. "\3" .. key
-  local holder = redis.call("GET", UNIQUE .. scoped)
+  local holder = redis.call("GET", KEY.UNIQUE .. scoped)
   if holder then
     if load_task(holder) and not is_finished(tasks[holder]) then return holder end
     flush() -- this batch has finished it
   end
-  for _, id in ipairs(redis.call("ZRANGE", KEYED .. "unique:" .. key, 0, LIMIT.KEYED_TASKS - 1, "REV")) do
+  for _, id in ipairs(redis.call("ZRANGE", KEY.KEYED .. "unique:" .. key, 0, LIMIT.KEYED_TASKS - 1, "REV")) do
     if load_task(id) and shared_options[tasks[id][OPTIONS]][OPTION.UNIQUE_KEY] == scoped then return id end
   end
 end

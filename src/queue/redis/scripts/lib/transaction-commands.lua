@@ -1,6 +1,24 @@
 -- Transact: the transactions of one call. transaction.proto defines their meaning, and records/layouts.ts their
 -- layout. Redis cannot undo a write, so everything that can fail a transaction is checked first, and no change fails.
---- @include "task-refs.lua"
+--- @uses backlog-index.lua: order_prefix
+--- @uses commands.lua: transitions
+--- @uses dependencies.lua: terminate
+--- @uses edits.lua: edits
+--- @uses events.lua: record_notice
+--- @uses family.lua: parentage
+--- @uses flush.lua: flush
+--- @uses kept-keys.lua: MAX_REPORTED_REVISIONS, delete_key, revision_of_entry, store_key, task_of_key, variable_of
+--- @uses keys.lua: KEY
+--- @uses listing.lua: TASK_ID_LENGTH, listings
+--- @uses options.lua: is_awaited, is_finished, is_held, is_waiting, options_of
+--- @uses outcome.lua: mark_changed, report
+--- @uses relatives.lua: release_relatives
+--- @uses removal.lua: remove_tasks
+--- @uses revival.lua: revive
+--- @uses state.lua: has_fence, queue_of, result_of
+--- @uses task-refs.lua: refs
+--- @uses working-set.lua: load, load_task, tasks, touch
+
 local SESSION_PREFIX = "\6"
 
 local entry, queue, number, reports -- of the transaction in progress
@@ -125,7 +143,9 @@ tests[TEST_KIND.ANY_TASK] = function(_, _, states)
   flush()
   for digit in string.gmatch(states, ".") do
     local prefix = queue .. "\0" .. digit
-    if redis.call("ZRANGEBYLEX", LISTED, "[" .. prefix, "(" .. prefix .. "\255", "LIMIT", 0, 1)[1] then return true end
+    if redis.call("ZRANGEBYLEX", KEY.LISTED, "[" .. prefix, "(" .. prefix .. "\255", "LIMIT", 0, 1)[1] then
+      return true
+    end
   end
   return false
 end
@@ -163,8 +183,7 @@ local function place(state, placement)
         FOR_CHILDREN = placement[PARK_PLACEMENT.FOR_CHILDREN] and RELATIVES.BLOCKING_CHILDREN or 0,
         FOR_SLEEPS = {},
         FOR_EVENTS = {},
-      },
-      { unpack(placement, PARK_PLACEMENT.HELD, PARK_PLACEMENT.NOTICE) }
+      }, { unpack(placement, PARK_PLACEMENT.HELD, PARK_PLACEMENT.NOTICE) }
   end
 end
 
@@ -288,8 +307,7 @@ changes[CHANGE_KIND.EDIT] = function(
         BLOCKERS = 0,
         PARK = 0,
         PARENTAGE = 0,
-      },
-      false
+      }, false
     edits.mark_edited(entry, id)
   end
   if not state.listing then return end
@@ -329,15 +347,15 @@ end
 changes[CHANGE_KIND.TRIM] = function(digit, keep, age_ms, limit)
   flush()
   local prefix = queue .. "\0" .. digit
-  local first, count = listings.count_before(LISTED, prefix), 0
-  if keep then count = listings.count_before(LISTED, prefix .. "\255") - first - keep end
+  local first, count = listings.count_before(KEY.LISTED, prefix), 0
+  if keep then count = listings.count_before(KEY.LISTED, prefix .. "\255") - first - keep end
   if age_ms then
     local first_kept = prefix .. string.format("%014d", math.max(0, entry[ENTRY.AT_MS] - age_ms + 1))
-    count = math.max(count, listings.count_before(LISTED, first_kept) - first)
+    count = math.max(count, listings.count_before(KEY.LISTED, first_kept) - first)
   end
   if count <= 0 then return end
   if not keep then first = first + math.max(0, count - limit) end
-  local selected, ids = redis.call("ZRANGE", LISTED, first, first + math.min(count, limit) - 1), {}
+  local selected, ids = redis.call("ZRANGE", KEY.LISTED, first, first + math.min(count, limit) - 1), {}
   for i, member in ipairs(selected) do
     selected[i] = string.sub(member, -TASK_ID_LENGTH)
   end

@@ -1,9 +1,23 @@
 -- The commands that the leader proposes automatically: Promote, Expire, Overdue and Settle.
+--- @uses attempt-history.lua: record_attempt
+--- @uses commands.lua: strides, transitions
+--- @uses dependencies.lua: cancel_dependent, make_ready, terminate
+--- @uses family.lua: children, descendants
+--- @uses flush.lua: flush
+--- @uses kept-keys.lua: remove_expired_keys, store_key
+--- @uses keys.lua: KEY
+--- @uses options.lua: ON_FAILURE, add_to_wait_indexes, family_of, is_awaited, is_finished, is_waiting, options_of
+--- @uses options.lua: remove_from_wait_indexes, set_family, set_options
+--- @uses outcome.lua: mark_changed, report
+--- @uses relatives.lua: release_relatives
+--- @uses removal.lua: remove_tasks
+--- @uses state.lua: FINISHED_INDEX
+--- @uses working-set.lua: call_in_chunks, load, load_task, tasks, touch
 
 -- Promote: makes due scheduled tasks pending, earliest first, up to a limit. Reports each one.
 local function promote(entry, command)
   flush() -- include this batch's changes so far
-  local due = redis.call("ZRANGEBYSCORE", DUE, "-inf", entry[ENTRY.AT_MS], "LIMIT", 0, command[PROMOTE.LIMIT])
+  local due = redis.call("ZRANGEBYSCORE", KEY.DUE, "-inf", entry[ENTRY.AT_MS], "LIMIT", 0, command[PROMOTE.LIMIT])
   load(due)
   for _, id in ipairs(due) do
     local state = tasks[id]
@@ -20,23 +34,21 @@ transitions[COMMAND_KIND.PROMOTE] = promote
 local function expire(entry, command)
   if command[EXPIRE.KEY_LIMIT] > 0 then remove_expired_keys(entry[ENTRY.AT_MS], command[EXPIRE.KEY_LIMIT]) end
   if command[EXPIRE.MAX_EVENT_RECORDS] > 0 then
-    redis.call("XTRIM", EVENTS, "MAXLEN", command[EXPIRE.MAX_EVENT_RECORDS])
+    redis.call("XTRIM", KEY.EVENTS, "MAXLEN", command[EXPIRE.MAX_EVENT_RECORDS])
   end
   for _, key in ipairs(command[EXPIRE.REDACTED]) do
-    local stored = redis.call("GET", IDEMPOTENT .. key)
+    local stored = redis.call("GET", KEY.IDEMPOTENT .. key)
     if stored then
       -- A resend still has no effect, and reports that the task does not exist.
       local until_ms, outcome = cmsgpack.unpack(stored)
       store_key(
         key,
-        cmsgpack.pack(
-          RESPONSE {
-            CHANGED_IDS = cmsgpack.unpack(outcome)[RESPONSE.CHANGED_IDS],
-            STATUS = 0,
-            STATE = "",
-            KEY_HOLDER = "",
-          }
-        ),
+        cmsgpack.pack(RESPONSE {
+          CHANGED_IDS = cmsgpack.unpack(outcome)[RESPONSE.CHANGED_IDS],
+          STATUS = 0,
+          STATE = "",
+          KEY_HOLDER = "",
+        }),
         entry[ENTRY.AT_MS],
         until_ms
       )
@@ -126,7 +138,7 @@ end
 
 -- Records that no task waits for this one any more.
 local function mark_settled(entry, id)
-  redis.call("ZREM", SETTLING, id)
+  redis.call("ZREM", KEY.SETTLING, id)
   local state = load_task(id)
   if not state or not is_finished(state) then return end
   local options = options_of(state)
@@ -138,18 +150,18 @@ end
 -- The children that a parent holds are consecutive in its index, and are released in that order.
 local function release_children(entry, remaining)
   while true do
-    local member, from = unpack(redis.call("ZRANGE", RELEASING, 0, 0, "WITHSCORES"))
+    local member, from = unpack(redis.call("ZRANGE", KEY.RELEASING, 0, 0, "WITHSCORES"))
     if not member then return end
     local parent, sequence = string.match(member, "^(.*) (%d+)$")
     if remaining == 0 then return report(entry, OUTCOME.SETTLING, parent) end
-    local ids = redis.call("ZRANGEBYSCORE", CHILDREN_OF .. parent, from, "+inf", "LIMIT", 0, remaining + 1)
+    local ids = redis.call("ZRANGEBYSCORE", KEY.CHILDREN_OF .. parent, from, "+inf", "LIMIT", 0, remaining + 1)
     load(ids)
-    redis.call("ZREM", RELEASING, member)
+    redis.call("ZREM", KEY.RELEASING, member)
     for _, id in ipairs(ids) do
       local family = family_of(tasks[id])
       if family[FAMILY.PARENT_SEQUENCE] ~= sequence then break end
       if remaining == 0 then
-        redis.call("ZADD", RELEASING, tasks[id][SEQUENCE], member)
+        redis.call("ZADD", KEY.RELEASING, tasks[id][SEQUENCE], member)
         break
       end
       family[FAMILY.HELD_BY_PARENT], remaining = 0, remaining - 1
@@ -176,11 +188,11 @@ local function settle(entry, command)
   release_children(entry, remaining)
   while remaining > 0 do
     flush() -- include the waits and cancellations so far
-    local head = redis.call("ZRANGE", SETTLING, 0, 0, "WITHSCORES")
+    local head = redis.call("ZRANGE", KEY.SETTLING, 0, 0, "WITHSCORES")
     if #head == 0 then return end
     local awaited, completed = head[1], head[2] == "1"
-    local has_wide = not completed and redis.call("EXISTS", DEPENDENTS .. awaited .. ON_FAILURE) == 1
-    local key = DEPENDENTS .. awaited .. (has_wide and ON_FAILURE or "")
+    local has_wide = not completed and redis.call("EXISTS", KEY.DEPENDENTS .. awaited .. ON_FAILURE) == 1
+    local key = KEY.DEPENDENTS .. awaited .. (has_wide and ON_FAILURE or "")
     local processed, cost = {}, 0
     for i, id in ipairs(redis.call("ZRANGE", key, 0, remaining - 1)) do
       if cost >= remaining then break end
@@ -192,7 +204,7 @@ local function settle(entry, command)
     if cost < remaining and not has_wide then mark_settled(entry, awaited) end
     remaining = remaining - math.max(1, cost)
   end
-  local rest = redis.call("ZRANGE", SETTLING, 0, 0)
+  local rest = redis.call("ZRANGE", KEY.SETTLING, 0, 0)
   if #rest > 0 then report(entry, OUTCOME.SETTLING, rest[1]) end
 end
 

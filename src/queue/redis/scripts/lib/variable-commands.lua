@@ -1,4 +1,10 @@
 -- WriteVariables: conditional changes of variables, and notices for watchers. See kept-keys.lua.
+--- @uses commands.lua: transitions
+--- @uses events.lua: record_notice
+--- @uses kept-keys.lua: delete_key, store_key, variable_of
+--- @uses outcome.lua: report
+--- @uses state.lua: queue_of
+--- @uses working-set.lua: load_task, tasks, touch
 
 --- @unpacks VARIABLE_WRITE
 local function write_variables(entry, _, queue, revision, conditions, changes, notices)

@@ -1,13 +1,17 @@
 -- Maintains the index of variables, and how many of them each queue has and their size. Applying the log never reads
 -- these totals, which lack what earlier releases have written.
---- @include "keys.lua"
+--- @uses keys.lua: KEY, VARIABLE_MARK
+--- @defines index_variable
 
 -- Call it before any kept key is stored, or with a nil value before it is deleted.
 local function index_variable(key, value)
   if string.sub(key, 1, 1) ~= VARIABLE_MARK then return end
-  local queue, old_size = string.match(key, "^\5([^\5]*)"), redis.call("STRLEN", IDEMPOTENT .. key)
-  local count = value and redis.call("ZADD", VARIABLES, 0, key) or -redis.call("ZREM", VARIABLES, key)
-  for set, delta in pairs({ [VARIABLE_COUNTS] = count, [VARIABLE_BYTES] = #(value or "") - old_size + count * #key }) do
+  local queue, old_size = string.match(key, "^\5([^\5]*)"), redis.call("STRLEN", KEY.IDEMPOTENT .. key)
+  local count = value and redis.call("ZADD", KEY.VARIABLES, 0, key) or -redis.call("ZREM", KEY.VARIABLES, key)
+  for set, delta in pairs({
+    [KEY.VARIABLE_COUNTS] = count,
+    [KEY.VARIABLE_BYTES] = #(value or "") - old_size + count * #key,
+  }) do
     if delta ~= 0 and tonumber(redis.call("ZINCRBY", set, delta, queue)) <= 0 then redis.call("ZREM", set, queue) end
   end
 end

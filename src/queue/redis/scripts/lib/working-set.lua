@@ -1,7 +1,12 @@
 -- The tasks that a batch touches. They are read with one MGET, changed in memory and written with one MSET.
 -- Transitions edit only states, and set membership is derived from the status.
---- @include "before-images.lua"
---- @include "listing.lua"
+--- @uses before-images.lua: remember_original
+--- @uses dump-record.lua: dump
+--- @uses keys.lua: KEY
+--- @uses listing.lua: listings
+--- @uses state.lua: unpack_state
+--- @defines add, argument_lists, call_in_chunks, changed, is_changed, load, load_task, stored_status, tasks, touch
+
 local tasks = {} -- id -> state, or false if the task does not exist
 local stored_status = {} -- id -> status stored in Redis
 local changed, is_changed = {}, {} -- ids in the order of their first change
@@ -24,7 +29,7 @@ end
 -- Returns a task's state, or false. `stored` is its value in Redis, if the caller has read that.
 local function load_task(id, stored)
   if tasks[id] ~= nil then return tasks[id] end
-  if stored == nil then stored = redis.call("GET", STATE .. id) end
+  if stored == nil then stored = redis.call("GET", KEY.STATE .. id) end
   local state = stored and unpack_state(stored)
   tasks[id] = state
   if not state then return false end
@@ -38,7 +43,7 @@ local function load(ids)
   for first = 1, #ids, MAX_ARGS do
     local last, keys = math.min(first + MAX_ARGS - 1, #ids), {}
     for i = first, last do
-      keys[i - first + 1] = STATE .. ids[i]
+      keys[i - first + 1] = KEY.STATE .. ids[i]
     end
     local values = redis.call("MGET", unpack(keys))
     for i = first, last do
@@ -57,26 +62,6 @@ local function touch(entry, id)
     is_changed[id] = true
     changed[#changed + 1] = id
   end
-end
-
--- Like touch, but also emits an event. Call it once per transition, after the state has been updated.
-local function mark_changed(entry, id)
-  touch(entry, id)
-  local state, details = tasks[id], nil
-  -- A transaction publishes its own notices about the changes that it asks for.
-  if state.listing and state[STATUS] ~= RUNNING and (state.is_announced or not entry.is_requested) then
-    details = DETAILS {
-      EXTERNAL_ID = state.listing[LISTING.EXTERNAL_ID],
-      NUMBER = 0,
-      PREVIOUS = tonumber(state.previous) or 0,
-      RUN_AT = state[RUN_AT],
-    }
-    if state[STATUS] == COMPLETED then
-      details[DETAILS.RESULT], details[DETAILS.TASK] = result_of(id, state), id
-    end
-    state.is_announced = nil
-  end
-  record_change(id, state, details)
 end
 
 -- Appends to a list that stores its length, because the # operator performs a search.

@@ -1,0 +1,57 @@
+-- Makes finished tasks runnable again, for retries and transactions.
+--- @uses before-images.lua: save_data_image
+--- @uses dependencies.lua: mark_awaited
+--- @uses dump-record.lua: dump
+--- @uses edits.lua: edits
+--- @uses family.lua: children, parentage
+--- @uses holders.lua: unique_key_holder
+--- @uses keys.lua: KEY
+--- @uses options.lua: family_of, options_of, remove_from_wait_indexes, set_family, set_options, shared_options
+--- @defines key_holder, revive
+
+-- Clears a retried task's deadline and waits, and reacquires its unique or debounce key.
+local function reset_options(id, state)
+  local options = options_of(state)
+  remove_from_wait_indexes(id, options)
+  redis.call("ZREM", KEY.SETTLING, id) -- remaining dependents now wait for it to finish again
+  options[OPTION.DEADLINE], options[OPTION.WAITS] = 0, {}
+  set_options(state, options)
+  local key = options[OPTION.UNIQUE_KEY]
+  if key ~= "" then redis.call("SET", KEY.UNIQUE .. key, id) end
+  if options[OPTION.DEBOUNCE] then
+    redis.call("ZADD", KEY.DEBOUNCING .. options[OPTION.DEBOUNCE][DEBOUNCE.KEY], state[SEQUENCE], id)
+  end
+end
+
+-- The unfinished task that has this task's unique or debounce key, if any.
+local function key_holder(state)
+  if state[OPTIONS] == "" then return nil end
+  local options = options_of(state)
+  if options[OPTION.DEBOUNCE] then return edits.newest_of(options[OPTION.DEBOUNCE][DEBOUNCE.KEY]) end
+  return unique_key_holder(options[OPTION.UNIQUE_KEY])
+end
+
+local function rejoin_family(entry, id, state)
+  local family = family_of(state)
+  if not family then return end
+  if state.listing then parentage.reopen(entry, id) end
+  family[FAMILY.CANCELLED_BY], family[FAMILY.BY_ANCESTOR] = 0, 0
+  set_family(state, family)
+  children.count(entry, family, state[STATUS], -1)
+  -- Dependents that were retried first are already waiting for it.
+  if family[FAMILY.UNFINISHED_DEPENDENTS] > 0 then mark_awaited(entry, id) end
+end
+
+-- Makes a finished task pending, with no attempts and no deadline. Returns false if another task has its key, or
+-- had newer data for it.
+local function revive(entry, id, state)
+  local debounce = shared_options[state[OPTIONS]][OPTION.DEBOUNCE]
+  if key_holder(state) or (debounce and debounce[DEBOUNCE.DATA_AGE] == DATA_AGE.OUTDATED) then return false end
+  if state[STATUS] == COMPLETED and dump then save_data_image(id, state, true) end
+  if state[RESULT] == STORED_SEPARATELY then redis.call("DEL", KEY.RESULT_OF .. id) end
+  if state[OPTIONS] ~= "" then reset_options(id, state) end
+  rejoin_family(entry, id, state)
+  state[STATUS], state[ATTEMPTS], state[ERROR], state[RESULT] = PENDING, 0, "", ""
+  state[LOSSES], state[LAPSES], state[RUN_AT], state[FINISHED_AT] = 0, 0, entry[ENTRY.AT_MS], 0
+  return true
+end
