@@ -19,10 +19,16 @@ import { isTerminal } from "../../contract/resources/task.js";
 import { definitionOf, type RunState } from "../../queue/redis/records/run-state.js";
 import { FIELD, inputContext } from "../../security/encryption/cipher.js";
 import type { KnownOperation } from "../../queue/state/operation-table.js";
-import { checkFromStep, unknownStepError } from "../../queue/task/step-rules.js";
+import { checkFromStep } from "../../queue/task/step-rules.js";
 import { asUnavailable } from "../reads/task-reads.js";
 import type { LeadershipTracker } from "../context/leadership-tracker.js";
 import { requireVersion5 } from "../../contract/input/mesh-versions.js";
+import {
+  inferRejection,
+  notFound,
+  type RejectedChange,
+  rejectionError,
+} from "./task-rejections.js";
 
 /**
  * Timeout for Redis to apply a change. The caller's deadline is only slightly longer, and it should still get a
@@ -63,11 +69,8 @@ export class TaskChanges {
     const value = { taskIds: [id], root: descendants === true ? id : undefined };
     const { known } = await operations.run(operation, { $case: "cancel", value });
     await recall.awaitCancelled([id], known.index);
-    const { task, previousStatus } = await this.responseTo(known);
-    if (task !== undefined) return task;
-    if (previousStatus === TaskStatus.UNSPECIFIED) throw notFound(id);
-    const status = statusText(previousStatus);
-    throw new QueueError("already_ended", `task ${id} is ${status} and cannot be cancelled`);
+    const response = await this.responseTo(known);
+    return response.task ?? this.#reject({ action: "cancel", id }, response);
   }
 
   /** @throws QueueError "not_found", "not_retryable", or an operation's rejection */
@@ -84,30 +87,8 @@ export class TaskChanges {
     const { known } = await (successor === undefined
       ? operations.run(operation, this.retryCommand([id], false, { descendantsReadAt, fromStep }))
       : operations.reject(operation, supersededError(id, successor)));
-    const { task, previousStatus, uniqueKeyOwner } = await this.responseTo(known);
-    if (task !== undefined) return task;
-    if (previousStatus === TaskStatus.UNSPECIFIED) throw notFound(id);
-    if (previousStatus !== TaskStatus.DEAD && previousStatus !== TaskStatus.CANCELLED) {
-      const status = statusText(previousStatus);
-      const message = `only a dead or cancelled task can be retried, and ${id} is ${status}`;
-      throw new QueueError("not_retryable", message);
-    }
-    const other =
-      uniqueKeyOwner === undefined
-        ? "another unfinished task"
-        : `unfinished task ${uniqueKeyOwner}`;
-    const state = await this.#stateOf(id);
-    if (state?.options.isOutdated === true) {
-      const message = `a later task had newer data for the debounce key of ${id}: retry that task, or submit a new one`;
-      throw new QueueError("not_retryable", message, { field: "debounce" });
-    }
-    if (fromStep !== undefined && uniqueKeyOwner === undefined) {
-      throw unknownStepError(id, fromStep);
-    }
-    const field = state && definitionOf(state).debounce ? "debounce" : "uniqueKey";
-    const key = field === "debounce" ? "debounce key" : field;
-    const message = `${other} has the ${key} of ${id}: retry after it finishes`;
-    throw new QueueError("not_retryable", message, { field });
+    const response = await this.responseTo(known);
+    return response.task ?? this.#reject({ action: "retry", id, fromStep }, response);
   }
 
   /** @throws QueueError "invalid_field", "not_found", "not_editable", "already_ended", "redis_unavailable" */
@@ -144,24 +125,10 @@ export class TaskChanges {
           $case: "edit",
           value: { taskIds: [id], ...values, data, dataOwner },
         }));
-    const { task, previousStatus, uniqueKeyOwner: keyHolder = id } = await this.responseTo(known);
-    if (task !== undefined) return task;
-    if (previousStatus === TaskStatus.UNSPECIFIED) throw notFound(id);
-    if (isTerminal(previousStatus)) {
-      throw new QueueError(
-        "already_ended",
-        `task ${id} is ${statusText(previousStatus)} and cannot be edited`,
-      );
-    }
-    if (keyHolder !== id && values.data !== undefined) {
-      const message = `task ${keyHolder} follows ${id} with the same debounce key and runs last: edit its data instead`;
-      throw new QueueError("not_editable", message, { field: "data" });
-    }
-    const message =
-      previousStatus === TaskStatus.RUNNING
-        ? `task ${id} is running and cannot be edited: cancel it and submit another`
-        : `task ${id} is suspended until a sleep, event or child wakes it: omit delayMs and runAt`;
-    throw new QueueError("not_editable", message);
+    const response = await this.responseTo(known);
+    return (
+      response.task ?? this.#reject({ action: "edit", id, hasData: data !== undefined }, response)
+    );
   }
 
   /** The new data of a job's task. Undefined if the edit needs no change to an envelope. */
@@ -191,13 +158,15 @@ export class TaskChanges {
     await this.waitUntilSettled();
     const value = { taskIds: [id], anyFinished: true };
     const { known } = await operations.run(operation, { $case: "drop", value });
-    const { changed, previousStatus } = await this.responseTo(known);
-    if (changed.length > 0) return;
-    if (previousStatus === TaskStatus.UNSPECIFIED) throw notFound(id);
-    const message = isTerminal(previousStatus)
-      ? `task ${id} is still needed by its parent, a child or a dependent task: let that finish, or cancel and delete it first`
-      : `task ${id} is ${statusText(previousStatus)}: cancel it first, or let it finish`;
-    throw new QueueError("not_deletable", message);
+    const response = await this.responseTo(known);
+    if (response.changed.length === 0) await this.#reject({ action: "delete", id }, response);
+  }
+
+  async #reject(change: RejectedChange, response: OperationResponse): Promise<never> {
+    const rejection =
+      response.rejection ??
+      (await inferRejection(change, response, () => this.#stateOf(change.id)));
+    throw rejectionError(rejection, change, response);
   }
 
   /**
@@ -296,10 +265,6 @@ export class TaskChanges {
   }
 }
 
-function notFound(id: string): QueueError {
-  return new QueueError("not_found", `there is no task ${id}`, { field: "id" });
-}
-
 function supersededError(id: string, successor: string): QueueError {
   const message = `task ${successor} has completed with newer data for the debounce key of ${id}: submit a new task`;
   return new QueueError("not_retryable", message, { field: "debounce" });
@@ -314,8 +279,4 @@ function pastDeadlineError(
   const field = delayMs === undefined ? "runAt" : "delayMs";
   const message = `${field} must start the task before its deadline, ${new Date(deadlineAtMs).toISOString()}: choose an earlier time, or submit another task`;
   return new QueueError("invalid_field", message, { field });
-}
-
-function statusText(status: TaskStatus): string {
-  return TaskStatus[status].toLowerCase();
 }

@@ -14,7 +14,9 @@ import { decodeRunState } from "./records/run-state.js";
 import { storedStatus } from "./records/state-layout.js";
 import { TaskStore } from "./task-store.js";
 import { Keyspace } from "./keyspace.js";
-import { RESPONSE } from "./records/layouts.js";
+import { type REJECTION, RESPONSE } from "./records/layouts.js";
+
+export type Rejection = (typeof REJECTION)[keyof typeof REJECTION];
 
 /** An operation's effect on the tasks that it names. */
 export interface OperationResponse {
@@ -26,6 +28,8 @@ export interface OperationResponse {
   readonly task: Task | undefined;
   /** The task that holds the same unique key, if that prevented the change. */
   readonly uniqueKeyOwner: string | undefined;
+  /** Why its only task is unchanged. Entries from before mesh version 6 store no reason. */
+  readonly rejection?: Rejection | undefined;
 }
 
 export class OperationReader extends Keyspace {
@@ -48,6 +52,7 @@ export class OperationReader extends Keyspace {
       previousStatus: storedStatus(asNumber(fields[RESPONSE.STATUS])),
       task: copy.length === 0 ? undefined : await this.#store.taskFromCopy(decodeRunState(copy)),
       uniqueKeyOwner: asText(uniqueKeyOwner) === "" ? undefined : asText(uniqueKeyOwner),
+      rejection: fields[RESPONSE.REJECTION] as Rejection | undefined,
     };
   }
 }

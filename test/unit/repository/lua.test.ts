@@ -84,7 +84,7 @@ it("an unknown or misplaced field fails when a script is assembled", () => {
 it("stored fields, stored codes and the limits that a replay depends on keep their values", async () => {
   const stored = `ATTEMPT SUSPENSION RELATIVES OPTION FAMILY KEY_HOLD TREE SUM OMISSION DEBOUNCE DATA_AGE RETENTION
     LISTING PARK PARENTAGE STEP STEP_KIND USAGE TALLY VARIABLE VARIABLE_KIND RESPONSE SESSION SESSION_CALL
-    VERDICT TRANSACTION_RESULT REPORT EVENT_RECORD EVENT_RUN ENDED_ATTEMPTS DETAILS LIMIT`;
+    REJECTION VERDICT TRANSACTION_RESULT REPORT EVENT_RECORD EVENT_RUN ENDED_ATTEMPTS DETAILS LIMIT`;
   const lines = stored
     .split(/\s+/)
     .map((name) => `${name} ${JSON.stringify(SCRIPT_TABLES[name])}\n`);

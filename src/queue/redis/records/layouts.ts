@@ -278,7 +278,22 @@ export const RESPONSE = record(
   "STATUS", // the first task's previous one, or 0 if there is no such task
   "STATE", // its new state if it is the only task and was changed, or ""
   "KEY_HOLDER", // the task that holds its unique or debounce key, or ""
+  "REJECTION", // since mesh version 6, and only if its one task is unchanged
 );
+export const REJECTION = {
+  NO_TASK: 1,
+  FINISHED: 2,
+  NOT_FAILED: 3,
+  OUTDATED_DATA: 4,
+  UNIQUE_KEY_HELD: 5,
+  DEBOUNCE_KEY_HELD: 6,
+  UNKNOWN_STEP: 7,
+  HAS_FOLLOW_UP: 8,
+  RUNNING: 9,
+  SUSPENDED: 10,
+  NOT_DELETABLE: 11,
+  STILL_NEEDED: 12,
+} as const;
 
 export const SESSION = record("SETTLED_THROUGH FIRST_CALL");
 export const SESSION_CALL = group("SEQUENCE RESULTS");

@@ -1,4 +1,5 @@
 -- The commands that clients request: Cancel, Retry, Edit and Drop, and Operate, which makes them idempotent.
+-- The first four return the IDs that they have changed, and the REJECTION of the first task that they have not.
 --- @uses attempt-history.lua: record_attempt
 --- @uses before-images.lua: save_data_image
 --- @uses commands.lua: strides, transitions
@@ -15,7 +16,7 @@
 --- @uses outcome.lua: mark_changed, report
 --- @uses relatives.lua: release_relatives
 --- @uses removal.lua: remove_tasks
---- @uses revival.lua: key_holder, revive
+--- @uses revival.lua: key_conflict, key_holder, revive
 --- @uses state.lua: pack_state
 --- @uses steps.lua: steps
 --- @uses working-set.lua: load, tasks, touch
@@ -35,11 +36,10 @@ local function mark_cancellation_root(entry, id, state, root)
   touch(entry, id)
 end
 
--- Cancel: cancels unfinished tasks. Reports for each: id, previous status (0: no such task). Returns the IDs
--- of the cancelled tasks.
+-- Cancel: cancels unfinished tasks. Reports a TASK_RESULT for each.
 -- The optional argument is the task that is being cancelled with its descendants, or "" if each item is.
 local function cancel(entry, command)
-  local changed = {}
+  local changed, rejection = {}, nil
   for _, id in ipairs(command[CLIENT_COMMAND.ITEMS]) do
     local state = tasks[id]
     local status = state and state[STATUS] or 0
@@ -52,10 +52,12 @@ local function cancel(entry, command)
       end
       terminate(entry, id, CANCELLED)
       changed[#changed + 1] = id
+    else
+      rejection = rejection or (state and REJECTION.FINISHED or REJECTION.NO_TASK)
     end
     report(entry, OUTCOME.CANCELLED, TASK_RESULT { ID = id, STATUS = status })
   end
-  return changed
+  return changed, rejection
 end
 
 transitions[COMMAND_KIND.CANCEL], strides[COMMAND_KIND.CANCEL] = cancel, ITEM.LENGTH
@@ -171,15 +173,15 @@ local function discard_steps(entry, id, from)
 end
 
 -- Retry: returns dead or cancelled tasks to their original queue position, with no attempts and no deadline.
--- It skips a task if an unfinished one has its unique or debounce key. Reports for each: id, previous status
--- (0: no such task), new state or "". Returns the IDs of the retried tasks. The argument is a RETRY_FLAGS record.
+-- It skips a task if an unfinished one has its unique or debounce key. Reports a TASK_RESULT for each.
+-- The argument is a RETRY_FLAGS record.
 local function retry(entry, command)
   --- @unpacks RETRY_FLAGS
   local only_dead, awaits_dependencies, keeps_delays, unread_from, step, digest =
     unpack(command[CLIENT_COMMAND.ARGUMENT])
   local ids = unread_from and with_late_children(command[CLIENT_COMMAND.ITEMS], unread_from)
     or command[CLIENT_COMMAND.ITEMS]
-  local changed, previous_status, is_retried = {}, {}, {}
+  local changed, previous_status, is_retried, rejection = {}, {}, {}, nil
   for i, id in ipairs(ids) do
     local state = tasks[id]
     previous_status[i] = state and state[STATUS] or 0
@@ -193,7 +195,14 @@ local function retry(entry, command)
         or ((keeps_delays or i > #command[CLIENT_COMMAND.ITEMS]) and family_of(state, true)[FAMILY.BY_ANCESTOR] == 1)
       )
     local cut = step and first_position(entry, id, step, digest)
-    if is_retryable and (cut or not step) and revive(entry, id, state) then
+    local reason = (not state and REJECTION.NO_TASK)
+      or (not is_retryable and REJECTION.NOT_FAILED)
+      or key_conflict(state)
+      or (step and not cut and REJECTION.UNKNOWN_STEP)
+    if reason then
+      rejection = rejection or reason
+    else
+      revive(entry, id, state)
       if cut then discard_steps(entry, id, cut) end
       if keeps_delay then
         state[STATUS], state[RUN_AT] = SCHEDULED, run_at
@@ -215,33 +224,38 @@ local function retry(entry, command)
       TASK_RESULT { ID = id, STATUS = previous_status[i], STATE = is_retried[i] and pack_state(tasks[id]) or "" }
     )
   end
-  return changed
+  return changed, rejection
 end
 
 transitions[COMMAND_KIND.RETRY], strides[COMMAND_KIND.RETRY] = retry, ITEM.LENGTH
 
--- Edit: see edits.lua. Returns the ID if the task was changed. The argument is an EDIT_VALUES record.
+-- Edit: see edits.lua. The argument is an EDIT_VALUES record.
 transitions[COMMAND_KIND.EDIT] = function(entry, command)
   local id = command[CLIENT_COMMAND.ITEMS][1 + ITEM.ID]
-  return edits.edit(entry, id, unpack(command[CLIENT_COMMAND.ARGUMENT])) and { id } or {}
+  local rejection = edits.edit(entry, id, unpack(command[CLIENT_COMMAND.ARGUMENT]))
+  return rejection and {} or { id }, rejection
 end
 
 -- Drop: removes dead tasks, or optionally any finished ones. It skips held tasks, and tasks whose dependents
--- have not been updated yet, because a snapshot needs the task to update them. Returns the IDs of the removed
--- tasks. The optional argument is whether completed and cancelled tasks are removed too.
+-- have not been updated yet, because a snapshot needs the task to update them.
+-- The optional argument is whether completed and cancelled tasks are removed too.
 local function drop(entry, command)
-  local removed, seen = {}, {}
+  local removed, seen, rejection = {}, {}, nil
   for _, id in ipairs(command[CLIENT_COMMAND.ITEMS]) do
     local state = tasks[id]
     local is_selected = state and (state[STATUS] == DEAD or (command[CLIENT_COMMAND.ARGUMENT] and is_finished(state)))
-    if is_selected and not is_awaited(state) and not is_held(state) and not seen[id] then
+    if not is_selected then
+      rejection = rejection or (state and REJECTION.NOT_DELETABLE or REJECTION.NO_TASK)
+    elseif is_awaited(state) or is_held(state) then
+      rejection = rejection or REJECTION.STILL_NEEDED
+    elseif not seen[id] then
       seen[id] = true
       if state[STATUS] ~= COMPLETED then release_relatives(entry, id, state) end
       removed[#removed + 1] = id
     end
   end
   if #removed > 0 then remove_tasks(removed, entry) end
-  return removed
+  return removed, rejection
 end
 
 transitions[COMMAND_KIND.DROP], strides[COMMAND_KIND.DROP] = drop, ITEM.LENGTH
@@ -273,11 +287,13 @@ local function operate(entry, command)
   if expires_at_ms <= at_ms then return end
   local first = ids[1] and tasks[ids[1]]
   local status = first and first[STATUS] or 0
-  local changed = transitions[command[OPERATE.INNER_KIND]](
+  local changed, rejection = transitions[command[OPERATE.INNER_KIND]](
     entry,
     CLIENT_COMMAND { KIND = command[OPERATE.INNER_KIND], ITEMS = ids, ARGUMENT = command[OPERATE.ARGUMENT] }
   )
-  store_key(key, cmsgpack.pack(outcome_of(ids, changed, status)), at_ms, expires_at_ms)
+  local response = outcome_of(ids, changed, status)
+  if entry[ENTRY.VERSION] >= 6 and #ids == 1 and #changed == 0 then response[RESPONSE.REJECTION] = rejection end
+  store_key(key, cmsgpack.pack(response), at_ms, expires_at_ms)
 end
 
 transitions[COMMAND_KIND.OPERATE], strides[COMMAND_KIND.OPERATE] = operate, ITEM.LENGTH

@@ -117,16 +117,18 @@ setmetatable(edits, {
       return string.sub(state[DEFINITION], at, at + 6) == "bullmq:"
     end
 
-    -- Returns whether the task was changed. The leader has evicted the task from memory, and is notified
+    -- Returns a REJECTION, or nil if the task was changed. The leader has evicted the task from memory, and is notified
     -- if it is pending afterwards.
     --- @unpacks EDIT_VALUES
     function edits.edit(entry, id, source, has_data, data_position, priority, run_at)
       local state = tasks[id]
-      if not state or state[STATUS] == RUNNING or is_finished(state) then return false end
-      if run_at >= 0 and state.suspension and has_waits(state.suspension) then return false end
+      if not state then return REJECTION.NO_TASK end
+      if is_finished(state) then return REJECTION.FINISHED end
       -- A follow-up would run last, with older data.
       local debounce = has_data and entry[ENTRY.VERSION] >= 5 and options_of(state)[OPTION.DEBOUNCE]
-      if debounce and edits.newest_of(debounce[DEBOUNCE.KEY]) ~= id then return false end
+      if debounce and edits.newest_of(debounce[DEBOUNCE.KEY]) ~= id then return REJECTION.HAS_FOLLOW_UP end
+      if state[STATUS] == RUNNING then return REJECTION.RUNNING end
+      if run_at >= 0 and state.suspension and has_waits(state.suspension) then return REJECTION.SUSPENDED end
       edits.redefine(entry, id, source, has_data, data_position, priority)
       if has_data and entry[ENTRY.VERSION] >= 5 and is_bullmq_job(state) then
         -- The data that a BullMQ job stored while it was active would hide the edit. See contract/jobs.ts.
@@ -135,7 +137,6 @@ setmetatable(edits, {
       end
       if run_at >= 0 then reschedule(entry, id, run_at) end
       report(entry, OUTCOME.PROMOTED, id)
-      return true
     end
 
     -- The newest unfinished task of a debounce key. The set also lists some finished tasks.

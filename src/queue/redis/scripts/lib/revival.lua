@@ -7,7 +7,7 @@
 --- @uses holders.lua: unique_key_holder
 --- @uses keys.lua: KEY
 --- @uses options.lua: family_of, options_of, remove_from_wait_indexes, set_family, set_options, shared_options
---- @defines key_holder, revive
+--- @defines key_conflict, key_holder, revive
 
 -- Clears a retried task's deadline and waits, and reacquires its unique or debounce key.
 local function reset_options(id, state)
@@ -42,16 +42,19 @@ local function rejoin_family(entry, id, state)
   if family[FAMILY.UNFINISHED_DEPENDENTS] > 0 then mark_awaited(entry, id) end
 end
 
--- Makes a finished task pending, with no attempts and no deadline. Returns false if another task has its key, or
--- had newer data for it.
-local function revive(entry, id, state)
+-- The REJECTION that keeps a finished task from running again, if any.
+local function key_conflict(state)
   local debounce = shared_options[state[OPTIONS]][OPTION.DEBOUNCE]
-  if key_holder(state) or (debounce and debounce[DEBOUNCE.DATA_AGE] == DATA_AGE.OUTDATED) then return false end
+  if debounce and debounce[DEBOUNCE.DATA_AGE] == DATA_AGE.OUTDATED then return REJECTION.OUTDATED_DATA end
+  if key_holder(state) then return debounce and REJECTION.DEBOUNCE_KEY_HELD or REJECTION.UNIQUE_KEY_HELD end
+end
+
+-- Makes a finished task pending, with no attempts and no deadline. It must have no key conflict.
+local function revive(entry, id, state)
   if state[STATUS] == COMPLETED and dump then save_data_image(id, state, true) end
   if state[RESULT] == STORED_SEPARATELY then redis.call("DEL", KEY.RESULT_OF .. id) end
   if state[OPTIONS] ~= "" then reset_options(id, state) end
   rejoin_family(entry, id, state)
   state[STATUS], state[ATTEMPTS], state[ERROR], state[RESULT] = PENDING, 0, "", ""
   state[LOSSES], state[LAPSES], state[RUN_AT], state[FINISHED_AT] = 0, 0, entry[ENTRY.AT_MS], 0
-  return true
 end

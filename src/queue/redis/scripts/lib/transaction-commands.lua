@@ -14,7 +14,7 @@
 --- @uses outcome.lua: mark_changed, report
 --- @uses relatives.lua: release_relatives
 --- @uses removal.lua: remove_tasks
---- @uses revival.lua: revive
+--- @uses revival.lua: key_conflict, revive
 --- @uses state.lua: has_fence, queue_of, result_of
 --- @uses task-refs.lua: refs
 --- @uses working-set.lua: load, load_task, tasks, touch
@@ -322,7 +322,8 @@ changes[CHANGE_KIND.EDIT] = function(
   if placement[PLACEMENT.KIND] == PLACEMENT_KIND.RELEASE then
     if state.listing[LISTING.PARK] ~= 0 then state.listing[LISTING.PARK][PARK.HELD] = false end
     if parentage.is_ready(state) then parentage.wake(entry, id) end
-  elseif not is_finished(state) or revive(entry, id, state) then
+  elseif not is_finished(state) or not key_conflict(state) then
+    if is_finished(state) then revive(entry, id, state) end
     place(state, placement)
     mark_changed(entry, id)
   end
