@@ -1,0 +1,46 @@
+// Bundles the simulation, with a copy of the Lua scripts, into a temporary folder. It runs in a process of its own
+// because it replaces the timers. Later edits of the source do not affect a run.
+import { cpSync, mkdtempSync, symlinkSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { fileURLToPath } from "node:url";
+import { build } from "vite";
+
+const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
+/** The real generator remembers its last ID, which would make a run depend on the one before it. */
+const TASK_IDS = 'import { ulid } from "ulid"; export const createTaskIdGenerator = () => ulid;';
+
+/**
+ * Returns the folder, whose entry point is main.mjs.
+ *
+ * @param {(file: string, source: string) => string} edit changes a TypeScript module before it is compiled
+ */
+export async function compile(edit = (_file, source) => source) {
+  const folder = mkdtempSync(join(tmpdir(), "taskmesh-queue-simulation-"));
+  await build({
+    root: ROOT,
+    configFile: false,
+    logLevel: "error",
+    plugins: [
+      {
+        name: "simulation",
+        enforce: "pre",
+        transform: (source, file) =>
+          file.endsWith("/transport/task-ids.ts") ? TASK_IDS : edit(file, source),
+      },
+    ],
+    build: {
+      ssr: "test/simulation/queue/main.ts",
+      outDir: folder,
+      target: "node20",
+      rolldownOptions: {
+        output: { entryFileNames: "main.mjs" },
+        treeshake: { moduleSideEffects: false },
+      },
+    },
+  });
+  for (const scripts of ["src/queue/redis/scripts", "src/platform/redis/scripts"])
+    cpSync(join(ROOT, scripts), join(folder, "scripts"), { recursive: true });
+  symlinkSync(join(ROOT, "node_modules"), join(folder, "node_modules"));
+  return folder;
+}

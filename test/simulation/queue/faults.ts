@@ -1,0 +1,73 @@
+// The faults of the leader and Redis. Each waits for a point inside the next operation that reaches it.
+import type { Prng } from "../raft/prng.js";
+import { copyDatabase } from "./lockstep-redis.js";
+import { POINTS } from "./mesh.js";
+import { type Actions, oneOf } from "./workload/action.js";
+import type { World } from "./world.js";
+
+/** Runs with time frozen. The fault lasts for `forMs`. */
+type Fault = (world: World, forMs: number, random: Prng) => Promise<void> | void;
+
+function disconnect({ mesh, time }: World, forMs: number): void {
+  for (const connection of mesh.connections) connection.disconnect(forMs);
+  time.after(forMs, () => mesh.leader?.redisConnected());
+}
+
+const FAULTS: Record<string, Fault> = {
+  changeLeader: async ({ mesh, time }, forMs, random) => {
+    if (mesh.leader === undefined) return;
+    await mesh.depose(random.below(3));
+    time.after(forMs, () => mesh.elect());
+  },
+  loseReply: ({ mesh }) => mesh.connections.at(-1)?.disconnect(0),
+  loseRead: ({ mesh }) => mesh.reads.disconnect(0),
+  stallReply: ({ mesh }, forMs) => mesh.connections.at(-1)?.stallReplies(forMs),
+  stallRead: ({ mesh }, forMs) => mesh.reads.stallReplies(forMs),
+  outage: disconnect,
+  wipe: async (world, forMs) => {
+    disconnect(world, forMs);
+    await world.databases.primary.flushdb();
+  },
+  // Replication stops now, and the replica is promoted later.
+  promoteStaleReplica: async (world, forMs) => {
+    const { primary, replica } = world.databases;
+    await copyDatabase(primary, replica);
+    world.time.after(forMs, () => {
+      disconnect(world, 5);
+      return copyDatabase(replica, primary);
+    });
+  },
+  // After a failover, the read connection still uses the old primary.
+  readStaleReplica: async ({ mesh: { reads }, databases: { primary, replica }, time }, forMs) => {
+    await copyDatabase(primary, replica);
+    reads.server = replica;
+    time.after(forMs, () => {
+      reads.disconnect(1);
+      reads.server = primary;
+    });
+  },
+  snapshot: (world, _forMs, random) =>
+    world.track("snapshot", world.mesh.takeSnapshot(oneOf(random, 1, 3, 50))),
+};
+
+export const FAULT_ACTIONS: Actions = Object.fromEntries(
+  Object.entries(FAULTS).map(([name, fault]) => {
+    const run = (world: World, random: Prng): void => {
+      const point = oneOf(random, "committed", "written", ...POINTS);
+      const forMs = oneOf(random, 1, 5, 5, 30, 30, 100, 300, 2_500);
+      world.armed.push({
+        point,
+        inject: async () => {
+          world.note(`fault: ${name} at "${point}" for ${forMs} ms`);
+          world.covered.add(`fault ${name}`).add(`point ${point}`);
+          world.disturb(forMs);
+          await fault(world, forMs, random);
+        },
+      });
+    };
+    return [
+      name,
+      { weight: ["snapshot", "changeLeader", "loseReply"].includes(name) ? 3 : 1, run },
+    ];
+  }),
+);

@@ -1,0 +1,92 @@
+// The command line of the queue simulation.
+import { exitWithUsage, print, readFlags } from "../../support/command-flags.js";
+import { startDatabases } from "./lockstep-redis.js";
+import { simulate } from "./simulation.js";
+import { formatTrace, generateTrace, parseTrace, shrink, type Trace } from "./trace.js";
+
+const USAGE = `usage: npm run simulate:queue -- [options]
+  --from N         the first seed (default: random)
+  --seeds N        how many to run (default: 100, or no limit with --minutes)
+  --minutes N      stop after this long
+  --replay TRACE   run this seed or trace instead; can be repeated
+  --verbose        print every step, fault and log entry
+  --bail           stop at the first failure
+  --no-shrink      do not shrink failures
+  --json           end with each run's digest and the covered features`;
+const REPORT_EVERY_MS = 60_000;
+
+const [text, flag] = [{ type: "string" }, { type: "boolean" }] as const;
+const flags = readFlags(
+  {
+    from: text,
+    seeds: text,
+    minutes: text,
+    replay: { ...text, multiple: true },
+    verbose: flag,
+    bail: flag,
+    "no-shrink": flag,
+    json: flag,
+  },
+  USAGE,
+);
+const firstSeed = Number(flags.from ?? Math.floor(Math.random() * 1e9));
+const seedCount = Number(flags.seeds ?? (flags.minutes === undefined ? 100 : Infinity));
+const durationMs = Number(flags.minutes ?? Infinity) * 60_000;
+if (Number.isNaN(firstSeed + seedCount + durationMs))
+  exitWithUsage("--from, --seeds and --minutes take numbers", USAGE);
+
+const databases = await startDatabases();
+for (const signal of ["SIGINT", "SIGTERM"])
+  process.on(signal, () => void databases.stop().finally(() => process.exit(130)));
+const startMs = performance.now();
+const totals = { failures: 0, operations: 0, entries: 0, ms: 0 };
+const digests: string[] = [];
+const covered = new Set<string>();
+
+function* generatedTraces(): Generator<Trace> {
+  for (let done = 0; done < seedCount && performance.now() - startMs < durationMs; done += 1)
+    yield generateTrace(firstSeed + done);
+}
+
+function printTotals(): void {
+  const { failures, operations, entries, ms } = totals;
+  const rate = Math.round((1_000 * operations) / ms);
+  print(
+    `${digests.length} runs, ${failures} failed, ${entries} log entries, ${operations} operations, ${rate} operations/s`,
+  );
+}
+
+let reportedMs = 0;
+for (const trace of flags.replay?.map(parseTrace) ?? generatedTraces()) {
+  const runStartMs = performance.now();
+  const { violation, ...result } = await simulate(
+    trace,
+    databases,
+    flags.verbose ? print : undefined,
+  );
+  totals.ms += performance.now() - runStartMs;
+  totals.operations += result.operations;
+  totals.entries += result.entries;
+  digests.push(result.digest);
+  if (flags.json) for (const feature of result.covered) covered.add(feature);
+  if (violation !== undefined) {
+    totals.failures += 1;
+    print(`seed ${trace.seed} failed: ${violation.message}`);
+    if (!flags["no-shrink"] && !flags.verbose) {
+      const shortest = await shrink(
+        trace,
+        async (one) => (await simulate(one, databases)).violation?.rule === violation.rule,
+      );
+      print(`  npm run simulate:queue -- --verbose --replay "${formatTrace(shortest)}"`);
+    }
+    if (flags.bail) break;
+  }
+  if (totals.ms - reportedMs >= REPORT_EVERY_MS) {
+    reportedMs = totals.ms;
+    printTotals();
+  }
+}
+printTotals();
+if (flags.json) print(JSON.stringify({ digests, covered: [...covered] }));
+await databases.stop();
+process.exitCode = totals.failures === 0 ? 0 : 1;

@@ -1,0 +1,362 @@
+// The reference model of the log. It predicts the effect of each command, and rejects a command that the leader
+// should not have proposed.
+import type {
+  Assignment,
+  Command,
+  CommandBatch,
+  EditCommand,
+  Finish,
+  LoggedTransaction,
+  OperateCommand,
+  QueueVariableWrite,
+  Release,
+  RetryCommand,
+  TransactCommand,
+} from "../../../../src/gen/mesh/v1/command.js";
+import { StepKind, type StepWrite, type Suspension } from "../../../../src/gen/mesh/v1/steps.js";
+import type { TaskDefinition } from "../../../../src/gen/mesh/v1/task.js";
+import { check, checkEqual } from "../violation.js";
+import { Queues } from "./queues.js";
+import { type Task, Tasks, variableName } from "./tasks.js";
+import { ModelTransaction } from "./transactions.js";
+
+/** What Redis did where the model allows more than one outcome. The model checks that the choice was allowed. */
+export interface Choices {
+  isRemoved(id: string): boolean;
+  isSuspended(id: string): boolean;
+  /** For a transaction that depends on a revision. */
+  isApplied(command: TransactCommand, position: number): boolean;
+}
+
+export interface TransactionOutcome {
+  readonly applied: boolean;
+  readonly number: number;
+  readonly tags: readonly number[];
+}
+
+export class Model {
+  readonly tasks = new Tasks();
+  readonly queues = new Queues(this.tasks);
+  /** The IDs of the tasks that each operation changed. */
+  readonly operations = new Map<string, string[]>();
+  /** By session and sequence. */
+  readonly transactions = new Map<string, TransactionOutcome[]>();
+  /** The values that WriteVariables has stored. */
+  readonly writtenValues = new Set<string>();
+  readonly #occurrences = new Set<string>();
+
+  constructor(readonly retentionMs: number) {}
+
+  apply(index: number, { atMs, commands }: CommandBatch, choices: Choices): void {
+    const { tasks } = this;
+    check(atMs >= tasks.nowMs, "log time", `entry ${index} is older than its predecessor`);
+    [tasks.index, tasks.nowMs] = [index, atMs];
+    for (const { kind } of commands) {
+      this.#applyCommand(kind, choices);
+      for (const task of tasks.byId.values())
+        if (task.suspension?.descendants)
+          task.suspension.mayWake ||= task.descendants.every((one) => one.isFinished);
+    }
+    // Counts of descendants reach their ancestors over several entries.
+    for (const task of tasks.where(({ suspension }) => suspension?.mayWake === true))
+      if (!choices.isSuspended(task.id)) tasks.schedule(task, atMs);
+  }
+
+  #applyCommand(kind: Command["kind"], choices: Choices): void {
+    const { tasks } = this;
+    const { nowMs } = tasks;
+    switch (kind?.$case) {
+      case "submit":
+        this.#submit(kind.value.tasks);
+        return;
+      case "assign":
+        for (const one of kind.value.assignments) this.#assign(one, kind.value.nodeId);
+        return;
+      case "finish":
+        for (const one of kind.value.outcomes) this.#finish(one);
+        return;
+      case "release":
+        for (const one of kind.value.releases) this.#release(one);
+        return;
+      case "promote":
+        for (const task of tasks.where((one) => one.status === "scheduled" && one.isDue(nowMs)))
+          tasks.move(task, "pending");
+        return;
+      case "overdue":
+        for (const task of this.#named(kind.value.taskIds))
+          if (!task.isFinished && task.deadlineAtMs <= nowMs) tasks.finish(task, "dead");
+        return;
+      case "settle":
+        tasks.settle();
+        return;
+      case "expire":
+        this.#remove(
+          tasks.where((task) => this.expiryOf(task) <= nowMs),
+          choices,
+        );
+        return;
+      case "recordSteps":
+        for (const one of kind.value.steps) this.#recordStep(one);
+        return;
+      case "writeVariables":
+        for (const one of kind.value.writes) this.#write(one);
+        return;
+      case "transact":
+        this.#transact(kind.value, choices);
+        return;
+      case "operate":
+        this.#operate(kind.value, choices);
+        return;
+      case "configureQueue":
+        this.queues.configure(kind.value);
+        return;
+      case "fireSchedule": {
+        const occurrence = `${kind.value.name} ${kind.value.revision} ${kind.value.firedAtMs}`;
+        check(
+          !this.#occurrences.has(occurrence),
+          "duplicate",
+          `the occurrence ${occurrence} fires twice`,
+        );
+        this.#occurrences.add(occurrence);
+        return;
+      }
+      default:
+    }
+  }
+
+  /** When retention may remove the task. */
+  expiryOf({ isFinished, hasFailed, finishedAtMs, definition: { retention } }: Task): number {
+    const ownMs = hasFailed ? retention?.deadMs : retention?.completedMs;
+    return isFinished ? finishedAtMs + (ownMs ?? this.retentionMs) : Infinity;
+  }
+
+  #submit(definitions: readonly TaskDefinition[]): void {
+    const matches = new Map<string | undefined, string>();
+    for (const definition of definitions) {
+      const { id, matchedId } = definition;
+      const isKnown = this.tasks.created.has(id);
+      const outcome = this.tasks.submit({
+        ...definition,
+        matchedId: matches.get(matchedId) ?? matchedId,
+      });
+      if (typeof outcome === "string") matches.set(id, outcome);
+      else check(!isKnown, "duplicate", `a resend creates ${id} again`);
+    }
+  }
+
+  #assign({ taskId, attempt, priority, mutable }: Assignment, workerId: string): void {
+    const { tasks, queues } = this;
+    const task = tasks.byId.get(taskId);
+    check(
+      task?.isDue(tasks.nowMs) === true,
+      "assignment",
+      `${taskId} starts while it is ${task?.status ?? "unknown"}`,
+    );
+    const obstacle = queues.obstacle(task, tasks.nowMs, "certain");
+    check(obstacle === undefined, "limit", `${taskId} starts although ${obstacle}`);
+    checkEqual(
+      { attempt, priority },
+      { attempt: task.attempts + 1, priority: task.priority },
+      "stale assignment",
+      taskId,
+    );
+    check(
+      mutable === true || task.data === task.definition.data,
+      "stale data",
+      `${taskId} starts with replaced data`,
+    );
+    queues.recordStart(task);
+    tasks.move(task, "running");
+    Object.assign(task, { attempts: attempt, runs: task.runs + 1, fence: tasks.index, workerId });
+  }
+
+  #owned({ taskId, fence }: Pick<Finish, "taskId" | "fence">): Task | undefined {
+    const task = this.tasks.byId.get(taskId);
+    return task?.status === "running" && task.fence === fence ? task : undefined;
+  }
+
+  #finish(finish: Finish, mayExceedAttempts = false): void {
+    const task = this.#owned(finish);
+    const { outcome, finishedAtMs } = finish;
+    if (task === undefined || outcome === undefined) return;
+    if (outcome.$case === "completed") task.result = outcome.value;
+    else task.error = outcome.value.error?.message ?? "";
+    if (outcome.$case !== "retry") {
+      this.tasks.finish(task, outcome.$case, finishedAtMs);
+      return;
+    }
+    check(
+      mayExceedAttempts || task.attempts < task.definition.maxAttempts,
+      "attempts",
+      `${task.id} has no attempt left`,
+    );
+    this.tasks.move(task, "scheduled", outcome.value.runAtMs);
+  }
+
+  #release(release: Release): void {
+    const task = this.#owned(release);
+    if (task === undefined) return;
+    task.attempts -= 1;
+    if (release.unstarted === true) task.runs -= 1;
+    if (release.suspension === undefined) this.tasks.schedule(task, release.runAtMs);
+    else this.#suspend(task, release.suspension);
+  }
+
+  #suspend(task: Task, suspension: Suspension): void {
+    const { snoozeMs = Infinity, sleeps, events } = suspension;
+    const wakeAtMs = Math.min(
+      this.tasks.nowMs + snoozeMs,
+      ...sleeps.map((name) => task.steps.get(`${StepKind.SLEEP} ${name}`) ?? 0),
+      ...events.map((name) =>
+        task.events.has(name) ? 0 : (task.steps.get(`${StepKind.EVENT} ${name}`) ?? Infinity),
+      ),
+    );
+    this.tasks.schedule(task, wakeAtMs);
+    if (task.status === "scheduled") task.suspension = { ...suspension };
+    this.tasks.wakeIfChildless(task);
+  }
+
+  #recordStep(step: StepWrite): void {
+    const { tasks } = this;
+    const { taskId, fence, kind, name, durationMs = Infinity } = step;
+    const task = fence === 0 ? tasks.byId.get(taskId) : this.#owned(step);
+    if (task === undefined || task.status === "completed" || task.status === "cancelled") return;
+    if (fence === 0) {
+      task.events.add(name);
+      if (task.suspension?.events.includes(name) === true) tasks.schedule(task, tasks.nowMs);
+    } else if (!task.steps.has(`${kind} ${name}`))
+      task.steps.set(`${kind} ${name}`, tasks.nowMs + durationMs);
+  }
+
+  #write({ queue, write }: QueueVariableWrite): void {
+    const { tasks } = this;
+    const { conditions = [], changes = [] } = write ?? {};
+    if (
+      changes.some(
+        ({ taskId }) => taskId !== "" && tasks.byId.get(taskId)?.definition.queue !== queue,
+      )
+    )
+      return;
+    for (const { taskId, key, revision } of conditions)
+      if ((tasks.variable(variableName(queue, taskId, key)) === undefined) !== (revision === 0))
+        return;
+    for (const { taskId, key, value, ttlMs = Infinity } of changes) {
+      const name = variableName(queue, taskId, key);
+      if (value === undefined) tasks.variables.delete(name);
+      else tasks.variables.set(name, { text: value, untilMs: tasks.nowMs + ttlMs });
+      this.writtenValues.add(value ?? "");
+    }
+  }
+
+  #transact(command: TransactCommand, choices: Choices): void {
+    const call = `${command.session} ${command.sequence}`;
+    if (this.transactions.has(call)) return;
+    const run = (
+      { queue, conditions, ending, changes }: LoggedTransaction,
+      position: number,
+    ): TransactionOutcome => {
+      const transaction = new ModelTransaction(this.tasks, queue);
+      const hasRevision = conditions.some(
+        ({ kind }) => kind?.$case !== "anyTask" && kind?.value.revision !== undefined,
+      );
+      const applied = ending
+        ? this.#owned(ending.value) !== undefined
+        : queue !== "" &&
+          conditions.every(transaction.holds) &&
+          (!hasRevision || choices.isApplied(command, position));
+      if (ending?.$case === "finish") this.#finish(ending.value, true);
+      if (ending?.$case === "release") this.#release(ending.value);
+      if (applied) transaction.apply(changes);
+      return { applied, number: ending ? 0 : transaction.number, tags: transaction.tags };
+    };
+    this.transactions.set(call, command.transactions.map(run));
+  }
+
+  #operate({ operation, command }: OperateCommand, choices: Choices): void {
+    if (
+      operation === undefined ||
+      this.operations.has(operation.id) ||
+      operation.expiresAtMs <= this.tasks.nowMs
+    )
+      return;
+    this.operations.set(
+      operation.id,
+      this.#changeTasks(command?.kind, choices).map(({ id }) => id),
+    );
+  }
+
+  #changeTasks(kind: Command["kind"], choices: Choices): Task[] {
+    switch (kind?.$case) {
+      case "cancel":
+        return this.#named(kind.value.taskIds).filter((task) =>
+          this.#cancel(task, kind.value.root),
+        );
+      case "retry":
+        return this.#retry(kind.value);
+      case "edit":
+        return this.#named(kind.value.taskIds).filter((task) => this.#edit(task, kind.value));
+      case "drop": {
+        const { taskIds, anyFinished } = kind.value;
+        const selected = this.#named(taskIds).filter((task) =>
+          anyFinished ? task.isFinished : task.status === "dead",
+        );
+        return this.#remove(selected, choices);
+      }
+      default:
+        this.#applyCommand(kind, choices);
+        return [];
+    }
+  }
+
+  #cancel(task: Task, root: string | undefined): boolean {
+    const isRoot = root === "" ? task.parent?.closed === undefined : root === task.id;
+    if (root !== undefined && task.status !== "completed")
+      task.closed ??= isRoot || task.isFinished ? "itself" : "by ancestor";
+    if (task.isFinished) return false;
+    this.tasks.finish(task, "cancelled");
+    return true;
+  }
+
+  #retry({ taskIds, onlyDead, descendantsReadAt = Infinity }: RetryCommand): Task[] {
+    const { tasks } = this;
+    const named = this.#named(taskIds);
+    for (const parent of named) {
+      const late = tasks.where((task) => task.parent === parent && task.index > descendantsReadAt);
+      if (parent.closed !== undefined)
+        named.push(...late.filter(({ closed }) => closed === "by ancestor"));
+    }
+    const retried = named.filter((task) => {
+      const { runAtMs } = task;
+      if (!task.hasFailed || (onlyDead && task.status !== "dead") || !tasks.revive(task))
+        return false;
+      if (task.runs === 0) task.runAtMs = runAtMs;
+      return true;
+    });
+    for (const task of retried) tasks.waitFor(task, tasks.dependenciesOf(task));
+    return retried;
+  }
+
+  #edit(task: Task, { data, priority, runAtMs }: EditCommand): boolean {
+    const { suspension, definition } = task;
+    const hasWait =
+      task.park !== undefined || (suspension !== undefined && suspension.snoozeMs === undefined);
+    if (!task.isWaiting || (hasWait && runAtMs !== undefined)) return false;
+    if (data !== undefined && definition.debounce && this.tasks.keyHolder(definition) !== task)
+      return false;
+    [task.data, task.priority] = [data ?? task.data, priority ?? task.priority];
+    if (runAtMs !== undefined) this.tasks.schedule(task, runAtMs);
+    return true;
+  }
+
+  #remove(candidates: readonly Task[], choices: Choices): Task[] {
+    const removed = candidates.filter(
+      (task) => choices.isRemoved(task.id) && !this.tasks.isNeeded(task),
+    );
+    for (const task of removed) this.tasks.remove(task);
+    return removed;
+  }
+
+  #named(ids: readonly string[]): Task[] {
+    return ids.flatMap((id) => this.tasks.byId.get(id) ?? []);
+  }
+}

@@ -1,0 +1,71 @@
+// The reference model of what may start: pauses, concurrency, rates and the order of keys.
+import type { ConfigureQueueCommand } from "../../../../src/gen/mesh/v1/command.js";
+import type { QueueLimits, RateLimit } from "../../../../src/gen/mesh/v1/queue.js";
+import type { Task, Tasks } from "./tasks.js";
+
+interface Queue {
+  isPaused: boolean;
+  limits?: QueueLimits;
+  /** The starts since the limits were set. */
+  starts: { readonly task: Task; readonly atMs: number }[];
+}
+
+export class Queues {
+  readonly #queues = new Map<string, Queue>();
+
+  constructor(readonly tasks: Tasks) {}
+
+  configure({ name, paused, limits }: ConfigureQueueCommand): void {
+    const queue = this.#queue(name);
+    queue.isPaused = paused ?? queue.isPaused;
+    if (limits !== undefined) Object.assign(queue, { limits, starts: [] });
+  }
+
+  recordStart(task: Task): void {
+    this.#queue(task.definition.queue).starts.push({ task, atMs: this.tasks.nowMs });
+  }
+
+  /**
+   * Why a task cannot start at `nowMs`. Some cases are unspecified, such as whether a retried task already blocks its
+   * key. They count as obstacles only if `certainty` is "possible".
+   */
+  obstacle(task: Task, nowMs: number, certainty: "certain" | "possible"): string | undefined {
+    const { queue, concurrencyKey: key } = task.definition;
+    const { isPaused, limits, starts } = this.#queue(queue);
+    if (isPaused) return "its queue is paused";
+    if (limits === undefined) return undefined;
+    const inQueue = ({ definition }: Task): boolean => definition.queue === queue;
+    const hasKey = (other: Task): boolean =>
+      inQueue(other) && other.definition.concurrencyKey === key;
+    const isFull = (
+      covers: typeof inQueue,
+      concurrency: number,
+      rate: RateLimit | undefined,
+    ): boolean => {
+      const running = this.tasks.where((other) => covers(other) && other.status === "running");
+      if (concurrency > 0 && running.length >= concurrency) return true;
+      const times = starts.filter((start) => covers(start.task)).map(({ atMs }) => atMs);
+      if (rate === undefined) return false;
+      if (certainty === "possible") return (times.at(-1) ?? 0) + rate.perMs >= nowMs;
+      // The clock counts whole milliseconds, so a window includes its last one.
+      return times.some(
+        (atMs, at) =>
+          times.length + 1 - at >= rate.burst + ((nowMs - atMs + 1) * rate.count) / rate.perMs,
+      );
+    };
+    if (isFull(inQueue, limits.concurrency, limits.rate)) return "its queue is at a limit";
+    if (key === undefined || limits.perKey === undefined) return undefined;
+    const { ordered, concurrency, rate } = limits.perKey;
+    if (isFull(hasKey, ordered ? 1 : concurrency, rate)) return "its key is at a limit";
+    const blocks = (other: Task): boolean =>
+      other === task || certainty === "possible" || !(other.wasRetried || other.children.size > 0);
+    const [head] = this.tasks.where((other) => hasKey(other) && !other.isFinished && blocks(other));
+    return ordered && head !== task ? `${head?.id} precedes it in its key` : undefined;
+  }
+
+  #queue(name: string): Queue {
+    const queue = this.#queues.get(name) ?? { isPaused: false, starts: [] };
+    this.#queues.set(name, queue);
+    return queue;
+  }
+}

@@ -1,0 +1,81 @@
+import { spawnSync } from "node:child_process";
+import { readFileSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { compile } from "./compile.mjs";
+import { FAULT_ACTIONS } from "./faults.js";
+import { POINTS } from "./mesh.js";
+import { ACTIONS, formatTrace, generateTrace, parseTrace, shrink } from "./trace.js";
+
+const FIRST_SEED = 7;
+const SEED_COUNT = 40;
+/** No current leader proposes it. test/integration/queue/redis replays it from old logs. */
+const LEGACY_COMMAND = "Command keep";
+
+let folder: string;
+let fixed: ReturnType<typeof run>;
+
+function run(...flags: string[]): { failures: string[]; digests: string[]; covered: string[] } {
+  const args = [join(folder, "main.mjs"), "--json", "--no-shrink", ...flags];
+  const { stdout, stderr } = spawnSync(process.execPath, args, { encoding: "utf8" });
+  expect(stderr).toBe("");
+  const lines = stdout.trim().split("\n");
+  const report = JSON.parse(lines.at(-1) ?? "") as { digests: string[]; covered: string[] };
+  return { ...report, failures: lines.filter((line) => line.startsWith("seed ")) };
+}
+
+/** The fields of a message's oneof, named as in coverage.ts. */
+function kindsOf(file: string, message: string): string[] {
+  const proto = readFileSync(
+    new URL(`../../../proto/mesh/v1/${file}.proto`, import.meta.url),
+    "utf8",
+  );
+  const [, body = ""] =
+    new RegExp(`message ${message} {[^}]*oneof kind {([^}]*)`).exec(proto) ?? [];
+  expect(body).not.toBe("");
+  return Array.from(body.matchAll(/(\w+) = \d+;/g), ([, field = ""]) =>
+    `${message} ${field}`.replace(/_(.)/g, (_, letter: string) => letter.toUpperCase()),
+  );
+}
+
+beforeAll(async () => {
+  folder = await compile();
+  fixed = run("--from", String(FIRST_SEED), "--seeds", String(SEED_COUNT));
+}, 600_000);
+afterAll(() => rmSync(folder, { recursive: true }));
+
+test("the fixed seeds break no guarantee", () => {
+  expect(fixed.failures).toEqual([]);
+  expect(new Set(fixed.digests).size).toBe(SEED_COUNT);
+});
+
+test("the fixed seeds cover every command, transaction change, action and fault", () => {
+  const features = [
+    ...kindsOf("command", "Command"),
+    ...["Change", "Condition", "Placement"].flatMap((message) => kindsOf("transaction", message)),
+    ...Object.keys(ACTIONS).map((name) => `action ${name}`),
+    ...Object.keys(FAULT_ACTIONS).map((name) => `fault ${name}`),
+    ...POINTS.map((name) => `point ${name}`),
+    "prefetch",
+  ];
+
+  expect(features.filter((feature) => !fixed.covered.includes(feature))).toEqual([LEGACY_COMMAND]);
+});
+
+test("a seed reproduces its run in another process and Redis, whatever ran before it", () => {
+  const seeds = [12, 11, 10, 9];
+
+  const { digests } = run(
+    ...seeds.flatMap((seed) => ["--replay", formatTrace(generateTrace(seed))]),
+  );
+
+  expect(digests).toEqual(seeds.map((seed) => fixed.digests[seed - FIRST_SEED]));
+});
+
+test("shrinking keeps only the steps that a failure needs", async () => {
+  const trace = parseTrace("7 a:1 b:2 c:3 d:4 e:5 f:6 g:7");
+
+  const shortest = await shrink(trace, (one) => Promise.resolve(/b:2.*f:6/.test(formatTrace(one))));
+
+  expect(formatTrace(shortest)).toBe("7 b:2 f:6");
+});

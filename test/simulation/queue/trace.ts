@@ -1,0 +1,69 @@
+// A trace is the whole input of a run. Each step has its own seed, so removing one does not change the others.
+import { Prng } from "../raft/prng.js";
+import { FAULT_ACTIONS } from "./faults.js";
+import type { Actions } from "./workload/action.js";
+import { BULLMQ_ACTIONS } from "./workload/bullmq.js";
+import { CELERY_ACTIONS } from "./workload/celery.js";
+import { SETTING_ACTIONS } from "./workload/settings.js";
+import { TASK_ACTIONS } from "./workload/tasks.js";
+import { WORKER_ACTIONS } from "./workload/workers.js";
+
+/** Later work hides a lost wake-up, so some traces are short. */
+const TRACE_LENGTHS = [10, 20, 40, 40, 80];
+const SHARED = { ...SETTING_ACTIONS, ...WORKER_ACTIONS, ...FAULT_ACTIONS };
+export const ACTIONS: Actions = {
+  ...TASK_ACTIONS,
+  ...BULLMQ_ACTIONS,
+  ...CELERY_ACTIONS,
+  ...SHARED,
+};
+const WORKLOADS = [TASK_ACTIONS, { ...BULLMQ_ACTIONS, ...CELERY_ACTIONS }, TASK_ACTIONS, ACTIONS];
+
+export interface Trace {
+  /** Selects the profile. */
+  readonly seed: number;
+  readonly steps: readonly (readonly [action: string, seed: number])[];
+}
+
+/** Each seed omits some actions and favours others, which finds more than one fixed mix (swarm testing). */
+export function generateTrace(seed: number): Trace {
+  const random = new Prng(seed);
+  const names = Object.entries({ ...WORKLOADS[seed % WORKLOADS.length], ...SHARED }).flatMap(
+    ([name, { weight }]) =>
+      Array.from({ length: 10 * weight * (random.pick([0, 1, 1, 4]) ?? 0) }, () => name),
+  );
+  // The position keeps the seeds distinct, and with them the IDs that the steps generate.
+  const step = (_: unknown, position: number) =>
+    [random.pick(names) ?? "", random.below(10_000) * 100 + position] as const;
+  return { seed, steps: Array.from({ length: random.pick(TRACE_LENGTHS) ?? 0 }, step) };
+}
+
+export const formatTrace = ({ seed, steps }: Trace): string =>
+  [seed, ...steps.map((step) => step.join(":"))].join(" ");
+
+/** A seed without steps stands for its generated trace. */
+export function parseTrace(text: string): Trace {
+  const [seed, ...words] = text.split(" ");
+  if (words.length === 0) return generateTrace(Number(seed));
+  const steps = words
+    .map((word) => word.split(":"))
+    .map(([name = "", own]) => [name, Number(own)] as const);
+  return { seed: Number(seed), steps };
+}
+
+/** Removes ever smaller runs of steps, until removing any single step makes the failure disappear. */
+export async function shrink(
+  trace: Trace,
+  fails: (trace: Trace) => Promise<boolean>,
+): Promise<Trace> {
+  let { steps } = trace;
+  for (let size = Math.ceil(steps.length / 2); size >= 1;) {
+    const before = steps.length;
+    for (let end = steps.length; end > 0; end -= size) {
+      const shorter = steps.filter((_, position) => position < end - size || position >= end);
+      if (shorter.length > 0 && (await fails({ ...trace, steps: shorter }))) steps = shorter;
+    }
+    if (size > 1 || steps.length === before) size = Math.floor(size / 2);
+  }
+  return { ...trace, steps };
+}

@@ -1,0 +1,191 @@
+// BullMQ's calls. The backend's own code builds the transactions and queries; only its connection is replaced.
+import type { JobJson, JobsOptions } from "bullmq";
+import type { QueryQueueRequest } from "../../../../src/gen/mesh/v1/query.js";
+import { TaskState } from "../../../../src/gen/mesh/v1/task.js";
+import type { Transaction } from "../../../../src/gen/mesh/v1/transaction.js";
+import { HeldJob, type Holder } from "../../../../src/sdk/bullmq/held-job.js";
+import {
+  removeInState,
+  removeJob,
+  removeUnprocessedChildren,
+} from "../../../../src/sdk/bullmq/job-removal.js";
+import * as updates from "../../../../src/sdk/bullmq/job-updates.js";
+import { type Adopter, MeshQueue } from "../../../../src/sdk/bullmq/mesh-queue.js";
+import { addJobs, type NewJob } from "../../../../src/sdk/bullmq/producer.js";
+import type { Session } from "../../../../src/sdk/bullmq/session.js";
+import { Transitions } from "../../../../src/sdk/bullmq/transitions.js";
+import type { Prng } from "../../raft/prng.js";
+import type { Task } from "../model/tasks.js";
+import type { World } from "../world.js";
+import { action, type Actions, maybe, oneOf, payload } from "./action.js";
+import type { Handler } from "./handlers.js";
+
+/** Every job is listed from the start, so there is nothing to adopt. */
+const ADOPTER = { withAllJobs: (read) => read(), claimsReady: () => undefined } as Adopter;
+const CONSUMER = {
+  options: {},
+  runsOtherJob: () => false,
+  forget: () => undefined,
+} as unknown as Holder;
+
+function openQueue({ client }: World): MeshQueue {
+  const session = {
+    clock: { meshTimeOf: (localMs: number) => localMs },
+    rankOf: (priority = 0) => priority,
+    transact: (transaction: Transaction) => client.transact(transaction),
+    query: async (request: QueryQueueRequest) =>
+      (await client.call(({ variables }) => variables.queryQueue(request, undefined as never)))
+        .results,
+  };
+  const queue: MeshQueue = new MeshQueue(
+    session as unknown as Session,
+    "jobs",
+    "bull",
+    () => queue,
+    () => ADOPTER,
+  );
+  return queue;
+}
+
+/** BullMQ's own errors, such as for a job in the wrong state, have a numeric code. */
+function ignoreJobError(error: unknown): void {
+  if (typeof (error as { code?: unknown }).code !== "number") throw error;
+}
+
+function newJob(
+  queue: MeshQueue,
+  random: Prng,
+  options: Record<string, unknown>,
+  parentId?: string,
+): NewJob {
+  const opts = {
+    priority: maybe(random, 0.3, 1, 2),
+    delay: maybe(random, 0.25, 10, 300),
+    lifo: random.chance(0.2),
+    ...options,
+  } as JobsOptions;
+  const policy = oneOf(random, {}, { fpof: true }, { cpof: true }, { idof: true }, { rdof: true });
+  const family = parentId && {
+    parent: { id: parentId, queueKey: queue.qualifiedName, ...policy },
+    parentKey: queue.jobKey(parentId),
+  };
+  const job = {
+    name: "job",
+    data: payload(random),
+    opts,
+    timestamp: Date.now(),
+    ...family,
+  } as JobJson;
+  return { queue, job, jobId: opts.jobId };
+}
+
+const adding = (weight: number, options: (random: Prng) => Record<string, unknown>) =>
+  action(weight, (world, random) => {
+    const queue = openQueue(world);
+    return addJobs(
+      queue,
+      Array.from({ length: oneOf(random, 1, 1, 3) }, () => newJob(queue, random, options(random))),
+    );
+  });
+
+const changing = (
+  weight: number,
+  prefers: (task: Task) => boolean,
+  change: (queue: MeshQueue, jobId: string, random: Prng, task: Task) => Promise<unknown>,
+) =>
+  action(weight, (world, random) => {
+    const task = world.pick(random, prefers, ({ definition }) => definition.queue === "jobs");
+    return (
+      task && change(openQueue(world), task.externalId ?? "", random, task).catch(ignoreJobError)
+    );
+  });
+
+const isWaiting = (task: Task): boolean => task.isWaiting;
+const isScheduled = (task: Task): boolean => task.status === "scheduled";
+
+export const BULLMQ_ACTIONS: Actions = {
+  addJob: adding(6, (random) => ({ jobId: maybe(random, 0.4, "x", "y", "z") })),
+  addDeduplicated: adding(3, (random) => ({
+    deduplication: {
+      id: "d",
+      ...oneOf(
+        random,
+        {},
+        { ttl: 100 },
+        { ttl: 100, extend: true, replace: true },
+        { keepLastIfActive: true },
+      ),
+    },
+  })),
+  addFlow: action(3, (world, random) => {
+    const [queue, id] = [openQueue(world), `flow-${random.uint32()}`];
+    const parent = {
+      ...newJob(queue, random, { jobId: id }),
+      parentKeyOpts: { addToWaitingChildren: true },
+    };
+    const children = [`${id}-a`, oneOf(random, `${id}-b`, "x")].map((jobId) =>
+      newJob(queue, random, { jobId }, id),
+    );
+    return addJobs(queue, [parent, ...children], true);
+  }),
+  updateJob: changing(2, isWaiting, (queue, id, random) =>
+    updates.updateData(queue, id, payload(random)),
+  ),
+  updateProgress: changing(1, isWaiting, (queue, id) => updates.updateProgress(queue, id, ["50"])),
+  changePriority: changing(2, isWaiting, (queue, id, random) =>
+    updates.changePriority(queue, id, random.below(3), random.chance(0.5)),
+  ),
+  changeDelay: changing(1, isScheduled, (queue, id) =>
+    updates.changeDelay(queue, id, Date.now(), 50),
+  ),
+  promoteJob: changing(1, isScheduled, (queue, id) => updates.promote(queue, id)),
+  retryJob: changing(
+    2,
+    (task) => task.isFinished,
+    (queue, id, _, task) =>
+      updates.retryJob(queue, id, task.hasFailed ? "failed" : "completed", {}),
+  ),
+  removeJob: changing(3, isWaiting, (queue, id, random) =>
+    removeJob(queue, id, random.chance(0.5)),
+  ),
+  removeChildren: changing(1, isScheduled, (queue, id) => removeUnprocessedChildren(queue, id)),
+  detachJob: changing(
+    1,
+    (task) => task.link !== undefined,
+    (queue, id, _, { link }) =>
+      updates.removeFromParent(queue, id, queue.jobKey(link?.parent.externalId ?? "none")),
+  ),
+  cleanJobs: action(1, (world, random) =>
+    removeInState(openQueue(world), oneOf(random, "wait", "delayed", "completed", "failed")),
+  ),
+  retryJobs: action(1, (world, random) =>
+    updates.moveAllToWait(openQueue(world), oneOf(random, TaskState.DEAD, TaskState.DELAYED)),
+  ),
+};
+
+export const runJob: Handler = async (world, { task, fence }, random) => {
+  const queue = openQueue(world);
+  const found = await queue.findJob(queue.taskRef(task.id));
+  if (found === undefined) return undefined;
+  const job = { ...found, task: { ...found.task, fence } };
+  queue.held.set(
+    job.id,
+    new HeldJob(CONSUMER, { isHeld: () => true } as HeldJob["attempt"], "0", true, job),
+  );
+  const transitions = await Transitions.of(queue, job.id, "0", "moveToFinished");
+  const [keep, failure] = [maybe(random, 0.4, true, 2, { age: 0.2 }), { failedReason: "failed" }];
+  const complete = () => transitions.complete(payload(random), keep, random.chance(0.5));
+  const end = maybe(
+    random,
+    0.6,
+    () => transitions.fail(failure, keep, true),
+    () => transitions.retry(random.chance(0.5), maybe(random, 0.5, failure)),
+    () => transitions.delay(Date.now(), oneOf(random, 0, 100), maybe(random, 0.5, failure)),
+    async () => {
+      await addJobs(queue, [newJob(queue, random, {}, job.id)]);
+      if (!(await transitions.waitForChildren({}).catch(ignoreJobError))) await complete();
+    },
+  );
+  await (end ?? complete)().catch(ignoreJobError);
+  return undefined;
+};

@@ -1,0 +1,122 @@
+// Sends calls as an SDK does: it resends each one until it has a definite response. Some responses are lost.
+import { randomUUID } from "node:crypto";
+import { QueueError } from "../../../../src/contract/errors.js";
+import type { Operation } from "../../../../src/gen/mesh/v1/operation.js";
+import type { SubmitTaskRequest } from "../../../../src/gen/mesh/v1/task_service.js";
+import {
+  type Transaction,
+  type TransactionResult,
+  TransactRequest,
+  type TransactResponse,
+} from "../../../../src/gen/mesh/v1/transaction.js";
+import { UnavailableError } from "../../../../src/rpc/calls/client-errors.js";
+import { TransactionSender } from "../../../../src/rpc/calls/transaction-sender.js";
+import { problemFrom, queueErrorFrom } from "../../../../src/rpc/transport/status.js";
+import type { Mesh } from "../mesh.js";
+import { check, checkEqual, show } from "../violation.js";
+import type { World } from "../world.js";
+
+const TRANSIENT_CODES = ["not_leader", "outcome_unknown", "redis_unavailable", "overloaded"];
+const OPERATION_LIFETIME_MS = 120_000;
+const MAX_BACKOFF_MS = 300;
+
+export class Client {
+  readonly #sender = new TransactionSender((request) => this.#transact(request));
+
+  constructor(readonly world: World) {}
+
+  /** @throws QueueError if the call is definitely rejected */
+  async call<T>(
+    send: (handlers: Mesh["handlers"], isResend: boolean) => Promise<T> | T,
+  ): Promise<T> {
+    const { time } = this.world;
+    for (let tries = 0; ; tries += 1) {
+      try {
+        return await this.#tryOnce((handlers) => send(handlers, tries > 0));
+      } catch (error) {
+        if (!(error instanceof UnavailableError)) throw error;
+      }
+      await time.sleep(time.random.between(1, Math.min(MAX_BACKOFF_MS, 30 * 2 ** tries)));
+    }
+  }
+
+  /** @throws UnavailableError if another try may succeed */
+  async #tryOnce<T>(send: (handlers: Mesh["handlers"]) => Promise<T> | T): Promise<T> {
+    const { mesh, time, profile } = this.world;
+    try {
+      const response = await send(mesh.handlers);
+      if (!time.random.chance(profile.responseLoss)) return response;
+    } catch (error) {
+      if (!(error instanceof QueueError && TRANSIENT_CODES.includes(error.code))) throw error;
+    }
+    throw new UnavailableError("outcome_unknown", "the call had no definite response");
+  }
+
+  newOperation(): Operation {
+    return { id: randomUUID(), expiresAtMs: Date.now() + OPERATION_LIFETIME_MS, fingerprint: "" };
+  }
+
+  operate<T>(send: (handlers: Mesh["handlers"], operation: Operation) => Promise<T>): Promise<T> {
+    const operation = this.newOperation();
+    return this.call((handlers) => send(handlers, operation));
+  }
+
+  async submit(items: SubmitTaskRequest[], atomic = false): Promise<void> {
+    const { created, idempotencyKeys } = this.world.model.tasks;
+    await this.call(async ({ leader }, resend) => {
+      const results = await leader.submissions.submit({
+        items: structuredClone(items),
+        resend,
+        atomic,
+      });
+      for (const [position, { id, idempotencyKey, uniqueKey, debounce }] of items.entries()) {
+        const outcome = results[position]?.outcome;
+        if (outcome?.$case === "refused") {
+          const error = queueErrorFrom(outcome.value) ?? new Error(outcome.value.message);
+          if (!(error instanceof QueueError) || TRANSIENT_CODES.includes(error.code)) throw error;
+          check(
+            idempotencyKey !== "" || !created.has(id),
+            "response",
+            `${id} exists, but was rejected: ${error.message}`,
+          );
+        } else if (outcome?.$case === "submitted") {
+          const returnedId = outcome.value.task?.id ?? "";
+          check(
+            created.has(returnedId),
+            "response",
+            `${returnedId} was acknowledged, but never existed`,
+          );
+          const mayMatch = !created.has(id) && (uniqueKey !== "" || debounce !== undefined);
+          const expectedId = idempotencyKeys.get(idempotencyKey) ?? (mayMatch ? returnedId : id);
+          checkEqual(returnedId, expectedId, "response", `the task of the submission ${id}`);
+        }
+      }
+    });
+  }
+
+  transact(transaction: Transaction): Promise<TransactionResult> {
+    return this.#sender.send(transaction, Infinity);
+  }
+
+  async #transact(request: TransactRequest): Promise<TransactResponse> {
+    const bytes = TransactRequest.encode(request).finish();
+    const call = `${request.session} ${request.sequence}`;
+    return this.#tryOnce(async ({ leader }) => {
+      const response = await leader.transactions.transact(
+        TransactRequest.decode(bytes),
+        problemFrom,
+      );
+      const found = response.results.map(({ applied, number, reports, rejected }) => {
+        check(rejected === undefined, "response", `a transaction was rejected: ${show(rejected)}`);
+        return { applied, number, tags: reports.map(({ tag }) => tag) };
+      });
+      checkEqual(
+        found,
+        this.world.model.transactions.get(call),
+        "response",
+        `the result of call ${call}`,
+      );
+      return response;
+    });
+  }
+}

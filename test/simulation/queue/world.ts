@@ -1,0 +1,154 @@
+// Everything in one run: the mesh, its clients and workers, the reference model and the armed faults.
+import { createHash } from "node:crypto";
+import { QueueError } from "../../../src/contract/errors.js";
+import { BackoffType } from "../../../src/gen/mesh/v1/task.js";
+import type { CommittedEntry } from "../../../src/queue/state/committed-entry.js";
+import { Prng } from "../raft/prng.js";
+import { featuresOf } from "./coverage.js";
+import { EntryChecker } from "./entry-checker.js";
+import type { Databases } from "./lockstep-redis.js";
+import { Mesh, type MeshOptions, type Point } from "./mesh.js";
+import { Model } from "./model/model.js";
+import type { Task } from "./model/tasks.js";
+import type { VirtualTime } from "./virtual-time.js";
+import { oneOf } from "./workload/action.js";
+import { Client } from "./workload/client.js";
+import { Worker } from "./workload/workers.js";
+
+type Profile = ReturnType<typeof profileOf>;
+
+/** The settings and speeds that vary between seeds. */
+function profileOf(random: Prng) {
+  return {
+    commitMs: oneOf(random, 2, 6, 25),
+    redisMs: oneOf(random, 1, 3, 12),
+    handlerMs: oneOf(random, 10, 80, 400),
+    concurrency: oneOf(random, 1, 2, 4),
+    prefetch: oneOf(random, 0, 3),
+    responseLoss: oneOf(random, 0, 0.15),
+    retentionMs: oneOf(random, 300, 3_600_000),
+    hasLittleMemory: random.chance(0.6),
+  };
+}
+
+function leaderOptions({ retentionMs, hasLittleMemory }: Profile): MeshOptions["leader"] {
+  const retention = { maxAgeMs: retentionMs, maxCount: 10_000 };
+  const backoff = { type: BackoffType.EXPONENTIAL, delayMs: 20, maxMs: 200, jitter: 0.25 };
+  return {
+    settings: {
+      ...{ leaseMs: 1_000, longLeaseMs: 3_000, handoverMs: 300, agingMs: 200 },
+      losses: { maxLosses: 3, maxLapses: 3, delayMs: 20, maxDelayMs: 100 },
+      balancer: { policy: "least-loaded", weights: new Map(), affinity: new Map() },
+      acceptUnknownTypes: true,
+      maxUnappliedBytes: 10_000_000,
+      retention: { completed: retention, dead: retention, cancelled: retention },
+      defaults: { maxAttempts: 3, backoff, maxDataBytes: 100_000 },
+    },
+    ...(hasLittleMemory && {
+      pendingLimits: { maxTasks: 6, minLineCapacity: 3, lowWater: 2, maxLines: 4 },
+      backlogReadLimit: 3,
+    }),
+  };
+}
+
+const withoutDefaults = (_key: string, value: unknown): unknown =>
+  Array.isArray(value) && value.length === 0 ? undefined : value || undefined;
+
+export class World {
+  readonly profile: Profile;
+  readonly model: Model;
+  readonly mesh: Mesh;
+  readonly client: Client;
+  readonly workers: readonly Worker[];
+  readonly armed: { readonly point: Point; readonly inject: () => Promise<void> }[] = [];
+  readonly covered = new Set<string>();
+  /** The calls and handlers that have not returned. */
+  readonly unfinished = new Set<{ readonly name: string }>();
+  /** A hash of every entry, fault and response, with its time. */
+  readonly history = createHash("sha256");
+  /** The number of actions and handler runs. */
+  operations = 0;
+  /** When the last fault ends. */
+  disturbedUntilMs = 0;
+  /** Once it is set, every handler completes. */
+  isFinishing = false;
+  readonly #checker: EntryChecker;
+
+  constructor(
+    seed: number,
+    readonly time: VirtualTime,
+    readonly databases: Databases,
+    readonly print?: (line: string) => void,
+  ) {
+    const profile = (this.profile = profileOf(new Prng(seed).fork("profile")));
+    this.note(JSON.stringify(profile));
+    this.model = new Model(profile.retentionMs);
+    this.#checker = new EntryChecker(databases.faultless, this.model);
+    this.client = new Client(this);
+    this.workers = [
+      new Worker(this, "node", { labels: ["gpu"] }),
+      new Worker(this, "app~1", { attachedBy: "node", leaseMs: 1_500 }),
+    ];
+    this.mesh = new Mesh({
+      time,
+      databases,
+      leader: leaderOptions(profile),
+      commitMs: () => time.random.between(1, profile.commitMs),
+      redisMs: () => time.random.between(1, profile.redisMs),
+      onCommit: (entry) => this.#committed(entry),
+      onPoint: async (point) => {
+        const position = this.armed.findIndex((fault) => fault.point === point);
+        if (position >= 0) await this.armed.splice(position, 1)[0]?.inject();
+      },
+      onElected: () => this.workers.forEach((worker) => worker.attach()),
+      note: (text) => print?.(`${time.elapsedMs} ${text}`),
+    });
+  }
+
+  note(text: string): void {
+    const line = `${this.time.elapsedMs} ${text}`;
+    this.history.update(line);
+    this.print?.(line);
+  }
+
+  disturb(forMs: number): void {
+    this.disturbedUntilMs = Math.max(this.disturbedUntilMs, this.time.elapsedMs + forMs);
+  }
+
+  /** Runs work in the background. The mesh may reject it, but any other error fails the run. */
+  track(name: string, work: unknown): void {
+    const call = { name };
+    this.operations += 1;
+    this.unfinished.add(call);
+    void Promise.resolve(work)
+      .then(() => this.covered.add(`action ${name}`))
+      .catch((error: unknown) => {
+        if (error instanceof QueueError) this.note(`${name} is rejected: ${error.message}`);
+        else this.mesh.fail(error);
+      })
+      .finally(() => this.unfinished.delete(call));
+  }
+
+  /** Usually picks a preferred task that has changed recently, so that calls race for the same ones. */
+  pick(
+    random: Prng,
+    prefers: (task: Task) => boolean,
+    isEligible = (_task: Task) => true,
+  ): Task | undefined {
+    const all = this.model.tasks.where(isEligible).sort((a, b) => b.changed.tick - a.changed.tick);
+    const preferred = random.chance(0.8) ? all.filter(prefers) : [];
+    return random.pick((preferred.length > 0 ? preferred : all).slice(0, oneOf(random, 1, 3, 20)));
+  }
+
+  async #committed(entry: CommittedEntry): Promise<void> {
+    const { index, batch } = entry;
+    for (const command of batch?.commands ?? []) {
+      this.print?.(
+        `${this.time.elapsedMs} entry ${index} ${command.kind?.$case} ${JSON.stringify(command.kind?.value, withoutDefaults)}`,
+      );
+      for (const feature of featuresOf(command)) this.covered.add(feature);
+    }
+    await this.#checker.apply(entry);
+    if (batch !== undefined) for (const worker of this.workers) worker.committed(index, batch);
+  }
+}
