@@ -2,7 +2,7 @@
 // cost nothing at run time.
 //
 //   ENTRY.AT_MS, LIMIT.STEPS        a member of a table of records/layouts.ts, or of one below
-//   FENCE, PENDING                  a field of records/state-layout.ts, a task status or a marker
+//   FENCE, PENDING                  a field of records/state-layout.ts, a task status or another of SCALARS
 //   DUPLICATE { ID = id, … }        a record; its fields must be in order, and trailing ones may be omitted
 import { STEP_LIMITS, SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import {
@@ -66,6 +66,8 @@ const SCALARS: Table = {
   STATE_FIELD_COUNT: FIELDS.length,
   STATE_FORMAT: `>${FIELDS.map(({ format }) => format).join("")}`,
   STATE_LAYOUT,
+  /** Per Redis command. Below Lua's stack limit of 8000 values, and even so that pairs stay together. */
+  MAX_ARGS: 6_000,
   NEVER: NEVER_EXPIRES_MS,
   SAME_AS_NEXT,
   STORED_SEPARATELY,

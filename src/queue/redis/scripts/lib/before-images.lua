@@ -11,8 +11,6 @@ if dump then
   local originals = {} -- id -> state as stored, of tasks that need an image if they change
   -- Size of an image excluding its text.
   local IMAGE_OVERHEAD = 100
-  -- As MAX_ARGS in working-set.lua.
-  local MAX_IMAGE_ARGS = 6000
 
   -- Compares bytewise, as the set of lanes does. Lua's comparison depends on the server's locale.
   local function is_before(a, b)
@@ -50,8 +48,8 @@ if dump then
     end
     if list.n == 0 then return end
     dump.images, is_dump_changed = dump.images + list.n / 2, true
-    for first = 1, list.n, MAX_IMAGE_ARGS do
-      local last = math.min(first + MAX_IMAGE_ARGS - 1, list.n)
+    for first = 1, list.n, MAX_ARGS do
+      local last = math.min(first + MAX_ARGS - 1, list.n)
       redis.call("RPUSH", KEY.DUMP_IMAGES, unpack(list, first, last))
     end
   end

@@ -11,9 +11,6 @@ local tasks = {} -- id -> state, or false if the task does not exist
 local stored_status = {} -- id -> status stored in Redis
 local changed, is_changed = {}, {} -- ids in the order of their first change
 
--- Below Lua's stack limit of 8000 values, and even so that pairs stay together.
-local MAX_ARGS = 6000
-
 -- `key` is nil if the list has all the arguments. Returns the sum of the numeric replies.
 local function call_in_chunks(command, key, list)
   local total = 0
