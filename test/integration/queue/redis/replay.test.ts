@@ -14,7 +14,7 @@ import { splitLog, modelledLog, randomLog } from "./random-log.js";
  * A small sorted set's encoding depends on its past size, which varies with batching. Forcing one encoding
  * makes equal sets byte-identical.
  */
-const FIXED_ENCODING_ARGS = ["--zset-max-listpack-entries", "0"];
+const FIXED_ENCODING_ARGS = ["--zset-max-ziplist-entries", "0"];
 
 const servers: RedisServer[] = [];
 const clients: Redis[] = [];

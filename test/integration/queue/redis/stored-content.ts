@@ -27,7 +27,7 @@ export function withTwoRedis(): (serverIndex: 0 | 1) => Promise<LoggedRedis> {
     for (let i = 0; i < 2; i++) {
       // With this encoding, small sets are scanned in pieces like large ones, and equal sets are
       // byte-identical.
-      const server = await RedisServer.start({ args: ["--zset-max-listpack-entries", "0"] });
+      const server = await RedisServer.start({ args: ["--zset-max-ziplist-entries", "0"] });
       servers.push(server);
       clients.push(new Redis(server.url));
     }
