@@ -20,7 +20,7 @@ local function restore_values(id, state, data, exported_steps)
   if data ~= "" then redis.call("SET", KEY.DATA .. id, data) end
   if exported_steps == "" then return end
   redis.call("UNLINK", KEY.STEPS .. id, KEY.ADOPTED .. id)
-  steps.import(id, exported_steps)
+  steps.import(id, exported_steps, state[STATUS] == COMPLETED)
 end
 
 -- A held child is to be released unless its parent holds it. Either may be restored first.

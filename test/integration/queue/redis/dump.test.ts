@@ -134,7 +134,18 @@ describe("a dump", () => {
     expect(Buffer.from(dumped?.tasks.get("gone") ?? "", "hex").toString()).toContain(data);
   });
 
-  it("needs no memory for completed tasks that retention removes meanwhile", async () => {
+  it("has a completed task that is removed meanwhile, so that a replay remembers its ID", async () => {
+    const { redis, log } = await freshRedis(0);
+    await log.append([submit("gone"), assign(["gone"]), finish(completed("gone", 1))]);
+    const dump = await RedisDump.begin({ redis, keys: log.keys });
+    await log.append(expire(10, { status: TaskStatus.COMPLETED, endedBeforeMs: 0, maxCount: 0 }));
+
+    const dumped = dump && (await readDump(dump, () => Promise.resolve()));
+
+    expect([...(dumped?.tasks.keys() ?? [])]).toEqual(["gone"]);
+  });
+
+  it("omits completed tasks that retention removes meanwhile if it is short of memory", async () => {
     const { redis, log } = await freshRedis(0);
     const data = JSON.stringify("large".repeat(1_000));
     await log.append([submit(definition("old", { data }), "new"), assign(["old", "new"])]);

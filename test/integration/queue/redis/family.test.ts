@@ -607,6 +607,16 @@ it("a parent that completes before its adopted child can be removed", async () =
   expect([await statusOf(log, "p"), await statusOf(log, "a")]).toEqual([undefined, PENDING]);
 });
 
+it("a restore does not return an adopted child to the parent that completed before it", async () => {
+  const first = await freshRedis(0);
+  await first.log.append([submitted(definition("a", { uniqueKey: "shared" })), submit("p")]);
+  await first.log.append(submitted(sharedChild("b", "p")));
+  await run(first.log, ["p"], "0");
+
+  for (const { log } of [first, await rebuildFromSnapshot(first)])
+    expect(await childrenOf(log, "p")).toMatchObject({ children: { total: 0 }, results: [] });
+});
+
 const descendant = (
   id: string,
   parent: string,

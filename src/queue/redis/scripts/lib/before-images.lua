@@ -11,6 +11,7 @@ if dump then
   local originals = {} -- id -> state as stored, of tasks that need an image if they change
   -- Size of an image excluding its text.
   local IMAGE_OVERHEAD = 100
+  local REMOVAL_SHARE_DIVISOR = 4
 
   -- Compares bytewise, as the set of lanes does. Lua's comparison depends on the server's locale.
   local function is_before(a, b)
@@ -54,12 +55,18 @@ if dump then
     end
   end
 
-  -- Saves the data and steps of a task that is being removed, because its image may lack them. An unchanged
-  -- completed task is omitted instead: the log can only remove it, and retention can remove more during one
-  -- dump than the images' size limit allows. One with variables is kept, because the dump has those, and a
-  -- replay removes them only with their task. So is a listed one, which transactions may have read.
+  -- Retention can remove more during one dump than the images' size limit allows, so it gets only a share.
+  local function fits_removal_share(id)
+    return dump.bytes + #originals[id] + redis.call("STRLEN", KEY.DATA .. id) <= dump.max_bytes / REMOVAL_SHARE_DIVISOR
+  end
+
+  -- Saves the data and steps of a task that is being removed, because its image may lack them. A replay needs the
+  -- task to remember its ID for resends. Beyond their share, unchanged completed tasks are omitted anyway, since
+  -- the log can only remove them. One with variables is always kept, because the dump has those, and a replay
+  -- removes them only with their task. So is a listed one, which transactions may have read.
   function save_data_image(id, state, is_kept)
-    if state[STATUS] == COMPLETED and state[CHANGED] <= dump.index and not is_kept then originals[id] = nil end
+    local may_omit = originals[id] and state[STATUS] == COMPLETED and state[CHANGED] <= dump.index and not is_kept
+    if may_omit and not fits_removal_share(id) then originals[id] = nil end
     if tonumber(state[SEQUENCE]) > dump.max_sequence then return end
     if dump.stage > STAGE.IMAGES or (state[CHANGED] <= dump.index and not originals[id]) then return end
     -- Store "" for no data, because a new task with the same ID might have some.

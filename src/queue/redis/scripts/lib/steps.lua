@@ -109,21 +109,32 @@ function steps.append(id, usage, record)
   end
 end
 
+-- A parent that completes drops its unfinished adopted tasks from ADOPTED, but keeps their links. A snapshot marks
+-- those links in their unused duration, which older releases ignore.
+local LINK_DURATION, DROPPED_LINK_DURATION = -1, -2
+
 -- The records up to a log index, as a snapshot stores them; "" if there are none.
 function steps.export(id, index)
   local records = {}
   for position = 1, steps.count(id) do
     local record = cmsgpack.unpack(redis.call("HGET", KEY.STEPS .. id, position))
     if record[STEP.INDEX] > index then break end
+    if record[STEP.KIND] == STEP_KIND.LINK and not redis.call("ZSCORE", KEY.ADOPTED .. id, record[STEP.VALUE]) then
+      record[STEP.DURATION] = DROPPED_LINK_DURATION
+    end
     records[position] = record
   end
   return #records > 0 and cmsgpack.pack(records) or ""
 end
 
-function steps.import(id, exported)
+-- If the task completed only after the snapshot's index, the log drops its links again.
+function steps.import(id, exported, is_completed)
   local usage = USAGE { STEPS = 0, STEP_BYTES = 0, EVENTS = 0, EVENT_BYTES = 0 }
   for _, record in ipairs(cmsgpack.unpack(exported)) do
+    local is_dropped = record[STEP.DURATION] == DROPPED_LINK_DURATION
+    if is_dropped then record[STEP.DURATION] = LINK_DURATION end
     steps.charge(usage, record)
     steps.append(id, usage, record)
+    if is_dropped and is_completed then redis.call("ZREM", KEY.ADOPTED .. id, record[STEP.VALUE]) end
   end
 end
