@@ -216,16 +216,12 @@ export class RedisProgress implements RedisSyncEvents {
   /** Processes what only Redis knows, such as tasks that became pending, duplicates and contradictions. */
   #handleOutcome(outcome: ApplyOutcome): void {
     const { speculativeState, pending, verdicts, definitions, logger } = this.#parts;
-    const retried = outcome.retried.flatMap((one) => (one.result === "pending" ? one.task : []));
     verdicts.record(outcome);
     this.#parts.transactions?.handleOutcome(outcome);
     this.#parts.dependencies.handleOutcome(outcome);
     if (outcome.wakeAtMs !== undefined) this.#parts.promotions.schedule(outcome.wakeAtMs);
     for (const key of outcome.releasedKeys) this.#parts.backlog.checkHead(key);
-    // An entry's operations apply in order, so one may cancel a task that an earlier one retried.
-    const isCancelled = ({ id }: { readonly id: string }): boolean =>
-      speculativeState.isCancelledBy(id, outcome.index);
-    for (const task of [...outcome.promoted, ...retried.filter((one) => !isCancelled(one))]) {
+    for (const task of outcome.promoted) {
       if (speculativeState.isTakenSince(task.id, outcome.index)) continue;
       const promoted = pendingFromRedis(task);
       // A listed task that is in memory is reported again when it gains a variable or a child.

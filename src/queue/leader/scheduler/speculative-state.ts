@@ -54,7 +54,7 @@ export class SpeculativeState {
     { readonly untilMs: number; readonly index: number }
   >();
   /** Proposed cancellations that Redis has not applied yet. Bounded by the operations. */
-  readonly #proposedCancels = new Map<string, { readonly index: number; isRetried?: true }>();
+  readonly #proposedCancels = new Map<string, { readonly index: number }>();
   /** Proposed edits, until Redis reports the edited tasks. Bounded by the operations. */
   readonly #proposedEdits = new Map<string, number>();
   /** Index of the promotion that Redis has not applied yet. */
@@ -102,12 +102,6 @@ export class SpeculativeState {
   /** Index of the entry that assigns the task, until Redis applies it. */
   claimedAt(id: string): number | undefined {
     return this.#claimed.get(id)?.index;
-  }
-
-  /** Whether the last action of the entry at `index` on this task is to cancel it. */
-  isCancelledBy(id: string, index: number): boolean {
-    const cancellation = this.#proposedCancels.get(id);
-    return cancellation?.index === index && cancellation.isRetried !== true;
   }
 
   /** Whether the task is running, or an entry after `index` assigns, cancels or edits it. */
@@ -265,13 +259,6 @@ export class SpeculativeState {
       for (const id of kind.value.taskIds) {
         this.#proposedEdits.set(id, index);
         pending.remove(id);
-      }
-    } else if (kind?.$case === "retry") {
-      // A retry can follow a cancellation in the same entry. The cancellation still ends the running attempt,
-      // and Redis reports the retried task.
-      for (const id of kind.value.taskIds) {
-        const cancellation = this.#proposedCancels.get(id);
-        if (cancellation?.index === index) cancellation.isRetried = true;
       }
     } else if (kind?.$case === "configureQueue") {
       // Assignments come last in an entry, so the new settings already apply to this one.

@@ -294,6 +294,7 @@ export class TaskModel {
     const isRetried = retryable && this.#uniqueKeyOwner(task.uniqueKey) === undefined;
     this.reported.push(`retry ${id} ${isRetried ? "pending" : (task?.status ?? 0)}`);
     if (!isRetried) return;
+    this.#promoted.push(id);
     const resetFields = {
       attempts: 0,
       losses: 0,

@@ -248,10 +248,7 @@ class Harness {
       if (change.kind === "assigned")
         this.#fences.get(change.running.assignment.taskId)?.push(index);
     }
-    const retried = outcome.retried
-      .flatMap((one) => (one.result === "pending" ? one.task : []))
-      .filter(({ id }) => !this.#speculative.isCancelledBy(id, index));
-    for (const task of [...outcome.promoted, ...retried]) {
+    for (const task of outcome.promoted) {
       if (this.#speculative.isTakenSince(task.id, index)) continue;
       this.#pending.add(pendingFromRedis(task), index);
     }

@@ -217,6 +217,7 @@ local function retry(entry, command)
       if awaits_dependencies then wait_for_dependencies(entry, id, tasks[id]) end
       descendants.update(entry, id)
       mark_changed(entry, id)
+      report(entry, OUTCOME.PROMOTED, id) -- with its state after the whole entry, which may change it again
     end
     report(
       entry,
