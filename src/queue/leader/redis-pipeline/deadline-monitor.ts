@@ -69,9 +69,10 @@ export class DeadlineMonitor {
     this.#arm();
   }
 
-  /** Requests a reload of the deadlines from Redis, for example at the start of a term. */
+  /** Reloads the deadlines from Redis, for example at the start of a term. */
   refresh(): void {
     this.#needsReload = true;
+    this.#reloadIfNeeded();
   }
 
   /** Records that Redis has applied the log up to `index`. */
@@ -82,7 +83,14 @@ export class DeadlineMonitor {
       this.#needsReload = true;
     }
     if (index >= this.#recheckAtIndex) this.#needsReload = true;
-    if (this.#needsReload && this.#proposedIndex === 0) void this.#check();
+    this.#reloadIfNeeded();
+  }
+
+  /** An idle mesh applies no further entry, so a reload must not wait for one. */
+  #reloadIfNeeded(): void {
+    if (!this.#needsReload || this.#proposedIndex > 0) return;
+    if (this.#isChecking) this.#nextCheckAtMs = this.#parts.now();
+    else void this.#check();
   }
 
   async #check(): Promise<void> {

@@ -46,6 +46,7 @@ export class DependencyResolver {
    */
   async reload(): Promise<void> {
     if (await this.#read((reader) => reader.isSettling())) this.#needsSettle = true;
+    this.#proposeSettle();
   }
 
   /** Records that Redis has applied the log up to `index`. */
