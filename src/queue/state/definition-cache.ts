@@ -32,6 +32,7 @@ interface Submission {
   readonly tasks: readonly CachedTask[];
   readonly encodedBytes: number;
   readonly weightBytes: number;
+  readonly createdAtMs: number;
 }
 
 export class DefinitionCache {
@@ -45,10 +46,21 @@ export class DefinitionCache {
   #removalCount = 0;
   #sizeBytes = 0;
   #decodedBytes = 0;
+  #missingThroughMs = 0;
 
   /** @param maxBytes approximate memory limit. The oldest submissions are evicted first. */
   constructor(maxBytes: number) {
     this.#maxBytes = maxBytes;
+  }
+
+  /** The cache has every submission that was made after this log time. */
+  get missingThroughMs(): number {
+    return this.#missingThroughMs;
+  }
+
+  /** Records that submissions up to this log time may be missing, for example because a snapshot replaced them. */
+  markMissingThrough(atMs: number): void {
+    this.#missingThroughMs = Math.max(this.#missingThroughMs, atMs);
   }
 
   get(id: string): TaskDefinition | undefined {
@@ -124,6 +136,7 @@ export class DefinitionCache {
     const reader = new WireReader(encoded);
     const cachedTasks: CachedTask[] = [];
     let nameCount = 0;
+    let createdAtMs = 0;
     for (const task of tasks) {
       reader.uint32();
       const start = reader.pos;
@@ -138,17 +151,19 @@ export class DefinitionCache {
       this.#byId.set(id, cached);
       if (idempotencyKey !== "") this.#byKey.set(idempotencyKey, cached);
       nameCount += idempotencyKey === "" ? 1 : 2;
+      createdAtMs = Math.max(createdAtMs, task.createdAtMs);
       cachedTasks.push(cached);
     }
     const encodedBytes = encoded.buffer.byteLength;
     const weightBytes = SUBMISSION_OVERHEAD_BYTES + nameCount * NAME_OVERHEAD_BYTES + encodedBytes;
-    return { tasks: cachedTasks, encodedBytes, weightBytes };
+    return { tasks: cachedTasks, encodedBytes, weightBytes, createdAtMs };
   }
 
   #evictOldest(): void {
     const oldest = this.#submissions.takeOldest();
     if (oldest === undefined) return;
     this.#sizeBytes -= oldest.weightBytes;
+    this.markMissingThrough(oldest.createdAtMs);
     for (const cached of oldest.tasks) {
       this.#byId.delete(cached.id);
       const { idempotencyKey } = cached;

@@ -197,6 +197,7 @@ export class QueueMachine implements StateMachine {
     restore();
     this.#recentEntries.clear();
     this.#proposed.clear();
+    this.definitions.markMissingThrough(header.lastAtMs);
     this.#appliedIndex = meta.index;
     this.#tableIndex = header.tableIndex;
     this.#recoveredIndex = header.recoveredIndex;

@@ -1,4 +1,5 @@
 // Detects duplicate submissions. It checks those in flight, then the recent log, and then Redis if necessary.
+import { encodeTime } from "ulid";
 import type { TaskDefinition } from "../../../gen/mesh/v1/task.js";
 import { QueueError } from "../../../contract/errors.js";
 import { isRedisFailure } from "../../redis/errors.js";
@@ -78,6 +79,9 @@ export function* readGroups<T>(tasks: readonly T[]): Generator<readonly T[]> {
   }
 }
 
+/** How long after its ID was generated a submission may be resent. */
+const RESEND_WINDOW_MS = 120_000;
+
 const COMMITTED = Promise.resolve(undefined);
 
 /** The result for submissions that need no Redis lookup. */
@@ -145,13 +149,10 @@ export class Deduplicator {
     const distinctKeys = (
       keysOf: (definition: TaskDefinition) => readonly string[],
     ): readonly string[] => [...new Set(unknown.flatMap(keysOf).filter((text) => text !== ""))];
-    const { reader, now } = this.#parts;
+    const { reader } = this.#parts;
     const [storedIds, keys, uniqueKeyOwners, retainedMatches, dependencies] = await Promise.all([
       isResend && unknown.length > 0 ? this.#storedIds(unknown) : new Set<string>(),
-      this.#readIfAny(
-        distinctKeys((task) => [idempotencyKeyOf(task)]),
-        (keys) => reader.idempotent(keys, now()),
-      ),
+      this.#readKeys(distinctKeys((task) => [idempotencyKeyOf(task)])),
       this.#readIfAny(
         distinctKeys((task) => [uniqueKeyOf(task)]),
         (keys) => reader.uniqueKeyOwners(keys),
@@ -160,6 +161,31 @@ export class Deduplicator {
       this.#checkDependencies(distinctKeys(({ after }) => after)),
     ]);
     return { storedIds, keys, uniqueKeyOwners, retainedMatches, dependencies };
+  }
+
+  /**
+   * Call it before a lookup. The returned function reports whether the lookup must be repeated, because another
+   * submission has since used one of the idempotency keys and only Redis knows which task it resolved to.
+   */
+  watchKeys(submitted: readonly TaskDefinition[]): () => boolean {
+    const { definitions, now } = this.#parts;
+    const lastUseOf = (task: TaskDefinition): ExistingTask | string | undefined =>
+      this.findInFlight(task) ?? definitions.getByKey(idempotencyKeyOf(task), now())?.id;
+    const keyed = submitted.filter(({ idempotencyKey }) => idempotencyKey !== "");
+    const before = keyed.map(lastUseOf);
+    return () =>
+      keyed.some(
+        (task, at) => lastUseOf(task) !== before[at] && this.findRecent(task) === undefined,
+      );
+  }
+
+  /** If the recent log has one of the idempotency keys, Redis must apply that submission first. */
+  async #readKeys(keys: readonly string[]): Promise<ReadonlyMap<string, string> | undefined> {
+    const { definitions, reader, progress, proposer, now } = this.#parts;
+    const isLogged = keys.some((key) => definitions.getByKey(key, now()) !== undefined);
+    if (isLogged && !(this.#isReadable() && (await progress.reached(proposer.lastIndex))))
+      return undefined;
+    return this.#readIfAny(keys, () => reader.idempotent(keys, now()));
   }
 
   /**
@@ -249,7 +275,7 @@ export class Deduplicator {
    * @param earlierIds the earlier items of the same request
    */
   rejectionOf(
-    { idempotencyKey, uniqueKey, debounce, after, parent, joinsParent }: TaskDefinition,
+    { id: taskId, idempotencyKey, uniqueKey, debounce, after, parent, joinsParent }: TaskDefinition,
     { storedIds, keys, uniqueKeyOwners, retainedMatches, dependencies }: LookupResult,
     earlierIds: ReadonlySet<string>,
   ): QueueError | undefined {
@@ -262,6 +288,8 @@ export class Deduplicator {
     ) {
       return redisRequiredError("look up the children of the parent");
     }
+    if (storedIds === undefined && joinsParent !== true && this.#mayPredateCache(taskId))
+      return redisRequiredError("look up the resent task");
     if (keys === undefined && idempotencyKey !== "") return redisRequiredError("look up the key");
     if ((uniqueKeyOwners === undefined || retainedMatches === undefined) && uniqueKey !== "")
       return redisRequiredError("look up the uniqueKey");
@@ -276,6 +304,15 @@ export class Deduplicator {
       "invalid_field",
       `after refers to task ${unknown}, which does not exist or was removed: omit it`,
       { field: "after" },
+    );
+  }
+
+  /** Whether the first try of a resend may be missing from the cache. An ID starts with the time of its creation. */
+  #mayPredateCache(id: string): boolean {
+    const { definitions, now } = this.#parts;
+    const firstIdAt = (atMs: number): string => encodeTime(Math.max(0, Math.floor(atMs)));
+    return (
+      id >= firstIdAt(now() - RESEND_WINDOW_MS) && id < firstIdAt(definitions.missingThroughMs + 1)
     );
   }
 
@@ -302,9 +339,7 @@ export class Deduplicator {
     return definition !== undefined && !mayMatchExisting(definition);
   }
 
-  /**
-   * Looks up IDs that an earlier leader may have acknowledged. Without Redis, the recent log has to suffice.
-   */
+  /** Looks up IDs that an earlier leader may have acknowledged. Undefined if Redis is unavailable. */
   #storedIds(definitions: readonly TaskDefinition[]): Promise<ReadonlySet<string> | undefined> {
     const ids = definitions.map(({ id }) => id);
     const { reader, now } = this.#parts;

@@ -212,12 +212,14 @@ export class Submissions {
       const hasDependencies = definitions.some(({ after }) => after.length > 0);
       let lookup: LookupResult;
       let lastExpiry: unknown;
+      let hasKeyChanged: () => boolean;
       do {
         // Retention may remove a dependency after it was looked up.
         lastExpiry = proposer.lastExpiry;
+        hasKeyChanged = this.#deduplicator.watchKeys(definitions);
         lookup = await this.#deduplicator.lookUp(definitions, resend, matchingFinished);
         await previous;
-      } while (hasDependencies && lastExpiry !== proposer.lastExpiry);
+      } while ((hasDependencies && lastExpiry !== proposer.lastExpiry) || hasKeyChanged());
       // Do not await between here and the proposal, so that no other submission can interleave.
       const accepted = this.#deduplicate(items, lookup, call);
       const newTasks = this.#proposeNew(accepted);

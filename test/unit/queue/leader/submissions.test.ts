@@ -155,6 +155,20 @@ describe("a submission that is sent twice", () => {
     expect(proposed).toEqual([]);
   });
 
+  test("while Redis is unavailable is rejected only if the cache may have evicted its first try", async () => {
+    const { submit, commit, redis, definitions } = createFixture();
+    const [evicted, later] = [ulid(NOW_MS - 2), ulid(NOW_MS)];
+    definitions.add([
+      taskDefinition(evicted, { createdAtMs: NOW_MS - 1, data: "1".repeat(2_000_000) }),
+    ]);
+    redis.down = true;
+
+    const results = submit([submission({ id: evicted }), submission({ id: later })], true);
+    await commit();
+
+    expect(await results).toEqual(["rejected redis_unavailable", `created ${later}`]);
+  });
+
   test("concurrently is proposed once, and both callers get the same task", async () => {
     const { submit, commit, proposed } = createFixture();
     const calls = [submit([submission({ id: A })]), submit([submission({ id: A })])];
