@@ -25,11 +25,9 @@ function filesWithFakeClock(): string[] {
  * These get a worker of their own: they replace the clock, or observe the first use of a module.
  */
 const ISOLATED = [
-  "test/e2e/model/*.test.ts",
   "test/**/presence/*.test.ts",
   "test/simulation/handlers/*.test.ts",
   "test/*/queue/leader/**/*.test.ts",
-  "test/simulation/queue/*.test.ts",
   "test/unit/security/access/early-exit.test.ts",
   ...filesWithFakeClock(),
 ];

@@ -2,7 +2,7 @@
 import type { Prng } from "../raft/prng.js";
 import { copyDatabase } from "./lockstep-redis.js";
 import { POINTS } from "./mesh.js";
-import { type Actions, oneOf } from "./workload/action.js";
+import { action, type Actions, oneOf } from "./workload/action.js";
 import type { World } from "./world.js";
 
 /** Runs with time frozen. The fault lasts for `forMs`. */
@@ -18,6 +18,11 @@ const FAULTS: Record<string, Fault> = {
     if (mesh.leader === undefined) return;
     await mesh.depose(random.below(3));
     time.after(forMs, () => mesh.elect());
+  },
+  // A worker stays on the old leader's side of a partition, so the new leader never hears from it.
+  partition: (world, forMs, random) => {
+    world.track("partition", oneOf(random, ...world.workers).disconnect(forMs + 2_000));
+    return FAULTS["changeLeader"]?.(world, forMs, random);
   },
   loseReply: ({ mesh }) => mesh.connections.at(-1)?.disconnect(0),
   loseRead: ({ mesh }) => mesh.reads.disconnect(0),
@@ -50,24 +55,40 @@ const FAULTS: Record<string, Fault> = {
     world.track("snapshot", world.mesh.takeSnapshot(oneOf(random, 1, 3, 50))),
 };
 
-export const FAULT_ACTIONS: Actions = Object.fromEntries(
-  Object.entries(FAULTS).map(([name, fault]) => {
-    const run = (world: World, random: Prng): void => {
-      const point = oneOf(random, "committed", "written", ...POINTS);
-      const forMs = oneOf(random, 1, 5, 5, 30, 30, 100, 300, 2_500);
-      world.armed.push({
-        point,
-        inject: async () => {
-          world.note(`fault: ${name} at "${point}" for ${forMs} ms`);
-          world.covered.add(`fault ${name}`).add(`point ${point}`);
-          world.disturb(forMs);
-          await fault(world, forMs, random);
-        },
-      });
-    };
-    return [
+/** @param skips how often the fault lets its point pass */
+export function arm(
+  world: World,
+  random: Prng,
+  name: string,
+  skips: number,
+  point = oneOf(random, "committed", "written", ...POINTS),
+): void {
+  const forMs = oneOf(random, 1, 5, 5, 30, 30, 100, 300, 2_500);
+  const inject = async (): Promise<void> => {
+    world.note(`fault: ${name} at "${point}" for ${forMs} ms`);
+    world.covered.add(`fault ${name}`).add(`point ${point}`);
+    world.disturb(forMs);
+    await FAULTS[name]?.(world, forMs, random);
+  };
+  world.armed.push({ point, skips, inject });
+}
+
+export const FAULT_NAMES = Object.keys(FAULTS);
+const COMMON_FAULTS = ["snapshot", "changeLeader", "loseReply"];
+
+export const FAULT_ACTIONS: Actions = {
+  ...Object.fromEntries(
+    FAULT_NAMES.map((name) => [
       name,
-      { weight: ["snapshot", "changeLeader", "loseReply"].includes(name) ? 3 : 1, run },
-    ];
+      action(COMMON_FAULTS.includes(name) ? 3 : 1, (world, random) => {
+        arm(world, random, name, 0);
+      }),
+    ]),
+  ),
+  // These also hit the leader's follow-up work, and its recovery from the previous fault.
+  faultSeries: action(4, (world, random) => {
+    const names = [oneOf(random, ...COMMON_FAULTS), oneOf(random, ...FAULT_NAMES)];
+    for (let count = 0; count < 6; count += 1)
+      arm(world, random, oneOf(random, ...names), random.below(4));
   }),
-);
+};

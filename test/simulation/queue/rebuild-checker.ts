@@ -10,7 +10,7 @@ import { checkEqual, checkSameText, Violation } from "./violation.js";
 import { pairsOf } from "../../../src/queue/redis/keyspace.js";
 
 /** Snapshots omit the event stream, the names of empty queues, and the bookkeeping of dumps and scrubs. */
-const NOT_REPLICATED = /^(applied|events|large-events|queues|ledger.*|dump.*|adopted:.*)$/;
+const NOT_REPLICATED = /^(applied|events|large-events|queues|ledger.*|dump.*)$/;
 
 const READ_ALL = `
 local all = {}

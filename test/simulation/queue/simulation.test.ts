@@ -3,14 +3,26 @@ import { readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { compile } from "./compile.mjs";
-import { FAULT_ACTIONS } from "./faults.js";
+import { FAULT_NAMES } from "./faults.js";
 import { POINTS } from "./mesh.js";
+import { MUTATIONS } from "./mutations.mjs";
 import { ACTIONS, formatTrace, generateTrace, parseTrace, shrink } from "./trace.js";
 
-const FIRST_SEED = 7;
-const SEED_COUNT = 40;
-/** No current leader proposes it. test/integration/queue/redis replays it from old logs. */
+const FIRST_SEED = 1;
+const SEED_COUNT = 48;
+/** Only logs of mesh version 3 have it. No current leader proposes it. */
 const LEGACY_COMMAND = "Command keep";
+
+/** Shrunk traces of past bugs. */
+const REGRESSIONS = [
+  // A resend ran its task again, because the leader had restarted and Redis was unavailable.
+  "162 submitUnique:751413 resendLate:344814 faultSeries:95115 sendEvent:730716 snapshot:350245 loseReply:882456",
+  // A task started although the entry that retried it also cancelled it in a transaction.
+  "275 resendLate:738102 edit:457703 sendEvent:622004 raceOperations:612405",
+  // An idle mesh never updated the dependents of a task that finished just before a fault.
+  "7 submitDependent:971512 cancel:22533 changeLeader:436396",
+  "58 submitMixed:746178 faultSeries:104993",
+];
 
 let folder: string;
 let fixed: ReturnType<typeof run>;
@@ -54,7 +66,7 @@ test("the fixed seeds cover every command, transaction change, action and fault"
     ...kindsOf("command", "Command"),
     ...["Change", "Condition", "Placement"].flatMap((message) => kindsOf("transaction", message)),
     ...Object.keys(ACTIONS).map((name) => `action ${name}`),
-    ...Object.keys(FAULT_ACTIONS).map((name) => `fault ${name}`),
+    ...FAULT_NAMES.map((name) => `fault ${name}`),
     ...POINTS.map((name) => `point ${name}`),
     "prefetch",
   ];
@@ -70,6 +82,17 @@ test("a seed reproduces its run in another process and Redis, whatever ran befor
   );
 
   expect(digests).toEqual(seeds.map((seed) => fixed.digests[seed - FIRST_SEED]));
+});
+
+test("the traces of past bugs break no guarantee", () => {
+  expect(run(...REGRESSIONS.flatMap((trace) => ["--replay", trace])).failures).toEqual([]);
+});
+
+test("each planted bug still matches its source exactly once", () => {
+  for (const [name, [file, correct]] of Object.entries(MUTATIONS)) {
+    const source = readFileSync(new URL(`../../../src/queue/${file}`, import.meta.url), "utf8");
+    expect(source.split(correct).length - 1, name).toBe(1);
+  }
 });
 
 test("shrinking keeps only the steps that a failure needs", async () => {

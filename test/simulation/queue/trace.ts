@@ -1,16 +1,15 @@
 // A trace is the whole input of a run. Each step has its own seed, so removing one does not change the others.
 import { Prng } from "../raft/prng.js";
 import { FAULT_ACTIONS } from "./faults.js";
-import type { Actions } from "./workload/action.js";
+import { type Actions, oneOf } from "./workload/action.js";
 import { BULLMQ_ACTIONS } from "./workload/bullmq.js";
 import { CELERY_ACTIONS } from "./workload/celery.js";
+import { RACE_ACTIONS } from "./workload/races.js";
 import { SETTING_ACTIONS } from "./workload/settings.js";
 import { TASK_ACTIONS } from "./workload/tasks.js";
 import { WORKER_ACTIONS } from "./workload/workers.js";
 
-/** Later work hides a lost wake-up, so some traces are short. */
-const TRACE_LENGTHS = [10, 20, 40, 40, 80];
-const SHARED = { ...SETTING_ACTIONS, ...WORKER_ACTIONS, ...FAULT_ACTIONS };
+const SHARED = { ...RACE_ACTIONS, ...SETTING_ACTIONS, ...WORKER_ACTIONS, ...FAULT_ACTIONS };
 export const ACTIONS: Actions = {
   ...TASK_ACTIONS,
   ...BULLMQ_ACTIONS,
@@ -26,16 +25,29 @@ export interface Trace {
 }
 
 /** Each seed omits some actions and favours others, which finds more than one fixed mix (swarm testing). */
+function draw(random: Prng, actions: Actions, count: number): string[] {
+  const names = Object.entries(actions).flatMap(([name, { weight }]) =>
+    Array.from({ length: 10 * weight * oneOf(random, 0, 1, 1, 4) }, () => name),
+  );
+  return Array.from({ length: count }, () => random.pick(names) ?? "submit");
+}
+
 export function generateTrace(seed: number): Trace {
   const random = new Prng(seed);
-  const names = Object.entries({ ...WORKLOADS[seed % WORKLOADS.length], ...SHARED }).flatMap(
-    ([name, { weight }]) =>
-      Array.from({ length: 10 * weight * (random.pick([0, 1, 1, 4]) ?? 0) }, () => name),
-  );
+  const workload = WORKLOADS[seed % WORKLOADS.length] ?? {};
+  // Later work hides a lost wake-up, so some traces have only a few calls, followed by faults.
+  const names = random.chance(0.4)
+    ? [
+        ...draw(random, workload, random.between(2, 5)),
+        oneOf(random, "changeLeader", "loseReply"),
+        "faultSeries",
+      ]
+    : draw(random, { ...workload, ...SHARED }, oneOf(random, 20, 40, 80));
   // The position keeps the seeds distinct, and with them the IDs that the steps generate.
-  const step = (_: unknown, position: number) =>
-    [random.pick(names) ?? "", random.below(10_000) * 100 + position] as const;
-  return { seed, steps: Array.from({ length: random.pick(TRACE_LENGTHS) ?? 0 }, step) };
+  return {
+    seed,
+    steps: names.map((name, position) => [name, random.below(10_000) * 100 + position]),
+  };
 }
 
 export const formatTrace = ({ seed, steps }: Trace): string =>

@@ -60,7 +60,8 @@ export class World {
   readonly mesh: Mesh;
   readonly client: Client;
   readonly workers: readonly Worker[];
-  readonly armed: { readonly point: Point; readonly inject: () => Promise<void> }[] = [];
+  readonly armed: { readonly point: Point; skips: number; readonly inject: () => Promise<void> }[] =
+    [];
   readonly covered = new Set<string>();
   /** The calls and handlers that have not returned. */
   readonly unfinished = new Set<{ readonly name: string }>();
@@ -98,7 +99,10 @@ export class World {
       onCommit: (entry) => this.#committed(entry),
       onPoint: async (point) => {
         const position = this.armed.findIndex((fault) => fault.point === point);
-        if (position >= 0) await this.armed.splice(position, 1)[0]?.inject();
+        const fault = this.armed[position];
+        if (fault === undefined || (fault.skips -= 1) >= 0) return;
+        this.armed.splice(position, 1);
+        await fault.inject();
       },
       onElected: () => this.workers.forEach((worker) => worker.attach()),
       note: (text) => print?.(`${time.elapsedMs} ${text}`),

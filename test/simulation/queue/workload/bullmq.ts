@@ -123,8 +123,13 @@ export const BULLMQ_ACTIONS: Actions = {
       ...newJob(queue, random, { jobId: id }),
       parentKeyOpts: { addToWaitingChildren: true },
     };
-    const children = [`${id}-a`, oneOf(random, `${id}-b`, "x")].map((jobId) =>
-      newJob(queue, random, { jobId }, id),
+    const existing = world.pick(
+      random,
+      (task) => task.isFinished,
+      ({ definition }) => definition.uniqueKey.startsWith("bullmq:"),
+    );
+    const children = [maybe(random, 0.5, existing?.externalId) ?? `${id}-a`, `${id}-b`].map(
+      (jobId) => newJob(queue, random, { jobId }, id),
     );
     return addJobs(queue, [parent, ...children], true);
   }),
@@ -186,6 +191,10 @@ export const runJob: Handler = async (world, { task, fence }, random) => {
       if (!(await transitions.waitForChildren({}).catch(ignoreJobError))) await complete();
     },
   );
-  await (end ?? complete)().catch(ignoreJobError);
+  await (end ?? complete)().catch((error: unknown) => {
+    ignoreJobError(error);
+    // A worker fails a job that it cannot complete, for example because a child is unfinished.
+    return transitions.fail(failure, keep, true).catch(ignoreJobError);
+  });
   return undefined;
 };

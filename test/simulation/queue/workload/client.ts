@@ -18,6 +18,8 @@ import type { World } from "../world.js";
 
 const TRANSIENT_CODES = ["not_leader", "outcome_unknown", "redis_unavailable", "overloaded"];
 const OPERATION_LIFETIME_MS = 120_000;
+/** Acknowledges a resend whose task has already been removed. */
+const GONE = 410;
 const MAX_BACKOFF_MS = 300;
 
 export class Client {
@@ -61,9 +63,10 @@ export class Client {
     return this.call((handlers) => send(handlers, operation));
   }
 
-  async submit(items: SubmitTaskRequest[], atomic = false): Promise<void> {
+  async submit(items: SubmitTaskRequest[], atomic = false, wasSent = false): Promise<void> {
     const { created, idempotencyKeys } = this.world.model.tasks;
-    await this.call(async ({ leader }, resend) => {
+    await this.call(async ({ leader }, isResend) => {
+      const resend = isResend || wasSent;
       const results = await leader.submissions.submit({
         items: structuredClone(items),
         resend,
@@ -75,7 +78,7 @@ export class Client {
           const error = queueErrorFrom(outcome.value) ?? new Error(outcome.value.message);
           if (!(error instanceof QueueError) || TRANSIENT_CODES.includes(error.code)) throw error;
           check(
-            idempotencyKey !== "" || !created.has(id),
+            outcome.value.httpStatus === GONE || !created.has(id),
             "response",
             `${id} exists, but was rejected: ${error.message}`,
           );

@@ -6,6 +6,7 @@ import { OnDependencyFailure } from "../../../../src/gen/mesh/v1/task.js";
 import { TaskAction, TaskFilter } from "../../../../src/gen/mesh/v1/task_selection.js";
 import { SubmitTaskRequest } from "../../../../src/gen/mesh/v1/task_service.js";
 import { VariableOutcome } from "../../../../src/gen/mesh/v1/variable.js";
+import { changes, transaction } from "../../../support/transactions.js";
 import type { Prng } from "../../raft/prng.js";
 import type { Mesh } from "../mesh.js";
 import type { Task } from "../model/tasks.js";
@@ -64,7 +65,7 @@ const dependencies = (random: Prng, ids: string[]) => ({
 type Request = { readonly id: string; readonly operation: Operation };
 
 /** Sends an operation on one task, which must succeed exactly if it changed the task in the model. */
-async function change(
+export async function change(
   world: World,
   task: Task | undefined,
   send: (tasks: Mesh["handlers"]["tasks"], request: Request) => Promise<unknown>,
@@ -114,6 +115,38 @@ export const TASK_ACTIONS: Actions = {
   debounce: submitting(4, (random) => ({
     debounce: { key: "d", delayMs: oneOf(random, 0, 10, 200) },
   })),
+  // By then, the task may have been removed.
+  resendLate: action(3, async ({ client, time }, random) => {
+    const items = [
+      submission(random, {
+        ...maybe(random, 0.3, keys(random)),
+        retention: { completedMs: 0, deadMs: 0 },
+      }),
+    ];
+    await client.submit(items);
+    await time.sleep(oneOf(random, 100, 1_200, 2_500));
+    await client.submit(items, false, true);
+  }),
+  transact: action(4, (world, random) => {
+    const task = world.pick(random, (one) => one.isWaiting, isNative);
+    if (task === undefined) return undefined;
+    const list = [
+      changes.submit(
+        submission(random, {
+          concurrencyKey: maybe(random, 0.3, "k0"),
+          uniqueKey: oneOf(random, "", "u"),
+        }),
+      ),
+      changes.edit(
+        task.id,
+        oneOf(random, { data: payload(random) }, { priority: random.below(10) }),
+      ),
+      changes.cancel(task.id),
+    ];
+    return world.client.transact(
+      transaction(task.definition.queue, random.shuffled(list).slice(random.between(1, 2))),
+    );
+  }),
   cancel: action(5, (world, random) =>
     cancel(
       world,

@@ -1,15 +1,15 @@
 import { ulid } from "ulid";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { submission, turns } from "../../../support/queue-fixtures.js";
-import { LEASE_MS, LONG_LEASE_MS, SimulatedLeader } from "../../../support/simulated-leader.js";
+import { submission } from "../../../support/queue-fixtures.js";
+import { LEASE_MS, LONG_LEASE_MS, ScriptedLeader } from "./scripted-leader.js";
 import { MINIMUM_VERSION } from "../../../../src/contract/input/mesh-versions.js";
 
 const REQUESTED_LEASE_MS = 30_000;
-let simulation: SimulatedLeader;
+let simulation: ScriptedLeader;
 
 beforeEach(() => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval"] });
-  simulation = new SimulatedLeader();
+  simulation = new ScriptedLeader();
 });
 afterEach(async () => {
   await simulation.close();
@@ -19,7 +19,6 @@ afterEach(async () => {
 
 async function advance(ms: number) {
   await simulation.advance(ms);
-  await turns(10);
   simulation.commit(10);
 }
 

@@ -10,15 +10,15 @@ import { AttemptOutcome } from "../../../../src/gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../../../src/gen/mesh/v1/task_service.js";
 import { AssignmentTable } from "../../../../src/queue/state/assignment-table.js";
 import { submission, turns, workerHello } from "../../../support/queue-fixtures.js";
-import { SimulatedLeader } from "../../../support/simulated-leader.js";
+import { ScriptedLeader } from "./scripted-leader.js";
 
 const CREDIT = 3;
 const ONE_AT_A_TIME = { concurrency: 1, rate: undefined, weight: 1 };
-let simulation: SimulatedLeader;
+let simulation: ScriptedLeader;
 
 beforeEach(() => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval"] });
-  simulation = new SimulatedLeader();
+  simulation = new ScriptedLeader();
   simulation.prefetch = CREDIT;
 });
 afterEach(async () => {
@@ -27,27 +27,20 @@ afterEach(async () => {
   expect(simulation.violations).toEqual([]);
 });
 
-async function commit(): Promise<void> {
-  for (let round = 0; round < 6; round += 1) {
-    await turns(10);
-    simulation.commit(10);
-  }
-}
-
 async function submit(
   count: number,
   overrides: Partial<SubmitTaskRequest> = {},
 ): Promise<string[]> {
   const ids = Array.from({ length: count }, () => ulid());
   for (const id of ids) simulation.submit(submission({ id, queue: "a", ...overrides }));
-  await commit();
+  await simulation.quiesce();
   return ids;
 }
 
 async function finish(count: number): Promise<void> {
   for (let done = 0; done < count; done += 1) {
     simulation.report(0);
-    await commit();
+    await simulation.quiesce();
   }
 }
 
@@ -57,7 +50,7 @@ async function attachBusyWorker(
   overrides: Partial<SubmitTaskRequest> = {},
 ): Promise<string[]> {
   simulation.attach("n1", 1);
-  await commit();
+  await simulation.quiesce();
   const ids = await submit(5 + remaining, overrides);
   await finish(5);
   return ids.slice(5);
@@ -109,7 +102,7 @@ describe("credit", () => {
 
   test("is zero for a worker that finishes too few tasks to need all its slots", async () => {
     simulation.attach("n1", 6);
-    await commit();
+    await simulation.quiesce();
     await submit(20);
 
     await finish(3);
@@ -184,7 +177,7 @@ test("returned tasks keep their position, and count as neither attempts nor star
   const ids = await attachBusyWorker(4);
 
   for (const at of [1, 2, 3]) simulation.report(at, { $case: "handedBack", value: UNSTARTED });
-  await commit();
+  await simulation.quiesce();
   expect(assignedTo()).toEqual(ids.slice(0, 1));
   await finish(4);
 
@@ -203,7 +196,7 @@ test("a first crash does not count against prefetched tasks, but a second one do
   const crash = async (): Promise<AttemptOutcome[]> => {
     const before = simulation.entries.length;
     simulation.leader.attempts.releaseCrashed("n1");
-    await commit();
+    await simulation.quiesce();
     return simulation.entries
       .slice(before)
       .flatMap(({ batch }) => batch?.commands ?? [])
@@ -226,7 +219,7 @@ describe.each(["pause", "limit", "cancel"])("the recall after a %s", (action) =>
     if (action === "pause") simulation.pause("a", true);
     else if (action === "limit") simulation.limit("a", ONE_AT_A_TIME);
     else simulation.cancel(id);
-    await commit();
+    await simulation.quiesce();
     const index = simulation.entries.length;
     return () => {
       const { recall } = simulation.leader;

@@ -5,13 +5,13 @@ import { KEY_HOLD_MS, MAX_PERMIT_MS, PERMIT_MS } from "../../../../src/contract/
 import type { SubmitTaskRequest } from "../../../../src/gen/mesh/v1/task_service.js";
 import { AbortedAttempts } from "../../../../src/queue/state/aborted-attempts.js";
 import { submission, turns } from "../../../support/queue-fixtures.js";
-import { SimulatedLeader } from "../../../support/simulated-leader.js";
+import { ScriptedLeader } from "./scripted-leader.js";
 
-let simulation: SimulatedLeader;
+let simulation: ScriptedLeader;
 
 beforeEach(async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval"] });
-  simulation = new SimulatedLeader();
+  simulation = new ScriptedLeader();
   simulation.attach("n1", 4);
   await simulation.quiesce();
   await simulation.advance(2_000);

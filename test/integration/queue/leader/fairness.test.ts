@@ -6,14 +6,14 @@ import type { SubmitTaskRequest } from "../../../../src/gen/mesh/v1/task_service
 import type { TaskReport } from "../../../../src/gen/mesh/v1/worker_service.js";
 import { NO_LIMITS } from "../../../../src/queue/state/queue-table.js";
 import { submission } from "../../../support/queue-fixtures.js";
-import { SimulatedLeader } from "../../../support/simulated-leader.js";
+import { ScriptedLeader } from "./scripted-leader.js";
 
 const HOUR_MS = 3_600_000;
-let simulation: SimulatedLeader;
+let simulation: ScriptedLeader;
 
 beforeEach(() => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval"] });
-  simulation = new SimulatedLeader();
+  simulation = new ScriptedLeader();
 });
 afterEach(async () => {
   await simulation.close();
@@ -54,7 +54,7 @@ function limitKeys(rule: Partial<PerKeyLimits>): Promise<void> {
 
 async function loseLeaderAndRedis(): Promise<void> {
   await simulation.quiesce();
-  simulation.redis.loseWritesAfter(0);
+  await simulation.wipeRedis();
   await simulation.changeLeader(0);
   await simulation.quiesce();
 }
@@ -65,7 +65,7 @@ function failure(retryable: boolean): TaskReport["outcome"] {
 }
 
 function keyOf(id: string): string | undefined {
-  return simulation.model.tasks.get(id)?.definition.concurrencyKey;
+  return simulation.model.tasks.byId.get(id)?.definition.concurrencyKey;
 }
 
 describe("a backlog", () => {
@@ -138,7 +138,7 @@ describe("keys", () => {
       await nextStarts(1);
     }
 
-    expect(earlyIds.map((id) => simulation.model.tasks.get(id)?.attempts)).toEqual([1, 1, 1]);
+    expect(earlyIds.map((id) => simulation.model.tasks.byId.get(id)?.attempts)).toEqual([1, 1, 1]);
   });
 
   test("keep their concurrency limit after losing the leader and Redis", async () => {

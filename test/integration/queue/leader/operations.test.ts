@@ -2,10 +2,9 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { ulid } from "ulid";
 import type { Command } from "../../../../src/gen/mesh/v1/command.js";
-import { TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
 import { QueueError } from "../../../../src/contract/errors.js";
 import { operation, submission, turns } from "../../../support/queue-fixtures.js";
-import { SimulatedLeader } from "../../../support/simulated-leader.js";
+import { ScriptedLeader } from "./scripted-leader.js";
 
 const ID = ulid(1);
 const cancel = (): NonNullable<Command["kind"]> => ({ $case: "cancel", value: { taskIds: [ID] } });
@@ -15,24 +14,21 @@ const permanentFailure = {
   value: { error: { name: "E", message: "m", stack: "" }, retryable: false, timedOut: false },
 } as const;
 
-async function commitAll(leader: SimulatedLeader): Promise<void> {
-  for (let round = 0; round < 6; round += 1) {
-    await turns(3);
-    leader.commit(10);
-  }
+async function commitAll(leader: ScriptedLeader): Promise<void> {
+  await leader.quiesce();
   await leader.advance(20);
 }
 
 /** Creates a task that stays pending because no node is attached. */
-async function leaderWithPendingTask(): Promise<SimulatedLeader> {
-  const leader = new SimulatedLeader();
+async function leaderWithPendingTask(): Promise<ScriptedLeader> {
+  const leader = new ScriptedLeader();
   leader.submit(submission({ id: ID }));
   await commitAll(leader);
   return leader;
 }
 
-const statusOf = (leader: SimulatedLeader): TaskStatus | undefined =>
-  leader.model.tasks.get(ID)?.status;
+const statusOf = (leader: ScriptedLeader): string | undefined =>
+  leader.model.tasks.byId.get(ID)?.status;
 
 beforeEach(() => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval"] });
@@ -50,19 +46,19 @@ describe("a duplicate call", () => {
     const retried = leader.newOperation();
     leader.retry(ID, retried);
     await commitAll(leader);
-    expect(statusOf(leader)).toBe(TaskStatus.PENDING);
+    expect(statusOf(leader)).toBe("pending");
 
     // Deliver late copies of the cancellation and then of the retry.
     leader.cancel(ID, cancelled);
     await commitAll(leader);
-    expect(statusOf(leader)).toBe(TaskStatus.PENDING);
+    expect(statusOf(leader)).toBe("pending");
     leader.cancel(ID);
     await commitAll(leader);
     leader.retry(ID, retried);
     await commitAll(leader);
 
     // Each took effect only once, so the task stays cancelled.
-    expect(statusOf(leader)).toBe(TaskStatus.CANCELLED);
+    expect(statusOf(leader)).toBe("cancelled");
     await leader.close();
   });
 
@@ -114,7 +110,7 @@ describe("a duplicate call", () => {
     leader.attach("n1");
     await commitAll(leader);
 
-    expect(statusOf(leader)).toBe(TaskStatus.RUNNING);
+    expect(statusOf(leader)).toBe("running");
     await leader.close();
   });
 
@@ -131,12 +127,12 @@ describe("a duplicate call", () => {
     await commitAll(leader);
     leader.report(0, permanentFailure);
     await commitAll(leader);
-    expect(statusOf(leader)).toBe(TaskStatus.DEAD);
+    expect(statusOf(leader)).toBe("dead");
 
     leader.retry(ID, original);
     await commitAll(leader);
 
-    expect(statusOf(leader)).toBe(TaskStatus.DEAD);
+    expect(statusOf(leader)).toBe("dead");
     await leader.close();
   });
 });
@@ -148,10 +144,10 @@ describe("calls from several clients in one entry", () => {
   });
 
   test.each([
-    ["retry, cancel", [retry, cancel], TaskStatus.CANCELLED],
-    ["cancel, retry", [cancel, retry], TaskStatus.RUNNING],
-    ["retry, cancel, retry", [retry, cancel, retry], TaskStatus.RUNNING],
-    ["cancel, retry, cancel", [cancel, retry, cancel], TaskStatus.CANCELLED],
+    ["retry, cancel", [retry, cancel], "cancelled"],
+    ["cancel, retry", [cancel, retry], "running"],
+    ["retry, cancel, retry", [retry, cancel, retry], "running"],
+    ["cancel, retry, cancel", [cancel, retry, cancel], "cancelled"],
   ])("take effect in order: %s", async (_label, kinds, expected) => {
     const leader = await leaderWithPendingTask();
     if (kinds[0] === retry) leader.cancel(ID);
@@ -182,7 +178,7 @@ describe("a late call", () => {
     await commitAll(leader);
 
     await expect(response).rejects.toMatchObject({ code: "expired" });
-    expect(statusOf(leader)).toBe(TaskStatus.PENDING);
+    expect(statusOf(leader)).toBe("pending");
     await leader.close();
   });
 
@@ -233,6 +229,27 @@ test("a duplicate of a rejected call is rejected too", async () => {
   await commitAll(leader);
 
   await expect(response).rejects.toMatchObject({ code: "last_worker" });
-  expect(statusOf(leader)).toBe(TaskStatus.PENDING);
+  expect(statusOf(leader)).toBe("pending");
+  await leader.close();
+});
+
+test("rejects cancellations and retries while too many are in flight", async () => {
+  const leader = new ScriptedLeader();
+  const calls = Array.from({ length: 20_001 }, (_, n) => {
+    const taskIds = [ulid(n)];
+    const command: NonNullable<Command["kind"]> =
+      n % 2 === 0
+        ? { $case: "cancel", value: { taskIds } }
+        : { $case: "retry", value: { taskIds, onlyDead: false } };
+    return leader.operate(command).then(
+      () => "done",
+      (error: unknown) => (error instanceof QueueError ? error.code : error),
+    );
+  });
+
+  expect(await calls.at(-1)).toBe("overloaded");
+
+  await leader.quiesce();
+  expect(new Set(await Promise.all(calls.slice(0, -1)))).toEqual(new Set(["done"]));
   await leader.close();
 });

@@ -1,31 +1,35 @@
-// Runs a QueueLeader over a simulated log and Redis. The test decides when entries commit, and a separate model
-// that never fails provides the expected state.
-import { expect, vi } from "vitest";
-import { type Command, CommandBatch, type OperateCommand } from "../../src/gen/mesh/v1/command.js";
-import type { Operation } from "../../src/gen/mesh/v1/operation.js";
-import type { QueueLimits } from "../../src/gen/mesh/v1/queue.js";
-import type { TaskReport } from "../../src/gen/mesh/v1/worker_service.js";
-import type { SubmitTaskRequest } from "../../src/gen/mesh/v1/task_service.js";
-import { LogClock } from "../../src/queue/log-time/log-clock.js";
-import { SUPPORTED_VERSION } from "../../src/queue/state/mesh-version.js";
+// Runs a QueueLeader against a real Redis, with fake timers. The test decides when entries commit, and the reference
+// model of the simulation checks them.
+import { randomUUID } from "node:crypto";
+import { Redis } from "ioredis";
+import { afterAll, beforeAll, expect, vi } from "vitest";
+import {
+  type Command,
+  CommandBatch,
+  type OperateCommand,
+} from "../../../../src/gen/mesh/v1/command.js";
+import type { Operation } from "../../../../src/gen/mesh/v1/operation.js";
+import type { QueueLimits } from "../../../../src/gen/mesh/v1/queue.js";
+import type { TaskReport } from "../../../../src/gen/mesh/v1/worker_service.js";
+import type { SubmitTaskRequest } from "../../../../src/gen/mesh/v1/task_service.js";
+import { SUPPORTED_VERSION } from "../../../../src/queue/state/mesh-version.js";
 import {
   LEASE_EXPIRED,
   type QueueChange,
   isPrefetched,
   type RunningTask,
-} from "../../src/contract/worker-protocol.js";
-import type { AbortedAttempts } from "../../src/queue/state/aborted-attempts.js";
-import { AssignmentTable } from "../../src/queue/state/assignment-table.js";
-import type { OperationResult } from "../../src/queue/leader/requests/operations.js";
-import { pendingResponse, stepsOf } from "../../src/queue/state/operation-steps.js";
-import { OperationTable } from "../../src/queue/state/operation-table.js";
-import { QueueTable } from "../../src/queue/state/queue-table.js";
-import { DefinitionCache } from "../../src/queue/state/definition-cache.js";
-import { ScheduleTable } from "../../src/queue/state/schedule-table.js";
-import { QueueLeader, type LeaderSettings } from "../../src/queue/leader/leader.js";
-import type { CommittedEntry } from "../../src/queue/state/committed-entry.js";
-import { FakeClocks } from "./fake-clocks.js";
-import { LimitsChecker } from "./limits-checker.js";
+} from "../../../../src/contract/worker-protocol.js";
+import type { AbortedAttempts } from "../../../../src/queue/state/aborted-attempts.js";
+import { AssignmentTable } from "../../../../src/queue/state/assignment-table.js";
+import type { OperationResult } from "../../../../src/queue/leader/requests/operations.js";
+import { pendingResponse, stepsOf } from "../../../../src/queue/state/operation-steps.js";
+import { OperationTable } from "../../../../src/queue/state/operation-table.js";
+import { QueueTable } from "../../../../src/queue/state/queue-table.js";
+import { DefinitionCache } from "../../../../src/queue/state/definition-cache.js";
+import { ScheduleTable } from "../../../../src/queue/state/schedule-table.js";
+import { QueueLeader, type LeaderSettings } from "../../../../src/queue/leader/leader.js";
+import type { CommittedEntry } from "../../../../src/queue/state/committed-entry.js";
+import { FakeClocks } from "../../../support/fake-clocks.js";
 import {
   BACKOFF,
   ManualLog,
@@ -34,9 +38,12 @@ import {
   taskReport,
   turns,
   workerHello,
-} from "./queue-fixtures.js";
-import { SimulatedRedis } from "./simulated-redis.js";
-import { FINISHED, TaskStates } from "./task-states.js";
+} from "../../../support/queue-fixtures.js";
+import { RedisApplier } from "../../../../src/queue/redis/apply/applier.js";
+import { RedisKeys } from "../../../../src/queue/redis/keys.js";
+import { TaskReader } from "../../../../src/queue/redis/reader.js";
+import { Model } from "../../../simulation/queue/model/model.js";
+import { RedisServer } from "../../../support/redis-server.js";
 
 export const LEASE_MS = 1_000;
 export const LONG_LEASE_MS = 10_000;
@@ -44,23 +51,33 @@ const HANDOVER_MS = 500;
 const OPERATION_LIFETIME_MS = 120_000;
 const LIMITS = { maxTasks: 6, minLineCapacity: 3, lowWater: 2, maxLines: 4 };
 const READ_LIMIT = 3;
-/** Names of the queues that tests use. */
-export const QUEUES = ["a", "b"] as const;
-const RETENTION = { maxAgeMs: 60_000, maxCount: 100 };
+const RETENTION = { maxAgeMs: 86_400_000, maxCount: 10_000 };
 
-export class SimulatedLeader {
-  readonly redis = new SimulatedRedis();
-  readonly model = new TaskStates();
+/** These tests neither remove tasks, wait for descendants nor send transactions. */
+const NO_CHOICES = { isRemoved: () => false, isSuspended: () => true, isApplied: () => false };
+
+let server: RedisServer;
+let redis: Redis;
+
+beforeAll(async () => {
+  server = await RedisServer.start();
+  redis = new Redis(server.url);
+  await redis.ping();
+});
+afterAll(async () => {
+  redis.disconnect();
+  await server.stop();
+});
+
+export class ScriptedLeader {
+  readonly model = new Model(RETENTION.maxAgeMs);
+  readonly #keys = new RedisKeys(randomUUID());
   readonly table = new AssignmentTable();
   readonly queues = new QueueTable();
   readonly operations = new OperationTable();
   readonly #schedules = new ScheduleTable();
   #operationCount = 0;
   readonly entries: CommittedEntry[] = [];
-  readonly acknowledged = new Set<string>();
-  readonly requests: SubmitTaskRequest[] = [];
-  /** Every operation that was sent, in order. */
-  readonly calls: { kind: NonNullable<Command["kind"]>; request: Operation }[] = [];
   /** Task ids, once for each time that they were prefetched. */
   readonly prefetched: string[] = [];
   /** Invariant violations, in order of occurrence. */
@@ -72,18 +89,8 @@ export class SimulatedLeader {
   /** The types and labels of workers that differ from the default. Set them before attaching. */
   readonly capabilities = new Map<string, { types: string[]; labels: string[] }>();
   readonly clocks = new FakeClocks(NOW_MS);
-  readonly #logClock = new LogClock({
-    nodeId: "n0",
-    clocks: this.clocks,
-    voters: () => ["n0", "n1", "n2"],
-    onEvent: () => undefined,
-  });
-  #lastTimestampMs = 0;
-  /** Total offset that the test has applied to the leader's wall clock. */
-  #clockOffsetMs = 0;
   leader: QueueLeader;
   #log: ManualLog;
-  readonly #limitsChecker = new LimitsChecker(this.table, this.model);
   readonly #definitions = new DefinitionCache(1_000_000);
   #pendingCalls = 0;
   /**
@@ -104,11 +111,6 @@ export class SimulatedLeader {
   constructor() {
     this.#log = new ManualLog(1);
     this.leader = this.#elect();
-  }
-
-  /** Number of calls without a response. */
-  get pendingCalls(): number {
-    return this.#pendingCalls;
   }
 
   attach(nodeId: string, concurrency = 2, leaseMs = this.nodes.get(nodeId)?.leaseMs): void {
@@ -137,21 +139,8 @@ export class SimulatedLeader {
     return leaseMs;
   }
 
-  detach(nodeId: string): void {
-    const node = this.nodes.get(nodeId);
-    if (node !== undefined) node.attached = false;
-    this.leader.detach(nodeId);
-  }
-
-  submit(request: SubmitTaskRequest, resend = false): void {
-    this.requests.push(request);
-    this.#track(
-      this.leader.submissions.submit({ items: [request], resend }).then(([result]) => {
-        if (result?.outcome?.$case === "submitted") {
-          this.acknowledged.add(result.outcome.value.task?.id ?? "");
-        }
-      }),
-    );
+  submit(request: SubmitTaskRequest): void {
+    this.#track(this.leader.submissions.submit({ items: [request], resend: false }));
   }
 
   /** Resolves with the operation's outcome, however often it was sent. */
@@ -159,16 +148,9 @@ export class SimulatedLeader {
     kind: NonNullable<Command["kind"]>,
     request = this.newOperation(),
   ): Promise<OperationResult> {
-    this.calls.push({ kind, request });
     const result = this.leader.operations.run(request, kind);
     this.#track(result);
     return result;
-  }
-
-  /** Delivers a late duplicate of an earlier call, as from the socket of a frozen process. */
-  operateAgain(position: number): void {
-    const call = this.calls[position % Math.max(1, this.calls.length)];
-    if (call !== undefined) this.operate(call.kind, call.request).catch(ignore);
   }
 
   cancel(id: string, request = this.newOperation()): void {
@@ -190,7 +172,7 @@ export class SimulatedLeader {
 
   /** The leader's current log time. */
   get logNowMs(): number {
-    return this.#logClock.now();
+    return this.clocks.wallMs();
   }
 
   newOperation(): Operation {
@@ -236,58 +218,24 @@ export class SimulatedLeader {
     }
   }
 
-  /** Steps the leader's clock, but not those of the other nodes. */
-  stepClock(byMs: number): void {
-    this.clocks.stepWallClock(byMs);
-    this.#clockOffsetMs += byMs;
+  async wipeRedis(): Promise<void> {
+    await redis.flushall();
   }
 
   async advance(ms: number): Promise<void> {
     this.clocks.advance(ms);
-    this.#reportPeerClocks();
     for (const [nodeId, { attached }] of this.nodes) if (attached) this.grant(nodeId);
     await vi.advanceTimersByTimeAsync(ms);
-    await turns(2);
+    await waitForRedis();
   }
 
   /** Commits entries and lets Redis respond until the leader has nothing left to do. No time passes. */
   async quiesce(): Promise<void> {
-    for (let before = -1; before !== this.entries.length + this.redis.calls;) {
-      before = this.entries.length + this.redis.calls;
-      await turns(6);
+    await waitForRedis();
+    while (this.#log.proposed.length > 0) {
       this.commit(10);
+      await waitForRedis();
     }
-  }
-
-  /** With Redis healthy, a runnable task and a free slot for it must not coexist for long. No task finishes meanwhile. */
-  async checkNoIdleSlot(): Promise<void> {
-    this.#healRedis();
-    await this.quiesce();
-    let waiting = this.#startable();
-    for (let round = 0; round < 6 && waiting.length > 0; round += 1) {
-      await this.advance(250);
-      await this.quiesce();
-      const stillStartable = this.#startable();
-      waiting = waiting.filter((id) => stillStartable.includes(id));
-    }
-    for (const id of waiting) this.violations.push(`${id} waits although a slot is free`);
-  }
-
-  #startable(): string[] {
-    const freeWorkers = [...this.leader.workers.all()].filter(
-      ({ id, hello }) =>
-        this.nodes.get(id)?.attached === true && this.table.countOfNode(id) < hello.concurrency,
-    );
-    return this.model
-      .allPending()
-      .filter((task) => this.#limitsChecker.allows(task, this.logNowMs))
-      .filter(({ type, requires }) =>
-        freeWorkers.some(
-          ({ hello }) =>
-            hello.types.includes(type) && requires.every((label) => hello.labels.includes(label)),
-        ),
-      )
-      .map(({ id }) => id);
   }
 
   /** Checks that the leader's slot counts are within their limits. */
@@ -300,45 +248,13 @@ export class SimulatedLeader {
     }
   }
 
-  /** Heals all faults, attaches every worker and completes all tasks. */
-  async settle(): Promise<void> {
-    this.#healRedis();
-    for (const [nodeId, { concurrency }] of this.nodes) this.attach(nodeId, concurrency);
-    const isSettled = (): boolean =>
-      this.#log.proposed.length === 0 &&
-      this.#pendingCalls === 0 &&
-      [...this.model.tasks.values()].every(({ status }) => FINISHED.has(status));
-    for (let round = 0; round < 400; round += 1) {
-      // Repeated because a deposed leader may have lost the command. Limits stay, since they never block a task
-      // permanently.
-      if (round < 3) for (const queue of QUEUES) this.pause(queue, false);
-      await turns(3);
-      this.commit(10);
-      while (this.table.size > 0 && round % 2 === 0) {
-        const before = this.#log.proposed.length;
-        for (let position = 0; position < this.table.size; position += 1) this.report(position);
-        await turns(1);
-        if (this.#log.proposed.length === before) break;
-        this.commit(10);
-      }
-      await this.advance(round < 20 ? 20 : 2_000);
-      if (isSettled()) break;
-    }
-    await turns(4);
-  }
-
   async close(): Promise<void> {
     await Promise.all([this.leader.close(), vi.advanceTimersByTimeAsync(1_000)]);
     this.#log.failAll();
+    await waitForRedis();
     for (let turn = 0; turn < 100 && this.#pendingCalls > 0; turn += 1) await turns(1);
     expect(this.#pendingCalls).toBe(0);
     expect(vi.getTimerCount()).toBe(0);
-  }
-
-  #healRedis(): void {
-    this.redis.down = false;
-    this.redis.responsesToLose = 0;
-    this.redis.staleReadIndex = undefined;
   }
 
   #track(call: Promise<unknown>): void {
@@ -349,15 +265,7 @@ export class SimulatedLeader {
 
   #apply(entry: CommittedEntry, leader?: QueueLeader): void {
     this.entries.push(entry);
-    this.#checkTimestamp(entry.batch?.atMs);
-    const { contradictions, duplicates } = this.model.apply(entry);
-    for (const { id, reason } of contradictions) this.violations.push(`assigned ${id}: ${reason}`);
-    for (const { id, existingId } of duplicates) {
-      const isUnique = this.requests.some(
-        (request) => request.id === id && request.uniqueKey !== "",
-      );
-      if (!isUnique) this.violations.push(`submitted twice: ${id}, as ${existingId}`);
-    }
+    if (entry.batch !== undefined) this.model.apply(entry.index, entry.batch, NO_CHOICES);
     const { atMs, commands } = entry.batch ?? { atMs: 0, commands: [] };
     const begin = (one: OperateCommand): boolean => this.operations.begin(one, entry.index, atMs);
     const changes = [...stepsOf({ atMs, commands }, begin)].flatMap(({ batch, operationId }) => {
@@ -368,7 +276,6 @@ export class SimulatedLeader {
       }
       const applied = this.table.apply(entry.index, batch, this.version);
       this.aborted?.apply(entry.index, batch, applied, this.version);
-      this.violations.push(...this.#limitsChecker.violations(batch));
       return applied;
     });
     for (const change of changes) {
@@ -402,27 +309,7 @@ export class SimulatedLeader {
       this.violations.push(`prefetched ${taskId}`);
   }
 
-  /** Checks that timestamps never decrease and are never ahead of real time. */
-  #checkTimestamp(atMs: number | undefined): void {
-    if (atMs === undefined) return;
-    if (atMs < this.#lastTimestampMs)
-      this.violations.push(`stamped ${this.#lastTimestampMs}, then ${atMs}`);
-    const realMs = this.clocks.wallMs() - this.#clockOffsetMs;
-    if (atMs > realMs) this.violations.push(`stamped ${atMs - realMs} ms ahead of real time`);
-    this.#lastTimestampMs = atMs;
-    this.#logClock.recordTimestamp(atMs);
-  }
-
-  #reportPeerClocks(): void {
-    const wallMs = this.clocks.wallMs() - this.#clockOffsetMs;
-    for (const peer of ["n1", "n2"])
-      this.#logClock.recordPeerSample(peer, { wallMs, roundTripMs: 0 });
-  }
-
   #elect(): QueueLeader {
-    this.#reportPeerClocks();
-    this.#logClock.stopLeading();
-    this.#logClock.startLeading();
     // The first entry of a term is a noop.
     const emptyBatch = { atMs: 0, commands: [] };
     const noop = this.#log.propose(CommandBatch.encode(emptyBatch).finish(), emptyBatch);
@@ -453,15 +340,15 @@ export class SimulatedLeader {
         appliedIndex: () => this.entries.length,
         read: (from) => this.entries.slice(from - 1, from + 2),
       },
-      applier: this.redis,
-      reader: this.redis,
+      applier: new RedisApplier({ redis, keys: this.#keys }),
+      reader: new TaskReader({ redis, keys: this.#keys }),
       table: this.table,
       aborted: this.aborted,
       schedules: this.#schedules,
       queues: this.queues,
       operations: this.operations,
       definitions: this.#definitions,
-      now: () => this.#logClock.now(),
+      now: () => this.clocks.wallMs(),
       monotonicMs: () => this.clocks.monotonicMs(),
       version: () => this.version,
       pendingLimits: LIMITS,
@@ -478,3 +365,13 @@ export class SimulatedLeader {
 
 /** Ignores the rejection of a call that nobody awaits. */
 function ignore(): void {}
+
+/** Resolves once the leader has handled every reply, and has sent no further call. */
+async function waitForRedis(): Promise<void> {
+  for (let idleTurns = 0; idleTurns < 6; idleTurns += 1) {
+    await turns(1);
+    if (redis.commandQueue.length === 0) continue;
+    await redis.ping();
+    idleTurns = 0;
+  }
+}

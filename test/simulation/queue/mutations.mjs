@@ -1,0 +1,97 @@
+// Plausible bugs that the simulation must detect. Each replaces the only occurrence of a text in a file of src/queue.
+const SCRIPTS = "redis/scripts/lib";
+const SPECULATION = "leader/scheduler/speculative-state.ts";
+const TRANSACTIONS = "leader/scheduler/transaction-queue.ts";
+const PROGRESS = "leader/redis-pipeline/redis-progress.ts";
+
+/** @type {Record<string, [file: string, correct: string, faulty: string]>} */
+export const MUTATIONS = {
+  "a backlog read ignores assignments in flight": [SPECULATION, "this.#claimed.has(id) ||\n", "\n"],
+  "an edit leaves the old task in memory": [
+    SPECULATION,
+    "this.#proposedEdits.set(id, index);\n        pending.remove(id);",
+    "this.#proposedEdits.set(id, index);",
+  ],
+  "cancelling an assignment in flight leaks its slot": [
+    SPECULATION,
+    "this.#freeSlot(change.running);",
+    "",
+  ],
+  "a transaction does not close its queue": [
+    TRANSACTIONS,
+    "this.#parts.gates.closedQueues.add(queue);",
+    "",
+  ],
+  "a lost verdict leaves changed tasks in memory": [
+    TRANSACTIONS,
+    "for (const queue of queues) pending.removeQueue(queue);",
+    "",
+  ],
+  "replayed outcomes are handled again": [
+    PROGRESS,
+    "if (outcome.index > previousTrustedAfterIndex) ",
+    "",
+  ],
+  "a lost reply does not reload the backlog": [PROGRESS, "      backlog.invalidate();\n", ""],
+  "reads trust a stale replica": [
+    "redis/reader.ts",
+    "if (applied >= index) return;",
+    "if (applied >= 0) return;",
+  ],
+  "a new leader does not count running tasks toward limits": [
+    "leader/components.ts",
+    "new QueueGates(queues, table.tasks())",
+    "new QueueGates(queues)",
+  ],
+  "a new leader does not wait for earlier leases": [
+    "leader/scheduler/worker-directory.ts",
+    "?? this.#termStartMs + this.#handoverMs);",
+    "?? 0);",
+  ],
+  "a resent transaction applies again": [
+    `${SCRIPTS}/transaction-commands.lua`,
+    "elseif is_repeated then",
+    "elseif false then",
+  ],
+  "a changed pending task is not reported": [
+    `${SCRIPTS}/transaction-commands.lua`,
+    "report(entry, OUTCOME.EVICTED, id)",
+    "",
+  ],
+  "a resent operation applies again": [
+    `${SCRIPTS}/client-commands.lua`,
+    "if until_ms > at_ms then",
+    "if until_ms > expires_at_ms then",
+  ],
+  "a deletion ignores relatives that need the task": [
+    `${SCRIPTS}/client-commands.lua`,
+    "is_awaited(state) or is_held(state)",
+    "is_awaited(state)",
+  ],
+  "a suspension does not report its wake time": [
+    `${SCRIPTS}/step-commands.lua`,
+    "report(entry, OUTCOME.WAKE_TIMES, wake_at)",
+    "",
+  ],
+  "a release uses an attempt": [
+    `${SCRIPTS}/run-commands.lua`,
+    "math.max(0, state[ATTEMPTS] - 1)",
+    "state[ATTEMPTS]",
+  ],
+  "a snapshot misses tasks that change during it": [
+    `${SCRIPTS}/flush.lua`,
+    "if dump then save_images(changed) end",
+    "",
+  ],
+  "a restore forgets unsettled dependents": [
+    `${SCRIPTS}/options.lua`,
+    'redis.call("ZADD", KEY.SETTLING, state[STATUS] == COMPLETED and 1 or 0, id)',
+    "",
+  ],
+  "a held parent wakes early": [`${SCRIPTS}/parentage.lua`, "not park[PARK.HELD] and ", ""],
+  "a removed task's ID is forgotten": [
+    `${SCRIPTS}/removal.lua`,
+    "remember_ids(ids, entry[ENTRY.AT_MS])",
+    "",
+  ],
+};
