@@ -6,11 +6,12 @@ import type { SubmitTaskRequest } from "../../../../src/gen/mesh/v1/task_service
 import type { TaskReport } from "../../../../src/gen/mesh/v1/worker_service.js";
 import { NO_LIMITS } from "../../../../src/queue/state/queue-table.js";
 import { submission } from "../../../support/queue-fixtures.js";
-import { ScriptedLeader } from "./scripted-leader.js";
+import { ScriptedLeader, withRedis } from "./scripted-leader.js";
 
 const HOUR_MS = 3_600_000;
 let simulation: ScriptedLeader;
 
+withRedis();
 beforeEach(() => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval"] });
   simulation = new ScriptedLeader();

@@ -1,12 +1,13 @@
 import { ulid } from "ulid";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { submission } from "../../../support/queue-fixtures.js";
-import { LEASE_MS, LONG_LEASE_MS, ScriptedLeader } from "./scripted-leader.js";
+import { LEASE_MS, LONG_LEASE_MS, ScriptedLeader, withRedis } from "./scripted-leader.js";
 import { MINIMUM_VERSION } from "../../../../src/contract/input/mesh-versions.js";
 
 const REQUESTED_LEASE_MS = 30_000;
 let simulation: ScriptedLeader;
 
+withRedis();
 beforeEach(() => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval"] });
   simulation = new ScriptedLeader();

@@ -4,7 +4,7 @@ import { ulid } from "ulid";
 import type { Command } from "../../../../src/gen/mesh/v1/command.js";
 import { QueueError } from "../../../../src/contract/errors.js";
 import { operation, submission, turns } from "../../../support/queue-fixtures.js";
-import { ScriptedLeader } from "./scripted-leader.js";
+import { ScriptedLeader, withRedis } from "./scripted-leader.js";
 
 const ID = ulid(1);
 const cancel = (): NonNullable<Command["kind"]> => ({ $case: "cancel", value: { taskIds: [ID] } });
@@ -30,6 +30,7 @@ async function leaderWithPendingTask(): Promise<ScriptedLeader> {
 const statusOf = (leader: ScriptedLeader): string | undefined =>
   leader.model.tasks.byId.get(ID)?.status;
 
+withRedis();
 beforeEach(() => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval"] });
 });

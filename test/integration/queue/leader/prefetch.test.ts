@@ -10,12 +10,13 @@ import { AttemptOutcome } from "../../../../src/gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../../../src/gen/mesh/v1/task_service.js";
 import { AssignmentTable } from "../../../../src/queue/state/assignment-table.js";
 import { submission, turns, workerHello } from "../../../support/queue-fixtures.js";
-import { ScriptedLeader } from "./scripted-leader.js";
+import { ScriptedLeader, withRedis } from "./scripted-leader.js";
 
 const CREDIT = 3;
 const ONE_AT_A_TIME = { concurrency: 1, rate: undefined, weight: 1 };
 let simulation: ScriptedLeader;
 
+withRedis();
 beforeEach(() => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval"] });
   simulation = new ScriptedLeader();

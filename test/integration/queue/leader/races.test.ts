@@ -3,10 +3,11 @@ import { ulid } from "ulid";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import type { SubmitTaskRequest } from "../../../../src/gen/mesh/v1/task_service.js";
 import { submission } from "../../../support/queue-fixtures.js";
-import { ScriptedLeader } from "./scripted-leader.js";
+import { ScriptedLeader, withRedis } from "./scripted-leader.js";
 
 let scripted: ScriptedLeader;
 
+withRedis();
 beforeEach(async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval"] });
   scripted = new ScriptedLeader();

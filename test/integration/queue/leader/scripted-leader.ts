@@ -59,15 +59,18 @@ const NO_CHOICES = { isRemoved: () => false, isSuspended: () => true, isApplied:
 let server: RedisServer;
 let redis: Redis;
 
-beforeAll(async () => {
-  server = await RedisServer.start();
-  redis = new Redis(server.url);
-  await redis.ping();
-});
-afterAll(async () => {
-  redis.disconnect();
-  await server.stop();
-});
+/** Call at the top of a test file. Starts the Redis that its leaders share. */
+export function withRedis(): void {
+  beforeAll(async () => {
+    server = await RedisServer.start();
+    redis = new Redis(server.url);
+    await redis.ping();
+  });
+  afterAll(async () => {
+    redis.disconnect();
+    await server.stop();
+  });
+}
 
 export class ScriptedLeader {
   readonly model = new Model(RETENTION.maxAgeMs);

@@ -5,10 +5,11 @@ import { KEY_HOLD_MS, MAX_PERMIT_MS, PERMIT_MS } from "../../../../src/contract/
 import type { SubmitTaskRequest } from "../../../../src/gen/mesh/v1/task_service.js";
 import { AbortedAttempts } from "../../../../src/queue/state/aborted-attempts.js";
 import { submission, turns } from "../../../support/queue-fixtures.js";
-import { ScriptedLeader } from "./scripted-leader.js";
+import { ScriptedLeader, withRedis } from "./scripted-leader.js";
 
 let simulation: ScriptedLeader;
 
+withRedis();
 beforeEach(async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval"] });
   simulation = new ScriptedLeader();

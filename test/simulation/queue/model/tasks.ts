@@ -80,8 +80,13 @@ export class Task {
     return debounce === undefined && onDependencyFailure !== OnDependencyFailure.RUN;
   }
 
+  /** Includes the tasks that it has adopted, but not those that its descendants have. */
   get descendants(): Task[] {
-    return [...this.children].flatMap((child) => [child, ...child.descendants]);
+    const branchOf = (task: Task): Task[] => [
+      task,
+      ...[...task.children].filter(({ parent }) => parent === task).flatMap(branchOf),
+    ];
+    return [...this.children].flatMap(branchOf);
   }
 
   isDue(nowMs: number): boolean {

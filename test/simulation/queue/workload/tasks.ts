@@ -8,6 +8,7 @@ import { SubmitTaskRequest } from "../../../../src/gen/mesh/v1/task_service.js";
 import { VariableOutcome } from "../../../../src/gen/mesh/v1/variable.js";
 import { changes, transaction } from "../../../support/transactions.js";
 import type { Prng } from "../../raft/prng.js";
+import { arm } from "../faults.js";
 import type { Mesh } from "../mesh.js";
 import type { Task } from "../model/tasks.js";
 import { check, checkEqual } from "../violation.js";
@@ -116,7 +117,8 @@ export const TASK_ACTIONS: Actions = {
     debounce: { key: "d", delayMs: oneOf(random, 0, 10, 200) },
   })),
   // By then, the task may have been removed.
-  resendLate: action(3, async ({ client, time }, random) => {
+  resendLate: action(3, async (world, random) => {
+    const { client, time } = world;
     const items = [
       submission(random, {
         ...maybe(random, 0.3, keys(random)),
@@ -124,7 +126,14 @@ export const TASK_ACTIONS: Actions = {
       }),
     ];
     await client.submit(items);
-    await time.sleep(oneOf(random, 100, 1_200, 2_500));
+    const delayMs = oneOf(random, 100, 1_200, 2_500);
+    await time.sleep(delayMs);
+    if (delayMs === 2_500) {
+      // A leader that starts from a later snapshot can recognize the resend only in Redis.
+      await world.mesh.takeSnapshot(50);
+      arm(world, random, "changeLeader", 0, "committed");
+      await client.submit([submission(random)]);
+    }
     await client.submit(items, false, true);
   }),
   transact: action(4, (world, random) => {
