@@ -34,7 +34,7 @@ import { WorkerRoster } from "./supervisor/worker-roster.js";
 /** Interval of the periodic checks, such as for expired leases. */
 const SWEEP_INTERVAL_MS = 100;
 
-export type { LeaderParts, LeaderReader, LeaderSettings } from "./leader-parts.js";
+export type { LeaderParts, LeaderSettings } from "./leader-parts.js";
 
 export class QueueLeader {
   // The components that the node calls directly.

@@ -31,13 +31,13 @@ const flags = readFlags(
 );
 const firstSeed = Number(flags.from ?? Math.floor(Math.random() * 1e9));
 const seedCount = Number(flags.seeds ?? (flags.minutes === undefined ? 100 : Infinity));
-const durationMs = Number(flags.minutes ?? Infinity) * 60_000;
+let durationMs = Number(flags.minutes ?? Infinity) * 60_000;
 if (Number.isNaN(firstSeed + seedCount + durationMs))
   exitWithUsage("--from, --seeds and --minutes take numbers", USAGE);
 
 const databases = await startDatabases();
-for (const signal of ["SIGINT", "SIGTERM"])
-  process.on(signal, () => void databases.stop().finally(() => process.exit(130)));
+// The run in progress still needs Redis, so a signal only prevents the next one.
+for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => (durationMs = 0));
 const startMs = performance.now();
 const totals = { failures: 0, operations: 0, entries: 0, ms: 0 };
 const digests: string[] = [];
