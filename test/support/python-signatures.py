@@ -95,7 +95,7 @@ class Module:
             else:
                 fields[name] = self.declaration(member, indent)
         lines = [line for field in fields.values() for line in field]
-        return ([""] + lines if lines else []) + methods
+        return (["", *lines] if lines else []) + methods
 
     def attributes(self, init: Function, indent: str) -> dict[str, list[str]]:
         """Returns the public attributes that a constructor sets from a parameter or documents."""

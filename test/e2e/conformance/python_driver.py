@@ -20,7 +20,6 @@ from taskmesh import (
     RetryAfterError,
     ScheduleSpec,
     Submission,
-    Submission,
     TaskmeshError,
     Worker,
     current_task,

@@ -5,12 +5,12 @@ import { TestCertificates } from "../../support/certificates.js";
 import { startMesh } from "../../support/start-mesh.js";
 import { PythonPackage, RUN_TIMEOUT_MS, SLOW_TESTS } from "./python-package.js";
 
-const COMPATIBILITY = fileURLToPath(new URL("../compatibility", import.meta.url));
+const PROGRAMS = fileURLToPath(new URL("../..", import.meta.url));
 const python = new PythonPackage();
 
 test.for([
   ["passes the type check", "mypy"],
-  ["passes the linter", "ruff", "check", "--no-respect-gitignore", ".", COMPATIBILITY],
+  ["passes the linter", "ruff", "check", "--no-respect-gitignore", ".", PROGRAMS],
   ["is formatted", "ruff", "format", "--check", "--no-respect-gitignore"],
 ] as const)("%s", { timeout: RUN_TIMEOUT_MS }, async ([, ...args], context) => {
   python.skipIfMissing(context);

@@ -5,8 +5,9 @@ import os
 import time
 import uuid
 
-import taskmesh.celery  # noqa: F401
 from celery import Celery
+
+import taskmesh.celery  # noqa: F401
 
 app = Celery("shop", broker=f"taskmesh://?tls={os.environ['CERTS']}")
 
