@@ -320,8 +320,11 @@ export class NodeTaskReads implements TaskReads {
     try {
       const task = await this.#readFromRedis(id, requiredIndex, deadlineMs, signal);
       if (task !== undefined) return task;
-      const reread = await this.#readFromRedis(id, await this.#readIndex(), deadlineMs, signal);
+      const readIndex = await this.#readIndex();
+      const reread = await this.#readFromRedis(id, readIndex, deadlineMs, signal);
       if (reread !== undefined) return reread;
+      // Redis may have been emptied, or marked as damaged, during that read.
+      await this.#options.reader.readAtIndex(readIndex, () => Promise.resolve());
     } catch (error) {
       const fromLog = isRedisFailure(error) ? this.#fromLog(id, requiredIndex) : undefined;
       if (fromLog !== undefined) return fromLog;

@@ -187,6 +187,7 @@ export class RedisSync {
       return;
     }
     this.#redisIndex = lastIndex;
+    this.#hadData = true;
     if (!this.#isSuspect) this.#detector.recordApplied(lastIndex);
     await this.#reportProgress("written", outcomes);
   }

@@ -9,7 +9,7 @@ import { RedisRestorer } from "../../../../src/queue/redis/restorer.js";
 import { RedisScrubber } from "../../../../src/queue/redis/scrubber.js";
 import { variableWrite } from "../../../support/variables.js";
 import {
-  type AppliedLog,
+  AppliedLog,
   assign,
   AT_MS,
   type CommandKind,
@@ -156,3 +156,22 @@ test("no log looks like damage", async () => {
   });
   await fc.assert(property, { numRuns: 30 });
 });
+
+test("a replay does not mistake the last remaining task for a duplicate", async () => {
+  await log.append([submit("a", "b")]);
+  await redis.del((await redis.keys("*")).filter((key) => key !== log.keys.task("a")));
+
+  await expect(new AppliedLog(redis, "test").append([submit("a", "b")])).rejects.toThrow(
+    "has lost data",
+  );
+});
+
+test.for([["all"], ["all", "ledger"]])(
+  "a task that is lost along with %j is not reported as absent",
+  async (sets) => {
+    await log.append([submit("a")]);
+    await redis.del(log.keys.task("a"), ...sets.map((name) => log.keys.prefix + name));
+
+    await expect(log.reader.getTask("a")).rejects.toThrow(RedisDamaged);
+  },
+);

@@ -7,10 +7,11 @@
 --- @uses holders.lua: unique_key_holder
 --- @uses kept-keys.lua: store_key, task_of_key
 --- @uses keys.lua: KEY
+--- @uses ledger.lua: ledger
 --- @uses options.lua: family_of, has_due_time, is_waiting, options_of, shared_options
 --- @uses outcome.lua: mark_changed, report
 --- @uses state.lua: has_fence
---- @uses working-set.lua: tasks
+--- @uses working-set.lua: stored_status, tasks
 
 -- Submit: creates pending or scheduled tasks. A known ID, an unexpired idempotency key or the unique key of an
 -- unfinished task makes a submission a duplicate, which is reported with the existing task's ID. Anything that
@@ -55,6 +56,8 @@ local function submit(entry, command)
       )
     end
     if existing then
+      -- If eviction has left little else, the log is replayed as into an empty Redis, and meets what remains.
+      if stored_status[id] and not redis.call("ZSCORE", KEY.ALL, id) then ledger.fail(KEY.ALL) end
       resolved_ids[id] = existing
       local records_key = key ~= "" and not repeated and (unique == "" or entry[ENTRY.VERSION] >= 5)
       if records_key then store_key(key, existing, at_ms, until_ms) end
