@@ -250,8 +250,7 @@ export class EntryProposer {
       ...taken,
       submits: taken.submits.map((task) => speculativeState.withPlacement(task)),
     };
-    const commands = commandsOf(outgoing);
-    speculativeState.recordEntry(outgoing, index, atMs);
+    const commands = commandsOf(speculativeState.recordEntry(outgoing, index, atMs));
     if (outgoing.operations.length > 0) this.#parts.affinity?.dropTaken();
     this.#parts.affinity?.release(index, atMs);
     const entry = new EntryTransactions(index, atMs, outgoing.submits.length);

@@ -13,6 +13,7 @@ import type { Operation } from "../../../gen/mesh/v1/operation.js";
 import type { TaskDefinition } from "../../../gen/mesh/v1/task.js";
 import type { QueueGates } from "../../controls/queue-gates.js";
 import type { PendingSet } from "../../pending/pending-set.js";
+import { taskOperationOf } from "../../redis/apply/command-cost.js";
 import { dependsOnOthers } from "../../state/definition-rules.js";
 import type { OperationTable } from "../../state/operation-table.js";
 import { taskSequence } from "../../state/committed-entry.js";
@@ -149,8 +150,8 @@ export class SpeculativeState {
     return concurrencyKey !== undefined && this.#parts.gates.isOrdered(queue);
   }
 
-  /** Applies the commands of the entry being proposed at `index`. */
-  recordEntry(outgoing: Outgoing, index: number, atMs: number): void {
+  /** Applies the commands of the entry being proposed at `index`, and returns them as they must be logged. */
+  recordEntry(outgoing: Outgoing, index: number, atMs: number): Outgoing {
     const { pending, promotions } = this.#parts;
     outgoing.submits.forEach((task, position) => {
       if (task.runAtMs > atMs) promotions.schedule(task.runAtMs);
@@ -161,11 +162,12 @@ export class SpeculativeState {
       // Only Redis knows when a suspended task resumes.
       if (release.suspension === undefined) this.#applyRelease(release, index, atMs);
     }
-    for (const operate of outgoing.operations) this.#applyOperation(operate, index, atMs);
+    const operations = outgoing.operations.map((one) => this.#applyOperation(one, index, atMs));
     for (const { kind } of outgoing.others) {
       if (kind?.$case !== "overdue") continue;
       for (const id of kind.value.taskIds) this.#applyOverdue(id, index, atMs);
     }
+    return { ...outgoing, operations };
   }
 
   /** Records that the entry at `index` promotes due tasks. */
@@ -249,8 +251,10 @@ export class SpeculativeState {
   }
 
   /** Duplicate and expired operations have no effect, so they must not change the speculative state. */
-  #applyOperation({ operation, command }: OperateCommand, index: number, atMs: number): void {
-    if (operation === undefined || !this.#takesEffect(operation, index, atMs)) return;
+  #applyOperation(operate: OperateCommand, index: number, atMs: number): OperateCommand {
+    const { operation, command } = operate;
+    if (operation === undefined || !this.#takesEffect(operation, index, atMs))
+      return withoutTasks(operate);
     const { gates, pending } = this.#parts;
     const kind = command?.kind;
     if (kind?.$case === "cancel") {
@@ -266,6 +270,7 @@ export class SpeculativeState {
       gates.configure(kind.value, atMs);
       pending.controlsChanged(kind.value.name, wasOrdered);
     }
+    return operate;
   }
 
   #takesEffect(operation: Operation, index: number, atMs: number): boolean {
@@ -333,4 +338,13 @@ function withQueueRetention(
   const { completedMs, deadMs, completedCount, deadCount } = rule;
   const countedByQueue = (completedCount ?? deadCount) !== undefined || undefined;
   return { ...task, queueRetention: { completedMs, deadMs }, countedByQueue };
+}
+
+/**
+ * Redis records only operations on tasks, so it would apply the duplicate of any other, such as a rejected one.
+ * Cancelling no tasks changes nothing in any mesh version, but still extends the expiry of a stored response.
+ */
+function withoutTasks(operate: OperateCommand): OperateCommand {
+  if (operate.command !== undefined && taskOperationOf(operate) === undefined) return operate;
+  return { ...operate, command: { kind: { $case: "cancel", value: { taskIds: [] } } } };
 }
