@@ -111,15 +111,14 @@ export class AtomicBatches {
     const { lastExpiry } = proposer;
     if (watch !== undefined) {
       await lastExpiry;
-      if (!(await progress.reached(proposer.lastIndex))) {
-        throw new QueueError("redis_unavailable", "Redis is needed to look up the keys", RETRY);
-      }
+      if (!(await progress.reached(proposer.lastIndex))) throw keysUnavailableError();
     }
     // A task in flight may never be created, so no item may resolve to it yet.
     const inFlight = new Set(
       items.flatMap((one) => deduplicator.findInFlight(one)?.committed ?? []),
     );
     if (inFlight.size > 0) return Promise.allSettled(inFlight).then(() => undefined);
+    const hasKeyChanged = deduplicator.watchKeys(items);
     const lookup = await this.#lookUp(request, items);
     if (items.some((item) => deduplicator.findInFlight(item) !== undefined)) return undefined;
     const { matches, keyRecords } = this.#match(items, lookup);
@@ -129,6 +128,9 @@ export class AtomicBatches {
     const isNewlyKnown = (match: Match): boolean =>
       match.kind === "new" && deduplicator.findRecent(match.definition) !== undefined;
     if (matches.some(isNewlyKnown)) return undefined;
+    // An item resolves to the holder of its unique key only while its idempotency key is unused.
+    if (keyRecords.some((one) => deduplicator.findRecent(one) !== undefined)) return undefined;
+    if (keyRecords.length > 0 && hasKeyChanged()) return undefined;
     const tasks = this.#newTasks(items, matches, existing, lookup);
     const newIds = new Set(tasks.map(({ id }) => id));
     const dependencies = tasks.flatMap(({ after }) => after.filter((id) => !newIds.has(id)));
@@ -171,6 +173,8 @@ export class AtomicBatches {
     const keyRecords: TaskDefinition[] = [];
     const recordKey = (item: TaskDefinition, holder: FirstMatch): void => {
       if (item.idempotencyKey === "") return;
+      // The key may already refer to another task, which takes precedence over the holder.
+      if (lookup.keys === undefined) throw keysUnavailableError();
       firstByName.set(idempotencyName(item), holder);
       keyRecords.push(keyRecordOf(item, taskIdOf(holder)));
     };
@@ -393,6 +397,10 @@ const uniqueName = (task: TaskDefinition): string => `u:${uniqueKeyOf(task)}`;
 function keysOf(task: TaskDefinition): string[] {
   const keys = task.idempotencyKey === "" ? [] : [idempotencyName(task)];
   return task.uniqueKey === "" ? keys : [...keys, uniqueName(task)];
+}
+
+function keysUnavailableError(): QueueError {
+  return new QueueError("redis_unavailable", "Redis is needed to look up the keys", RETRY);
 }
 
 function conflictError(): QueueError {
