@@ -34,6 +34,9 @@ const seedCount = Number(flags.seeds ?? (flags.minutes === undefined ? 100 : Inf
 let durationMs = Number(flags.minutes ?? Infinity) * 60_000;
 if (Number.isNaN(firstSeed + seedCount + durationMs))
   exitWithUsage("--from, --seeds and --minutes take numbers", USAGE);
+for (const trace of flags.replay ?? [])
+  if (!/^\d+( \w+:\d+)*$/.test(trace))
+    exitWithUsage(`--replay takes a seed or "SEED ACTION:SEED ...", not "${trace}"`, USAGE);
 
 const databases = await startDatabases();
 // The run in progress still needs Redis, so a signal only prevents the next one.

@@ -22,6 +22,11 @@ const REGRESSIONS = [
   // An idle mesh never updated the dependents of a task that finished just before a fault.
   "7 submitDependent:971512 cancel:22533 changeLeader:436396",
   "58 submitMixed:746178 faultSeries:104993",
+  // Redis applied the resend of an edit that the leader had rejected.
+  "3330 changeLeader:316200 changeLeader:253502 changeLeader:963304 transfer:434706 bulk:934207 changeLeader:273609 submitKeyed:160711 retryFamily:256612 writeVariables:338013 syncSchedules:425115 submitKeyed:430325 submitKeyed:551126 submitMixed:744627 bulk:707328 faultSeries:676229 edit:311935 resendLate:190737 submitKeyed:982638 edit:272241 snapshot:340143 pause:57144 retry:364850",
+  // An atomic batch treated an idempotency key as unused while Redis was unavailable, or another call took the key.
+  "3438 submitUnique:956527 pause:43454 submitUnique:678862 submit:38970 faultSeries:993477",
+  "1 raceForIdempotencyKey:1",
 ];
 
 let folder: string;

@@ -8,6 +8,7 @@ import { ACTIONS, type Trace } from "./trace.js";
 import { check, show, Violation } from "./violation.js";
 import { VirtualTime } from "./virtual-time.js";
 import { oneOf } from "./workload/action.js";
+import { SCENARIOS } from "./workload/scenarios.js";
 import { World } from "./world.js";
 
 export interface Result {
@@ -29,7 +30,7 @@ async function runSteps(world: World, { steps }: Trace): Promise<void> {
   await time.advance(200);
   watchProgress(world);
   for (const [name, seed] of steps) {
-    const [action, random] = [ACTIONS[name], new Prng(seed + 1)];
+    const [action, random] = [ACTIONS[name] ?? SCENARIOS[name], new Prng(seed + 1)];
     check(action !== undefined, "trace", `there is no action ${name}`);
     time.random = random.fork("environment");
     const pauseMs = random.chance(0.03) ? 1_000 : oneOf(random, 0, 0, 1, 2, 5, 10, 30, 100);

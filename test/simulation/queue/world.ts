@@ -51,8 +51,15 @@ function leaderOptions({ retentionMs, hasLittleMemory }: Profile): MeshOptions["
   };
 }
 
-const withoutDefaults = (_key: string, value: unknown): unknown =>
-  Array.isArray(value) && value.length === 0 ? undefined : value || undefined;
+const MAX_PRINTED_BYTES = 80;
+
+/** Omits default values, and shows the start of a buffer as text. */
+function abbreviate(this: Record<string, unknown>, key: string, value: unknown): unknown {
+  const original = this[key];
+  if (Buffer.isBuffer(original))
+    return original.toString("utf8", 0, MAX_PRINTED_BYTES) || undefined;
+  return Array.isArray(value) && value.length === 0 ? undefined : value || undefined;
+}
 
 export class World {
   readonly profile: Profile;
@@ -148,7 +155,7 @@ export class World {
     const { index, batch } = entry;
     for (const command of batch?.commands ?? []) {
       this.print?.(
-        `${this.time.elapsedMs} entry ${index} ${command.kind?.$case} ${JSON.stringify(command.kind?.value, withoutDefaults)}`,
+        `${this.time.elapsedMs} entry ${index} ${command.kind?.$case} ${JSON.stringify(command.kind?.value, abbreviate)}`,
       );
       for (const feature of featuresOf(command)) this.covered.add(feature);
     }
