@@ -319,7 +319,9 @@ describe.skipIf(chromiumPath === undefined)(
 
     test("a queue beyond the first 50 has its own rates", async () => {
       const items = Array.from({ length: 50 }, (_, at) => ({ type: "process", queue: `z${at}` }));
-      await fixture.mesh.http.expectOk("POST", "/tasks/batch", items);
+      // These must finish first, or the late queue could be counted among the first 50.
+      const first = await Promise.all(items.map((item) => fixture.mesh.http.submit(item)));
+      for (const { id } of first) await fixture.mesh.http.waitUntilFinished(id);
       const batch = items.map(() => ({ type: "process", queue: "a-late-queue" }));
       await fixture.mesh.http.expectOk("POST", "/tasks/batch", batch);
       const window = await fixture.browser.open("queues");
