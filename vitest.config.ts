@@ -59,8 +59,8 @@ export default defineConfig({
     experimental: { fsModuleCache: true },
     setupFiles: ["test/support/setup.ts"],
     provide: { runId: randomUUID() },
-    // Sized for two cores. Most files spend part of their time waiting.
-    maxWorkers: 3,
+    // Sized for two cores. End-to-end tests start many processes, which starve a mesh that runs on one thread.
+    maxWorkers: includesEndToEnd ? 2 : 3,
     // Only a guard against hangs: CPU-bound property tests share two cores with meshes.
     testTimeout: 150_000,
     hookTimeout: 150_000,
