@@ -517,6 +517,8 @@ export const CONCURRENT_CASES: Cases = {
         ],
       ],
     ]);
+    // TypeScript may suspend the task during the I/O, whose end then wakes it.
+    await expect.poll(() => sdk.call("trace", id)).toContain("ask");
     await sdk.waitUntilAwaiting(id, "reply");
     expect(await sdk.call("trace", id)).toEqual(["ask"]);
   },
