@@ -9,7 +9,7 @@ import { profile, profilingEnv } from "../measuring/profiles.js";
 import { Results } from "../measuring/results.js";
 import { percentile } from "../measuring/statistics.js";
 import type { Case, Suite } from "./cases.js";
-import { type Contender, CONTENDERS, type Host, startTaskmesh } from "./contenders.js";
+import { type Contender, CONTENDERS, type Host } from "./contenders.js";
 import {
   HARDWARE,
   type Hardware,
@@ -35,7 +35,6 @@ interface Options extends OutputOptions {
   readonly cpu?: true;
   readonly profile?: string;
   readonly python?: string;
-  readonly baseline?: string;
 }
 
 export function comparisonOf(
@@ -79,7 +78,6 @@ export function comparisonOf(
         "always",
       ]),
     )
-    .option("--baseline <directory>", "also measure this built clone, such as an earlier release")
     .option("--cpu", "also report CPU time per task for each process")
     .option("--profile <directory>", "profile taskmesh's Node.js processes in an extra round");
   if (systems.includes("Celery")) {
@@ -89,7 +87,7 @@ export function comparisonOf(
     );
   }
   return command.action(async (options: Options) => {
-    const results = new Results(title, [...systems, "baseline"]);
+    const results = new Results(title, systems);
     for (const suite of suites) {
       for (const hardware of options.hardware ?? suite.hardware) {
         try {
@@ -137,10 +135,6 @@ async function runSuite(
         if (!(error instanceof MissingToolError)) throw error;
         printError(`Skipped ${name}, which ${error.message}`);
       }
-    }
-    if (options.baseline !== undefined) {
-      const python = host.python && installPython(options.baseline);
-      systems.push(await startTaskmesh({ ...host, python }, "baseline", options.baseline));
     }
     for (const [at, [name, workload]] of cases.entries()) {
       const trials = systems.map((system) => new Trial(system, workload, options.durationMs));

@@ -1,8 +1,5 @@
 // Each system with its servers, a producer process and a replaceable worker process.
-import path from "node:path";
-import { pathToFileURL } from "node:url";
 import { Redis } from "ioredis";
-import { packageRoot } from "../../test/support/built-cli.js";
 import { waitFor } from "../../test/support/wait-for.js";
 import type { Part } from "../measuring/cpu-time.js";
 import { cancelStopOnInterrupt, stopOnInterrupt } from "../measuring/interrupted.js";
@@ -67,15 +64,8 @@ async function latenciesOf(
   return (await recorder.request<RecordedLatencies>()).latenciesMs ?? [];
 }
 
-/** @param checkout a built clone, whose servers, SDK and programs are used */
-export async function startTaskmesh(
-  { env, python }: Host,
-  name = "taskmesh",
-  checkout = packageRoot,
-): Promise<Contender> {
-  const entry = path.resolve(checkout, "dist/cli/child.js");
-  const folder = pathToFileURL(path.join(checkout, "bench/headline/"));
-  const system = await Taskmesh.start({ ...SETTINGS, env }, {}, { name, entry });
+async function startTaskmesh({ env, python }: Host): Promise<Contender> {
+  const system = await Taskmesh.start({ ...SETTINGS, env });
   const nodes = (await system.mesh.http.workers()).map(({ address }) => address).join();
   const worker = new Program("worker", { folder, env: { ...env, TASKMESH_NODES: nodes } });
   const producer = new Program("producer", { folder, env });

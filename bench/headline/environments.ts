@@ -37,9 +37,9 @@ export function simulate(hardware: Hardware): NodeJS.ProcessEnv {
  * Returns an interpreter that has Celery and this checkout's Python package.
  * @throws MissingToolError
  */
-export function installPython(checkout?: string): string {
+export function installPython(): string {
   const requirements = "Python 3.11 with venv and pip";
-  const folder = path.join(CACHE_FOLDER, checkout === undefined ? "venv" : "baseline-venv");
+  const folder = path.join(CACHE_FOLDER, "venv");
   const python = path.join(folder, "bin/python");
   if (!existsSync(path.join(folder, "bin/pip")))
     build(requirements, "python3", ["-m", "venv", folder]);
@@ -49,7 +49,7 @@ export function installPython(checkout?: string): string {
     "install",
     "-r",
     "requirements.txt",
-    checkout === undefined ? "../../clients/python" : path.resolve(checkout, "clients/python"),
+    "../../clients/python",
   ]);
   return python;
 }

@@ -55,7 +55,7 @@ function processTreeCpuMs(pid: number): number {
 /** Measures the CPU time that the parts use during `work`. Undefined except on Linux. */
 export async function cpuTimeOf(
   parts: readonly Part[],
-  work: () => Promise<void>,
+  work: () => Promise<unknown>,
 ): Promise<CpuTime | undefined> {
   if (process.platform !== "linux") {
     await work();

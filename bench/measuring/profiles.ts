@@ -22,7 +22,7 @@ export async function profile(
 ): Promise<void> {
   const targets = parts.flatMap(({ name, processes }) => {
     const pid = processes[0]?.[0];
-    const to = path.join(folder, `${prefix}-${name.replace("each ", "")}`);
+    const to = path.join(folder, `${prefix}-${name.replace("each ", "").replaceAll(" ", "-")}`);
     return pid === undefined ? [] : [{ pid, from: path.join(folder, String(pid)), to }];
   });
   const toggle = async (suffix: string): Promise<void> => {

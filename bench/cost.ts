@@ -1,0 +1,91 @@
+// CPU time, log entries, syncs, messages and script calls per task, compared with another build. Both builds run
+// at the same time and the same rate, so a change in the machine's speed affects them equally.
+// npm run bench -- cost --baseline ../previous
+import { existsSync } from "node:fs";
+import path from "node:path";
+import { Option } from "commander";
+import { integerParser } from "../src/cli/context.js";
+import { ExitError } from "../src/cli/exit.js";
+import { print } from "../src/cli/terminal/output.js";
+import { packageRoot } from "../test/support/built-cli.js";
+import { type Case, CASES } from "./cost/cases.js";
+import { CLI_ENTRY, Deployment } from "./cost/deployment.js";
+import { measureWindow, runLoad } from "./cost/window.js";
+import { benchmark, type OutputOptions, run } from "./measuring/command.js";
+import { requireProc } from "./measuring/process-memory.js";
+import { profile, profilingEnv } from "./measuring/profiles.js";
+import { Results } from "./measuring/results.js";
+
+type CaseName = keyof typeof CASES;
+
+interface Options extends OutputOptions {
+  readonly baseline?: string;
+  readonly cases: readonly CaseName[];
+  readonly rate?: number;
+  readonly warmUp: number;
+  readonly window: number;
+  readonly windows: number;
+  readonly profile?: string;
+}
+
+const BUILDS = ["this build", "baseline"] as const;
+const PROFILED_PARTS = ["leader", "first follower", "second follower", "worker", "producer"];
+
+const command = benchmark("cost", "The cost of a task at a fixed rate.")
+  .option("--baseline <directory>", "also run this built clone, such as an earlier release")
+  .addOption(
+    new Option("--cases <names...>", "run only these cases").choices(Object.keys(CASES)).default(
+      Object.keys(CASES).filter((name) => name !== "outbox"),
+      "all except outbox, which needs PostgreSQL",
+    ),
+  )
+  .option(
+    "--rate <count>",
+    "tasks per second; each case has its own default",
+    integerParser("--rate", 1, 20_000),
+  )
+  .option("--warm-up <seconds>", "load before measuring", integerParser("--warm-up", 1, 600), 40)
+  .option("--window <seconds>", "length of a measurement", integerParser("--window", 1, 600), 10)
+  .option("--windows <count>", "measurements per case", integerParser("--windows", 1, 100), 3)
+  .option("--profile <directory>", "profile this build's processes in an extra window")
+  .action(async (options: Options) => {
+    requireProc();
+    const { baseline } = options;
+    if (baseline !== undefined && !existsSync(path.join(baseline, CLI_ENTRY)))
+      throw new ExitError(`--baseline has no ${CLI_ENTRY}; run "npm run setup" in ${baseline}`);
+    const results = new Results("Cost per task", BUILDS);
+    for (const name of options.cases) await measureCase(name, results, options);
+    results.print();
+    results.write(options);
+  });
+await run(command);
+
+/** Starts new meshes, so that no case inherits the data or the compiled code of another. */
+async function measureCase(name: CaseName, results: Results, options: Options): Promise<void> {
+  const { label, load: defaults }: Case = CASES[name];
+  const load = defaults && { ...defaults, rate: options.rate ?? defaults.rate };
+  const current = new Deployment(BUILDS[0], packageRoot, load);
+  const deployments = [current];
+  if (options.baseline !== undefined)
+    deployments.push(new Deployment(BUILDS[1], path.resolve(options.baseline), load));
+  const env = options.profile === undefined ? {} : profilingEnv(options.profile);
+  const starts = deployments.map((deployment) => deployment.start(env));
+  try {
+    await Promise.all(starts);
+    print(`${label}: warming up`);
+    await runLoad(deployments, options.warmUp);
+    for (let window = 1; window <= options.windows; window += 1) {
+      print(`${label}: window ${window} of ${options.windows}`);
+      for (const [build, metrics] of await measureWindow(deployments, options.window))
+        for (const [metric, value] of metrics) results.add(build, label, metric, value);
+    }
+    if (options.profile === undefined) return;
+    const parts = current.parts().filter((part) => PROFILED_PARTS.includes(part.name));
+    await profile(options.profile, name, parts, async () => {
+      await runLoad([current], options.window);
+    });
+  } finally {
+    await Promise.allSettled(starts);
+    await Promise.all(deployments.map((deployment) => deployment.stop()));
+  }
+}

@@ -1,0 +1,42 @@
+// The cases of the cost benchmark. The rates leave room for two builds on two cores.
+
+export interface Load {
+  /** What the producer calls, and awaits before its next call. See application.mjs. */
+  readonly call: "add" | "addBulk" | "submit" | "submitMany" | "drain" | "steps" | "outbox";
+  /** Tasks per second. */
+  readonly rate: number;
+  /** The maximum number of tasks per call. Default: 1. */
+  readonly batch?: number;
+  /** Default: that of BullMQ or of the SDK. */
+  readonly concurrency?: number;
+  readonly payloadBytes?: number;
+}
+
+export interface Case {
+  readonly label: string;
+  readonly load?: Load;
+}
+
+export const CASES = {
+  bullmq: { label: "awaited BullMQ jobs", load: { call: "add", rate: 25 } },
+  bursts: {
+    label: "BullMQ jobs in bursts of 100, 100 slots",
+    load: { call: "add", rate: 400, batch: 100, concurrency: 100 },
+  },
+  backlog: {
+    label: "a BullMQ backlog, one slot",
+    load: { call: "addBulk", rate: 40, batch: 1_000 },
+  },
+  native: { label: "awaited native tasks", load: { call: "submit", rate: 50 } },
+  drain: { label: "a native backlog", load: { call: "drain", rate: 1_000, batch: 1_000 } },
+  payloads: {
+    label: "10 KB payloads in batches of 100",
+    load: { call: "submitMany", rate: 200, batch: 100, payloadBytes: 10_240 },
+  },
+  steps: { label: "tasks of ten sequential steps", load: { call: "steps", rate: 4 } },
+  outbox: {
+    label: "outbox commits of 100 tasks",
+    load: { call: "outbox", rate: 500, batch: 100, concurrency: 1_000 },
+  },
+  idle: { label: "an idle mesh" },
+} as const satisfies Record<string, Case>;
