@@ -28,6 +28,9 @@ import { FIELDS } from "./records/state-layout.js";
 
 type Table = Readonly<Record<string, number | string>>;
 
+/** How long a resent submission is recognized, even if its task was removed or merged into another. */
+export const RESEND_WINDOW_MS = 120_000;
+
 /** These affect what an entry means, so a change needs a mesh version. */
 const LIMIT = {
   STEPS: STEP_LIMITS.steps,
@@ -45,6 +48,7 @@ const LIMIT = {
   SESSION_MS: TRANSACTION_LIMITS.resendMs,
   TASKS_PER_ENTRY: MAX_TASKS_PER_ENTRY,
   ID_GROUP_LENGTH,
+  RESEND_WINDOW_MS,
   NUMBERED_PREFIX_LENGTH,
 };
 

@@ -5,6 +5,7 @@ import { QueueError } from "../../../contract/errors.js";
 import { isRedisFailure } from "../../redis/errors.js";
 import { resendKeys } from "../../redis/keys.js";
 import type { TaskReader } from "../../redis/reader.js";
+import { RESEND_WINDOW_MS } from "../../redis/script-constants.js";
 import type { DefinitionCache } from "../../state/definition-cache.js";
 import { idempotencyKeyOf, mayMatchExisting, uniqueKeyOf } from "../../state/definition-rules.js";
 import type { EntryProposer } from "../scheduler/entry-proposer.js";
@@ -79,9 +80,6 @@ export function* readGroups<T>(tasks: readonly T[]): Generator<readonly T[]> {
   }
 }
 
-/** How long after its ID was generated a submission may be resent. */
-const RESEND_WINDOW_MS = 120_000;
-
 const COMMITTED = Promise.resolve(undefined);
 
 /** The result for submissions that need no Redis lookup. */
@@ -91,6 +89,14 @@ const EMPTY_LOOKUP: LookupResult = {
   uniqueKeyOwners: new Map(),
   retainedMatches: new Map(),
   dependencies: new Map(),
+};
+
+const FAILED_LOOKUP: LookupResult = {
+  storedIds: undefined,
+  keys: undefined,
+  uniqueKeyOwners: undefined,
+  retainedMatches: undefined,
+  dependencies: undefined,
 };
 
 export class Deduplicator {
@@ -160,6 +166,8 @@ export class Deduplicator {
       this.#readIfAny(matchingFinished, (tasks) => reader.newestWithKey(tasks)),
       this.#checkDependencies(distinctKeys(({ after }) => after)),
     ]);
+    // A resent task may exist although a later one has its key, so a key proves nothing without the IDs.
+    if (storedIds === undefined) return { ...FAILED_LOOKUP, dependencies };
     return { storedIds, keys, uniqueKeyOwners, retainedMatches, dependencies };
   }
 

@@ -32,6 +32,9 @@ function createFixture() {
     ids: new Set<string>(),
     keys: new Map<string, string>(),
     down: false,
+    /** The task that has every unique key. */
+    holderId: undefined as string | undefined,
+    failsIdLookup: false,
     caughtUp: Promise.resolve(),
     task: undefined as Task | undefined,
     /** Called when the leader waits for Redis to reach an index. */
@@ -73,12 +76,18 @@ function createFixture() {
     definitions,
     verdicts: new Verdicts(() => Promise.resolve(false)),
     reader: {
-      uniqueKeyOwners: () => Promise.resolve(new Map()),
+      uniqueKeyOwners: (keys) => {
+        const { holderId } = redis;
+        return Promise.resolve(
+          new Map(holderId === undefined ? [] : keys.map((key) => [key, holderId])),
+        );
+      },
       newestWithKey: () => Promise.resolve(new Map()),
       readAtIndex: (_index, read) => read(),
       getTask: () => Promise.resolve(redis.task),
       existing: async (ids) => {
         await turns(1);
+        if (redis.failsIdLookup) throw new RedisUnavailable(new Error("timeout"));
         return new Set(ids.filter((id) => redis.ids.has(id)));
       },
       idempotent: async (keys) => {
@@ -145,6 +154,23 @@ function receiptOf(outcome: SubmitTaskResult["outcome"]): number | undefined {
 const [A, B] = [ulid(1), ulid(2)];
 
 describe("a submission that is sent twice", () => {
+  test.each([{ uniqueKey: "k" }, { idempotencyKey: "k" }])(
+    "does not resolve to a later task with %o if only the ID lookup fails",
+    async (key) => {
+      const { submit, redis, proposed } = createFixture();
+      redis.ids.add(A);
+      redis.keys.set("k", B);
+      redis.holderId = B;
+      redis.task = { ...taskFromLog(taskDefinition(B), undefined, NOW_MS) };
+      redis.failsIdLookup = true;
+
+      expect(await submit([submission({ id: A, ...key })], true)).toEqual([
+        "rejected redis_unavailable",
+      ]);
+      expect(proposed).toEqual([]);
+    },
+  );
+
   test("by an old parent is rejected while Redis is unavailable, so that no child runs again", async () => {
     const { submit, redis, proposed } = createFixture();
     redis.down = true;

@@ -4,7 +4,7 @@
 --- @uses before-images.lua: save_data_image
 --- @uses dump-record.lua: dump
 --- @uses flush.lua: flush
---- @uses kept-keys.lua: RESEND_PREFIX, RESEND_WINDOW_MS, delete_key, store_key, task_of_key, variable_of
+--- @uses kept-keys.lua: RESEND_PREFIX, delete_key, store_key, task_of_key, variable_of
 --- @uses keys.lua: KEY, VARIABLE_MARK
 --- @uses options.lua: is_finished, is_waiting, options_of, set_options
 --- @uses outcome.lua: mark_changed, report
@@ -185,7 +185,7 @@ setmetatable(edits, {
         reschedule(entry, newest, latest > 0 and math.min(run_at, latest) or run_at)
         if state[STATUS] == PENDING then report(entry, OUTCOME.PROMOTED, newest) end
       end
-      store_key(RESEND_PREFIX .. id, newest, at_ms, at_ms + RESEND_WINDOW_MS)
+      store_key(RESEND_PREFIX .. id, newest, at_ms, at_ms + LIMIT.RESEND_WINDOW_MS)
       return newest
     end
 

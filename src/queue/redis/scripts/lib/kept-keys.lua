@@ -4,11 +4,11 @@
 --- @uses dump-record.lua: dump
 --- @uses keys.lua: KEY
 --- @uses variable-index.lua: index_variable
---- @defines MAX_REPORTED_REVISIONS, RESEND_PREFIX, RESEND_WINDOW_MS, delete_key, remove_expired_keys
+--- @defines MAX_REPORTED_REVISIONS, RESEND_PREFIX, delete_key, remove_expired_keys
 --- @defines revision_of_entry, store_key, task_of_key, variable_of
 
 -- These keys recognize a resent submission that has no task: it was merged into another, or its task was removed.
-local RESEND_PREFIX, RESEND_WINDOW_MS = "\2", 120000
+local RESEND_PREFIX = "\2"
 
 local function task_of_key(key, at_ms)
   local stored = redis.call("GET", KEY.IDEMPOTENT .. key)

@@ -4,7 +4,7 @@
 --- @uses counts.lua: count_transition, write_counts
 --- @uses dump-record.lua: dump
 --- @uses flush.lua: flush, unindex_finished
---- @uses kept-keys.lua: RESEND_PREFIX, RESEND_WINDOW_MS, delete_key, store_key, task_of_key
+--- @uses kept-keys.lua: RESEND_PREFIX, delete_key, store_key, task_of_key
 --- @uses keys.lua: KEY, VARIABLE_MARK
 --- @uses options.lua: family_of, has_open_children, keyed_index, options_of, set_family, set_options, shared_options
 --- @uses state.lua: STATUS_INDEX, queue_of
@@ -16,10 +16,10 @@ local MAX_ID_GROUP_BYTES = 16384
 -- Keeps the IDs whose submission may still be resent. Retention can remove thousands per second, so IDs from the same
 -- 32 ms share a key until it is full. Only the leader reads these keys, because a replay may lack a completed task.
 local function remember_ids(ids, at_ms)
-  local groups, until_ms = argument_lists(), at_ms + RESEND_WINDOW_MS
+  local groups, until_ms = argument_lists(), at_ms + LIMIT.RESEND_WINDOW_MS
   for _, id in ipairs(ids) do
     -- A listed task comes from a transaction, whose session recognizes resends.
-    if tasks[id][FINISHED_AT] + RESEND_WINDOW_MS > at_ms and not tasks[id].listing then
+    if tasks[id][FINISHED_AT] + LIMIT.RESEND_WINDOW_MS > at_ms and not tasks[id].listing then
       add(groups.of(RESEND_PREFIX .. string.sub(id, 1, LIMIT.ID_GROUP_LENGTH)), id)
     end
   end
