@@ -27,9 +27,6 @@ async function leaderWithPendingTask(): Promise<ScriptedLeader> {
   return leader;
 }
 
-const statusOf = (leader: ScriptedLeader): string | undefined =>
-  leader.model.tasks.byId.get(ID)?.status;
-
 withRedis();
 beforeEach(() => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval"] });
@@ -47,19 +44,19 @@ describe("a duplicate call", () => {
     const retried = leader.newOperation();
     leader.retry(ID, retried);
     await commitAll(leader);
-    expect(statusOf(leader)).toBe("pending");
+    expect(await leader.storedStatus(ID)).toBe("pending");
 
     // Deliver late copies of the cancellation and then of the retry.
     leader.cancel(ID, cancelled);
     await commitAll(leader);
-    expect(statusOf(leader)).toBe("pending");
+    expect(await leader.storedStatus(ID)).toBe("pending");
     leader.cancel(ID);
     await commitAll(leader);
     leader.retry(ID, retried);
     await commitAll(leader);
 
     // Each took effect only once, so the task stays cancelled.
-    expect(statusOf(leader)).toBe("cancelled");
+    expect(await leader.storedStatus(ID)).toBe("cancelled");
     await leader.close();
   });
 
@@ -111,7 +108,7 @@ describe("a duplicate call", () => {
     leader.attach("n1");
     await commitAll(leader);
 
-    expect(statusOf(leader)).toBe("running");
+    expect(await leader.storedStatus(ID)).toBe("running");
     await leader.close();
   });
 
@@ -128,12 +125,12 @@ describe("a duplicate call", () => {
     await commitAll(leader);
     leader.report(0, permanentFailure);
     await commitAll(leader);
-    expect(statusOf(leader)).toBe("dead");
+    expect(await leader.storedStatus(ID)).toBe("dead");
 
     leader.retry(ID, original);
     await commitAll(leader);
 
-    expect(statusOf(leader)).toBe("dead");
+    expect(await leader.storedStatus(ID)).toBe("dead");
     await leader.close();
   });
 });
@@ -162,7 +159,7 @@ describe("calls from several clients in one entry", () => {
 
     const indexes = (await Promise.all(response)).map(({ known }) => known.index);
     expect(new Set(indexes).size).toBe(1);
-    expect(statusOf(leader)).toBe(expected);
+    expect(await leader.storedStatus(ID)).toBe(expected);
     expect(leader.violations).toEqual([]);
     leader.checkSlots();
     await leader.close();
@@ -179,7 +176,7 @@ describe("a late call", () => {
     await commitAll(leader);
 
     await expect(response).rejects.toMatchObject({ code: "expired" });
-    expect(statusOf(leader)).toBe("pending");
+    expect(await leader.storedStatus(ID)).toBe("pending");
     await leader.close();
   });
 
@@ -230,7 +227,7 @@ test("a duplicate of a rejected call is rejected too", async () => {
   await commitAll(leader);
 
   await expect(response).rejects.toMatchObject({ code: "last_worker" });
-  expect(statusOf(leader)).toBe("pending");
+  expect(await leader.storedStatus(ID)).toBe("pending");
   await leader.close();
 });
 

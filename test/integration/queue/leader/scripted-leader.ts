@@ -10,6 +10,7 @@ import {
 } from "../../../../src/gen/mesh/v1/command.js";
 import type { Operation } from "../../../../src/gen/mesh/v1/operation.js";
 import type { QueueLimits } from "../../../../src/gen/mesh/v1/queue.js";
+import { TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
 import type { TaskReport } from "../../../../src/gen/mesh/v1/worker_service.js";
 import type { SubmitTaskRequest } from "../../../../src/gen/mesh/v1/task_service.js";
 import { SUPPORTED_VERSION } from "../../../../src/queue/state/mesh-version.js";
@@ -219,6 +220,12 @@ export class ScriptedLeader {
     for (const [nodeId, { concurrency, attached }] of this.nodes) {
       if (attached) this.attach(nodeId, concurrency);
     }
+  }
+
+  /** The task's status in Redis, such as "pending". */
+  async storedStatus(id: string): Promise<string | undefined> {
+    const task = await new TaskReader({ redis, keys: this.#keys }).getTask(id);
+    return task && TaskStatus[task.status].toLowerCase();
   }
 
   async wipeRedis(): Promise<void> {
