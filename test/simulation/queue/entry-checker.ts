@@ -5,6 +5,7 @@ import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import { RedisApplier } from "../../../src/queue/redis/apply/applier.js";
 import { NEVER_EXPIRES_MS, parseVariableKey } from "../../../src/queue/redis/keys.js";
 import { pairsOf } from "../../../src/queue/redis/keyspace.js";
+import { STEP, STEP_KIND } from "../../../src/queue/redis/records/layouts.js";
 import {
   asArray,
   asBytes,
@@ -28,12 +29,20 @@ import { type Task, variableName } from "./model/tasks.js";
 import { stateOf } from "./model/transactions.js";
 import { check, checkEqual } from "./violation.js";
 
-/** Returns the tasks and variables that differ from the previous call, with "" for a deleted one. */
+/** Returns the tasks, steps and variables that differ from the previous call, with "" for a deleted one. */
 const READ_CHANGES = String.raw`
 local before, now, changes = cmsgpack.unpack(redis.call("GET", "seen") or "\128"), {}, {}
 for _, kind in ipairs({ "task:", "data:", "result:", "idempotent:\5" }) do
   local keys = redis.call("KEYS", ARGV[1] .. kind .. "*")
   for i, value in ipairs(keys[1] and redis.call("MGET", unpack(keys)) or {}) do now[keys[i]] = value end
+end
+for _, key in ipairs(redis.call("KEYS", ARGV[1] .. "steps:*")) do
+  local records = {}
+  repeat
+    local record = redis.call("HGET", key, #records + 1)
+    records[#records + 1] = record or nil
+  until not record
+  now[key] = table.concat(records)
 end
 local function add(key, value) changes[#changes + 1], changes[#changes + 2] = key, value end
 for key, value in pairs(now) do if before[key] ~= value then add(key, value) end end
@@ -41,11 +50,28 @@ for key in pairs(before) do if not now[key] then add(key, "") end end
 redis.call("SET", "seen", cmsgpack.pack(now))
 return cmsgpack.pack(changes)`;
 
+const STEPS_PREFIX = `${KEYS.prefix}steps:`;
+
+/** Lists steps and then events. The model has neither links nor the marker that a retry leaves for workers. */
+function describeSteps(packed: Buffer): string[] {
+  const steps: string[] = [];
+  const events: string[] = [];
+  for (const record of readPackedSequence(packed).map((one) => asArray(one))) {
+    const [kind, name] = [asNumber(record[STEP.KIND]), asText(record[STEP.NAME])];
+    const text = `${name}=${asText(record[STEP.VALUE])}`;
+    if (kind === STEP_KIND.EVENT) events.push(`event ${text}`);
+    else if (kind !== STEP_KIND.LINK && !name.startsWith("taskmesh:retried:"))
+      steps.push(`${kind} ${text}`);
+  }
+  return [...steps, ...events];
+}
+
 export class EntryChecker {
   readonly #applier: RedisApplier;
   readonly #states = new Map<string, RunState & { readonly data: string }>();
   /** Separately stored data and results, by key. */
   readonly #texts = new Map<string, string>();
+  readonly #steps = new Map<string, string[]>();
   readonly #variables = new Map<string, { text: string; untilMs: number }>();
 
   constructor(
@@ -105,6 +131,8 @@ export class EntryChecker {
       if (value.length === 0) return void this.#variables.delete(name);
       const [untilMs, fields] = readPackedSequence(value);
       this.#variables.set(name, { text: asText(asArray(fields)[1]), untilMs: asNumber(untilMs) });
+    } else if (key.startsWith(STEPS_PREFIX)) {
+      this.#steps.set(key.slice(STEPS_PREFIX.length), describeSteps(value));
     } else this.#texts.set(key, value.toString());
   }
 
@@ -125,6 +153,10 @@ export class EntryChecker {
       result.kind === "inline" ? result.text : (this.#texts.get(KEYS.result(id)) ?? ""),
       task.result,
     );
+    compare("list of steps", this.#steps.get(id) ?? [], [
+      ...task.steps.recorded.map(({ kind, name, value }) => `${kind} ${name}=${value}`),
+      ...Array.from(task.steps.events, ([wait, { value }]) => `event ${wait}=${value}`),
+    ]);
     compare("external ID", listing?.externalId, task.externalId);
     if (task.status === "running")
       compare("owner", `${state.workerId} ${state.fence}`, `${task.workerId} ${task.fence}`);

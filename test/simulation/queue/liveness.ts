@@ -44,8 +44,11 @@ export function watchProgress(world: World): void {
 function unblock(world: World, task: Task): void {
   const { tasks } = world.model;
   const [event] = task.suspension?.events ?? [];
-  if (event !== undefined && task.runAtMs === Infinity)
-    world.track("unblock", sendEvent(world, task, event));
+  if (event !== undefined && task.runAtMs === Infinity) {
+    // Only an event with a new ID is sure to reach a later wait of its name.
+    const [name = "", eventId] = event.split(/(?=#)/);
+    world.track("unblock", sendEvent(world, task, name, "1", eventId));
+  }
   const isParkedForever =
     task.park !== undefined &&
     tasks.where((one) => one.link?.parent === task && !one.isFinished).length === 0;

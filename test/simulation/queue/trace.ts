@@ -8,15 +8,22 @@ import { RACE_ACTIONS } from "./workload/races.js";
 import { SETTING_ACTIONS } from "./workload/settings.js";
 import { TASK_ACTIONS } from "./workload/tasks.js";
 import { WORKER_ACTIONS } from "./workload/workers.js";
+import { WORKFLOW_ACTIONS } from "./workload/workflows.js";
 
 const SHARED = { ...RACE_ACTIONS, ...SETTING_ACTIONS, ...WORKER_ACTIONS, ...FAULT_ACTIONS };
 export const ACTIONS: Actions = {
   ...TASK_ACTIONS,
+  ...WORKFLOW_ACTIONS,
   ...BULLMQ_ACTIONS,
   ...CELERY_ACTIONS,
   ...SHARED,
 };
-const WORKLOADS = [TASK_ACTIONS, { ...BULLMQ_ACTIONS, ...CELERY_ACTIONS }, TASK_ACTIONS, ACTIONS];
+const WORKLOADS = [
+  TASK_ACTIONS,
+  { ...BULLMQ_ACTIONS, ...CELERY_ACTIONS },
+  { ...TASK_ACTIONS, ...WORKFLOW_ACTIONS },
+  ACTIONS,
+];
 
 export interface Trace {
   /** Selects the profile. */

@@ -10,6 +10,7 @@ import type { Databases } from "./lockstep-redis.js";
 import { Mesh, type MeshOptions, type Point } from "./mesh.js";
 import { Model } from "./model/model.js";
 import type { Task } from "./model/tasks.js";
+import { checkSchedulers } from "./scheduler-checker.js";
 import type { VirtualTime } from "./virtual-time.js";
 import { oneOf } from "./workload/action.js";
 import { Client } from "./workload/client.js";
@@ -160,6 +161,7 @@ export class World {
       for (const feature of featuresOf(command)) this.covered.add(feature);
     }
     await this.#checker.apply(entry);
+    checkSchedulers(this.model.tasks);
     if (batch !== undefined) for (const worker of this.workers) worker.committed(index, batch);
   }
 }

@@ -206,9 +206,9 @@ export class Model {
     const { snoozeMs = Infinity, sleeps, events } = suspension;
     const wakeAtMs = Math.min(
       this.tasks.nowMs + snoozeMs,
-      ...sleeps.map((name) => task.steps.get(`${StepKind.SLEEP} ${name}`) ?? 0),
+      ...sleeps.map((name) => task.steps.endOf(StepKind.SLEEP, name) ?? 0),
       ...events.map((name) =>
-        task.events.has(name) ? 0 : (task.steps.get(`${StepKind.EVENT} ${name}`) ?? Infinity),
+        task.steps.events.has(name) ? 0 : (task.steps.endOf(StepKind.EVENT, name) ?? Infinity),
       ),
     );
     this.tasks.schedule(task, wakeAtMs);
@@ -218,14 +218,14 @@ export class Model {
 
   #recordStep(step: StepWrite): void {
     const { tasks } = this;
-    const { taskId, fence, kind, name, durationMs = Infinity } = step;
+    const { taskId, fence } = step;
     const task = fence === 0 ? tasks.byId.get(taskId) : this.#owned(step);
     if (task === undefined || task.status === "completed" || task.status === "cancelled") return;
     if (fence === 0) {
-      task.events.add(name);
-      if (task.suspension?.events.includes(name) === true) tasks.schedule(task, tasks.nowMs);
-    } else if (!task.steps.has(`${kind} ${name}`))
-      task.steps.set(`${kind} ${name}`, tasks.nowMs + durationMs);
+      task.steps.receive(step, tasks.nowMs);
+      if (task.suspension?.events.some((name) => task.steps.events.has(name)) === true)
+        tasks.schedule(task, tasks.nowMs);
+    } else task.steps.record(step, tasks.nowMs);
   }
 
   #write({ queue, write }: QueueVariableWrite): void {
@@ -317,7 +317,7 @@ export class Model {
     return true;
   }
 
-  #retry({ taskIds, onlyDead, descendantsReadAt = Infinity }: RetryCommand): Task[] {
+  #retry({ taskIds, onlyDead, fromStep, descendantsReadAt = Infinity }: RetryCommand): Task[] {
     const { tasks } = this;
     const named = this.#named(taskIds);
     for (const parent of named) {
@@ -327,8 +327,10 @@ export class Model {
     }
     const retried = named.filter((task) => {
       const { runAtMs } = task;
+      if (fromStep !== undefined && task.steps.startOf(fromStep) < 0) return false;
       if (!task.hasFailed || (onlyDead && task.status !== "dead") || !tasks.revive(task))
         return false;
+      if (fromStep !== undefined) task.steps.discardFrom(fromStep);
       if (task.runs === 0) task.runAtMs = runAtMs;
       return true;
     });

@@ -6,6 +6,7 @@ import {
   type Parentage,
   type Park,
 } from "../../../../src/gen/mesh/v1/transaction.js";
+import { Steps } from "./steps.js";
 
 export type Status = "scheduled" | "pending" | "running" | "completed" | "dead" | "cancelled";
 
@@ -44,9 +45,7 @@ export class Task {
   /** Set by a cancellation with descendants, which also cancels late children. */
   closed: "itself" | "by ancestor" | undefined;
   suspension: (Suspension & { mayWake?: boolean }) | undefined;
-  /** The time at which each step ends, by kind and name. */
-  readonly steps = new Map<string, number>();
-  readonly events = new Set<string>();
+  readonly steps = new Steps();
   // The rest applies to listed tasks.
   externalId: string | undefined;
   rank = 0;
@@ -110,6 +109,8 @@ export class Tasks {
   readonly idempotencyKeys = new Map<string, string>();
   /** Every ID that has had a task. */
   readonly created = new Set<string>();
+  /** The newest task that was submitted with each external ID, even if it has been removed. */
+  readonly byExternalId = new Map<string | undefined, Task>();
   readonly #merged = new Map<string, string>();
   index = 0;
   nowMs = 0;

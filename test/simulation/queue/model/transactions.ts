@@ -120,6 +120,7 @@ export class ModelTransaction {
     const task = this.tasks.submit(logged.value, this.#idOf(logged.value.id, numbered));
     if (typeof task === "string") return;
     [task.externalId, task.rank] = [numbered ? String(this.number) : externalId, rank];
+    this.tasks.byExternalId.set(task.externalId, task);
     if (placement) this.#place(task, placement);
     if (parentage) this.#attach(task, parentage);
   }

@@ -12,10 +12,16 @@ import {
 import * as updates from "../../../../src/sdk/bullmq/job-updates.js";
 import { type Adopter, MeshQueue } from "../../../../src/sdk/bullmq/mesh-queue.js";
 import { addJobs, type NewJob } from "../../../../src/sdk/bullmq/producer.js";
+import {
+  advanceScheduler,
+  removeScheduler,
+  upsertScheduler,
+} from "../../../../src/sdk/bullmq/schedulers.js";
 import type { Session } from "../../../../src/sdk/bullmq/session.js";
 import { Transitions } from "../../../../src/sdk/bullmq/transitions.js";
 import type { Prng } from "../../raft/prng.js";
 import type { Task } from "../model/tasks.js";
+import { check } from "../violation.js";
 import type { World } from "../world.js";
 import { action, type Actions, maybe, oneOf, payload } from "./action.js";
 import type { Handler } from "./handlers.js";
@@ -103,6 +109,31 @@ const changing = (
 const isWaiting = (task: Task): boolean => task.isWaiting;
 const isScheduled = (task: Task): boolean => task.status === "scheduled";
 
+function checkAdded({ model }: World, jobId: string): void {
+  check(
+    model.tasks.byExternalId.has(jobId),
+    "response",
+    `${jobId} was acknowledged, but never existed`,
+  );
+}
+
+/** Patterns are omitted, because their upsert polls on the real clock. */
+async function upsert(world: World, random: Prng): Promise<void> {
+  const repeat = {
+    name: "job",
+    every: oneOf(random, 150, 400),
+    ...maybe(random, 0.5, { offset: 30 }, { startDate: Date.now() + 100 }),
+  };
+  const definition = {
+    id: oneOf(random, "s", "s", "t"),
+    repeat,
+    data: payload(random),
+    template: {},
+  };
+  const [jobId] = await upsertScheduler(openQueue(world), definition, 0, {});
+  checkAdded(world, jobId);
+}
+
 export const BULLMQ_ACTIONS: Actions = {
   addJob: adding(6, (random) => ({ jobId: maybe(random, 0.4, "x", "y", "z") })),
   addDeduplicated: adding(3, (random) => ({
@@ -133,6 +164,13 @@ export const BULLMQ_ACTIONS: Actions = {
     );
     return addJobs(queue, [parent, ...children], true);
   }),
+  // Each replica of an application upserts its schedulers when it starts.
+  upsertScheduler: action(4, (world, random) =>
+    Promise.all(Array.from({ length: random.between(1, 3) }, () => upsert(world, random))),
+  ),
+  removeScheduler: action(2, (world, random) =>
+    removeScheduler(openQueue(world), oneOf(random, "s", "t")),
+  ),
   updateJob: changing(2, isWaiting, (queue, id, random) =>
     updates.updateData(queue, id, payload(random)),
   ),
@@ -177,6 +215,13 @@ export const runJob: Handler = async (world, { task, fence }, random) => {
     job.id,
     new HeldJob(CONSUMER, { isHeld: () => true } as HeldJob["attempt"], "0", true, job),
   );
+  if (job.envelope.scheduler !== undefined) {
+    const nextId = await advanceScheduler(queue, job.envelope.scheduler, 0, {}, job.id);
+    if (nextId !== null) {
+      checkAdded(world, nextId);
+      world.covered.add("scheduler iteration");
+    }
+  }
   const transitions = await Transitions.of(queue, job.id, "0", "moveToFinished");
   const [keep, failure] = [maybe(random, 0.4, true, 2, { age: 0.2 }), { failedReason: "failed" }];
   const complete = () => transitions.complete(payload(random), keep, random.chance(0.5));

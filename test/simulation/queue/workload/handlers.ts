@@ -20,17 +20,14 @@ export type Handler = (
   random: Prng,
 ) => Promise<TaskReport["outcome"]>;
 
-const suspended = (fields: Partial<Suspension>): TaskReport["outcome"] => ({
+export const suspended = (fields: Partial<Suspension>): TaskReport["outcome"] => ({
   $case: "suspended",
   value: message(Suspension, fields),
 });
 
-export const runNativeTask: Handler = async ({ client }, { task, fence }, random) => {
-  const record = async (
-    kind: StepKind,
-    name: string,
-    durationMs: number | undefined,
-  ): Promise<void> => {
+export const stepRecorder =
+  ({ client }: World, { task, fence }: Attempt, random: Prng) =>
+  async (kind: StepKind, name: string, durationMs: number | undefined): Promise<void> => {
     const step = {
       taskId: task.id,
       fence,
@@ -43,11 +40,15 @@ export const runNativeTask: Handler = async ({ client }, { task, fence }, random
       leader.steps.record({ steps: [{ ...step }], queues: [] }),
     );
     check(
-      error !== undefined || task.steps.has(`${kind} ${name}`),
+      error !== undefined || task.steps.accepted.has(`${kind} ${name}`),
       "response",
       `an acknowledged step of ${task.id} is not stored`,
     );
   };
+
+export const runNativeTask: Handler = async (world, attempt, random) => {
+  const { task } = attempt;
+  const record = stepRecorder(world, attempt, random);
   const name = oneOf(random, "e", "f");
   if (random.chance(0.2)) await record(StepKind.RUN, name, 1);
   switch (
@@ -84,7 +85,7 @@ export const runNativeTask: Handler = async ({ client }, { task, fence }, random
       if (task.definition.uniqueKey === "shared") break;
       const child = () =>
         submission(random, { parent: task.id, uniqueKey: maybe(random, 0.2, "shared") ?? "" });
-      await client.submit(Array.from({ length: random.between(1, 2) }, child));
+      await world.client.submit(Array.from({ length: random.between(1, 2) }, child));
       if (random.chance(0.8))
         return suspended({ children: true, descendants: maybe(random, 0.4, true) });
       break;

@@ -94,9 +94,24 @@ export async function change(
 export const cancel = (world: World, task: Task | undefined): Promise<void> =>
   change(world, task, (tasks, request) => tasks.cancel(request));
 
-export async function sendEvent({ client }: World, task: Task, name: string): Promise<void> {
-  await client.call(({ leader }) => leader.steps.sendEvent({ id: task.id, name, value: "1" }));
-  check(task.events.has(name), "response", `an acknowledged event of ${task.id} is not stored`);
+export async function sendEvent(
+  { client }: World,
+  task: Task,
+  name: string,
+  value = "1",
+  eventId?: string,
+): Promise<void> {
+  await client.call(async ({ leader }) => {
+    const isRepeated = task.steps.findEvent(name, eventId) !== undefined;
+    const { created } = await leader.steps.sendEvent({ id: task.id, name, value, eventId });
+    const stored = task.steps.findEvent(name, eventId);
+    check(stored !== undefined, "response", `an acknowledged event of ${task.id} is not stored`);
+    check(
+      !created || (!isRepeated && stored.value === value),
+      "response",
+      `a repeated event of ${task.id} is reported as new`,
+    );
+  });
 }
 
 export const TASK_ACTIONS: Actions = {

@@ -10,9 +10,14 @@ import { action, type Actions, message, oneOf } from "./action.js";
 import { runJob } from "./bullmq.js";
 import { runMessage } from "./celery.js";
 import { type Attempt, type Handler, runNativeTask } from "./handlers.js";
+import { runWorkflow } from "./workflows.js";
 
 const KEEPALIVE_MS = 200;
-const HANDLERS: Record<string, Handler> = { jobs: runJob, celery: runMessage };
+const HANDLERS: Record<string, Handler> = {
+  jobs: runJob,
+  celery: runMessage,
+  workflows: runWorkflow,
+};
 
 interface Run extends Attempt {
   ownedUntilMs: number;

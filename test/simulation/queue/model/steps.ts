@@ -1,0 +1,81 @@
+// The reference model of one task's steps, waits and events.
+import { StepKind, type StepWrite } from "../../../../src/gen/mesh/v1/steps.js";
+
+export const WORKFLOW_MARKER = "taskmesh:workflow";
+
+interface Step extends StepWrite {
+  readonly endMs: number;
+}
+
+interface ReceivedEvent extends StepWrite {
+  readonly atMs: number;
+  /** Whether it skips the waits that have an event or have timed out. */
+  readonly isQueued: boolean;
+}
+
+/** The name of a handler's nth wait for an event name, from 1. */
+export const waitName = (name: string, nth: number): string => (nth > 1 ? `${name}#${nth}` : name);
+
+export class Steps {
+  /** In log order. */
+  readonly recorded: Step[] = [];
+  /** By the name of the wait that receives each, in the order of arrival. */
+  readonly events = new Map<string, ReceivedEvent>();
+  /** The kind and name of every step that an owner has written, even if it was discarded since. */
+  readonly accepted = new Set<string>();
+
+  /** When a sleep ends or a wait times out. Undefined if it is not recorded. */
+  endOf(kind: StepKind, name: string): number | undefined {
+    return this.recorded.find((step) => step.kind === kind && step.name === name)?.endMs;
+  }
+
+  record(step: StepWrite, nowMs: number): void {
+    const { kind, name, durationMs = Infinity } = step;
+    this.accepted.add(`${kind} ${name}`);
+    if (this.endOf(kind, name) !== undefined) return;
+    if (kind !== StepKind.EVENT || !this.events.has(name))
+      this.recorded.push({ ...step, endMs: nowMs + durationMs });
+  }
+
+  /** Without an ID, any event of the name matches. */
+  findEvent(name: string, eventId = ""): ReceivedEvent | undefined {
+    return [...this.events.values()].find(
+      (event) => event.name === name && (eventId === "" || event.eventId === eventId),
+    );
+  }
+
+  receive(event: StepWrite, atMs: number): void {
+    const { name, eventId } = event;
+    if (this.findEvent(name, eventId) !== undefined) return;
+    const isQueued = eventId !== undefined && (eventId !== "" || this.#isWorkflow);
+    this.#deliver({ ...event, atMs, isQueued });
+  }
+
+  /** The position from which a retry from this step discards, or -1. */
+  startOf(step: string): number {
+    return this.recorded.findIndex(
+      ({ kind, name }) =>
+        name === step || (this.#isWorkflow && kind === StepKind.RUN && name.startsWith(`${step}/`)),
+    );
+  }
+
+  /** Events are delivered again as if the discarded waits had never existed. */
+  discardFrom(step: string): void {
+    this.recorded.length = this.startOf(step);
+    const events = [...this.events.values()];
+    this.events.clear();
+    for (const event of events) this.#deliver(event);
+  }
+
+  get #isWorkflow(): boolean {
+    return this.endOf(StepKind.RUN, WORKFLOW_MARKER) !== undefined;
+  }
+
+  #deliver(event: ReceivedEvent): void {
+    const isClosed = (wait: string): boolean =>
+      this.events.has(wait) || (this.endOf(StepKind.EVENT, wait) ?? Infinity) <= event.atMs;
+    let nth = 1;
+    while (event.isQueued && isClosed(waitName(event.name, nth))) nth += 1;
+    this.events.set(waitName(event.name, nth), event);
+  }
+}

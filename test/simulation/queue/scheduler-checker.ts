@@ -1,0 +1,28 @@
+// Checks BullMQ's job schedulers after each entry. The model predicts each transaction, but not whether the backend's
+// conditions protect it from concurrent ones.
+import { SCHEDULER_PREFIX } from "../../../src/contract/jobs.js";
+import type { Scheduler } from "../../../src/sdk/bullmq/schedulers.js";
+import { type Task, type Tasks, variableName } from "./model/tasks.js";
+import { check, checkEqual } from "./violation.js";
+
+const PREFIX = variableName("jobs", "", SCHEDULER_PREFIX);
+
+const isUpcoming = ({ externalId = "", status, fence, wasRetried }: Task): boolean =>
+  externalId.startsWith("repeat:") && status === "scheduled" && fence === 0 && !wasRetried;
+
+export function checkSchedulers(tasks: Tasks): void {
+  const nextIds = new Set<string | undefined>();
+  for (const [name, { text }] of tasks.variables) {
+    if (!name.startsWith(PREFIX)) continue;
+    const { id, nextAtMs, data } = JSON.parse(text) as Scheduler;
+    const jobId = `repeat:${id}:${nextAtMs}`;
+    const job = tasks.byExternalId.get(jobId);
+    check(job !== undefined, "scheduler", `the next job ${jobId} was never added`);
+    check(job.definition.data.includes(data), "scheduler", `${jobId} has an old template`);
+    const copies = tasks.where((task) => task.externalId === jobId && task !== job);
+    checkEqual(copies.length, 0, "scheduler", `the number of duplicates of ${jobId}`);
+    nextIds.add(jobId);
+  }
+  for (const { externalId } of tasks.where(isUpcoming))
+    check(nextIds.has(externalId), "scheduler", `${externalId} is delayed, but is not a next job`);
+}
