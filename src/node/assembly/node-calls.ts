@@ -41,7 +41,7 @@ export function createHealth(
 }
 
 export function createReads(
-  { config, redis, keyring, raft, machine, now }: NodeContext,
+  { config, redis, keyring, raft, machine, leadership, now }: NodeContext,
   feed: TaskFeed,
 ): { readonly events: TaskEvents; readonly reads: NodeTaskReads } {
   const events = new TaskEvents({
@@ -57,6 +57,7 @@ export function createReads(
     logs: redis.logReader,
     logWriter: redis.logWriter,
     appliedWatch: redis.appliedWatch,
+    applyDeferred: () => leadership.leader?.applyDeferred(),
     redisConnected: () => redis.state.connected,
     feed,
     events,

@@ -177,7 +177,7 @@ function createQueueHandlers(node: Consensus, reads: NodeTaskReads): Handlers<"q
   const { reader, variables, queries } = node.redis;
   const waitForAcknowledged = (): Promise<number> => reads.waitForAcknowledged();
   return {
-    ...queueHandlers(node, waitForAcknowledged),
+    ...queueHandlers(node, reads),
     ...variableHandlers({ ...node, reader, variables, queries, waitForAcknowledged }),
   };
 }

@@ -12,19 +12,16 @@ import type {
 import { QueueError, requireThat } from "../../contract/errors.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import type { NodeContext } from "../context/node-context.js";
-import { asUnavailable, unlessUnavailable } from "../reads/task-reads.js";
+import { asUnavailable, type NodeTaskReads, unlessUnavailable } from "../reads/task-reads.js";
 import type { VariableHandlers } from "./leader-variables.js";
 
 const MAX_PAGE_SIZE = 1_000;
 const DEFAULT_PAGE_SIZE = 100;
 
-/**
- * Every handler throws QueueError "not_leader" on another node.
- * @param waitForAcknowledged resolves once Redis has applied everything that was acknowledged
- */
+/** Every handler throws QueueError "not_leader" on another node. */
 export function queueHandlers(
   node: NodeContext,
-  waitForAcknowledged: () => Promise<unknown>,
+  reads: Pick<NodeTaskReads, "waitForAcknowledged" | "waitForCommitted">,
 ): Omit<Handlers<"queues">, keyof VariableHandlers> {
   const { leadership, machine, now } = node;
   const change = async (
@@ -38,14 +35,14 @@ export function queueHandlers(
     return { queue };
   };
   return {
-    listQueues: (request) => listQueues(node, request),
+    listQueues: (request) => reads.waitForCommitted().then(() => listQueues(node, request)),
     getQueue: async ({ name, linearizable, workerId }) => {
       const assigned = (): RunningTask[] =>
         [...machine.table.ofNode(workerId ?? "")].filter(
           ({ assignment }) => assignment.queue === name,
         );
       const assignedBefore = assigned();
-      if (linearizable === true) await waitForAcknowledged();
+      await (linearizable === true ? reads.waitForAcknowledged() : reads.waitForCommitted());
       requireThat(isName(name), "name", NAME_RULE);
       const [queue] = await addCounts(node, [leadership.requireLeader().queues.get(name)]);
       if (linearizable === true && queue?.counts === undefined)

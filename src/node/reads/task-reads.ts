@@ -62,8 +62,8 @@ const MAX_PAGE_SIZE = 1_000;
 const COUNT_TIMEOUT_MS = 500;
 /** How long a read waits for Redis to catch up. The caller's deadline is only slightly longer. */
 const CATCH_UP_TIMEOUT_MS = 1_500;
-/** The catch-up timeout for a list, which limits its delay under continuous writes. */
-const LIST_CATCH_UP_TIMEOUT_MS = 250;
+/** The catch-up timeout for a call that can continue without it. It limits the delay under continuous writes. */
+const BRIEF_CATCH_UP_TIMEOUT_MS = 250;
 /** Retry delay if the Redis server being read is behind the index that another one published. */
 const BEHIND_RETRY_MS = 50;
 const RETRY_AFTER_MS = 1_000;
@@ -78,6 +78,8 @@ export interface TaskReadsOptions {
   readonly logs: Pick<LogReader, "read">;
   readonly logWriter: Pick<LogWriter, "append">;
   readonly appliedWatch: Pick<AppliedIndexWatch, "appliedIndex" | "highestIndex" | "waitFor">;
+  /** On the leader, writes deferred entries to Redis now. */
+  readonly applyDeferred: () => void;
   readonly redisConnected: () => boolean;
   readonly feed: Pick<TaskFeed, "watch">;
   readonly events: Pick<TaskEvents, "watch">;
@@ -185,7 +187,7 @@ export class NodeTaskReads implements TaskReads {
 
   /** @throws QueueError "not_found", "invalid_field", "redis_unavailable" */
   async appendLog({ id, messages, keep }: AppendTaskLogRequest): Promise<AppendTaskLogResponse> {
-    const { logWriter, now } = this.#options;
+    const { logWriter, machine, redisConnected, now } = this.#options;
     const isWithinLimit = messages.length <= MAX_APPENDED_LINES;
     requireThat(isWithinLimit, "messages", `must have at most ${MAX_APPENDED_LINES} items`);
     const areWithinLength = messages.every(({ length }) => length <= MAX_APPENDED_LENGTH);
@@ -194,10 +196,25 @@ export class NodeTaskReads implements TaskReads {
       "messages",
       `must have at most ${MAX_APPENDED_LENGTH} characters each`,
     );
+    const append = (attempt: number): Promise<number | undefined> => {
+      const line = { atMs: Math.floor(now()), attempt, level: "info", fields: "" };
+      const lines = messages.map((message) => ({ ...line, message }));
+      return logWriter.append(id, lines, keep).catch(throwApiError);
+    };
+    // The attempt of a running task is known without a read, but it may have started before Redis has the task.
+    const running = redisConnected() ? machine.table.get(id) : undefined;
+    if (
+      running !== undefined &&
+      (await this.#waitForRedis(running.fence, BRIEF_CATCH_UP_TIMEOUT_MS))
+    ) {
+      const count = await append(running.assignment.attempt);
+      if (count !== undefined) return { count };
+    }
     const { attempts } = await this.#find(id, 0, performance.now() + CATCH_UP_TIMEOUT_MS);
-    const line = { atMs: Math.floor(now()), attempt: attempts, level: "info", fields: "" };
-    const lines = messages.map((message) => ({ ...line, message }));
-    return { count: await logWriter.append(id, lines, keep).catch(throwApiError) };
+    const count = await append(running?.assignment.attempt ?? attempts);
+    if (count !== undefined) return { count };
+    const message = "the lines were not written, because Redis does not have the task";
+    throw new QueueError("redis_unavailable", message, { retryAfterMs: RETRY_AFTER_MS });
   }
 
   /**
@@ -211,12 +228,12 @@ export class NodeTaskReads implements TaskReads {
     cursor,
     fromStep,
   }: ListTaskStepsRequest): Promise<ListTaskStepsResponse> {
-    const { reader, appliedWatch, machine } = this.#options;
+    const { reader, machine } = this.#options;
     if (fromStep !== undefined) checkFromStep(fromStep);
     const running = machine.table.get(id);
     const isReplay = running?.fence === fence && running.assignment.resumed === true;
     const requiredIndex = isReplay ? fence : await this.#readIndex();
-    await appliedWatch.waitFor(requiredIndex, CATCH_UP_TIMEOUT_MS);
+    await this.#waitForRedis(requiredIndex);
     const read = async (at: string): Promise<ListTaskStepsResponse> => {
       const stored = await this.#readAt(requiredIndex, () => reader.getSteps(id, at));
       if (fence !== 0 && stored?.runningFence !== fence) throw attemptFinishedError(id, fence);
@@ -241,8 +258,8 @@ export class NodeTaskReads implements TaskReads {
     requireThat(isKnown, "relation", `${relation} is not a valid mesh.v1.TaskRelation`);
     const query = { ...request, limit: pageLimit(request.limit, MAX_PAGE_SIZE) };
     const read = async (requiredIndex: number): Promise<ListTaskResultsResponse | undefined> => {
-      const { appliedWatch, reader } = this.#options;
-      await appliedWatch.waitFor(requiredIndex, CATCH_UP_TIMEOUT_MS);
+      const { reader } = this.#options;
+      await this.#waitForRedis(requiredIndex);
       const page = await this.#readAt(requiredIndex, () => reader.family.results(query));
       // A page takes several reads. If Redis was wiped between them, results would seem to be gone.
       return this.#readAt(requiredIndex, () => Promise.resolve(page));
@@ -267,6 +284,8 @@ export class NodeTaskReads implements TaskReads {
    * @throws QueueError "no_leader", "redis_unavailable"
    */
   async waitForAcknowledged(): Promise<number> {
+    // Redis catches up while the quorum confirms the read.
+    this.#expedite(this.#options.machine.appliedIndex);
     const index = await this.#readIndex();
     await this.#awaitApplied(index);
     return index;
@@ -277,9 +296,25 @@ export class NodeTaskReads implements TaskReads {
     await this.#awaitApplied(await this.#readIndex().catch(() => 0));
   }
 
+  /** Waits briefly until Redis has what this node has applied. Needs no quorum, and does not wait for an outage. */
+  async waitForCommitted(): Promise<void> {
+    const { machine, redisConnected } = this.#options;
+    if (redisConnected()) await this.#waitForRedis(machine.appliedIndex, BRIEF_CATCH_UP_TIMEOUT_MS);
+  }
+
+  #expedite(index: number): void {
+    const { appliedWatch, applyDeferred } = this.#options;
+    if (appliedWatch.appliedIndex < index) applyDeferred();
+  }
+
+  #waitForRedis(index: number, timeoutMs = CATCH_UP_TIMEOUT_MS): Promise<boolean> {
+    this.#expedite(index);
+    return this.#options.appliedWatch.waitFor(index, timeoutMs);
+  }
+
   async #awaitApplied(index: number): Promise<void> {
     const { appliedWatch } = this.#options;
-    if (!(await appliedWatch.waitFor(index, CATCH_UP_TIMEOUT_MS))) {
+    if (!(await this.#waitForRedis(index))) {
       throw asUnavailable(new RedisBehind(appliedWatch.appliedIndex, index));
     }
   }
@@ -293,7 +328,7 @@ export class NodeTaskReads implements TaskReads {
    */
   async #search<T>(read: (reader: TaskReadsOptions["reader"]) => Promise<T>): Promise<T> {
     const { reader, appliedWatch, machine } = this.#options;
-    await appliedWatch.waitFor(machine.appliedIndex, LIST_CATCH_UP_TIMEOUT_MS);
+    await this.#waitForRedis(machine.appliedIndex, BRIEF_CATCH_UP_TIMEOUT_MS);
     const requiredIndex = Math.min(appliedWatch.highestIndex, machine.appliedIndex);
     return this.#readAt(requiredIndex, () => read(reader));
   }
@@ -344,6 +379,8 @@ export class NodeTaskReads implements TaskReads {
     signal?: AbortSignal,
   ): Promise<Task | undefined> {
     const { appliedWatch, reader } = this.#options;
+    // Only a wait for a result has a signal. It loses nothing if the submission shares a write with the result.
+    if (signal === undefined) this.#expedite(requiredIndex);
     const remainingMs = Math.max(0, deadlineMs - performance.now());
     if (!(await appliedWatch.waitFor(requiredIndex, remainingMs, signal))) {
       throw new RedisBehind(appliedWatch.appliedIndex, requiredIndex);

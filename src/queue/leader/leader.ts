@@ -215,6 +215,11 @@ export class QueueLeader {
     return state.kind === "in-sync" && reason !== undefined ? { kind: "waiting", reason } : state;
   }
 
+  /** Writes deferred entries to Redis now, because a read waits for them. */
+  applyDeferred(): void {
+    this.#redis.sync.wake();
+  }
+
   /** Retries Redis immediately after a reconnect. */
   redisConnected(): void {
     this.#redis.sync.retryNow();

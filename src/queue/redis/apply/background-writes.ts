@@ -4,7 +4,7 @@ import { TaskLogLine } from "../../../gen/mesh/v1/task_log.js";
 import { encryptLine, encryptProgress } from "../../../security/encryption/decrypt.js";
 import { callRedis } from "../errors.js";
 import type { RedisKeys } from "../keys.js";
-import { runPipeline, Keyspace } from "../keyspace.js";
+import { Keyspace } from "../keyspace.js";
 import { isOutOfMemory } from "../errors.js";
 import { RedisScript } from "../script.js";
 
@@ -37,6 +37,8 @@ abstract class BackgroundWriter extends Keyspace {
 const MAX_LINES_PER_WRITE = 1_000;
 /** Maximum buffered bytes. Further lines are dropped. */
 const MAX_BUFFERED_BYTES = 4_194_304;
+
+const DEFAULT_LIMITS = "";
 
 const logScript = new RedisScript("log.lua");
 
@@ -71,26 +73,29 @@ export class LogWriter extends BackgroundWriter {
   }
 
   /**
-   * Writes lines immediately, and returns the length of the log.
+   * Writes lines immediately, and returns the length of the log. Undefined if Redis does not have the task.
    * @param maxLines how many of the newest lines to keep, instead of the default limits
    * @throws RedisUnavailable
    */
-  async append(taskId: string, lines: readonly TaskLogLine[], maxLines?: number): Promise<number> {
+  async append(
+    taskId: string,
+    lines: readonly TaskLogLine[],
+    maxLines?: number,
+  ): Promise<number | undefined> {
     const encodedLines = lines.map((line) => this.#encodeLine(taskId, line));
-    const key = this.keys.log(taskId);
-    await logScript
-      .call(this, [maxLines === undefined ? 1 : 0, taskId, 0, encodedLines.length, ...encodedLines])
-      .catch((error: unknown) => {
-        // A full Redis drops the lines. The task must continue, because finishing is what frees memory.
-        if (!isOutOfMemory(error)) throw error;
-      });
-    const replies = await runPipeline(this.redis, (pipeline) => {
-      // An empty stream would keep its last ID, and reject the first line of the new log.
-      if (maxLines === 0) pipeline.del(key);
-      else if (maxLines !== undefined) pipeline.xtrim(key, "MAXLEN", maxLines);
-      pipeline.xlen(key);
+    const write = async (batch: readonly Buffer[]): Promise<number | undefined> =>
+      (await logScript.call<number | null>(this, [
+        maxLines ?? DEFAULT_LIMITS,
+        taskId,
+        0,
+        batch.length,
+        ...batch,
+      ])) ?? undefined;
+    return write(encodedLines).catch((error: unknown) => {
+      // A full Redis drops the lines. The task must continue, because finishing is what frees memory.
+      if (!isOutOfMemory(error)) throw error;
+      return write([]);
     });
-    return replies.at(-1) as number;
   }
 
   #encodeLine(taskId: string, line: TaskLogLine): Buffer {
@@ -101,7 +106,7 @@ export class LogWriter extends BackgroundWriter {
     const batch = this.#buffer.splice(0, MAX_LINES_PER_WRITE);
     if (batch.length === 0) return undefined;
     for (const { line } of batch) this.#bufferedBytes -= line.length;
-    return logScript.call(this, [1, ...argumentsOf(batch)]);
+    return logScript.call(this, [DEFAULT_LIMITS, ...argumentsOf(batch)]);
   }
 
   protected discard(): void {

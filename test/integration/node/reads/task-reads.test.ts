@@ -19,11 +19,16 @@ import {
   finish,
   submit,
 } from "../../../support/queue/redis/applied-log.js";
+import { LogWriter } from "../../../../src/queue/redis/apply/background-writes.js";
 import { RedisUnavailable } from "../../../../src/queue/redis/errors.js";
 import { withFreshRedis } from "../../queue/redis/fresh-redis.js";
 
 let log: AppliedLog;
-withFreshRedis((_redis, fresh) => (log = fresh));
+let logWriter: LogWriter;
+withFreshRedis((redis, fresh) => {
+  log = fresh;
+  logWriter = new LogWriter({ redis, keys: log.keys });
+});
 
 /** Longer than any test. */
 const LONG_MS = 600_000;
@@ -45,6 +50,7 @@ const NO_READER = {
 
 /** The state that a node has from its log and from Redis, apart from the read itself. */
 interface NodeState {
+  readonly applyDeferred?: () => void;
   readonly committed: number;
   readonly connected?: boolean;
   readonly definitions?: DefinitionCache;
@@ -94,14 +100,16 @@ function readsOf({
   table = new AssignmentTable(),
   feed = new TaskFeed(),
   raft = { readIndex: () => Promise.resolve(logIndex(committed)) },
+  applyDeferred = () => undefined,
 }: NodeState): NodeTaskReads {
   return new NodeTaskReads({
     raft,
     machine: { appliedIndex: committed, definitions, table, version: new MeshVersion() },
     reader,
     logs: { read: unused },
-    logWriter: { append: unused },
+    logWriter,
     appliedWatch: watch,
+    applyDeferred,
     redisConnected: () => connected,
     feed,
     events: { watch: unused },
@@ -127,6 +135,46 @@ test.each([{ minIndex: 3 }, { linearizable: true }])(
     expect((await result).status).toBe(TaskStatus.COMPLETED);
   },
 );
+
+describe("a call on the leader wakes a deferred write and waits for it", () => {
+  const line = { id: "a", messages: ["started"] };
+
+  function withDeferredWrite(state: Partial<NodeState> = {}): NodeTaskReads {
+    const watch = new FakeAppliedWatch(0);
+    let write: Promise<void> | undefined;
+    const applyDeferred = (): void => {
+      write ??= log.append([submit("a"), assign(["a"])]).then(() => watch.publish(1));
+    };
+    return readsOf({ committed: 1, watch, applyDeferred, ...state });
+  }
+
+  test.each(["waitForAcknowledged", "waitForCommitted"] as const)("%s", async (method) => {
+    await withDeferredWrite()[method]();
+
+    expect(await log.reader.getTask("a")).toBeDefined();
+  });
+
+  test("a read by ID", async () => {
+    const task = await withDeferredWrite().get(
+      { ...EMPTY_REQUEST, id: "a" },
+      new AbortController().signal,
+    );
+
+    expect(task.status).toBe(TaskStatus.RUNNING);
+  });
+
+  test("a log line", async () => {
+    expect(await withDeferredWrite().appendLog(line)).toEqual({ count: 1 });
+  });
+
+  test("a log line of a running task, without a read or a quorum", async () => {
+    const table = new AssignmentTable();
+    table.apply(1, { atMs: AT_MS, commands: [{ kind: assign(["a"]) }] });
+    const reads = withDeferredWrite({ table, reader: NO_READER, raft: { readIndex: unused } });
+
+    expect(await reads.appendLog(line)).toEqual({ count: 1 });
+  });
+});
 
 test("a task that has not reached Redis yet is not reported as missing", async () => {
   const result = read({}, { committed: 1 });
