@@ -115,6 +115,7 @@ export const RPCS = {
     runsOn: "any",
     requiresId: true,
   },
+  streamTaskReads: { right: "read", scope: "none", runsOn: "any", carries: "getTask" },
   listTasks: { route: "GET /tasks", right: "read", scope: "custom", runsOn: "any", scans: true },
   listTaskLogs: {
     route: "GET /tasks/:id/logs",
@@ -126,10 +127,11 @@ export const RPCS = {
   appendTaskLog: {
     right: "operate",
     scope: "task",
-    runsOn: "any",
+    runsOn: "leader-preferred",
     requiresId: true,
     idempotentWrite: true,
   },
+  streamLogAppends: { right: "operate", scope: "none", runsOn: "any", carries: "appendTaskLog" },
   listTaskResults: {
     route: "GET /tasks/:id/results",
     right: "read",
@@ -243,6 +245,7 @@ export const RPCS = {
 
   listQueues: { route: "GET /queues", right: "read", scope: "custom", runsOn: "leader" },
   getQueue: { route: "GET /queues/:name", right: "read", scope: "queue", runsOn: "leader" },
+  streamQueueReads: { right: "read", scope: "none", runsOn: "any", carries: "getQueue" },
   limitQueue: {
     route: "PUT /queues/:name",
     right: "operate",
@@ -284,6 +287,7 @@ export const RPCS = {
     runsOn: "leader",
     tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
   },
+  streamQueries: { right: "operate", scope: "none", runsOn: "any", carries: "queryQueue" },
   writeVariables: {
     right: "operate",
     scope: "queue",

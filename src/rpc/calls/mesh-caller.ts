@@ -12,7 +12,7 @@ import {
 } from "../transport/call-outcome.js";
 import { type CallStream, RESPONSE_GRACE_MS, SILENT_STREAM } from "../transport/call-stream.js";
 import { SLOWEST_BYTES_PER_MS } from "../transport/fixed-limits.js";
-import { type PeerStub, stubOf, tryPeer } from "../transport/unary-client.js";
+import { type PeerStub, stubOf, tryPeer, type UnaryStub } from "../transport/unary-client.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { LeaderTracker } from "./leader-tracker.js";
 import {
@@ -118,7 +118,7 @@ export class MeshCaller {
   ): Promise<ResponseOf<Name>> {
     const { runsOn, changes, tryMs = CALL_ATTEMPT_TIMEOUT_MS }: RpcRow = RPCS[name];
     const target = runsOn === "any" ? "any" : "leader";
-    const options = { stub: stubOf(name), target, tryMs, ...overrides } as const;
+    const options = { stub: this.cheapestStub(name), target, tryMs, ...overrides } as const;
     const repeat = "idempotentWrite" in RPCS[name] ? "same" : "none";
     // This call reports the version, so it works with any mesh.
     if (name === "getCluster") return this.#send({ ...options, request: () => request, repeat });
@@ -131,6 +131,16 @@ export class MeshCaller {
       };
       return this.call({ ...options, request: () => requestInLogTime, repeat: "same" });
     });
+  }
+
+  /** Uses the operation's stream while calls are frequent, if it has one. */
+  cheapestStub<Name extends UnaryName>(name: Name): PeerStub<RequestOf<Name>, ResponseOf<Name>> {
+    return (peer) => {
+      const frequent = peer.frequent.get(name);
+      if (frequent === undefined) return stubOf(name)(peer);
+      frequent.stream.slackMs = this.#leaders.slackMs;
+      return frequent.call as UnaryStub<RequestOf<Name>, ResponseOf<Name>>;
+    };
   }
 
   /**

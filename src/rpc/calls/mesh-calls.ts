@@ -235,7 +235,8 @@ export class MeshCalls {
     const deadlineMs = performance.now() + request.waitMs;
     const read = (): Promise<GetTaskResponse> =>
       this.#caller.call({
-        stub: stubOf("getTask"),
+        // Only a unary call can be cancelled at the node.
+        stub: request.waitMs > 0 ? stubOf("getTask") : this.#caller.cheapestStub("getTask"),
         request: () => ({
           ...request,
           minIndex: Math.max(request.minIndex, this.#deps.recent.indexOf(request.id)),

@@ -12,13 +12,18 @@ import {
   type StatusObject,
 } from "@grpc/grpc-js";
 import type { Problem } from "../../gen/mesh/v1/task_service.js";
+import { setCallActive } from "./call-activity.js";
 import { SLOWEST_BYTES_PER_MS } from "./fixed-limits.js";
 import { statusOf } from "./status.js";
 
 const MAX_STREAM_BYTES = 1_000_000;
 const MAX_STREAM_AGE_MS = 5_000;
-/** An open stream keeps the process alive, so this limits how long a finished script waits to exit. */
-const IDLE_MS = 500;
+/** The prefix that gRPC adds to each message. */
+const FRAME_BYTES = 5;
+/** An idle stream does not keep the process alive, but it costs heartbeats. */
+export const IDLE_MS = 2_000;
+/** A node runs this many calls of one stream at a time. Further messages stay in the socket. */
+export const MAX_CALLS_IN_FLIGHT = 16;
 /**
  * A node sends an empty response this often. HTTP/2 pings are not enough, because a proxy acknowledges them
  * even if the node is frozen.
@@ -61,16 +66,29 @@ type StreamMethod<Request, Response> = Pick<
 >;
 type Settle<Response> = (error: ServiceError | null, response?: Response) => void;
 
+interface StreamLimits {
+  /** See `RESPONSE_GRACE_MS`. */
+  readonly graceMs: number;
+  /** If this many calls are pending, the next one opens another stream. */
+  readonly maxCalls: number;
+}
+
 export class CallStream<Request, Response> {
   readonly #client: Client;
   readonly #method: StreamMethod<Request, Response>;
+  readonly #limits: StreamLimits;
   #stream: OpenStream<Response> | undefined;
   #lastId = 0;
   /** Added to the wait for a heartbeat while the nodes are short of CPU time. */
   slackMs = 0;
 
-  constructor(client: Client, method: StreamMethod<Request, Response>) {
+  constructor(
+    client: Client,
+    method: StreamMethod<Request, Response>,
+    limits: StreamLimits = { graceMs: RESPONSE_GRACE_MS, maxCalls: Infinity },
+  ) {
     this.#client = client;
+    this.#limits = limits;
     this.#method = method;
   }
 
@@ -78,7 +96,7 @@ export class CallStream<Request, Response> {
   readonly call: UnaryStub<Request, Response> = (request, _metadata, { deadline }, callback) => {
     const remainingMs = Number(deadline) - Date.now();
     const id = (this.#lastId = (this.#lastId % 2 ** 31) + 1);
-    const timeoutMs = Math.max(1, Math.round(remainingMs - RESPONSE_GRACE_MS));
+    const timeoutMs = Math.max(1, Math.round(remainingMs - this.#limits.graceMs));
     const message = this.#method.requestSerialize({ id, request, timeoutMs });
     const stream = this.#streamFor(message.length);
     const timer = setTimeout(() => {
@@ -97,7 +115,7 @@ export class CallStream<Request, Response> {
   }
 
   #streamFor(bytes: number): OpenStream<Response> {
-    if (this.#stream?.accepts(bytes) === true) return this.#stream;
+    if (this.#stream?.accepts(bytes, this.#limits.maxCalls) === true) return this.#stream;
     this.close();
     const { path, responseDeserialize } = this.#method;
     const passThrough = (message: Buffer): Buffer => message;
@@ -133,8 +151,8 @@ class OpenStream<Response> {
       // A rejection of a stream that was already in use says nothing about the calls on it. Neither
       // does a proxy's HTTP status, which may be for the last of them.
       const isFromProxy = error.details.includes("HTTP status code");
-      if (isFromProxy) this.#failAll(unavailableError("a proxy ended the stream"));
-      else this.#failAll(wasAccepted ? unavailableError(error.details) : error);
+      if (isFromProxy) this.#failAll(unavailableError("a proxy ended the stream", error));
+      else this.#failAll(wasAccepted ? unavailableError(error.details, error) : error);
     });
     call.on("end", () => {
       // An error that ends the stream is emitted in the same turn, and takes precedence.
@@ -144,9 +162,10 @@ class OpenStream<Response> {
     });
   }
 
-  accepts(bytes: number): boolean {
+  accepts(bytes: number, maxCalls: number): boolean {
     return (
       !this.#isRetired &&
+      this.#pending.size < maxCalls &&
       this.#sentBytes + bytes <= MAX_STREAM_BYTES &&
       performance.now() - this.#openedAtMs < MAX_STREAM_AGE_MS
     );
@@ -154,8 +173,9 @@ class OpenStream<Response> {
 
   send(id: number, message: Buffer, settle: Settle<Response>): void {
     this.#pendingBytes = message.length + (this.#pending.size === 0 ? 0 : this.#pendingBytes);
+    if (this.#pending.size === 0) setCallActive(this.#call, true);
     this.#pending.set(id, settle);
-    this.#sentBytes += message.length;
+    this.#sentBytes += FRAME_BYTES + message.length;
     this.#idleTimer.refresh();
     this.#call.write(message);
   }
@@ -187,6 +207,7 @@ class OpenStream<Response> {
   #settle(id: number, error: ServiceError | null, response?: Response): void {
     const settle = this.#pending.get(id);
     this.#pending.delete(id);
+    if (this.#pending.size === 0) setCallActive(this.#call, false);
     settle?.(error, response);
   }
 
@@ -197,10 +218,13 @@ class OpenStream<Response> {
   }
 }
 
-function unavailableError(details: string): ServiceError {
-  return errorOf({ code: status.UNAVAILABLE, details, metadata: new Metadata() });
+function unavailableError(details: string, cause?: ServiceError): ServiceError {
+  return errorOf({ code: status.UNAVAILABLE, details, metadata: new Metadata() }, cause);
 }
 
-function errorOf(result: StatusObject): ServiceError {
-  return Object.assign(new Error(`${status[result.code]}: ${result.details}`), result);
+function errorOf(result: StatusObject, cause?: ServiceError): ServiceError {
+  return Object.assign(
+    new Error(`${status[result.code]}: ${result.details}`, cause && { cause }),
+    result,
+  );
 }

@@ -9,6 +9,7 @@ import {
   Metadata,
   status,
 } from "@grpc/grpc-js";
+import type { UnaryName } from "../../contract/operations.js";
 import { ChaosServiceClient } from "../../gen/mesh/v1/chaos_service.js";
 import { ClusterServiceClient } from "../../gen/mesh/v1/cluster_service.js";
 import { LivenessServiceClient } from "../../gen/mesh/v1/liveness_service.js";
@@ -27,6 +28,7 @@ import {
 import { CallStream } from "./call-stream.js";
 import { onBehalfOf, type Caller, identityInterceptor } from "./caller-identity.js";
 import { NODE_CHANNEL_OPTIONS } from "./channel-options.js";
+import { type FrequentCalls, frequentCallsOf } from "./frequent-calls.js";
 
 /** Only leaders are called, so all pooled peers but one are former leaders. */
 const MAX_POOLED_PEERS = 8;
@@ -43,6 +45,7 @@ export interface PeerClients {
   readonly chaos: ChaosServiceClient;
   readonly submissions: CallStream<SubmitTasksRequest, SubmitTasksResponse>;
   readonly steps: CallStream<RecordStepsRequest, RecordStepsResponse>;
+  readonly frequent: ReadonlyMap<UnaryName, FrequentCalls>;
 }
 
 export interface ClientPoolOptions {
@@ -164,14 +167,16 @@ export class ClientPool implements PeerPool {
       ...{ tasks, cluster, schedules, queues, membership, liveness, presence, chaos },
       submissions: new CallStream(tasks, TaskServiceService.streamSubmissions),
       steps: new CallStream(tasks, TaskServiceService.streamSteps),
+      frequent: frequentCallsOf(tasks),
     };
   }
 }
 
 /** Calls in flight still finish. */
-function closePeer({ tasks, submissions, steps }: PeerClients): void {
+function closePeer({ tasks, submissions, steps, frequent }: PeerClients): void {
   submissions.close();
   steps.close();
+  for (const { stream } of frequent.values()) stream.close();
   tasks.close();
 }
 

@@ -2,14 +2,9 @@
 // or by the connection's certificate. The check also covers services that are added later.
 import { X509Certificate } from "node:crypto";
 import type { ServerHttp2Session } from "node:http2";
-import {
-  type Metadata,
-  ServerInterceptingCall,
-  type ServerInterceptor,
-  status,
-} from "@grpc/grpc-js";
+import { isDeepStrictEqual } from "node:util";
+import { type Metadata, ServerInterceptingCall, type ServerInterceptor } from "@grpc/grpc-js";
 import { QueueError } from "../../../contract/errors.js";
-import type { StreamedResponse } from "../../../rpc/transport/call-stream.js";
 import { CALLER_KEY, claimedSender, isMeshCaller } from "../../../rpc/transport/caller-identity.js";
 import { problemFrom, statusOf } from "../../../rpc/transport/status.js";
 import { type AuditLog, isAudited } from "../../../security/access/audit-log.js";
@@ -30,11 +25,12 @@ import {
   rejectionOf,
   principalOf,
 } from "../../../security/access/principal.js";
-import type { QueueScope } from "../../../security/access/grants.js";
+import type { QueueScope, Right } from "../../../security/access/grants.js";
 import { GRPC_RIGHTS } from "../../../security/access/grpc-calls.js";
 import { type KnownTokens, LongRunningCalls } from "../../../security/access/known-tokens.js";
 import type { CallRateLimiter } from "../../../security/access/rate-limits.js";
-import { CARRIED_PATHS, carriedStatus } from "./carried-calls.js";
+import { CallAudit } from "./call-audit.js";
+import { CARRIED_PATHS } from "./carried-calls.js";
 
 /** The node named in the caller's certificate. Set here, and never accepted from the caller. */
 const CERTIFIED_NODE_KEY = "taskmesh-certified-node";
@@ -64,17 +60,11 @@ export function createCallGate(options: CallGateOptions): ServerInterceptor {
     // Methods that are not in the table are restricted to nodes.
     const right = GRPC_RIGHTS.get(path) ?? "mesh";
     const shouldAudit = audit !== undefined && isAudited(right);
-    // Rate limits and the audit log apply to each call that a stream carries.
+    // Rate limits apply to each call that a stream carries.
     const carriedPath = CARRIED_PATHS.get(path);
     let messageCount = 0;
     let chargeRate = (): number => 0;
-    const writeAudit = (outcome: string): void => {
-      if (callerName === undefined) return;
-      const name = (carriedPath ?? path).slice(1);
-      audit?.write({ who: callerName, call: name, target, from: call.getPeer(), outcome });
-    };
-    let callerName: string | undefined;
-    let target = "";
+    let callAudit: CallAudit | undefined;
     let untrack: (() => void) | undefined;
     const authorize = (metadata: Metadata): QueueError | undefined => {
       const credential = metadataText(metadata, "authorization");
@@ -82,7 +72,8 @@ export function createCallGate(options: CallGateOptions): ServerInterceptor {
         authenticate(certificatePrincipalOf(call), credential, tokens, address);
       const sender = identify(() => addressOf(call));
       // A gateway audits the calls that it forwards, with its own caller's address.
-      if (shouldAudit && !isFromGateway(metadata, sender)) callerName = nameOf(sender);
+      if (shouldAudit && !isFromGateway(metadata, sender))
+        callAudit = new CallAudit(audit, path, { who: nameOf(sender), from: call.getPeer() });
       const forwardedCaller = forwardedCallerOf(metadata, sender);
       if (forwardedCaller !== undefined && "code" in forwardedCaller)
         return new QueueError(forwardedCaller.code, forwardedCaller.message);
@@ -100,14 +91,18 @@ export function createCallGate(options: CallGateOptions): ServerInterceptor {
       // No handler needs the token.
       metadata.remove("authorization");
       markCertified(metadata, sender);
-      const queues = scopeOfPrincipal(caller, right) ?? NO_QUEUES;
-      // A submission's key may match another caller's task, which is then returned.
-      const payloadRight = hidesPayloads ? "operate" : right === "submit" ? "read" : undefined;
-      const payloads =
-        payloadRight === undefined ? "all" : (scopeOfPrincipal(caller, payloadRight) ?? NO_QUEUES);
-      setCallerScope(metadata, { queues, payloads });
+      const scope = scopeOf(caller, right, hidesPayloads);
+      setCallerScope(metadata, scope);
       if (openCalls !== undefined && sender.kind === "granted") {
-        const isStillAuthorized = (): boolean => rejectionOf(identify(), right) === undefined;
+        const isStillAuthorized = (): boolean => {
+          const current = identify();
+          if (rejectionOf(current, right) !== undefined) return false;
+          // Later calls on the stream would keep the scope that it was opened with.
+          return (
+            carriedPath === undefined ||
+            isDeepStrictEqual(scopeOf(forwardedCaller ?? current, right, hidesPayloads), scope)
+          );
+        };
         untrack = openCalls.add(isStillAuthorized, () => rejectCall(gate, invalidTokenError()));
       }
       return undefined;
@@ -129,7 +124,7 @@ export function createCallGate(options: CallGateOptions): ServerInterceptor {
             else void verification.then(decide);
           },
           onReceiveMessage: (message: object, proceed) => {
-            if (callerName !== undefined) target ||= targetOf(message);
+            callAudit?.onRequest(message);
             messageCount += 1;
             // The first call was charged when the stream was opened.
             const retryAfterMs = carriedPath !== undefined && messageCount > 1 ? chargeRate() : 0;
@@ -139,20 +134,25 @@ export function createCallGate(options: CallGateOptions): ServerInterceptor {
           },
         }),
       sendMessage: (message: unknown, next) => {
-        if (carriedPath !== undefined) {
-          const code = carriedStatus(message as StreamedResponse<unknown>);
-          if (code !== undefined) writeAudit(code);
-        }
+        callAudit?.onResponse(message);
         next(message);
       },
       sendStatus: (finalStatus, next) => {
-        if (carriedPath === undefined || finalStatus.code !== status.OK)
-          writeAudit(status[finalStatus.code]);
+        callAudit?.onStatus(finalStatus.code);
         next(finalStatus);
       },
     });
     return gate;
   };
+}
+
+function scopeOf(caller: Principal, right: Right, hidesPayloads: boolean): CallerScope {
+  const queues = scopeOfPrincipal(caller, right) ?? NO_QUEUES;
+  // A submission's key may match another caller's task, which is then returned.
+  const payloadRight = hidesPayloads ? "operate" : right === "submit" ? "read" : undefined;
+  const payloads =
+    payloadRight === undefined ? "all" : (scopeOfPrincipal(caller, payloadRight) ?? NO_QUEUES);
+  return { queues, payloads };
 }
 
 function rejectCall(call: Pick<InterceptedCall, "sendStatus">, rejection: QueueError): void {
@@ -231,13 +231,6 @@ function checkClaimedNode(metadata: Metadata, principal: Principal): AccessRejec
   if (role === "node" && name === claimed) return undefined;
   const message = `the certificate belongs to ${role} ${name}, but the caller claims to be node ${claimed}`;
   return { code: "forbidden", message };
-}
-
-/** The ID or name that a request refers to. */
-function targetOf(message: unknown): string {
-  if (typeof message !== "object" || message === null) return "";
-  const fields = ["id", "name", "to"].map((key): unknown => Reflect.get(message, key));
-  return fields.find((value): value is string => typeof value === "string" && value !== "") ?? "";
 }
 
 export type InterceptedCall = Parameters<ServerInterceptor>[1];

@@ -3,23 +3,20 @@
 import { setMaxListeners } from "node:events";
 import { type handleBidiStreamingCall, Metadata, status } from "@grpc/grpc-js";
 import { QueueError } from "../../../contract/errors.js";
-import { type CarrierName, RPCS, SERVICES } from "../../../contract/operations.js";
+import { type CarrierName, type RpcName, RPCS, SERVICES } from "../../../contract/operations.js";
 import {
   type StreamedRequest,
   type StreamedResponse,
   HEARTBEAT_MS,
+  MAX_CALLS_IN_FLIGHT,
 } from "../../../rpc/transport/call-stream.js";
 import { type TransportLogger, problemFrom, statusOf } from "../../../rpc/transport/status.js";
 import { contextOf, type UnaryMethod } from "./unary-call.js";
 
-/**
- * Limit on the calls of one stream whose response has not been written yet. Further messages stay in the
- * socket.
- */
-const MAX_CALLS_IN_FLIGHT = 16;
-
-const CARRIERS: readonly CarrierName[] = ["streamSubmissions", "streamSteps", "streamTransactions"];
 const METHODS = { ...SERVICES.tasks, ...SERVICES.queues };
+const CARRIERS = Object.keys(RPCS).filter(
+  (name): name is CarrierName => "carries" in RPCS[name as RpcName],
+);
 
 /** The path of the unary method that each stream carries, by the stream's path. */
 export const CARRIED_PATHS: ReadonlyMap<string, string> = new Map(
