@@ -69,3 +69,13 @@ export function externalWorkerId(name: string, session: string): string {
 export function isExternalWorker(id: string): boolean {
   return id.includes(SEPARATOR);
 }
+
+/** Crockford's base 32. */
+export const ULID_DIGITS = "0123456789ABCDEFGHJKMNPQRSTVWXYZ";
+const NUMBER_LENGTH = 10;
+
+/** The ID of a numbered task; see `TaskRef.numbered`. */
+export function numberedTaskId(prefix: string, number: number): string {
+  const digits = number.toString(32).padStart(NUMBER_LENGTH, "0");
+  return prefix + digits.replace(/[a-v]/g, (digit) => ULID_DIGITS[Number.parseInt(digit, 32)] ?? "");
+}

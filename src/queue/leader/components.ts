@@ -33,6 +33,7 @@ import { StepRecorder } from "./requests/step-recorder.js";
 import { Submissions } from "./requests/submissions.js";
 import { SuspensionRecoverer } from "./supervisor/suspension-recoverer.js";
 import { TaskRecall } from "./supervisor/task-recall.js";
+import { TransactionPredictor } from "./scheduler/transaction-predictor.js";
 import { TransactionQueue } from "./scheduler/transaction-queue.js";
 import { Transactions } from "./requests/transactions.js";
 import { GrowthLimit } from "./requests/growth-limit.js";
@@ -102,6 +103,7 @@ export function createScheduler(parts: ResolvedLeaderParts, propose: () => void)
     log,
     proposalTrigger,
     speculativeState,
+    predictor: new TransactionPredictor({ pending, gates, version }),
     // These components decide which tasks may start.
     pending,
     gates,

@@ -5,7 +5,7 @@
 // A line has one flow for each concurrency key (round-robin.ts). A task's sequence is its position in submission order.
 import { QueueGates } from "../controls/queue-gates.js";
 import { submissionIndex } from "../state/committed-entry.js";
-import { keyOf, type LineId, lineName, parseLineName } from "../task/backlog-query.js";
+import { keyOf, type LineId, lineName, NO_KEY, parseLineName } from "../task/backlog-query.js";
 import type { PendingTask } from "../task/pending-task.js";
 import type { LineContext } from "./line-cache.js";
 import { Line } from "./line.js";
@@ -85,6 +85,13 @@ export class PendingSet {
 
   get(id: string): PendingTask | undefined {
     return this.#context.byId.get(id);
+  }
+
+  /** If false, the queue may still have a listed task that is pending. */
+  hasListedTask(queue: string): boolean {
+    for (const line of this.#levels.linesOf(queue))
+      if (line.firstOf(NO_KEY)?.place !== undefined) return true;
+    return false;
   }
 
   isOrdered(queue: string): boolean {

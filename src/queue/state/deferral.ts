@@ -10,10 +10,15 @@ export const DEFER_MS = 5;
 
 /** Results alone do not qualify, because a client may be waiting for one. */
 export function isDeferrable({ commands }: CommandBatch): boolean {
-  return commands.some(isWrite) && commands.every(needsNoFollowUp);
+  const has = (name: string): boolean => commands.some(({ kind }) => kind?.$case === name);
+  // The next job's end follows soon, or else the jobs are too long for the delay to matter.
+  const startsNextJob = has("transact") && has("assign");
+  return (commands.some(isWrite) || startsNextJob) && commands.every(needsNoFollowUp);
 }
 
 function isWrite({ kind }: Command): boolean {
+  if (kind?.$case === "transact")
+    return kind.value.transactions.some(({ predictedNumber }) => predictedNumber !== undefined);
   return kind?.$case === "submit" || kind?.$case === "recordSteps";
 }
 
@@ -21,6 +26,8 @@ function needsNoFollowUp({ kind }: Command): boolean {
   switch (kind?.$case) {
     case "submit":
       return kind.value.tasks.every(isPlain);
+    // A caller that needs Redis's verdict ends the delay.
+    case "transact":
     case "recordSteps":
     case "assign":
     case "finish":

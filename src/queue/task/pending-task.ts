@@ -44,6 +44,12 @@ export function placeOf(task: StoredPendingTask): Place {
   return task.place ?? task.sequence;
 }
 
+/** The place at the back of a rank for a submission of the entry at `index`, as in listing.lua. */
+export function placeOfSubmission(rank: number, index: number, position: number): string {
+  const padded = (value: number, length: number): string => String(value).padStart(length, "0");
+  return `1${padded(rank, 7)}1${padded(index, 12)}${padded(position, 6)}`;
+}
+
 export function adjacentPlace(place: Place, step: 1 | -1): Place {
   return typeof place === "string" ? String(BigInt(place) + BigInt(step)) : place + step;
 }

@@ -53,6 +53,8 @@ export class Consumer implements Holder {
   #onStalled: (() => void) | undefined;
   #isAutomatic = false;
   #hasBacklog = false;
+  /** The end of the last job showed that the queue is empty, so the fetch that follows it need not ask. */
+  #wasJustEmpty = false;
   /** Counts the interruptions, so that a fetch notices one. */
   #interruptions = 0;
   #shouldSkipFetch = false;
@@ -100,6 +102,9 @@ export class Consumer implements Holder {
   }
 
   async #fetch(token: string, isInterrupted: () => boolean): Promise<Fetched> {
+    // The intake pauses unless BullMQ fetches immediately.
+    const isEmpty = this.#wasJustEmpty && !this.#intake.isPaused && AUTOMATIC_TOKEN.test(token);
+    this.#wasJustEmpty = false;
     if (this.#shouldSkipFetch) {
       this.#shouldSkipFetch = false;
       return NO_JOB;
@@ -113,7 +118,7 @@ export class Consumer implements Holder {
       waitMs = mayBeLimited() ? await (limiter?.waitMs() ?? 0) : 0;
       if (waitMs > 0) return [null, "", waitMs, 0];
       if (!isInterrupted()) this.#openSlots();
-      if (!this.#intake.hasTask)
+      if (!this.#intake.hasTask && !isEmpty)
         waitMs = await this.#intake.whilePulling(() => this.#awaitTask(isInterrupted));
       attempt = this.#intake.start();
     } finally {
@@ -132,7 +137,10 @@ export class Consumer implements Holder {
       );
     const intake = this.#intake;
     let attempt = intake.start();
-    if (attempt === undefined && (ended.leftBacklog || this.#hasBacklog))
+    // With more slots, a job could be on its way to another one.
+    this.#wasJustEmpty = !attempt && ended.leftBacklog === false && this.concurrency === 1;
+    if (this.#wasJustEmpty) this.#hasBacklog = false;
+    if (attempt === undefined && (ended.leftBacklog === true || this.#hasBacklog))
       attempt = await intake.whilePulling(() => this.#startSuccessor());
     if (attempt === undefined) intake.pauseUnlessPulled();
     return attempt && this.#begin(attempt, token);
@@ -285,7 +293,7 @@ export class Consumer implements Holder {
     const job = jobJsonOf(held.job);
     queue.held.set(job.id, held);
     const active = queue.publish({ event: "active", jobId: job.id, prev: "waiting" });
-    queue.transact([active], {}, true).catch(() => undefined);
+    queue.transact([active], { mayWait: held.isAutomatic }, true).catch(() => undefined);
     if (this.options.name) job.processedBy = textOf(this.options.name);
     return [job, job.id, 0, 0];
   }

@@ -36,8 +36,8 @@ export interface LaneOptions {
 export interface Attempt {
   readonly lane: Lane;
   readonly assignment: TaskAssignment;
-  /** Whether other tasks were pending when the attempt ended. */
-  leftBacklog: boolean;
+  /** Whether other tasks were pending when the attempt ended, if the mesh was asked. */
+  leftBacklog?: boolean;
   /** False once the attempt has ended or the mesh has revoked it. */
   readonly isHeld: () => boolean;
   /** Returns the task to its queue, and resolves once the attempt has ended. Transactions end it in any other way. */
@@ -225,7 +225,6 @@ export class Lane {
     return {
       lane: this,
       assignment,
-      leftBacklog: false,
       isHeld: () => isHeld,
       handBack: (reason, lost) => {
         if (!isHeld) return Promise.resolve();

@@ -1,6 +1,6 @@
 // How BullMQ's names map to those of the mesh.
 import { createHash } from "node:crypto";
-import { isName } from "../../contract/input/identifiers.js";
+import { isName, numberedTaskId, ULID_DIGITS } from "../../contract/input/identifiers.js";
 import { NUMBERED_PREFIX_LENGTH } from "../../contract/input/transaction-limits.js";
 import { isPlain } from "../../contract/input/text-rule.js";
 
@@ -11,9 +11,6 @@ export const COUNTER_KEY = "last-id";
 
 const MAX_READABLE_LENGTH = 50;
 const MAX_KEY_LENGTH = 200;
-/** Crockford's base 32, as in a ULID. */
-const DIGITS = "0123456789ABCDEFGHJKMNPQRSTVWXYZ";
-const NUMBER_LENGTH = 10;
 
 function digestOf(text: string | number): Buffer {
   return createHash("sha256").update(JSON.stringify(text)).digest();
@@ -56,25 +53,21 @@ export class NumberedTaskIds {
 
   constructor(meshQueue: string) {
     const digits = [...digestOf(meshQueue).subarray(1, NUMBERED_PREFIX_LENGTH)].map(
-      (byte) => DIGITS[byte % 32],
+      (byte) => ULID_DIGITS[byte % 32],
     );
     this.prefix = `0${digits.join("")}`;
   }
 
   /** Undefined if the job ID is not a valid job number. */
   taskIdOf(jobId: string): string | undefined {
-    if (!/^[1-9]\d{0,14}$/.test(jobId)) return undefined;
-    const digits = Number(jobId).toString(32).padStart(NUMBER_LENGTH, "0");
-    return (
-      this.prefix + digits.replace(/[a-v]/g, (digit) => DIGITS[Number.parseInt(digit, 32)] ?? "")
-    );
+    return /^[1-9]\d{0,14}$/.test(jobId) ? numberedTaskId(this.prefix, Number(jobId)) : undefined;
   }
 
   jobIdOf(taskId: string): string | undefined {
     if (!taskId.startsWith(this.prefix)) return undefined;
     let number = 0;
     for (const digit of taskId.slice(NUMBERED_PREFIX_LENGTH))
-      number = number * 32 + DIGITS.indexOf(digit);
+      number = number * 32 + ULID_DIGITS.indexOf(digit);
     return String(number);
   }
 }

@@ -79,6 +79,7 @@ export class Transitions {
   readonly #queue: MeshQueue;
   readonly #command: string;
   readonly #ref: TaskRef;
+  #asksForBacklog = false;
 
   private constructor(queue: MeshQueue, held: HeldJob, command: string) {
     this.held = held;
@@ -234,6 +235,7 @@ export class Transitions {
       keep ?? consumer.options[state === TaskState.DEAD ? "removeOnFail" : "removeOnComplete"];
     changes.push(...removalsOf(rule, this.#ref, state));
     if (state === TaskState.DEAD) changes.push(queue.publish(...events));
+    this.#asksForBacklog = fetchNext;
     if (fetchNext) changes.push(when([hasTaskIn(TaskState.PENDING)], report(BACKLOG_TAG)));
     // The queue cannot be drained while this worker runs another job.
     if (consumer.runsOtherJob(this.held)) return changes;
@@ -278,7 +280,7 @@ export class Transitions {
       this.#queue.transact(changes, { attempt, ordered }, true),
     );
     if (!applied) throw missingLock(id, this.#command);
-    this.held.attempt.leftBacklog = reports.some(({ tag }) => tag === BACKLOG_TAG);
+    if (this.#asksForBacklog) this.held.attempt.leftBacklog = reports.some(({ tag }) => tag === BACKLOG_TAG);
   }
 }
 

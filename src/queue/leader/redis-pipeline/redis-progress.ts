@@ -22,6 +22,7 @@ import type { MemoryMonitor } from "./memory-monitor.js";
 import type { PromotionClock } from "../scheduler/promotion-clock.js";
 import type { CommittedLog, RedisSyncEvents, SyncState } from "./redis-sync.js";
 import type { Retention } from "./retention.js";
+import type { TransactionPredictor } from "../scheduler/transaction-predictor.js";
 import type { TransactionQueue } from "../scheduler/transaction-queue.js";
 import type { Verdicts } from "./verdicts.js";
 
@@ -47,6 +48,7 @@ export interface RedisProgressParts {
   readonly promotions: PromotionClock;
   readonly verdicts: Verdicts;
   readonly transactions?: TransactionQueue;
+  readonly predictor?: Pick<TransactionPredictor, "backlogLoaded">;
   readonly deadlines: DeadlineMonitor;
   readonly dependencies: DependencyResolver;
   readonly retention: Retention;
@@ -169,7 +171,7 @@ export class RedisProgress implements RedisSyncEvents {
     const hasPromoted = speculativeState.redisReached(redisIndex);
     const { transactions, proposer, backlog } = this.#parts;
     if (transactions?.redisReached(redisIndex, proposer.lastIndex) === true) backlog.invalidate();
-    if (transactions?.isEmpty === false) proposalTrigger.request();
+    if (transactions?.needsEntry === true) proposalTrigger.request();
     retention.redisReached(redisIndex);
     deadlines.redisReached(redisIndex);
     dependencies.redisReached(redisIndex);
@@ -193,6 +195,7 @@ export class RedisProgress implements RedisSyncEvents {
     const hasUnappliedEntries = (): boolean =>
       this.#closed || committedLog.appliedIndex() > redisIndex;
     await backlog.refill(redisIndex, hasUnappliedEntries);
+    this.#parts.predictor?.backlogLoaded(redisIndex);
     if (isFirstRead) {
       this.#finishCatchUp();
       deadlines.refresh();

@@ -1,5 +1,6 @@
 // Handles calls of Transact. It validates their transactions, admits each session's calls in order, and responds
-// with Redis's verdicts. Redis also detects a call that was sent before; see transaction-commands.lua.
+// with their predicted results or Redis's verdicts. Redis also detects a call that was sent before; see
+// transaction-commands.lua.
 import { QueueError, requireThat } from "../../../contract/errors.js";
 import type { SubmissionDefaults } from "../../../contract/input/define-task.js";
 import { isOperationId, OPERATION_ID_RULE } from "../../../contract/input/identifiers.js";
@@ -9,8 +10,6 @@ import type { LoggedTransaction } from "../../../gen/mesh/v1/command.js";
 import type { TaskDefinition } from "../../../gen/mesh/v1/task.js";
 import type { Problem } from "../../../gen/mesh/v1/task_service.js";
 import type {
-  Change,
-  TransactionResult,
   TransactRequest,
   TransactResponse,
 } from "../../../gen/mesh/v1/transaction.js";
@@ -39,7 +38,6 @@ const TURN_TIMEOUT_MS = 1_000;
 /** A session that is forgotten only has to send its calls again. */
 const MAX_SESSIONS = 10_000;
 const REJECTED: LoggedTransaction = { queue: "", conditions: [], ending: undefined, changes: [] };
-const APPLIED: TransactionResult = { ...rejectedResult(undefined), applied: true };
 
 export interface TransactionsParts {
   readonly admission: Pick<Admission, "admitSubmission" | "admitSteps">;
@@ -90,6 +88,7 @@ export class Transactions {
     const call: TransactionCall = {
       command: { session: sessionId, sequence, settledThrough, transactions },
       footprint,
+      mayWait: request.transactions.every(({ mayWait }) => mayWait === true),
     };
 
     const session = sessionId === "" ? undefined : this.#sessionOf(sessionId);
@@ -97,7 +96,7 @@ export class Transactions {
       await waitForTurn(session, sequence);
     const creditBytes = ITEM_CREDIT_BYTES * Math.max(1, footprint.submissions) + footprint.bytes;
     const release = await flowControl.enqueue({ sender: sessionId }, [creditBytes])[0];
-    const isNeeded = (): boolean => !transactions.every(isDecidedByLog);
+    const isNeeded = (): boolean => call.results === undefined;
     const verdict = verdicts.of(proposer.transact(call).finally(release), isNeeded);
     if (session !== undefined) {
       session.queuedThrough = Math.max(session.queuedThrough, sequence);
@@ -105,7 +104,7 @@ export class Transactions {
     }
 
     const { outcome } = await verdict;
-    if (!isNeeded()) return { results: transactions.map(() => APPLIED), nowMs: Math.floor(now()) };
+    if (call.results !== undefined) return { results: call.results, nowMs: Math.floor(now()) };
     const packed = outcome?.transactions?.[call.position ?? -1];
     if (packed === undefined)
       throw new QueueError("outcome_unknown", "Redis did not confirm the transactions", RETRY);
@@ -191,25 +190,6 @@ export class Transactions {
       this.#sessions.delete(this.#sessions.keys().next().value ?? "");
     return session;
   }
-}
-
-/**
- * Whether a committed transaction is certain to apply and has nothing to report, so that its caller need not wait for
- * Redis. The proposer has cleared a stale fence. Other changes could have been rejected in an earlier try.
- */
-function isDecidedByLog({ queue, conditions, ending, changes }: LoggedTransaction): boolean {
-  if (ending !== undefined) return ending.value.fence !== 0 && !changes.some(hasReport);
-  return (
-    queue !== "" &&
-    conditions.length === 0 &&
-    changes.every(({ kind }) => kind?.$case === "publish")
-  );
-}
-
-function hasReport({ kind }: Change): boolean {
-  return (
-    kind?.$case === "report" || (kind?.$case === "branch" && kind.value.changes.some(hasReport))
-  );
 }
 
 /** Resolves once the previous call of the session is queued. @throws QueueError "overloaded" */

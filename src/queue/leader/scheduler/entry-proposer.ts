@@ -33,6 +33,7 @@ import {
   type TransactionCall,
   type TransactionQueue,
 } from "./transaction-queue.js";
+import type { TransactionPredictor } from "./transaction-predictor.js";
 import type { WorkerDirectory } from "./worker-directory.js";
 import type { PrefetchCredit } from "./prefetch-credit.js";
 import { isDeferrable } from "../../state/deferral.js";
@@ -85,6 +86,7 @@ export interface EntryProposerParts {
   readonly affinity?: Affinity;
   /** Default: transactions are rejected. */
   readonly transactions?: TransactionQueue;
+  readonly predictor?: TransactionPredictor;
   readonly promotions: PromotionClock;
   /** Records why each task was assigned to its node. */
   readonly placements: Placements;
@@ -237,7 +239,7 @@ export class EntryProposer {
    * @returns the tasks that it submits
    */
   propose(): ProposedEntry | undefined {
-    const { log, speculativeState, proposalTrigger, transactions } = this.#parts;
+    const { log, speculativeState, proposalTrigger, transactions, predictor } = this.#parts;
     if (this.#closed || this.#entriesInFlight >= MAX_ENTRIES_IN_FLIGHT || !log.writable()) {
       return undefined;
     }
@@ -253,25 +255,28 @@ export class EntryProposer {
     const commands = commandsOf(speculativeState.recordEntry(outgoing, index, atMs));
     if (outgoing.operations.length > 0) this.#parts.affinity?.dropTaken();
     this.#parts.affinity?.release(index, atMs);
+    predictor?.beginEntry(index, atMs);
+    predictor?.recordCommands(commands);
     const entry = new EntryTransactions(index, atMs, outgoing.submits.length);
-    commands.push(
-      ...(transactions?.take(entry, false) ?? []),
-      ...this.#promote(index, atMs),
-      ...this.#assign(index, atMs),
-      ...(transactions?.take(entry, true) ?? []),
-    );
+    const addTransactions = (isAfterAssignments: boolean): void => {
+      if (transactions !== undefined && (transactions.needsEntry || commands.length > 0))
+        commands.push(...transactions.take(entry, isAfterAssignments));
+    };
+    addTransactions(false);
+    commands.push(...this.#promote(index, atMs), ...this.#assign(index, atMs));
+    addTransactions(true);
     if (commands.length === 0) return undefined;
     // Redis applies the rules of the version that an entry names. See state.lua.
     const version = this.#version >= VERSION_5 ? this.#version : undefined;
     const batch = { atMs, commands, version };
     this.#append(index, batch, { ...outgoing, waiting: [...outgoing.waiting, ...entry.waiting] });
-    if (!this.#outgoing.isEmpty || transactions?.isEmpty === false) proposalTrigger.request();
+    if (!this.#outgoing.isEmpty || transactions?.needsEntry === true) proposalTrigger.request();
     return {
       index,
       tasks: outgoing.submits,
       steps: outgoing.steps,
       commands,
-      isDeferrable: isDeferrable(batch),
+      isDeferrable: isDeferrable(batch) && predictor?.needsOutcome !== true,
     };
   }
 
@@ -291,7 +296,7 @@ export class EntryProposer {
    */
   #shouldDelayResults(): boolean {
     const { pending, proposalTrigger, transactions } = this.#parts;
-    if (transactions?.isEmpty === false) return false;
+    if (transactions?.needsEntry === true) return false;
     if (this.#resultWait === "over" || !this.#outgoing.hasOnlyFinishes || pending.size > 0) {
       return false;
     }
@@ -329,10 +334,12 @@ export class EntryProposer {
   }
 
   #promote(index: number, atMs: number): Command[] {
-    const { promotions, speculativeState } = this.#parts;
+    const { promotions, speculativeState, predictor } = this.#parts;
     if (!promotions.tryBegin(atMs)) return [];
     speculativeState.recordPromotion(index);
-    return [{ kind: { $case: "promote", value: { limit: MAX_PROMOTIONS_PER_ENTRY } } }];
+    const command: Command = { kind: { $case: "promote", value: { limit: MAX_PROMOTIONS_PER_ENTRY } } };
+    predictor?.recordCommands([command]);
+    return [command];
   }
 
   #assign(index: number, atMs: number): Command[] {

@@ -5,6 +5,7 @@
 // entry, and waits while an earlier entry has the queue closed. Assignments and transactions therefore take turns,
 // and neither starves the other.
 import type { Command, LoggedTransaction, TransactCommand } from "../../../gen/mesh/v1/command.js";
+import type { TransactionResult } from "../../../gen/mesh/v1/transaction.js";
 import type { QueueGates } from "../../controls/queue-gates.js";
 import type { PendingSet } from "../../pending/pending-set.js";
 import type { ApplyOutcome } from "../../redis/apply/apply-outcome.js";
@@ -12,18 +13,26 @@ import type { AssignmentTable } from "../../state/assignment-table.js";
 import { MAX_TASKS_PER_ENTRY } from "../../state/committed-entry.js";
 import type { Footprint } from "../../task/define-transaction.js";
 import type { Affinity } from "./affinity.js";
+import type { CoalescingTrigger } from "./coalescing-trigger.js";
 import { enqueueAndWait, type Resolvers, type Waiter } from "./outgoing-commands.js";
 import type { SpeculativeState } from "./speculative-state.js";
+import type { TransactionPredictor } from "./transaction-predictor.js";
 
 /** Limits per entry. Its first call is always accepted. */
 const MAX_BYTES = 512 * 1_024;
 const MAX_ITEMS = 8_000;
+/** See `Transaction.mayWait`. More calls would fill a sender's window, and block its urgent ones. */
+const HOLD = { maxMs: 50, maxCalls: 4 };
 
 export interface TransactionCall {
   readonly command: TransactCommand;
   readonly footprint: Footprint;
+  /** Whether it may wait for an entry that something else needs. */
+  readonly mayWait: boolean;
   /** Its position among the Transact commands of its entry, once it is in one. */
   position?: number;
+  /** Its results, if they are certain once it commits. */
+  results?: TransactionResult[] | undefined;
 }
 
 export interface TransactionQueueParts {
@@ -32,6 +41,8 @@ export interface TransactionQueueParts {
   readonly gates: Pick<QueueGates, "closedQueues">;
   readonly pending: Pick<PendingSet, "remove" | "removeQueue" | "markListedMutable">;
   readonly affinity: Pick<Affinity, "drop">;
+  readonly predictor: TransactionPredictor;
+  readonly proposalTrigger: Pick<CoalescingTrigger, "request">;
   readonly appliedIndex: () => number;
 }
 
@@ -57,17 +68,26 @@ export class TransactionQueue {
   readonly #closing = new Map<number, Set<string>>();
   /** Queues whose changes were not reported, and the index at which they can be read from Redis again. */
   #stale: { readonly queues: Set<string>; index: number } | undefined;
+  /** Set while every waiting call is held for the next entry. */
+  #holdTimer: NodeJS.Timeout | undefined;
 
   constructor(parts: TransactionQueueParts) {
     this.#parts = parts;
   }
 
-  get isEmpty(): boolean {
-    return this.#waiting.length === 0;
+  get needsEntry(): boolean {
+    return this.#waiting.length > 0 && this.#holdTimer === undefined;
   }
 
   /** Resolves with the index at which the call commits. Calls enter the log in this order. */
   add(call: TransactionCall): Promise<number> {
+    if (!call.mayWait || this.#waiting.length >= HOLD.maxCalls) this.#endHold();
+    else if (this.#waiting.length === 0) {
+      this.#holdTimer = setTimeout(() => {
+        this.#endHold();
+        this.#parts.proposalTrigger.request();
+      }, HOLD.maxMs);
+    }
     return enqueueAndWait(this.#waiting, call);
   }
 
@@ -76,6 +96,7 @@ export class TransactionQueue {
    * @param isAfterAssignments whether calls may close queues
    */
   take(entry: EntryTransactions, isAfterAssignments: boolean): Command[] {
+    this.#endHold();
     const commands: Command[] = [];
     for (const { value: call, waiting } of this.#waiting) {
       if (!this.#fits(call, entry, isAfterAssignments)) break;
@@ -87,6 +108,7 @@ export class TransactionQueue {
       this.#close(closedQueues, entry.index);
       for (const transaction of call.command.transactions)
         this.#endAttempt(transaction, entry.atMs);
+      call.results = this.#parts.predictor.predict(call.command, closedQueues.size > 0);
       commands.push({ kind: { $case: "transact", value: call.command } });
     }
     this.#waiting.splice(0, commands.length);
@@ -94,12 +116,14 @@ export class TransactionQueue {
   }
 
   rejectAll(error: unknown): void {
+    this.#endHold();
     for (const { waiting } of this.#waiting.splice(0)) waiting.reject(error);
   }
 
   /** Drops the tasks that an entry has changed, and reopens its queues. Call it before adding its pending tasks. */
-  handleOutcome({ index, evicted }: ApplyOutcome): void {
+  handleOutcome({ index, evicted, checkedNumbers = [] }: ApplyOutcome): void {
     if (evicted === undefined) return;
+    this.#parts.predictor.numbers.confirm(index, checkedNumbers);
     const ids = new Set(evicted);
     for (const id of ids) this.#parts.pending.remove(id);
     if (ids.size > 0) this.#parts.affinity.drop(({ id }) => ids.has(id));
@@ -116,7 +140,8 @@ export class TransactionQueue {
    * @returns whether the backlog must be read again
    */
   redisReached(redisIndex: number, lastIndex: number): boolean {
-    const { pending, affinity, gates } = this.#parts;
+    const { pending, affinity, gates, predictor } = this.#parts;
+    predictor.numbers.redisReached(redisIndex);
     for (const [index, queues] of this.#closing) {
       if (index > redisIndex) break;
       this.#closing.delete(index);
@@ -134,6 +159,11 @@ export class TransactionQueue {
     for (const queue of this.#stale.queues) gates.closedQueues.delete(queue);
     this.#stale = undefined;
     return true;
+  }
+
+  #endHold(): void {
+    clearTimeout(this.#holdTimer);
+    this.#holdTimer = undefined;
   }
 
   #fits(

@@ -81,6 +81,8 @@ export interface ApplyOutcome {
   readonly transactions?: readonly Buffer[] | undefined;
   /** Pending tasks that transactions have changed. Those that are still pending are also in `promoted`. */
   readonly evicted?: readonly string[] | undefined;
+  /** For each transaction with `lookAhead`: its number if the next ones are predictable, and otherwise 0. */
+  readonly checkedNumbers?: readonly number[] | undefined;
   /** The earliest wake time among the tasks that the entry suspended. */
   readonly wakeAtMs?: number | undefined;
 }
@@ -104,6 +106,7 @@ export function decodeOutcomes(bytes: Buffer): readonly ApplyOutcome[] {
     return {
       transactions: transactions.length > 0 ? transactions : undefined,
       evicted: transactions.length > 0 ? asArray(fields[OUTCOME.EVICTED]).map(asText) : undefined,
+      checkedNumbers: transactions.length > 0 ? asArray(fields[OUTCOME.CHECKED_NUMBERS]).map(asNumber) : undefined,
       index: asNumber(fields[OUTCOME.INDEX]),
       duplicates: asArray(fields[OUTCOME.DUPLICATES]).map((item) => {
         const duplicate = asArray(item);

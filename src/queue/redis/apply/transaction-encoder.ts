@@ -94,7 +94,7 @@ export class TransactionEncoder {
   write({ session, sequence, settledThrough, transactions }: TransactCommand): void {
     const w = this.#w;
     w.text(session).number(sequence).number(settledThrough).array(transactions.length);
-    for (const { queue, conditions, ending, changes } of transactions) {
+    for (const { queue, conditions, ending, changes, predictedNumber, lookAhead } of transactions) {
       this.#queue = queue;
       w.array(TRANSACTION.LENGTH).text(queue);
       this.#conditions(conditions);
@@ -102,6 +102,7 @@ export class TransactionEncoder {
       if (ending === undefined) w.boolean(false);
       else this.#shared.ending(ending);
       this.#changes(changes);
+      w.optional(predictedNumber).optional(lookAhead);
     }
   }
 

@@ -18,7 +18,7 @@ function listings.state_of(state)
   return string.sub("1234?56", state[STATUS], state[STATUS])
 end
 
--- Orders the changes of one entry. Lower ticks are the positions of its submissions, for tasks that are listed later.
+-- Orders the changes of one entry. Lower ticks are the positions of its submissions.
 function listings.tick(entry)
   entry.ticks = (entry.ticks or LIMIT.TASKS_PER_ENTRY) + 1
   return entry[ENTRY.INDEX], entry.ticks
@@ -35,6 +35,12 @@ function listings.place(rank, front, index, tick)
   end
   if front then return string.format("1%07d0%012d%06d", rank, 999999999999 - index, 999999 - tick) end
   return string.format("1%07d1%012d%06d", rank, index, tick)
+end
+
+-- The place at the back of a rank that follows from a task's position in the order of submission.
+function listings.place_of_submission(rank, state)
+  local sequence = tonumber(state[SEQUENCE])
+  return listings.place(rank, false, math.floor(sequence / LIMIT.TASKS_PER_ENTRY), sequence % LIMIT.TASKS_PER_ENTRY)
 end
 
 -- Updates the place and the sort key after a change. A task that becomes pending joins the back of its rank, unless

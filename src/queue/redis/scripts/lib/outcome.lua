@@ -38,6 +38,7 @@ local function report(entry, list, value)
       VARIABLE_WRITES = {},
       TRANSACTIONS = {},
       EVICTED = {},
+      CHECKED_NUMBERS = {},
     }
     outcomes[#outcomes + 1] = entry.outcome
   end

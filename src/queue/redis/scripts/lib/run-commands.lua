@@ -94,10 +94,7 @@ local function submit(entry, command)
         begin_waiting(entry, id)
       else
         mark_changed(entry, id)
-        local is_unknown_to_leader = unique ~= ""
-          or is_late
-          or (unpacked and unpacked[OPTION.DEBOUNCE])
-          or command[INNER_SUBMIT.ON_CREATED]
+        local is_unknown_to_leader = unique ~= "" or is_late or (unpacked and unpacked[OPTION.DEBOUNCE])
         if is_unknown_to_leader and tasks[id][STATUS] == PENDING then report(entry, OUTCOME.PROMOTED, id) end
       end
       if data > 0 then redis.call("SET", KEY.DATA .. id, ARGV[6 + data]) end

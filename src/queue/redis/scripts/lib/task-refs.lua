@@ -8,11 +8,11 @@
 --- @uses working-set.lua: load_task, tasks
 --- @defines refs
 
-local refs = {}
+local refs = { NUMBERS = 2 ^ 50 } -- what ten digits can hold
 
 function refs.numbered_id(prefix, number)
   local digits = ""
-  number = number % 2 ^ 50 -- what ten digits can hold
+  number = number % refs.NUMBERS
   while number > 0 do
     local at = number % 32 + 1
     digits, number = string.sub("0123456789ABCDEFGHJKMNPQRSTVWXYZ", at, at) .. digits, math.floor(number / 32)

@@ -21,7 +21,7 @@
 
 local SESSION_PREFIX = "\6"
 
-local entry, queue, number, reports -- of the transaction in progress
+local entry, queue, number, reports, predicted, numbered_id -- of the transaction in progress
 -- A counter is written once per command, however often it is incremented.
 local counters, counter_keys
 
@@ -257,7 +257,7 @@ changes[CHANGE_KIND.SUBMIT] = function(item, keys_until_ms, is_numbered, externa
             EXTERNAL_ID = external_id,
             RANK = rank,
             SORT_KEY = "",
-            PLACE = "",
+            PLACE = predicted and listings.place_of_submission(rank, state) or "",
             BLOCKERS = 0,
             PARK = 0,
             PARENTAGE = 0,
@@ -271,6 +271,8 @@ changes[CHANGE_KIND.SUBMIT] = function(item, keys_until_ms, is_numbered, externa
       end,
     }
   )
+  if is_numbered then numbered_id = id end
+  if is_created and not predicted then report(entry, OUTCOME.PROMOTED, id) end
   if is_created and parent then adopt(id, unpack(parent)) end
 end
 
@@ -294,16 +296,12 @@ changes[CHANGE_KIND.EDIT] = function(
   if not is_running then edits.redefine(entry, id, source, has_data, data_position, priority or -1) end
   local is_new_rank = rank and not (state.listing and state.listing[LISTING.RANK] == rank)
   if external_id and not state.listing and not order_prefix(state) and not options_of(state)[OPTION.DEBOUNCE] then
-    -- It keeps its position in the order of submission.
-    local sequence = tonumber(state[SEQUENCE])
-    local own_place =
-      listings.place(rank or 0, false, math.floor(sequence / LIMIT.TASKS_PER_ENTRY), sequence % LIMIT.TASKS_PER_ENTRY)
     state.listing, is_new_rank =
       LISTING {
         EXTERNAL_ID = external_id,
         RANK = rank or 0,
         SORT_KEY = "",
-        PLACE = own_place,
+        PLACE = listings.place_of_submission(rank or 0, state),
         BLOCKERS = 0,
         PARK = 0,
         PARENTAGE = 0,
@@ -427,8 +425,16 @@ changes[CHANGE_KIND.REPORT] = function(tag, task_ref, variable_ref)
 end
 
 --- @unpacks TRANSACTION
-local function apply_transaction(is_repeated, own_queue, conditions, own_counters, ending, own_changes)
-  queue, number, reports = own_queue, 0, {}
+local function apply_transaction(
+  is_repeated,
+  own_queue,
+  conditions,
+  own_counters,
+  ending,
+  own_changes,
+  predicted_number
+)
+  queue, number, reports, predicted, numbered_id = own_queue, 0, {}, predicted_number, nil
   if ending then
     local id, fence = ending[COMMAND.ITEMS][1 + FENCED_ITEM.ID], ending[COMMAND.ITEMS][1 + FENCED_ITEM.FENCE]
     -- Every node ends this attempt, and the fence alone keeps that from happening twice.
@@ -462,6 +468,19 @@ local function apply_transaction(is_repeated, own_queue, conditions, own_counter
   return TRANSACTION_RESULT { VERDICT = VERDICT.APPLIED, VALUE = ending and 0 or number, REPORTS = reports }
 end
 
+-- Whether the leader may predict the `count` numbers that follow those of a plain addition; see job-numbers.ts.
+local function is_predictable(counter_key, count)
+  if not numbered_id or counters[counter_key].until_ms ~= NEVER then return false end
+  if number <= 0 or number + count >= refs.NUMBERS then return false end
+  local prefix, keys = string.sub(numbered_id, 1, LIMIT.NUMBERED_PREFIX_LENGTH), {}
+  for i = 1, count do
+    local id = refs.numbered_id(prefix, number + i)
+    if tasks[id] then return false end
+    keys[i] = KEY.STATE .. id
+  end
+  return redis.call("EXISTS", unpack(keys)) == 0
+end
+
 -- A session is stored like an idempotency key: a SESSION record that ends with SESSION_CALL groups.
 transitions[COMMAND_KIND.TRANSACT] = function(current_entry, command)
   local key, sequence, settled =
@@ -487,6 +506,17 @@ transitions[COMMAND_KIND.TRANSACT] = function(current_entry, command)
   entry.is_requested = true
   for i, transaction in ipairs(command[TRANSACT.TRANSACTIONS]) do
     results[i] = apply_transaction(is_repeated, unpack(transaction))
+    if predicted and predicted ~= number then
+      report(entry, OUTCOME.CONTRADICTIONS, TASK_RESULT { ID = string.format("%s #%d", queue, predicted), STATUS = 0 })
+    end
+    if transaction[TRANSACTION.LOOK_AHEAD] then
+      local counter_key = unpack(transaction[TRANSACTION.COUNTERS])
+      report(
+        entry,
+        OUTCOME.CHECKED_NUMBERS,
+        is_predictable(counter_key, transaction[TRANSACTION.LOOK_AHEAD]) and number or 0
+      )
+    end
   end
   entry.is_requested = nil
   for _, counter_key in ipairs(counter_keys) do

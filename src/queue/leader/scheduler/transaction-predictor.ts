@@ -1,0 +1,150 @@
+// Determines the results of the common transactions as they enter the log: plain additions, the ends of attempts, and
+// notices. Their callers need not wait for Redis, and an added task can be assigned in its own entry. Any transaction
+// whose result is not certain waits for Redis's verdict.
+import { numberedTaskId } from "../../../contract/input/identifiers.js";
+import { VERSION_6 } from "../../../contract/input/mesh-versions.js";
+import type { Command, LoggedTransaction, TransactCommand } from "../../../gen/mesh/v1/command.js";
+import { TaskState } from "../../../gen/mesh/v1/task.js";
+import type { Change, Condition, TransactionResult } from "../../../gen/mesh/v1/transaction.js";
+import type { QueueGates } from "../../controls/queue-gates.js";
+import type { PendingSet } from "../../pending/pending-set.js";
+import { taskSequence } from "../../state/committed-entry.js";
+import { pendingFromDefinition, placeOfSubmission } from "../../task/pending-task.js";
+import { JobNumbers, type PlainAddition, plainAdditionOf } from "./job-numbers.js";
+
+const APPLIED: TransactionResult = { applied: true, number: 0, reports: [], found: [], rejected: undefined };
+const EMPTY_REPORT = { revision: 0, state: TaskState.UNSPECIFIED, value: "", ttlMs: 0 };
+
+type CommandName = NonNullable<Command["kind"]>["$case"];
+/** These commands have no effect on counters or on the order of listed tasks that the leader does not know of. */
+const NEUTRAL_COMMANDS = new Set<CommandName | undefined>([
+  "recordSteps", "finish", "release", "expire", "fireSchedule", "recordWorkers", "declareTypes",
+]);
+
+export interface TransactionPredictorParts {
+  readonly pending: Pick<PendingSet, "add" | "hasListedTask">;
+  readonly gates: Pick<QueueGates, "closedQueues">;
+  readonly version: () => number;
+}
+
+export class TransactionPredictor {
+  readonly numbers = new JobNumbers();
+  readonly #parts: TransactionPredictorParts;
+  /** The last entry that may make tasks pending without the leader's knowledge. A new task must not overtake them. */
+  #uncertainIndex = 0;
+  /** The pending tasks in memory reflect Redis up to this entry. */
+  #loadedIndex = 0;
+  #entry = { index: 0, atMs: 0, submissions: 0 };
+
+  constructor(parts: TransactionPredictorParts) {
+    this.#parts = parts;
+  }
+
+  /** Whether the leader needs Redis's outcome of the entry that is being built. */
+  get needsOutcome(): boolean {
+    return this.#uncertainIndex === this.#entry.index;
+  }
+
+  beginEntry(index: number, atMs: number): void {
+    this.#entry = { index, atMs, submissions: 0 };
+  }
+
+  /** Records commands of the entry other than transactions and assignments. */
+  recordCommands(commands: readonly Command[]): void {
+    for (const { kind } of commands) {
+      if (kind?.$case === "submit") {
+        this.#entry.submissions += kind.value.tasks.length;
+        for (const { id } of kind.value.tasks) this.numbers.forgetId(id);
+      } else if (!NEUTRAL_COMMANDS.has(kind?.$case)) {
+        this.#uncertainIndex = this.#entry.index;
+        if (kind?.$case !== "promote") this.numbers.forgetAll();
+      }
+    }
+  }
+
+  /**
+   * Records the entry's next call, after its stale fences are cleared and its queues are closed.
+   * @returns its results, if all of them are certain
+   */
+  predict(command: TransactCommand, closesQueues: boolean): TransactionResult[] | undefined {
+    const { index, atMs } = this.#entry;
+    const isSupported = this.#parts.version() >= VERSION_6;
+    const additions = command.transactions.map((one) => isSupported ? plainAdditionOf(one, atMs) : undefined);
+    const values = this.numbers.take(command, additions, index);
+    if (closesQueues) this.#uncertainIndex = index;
+    const results = command.transactions.map((transaction, position) => {
+      const [addition, value] = [additions[position], values[position]];
+      if (addition !== undefined && value !== undefined && this.#uncertainIndex <= this.#loadedIndex)
+        return this.#add(transaction, addition, value);
+      if (mayMakePending(transaction)) this.#uncertainIndex = index;
+      return this.#resultOf(transaction);
+    });
+    return results.every((result) => result !== undefined) ? results : undefined;
+  }
+
+  /** Call once the outcomes up to `redisIndex` are handled and the backlog is read. */
+  backlogLoaded(redisIndex: number): void {
+    this.#loadedIndex = redisIndex;
+  }
+
+  /** Every earlier submission of the entry was counted, because any other would have made the order uncertain. */
+  #add(transaction: LoggedTransaction, { prefix, tasks }: PlainAddition, value: number): TransactionResult {
+    const { index } = this.#entry;
+    let number = value;
+    for (const { definition, rank } of tasks) {
+      const position = this.#entry.submissions++;
+      const task = pendingFromDefinition(definition, taskSequence(index, position));
+      const [id, place] = [numberedTaskId(prefix, ++number), placeOfSubmission(rank, index, position)];
+      this.#parts.pending.add({ ...task, id, place }, index);
+    }
+    transaction.predictedNumber = number;
+    return { ...APPLIED, number };
+  }
+
+  #resultOf({ queue, conditions, ending, changes }: LoggedTransaction): TransactionResult | undefined {
+    if (ending === undefined) {
+      // Other changes could have been rejected in an earlier try.
+      const isNotice = queue !== "" && changes.every(({ kind }) => kind?.$case === "publish");
+      return isNotice && conditions.length === 0 ? APPLIED : undefined;
+    }
+    if (ending.value.fence === 0) return undefined;
+    const reports = [];
+    let mayHaveExited = false;
+    for (const change of changes) {
+      if (contains(change, "report")) {
+        const tag = mayHaveExited ? undefined : this.#certainTagOf(change, queue);
+        if (tag === undefined) return undefined;
+        reports.push({ tag, ...EMPTY_REPORT });
+      }
+      mayHaveExited ||= change.kind?.$case === "branch" && change.kind.value.exits;
+    }
+    return { ...APPLIED, reports };
+  }
+
+  /** The tag of a branch that only reports that the queue has a pending task, if the leader has one in memory. */
+  #certainTagOf({ kind }: Change, queue: string): number | undefined {
+    if (kind?.$case !== "branch" || kind.value.changes.length !== 1) return undefined;
+    const { pending, gates } = this.#parts;
+    const report = kind.value.changes[0]?.kind;
+    if (report?.$case !== "report" || report.value.task || report.value.variable) return undefined;
+    const hasBacklog = !gates.closedQueues.has(queue) && pending.hasListedTask(queue);
+    return hasBacklog && kind.value.conditions.every(holdsWithBacklog) ? report.value.tag : undefined;
+  }
+}
+
+function holdsWithBacklog({ negated, kind }: Condition): boolean {
+  return !negated && kind?.$case === "anyTask" && kind.value.states.includes(TaskState.PENDING);
+}
+
+/** An attempt's end that wakes a parent has its own way to keep the order; see `Transaction.ordered`. */
+function mayMakePending({ ending, changes }: LoggedTransaction): boolean {
+  if (ending === undefined)
+    return changes.some((change) => contains(change, "submit", "edit", "cancel", "delete", "trim"));
+  if (ending.$case === "release" || ending.value.outcome?.$case === "retry") return true;
+  return changes.some((change) => contains(change, "submit", "edit", "cancel"));
+}
+
+function contains({ kind }: Change, ...names: NonNullable<Change["kind"]>["$case"][]): boolean {
+  if (kind?.$case === "branch") return kind.value.changes.some((one) => contains(one, ...names));
+  return kind !== undefined && names.includes(kind.$case);
+}
