@@ -3,7 +3,7 @@
 // It runs in the application's thread, so an application with forty workers does not need forty threads. As
 // with BullMQ's locks, a processor that blocks the event loop for longer than the lease loses its job.
 import { UNSTARTED } from "../../contract/worker-protocol.js";
-import type { AttemptEnding } from "../../gen/mesh/v1/external_worker_service.js";
+import type { AttemptEnding, HeldAttempt } from "../../gen/mesh/v1/external_worker_service.js";
 import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
 import { machineMs } from "../../worker/attempts/builtins.js";
 import { type AttemptResult, handedBack } from "../../worker/attempts/outcome.js";
@@ -65,8 +65,8 @@ export class Lane {
     cell: this.#cell,
     reportsTimes: true,
   });
-  /** Resolves the hand-backs that are not durable yet, by task ID and fence. */
-  readonly #handBacks = new Map<string, () => void>();
+  /** The started attempts that the log has not ended, by `keyOf`, with what resolves a pending hand-back. */
+  readonly #started = new Map<string, (() => void) | undefined>();
   readonly #opened: Promise<void>;
   #worker: MeshWorker | undefined;
   #capacity: Capacity = { slots: 1, isPaused: true };
@@ -139,7 +139,7 @@ export class Lane {
     await new Promise((resolve) => setImmediate(resolve));
     this.#outbox.flush();
     await this.#worker?.stop(0, abandoned);
-    for (const resolve of this.#handBacks.values()) resolve();
+    for (const resolve of this.#started.values()) resolve?.();
     this.#onAttached();
   }
 
@@ -163,6 +163,7 @@ export class Lane {
       application: this.#application,
       onAttemptsEnded: (attempts) => this.#handleFinishedAttempts(attempts),
       isReportAwaited: () => true,
+      isUnstarted: (attempt) => !this.#started.has(keyOf(attempt)),
       // BullMQ cannot stop a processor, so giving up a job early would only make it run twice.
       outlivesWitnesses: true,
       mayIdle: () => openLanes.size > MAX_ALWAYS_ACTIVE,
@@ -216,7 +217,7 @@ export class Lane {
   }
 
   #attemptOf({ number, assignment }: Assign, settle: (result: AttemptResult) => void): Attempt {
-    const { taskId, fence } = assignment;
+    this.#started.set(keyOf(assignment), undefined);
     let isHeld = true;
     this.#runner.running.get(number)?.onRequested((reason) => {
       isHeld = false;
@@ -230,16 +231,20 @@ export class Lane {
         if (!isHeld) return Promise.resolve();
         isHeld = false;
         settle({ kind: "handed-back", reason, lost });
-        return new Promise((resolve) => this.#handBacks.set(`${taskId} ${fence}`, resolve));
+        return new Promise((resolve) => this.#started.set(keyOf(assignment), resolve));
       },
       progress: (percent, data) => this.#outbox.add({ kind: "progress", number, percent, data }),
     };
   }
 
   #handleFinishedAttempts(attempts: readonly AttemptEnding[]): void {
-    for (const { taskId, fence } of this.#handBacks.size === 0 ? [] : attempts) {
-      this.#handBacks.get(`${taskId} ${fence}`)?.();
-      this.#handBacks.delete(`${taskId} ${fence}`);
+    for (const key of attempts.map(keyOf)) {
+      this.#started.get(key)?.();
+      this.#started.delete(key);
     }
   }
+}
+
+function keyOf({ taskId, fence }: HeldAttempt): string {
+  return `${taskId} ${fence}`;
 }

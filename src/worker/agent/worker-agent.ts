@@ -434,6 +434,8 @@ export class WorkerAgent {
   }
 
   #report(report: TaskReport): void {
+    if (report.outcome?.$case === "handedBack" && this.#options.isUnstarted?.(report) === true)
+      report.outcome = { $case: "handedBack", value: UNSTARTED };
     const isReturn = report.outcome?.$case === "handedBack" && report.outcome.value === UNSTARTED;
     if (isReturn) this.#permit.recordReturned(report);
     const isUrgent = isReturn || this.#options.isReportAwaited?.() === true;
@@ -473,6 +475,8 @@ export interface WorkerAgentOptions extends DefinitionSources {
   readonly onLeaseChange?: (isHeld: boolean, running: number) => void;
   /** Whether a caller is waiting for a report to become durable, so that none may linger. Default: no. */
   readonly isReportAwaited?: (() => boolean) | undefined;
+  /** Whether the application has never seen an attempt. It is then handed back without a trace, whatever the reason. */
+  readonly isUnstarted?: ((attempt: Pick<TaskReport, "taskId" | "fence">) => boolean) | undefined;
   /** Whether to ask the leader for fewer keepalives. Default: no. */
   readonly isIdle?: () => boolean;
   /** Calls `stalled()` immediately if the event loop has just stalled. */

@@ -53,6 +53,7 @@ export interface MeshWorkerOptions {
   readonly onAttemptsEnded?: (attempts: readonly AttemptEnding[]) => void;
   /** See `WorkerAgentOptions`. */
   readonly isReportAwaited?: () => boolean;
+  readonly isUnstarted?: (attempt: HeldAttempt) => boolean;
   /**
    * Keeps attempts for the rest of the lease when the connections to all witnesses break, although a witness that is
    * still alive may report this process as dead.
@@ -363,6 +364,7 @@ export class MeshWorker {
         if (!isHeld) cell.leaseUntilMs = 0;
       },
       isReportAwaited: this.#options.isReportAwaited,
+      isUnstarted: this.#options.isUnstarted,
       isIdle: () => this.#wantsToIdle,
       checkForStall: () => stalls.check(),
       // Assignments include their definitions.

@@ -96,6 +96,26 @@ describe("a program behaves the same on a mesh as on Redis", () => {
 });
 
 describe("only on a mesh", () => {
+  test("a job that reaches a closing worker shows no sign of it", async () => {
+    const app = newMeshApplication("closing");
+    const [queue, events] = [app.queue(), await app.events()];
+    const returned: string[] = [];
+    events.on("waiting", ({ jobId, prev }) => prev === "active" && returned.push(jobId));
+
+    for (let turns = 1; turns <= 8; turns += 1) {
+      const worker = app.worker(() => Promise.resolve(), { name: "closing" });
+      await new Promise<void>((resolve) => worker.once("drained", resolve));
+      await queue.add("warm-up", {}).then((job) => job.waitUntilFinished(events));
+      const added = queue.add("late", {});
+      for (let turn = 0; turn < turns; turn += 1) await new Promise(setImmediate);
+      await Promise.all([worker.close(), added]);
+
+      expect((await queue.getWaiting()).filter((job) => job.processedBy)).toEqual([]);
+    }
+
+    expect(returned).toEqual([]);
+  });
+
   test.for<[string, (queue: TestQueue) => Promise<unknown>]>([
     [
       "the option group of BullMQ Pro",

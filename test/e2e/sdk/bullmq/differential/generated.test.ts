@@ -104,9 +104,9 @@ function report(seed: number, { steps, ...setup }: Program, step: number, differ
     .filter((name) => setting(name) !== undefined)
     .map((name) => `DIFF_${name}=${setting(name)} `);
   return [
-    `seed ${seed} fails ${step > steps.length ? "at the end" : `in step ${step}`}: ${difference}`,
     `program: ${JSON.stringify(setup)}`,
     ...lines,
+    `seed ${seed} fails ${step > steps.length ? "at the end" : `in step ${step}`}: ${difference}`,
     `replay: DIFF_SEED=${seed} ${settings.join("")}npm run differential`,
   ].join("\n");
 }
