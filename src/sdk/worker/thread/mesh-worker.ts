@@ -112,6 +112,7 @@ export class MeshWorker {
     this.#stream = new NodeStream({
       ...mesh,
       random: Math.random,
+      mayMove: () => !this.#draining && !this.#capacity.isPaused,
       hello: (attachment) => this.#hello(attachment),
       onWelcome: (welcome, channel) => this.#handleWelcome(welcome, channel),
       onMessage: (message) => {

@@ -23,6 +23,7 @@ import {
 } from "../../../gen/mesh/v1/external_worker_service.js";
 import { reportMessages } from "../../../worker/agent/outboxes.js";
 import type { LeaderChannel } from "../../../worker/agent/worker-agent.js";
+import { findOtherLeader } from "./leader-lookup.js";
 import { NodeRotation } from "./node-rotation.js";
 
 /** Response timeout until a node has reported the lease duration. */
@@ -62,6 +63,11 @@ const MAX_BACKOFF_MS = 2_000;
 /** Delay between lookups while no node is known. One in `LOOKUPS_PER_WARNING` failed lookups is logged. */
 const LOOKUP_INTERVAL_MS = 200;
 const LOOKUPS_PER_WARNING = 50;
+/**
+ * A follower adds a hop to each assignment and report, so a worker moves to the leader after this many small messages
+ * with tasks. Followers keep the workers that are idle or receive bulk data.
+ */
+const MOVE_AFTER_ASSIGNMENTS = 100;
 
 export interface MeshConnectionOptions {
   /** Used to look up nodes if none is known, or if the known ones fail. */
@@ -83,6 +89,8 @@ export interface NodeStreamOptions extends MeshConnectionOptions {
   readonly onNoNodes: () => void;
   /** A stream failed. A reset of a working stream is not reported: proxies do that routinely. */
   readonly onStreamFailed: (node: string, reason: string) => void;
+  /** Whether the worker may leave a node that works. Default: yes. */
+  readonly mayMove?: () => boolean;
   /** In [0, 1). */
   readonly random: () => number;
 }
@@ -105,6 +113,8 @@ interface Connection {
   /** The part of the timeout that applies only if the node accepts the connection. */
   extensionMs: number;
   hasProgressed: boolean;
+  /** Consecutive small messages with tasks since the last welcome, which follows each change of leader. */
+  smallAssignments: number;
 }
 
 export class NodeStream {
@@ -179,6 +189,7 @@ export class NodeStream {
       idleMs: 0,
       extensionMs: 0,
       hasProgressed: false,
+      smallAssignments: 0,
     };
     this.#connection = connection;
     this.#attachment += 1;
@@ -216,6 +227,7 @@ export class NodeStream {
         this.#recordResponseTime(connection.sinceMs);
         connection.channel = channelOf(connection);
       }
+      connection.smallAssignments = 0;
       this.#leaseMs ||= longLeaseMs;
       this.#startTimeout(connection);
       this.#options.onWelcome(message.value, connection.channel);
@@ -238,9 +250,21 @@ export class NodeStream {
       this.#startTimeout(connection);
     } else if (message.$case === "assignments" && connection.incomingBytes > 0) {
       connection.incomingBytes = 0;
+      connection.smallAssignments = 0;
       this.#startTimeout(connection);
+    } else if (message.$case === "assignments") {
+      connection.smallAssignments += 1;
+      if (connection.smallAssignments === MOVE_AFTER_ASSIGNMENTS) void this.#moveToLeader(connection);
     }
     this.#options.onMessage(message);
+  }
+
+  async #moveToLeader(connection: Connection): Promise<void> {
+    const { channel = credentials.createInsecure(), mayMove } = this.#options;
+    const leader = await findOtherLeader(connection.node, channel).catch(() => undefined);
+    if (leader === undefined || this.#connection !== connection || mayMove?.() === false) return;
+    this.#disconnect()?.stream.end();
+    this.#connect(leader);
   }
 
   #acknowledgeKeepalive(connection: Connection, sequence: number): void {
