@@ -77,5 +77,7 @@ const NUMBER_LENGTH = 10;
 /** The ID of a numbered task; see `TaskRef.numbered`. */
 export function numberedTaskId(prefix: string, number: number): string {
   const digits = number.toString(32).padStart(NUMBER_LENGTH, "0");
-  return prefix + digits.replace(/[a-v]/g, (digit) => ULID_DIGITS[Number.parseInt(digit, 32)] ?? "");
+  return (
+    prefix + digits.replace(/[a-v]/g, (digit) => ULID_DIGITS[Number.parseInt(digit, 32)] ?? "")
+  );
 }

@@ -280,7 +280,8 @@ export class Transitions {
       this.#queue.transact(changes, { attempt, ordered }, true),
     );
     if (!applied) throw missingLock(id, this.#command);
-    if (this.#asksForBacklog) this.held.attempt.leftBacklog = reports.some(({ tag }) => tag === BACKLOG_TAG);
+    if (this.#asksForBacklog)
+      this.held.attempt.leftBacklog = reports.some(({ tag }) => tag === BACKLOG_TAG);
   }
 }
 

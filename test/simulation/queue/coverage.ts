@@ -5,8 +5,10 @@ import type { Change, Condition } from "../../../src/gen/mesh/v1/transaction.js"
 export function* featuresOf({ kind }: Command): Generator<string> {
   yield `Command ${kind?.$case}`;
   if (kind?.$case === "operate" && kind.value.command) yield* featuresOf(kind.value.command);
-  if (kind?.$case === "transact")
-    for (const one of kind.value.transactions) yield* featuresOfBranch(one);
+  for (const one of kind?.$case === "transact" ? kind.value.transactions : []) {
+    if (one.predictedNumber !== undefined) yield "predicted number";
+    yield* featuresOfBranch(one);
+  }
 }
 
 function* featuresOfBranch(branch: {

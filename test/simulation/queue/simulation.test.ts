@@ -9,7 +9,7 @@ import { MUTATIONS } from "./mutations.mjs";
 import { ACTIONS, formatTrace, generateTrace, parseTrace, shrink } from "./trace.js";
 
 /** If a change of the workload or the leader leaves a feature uncovered, add a seed that has it. */
-const SEEDS = [1313, ...Array.from({ length: 36 }, (_, offset) => 13 + offset)];
+const SEEDS = [241, 1313, ...Array.from({ length: 36 }, (_, offset) => 13 + offset)];
 /** Only logs of mesh version 3 have it. No current leader proposes it. */
 const LEGACY_COMMAND = "Command keep";
 
@@ -74,6 +74,7 @@ test("the fixed seeds cover every command, transaction change, action and fault"
     ...FAULT_NAMES.map((name) => `fault ${name}`),
     ...POINTS.map((name) => `point ${name}`),
     "prefetch",
+    "predicted number",
     "scheduler iteration",
   ];
 

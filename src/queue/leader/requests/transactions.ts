@@ -9,10 +9,7 @@ import { TRANSACTION_LIMITS as LIMITS } from "../../../contract/input/transactio
 import type { LoggedTransaction } from "../../../gen/mesh/v1/command.js";
 import type { TaskDefinition } from "../../../gen/mesh/v1/task.js";
 import type { Problem } from "../../../gen/mesh/v1/task_service.js";
-import type {
-  TransactRequest,
-  TransactResponse,
-} from "../../../gen/mesh/v1/transaction.js";
+import type { TransactRequest, TransactResponse } from "../../../gen/mesh/v1/transaction.js";
 import { EMPTY_KEYRING, type Keyring } from "../../../security/encryption/keyring.js";
 import { decodeResults, rejectedResult } from "../../redis/records/transaction-results.js";
 import {

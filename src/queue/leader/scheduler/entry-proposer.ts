@@ -337,7 +337,9 @@ export class EntryProposer {
     const { promotions, speculativeState, predictor } = this.#parts;
     if (!promotions.tryBegin(atMs)) return [];
     speculativeState.recordPromotion(index);
-    const command: Command = { kind: { $case: "promote", value: { limit: MAX_PROMOTIONS_PER_ENTRY } } };
+    const command: Command = {
+      kind: { $case: "promote", value: { limit: MAX_PROMOTIONS_PER_ENTRY } },
+    };
     predictor?.recordCommands([command]);
     return [command];
   }

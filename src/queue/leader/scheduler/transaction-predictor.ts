@@ -12,13 +12,25 @@ import { taskSequence } from "../../state/committed-entry.js";
 import { pendingFromDefinition, placeOfSubmission } from "../../task/pending-task.js";
 import { JobNumbers, type PlainAddition, plainAdditionOf } from "./job-numbers.js";
 
-const APPLIED: TransactionResult = { applied: true, number: 0, reports: [], found: [], rejected: undefined };
+const APPLIED: TransactionResult = {
+  applied: true,
+  number: 0,
+  reports: [],
+  found: [],
+  rejected: undefined,
+};
 const EMPTY_REPORT = { revision: 0, state: TaskState.UNSPECIFIED, value: "", ttlMs: 0 };
 
 type CommandName = NonNullable<Command["kind"]>["$case"];
 /** These commands have no effect on counters or on the order of listed tasks that the leader does not know of. */
 const NEUTRAL_COMMANDS = new Set<CommandName | undefined>([
-  "recordSteps", "finish", "release", "expire", "fireSchedule", "recordWorkers", "declareTypes",
+  "recordSteps",
+  "finish",
+  "release",
+  "expire",
+  "fireSchedule",
+  "recordWorkers",
+  "declareTypes",
 ]);
 
 export interface TransactionPredictorParts {
@@ -69,12 +81,18 @@ export class TransactionPredictor {
   predict(command: TransactCommand, closesQueues: boolean): TransactionResult[] | undefined {
     const { index, atMs } = this.#entry;
     const isSupported = this.#parts.version() >= VERSION_6;
-    const additions = command.transactions.map((one) => isSupported ? plainAdditionOf(one, atMs) : undefined);
+    const additions = command.transactions.map((one) =>
+      isSupported ? plainAdditionOf(one, atMs) : undefined,
+    );
     const values = this.numbers.take(command, additions, index);
     if (closesQueues) this.#uncertainIndex = index;
     const results = command.transactions.map((transaction, position) => {
       const [addition, value] = [additions[position], values[position]];
-      if (addition !== undefined && value !== undefined && this.#uncertainIndex <= this.#loadedIndex)
+      if (
+        addition !== undefined &&
+        value !== undefined &&
+        this.#uncertainIndex <= this.#loadedIndex
+      )
         return this.#add(transaction, addition, value);
       if (mayMakePending(transaction)) this.#uncertainIndex = index;
       return this.#resultOf(transaction);
@@ -88,20 +106,32 @@ export class TransactionPredictor {
   }
 
   /** Every earlier submission of the entry was counted, because any other would have made the order uncertain. */
-  #add(transaction: LoggedTransaction, { prefix, tasks }: PlainAddition, value: number): TransactionResult {
+  #add(
+    transaction: LoggedTransaction,
+    { prefix, tasks }: PlainAddition,
+    value: number,
+  ): TransactionResult {
     const { index } = this.#entry;
     let number = value;
     for (const { definition, rank } of tasks) {
       const position = this.#entry.submissions++;
       const task = pendingFromDefinition(definition, taskSequence(index, position));
-      const [id, place] = [numberedTaskId(prefix, ++number), placeOfSubmission(rank, index, position)];
+      const [id, place] = [
+        numberedTaskId(prefix, ++number),
+        placeOfSubmission(rank, index, position),
+      ];
       this.#parts.pending.add({ ...task, id, place }, index);
     }
     transaction.predictedNumber = number;
     return { ...APPLIED, number };
   }
 
-  #resultOf({ queue, conditions, ending, changes }: LoggedTransaction): TransactionResult | undefined {
+  #resultOf({
+    queue,
+    conditions,
+    ending,
+    changes,
+  }: LoggedTransaction): TransactionResult | undefined {
     if (ending === undefined) {
       // Other changes could have been rejected in an earlier try.
       const isNotice = queue !== "" && changes.every(({ kind }) => kind?.$case === "publish");
@@ -128,7 +158,9 @@ export class TransactionPredictor {
     const report = kind.value.changes[0]?.kind;
     if (report?.$case !== "report" || report.value.task || report.value.variable) return undefined;
     const hasBacklog = !gates.closedQueues.has(queue) && pending.hasListedTask(queue);
-    return hasBacklog && kind.value.conditions.every(holdsWithBacklog) ? report.value.tag : undefined;
+    return hasBacklog && kind.value.conditions.every(holdsWithBacklog)
+      ? report.value.tag
+      : undefined;
   }
 }
 

@@ -106,7 +106,10 @@ export function decodeOutcomes(bytes: Buffer): readonly ApplyOutcome[] {
     return {
       transactions: transactions.length > 0 ? transactions : undefined,
       evicted: transactions.length > 0 ? asArray(fields[OUTCOME.EVICTED]).map(asText) : undefined,
-      checkedNumbers: transactions.length > 0 ? asArray(fields[OUTCOME.CHECKED_NUMBERS]).map(asNumber) : undefined,
+      checkedNumbers:
+        transactions.length > 0
+          ? asArray(fields[OUTCOME.CHECKED_NUMBERS]).map(asNumber)
+          : undefined,
       index: asNumber(fields[OUTCOME.INDEX]),
       duplicates: asArray(fields[OUTCOME.DUPLICATES]).map((item) => {
         const duplicate = asArray(item);

@@ -96,7 +96,9 @@ export const WRITE_CHANGE = group("ID KEY VALUE UNTIL_MS KEEPS_EXPIRY");
 
 export const TRANSACT = record("KIND SESSION SEQUENCE SETTLED_THROUGH TRANSACTIONS");
 /** ENDING is a Finish or Release command of one item. */
-export const TRANSACTION = record("QUEUE CONDITIONS COUNTERS ENDING CHANGES PREDICTED_NUMBER LOOK_AHEAD");
+export const TRANSACTION = record(
+  "QUEUE CONDITIONS COUNTERS ENDING CHANGES PREDICTED_NUMBER LOOK_AHEAD",
+);
 /** STATES has one digit for each permitted state. Absent text is "". */
 export const TASK_REF = record("QUEUE STATES ID UNIQUE_KEY LINK IS_NUMBERED");
 export const VARIABLE_REF = record("QUEUE OWNER KEY");

@@ -254,7 +254,8 @@ export class NodeStream {
       this.#startTimeout(connection);
     } else if (message.$case === "assignments") {
       connection.smallAssignments += 1;
-      if (connection.smallAssignments === MOVE_AFTER_ASSIGNMENTS) void this.#moveToLeader(connection);
+      if (connection.smallAssignments === MOVE_AFTER_ASSIGNMENTS)
+        void this.#moveToLeader(connection);
     }
     this.#options.onMessage(message);
   }

@@ -54,8 +54,8 @@ const LIMITS = { maxTasks: 6, minLineCapacity: 3, lowWater: 2, maxLines: 4 };
 const READ_LIMIT = 3;
 const RETENTION = { maxAgeMs: 86_400_000, maxCount: 10_000 };
 
-/** These tests neither remove tasks, wait for descendants nor send transactions. */
-const NO_CHOICES = { isRemoved: () => false, isSuspended: () => true, isApplied: () => false };
+/** These tests neither remove tasks, wait for descendants nor send conditional transactions. */
+const NO_CHOICES = { isRemoved: () => false, isSuspended: () => true, isApplied: () => true };
 
 let server: RedisServer;
 let redis: Redis;
@@ -76,6 +76,7 @@ export function withRedis(): void {
 export class ScriptedLeader {
   readonly model = new Model(RETENTION.maxAgeMs);
   readonly #keys = new RedisKeys(randomUUID());
+  readonly reader = new TaskReader({ redis, keys: this.#keys });
   readonly table = new AssignmentTable();
   readonly queues = new QueueTable();
   readonly operations = new OperationTable();
@@ -224,7 +225,7 @@ export class ScriptedLeader {
 
   /** The task's status in Redis, such as "pending". */
   async storedStatus(id: string): Promise<string | undefined> {
-    const task = await new TaskReader({ redis, keys: this.#keys }).getTask(id);
+    const task = await this.reader.getTask(id);
     return task && TaskStatus[task.status].toLowerCase();
   }
 
@@ -351,7 +352,7 @@ export class ScriptedLeader {
         read: (from) => this.entries.slice(from - 1, from + 2),
       },
       applier: new RedisApplier({ redis, keys: this.#keys }),
-      reader: new TaskReader({ redis, keys: this.#keys }),
+      reader: this.reader,
       table: this.table,
       aborted: this.aborted,
       schedules: this.#schedules,

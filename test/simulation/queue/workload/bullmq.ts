@@ -136,6 +136,11 @@ async function upsert(world: World, random: Prng): Promise<void> {
 
 export const BULLMQ_ACTIONS: Actions = {
   addJob: adding(6, (random) => ({ jobId: maybe(random, 0.4, "x", "y", "z") })),
+  addInSequence: action(4, async (world, random) => {
+    const queue = openQueue(world);
+    for (let count = oneOf(random, 3, 6, 12); count > 0; count -= 1)
+      await addJobs(queue, [newJob(queue, random, { delay: 0, lifo: false })]);
+  }),
   addDeduplicated: adding(3, (random) => ({
     deduplication: {
       id: "d",

@@ -1,0 +1,71 @@
+// Counts the log entries of a default BullMQ program. The margins cover the mesh's own occasional entries.
+import { once } from "node:events";
+import { setDefaultBackendFactory } from "bullmq";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { taskmeshBackend } from "../../../../src/sdk/bullmq/index.js";
+import { startMesh, type TestMesh } from "../../../support/start-mesh.js";
+import { waitFor } from "../../../support/wait-for.js";
+import { Application, type TestWorker } from "./application.js";
+
+const JOBS = 150;
+let mesh: TestMesh;
+
+beforeAll(async () => {
+  mesh = await startMesh();
+});
+afterAll(async () => {
+  setDefaultBackendFactory(undefined);
+  await mesh.close();
+});
+
+async function openAtFollower(name: string): Promise<Application> {
+  const follower = (await mesh.http.cluster()).leader?.id === "n1" ? "n2" : "n1";
+  setDefaultBackendFactory(
+    taskmeshBackend({ nodes: [mesh.addressOf(follower)], timeoutMs: 60_000 }),
+  );
+  const app = new Application(name, { host: "127.0.0.1", port: 0 });
+  onTestFinished(() => app.close());
+  return app;
+}
+
+async function entriesPerJob(work: () => Promise<void>): Promise<number> {
+  const before = await mesh.http.cluster();
+  await work();
+  return ((await mesh.http.cluster()).commitIndex - before.commitIndex) / JOBS;
+}
+
+const completion = (worker: TestWorker) => once(worker, "completed");
+
+test("a job of a backlog takes one entry, and its worker moves to the leader", async () => {
+  const app = await openAtFollower("backlog");
+  const queue = app.queue();
+  const jobs = await queue.addBulk(Array.from({ length: JOBS }, () => ({ name: "job", data: {} })));
+  const started: unknown[] = [];
+
+  const entries = await entriesPerJob(async () => {
+    const worker = app.worker((job) => Promise.resolve(started.push(job.id)), { name: "busy" });
+    while (started.length < JOBS) await completion(worker);
+  });
+
+  expect(Math.abs(entries - 1)).toBeLessThan(0.15);
+  expect(started).toEqual(jobs.map(({ id }) => id));
+  await waitFor("the worker is attached to the leader", async () => {
+    await queue.add("job", {});
+    const [{ leader }, workers] = await Promise.all([mesh.http.cluster(), mesh.http.workers()]);
+    return workers.some(
+      ({ id, attachedBy }) => id.startsWith("busy~") && attachedBy === leader?.id,
+    );
+  });
+});
+
+test("a job on an idle queue takes two entries", async () => {
+  const app = await openAtFollower("idle");
+  const [queue, worker] = [app.queue(), app.worker(() => Promise.resolve())];
+
+  const entries = await entriesPerJob(async () => {
+    for (let count = 0; count < JOBS; count += 1)
+      await Promise.all([completion(worker), queue.add("job", {})]);
+  });
+
+  expect(Math.abs(entries - 2)).toBeLessThan(0.15);
+});
