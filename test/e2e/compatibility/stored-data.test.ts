@@ -24,6 +24,14 @@ import {
 const SECRET = "Zoë 注文 🧾 ".repeat(100);
 const DAY_MS = 86_400_000;
 
+/** By format. Each starts its release and writes the data, once. */
+const writers = new Map<number, () => Promise<void>>();
+/** A name filter can skip a suite whose mesh the previous one has started. */
+const openMeshes = new Set<MixedMesh>();
+afterAll(() => Promise.all([...openMeshes].map((mesh) => mesh.close())));
+
+const hasProvisionalSuspensions = (formatVersion: number): boolean => formatVersion >= 4;
+
 describe.skipIf(!hasHistory).each(RELEASES)(
   "data of format $formatVersion (needs the git history)",
   { timeout: 3 * WAIT_TIMEOUT_MS },
@@ -44,6 +52,8 @@ describe.skipIf(!hasHistory).each(RELEASES)(
     const workflows: StoredWorkflows[] = [];
     let handlers: SuspendedHandler[] = [];
     let shortSleepId: string | undefined;
+    const routes = ["/queues/paused", "/schedules/leap"];
+    let suspensionsAreFinal: Promise<void> | undefined;
     const savedFolder = () => path.join(mesh.folder, "saved");
 
     /** Creates a task in every stable state. Returns their paths, the completed task's first. */
@@ -74,10 +84,11 @@ describe.skipIf(!hasHistory).each(RELEASES)(
         (name) => /snapshot-\d+-\d+$/.test(name),
       );
 
-    beforeAll(async () => {
+    async function writeData(): Promise<void> {
       buildCli();
       const oldBuild = await buildRelease(release);
       mesh = await MixedMesh.create();
+      openMeshes.add(mesh);
       const { http } = mesh;
       if (isFormat2) await mesh.cli(oldBuild, "keys", "new");
       mesh.configure({ ...encryption, raft: COMPACTING });
@@ -109,14 +120,34 @@ describe.skipIf(!hasHistory).each(RELEASES)(
       await mesh.startAll(oldBuild);
       const inLog = [...(await writeTasks()), ...(await writeWorkflows(oldBuild, "log"))];
       if (isFormat3) handlers = await suspendHandlers(mesh, release);
-      if (release.formatVersion >= 4) await waitUntilSuspensionsAreFinal();
+      routes.unshift(...inSnapshot, ...inLog);
+      if (hasProvisionalSuspensions(release.formatVersion))
+        suspensionsAreFinal = waitUntilSuspensionsAreFinal();
+    }
+    let writing: Promise<void> | undefined;
+    const writeOnce = () => (writing ??= writeData());
+    writers.set(release.formatVersion, writeOnce);
+
+    beforeAll(writeOnce, BUILD_TIMEOUT_MS);
+    // The next release must idle for over a minute, which it can do during this suite. Its own suite reports a failure.
+    beforeAll(async () => {
+      const next = release.formatVersion + 1;
+      if (hasProvisionalSuspensions(next))
+        await writers
+          .get(next)?.()
+          .catch(() => undefined);
+    }, BUILD_TIMEOUT_MS);
+    beforeAll(async () => {
+      const { http } = mesh;
+      const oldBuild = await buildRelease(release);
+      await suspensionsAreFinal;
       if (isFormat3) shortSleepId = await startShortSleep(mesh);
       const { commitIndex } = await http.cluster();
       await waitFor("Redis and every node have the whole log", async () => {
         const { redisAppliedIndex, members } = await http.cluster();
         return Math.min(redisAppliedIndex, ...members.map((one) => one.matchIndex)) >= commitIndex;
       });
-      for (const route of [...inSnapshot, ...inLog, "/queues/paused", "/schedules/leap"]) {
+      for (const route of routes) {
         responses.set(route, await http.expectOk("GET", route));
       }
       if (isFormat2) await mesh.cli(oldBuild, "backup", "backup.tgz", "--id", "n1");
@@ -138,7 +169,9 @@ describe.skipIf(!hasHistory).each(RELEASES)(
       await mesh.redis.flush();
     });
     afterEach(() => mesh.killAll());
-    afterAll(() => mesh.close());
+    afterAll(async () => {
+      if (openMeshes.delete(mesh)) await mesh.close();
+    });
 
     const restoreDisks = () => cpSync(savedFolder(), mesh.dataDir, { recursive: true });
     const restoreRedis = () =>
