@@ -1,5 +1,5 @@
-// Vitest configuration. `npm test` runs the tests after the static checks. `npm run test:all` adds
-// test/e2e.
+// Vitest configuration. src/bootstrap/test.mjs selects the directories of `npm test`. Only `npm run test:all`
+// includes test/e2e.
 import { randomUUID } from "node:crypto";
 import { readdirSync, readFileSync } from "node:fs";
 import { join, sep } from "node:path";

@@ -20,6 +20,11 @@ const BUF = "node_modules/@bufbuild/buf/bin/buf";
  * @type {readonly Check[]}
  */
 const CHECKS = [
+  {
+    name: "format",
+    script: "node_modules/prettier/bin/prettier.cjs",
+    args: ["--check", "--cache", "--log-level=warn", "."],
+  },
   { name: "lint", script: "node_modules/oxlint/bin/oxlint", args: ["--deny-warnings"] },
   {
     name: "types",
@@ -39,11 +44,6 @@ const CHECKS = [
     args: ["-p", "src/dashboard"],
   },
   {
-    name: "format",
-    script: "node_modules/prettier/bin/prettier.cjs",
-    args: ["--check", "--cache", "--log-level=warn", "."],
-  },
-  {
     name: "import directions",
     script: "node_modules/dependency-cruiser/bin/dependency-cruise.mjs",
     args: ["--config", ".dependency-cruiser.cjs", "--output-type", "err", "src"],
@@ -52,6 +52,9 @@ const CHECKS = [
   { name: "format of the Lua", script: STYLUA, args: ["--check", "src"] },
   { name: "wire format", script: BUF, args: ["lint"] },
 ];
+
+/** What plain `npm test` runs. */
+const QUICK_TESTS = ["test/unit", "test/simulation", "test/integration/mesh"];
 
 /** The number of cores of the smallest supported machine. */
 const CHECK_CONCURRENCY = 2;
@@ -66,9 +69,9 @@ try {
   const args = process.argv.slice(2);
   const isFullRun = args.length === 0;
   if (isFullRun) await runChecks([...CHECKS, ...(await luaChecks()), ...(await releaseChecks())]);
-  await runTests(args, redisServer, isFullRun);
-  if (isFullRun && process.env["TASKMESH_ALL_TESTS"] !== "true")
-    console.log("test/e2e was left out; `npm run test:all` includes it");
+  const isQuick = isFullRun && process.env["TASKMESH_ALL_TESTS"] !== "true";
+  await runTests(isQuick ? QUICK_TESTS : args, redisServer, isFullRun);
+  if (isQuick) console.log("`npm run test:all` adds the other integration tests and test/e2e");
 } catch (error) {
   totals.failed += 1;
   printSetupError(error);
