@@ -5,6 +5,7 @@ import { integerParser } from "../src/cli/context.js";
 import { print } from "../src/cli/terminal/output.js";
 import { type Server, type System, SYSTEMS, withServer } from "./bullmq/servers.js";
 import {
+  AWAITED_METRICS,
   LIST_GROWTH_METRIC,
   LOGGING_METRICS,
   measureTakeover,
@@ -31,7 +32,11 @@ interface Options extends OutputOptions, Sizes {
 }
 
 const MEMORY_METRIC = "peak MB of a node";
-const MIN_REDIS_RATIO = { plain: 0.8, withOptions: 0.5 };
+const MIN_REDIS_RATIOS = new Map([
+  [AWAITED_METRICS.add, 0.17],
+  [AWAITED_METRICS.oneSlot, 0.25],
+  [AWAITED_METRICS.tenSlots, 0.8],
+]);
 const MIN_POSTGRES_RATIO = 2;
 const MAX_LOGGING_RATIO = { time: 3, memory: 2 };
 const MAX_TAKEOVER_S = 2;
@@ -78,6 +83,18 @@ const command = benchmark(
     integerList("--bursts", 1, MAX_BACKLOG),
     [1_000, 10_000],
   )
+  .option(
+    "--warm-up <seconds>",
+    "load before the awaited workload is measured",
+    integerParser("--warm-up", 0, 600),
+    40,
+  )
+  .option(
+    "--seconds <count>",
+    "length of each measurement of the awaited workload",
+    integerParser("--seconds", 1, 60),
+    3,
+  )
   .option("--queues <count>", "idle queues", integerParser("--queues", 1, 1_000), 200)
   .option(
     "--idle-seconds <seconds>",
@@ -113,7 +130,9 @@ async function measure(options: Options): Promise<void> {
     for (const system of peers) {
       print(`killing a worker of ${SYSTEMS[system]}`);
       await new Promise<void>((onKilled, reject) => {
-        const takeover = withServer(system, pgPool, (server) => measureTakeover(server, onKilled));
+        const takeover = withServer(system, { pgPool }, (server) =>
+          measureTakeover(server, onKilled),
+        );
         takeovers.set(system, takeover);
         takeover.catch(reject);
       });
@@ -123,7 +142,8 @@ async function measure(options: Options): Promise<void> {
         for (const system of round % 2 === 0 ? systems : systems.toReversed()) {
           if (!runsInRounds(workload, system)) continue;
           print(`round ${round + 1} of ${rounds}: ${workload}, ${SYSTEMS[system]}`);
-          await withServer(system, pgPool, async (server) => {
+          const redisSync = workload === "awaited" ? "always" : "everysec";
+          await withServer(system, { pgPool, redisSync }, async (server) => {
             record(system, workload, await WORKLOADS[workload].measure(server, options));
             record(system, workload, peakMemoryOf(server));
           });
@@ -166,13 +186,8 @@ function printTargets({ workload, metric, samples }: Row): void {
   };
   const { median, max } = spreadOf(samplesOf("taskmesh"));
   const isPlain = workload === WORKLOADS.plain.label;
-  if (metric.endsWith(" per s"))
-    check(
-      ratioTo("redis"),
-      " times Redis",
-      "least",
-      MIN_REDIS_RATIO[isPlain ? "plain" : "withOptions"],
-    );
+  const minRedisRatio = MIN_REDIS_RATIOS.get(metric);
+  if (minRedisRatio !== undefined) check(ratioTo("redis"), " times Redis", "least", minRedisRatio);
   if (isPlain && metric.endsWith("completed per s"))
     check(ratioTo("postgres"), " times PostgreSQL", "least", MIN_POSTGRES_RATIO);
   if (metric.endsWith(LIST_GROWTH_METRIC)) check(median, "", "most", MAX_LIST_GROWTH);

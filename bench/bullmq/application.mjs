@@ -25,7 +25,7 @@ if (postgres !== undefined) setDefaultBackendFactory(createPostgresBackend);
 const connection = postgres ?? redis;
 
 /** @typedef {"plain" | "ids" | "deduplication" | "limiter" | "flows"} Variant */
-/** @typedef {{name: string, variant?: Variant, jobs: number, concurrency: number, queues: number, withProgress?: boolean}} Request */
+/** @typedef {{name: string, variant?: Variant, jobs: number, concurrency: number, queues: number, withProgress?: boolean, jobMs?: number}} Request */
 
 const BATCH = 500;
 /** A parent and its children. */
@@ -37,7 +37,21 @@ const LIST_CALLS = 101;
 const LIST_BUDGET_MS = 3_000;
 const POLL_MS = 5;
 const TIMEOUT_MS = 300_000;
-const COMMANDS = { backlog, stream, burst, logging, list, idle, errors, add, hold, held };
+const COMMANDS = {
+  awaitAdds,
+  awaitReads,
+  drain,
+  backlog,
+  stream,
+  burst,
+  logging,
+  list,
+  idle,
+  errors,
+  add,
+  hold,
+  held,
+};
 /** `error` events of the queues and workers that `idle` has opened. */
 let errorEvents = 0;
 /** Jobs that `hold` has started. */
@@ -48,6 +62,33 @@ for await (const line of createInterface(process.stdin)) {
   process.stdout.write(`${JSON.stringify((await COMMANDS[request.command](request)) ?? {})}\n`);
 }
 process.exit();
+
+/** Adds jobs to a queue without a worker. Returns the calls per second. @param {Request} request */
+async function awaitAdds(request) {
+  const { jobs, addOne, close } = await openProducer(request);
+  const rate = await measureRate(jobs, async () => {
+    for (let n = 0; n < jobs; n += 1) await addOne(n);
+  });
+  await close();
+  return rate;
+}
+
+/** Reads waiting jobs. Returns the calls per second. @param {Request} request */
+async function awaitReads(request) {
+  const { queue, addAll, close } = await openProducer({ ...request, jobs: BATCH });
+  await addAll();
+  const rate = await measureRate(request.jobs, async () => {
+    for (let n = 0; n < request.jobs; n += 1)
+      assert.ok(await queue.getJob(String(1 + (n % BATCH))));
+  });
+  await close();
+  return rate;
+}
+
+/** @param {Request} request */
+async function drain(request) {
+  return (await backlog(request))["backlog, completed per s"];
+}
 
 /** Adds all jobs in batches, and then starts a worker. @param {Request} request */
 async function backlog(request) {
@@ -242,14 +283,18 @@ async function inBatches(count, size, addBatch) {
 }
 
 /** @param {Request} request */
-async function createIdleWorker({ name, variant, concurrency }) {
+async function createIdleWorker({ name, variant, concurrency, jobMs }) {
   const options = {
     connection,
     concurrency,
     autorun: false,
     ...(variant === "limiter" && { limiter: LIMITER }),
   };
-  const worker = new Worker(name, async (job) => /** @type {unknown} */ (job.data), options);
+  const worker = new Worker(
+    name,
+    async (job) => /** @type {unknown} */ (jobMs === undefined ? job.data : sleep(jobMs)),
+    options,
+  );
   await worker.waitUntilReady();
   return worker;
 }

@@ -1,6 +1,7 @@
 // The servers that the BullMQ program runs on.
 import { cancelStopOnInterrupt, stopOnInterrupt } from "../measuring/interrupted.js";
 import { startPostgres } from "../systems/postgres.js";
+import type { Settings } from "../systems/queue-system.js";
 import { startRedis } from "../systems/redis.js";
 import { Taskmesh } from "../systems/taskmesh.js";
 
@@ -10,6 +11,11 @@ export const SYSTEMS = {
   redis: "BullMQ on Redis",
 } as const;
 export type System = keyof typeof SYSTEMS;
+
+/** A mesh ignores these: it syncs its logs, and its Redis is a copy. */
+interface PeerSettings extends Partial<Pick<Settings, "redisSync">> {
+  readonly pgPool: number;
+}
 
 export interface Server {
   /** Selects the backend of the application. */
@@ -26,7 +32,7 @@ export interface Server {
  */
 export async function withServer<T>(
   system: System,
-  pgPool: number,
+  settings: PeerSettings,
   use: (server: Server) => Promise<T>,
 ): Promise<T> {
   const starters = {
@@ -34,7 +40,7 @@ export async function withServer<T>(
     postgres: startPostgresServer,
     redis: startRedisServer,
   };
-  const server = await starters[system](pgPool);
+  const server = await starters[system](settings);
   try {
     return await use(server);
   } finally {
@@ -51,14 +57,14 @@ async function startMeshServer(): Promise<Server> {
   return { backend: { nodes }, nodePids, pids, stop: () => system.stop() };
 }
 
-async function startPostgresServer(pgPool: number): Promise<Server> {
+async function startPostgresServer({ pgPool }: PeerSettings): Promise<Server> {
   const server = await startPostgres();
   const postgres = { connectionString: `${server.url}/postgres`, max: pgPool, migrate: true };
   return { backend: { postgres }, nodePids: [], pids: [server.pid], stop: () => server.stop() };
 }
 
-async function startRedisServer(): Promise<Server> {
-  const server = await startRedis({ redisSync: "everysec" });
+async function startRedisServer({ redisSync = "everysec" }: PeerSettings): Promise<Server> {
+  const server = await startRedis({ redisSync });
   stopOnInterrupt(server);
   const stop = (): Promise<void> => server.stop().finally(() => cancelStopOnInterrupt(server));
   return { backend: { redis: { url: server.url } }, nodePids: [], pids: [server.pid], stop };

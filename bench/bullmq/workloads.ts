@@ -12,6 +12,8 @@ export interface Sizes {
   readonly bursts: readonly number[];
   readonly queues: number;
   readonly idleSeconds: number;
+  readonly warmUp: number;
+  readonly seconds: number;
 }
 
 /** Values by metric. */
@@ -21,8 +23,26 @@ const RUNNING_JOBS = 10;
 export const TAKEOVER_METRIC = "seconds until all run on another worker";
 export const LIST_GROWTH_METRIC = "largest backlog / smallest";
 export const LOGGING_METRICS = { time: "ms until it completes", memory: "peak MB of the worker" };
+export const AWAITED_METRICS = {
+  add: "add, calls per s",
+  getJob: "getJob, calls per s",
+  oneSlot: "one slot, no-op jobs per s",
+  tenSlots: "ten slots, 10 ms jobs per s",
+};
+const AWAITED_REQUESTS = {
+  [AWAITED_METRICS.add]: { command: "awaitAdds" },
+  [AWAITED_METRICS.getJob]: { command: "awaitReads" },
+  [AWAITED_METRICS.oneSlot]: { command: "drain", concurrency: 1 },
+  [AWAITED_METRICS.tenSlots]: { command: "drain", concurrency: 10, jobMs: 10 },
+};
+/** The rate that is assumed until one has been measured. */
+const INITIAL_RATE = 50;
 
 export const WORKLOADS = {
+  awaited: {
+    label: "one call at a time, and Redis with appendfsync always",
+    measure: measureAwaited,
+  },
   plain: { label: "plain jobs", measure: throughputOf("plain") },
   ids: { label: "jobs with IDs", measure: throughputOf("ids") },
   deduplication: {
@@ -63,6 +83,25 @@ function throughputOf(variant: string): (server: Server, sizes: Sizes) => Promis
       await pass("warm-up", Math.ceil(jobs / 2));
       return pass("measured", jobs);
     });
+}
+
+/** Each pass takes its number of jobs from the rates of the previous one. */
+function measureAwaited(server: Server, { warmUp, seconds }: Sizes): Promise<Metrics> {
+  return withApplication(server, async (application) => {
+    const rates: Record<string, number> = {};
+    let queues = 0;
+    const pass = async (passSeconds: number): Promise<void> => {
+      for (const [metric, request] of Object.entries(AWAITED_REQUESTS)) {
+        const jobs = Math.ceil(passSeconds * (rates[metric] ?? INITIAL_RATE));
+        queues += 1;
+        rates[metric] = await application.request({ ...request, name: `queue-${queues}`, jobs });
+      }
+    };
+    const warmAtMs = performance.now() + 1_000 * warmUp;
+    while (performance.now() < warmAtMs) await pass(1);
+    await pass(seconds);
+    return rates;
+  });
 }
 
 function measureBursts(server: Server, { bursts }: Sizes): Promise<Metrics> {
