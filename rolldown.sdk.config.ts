@@ -95,24 +95,40 @@ const loadBuiltins: Plugin = {
     ),
 };
 
-/** Stores the connection thread's modules as strings, which bundlers leave unchanged. */
+/** One wide character would make V8 hold the whole file at two bytes per character. */
+const escapeToAscii: Plugin = {
+  name: "escape-to-ascii",
+  generateBundle(_, bundle) {
+    for (const chunk of Object.values(bundle)) {
+      if (chunk.type !== "chunk") continue;
+      chunk.code = chunk.code.replace(
+        /[\u0080-\uffff]/g,
+        (wide) => `\\u${wide.charCodeAt(0).toString(16).padStart(4, "0")}`,
+      );
+    }
+  },
+};
+
+/**
+ * Stores the connection thread's modules as string literals, which bundlers leave unchanged. At run time they are
+ * kept outside the heap, because V8 lets a busy heap grow to four times its live size.
+ */
 const embedThread: Plugin = {
   name: "embed-thread",
   generateBundle(_, bundle) {
-    const modules: Record<string, string> = {};
+    const modules: string[] = [];
     const files = new Set([`${THREAD_ENTRY}.cjs`]);
     for (const file of files) {
       const { code, imports, dynamicImports } = chunkOf(bundle, file);
-      modules[file] = code;
+      modules.push(`${JSON.stringify(file)}: Buffer.from(${JSON.stringify(code)}, "latin1")`);
       for (const name of [...imports, ...dynamicImports]) if (!isNodeModule(name)) files.add(name);
     }
-    // One wide character would make V8 hold the whole file at two bytes per character.
-    const json = JSON.stringify(modules).replace(
-      /[\u0080-\uffff]/g,
-      (wide) => `\\u${wide.charCodeAt(0).toString(16).padStart(4, "0")}`,
-    );
     const fileName = path.join("worker", THREAD_MODULES);
-    this.emitFile({ type: "asset", fileName, source: `module.exports = ${json};\n` });
+    this.emitFile({
+      type: "asset",
+      fileName,
+      source: `module.exports = {${modules.join(",\n")}};\n`,
+    });
   },
 };
 
@@ -159,7 +175,15 @@ export default defineConfig({
   external: [THREAD_MODULES, "pg", "bullmq"],
   makeAbsoluteExternalsRelative: false,
   transform: { inject: Object.fromEntries(TIMERS.map((name) => [name, [REAL_TIMERS, name]])) },
-  plugins: [embedFiles, captureTimers, loadBuiltins, embedThread, wrapAsModules, collectLicenses],
+  plugins: [
+    embedFiles,
+    captureTimers,
+    loadBuiltins,
+    escapeToAscii,
+    embedThread,
+    wrapAsModules,
+    collectLicenses,
+  ],
   optimization: { inlineConst: false },
   output: {
     dir: path.join(root, "dist/sdk"),

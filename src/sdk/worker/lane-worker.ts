@@ -29,7 +29,9 @@ function load(file) {
     loaded.set(file, module);
     const requireFrom = (id) => (id.startsWith(".") ? load(join(dirname(file), id)) : require(id));
     const options = { filename: "taskmesh:" + file };
-    const run = compileFunction(modules[file], ["module", "exports", "require"], options);
+    const { buffer, byteOffset, length } = modules[file];
+    const source = Buffer.from(buffer, byteOffset, length).toString("latin1");
+    const run = compileFunction(source, ["module", "exports", "require"], options);
     run(module, module.exports, requireFrom);
   }
   return loaded.get(file).exports;
@@ -37,7 +39,7 @@ function load(file) {
 load("worker/thread/thread.cjs");
 `;
 
-/** Source text by file name. rolldown.sdk.config.ts generates it and makes this a static `require`. */
+/** ASCII source by file name. rolldown.sdk.config.ts generates it and makes this a static `require`. */
 function threadModules(): unknown {
   return createRequire(import.meta.url)("../../../dist/sdk/worker/thread-modules.cjs");
 }

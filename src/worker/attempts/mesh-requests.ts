@@ -305,14 +305,18 @@ function isResponseOfKind<Kind extends MeshResponse["kind"]>(
 /** Identifies a request among those of one sender. */
 export type RequestId = number;
 
-type ResolverMap = Pick<Map<RequestId, (response: MeshResponse) => void>, "get" | "set" | "delete">;
+type Resolver = (response: MeshResponse) => void;
+
+interface ResolverMap extends Pick<Map<RequestId, Resolver>, "get" | "delete"> {
+  set(requestId: RequestId, resolve: Resolver): unknown;
+}
 
 export class PendingRequests {
   readonly #resolvers: ResolverMap;
   #last: RequestId = 0;
 
   /** @param resolvers an empty map. Pass one from another realm if handlers could modify Map. */
-  constructor(resolvers: ResolverMap = new Map()) {
+  constructor(resolvers: ResolverMap) {
     this.#resolvers = resolvers;
   }
 

@@ -23,7 +23,6 @@ export interface AttemptRunnerOptions {
   readonly outbox: Pick<BatchSender<AttemptEvent>, "add" | "flush">;
   /** Creates a map that handlers cannot modify, or that is faster than `Map`. */
   readonly createMap: <Value>() => NumberMap<Value>;
-  readonly pendingRequests?: PendingRequests;
   /** Lets the supervisor recall attempts that have not started. */
   readonly cell?: Pick<SharedCell, "claim" | "recallsSent"> | undefined;
   /** Reads pending commands synchronously, for handlers that never yield. Default: does nothing. */
@@ -61,7 +60,7 @@ export class AttemptRunner {
     this.#options = options;
     this.waiting = options.createMap();
     this.running = options.createMap();
-    this.#pendingRequests = options.pendingRequests ?? new PendingRequests();
+    this.#pendingRequests = new PendingRequests(options.createMap());
   }
 
   /** Check it immediately before each start. If it is false, a later command makes it true again. */

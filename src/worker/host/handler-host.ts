@@ -2,7 +2,6 @@
 import { runInNewContext } from "node:vm";
 import type { AbortReason, TaskType } from "../attempts/handler.js";
 import { startTimeout, builtins, machineMs } from "../attempts/builtins.js";
-import { PendingRequests } from "../attempts/mesh-requests.js";
 import { failureOf } from "../attempts/outcome.js";
 import type { AroundHandler } from "../attempts/run-handler.js";
 import { BatchSender } from "../protocol/batch-sender.js";
@@ -57,7 +56,6 @@ export class HandlerHost {
         flush: () => this.flush(),
       },
       createMap: () => new IsolatedMap(),
-      pendingRequests: new PendingRequests(new IsolatedMap()),
       cell,
       readNow: () => channel.readNow(),
       onFinished: () => this.#maybeExit(),

@@ -1,10 +1,10 @@
 // The supervising side of the host protocol. Tracks the attempts that one host was given and has not reported.
 import { HighChurnMap } from "../../platform/collections/high-churn-map.js";
 import type { AttemptHost, AttemptListener, TaskAssignment } from "../attempts/executor/attempt.js";
-import type {
-  PlacedAttempt,
+import {
+  type PlacedAttempt,
   PlaceEvents,
-  SuspendedRun,
+  type SuspendedRun,
 } from "../attempts/executor/handler-place.js";
 import { ABORTED_RESPONSE } from "../attempts/mesh-requests.js";
 import type { AttemptResult } from "../attempts/outcome.js";
@@ -24,17 +24,26 @@ export class HostedAttempts implements AttemptHost {
   /** Oldest first. */
   readonly open = new HighChurnMap<AttemptNumber, HostedAttempt>();
   readonly #send: (command: AttemptCommand) => void;
-  readonly #suspended = new RecentSuspensions();
+  readonly #suspended: RecentSuspensions | undefined;
   /** One callback for each recall that the host has not acknowledged, oldest first. */
   readonly #onRecalled: (() => void)[] = [];
   #lastNumber: AttemptNumber = 0;
   #sentPermitMs = Number.POSITIVE_INFINITY;
 
-  /** @param cell without shared memory, a recall takes effect only when the host reads it */
-  constructor(send: (command: AttemptCommand) => void, events: PlaceEvents, cell?: SharedCell) {
+  /**
+   * @param supervisorEvents undefined if the host is the application, which this thread cannot outlive. No one
+   *   could replay its suspended runs, so they are not tracked.
+   * @param cell without shared memory, a recall takes effect only when the host reads it
+   */
+  constructor(
+    send: (command: AttemptCommand) => void,
+    supervisorEvents: PlaceEvents | undefined,
+    cell?: SharedCell,
+  ) {
     this.cell = cell;
     this.#send = send;
-    this.events = events;
+    this.events = supervisorEvents ?? new PlaceEvents();
+    this.#suspended = supervisorEvents && new RecentSuspensions();
   }
 
   get lastNumber(): AttemptNumber {
@@ -44,7 +53,7 @@ export class HostedAttempts implements AttemptHost {
   run({ assignment, maxResultBytes, stopOrder, listener }: PlacedAttempt): Promise<AttemptResult> {
     this.#lastNumber += 1;
     const number = this.#lastNumber;
-    this.#suspended.delete(assignment.taskId);
+    this.#suspended?.delete(assignment.taskId);
     return new Promise((settle) => {
       this.open.set(number, { assignment, listener, settle });
       listener.hosted?.(this, number);
@@ -114,7 +123,7 @@ export class HostedAttempts implements AttemptHost {
         if (event.ran !== undefined)
           attempt.listener.ran?.(event.ran.startedAtMs, event.ran.tookMs);
         if (isResumable(event.result, attempt.assignment.fence))
-          this.#suspended.add(attempt.assignment, performance.now());
+          this.#suspended?.add(attempt.assignment, performance.now());
         attempt.settle(event.result);
         break;
     }
@@ -128,14 +137,14 @@ export class HostedAttempts implements AttemptHost {
     resultOf: (number: AttemptNumber) => AttemptResult | undefined,
     culpritId: string | undefined,
   ): void {
-    if (culpritId !== undefined) this.#suspended.delete(culpritId);
+    if (culpritId !== undefined) this.#suspended?.delete(culpritId);
     for (const [number, { settle }] of [...this.open]) {
       this.open.delete(number);
       const result = resultOf(number);
       if (result !== undefined) settle(result);
     }
     for (const done of this.#onRecalled.splice(0)) done();
-    const runs = this.#suspended.takeAll(performance.now());
+    const runs = this.#suspended?.takeAll(performance.now()) ?? [];
     if (runs.length > 0) this.events.emit("lost", runs);
   }
 }

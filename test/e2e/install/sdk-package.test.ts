@@ -185,6 +185,23 @@ test("taskmesh-sdk installs as one package of under 10 MB", () => {
   expect(bytes).toBeLessThan(10_000_000);
 });
 
+test("starting a worker keeps the source of its thread out of the application's heap", async () => {
+  const source = `
+    const { createWorker } = require("taskmesh-sdk/worker");
+    const { places, credentials } = JSON.parse(process.env.MESH);
+    const liveBytes = () => (gc(), process.memoryUsage().heapUsed);
+    const before = liveBytes();
+    const worker = createWorker({ ...places[0], ...credentials, handlers: { unused() {} } });
+    worker.start().then(() => {
+      console.log(liveBytes() - before < 2 ** 21);
+      return worker.stop();
+    });`;
+
+  expect(await run(process.execPath, ["--expose-gc", writeAppFile("heap.cjs", source)])).toBe(
+    "true",
+  );
+});
+
 test("the types of taskmesh-sdk need only those of Node.js", async () => {
   const example = readFileSync(path.join(packageRoot, "docs/examples/client.ts"), "utf8");
   const worker = `
