@@ -34,6 +34,8 @@ class Node(PresenceServiceServicer):
         self.delay_seconds = 0
         #: A task that arrives only after the first grant to a draining worker.
         self.in_flight = None
+        #: The task IDs in each message with reports.
+        self.report_batches = []
 
     def Work(self, requests, _):
         outbox = self.outbox = SimpleQueue()
@@ -55,6 +57,8 @@ class Node(PresenceServiceServicer):
                         self.running = list(request.keepalive.permit.running_task_ids)
                         self.keepalives += 1
                         self.recalled_index = request.keepalive.recalled_index
+                    if ids := [one.task_id for one in request.reports.reports]:
+                        self.report_batches.append(ids)
                     self.reports |= {one.task_id: one for one in request.reports.reports}
             outbox.put(None)
 

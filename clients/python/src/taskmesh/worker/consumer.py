@@ -6,6 +6,7 @@ import asyncio
 import math
 import sys
 import time
+from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
@@ -164,7 +165,7 @@ class HeldTask:
         """Like `forbid_redelivery`, but does not wait."""
         if not self._is_final:
             self._is_final = True
-            self._worker._mailbox.post(self._worker.record_final_soon, self._attempt)
+            self._worker.record_final_soon(self._attempt)
 
     def complete(self, result: Any = None) -> None:
         self._finish({"result": json_of(result)})
@@ -224,7 +225,12 @@ class _Relay(Worker):
         self._reporter.has_progress_and_logs = False
         self.unsettled: set[Attempt] = set()
         self._resuming = asyncio.Semaphore(MAX_CONCURRENT_RESUMES)
-        self._final: list[Attempt] = []
+        #: The unfinished attempts that were passed to `record_final_soon`.
+        self._acknowledged: set[Attempt] = set()
+        #: The next batch. Any thread adds to it.
+        self._final: deque[Attempt] = deque()
+        self._finished: deque[Attempt] = deque()
+        self._is_batch_scheduled = False
         self._calls: set[asyncio.Task[object]] = set()
 
     async def serve(self, on_error: Callable[[Exception], object]) -> None:
@@ -239,9 +245,9 @@ class _Relay(Worker):
         call.add_done_callback(self._calls.discard)
 
     def record_final_soon(self, attempt: Attempt) -> None:
-        if not self._final:
-            self._background.loop.call_later(FINAL_BATCH_SECONDS, self._record_final_steps)
+        self._acknowledged.add(attempt)
         self._final.append(attempt)
+        self._schedule_batch()
 
     async def cancel(self, attempt: Attempt, outcome: Outcome) -> None:
         task = attempt.assigned
@@ -263,8 +269,19 @@ class _Relay(Worker):
     def _types_of(self, app: App) -> list[str]:
         return self._types
 
-    def _on_begin(self, attempt: Attempt) -> None:
+    def _post_begin(self, attempt: Attempt) -> None:
         """Time limits are left to the framework."""
+
+    def _post_finish(self, attempt: Attempt) -> None:
+        """A report joins the batch of final steps, so that they can share a log entry. That delays
+        the next assignment, so it needs a reserved task for each running one."""
+        has_reserve = len(self.unsettled) >= 2 * len(self._acknowledged)
+        if has_reserve and attempt in self._acknowledged:
+            self._finished.append(attempt)
+            self._schedule_batch()
+        else:
+            super()._post_finish(attempt)
+        self._acknowledged.discard(attempt)
 
     def _start(self, attempt: Attempt) -> None:
         attempt.is_dispatched, attempt.permit = True, self._permit
@@ -310,11 +327,21 @@ class _Relay(Worker):
         else:
             self._deliver(attempt, is_suspect=is_unstarted and losses > 0)
 
-    def _record_final_steps(self) -> None:
-        attempts, self._final = self._final, []
-        for attempt in attempts:
-            if attempt.outcome is None:
+    def _schedule_batch(self) -> None:
+        if not self._is_batch_scheduled:
+            self._is_batch_scheduled, loop = True, self._background.loop
+            due_at = loop.time() + FINAL_BATCH_SECONDS
+            loop.call_soon_threadsafe(loop.call_at, due_at, self._send_batch)
+
+    def _send_batch(self) -> None:
+        # Cleared first, so that a concurrent addition is either seen below or schedules a batch.
+        self._is_batch_scheduled = False
+        while self._final:
+            if (attempt := self._final.popleft()).outcome is None:
                 self.spawn(self.record(attempt, FINAL_STEP))
+        while self._finished:
+            self._on_finish(self._finished.popleft())
+        self._reporter.flush()
 
     async def record(self, attempt: Attempt, prefix: str) -> bool:
         id, fence = attempt.assigned.task_id, attempt.assigned.fence

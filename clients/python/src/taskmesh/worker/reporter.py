@@ -42,14 +42,16 @@ class Reporter:
     def add(self, report: TaskReport, may_wait: bool) -> None:
         self._unsent.append(report)
         if not may_wait:
-            self._loop.call_soon(self._send_unsent)
+            self._loop.call_soon(self.flush)
         elif self._report_timer is None:
-            self._report_timer = self._loop.call_later(REPORT_BATCH_SECONDS, self._send_unsent)
+            self._report_timer = self._loop.call_later(REPORT_BATCH_SECONDS, self.flush)
 
-    def _send_unsent(self) -> None:
+    def flush(self) -> None:
         if self._report_timer is not None:
             self._report_timer.cancel()
             self._report_timer = None
+        if not self._unsent:
+            return
         unsent, self._unsent = self._unsent, []
         self.send_reports(report for report in unsent if self._is_unconfirmed(report))
 

@@ -13,7 +13,6 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
-from functools import partial
 from importlib.metadata import version
 from typing import Literal
 
@@ -266,6 +265,12 @@ class Worker:
             raise invalid("concurrency", rule)
         self._background.run(self._resize(int(concurrency)))
 
+    def _post_begin(self, attempt: Attempt) -> None:
+        self._mailbox.post(self._on_begin, attempt)
+
+    def _post_finish(self, attempt: Attempt) -> None:
+        self._mailbox.post(self._on_finish, attempt)
+
     # The remaining methods run in the background loop.
 
     async def _set_paused(self, is_paused: bool) -> None:
@@ -497,10 +502,7 @@ class Worker:
             del self._attempts[task.task_id]
             self._reporter.window.forget(task.task_id)
             self._reporter.send_reports()
-        post: Callable[..., None] = self._mailbox.post
-        attempt = Attempt(
-            task, self._lease, partial(post, self._on_begin), partial(post, self._on_finish)
-        )
+        attempt = Attempt(task, self._lease, self._post_begin, self._post_finish)
         self._attempts[task.task_id] = attempt
         if task.prefetched:
             limit = self._permit.admit(task.fence, time.monotonic())

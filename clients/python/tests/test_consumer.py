@@ -1,0 +1,43 @@
+"""How a consumer batches early acknowledgements and reports."""
+
+from contextlib import closing
+from queue import SimpleQueue
+
+from scripted_node import scripted_node
+
+from taskmesh import App
+from taskmesh.worker import consumer
+
+WAIT_SECONDS = 30
+
+
+def test_reports_join_the_acknowledgements_only_while_tasks_are_reserved(monkeypatch):
+    monkeypatch.setattr(consumer, "FINAL_BATCH_SECONDS", 600)
+    monkeypatch.setattr("sys.setswitchinterval", lambda _: None)
+    inbox, steps = SimpleQueue(), []
+
+    async def record_step(step):
+        steps.append(step.task_id)
+
+    with scripted_node(monkeypatch) as node, closing(App()) as app:
+        monkeypatch.setattr(app.connection, "record_step", record_step)
+        relay = consumer.Consumer(app, ["default"], inbox.put, inbox.put)._worker
+        node.round_trips()
+        for id in "abcdef":
+            node.assign(id, "test")
+        a, b, late, running, last, _ = (inbox.get(timeout=WAIT_SECONDS) for _ in range(6))
+
+        for task in (a, b):
+            task.forbid_redelivery_soon()
+            task.complete()
+        late.complete()
+        node.report(late.id)
+        running.forbid_redelivery_soon()
+        last.forbid_redelivery_soon()
+        last.complete()
+        node.report(last.id)
+        app.connection.background.loop.call_soon_threadsafe(relay._send_batch)
+        node.report(b.id)
+
+        assert node.report_batches[:3] == [[late.id], [last.id], [a.id, b.id]]
+        assert steps == [running.id]
