@@ -15,6 +15,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from pathlib import Path
+from unittest.mock import Mock
 
 import kombu
 import pytest
@@ -493,6 +494,18 @@ def test_a_retried_publish_stores_one_message(monkeypatch, worker_pid, size):
     id = app.send_task("once", ["x" * size], queue="retried").id
     assert lost
     assert mesh.cancel_many(queue="my-retried", job_id=id, status=["pending", "scheduled"]) == 1
+
+
+def test_a_publish_takes_one_hand_off_and_one_transaction(monkeypatch):
+    app = Celery(broker=url_with(TOKEN, "?timeout=60"), set_as_current=False)
+    app.send_task("declares", queue="counted")
+    client = app.connection().transport.app
+    background, store = client.connection.background, client.store
+    monkeypatch.setattr(background, "_begin_call", hand_off := Mock())
+    monkeypatch.setattr(store, "_transact", transact := Mock(wraps=store._transact))
+    app.send_task("counted", queue="counted")
+    assert hand_off.call_count == 1
+    assert [len(call.args[0].changes) for call in transact.call_args_list] == [1]
 
 
 def test_a_publish_is_not_retried_after_its_deadline(monkeypatch):

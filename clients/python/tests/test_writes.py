@@ -271,6 +271,25 @@ def test_a_busy_stream_is_replaced(
     assert not any(call.request.resend for call in leader.calls)
 
 
+def test_a_routine_leader_check_queries_one_follower(
+    leader: Leader, successor: Leader, connect: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ("CONNECT", "SLOW_CALL", "DISCOVERY_TIMEOUT", "LEADER_REFRESH"):
+        monkeypatch.setattr(f"taskmesh.transport.mesh.{name}_SECONDS", 600)
+    successor.leader_address, connection = leader.address, connect(successor)
+
+    async def submit() -> None:
+        await connection.mesh._discover_leader(waits_for_all=True)
+        monkeypatch.setattr("taskmesh.transport.mesh.LEADER_REFRESH_SECONDS", 0)
+        await connection.submit(task())
+        if discovery := connection.mesh._discovery:
+            await discovery
+
+    connection.run(submit())
+
+    assert (leader.cluster_queries, successor.cluster_queries) == (1, 2)
+
+
 def test_nothing_is_sent_to_a_mesh_below_version_4(leader: Leader, connect: Connect) -> None:
     leader.version = 3
     connection = connect()

@@ -18,6 +18,7 @@ from ..errors import UnavailableError
 from ..gen.query_pb2 import Query, QueryResult
 from ..gen.transaction_pb2 import Transaction, TransactionResult
 from ..transport.outcomes import outcome_unknown
+from ..transport.watchdog import Watchdog
 from ..transport.writes import new_id
 from .large_messages import PART_LENGTH
 
@@ -79,22 +80,28 @@ class DeadlineStore(Store):
             raise
 
     async def _until_deadline(self, call: Callable[[], Awaitable[T]]) -> T:
-        mesh, cause = self._app.connection.mesh, None
+        mesh = self._app.connection.mesh
         deadline = time.monotonic() + self._seconds_left
+        cause: UnavailableError | None = None
+
+        async def watch() -> Exception:
+            while time.monotonic() < deadline:
+                if await mesh.is_refused():
+                    return outcome_unknown()
+                await asyncio.sleep(min(deadline - time.monotonic(), REFUSAL_CHECK_SECONDS))
+            reason = f"the mesh did not confirm the message within {self._seconds:g} s"
+            error: Exception = OperationalError(f"{reason}: it may or may not be stored")
+            error.__cause__ = cause
+            return error
+
         await mesh.require_listener()
-        work = asyncio.ensure_future(call())
         try:
-            while (seconds := deadline - time.monotonic()) > 0:
-                await asyncio.wait([work], timeout=min(seconds, REFUSAL_CHECK_SECONDS))
-                if work.done():
-                    if not isinstance(cause := work.exception(), UnavailableError):
-                        return work.result()
+            with Watchdog(min(self._seconds_left, REFUSAL_CHECK_SECONDS), watch):
+                while True:
+                    try:
+                        return await call()
+                    except UnavailableError as error:
+                        cause = error
                     await asyncio.sleep(RETRY_SECONDS)
-                    work = asyncio.ensure_future(call())
-                elif await mesh.is_refused():
-                    raise outcome_unknown()
         finally:
-            work.cancel()
             self._seconds_left = deadline - time.monotonic()
-        reason = f"the mesh did not confirm the message within {self._seconds:g} s"
-        raise OperationalError(f"{reason}: it may or may not be stored") from cause

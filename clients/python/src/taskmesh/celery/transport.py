@@ -39,6 +39,7 @@ from ..gen.transaction_pb2 import (
     Transaction,
     VariableRef,
 )
+from ..steps.current_task import current_task
 from ..transport.background import wait_for
 from ..validation import CONTROL_CHARACTER, DEFAULT_DATA_LIMIT_BYTES, MAX_TYPE_LENGTH, NAME
 from ..worker import MAX_LEASE_SECONDS, MIN_LEASE_SECONDS
@@ -336,9 +337,15 @@ class Channel(virtual.Channel):
         headers, data, changes = message["headers"], dumps(message), []
         name = CONTROL_CHARACTER.sub(" ", str(headers.get("task") or "message"))
         id = str(headers.get("id") or message["properties"]["delivery_tag"])
+        parent = current_task()
         for queue in names:
-            change = self._app.store.submit_change(name[:MAX_TYPE_LENGTH], external_id=id)
-            task = change.submit.request
+            change = Change()
+            change.submit.external_id, task = id, change.submit.request
+            task.type, task.accepts_unknown_type = name[:MAX_TYPE_LENGTH], True
+            if parent.traceparent:
+                task.traceparent = parent.traceparent
+            if parent.tracestate:
+                task.tracestate = parent.tracestate
             task.queue, task.data, task.max_attempts, task.timeout_ms = queue, data, 1, 0
             task.id, task.priority = task_ids[queue], self._priority_of(message)
             task.requires.append(LABEL)

@@ -218,4 +218,4 @@ def with_trace_context(options: Options) -> Mapping[str, object]:
     state = options.get("tracestate")
     if state is None:
         state = parent.tracestate or None
-    return {**options, "traceparent": parent.traceparent, "tracestate": state}
+    return {**options, "traceparent": parent.traceparent or None, "tracestate": state}

@@ -139,9 +139,10 @@ class Store:
 
     async def _transact(self, transaction: Transaction) -> TransactionResult:
         # The app may have been closed or redirected.
-        if self._session.get().mesh is not self._connection().mesh:
+        if (session := self._session.get()).mesh is not self._connection().mesh:
             self._session.pop()
-        return await self._session.get().send(transaction)
+            session = self._session.get()
+        return await session.send(transaction)
 
     async def _query(self, queue: str, queries: Sequence[Query]) -> list[QueryResult]:
         connection = self._connection()

@@ -16,9 +16,9 @@ from grpclib.const import Status
 from .channel import Channel, RpcError
 
 MAX_STREAM_BYTES = 1_000_000
-#: With the idle time, this half-closes every stream within 5 s.
-MAX_STREAM_AGE_SECONDS = 4.0
-IDLE_SECONDS = 0.5
+MAX_STREAM_AGE_SECONDS = 5.0
+#: Beyond this, the heartbeats of an idle stream cost more than opening another.
+IDLE_SECONDS = 2.0
 #: An upper bound on what the gRPC frame, the ID and the timeout add to a request.
 ENVELOPE_BYTES = 24
 
@@ -75,7 +75,7 @@ class CallStream:
             self._outbox.put_nowait(None)
 
     def _retire_if_idle(self) -> None:
-        idle_at = self._used_at + IDLE_SECONDS
+        idle_at = min(self._used_at + IDLE_SECONDS, self._opened_at + MAX_STREAM_AGE_SECONDS)
         if idle_at <= self._loop.time():
             self.retire()
         else:

@@ -7,7 +7,7 @@ import math
 import random
 import time
 import uuid
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
@@ -31,6 +31,7 @@ from .outcomes import (
     problem_of,
 )
 from .transfer_clock import TransferClock
+from .watchdog import Watchdog
 
 T = TypeVar("T")
 
@@ -256,6 +257,8 @@ class Mesh:
 
     async def _is_reachable(self, node: Node) -> bool:
         """Callers do not wait for an address that has never connected once another has."""
+        if node.channel.is_open:
+            return True
         is_unverified = node.reachability is Reachability.NEVER and any(
             other.channel.has_connected for other in self._nodes.values()
         )
@@ -278,15 +281,14 @@ class Mesh:
         abandon = partial(stream.abandon, response)
         received, received_at = stream.received, self._clock.now()
 
-        def check() -> None:
+        def is_silent() -> bool:
             nonlocal received, received_at
             if stream.received != received:
                 received, received_at = stream.received, self._clock.now()
-            elif self._clock.now() - received_at > heartbeat_timeout:
-                raise HeartbeatTimeout
+            return self._clock.now() - received_at > heartbeat_timeout
 
         return await self._await_batch(
-            node, response, abandon, start_within + RESPONSE_GRACE_SECONDS, check
+            node, response, abandon, start_within + RESPONSE_GRACE_SECONDS, is_silent
         )
 
     async def _resend(self, node: Node, method: Method, request: Any, deadline: float) -> Any:
@@ -301,49 +303,57 @@ class Mesh:
         response: asyncio.Future[Any],
         abandon: Callable[[], object],
         seconds: float,
-        check: Callable[[], None] = lambda: None,
+        is_silent: Callable[[], bool] = lambda: False,
     ) -> Any:
         """Waits until the connection or the leader changes: a resend would slow a slow leader.
 
         :raises RpcError: as a unary call does
         """
         deadline = self._clock.now() + seconds
+
+        async def watch() -> Exception:
+            # After a stall of this process, a response that has arrived still counts.
+            while response.done() or self._clock.now() < deadline:
+                if is_silent():
+                    return HeartbeatTimeout()
+                is_stale = time.monotonic() - self._discovered_at >= SLOW_CALL_SECONDS / 2
+                if self._discovery is None and is_stale:
+                    self._discovery = asyncio.create_task(self._discover_leader(waits_for_all=True))
+                await asyncio.sleep(SLOW_CALL_SECONDS)
+            return RpcError(Status.DEADLINE_EXCEEDED, "no response in time")
+
         self._batches[response] = abandon, node.address
         try:
-            while True:
-                await asyncio.wait({response}, timeout=SLOW_CALL_SECONDS)
-                if response.cancelled():
-                    raise RpcError(Status.CANCELLED, "the leader changed")
-                if response.done():
-                    return response.result()
-                if self._clock.now() >= deadline:
-                    raise RpcError(Status.DEADLINE_EXCEEDED, "no response in time")
-                check()
-                if (
-                    self._discovery is None
-                    and time.monotonic() - self._discovered_at >= SLOW_CALL_SECONDS / 2
-                ):
-                    self._discovery = asyncio.create_task(self._discover_leader(waits_for_all=True))
+            with Watchdog(SLOW_CALL_SECONDS, watch):
+                return await response
+        except asyncio.CancelledError:
+            # Either this task was cancelled, or `abandon` has cancelled only the response.
+            if (task := asyncio.current_task()) and task.cancelling():
+                raise
+            raise RpcError(Status.CANCELLED, "the leader changed") from None
         finally:
             del self._batches[response]
-            if not response.done():
+            if response.cancelled():
                 abandon()
-            elif not response.cancelled():
-                # If this task was cancelled, asyncio would log the error as never retrieved.
-                response.exception()
 
-    def _nodes_by_preference(self, is_write: bool) -> list[Node]:
+    def _nodes_by_preference(self, is_write: bool) -> Iterator[Node]:
         """Addresses that have worked come first, since any node forwards to the leader.
 
         Among them, changes prefer the leader and reads prefer the others.
         """
+        nodes = list(self._nodes.values())
+        leader = self._nodes.get(self._leader or "")
+        if is_write and leader and leader.reachability is Reachability.REACHABLE:
+            yield leader
+            nodes.remove(leader)
         now = time.monotonic()
 
         def rank(node: Node) -> tuple[Reachability, bool, bool]:
             is_avoided = not is_write and node.avoided_until > now
             return node.reachability, is_avoided, (node.address == self._leader) != is_write
 
-        return sorted(random.sample(list(self._nodes.values()), len(self._nodes)), key=rank)
+        random.shuffle(nodes)
+        yield from sorted(nodes, key=rank)
 
     async def _refresh_leader(self) -> None:
         is_stale = time.monotonic() - self._discovered_at > LEADER_REFRESH_SECONDS
@@ -353,13 +363,20 @@ class Mesh:
             await asyncio.shield(self._discovery)
 
     async def _discover_leader(self, waits_for_all: bool = False) -> None:
-        """Queries all nodes in parallel, until one of them names a leader.
+        """Queries all nodes in parallel, until one of them names a leader. While the leader is
+        known and every node is connected, the response of one follower is enough.
 
         :param waits_for_all: a deposed leader may respond first, and still name itself
         """
         self._discovered_at = time.monotonic()
-        queries = [asyncio.create_task(self._query_leader(node)) for node in self._nodes.values()]
+        is_settled = self._leader and all(node.channel.is_open for node in self._nodes.values())
+        queries: list[asyncio.Task[bool]] = []
         try:
+            if is_settled and not waits_for_all:
+                follower = next(self._nodes_by_preference(is_write=False))
+                if await self._query_leader(follower):
+                    return
+            queries = [asyncio.create_task(self._query_leader(one)) for one in self._nodes.values()]
             for found_leader in asyncio.as_completed(queries):
                 if await found_leader and not waits_for_all:
                     return

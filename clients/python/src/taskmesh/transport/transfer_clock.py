@@ -10,6 +10,8 @@ import time
 from collections.abc import Awaitable
 from typing import TypeVar
 
+from .watchdog import Watchdog
+
 T = TypeVar("T")
 
 #: The slowest link that timeouts allow for in advance: 512 kbit/s.
@@ -34,21 +36,14 @@ class TransferClock:
 
     async def wait_for(self, work: Awaitable[T], seconds: float) -> T:
         """:raises TimeoutError: after `seconds` on this clock"""
-        loop, stopped_before = asyncio.get_running_loop(), self.stopped_seconds
-        deadline = loop.time() + seconds
-        timer: asyncio.TimerHandle
+        stopped_before, deadline = self.stopped_seconds, time.monotonic() + seconds
 
-        def check() -> None:
-            nonlocal timer
-            extension = min(self.stopped_seconds - stopped_before, MAX_EXTENSION_SECONDS)
-            if loop.time() < deadline + extension:
-                timer = loop.call_at(deadline + extension, check)
-            else:
-                timeout.reschedule(loop.time())
+        async def watch() -> Exception:
+            while True:
+                extension = min(self.stopped_seconds - stopped_before, MAX_EXTENSION_SECONDS)
+                if (remaining_seconds := deadline + extension - time.monotonic()) <= 0:
+                    return TimeoutError()
+                await asyncio.sleep(remaining_seconds)
 
-        async with asyncio.timeout(None) as timeout:
-            timer = loop.call_at(deadline, check)
-            try:
-                return await work
-            finally:
-                timer.cancel()
+        with Watchdog(seconds, watch):
+            return await work

@@ -162,15 +162,18 @@ class Writes:
         Each is greater than the previous one, because tasks run in the order of their IDs.
         """
         candidate = (time.time_ns() // 1_000_000) << 80 | secrets.randbits(80)
-        number = self._last_id = max(candidate, self._last_id + 1)
-        return "".join([DIGIT_PAIRS[number >> shift & 1023] for shift in range(120, -1, -10)])
+        self._last_id = max(candidate, self._last_id + 1)
+        return _ulid_of(self._last_id)
 
 
 def new_id() -> str:
     """A ULID. Microseconds follow the milliseconds, so that IDs sort in the order of the calls."""
     milliseconds, microseconds = divmod(time.time_ns() // 1_000, 1_000)
-    number = milliseconds << 80 | microseconds << 70 | secrets.randbits(70)
-    return "".join(CROCKFORD[number >> shift & 31] for shift in range(125, -1, -5))
+    return _ulid_of(milliseconds << 80 | microseconds << 70 | secrets.randbits(70))
+
+
+def _ulid_of(number: int) -> str:
+    return "".join([DIGIT_PAIRS[number >> shift & 1023] for shift in range(120, -1, -10)])
 
 
 def time_ms_of(id: str) -> int:
