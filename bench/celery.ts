@@ -23,6 +23,8 @@ const WORKLOADS = {
 type Workload = keyof typeof WORKLOADS;
 
 const DELAY_CALLS = 500;
+/** A new mesh needs this much load until V8 has optimized its code. */
+const MESH_WARM_UP_MS = 50_000;
 const TAKEOVER_METRIC = "s until the task restarts";
 
 interface Options extends OutputOptions, Omit<Settings, "python"> {
@@ -82,10 +84,8 @@ async function compare(
   // Redis waits for its visibility timeout of an hour, so it gets one kill and the whole run to recover.
   const redisTakeover = workloads.includes("takeover") ? await onRedis.killWorker() : undefined;
   print("warming up");
-  for (const system of systems) {
-    await system.throughput("noop", tasks);
-    await system.delaysMs(DELAY_CALLS);
-  }
+  await warmUp(onRedis, tasks, 0);
+  await warmUp(onMesh, tasks, MESH_WARM_UP_MS);
   for (let round = 0; round < rounds; round += 1) {
     for (const workload of workloads) {
       await redis.set("appendfsync", workload === "delay" ? "always" : "everysec");
@@ -106,6 +106,14 @@ async function compare(
     print(`On Redis, the killed worker's task had not restarted after ${waited} s.`);
   }
   results.write(options);
+}
+
+/** Consecutive calls and 10 ms tasks cover the code of every workload, including early acknowledgements. */
+async function warmUp(system: Deployment, tasks: number, minMs: number): Promise<void> {
+  const untilMs = Date.now() + minMs;
+  do {
+    await system.throughput("sleep_10ms", tasks, 1);
+  } while (Date.now() < untilMs);
 }
 
 async function measure(

@@ -55,9 +55,13 @@ export class Deployment {
   }
 
   /** The tasks per second with which one prefork worker drains a backlog. */
-  async throughput(type: TaskType, tasks: number): Promise<number> {
+  async throughput(
+    type: TaskType,
+    tasks: number,
+    producerThreads = BACKLOG_THREADS,
+  ): Promise<number> {
     const queue = this.#newQueue();
-    await this.#submit(type, queue, tasks, BACKLOG_THREADS);
+    await this.#submit(type, queue, tasks, producerThreads);
     const worker = await this.#startWorker(queue, this.#settings.concurrency);
     await this.#waitForTasks(queue, tasks);
     await worker.stop();
