@@ -9,13 +9,14 @@ import {
 import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
 import {
   type ClockReading,
-  type ExchangeRequest,
+  ExchangeRequest,
   type ExchangeResponse,
   type Introduction,
   RaftServiceClient,
 } from "../../gen/raft/v1/raft.js";
 import type { Message } from "../../raft/index.js";
 import { EXPECTED_NODE } from "../../security/tls/grpc-credentials.js";
+import { DirectWriter } from "./direct-streams.js";
 import { encodeExchange } from "./raft-codec.js";
 
 /** Limit on the messages queued for a slow peer. Further ones are dropped. */
@@ -119,6 +120,7 @@ class PeerLink {
   readonly #peer: string;
   readonly #options: PeerLinksOptions;
   #stream: ClientDuplexStream<ExchangeRequest, ExchangeResponse> | undefined;
+  #writer: DirectWriter<ExchangeRequest> | undefined;
   /** The stream on which this node has introduced itself. */
   #introducedOn: ClientDuplexStream<ExchangeRequest, ExchangeResponse> | undefined;
   #client: RaftServiceClient | undefined;
@@ -146,8 +148,8 @@ class PeerLink {
     const messages = this.#options.applyFaults?.(this.#peer, outgoing) ?? outgoing;
     this.#droppedCount += Math.max(0, outgoing.length - messages.length);
     if (messages.length === 0) return;
-    const stream = this.#open();
-    if (stream === undefined || this.#queue.bytes > MAX_QUEUED_BYTES) {
+    const writer = this.#open();
+    if (writer === undefined || this.#queue.bytes > MAX_QUEUED_BYTES) {
       this.#droppedCount += messages.length;
       return;
     }
@@ -159,16 +161,16 @@ class PeerLink {
     const queue = this.#queue;
     queue.bytes += bytes;
     this.#sentCount += messages.length;
-    stream.write(request, () => {
+    writer.write(request, () => {
       queue.bytes -= bytes;
     });
   }
 
   introduce(): void {
-    const stream = this.#open();
+    const writer = this.#open();
     const introduction = this.#introduction();
     if (introduction !== undefined) {
-      stream?.write(encodeExchange(this.#options.meshId, [], introduction));
+      writer?.write(encodeExchange(this.#options.meshId, [], introduction));
     }
   }
 
@@ -194,6 +196,7 @@ class PeerLink {
     this.#stream?.cancel();
     this.#client?.close();
     this.#stream = undefined;
+    this.#writer = undefined;
     this.#client = undefined;
   }
 
@@ -204,10 +207,10 @@ class PeerLink {
     return this.#options.self;
   }
 
-  #open(): ClientDuplexStream<ExchangeRequest, ExchangeResponse> | undefined {
+  #open(): DirectWriter<ExchangeRequest> | undefined {
     const address = this.#options.addressOf(this.#peer);
     if (address !== this.#address) this.#resetAddress(address);
-    if (this.#stream !== undefined) return this.#stream;
+    if (this.#stream !== undefined) return this.#writer;
     if (address === undefined || performance.now() < this.#notBeforeMs) return undefined;
     const { caller, incarnationOf = () => 0 } = this.#options;
     this.#client ??= new RaftServiceClient(
@@ -238,13 +241,15 @@ class PeerLink {
       if (isCurrent()) this.#onBroken(false);
     });
     this.#stream = stream;
-    return stream;
+    this.#writer = new DirectWriter(stream, (request) => ExchangeRequest.encode(request));
+    return this.#writer;
   }
 
   #onBroken(isNotListening: boolean): void {
     const nowMs = performance.now();
     if (this.#isConnected && nowMs - this.#connectedAtMs >= RECONNECT_MAX_MS) this.#failures = 0;
     this.#stream = undefined;
+    this.#writer = undefined;
     this.#isConnected = false;
     this.#queue = { bytes: 0 };
     const waitMs = backoffMs(this.#failures);
