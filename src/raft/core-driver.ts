@@ -86,7 +86,11 @@ export class CoreDriver {
       this.fail(error);
       return;
     }
-    // On an idle server, most ticks produce no output.
+    this.scheduleIfReady();
+  }
+
+  /** Like `schedule`, for inputs that usually produce no output, such as a tick. */
+  scheduleIfReady(): void {
     if (this.#options.core.hasReady()) this.schedule();
   }
 
@@ -120,7 +124,7 @@ export class CoreDriver {
         // Yield, because callers waiting for these entries may propose more in this turn. The append for those
         // proposals then also carries the new commit index.
         if (ready.committed.length > 0) {
-          this.schedule();
+          this.scheduleIfReady();
           return;
         }
       }

@@ -37,10 +37,14 @@ export interface RaftNodeOptions {
   readonly onFatal: (error: unknown) => void;
   /** The duration of one tick. Default 50. */
   readonly tickMs?: number;
+  /** Starts the timer for the ticks, and returns a function that stops it. The default uses `setInterval`. */
+  readonly repeat?: (tick: () => void, intervalMs: number) => () => void;
   /** Minimum election timeout. Each timeout is drawn at random from [n, 2n). Default 10. */
   readonly electionTicks?: number;
   /** Ticks between heartbeats. Default 1. */
   readonly heartbeatTicks?: number;
+  /** Ticks between heartbeats while every peer is up to date and responsive. At least `heartbeatTicks`, the default. */
+  readonly idleHeartbeatTicks?: number;
   /** Maximum payload of one append message. Default 256 KiB. */
   readonly maxEntriesBytes?: number;
   /** Maximum append messages in flight to one follower. Default 64. */
@@ -77,8 +81,13 @@ const SNAPSHOT_DEFAULTS = {
 
 const DEFAULTS = {
   tickMs: 50,
+  repeat: (tick: () => void, intervalMs: number): (() => void) => {
+    const timer = setInterval(tick, intervalMs);
+    return () => clearInterval(timer);
+  },
   electionTicks: 10,
   heartbeatTicks: 1,
+  idleHeartbeatTicks: 1,
   maxEntriesBytes: 256 * KIB,
   maxInflightMessages: 64,
   maxUncommittedBytes: 32 * MIB,

@@ -47,7 +47,7 @@ export class RaftNode {
   #softState: SoftState;
   readonly #slack: TimeoutSlack;
   #yieldsLeadership = false;
-  #ticker: NodeJS.Timeout | undefined;
+  #stopTicking: (() => void) | undefined;
 
   constructor(options: RaftNodeOptions) {
     const config = resolveNodeOptions(options);
@@ -91,7 +91,7 @@ export class RaftNode {
    */
   start(): void {
     const clock = new TickClock(this.#config.tickMs, performance.now());
-    this.#ticker = setInterval(() => {
+    this.#stopTicking = this.#config.repeat(() => {
       const nowMs = performance.now();
       this.#reads.expire(nowMs);
       this.#leaderWaiters.expire(nowMs);
@@ -317,7 +317,7 @@ export class RaftNode {
     this.#proposals.handleApplied(entries);
     this.#reads.handleApplied(index);
     this.#snapshots.markApplied(entries);
-    this.#driver.schedule();
+    this.#driver.scheduleIfReady();
   }
 
   #handleSoftState(next: SoftState): void {
@@ -332,7 +332,7 @@ export class RaftNode {
 
   #halt(): void {
     this.#driver.halt();
-    clearInterval(this.#ticker);
+    this.#stopTicking?.();
     const error = new NodeStopped();
     this.#proposals.rejectAll(error);
     this.#reads.rejectAll(error);

@@ -1,6 +1,8 @@
 // Wires up a node's log and what depends on it: Raft and its links, the state machine and membership. While the
 // node leads, this includes the queue leader and the probes of silent nodes.
 import type { ChannelCredentials } from "@grpc/grpc-js";
+import { MIN_HEARTBEATS_PER_TIMEOUT } from "../../platform/config/schema.js";
+import { repeat } from "../../platform/timers/repeat.js";
 import { CommandBatch } from "../../gen/mesh/v1/command.js";
 import type { Introduction } from "../../gen/raft/v1/raft.js";
 import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
@@ -310,8 +312,13 @@ function createRaft(
     ...wiring,
     stateMachine: machine,
     tickMs: raft.tickMs,
+    repeat,
     electionTicks: raft.electionTicks,
     heartbeatTicks: raft.heartbeatTicks,
+    idleHeartbeatTicks: Math.min(
+      2 * raft.heartbeatTicks,
+      Math.floor(raft.electionTicks / MIN_HEARTBEATS_PER_TIMEOUT),
+    ),
     maxEntriesBytes: raft.maxAppendBytes,
     maxInflightMessages: raft.maxInflightAppends,
     maxUncommittedBytes: raft.maxUncommittedBytes,

@@ -1,5 +1,6 @@
 // The composition root of a node, which connects Raft, the queue, the worker, Redis and gRPC. Data flows one
 // way: a command is proposed, committed and applied, and then its changes are published.
+import { repeat, type StopRepeating } from "../../platform/timers/repeat.js";
 import type { RaftNode } from "../../raft/index.js";
 import { detachedContext } from "../api/forwarding/forwarding.js";
 import { MembershipReconciler } from "../membership/membership-reconciler.js";
@@ -114,7 +115,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   raft.start();
   stage.isUp = true;
   health.update();
-  const introduceTimer = startIntroductions(consensus);
+  const stopIntroductions = startIntroductions(consensus);
   agent.start();
   stalls.start();
   erasure.start();
@@ -135,7 +136,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
     probes.stop();
     erasure.stop();
     stopCrashDetection();
-    clearInterval(introduceTimer);
+    stopIntroductions();
     statistics.stop();
     await metrics?.close();
     stalls.stop();
@@ -146,10 +147,10 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   return { address: server.address, raft, reloadHandlers, stop: () => (stopping ??= stop()) };
 }
 
-function startIntroductions({ introduce }: Consensus): NodeJS.Timeout {
+function startIntroductions({ introduce }: Consensus): StopRepeating {
   // Announce immediately too, because peers may be backing off from the previous process.
   introduce();
-  return setInterval(introduce, INTRODUCE_INTERVAL_MS);
+  return repeat(introduce, INTRODUCE_INTERVAL_MS);
 }
 
 /** Calls `listener` whenever the leader or its address may have changed. */

@@ -5,6 +5,7 @@
 // and node-server.ts for gRPC). node-runtime.ts starts and stops all of them.
 import { hostname } from "node:os";
 import { join } from "node:path";
+import { shareWakeUps } from "../../platform/timers/repeat.js";
 import { openAccess, type ProcessAccess } from "../../security/access/process-access.js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
 import { ignoreInGit } from "../../platform/config/data-directory.js";
@@ -69,6 +70,7 @@ export interface StartNodeOptions {
  * @throws NodeFailure with a one-line message, if the user can fix the problem
  */
 export async function startNode(options: StartNodeOptions): Promise<RunningNode> {
+  shareWakeUps();
   const cleanups: (() => Promise<void> | void)[] = [];
   try {
     return await assemble(options, cleanups);

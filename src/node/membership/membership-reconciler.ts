@@ -1,5 +1,6 @@
 // While this node leads, maintains the membership. New nodes become learners, and learners replace missing,
 // dead or drained voters. membership-plan.ts decides the changes, and this module makes them one at a time.
+import { repeat, type StopRepeating } from "../../platform/timers/repeat.js";
 import type { JoinMeshResponse } from "../../gen/mesh/v1/membership_service.js";
 import { FIRST_VERSION } from "../../queue/state/mesh-version.js";
 import {
@@ -40,7 +41,7 @@ const LEADER_STATE: MemberState = {
 export class MembershipReconciler {
   readonly #node: NodeContext;
   readonly #stopWatching: () => void;
-  readonly #timer: NodeJS.Timeout;
+  readonly #stopPolling: StopRepeating;
   /** Minimum time without a leader before an election. */
   readonly #electionTimeoutMs: number;
   readonly #pollIntervalMs: number;
@@ -53,7 +54,7 @@ export class MembershipReconciler {
     this.#node = node;
     this.#electionTimeoutMs = node.config.raft.electionTicks * node.config.raft.tickMs;
     this.#pollIntervalMs = this.#electionTimeoutMs / POLLS_PER_TIMEOUT;
-    this.#timer = setInterval(() => this.#poll(), this.#pollIntervalMs);
+    this.#stopPolling = repeat(() => this.#poll(), this.#pollIntervalMs);
     this.#stopWatching = node.registry.watch.onChange(() => this.check());
   }
 
@@ -97,7 +98,7 @@ export class MembershipReconciler {
 
   /** Stops making changes, and rejects pending join requests. */
   stop(): void {
-    clearInterval(this.#timer);
+    this.#stopPolling();
     this.#stopWatching();
     this.#joins.close();
   }
@@ -106,8 +107,9 @@ export class MembershipReconciler {
     const nowMs = performance.now();
     const elapsedMs = Math.min(nowMs - this.#polledAtMs, MAX_MISSED_POLLS * this.#pollIntervalMs);
     this.#polledAtMs = nowMs;
-    const status = this.#node.raft.status();
-    if (status.role !== "leader") {
+    const { raft } = this.#node;
+    const status = raft.softState.role === "leader" ? raft.status() : undefined;
+    if (status?.role !== "leader") {
       this.#watch = undefined;
       return;
     }

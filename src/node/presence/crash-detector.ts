@@ -1,5 +1,6 @@
 // The leader's half of crash detection. It queries every member about workers that own tasks and are not
 // attached. If the evidence is inconclusive, the worker keeps its lease.
+import { repeat, type StopRepeating } from "../../platform/timers/repeat.js";
 import type { InquiryResult } from "../api/workers/presence-service.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
 import type { WorkerDirectory } from "../../queue/leader/scheduler/worker-directory.js";
@@ -70,18 +71,18 @@ export class CrashDetector {
   #absentSinceMs = new Map<string, number>();
   /** Members that responded in the previous round. */
   #responders: readonly string[] = [];
-  readonly #timer: NodeJS.Timeout;
+  readonly #stopTicking: StopRepeating;
   #isQuerying = false;
   #isStopped = false;
 
   constructor(options: CrashDetectorOptions) {
     this.#options = options;
-    this.#timer = setInterval(() => this.#tick(), ROUND_INTERVAL_MS);
+    this.#stopTicking = repeat(() => this.#tick(), ROUND_INTERVAL_MS);
   }
 
   stop(): void {
     this.#isStopped = true;
-    clearInterval(this.#timer);
+    this.#stopTicking();
   }
 
   #tick(): void {

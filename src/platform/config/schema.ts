@@ -121,12 +121,16 @@ const nodes = z
   })
   .prefault({});
 
+export const MIN_HEARTBEATS_PER_TIMEOUT = 3;
+
 const raft = z
   .strictObject({
     tickMs: milliseconds(5, 1_000)
       .default(50)
       .describe("Duration of a tick, the unit of `heartbeatTicks` and `electionTicks`."),
-    heartbeatTicks: integer(1, 100).default(2).describe("Ticks between heartbeats."),
+    heartbeatTicks: integer(1, 100)
+      .default(2)
+      .describe("Ticks between heartbeats. An idle leader waits up to twice as long."),
     electionTicks: integer(3, 1_000)
       .default(12)
       .describe("Election timeout in ticks, randomized in [n, 2n)."),
@@ -158,9 +162,9 @@ const raft = z
           "lost recent writes can catch up.",
       ),
   })
-  .refine((value) => value.heartbeatTicks * 3 <= value.electionTicks, {
+  .refine((value) => value.heartbeatTicks * MIN_HEARTBEATS_PER_TIMEOUT <= value.electionTicks, {
     path: ["electionTicks"],
-    error: "must be at least 3 times heartbeatTicks",
+    error: `must be at least ${MIN_HEARTBEATS_PER_TIMEOUT} times heartbeatTicks`,
   })
   .prefault({});
 

@@ -1,5 +1,6 @@
 // Caches the registry in one process. The cache is updated through pub/sub and slow polling, and is retained
 // while Redis is unavailable.
+import { repeat, type StopRepeating } from "../timers/repeat.js";
 import type { RedisConnection } from "../redis/connection.js";
 import {
   decodeFormation,
@@ -49,7 +50,7 @@ export class RegistryWatch {
     if (message.startsWith("left ")) this.#departed.add(message.slice("left ".length));
     this.#refreshInBackground();
   };
-  #timer: NodeJS.Timeout | undefined;
+  #stopRefreshing: StopRepeating | undefined;
   #graceTimer: NodeJS.Timeout | undefined;
   #stopped = false;
 
@@ -98,14 +99,14 @@ export class RegistryWatch {
       }),
     );
     subscriber.client.on("message", this.#onMessage);
-    this.#timer = setInterval(this.#refreshInBackground, refreshMs);
+    this.#stopRefreshing = repeat(this.#refreshInBackground, refreshMs);
     if (subscriber.state.connected) this.#subscribeInBackground();
     await this.refresh();
   }
 
   stop(): void {
     this.#stopped = true;
-    clearInterval(this.#timer);
+    this.#stopRefreshing?.();
     clearTimeout(this.#graceTimer);
     for (const unwatch of this.#unwatch.splice(0)) unwatch();
     this.#options.subscriber.client.off("message", this.#onMessage);

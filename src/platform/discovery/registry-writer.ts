@@ -1,5 +1,6 @@
 // Keeps a node's record and its mesh's formation record in the registry while the node runs. Both are restored
 // soon after Redis recovers from an outage or data loss.
+import { repeat, type StopRepeating } from "../timers/repeat.js";
 import { errorReplyOf } from "../redis/error-reply.js";
 import { MeshMismatch, NodeReplaced } from "./errors.js";
 import {
@@ -48,7 +49,7 @@ export class RegistryWriter {
   /** The registry's content after the last accepted write. */
   #written: { readonly record: string; readonly formation: string | undefined } | undefined;
   #heartbeatsSinceWrite = 0;
-  #timer: NodeJS.Timeout | undefined;
+  #stopHeartbeats: StopRepeating | undefined;
   /** Why registration was rejected. */
   #registrationError: MeshMismatch | NodeReplaced | undefined;
   #stopped = false;
@@ -80,7 +81,7 @@ export class RegistryWriter {
     this.#unwatch = this.#options.redis.onChange(({ connected }) => {
       if (connected) this.#heartbeatInBackground();
     });
-    this.#timer = setInterval(this.#heartbeatInBackground, this.#options.heartbeatMs);
+    this.#stopHeartbeats = repeat(this.#heartbeatInBackground, this.#options.heartbeatMs);
     await this.#write();
   }
 
@@ -126,7 +127,7 @@ export class RegistryWriter {
   async stop(): Promise<void> {
     if (this.#stopped) return;
     this.#stopped = true;
-    clearInterval(this.#timer);
+    this.#stopHeartbeats?.();
     this.#unwatch();
     // A heartbeat in flight would restore the record.
     await this.#heartbeats.run();

@@ -6,6 +6,7 @@
 // 4. The Redis pipeline applies it to Redis, which reports the outcome (verdicts.ts).
 //
 // components.ts defines these four groups and shows what each component depends on.
+import { repeat, type StopRepeating } from "../../platform/timers/repeat.js";
 import { notLeaderError } from "../../contract/errors.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
 import type { QueueChange } from "../../contract/worker-protocol.js";
@@ -64,7 +65,7 @@ export class QueueLeader {
   readonly #applyTrigger = new CoalescingTrigger(() => this.#redis.sync.wake());
   /** Indexes of the uncommitted entries whose write to Redis may wait. */
   readonly #deferrable = new Set<number>();
-  #sweepTimer: NodeJS.Timeout | undefined;
+  #stopSweeping: StopRepeating | undefined;
   #closed = false;
   /** The mesh version at which the configured limits were last proposed. `workerWaitMs` waits for version 5. */
   #configuredVersion: number | undefined;
@@ -103,7 +104,7 @@ export class QueueLeader {
     this.#redis.retention.start();
     this.schedules.start();
     this.#proposeConfiguredLimits();
-    this.#sweepTimer = setInterval(() => this.#sweep(), SWEEP_INTERVAL_MS);
+    this.#stopSweeping = repeat(() => this.#sweep(), SWEEP_INTERVAL_MS);
   }
 
   // Proposing, committing and applying entries
@@ -263,7 +264,7 @@ export class QueueLeader {
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
-    clearInterval(this.#sweepTimer);
+    this.#stopSweeping?.();
     this.#scheduler.proposalTrigger.stop();
     this.#applyTrigger.stop();
     this.#scheduler.promotions.stop();

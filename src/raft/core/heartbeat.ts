@@ -15,6 +15,7 @@ export function broadcastHeartbeat(state: RaftState): void {
   invariant(leadership !== undefined, "only a leader sends heartbeats");
   leadership.heartbeatElapsed = 0;
   for (const [id, progress] of leadership.peers) {
+    progress.awaitsHeartbeatResponse = true;
     state.outbox.send({
       kind: "heartbeat",
       from: state.id,
@@ -49,6 +50,7 @@ export function handleHeartbeatResponse(state: RaftState, message: HeartbeatResp
   const progress = progressOf(state, message);
   if (leadership === undefined || progress === undefined) return;
   progress.recentActive = true;
+  progress.awaitsHeartbeatResponse = false;
   progress.leadershipPriority = message.leadershipPriority;
   progress.ackedRound = Math.max(progress.ackedRound, message.readRound);
   switch (progress.state) {

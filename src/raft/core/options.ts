@@ -50,6 +50,8 @@ export interface RaftCoreOptions {
   readonly electionTicks?: number;
   /** Ticks between heartbeats. Default 1. */
   readonly heartbeatTicks?: number;
+  /** Ticks between heartbeats while every peer is up to date and responsive. At least `heartbeatTicks`, the default. */
+  readonly idleHeartbeatTicks?: number;
   /** Maximum payload of one append message. Default 256 KiB. */
   readonly maxEntriesBytes?: number;
   /** Maximum append messages in flight to one follower. Default 64. */
@@ -90,6 +92,7 @@ const MIB = 1024 * KIB;
 const DEFAULTS = {
   electionTicks: 10,
   heartbeatTicks: 1,
+  idleHeartbeatTicks: 1,
   maxEntriesBytes: 256 * KIB,
   maxInflightMessages: 64,
   maxInflightBytes: 4 * MIB,
@@ -114,6 +117,10 @@ export function resolveOptions(options: RaftCoreOptions): RaftConfig {
   invariant(
     config.electionTicks > config.heartbeatTicks,
     "electionTicks must be more than heartbeatTicks",
+  );
+  invariant(
+    config.electionTicks > config.idleHeartbeatTicks,
+    "electionTicks must be more than idleHeartbeatTicks",
   );
   for (const name of [
     "maxEntriesBytes",

@@ -30,6 +30,8 @@ export class Progress {
   state: ProgressState = "probe";
   /** Whether the follower responded in the current check-quorum period. */
   recentActive = false;
+  /** Whether no heartbeat response has arrived since the last heartbeat was sent. */
+  awaitsHeartbeatResponse = true;
   /** Whether the follower was added in the current check-quorum period, and so has had no time to respond. */
   isNewlyAdded = false;
   /** Whether a probe is in flight. No other is sent until an append or heartbeat response arrives. */

@@ -129,7 +129,7 @@ export function resetElectionTimer(state: RaftState): void {
 
 /**
  * Shortens the election timeout when the leader is reported to have exited. It still leaves time for one
- * heartbeat, in case the report is wrong.
+ * heartbeat at the normal interval, in case the report is wrong.
  */
 export function startFastElections(state: RaftState): void {
   state.fastElectionsLeft = FAST_ELECTION_ATTEMPTS;

@@ -50,7 +50,24 @@ function tickLeader(state: RaftState, leadership: Leadership, elapsedTicks: numb
   tickSnapshots(state);
   tickRemovedPeers(state);
   leadership.heartbeatElapsed += 1;
-  if (leadership.heartbeatElapsed >= heartbeatInterval(state)) broadcastHeartbeat(state);
+  if (isHeartbeatDue(state, leadership)) broadcastHeartbeat(state);
+}
+
+function isHeartbeatDue(state: RaftState, leadership: Leadership): boolean {
+  const { heartbeatElapsed } = leadership;
+  if (heartbeatElapsed < heartbeatInterval(state)) return false;
+  return heartbeatElapsed >= state.config.idleHeartbeatTicks || !isIdle(state, leadership);
+}
+
+/**
+ * Whether a heartbeat would only reset election timers. No message seems lost, and check-quorum already has its
+ * responses for this period.
+ */
+function isIdle({ log }: RaftState, { peers, reads }: Leadership): boolean {
+  for (const { recentActive, awaitsHeartbeatResponse, match } of peers.values()) {
+    if (!recentActive || awaitsHeartbeatResponse || match < log.lastIndex) return false;
+  }
+  return reads.pending === 0;
 }
 
 /**

@@ -1,5 +1,6 @@
 // The worker's lease, which determines how long it may assume that it owns its tasks. `WorkerLease` is pure and
 // takes the time as an argument.
+import { repeat, type StopRepeating } from "../../platform/timers/repeat.js";
 
 /** Maximum keepalives awaiting a response. Above it, the oldest is dropped and its late response ignored. */
 export const MAX_OUTSTANDING_KEEPALIVES = 64;
@@ -96,7 +97,7 @@ export class TimedLease {
   #sequence = 0;
   #wasHeld = false;
   #keepaliveIntervalMs = 0;
-  #keepaliveTimer: NodeJS.Timeout | undefined;
+  #stopKeepalives: StopRepeating | undefined;
   /** Fires no later than the expiry. If it is early, it checks the clock and is rearmed. */
   #expiryTimer: NodeJS.Timeout | undefined;
 
@@ -109,8 +110,8 @@ export class TimedLease {
   }
 
   stop(): void {
-    clearInterval(this.#keepaliveTimer);
-    this.#keepaliveTimer = undefined;
+    this.#stopKeepalives?.();
+    this.#stopKeepalives = undefined;
     clearTimeout(this.#expiryTimer);
   }
 
@@ -131,7 +132,7 @@ export class TimedLease {
     intervalMs = keepaliveIntervalMs(leaseMs),
   ): boolean {
     if (!this.#lease.recordGrant(sequence, leaseMs)) return false;
-    if (this.#keepaliveTimer !== undefined) this.#scheduleKeepalives(intervalMs);
+    if (this.#stopKeepalives !== undefined) this.#scheduleKeepalives(intervalMs);
     this.#notifyIfChanged();
     this.#armExpiryTimer();
     return true;
@@ -173,8 +174,8 @@ export class TimedLease {
   #scheduleKeepalives(intervalMs: number): void {
     if (intervalMs === this.#keepaliveIntervalMs) return;
     this.#keepaliveIntervalMs = intervalMs;
-    clearInterval(this.#keepaliveTimer);
-    this.#keepaliveTimer = setInterval(this.#options.onKeepaliveDue, intervalMs);
+    this.#stopKeepalives?.();
+    this.#stopKeepalives = repeat(this.#options.onKeepaliveDue, intervalMs);
   }
 
   #notifyIfChanged(): boolean {

@@ -1,5 +1,6 @@
 // Detects stalls of this process, such as a blocking handler, a long garbage collection, an overloaded machine
 // or SIGSTOP. A lease or leadership may have expired during a stall.
+import { repeat, type StopRepeating } from "../../platform/timers/repeat.js";
 
 /**
  * The number of checks within the shortest stall threshold, which sets the measurement precision. With default
@@ -33,7 +34,7 @@ interface Listener {
 export class StallWatch {
   readonly #options: StallWatchOptions;
   readonly #listeners: Listener[] = [];
-  #timer: NodeJS.Timeout | undefined;
+  #stopChecking: StopRepeating | undefined;
   #shortestMs: number;
   #checkedAtMs = 0;
   #stalls = 0;
@@ -53,18 +54,18 @@ export class StallWatch {
   /** Starts checking for stalls, several times within the shortest threshold. */
   start(): void {
     this.#checkedAtMs = this.#options.monotonicMs();
-    this.#timer = setInterval(() => this.check(), this.#shortestMs / CHECKS_PER_STALL);
+    this.#stopChecking = repeat(() => this.check(), this.#shortestMs / CHECKS_PER_STALL);
   }
 
   /** Stops checking and keeps the counts. */
   stop(): void {
-    clearInterval(this.#timer);
-    this.#timer = undefined;
+    this.#stopChecking?.();
+    this.#stopChecking = undefined;
   }
 
   /** Reports a stall that has just ended, if there was one. */
   check(): void {
-    if (this.#timer === undefined) return;
+    if (this.#stopChecking === undefined) return;
     const nowMs = this.#options.monotonicMs();
     const stallMs = nowMs - this.#checkedAtMs;
     this.#checkedAtMs = nowMs;

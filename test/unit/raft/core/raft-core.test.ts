@@ -46,12 +46,56 @@ function processReady({ core, disk }: ReturnType<typeof start>): Ready[] {
 
 const bytes = (text: string) => new TextEncoder().encode(text);
 
+describe("a leader with an idle heartbeat interval", () => {
+  function elect() {
+    const timing = { electionTicks: 12, heartbeatTicks: 2, idleHeartbeatTicks: 4 };
+    const membership = membershipOf([A, B, C]);
+    const leader = start({ ...timing, membership });
+    const servers = new Map([B, C].map((id) => [id, start({ ...timing, membership, id })]));
+    servers.set(A, leader);
+    const deliver = (isLost: (message: Message) => boolean): Message[] => {
+      const sent = [...servers.values()]
+        .flatMap(processReady)
+        .flatMap(({ messages, write }) => [...messages, ...(write?.messagesAfter ?? [])]);
+      for (const message of sent) if (!isLost(message)) servers.get(message.to)?.core.step(message);
+      return sent.length === 0 ? [] : [...sent, ...deliver(isLost)];
+    };
+    /** Runs one check-quorum period, and returns the ticks at which heartbeats were sent. */
+    const runPeriod = (isLost: (message: Message) => boolean = () => false): number[] =>
+      Array.from({ length: 12 }, (_, at) => at + 1).filter(() => {
+        for (const { core } of servers.values()) core.tick();
+        return deliver(isLost).some(({ kind }) => kind === "heartbeat");
+      });
+    leader.core.campaign();
+    deliver(() => false);
+    return { core: leader.core, runPeriod, firstPeriod: runPeriod() };
+  }
+
+  it("uses it, except at the start of a check-quorum period", () => {
+    const { firstPeriod, runPeriod } = elect();
+    expect(firstPeriod).toEqual([2, 6, 10, 12]);
+    expect(runPeriod()).toEqual([4, 8, 12]);
+  });
+
+  it("returns to the normal interval if a follower does not respond", () => {
+    expect(elect().runPeriod(({ from }) => from === C)).toEqual([4, 6, 8, 10, 12]);
+  });
+
+  it("returns to the normal interval while a follower lacks an entry", () => {
+    const { core, runPeriod } = elect();
+    core.propose([bytes("a")]);
+    const ticks = runPeriod(({ to, kind }) => to === C && kind === "append-request");
+    expect(ticks).toEqual([2, 4, 6, 8, 10, 12]);
+  });
+});
+
 describe("a core", () => {
   it.each<[string, Partial<RaftCoreOptions>]>([
     [
       "a heartbeat interval as long as the election timeout",
       { electionTicks: 3, heartbeatTicks: 3 },
     ],
+    ["an idle heartbeat interval as long as the election timeout", { idleHeartbeatTicks: 10 }],
     ["an in-flight window of zero", { maxInflightMessages: 0 }],
     ["a priority that is out of range", { leadershipPriority: 11 }],
     ["a log that is ahead of the term on disk", { log: logOf(2), hardState: stateAt(1) }],
