@@ -28,7 +28,7 @@ import { decodeRunState, definitionOf, type RunState } from "./records/run-state
 import { RedisScript } from "./script.js";
 import { TaskStore } from "./task-store.js";
 import { decodeVariables } from "./variable-reader.js";
-import { Keyspace, pairsOf } from "./keyspace.js";
+import { Keyspace } from "./keyspace.js";
 import {
   QUERY_KIND,
   QUERY_REQUEST,
@@ -64,9 +64,10 @@ export class QueryReader extends Keyspace {
     const reply = await script.call(this, [packed]);
     const pages = asArray(readPacked(reply)).map((page) => {
       const [count, cursor, tasks, variables] = asArray(page);
-      const found = pairsOf(asArray(tasks)).map(([stored, list]) => {
+      const found = asArray(tasks).map((task) => {
+        const [stored, progress, list] = asArray(task);
         const state = decodeRunState(asBytes(stored));
-        return { id: definitionOf(state).id, state, variables: list };
+        return { id: definitionOf(state).id, state, progress: asText(progress), variables: list };
       });
       return { count, cursor, found, variables };
     });
@@ -76,6 +77,7 @@ export class QueryReader extends Keyspace {
     const stored = await this.#store.tasks(
       new Map(own.map(({ id, state }) => [id, state])),
       "without-jobs",
+      new Map(own.map(({ id, progress }) => [id, progress])),
     );
     const tasks = new Map(stored.map((task) => [task.id, task]));
     const variablesOf = (list: Packed | undefined) =>

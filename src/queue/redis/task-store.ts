@@ -108,9 +108,13 @@ export class TaskStore extends Keyspace {
   }
 
   /** Whole tasks in the order of `states`, optionally without the stack traces of their attempts. */
-  tasks(states: ReadonlyMap<string, RunState>, detail: DetailLevel = "whole"): Promise<Task[]> {
+  tasks(
+    states: ReadonlyMap<string, RunState>,
+    detail: DetailLevel = "whole",
+    progress?: StoredProgress,
+  ): Promise<Task[]> {
     const startedIds = [...states].filter(([, { fence }]) => fence > 0).map(([id]) => id);
-    return this.#assemble(states, this.#texts("progress", startedIds), detail);
+    return this.#assemble(states, progress ?? this.#texts("progress", startedIds), detail);
   }
 
   /**

@@ -21,6 +21,7 @@ open_dump() -- before-images.lua defines its functions only during a dump
 --- @uses ledger.lua: ledger
 --- @uses migration.lua: migration
 --- @uses outcome.lua: close_outcome, outcomes
+--- @uses task-refs.lua: refs
 --- @uses working-set.lua: load
 --- @include "dependencies.lua"
 
@@ -39,7 +40,7 @@ do
       elseif kind == COMMAND_KIND.WRITE_VARIABLES then
         has_variables = true
       elseif kind == COMMAND_KIND.TRANSACT then
-        has_other_commands, has_transactions = true, true
+        has_transactions = true
       elseif not transitions[kind] then
         has_other_commands = true
       end
@@ -52,16 +53,20 @@ do
     --- @enclose "variable-commands.lua"
   end
 end
-if has_other_commands then
+if has_other_commands or has_transactions then
   --- @include "removal.lua"
   --- @include "relatives.lua"
   --- @include "revival.lua"
-  --- @enclose "client-commands.lua"
-  --- @enclose "upkeep-commands.lua"
-  --- @include "migration.lua"
-  transitions[COMMAND_KIND.KEEP], strides[COMMAND_KIND.KEEP] = migration.keep, KEEP_ITEM.LENGTH
+  if has_other_commands then
+    --- @enclose "client-commands.lua"
+    --- @enclose "upkeep-commands.lua"
+    --- @include "migration.lua"
+    transitions[COMMAND_KIND.KEEP], strides[COMMAND_KIND.KEEP] = migration.keep, KEEP_ITEM.LENGTH
+  end
   -- A function has its own limit of 200 local variables.
   local function define_transactions()
+    --- @include "task-refs.lua"
+    refs.flush = flush
     --- @enclose "transaction-commands.lua"
   end
   if has_transactions then define_transactions() end
@@ -116,6 +121,7 @@ for _, entry in ipairs(entries) do
 end
 flush()
 close_dump()
+ledger.write()
 position.write(ARGV[2], ARGV[3], previous_event_index)
 redis.call("PUBLISH", KEY.APPLIED, ARGV[2])
 return #outcomes > 0 and cmsgpack.pack(outcomes) or ""

@@ -1,7 +1,7 @@
 -- Runs the queries of one call; see query.proto and query-reader.ts.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  a QUERY_REQUEST in MessagePack
--- Returns  in MessagePack, for each query that fits: {count, cursor, {state, variables, …}, variables}.
+-- Returns  in MessagePack, for each query that fits: {count, cursor, {{state, progress, variables}, …}, variables}.
 --          Variables are {stored key, stored value, …}.
 --- @uses keys.lua: KEY
 --- @uses ledger.lua: ledger
@@ -19,7 +19,7 @@ local function add_task(list, id)
   local stored = redis.call("GET", KEY.STATE .. id)
   local keys = variable_prefix == "" and {}
     or keys_with(refs.variable_key(queue, id, variable_prefix), "", MAX_TASK_VARIABLES)
-  list[#list + 1], list[#list + 2] = stored, (read_variables(keys, MAX_TASK_VARIABLES))
+  list[#list + 1] = { stored, redis.call("GET", KEY.PROGRESS .. id) or "", (read_variables(keys, MAX_TASK_VARIABLES)) }
   bytes_left = bytes_left - #stored - redis.call("STRLEN", KEY.DATA .. id) - redis.call("STRLEN", KEY.RESULT_OF .. id)
 end
 

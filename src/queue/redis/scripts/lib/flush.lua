@@ -39,11 +39,11 @@ do
   end
 
   -- A lane is listed while it holds a task.
-  local function update_lane_index(key)
+  local function update_lane_index(key, has_gained)
     local name = string.sub(key, #KEY.PENDING_IN + 1)
-    if redis.call("EXISTS", key) == 1 then
-      redis.call("ZADD", KEY.LANES, 0, name)
-    else
+    if has_gained then
+      redis.call("ZADD", KEY.LANES, "0", name)
+    elseif redis.call("EXISTS", key) == 0 then
       redis.call("ZREM", KEY.LANES, name)
     end
   end
@@ -148,11 +148,11 @@ do
       if key == KEY.ALL and 2 * added < adds[key].n and ledger.guards_reads then ledger.fail(KEY.STATE .. "*") end
     end
     for key in pairs(changed_lanes) do
-      update_lane_index(key)
+      update_lane_index(key, adds[key] ~= nil)
     end
     write_counts()
     for lane in pairs(lanes_with_new_tasks) do
-      redis.call("ZADD", KEY.QUEUES, 0, queue_of(lane)) -- listed once it has had a task
+      redis.call("ZADD", KEY.QUEUES, "0", queue_of(lane)) -- listed once it has had a task
     end
   end
 end

@@ -64,6 +64,23 @@ do
     if size and size > 0 then call("ZADD", KEY.LEDGER, "NX", size, key) end
   end
 
+  -- Records the changes in size. apply.lua calls it once at the end, because many changes of a batch cancel out.
+  local changes, changed_keys = {}, {}
+  function ledger.write()
+    for n = 1, #changed_keys do
+      local key = changed_keys[n]
+      local change = changes[key] or 0
+      changes[key], changed_keys[n] = nil, nil
+      -- Redis would format a number as a float, which is slower.
+      local size = change == 0 or call("ZADD", KEY.LEDGER, "XX", "INCR", string.format("%d", change), key)
+      if not size then
+        ledger.adopt(key)
+      elseif size == "0" then
+        call("ZREM", KEY.LEDGER, key)
+      end
+    end
+  end
+
   function ledger.reset(is_complete)
     call("UNLINK", KEY.LEDGER)
     call("ZADD", KEY.LEDGER, is_complete and 1 or 0, IS_COMPLETE)
@@ -87,6 +104,7 @@ do
   end
 
   local function check_miss(key)
+    if changes[key] then ledger.write() end
     local kind, name = match(key, "^([^:]*:?)(.*)$", name_start)
     local index = kind == "task:" and KEY.ALL or kind == "idempotent:" and KEY.IDEMPOTENT_UNTIL
     local listed = index and call("ZSCORE", index, name) or measures[kind] and call("ZSCORE", KEY.LEDGER, key)
@@ -97,7 +115,7 @@ do
     local listed, count = {}, 0
     for _, key in ipairs(keys) do
       if measures[match(key, "^[^:]*:?", name_start)] then
-        listed[count + 1], count = key, count + 1
+        listed[count + 1], count, changes[key] = key, count + 1, nil
       end
     end
     if count > 0 then call("ZREM", KEY.LEDGER, unpack(listed)) end
@@ -127,12 +145,9 @@ do
         call("ZADD", KEY.LEDGER, #value, key)
       elseif effect ~= "increment" or tonumber(reply) == value then -- a counter is removed at zero, so this one is new
         local change = effect == "add" and reply or effect == "remove" and -reply or 1
-        local size = call("ZADD", KEY.LEDGER, "XX", "INCR", change, key)
-        if not size then
-          ledger.adopt(key)
-        elseif size == "0" then
-          call("ZREM", KEY.LEDGER, key)
-        end
+        if not changes[key] then changed_keys[#changed_keys + 1] = key end
+        changes[key] = (changes[key] or 0) + change
+        if not ledger.is_applying then ledger.write() end
       end
     end
     return reply

@@ -1,5 +1,4 @@
 -- Resolves the TASK_REF records of transactions and queries.
---- @uses flush.lua: flush
 --- @uses kept-keys.lua: variable_of
 --- @uses keys.lua: KEY, VARIABLE_MARK
 --- @uses listing.lua: TASK_ID_LENGTH, listings
@@ -8,6 +7,7 @@
 --- @uses working-set.lua: load_task, tasks
 --- @defines refs
 
+-- A script that changes tasks sets `refs.flush`. A query saves the cost of defining it.
 local refs = { NUMBERS = 2 ^ 50 } -- what ten digits can hold
 
 function refs.numbered_id(prefix, number)
@@ -29,7 +29,7 @@ local function with_unique_key(queue, key)
   local holder = redis.call("GET", KEY.UNIQUE .. scoped)
   if holder then
     if load_task(holder) and not is_finished(tasks[holder]) then return holder end
-    flush() -- this batch has finished it
+    if refs.flush then refs.flush() end -- this batch has finished it
   end
   for _, id in ipairs(redis.call("ZRANGE", KEY.KEYED .. "unique:" .. key, 0, LIMIT.KEYED_TASKS - 1, "REV")) do
     if load_task(id) and shared_options[tasks[id][OPTIONS]][OPTION.UNIQUE_KEY] == scoped then return id end
