@@ -432,7 +432,8 @@ local function apply_transaction(
   own_counters,
   ending,
   own_changes,
-  predicted_number
+  predicted_number,
+  _
 )
   queue, number, reports, predicted, numbered_id = own_queue, 0, {}, predicted_number, nil
   if ending then
