@@ -1,8 +1,11 @@
-"""How a consumer batches early acknowledgements and reports."""
+"""Where a consumer connects, and how it batches early acknowledgements and reports."""
 
+import os
 from contextlib import closing
 from queue import SimpleQueue
 
+from conftest import eventually
+from scripted_leader import Leader
 from scripted_node import scripted_node
 
 from taskmesh import App
@@ -41,3 +44,22 @@ def test_reports_join_the_acknowledgements_only_while_tasks_are_reserved(monkeyp
 
         assert node.report_batches[:3] == [[late.id], [last.id], [a.id, b.id]]
         assert steps == [running.id]
+
+
+def test_a_consumer_attaches_to_the_leader_that_its_client_has_reached(monkeypatch, request):
+    monkeypatch.setattr("sys.setswitchinterval", lambda _: None)
+    follower = Leader()
+    request.addfinalizer(follower.stop)
+
+    async def discover():
+        await app.connection.mesh.reachable_node()
+        return app.connection.mesh.connected_leader
+
+    with scripted_node(monkeypatch) as leader, closing(App(follower.address)) as app:
+        follower.leader_address = os.environ["TASKMESH_NODES"]
+        follower.members = [follower.leader_address]
+        eventually("the client reaches the leader", lambda: app.connection.run(discover()))
+
+        consumer.Consumer(app, ["default"], print, print)
+
+        eventually("the leader receives the hello", lambda: leader.hello)

@@ -88,6 +88,12 @@ class Mesh:
         """For a read that waits. A proxy that times out may also mark the node as failed."""
         return self._proxy_timeout / 2 if time.monotonic() < self._proxy_timeout_until else math.inf
 
+    @property
+    def connected_leader(self) -> str | None:
+        """The address of the last known leader, if a connection to it is open."""
+        leader = self._nodes.get(self._leader or "")
+        return leader.address if leader and leader.channel.is_open else None
+
     async def call(
         self,
         method: Method,

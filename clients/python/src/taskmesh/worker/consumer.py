@@ -235,6 +235,9 @@ class _Relay(Worker):
 
     async def serve(self, on_error: Callable[[Exception], object]) -> None:
         try:
+            # Steps go to the leader. Reports that a follower relays arrive later and cost more.
+            if leader := self._connection.mesh.connected_leader:
+                self._stream.nodes = list(dict.fromkeys([leader, *self._stream.nodes]))
             await self._serve()
         except Exception as error:
             on_error(error)
