@@ -1,5 +1,6 @@
 // Serves task watches. Each watch pulls events from its own position, from memory while it keeps up and from
 // Redis otherwise, so a slow watcher cannot fill a buffer.
+import { setTimeout as sleep } from "node:timers/promises";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { QueueError } from "../../contract/errors.js";
 import { type WatchTasksRequest, WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
@@ -32,6 +33,7 @@ const PROGRESS_INTERVAL_MS = 5_000;
 const RETRY_MS = 250;
 /** Changes sent per event loop turn, across all watches. */
 const CHANGES_PER_TURN = 2_000;
+const START_INDEX_WAIT_MS = 250;
 
 export interface TaskEventsOptions {
   readonly tail: Pick<EventTail, "open" | "recordsFrom" | "waitForRecord">;
@@ -85,9 +87,23 @@ export class TaskEvents {
     this.#closing.abort();
   }
 
-  async #startPosition({ fromIndex, fromPosition }: WatchTasksRequest): Promise<EventPosition> {
+  async #startPosition({
+    fromIndex,
+    fromPosition,
+    notices,
+  }: WatchTasksRequest): Promise<EventPosition> {
     // If this node is behind, the watch starts earlier, so it reports extra changes but misses none.
-    if (fromIndex === undefined) return { index: this.#options.appliedIndex() + 1, position: 0 };
+    if (fromIndex === undefined) {
+      const { appliedIndex, readIndex } = this.#options;
+      let index = appliedIndex();
+      // A notice cannot be recognized as old, and followers learn of commits a few milliseconds late.
+      if (notices === true)
+        index = await Promise.race([
+          readIndex().catch(() => index),
+          sleep(START_INDEX_WAIT_MS, index),
+        ]);
+      return { index: index + 1, position: 0 };
+    }
     const from = { index: Math.max(1, fromIndex), position: fromPosition };
     await this.#requireInThisLog(from);
     return from;

@@ -16,6 +16,11 @@ export function isDeferrable({ commands }: CommandBatch): boolean {
   return (commands.some(isWrite) || startsNextJob) && commands.every(needsNoFollowUp);
 }
 
+/** The callers of transactions read through the leader, so other nodes can learn of those late too. */
+export function mayAnnounceLate(batch: CommandBatch): boolean {
+  return isDeferrable(batch) || batch.commands.every(({ kind }) => kind?.$case === "transact");
+}
+
 function isWrite({ kind }: Command): boolean {
   if (kind?.$case === "transact")
     return kind.value.transactions.some(({ predictedNumber }) => predictedNumber !== undefined);

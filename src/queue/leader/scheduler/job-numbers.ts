@@ -10,7 +10,7 @@ import type { Change } from "../../../gen/mesh/v1/transaction.js";
 
 /** How many IDs Redis checks at a time. It doubles for as long as nothing disturbs the counter. */
 const LOOK_AHEAD = { min: 8, max: 512 };
-/** Forgetting a counter or a session only makes its next call wait for Redis. */
+/** Forgetting a counter only makes its next addition wait for Redis. */
 const MAX_TRACKED = 10_000;
 
 /** A transaction that only increments one counter, submits a pending task for each number, and publishes. */
@@ -31,15 +31,8 @@ interface Counter extends Pick<PlainAddition, "key" | "prefix"> {
   lookAhead: number;
 }
 
-interface Session {
-  lastSequence: number;
-  /** One of its calls was new in this term. Calls enter the log in order, so no later one is in an earlier term. */
-  isConfirmed: boolean;
-}
-
 interface Check {
   readonly counter: Counter;
-  readonly session: Session;
   readonly takenCount: number;
   readonly lookAhead: number;
 }
@@ -77,24 +70,21 @@ export class JobNumbers {
   /** A counter is valid while it is in both maps. */
   readonly #byQueue = new Map<string, Counter>();
   readonly #byPrefix = new Map<string, Counter>();
-  readonly #sessions = new Map<string, Session>();
   /** The checks that Redis has not reported yet, by entry, in log order. */
   readonly #checks = new Map<number, Check[]>();
 
   /**
    * Records a call that enters the entry at `index`, and sets `lookAhead` in the transactions that need a check.
    * @param additions one for each transaction
+   * @param isNew whether the call is certainly not a resend
    * @returns for each transaction, the counter's value before it, if its numbers are certain
    */
   take(
     command: TransactCommand,
     additions: readonly (PlainAddition | undefined)[],
     index: number,
+    isNew: boolean,
   ): (number | undefined)[] {
-    const session = this.#sessionOf(command.session);
-    const isNew =
-      command.session === "" || (session.isConfirmed && command.sequence > session.lastSequence);
-    session.lastSequence = Math.max(session.lastSequence, command.sequence);
     const lastUses = new Map<string, readonly [Counter, LoggedTransaction]>();
     const values = command.transactions.map((transaction, position) => {
       const { queue, changes } = transaction;
@@ -115,7 +105,7 @@ export class JobNumbers {
       transaction.lookAhead = lookAhead;
       counter.requestedCount = takenCount + lookAhead;
       counter.lookAhead = Math.min(2 * lookAhead, LOOK_AHEAD.max);
-      const check = { counter, session, takenCount, lookAhead };
+      const check = { counter, takenCount, lookAhead };
       this.#checks.set(index, [...(this.#checks.get(index) ?? []), check]);
     }
     return values;
@@ -126,7 +116,6 @@ export class JobNumbers {
     for (const [position, check] of (this.#checks.get(index) ?? []).entries()) {
       const value = values[position] ?? 0;
       if (value === 0) continue;
-      check.session.isConfirmed = true;
       check.counter.start = value - check.takenCount;
       check.counter.confirmedCount = check.takenCount + check.lookAhead;
     }
@@ -170,15 +159,6 @@ export class JobNumbers {
     this.#byQueue.set(queue, counter);
     this.#byPrefix.set(prefix, counter);
     return counter;
-  }
-
-  #sessionOf(id: string): Session {
-    const known = this.#sessions.get(id);
-    if (known !== undefined) return known;
-    if (this.#sessions.size >= MAX_TRACKED) this.#sessions.clear();
-    const session = { lastSequence: 0, isConfirmed: false };
-    this.#sessions.set(id, session);
-    return session;
   }
 }
 

@@ -8,6 +8,8 @@ import { TaskState } from "../../../gen/mesh/v1/task.js";
 import type { Change, Condition, TransactionResult } from "../../../gen/mesh/v1/transaction.js";
 import type { QueueGates } from "../../controls/queue-gates.js";
 import type { PendingSet } from "../../pending/pending-set.js";
+import type { ApplyOutcome } from "../../redis/apply/apply-outcome.js";
+import { mayMatchExisting } from "../../state/definition-rules.js";
 import { taskSequence } from "../../state/committed-entry.js";
 import { pendingFromDefinition, placeOfSubmission } from "../../task/pending-task.js";
 import { JobNumbers, type PlainAddition, plainAdditionOf } from "./job-numbers.js";
@@ -33,6 +35,15 @@ const NEUTRAL_COMMANDS = new Set<CommandName | undefined>([
   "declareTypes",
 ]);
 
+/** Forgetting a session only makes its next call wait for Redis. */
+const MAX_SESSIONS = 10_000;
+
+interface Session {
+  lastSequence: number;
+  /** One of its calls was new in this term. Calls enter the log in order, so no later one is in an earlier term. */
+  isConfirmed: boolean;
+}
+
 export interface TransactionPredictorParts {
   readonly pending: Pick<PendingSet, "add" | "hasListedTask">;
   readonly gates: Pick<QueueGates, "closedQueues">;
@@ -40,7 +51,10 @@ export interface TransactionPredictorParts {
 }
 
 export class TransactionPredictor {
-  readonly numbers = new JobNumbers();
+  readonly #numbers = new JobNumbers();
+  readonly #sessions = new Map<string, Session>();
+  /** The session of each call that Redis has not reported yet, by entry, in log order. */
+  readonly #unreported = new Map<number, Session[]>();
   readonly #parts: TransactionPredictorParts;
   /** The last entry that may make tasks pending without the leader's knowledge. A new task must not overtake them. */
   #uncertainIndex = 0;
@@ -66,10 +80,10 @@ export class TransactionPredictor {
     for (const { kind } of commands) {
       if (kind?.$case === "submit") {
         this.#entry.submissions += kind.value.tasks.length;
-        for (const { id } of kind.value.tasks) this.numbers.forgetId(id);
+        for (const { id } of kind.value.tasks) this.#numbers.forgetId(id);
       } else if (!NEUTRAL_COMMANDS.has(kind?.$case)) {
         this.#uncertainIndex = this.#entry.index;
-        if (kind?.$case !== "promote") this.numbers.forgetAll();
+        if (kind?.$case !== "promote") this.#numbers.forgetAll();
       }
     }
   }
@@ -84,7 +98,8 @@ export class TransactionPredictor {
     const additions = command.transactions.map((one) =>
       isSupported ? plainAdditionOf(one, atMs) : undefined,
     );
-    const values = this.numbers.take(command, additions, index);
+    const isNew = this.#recordCall(command);
+    const values = this.#numbers.take(command, additions, index, isNew);
     if (closesQueues) this.#uncertainIndex = index;
     const results = command.transactions.map((transaction, position) => {
       const [addition, value] = [additions[position], values[position]];
@@ -95,14 +110,41 @@ export class TransactionPredictor {
       )
         return this.#add(transaction, addition, value);
       if (mayMakePending(transaction)) this.#uncertainIndex = index;
-      return this.#resultOf(transaction);
+      return isNew && onlySubmits(transaction) ? APPLIED : this.#resultOf(transaction);
     });
     return results.every((result) => result !== undefined) ? results : undefined;
+  }
+
+  handleOutcome({ index, newCalls = [], checkedNumbers = [] }: ApplyOutcome): void {
+    this.#numbers.confirm(index, checkedNumbers);
+    for (const [position, session] of (this.#unreported.get(index) ?? []).entries())
+      session.isConfirmed ||= newCalls[position] === true;
+  }
+
+  redisReached(redisIndex: number): void {
+    this.#numbers.redisReached(redisIndex);
+    for (const index of this.#unreported.keys()) {
+      if (index > redisIndex) break;
+      this.#unreported.delete(index);
+    }
   }
 
   /** Call once the outcomes up to `redisIndex` are handled and the backlog is read. */
   backlogLoaded(redisIndex: number): void {
     this.#loadedIndex = redisIndex;
+  }
+
+  /** Returns whether the call is certainly new. Redis skips a resend, even if its first try was rejected. */
+  #recordCall({ session: id, sequence }: TransactCommand): boolean {
+    const { index } = this.#entry;
+    const session = this.#sessions.get(id) ?? { lastSequence: 0, isConfirmed: false };
+    const isNew = id === "" || (session.isConfirmed && sequence > session.lastSequence);
+    session.lastSequence = Math.max(session.lastSequence, sequence);
+    if (this.#sessions.size >= MAX_SESSIONS) this.#sessions.clear();
+    this.#sessions.set(id, session);
+    if (!this.#unreported.has(index)) this.#unreported.set(index, []);
+    this.#unreported.get(index)?.push(session);
+    return isNew;
   }
 
   /** Every earlier submission of the entry was counted, because any other would have made the order uncertain. */
@@ -162,6 +204,21 @@ export class TransactionPredictor {
       ? report.value.tag
       : undefined;
   }
+}
+
+/** Such a transaction always applies. Only Redis knows whether its IDs are free, so its tasks are assigned later. */
+function onlySubmits({ conditions, ending, changes }: LoggedTransaction): boolean {
+  const isIndependent = ({ kind }: Change): boolean =>
+    kind?.$case === "submit" &&
+    kind.value.parentage === undefined &&
+    kind.value.task?.$case === "definition" &&
+    !mayMatchExisting(kind.value.task.value);
+  return (
+    conditions.length === 0 &&
+    ending === undefined &&
+    changes.length > 0 &&
+    changes.every(isIndependent)
+  );
 }
 
 function holdsWithBacklog({ negated, kind }: Condition): boolean {

@@ -121,9 +121,10 @@ export class TransactionQueue {
   }
 
   /** Drops the tasks that an entry has changed, and reopens its queues. Call it before adding its pending tasks. */
-  handleOutcome({ index, evicted, checkedNumbers = [] }: ApplyOutcome): void {
+  handleOutcome(outcome: ApplyOutcome): void {
+    const { index, evicted } = outcome;
     if (evicted === undefined) return;
-    this.#parts.predictor.numbers.confirm(index, checkedNumbers);
+    this.#parts.predictor.handleOutcome(outcome);
     const ids = new Set(evicted);
     for (const id of ids) this.#parts.pending.remove(id);
     if (ids.size > 0) this.#parts.affinity.drop(({ id }) => ids.has(id));
@@ -141,7 +142,7 @@ export class TransactionQueue {
    */
   redisReached(redisIndex: number, lastIndex: number): boolean {
     const { pending, affinity, gates, predictor } = this.#parts;
-    predictor.numbers.redisReached(redisIndex);
+    predictor.redisReached(redisIndex);
     for (const [index, queues] of this.#closing) {
       if (index > redisIndex) break;
       this.#closing.delete(index);

@@ -79,6 +79,8 @@ export interface ApplyOutcome {
   readonly variableWrites?: readonly (readonly [string, VariableOutcome])[] | undefined;
   /** The packed results of each Transact command, if the entry has any. */
   readonly transactions?: readonly Buffer[] | undefined;
+  /** For each Transact command: whether it is not a resend. */
+  readonly newCalls?: readonly boolean[] | undefined;
   /** Pending tasks that transactions have changed. Those that are still pending are also in `promoted`. */
   readonly evicted?: readonly string[] | undefined;
   /** For each transaction with `lookAhead`: its number if the next ones are predictable, and otherwise 0. */
@@ -110,6 +112,8 @@ export function decodeOutcomes(bytes: Buffer): readonly ApplyOutcome[] {
         transactions.length > 0
           ? asArray(fields[OUTCOME.CHECKED_NUMBERS]).map(asNumber)
           : undefined,
+      newCalls:
+        transactions.length > 0 ? asArray(fields[OUTCOME.NEW_CALLS]).map(Boolean) : undefined,
       index: asNumber(fields[OUTCOME.INDEX]),
       duplicates: asArray(fields[OUTCOME.DUPLICATES]).map((item) => {
         const duplicate = asArray(item);

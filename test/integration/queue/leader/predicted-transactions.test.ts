@@ -179,3 +179,23 @@ test("a plain addition does not overtake one that waits for Redis", async () => 
 
   expect(runningIds()).toEqual([numberedTaskId(PREFIX, 1), earlierId]);
 });
+
+test("a task can depend on an acknowledged one that Redis does not have yet", async () => {
+  scripted.pause(QUEUE, true);
+  await run(ADD);
+  const id = "0".repeat(26);
+  const acknowledged = send([submit(id, "message")]);
+  await scripted.advance(0);
+  scripted.commit();
+  await acknowledged;
+  const stored = scripted.reader.getTask(id);
+
+  const results = scripted.leader.submissions.submit({
+    items: [submission({ after: [id] })],
+    resend: false,
+  });
+  await scripted.quiesce();
+
+  expect(await stored).toBeUndefined();
+  expect((await results)[0]?.outcome?.$case).toBe("submitted");
+});

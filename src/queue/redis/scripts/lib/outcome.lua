@@ -39,6 +39,7 @@ local function report(entry, list, value)
       TRANSACTIONS = {},
       EVICTED = {},
       CHECKED_NUMBERS = {},
+      NEW_CALLS = {},
     }
     outcomes[#outcomes + 1] = entry.outcome
   end

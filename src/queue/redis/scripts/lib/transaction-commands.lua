@@ -530,4 +530,5 @@ transitions[COMMAND_KIND.TRANSACT] = function(current_entry, command)
     store_key(key, kept, entry[ENTRY.AT_MS], entry[ENTRY.AT_MS] + LIMIT.SESSION_MS)
   end
   report(entry, OUTCOME.TRANSACTIONS, packed)
+  report(entry, OUTCOME.NEW_CALLS, not is_repeated)
 end
