@@ -16,17 +16,21 @@ const LATE_MS = 40;
 const STARVED_SHARE = 0.3;
 const RECOVERED_SHARE = 0.1;
 const CHECK_WEIGHT = 0.2;
+/** Below this utilization of the event loop, compiling early costs more than it saves. */
+const IDLE_UTILIZATION = 0.05;
 
 interface Threshold {
   readonly flag: string;
   readonly eager: number;
+  /** V8's default. */
+  readonly idle: number;
   readonly starved: number;
 }
 
 /** Keyed by V8's major version. From 13 (Node.js 24), a cheap compiler runs first and no tuning is needed. */
 const THRESHOLDS: ReadonlyMap<string, Threshold> = new Map([
-  ["11", { flag: "--interrupt-budget", eager: 10_000, starved: 1_000_000 }],
-  ["12", { flag: "--invocation-count-for-turbofan", eager: 600, starved: 20_000 }],
+  ["11", { flag: "--interrupt-budget", eager: 10_000, idle: 135_168, starved: 1_000_000 }],
+  ["12", { flag: "--invocation-count-for-turbofan", eager: 600, idle: 3_000, starved: 20_000 }],
 ]);
 
 export function optimizerThreshold(v8Version = process.versions.v8): Threshold | undefined {
@@ -37,19 +41,25 @@ export function optimizerThreshold(v8Version = process.versions.v8): Threshold |
 export function tuneOptimizer(): void {
   const threshold = optimizerThreshold();
   if (threshold === undefined) return;
-  const { flag, eager, starved } = threshold;
+  const { flag, eager, idle, starved } = threshold;
   let isStarved = false;
   let lateShare = 0;
+  let current = eager;
+  let idleMs = performance.nodeTiming.idleTime;
   let checkedAtMs = performance.now();
   setFlagsFromString(`${flag}=${eager}`);
   setInterval(() => {
     const nowMs = performance.now();
     const isLate = nowMs - checkedAtMs > CHECK_EVERY_MS + LATE_MS;
+    const { idleTime } = performance.nodeTiming;
+    const isIdle = idleTime - idleMs > (1 - IDLE_UTILIZATION) * (nowMs - checkedAtMs);
+    idleMs = idleTime;
     checkedAtMs = nowMs;
     lateShare += CHECK_WEIGHT * (Number(isLate) - lateShare);
-    if (isStarved ? lateShare >= RECOVERED_SHARE : lateShare < STARVED_SHARE) return;
-    isStarved = !isStarved;
-    setFlagsFromString(`${flag}=${isStarved ? starved : eager}`);
+    isStarved = lateShare >= (isStarved ? RECOVERED_SHARE : STARVED_SHARE);
+    const next = isStarved ? starved : isIdle ? idle : eager;
+    if (next !== current) setFlagsFromString(`${flag}=${next}`);
+    current = next;
   }, CHECK_EVERY_MS).unref();
 }
 

@@ -3,6 +3,7 @@
 import type { Http2Session } from "node:http2";
 import type { Socket } from "node:net";
 import { Http2SubchannelConnector } from "@grpc/grpc-js/build/src/transport.js";
+import { repeat } from "../../platform/timers/repeat.js";
 import { FLOW_WINDOW_BYTES, SLOWEST_BYTES_PER_MS } from "./fixed-limits.js";
 
 /** A client closes the connection if a ping is not acknowledged and nothing else arrives for this long. */
@@ -64,12 +65,12 @@ function closeIfSilent(session: Http2Session, socket: Socket): void {
  */
 export function acknowledgeUploads(session: Http2Session, windowBytes: number): void {
   let last = { bytesRead: 0, bytesWritten: 0, windowBytes };
-  const timer = setInterval(() => {
+  const stop = repeat(() => {
     if (session.destroyed) return;
     const { bytesRead, bytesWritten } = session.socket;
     const isUploading = bytesRead - last.bytesRead > 1_024 && bytesWritten === last.bytesWritten;
     last = { bytesRead, bytesWritten, windowBytes: last.windowBytes + (isUploading ? 1 : 0) };
     if (isUploading) session.setLocalWindowSize(last.windowBytes);
-  }, UPLOAD_ACK_INTERVAL_MS).unref();
-  session.once("close", () => clearInterval(timer));
+  }, UPLOAD_ACK_INTERVAL_MS);
+  session.once("close", stop);
 }

@@ -1,6 +1,6 @@
 // Streams this node's status and events to watchers, at most a few times per second, with heartbeats in
 // between. It does no work without watchers.
-import { setTimeout as sleep } from "node:timers/promises";
+import { repeat } from "../../../platform/timers/repeat.js";
 import {
   NodeStanding,
   type WatchNodeRequest,
@@ -38,6 +38,24 @@ export class SelfWatch {
   /** Yields everything after the position in `request`, until `signal` is aborted or the node stops. */
   async *watch(request: WatchNodeRequest, signal: AbortSignal): AsyncIterable<WatchNodeResponse> {
     const stopSignal = AbortSignal.any([signal, this.#closing.signal]);
+    let wake = (): void => undefined;
+    const stopPolling = repeat(() => wake(), POLL_INTERVAL_MS);
+    const onAbort = (): void => wake();
+    stopSignal.addEventListener("abort", onAbort);
+    const nextPoll = (): Promise<void> => new Promise((resolve) => (wake = resolve));
+    try {
+      yield* this.#updates(request, stopSignal, nextPoll);
+    } finally {
+      stopPolling();
+      stopSignal.removeEventListener("abort", onAbort);
+    }
+  }
+
+  async *#updates(
+    request: WatchNodeRequest,
+    stopSignal: AbortSignal,
+    nextPoll: () => Promise<void>,
+  ): AsyncIterable<WatchNodeResponse> {
     const { process } = this.#nodeEventLog;
     let after = request.process === process ? request.after : 0;
     let lastSent: Uint8Array = new Uint8Array();
@@ -64,7 +82,7 @@ export class SelfWatch {
           nowMs: sentAtMs,
         };
       }
-      await sleep(POLL_INTERVAL_MS, undefined, { signal: stopSignal }).catch(() => undefined);
+      await nextPoll();
     }
   }
 
