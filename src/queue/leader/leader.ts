@@ -14,6 +14,7 @@ import type { Command } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import { configuredChanges } from "../controls/queue-controls.js";
+import { deferralMsOf } from "../state/deferral.js";
 import type { WaitReasons } from "../why/wait-reasons.js";
 import { CoalescingTrigger } from "./scheduler/coalescing-trigger.js";
 import {
@@ -63,8 +64,8 @@ export class QueueLeader {
   readonly #supervisor: Supervisor;
   /** Redis is written last, after callers have their responses and the commit notices are sent. */
   readonly #applyTrigger = new CoalescingTrigger(() => this.#redis.sync.wake());
-  /** Indexes of the uncommitted entries whose write to Redis may wait. */
-  readonly #deferrable = new Set<number>();
+  /** How long the write to Redis may wait, by the index of an uncommitted entry. */
+  readonly #deferrable = new Map<number, number>();
   #stopSweeping: StopRepeating | undefined;
   #closed = false;
   /** The mesh version at which the configured limits were last proposed. `workerWaitMs` waits for version 5. */
@@ -121,7 +122,7 @@ export class QueueLeader {
       deadlines.trackEntry(entry);
       this.steps.trackEntry(entry);
       this.submissions.atomicBatches.trackEntry(entry.commands);
-      if (entry.isDeferrable) this.#deferrable.add(entry.index);
+      if (entry.isDeferrable) this.#deferrable.set(entry.index, deferralMsOf(entry.commands));
     } else if (backlog.needsRead) {
       // A scheduling round that found only blocked keys has freed memory for others.
       sync.requestRead();
@@ -139,10 +140,23 @@ export class QueueLeader {
     this.attempts.committed();
     // The entry may have activated a mesh version that the configured limits need.
     if (this.#configuredVersion !== undefined) this.#proposeConfiguredLimits();
+    const deferralMs = this.#deferrable.get(index);
+    this.#deferrable.delete(index);
     // The microtask delays the Redis write until the commit notices of this event loop iteration are sent.
-    if (this.#deferrable.delete(index)) this.#redis.sync.defer();
+    if (deferralMs !== undefined && !changes.some(this.#assigneeNeedsRedis))
+      this.#redis.sync.defer(deferralMs);
     else queueMicrotask(() => this.#applyTrigger.request());
   }
+
+  /** See definition-queue.ts. */
+  readonly #assigneeNeedsRedis = (change: QueueChange): boolean => {
+    if (change.kind !== "assigned") return false;
+    const { taskId, sequence, mutable, place } = change.running.assignment;
+    return (
+      mutable === true ||
+      (place !== undefined && this.#parts.definitions.listed.get(taskId, sequence) === undefined)
+    );
+  };
 
   // Workers
 

@@ -5,8 +5,38 @@ import type { Command, CommandBatch } from "../../gen/mesh/v1/command.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { dependsOnOthers } from "./definition-rules.js";
 
-/** The maximum delay of deferred work. */
+/** The maximum delay of deferred work. A read on a follower has to wait for it. */
 export const DEFER_MS = 5;
+/** The callers of transactions read through the leader, which ends the delay. Only their events wait. */
+const TRANSACTION_DEFER_MS = 20;
+
+export function deferralMsOf(commands: readonly Command[]): number {
+  const isListed = commands.every(
+    ({ kind }) => kind?.$case === "transact" || kind?.$case === "assign",
+  );
+  return isListed ? TRANSACTION_DEFER_MS : DEFER_MS;
+}
+
+/** Fires once, at the earliest time that was requested. */
+export class DeferralTimer {
+  readonly #byDelay = new Map<number, NodeJS.Timeout>();
+
+  constructor(readonly onDue: () => void) {}
+
+  fireWithin(delayMs: number): void {
+    if (this.#byDelay.has(delayMs)) return;
+    const fire = (): void => {
+      this.stop();
+      this.onDue();
+    };
+    this.#byDelay.set(delayMs, setTimeout(fire, delayMs));
+  }
+
+  stop(): void {
+    for (const timer of this.#byDelay.values()) clearTimeout(timer);
+    this.#byDelay.clear();
+  }
+}
 
 /** Results alone do not qualify, because a client may be waiting for one. */
 export function isDeferrable({ commands }: CommandBatch): boolean {
@@ -16,7 +46,7 @@ export function isDeferrable({ commands }: CommandBatch): boolean {
   return (commands.some(isWrite) || startsNextJob) && commands.every(needsNoFollowUp);
 }
 
-/** The callers of transactions read through the leader, so other nodes can learn of those late too. */
+/** Other nodes can learn of any transaction late, even if Redis must apply it immediately. */
 export function mayAnnounceLate(batch: CommandBatch): boolean {
   return isDeferrable(batch) || batch.commands.every(({ kind }) => kind?.$case === "transact");
 }

@@ -13,7 +13,7 @@ import {
 } from "../../redis/errors.js";
 import type { RedisScrubber } from "../../redis/scrubber.js";
 import type { CommittedEntry } from "../../state/committed-entry.js";
-import { DEFER_MS } from "../../state/deferral.js";
+import { DeferralTimer } from "../../state/deferral.js";
 import { FailingEntry } from "./failing-entry.js";
 
 /** Maximum entries read from the log at a time. */
@@ -85,8 +85,9 @@ export class RedisSync {
   /** Whether Redis has had an applied index since the last restore. */
   #hadData = false;
   #nextScrubMs = performance.now() + SCRUB_INTERVAL_MS;
-  /** Entries from `index` onward are not applied until the timer fires or something else wakes the loop. */
-  #deferred: { readonly index: number; readonly timer: NodeJS.Timeout } | undefined;
+  /** Entries from this index onward are not applied until the timer fires or something else wakes the loop. */
+  #deferredIndex: number | undefined;
+  readonly #deferralTimer = new DeferralTimer(() => this.wake());
   #wake: (() => void) | undefined;
   #endRetryDelay: (() => void) | undefined;
   #loop: Promise<void> | undefined;
@@ -118,17 +119,15 @@ export class RedisSync {
 
   /** Signals that there may be more to apply. It does not shorten a retry delay. See `retryNow`. */
   wake(): void {
-    clearTimeout(this.#deferred?.timer);
-    this.#deferred = undefined;
+    this.#deferralTimer.stop();
+    this.#deferredIndex = undefined;
     this.#wake?.();
   }
 
   /** Briefly delays the newest entry, so that it can share a script call with the entries that follow. */
-  defer(): void {
-    this.#deferred ??= {
-      index: this.#log.appliedIndex(),
-      timer: setTimeout(() => this.wake(), DEFER_MS),
-    };
+  defer(delayMs: number): void {
+    this.#deferredIndex ??= this.#log.appliedIndex();
+    this.#deferralTimer.fireWithin(delayMs);
   }
 
   /** Calls `onProgress` even if there is nothing to apply. */
@@ -175,7 +174,7 @@ export class RedisSync {
       this.#redisIndex = found;
       return this.#reportProgress("read", []);
     }
-    if (next > last || next >= (this.#deferred?.index ?? Infinity))
+    if (next > last || next >= (this.#deferredIndex ?? Infinity))
       return this.#isReadRequested ? this.#reportProgress("read", []) : this.#pollWhileIdle(found);
     const maxEntries = Math.min(MAX_ENTRIES_PER_READ, this.#failingEntry.maxEntriesFrom(next));
     if (maxEntries === 0) return this.#retryLater("stuck", `entry ${next} fails`);

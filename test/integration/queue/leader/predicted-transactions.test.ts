@@ -60,7 +60,7 @@ async function send(
 
 async function run(...args: Parameters<typeof send>) {
   const [result] = await Promise.all([send(...args), scripted.quiesce()]);
-  await scripted.advance(10);
+  await scripted.advance(20);
   await scripted.quiesce();
   return result;
 }
