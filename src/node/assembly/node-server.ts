@@ -1,5 +1,4 @@
 // The gRPC server of a node: every service that it offers to clients, peers and workers.
-import { withDirectReads } from "../transport/direct-streams.js";
 import type { UnaryName, RequestOf, ResponseOf } from "../../contract/operations.js";
 import type { SendEventRequest, SendEventResponse } from "../../gen/mesh/v1/steps.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
@@ -124,12 +123,10 @@ export async function serveNode(
     serveOperations("chaos", chaosHandlers(chaos, id), routing),
     membershipService(node, served.membershipReconciler, forwarder),
     createLivenessService(node, clients, (probe) => respondToProbe(parts, node, served, probe)),
-    withDirectReads(
-      createWorkerAttachService({ leadership, sessions, minimumVersion: node.minimumVersion, log }),
-    ),
+    createWorkerAttachService({ leadership, sessions, minimumVersion: node.minimumVersion, log }),
     createExternalWorkerService({ workers: served.externalWorkers, log }),
-    withDirectReads(presence.toService()),
-    withDirectReads(raftService(node)),
+    presence.toService(),
+    raftService(node),
     ...createReflectionServices(log),
   ];
   const receiver = receiverOf(node);

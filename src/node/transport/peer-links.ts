@@ -9,14 +9,13 @@ import {
 import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
 import {
   type ClockReading,
-  ExchangeRequest,
+  type ExchangeRequest,
   type ExchangeResponse,
   type Introduction,
   RaftServiceClient,
 } from "../../gen/raft/v1/raft.js";
 import type { Message } from "../../raft/index.js";
 import { EXPECTED_NODE } from "../../security/tls/grpc-credentials.js";
-import { DirectWriter } from "./direct-streams.js";
 import { encodeExchange } from "./raft-codec.js";
 
 /** Limit on the messages queued for a slow peer. Further ones are dropped. */
@@ -120,7 +119,6 @@ class PeerLink {
   readonly #peer: string;
   readonly #options: PeerLinksOptions;
   #stream: ClientDuplexStream<ExchangeRequest, ExchangeResponse> | undefined;
-  #writer: DirectWriter<ExchangeRequest> | undefined;
   /** The stream on which this node has introduced itself. */
   #introducedOn: ClientDuplexStream<ExchangeRequest, ExchangeResponse> | undefined;
   #client: RaftServiceClient | undefined;
@@ -148,8 +146,8 @@ class PeerLink {
     const messages = this.#options.applyFaults?.(this.#peer, outgoing) ?? outgoing;
     this.#droppedCount += Math.max(0, outgoing.length - messages.length);
     if (messages.length === 0) return;
-    const writer = this.#open();
-    if (writer === undefined || this.#queue.bytes > MAX_QUEUED_BYTES) {
+    const stream = this.#open();
+    if (stream === undefined || this.#queue.bytes > MAX_QUEUED_BYTES) {
       this.#droppedCount += messages.length;
       return;
     }
@@ -161,16 +159,16 @@ class PeerLink {
     const queue = this.#queue;
     queue.bytes += bytes;
     this.#sentCount += messages.length;
-    writer.write(request, () => {
+    stream.write(request, () => {
       queue.bytes -= bytes;
     });
   }
 
   introduce(): void {
-    const writer = this.#open();
+    const stream = this.#open();
     const introduction = this.#introduction();
     if (introduction !== undefined) {
-      writer?.write(encodeExchange(this.#options.meshId, [], introduction));
+      stream?.write(encodeExchange(this.#options.meshId, [], introduction));
     }
   }
 
@@ -196,7 +194,6 @@ class PeerLink {
     this.#stream?.cancel();
     this.#client?.close();
     this.#stream = undefined;
-    this.#writer = undefined;
     this.#client = undefined;
   }
 
@@ -207,10 +204,10 @@ class PeerLink {
     return this.#options.self;
   }
 
-  #open(): DirectWriter<ExchangeRequest> | undefined {
+  #open(): ClientDuplexStream<ExchangeRequest, ExchangeResponse> | undefined {
     const address = this.#options.addressOf(this.#peer);
     if (address !== this.#address) this.#resetAddress(address);
-    if (this.#stream !== undefined) return this.#writer;
+    if (this.#stream !== undefined) return this.#stream;
     if (address === undefined || performance.now() < this.#notBeforeMs) return undefined;
     const { caller, incarnationOf = () => 0 } = this.#options;
     this.#client ??= new RaftServiceClient(
@@ -241,15 +238,13 @@ class PeerLink {
       if (isCurrent()) this.#onBroken(false);
     });
     this.#stream = stream;
-    this.#writer = new DirectWriter(stream, (request) => ExchangeRequest.encode(request));
-    return this.#writer;
+    return stream;
   }
 
   #onBroken(isNotListening: boolean): void {
     const nowMs = performance.now();
     if (this.#isConnected && nowMs - this.#connectedAtMs >= RECONNECT_MAX_MS) this.#failures = 0;
     this.#stream = undefined;
-    this.#writer = undefined;
     this.#isConnected = false;
     this.#queue = { bytes: 0 };
     const waitMs = backoffMs(this.#failures);
