@@ -53,3 +53,14 @@ test("a notice is not deferred if it covers an entry that was not marked as defe
 test("a probe that announces no new commit is not deferred", () => {
   expect(setUp().append(1)).toEqual(["b:1", "c:1"]);
 });
+
+test("a notice waits for the shortest delay of its entries", () => {
+  const { notices, append, sent } = setUp();
+  notices.markDeferrable(2, [], 20);
+  notices.markDeferrable(3, [], 5);
+  append(2);
+  vi.advanceTimersByTime(10);
+  expect(append(3)).toEqual([]);
+  vi.advanceTimersByTime(5);
+  expect(sent).toEqual(["b:3", "c:3"]);
+});
