@@ -11,6 +11,7 @@ import {
 import type { Member, RaftStatus } from "../../raft/index.js";
 import type { ClusterReads } from "../api/handlers.js";
 import type { NodeContext } from "../context/node-context.js";
+import { BRIEF_CATCH_UP_TIMEOUT_MS } from "./catch-up.js";
 import { unlessUnavailable } from "./task-reads.js";
 import { WorkerView } from "./worker-view.js";
 
@@ -96,8 +97,13 @@ export class ClusterView implements ClusterReads {
   }
 
   async #counts(): Promise<TaskCounts> {
-    const { queues, ...counts } = await this.#node.redis.reader.counts();
-    const { table, queues: controls } = this.#node.machine;
+    const { leadership, machine, redis } = this.#node;
+    if (redis.state.connected && leadership.leader?.redisState.kind === "in-sync")
+      await redis.appliedWatch
+        .waitFor(machine.appliedIndex, BRIEF_CATCH_UP_TIMEOUT_MS)
+        .catch(() => false);
+    const { queues, ...counts } = await redis.reader.counts();
+    const { table, queues: controls } = machine;
     // Redis stores prefetched tasks as running. Those without a slot are shown as pending.
     const waiting = table.awaitingSlot();
     const prefetched = new Map<string, number>();

@@ -1,6 +1,5 @@
 // Serves task watches. Each watch pulls events from its own position, from memory while it keeps up and from
 // Redis otherwise, so a slow watcher cannot fill a buffer.
-import { setTimeout as sleep } from "node:timers/promises";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { QueueError } from "../../contract/errors.js";
 import { type WatchTasksRequest, WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
@@ -22,6 +21,7 @@ import { NoLeader } from "../../raft/index.js";
 import { isAborted } from "../../rpc/transport/is-aborted.js";
 import { oncePerObject } from "../api/server/stream-call.js";
 import { requireQueueName } from "./task-filter.js";
+import { recentIndex } from "./catch-up.js";
 
 /** Maximum number of concurrent watches. */
 const MAX_WATCHES = 1_000;
@@ -33,7 +33,6 @@ const PROGRESS_INTERVAL_MS = 5_000;
 const RETRY_MS = 250;
 /** Changes sent per event loop turn, across all watches. */
 const CHANGES_PER_TURN = 2_000;
-const START_INDEX_WAIT_MS = 250;
 
 export interface TaskEventsOptions {
   readonly tail: Pick<EventTail, "open" | "recordsFrom" | "waitForRecord">;
@@ -95,13 +94,9 @@ export class TaskEvents {
     // If this node is behind, the watch starts earlier, so it reports extra changes but misses none.
     if (fromIndex === undefined) {
       const { appliedIndex, readIndex } = this.#options;
-      let index = appliedIndex();
-      // A notice cannot be recognized as old, and followers learn of commits a few milliseconds late.
-      if (notices === true)
-        index = await Promise.race([
-          readIndex().catch(() => index),
-          sleep(START_INDEX_WAIT_MS, index),
-        ]);
+      // A watcher cannot recognize a notice as old.
+      const index =
+        notices === true ? await recentIndex(readIndex, appliedIndex()) : appliedIndex();
       return { index: index + 1, position: 0 };
     }
     const from = { index: Math.max(1, fromIndex), position: fromPosition };

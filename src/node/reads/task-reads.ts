@@ -50,6 +50,7 @@ import { taskNotFound } from "../api/scoping/caller.js";
 import { VERSION_6 } from "../../contract/input/mesh-versions.js";
 import { checkFromStep } from "../../queue/task/step-rules.js";
 import { publicPage } from "./step-listing.js";
+import { BRIEF_CATCH_UP_TIMEOUT_MS, recentIndex } from "./catch-up.js";
 import { FinishWaiter } from "./finish-waiter.js";
 import type { TaskEvents } from "./task-events.js";
 import { changeableBy, listFilterOf, orderOf, taskFilterOf } from "./task-filter.js";
@@ -62,8 +63,6 @@ const MAX_PAGE_SIZE = 1_000;
 const COUNT_TIMEOUT_MS = 500;
 /** How long a read waits for Redis to catch up. The caller's deadline is only slightly longer. */
 const CATCH_UP_TIMEOUT_MS = 1_500;
-/** The catch-up timeout for a call that can continue without it. It limits the delay under continuous writes. */
-const BRIEF_CATCH_UP_TIMEOUT_MS = 250;
 /** Retry delay if the Redis server being read is behind the index that another one published. */
 const BEHIND_RETRY_MS = 50;
 const RETRY_AFTER_MS = 1_000;
@@ -327,8 +326,9 @@ export class NodeTaskReads implements TaskReads {
    * it.
    */
   async #search<T>(read: (reader: TaskReadsOptions["reader"]) => Promise<T>): Promise<T> {
-    const { reader, appliedWatch, machine } = this.#options;
-    await this.#waitForRedis(machine.appliedIndex, BRIEF_CATCH_UP_TIMEOUT_MS);
+    const { reader, appliedWatch, machine, raft } = this.#options;
+    const index = await recentIndex(() => raft.readIndex(), machine.appliedIndex);
+    await this.#waitForRedis(index, BRIEF_CATCH_UP_TIMEOUT_MS);
     const requiredIndex = Math.min(appliedWatch.highestIndex, machine.appliedIndex);
     return this.#readAt(requiredIndex, () => read(reader));
   }

@@ -163,6 +163,14 @@ describe("a call on the leader wakes a deferred write and waits for it", () => {
     expect(task.status).toBe(TaskStatus.RUNNING);
   });
 
+  test("a list, even if this node has not learned of the commit", async () => {
+    const raft = { readIndex: () => Promise.resolve(logIndex(1)) };
+
+    const { tasks } = await withDeferredWrite({ committed: 0, raft }).list(LIST_ALL);
+
+    expect(tasks).toMatchObject([{ id: "a" }]);
+  });
+
   test("a log line", async () => {
     expect(await withDeferredWrite().appendLog(line)).toEqual({ count: 1 });
   });
