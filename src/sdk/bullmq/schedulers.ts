@@ -36,6 +36,8 @@ export interface Scheduler {
   readonly template: JobsOptions;
   readonly iteration: number;
   readonly nextAtMs: number;
+  /** The time of the latest occurrence that has started. */
+  readonly lastAtMs?: number | undefined;
 }
 
 const iterationId = (id: string, atMs: number): string => `repeat:${id}:${atMs}`;
@@ -143,7 +145,11 @@ export async function upsertScheduler(
       }
       // It must not run again, even if its job has been removed since.
       const isSamePattern = old.repeat.pattern === repeat.pattern && old.repeat.tz === repeat.tz;
-      if (isSamePattern && isDue && nowMs < patternAtMs) nextAtMs = old.nextAtMs;
+      // BullMQ takes the timestamp after it has computed the occurrence, which may then look like `immediately`.
+      const { lastAtMs = 0 } = old;
+      const isOccurrence =
+        nowMs < patternAtMs || (patternAtMs <= lastAtMs && lastAtMs <= Date.now());
+      if (isSamePattern && isDue && isOccurrence) nextAtMs = old.nextAtMs;
     }
     // BullMQ keeps the stored offset when it replaces a job.
     const keptOffset = isUnstarted ? old?.repeat.offset : undefined;
@@ -166,6 +172,7 @@ export async function upsertScheduler(
       repeat: { ...repeat, offset },
       iteration: old?.iteration ?? 1,
       nextAtMs,
+      lastAtMs: old?.lastAtMs,
     };
     const replaced = isUnstarted
       ? inState(queue.taskRef(previous.task.id), TaskState.DELAYED, TaskState.PENDING)
@@ -199,7 +206,7 @@ export async function advanceScheduler(
       await queue.transact([queue.publish({ event: "duplicated", jobId })]);
       return null;
     }
-    const scheduler = { ...old, nextAtMs, iteration: old.iteration + 1 };
+    const scheduler = { ...old, nextAtMs, lastAtMs: old.nextAtMs, iteration: old.iteration + 1 };
     const isFree = not(exists(queue.jobRef(jobId)));
     if (await storeWithJob(queue, scheduler, stored, jobOptions, [isFree], [])) return jobId;
   }

@@ -96,6 +96,21 @@ describe("a program behaves the same on a mesh as on Redis", () => {
 });
 
 describe("only on a mesh", () => {
+  test("an upsert does not repeat an occurrence that ran while BullMQ computed it", async () => {
+    const app = newMeshApplication("slow-upsert");
+    const atMs = Date.now() + 1_000;
+    const ran = gate();
+    const upsert = (ready: Promise<void>) =>
+      app
+        .queue({ settings: { repeatStrategy: () => ready.then(() => atMs) } })
+        .upsertJobScheduler("s", { pattern: "0 0 1 1 *" }, { opts: { removeOnComplete: true } });
+    const slow = upsert(ran.opened);
+    await upsert(Promise.resolve());
+    app.worker(() => Promise.resolve()).once("completed", ran.open);
+
+    expect((await slow).delay).toBeGreaterThan(0);
+  });
+
   test("a job that reaches a closing worker shows no sign of it", async () => {
     const app = newMeshApplication("closing");
     const [queue, events] = [app.queue(), await app.events()];
