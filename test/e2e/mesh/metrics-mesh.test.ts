@@ -75,10 +75,12 @@ describe("the metrics of a mesh", () => {
 
     const labels = { queue: "mail", type: "process" };
     expect(await sumOverNodes("taskmesh_tasks_submitted_total", labels)).toBe(30);
-    const nodesWithCounts = (await nodeMetrics()).filter(
-      (metrics) => (metrics.get("taskmesh_tasks")?.series.length ?? 0) > 0,
-    );
-    expect(nodesWithCounts).toHaveLength(1);
+    // A leader reports no counts while it confirms its leadership after a stall.
+    const nodesWithCounts = async () =>
+      (await nodeMetrics()).filter(
+        (metrics) => (metrics.get("taskmesh_tasks")?.series.length ?? 0) > 0,
+      );
+    await expect.poll(nodesWithCounts).toHaveLength(1);
   });
 
   test("report the backlog of a queue that appears after many others", async () => {
