@@ -7,8 +7,12 @@ import { check, checkEqual } from "./violation.js";
 
 const PREFIX = variableName("jobs", "", SCHEDULER_PREFIX);
 
-const isUpcoming = ({ externalId = "", status, fence, wasRetried }: Task): boolean =>
-  externalId.startsWith("repeat:") && status === "scheduled" && fence === 0 && !wasRetried;
+/** An ordinary job can reuse the ID of an iteration, and BullMQ treats a cancelled one as removed. */
+const isIteration = ({ definition, status }: Task): boolean =>
+  definition.data.includes('"scheduler":') && status !== "cancelled";
+
+const isUpcoming = (task: Task): boolean =>
+  isIteration(task) && task.status === "scheduled" && task.fence === 0 && !task.wasRetried;
 
 export function checkSchedulers(tasks: Tasks): void {
   const nextIds = new Set<string | undefined>();
@@ -19,7 +23,9 @@ export function checkSchedulers(tasks: Tasks): void {
     const job = tasks.byExternalId.get(jobId);
     check(job !== undefined, "scheduler", `the next job ${jobId} was never added`);
     check(job.definition.data.includes(data), "scheduler", `${jobId} has an old template`);
-    const copies = tasks.where((task) => task.externalId === jobId && task !== job);
+    const copies = tasks.where(
+      (task) => task.externalId === jobId && task !== job && isIteration(task),
+    );
     checkEqual(copies.length, 0, "scheduler", `the number of duplicates of ${jobId}`);
     nextIds.add(jobId);
   }

@@ -152,6 +152,10 @@ export class Deduplicator {
   ): Promise<LookupResult> {
     if (!isResend && !definitions.some(refersToOtherTasks)) return EMPTY_LOOKUP;
     const unknown = definitions.filter((definition) => this.findRecent(definition) === undefined);
+    // These may finish or leave the cache before the lookup ends.
+    const committedIds = definitions
+      .filter((one) => this.findInFlight(one) === undefined && this.findRecent(one)?.id === one.id)
+      .map(({ id }) => id);
     const distinctKeys = (
       keysOf: (definition: TaskDefinition) => readonly string[],
     ): readonly string[] => [...new Set(unknown.flatMap(keysOf).filter((text) => text !== ""))];
@@ -168,7 +172,13 @@ export class Deduplicator {
     ]);
     // A resent task may exist although a later one has its key, so a key proves nothing without the IDs.
     if (storedIds === undefined) return { ...FAILED_LOOKUP, dependencies };
-    return { storedIds, keys, uniqueKeyOwners, retainedMatches, dependencies };
+    return {
+      storedIds: new Set([...storedIds, ...committedIds]),
+      keys,
+      uniqueKeyOwners,
+      retainedMatches,
+      dependencies,
+    };
   }
 
   /**
