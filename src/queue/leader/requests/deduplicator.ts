@@ -151,10 +151,13 @@ export class Deduplicator {
     matchingFinished: readonly TaskDefinition[] = [],
   ): Promise<LookupResult> {
     if (!isResend && !definitions.some(refersToOtherTasks)) return EMPTY_LOOKUP;
-    const unknown = definitions.filter((definition) => this.findRecent(definition) === undefined);
+    const recent = definitions.map((definition) => this.findRecent(definition));
+    const unknown = definitions.filter((_, position) => recent[position] === undefined);
     // These may finish or leave the cache before the lookup ends.
     const committedIds = definitions
-      .filter((one) => this.findInFlight(one) === undefined && this.findRecent(one)?.id === one.id)
+      .filter(
+        (one, position) => recent[position]?.id === one.id && this.findInFlight(one) === undefined,
+      )
       .map(({ id }) => id);
     const distinctKeys = (
       keysOf: (definition: TaskDefinition) => readonly string[],
