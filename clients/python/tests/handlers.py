@@ -17,6 +17,11 @@ app = App()
 logger = logging.getLogger(__name__)
 
 
+def announce(event: str) -> None:
+    """Writes the line in one call. The parts of a `print` interleave with other threads' output."""
+    os.write(1, f"{event} {current_task().id}\n".encode())
+
+
 @app.task(max_attempts=1)
 async def greet(name: str, *, greeting: str = "Hello") -> str:
     return f"{greeting} {name}"
@@ -36,11 +41,11 @@ def repeat(count):
 async def hold(seconds: float) -> int:
     """Prints when it starts and when it is cancelled."""
     task = current_task()
-    print("began", task.id, flush=True)
+    announce("began")
     try:
         await asyncio.sleep(seconds)
     except asyncio.CancelledError:
-        print("stopped", task.id, flush=True)
+        announce("stopped")
         raise
     return task.fence
 
@@ -49,10 +54,10 @@ async def hold(seconds: float) -> int:
 def spin(seconds: float) -> bool:
     """Occupies a thread until it is cancelled."""
     task, deadline = current_task(), time.monotonic() + seconds
-    print("began", task.id, flush=True)
+    announce("began")
     while time.monotonic() < deadline:
         if task.is_cancelled:
-            print("stopped", task.id, flush=True)
+            announce("stopped")
             return False
         time.sleep(0.01)
     return True
@@ -74,7 +79,7 @@ def switch_interval() -> float:
 @app.task
 def ignore(seconds: float) -> None:
     """Ignores cancellation."""
-    print("began", current_task().id, flush=True)
+    announce("began")
     time.sleep(seconds)
 
 
@@ -113,14 +118,14 @@ def trace_state() -> str:
 
 @app.task(max_attempts=1)
 def hold_gil(seconds: int) -> int:
-    print("began", current_task().id, flush=True)
+    announce("began")
     ctypes.PyDLL(None).sleep(seconds)
     return seconds
 
 
 @app.task(max_attempts=1)
 def wait_for_file(path: str) -> str:
-    print("began", current_task().id, flush=True)
+    announce("began")
     while not Path(path).exists():
         time.sleep(0.01)
     return "finished"
