@@ -52,6 +52,32 @@ describe("conditions", () => {
     expect([await mesh.listed(PENDING), await mesh.variables()]).toEqual([[2], { k: "new" }]);
   });
 
+  it("on any task see the earlier changes of their entry", async () => {
+    const ifPending = (tag: number) =>
+      change.branch([is.anyTask(PENDING)], [change.reportVariable("k", tag)]);
+    const { reports } = await mesh.run([
+      ...[ifPending(1), change.list(1), change.list(2), ifPending(2)],
+      ...[change.cancel(idOf(2)), ifPending(3), change.cancel(idOf(1)), ifPending(4)],
+    ]);
+    expect(reports.map(({ tag }) => tag)).toEqual([2, 3]);
+  });
+
+  it.each([0, 5])("let a batch of ends share one write, with %i tasks waiting", async (waiting) => {
+    await mesh.run(range(20 + waiting).map((n) => change.list(n)));
+    const asks = [change.branch([is.anyTask(PENDING)], [change.reportVariable("k")])];
+    const ends = [];
+    for (const n of range(20))
+      ends.push(
+        transaction(QUEUE, asks, ending(idOf(n), await mesh.start(n), outcomes.completed("1"))),
+      );
+    await mesh.store.redis.config("RESETSTAT");
+
+    const results = await mesh.apply(transact(ends));
+
+    expect(results.flatMap(({ reports }) => reports)).toHaveLength(waiting === 0 ? 0 : 20);
+    expect(await mesh.store.redis.info("commandstats")).toContain("cmdstat_mset:calls=1,");
+  });
+
   it("test every field", async () => {
     await mesh.run([
       change.list(1, { placement: WAITS }),

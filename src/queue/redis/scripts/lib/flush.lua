@@ -137,7 +137,7 @@ do
       stored_status[id], is_changed[id] = status, nil
     end
     if dump then save_images(changed) end
-    changed = {}
+    changed, listings.unflushed_states = {}, {}
     call_in_chunks("MSET", nil, writes)
     for _, key in ipairs(removes.keys) do
       call_in_chunks("ZREM", key, removes[key])

@@ -8,7 +8,8 @@
 
 local TASK_ID_LENGTH = 26
 
-local listings = {}
+-- `unflushed_states` has the digit of each state that a task has entered since the last flush.
+local listings = { unflushed_states = {} }
 
 -- Returns the digit of a task's mesh.v1.TaskState.
 function listings.state_of(state)
@@ -54,12 +55,14 @@ function listings.update(entry, state)
     listing[LISTING.PLACE] = listings.place(listing[LISTING.RANK], false, listings.tick(entry))
   end
   state.previous = string.sub(listing[LISTING.SORT_KEY], 1, 1)
+  local digit = status == PENDING and STATE_DIGIT.PENDING or listings.state_of(state)
+  listings.unflushed_states[digit] = true
   if status == PENDING then
-    listing[LISTING.SORT_KEY] = STATE_DIGIT.PENDING .. listing[LISTING.PLACE]
+    listing[LISTING.SORT_KEY] = digit .. listing[LISTING.PLACE]
     return
   end
   local at_ms = state[status == SCHEDULED and RUN_AT or status == RUNNING and STARTED_AT or FINISHED_AT]
-  local prefix = string.format("%s%014d", listings.state_of(state), at_ms)
+  local prefix = string.format("%s%014d", digit, at_ms)
   if string.sub(listing[LISTING.SORT_KEY], 1, #prefix) ~= prefix then
     listing[LISTING.SORT_KEY] = string.format("%s%012d%06d", prefix, listings.tick(entry))
   end

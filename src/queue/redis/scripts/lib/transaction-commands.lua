@@ -17,7 +17,7 @@
 --- @uses revival.lua: key_conflict, revive
 --- @uses state.lua: has_fence, queue_of, result_of
 --- @uses task-refs.lua: refs
---- @uses working-set.lua: load, load_task, tasks, touch
+--- @uses working-set.lua: is_changed, load, load_task, tasks, touch
 
 local SESSION_PREFIX = "\6"
 
@@ -138,14 +138,25 @@ tests[TEST_KIND.VARIABLE] = function(_, _, ref, revision, at_least, is_permanent
     and (not links_to or (variable[VARIABLE.KIND] == VARIABLE_KIND.LINK and variable[VARIABLE.TEXT] == links_to))
 end
 
+local function last_stored_in(digit)
+  local prefix = queue .. "\0" .. digit
+  return redis.call("ZRANGE", KEY.LISTED, "(" .. prefix .. "\255", "[" .. prefix, "BYLEX", "REV", "LIMIT", 0, 1)[1]
+end
+
+-- Every job's end asks this, so it flushes only if the batch may have changed the result. The last task is the least
+-- likely to have been assigned.
+local function has_task_in(digit)
+  local last = last_stored_in(digit)
+  if last and not is_changed[string.sub(last, -TASK_ID_LENGTH)] then return true end
+  if not last and not listings.unflushed_states[digit] then return false end
+  flush()
+  return last_stored_in(digit) ~= nil
+end
+
 --- @unpacks ANY_TASK_TEST
 tests[TEST_KIND.ANY_TASK] = function(_, _, states)
-  flush()
   for digit in string.gmatch(states, ".") do
-    local prefix = queue .. "\0" .. digit
-    if redis.call("ZRANGEBYLEX", KEY.LISTED, "[" .. prefix, "(" .. prefix .. "\255", "LIMIT", 0, 1)[1] then
-      return true
-    end
+    if has_task_in(digit) then return true end
   end
   return false
 end
