@@ -55,7 +55,7 @@ const command = benchmark(
   .option("--rounds <count>", "measurements of each system", integerParser("--rounds", 1, 100), 3)
   .option(
     "--jobs <count>",
-    "jobs or log rows per workload; its warm-up has half as many",
+    "jobs or log rows per workload",
     integerParser("--jobs", 1, 20_000),
     5_000,
   )
@@ -85,9 +85,8 @@ const command = benchmark(
   )
   .option(
     "--warm-up <seconds>",
-    "load before the awaited workload is measured",
+    "load before a rate is measured (default: 40 for the mesh, 12 for the others)",
     integerParser("--warm-up", 0, 600),
-    40,
   )
   .option(
     "--seconds <count>",

@@ -9,6 +9,7 @@ import { Deployment, type Settings } from "./celery/deployment.js";
 import { installPython } from "./headline/environments.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { cancelStopOnInterrupt, stopOnInterrupt } from "./measuring/interrupted.js";
+import { repeatFor, WARM_UP_MS } from "./measuring/loops.js";
 import { Results } from "./measuring/results.js";
 import { percentile } from "./measuring/statistics.js";
 import { startRedis } from "./systems/redis.js";
@@ -23,8 +24,6 @@ const WORKLOADS = {
 type Workload = keyof typeof WORKLOADS;
 
 const DELAY_CALLS = 500;
-/** A new mesh needs this much load until V8 has optimized its code. */
-const MESH_WARM_UP_MS = 50_000;
 const TAKEOVER_METRIC = "s until the task restarts";
 
 interface Options extends OutputOptions, Omit<Settings, "python"> {
@@ -84,8 +83,8 @@ async function compare(
   // Redis waits for its visibility timeout of an hour, so it gets one kill and the whole run to recover.
   const redisTakeover = workloads.includes("takeover") ? await onRedis.killWorker() : undefined;
   print("warming up");
-  await warmUp(onRedis, tasks, 0);
-  await warmUp(onMesh, tasks, MESH_WARM_UP_MS);
+  await warmUp(onRedis, tasks, WARM_UP_MS.peer);
+  await warmUp(onMesh, tasks, WARM_UP_MS.mesh);
   for (let round = 0; round < rounds; round += 1) {
     for (const workload of workloads) {
       await redis.set("appendfsync", workload === "delay" ? "always" : "everysec");
@@ -110,10 +109,7 @@ async function compare(
 
 /** Consecutive calls and 10 ms tasks cover the code of every workload, including early acknowledgements. */
 async function warmUp(system: Deployment, tasks: number, minMs: number): Promise<void> {
-  const untilMs = Date.now() + minMs;
-  do {
-    await system.throughput("sleep_10ms", tasks, 1);
-  } while (Date.now() < untilMs);
+  await repeatFor(minMs, () => system.throughput("sleep_10ms", tasks, 1));
 }
 
 async function measure(

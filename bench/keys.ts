@@ -7,6 +7,7 @@ import { type Client, connect } from "../src/sdk/client/index.js";
 import { waitFor } from "../test/support/wait-for.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { requireProc, residentMemory } from "./measuring/process-memory.js";
+import { repeatFor, WARM_UP_MS } from "./measuring/loops.js";
 import { Results } from "./measuring/results.js";
 import { NOOP_TASK, QUEUE } from "./systems/queue-system.js";
 import { Taskmesh } from "./systems/taskmesh.js";
@@ -92,8 +93,10 @@ async function measureThroughput(harness: Harness, options: Options): Promise<vo
     const endMs = performance.now();
     return { drainMs: endMs - filledMs, totalMs: endMs - startMs };
   };
-  for (const name of [WITH_KEYS, WITHOUT_KEYS])
-    await fillAndDrain(name, Math.min(tasks, WARM_UP_TASKS));
+  await repeatFor(WARM_UP_MS.mesh, async () => {
+    for (const name of [WITH_KEYS, WITHOUT_KEYS])
+      await fillAndDrain(name, Math.min(tasks, WARM_UP_TASKS));
+  });
   for (let round = 0; round < rounds; round += 1) {
     print(`${workload}: round ${round + 1}`);
     for (const name of round % 2 === 0 ? [WITH_KEYS, WITHOUT_KEYS] : [WITHOUT_KEYS, WITH_KEYS]) {

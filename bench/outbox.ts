@@ -10,6 +10,7 @@ import { waitForExit } from "../test/support/built-cli.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { killProcess } from "./measuring/kill-process.js";
 import { cancelStopOnInterrupt, stopOnInterrupt } from "./measuring/interrupted.js";
+import { WARM_UP_MS } from "./measuring/loops.js";
 import { Results } from "./measuring/results.js";
 import { percentile } from "./measuring/statistics.js";
 import { relayUnderKills } from "./outbox/kills.js";
@@ -125,14 +126,18 @@ async function kills(results: Results, { killRows, killRounds }: Options): Promi
 function measureOutbox(settings: object): Promise<Measurements> {
   return withHarness(({ databaseUrl, nodes, startRelay }) => {
     startRelay();
-    return runApplication({ ...settings, databaseUrl, nodes });
+    return runApplication({ ...settings, databaseUrl, nodes, warmUpMs: WARM_UP_MS.mesh });
   });
 }
 
 async function measurePgBoss(settings: object): Promise<Measurements> {
   const postgres = await startPostgres();
   try {
-    return await runApplication({ ...settings, databaseUrl: `${postgres.url}/postgres` });
+    return await runApplication({
+      ...settings,
+      databaseUrl: `${postgres.url}/postgres`,
+      warmUpMs: WARM_UP_MS.peer,
+    });
   } finally {
     await postgres.stop();
   }

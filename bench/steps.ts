@@ -13,6 +13,7 @@ import { killProcess } from "./measuring/kill-process.js";
 import { cancelStopOnInterrupt, stopOnInterrupt } from "./measuring/interrupted.js";
 import { integerList } from "./measuring/number-list.js";
 import { requireProc, residentMemory } from "./measuring/process-memory.js";
+import { WARM_UP_MS } from "./measuring/loops.js";
 import { Results } from "./measuring/results.js";
 import { DBOS, installDbos } from "./steps/dbos.js";
 import { withPostgres } from "./systems/postgres.js";
@@ -47,7 +48,7 @@ const command = benchmark("steps", "Durable steps. DBOS needs PostgreSQL.")
   .option("--rounds <count>", "throughput measurements", integerParser("--rounds", 1, 100), 3)
   .option(
     "--seconds <count>",
-    "duration of each measurement, and of its warm-up",
+    "duration of each measurement",
     integerParser("--seconds", 1, 600),
     4,
   )
@@ -82,9 +83,16 @@ await run(command);
 async function throughput(results: Results, options: Options): Promise<void> {
   const { rounds, steps, seconds, concurrency, dbosPool } = options;
   const measure = async (system: string, target: object): Promise<void> => {
-    for (const jobs of concurrency) {
+    const warmUpMs = WARM_UP_MS[system === TASKMESH ? "mesh" : "peer"];
+    for (const [at, jobs] of concurrency.entries()) {
       const workload = `jobs of ${steps} steps, ${jobs} at a time`;
-      await runApplication(results, system, workload, { ...target, jobs, steps, seconds });
+      await runApplication(results, system, workload, {
+        ...target,
+        jobs,
+        steps,
+        seconds,
+        warmUpMs: at === 0 ? warmUpMs : WARM_UP_MS.peer,
+      });
     }
   };
   const measurements = [

@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { cpuTimeOf } from "../measuring/cpu-time.js";
 import { formatAmount } from "../measuring/format.js";
+import { repeatFor, WARM_UP_MS } from "../measuring/loops.js";
 import { Program } from "../measuring/program.js";
 import type { Server } from "./servers.js";
 
@@ -12,7 +13,7 @@ export interface Sizes {
   readonly bursts: readonly number[];
   readonly queues: number;
   readonly idleSeconds: number;
-  readonly warmUp: number;
+  readonly warmUp?: number;
   readonly seconds: number;
 }
 
@@ -66,22 +67,30 @@ export const WORKLOADS = {
 };
 export type Workload = keyof typeof WORKLOADS;
 
+function warmUpMsOf({ nodePids }: Server, seconds: number | undefined): number {
+  return seconds === undefined
+    ? WARM_UP_MS[nodePids.length > 0 ? "mesh" : "peer"]
+    : 1_000 * seconds;
+}
+
 function throughputOf(variant: string): (server: Server, sizes: Sizes) => Promise<Metrics> {
-  return (server, { jobs, concurrency }) =>
+  return (server, { jobs, concurrency, warmUp }) =>
     withApplication(server, async (application) => {
-      const pass = async (name: string, count: number): Promise<Metrics> => {
+      let passes = 0;
+      const pass = async (): Promise<Metrics> => {
+        passes += 1;
         const request = (command: string) =>
           application.request<Metrics>({
             command,
-            name: `${name}-${command}`,
+            name: `${command}-${passes}`,
             variant,
-            jobs: count,
+            jobs,
             concurrency,
           });
         return { ...(await request("backlog")), ...(await request("stream")) };
       };
-      await pass("warm-up", Math.ceil(jobs / 2));
-      return pass("measured", jobs);
+      await repeatFor(warmUpMsOf(server, warmUp), pass);
+      return pass();
     });
 }
 
@@ -97,8 +106,7 @@ function measureAwaited(server: Server, { warmUp, seconds }: Sizes): Promise<Met
         rates[metric] = await application.request({ ...request, name: `queue-${queues}`, jobs });
       }
     };
-    const warmAtMs = performance.now() + 1_000 * warmUp;
-    while (performance.now() < warmAtMs) await pass(1);
+    await repeatFor(warmUpMsOf(server, warmUp), () => pass(1));
     await pass(seconds);
     return rates;
   });

@@ -6,6 +6,7 @@ import { print, printError } from "../../src/cli/terminal/output.js";
 import { benchmark, type OutputOptions } from "../measuring/command.js";
 import { formatAmount } from "../measuring/format.js";
 import { profile, profilingEnv } from "../measuring/profiles.js";
+import { repeatFor, WARM_UP_MS } from "../measuring/loops.js";
 import { Results } from "../measuring/results.js";
 import { percentile } from "../measuring/statistics.js";
 import type { Case, Suite } from "./cases.js";
@@ -18,9 +19,6 @@ import {
   simulate,
 } from "./environments.js";
 import { type Sample, Trial } from "./trial.js";
-
-/** A new mesh keeps getting faster for its first tens of thousands of tasks. */
-const COLD_WARM_UP_FACTOR = 4;
 
 type SystemName = keyof typeof CONTENDERS;
 
@@ -68,7 +66,7 @@ export function comparisonOf(
     )
     .option(
       "--warm-up-ms <ms>",
-      `warm-up per case; ${COLD_WARM_UP_FACTOR} times as long on new servers`,
+      "warm-up per case; 0 also skips that of new servers",
       integerParser("--warm-up-ms", 0, 600_000),
       defaults.warmUpMs,
     )
@@ -138,8 +136,12 @@ async function runSuite(
     }
     for (const [at, [name, workload]] of cases.entries()) {
       const trials = systems.map((system) => new Trial(system, workload, options.durationMs));
-      for (const trial of trials)
-        await trial.warmUp(options.warmUpMs * (at === 0 ? COLD_WARM_UP_FACTOR : 1));
+      for (const trial of trials) {
+        const coldMs = WARM_UP_MS[trial.system.name === "taskmesh" ? "mesh" : "peer"];
+        await trial.warmUp(options.warmUpMs);
+        if (at === 0 && options.warmUpMs > 0)
+          await repeatFor(coldMs - options.warmUpMs, () => trial.measure());
+      }
       await runRounds(
         trials,
         `${workload.label}, ${HARDWARE[hardware].label}${sync}`,

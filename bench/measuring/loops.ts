@@ -1,6 +1,15 @@
 // Generates closed-loop and open-loop load, and measures call latency.
 import { setTimeout as sleep } from "node:timers/promises";
 
+/** The load that new servers get before a measurement. A mesh has several processes for V8 to optimize. */
+export const WARM_UP_MS = { mesh: 40_000, peer: 12_000 } as const;
+
+/** Runs `pass` until the time is over. */
+export async function repeatFor(durationMs: number, pass: () => Promise<unknown>): Promise<void> {
+  const untilMs = performance.now() + durationMs;
+  while (performance.now() < untilMs) await pass();
+}
+
 /**
  * Keeps a fixed number of calls in flight, to measure peak throughput. A slow call delays later calls, and that
  * delay is not counted in their latency.

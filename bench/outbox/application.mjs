@@ -10,9 +10,16 @@ import { createWorker } from "taskmesh/worker";
  * @typedef {(client: pg.PoolClient, numbers: number[]) => Promise<unknown>} Write
  */
 /**
- * @type {{ databaseUrl: string, nodes?: string[], pgBoss?: string, samples: number, loads: { rows: number, perCommit: number }[] }}
+ * @type {{ databaseUrl: string, nodes?: string[], pgBoss?: string, warmUpMs: number, samples: number, loads: { rows: number, perCommit: number }[] }}
  */
-const { databaseUrl, nodes = [], pgBoss, samples, loads } = JSON.parse(process.argv[2] ?? "");
+const {
+  databaseUrl,
+  nodes = [],
+  pgBoss,
+  warmUpMs,
+  samples,
+  loads,
+} = JSON.parse(process.argv[2] ?? "");
 const CONNECTIONS = 16;
 const BATCH = 1_000;
 const pool = new pg.Pool({ connectionString: databaseUrl, max: CONNECTIONS });
@@ -98,7 +105,9 @@ async function measureThroughput(rows, perCommit) {
   return (1_000 * rows) / (lastStartMs - fromMs);
 }
 
-await measureThroughput(Math.min(2_000, loads[0]?.rows ?? 2_000), 1);
+const warmAtMs = performance.now() + warmUpMs;
+while (performance.now() < warmAtMs)
+  for (const perCommit of [1, 100]) await measureThroughput(BATCH, perCommit);
 const latenciesMs = [];
 for (let sample = 0; sample < samples; sample += 1) {
   // Uneven pauses keep the commits out of step with the relay's polls.

@@ -4,6 +4,7 @@ import { installPython, MissingToolError } from "../headline/environments.js";
 import type { OutputOptions } from "../measuring/command.js";
 import { isInterrupted } from "../measuring/interrupted.js";
 import type { Line } from "../measuring/line-chart.js";
+import { repeatFor, WARM_UP_MS } from "../measuring/loops.js";
 import type { Results } from "../measuring/results.js";
 import type { Metrics } from "./probes.js";
 import { OverloadHarness, type Setup } from "./harness.js";
@@ -28,7 +29,6 @@ interface Flood {
 
 const STARVED = { batch: 1_000, inFlight: 8 } as const;
 const CURVE = { batch: 100, inFlight: 256 } as const;
-/** The first bursts also warm the system up. */
 const PEAK = { batch: CURVE.batch, inFlight: 8, bursts: 4, shareOfDuration: 0.2 } as const;
 const OFFERED = "offered/s";
 const COMPLETED = "completed/s";
@@ -78,6 +78,9 @@ async function curve(results: Results, { only, loads, seconds = 10 }: Options): 
     await record(results, name, "curve: peak", async () => {
       let harness = await OverloadHarness.start(name);
       try {
+        const warmUpMs = WARM_UP_MS[name === "taskmesh" ? "mesh" : "peer"];
+        // The first bursts of the measurement complete the warm-up.
+        await repeatFor(warmUpMs - durationMs, () => measurePeak(harness, durationMs));
         const peak = await measurePeak(harness, durationMs);
         results.add(name, "curve: peak", COMPLETED, peak);
         let best = peak;

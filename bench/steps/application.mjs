@@ -34,8 +34,8 @@ const MODES = {
   submitSleepers,
 };
 
-const { mode, nodes, url, folder, poolSize, jobs, steps, seconds, count } =
-  /** @type {{mode: keyof typeof MODES, nodes: string[], url: string, folder: string} & Record<"poolSize" | "jobs" | "steps" | "seconds" | "count", number>} */ (
+const { mode, nodes, url, folder, poolSize, jobs, steps, seconds, warmUpMs, count } =
+  /** @type {{mode: keyof typeof MODES, nodes: string[], url: string, folder: string} & Record<"poolSize" | "jobs" | "steps" | "seconds" | "warmUpMs" | "count", number>} */ (
     JSON.parse(process.argv[2] ?? "")
   );
 process.stdout.write(`${JSON.stringify(await MODES[mode]())}\n`);
@@ -55,11 +55,12 @@ async function runSteps(step) {
  * @returns {Promise<Figures>}
  */
 async function measureRate(runJob) {
-  const measure = async () => {
+  /** @param {number} durationMs */
+  const measure = async (durationMs) => {
     const startMs = performance.now();
     let finished = 0;
     const loop = async () => {
-      while (performance.now() - startMs < seconds * 1_000) {
+      while (performance.now() - startMs < durationMs) {
         assert.equal(await runJob(), steps);
         finished += 1;
       }
@@ -67,8 +68,8 @@ async function measureRate(runJob) {
     await Promise.all(Array.from({ length: jobs }, loop));
     return (1_000 * finished * steps) / (performance.now() - startMs);
   };
-  await measure(); // Warm-up.
-  return { "steps per s": await measure() };
+  await measure(warmUpMs);
+  return { "steps per s": await measure(1_000 * seconds) };
 }
 
 /** Calls the workflow directly, so that DBOS does not have to poll a queue. */
