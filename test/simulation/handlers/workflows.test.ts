@@ -106,6 +106,19 @@ test("nested steps are numbered in their outer step, and do not multiply its att
   expect(task.records.find(({ name }) => name === "round#2/part#2")?.value).toBe("4");
 });
 
+test("the next try of an outer step skips its committed inner steps", async () => {
+  const { done, act } = service();
+  const task = workflowTask((ctx) =>
+    ctx.step("outer", async () => {
+      await act(ctx, "charge");
+      if (done.push("notify") === 2) throw new Error("notify failed");
+    }),
+  );
+
+  expect(await task.finish()).toMatchObject({ kind: "result" });
+  expect(done).toEqual(["charge", "notify", "notify"]);
+});
+
 test("a replay does not take another branch because an error has lost its class", async () => {
   class Declined extends NonRetryableError {}
   const { done, act } = service();

@@ -35,6 +35,8 @@ export class Workflow {
   readonly #counts = new WeakMap<StepScope | this, Map<string, number>>();
   /** The last errors of nested steps. Retrying the outer step would multiply their attempts. */
   readonly #exhausted = new Set<unknown>();
+  /** The results that nested steps have committed in this run. The next try of an outer step reuses them. */
+  readonly #nestedResults = new Map<string, string>();
   #isMarked: boolean;
 
   /** @param snooze hands the task back, without using an attempt */
@@ -164,6 +166,7 @@ export class Workflow {
   async #runNested(step: Step): Promise<string | undefined> {
     const [run, { name }] = [this.#run, step];
     const { signal } = run.options.store;
+    if (this.#nestedResults.has(name)) return this.#nestedResults.get(name);
     const stored = run.beginNested(name);
     if (stored !== undefined) return stored.value;
     for (let attempt = 1; ; attempt += 1) {
@@ -172,6 +175,7 @@ export class Workflow {
         const result = await run.callFunction(name, step.run, step.policy);
         if (this.children.isAmbiguousIn(name)) throw new AttemptAborted("superseded");
         await run.log.append({ kind: StepKind.RUN, name, ...result });
+        this.#nestedResults.set(name, result.value);
         return result.value;
       } catch (error) {
         if (run.suspender.isEnding || signal.aborted) throw error;
