@@ -119,6 +119,52 @@ test("the next try of an outer step skips its committed inner steps", async () =
   expect(done).toEqual(["charge", "notify", "notify"]);
 });
 
+describe("the final error of an inner step", () => {
+  test("keeps its fallback when the outer step retries or its worker crashes", async () => {
+    for (const crashAtMs of [undefined, 8_000]) {
+      const { done, act } = service({ card: 3 });
+      const task = workflowTask((ctx, { io }) =>
+        ctx.step("pay", async () => {
+          await act(ctx, "card").catch(() => act(ctx, "invoice"));
+          await io(10_000);
+          if (done.push("notify") === 2) throw new Error("notify failed");
+        }),
+      );
+      if (crashAtMs !== undefined) task.injectAt(crashAtMs, "crash");
+
+      expect(await task.finish()).toMatchObject({ kind: "result" });
+      expect(done.filter((name) => name !== "notify")).toEqual(["invoice"]);
+    }
+  });
+
+  test.for(["step", "child"])("stays after a %s has compensated for it", async (kind) => {
+    const { done, act } = service({ charge: 3 });
+    const task = workflowTask((ctx) =>
+      ctx.step("trip", () =>
+        act(ctx, "charge").catch(async (error: unknown) => {
+          await (kind === "step" ? act(ctx, "cancel") : ctx.submit("cancel", {}, { key: "1" }));
+          throw error;
+        }),
+      ),
+    );
+
+    expect(await task.finish()).toMatchObject(deadWith("charge failed"));
+    expect(await task.retry()).toMatchObject(deadWith("--from-step"));
+    expect(done).not.toContain("charge");
+  });
+
+  test("is discarded by an operator's retry if nothing has acted on it", async () => {
+    const { done, act } = service({ charge: 5 });
+    const task = workflowTask((ctx) =>
+      ctx.step("trip", () => act(ctx, "charge").catch(() => Promise.reject(new Error("unpaid")))),
+    );
+
+    expect(await task.finish()).toMatchObject(deadWith("unpaid"));
+    expect(await task.retry()).toMatchObject({ kind: "result" });
+    expect(done).toEqual(["charge"]);
+  });
+});
+
 test("a replay does not take another branch because an error has lost its class", async () => {
   class Declined extends NonRetryableError {}
   const { done, act } = service();

@@ -187,7 +187,10 @@ export class Steps {
    */
   async request<Value>(label: string, start: () => () => Promise<Value>): Promise<Value> {
     const { run } = this;
-    if (run.isInStep) return start()();
+    if (run.isInStep) {
+      this.workflow?.onNestedRequest();
+      return start()();
+    }
     if (run.isInterrupted) return never();
     const send = start();
     run.beginRequest(label);

@@ -14,6 +14,7 @@ import {
   sourcesOf,
   tryIdOf,
 } from "../steps/step-errors.js";
+import type { StepScope } from "../steps/step-function.js";
 
 const MAX_NAMED_CALLS = 5;
 
@@ -33,6 +34,12 @@ export class FinalErrors implements ErrorRules {
   readonly #received: FinalError[] = [];
   /** The received errors that no call of this run has followed, with the turn in which each arrived. */
   readonly #unhandled = new Map<FinalError, number>();
+  /** The same for nested steps, with the try of the outer step that received each. */
+  readonly #unhandledNested = new Map<FinalError, StepScope | undefined>();
+  /** The final errors of this run, by step. The next try of an outer step receives them again. */
+  readonly #finals = new Map<string, FinalError>();
+  /** The IDs that this run has marked as handled. */
+  readonly #handled = new Set<string>();
 
   constructor(run: RunState) {
     this.#run = run;
@@ -53,12 +60,13 @@ export class FinalErrors implements ErrorRules {
 
   find(call: Call, step: string): FinalError | undefined {
     this.#steps.set(call.key, step);
-    const id = this.lastId(step);
-    if (!this.#has("final", id) || (this.#has("ended", id) && !this.#has("handled", id)))
-      return undefined;
-    call.stored = this.#run.log.findMarker(`failed:${id}`);
-    const { position = 0, value = "{}" } = call.stored ?? {};
-    return { step, id, position, ...restoreError(value) };
+    const final = this.#restore(step);
+    if (final !== undefined) call.stored = this.#run.log.findMarker(`failed:${final.id}`);
+    return final;
+  }
+
+  findNested(step: string): FinalError | undefined {
+    return this.#finals.get(step) ?? this.#restore(step);
   }
 
   /** Counts the try synchronously, and resolves with the position of its error. */
@@ -75,7 +83,9 @@ export class FinalErrors implements ErrorRules {
     const stored = this.storeTry(step, error, durationMs);
     const id = this.lastId(step);
     const [position] = await Promise.all([stored, this.#run.log.appendMarker(`final:${id}`)]);
-    return { step, id, error, position };
+    const final = { step, id, error, position };
+    this.#finals.set(step, final);
+    return final;
   }
 
   onReceived(error: FinalError): void {
@@ -83,14 +93,24 @@ export class FinalErrors implements ErrorRules {
     this.#unhandled.set(error, this.#run.turns.number);
   }
 
+  onNestedReceived(error: FinalError): void {
+    this.#received.push(error);
+    this.#unhandledNested.set(error, this.#run.functions.scope);
+  }
+
   onCall(call: Call): void {
-    const run = this.#run;
-    for (const [{ id }, turn] of this.#unhandled) {
-      const nextCall = this.#isNextOnBranch(turn) ? JSON.stringify(call.key) : "";
-      if (!this.#has("handled", id))
-        run.beforeNextEffect(run.log.appendMarker(`handled:${id}`, nextCall), "a caught error");
-    }
+    for (const [{ id }, turn] of this.#unhandled)
+      this.#markHandled(id, this.#isNextOnBranch(turn) ? JSON.stringify(call.key) : "");
     this.#unhandled.clear();
+  }
+
+  /** Called when a step's function starts a step or submits a child. */
+  onNestedCall(): void {
+    for (const [error, scope] of this.#unhandledNested) {
+      if (scope === this.#run.functions.scope) this.#markHandled(error.id, "");
+      else if (scope?.isRunning === true) continue;
+      this.#unhandledNested.delete(error);
+    }
   }
 
   wrongBranchError(label: string): Error | undefined {
@@ -118,6 +138,10 @@ export class FinalErrors implements ErrorRules {
     const { retryable, error } = failureOf(thrown);
     if (causes.length === 0 && retryable && !this.#run.options.task.isLastAttempt) return thrown;
     const ended = new Set([...causes, ...this.#unhandled.keys()].map(({ id }) => id));
+    // This run may not have reached a nested step, or its outer step may have thrown another error.
+    const storedIds = Array.from(this.#run.log.markers("final:"), ([id]) => id);
+    for (const id of [...storedIds, ...Array.from(this.#finals.values(), (final) => final.id)])
+      if (!this.#isHandled(id) && !this.#has("ended", id)) ended.add(id);
     // Parallel steps that were still retrying get new attempts too.
     for (const [key, step] of this.#steps)
       if (this.#run.calls.open.has(key) && this.#countOf(step) > 0) ended.add(this.lastId(step));
@@ -133,6 +157,25 @@ export class FinalErrors implements ErrorRules {
         "Retry with --from-step and the first step that was undone, or with this step if none was",
       { cause: thrown },
     );
+  }
+
+  #restore(step: string): FinalError | undefined {
+    const id = this.lastId(step);
+    if (!this.#has("final", id) || (this.#has("ended", id) && !this.#has("handled", id)))
+      return undefined;
+    const { position = 0, value = "{}" } = this.#run.log.findMarker(`failed:${id}`) ?? {};
+    return { step, id, position, ...restoreError(value) };
+  }
+
+  #isHandled(id: string): boolean {
+    return this.#handled.has(id) || this.#has("handled", id);
+  }
+
+  #markHandled(id: string, nextCall: string): void {
+    const run = this.#run;
+    if (this.#isHandled(id)) return;
+    this.#handled.add(id);
+    run.beforeNextEffect(run.log.appendMarker(`handled:${id}`, nextCall), "a caught error");
   }
 
   /** Whether the handler's current action is certain to be on the branch that received an error in that turn. */

@@ -98,6 +98,11 @@ export class Workflow {
     throw outcome.error;
   }
 
+  /** Call it when a step's function makes a request, such as to submit a child. */
+  onNestedRequest(): void {
+    this.#errors.onNestedCall();
+  }
+
   /** The marker shares the commit of the task's first record, so that it costs none. */
   #mark(): void {
     if (this.#isMarked) return;
@@ -162,31 +167,39 @@ export class Workflow {
     }
   }
 
-  /** A nested step is skipped along with its outer step, so it needs no turn and its errors are not replayed. */
+  /** A nested step is skipped along with its outer step, so it needs no turn. */
   async #runNested(step: Step): Promise<string | undefined> {
-    const [run, { name }] = [this.#run, step];
-    const { signal } = run.options.store;
+    const [run, errors, { name }] = [this.#run, this.#errors, step];
+    errors.onNestedCall();
     if (this.#nestedResults.has(name)) return this.#nestedResults.get(name);
-    const stored = run.beginNested(name);
-    if (stored !== undefined) return stored.value;
-    for (let attempt = 1; ; attempt += 1) {
+    const outcome =
+      run.beginNested(name) ?? errors.findNested(name) ?? (await this.#retryNested(step));
+    if (!("error" in outcome)) return outcome.value;
+    errors.onNestedReceived(outcome);
+    this.#exhausted.add(outcome.error);
+    throw outcome.error;
+  }
+
+  async #retryNested(step: Step): Promise<FinalError | Pick<StoredStep, "value">> {
+    const [run, errors, { name }] = [this.#run, this.#errors, step];
+    const { signal } = run.options.store;
+    for (let attempt = errors.usedAttempts(name) + 1; ; attempt += 1) {
+      await run.recordRaces();
       signal.throwIfAborted();
       try {
         const result = await run.callFunction(name, step.run, step.policy);
         if (this.children.isAmbiguousIn(name)) throw new AttemptAborted("superseded");
         await run.log.append({ kind: StepKind.RUN, name, ...result });
         this.#nestedResults.set(name, result.value);
-        return result.value;
+        return result;
       } catch (error) {
-        if (run.suspender.isEnding || signal.aborted) throw error;
-        await this.#errors.storeTry(name, error, 0);
-        const delayMs = this.#delayAfter(error, attempt, step);
-        if (delayMs !== undefined)
-          await new Promise<void>((resolve) => startTimer(delayMs, resolve));
         // The outer step may have timed out, and started another try.
-        if (delayMs !== undefined && run.isInStep) continue;
-        this.#exhausted.add(error);
-        throw error;
+        if (run.suspender.isEnding || signal.aborted || !run.isInStep) throw error;
+        const delayMs = this.#delayAfter(error, attempt, step);
+        if (delayMs === undefined) return await errors.storeFinal(name, error, 0);
+        await errors.storeTry(name, error, 0);
+        await new Promise<void>((resolve) => startTimer(delayMs, resolve));
+        if (!this.#run.isInStep) throw error;
       }
     }
   }
