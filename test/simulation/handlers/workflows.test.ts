@@ -165,6 +165,35 @@ describe("the final error of an inner step", () => {
   });
 });
 
+test.for(["step", "child", "result"])(
+  "an inner step that is aborted with its handler causes no fallback %s",
+  async (kind) => {
+    const { done, act } = service();
+    const task = workflowTask(async (ctx, { io }) => {
+      const charge = async (signal: AbortSignal): Promise<string> => {
+        await io(100);
+        signal.throwIfAborted();
+        return "paid";
+      };
+      const fallBack = async (): Promise<string> => {
+        if (kind === "step") await act(ctx, "invoice");
+        if (kind === "child") await ctx.submit("invoice", {}, { key: "1" });
+        return "unpaid";
+      };
+      const [payment] = await Promise.all([
+        ctx.step("pay", () => ctx.step("charge", charge, {}).catch(fallBack)),
+        io(50).then(() => {
+          if (ctx.fence === 1) throw new Error("the database is unavailable");
+        }),
+      ]);
+      return payment;
+    });
+
+    expect(await task.finish()).toMatchObject({ json: '"paid"' });
+    expect([done, task.children.size]).toEqual([[], 0]);
+  },
+);
+
 test("a replay does not take another branch because an error has lost its class", async () => {
   class Declined extends NonRetryableError {}
   const { done, act } = service();

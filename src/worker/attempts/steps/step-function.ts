@@ -13,8 +13,11 @@ export interface StepScope {
   readonly parent: StepScope | undefined;
   isRunning: boolean;
   hasNested?: boolean;
-  /** Set if the function called `ctx.snooze`. Its result is then discarded, even if it caught the error. */
-  snoozeError?: Error;
+  /**
+   * Set if the function called `ctx.snooze`, or if the end of the run interrupted a nested step of a workflow. Its
+   * result is then discarded, even if it caught the error.
+   */
+  interruption?: Error;
 }
 
 export type StepFunction = (signal: AbortSignal) => unknown;
@@ -52,7 +55,7 @@ export class StepFunctions {
           ? await this.#track(name, (run as () => unknown)())
           : await this.#withSignal(name, run, policy),
       );
-      if (scope.snoozeError !== undefined) throw scope.snoozeError;
+      if (scope.interruption !== undefined) throw scope.interruption;
       return result;
     } finally {
       scope.isRunning = false;

@@ -177,7 +177,7 @@ export class Steps {
   snooze(ms: number): never {
     const error = new TaskSnoozed(this.snoozeFor(validateDuration("ctx.snooze: ms", ms)));
     for (let { scope } = this.run.functions; scope !== undefined; scope = scope.parent)
-      scope.snoozeError = error;
+      scope.interruption = error;
     throw error;
   }
 
@@ -188,7 +188,7 @@ export class Steps {
   async request<Value>(label: string, start: () => () => Promise<Value>): Promise<Value> {
     const { run } = this;
     if (run.isInStep) {
-      this.workflow?.onNestedRequest();
+      this.workflow?.onNestedCall();
       return start()();
     }
     if (run.isInterrupted) return never();

@@ -98,8 +98,10 @@ export class Workflow {
     throw outcome.error;
   }
 
-  /** Call it when a step's function makes a request, such as to submit a child. */
-  onNestedRequest(): void {
+  /** Call it when a step's function starts a step or makes a request, such as to submit a child. */
+  onNestedCall(): void {
+    const interruption = this.#run.functions.scope?.interruption;
+    if (interruption !== undefined) throw interruption;
     this.#errors.onNestedCall();
   }
 
@@ -170,7 +172,7 @@ export class Workflow {
   /** A nested step is skipped along with its outer step, so it needs no turn. */
   async #runNested(step: Step): Promise<string | undefined> {
     const [run, errors, { name }] = [this.#run, this.#errors, step];
-    errors.onNestedCall();
+    this.onNestedCall();
     if (this.#nestedResults.has(name)) return this.#nestedResults.get(name);
     const outcome =
       run.beginNested(name) ?? errors.findNested(name) ?? (await this.#retryNested(step));
@@ -193,6 +195,7 @@ export class Workflow {
         this.#nestedResults.set(name, result.value);
         return result;
       } catch (error) {
+        if (run.suspender.isEnding) this.#interruptOuterSteps();
         // The outer step may have timed out, and started another try.
         if (run.suspender.isEnding || signal.aborted || !run.isInStep) throw error;
         const delayMs = this.#delayAfter(error, attempt, step);
@@ -202,6 +205,12 @@ export class Workflow {
         if (!this.#run.isInStep) throw error;
       }
     }
+  }
+
+  /** Their `catch` blocks must not act on an error that is not final. */
+  #interruptOuterSteps(): void {
+    for (let { scope } = this.#run.functions; scope !== undefined; scope = scope.parent)
+      scope.interruption ??= new AttemptAborted("superseded");
   }
 
   /** Undefined if the error is final. */
