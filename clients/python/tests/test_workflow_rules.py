@@ -184,6 +184,25 @@ def test_a_child_whose_data_changes_needs_a_key() -> None:
     assert len(context.submitted) == 1
 
 
+@pytest.mark.parametrize("is_batch", [False, True])
+def test_except_exception_does_not_catch_a_missing_key(is_batch: bool) -> None:
+    app, caught = App(), Mock()
+    mail = app.task(name="mail")(lambda fence: None)
+
+    @app.workflow
+    def notify() -> None:
+        fence = current_task().fence
+        try:
+            app.submit_many([mail.submission(fence)]) if is_batch else mail.submit(fence)
+        except Exception as error:
+            caught(error)
+        current_task().sleep("pause", 60)
+
+    with pytest.raises(ReplayDivergedError, match="Give each child a key"):
+        FakeContext().run(notify)
+    caught.assert_not_called()
+
+
 @pytest.mark.parametrize(("commits", "status"), [(True, "dead"), (False, "completed")])
 def test_a_wait_keeps_the_statuses_that_the_handler_has_acted_on(
     commits: bool, status: str

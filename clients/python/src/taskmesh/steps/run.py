@@ -8,6 +8,7 @@ import os
 import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from concurrent import futures
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
@@ -232,6 +233,11 @@ class Run:
             self._in_flight += 1
         try:
             yield
+        except futures.CancelledError:
+            if self.fatal_error is None:
+                raise
+            # An `Interrupted` from the background loop reaches a thread as this plain `Exception`.
+            raise Interrupted("the attempt has failed") from None
         finally:
             with self.lock:
                 self._in_flight -= 1
