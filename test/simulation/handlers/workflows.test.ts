@@ -194,6 +194,23 @@ test.for(["step", "child", "result"])(
   },
 );
 
+test.for(["step", "child"])("a try that has timed out starts no %s", async (kind) => {
+  const { done, act } = service();
+  const durationsMs = [5_000, 10];
+  const task = workflowTask(async (ctx, { io }) => {
+    const send = async (): Promise<void> => {
+      const durationMs = durationsMs.shift() ?? 0;
+      await io(durationMs);
+      await (kind === "step" ? act(ctx, "mail") : ctx.submit("mail", {}, { key: `${durationMs}` }));
+    };
+    await ctx.step("outer", send, { timeoutMs: 1_000 });
+    await ctx.step("slow", () => io(10_000));
+  });
+
+  expect(await task.finish()).toMatchObject({ kind: "result" });
+  expect(done.length + task.children.size).toBe(1);
+});
+
 test("a replay does not take another branch because an error has lost its class", async () => {
   class Declined extends NonRetryableError {}
   const { done, act } = service();

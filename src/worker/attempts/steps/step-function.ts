@@ -13,6 +13,8 @@ export interface StepScope {
   readonly parent: StepScope | undefined;
   isRunning: boolean;
   hasNested?: boolean;
+  /** The function may still be running, alongside the step's next try. */
+  hasTimedOut?: boolean;
   /**
    * Set if the function called `ctx.snooze`, or if the end of the run interrupted a nested step of a workflow. Its
    * result is then discarded, even if it caught the error.
@@ -53,7 +55,7 @@ export class StepFunctions {
       const result = await scopes.run(scope, async () =>
         policy === undefined
           ? await this.#track(name, (run as () => unknown)())
-          : await this.#withSignal(name, run, policy),
+          : await this.#withSignal(scope, run, policy),
       );
       if (scope.interruption !== undefined) throw scope.interruption;
       return result;
@@ -91,7 +93,12 @@ export class StepFunctions {
     return call.finally(() => unreturned.get(name) === call && unreturned.delete(name));
   }
 
-  async #withSignal(name: string, run: StepFunction, { timeoutMs }: StepPolicy): Promise<unknown> {
+  async #withSignal(
+    scope: StepScope,
+    run: StepFunction,
+    { timeoutMs }: StepPolicy,
+  ): Promise<unknown> {
+    const { name } = scope;
     const controller = new AbortController();
     const attemptSignal = this.#signal();
     const forwardAbort = (): void => controller.abort(attemptSignal.reason);
@@ -106,6 +113,7 @@ export class StepFunctions {
             const error = new StepTimeoutError(
               `step "${name}" did not finish within ${timeoutMs} ms`,
             );
+            scope.hasTimedOut = true;
             reject(error);
             controller.abort(error);
           });

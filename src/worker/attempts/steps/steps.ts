@@ -187,10 +187,8 @@ export class Steps {
    */
   async request<Value>(label: string, start: () => () => Promise<Value>): Promise<Value> {
     const { run } = this;
-    if (run.isInStep) {
-      this.workflow?.onNestedCall();
-      return start()();
-    }
+    this.workflow?.admitCall();
+    if (run.isInStep) return start()();
     if (run.isInterrupted) return never();
     const send = start();
     run.beginRequest(label);

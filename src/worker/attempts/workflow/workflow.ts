@@ -78,6 +78,7 @@ export class Workflow {
     options: StepOptions | undefined,
   ): Promise<string | undefined> {
     const run = this.#run;
+    this.admitCall();
     const step: Step = {
       policy: validatePolicy(options ?? {}, this.#defaults),
       name: this.nameOf(StepKind.RUN, name),
@@ -98,11 +99,16 @@ export class Workflow {
     throw outcome.error;
   }
 
-  /** Call it when a step's function starts a step or makes a request, such as to submit a child. */
-  onNestedCall(): void {
-    const interruption = this.#run.functions.scope?.interruption;
-    if (interruption !== undefined) throw interruption;
-    this.#errors.onNestedCall();
+  /**
+   * Call it when the handler starts a step or makes a request, such as to submit a child.
+   * @throws if the caller is a step's function whose result will be discarded
+   */
+  admitCall(): void {
+    for (let { scope } = this.#run.functions; scope !== undefined; scope = scope.parent) {
+      if (scope.hasTimedOut === true) throw new AttemptAborted("superseded");
+      if (scope.isRunning && scope.interruption !== undefined) throw scope.interruption;
+    }
+    if (this.#run.isInStep) this.#errors.onNestedCall();
   }
 
   /** The marker shares the commit of the task's first record, so that it costs none. */
@@ -172,7 +178,6 @@ export class Workflow {
   /** A nested step is skipped along with its outer step, so it needs no turn. */
   async #runNested(step: Step): Promise<string | undefined> {
     const [run, errors, { name }] = [this.#run, this.#errors, step];
-    this.onNestedCall();
     if (this.#nestedResults.has(name)) return this.#nestedResults.get(name);
     const outcome =
       run.beginNested(name) ?? errors.findNested(name) ?? (await this.#retryNested(step));
