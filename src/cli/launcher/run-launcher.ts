@@ -4,6 +4,7 @@ import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describeHolder, type Lock, tryLock } from "../../bootstrap/process-lock.mjs";
 import { isAlive, startTimeOf } from "../../lock/holder.mjs";
+import { ignoreInGit } from "../../platform/config/data-directory.js";
 import type { Config } from "../../platform/config/schema.js";
 import type { RedisEndpoint } from "../../platform/redis/endpoint.js";
 import { type LocalNode, metricsPort } from "../connect/local-addresses.js";
@@ -37,6 +38,8 @@ export async function runUntilStopped({
   onReady,
 }: ForegroundOptions): Promise<void> {
   const lock = await lockDataFolder(dataDir, command);
+  // The lock leaves a file behind, even if no node starts.
+  ignoreInGit(dataDir);
   await waitForLeftovers(dataDir, report);
   for (const folder of ["redis", "sentinel"]) await stopLeftoverRedis(path.join(dataDir, folder));
   await checkPorts(ports, report);

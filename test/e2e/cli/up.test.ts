@@ -169,7 +169,8 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
     const mesh = await up();
 
     const sameFolder = await cli(["up"], env);
-    const samePort = await cli(["up", "--data", "other"], env);
+    const otherDataDir = path.join(dataDir, "other");
+    const samePort = await cli(["up", "--data", otherDataDir], env);
 
     expect(sameFolder).toMatchObject({ code: 1, stdout: "" });
     expect(sameFolder.stderr).toContain(
@@ -181,6 +182,7 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
       `taskmesh: port ${env["TASKMESH_GATEWAY_PORT"]} on 127.0.0.1 is in use${ownerSuffix}`,
     );
     expect(samePort.stderr).toContain("(change it with TASKMESH_GATEWAY_PORT or gateway.port)\n");
+    expect(readFileSync(path.join(otherDataDir, ".gitignore"), "utf8")).toBe("*\n");
   });
 });
 
