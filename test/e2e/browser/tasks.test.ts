@@ -138,6 +138,19 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
     for (const one of [id, copy.id]) await http.expectOk("DELETE", `/tasks/${one}`);
   });
 
+  test("a time filter is wide enough for the whole time, including AM or PM", async () => {
+    const window = await fixture.browser.open("tasks?from=8h");
+    const field = window.page.getByLabel("from", { exact: true });
+    const shown = await field.boundingBox();
+
+    await window.page.evaluate(
+      `document.querySelector("[type=datetime-local]").style.maxWidth = "none"`,
+    );
+
+    expect(shown?.width).toBe((await field.boundingBox())?.width);
+    await window.close();
+  });
+
   test("the filters in a URL appear as chips, which can be removed and added", async () => {
     const window = await fixture.browser.open("tasks?jobId=7&finishedFrom=8h&finishedTo=7h");
     const { page } = window;
