@@ -1,5 +1,6 @@
 // The HTTP gateway client for CLI commands. It turns every failure into a one-line error.
 import { type EventSourceMessage, EventSourceParserStream } from "eventsource-parser/stream";
+import { isLoopback } from "../../contract/input/host-port.js";
 import type { ProblemJson } from "../../contract/resources/responses.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { ExitError, exitLineOf, usageError } from "../exit.js";
@@ -86,12 +87,18 @@ async function send(
 /** The error for an unreachable gateway. */
 export function unreachableError(base: string, error: unknown): ExitError {
   const reason = reasonOf(error);
+  return new ExitError(`cannot reach a gateway at ${base} (${reason}); ${remedyFor(base, reason)}`);
+}
+
+function remedyFor(base: string, reason: string): string {
+  const { protocol, hostname } = new URL(base);
   // A TLS server closes a plain-text connection without a response.
-  const remedy =
-    reason === "UND_ERR_SOCKET" && base.startsWith("http:")
-      ? "if it uses TLS, set TASKMESH_TLS_FOLDER"
-      : 'start one with "taskmesh up" or specify another with --url';
-  return new ExitError(`cannot reach a gateway at ${base} (${reason}); ${remedy}`);
+  if (reason === "UND_ERR_SOCKET" && protocol === "http:") {
+    return "if it uses TLS, set TASKMESH_TLS_FOLDER";
+  }
+  return isLoopback(hostname)
+    ? 'start one with "taskmesh up" or specify another with --url'
+    : "if that machine is down, specify another machine's gateway with --url";
 }
 
 function reasonOf(error: unknown): string {
