@@ -156,7 +156,7 @@ const DEATH_MESSAGES: Readonly<Record<DeathReason, string>> = {
   node_lost: "too many workers were lost while running it",
   attempts_exhausted: "its last attempt failed",
   timed_out: "its last attempt ran for longer than timeoutMs",
-  not_retryable: "its handler reported a non-retryable error",
+  not_retryable: "a step used all its attempts, or the error is not retryable",
 };
 
 /** @param finishingEntry the log entry that finished it, if known */
