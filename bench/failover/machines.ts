@@ -2,7 +2,8 @@
 // pause when the machine with the leader and the Redis primary is lost.
 import { setTimeout as sleep } from "node:timers/promises";
 import { ExitError } from "../../src/cli/exit.js";
-import { type JournalEntry, Servers } from "../../test/e2e/deploy/servers/servers.js";
+import { type JournalEntry, KINDS, Servers } from "../../test/e2e/deploy/servers/servers.js";
+import { installPython } from "../headline/environments.js";
 import { combinedMemory } from "../measuring/process-memory.js";
 import { Results } from "../measuring/results.js";
 
@@ -14,6 +15,7 @@ const SYSTEM = "taskmesh";
 
 export async function measureMachines(rounds: number): Promise<Results> {
   const results = new Results("Lost machines", [SYSTEM]);
+  const python = installPython();
   const servers = new Servers();
   const { network } = servers;
   try {
@@ -31,7 +33,7 @@ export async function measureMachines(rounds: number): Promise<Results> {
     for (const host of HOSTS)
       results.add(SYSTEM, "idle machine", "memory, MB", combinedMemory(servers.pidsOf(host)));
 
-    servers.startApplication("application", [process.execPath, "application.mjs", "plain"]);
+    servers.startApplications("plain", python);
     await sleep(WARM_UP_MS);
     const epoch = async (): Promise<number> =>
       Number((await servers.sentinelState("n1"))["config-epoch"]);
@@ -63,7 +65,7 @@ export async function measureMachines(rounds: number): Promise<Results> {
         await lose(host);
         await sleep(OBSERVATION_MS);
         const entries = servers.journal().slice(firstEntry);
-        for (const kind of ["native", "BullMQ"]) {
+        for (const kind of KINDS) {
           results.add(SYSTEM, name, `${kind} pause, s`, longestPauseMs(entries, kind) / 1_000);
         }
         results.add(

@@ -1,7 +1,12 @@
-"""A Celery application whose tasks are delayed and fail once. Run it to publish them."""
+"""A Celery application on default settings, which records its calls in a journal.
+
+Run it to publish tasks: celery_application.py workflows | plain
+With workflows, every task is delayed and fails once.
+"""
 
 import json
 import os
+import sys
 import time
 import uuid
 
@@ -19,18 +24,19 @@ def record(event, data, **details):
 
 
 @app.task(name="invoice", bind=True)
-def invoice(self, data):
-    if self.request.retries == 0:
+def invoice(self, data, fails_once):
+    if fails_once and self.request.retries == 0:
         raise self.retry(countdown=0.1)
     record("finished", data)
 
 
 if __name__ == "__main__":
+    has_workflows = sys.argv[1] == "workflows"
     while True:
         data = {"id": str(uuid.uuid4()), "sentAtMs": time.time() * 1000}
         try:
-            invoice.apply_async([data], countdown=0.1)
+            invoice.apply_async([data, has_workflows], countdown=0.1 if has_workflows else None)
             record("acknowledged", data)
         except Exception as error:
             record("failed", data, error=repr(error))
-        time.sleep(0.5)
+        time.sleep(0.5 if has_workflows else 0.05)

@@ -5,11 +5,10 @@ import path from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { PythonPackage } from "../../languages/python-package.js";
 import { waitFor } from "../../../support/wait-for.js";
-import { type Health, Servers } from "./servers.js";
+import { type Health, KINDS, Servers } from "./servers.js";
 
 const TIMEOUT_MS = 600_000;
 const HOSTS = ["n1", "n2", "n3"];
-const KINDS = ["native", "BullMQ", "Celery"];
 
 const python = new PythonPackage();
 const servers = new Servers();
@@ -91,19 +90,7 @@ describe("three servers", { timeout: TIMEOUT_MS }, () => {
       await waitFor(`${host} has started`, () => servers.logOf(host).length > 0);
     }
     await servers.waitUntilTolerant();
-    const { interpreter } = python;
-    servers.startApplication("node", [process.execPath, "application.mjs", "workflows"]);
-    servers.startApplication("celery", [
-      interpreter,
-      "-m",
-      "celery",
-      "-A",
-      "celery_application",
-      "worker",
-      "-c",
-      "2",
-    ]);
-    servers.startApplication("publisher", [interpreter, "celery_application.py"]);
+    servers.startApplications("workflows", python.interpreter);
     await expectFullService();
   });
 

@@ -21,6 +21,9 @@ const TIMEOUT_MS = 150_000;
 /** The machine of the operator and the applications. */
 const CLIENT = "client";
 
+/** The applications, as the journal names them. */
+export const KINDS = ["native", "BullMQ", "Celery"];
+
 export interface Health {
   readonly status: string;
   readonly leader: { readonly id: string } | null;
@@ -176,8 +179,15 @@ export class Servers {
     });
   }
 
-  startApplication(name: string, command: readonly string[]): void {
-    this.#start(CLIENT, name, command, this.#applicationSettings());
+  /** Starts the native, BullMQ and Celery applications. `python` must have Celery and the SDK. */
+  startApplications(mode: "workflows" | "plain", python: string): void {
+    const commands = {
+      node: [process.execPath, "application.mjs", mode],
+      celery: [python, "-m", "celery", "-A", "celery_application", "worker", "-c", "2"],
+      publisher: [python, "celery_application.py", mode],
+    };
+    for (const [name, command] of Object.entries(commands))
+      this.#start(CLIENT, name, command, this.#applicationSettings());
   }
 
   /** Runs application.mjs until it exits. */
