@@ -1,4 +1,5 @@
 // A task that is waiting for a slot, as the leader holds it: everything except its payload.
+import type { Release } from "../../gen/mesh/v1/command.js";
 import { AttemptOutcome, type Backoff, type TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import { deadlineAtMs } from "../state/definition-rules.js";
@@ -25,7 +26,7 @@ export interface StoredPendingTask {
   readonly losses: number;
   /** Number of times that its lease expired while the node stayed alive. */
   readonly lapses: number;
-  /** Set if the task was assigned before, so it may have steps. */
+  /** Set if an earlier attempt may have started, so the task may have steps. */
   readonly resumed?: true | undefined;
   /** See `Assignment.mutable`. */
   readonly mutable?: true | undefined;
@@ -95,8 +96,12 @@ export function pendingFromRedis(task: StoredPendingTask): PendingTask {
 /** A released task returns to its original position, and the released attempt does not count. */
 export function pendingFromRelease(
   { assignment }: RunningTask,
-  reason: AttemptOutcome,
+  { reason, unstarted }: Release,
 ): PendingTask {
+  // A worker reads the stored state of a resumed task first, which slows it down, so that it would return even more.
+  const resumed = assignment.resumed === true || unstarted !== true;
+  // A listed task can gain variables or children while it is assigned. Only its definition in Redis shows that.
+  const mutable = assignment.mutable === true || (!resumed && assignment.place !== undefined);
   return {
     id: assignment.taskId,
     type: assignment.type,
@@ -113,8 +118,8 @@ export function pendingFromRelease(
     debounceKey: assignment.debounceKey,
     losses: assignment.losses + (reason === AttemptOutcome.LOST ? 1 : 0),
     lapses: assignment.lapses + (reason === AttemptOutcome.LAPSED ? 1 : 0),
-    resumed: true,
-    mutable: assignment.mutable === true || undefined,
+    resumed: resumed || undefined,
+    mutable: mutable || undefined,
     runAtMs: assignment.runAtMs,
     deadlineAtMs: assignment.deadlineAtMs,
   };

@@ -4,6 +4,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from "vitest";
+import { UNSTARTED } from "../../../src/contract/worker-protocol.js";
 import type { TaskToRun } from "../../../src/gen/mesh/v1/external_worker_service.js";
 import type { Query } from "../../../src/gen/mesh/v1/query.js";
 import type { StreamTransactionsResponse } from "../../../src/gen/mesh/v1/queue_service.js";
@@ -105,11 +106,15 @@ async function query(name: string, one: Query) {
 }
 
 /** Starts a worker, and returns the tasks that it has received. */
-function work(queue: string, slots: number, onTask?: (task: TaskToRun) => unknown): TaskToRun[] {
+function work(
+  queue: string,
+  slots: number,
+  onTask?: (task: TaskToRun, worker: RawWorker) => unknown,
+): TaskToRun[] {
   const received: TaskToRun[] = [];
   const receive = (task: TaskToRun): void => {
     received.push(task);
-    onTask?.(task);
+    onTask?.(task, worker);
   };
   const worker = new RawWorker(mesh.addressOf("n1"), receive, tokens.admin);
   worker.hello({ name: queue, types: ["manual"], queues: [queue], slots });
@@ -212,6 +217,21 @@ test("a worker learns that its task has variables, although Redis's response was
 
   const received = work("unreported", 1, (task) => complete("unreported", task));
   await expect.poll(() => received.map(({ resumed }) => resumed)).toEqual([true]);
+});
+
+test("a task that is returned unstarted is marked as resumed only once it has variables", async () => {
+  await run("returned", [change.list(810)]);
+  const variable = { queue: "", owner: taskRef(idOf(810)), key: "added-while-assigned" };
+
+  const received: TaskToRun[] = work("returned", 1, async (task, worker) => {
+    if (received.length === 3) return complete("returned", task);
+    if (received.length === 2) await run("returned", [change.set(variable, "1")]);
+    return worker.report(task, { $case: "handedBack", value: UNSTARTED });
+  });
+
+  await expect
+    .poll(() => received.map(({ resumed }) => resumed))
+    .toEqual([undefined, undefined, true]);
 });
 
 test.each<[string, number, () => unknown]>([

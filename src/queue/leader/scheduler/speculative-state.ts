@@ -242,12 +242,12 @@ export class SpeculativeState {
     const { table, pending, promotions } = this.#parts;
     const running = endedByReport(table, release);
     if (running === undefined) return;
-    const { taskId, fence, reason, runAtMs } = release;
+    const { taskId, fence, runAtMs } = release;
     // A cancellation in flight ends this attempt first, which makes the release a no-op.
     const cancelledAt = this.#proposedCancels.get(taskId)?.index ?? 0;
     if (cancelledAt > fence && cancelledAt < index) return;
     if (runAtMs > atMs) promotions.schedule(runAtMs);
-    else pending.add(pendingFromRelease(running, reason), index);
+    else pending.add(pendingFromRelease(running, release), index);
   }
 
   /** Duplicate and expired operations have no effect, so they must not change the speculative state. */

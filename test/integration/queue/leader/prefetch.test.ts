@@ -192,6 +192,27 @@ test("returned tasks keep their position, and count as neither attempts nor star
   expect(starts.map(({ taskId, attempt }) => [taskId, attempt])).toEqual(ids.map((id) => [id, 1]));
 });
 
+test("a returned task is marked as resumed only if an earlier attempt may have started", async () => {
+  const [first = "", second = ""] = await attachBusyWorker(2);
+  const resumedOf = (id: string): boolean => simulation.table.get(id)?.assignment.resumed === true;
+  const handBackBoth = async (firstReason: string): Promise<void> => {
+    const fence = simulation.table.get(first)?.fence ?? 0;
+    const held = assignedTo().length;
+    simulation.report(0, { $case: "handedBack", value: firstReason });
+    if (held > 1) simulation.report(1, { $case: "handedBack", value: UNSTARTED });
+    await simulation.quiesce();
+    expect(simulation.table.get(first)?.fence).toBeGreaterThan(fence);
+  };
+
+  await handBackBoth("the worker is stopping");
+  expect(resumedOf(first)).toBe(true);
+  await handBackBoth(UNSTARTED);
+  expect(resumedOf(first)).toBe(true);
+  await finish(1);
+  expect(assignedTo()).toEqual([second]);
+  expect(resumedOf(second)).toBe(false);
+});
+
 test("a first crash does not count against prefetched tasks, but a second one does", async () => {
   const ids = await attachBusyWorker();
   const crash = async (): Promise<AttemptOutcome[]> => {
