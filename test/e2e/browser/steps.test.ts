@@ -1,7 +1,7 @@
 // Tests a multi-step task on the dashboard: its timeline, its children, and actions on related tasks.
 import { once } from "node:events";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { createWorker } from "taskmesh/worker";
+import { createWorker, workflow } from "taskmesh/worker";
 import { SUPPORTED_VERSION } from "../../../src/queue/state/mesh-version.js";
 import { chromiumPath, useDashboard } from "./dashboard-page.js";
 
@@ -87,6 +87,29 @@ describe.skipIf(chromiumPath === undefined)("steps in a browser (needs chromium)
     await timeline.getByRole("button", { name: "Retry from here" }).last().click();
     await page.getByRole("button", { name: "Discard and retry" }).click();
     await expect.poll(async () => (await http.task(payment.id)).history).toHaveLength(6);
+    await window.close();
+  });
+
+  test("explains that a workflow died because a step used its attempts", async () => {
+    const { http, ports } = fixture.mesh;
+    await expect.poll(() => http.supportsVersion(SUPPORTED_VERSION)).toBe(true);
+    const refund = workflow(async (_, ctx) => {
+      await ctx.step("look-up", () => ({ receipt: 7 }));
+      await ctx.step("pay-out", () => Promise.reject(new Error("the bank is unavailable")));
+    });
+    const nodes = `127.0.0.1:${String(ports[1])}`;
+    const worker = createWorker({ nodes, stopOnSignals: false, handlers: { refund } });
+    await worker.start();
+    onTestFinished(() => worker.stop());
+    const { id } = await http.submit({ type: "refund", maxAttempts: 3, backoff: { delayMs: 10 } });
+    await http.waitUntilFinished(id);
+
+    const window = await fixture.browser.open(`tasks/${id}`);
+    const { page } = window;
+    await page.getByLabel("Status explanation").getByText("A step used all its attempts").waitFor();
+    await page.getByText("3 failed tries").waitFor();
+    const text = await page.getByRole("main").innerText();
+    expect(text.match(/the bank is unavailable/g)).toHaveLength(1);
     await window.close();
   });
 
