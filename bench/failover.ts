@@ -57,6 +57,8 @@ async function measure(options: ComparisonOptions): Promise<Results> {
   await measureInRounds({
     rounds: options.rounds,
     systems,
+    // Once the applications have taken over the task type, the nodes no longer run it.
+    alwaysRestarts: true,
     warmUp: async (system) => {
       await system.submit(TASKS);
       await system.idle();

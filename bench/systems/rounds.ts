@@ -9,6 +9,8 @@ export interface RoundsOptions<System extends MeasuredSystem> {
   /** Runs unmeasured after each start, so that code is optimized and connections are open. */
   readonly warmUp: (system: System) => Promise<void>;
   readonly measure: (system: System) => Promise<void>;
+  /** Restarts even a single system for each round. */
+  readonly alwaysRestarts?: true;
 }
 
 /**
@@ -20,6 +22,7 @@ export async function measureInRounds<System extends MeasuredSystem>({
   systems,
   warmUp,
   measure,
+  alwaysRestarts,
 }: RoundsOptions<System>): Promise<void> {
   const started = new Map<string, System>();
   try {
@@ -34,7 +37,7 @@ export async function measureInRounds<System extends MeasuredSystem>({
           await warmUp(system);
         }
         await measure(system);
-        if (systems.size === 1) continue;
+        if (systems.size === 1 && alwaysRestarts !== true) continue;
         started.delete(name);
         await system.stop();
       }
