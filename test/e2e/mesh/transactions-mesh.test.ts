@@ -224,9 +224,9 @@ test("a task that is returned unstarted is marked as resumed only once it has va
   const variable = { queue: "", owner: taskRef(idOf(810)), key: "added-while-assigned" };
 
   const received: TaskToRun[] = work("returned", 1, async (task, worker) => {
-    if (received.length === 3) return complete("returned", task);
     if (received.length === 2) await run("returned", [change.set(variable, "1")]);
-    return worker.report(task, { $case: "handedBack", value: UNSTARTED });
+    if (received.length === 3) await complete("returned", task);
+    else worker.report(task, { $case: "handedBack", value: UNSTARTED });
   });
 
   await expect
