@@ -29,6 +29,8 @@ const REGRESSIONS = [
   // An atomic batch treated an idempotency key as unused while Redis was unavailable, or another call took the key.
   "3438 submitUnique:956527 pause:43454 submitUnique:678862 submit:38970 faultSeries:993477",
   "1 raceForIdempotencyKey:1",
+  // A transaction reported that it had ended an attempt, which was cancelled while its assignment was in flight.
+  "940431188 putSchedule:504400 cancel:747801 retry:604202 edit:280803 raceTransactions:114605 cancel:927506 crashWorker:25107 delete:624609",
 ];
 
 let folder: string;

@@ -125,7 +125,13 @@ export class SpeculativeState {
     return true;
   }
 
-  /** Records a proposed release or the end of an attempt by a transaction, with the same checks as `recordFinish`. */
+  /** Records the end of an attempt by a transaction, unless a cancellation in flight ends the attempt first. */
+  recordTransactionEnd(end: Pick<Release, "taskId" | "fence">): boolean {
+    const cancelledAt = this.#proposedCancels.get(end.taskId)?.index ?? 0;
+    return cancelledAt <= end.fence && this.recordRelease(end);
+  }
+
+  /** Records a proposed release, with the same checks as `recordFinish`. */
   recordRelease(release: Pick<Release, "taskId" | "fence">): boolean {
     return this.#endAttempt(endedByReport(this.#parts.table, release));
   }

@@ -37,7 +37,7 @@ export interface TransactionCall {
 
 export interface TransactionQueueParts {
   readonly table: AssignmentTable;
-  readonly speculativeState: Pick<SpeculativeState, "recordRelease">;
+  readonly speculativeState: Pick<SpeculativeState, "recordTransactionEnd">;
   readonly gates: Pick<QueueGates, "closedQueues">;
   readonly pending: Pick<PendingSet, "remove" | "removeQueue" | "markListedMutable">;
   readonly affinity: Pick<Affinity, "drop">;
@@ -204,7 +204,10 @@ export class TransactionQueue {
     if (ending === undefined) return;
     const { table, speculativeState } = this.#parts;
     const running = table.get(ending.value.taskId);
-    if (running?.assignment.queue !== queue || !speculativeState.recordRelease(ending.value)) {
+    if (
+      running?.assignment.queue !== queue ||
+      !speculativeState.recordTransactionEnd(ending.value)
+    ) {
       ending.value.fence = 0;
     } else if (ending.$case === "finish") {
       const finish = ending.value;
