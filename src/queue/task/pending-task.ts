@@ -98,7 +98,7 @@ export function pendingFromRelease(
   { assignment }: RunningTask,
   { reason, unstarted }: Release,
 ): PendingTask {
-  // A worker reads the stored state of a resumed task first, which slows it down, so that it would return even more.
+  // A resumed task costs its worker a read. Marking unstarted tasks would slow it, so it would return even more.
   const resumed = assignment.resumed === true || unstarted !== true;
   // A listed task can gain variables or children while it is assigned. Only its definition in Redis shows that.
   const mutable = assignment.mutable === true || (!resumed && assignment.place !== undefined);
