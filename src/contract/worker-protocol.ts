@@ -67,6 +67,10 @@ export const DISCONNECTED = "all connections to the mesh were closed";
 export const LEASE_REVOKED = "the leader did not hear of the node";
 /** The hand-back reason of a prefetched or recalled task that never started. No attempt is recorded. */
 export const UNSTARTED = "unstarted";
+/** The hand-back reason of a task whose write was rejected with `WRITER_FIELD`. The leader delays the task. */
+export const REDIS_FULL = "Redis is full";
+/** The field of an "overloaded" error if running attempts have used up the reserve of a full Redis. */
+export const WRITER_FIELD = "writer";
 
 const CAUSE_TEXTS: ReadonlyMap<string, string> = new Map([
   [STALLED, "the worker stalled for longer than its lease"],

@@ -63,7 +63,7 @@ export function submissionsLeader(
       submit: commit,
     },
     flowControl: new FlowController({ monotonicMs: () => 0, redisLagMs: () => 0 }),
-    admission: { admitSubmission: () => undefined },
+    admission: { admitWrite: () => undefined },
     committedLog: { appliedIndex: () => index },
     reader: {
       readAtIndex: (_index, read) => read(),

@@ -14,6 +14,7 @@ import {
 } from "../../contract/operations.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { TaskFilter } from "../../gen/mesh/v1/task_selection.js";
+import type { Writer } from "../../gen/mesh/v1/writer.js";
 import { WeightedSemaphore } from "../../platform/collections/weighted-semaphore.js";
 import { DEFAULT_CALL_TIMEOUT_MS } from "../../rpc/transport/fixed-limits.js";
 import type { ServiceBinding } from "../../rpc/transport/caller-identity.js";
@@ -45,6 +46,7 @@ interface Request {
   readonly name: string;
   readonly filter: TaskFilter | undefined;
   readonly operation?: Operation | undefined;
+  readonly writer?: Writer | undefined;
   readonly sender?: string | undefined;
 }
 
@@ -229,7 +231,7 @@ function scopeRule(name: UnaryName, method: Method): UnaryRule | undefined {
     case "task":
       return async (request, caller, callOperation) => {
         if (request.id !== "") await caller.requireTask(request.id);
-        return callOperation(name, request);
+        return callOperation(name, caller.restrictWriter(request));
       };
     case "filter":
       return async (request, caller, callOperation) => {

@@ -121,10 +121,15 @@ export class TaskChanges {
     const rejection = state && pastDeadlineError(state, request, values.runAtMs);
     const { known } = await (dataOwner === undefined || rejection !== undefined
       ? operations.reject(operation, rejection ?? notFound(id))
-      : operations.run(operation, {
-          $case: "edit",
-          value: { taskIds: [id], ...values, data, dataOwner },
-        }));
+      : operations.run(
+          operation,
+          {
+            $case: "edit",
+            value: { taskIds: [id], ...values, data, dataOwner },
+          },
+          undefined,
+          request.writer,
+        ));
     const response = await this.responseTo(known);
     return (
       response.task ?? this.#reject({ action: "edit", id, hasData: data !== undefined }, response)

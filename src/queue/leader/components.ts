@@ -36,7 +36,7 @@ import { TaskRecall } from "./supervisor/task-recall.js";
 import { TransactionPredictor } from "./scheduler/transaction-predictor.js";
 import { TransactionQueue } from "./scheduler/transaction-queue.js";
 import { Transactions } from "./requests/transactions.js";
-import { GrowthLimit } from "./requests/growth-limit.js";
+import { Reserve } from "./requests/reserve.js";
 import { VariableQuota } from "./requests/variable-quota.js";
 import { VariableWriter } from "./requests/variable-writer.js";
 import { Verdicts } from "./redis-pipeline/verdicts.js";
@@ -198,18 +198,20 @@ export function createRequestHandlers(
   const { types, typeRecorder } = createKnownTypes(parts, scheduler);
 
   const quota = new VariableQuota(reader, monotonicMs);
+  const reserve = new Reserve(shared);
   const handlerParts = {
     ...shared,
     admission,
     flowControl,
     types,
     quota,
-    growthLimit: new GrowthLimit(shared),
+    reserve,
     defaults: settings.defaults,
   };
   const submissions = new Submissions(handlerParts);
-  const operations = new Operations({ table: parts.operations, admission, proposer, now });
+  const operations = new Operations({ table: parts.operations, admission, reserve, proposer, now });
   return {
+    reserve,
     flowControl,
     types,
     typeRecorder,
@@ -235,11 +237,14 @@ export type Supervisor = Readonly<ReturnType<typeof createSupervisor>>;
 export function createSupervisor(
   parts: ResolvedLeaderParts,
   scheduler: Scheduler,
-  { steps }: RequestHandlers,
+  { steps, reserve }: RequestHandlers,
 ) {
   const shared = { ...parts, ...scheduler };
   const { settings, committedLog, log } = shared;
-  const attempts = new RunningAttempts(shared);
+  const attempts = new RunningAttempts({
+    ...shared,
+    redisFullDelayMs: () => reserve.handBackDelayMs,
+  });
   const recall = new TaskRecall({
     ...shared,
     appliedIndex: () => committedLog.appliedIndex(),

@@ -10,6 +10,7 @@ import {
 import type { TaskReport } from "../../gen/mesh/v1/worker_service.js";
 import {
   type RunningTask,
+  REDIS_FULL,
   RESTARTED,
   STALLED,
   causeText,
@@ -52,6 +53,8 @@ export interface LossRules {
 export interface EndingRules {
   readonly losses: LossRules;
   readonly nowMs: number;
+  /** The delay of a task that is handed back because Redis is full. Default: none. */
+  readonly redisFullDelayMs?: (() => number) | undefined;
   /** In [0, 1). */
   readonly random: () => number;
   /** Undefined if the attempt's worker has not attached to this leader. */
@@ -80,6 +83,10 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
       if (outcome.value === RESTARTED) return endingOfWorkerLoss(running, "gone", rules, RESTARTED);
       // The task may have caused the stall, so it must not circulate among the nodes forever.
       if (outcome.value === STALLED) return endingOfWorkerLoss(running, "lapsed", rules, STALLED);
+      if (outcome.value === REDIS_FULL) {
+        const runAtMs = rules.nowMs + (rules.redisFullDelayMs?.() ?? 0);
+        return release(running, AttemptOutcome.HANDED_BACK, REDIS_FULL, runAtMs);
+      }
       return release(running, AttemptOutcome.HANDED_BACK, outcome.value, 0);
     case "suspended":
       return endingOfSuspension(running, report, outcome.value, rules);

@@ -30,7 +30,8 @@ export function withOperation<Request extends { readonly operation?: Operation |
   { path, requestSerialize }: FingerprintedMethod<Request>,
 ): Request {
   if (operation.fingerprint !== "") return { ...request, operation };
-  const content = requestSerialize({ ...request, operation: undefined });
+  // An older node drops the writer.
+  const content = requestSerialize({ ...request, operation: undefined, writer: undefined });
   const fingerprint = createHash("sha256").update(path).update(content).digest("base64url");
   return { ...request, operation: { ...operation, fingerprint } };
 }

@@ -5,6 +5,7 @@ import { HIDDEN_PAYLOAD, type QueueScope } from "../../../security/access/grants
 import type { Operation } from "../../../gen/mesh/v1/operation.js";
 import type { Task } from "../../../gen/mesh/v1/task.js";
 import { TaskFilter } from "../../../gen/mesh/v1/task_selection.js";
+import type { Writer } from "../../../gen/mesh/v1/writer.js";
 import { DEFAULT_QUEUE, isOperationId } from "../../../contract/input/identifiers.js";
 import { QueueError } from "../../../contract/errors.js";
 import type { CallerScope } from "../server/call-gate.js";
@@ -131,6 +132,12 @@ export class ScopedCaller {
   restrict<T extends { readonly within?: { queues: string[] } | undefined }>(request: T): T {
     const queues = (request.within?.queues ?? this.queues)?.filter((one) => this.canAccess(one));
     return { ...request, within: queues && { queues } };
+  }
+
+  /** Keeps the request from using the reserve of an attempt in another queue. */
+  restrictWriter<T extends { readonly writer?: Writer | undefined }>(request: T): T {
+    const { writer } = request;
+    return writer === undefined ? request : { ...request, writer: this.restrict(writer) };
   }
 
   /** Whether the caller may read the data and results of the queue's tasks. */

@@ -137,9 +137,10 @@ const NO_RESULT: SubmitTaskResult = { outcome: undefined };
  * @throws QueueError "forbidden", "redis_unavailable"
  */
 async function scopeSubmission(
-  item: SubmitTaskRequest,
+  submitted: SubmitTaskRequest,
   caller: ScopedCaller,
 ): Promise<ScopedSubmission> {
+  const item = caller.restrictWriter(submitted);
   caller.requireQueue(item.queue);
   const isParentHidden =
     item.parent !== "" && caller.queues !== undefined && (await caller.isHidden(item.parent));

@@ -54,13 +54,17 @@ export class MemoryMonitor {
     );
   }
 
-  /** The share of the usable memory that is taken, counting the entries that Redis has yet to apply. */
+  /** Includes the entries that Redis has yet to apply. */
+  get usedBytes(): number {
+    const { appliedBytes, unappliedBytes } = this.#log;
+    return (this.#latest?.usedBytes ?? 0) + appliedBytes - this.#measuredBytes + unappliedBytes;
+  }
+
+  /** The share of the usable memory that is taken. */
   get usedShare(): number {
     if (this.#latest === undefined) return 0;
-    const { usedBytes, maxBytes, evictsTasks } = this.#latest;
-    const { appliedBytes, unappliedBytes } = this.#log;
-    const unmeasuredBytes = appliedBytes - this.#measuredBytes + unappliedBytes;
-    return (usedBytes + unmeasuredBytes) / (maxBytes * (evictsTasks === true ? EVICTING_SHARE : 1));
+    const { maxBytes, evictsTasks } = this.#latest;
+    return this.usedBytes / (maxBytes * (evictsTasks === true ? EVICTING_SHARE : 1));
   }
 
   start(): void {

@@ -1,9 +1,9 @@
-// Admission control. The leader rejects calls beyond these limits, so that memory use stays bounded.
+// Admission control. The leader rejects calls beyond these limits, so that its memory use stays bounded.
+// reserve.ts does the same for Redis.
 import { QueueError } from "../../../contract/errors.js";
 import type { MeteredLog } from "../scheduler/metered-log.js";
 import type { EntryProposer } from "../scheduler/entry-proposer.js";
 import type { SpeculativeState } from "../scheduler/speculative-state.js";
-import type { MemoryMonitor } from "../redis-pipeline/memory-monitor.js";
 import {
   MAX_OPERATION_BYTES,
   MAX_OPERATIONS,
@@ -16,7 +16,6 @@ const RETRY_AFTER_MS = 1_000;
 
 export interface AdmissionParts {
   readonly log: Pick<MeteredLog, "unappliedBytes">;
-  readonly memory: Pick<MemoryMonitor, "fullReason">;
   readonly proposer: Pick<EntryProposer, "waitingOperations">;
   readonly speculativeState: Pick<SpeculativeState, "operationsInFlight">;
   /** The idempotency table, which remembers calls until they expire. */
@@ -32,27 +31,15 @@ export class Admission {
     this.#parts = parts;
   }
 
-  /** @throws QueueError "overloaded" */
-  admitSubmission(): void {
-    const { fullReason } = this.#parts.memory;
-    if (fullReason !== undefined) throw overloaded(fullReason);
-    this.#checkApplyLag();
+  /** Admits any call that adds to the log. @throws QueueError "overloaded" */
+  admitWrite(): void {
+    const { log, maxUnappliedBytes } = this.#parts;
+    if (log.unappliedBytes < maxUnappliedBytes) return;
+    throw overloaded(`${log.unappliedBytes} bytes of committed work are waiting for Redis`);
   }
 
-  /**
-   * Steps are accepted while Redis is full, as results are, so that tasks can finish.
-   * @throws QueueError "overloaded"
-   */
-  admitSteps(): void {
-    this.#checkApplyLag();
-  }
-
-  /**
-   * Admits a client operation. One that stores task data needs room in Redis, like a submission.
-   * @throws QueueError "overloaded"
-   */
-  admitOperation(storesData = false): void {
-    if (storesData) this.admitSubmission();
+  /** Admits a client operation. @throws QueueError "overloaded" */
+  admitOperation(): void {
     const { proposer, speculativeState, operations } = this.#parts;
     const inFlight = proposer.waitingOperations + speculativeState.operationsInFlight;
     if (inFlight >= MAX_OPERATIONS_IN_FLIGHT) {
@@ -69,13 +56,7 @@ export class Admission {
         `the idempotency table is full: ${operations.sizeBytes} bytes of changes have not expired yet`,
       );
     }
-    this.#checkApplyLag();
-  }
-
-  #checkApplyLag(): void {
-    const { log, maxUnappliedBytes } = this.#parts;
-    if (log.unappliedBytes < maxUnappliedBytes) return;
-    throw overloaded(`${log.unappliedBytes} bytes of committed work are waiting for Redis`);
+    this.admitWrite();
   }
 }
 

@@ -17,6 +17,8 @@ import {
   type OperationTable,
 } from "../../state/operation-table.js";
 import type { Admission } from "./admission.js";
+import type { Reserve } from "./reserve.js";
+import type { Writer } from "../../../gen/mesh/v1/writer.js";
 import type { EntryProposer } from "../scheduler/entry-proposer.js";
 
 const SUB_OPERATION_LIFETIME_MS = 60_000;
@@ -26,6 +28,8 @@ export interface OperationsParts {
   readonly table: Pick<OperationTable, "get">;
   readonly proposer: Pick<EntryProposer, "operate">;
   readonly admission: Pick<Admission, "admitOperation">;
+  /** Default: Redis is never full. */
+  readonly reserve?: Pick<Reserve, "admit">;
   /** Milliseconds since the epoch, never earlier than the log's last entry. */
   readonly now: () => number;
 }
@@ -54,8 +58,9 @@ export class Operations {
     operation: Operation | undefined,
     kind: NonNullable<Command["kind"]>,
     note: Uint8Array = Buffer.alloc(0),
+    writer?: Writer,
   ): Promise<OperationResult> {
-    return this.#propose(operation, { kind }, note);
+    return this.#propose(operation, { kind }, note, writer);
   }
 
   /**
@@ -97,12 +102,15 @@ export class Operations {
     operation: Operation | undefined,
     command: Command | undefined,
     note: Uint8Array,
+    writer?: Writer,
   ): Promise<OperationResult> {
-    const { table, proposer, admission, now } = this.#parts;
+    const { table, proposer, admission, reserve, now } = this.#parts;
     const validated = validate(operation, now());
     const kind = command?.kind;
-    const storesData = kind?.$case === "edit" && kind.value.data !== undefined;
-    admission.admitOperation(storesData && table.get(validated.id) === undefined);
+    const data = kind?.$case === "edit" ? kind.value.data : undefined;
+    admission.admitOperation();
+    if (data !== undefined && table.get(validated.id) === undefined)
+      reserve?.admit({ writer, tasks: 0, bytes: () => Buffer.byteLength(data) });
     const bytes = Buffer.from(note);
     const index = await proposer.operate({ operation: validated, command, note: bytes });
     const known = table.get(validated.id);

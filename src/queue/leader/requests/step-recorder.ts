@@ -26,6 +26,7 @@ import {
   isWakeEvent,
 } from "../../task/step-rules.js";
 import type { Admission } from "./admission.js";
+import type { Reserve } from "./reserve.js";
 import type { EntryProposer, ProposedEntry } from "../scheduler/entry-proposer.js";
 import type { FlowController } from "./flow-controller.js";
 import type { LeaderParts } from "../leader-parts.js";
@@ -62,7 +63,9 @@ export interface StepRecorderParts extends Pick<LeaderParts, "table" | "onStep" 
   readonly proposer: Pick<EntryProposer, "recordSteps">;
   readonly progress: Pick<RedisProgress, "state" | "reached">;
   readonly verdicts: Pick<Verdicts, "of">;
-  readonly admission: Pick<Admission, "admitSubmission" | "admitSteps">;
+  readonly admission: Pick<Admission, "admitWrite">;
+  /** Default: Redis is never full. */
+  readonly reserve?: Pick<Reserve, "admit">;
 }
 
 /** An upper bound on what an attempt has stored. */
@@ -99,7 +102,7 @@ export class StepRecorder {
       throw new QueueError("too_many_items", message, { field: "steps" });
     }
     this.#requireReady();
-    admission.admitSteps();
+    admission.admitWrite();
     // A follower can apply an assignment before the leader does.
     const newestFence = Math.max(0, ...steps.map(({ fence }) => fence));
     if (newestFence > committedLog.appliedIndex() && !(await progress.reached(newestFence))) {
@@ -125,7 +128,13 @@ export class StepRecorder {
   }
 
   /** @throws QueueError "invalid_field", "not_found", "already_ended", "too_many_items", or a transient one */
-  async sendEvent({ id, name, value, eventId }: SendEventRequest): Promise<SendEventResponse> {
+  async sendEvent({
+    id,
+    name,
+    value,
+    eventId,
+    writer,
+  }: SendEventRequest): Promise<SendEventResponse> {
     checkNameAndValue(name, value);
     const hasVersion6 = this.#parts.version() >= VERSION_6;
     if (eventId !== undefined) {
@@ -134,9 +143,14 @@ export class StepRecorder {
     }
     if (id.length > TASK_ID_LENGTH) throw taskNotFound(`${id.slice(0, TASK_ID_LENGTH)}…`);
     this.#requireReady();
+    this.#parts.admission.admitWrite();
     // A wake event lets a task finish, so it is accepted while Redis is full, as steps are.
-    if (isWakeEvent(name) && value === "") this.#parts.admission.admitSteps();
-    else this.#parts.admission.admitSubmission();
+    if (!isWakeEvent(name) || value !== "")
+      this.#parts.reserve?.admit({
+        writer,
+        tasks: 0,
+        bytes: () => Buffer.byteLength(name + value),
+      });
     const event = {
       ...this.#eventOf(id, name, value),
       eventId: hasVersion6 && isQueueable(name) ? (eventId ?? "") : undefined,

@@ -3,12 +3,13 @@
 import { checkAtomicSize, itemError } from "../../../contract/input/atomic-batch.js";
 import { ulid } from "ulid";
 import type { TaskDefinition } from "../../../gen/mesh/v1/task.js";
-import type {
-  EditTaskRequest,
+import {
+  type EditTaskRequest,
   SubmitTaskRequest,
-  SubmitTaskResult,
-  SubmitTasksRequest,
+  type SubmitTaskResult,
+  type SubmitTasksRequest,
 } from "../../../gen/mesh/v1/task_service.js";
+import type { Writer } from "../../../gen/mesh/v1/writer.js";
 import { attemptFinishedError, expiredError, QueueError } from "../../../contract/errors.js";
 import { approximateTaskBytes, ITEM_CREDIT_BYTES } from "../../../contract/input/request-limits.js";
 import { isRedisFailure } from "../../redis/errors.js";
@@ -25,6 +26,7 @@ import {
   type SubmissionDefaults,
 } from "../../../contract/input/define-task.js";
 import type { Admission } from "./admission.js";
+import type { Reserve, Write } from "./reserve.js";
 import { AtomicBatches } from "./atomic-batches.js";
 import type { EntryProposer } from "../scheduler/entry-proposer.js";
 import { type FlowController, type ReleaseSlice } from "./flow-controller.js";
@@ -48,7 +50,9 @@ import { requireVersion5, VERSION_5 } from "../../../contract/input/mesh-version
 
 export interface SubmissionParts extends DeduplicatorParts, SubmissionResponsesParts {
   readonly reader: DeduplicatorParts["reader"];
-  readonly admission: Pick<Admission, "admitSubmission">;
+  readonly admission: Pick<Admission, "admitWrite">;
+  /** Default: Redis is never full. */
+  readonly reserve?: Pick<Reserve, "admit" | "isNeededFor">;
   readonly flowControl: Pick<FlowController, "enqueue" | "sliceBytes">;
   readonly proposer: Pick<EntryProposer, "submit" | "isClosed" | "lastExpiry" | "lastIndex">;
   readonly verdicts: Pick<Verdicts, "of">;
@@ -81,6 +85,8 @@ interface Call {
   readonly results: SubmitTaskResult[];
   /** IDs of the items accepted so far, which later items may depend on. */
   readonly acceptedIds: Set<string>;
+  /** Redis was full when the call arrived. */
+  readonly needsReserve?: boolean | undefined;
   /** Resolves once the slices so far have been proposed. */
   proposed: Promise<void> | undefined;
 }
@@ -123,13 +129,20 @@ export class Submissions {
    * @throws QueueError "overloaded", "not_leader", "outcome_unknown", or the error of an atomic batch's item
    */
   async submit(request: SubmitTasksRequest, timeoutMs?: number): Promise<SubmitTaskResult[]> {
-    const { admission, flowControl, types, proposer } = this.#parts;
-    admission.admitSubmission();
+    const { admission, reserve, flowControl, types, proposer } = this.#parts;
+    const needsReserve = reserve?.isNeededFor(request.items, writerOf);
+    admission.admitWrite();
     this.#rejectExpired(request);
     if (request.atomic === true) return this.#submitAtomic(request, timeoutMs);
     await types.waitForWorkers(request.items);
     const results: SubmitTaskResult[] = request.items.map(() => NO_RESULT);
-    const call: Call = { request, results, acceptedIds: new Set(), proposed: undefined };
+    const call: Call = {
+      request,
+      results,
+      needsReserve,
+      acceptedIds: new Set(),
+      proposed: undefined,
+    };
     const slices = slicesOf(request.items, flowControl.sliceBytes);
     const sizes = slices.map(({ bytes }) => bytes);
     const starts = flowControl.enqueue({ sender: request.sender, timeoutMs }, sizes);
@@ -157,6 +170,7 @@ export class Submissions {
     // An older node would drop the field when it forwards a batch.
     requireVersion5(version(), "atomic");
     checkAtomicSize(items);
+    this.#parts.reserve?.admit(writeOf(items));
     await types.waitForWorkers(items);
     const sizes = slicesOf(items, Infinity).map(({ bytes }) => bytes);
     const release = await flowControl.enqueue({ sender, timeoutMs }, sizes)[0];
@@ -177,7 +191,8 @@ export class Submissions {
 
   /** Submits a task that the leader defined from a schedule's template. */
   async submitDefined(definition: TaskDefinition): Promise<SubmitTaskResult> {
-    this.#parts.admission.admitSubmission();
+    this.#parts.reserve?.admit({ tasks: 1, bytes: () => definition.data.length });
+    this.#parts.admission.admitWrite();
     const request = { items: [], resend: false };
     const call: Call = { request, results: [], acceptedIds: new Set(), proposed: undefined };
     await this.#deduplicator.waitForRedis([definition], false);
@@ -315,7 +330,8 @@ export class Submissions {
       item.existing = deduplicator.find(definition, lookup);
       const rejection =
         item.existing === undefined
-          ? deduplicator.rejectionOf(definition, lookup, acceptedIds)
+          ? (deduplicator.rejectionOf(definition, lookup, acceptedIds) ??
+            this.#memoryRejectionOf(item, call))
           : undefined;
       if (item.existing?.isKeyHolder === true && definition.idempotencyKey !== "" && recordsKeys) {
         item.definition = keyRecordOf(definition, item.existing.id);
@@ -325,6 +341,17 @@ export class Submissions {
       else results[item.position] = this.#parts.toRejection(rejection);
       return rejection === undefined;
     });
+  }
+
+  /** Only new tasks need memory, so a handler that runs again gets past the children that it already has. */
+  #memoryRejectionOf({ position }: Item, { request, needsReserve }: Call): unknown {
+    if (needsReserve !== true) return undefined;
+    try {
+      this.#parts.reserve?.admit(writeOf(request.items.slice(position, position + 1)));
+      return undefined;
+    } catch (error) {
+      return error;
+    }
   }
 
   /** Proposes the new items. An ID or key that repeats within a request counts once. */
@@ -453,4 +480,24 @@ function asQueueError(error: unknown): QueueError {
   if (isRedisFailure(error)) return outcomeUnknown();
   if (error instanceof QueueError) return error;
   throw error;
+}
+
+/** A submission is detached if its caller may not access the parent. */
+function writerOf({
+  writer,
+  parent,
+  parentFence,
+  detached,
+}: SubmitTaskRequest): Writer | undefined {
+  if (writer !== undefined || parentFence === undefined || detached === true) return writer;
+  return { taskId: parent, fence: parentFence };
+}
+
+function writeOf(items: readonly SubmitTaskRequest[]): Write {
+  return {
+    writer: items[0] && writerOf(items[0]),
+    tasks: items.length,
+    bytes: () =>
+      items.reduce((sum, item) => sum + SubmitTaskRequest.encode(item).finish().length, 0),
+  };
 }

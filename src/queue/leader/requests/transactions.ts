@@ -6,10 +6,15 @@ import type { SubmissionDefaults } from "../../../contract/input/define-task.js"
 import { isOperationId, OPERATION_ID_RULE } from "../../../contract/input/identifiers.js";
 import { ITEM_CREDIT_BYTES } from "../../../contract/input/request-limits.js";
 import { TRANSACTION_LIMITS as LIMITS } from "../../../contract/input/transaction-limits.js";
+import { WRITER_FIELD } from "../../../contract/worker-protocol.js";
 import type { LoggedTransaction } from "../../../gen/mesh/v1/command.js";
 import type { TaskDefinition } from "../../../gen/mesh/v1/task.js";
 import type { Problem } from "../../../gen/mesh/v1/task_service.js";
-import type { TransactRequest, TransactResponse } from "../../../gen/mesh/v1/transaction.js";
+import {
+  Transaction,
+  type TransactRequest,
+  type TransactResponse,
+} from "../../../gen/mesh/v1/transaction.js";
 import { EMPTY_KEYRING, type Keyring } from "../../../security/encryption/keyring.js";
 import { decodeResults, rejectedResult } from "../../redis/records/transaction-results.js";
 import {
@@ -20,7 +25,7 @@ import {
 import type { Admission } from "./admission.js";
 import type { EntryProposer } from "../scheduler/entry-proposer.js";
 import type { FlowController } from "./flow-controller.js";
-import type { GrowthLimit } from "./growth-limit.js";
+import type { Reserve } from "./reserve.js";
 import type { KnownTypes } from "./known-types.js";
 import type { RedisProgress } from "../redis-pipeline/redis-progress.js";
 import type { SpeculativeState } from "../scheduler/speculative-state.js";
@@ -37,14 +42,15 @@ const MAX_SESSIONS = 10_000;
 const REJECTED: LoggedTransaction = { queue: "", conditions: [], ending: undefined, changes: [] };
 
 export interface TransactionsParts {
-  readonly admission: Pick<Admission, "admitSubmission" | "admitSteps">;
+  readonly admission: Pick<Admission, "admitWrite">;
   readonly flowControl: Pick<FlowController, "enqueue">;
   readonly proposer: Pick<EntryProposer, "transact">;
   readonly progress: Pick<RedisProgress, "state">;
   readonly speculativeState: Pick<SpeculativeState, "withPlacement">;
   readonly types: Pick<KnownTypes, "accepts" | "rejectionMessage">;
   readonly quota: Pick<VariableQuota, "check">;
-  readonly growthLimit?: Pick<GrowthLimit, "admit">;
+  /** Default: Redis is never full. */
+  readonly reserve?: Pick<Reserve, "admit">;
   readonly verdicts: Verdicts;
   readonly defaults: SubmissionDefaults;
   readonly keyring?: Keyring | undefined;
@@ -108,8 +114,11 @@ export class Transactions {
     const results = decodeResults(packed, keyring, toProblem).map((result, position) => {
       const error = defined[position];
       // An earlier try may have been applied before a limit was reached.
-      return error instanceof QueueError && !result.applied
-        ? rejectedResult(toProblem(error))
+      if (error instanceof QueueError && !result.applied) return rejectedResult(toProblem(error));
+      // Redis does not record why an earlier try was rejected, so an attempt must not give up.
+      const { rejected } = result;
+      return rejected?.code === "overloaded" && request.transactions[position]?.writer
+        ? rejectedResult({ ...rejected, field: WRITER_FIELD })
         : result;
     });
     return { results, nowMs: Math.floor(now()) };
@@ -133,14 +142,14 @@ export class Transactions {
       const message = "transactions cannot be applied until Redis is available";
       throw new QueueError("redis_unavailable", message, RETRY);
     }
-    admission.admitSteps();
+    admission.admitWrite();
   }
 
   #defineAll(
     { transactions, within }: TransactRequest,
     footprint: Footprint,
   ): (LoggedTransaction | QueueError)[] {
-    const { now, defaults, admission, quota, growthLimit } = this.#parts;
+    const { now, defaults, quota, reserve } = this.#parts;
     const context: TransactionContext = {
       nowMs: now(),
       defaults,
@@ -155,9 +164,14 @@ export class Transactions {
         const logged = defineTransaction(transaction, context, footprint);
         for (const { queue, key } of footprint.growth) if (key !== "") quota.check(queue);
         // While Redis is full, the other transactions of the call may be what frees memory.
-        if (footprint.submissions > submissionsBefore && logged.ending === undefined)
-          admission.admitSubmission();
-        growthLimit?.admit(footprint.growth);
+        if (logged.ending === undefined) {
+          reserve?.admit({
+            writer: transaction.writer && { ...transaction.writer, within },
+            tasks: footprint.submissions - submissionsBefore,
+            values: footprint.growth,
+            bytes: () => Transaction.encode(transaction).finish().length,
+          });
+        }
         return logged;
       } catch (error) {
         if (error instanceof QueueError) return error;

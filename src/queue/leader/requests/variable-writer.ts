@@ -8,7 +8,7 @@ import type { VariableOutcome, VariableWrite } from "../../../gen/mesh/v1/variab
 import type { Admission } from "./admission.js";
 import type { EntryProposer } from "../scheduler/entry-proposer.js";
 import type { FlowController } from "./flow-controller.js";
-import type { GrowthLimit } from "./growth-limit.js";
+import type { Reserve } from "./reserve.js";
 import type { RedisProgress } from "../redis-pipeline/redis-progress.js";
 import type { VariableQuota } from "./variable-quota.js";
 import type { Verdicts } from "../redis-pipeline/verdicts.js";
@@ -24,10 +24,10 @@ export interface VariableWriterParts {
   readonly proposer: Pick<EntryProposer, "command">;
   readonly progress: Pick<RedisProgress, "state">;
   readonly verdicts: Pick<Verdicts, "of">;
-  readonly admission: Pick<Admission, "admitSteps">;
+  readonly admission: Pick<Admission, "admitWrite">;
   /** Default: no limits. */
   readonly quota?: Pick<VariableQuota, "check">;
-  readonly growthLimit?: Pick<GrowthLimit, "admit">;
+  readonly reserve?: Pick<Reserve, "admit">;
 }
 
 interface Batch {
@@ -62,12 +62,11 @@ export class VariableWriter {
       const message = "variables cannot be written until Redis is available";
       throw new QueueError("redis_unavailable", message, RETRY);
     }
-    this.#parts.growthLimit?.admit(
-      write.changes.flatMap(({ taskId, key, value }) =>
-        value === undefined ? [] : { queue, taskId, key, bytes: value.length },
-      ),
+    admission.admitWrite();
+    const values = write.changes.flatMap(({ taskId, key, value }) =>
+      value === undefined ? [] : { queue, taskId, key, bytes: value.length },
     );
-    admission.admitSteps();
+    this.#parts.reserve?.admit({ tasks: 0, values, bytes: () => bytesOf(write) });
     const bytes = ITEM_CREDIT_BYTES + bytesOf(write);
     const release = await flowControl.enqueue({}, [bytes])[0];
     const id = (this.#writeCount += 1).toString(36);

@@ -29,6 +29,7 @@ export interface RunningAttemptsParts {
   readonly workers: WorkerDirectory;
   /** Default: no prefetch. */
   readonly credit?: PrefetchCredit;
+  readonly redisFullDelayMs?: EndingRules["redisFullDelayMs"];
   readonly proposer: Pick<EntryProposer, "finish" | "release">;
   readonly committedLog: Pick<CommittedLog, "appliedIndex">;
   readonly now: () => number;
@@ -220,8 +221,8 @@ export class RunningAttempts {
   }
 
   #rules(nodeId: string): EndingRules {
-    const { settings, now, random, workers } = this.#parts;
+    const { settings, now, random, workers, redisFullDelayMs } = this.#parts;
     const workerLabels = workers.get(nodeId)?.hello.labels;
-    return { losses: settings.losses, nowMs: now(), random, workerLabels };
+    return { losses: settings.losses, nowMs: now(), random, workerLabels, redisFullDelayMs };
   }
 }

@@ -30,7 +30,7 @@ function fakeLeader({ version = 4, confirms = true } = {}) {
   const variables = new VariableWriter({
     verdicts,
     flowControl: { enqueue: () => [] },
-    admission: { admitSteps: () => undefined },
+    admission: { admitWrite: () => undefined },
     progress: { state: { kind: "in-sync" } },
     proposer: {
       command: (kind) => {
@@ -46,7 +46,7 @@ function fakeLeader({ version = 4, confirms = true } = {}) {
   const transactions = new Transactions({
     version: () => version,
     progress: { state: { kind: "in-sync" } },
-    admission: { admitSteps: () => undefined },
+    admission: { admitWrite: () => undefined },
     now: () => 0,
   } as TransactionsParts);
   const handlers = variableHandlers({

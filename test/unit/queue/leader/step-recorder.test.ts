@@ -1,7 +1,7 @@
 // Tests that the leader acknowledges a step only if it knows that the step took effect.
 import { describe, expect, test } from "vitest";
 import { StepKind, type StepWrite } from "../../../../src/gen/mesh/v1/steps.js";
-import { Admission } from "../../../../src/queue/leader/requests/admission.js";
+import { Reserve } from "../../../../src/queue/leader/requests/reserve.js";
 import { FlowController } from "../../../../src/queue/leader/requests/flow-controller.js";
 import {
   StepRecorder,
@@ -17,17 +17,6 @@ const STEP: StepWrite = { taskId: "a", fence: 1, kind: StepKind.RUN, name: "x", 
 const REQUEST = { steps: [STEP], queues: [] };
 const EVENT = { id: "a", name: "ok", value: "" };
 
-function admission(fullReason?: string): Admission {
-  return new Admission({
-    log: { unappliedBytes: 0 },
-    memory: { fullReason },
-    proposer: { waitingOperations: 0 },
-    speculativeState: { operationsInFlight: 0 },
-    operations: { size: 0, sizeBytes: 0 },
-    maxUnappliedBytes: 1,
-  });
-}
-
 function recorderWith(
   verdict: StepVerdict | undefined,
   parts: Partial<StepRecorderParts> = {},
@@ -42,7 +31,7 @@ function recorderWith(
     version: () => 6,
     flowControl: new FlowController({ monotonicMs: () => 0, redisLagMs: () => 0 }),
     committedLog: { appliedIndex: () => 1 },
-    admission: admission(),
+    admission: { admitWrite: () => undefined },
     progress: { state: { kind: "in-sync" }, reached: () => Promise.resolve(true) },
     proposer: {
       recordSteps: (steps) => {
@@ -108,7 +97,10 @@ describe("a step is acknowledged without Redis", () => {
 });
 
 test("a full Redis accepts steps but not events", async () => {
-  const recorder = recorderWith("stored", { admission: admission("Redis is full") });
+  const latest = { usedBytes: 1, maxBytes: 1 };
+  const memory = { latest, usedBytes: 1, usedShare: 1, fullReason: "Redis is full" };
+  const reserve = new Reserve({ memory, table: new AssignmentTable(), monotonicMs: () => 0 });
+  const recorder = recorderWith("stored", { reserve });
   expect(await recorder.record(REQUEST)).toEqual([undefined]);
   await expect(recorder.sendEvent(EVENT)).rejects.toMatchObject({ code: "overloaded" });
 });

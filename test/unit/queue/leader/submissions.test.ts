@@ -70,7 +70,7 @@ function createFixture() {
       },
     },
     flowControl: new FlowController({ monotonicMs: () => 0, redisLagMs: () => 0 }),
-    admission: { admitSubmission: () => undefined },
+    admission: { admitWrite: () => undefined },
     table: new AssignmentTable(),
     committedLog: { appliedIndex: () => applied.index },
     definitions,

@@ -1,0 +1,142 @@
+// Decides what a full Redis still accepts: the writes of running attempts, so that workers can drain the backlog.
+// See docs/internals/decisions/0041-reserve-for-running-attempts.md.
+import { QueueError } from "../../../contract/errors.js";
+import { type RunningTask, WRITER_FIELD } from "../../../contract/worker-protocol.js";
+import type { Writer } from "../../../gen/mesh/v1/writer.js";
+import type { AssignmentTable } from "../../state/assignment-table.js";
+import type { Growth } from "../../task/define-transaction.js";
+import type { MemoryMonitor } from "../redis-pipeline/memory-monitor.js";
+import { UnnamedWrites } from "./unnamed-writes.js";
+
+const MIB = 1_048_576;
+/** The values that each attempt may store however full Redis is, as it may store a result. */
+const ALLOWANCE_BYTES = 4 * MIB;
+/** What all attempts share, for new tasks and for values beyond their allowance. */
+const RESERVE = { share: 0.5, minBytes: 16 * MIB };
+/** A Redis that evicts tasks counts as full early, and its reserve must fit below maxmemory. */
+const MAX_EVICTING_USED_SHARE = 1.1;
+/** What Redis needs for keys and indexes, in addition to the bytes of a request. */
+const OVERHEAD_BYTES = { task: 1_024, value: 256 };
+const RETRY = { retryAfterMs: 1_000 };
+const MAX_HAND_BACK_DELAY_MS = 300_000;
+
+/** An atomic write that adds data to Redis. */
+export interface Write {
+  readonly writer?: Writer | undefined;
+  /** How many tasks it may create. */
+  readonly tasks: number;
+  /** Its variables and task data, if it is a transaction or a write of variables. */
+  readonly values?: readonly Growth[];
+  /** The size of the request. It is measured only while Redis is full. */
+  readonly bytes: () => number;
+}
+
+export interface ReserveParts {
+  readonly memory: Pick<MemoryMonitor, "fullReason" | "latest" | "usedBytes" | "usedShare">;
+  readonly table: Pick<AssignmentTable, "get" | "size">;
+  readonly monotonicMs: () => number;
+}
+
+/** A period in which Redis is full and keeps its maxmemory. */
+interface FullPeriod {
+  readonly maxBytes: number;
+  readonly unnamedWrites: UnnamedWrites;
+  readonly allowanceUsed: WeakMap<RunningTask, number>;
+  /** Redis's size at the first use of the reserve, which can be far above maxmemory. */
+  baselineBytes?: number;
+  reserveUsedBytes: number;
+  exhaustedSinceMs?: number | undefined;
+}
+
+export class Reserve {
+  readonly #parts: ReserveParts;
+  #period: FullPeriod | undefined;
+
+  constructor(parts: ReserveParts) {
+    this.#parts = parts;
+  }
+
+  /**
+   * The delay of a task that was handed back for lack of memory. The task keeps its place in the queue, so the delay
+   * must grow until the tasks behind it get to run.
+   */
+  get handBackDelayMs(): number {
+    const nowMs = this.#parts.monotonicMs();
+    const exhaustedForMs = Math.round(nowMs - (this.#period?.exhaustedSinceMs ?? nowMs));
+    return Math.min(Math.max(RETRY.retryAfterMs, exhaustedForMs), MAX_HAND_BACK_DELAY_MS);
+  }
+
+  /**
+   * Whether the items of a call must be admitted one by one, because Redis is full.
+   * @throws QueueError "overloaded" if it is, and no item is from a running attempt
+   */
+  isNeededFor<Item>(items: readonly Item[], writerOf: (item: Item) => Writer | undefined): boolean {
+    if (this.#currentPeriod() === undefined) return false;
+    if (items.some((item) => this.#attemptOf(writerOf(item)) !== undefined)) return true;
+    throw this.#fullError();
+  }
+
+  /** @throws QueueError "overloaded", with the field "writer" if a running attempt must wait */
+  admit({ writer, tasks, values, bytes }: Write): void {
+    const period = this.#currentPeriod();
+    if (period === undefined || (tasks === 0 && values?.length === 0)) return;
+    const attempt = this.#attemptOf(writer);
+    if (attempt === undefined) {
+      if (tasks === 0 && values !== undefined && period.unnamedWrites.accepts(values)) return;
+      throw this.#fullError();
+    }
+    const costBytes =
+      bytes() + tasks * OVERHEAD_BYTES.task + (values?.length ?? 1) * OVERHEAD_BYTES.value;
+    const ownBytes = (period.allowanceUsed.get(attempt) ?? 0) + costBytes;
+    if (tasks === 0 && ownBytes <= ALLOWANCE_BYTES) period.allowanceUsed.set(attempt, ownBytes);
+    else this.#take(period, costBytes);
+  }
+
+  #take(period: FullPeriod, bytes: number): void {
+    if (this.#isExhausted(period)) {
+      period.exhaustedSinceMs ??= this.#parts.monotonicMs();
+      const message =
+        "Redis is full, and running tasks have used up their reserve: raise maxmemory, or delete tasks or variables";
+      throw new QueueError("overloaded", message, { ...RETRY, field: WRITER_FIELD });
+    }
+    period.exhaustedSinceMs = undefined;
+    period.reserveUsedBytes += bytes;
+  }
+
+  /** Neither measure is enough: growth includes results, and the admitted bytes include tasks that are long gone. */
+  #isExhausted(period: FullPeriod): boolean {
+    const { latest, usedBytes, usedShare } = this.#parts.memory;
+    if (latest?.evictsTasks === true) return usedShare >= MAX_EVICTING_USED_SHARE;
+    period.baselineBytes ??= usedBytes;
+    const sizeBytes = Math.max(RESERVE.minBytes, RESERVE.share * period.maxBytes);
+    return Math.min(period.reserveUsedBytes, usedBytes - period.baselineBytes) >= sizeBytes;
+  }
+
+  /** Undefined unless Redis is full. */
+  #currentPeriod(): FullPeriod | undefined {
+    const { latest, fullReason } = this.#parts.memory;
+    // An outage does not renew the reserve.
+    if (latest === undefined) return undefined;
+    if (fullReason === undefined) this.#period = undefined;
+    else if (this.#period?.maxBytes !== latest.maxBytes) {
+      this.#period = {
+        maxBytes: latest.maxBytes,
+        unnamedWrites: new UnnamedWrites(this.#parts),
+        allowanceUsed: new WeakMap(),
+        reserveUsedBytes: 0,
+      };
+    }
+    return this.#period;
+  }
+
+  #attemptOf(writer: Writer | undefined): RunningTask | undefined {
+    if (writer === undefined) return undefined;
+    const running = this.#parts.table.get(writer.taskId);
+    if (running?.fence !== writer.fence) return undefined;
+    return writer.within?.queues.includes(running.assignment.queue) === false ? undefined : running;
+  }
+
+  #fullError(): QueueError {
+    return new QueueError("overloaded", this.#parts.memory.fullReason ?? "Redis is full", RETRY);
+  }
+}
