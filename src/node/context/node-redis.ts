@@ -161,9 +161,7 @@ export class NodeRedis {
     const { reader, appliedWatch } = this;
     if (minIndex === 0) return reader.getDefinitions(ids);
     await appliedWatch.waitFor(minIndex, DEFINITION_WAIT_MS);
-    const found = await reader.readAtIndex(minIndex, () => reader.getDefinitions(ids));
-    // Large data takes a second read, before which Redis may have been wiped.
-    return reader.readAtIndex(minIndex, () => Promise.resolve(found));
+    return reader.readAtIndex(minIndex, () => reader.getDefinitions(ids));
   }
 
   /** Creates a consistency audit of Redis, which must reflect the log up to `minIndex`. */

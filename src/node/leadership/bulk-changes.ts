@@ -27,7 +27,7 @@ const SEARCH_TIMEOUT_MS = 1_000;
 export interface BulkChangesOptions {
   readonly raft: Pick<RaftNode, "status">;
   readonly leadership: LeadershipTracker;
-  readonly reader: Pick<TaskReader, "bulk">;
+  readonly reader: Pick<TaskReader, "bulk" | "readAtIndex">;
   readonly changes: TaskChanges;
   readonly family: FamilyChanges;
   /** The active mesh version. */
@@ -88,19 +88,26 @@ export class BulkChanges {
     // too.
     if (!operations.isNew(operation)) return { ids: [], nextCursor: undefined };
     const nowMs = Math.floor(operations.nowMs());
-    await changes.waitUntilApplied(raft.status().commit, "Redis does not have all tasks yet");
+    const { commit } = raft.status();
+    await changes.waitUntilApplied(commit, "Redis does not have all tasks yet");
     try {
-      return await reader.bulk.page({
-        limit,
-        waitLimitMs: SEARCH_TIMEOUT_MS,
-        action:
-          action === TaskAction.CANCEL ? "cancel" : action === TaskAction.RETRY ? "retry" : "drop",
-        filter,
-        cursor,
-        nowMs,
-        withDescendants: request.descendants === true,
-        isOrdered: (queue) => queues.get(queue).limits?.perKey?.ordered === true,
-      });
+      return await reader.readAtIndex(commit, () =>
+        reader.bulk.page({
+          limit,
+          waitLimitMs: SEARCH_TIMEOUT_MS,
+          action:
+            action === TaskAction.CANCEL
+              ? "cancel"
+              : action === TaskAction.RETRY
+                ? "retry"
+                : "drop",
+          filter,
+          cursor,
+          nowMs,
+          withDescendants: request.descendants === true,
+          isOrdered: (queue) => queues.get(queue).limits?.perKey?.ordered === true,
+        }),
+      );
     } catch (error) {
       throw toApiError(error);
     }

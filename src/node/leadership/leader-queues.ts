@@ -12,6 +12,7 @@ import type {
 import { QueueError, requireThat } from "../../contract/errors.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import type { NodeContext } from "../context/node-context.js";
+import { readCurrent } from "../reads/catch-up.js";
 import { asUnavailable, type NodeTaskReads, unlessUnavailable } from "../reads/task-reads.js";
 import type { VariableHandlers } from "./leader-variables.js";
 
@@ -80,9 +81,11 @@ async function listQueues(
   const { queues } = leadership.requireLeader();
   requireThat(request.limit <= MAX_PAGE_SIZE, "limit", `must be at most ${MAX_PAGE_SIZE}`);
   const limit = request.limit === 0 ? DEFAULT_PAGE_SIZE : request.limit;
-  const stored = await redis.queues.names(request.after, limit + 1).catch((error: unknown) => {
-    throw asUnavailable(error);
-  });
+  const stored = await readCurrent(node, () => redis.queues.names(request.after, limit + 1)).catch(
+    (error: unknown) => {
+      throw asUnavailable(error);
+    },
+  );
   const configured = [...machine.queues.names()].filter((name) => name > request.after);
   const names = [...new Set([...stored, ...configured])].sort();
   const pageNames = names.slice(0, limit);
@@ -92,10 +95,8 @@ async function listQueues(
 }
 
 /** Omits the counts while Redis is unavailable, or has lost data and is being rebuilt. */
-async function addCounts(
-  { redis, machine }: NodeContext,
-  allControls: readonly Controls[],
-): Promise<Queue[]> {
+async function addCounts(node: NodeContext, allControls: readonly Controls[]): Promise<Queue[]> {
+  const { redis, machine } = node;
   const running = new Map<string, number>();
   /** The priorities of each queue's prefetched tasks. */
   const prefetched = new Map<string, number[]>();
@@ -111,10 +112,7 @@ async function addCounts(
     }
   }
   const names = allControls.map(({ name }) => name);
-  const index = Math.min(redis.appliedWatch.highestIndex, machine.appliedIndex);
-  const stored = await unlessUnavailable(
-    redis.reader.readAtIndex(index, () => redis.queues.counts(names)),
-  );
+  const stored = await unlessUnavailable(readCurrent(node, () => redis.queues.counts(names)));
   return allControls.map((controls, index) => {
     const counts = stored?.[index];
     const prefetchedPriorities = prefetched.get(controls.name) ?? [];

@@ -1,5 +1,6 @@
 // Followers and Redis learn of some commits a few milliseconds late; see deferral.ts. Reads that must also work without
 // a quorum or Redis wait for them only briefly.
+import type { NodeContext } from "../context/node-context.js";
 
 /** It limits the delay under continuous writes, and during an outage. */
 export const BRIEF_CATCH_UP_TIMEOUT_MS = 250;
@@ -15,4 +16,23 @@ export function recentIndex(
       .then(resolve, () => resolve(appliedIndex))
       .finally(() => clearTimeout(timer));
   });
+}
+
+/**
+ * The index that every response must reflect, because a Redis that is being rebuilt shows old states and too few tasks.
+ * It is capped at the applied index, because a recovered mesh's log may end before what Redis has published.
+ */
+export function highestSeenIndex(
+  appliedWatch: { readonly highestIndex: number },
+  machine: { readonly appliedIndex: number },
+): number {
+  return Math.min(appliedWatch.highestIndex, machine.appliedIndex);
+}
+
+/** Reads without waiting. @throws RedisBehind until a rebuild has reached `highestSeenIndex` */
+export function readCurrent<T>(
+  { redis, machine }: NodeContext,
+  read: () => Promise<T>,
+): Promise<T> {
+  return redis.reader.readAtIndex(highestSeenIndex(redis.appliedWatch, machine), read);
 }

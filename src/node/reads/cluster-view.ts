@@ -11,7 +11,7 @@ import {
 import type { Member, RaftStatus } from "../../raft/index.js";
 import type { ClusterReads } from "../api/handlers.js";
 import type { NodeContext } from "../context/node-context.js";
-import { BRIEF_CATCH_UP_TIMEOUT_MS } from "./catch-up.js";
+import { BRIEF_CATCH_UP_TIMEOUT_MS, readCurrent } from "./catch-up.js";
 import { unlessUnavailable } from "./task-reads.js";
 import { WorkerView } from "./worker-view.js";
 
@@ -102,7 +102,7 @@ export class ClusterView implements ClusterReads {
       await redis.appliedWatch
         .waitFor(machine.appliedIndex, BRIEF_CATCH_UP_TIMEOUT_MS)
         .catch(() => false);
-    const { queues, ...counts } = await redis.reader.counts();
+    const { queues, ...counts } = await readCurrent(this.#node, () => redis.reader.counts());
     const { table, queues: controls } = machine;
     // Redis stores prefetched tasks as running. Those without a slot are shown as pending.
     const waiting = table.awaitingSlot();

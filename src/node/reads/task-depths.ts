@@ -6,6 +6,7 @@ import { OTHER } from "../../queue/statistics/tally-table.js";
 import type { TaskDepth } from "../../queue/statistics/task-series.js";
 import type { TaskDepths } from "../../queue/statistics/task-statistics.js";
 import type { NodeContext } from "../context/node-context.js";
+import { readCurrent } from "./catch-up.js";
 
 /**
  * Tasks inspected at the head of each lane. A retry that has just come due can be ahead of tasks that have
@@ -118,7 +119,7 @@ export class TaskDepthReader {
     // Also read if Redis is behind. Otherwise the stale counts would be used throughout an outage.
     if (stored?.index === index && index >= this.#node.machine.appliedIndex) return stored;
     const refresh = async (): Promise<StoredDepths> =>
-      (this.#stored = { index, ...(await this.#readFromRedis()) });
+      (this.#stored = { index, ...(await readCurrent(this.#node, () => this.#readFromRedis())) });
     if (stored === undefined || stored.queues.size <= MAX_AWAITED_QUEUES) return refresh();
     if (this.#isRefreshing) return stored;
     this.#isRefreshing = true;

@@ -50,7 +50,7 @@ import { taskNotFound } from "../api/scoping/caller.js";
 import { VERSION_6 } from "../../contract/input/mesh-versions.js";
 import { checkFromStep } from "../../queue/task/step-rules.js";
 import { publicPage } from "./step-listing.js";
-import { BRIEF_CATCH_UP_TIMEOUT_MS, recentIndex } from "./catch-up.js";
+import { BRIEF_CATCH_UP_TIMEOUT_MS, highestSeenIndex, recentIndex } from "./catch-up.js";
 import { FinishWaiter } from "./finish-waiter.js";
 import type { TaskEvents } from "./task-events.js";
 import { changeableBy, listFilterOf, orderOf, taskFilterOf } from "./task-filter.js";
@@ -259,9 +259,7 @@ export class NodeTaskReads implements TaskReads {
     const read = async (requiredIndex: number): Promise<ListTaskResultsResponse | undefined> => {
       const { reader } = this.#options;
       await this.#waitForRedis(requiredIndex);
-      const page = await this.#readAt(requiredIndex, () => reader.family.results(query));
-      // A page takes several reads. If Redis was wiped between them, results would seem to be gone.
-      return this.#readAt(requiredIndex, () => Promise.resolve(page));
+      return this.#readAt(requiredIndex, () => reader.family.results(query));
     };
     const page =
       (await read(Math.max(minIndex, this.#options.machine.appliedIndex))) ??
@@ -318,19 +316,12 @@ export class NodeTaskReads implements TaskReads {
     }
   }
 
-  /**
-   * Runs a search, after waiting briefly for Redis to catch up with the log.
-   *
-   * A Redis that was flushed or lost writes would show too few tasks until it is restored, so it must reflect
-   * the furthest index seen. That is capped at the applied index, because a recovered mesh's log may end before
-   * it.
-   */
+  /** Runs a search, after waiting briefly for Redis to catch up with the log. */
   async #search<T>(read: (reader: TaskReadsOptions["reader"]) => Promise<T>): Promise<T> {
     const { reader, appliedWatch, machine, raft } = this.#options;
     const index = await recentIndex(() => raft.readIndex(), machine.appliedIndex);
     await this.#waitForRedis(index, BRIEF_CATCH_UP_TIMEOUT_MS);
-    const requiredIndex = Math.min(appliedWatch.highestIndex, machine.appliedIndex);
-    return this.#readAt(requiredIndex, () => read(reader));
+    return this.#readAt(highestSeenIndex(appliedWatch, machine), () => read(reader));
   }
 
   #readAt<T>(index: number, read: () => Promise<T>): Promise<T> {
@@ -349,17 +340,16 @@ export class NodeTaskReads implements TaskReads {
     deadlineMs: number,
     signal?: AbortSignal,
   ): Promise<Task> {
-    const { redisConnected } = this.#options;
+    const { redisConnected, appliedWatch, machine } = this.#options;
     const running = redisConnected() ? undefined : this.#fromLog(id, requiredIndex);
     if (running !== undefined) return running;
     try {
-      const task = await this.#readFromRedis(id, requiredIndex, deadlineMs, signal);
+      const index = Math.max(requiredIndex, highestSeenIndex(appliedWatch, machine));
+      const task = await this.#readFromRedis(id, index, deadlineMs, signal);
       if (task !== undefined) return task;
       const readIndex = await this.#readIndex();
       const reread = await this.#readFromRedis(id, readIndex, deadlineMs, signal);
       if (reread !== undefined) return reread;
-      // Redis may have been emptied, or marked as damaged, during that read.
-      await this.#options.reader.readAtIndex(readIndex, () => Promise.resolve());
     } catch (error) {
       const fromLog = isRedisFailure(error) ? this.#fromLog(id, requiredIndex) : undefined;
       if (fromLog !== undefined) return fromLog;

@@ -147,8 +147,9 @@ const TRANSIENT_CODES = new Set([
 /** The reply to a killed script. Redis allows killing a script only before its first write. */
 const SCRIPT_KILLED_PATTERN = /Script killed by user/;
 
-/** See `ledger.fail` in ledger.lua. Each Redis version wraps a script's error in different text. */
+/** See `ledger.fail` and `ledger.is_valid` in ledger.lua. Each Redis version wraps a script's error in different text. */
 const DAMAGE_PATTERN = /DAMAGED<(.*)>/;
+const REBUILDING_MARK = "REBUILDING<>";
 
 /** Replies of a Redis Cluster while the keys of a slot are split between two shards. */
 const MIGRATING_CODES = new Set(["ASK", "TRYAGAIN"]);
@@ -172,6 +173,8 @@ export function toRedisError(cause: unknown): RedisUnavailable | RedisRefused {
   if (!isErrorReply(cause)) return new RedisUnavailable(cause);
   const damagedKey = DAMAGE_PATTERN.exec(cause.message)?.[1];
   if (damagedKey !== undefined) return new RedisDamaged(`the key ${damagedKey} has lost data`);
+  if (cause.message.includes(REBUILDING_MARK))
+    return new RedisUnavailable(new Error("its data is being restored from the log"));
   const code = errorCode(cause);
   const detail = cause.message.slice(cause.message.indexOf(" ") + 1);
   if (code === "FOREIGNMESH") return new ForeignMeshData(detail);

@@ -8,7 +8,7 @@ import {
 } from "../../gen/mesh/v1/task_family.js";
 import { decryptTask } from "../../security/encryption/decrypt.js";
 import { readDescendants, type Relatives } from "./descendant-reader.js";
-import { callRedis } from "./errors.js";
+import { readAll, readValues } from "./checked-reads.js";
 import { runPipeline, Keyspace, chunksOf } from "./keyspace.js";
 import { decodeRunState, definitionOf, type RunState } from "./records/run-state.js";
 import { taskView } from "./records/task-view.js";
@@ -49,8 +49,8 @@ export class FamilyReader extends Keyspace {
 
   /** The oldest children whose sequence is greater than `above`. */
   children(id: string, above: number, limit: number): Promise<IndexStep> {
-    const { redis, keys } = this;
-    return readMerged(redis, [keys.children(id)], { above, below: Infinity }, "oldest", limit);
+    const { keys } = this;
+    return readMerged(this, [keys.children(id)], { above, below: Infinity }, "oldest", limit);
   }
 
   /**
@@ -83,7 +83,7 @@ export class FamilyReader extends Keyspace {
     cursor,
     limit,
   }: ResultsQuery): Promise<Relatives | undefined> {
-    const { redis, keys } = this;
+    const { keys } = this;
     const above = cursor === "" ? -1 : decodeCursor(cursor);
     const state = (await this.#search.getStates([id])).get(id);
     if (state === undefined) return undefined;
@@ -91,7 +91,7 @@ export class FamilyReader extends Keyspace {
       relation === TaskRelation.DEPENDENCIES
         ? dependenciesOf(state, above, limit)
         : await readMerged(
-            redis,
+            this,
             [keys.children(id), keys.adopted(id)],
             { above, below: Infinity },
             "oldest",
@@ -151,11 +151,12 @@ export class FamilyReader extends Keyspace {
   }
 
   async #dependentsOf(ids: readonly string[]): Promise<string[]> {
-    const { redis, keys } = this;
-    const sets = await runPipeline(redis, (pipeline) => {
-      for (const key of ids.flatMap((id) => keys.dependents(id))) pipeline.zrange(key, 0, "-1");
-    });
-    return (sets as string[][]).flat();
+    const keys = ids.flatMap((id) => this.keys.dependents(id));
+    const sets = await readAll<string[]>(
+      this,
+      keys.map((key) => ["ZRANGE", key, 0, -1]),
+    );
+    return sets.flat();
   }
 
   /** Reads the values of the leading rows of keys, as many as fit in `maxBytes` but at least one row. */
@@ -173,7 +174,7 @@ export class FamilyReader extends Keyspace {
     const overflowIndex = lengths.findIndex((length) => (bytes += length) > maxBytes);
     const rowsThatFit =
       overflowIndex < 0 ? rows : rows.slice(0, Math.max(1, Math.floor(overflowIndex / width)));
-    return chunksOf(await callRedis(() => redis.mgetBuffer(rowsThatFit.flat())), width);
+    return chunksOf(await readValues(this, rowsThatFit.flat()), width);
   }
 
   #resultOf(id: string, [stored, separateResult]: readonly (Buffer | null)[]): RelatedResult {

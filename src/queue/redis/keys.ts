@@ -1,153 +1,82 @@
-// The names of a mesh's Redis keys. scripts/lib/keys.lua builds the same names for the scripts.
+// The names of a mesh's Redis keys, which key-kinds.ts describes.
 import { keyPrefix } from "../../platform/redis/endpoint.js";
+import { fixedPartOf, KEY_KINDS } from "./key-kinds.js";
 
-/** Builds a mesh's keys. They all share the hash tag `{tm:<mesh>}`, and so one cluster slot. */
-export class RedisKeys {
+type Kinds = typeof KEY_KINDS;
+type FixedKind = {
+  [Id in keyof Kinds]: Kinds[Id]["name"] extends `${string}<${string}` ? never : Id;
+}[keyof Kinds];
+
+/** Has a property for each key without a variable part. */
+const FixedKeys = class {
   /** The common prefix of all keys. */
   readonly prefix: string;
-  /** String: the applied log position. See applied-value.ts. */
-  readonly applied: string;
-  /** Hash: the restore in progress. Nothing is applied while it exists. */
-  readonly restoring: string;
-  /** Hash: the dump that is being read. */
-  readonly dump: string;
-  /** Pub/sub channel on which the applied index is published after each batch. */
-  readonly appliedChannel: string;
-  /** ZSET of every task by sequence. */
-  readonly all: string;
-  /** ZSET of scheduled tasks by the time they may run, in milliseconds. */
-  readonly due: string;
-  /** ZSET of every queue name seen, by name. */
-  readonly queues: string;
-  /** ZSET of the lanes that hold a pending task, by name; see `laneName`. */
-  readonly lanes: string;
-  /** ZSET of the tasks that block their concurrency key; see backlog-index.lua. */
-  readonly keyOrder: string;
-  /** ZSETs of tasks by sequence, one per status. Pending tasks are in lanes instead. */
-  readonly scheduled: string;
-  readonly running: string;
-  readonly completed: string;
-  readonly dead: string;
-  readonly cancelled: string;
-  /** ZSETs of finished tasks by finish time, in milliseconds. */
-  readonly endedCompleted: string;
-  readonly endedDead: string;
-  readonly endedCancelled: string;
-  /** ZSET of unfinished tasks by their deadline, in milliseconds. */
-  readonly deadlines: string;
-  /** ZSET of finished tasks whose dependents have not been updated yet. */
-  readonly settling: string;
-  /** Tasks with a replay notice, by its time. */
-  readonly noticed: string;
-  /** ZSET of completed tasks that other tasks still need, by sequence. */
-  readonly held: string;
-  /** ZSET of parents whose children are being released for retention. */
-  readonly releasing: string;
-  /** ZSET of tasks whose ancestors have an outdated count of their descendants; see descendants.lua. */
-  readonly staleBranches: string;
-  /** ZSET of idempotency keys by their expiry, in milliseconds. */
-  readonly idempotentUntil: string;
-  /** Stream of task changes. See event-record.ts. */
-  readonly events: string;
-  /** String: the log time up to which deleted tasks are erased. See erasure.ts. */
-  readonly erased: string;
-  /** Hash: a copy of the mesh's settings, and its log index. See background-writes.ts. */
-  readonly settings: string;
 
   constructor(mesh: string) {
     this.prefix = keyPrefix(mesh);
-    this.applied = `${this.prefix}applied`;
-    this.restoring = `${this.prefix}restoring`;
-    this.dump = `${this.prefix}dump`;
-    this.appliedChannel = this.applied;
-    this.all = `${this.prefix}all`;
-    this.due = `${this.prefix}due`;
-    this.queues = `${this.prefix}queues`;
-    this.lanes = `${this.prefix}lanes`;
-    this.keyOrder = `${this.prefix}key-order`;
-    this.scheduled = `${this.prefix}scheduled`;
-    this.running = `${this.prefix}running`;
-    this.completed = `${this.prefix}completed`;
-    this.dead = `${this.prefix}dead`;
-    this.cancelled = `${this.prefix}cancelled`;
-    this.endedCompleted = `${this.prefix}ended:completed`;
-    this.endedDead = `${this.prefix}ended:dead`;
-    this.endedCancelled = `${this.prefix}ended:cancelled`;
-    this.deadlines = `${this.prefix}deadlines`;
-    this.noticed = `${this.prefix}noticed`;
-    this.settling = `${this.prefix}settling`;
-    this.held = `${this.prefix}held`;
-    this.releasing = `${this.prefix}releasing`;
-    this.staleBranches = `${this.prefix}stale-branches`;
-    this.idempotentUntil = `${this.prefix}idempotent-until`;
-    this.events = `${this.prefix}events`;
-    this.erased = `${this.prefix}erased`;
-    this.settings = `${this.prefix}settings`;
+    for (const [id, kind] of Object.entries(KEY_KINDS))
+      if (fixedPartOf(kind) === kind.name) Reflect.set(this, id, this.prefix + kind.name);
   }
+} as new (mesh: string) => Readonly<Record<FixedKind | "prefix", string>>;
 
-  /** String: run state of a task, see run-state.ts. */
+/** Builds a mesh's keys. They all share the hash tag `{tm:<mesh>}`, and so one cluster slot. */
+export class RedisKeys extends FixedKeys {
+  /** What precedes the variable part of each kind. */
+  readonly #start = Object.fromEntries(
+    Object.entries(KEY_KINDS).map(([id, kind]) => [id, this.prefix + fixedPartOf(kind)]),
+  ) as Record<keyof Kinds, string>;
+
   task(id: string): string {
-    return `${this.prefix}task:${id}`;
+    return this.#start.state + id;
   }
 
-  /** String: a task's data, if it is stored separately from its definition. */
   data(id: string): string {
-    return `${this.prefix}data:${id}`;
+    return this.#start.data + id;
   }
 
-  /** String: a task's result, if it is stored separately from its state. */
   result(id: string): string {
-    return `${this.prefix}result:${id}`;
+    return this.#start.resultOf + id;
   }
 
-  /** String: "<fence> <percent>", the progress of an attempt. */
   progress(id: string): string {
-    return `${this.prefix}progress:${id}`;
+    return this.#start.progress + id;
   }
 
-  /** Stream: a task's log lines. See log.lua. */
   log(id: string): string {
-    return `${this.prefix}log:${id}`;
+    return this.#start.log + id;
   }
 
-  /** String: an idempotency key's expiry and task. */
   idempotent(key: string): string {
-    return `${this.prefix}idempotent:${key}`;
+    return this.#start.idempotent + key;
   }
 
-  /** String: the unfinished task that holds a unique key. */
   unique(key: string): string {
-    return `${this.prefix}unique:${key}`;
+    return this.#start.unique + key;
   }
 
-  /** ZSET by sequence: all tasks that have this unique or debounce key, in any scope. */
   keyed(kind: "unique" | "debounce", key: string): string {
-    return `${this.prefix}keyed:${kind}:${key}`;
+    return `${this.#start.keyed}${kind}:${key}`;
   }
 
-  /** ZSET by sequence: the children of a task. */
   children(id: string): string {
-    return `${this.prefix}children:${id}`;
+    return this.#start.childrenOf + id;
   }
 
-  /** ZSET by submission sequence: the tasks that a task has adopted. See adoption.lua. */
   adopted(id: string): string {
-    return `${this.prefix}adopted:${id}`;
+    return this.#start.adopted + id;
   }
 
   /** The two ZSETs of the tasks that wait for a task; see index_waits in options.lua. */
   dependents(id: string): readonly [string, string] {
-    return [`${this.prefix}dependents:${id}`, `${this.prefix}dependents:${id}:failure`];
+    return [this.#start.dependents + id, `${this.#start.dependents}${id}:failure`];
   }
 
-  /** ZSET of statuses, scored by the queue's task count in each. See counts.lua. */
   counts(queue: string): string {
-    return `${this.prefix}counts:${queue}`;
+    return this.#start.counts + queue;
   }
 
-  /** ZSET by sequence: the pending tasks of one queue and priority. */
   lane(name: string): string {
-    return `${this.prefix}pending:${name}`;
+    return this.#start.pendingIn + name;
   }
 }
 

@@ -1,6 +1,6 @@
 // Reads the outcomes of client operations, which client-commands.lua stores until they expire.
 import type { Task, TaskStatus } from "../../gen/mesh/v1/task.js";
-import { callRedis } from "./errors.js";
+import { readValues } from "./checked-reads.js";
 import { operationKey } from "./keys.js";
 import {
   asArray,
@@ -41,8 +41,8 @@ export class OperationReader extends Keyspace {
    */
   async responseOf(operationId: string): Promise<OperationResponse | undefined> {
     const key = this.keys.idempotent(operationKey(operationId));
-    const value = await callRedis(() => this.redis.getBuffer(key));
-    if (value === null) return undefined;
+    const [value] = await readValues(this, [key]);
+    if (!value) return undefined;
     const [, packed] = readPackedSequence(value);
     const fields = asArray(readPacked(asBytes(packed)));
     const uniqueKeyOwner = fields[RESPONSE.KEY_HOLDER];

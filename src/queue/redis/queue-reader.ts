@@ -2,8 +2,8 @@
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { laneName } from "./keys.js";
-import { runPipeline, Keyspace, chunksOf, pairsOf } from "./keyspace.js";
-import { callRedis } from "./errors.js";
+import { Keyspace, chunksOf, pairsOf } from "./keyspace.js";
+import { readAll, type ReadCommand, readOne } from "./checked-reads.js";
 
 /** A queue's task counts by status. Running tasks are counted in the assignment table. */
 export interface StoredQueueCounts {
@@ -19,16 +19,17 @@ export class QueueReader extends Keyspace {
   /** The sorted names of queues that have ever had a task, starting after `after`. */
   async names(after: string, limit: number): Promise<readonly string[]> {
     const from = after === "" ? "-" : `(${after}`;
-    return callRedis(() => this.redis.zrangebylex(this.keys.queues, from, "+", "LIMIT", 0, limit));
+    return readOne(this, "ZRANGEBYLEX", this.keys.queues, from, "+", "LIMIT", 0, limit);
   }
 
   /** A cheaper part of `counts`. */
   async scheduledAndDead(
     names: readonly string[],
   ): Promise<Pick<StoredQueueCounts, "scheduled" | "dead">[]> {
-    const replies = (await runPipeline(this.redis, (pipeline) => {
-      for (const name of names) pipeline.zrange(this.keys.counts(name), 0, "-1", "WITHSCORES");
-    })) as readonly string[][];
+    const replies = await readAll<string[]>(
+      this,
+      names.map((name) => this.#statusCounts(name)),
+    );
     return replies.map((scores) => ({
       scheduled: countOf(scores, TaskStatus.SCHEDULED),
       dead: countOf(scores, TaskStatus.DEAD),
@@ -40,25 +41,19 @@ export class QueueReader extends Keyspace {
    * if the task is not pending.
    */
   async tasksAhead(id: string, queue: string, priority: number): Promise<number | undefined> {
-    const [rank, ...higherLaneSizes] = (await runPipeline(this.redis, (pipeline) => {
-      pipeline.zrank(this.keys.lane(laneName(queue, priority)), id);
-      for (let higher = priority + 1; higher <= MAX_PRIORITY; higher += 1) {
-        pipeline.zcard(this.keys.lane(laneName(queue, higher)));
-      }
-    })) as [number | null, ...number[]];
+    const [rank, ...higherLaneSizes] = (await readAll(this, [
+      ["ZRANK", this.keys.lane(laneName(queue, priority)), id],
+      ...this.#laneSizes(queue).slice(priority + 1),
+    ])) as [number | null, ...number[]];
     return rank === null ? undefined : higherLaneSizes.reduce((sum, size) => sum + size, rank);
   }
 
   /** Returns the counts in the order of `names`. */
   async counts(names: readonly string[]): Promise<readonly StoredQueueCounts[]> {
-    const replies = await runPipeline(this.redis, (pipeline) => {
-      for (const name of names) {
-        pipeline.zrange(this.keys.counts(name), 0, "-1", "WITHSCORES");
-        for (let priority = 0; priority <= MAX_PRIORITY; priority += 1) {
-          pipeline.zcard(this.keys.lane(laneName(name, priority)));
-        }
-      }
-    });
+    const replies = await readAll(
+      this,
+      names.flatMap((name) => [this.#statusCounts(name), ...this.#laneSizes(name)]),
+    );
     return chunksOf(replies, MAX_PRIORITY + 2).map((queueReplies) => {
       const [statusScores, ...lanes] = queueReplies as [string[], ...number[]];
       return {
@@ -70,6 +65,18 @@ export class QueueReader extends Keyspace {
         cancelled: countOf(statusScores, TaskStatus.CANCELLED),
       };
     });
+  }
+
+  #statusCounts(queue: string): ReadCommand {
+    return ["ZRANGE", this.keys.counts(queue), 0, -1, "WITHSCORES"];
+  }
+
+  /** By priority. */
+  #laneSizes(queue: string): ReadCommand[] {
+    return Array.from({ length: MAX_PRIORITY + 1 }, (_, priority) => [
+      "ZCARD",
+      this.keys.lane(laneName(queue, priority)),
+    ]);
   }
 }
 

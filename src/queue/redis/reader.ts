@@ -22,7 +22,7 @@ import {
 } from "./memory.js";
 import { asArray, asBytes, asText, readPacked } from "./records/message-pack.js";
 import { FamilyReader } from "./family-reader.js";
-import { runPipeline } from "./keyspace.js";
+import { lookUpValues, readAll, readAtIndex, readOne } from "./checked-reads.js";
 import { decodeRunState, definitionOf } from "./records/run-state.js";
 import { RedisScript } from "./script.js";
 import {
@@ -40,7 +40,6 @@ import { BulkSelector } from "./search/bulk-selector.js";
 import { type GroupPage, groupDeadLetters } from "./search/dead-letter-groups.js";
 import { TaskSearch } from "./search/task-search.js";
 import { pendingTask } from "./records/task-view.js";
-import { callRedis, RedisBehind } from "./errors.js";
 import { readSteps, type StoredSteps } from "./step-reader.js";
 
 /**
@@ -96,15 +95,9 @@ export class TaskReader extends TaskSearch {
   /** Redis's maxmemory as of the last call of `memory`. */
   maxMemoryBytes = Infinity;
 
-  /**
-   * Runs `read` and verifies that the server has applied the log up to `index`. After a failover, this
-   * connection may still use the old primary while another has written to the new one.
-   * @throws RedisBehind
-   */
-  async readAtIndex<T>(index: number, read: () => Promise<T>): Promise<T> {
-    // Send both together on one connection, so that the same server handles them.
-    const [, result] = await Promise.all([this.#assertApplied(index), read()]);
-    return result;
+  /** @throws RedisBehind unless Redis has applied the log up to `index` throughout `read` */
+  readAtIndex<T>(index: number, read: () => Promise<T>): Promise<T> {
+    return readAtIndex(this, index, read);
   }
 
   async getTask(id: string): Promise<Task | undefined> {
@@ -121,17 +114,8 @@ export class TaskReader extends TaskSearch {
 
   /** The time of each task's latest replay notice, newest first. A task may no longer exist. */
   async getNoticeTimes(fromMs: number, limit: number): Promise<Map<string, number>> {
-    const reply = await callRedis(() =>
-      this.redis.zrevrangebyscore(
-        this.keys.noticed,
-        "+inf",
-        fromMs,
-        "WITHSCORES",
-        "LIMIT",
-        0,
-        limit,
-      ),
-    );
+    const range = ["+inf", fromMs, "WITHSCORES", "LIMIT", 0, limit];
+    const reply = await readOne<string[]>(this, "ZREVRANGEBYSCORE", this.keys.noticed, ...range);
     const times = new Map<string, number>();
     for (let at = 0; at < reply.length; at += 2) times.set(reply[at] ?? "", Number(reply[at + 1]));
     return times;
@@ -228,10 +212,11 @@ export class TaskReader extends TaskSearch {
 
   /** Queues and priorities that have a pending task. */
   async pendingQueues(): Promise<readonly PendingLane[]> {
-    const names = await callRedis(() => this.redis.zrange(this.keys.lanes, 0, "-1"));
-    const counts = await runPipeline(this.redis, (pipeline) => {
-      for (const name of names) pipeline.zcard(this.keys.lane(name));
-    });
+    const names = await readOne<string[]>(this, "ZRANGE", this.keys.lanes, 0, -1);
+    const counts = await readAll(
+      this,
+      names.map((name) => ["ZCARD", this.keys.lane(name)]),
+    );
     return names
       .map((name, i) => ({ ...parseLaneName(name), pending: counts[i] as number }))
       .filter(({ pending }) => pending > 0);
@@ -243,10 +228,10 @@ export class TaskReader extends TaskSearch {
     const sets = [keys.scheduled, keys.running, keys.completed, keys.dead, keys.cancelled];
     const [lanes, replies] = await Promise.all([
       this.pendingQueues(),
-      runPipeline(this.redis, (pipeline) => {
-        for (const key of sets) pipeline.zcard(key);
-        pipeline.zrange(keys.queues, 0, "-1");
-      }),
+      readAll(this, [
+        ...sets.map((key) => ["ZCARD", key] as const),
+        ["ZRANGE", keys.queues, 0, -1],
+      ]),
     ]);
     const [scheduled, running, completed, dead, cancelled, queues] = replies as [
       ...[number, number, number, number, number],
@@ -271,17 +256,17 @@ export class TaskReader extends TaskSearch {
 
   /** When the next scheduled task may run; undefined when none is scheduled. */
   async nextScheduledAtMs(): Promise<number | undefined> {
-    const [, score] = await callRedis(() => this.redis.zrange(this.keys.due, 0, "0", "WITHSCORES"));
+    const [, score] = await readOne<string[]>(this, "ZRANGE", this.keys.due, 0, 0, "WITHSCORES");
     return score === undefined ? undefined : Number(score);
   }
 
   /** The tasks whose deadline has passed by `nowMs`, and the next deadline after that. */
   async deadlines(nowMs: number, limit: number): Promise<StoredDeadlines> {
     const { deadlines } = this.keys;
-    const [overdue, next] = await runPipeline(this.redis, (pipeline) => {
-      pipeline.zrangebyscore(deadlines, "-inf", nowMs, "LIMIT", 0, limit);
-      pipeline.zrangebyscore(deadlines, `(${nowMs}`, "+inf", "WITHSCORES", "LIMIT", 0, 1);
-    });
+    const [overdue, next] = await readAll(this, [
+      ["ZRANGEBYSCORE", deadlines, "-inf", nowMs, "LIMIT", 0, limit],
+      ["ZRANGEBYSCORE", deadlines, `(${nowMs}`, "+inf", "WITHSCORES", "LIMIT", 0, 1],
+    ]);
     const [, score] = next as string[];
     return {
       overdue: overdue as string[],
@@ -292,17 +277,15 @@ export class TaskReader extends TaskSearch {
   /** Whether a Settle command has work to do: dependents to update or children to release. */
   async isSettling(): Promise<boolean> {
     const { settling, releasing, staleBranches } = this.keys;
-    return (await callRedis(() => this.redis.exists(settling, releasing, staleBranches))) > 0;
+    return (await readOne<number>(this, "EXISTS", settling, releasing, staleBranches)) > 0;
   }
 
   /** The unfinished task that holds each unique key. */
   async uniqueKeyOwners(uniqueKeys: readonly string[]): Promise<ReadonlyMap<string, string>> {
     const uniqueKeyOwners = new Map<string, string>();
-    if (uniqueKeys.length === 0) return uniqueKeyOwners;
-    const ids = await callRedis(() =>
-      this.redis.mget(uniqueKeys.map((key) => this.keys.unique(key))),
-    );
-    const states = await this.getStates(ids.filter((id) => id !== null));
+    const names = uniqueKeys.map((key) => this.keys.unique(key));
+    const ids = (await lookUpValues(this, names)).map((id) => id?.toString());
+    const states = await this.getStates(ids.filter((id) => id !== undefined));
     uniqueKeys.forEach((key, i) => {
       const id = ids[i] ?? "";
       const status = states.get(id)?.status;
@@ -319,12 +302,11 @@ export class TaskReader extends TaskSearch {
     // removed between rounds.
     for (const depth of KEY_SEARCH_DEPTHS) {
       if (missing.length === 0) break;
-      const candidates = (await runPipeline(this.redis, (pipeline) => {
-        for (const { uniqueKey } of missing) {
-          const index = this.keys.keyed("unique", uniqueKey);
-          pipeline.zrevrangebyscore(index, "+inf", "-inf", "LIMIT", 0, depth);
-        }
-      })) as readonly string[][];
+      const indexes = missing.map(({ uniqueKey }) => this.keys.keyed("unique", uniqueKey));
+      const candidates = await readAll<string[]>(
+        this,
+        indexes.map((key) => ["ZREVRANGEBYSCORE", key, "+inf", "-inf", "LIMIT", 0, depth]),
+      );
       const states = await this.getStates([...new Set(candidates.flat())]);
       const keyById = new Map(
         [...states].map(([id, state]) => [id, uniqueKeyOf(definitionOf(state))]),
@@ -354,9 +336,13 @@ export class TaskReader extends TaskSearch {
         { status: TaskStatus.CANCELLED, key: endedCancelled },
       ].map(({ status, key }) => ({ kind, status, key: key + retentionSuffix(kind) })),
     );
-    const replies = await runPipeline(this.redis, (pipeline) => {
-      for (const { key } of sets) pipeline.zcard(key).zrange(key, 0, "0", "WITHSCORES");
-    });
+    const replies = await readAll(
+      this,
+      sets.flatMap(({ key }) => [
+        ["ZCARD", key],
+        ["ZRANGE", key, 0, 0, "WITHSCORES"],
+      ]),
+    );
     return sets.flatMap(({ kind, status }, i) => {
       const [, oldest] = replies[2 * i + 1] as string[];
       const oldestMs = oldest === undefined ? undefined : Number(oldest);
@@ -375,9 +361,10 @@ export class TaskReader extends TaskSearch {
   /** The data other than tasks that retention can remove at `nowMs`. */
   async reclaimable(nowMs: number): Promise<Reclaimable> {
     const { idempotentUntil, events } = this.keys;
-    const [expired, eventRecords] = (await runPipeline(this.redis, (pipeline) =>
-      pipeline.zrangebyscore(idempotentUntil, "-inf", nowMs, "LIMIT", 0, 1).xlen(events),
-    )) as [string[], number];
+    const [expired, eventRecords] = (await readAll(this, [
+      ["ZRANGEBYSCORE", idempotentUntil, "-inf", nowMs, "LIMIT", 0, 1],
+      ["XLEN", events],
+    ])) as [string[], number];
     return { hasExpiredKeys: expired.length > 0, eventRecords };
   }
 
@@ -388,17 +375,11 @@ export class TaskReader extends TaskSearch {
 
   /** Returns the IDs that exist. */
   async existing(ids: readonly string[]): Promise<ReadonlySet<string>> {
-    const replies = await runPipeline(this.redis, (pipeline) => {
-      for (const id of ids) pipeline.exists(this.keys.task(id));
-    });
-    return new Set(ids.filter((_, i) => replies[i] === 1));
-  }
-
-  async #assertApplied(index: number): Promise<void> {
-    if (index === 0) return;
-    const applied = await this.appliedIndex();
-    if (applied >= index) return;
-    throw new RedisBehind(applied, index);
+    const states = await lookUpValues(
+      this,
+      ids.map((id) => this.keys.task(id)),
+    );
+    return new Set(ids.filter((_, i) => states[i] !== null));
   }
 
   /** Index of the last entry that Redis reflects; 0 for an empty Redis. */

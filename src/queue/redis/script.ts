@@ -4,13 +4,14 @@
 //   --- @include "name.lua"      at this line, because it has an effect or is not always needed
 //   --- @enclose "name.lua"      likewise, in a block of its own, because Lua allows only 200 locals in a scope
 //
-// script-constants.ts and the end of this file list the macros.
+// script-constants.ts, key-macros.ts and the end of this file list the macros.
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import type { Redis } from "ioredis";
 import { errorCode, isErrorReply } from "../../platform/redis/error-reply.js";
 import { FIELD, FIELDS } from "./records/state-layout.js";
 import { callRedis, type ScriptErrorMapping } from "./errors.js";
+import { expandKeyMacros } from "./key-macros.js";
 import { expandSharedConstants } from "./script-constants.js";
 import type { KeyspaceOptions } from "./keyspace.js";
 
@@ -65,7 +66,12 @@ export function assembleScript(file: string, read: (file: string) => string = re
       const text = withIncludes(read(`lib/${name}`));
       return directive === "enclose" ? `do\n${text}end\n` : text;
     });
-  return inlineConstants(expandStateMacros(expandSharedConstants(withIncludes(read(file)))));
+  return inlineConstants(expandMacros(withIncludes(read(file))));
+}
+
+/** Line numbers are unchanged. */
+export function expandMacros(source: string): string {
+  return expandKeyMacros(expandStateMacros(expandSharedConstants(source)));
 }
 
 function readScript(file: string): string {

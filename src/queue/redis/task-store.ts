@@ -16,16 +16,11 @@ import {
   type RunState,
 } from "./records/run-state.js";
 import { taskView } from "./records/task-view.js";
-import { callRedis } from "./errors.js";
-import { runPipeline, Keyspace, chunksOf } from "./keyspace.js";
+import { lookUpValues, readAll, readValues } from "./checked-reads.js";
+import { runPipeline, Keyspace } from "./keyspace.js";
 import { decodeVariables } from "./variable-reader.js";
 import { asNumber, asText, readPackedSequence } from "./records/message-pack.js";
-import { RedisScript } from "./script.js";
 
-const confirmAbsentScript = new RedisScript("confirm-absent.lua");
-
-/** Limits one MGET, because Redis blocks other clients while it runs. */
-const MAX_KEYS_PER_READ = 1_000;
 /** Maximum data that `firstData` reads in one call. */
 const MAX_DATA_BYTES = 2 * 1024 * 1024;
 
@@ -37,7 +32,10 @@ type StoredProgress = ReadonlyMap<string, string>;
 export class TaskStore extends Keyspace {
   /** The stored states, with null for unknown IDs. */
   async encodedStates(ids: readonly string[]): Promise<(Buffer | null)[]> {
-    return this.#read(ids.map((id) => this.keys.task(id)));
+    return readValues(
+      this,
+      ids.map((id) => this.keys.task(id)),
+    );
   }
 
   /**
@@ -77,14 +75,16 @@ export class TaskStore extends Keyspace {
       if (data === undefined) break;
       definition.data = data;
       if (data.length > 0) definitions.set(definition.id, definition);
-      else await this.#confirmAbsent([this.keys.data(definition.id)]);
     }
     return definitions;
   }
 
   /** Returns the task for each idempotency key that is still valid at `atMs`, the time of the submission. */
   async idempotent(keys: readonly string[], atMs: number): Promise<ReadonlyMap<string, string>> {
-    const values = await this.#read(keys.map((key) => this.keys.idempotent(key)));
+    const values = await lookUpValues(
+      this,
+      keys.map((key) => this.keys.idempotent(key)),
+    );
     const tasks = new Map<string, string>();
     for (const [i, key] of keys.entries()) {
       if (!values[i]) continue;
@@ -97,12 +97,11 @@ export class TaskStore extends Keyspace {
   /** Whole tasks by ID, in the requested order. Unknown IDs are omitted. */
   async getTasks(ids: readonly string[]): Promise<readonly Task[]> {
     // Read the progress in the same call, so that most tasks need no second round trip.
-    const keys = [
-      ...ids.map((id) => this.keys.task(id)),
-      ...ids.map((id) => this.keys.progress(id)),
-    ];
-    const values = await this.#read(keys);
-    await this.#confirmAbsent(keys.slice(0, ids.length).filter((_, i) => !values[i]));
+    const values = await readValues(
+      this,
+      ids.map((id) => this.keys.task(id)),
+      ids.map((id) => this.keys.progress(id)),
+    );
     const progress = new Map(ids.map((id, i) => [id, values[ids.length + i]?.toString() ?? ""]));
     return this.#assemble(decodeStates(ids, values), progress, "whole");
   }
@@ -179,7 +178,10 @@ export class TaskStore extends Keyspace {
         ? JOB_VARIABLES.slice(0, task.status === TaskStatus.DEAD ? 2 : 1)
         : [];
     const keys = names.map((name) => variableKey(task.queue, task.id, name));
-    const stored = await this.#read(keys.map((key) => this.keys.idempotent(key)));
+    const stored = await lookUpValues(
+      this,
+      keys.map((key) => this.keys.idempotent(key)),
+    );
     try {
       const values = keys.map((key, i) =>
         stored[i]
@@ -196,9 +198,10 @@ export class TaskStore extends Keyspace {
     const { completed, dead, cancelled } = this.keys;
     const sets =
       onDependencyFailure === OnDependencyFailure.RUN ? [completed, dead, cancelled] : [completed];
-    const scores = (await runPipeline(this.redis, (pipeline) => {
-      for (const key of sets) for (const id of waitsFor) pipeline.zscore(key, id);
-    })) as (string | null)[];
+    const scores = await readAll(
+      this,
+      sets.flatMap((key) => waitsFor.map((id) => ["ZSCORE", key, id] as const)),
+    );
     return waitsFor.filter((_, i) =>
       sets.every((_key, setIndex) => scores[setIndex * waitsFor.length + i] === null),
     );
@@ -210,23 +213,10 @@ export class TaskStore extends Keyspace {
     ids: readonly string[],
   ): Promise<Map<string, string>> {
     const keys = ids.map((id) => this.keys[part](id));
-    const values = await this.#read(keys);
-    if (part !== "progress") await this.#confirmAbsent(keys.filter((_, i) => !values[i]));
+    const values = await (part === "progress"
+      ? readValues(this, [], keys)
+      : readValues(this, keys));
     return new Map(ids.map((id, i) => [id, values[i]?.toString() ?? ""]));
-  }
-
-  /** @throws RedisDamaged if one of these keys is lost, rather than deleted */
-  async #confirmAbsent(keys: readonly string[]): Promise<void> {
-    for (const batch of chunksOf(keys, MAX_KEYS_PER_READ))
-      await confirmAbsentScript.call(this, batch);
-  }
-
-  async #read(keys: readonly string[]): Promise<(Buffer | null)[]> {
-    const values: (Buffer | null)[] = [];
-    for (const batch of chunksOf(keys, MAX_KEYS_PER_READ)) {
-      values.push(...(await callRedis(() => this.redis.mgetBuffer(batch))));
-    }
-    return values;
   }
 }
 

@@ -3,8 +3,9 @@ import { spawnSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { basename, dirname, join, resolve } from "node:path";
-import { expandSharedConstants, SCRIPT_TABLES } from "../../../src/queue/redis/script-constants.js";
-import { assembleScript, expandStateMacros } from "../../../src/queue/redis/script.js";
+import { KEY_FIELDS } from "../../../src/queue/redis/key-macros.js";
+import { SCRIPT_TABLES } from "../../../src/queue/redis/script-constants.js";
+import { assembleScript, expandMacros } from "../../../src/queue/redis/script.js";
 
 /** Source text by path. */
 export type LuaFiles = ReadonlyMap<string, string>;
@@ -36,7 +37,6 @@ export function conventionProblems(files: LuaFiles): string[] {
       definitionsOf(text).map((name) => `${basename(path)} ${name}`),
     ),
   );
-  const keys = files.get(`${QUEUE_SCRIPTS}/lib/keys.lua`) ?? "";
   return [...files].flatMap(([path, text]) =>
     [
       ...usesOf(text)
@@ -46,8 +46,8 @@ export function conventionProblems(files: LuaFiles): string[] {
         .filter((name) => !uses.has(`${basename(path)} ${name}`))
         .map((name) => `no file uses ${name}: remove it from @defines`),
       ...(codeOf(text).match(/(?<=\bKEY\.)\w+/g) ?? [])
-        .filter((name) => !keys.includes(` ${name} = PREFIX`))
-        .map((name) => `keys.lua does not define KEY.${name}`),
+        .filter((name) => !KEY_FIELDS.has(name))
+        .map((name) => `key-kinds.ts does not define KEY.${name}`),
       ...barePositions(codeOf(text)).map(
         (code) => `${code} has a bare position: name it in layouts.ts`,
       ),
@@ -64,9 +64,7 @@ export function luacheckProblems(files: LuaFiles): string[] {
   const units = new Map<string, string>();
   const read = (file: string): string => files.get(`${QUEUE_SCRIPTS}/${file}`) ?? "";
   for (const [path, text] of files) {
-    const code = path.startsWith(QUEUE_SCRIPTS)
-      ? expandStateMacros(expandSharedConstants(text))
-      : text;
+    const code = path.startsWith(QUEUE_SCRIPTS) ? expandMacros(text) : text;
     units.set(path, asModule(code));
     if (dirname(path) !== QUEUE_SCRIPTS) continue;
     // Undefined globals (11x) and locals that are declared twice in one scope (411).

@@ -2,7 +2,7 @@
 import { Command } from "commander";
 import type { Redis } from "ioredis";
 import { registryKeyKinds } from "../../../platform/discovery/keys.js";
-import { type KeyKind, queueKeyKinds } from "../../../queue/redis/key-kinds.js";
+import { type DescribedKey, queueKeyKinds } from "../../../queue/redis/key-kinds.js";
 import { baseCommand } from "../../context.js";
 import { ExitError } from "../../exit.js";
 import {
@@ -52,7 +52,7 @@ async function showKeys(
   { redis, mesh, address }: RedisSession,
   options: RedisOptions,
 ): Promise<void> {
-  const kinds: readonly KeyKind[] = [...queueKeyKinds(mesh), ...registryKeyKinds(mesh)];
+  const kinds: readonly DescribedKey[] = [...queueKeyKinds(mesh), ...registryKeyKinds(mesh)];
   const sizedKinds = await Promise.all(
     kinds.map(async (kind) => ({ ...kind, size: await sizeOf(redis, kind) })),
   );
@@ -72,7 +72,7 @@ async function showKeys(
 }
 
 /** Returns the key's size in entries or bytes. Undefined for a key pattern or a channel. */
-async function sizeOf(redis: Redis, { key, type }: KeyKind): Promise<number | undefined> {
+async function sizeOf(redis: Redis, { key, type }: DescribedKey): Promise<number | undefined> {
   if (key.includes("<")) return undefined;
   switch (type) {
     case "string":

@@ -74,12 +74,12 @@ end
 
 local rejection = position.open(ARGV[6])
 if rejection then return rejection end
-if redis.call("EXISTS", KEY.RESTORING) == 1 then position.index = PARTIALLY_UPDATED end
+if ledger.unchecked("EXISTS", KEY.RESTORING) == 1 then position.index = PARTIALLY_UPDATED end
 -- If only the position was lost, the log must not be replayed on top of the remaining data.
 if
   position.index == "0"
-  and redis.call("EXISTS", KEY.APPLIED) == 0
-  and redis.call("EXISTS", KEY.ALL, KEY.QUEUES, KEY.LEDGER) > 0
+  and ledger.unchecked("EXISTS", KEY.APPLIED) == 0
+  and ledger.unchecked("EXISTS", KEY.ALL, KEY.QUEUES, KEY.LEDGER) > 0
 then
   redis.call("UNLINK", KEY.DUMP) -- as the first write, it also lifts the memory limit
   position.index = PARTIALLY_UPDATED
@@ -101,13 +101,13 @@ for _, entry in ipairs(entries) do
     end
   end
 end
-load(ids)
 --- @include "allow-oom.lua"
 if #entries > 0 then position.write(PARTIALLY_UPDATED, 0, position.index) end
-if not position.has_ledger then ledger.reset(ARGV[1] == "0") end
-ledger.is_applying, ledger.guards_reads = true, true
+ledger.open(position.ledger_marks, ARGV[1] == "0")
+load(ids)
 -- Older releases applied entries without maintaining the backlog index. migration.lua then rebuilds it.
-if (redis.call("SET", KEY.BACKLOG_APPLIED, ARGV[2], "GET") or "0") ~= ARGV[1] then
+if (ledger.unchecked("SET", KEY.BACKLOG_APPLIED, ARGV[2], "GET") or "0") ~= ARGV[1] then
+  if position.ledger_marks ~= "" then ledger.fail(KEY.BACKLOG_APPLIED) end
   position.write(PARTIALLY_UPDATED, 0, position.index)
   redis.call("UNLINK", KEY.BACKLOG)
   redis.call("HSET", KEY.BACKLOG_REBUILD, "lane", "", "after", "-1")
@@ -123,5 +123,5 @@ flush()
 close_dump()
 ledger.write()
 position.write(ARGV[2], ARGV[3], previous_event_index)
-redis.call("PUBLISH", KEY.APPLIED, ARGV[2])
+ledger.unchecked("PUBLISH", KEY.APPLIED, ARGV[2])
 return #outcomes > 0 and cmsgpack.pack(outcomes) or ""

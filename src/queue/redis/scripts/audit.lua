@@ -6,11 +6,13 @@
 --          running tasks as {id, worker, fence, changed, …}, the last two in decimal
 --- @uses backlog-index.lua: backlog_member, blocks_key, order_members, order_prefix
 --- @uses keys.lua: KEY, PREFIX
+--- @uses ledger.lua: ledger
 --- @uses listing.lua: listings
 --- @uses options.lua: family_of, has_due_time, index_waits, is_awaited, is_finished, is_held, options_of, retention_of
 --- @uses state.lua: FINISHED_INDEX, STATUS_INDEX, queue_of, read_state
 --- @uses steps.lua: steps
 
+ledger.guards_reads = false
 local applied_index, is_backlog_indexed = 0, false
 local mismatches, running = {}, {}
 

@@ -9,8 +9,10 @@
 --- @uses clock.lua: clock_ms
 --- @uses counts.lua: HAS_COUNT
 --- @uses keys.lua: KEY
+--- @uses ledger.lua: ledger
 --- @uses state.lua: queue_of, unpack_state
 
+ledger.guards_reads = false
 local progress = redis.call("HMGET", KEY.COUNTING, "owner", "step", "lease_ms", "after", "queue")
 local owner, step, lease_ms, after, queue = unpack(progress)
 if owner ~= ARGV[1] or step ~= ARGV[2] then

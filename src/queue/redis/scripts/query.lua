@@ -9,7 +9,6 @@
 --- @uses task-refs.lua: refs
 --- @uses variable-pages.lua: bytes_left, count_with, keys_with, read_variables
 
-ledger.guards_reads = true
 local MAX_TASK_VARIABLES = 100
 --- @unpacks QUERY_REQUEST
 local queue, now_ms, max_bytes, variable_prefix, queries = unpack((cmsgpack.unpack(ARGV[1])))
@@ -20,7 +19,10 @@ local function add_task(list, id)
   local keys = variable_prefix == "" and {}
     or keys_with(refs.variable_key(queue, id, variable_prefix), "", MAX_TASK_VARIABLES)
   list[#list + 1] = { stored, redis.call("GET", KEY.PROGRESS .. id) or "", (read_variables(keys, MAX_TASK_VARIABLES)) }
-  bytes_left = bytes_left - #stored - redis.call("STRLEN", KEY.DATA .. id) - redis.call("STRLEN", KEY.RESULT_OF .. id)
+  bytes_left = bytes_left
+    - #stored
+    - ledger.unchecked("STRLEN", KEY.DATA .. id)
+    - ledger.unchecked("STRLEN", KEY.RESULT_OF .. id)
 end
 
 local run = {}

@@ -5,9 +5,11 @@
 -- Returns  {tasks measured, their bytes, id to continue from or "",
 --           score of the first task that exceeds the budget or ""}
 --- @uses keys.lua: KEY
+--- @uses ledger.lua: ledger
 --- @uses state.lua: FINISHED_INDEX
 --- @uses steps.lua: steps
 
+ledger.guards_reads = false -- a loss only makes retention remove less
 local STEP_OVERHEAD_BYTES = 150 -- allowance for the two hash fields of a step
 local TASK_OVERHEAD_BYTES = 400 -- allowance for a task's key and its entries in three sorted sets
 

@@ -9,6 +9,7 @@
 --- @uses ledger.lua: IS_COMPLETE, ledger
 --- @uses state.lua: unpack_state
 
+ledger.guards_reads = false
 local rejection = position.open("-")
 if rejection then return rejection end
 if position.index == PARTIALLY_UPDATED or redis.call("EXISTS", KEY.RESTORING) == 1 then

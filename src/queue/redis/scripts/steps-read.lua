@@ -5,11 +5,9 @@
 --          latest attempt, position to continue from or 0, {{record, event that it waits for, if sent}, …},
 --          fence of the last ended attempt if it was suspended, or 0}
 --- @uses keys.lua: KEY
---- @uses ledger.lua: ledger
 --- @uses state.lua: read_state
 --- @uses steps.lua: steps
 
-ledger.guards_reads = true
 local id, position = ARGV[1], tonumber(ARGV[2])
 local state, count = read_state(id), steps.count(id)
 if not state then return nil end

@@ -4,10 +4,8 @@
 -- ARGV[2…] for each selector: stored key or prefix, the key to start after or "", limit or -1 for one key
 -- Returns  for each selector that fits: {count, the last key if there are more or "", page}
 --- @uses keys.lua: KEY
---- @uses ledger.lua: ledger
 --- @uses variable-pages.lua: bytes_left, count_with, keys_with, read_variables
 
-ledger.guards_reads = true
 bytes_left = tonumber(ARGV[1])
 local pages = {}
 for at = 2, #ARGV, 3 do

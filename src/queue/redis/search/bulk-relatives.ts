@@ -1,7 +1,7 @@
 // Reads the tasks that connect the selected tasks of a bulk action: ancestors, dependents and other tasks of an
 // ordered key.
 import { OnDependencyFailure, TaskStatus } from "../../../gen/mesh/v1/task.js";
-import { runPipeline } from "../keyspace.js";
+import { readAll } from "../checked-reads.js";
 import { decodeRunState, definitionOf } from "../records/run-state.js";
 import type { RelatedTask, RelatedTasks } from "./bulk-order.js";
 import type { TaskStore } from "../task-store.js";
@@ -133,17 +133,15 @@ export class RelativesReader {
   }
 
   async #readMembers(sets: readonly SetRead[]): Promise<{ ids: string[]; rest: SetRead[] }> {
-    const { redis, keys } = this.#store;
-    const replies = (await runPipeline(redis, (pipeline) => {
-      for (const set of sets) {
-        if (set.kind === "key") {
-          pipeline.zrangebylex(keys.keyOrder, set.min, set.max, "LIMIT", 0, MEMBERS_PER_READ);
-        } else {
-          const { key, min } = set;
-          pipeline.zrangebyscore(key, min, "+inf", "WITHSCORES", "LIMIT", 0, MEMBERS_PER_READ);
-        }
-      }
-    })) as string[][];
+    const { keyOrder } = this.#store.keys;
+    const replies = await readAll<string[]>(
+      this.#store,
+      sets.map((set) =>
+        set.kind === "key"
+          ? ["ZRANGEBYLEX", keyOrder, set.min, set.max, "LIMIT", 0, MEMBERS_PER_READ]
+          : ["ZRANGEBYSCORE", set.key, set.min, "+inf", "WITHSCORES", "LIMIT", 0, MEMBERS_PER_READ],
+      ),
+    );
     const rest: SetRead[] = [];
     const ids = sets.flatMap((set, i) => {
       const reply = replies[i] ?? [];

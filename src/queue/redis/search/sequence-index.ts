@@ -1,6 +1,6 @@
 // Scans one or more sets of tasks by sequence, newest or oldest first, merging them into one.
-import type { Redis } from "ioredis";
-import { runPipeline } from "../keyspace.js";
+import { readAll } from "../checked-reads.js";
+import type { KeyspaceOptions } from "../keyspace.js";
 
 /** Each set is read for this multiple of an even share of the tasks, because the sets differ in size. */
 const OVERREAD_FACTOR = 4;
@@ -41,7 +41,7 @@ export function rangeAfter(range: SequenceRange, sequence: number, order: Order)
 
 /** Up to `count` tasks from the start of a range in `keys`. Returns at least one if any exist. */
 export async function readMerged(
-  redis: Redis,
+  keyspace: KeyspaceOptions,
   keys: readonly string[],
   range: SequenceRange,
   order: Order,
@@ -51,19 +51,18 @@ export async function readMerged(
   const perKey = Math.min(count, Math.ceil((OVERREAD_FACTOR * count) / keys.length)) + 1;
   const min = `(${range.above}`;
   const max = range.below === Infinity ? "+inf" : `(${range.below}`;
-  const replies = await runPipeline(redis, (pipeline) => {
-    for (const key of keys) {
-      if (order === "newest") {
-        pipeline.zrevrangebyscore(key, max, min, "WITHSCORES", "LIMIT", 0, perKey);
-      } else {
-        pipeline.zrangebyscore(key, min, max, "WITHSCORES", "LIMIT", 0, perKey);
-      }
-    }
-  });
+  const replies = await readAll<string[]>(
+    keyspace,
+    keys.map((key) =>
+      order === "newest"
+        ? ["ZREVRANGEBYSCORE", key, max, min, "WITHSCORES", "LIMIT", 0, perKey]
+        : ["ZRANGEBYSCORE", key, min, max, "WITHSCORES", "LIMIT", 0, perKey],
+    ),
+  );
   const candidates: IndexedTask[] = [];
   /** Past this sequence, a set may have tasks that it did not return. */
   let completeThrough: number | undefined;
-  for (const reply of replies as string[][]) {
+  for (const reply of replies) {
     for (let i = 0; i + 1 < reply.length; i += 2) {
       candidates.push({ id: reply[i] ?? "", sequence: Number(reply[i + 1]) });
     }

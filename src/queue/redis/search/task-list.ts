@@ -2,7 +2,8 @@
 import { approximateTaskBytes } from "../../../contract/input/request-limits.js";
 import { type Task, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { InvalidCursor } from "../errors.js";
-import { runPipeline, chunksOf } from "../keyspace.js";
+import { readAll } from "../checked-reads.js";
+import { chunksOf } from "../keyspace.js";
 import { decodeRunState, type RunState } from "../records/run-state.js";
 import { storedWaitReason } from "../records/task-view.js";
 import type { Order } from "./sequence-index.js";
@@ -166,10 +167,11 @@ export async function countTasks(
 async function sizeOf(search: TaskSearch, filter: TaskFilter): Promise<number> {
   if (filter.statuses?.length === 0) return 0;
   const sources = await sourcesOf(search, filter);
-  const sizes = await runPipeline(search.redis, (pipeline) => {
-    for (const key of sources) pipeline.zcard(key);
-  });
-  return (sizes as number[]).reduce((sum, size) => sum + size, 0);
+  const sizes = await readAll<number>(
+    search,
+    sources.map((key) => ["ZCARD", key]),
+  );
+  return sizes.reduce((sum, size) => sum + size, 0);
 }
 
 /** Whether every task in the sets of a status matches the rest of the filter. */

@@ -3,9 +3,9 @@
 import { KeyScope, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { scopedKey } from "../../state/definition-rules.js";
 import { MAX_PRIORITY } from "../../../contract/input/define-task.js";
-import { callRedis } from "../errors.js";
+import { readAll, readOne } from "../checked-reads.js";
 import { laneName } from "../keys.js";
-import { type Keyspace, runPipeline } from "../keyspace.js";
+import type { Keyspace } from "../keyspace.js";
 import { definitionOf } from "../records/run-state.js";
 import { StateView } from "../records/state-view.js";
 import { TaskStore } from "../task-store.js";
@@ -112,7 +112,7 @@ export class TaskSearch extends TaskStore {
     return {
       within: { above: Math.max(above, within.above), below: Math.min(below, within.below) },
       firstCount: FIRST_STEP_TASKS,
-      read: (range, count) => readMerged(this.redis, sources, range, order, count),
+      read: (range, count) => readMerged(this, sources, range, order, count),
     };
   }
 
@@ -203,14 +203,15 @@ export async function sourcesOf(keyspace: Keyspace, filter: TaskFilter): Promise
 }
 
 /** Pending tasks have one set per lane. */
-async function lanesOf({ redis, keys }: Keyspace, { queues = [] }: TaskFilter): Promise<string[]> {
+async function lanesOf(keyspace: Keyspace, { queues = [] }: TaskFilter): Promise<string[]> {
+  const { keys } = keyspace;
   if (queues.length > 0) {
     const priorities = Array.from({ length: MAX_PRIORITY + 1 }, (_, priority) => priority);
     return [...new Set(queues)].flatMap((queue) =>
       priorities.map((priority) => keys.lane(laneName(queue, priority))),
     );
   }
-  const names = await callRedis(() => redis.zrange(keys.lanes, 0, "-1"));
+  const names = await readOne<string[]>(keyspace, "ZRANGE", keys.lanes, 0, -1);
   return names.map((name) => keys.lane(name));
 }
 
@@ -229,7 +230,7 @@ async function sequenceRangeOf(
   { fromMs, toMs }: TaskFilter,
 ): Promise<SequenceRange> {
   if (fromMs === undefined && toMs === undefined) return FULL_RANGE;
-  const count = await callRedis(() => store.redis.zcard(store.keys.all));
+  const count = await readOne<number>(store, "ZCARD", store.keys.all);
   const [first, last] = await Promise.all([
     fromMs === undefined ? FULL_RANGE : bracketTime(store, fromMs - SLACK_MS, count),
     toMs === undefined ? FULL_RANGE : bracketTime(store, toMs + SLACK_MS, count),
@@ -268,9 +269,10 @@ async function timesAt(
   store: TaskStore,
   ranks: readonly number[],
 ): Promise<{ rank: number; sequence: number; createdAtMs: number }[]> {
-  const idsByRank = (await runPipeline(store.redis, (pipeline) => {
-    for (const rank of ranks) pipeline.zrange(store.keys.all, rank, String(rank));
-  })) as string[][];
+  const idsByRank = await readAll<string[]>(
+    store,
+    ranks.map((rank) => ["ZRANGE", store.keys.all, rank, rank]),
+  );
   const states = await store.getStates(idsByRank.flat());
   return ranks.flatMap((rank, i) => {
     const state = states.get(idsByRank[i]?.[0] ?? "");

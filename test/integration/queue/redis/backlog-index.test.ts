@@ -133,6 +133,7 @@ test.each(["missing", "outdated"])(
     ]);
     for (const name of names)
       await (indexState === "missing" ? redis.del(name) : redis.rename(`${name}:old`, name));
+    await redis.set(log.keys.applied, "2 1 2");
     await log.append([]);
 
     expect(await log.reader.pendingLines("", 2)).toBe("indexing");

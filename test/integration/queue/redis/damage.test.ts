@@ -1,24 +1,17 @@
 // Damages each key that the log determines, and checks that the damage is found, reaches no snapshot and is repaired.
 import fc from "fast-check";
 import type { Redis } from "ioredis";
-import { expect, test } from "vitest";
-import { StepKind } from "../../../../src/gen/mesh/v1/steps.js";
+import { expect, onTestFinished, test } from "vitest";
 import { type DumpPiece, RedisDump } from "../../../../src/queue/redis/dump.js";
-import { AppliedIndexMismatch, RedisDamaged } from "../../../../src/queue/redis/errors.js";
+import {
+  AppliedIndexMismatch,
+  RedisBehind,
+  RedisDamaged,
+} from "../../../../src/queue/redis/errors.js";
 import { RedisRestorer } from "../../../../src/queue/redis/restorer.js";
 import { RedisScrubber } from "../../../../src/queue/redis/scrubber.js";
-import { variableWrite } from "../../../support/variables.js";
-import {
-  AppliedLog,
-  assign,
-  AT_MS,
-  type CommandKind,
-  completed,
-  dead,
-  definition,
-  finish,
-  submit,
-} from "../../../support/queue/redis/applied-log.js";
+import { AppliedLog, submit } from "../../../support/queue/redis/applied-log.js";
+import { DAMAGES, GUARDED_KINDS, keysOf, storeEveryKind } from "./every-key-kind.js";
 import { withFreshRedis } from "./fresh-redis.js";
 import { randomLog } from "./random-log.js";
 import { stateOf } from "./stored-content.js";
@@ -30,35 +23,13 @@ withFreshRedis((freshRedis, freshLog) => {
   log = freshLog;
 });
 
-const LARGE = JSON.stringify("x".repeat(3_000));
-/** Positions and the event history are not part of a snapshot. */
-const NOT_IN_SNAPSHOT = /(applied|events)$/;
-
 const findDamage = () => new RedisScrubber({ redis, keys: log.keys }).findDamage();
-const keyNames = async () =>
-  (await redis.keys("*")).filter((key) => !NOT_IN_SNAPSHOT.test(key)).sort();
+const fill = () => storeEveryKind(log);
 
-function step(taskId: string, name: string): CommandKind {
-  const steps = [{ taskId, fence: 1, kind: StepKind.RUN, name, value: "1" }];
-  return { $case: "recordSteps", value: { steps } };
-}
-
-async function fill(): Promise<void> {
-  const write = variableWrite({ changes: [{ key: "k", value: "v" }] });
-  await log.append([
-    submit(
-      definition("p", { data: LARGE, idempotencyKey: "i", concurrencyKey: "k" }),
-      definition("s", { runAtMs: AT_MS + 1_000, uniqueKey: "u", deadlineAtMs: AT_MS + 9_000 }),
-      definition("c", { data: LARGE }),
-      "r",
-      "d",
-    ),
-    assign(["r", "c", "d"]),
-    step("r", "one"),
-    step("c", "one"),
-    finish(completed("c", 1, LARGE), dead("d", 1)),
-    { $case: "writeVariables", value: { writes: [{ id: "w", queue: "default", write }] } },
-  ]);
+/** The keys that a snapshot determines. */
+async function keyNames(): Promise<string[]> {
+  const guarded = await Promise.all(GUARDED_KINDS.map((kind) => keysOf({ redis, log }, kind)));
+  return [...new Set(guarded.flat()), log.keys.ledger];
 }
 
 async function snapshot(): Promise<DumpPiece[]> {
@@ -68,52 +39,86 @@ async function snapshot(): Promise<DumpPiece[]> {
   return pieces;
 }
 
-async function removePart(key: string): Promise<unknown> {
-  const type = await redis.type(key);
-  if (type === "hash") return redis.hdel(key, "usage");
-  return type === "zset" ? redis.zpopmin(key) : redis.set(key, "");
-}
-
-test.for<[string, (key: string) => Promise<unknown>]>([
-  ["is missing", (key) => redis.del(key)],
-  ["has the wrong type", (key) => redis.multi().del(key).rpush(key, "other").exec()],
-  ["has lost a part", removePart],
-])("any key that %s fails the snapshot and is restored", async ([, damage]) => {
-  await fill();
-  const [content, state, keys] = [
-    await snapshot(),
-    await stateOf({ redis, log }),
-    await keyNames(),
-  ];
-  for (const key of keys) {
-    await damage(key);
-
-    await expect(snapshot(), key).rejects.toThrow(RedisDamaged);
-
-    await new RedisRestorer(redis, log.keys).restore(
-      { index: 1, term: 1, hasCompletedTasks: true, content },
-      { foundIndex: -1, leaderTerm: 1, signal: new AbortController().signal },
+test.for(DAMAGES)(
+  "any kind of key that %s fails the snapshot and is restored",
+  async ([, damage]) => {
+    await fill();
+    const [content, state, keys] = [
+      await snapshot(),
+      await stateOf({ redis, log }),
+      await keyNames(),
+    ];
+    const samples = await Promise.all(
+      GUARDED_KINDS.map(async (kind) => (await keysOf({ redis, log }, kind)).slice(0, 1)),
     );
-    expect(await keyNames(), key).toEqual(keys);
-    expect(await stateOf({ redis, log }), key).toEqual(state);
-    expect(await findDamage(), key).toEqual([]);
-  }
+    for (const key of [...samples.flat(), log.keys.task("c"), log.keys.ledger]) {
+      await damage(redis, key);
+
+      await expect(snapshot(), key).rejects.toThrow(RedisDamaged);
+
+      await new RedisRestorer(redis, log.keys).restore(
+        { index: log.lastIndex, term: 1, hasCompletedTasks: true, content },
+        { foundIndex: -1, leaderTerm: 1, signal: new AbortController().signal },
+      );
+      expect(await keyNames(), key).toEqual(keys);
+      expect(await stateOf({ redis, log }), key).toEqual(state);
+      expect(await findDamage(), key).toEqual([]);
+    }
+  },
+);
+
+test("the loss of the backlog's position is not taken for the write of an older release", async () => {
+  await fill();
+  await redis.del(log.keys.backlogApplied);
+  await expect(log.append(submit("new"))).rejects.toThrow(/has lost data/);
 });
 
-test.for<[string, CommandKind]>([
-  ["steps:r", step("r", "two")],
-  ["idempotent:i", submit(definition("new", { idempotencyKey: "i" }))],
-  ["unique:u", submit(definition("new", { uniqueKey: "u" }))],
-  ["task:d", submit("d")],
-])("an entry is not applied on top of the lost key %s", async ([name, command]) => {
+test("a notice that release 0.4 did not record in the ledger is not taken for damage", async () => {
   await fill();
-  await redis.del(log.keys.prefix + name);
-  await expect(log.append(command)).rejects.toThrow(/has lost data/);
-  expect(await log.applier.appliedIndex()).toBe(-1);
+  await redis.zadd(log.keys.noticed, 1, "p");
+  await redis.set(log.keys.applied, `${log.lastIndex} 1 1 - 04`);
+  expect((await log.reader.getNoticeTimes(0, 10)).size).toBe(2);
+  expect(await findDamage()).toEqual([]);
+
+  await log.append(submit("new"));
+  expect(await findDamage()).toEqual([]);
+  await redis.zrem(log.keys.noticed, "p");
+  expect(await findDamage()).toEqual(["the key noticed has size 1 instead of 2"]);
+});
+
+test("a lost task is detected if the ACL denies ZMSCORE", async () => {
+  await redis.acl("SETUSER", "default", "-zmscore");
+  onTestFinished(async () => void (await redis.acl("SETUSER", "default", "+zmscore")));
+  await log.append(submit("a"));
+  expect(await log.reader.getTask("b")).toBeUndefined();
+  await redis.del(log.keys.task("a"));
+  await expect(log.reader.getTask("a")).rejects.toThrow(RedisDamaged);
+});
+
+test("reads keep failing after the first one has found the damage", async () => {
+  await fill();
+  await redis.del(log.keys.task("d"), log.keys.dead);
+  await expect(log.reader.getTask("d")).rejects.toThrow(RedisDamaged);
+  await expect(log.reader.getTask("d")).rejects.toThrow("being restored");
+  await expect(log.reader.getSteps("d", "")).rejects.toThrow("being restored");
+  await expect(log.reader.counts()).rejects.toThrow("being restored");
+});
+
+test("a read fails if a whole rebuild falls between its first and last round trip", async () => {
+  await log.append(submit("a"));
+  await log.append(submit("b"));
+  const read = log.reader.readAtIndex(2, async () => {
+    await redis.flushall();
+    await log.applier.apply(log.entries.slice(0, 1));
+    const found = await log.reader.existing(["b"]);
+    await log.applier.apply(log.entries.slice(1));
+    return found;
+  });
+  await expect(read).rejects.toThrow(RedisBehind);
 });
 
 test("later writes do not hide the loss of an index", async () => {
-  await fill();
+  await log.append(submit("old"));
   await redis.del(log.keys.lane("5:default"));
   await log.append(submit("new"));
   expect(await findDamage()).toEqual(["the key pending:5:default has size 1 instead of 2"]);
@@ -134,7 +139,7 @@ test.for([
   async ([name, isAdopted]) => {
     await fill();
     await redis.del(`${log.keys.prefix}ledger`);
-    await redis.set(log.keys.applied, "1 1 1 - 4");
+    await redis.set(log.keys.applied, `${log.lastIndex} 1 1 - 4`);
     if (isAdopted) await log.append(submit("new"));
     expect(await findDamage()).toEqual([]);
     await redis.del(log.keys.prefix + name);

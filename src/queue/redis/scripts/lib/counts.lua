@@ -2,6 +2,7 @@
 -- their lanes and of the assignment table.
 --- @uses clock.lua: clock_ms
 --- @uses keys.lua: KEY
+--- @uses ledger.lua: ledger
 --- @uses state.lua: queue_of
 --- @defines HAS_COUNT, count_transition, write_counts
 
@@ -12,7 +13,7 @@ do
   -- Lane -> status -> change, for all tasks and for those that a running audit has counted.
   local tallies, audit_tallies = {}, {}
   -- The sequence that the audit has reached, or nil if none is running. See counting-next.lua.
-  local audited_sequence = tonumber(redis.call("HGET", KEY.COUNTING, "after"))
+  local audited_sequence = tonumber(ledger.unchecked("HGET", KEY.COUNTING, "after"))
 
   local function add_change(changes, lane, before, after)
     local lane_deltas = changes[lane]

@@ -2,6 +2,7 @@
 -- and dump-next.lua advances it.
 --- @uses clock.lua: clock_ms
 --- @uses keys.lua: KEY
+--- @uses ledger.lua: ledger
 --- @uses state.lua: STATUS_INDEX
 --- @defines SET_OF_STAGE, STAGE, STAGE_OF, close_dump, dump, is_dump_changed, open_dump
 
@@ -49,7 +50,7 @@ local dump -- fields of the dump in progress, all numbers except the lane
 local is_dump_changed = false
 
 local function open_dump()
-  local values = redis.call("HMGET", KEY.DUMP, unpack(DUMP_FIELDS))
+  local values = ledger.unchecked("HMGET", KEY.DUMP, unpack(DUMP_FIELDS))
   if not values[1] then return end
   dump = {}
   for i, field in ipairs(DUMP_FIELDS) do

@@ -4,7 +4,6 @@
 --- @uses counts.lua: count_transition, write_counts
 --- @uses dump-record.lua: dump
 --- @uses keys.lua: KEY
---- @uses ledger.lua: ledger
 --- @uses listing.lua: listings
 --- @uses options.lua: family_of, has_due_time, index_options, is_awaited, is_held, retention_of
 --- @uses state.lua: FINISHED_INDEX, STATUS_INDEX, pack_state, queue_of
@@ -143,9 +142,7 @@ do
       call_in_chunks("ZREM", key, removes[key])
     end
     for _, key in ipairs(adds.keys) do
-      local added = call_in_chunks("ZADD", key, adds[key])
-      -- A new task that is already listed has replaced a lost record.
-      if key == KEY.ALL and 2 * added < adds[key].n and ledger.guards_reads then ledger.fail(KEY.STATE .. "*") end
+      call_in_chunks("ZADD", key, adds[key])
     end
     for key in pairs(changed_lanes) do
       update_lane_index(key, adds[key] ~= nil)

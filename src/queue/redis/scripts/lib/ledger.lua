@@ -1,8 +1,11 @@
 -- Records what Redis should hold, so that a loss can be told from something that never existed. ALL lists the task
--- records and IDEMPOTENT_UNTIL the kept keys. LEDGER has the size of every other key that the log determines.
+-- records and IDEMPOTENT_UNTIL the kept keys. LEDGER has the size of every other key that key-kinds.ts guards.
 --
--- This file wraps `redis.call`, so no script maintains the ledger itself. A collection's recorded size changes by what
--- each command adds or removes, so later writes never hide a loss. scrub.lua compares the sizes with the keys.
+-- This file wraps `redis.call`, so no script maintains or consults the ledger itself:
+-- - A write changes a collection's recorded size by what it adds or removes, so later writes never hide a loss.
+-- - Every other command is a read, and ends the script if its reply may lack something that was lost. The check cannot
+--   wait for the end of the script, because the events that it has appended by then would outlive the rebuild.
+-- scrub.lua finds the losses that nothing reads.
 --
 -- Older releases do not maintain the ledger. It is valid only if the applied position says so; see applied.lua.
 --- @uses keys.lua: KEY, PREFIX
@@ -10,47 +13,15 @@
 
 -- A member of LEDGER. Its score is 1 if every key is listed, and 0 until scrub.lua has added those of an older release.
 local IS_COMPLETE = "complete"
--- A script sets `ledger.guards_reads` to fail if it reads something that is lost.
-local ledger = {}
+-- A script that inspects or repairs damage clears `guards_reads`. `unchecked` skips the wrapper, for a key that
+-- has no guard or a read that affects no result.
+local ledger = { guards_reads = true, unchecked = redis.call }
 local redis = setmetatable({}, { __index = redis })
 do
-  local call, match, name_start = redis.call, string.match, #PREFIX + 1
-  -- The command that measures a key, by its name through the first colon.
-  local measures = {
-    ["data:"] = "STRLEN",
-    ["result:"] = "STRLEN",
-    ["unique:"] = "STRLEN",
-    ["steps:"] = "HLEN",
-    ["pending:"] = "ZCARD",
-    ["counts:"] = "ZCARD",
-    ["ended:"] = "ZCARD",
-    ["debouncing:"] = "ZCARD",
-    ["keyed:"] = "ZCARD",
-    ["dependents:"] = "ZCARD",
-    ["children:"] = "ZCARD",
-    ["adopted:"] = "ZCARD",
-    ["key-order"] = "ZCARD",
-    ["idempotent-until"] = "ZCARD",
-    ["variable-counts"] = "ZCARD",
-    ["variable-bytes"] = "ZCARD",
-    ["stale-branches"] = "ZCARD",
-    all = "ZCARD",
-    due = "ZCARD",
-    queues = "ZCARD",
-    lanes = "ZCARD",
-    backlog = "ZCARD",
-    scheduled = "ZCARD",
-    running = "ZCARD",
-    completed = "ZCARD",
-    dead = "ZCARD",
-    cancelled = "ZCARD",
-    held = "ZCARD",
-    variables = "ZCARD",
-    listed = "ZCARD",
-    deadlines = "ZCARD",
-    settling = "ZCARD",
-    releasing = "ZCARD",
-  }
+  local call, match, name_start = ledger.unchecked, string.match, #PREFIX + 1
+  -- See key-macros.ts.
+  local measures = KEY_MEASURES
+  local lists = KEY_LISTS
 
   -- Returns nil for a key that the ledger does not cover, and -1 for one of the wrong type.
   function ledger.size_of(key)
@@ -86,8 +57,30 @@ do
     call("ZADD", KEY.LEDGER, is_complete and 1 or 0, IS_COMPLETE)
   end
 
+  -- Whether the last writer maintained the ledger. Ends the script if the data is being rebuilt.
+  local is_valid
   function ledger.is_valid()
-    return ledger.is_applying or match(call("GET", KEY.APPLIED) or "", "^[1-9]%d* %S+ %S+ %S+ 0%d+$") ~= nil
+    if is_valid ~= nil then return is_valid end
+    ledger.position = call("GET", KEY.APPLIED)
+    local marks = match(ledger.position or "", "^[1-9]%d* %S+ %S+ %S+ (0+)%d+$")
+    if not marks and (match(ledger.position or "", "^%-") or call("EXISTS", KEY.RESTORING) == 1) then
+      error("REBUILDING<>")
+    end
+    if marks == "0" then measures.noticed = nil end
+    is_valid = marks ~= nil
+    return is_valid
+  end
+
+  -- Takes the ledger over from the last writer, before entries are applied.
+  local is_applying = false
+  function ledger.open(marks, is_empty)
+    is_applying, is_valid = true, true
+    if marks == "" then
+      ledger.reset(is_empty)
+    elseif marks == "0" then
+      call("ZREM", KEY.LEDGER, KEY.NOTICED)
+      ledger.adopt(KEY.NOTICED)
+    end
   end
 
   -- Marks Redis as partially updated (see applied.lua), which stops snapshots and makes the leader rebuild it.
@@ -103,12 +96,47 @@ do
     error("DAMAGED<" .. string.gsub(string.sub(key, name_start), "%c", "/") .. ">")
   end
 
-  local function check_miss(key)
-    if changes[key] then ledger.write() end
-    local kind, name = match(key, "^([^:]*:?)(.*)$", name_start)
-    local index = kind == "task:" and KEY.ALL or kind == "idempotent:" and KEY.IDEMPOTENT_UNTIL
-    local listed = index and call("ZSCORE", index, name) or measures[kind] and call("ZSCORE", KEY.LEDGER, key)
-    if listed and (index or tonumber(listed) ~= ledger.size_of(key)) and ledger.is_valid() then ledger.fail(key) end
+  -- Nothing is lost while a script runs, so each key is checked once.
+  local is_checked = {}
+  local function check(key)
+    is_checked[key] = true
+    local stem = match(key, "^[^:]*:?", name_start)
+    local list = lists[stem]
+    if not (list or measures[stem]) or not (is_valid or ledger.is_valid()) then return end
+    if list then
+      local is_listed = call("ZSCORE", list, string.sub(key, name_start + #stem))
+      if is_listed and (tonumber(redis.pcall("STRLEN", key)) or 0) == 0 then ledger.fail(key) end
+      if not is_checked[list] then check(list) end
+      return
+    end
+    local size = measures[stem] and call("ZSCORE", KEY.LEDGER, key)
+    if size then
+      if size + (changes[key] or 0) ~= redis.pcall(measures[stem], key) then ledger.fail(key) end
+    elseif not is_checked[IS_COMPLETE] then
+      is_checked[IS_COMPLETE] = call("ZSCORE", KEY.LEDGER, IS_COMPLETE) or ledger.fail(KEY.LEDGER)
+    end
+  end
+
+  -- Checks the keys that have no value. Most are records of new tasks, which one command can rule out.
+  local function check_each(keys, values)
+    local ids, count, find, sub, id_start = {}, 0, string.find, string.sub, #KEY.STATE + 1
+    for i = 1, #keys do
+      local key, value = keys[i], values and values[i]
+      if (not value or value == "") and not is_checked[key] then
+        if find(key, KEY.STATE, 1, true) == 1 then
+          ids[count + 1], count = sub(key, id_start), count + 1
+        else
+          check(key)
+        end
+      end
+    end
+    if count == 0 then return end
+    if not is_checked[KEY.ALL] then check(KEY.ALL) end
+    -- An ACL that was written for an older release may deny ZMSCORE.
+    local scores = redis.pcall("ZMSCORE", KEY.ALL, unpack(ids))
+    for i = 1, count do
+      if scores[i] ~= false then check(KEY.STATE .. ids[i]) end
+    end
   end
 
   local function forget(keys)
@@ -130,24 +158,34 @@ do
     ["SET"] = "set",
     ["DEL"] = "delete",
     ["UNLINK"] = "delete",
-    ["GET"] = "read",
-    ["HGET"] = "read",
+    -- What these find is true even if the key has lost other parts.
+    ["GET"] = "look up",
+    ["HGET"] = "look up",
+    ["ZSCORE"] = "look up",
+    ["MGET"] = "read each",
+    ["EXISTS"] = "read each",
+    ["MSET"] = "none", -- only for task records
+    ["TIME"] = "none",
   }
 
   function redis.call(command, ...)
     local reply, effect, key, value = call(command, ...), effects[command], ...
-    if effect == "read" then
-      if not reply and ledger.guards_reads then check_miss(key) end
+    if not effect or effect == "look up" then
+      local is_found = effect and reply and reply ~= ""
+      if not is_found and not is_checked[key] and ledger.guards_reads then check(key) end
+    elseif effect == "read each" then
+      local is_found = reply == select("#", ...)
+      if not is_found and ledger.guards_reads then check_each({ ... }, command == "MGET" and reply) end
     elseif effect == "delete" then
       forget({ ... })
-    elseif effect and reply ~= 0 and measures[match(key, "^[^:]*:?", name_start)] then
+    elseif effect ~= "none" and reply ~= 0 and measures[match(key, "^[^:]*:?", name_start)] then
       if effect == "set" then
         call("ZADD", KEY.LEDGER, #value, key)
       elseif effect ~= "increment" or tonumber(reply) == value then -- a counter is removed at zero, so this one is new
         local change = effect == "add" and reply or effect == "remove" and -reply or 1
         if not changes[key] then changed_keys[#changed_keys + 1] = key end
         changes[key] = (changes[key] or 0) + change
-        if not ledger.is_applying then ledger.write() end
+        if not is_applying then ledger.write() end
       end
     end
     return reply

@@ -40,7 +40,7 @@ end
 local function remove_tasks(ids, entry)
   if entry and entry[ENTRY.VERSION] >= 5 then remember_ids(ids, entry[ENTRY.AT_MS]) end
   flush() -- so that the indexes reflect the batch so far
-  local key_prefixes = { KEY.STATE, KEY.DATA, KEY.RESULT_OF, KEY.PROGRESS, KEY.LOG, KEY.STEPS, KEY.ADOPTED }
+  local key_prefixes = TASK_KEY_PREFIXES
   local removes_variables = entry and redis.call("EXISTS", KEY.VARIABLES) == 1
   local has_notices = redis.call("EXISTS", KEY.NOTICED) == 1
   local task_keys, removes = { n = 0 }, argument_lists()

@@ -1,6 +1,6 @@
 -- The run state of a task, packed into one string. struct packs and unpacks it in half the time of a MessagePack
 -- array. records/state-layout.ts declares the fields (STATUS, FENCE and so on).
---- @uses keys.lua: KEY, PREFIX
+--- @uses keys.lua: KEY
 --- @defines FINISHED_INDEX, STATUS_INDEX, has_fence, pack_state, queue_of, read_state, result_of, unpack_state
 
 -- MessagePack follows the fields of a suspended or listed task: `state.suspension` (a SUSPENSION or false), and then
@@ -28,18 +28,18 @@ local function read_state(id)
 end
 
 local STATUS_INDEX = {
-  [SCHEDULED] = PREFIX .. "scheduled",
-  [RUNNING] = PREFIX .. "running",
-  [COMPLETED] = PREFIX .. "completed",
-  [DEAD] = PREFIX .. "dead",
-  [CANCELLED] = PREFIX .. "cancelled",
+  [SCHEDULED] = KEY.SCHEDULED,
+  [RUNNING] = KEY.RUNNING,
+  [COMPLETED] = KEY.COMPLETED,
+  [DEAD] = KEY.DEAD,
+  [CANCELLED] = KEY.CANCELLED,
 }
 
 -- Finished tasks by finish time, for retention. See upkeep-commands.lua.
 local FINISHED_INDEX = {
-  [COMPLETED] = PREFIX .. "ended:completed",
-  [DEAD] = PREFIX .. "ended:dead",
-  [CANCELLED] = PREFIX .. "ended:cancelled",
+  [COMPLETED] = KEY.ENDED_COMPLETED,
+  [DEAD] = KEY.ENDED_DEAD,
+  [CANCELLED] = KEY.ENDED_CANCELLED,
 }
 
 local queue_of

@@ -100,7 +100,6 @@ function steps.append(id, usage, record)
   if record[STEP.KIND] == STEP_KIND.LINK then
     redis.call("ZADD", KEY.ADOPTED .. id, "NX", record[STEP.FENCE], record[STEP.VALUE])
   elseif steps.is_notice(record) then
-    -- Not in the ledger, because a leader of release 0.3 does not maintain it.
     redis.call("ZADD", KEY.NOTICED, record[STEP.AT], id)
   elseif record[STEP.SLOT] then
     local name, event_id, slot = unpack(record, STEP.SENT_NAME, STEP.SLOT)

@@ -11,16 +11,16 @@ local tasks = {} -- id -> state, or false if the task does not exist
 local stored_status = {} -- id -> status stored in Redis
 local changed, is_changed = {}, {} -- ids in the order of their first change
 
--- `key` is nil if the list has all the arguments. Returns the sum of the numeric replies.
+-- `key` is nil if the list has all the arguments.
 local function call_in_chunks(command, key, list)
-  local total = 0
   for first = 1, #list, MAX_ARGS do
     local last = math.min(first + MAX_ARGS - 1, #list)
-    local reply = key and redis.call(command, key, unpack(list, first, last))
-      or redis.call(command, unpack(list, first, last))
-    total = total + (tonumber(reply) or 0)
+    if key then
+      redis.call(command, key, unpack(list, first, last))
+    else
+      redis.call(command, unpack(list, first, last))
+    end
   end
-  return total
 end
 
 -- Returns a task's state, or false. `stored` is its value in Redis, if the caller has read that.
