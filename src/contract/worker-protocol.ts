@@ -71,6 +71,8 @@ export const UNSTARTED = "unstarted";
 export const REDIS_FULL = "Redis is full";
 /** The field of an "overloaded" error if running attempts have used up the reserve of a full Redis. */
 export const WRITER_FIELD = "writer";
+/** How long such a write waits before it is sent again. */
+export const MEMORY_RETRY_MS = 1_000;
 
 const CAUSE_TEXTS: ReadonlyMap<string, string> = new Map([
   [STALLED, "the worker stalled for longer than its lease"],

@@ -1,7 +1,12 @@
 // Decides what a full Redis still accepts: the writes of running attempts, so that workers can drain the backlog.
 // See docs/internals/decisions/0041-reserve-for-running-attempts.md.
+import { hash } from "node:crypto";
 import { QueueError } from "../../../contract/errors.js";
-import { type RunningTask, WRITER_FIELD } from "../../../contract/worker-protocol.js";
+import {
+  MEMORY_RETRY_MS,
+  type RunningTask,
+  WRITER_FIELD,
+} from "../../../contract/worker-protocol.js";
 import type { Writer } from "../../../gen/mesh/v1/writer.js";
 import type { AssignmentTable } from "../../state/assignment-table.js";
 import type { Growth } from "../../task/define-transaction.js";
@@ -16,8 +21,9 @@ const RESERVE = { share: 0.5, minBytes: 16 * MIB };
 /** A Redis that evicts tasks counts as full early, and its reserve must fit below maxmemory. */
 const MAX_EVICTING_USED_SHARE = 1.1;
 /** What Redis needs for keys and indexes, in addition to the bytes of a request. */
-const OVERHEAD_BYTES = { task: 1_024, value: 256 };
-const RETRY = { retryAfterMs: 1_000 };
+const TASK_BYTES = 1_024;
+const VALUE_BYTES = 256;
+const RETRY = { retryAfterMs: MEMORY_RETRY_MS };
 const MAX_HAND_BACK_DELAY_MS = 300_000;
 
 /** An atomic write that adds data to Redis. */
@@ -41,7 +47,7 @@ export interface ReserveParts {
 interface FullPeriod {
   readonly maxBytes: number;
   readonly unnamedWrites: UnnamedWrites;
-  readonly allowanceUsed: WeakMap<RunningTask, number>;
+  readonly allowances: WeakMap<RunningTask, Allowance>;
   /** Redis's size at the first use of the reserve, which can be far above maxmemory. */
   baselineBytes?: number;
   reserveUsedBytes: number;
@@ -85,11 +91,10 @@ export class Reserve {
       if (tasks === 0 && values !== undefined && period.unnamedWrites.accepts(values)) return;
       throw this.#fullError();
     }
-    const costBytes =
-      bytes() + tasks * OVERHEAD_BYTES.task + (values?.length ?? 1) * OVERHEAD_BYTES.value;
-    const ownBytes = (period.allowanceUsed.get(attempt) ?? 0) + costBytes;
-    if (tasks === 0 && ownBytes <= ALLOWANCE_BYTES) period.allowanceUsed.set(attempt, ownBytes);
-    else this.#take(period, costBytes);
+    const allowance = period.allowances.get(attempt) ?? new Allowance();
+    period.allowances.set(attempt, allowance);
+    if (tasks === 0 && allowance.tryTake(values ?? bytes())) return;
+    this.#take(period, bytes() + tasks * TASK_BYTES + (values?.length ?? 0) * VALUE_BYTES);
   }
 
   #take(period: FullPeriod, bytes: number): void {
@@ -122,7 +127,7 @@ export class Reserve {
       this.#period = {
         maxBytes: latest.maxBytes,
         unnamedWrites: new UnnamedWrites(this.#parts),
-        allowanceUsed: new WeakMap(),
+        allowances: new WeakMap(),
         reserveUsedBytes: 0,
       };
     }
@@ -138,5 +143,29 @@ export class Reserve {
 
   #fullError(): QueueError {
     return new QueueError("overloaded", this.#parts.memory.fullReason ?? "Redis is full", RETRY);
+  }
+}
+
+/** What one attempt has stored. A value that it keeps replacing, such as its progress, counts once. */
+class Allowance {
+  /** By the digest of the value's name, which can be long. */
+  readonly #sizes = new Map<string, number>();
+  #usedBytes = 0;
+
+  /** @param values the values, or the size of a write that has no named ones */
+  tryTake(values: readonly Growth[] | number): boolean {
+    const grown = new Map<string, number>();
+    let usedBytes = this.#usedBytes + (typeof values === "number" ? values + VALUE_BYTES : 0);
+    for (const { queue, taskId, key, bytes } of typeof values === "number" ? [] : values) {
+      const name = hash("sha256", `${queue} ${taskId} ${key}`, "base64");
+      const before = taskId === "?" ? 0 : (grown.get(name) ?? this.#sizes.get(name) ?? 0);
+      const after = Math.max(before, VALUE_BYTES + key.length + bytes);
+      grown.set(name, after);
+      usedBytes += after - before;
+    }
+    if (usedBytes > ALLOWANCE_BYTES) return false;
+    this.#usedBytes = usedBytes;
+    for (const [name, bytes] of grown) this.#sizes.set(name, bytes);
+    return true;
   }
 }

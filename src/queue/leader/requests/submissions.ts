@@ -12,6 +12,7 @@ import {
 import type { Writer } from "../../../gen/mesh/v1/writer.js";
 import { attemptFinishedError, expiredError, QueueError } from "../../../contract/errors.js";
 import { approximateTaskBytes, ITEM_CREDIT_BYTES } from "../../../contract/input/request-limits.js";
+import { WRITER_FIELD } from "../../../contract/worker-protocol.js";
 import { isRedisFailure } from "../../redis/errors.js";
 import {
   withFamilyRules,
@@ -87,6 +88,8 @@ interface Call {
   readonly acceptedIds: Set<string>;
   /** Redis was full when the call arrived. */
   readonly needsReserve?: boolean | undefined;
+  /** Once an item must wait for memory, later ones must not overtake it. */
+  exhaustion?: QueueError;
   /** Resolves once the slices so far have been proposed. */
   proposed: Promise<void> | undefined;
 }
@@ -344,12 +347,14 @@ export class Submissions {
   }
 
   /** Only new tasks need memory, so a handler that runs again gets past the children that it already has. */
-  #memoryRejectionOf({ position }: Item, { request, needsReserve }: Call): unknown {
-    if (needsReserve !== true) return undefined;
+  #memoryRejectionOf({ position }: Item, call: Call): unknown {
+    const { request, needsReserve, exhaustion } = call;
+    if (needsReserve !== true || exhaustion !== undefined) return exhaustion;
     try {
       this.#parts.reserve?.admit(writeOf(request.items.slice(position, position + 1)));
       return undefined;
     } catch (error) {
+      if (error instanceof QueueError && error.field === WRITER_FIELD) call.exhaustion = error;
       return error;
     }
   }

@@ -11,7 +11,7 @@ const TASK: Write = { writer: WRITER, tasks: 1, bytes: () => MIB };
 const VALUE: Write = {
   writer: WRITER,
   tasks: 0,
-  values: [{ queue: "default", taskId: "", key: "k", bytes: MIB }],
+  values: [{ queue: "default", taskId: "?", key: "k", bytes: MIB - 257 }],
   bytes: () => MIB - 256,
 };
 
@@ -108,6 +108,15 @@ test("each attempt can store 4 MiB of values in addition to the reserve", () => 
   expect(redis.verdictOn({ ...VALUE, values: [] })).toBe("admitted");
   redis.table.restore([runningTask("a", 8)]);
   expect(redis.repeat({ ...VALUE, writer: { ...WRITER, fence: 8 } })).toBe(4);
+});
+
+test("a value that an attempt keeps replacing counts once", () => {
+  const redis = new Redis(100);
+  redis.repeat(TASK);
+  const verdictOn = (key: string) =>
+    redis.verdictOn({ ...VALUE, values: [{ queue: "default", taskId: "", key, bytes: MIB }] });
+  const keys = ["a", "a", "a", "a", "a", "b", "c", "d", "a"];
+  expect(keys.filter((key) => verdictOn(key) !== "admitted")).toEqual(["d"]);
 });
 
 test("a new maxmemory renews the reserve, and an outage does not", () => {
