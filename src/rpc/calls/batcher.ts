@@ -7,6 +7,7 @@ import type { CallerSignal } from "../../platform/tracing/send-spans.js";
 import { BODY_TOO_LARGE, isTransient } from "../transport/call-outcome.js";
 import { CREDIT_WAIT_MS } from "./fixed-limits.js";
 import { MeshRejection, unavailable } from "./mesh-rejection.js";
+import { isReserveExhausted } from "./writer-scope.js";
 
 const KIB = 1_024;
 /** Credit assumed until the first response. */
@@ -224,6 +225,7 @@ export class Batcher<Item, Outcome> {
       }
       settle(group, to - from);
     }
+    if (keys.length > 0) this.#failWaitingForMemory(outcomes);
     // Callers that just got a response often write again in this iteration.
     if (this.#firstGroup !== undefined) this.#schedule();
   }
@@ -280,6 +282,14 @@ export class Batcher<Item, Outcome> {
       this.#failFirstGroup(this.#firstGroup, error);
     }
     this.#schedule();
+  }
+
+  /** An item that a full Redis has rejected is sent again, so later ones with its key must not overtake it. */
+  #failWaitingForMemory(outcomes: readonly (Outcome | Failed)[]): void {
+    const errors = outcomes.map((outcome) => (outcome as Partial<Failed> | undefined)?.error);
+    const error = errors.find(isReserveExhausted);
+    if (error === undefined) return;
+    while (this.#firstGroup !== undefined) this.#failFirstGroup(this.#firstGroup, error);
   }
 
   #failFirstGroup(group: Group<Item, Outcome>, error: unknown): void {

@@ -102,7 +102,11 @@ export class Adoption implements Adopter {
     if (job.state !== TaskState.RUNNING) return;
     // The parent does not wait for a child that has been retried, or that was added during its adoption.
     const conditions = [exists(inState(this.#queue.taskRef(job.task.id), job.state))];
-    await this.#queue.transact(attach(this.#queue, job, parentQueue, parent), { conditions });
+    await this.#queue.transact(
+      attach(this.#queue, job, parentQueue, parent),
+      { conditions },
+      { scope: this.#queue.callerScope },
+    );
   }
 
   adoptBranch(job: Job): Promise<void> {
@@ -125,7 +129,7 @@ export class Adoption implements Adopter {
     const own = [edit(ref, { externalId: job.id, rank, priority })];
     if (wasRemoved) own.push(deleteTask(inState(ref, state)));
     if (!(envelope.hasChildren ?? envelope.hasChanges ?? task.fence > 0)) {
-      await queue.transact(own);
+      await queue.transact(own, {}, { scope: queue.callerScope });
       return;
     }
 
@@ -156,10 +160,18 @@ export class Adoption implements Adopter {
     }
     const rest = children.filter((change) => change !== undefined);
     while (rest.length > PAGE_SIZE)
-      await queue.transact([...own.splice(0), ...rest.splice(0, PAGE_SIZE)]);
+      await queue.transact(
+        [...own.splice(0), ...rest.splice(0, PAGE_SIZE)],
+        {},
+        { scope: queue.callerScope },
+      );
     if (isComplete)
       rest.push(edit(inState(ref, TaskState.WAITING_FOR_CHILDREN), { placement: RELEASED }));
-    await queue.transact([...own, ...rest, write(queue.variable(WAITING_PREFIX + task.id))]);
+    await queue.transact(
+      [...own, ...rest, write(queue.variable(WAITING_PREFIX + task.id))],
+      {},
+      { scope: queue.callerScope },
+    );
   }
 
   /** One change for each child that the job tracks in a variable, or undefined if that child does not exist yet. */
@@ -245,7 +257,11 @@ export class Adoption implements Adopter {
       const claim = new Claim(queue, memberOf(CLAIM_PREFIX, key), true);
       const changes = isFreed ? [] : claimFor(queue, claim, id, owner?.task.id, ttlMs);
       const old = queue.variable(key);
-      await queue.transact([...changes, write(old)], { conditions: [hasRevision(old, revision)] });
+      await queue.transact(
+        [...changes, write(old)],
+        { conditions: [hasRevision(old, revision)] },
+        { scope: queue.callerScope },
+      );
     });
     await Promise.all(converted);
   }

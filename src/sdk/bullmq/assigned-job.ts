@@ -17,6 +17,7 @@ import {
   writeChanges,
 } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
+import { attemptScope } from "./writer-scopes.js";
 
 /** Half of the attempts that a task's history keeps. */
 const LONG_HISTORY = 10;
@@ -49,7 +50,11 @@ export async function readStoredState(
   if (hasOldParent(job)) await queue.adoption.adopt(job);
   const stalls = stallsOf(job).slice(-MAX_SAVED_STALLS);
   if (job.task.history.length >= LONG_HISTORY && stalls.at(-1) !== job.changes.stalls?.at(-1))
-    await queue.transact(writeChanges(ref, { stalls }), { conditions: [exists(ref)] });
+    await queue.transact(
+      writeChanges(ref, { stalls }),
+      { conditions: [exists(ref)] },
+      { scope: attemptScope({ taskId, fence }) },
+    );
   const attempts = attemptsOf(job);
   const newFailure =
     (failedChild?.revision ?? 0) > (attempts.failedForChild ?? 0) ? failedChild : undefined;

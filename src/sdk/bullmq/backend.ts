@@ -22,6 +22,7 @@ import type {
 import { WorkerState } from "../../gen/mesh/v1/cluster_service.js";
 import { TaskState } from "../../gen/mesh/v1/task.js";
 import type { TaskRef } from "../../gen/mesh/v1/transaction.js";
+import { writerTracker } from "../../rpc/calls/writer-tracker.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
 import { type Call, CallOrder } from "./call-order.js";
 import { CallBatches } from "./call-batches.js";
@@ -189,6 +190,8 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   // Working
 
   async moveToActive(token: string): Promise<Fetched> {
+    // The processor runs in the context of this call.
+    if (this.closing === undefined) writerTracker.enter(this.#worker.scope);
     // An earlier call of the application may put a job back or wake a parent.
     if (!AUTOMATIC_TOKEN.test(token)) await this.#order.drain();
     return this.closing === undefined ? this.#worker.fetch(token) : [null, "", 0, 0];
@@ -196,6 +199,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   async waitForJob(blockTimeout: number): Result<"waitForJob"> {
     if (this.closing !== undefined) return null;
+    writerTracker.enter(this.#worker.scope);
     return (await this.#worker.waitForJob(blockTimeout * 1_000)) ? { member: "0", score: 0 } : null;
   }
 
@@ -772,11 +776,16 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
       first?.job.parent === undefined &&
       first?.job.opts.deduplication === undefined;
     const call = { mode: "send", jobId: (isAlone && first?.jobId) || undefined } as const;
-    return this.#run(
-      call,
-      (queue) => addJobs(isFlow && first ? first.queue : queue, jobs, isFlow),
-      conversions.length > 0 ? Promise.all(conversions) : undefined,
-    );
+    let added: Promise<(string | Error)[]>;
+    // Jobs that wait for memory must not hold up later calls, which may be those that free it.
+    const add: Work<unknown> = (queue) =>
+      new Promise<void>((resolve) => {
+        const letOthersPass = (): void => resolve();
+        added = addJobs(isFlow && first ? first.queue : queue, jobs, isFlow, letOthersPass);
+        added.then(letOthersPass, letOthersPass);
+      });
+    const ready = conversions.length > 0 ? Promise.all(conversions) : undefined;
+    return this.#run(call, add, ready).then(() => added);
   }
 
   /** @param command BullMQ's name for the call */
@@ -803,6 +812,8 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     if (consumer !== undefined && typeof concurrency === "number")
       consumer.concurrency = concurrency;
     const finishedOn = Date.now();
+    const active = this.#queue.held.get(job.id ?? "");
+    const needsOwnFetch = active !== undefined && consumer?.scope.needsOwnFetch(active) === true;
     const held = await this.#end(job.id ?? "", token, "moveToFinished", async (attempt) => {
       // The worker is pausing or closing, or has too many jobs, so the mesh must not fill this slot.
       if (!fetchNext && attempt.held.isAutomatic) attempt.held.consumer.pauseIntake();
@@ -811,7 +822,9 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
       return attempt.held;
     });
     const next =
-      fetchNext && this.closing === undefined ? await consumer?.fetchNext(held) : undefined;
+      fetchNext && !needsOwnFetch && this.closing === undefined
+        ? await consumer?.fetchNext(held)
+        : undefined;
     return { finishedOn, result: next ?? (held.isAutomatic ? undefined : []) };
   }
 

@@ -14,6 +14,7 @@ import type { MeshQueue } from "./mesh-queue.js";
 import { MetricsRecorder } from "./metrics.js";
 import { readableName } from "./names.js";
 import { numberOf, textOf } from "./options.js";
+import { attemptScope, WorkerScope } from "./writer-scopes.js";
 
 /**
  * Matches the tokens of BullMQ's worker loop. That loop fetches again as soon as a slot is free, so its slots
@@ -41,6 +42,7 @@ export class Consumer implements Holder {
   concurrency: number;
   readonly options: WorkerOptions;
   readonly ready: Promise<void>;
+  readonly scope = new WorkerScope();
   readonly #queue: MeshQueue;
   readonly #intake: Intake;
   readonly #limiter: Limiter | undefined;
@@ -181,12 +183,18 @@ export class Consumer implements Holder {
   recordMetric(outcome: "completed" | "failed", atMs: number): Promise<unknown> | undefined {
     const maxMinutes = numberOf(this.options.metrics?.maxDataPoints);
     if (!maxMinutes) return undefined;
-    this.#metrics[outcome] ??= new MetricsRecorder(this.#queue, outcome, maxMinutes);
+    this.#metrics[outcome] ??= new MetricsRecorder(
+      this.#queue,
+      outcome,
+      maxMinutes,
+      () => this.scope.writer,
+    );
     return this.#metrics[outcome].record(atMs);
   }
 
   forget(held: HeldJob): void {
     this.#held.delete(held);
+    this.scope.delete(held);
     if (this.#queue.held.get(held.job.id) === held) this.#queue.held.delete(held.job.id);
   }
 
@@ -197,6 +205,7 @@ export class Consumer implements Holder {
     const active = [...this.#held];
     for (const held of active) this.forget(held);
     await this.#intake.close(active.map(({ attempt }) => attempt));
+    for (const metrics of Object.values(this.#metrics)) await metrics.retry();
   }
 
   #openSlots(): void {
@@ -275,6 +284,7 @@ export class Consumer implements Holder {
     const assigned = assignedJob(queue, attempt.assignment);
     const held = new HeldJob(this, attempt, token, this.#isAutomatic, assigned);
     this.#held.add(held);
+    this.scope.add(held);
     try {
       const preparation = this.#prepare(attempt.assignment);
       const [stored, waitMs = 0] = preparation ? await intake.whilePulling(() => preparation) : [];
@@ -293,7 +303,9 @@ export class Consumer implements Holder {
     const job = jobJsonOf(held.job);
     queue.held.set(job.id, held);
     const active = queue.publish({ event: "active", jobId: job.id, prev: "waiting" });
-    queue.transact([active], { mayWait: held.isAutomatic }, true).catch(() => undefined);
+    queue
+      .transact([active], { mayWait: held.isAutomatic }, { isPatient: true })
+      .catch(() => undefined);
     if (this.options.name) job.processedBy = textOf(this.options.name);
     return [job, job.id, 0, 0];
   }
@@ -315,7 +327,10 @@ export class Consumer implements Holder {
     for (const [position, one] of batch.entries()) {
       const prepared = allRead.then(async (): Promise<Prepared> => {
         const stored = await reads[position];
-        const waitMs = await limiter?.tryAcquire(stored?.job.changes.failure === undefined);
+        const waitMs = await limiter?.tryAcquire(
+          stored?.job.changes.failure === undefined,
+          attemptScope(one),
+        );
         if (stored?.hasStalled && !waitMs && this.#stalledIds.length < MAX_STALLED_IDS)
           this.#stalledIds.push(stored.job.id);
         if (this.#stalledIds.length > 0) this.#onStalled?.();

@@ -18,6 +18,7 @@ import {
 } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { isEnabled } from "./options.js";
+import { attemptScope } from "./writer-scopes.js";
 
 export function isUnchanged(queue: MeshQueue, { task, revision }: Job): Condition {
   return exists(queue.taskRef(task.id), { revision });
@@ -40,7 +41,9 @@ async function changeJob(
         ? notInState(jobId, "delayed", command)
         : missingJob(jobId, command);
     const changes = plan(job, { ...queue.taskRef(job.task.id), states: [job.state] });
-    isApplied = (await queue.transact(changes, { conditions: [isUnchanged(queue, job)] })).applied;
+    const conditions = [isUnchanged(queue, job)];
+    isApplied = (await queue.transact(changes, { conditions }, { scope: queue.callerScope }))
+      .applied;
   }
 }
 
@@ -56,7 +59,9 @@ async function writeToJob(
   const { applied } = await queue.transact(
     changesOf(ref),
     { conditions: [exists(ref)] },
-    held !== undefined,
+    held === undefined
+      ? { scope: queue.callerScope }
+      : { isPatient: true, scope: attemptScope(held.attempt.assignment) },
   );
   if (!applied) throw missingJob(jobId, command);
 }

@@ -1,5 +1,6 @@
 // The `limiter` of BullMQ's workers: a fixed window that all workers of a queue share, as a counter that expires.
 import type { Condition } from "../../gen/mesh/v1/transaction.js";
+import type { WriterScope } from "../../rpc/calls/writer-scope.js";
 import { increment, isSet, report, stopWhen, write } from "./changes.js";
 import type { MeshQueue } from "./mesh-queue.js";
 
@@ -28,7 +29,7 @@ export class Limiter {
   }
 
   /** Returns 0 if a job may start, and otherwise how long to wait. */
-  async tryAcquire(isCounted: boolean): Promise<number> {
+  async tryAcquire(isCounted: boolean, scope: WriterScope): Promise<number> {
     const queue = this.#queue;
     const { max, duration } = this.#limit;
     const window = queue.variable(KEY);
@@ -36,7 +37,9 @@ export class Limiter {
       stopWhen([isWindowFull(queue, max)], report(0, undefined, window)),
       ...(isCounted ? [increment(window, Math.max(1, Math.floor(Math.abs(duration))))] : []),
     ];
-    const { reports, number } = await queue.withCounter(KEY, () => queue.transact(all, {}, true));
+    const { reports, number } = await queue.withCounter(KEY, () =>
+      queue.transact(all, {}, { isPatient: true, scope }),
+    );
     this.mayBeFull = reports.length > 0 || number >= max;
     return reports[0]?.ttlMs ?? 0;
   }
@@ -45,7 +48,11 @@ export class Limiter {
 export async function fillWindow(queue: MeshQueue, ttlMs: number): Promise<void> {
   const value =
     ttlMs > 0 ? ({ $case: "counter", value: Number.MAX_SAFE_INTEGER } as const) : undefined;
-  await queue.transact([write(queue.variable(KEY), value, { ttlMs: value && Math.ceil(ttlMs) })]);
+  await queue.transact(
+    [write(queue.variable(KEY), value, { ttlMs: value && Math.ceil(ttlMs) })],
+    {},
+    { scope: queue.callerScope },
+  );
 }
 
 /** Returns whether there was a window. */

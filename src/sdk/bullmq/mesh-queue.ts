@@ -14,11 +14,13 @@ import type {
 } from "../../gen/mesh/v1/transaction.js";
 import type { Variable } from "../../gen/mesh/v1/variable.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
+import { type WriterScope, writeIn } from "../../rpc/calls/writer-scope.js";
 import { hasRevision, type JobEvent, publish, taskRef, variableRef, write } from "./changes.js";
 import type { HeldJob } from "./held-job.js";
 import { CHANGES_PREFIX, type Job, jobKeyOf, jobOf, VISIBLE_STATES } from "./job-format.js";
 import { meshQueueName, NumberedTaskIds, taskTypeOf } from "./names.js";
 import { hasCode, type Session } from "./session.js";
+import { currentScope } from "./writer-scopes.js";
 
 const PAGE_SIZE = TRANSACTION_LIMITS.queries;
 
@@ -61,6 +63,15 @@ interface QueueStatus extends Pick<QueueLimits, "concurrency" | "rate"> {
 interface Listener {
   readonly starting: Promise<void> | undefined;
   catchUp(): Promise<void>;
+}
+
+interface TransactOptions {
+  /** Waits out an outage, as the calls of a BullMQ worker do. */
+  readonly isPatient?: boolean;
+  /** The job that makes a write which adds data. Without one, a full Redis can reject it. */
+  readonly scope?: WriterScope | undefined;
+  /** Called if the write has to wait for memory. */
+  readonly onPause?: (() => void) | undefined;
 }
 
 interface WaitingQuery {
@@ -151,14 +162,20 @@ export class MeshQueue {
     return publish(this.meshName, events);
   }
 
-  /**
-   * Queues a transaction synchronously.
-   * @param isPatient waits out an outage, as the calls of a BullMQ worker do
-   */
+  /** The scope of the calling code. Undefined for a producer. */
+  get callerScope(): WriterScope | undefined {
+    return currentScope(async ({ id, queueQualifiedName }) => {
+      const queue = this.qualifiedSibling(queueQualifiedName);
+      const task = (await queue.findTask(queue.jobRef(id)))?.task;
+      return task && { taskId: task.id, fence: task.fence };
+    });
+  }
+
+  /** Queues a transaction synchronously, unless its scope is waiting for memory. */
   transact(
     changes: Change[],
     fields?: Partial<Transaction>,
-    isPatient = false,
+    { isPatient = false, scope, onPause }: TransactOptions = {},
   ): Promise<TransactionResult> {
     const transaction = {
       queue: this.meshName,
@@ -168,7 +185,15 @@ export class MeshQueue {
       changes,
       ...fields,
     };
-    return this.session.transact(transaction, isPatient);
+    return writeIn(
+      scope,
+      (writer) =>
+        this.session.transact(writer ? { ...transaction, writer } : transaction, isPatient),
+      (pause) => {
+        onPause?.();
+        return pause;
+      },
+    );
   }
 
   /**
@@ -192,7 +217,11 @@ export class MeshQueue {
         const stored = await queue.read<number>(counter);
         const value = stored && ({ $case: "counter", value: stored.value } as const);
         const conditions = [hasRevision(counter, stored?.revision)];
-        await queue.transact([write(counter, value, { keepsTtl: true })], { conditions });
+        await queue.transact(
+          [write(counter, value, { keepsTtl: true })],
+          { conditions },
+          { scope: this.callerScope },
+        );
       }
     }
   }

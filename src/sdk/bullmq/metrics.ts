@@ -1,4 +1,7 @@
 // The `metrics` option of BullMQ's workers: finished jobs in total and per minute, in one variable per outcome.
+import { MEMORY_RETRY_MS } from "../../contract/worker-protocol.js";
+import type { Writer } from "../../gen/mesh/v1/writer.js";
+import { isOverloaded } from "../../rpc/calls/writer-scope.js";
 import { hasRevision, writeJson } from "./changes.js";
 import type { MeshQueue } from "./mesh-queue.js";
 
@@ -40,27 +43,52 @@ export class MetricsRecorder {
   readonly #queue: MeshQueue;
   readonly #outcome: Outcome;
   readonly #maxMinutes: number;
+  readonly #writer: () => Writer | undefined;
   #timesMs: number[] = [];
   #lastWrite: Promise<unknown> = Promise.resolve();
 
-  constructor(queue: MeshQueue, outcome: Outcome, maxMinutes: number) {
+  /** @param writer returns another job of the worker, because those that are counted have finished */
+  constructor(
+    queue: MeshQueue,
+    outcome: Outcome,
+    maxMinutes: number,
+    writer: () => Writer | undefined,
+  ) {
+    this.#writer = writer;
     this.#queue = queue;
     this.#outcome = outcome;
     this.#maxMinutes = maxMinutes;
   }
 
-  /** Resolves once the job is counted. */
+  /** Resolves once the job is counted, or a full Redis has postponed that. */
   record(atMs: number): Promise<unknown> {
-    if (this.#timesMs.push(atMs) === 1) {
-      const write = (): Promise<void> => this.#write();
-      this.#lastWrite = this.#lastWrite.then(write, write);
-    }
-    return this.#lastWrite;
+    return this.#timesMs.push(atMs) === 1 ? this.#schedule() : this.#lastWrite;
   }
 
-  async #write(): Promise<void> {
+  /** Writes the counts that are postponed. Never rejects. */
+  retry(): Promise<unknown> | undefined {
+    return this.#timesMs.length === 0 ? undefined : this.#schedule().catch(() => undefined);
+  }
+
+  #schedule(): Promise<unknown> {
+    const flush = (): Promise<void> => this.#flush();
+    return (this.#lastWrite = this.#lastWrite.then(flush, flush));
+  }
+
+  async #flush(): Promise<void> {
     const timesMs = this.#timesMs;
     this.#timesMs = [];
+    try {
+      if (timesMs.length > 0) await this.#write(timesMs);
+    } catch (error) {
+      if (!isOverloaded(error)) throw error;
+      const isScheduled = this.#timesMs.length > 0;
+      this.#timesMs = timesMs.concat(this.#timesMs);
+      if (!isScheduled) setTimeout(() => void this.retry(), MEMORY_RETRY_MS).unref();
+    }
+  }
+
+  async #write(timesMs: readonly number[]): Promise<void> {
     const queue = this.#queue;
     const variable = queue.variable(keyOf(this.#outcome));
     for (let isApplied = false; !isApplied;) {
@@ -70,7 +98,9 @@ export class MetricsRecorder {
         stored?.value,
       );
       const conditions = [hasRevision(variable, stored?.revision)];
-      isApplied = (await queue.transact([writeJson(variable, value)], { conditions })).applied;
+      isApplied = (
+        await queue.transact([writeJson(variable, value)], { conditions, writer: this.#writer() })
+      ).applied;
     }
   }
 }

@@ -179,12 +179,14 @@ function releasesOf(jobs: readonly NewJob[]): Change[] {
 
 /**
  * Adds jobs in one transaction. A call beyond the limits of a transaction becomes several, in order.
+ * @param onPause called if a processor's jobs have to wait for memory
  * @returns the ID of each job, which for a duplicate is that of the existing job, or why it was not added
  */
 export async function addJobs(
   queue: MeshQueue,
   jobs: readonly NewJob[],
   isFlow = false,
+  onPause?: () => void,
 ): Promise<(string | Error)[]> {
   const flowKeys = new Set(isFlow ? jobs.map((one) => one.queue.jobKey(one.jobId ?? "")) : []);
   const parts = [{ jobs: [] as NewJob[], changes: [] as Change[], weight: 0, submissions: 0 }];
@@ -201,13 +203,14 @@ export async function addJobs(
     part.weight += weightOf(changes);
     part.submissions += submissions;
   }
+  const options = { scope: queue.callerScope, onPause };
   const sent = parts.map(async (part, index) => {
     const isLast = index === parts.length - 1;
     const changes = isFlow && isLast ? part.changes.concat(releasesOf(jobs)) : part.changes;
     const queues = part.jobs.map((job) => job.queue);
     return idsOf(
       part.jobs,
-      await queue.withCounter(COUNTER_KEY, () => queue.transact(changes), queues),
+      await queue.withCounter(COUNTER_KEY, () => queue.transact(changes, {}, options), queues),
     );
   });
   try {

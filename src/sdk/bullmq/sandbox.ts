@@ -14,6 +14,14 @@ export const FACTORY_OPTIONS = new WeakMap<BackendFactory, BackendOptions>();
  */
 const SETTINGS_KEY = "BULLMQ_TASKMESH_BACKEND";
 
+/** The global symbol under which a sandbox holds its latest job. */
+const JOB_SYMBOL = "taskmesh.sandboxedJob";
+
+export interface SandboxedJob {
+  readonly id: string;
+  readonly queueQualifiedName: string;
+}
+
 interface Settings {
   readonly options: BackendOptions;
   readonly mapsPriority: boolean;
@@ -48,6 +56,11 @@ const bullmq = options && load(["bullmq"], [process.argv[1], ...origins]);
 let factory;
 if (bullmq && bullmq.getDefaultBackendFactory() === bullmq.createRedisBackend)
   bullmq.setDefaultBackendFactory((...args) => (factory ??= createFactory())(...args));
+const processor = bullmq?.ChildProcessor?.prototype, start = processor?.start;
+if (start) processor.start = function (job, ...rest) {
+  globalThis[Symbol.for("${JOB_SYMBOL}")] = { id: job.id, queueQualifiedName: job.queueQualifiedName };
+  return start.call(this, job, ...rest);
+};
 //# sourceURL=taskmesh-sandbox-preload
 `;
 const PRELOAD_FLAG = `--import=data:text/javascript,${encodeURIComponent(PRELOAD)}`;
@@ -57,6 +70,11 @@ export function inheritedOptions(): BackendOptions | undefined {
   const text =
     (getEnvironmentData(SETTINGS_KEY) as string | undefined) ?? process.env[SETTINGS_KEY];
   return text === undefined ? undefined : (JSON.parse(text) as Settings).options;
+}
+
+/** Undefined outside a sandbox. */
+export function sandboxedJob(): SandboxedJob | undefined {
+  return Reflect.get(globalThis, Symbol.for(JOB_SYMBOL)) as SandboxedJob | undefined;
 }
 
 /** @param worker BullMQ's own copy of the options, from which it creates its pool of sandboxes next */

@@ -21,6 +21,7 @@ import { isFinished, type Job } from "./job-format.js";
 import { type MeshQueue, prefixQuery, type Stored } from "./mesh-queue.js";
 import { COUNTER_KEY, keyOf } from "./names.js";
 import { checkOptions, numberOf } from "./options.js";
+import { startingJobScope } from "./writer-scopes.js";
 import { draftOf } from "./producer.js";
 
 /** How many later slots BullMQ tries if the next one already has a job. */
@@ -208,7 +209,9 @@ export async function advanceScheduler(
     }
     const scheduler = { ...old, nextAtMs, lastAtMs: old.nextAtMs, iteration: old.iteration + 1 };
     const isFree = not(exists(queue.jobRef(jobId)));
-    if (await storeWithJob(queue, scheduler, stored, jobOptions, [isFree], [])) return jobId;
+    const held = queue.held.get(producerId);
+    const scope = held && startingJobScope(held);
+    if (await storeWithJob(queue, scheduler, stored, jobOptions, [isFree], [], scope)) return jobId;
   }
 }
 
@@ -220,6 +223,7 @@ async function storeWithJob(
   options: JobsOptions,
   conditions: readonly Condition[],
   changes: readonly Change[],
+  scope = queue.callerScope,
 ): Promise<boolean> {
   const variable = schedulerVariable(queue, scheduler.id);
   const id = iterationId(scheduler.id, scheduler.nextAtMs);
@@ -229,7 +233,8 @@ async function storeWithJob(
   const all = [...changes, writeJson(variable, scheduler), increment(queue.variable(COUNTER_KEY))];
   all.push(...draftOf(queue, envelope, scheduler.data).changes);
   const fields = { conditions: [hasRevision(variable, stored?.revision), ...conditions] };
-  return (await queue.withCounter(COUNTER_KEY, () => queue.transact(all, fields))).applied;
+  return (await queue.withCounter(COUNTER_KEY, () => queue.transact(all, fields, { scope })))
+    .applied;
 }
 
 /** Returns whether the scheduler existed. */

@@ -277,7 +277,7 @@ export class Transitions {
     const { fence, startedAtMs = 0 } = task;
     const attempt = { taskId: task.id, fence, startedAtMs, outcome };
     const { applied, reports } = await this.held.end(
-      this.#queue.transact(changes, { attempt, ordered }, true),
+      this.#queue.transact(changes, { attempt, ordered }, { isPatient: true }),
     );
     if (!applied) throw missingLock(id, this.#command);
     if (this.#asksForBacklog)

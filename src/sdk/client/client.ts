@@ -253,7 +253,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     if (!isArray(tasks)) throw invalidField("tasks", "must be an array");
     validateOptions({ atomic: FLAG }, { atomic });
     if (atomic !== true) return this.#submitEach(tasks as readonly Submission<Types>[], call);
-    return this.#calls.run(call, ({ limits }) => this.#submitAtomic(tasks, limits));
+    return this.#calls.run(call, (openCall) => this.#submitAtomic(tasks, openCall));
   }
 
   async #submitEach(
@@ -498,7 +498,9 @@ export class Client<Types extends TaskTypes = TaskTypes> {
       const text = await serializeTaskData(task.type, task.data, this.#types?.[task.type]);
       const request = this.#submissionOf(task, text);
       if (ticket !== undefined) await ticket.ready;
-      const response = this.#mesh.submit(request, delivery);
+      const response = delivery.call.write((writer) =>
+        this.#mesh.submit(Object.assign(request, { writer }), delivery),
+      );
       ticket?.release();
       return this.#handleOf(request, await response);
     });
@@ -535,11 +537,16 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   /** The batch is sent once every task has passed the middleware. */
   #submitAtomic(
     tasks: readonly AtomicSubmission<Types>[],
-    limits: OpenCall["limits"],
+    openCall: OpenCall,
   ): Promise<SubmissionOutcome[]> {
     const ids = Array.from(tasks, () => this.#mesh.newId());
     const batch = new GatheredBatch(tasks.length, (items) =>
-      this.#mesh.submitAtomic(items, limits),
+      openCall.write((writer) =>
+        this.#mesh.submitAtomic(
+          items.map((item, at) => (at === 0 ? { ...item, writer } : item)),
+          openCall.limits,
+        ),
+      ),
     );
     const reject = (position: number, thrown: unknown): never => {
       if (!batch.isOpen(position)) throw thrown;

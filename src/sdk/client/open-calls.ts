@@ -5,6 +5,9 @@ import { toClientError, TaskmeshError, UnavailableError } from "../../rpc/calls/
 import { DEFAULT_RETRY_AFTER_MS } from "../../rpc/calls/fixed-limits.js";
 import { LAST_ATTEMPT_MS, MAX_OPEN_CALLS, MAX_TIMEOUT_MS } from "./fixed-limits.js";
 import { validateOptions, type Rules } from "../../rpc/calls/option-rules.js";
+import { writerTracker } from "../../rpc/calls/writer-tracker.js";
+import { writeIn } from "../../rpc/calls/writer-scope.js";
+import type { Writer } from "../../gen/mesh/v1/writer.js";
 import type { DeliveryStage, CallerSignal } from "../../platform/tracing/send-spans.js";
 
 /** Options for a single call. */
@@ -101,10 +104,11 @@ export class OpenCalls {
     let cleanUp = (): void => undefined;
     try {
       return await new Promise<T>((resolve, reject) => {
-        const openCall = new OpenCall(retryForMs, reject);
+        const openCall = new OpenCall(retryForMs, reject, () => timer?.refresh());
         group.add(openCall);
         if (signal !== undefined) this.#signals.join(signal, openCall);
         const expire = (): void => {
+          if (openCall.isWaitingForMemory) return;
           const message = `no response within ${timeoutMs} ms: ${timeoutDetail ?? openCall.effectDescription}`;
           openCall.abort(new UnavailableError("timed_out", message));
         };
@@ -141,9 +145,12 @@ export class OpenCall {
   #deliveries = 0;
   readonly #retryForMs: number;
   readonly #onAbort: (reason: unknown) => void;
+  readonly #restartTimeout: () => void;
+  #pausedWrites = 0;
 
   /** @param onAbort called once with the reason */
-  constructor(retryForMs: number, onAbort: (reason: unknown) => void) {
+  constructor(retryForMs: number, onAbort: (reason: unknown) => void, restartTimeout: () => void) {
+    this.#restartTimeout = restartTimeout;
     this.#retryForMs = retryForMs;
     this.#onAbort = onAbort;
   }
@@ -172,6 +179,24 @@ export class OpenCall {
     return this.#deliveries > 0
       ? "the call may or may not have taken effect"
       : "this request was not accepted and changed nothing";
+  }
+
+  get isWaitingForMemory(): boolean {
+    return this.#pausedWrites > 0;
+  }
+
+  /** Makes a write that adds data. If a handler makes it, the call does not time out while Redis is full. */
+  write<T>(send: (writer?: Writer) => Promise<T>): Promise<T> {
+    return writeIn(writerTracker.scopeOfWrite(), send, async (pause) => {
+      this.#pausedWrites += 1;
+      try {
+        await pause;
+      } finally {
+        this.#pausedWrites -= 1;
+        this.#restartTimeout();
+      }
+      if (this.#isAborted) throw this.#reason;
+    });
   }
 
   abort(reason: unknown): void {
@@ -223,21 +248,18 @@ class SharedSignals {
 // accepted.
 
 export class Delivery implements CallerSignal {
-  readonly #call: CallerSignal;
   #stage: Exclude<DeliveryStage, "sent"> | "preparing" = "preparing";
   /** Attempts that may have been accepted. Middleware can submit a task more than once. */
   #deliveries = 0;
 
-  constructor(call: CallerSignal) {
-    this.#call = call;
-  }
+  constructor(readonly call: OpenCall) {}
 
   get aborted(): boolean {
-    return this.#call.aborted;
+    return this.call.aborted;
   }
 
   get reason(): unknown {
-    return this.#call.reason as unknown;
+    return this.call.reason;
   }
 
   onStage(stage: DeliveryStage): void {

@@ -6,6 +6,7 @@ import {
   RPCS,
   type UnaryName,
 } from "../../contract/operations.js";
+import type { Writer } from "../../gen/mesh/v1/writer.js";
 import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
 import { newOperation } from "../../rpc/transport/operation-id.js";
 import type { CallOptions, OpenCalls } from "./open-calls.js";
@@ -20,8 +21,13 @@ export type SendRequest = <Name extends Exclude<UnaryName, "submitTask" | "submi
 export function requestSender(mesh: MeshCalls, calls: OpenCalls): SendRequest {
   return (name, fields, options) => {
     const { changes }: RpcRow = RPCS[name];
-    const request = changes === true ? { ...fields, operation: newOperation(Date.now()) } : fields;
-    return calls.run(options, ({ limits }) => mesh.call(name, request, limits));
+    return calls.run(options, (call) => {
+      const send = (writer?: Writer): Promise<ResponseOf<typeof name>> => {
+        const operation = changes === true && { operation: newOperation(Date.now()) };
+        return mesh.call(name, { ...fields, ...operation, ...(writer && { writer }) }, call.limits);
+      };
+      return name === "sendEvent" || name === "editTask" ? call.write(send) : send();
+    });
   };
 }
 

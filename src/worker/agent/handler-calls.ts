@@ -6,6 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { wakeEventOf } from "../../contract/input/request-limits.js";
 import type { SubmitOptions } from "../../contract/task-types/index.js";
 import type { RequestOf, ResponseOf } from "../../contract/operations.js";
+import { MEMORY_RETRY_MS, WRITER_FIELD } from "../../contract/worker-protocol.js";
 import type { StepWrite } from "../../gen/mesh/v1/steps.js";
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import { TaskRelation } from "../../gen/mesh/v1/task_family.js";
@@ -170,6 +171,8 @@ export class HandlerCalls {
           meshRequest.isLinearizable ? { ...task, fence: 0 } : task,
           signal,
         );
+      case "memory":
+        return sleep(MEMORY_RETRY_MS, { kind: "waited" }, { signal });
       case "record": {
         const step = { ...meshRequest.step, taskId: task.taskId, fence: task.fence };
         // Failing would repeat the step's work, so retry for as long as the attempt lasts.
@@ -355,7 +358,8 @@ async function withRetries<T>(
     } catch (error) {
       const problem = toProblem(error);
       const limitMs = problem.code === INTERNAL_CODE ? RETRY_FOR_MS : retryForMs;
-      const isTemporary = isTransient(problem) && problem.code !== "not_upgraded";
+      const isTemporary =
+        isTransient(problem) && problem.code !== "not_upgraded" && problem.field !== WRITER_FIELD;
       if (!isTemporary || performance.now() - startedAtMs >= limitMs) throw error;
       await sleep(Math.max(RETRY_MS, problem.retryAfterMs), undefined, { signal });
     }

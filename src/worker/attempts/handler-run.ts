@@ -2,6 +2,9 @@
 // the handler pending, so that a later attempt can continue it.
 import { AsyncLocalStorage } from "node:async_hooks";
 import { BackoffType } from "../../gen/mesh/v1/task.js";
+import type { Writer } from "../../gen/mesh/v1/writer.js";
+import { writerTracker } from "../../rpc/calls/writer-tracker.js";
+import type { WriterScope } from "../../rpc/calls/writer-scope.js";
 import { AwaitedCalls } from "./steps/awaited-calls.js";
 import { Children } from "./steps/children.js";
 import type { AttemptListener, TaskAssignment } from "./executor/attempt.js";
@@ -52,7 +55,8 @@ const currentLevel = new AsyncLocalStorage<{ readonly run: HandlerRun; readonly 
 /** What can change in a handler's argument while its task is suspended. Only a replay passes the new values. */
 const MUTABLE_FIELDS = ["attempt", "dataJson", "priority"] as const;
 
-export class HandlerRun {
+export class HandlerRun implements WriterScope {
+  readonly trackingPeriod = writerTracker.period;
   #attempt: RunAttempt;
   /**
    * The first attempt's stop order. The handler keeps this signal, and aborts of later attempts are forwarded
@@ -159,6 +163,16 @@ export class HandlerRun {
         : new WorkflowChildren(this.mesh, run, workflow.children));
   }
 
+  get writer(): Writer | undefined {
+    const { taskId, fence } = this.#attempt.assignment;
+    return this.#isClosed || this.#stopOrder.isRequested ? undefined : { taskId, fence };
+  }
+
+  /** A client's write could take effect twice in another run, so it waits, unless that would make a step time out. */
+  waitForMemory(): Promise<unknown> {
+    return this.mesh.waitForMemory(this.#lazySteps?.run.functions.scope?.isTimed !== true);
+  }
+
   declareWorkflow(options: WorkflowOptions): Promise<void> | undefined {
     return this.steps.declareWorkflow(
       options,
@@ -256,7 +270,8 @@ export class HandlerRun {
   async #runFrame(frame: Frame, code: () => unknown): Promise<void> {
     let outcome: SettledOutcome;
     try {
-      outcome = { isThrown: false, value: await observeTimers(this.#timerObserver, code) };
+      const value = await writerTracker.run(this, () => observeTimers(this.#timerObserver, code));
+      outcome = { isThrown: false, value };
     } catch (error) {
       outcome = { isThrown: true, value: error };
     }

@@ -23,7 +23,14 @@ export type MeshRequest =
   | RelatedRequest
   | { readonly kind: "childCounts"; readonly relation: DescendantRelation }
   | { readonly kind: "steps"; readonly isLinearizable?: boolean }
-  | { readonly kind: "record"; readonly step: NewStep };
+  | { readonly kind: "record"; readonly step: NewStep }
+  | MemoryRequest;
+
+/** A full Redis has rejected a client's write. The attempt responds after a pause, or hands its task back. */
+export interface MemoryRequest {
+  readonly kind: "memory";
+  readonly canWait: boolean;
+}
 
 export type DescendantRelation = "children" | "descendants";
 
@@ -106,6 +113,7 @@ export type MeshResponse =
       readonly suspendedFence?: number | undefined;
     }
   | { readonly kind: "recorded" }
+  | { readonly kind: "waited" }
   | {
       readonly kind: "refused";
       /** An HTTP API error code. See docs/reference/http-api.md. */
@@ -203,6 +211,10 @@ export class MeshRequests implements StepStore {
         cause,
       });
     }
+  }
+
+  waitForMemory(canWait: boolean): Promise<unknown> {
+    return this.#request("waited", { kind: "memory", canWait });
   }
 
   childCounts(relation: DescendantRelation): Promise<DescendantCounts> {

@@ -4,6 +4,7 @@ import { withHandlerFields } from "../../contract/resources/submission.js";
 import { warnAboutJsonLoss } from "../../contract/task-types/warnings.js";
 import type { Suspension } from "../../gen/mesh/v1/steps.js";
 import type { TaskFailure } from "../../gen/mesh/v1/worker_service.js";
+import { writerTracker } from "../../rpc/calls/writer-tracker.js";
 import { AttemptContext } from "./attempt-context.js";
 import {
   type HandledTask,
@@ -142,6 +143,7 @@ export async function runHandler(
     suspendedContext !== undefined && (await suspendedContext.continueIn(options))
       ? suspendedContext
       : new AttemptContext(options, disableHook !== undefined, wake);
+  const untrack = writerTracker.add(context.run, context.run.trackingPeriod);
   try {
     // The task may have been cancelled during the wait above.
     if (suspendedContext !== undefined && stopOrder.isRequested) return ABORTED_RESULT;
@@ -177,6 +179,7 @@ export async function runHandler(
       failure: isFinal ? { ...taskFailure, retryable: false } : taskFailure,
     };
   } finally {
+    untrack();
     context.close();
     noteUseOfSteps(type, context.run.usedSteps?.run.hasSteps === true);
     disableHook?.();

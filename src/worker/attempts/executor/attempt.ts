@@ -1,6 +1,6 @@
 // One attempt of a task. It starts once and settles once, whatever the handler does.
 import type { HandlerFields } from "../../../contract/resources/submission.js";
-import { KEY_HOLD_MS } from "../../../contract/worker-protocol.js";
+import { KEY_HOLD_MS, REDIS_FULL, WRITER_FIELD } from "../../../contract/worker-protocol.js";
 import type { Backoff } from "../../../gen/mesh/v1/task.js";
 import type { TaskReport } from "../../../gen/mesh/v1/worker_service.js";
 import type { AbortsInFlight } from "./aborts-in-flight.js";
@@ -9,7 +9,7 @@ import type { RegisteredType } from "./handler-registry.js";
 import type { LogLine } from "../log-line.js";
 import { startTimeout, builtins } from "../builtins.js";
 import { type MeshResponse, type MeshRequest, ABORTED_RESPONSE } from "../mesh-requests.js";
-import { type AttemptResult, timeoutFailure } from "../outcome.js";
+import { type AttemptResult, handedBack, timeoutFailure } from "../outcome.js";
 import { StopOrder } from "../stop-order.js";
 import type { HasStartDeadline } from "../start-deadline.js";
 
@@ -111,10 +111,11 @@ export class Attempt implements AttemptListener {
   /** Once true, the handler's events are ignored. */
   #isDone = false;
   #hasLostLease = false;
+  #hasWaitedForMemory = false;
   #host: AttemptHost | undefined;
   #number = 0;
-  /** A timeout failure whose report is held until the handler returns. */
-  #heldFailure: AttemptResult | undefined;
+  /** A timeout or hand-back whose report is held until the handler returns. */
+  #heldResult: AttemptResult | undefined;
 
   constructor(assignment: TaskAssignment, taskType: RegisteredType, owner: AttemptOwner) {
     this.#owner = owner;
@@ -176,7 +177,7 @@ export class Attempt implements AttemptListener {
 
   /** Aborts the handler. */
   abort(reason: AbortReason): void {
-    this.#takeHeldFailure();
+    this.#takeHeldResult();
     if (!this.#markDone()) return;
     this.#hasLostLease = reason === "lease-lost";
     this.#stopHandler(reason);
@@ -195,17 +196,22 @@ export class Attempt implements AttemptListener {
     if (!this.#isDone) this.#owner.line?.(this.assignment, line);
   }
 
-  sendRequest(request: MeshRequest): Promise<MeshResponse> {
+  async sendRequest(request: MeshRequest): Promise<MeshResponse> {
     const { handleRequest } = this.#owner;
-    if (this.#isDone || handleRequest === undefined) return Promise.resolve(ABORTED_RESPONSE);
-    return handleRequest(this.assignment, request, this.#stopOrder.signal);
+    if (this.#isDone || handleRequest === undefined) return ABORTED_RESPONSE;
+    if (request.kind === "memory" && !request.canWait) return this.#handBackForMemory();
+    this.#hasWaitedForMemory ||= request.kind === "memory";
+    const response = await handleRequest(this.assignment, request, this.#stopOrder.signal);
+    // A parent frees its slot for its children. Another run does not submit them twice.
+    const isChildRejected = response.kind === "refused" && response.field === WRITER_FIELD;
+    return isChildRejected ? this.#handBackForMemory() : response;
   }
 
   async #run(): Promise<void> {
     const result = await this.#owner.run(this, this.#stopOrder);
     if (this.#hasLostLease && result.kind === "result") this.#owner.onSettled(this, result);
-    else if (this.#heldFailure === undefined) this.#settle(result);
-    else this.#reportHeldFailure();
+    else if (this.#heldResult === undefined) this.#settle(result);
+    else this.#reportHeldResult();
     this.#owner.aborts.remove(this.assignment);
     this.#owner.onReturned(this);
   }
@@ -217,25 +223,34 @@ export class Attempt implements AttemptListener {
   }
 
   #handleTimeout(): void {
-    const { timeoutMs, hasOrderedKey } = this.assignment;
-    const result: AttemptResult = { kind: "failure", failure: timeoutFailure(timeoutMs) };
-    if (hasOrderedKey !== true) this.#settle(result);
-    else if (this.#markDone()) {
-      // The task stays running in the log, which holds its key under any leader.
-      this.#heldFailure = result;
-      this.#cancelTimeout = startTimeout(KEY_HOLD_MS, () => this.#reportHeldFailure());
-    }
-    this.#stopHandler("timed-out");
+    const failure = timeoutFailure(this.assignment.timeoutMs);
+    if (this.#hasWaitedForMemory) this.#handBackForMemory();
+    else this.#interrupt({ kind: "failure", failure }, "timed-out");
   }
 
-  #reportHeldFailure(): void {
-    const result = this.#takeHeldFailure();
+  #handBackForMemory(): MeshResponse {
+    if (!this.#isDone) this.#interrupt(handedBack(REDIS_FULL), "superseded");
+    return ABORTED_RESPONSE;
+  }
+
+  #interrupt(result: AttemptResult, reason: AbortReason): void {
+    if (this.assignment.hasOrderedKey !== true) this.#settle(result);
+    else if (this.#markDone()) {
+      // The task stays running in the log, which holds its key under any leader.
+      this.#heldResult = result;
+      this.#cancelTimeout = startTimeout(KEY_HOLD_MS, () => this.#reportHeldResult());
+    }
+    this.#stopHandler(reason);
+  }
+
+  #reportHeldResult(): void {
+    const result = this.#takeHeldResult();
     if (result !== undefined) this.#owner.onSettled(this, result);
   }
 
-  #takeHeldFailure(): AttemptResult | undefined {
-    const result = this.#heldFailure;
-    this.#heldFailure = undefined;
+  #takeHeldResult(): AttemptResult | undefined {
+    const result = this.#heldResult;
+    this.#heldResult = undefined;
     this.#cancelTimeout?.();
     return result;
   }

@@ -12,6 +12,8 @@ export interface StepScope {
   readonly name: string;
   readonly parent: StepScope | undefined;
   isRunning: boolean;
+  /** This step or an enclosing one has a timeout. */
+  readonly isTimed?: boolean;
   hasNested?: boolean;
   /** The function may still be running, alongside the step's next try. */
   hasTimedOut?: boolean;
@@ -50,7 +52,9 @@ export class StepFunctions {
       await this.waitForReturn([name]);
       this.#signal().throwIfAborted();
     }
-    const scope: StepScope = { owner: this, name, parent: this.scope, isRunning: true };
+    const parent = this.scope;
+    const isTimed = policy?.timeoutMs !== undefined || parent?.isTimed === true;
+    const scope: StepScope = { owner: this, name, parent, isTimed, isRunning: true };
     try {
       const result = await scopes.run(scope, async () =>
         policy === undefined

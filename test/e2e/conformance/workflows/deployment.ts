@@ -26,6 +26,7 @@ export class Deployment {
     readonly command: readonly string[],
   ) {}
 
+  /** Resolves once every case is submitted. */
   async start(cases: readonly (readonly [string, Case])[]): Promise<void> {
     await once(this.#services.listen(0, "127.0.0.1"), "listening");
     const worker = this.#spawn("old");
@@ -37,6 +38,7 @@ export class Deployment {
     );
     if (worker.exitCode !== null) throw new Error(`the worker exited: ${this.#stderr}`);
     for (const [name, spec] of cases) this.outcomes.set(name, this.#run(name, spec));
+    await Promise.allSettled(Array.from(this.#runs.values(), ({ id }) => id));
   }
 
   close(): void {

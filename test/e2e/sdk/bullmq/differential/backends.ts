@@ -7,6 +7,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { createRedisBackend, setDefaultBackendFactory } from "bullmq";
 import { taskmeshBackend } from "../../../../../src/sdk/bullmq/index.js";
 import { plainEnvironment } from "../../../../support/built-cli.js";
+import { fillRedis } from "../../../../support/full-redis.js";
 import { MeshProcess } from "../../../../support/mesh-process.js";
 import { RedisServer } from "../../../../support/redis-server.js";
 import { waitFor } from "../../../../support/wait-for.js";
@@ -58,6 +59,7 @@ export class Remote {
 }
 
 export class Backend {
+  fillsRedis = false;
   readonly calledMethods = new Set<string>();
   readonly connection: { readonly host: string; readonly port: number };
   readonly #meshOptions: { readonly nodes: string[]; readonly timeoutMs: number } | undefined;
@@ -126,6 +128,13 @@ export class Backend {
       this.#remotes.delete(key);
       await remote.kill();
     }
+  }
+
+  /** Runs workers. With `fillsRedis`, a mesh rejects producers meanwhile. */
+  async whileWorking<T>(work: () => Promise<T>): Promise<T> {
+    if (this.mesh === undefined || !this.fillsRedis) return work();
+    const free = await fillRedis(this.mesh, this.redis.url);
+    return work().finally(free);
   }
 
   /** Kills Redis, and starts it with its data after `durationMs`. */

@@ -16,6 +16,8 @@ import { Interpreter, settle } from "./interpreter.js";
 import { firstDifference, Normalizer } from "./observations.js";
 
 const QUICK_SEEDS = 17;
+/** The workers of these programs run on a full Redis. With DIFF_FULL=true, those of all programs do. */
+const FULL_SEEDS = [0, 3, 5, 13];
 /** The SDKs of earlier releases cannot share a queue with this one. */
 const FIRST_MIXABLE_FORMAT = 5;
 const setting = (name: string) => process.env[`DIFF_${name}`];
@@ -69,6 +71,8 @@ async function* observe(program: Program, name: string, backend: Backend, epochM
 /** Returns a report if the two backends differ. */
 async function compare(seed: number, name = `seed${seed}`): Promise<string | undefined> {
   const program = generateProgram(seed, without);
+  subject.fillsRedis =
+    setting("FULL") === "true" || (name === `seed${seed}` && FULL_SEEDS.includes(seed));
   const epochMs = Date.now();
   const expected = [];
   for await (const observation of observe(program, name, reference, epochMs)) {
@@ -100,7 +104,7 @@ function report(seed: number, { steps, ...setup }: Program, step: number, differ
     const callLines = calls.map((call, position) => `    ${position} ${JSON.stringify(call)}`);
     return [`${index + 1}. ${JSON.stringify(rest)}`, ...callLines];
   });
-  const settings = ["BACKEND", "FAULTS", "WITHOUT", "IGNORE"]
+  const settings = ["BACKEND", "FAULTS", "FULL", "WITHOUT", "IGNORE"]
     .filter((name) => setting(name) !== undefined)
     .map((name) => `DIFF_${name}=${setting(name)} `);
   return [

@@ -178,7 +178,7 @@ export class Interpreter {
         return sorted(results.map((result) => this.normalizer.normalize(result)));
       }
       case "work":
-        return this.#work(step, site);
+        return this.backend.whileWorking(() => this.#work(step, site));
       case "due": {
         const changed = await (await this.#prepare([step.job, "changeDelay", 1], site))();
         // Redis moves a due job only when a worker fetches, so there is no condition to wait for.

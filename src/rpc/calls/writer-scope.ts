@@ -1,0 +1,71 @@
+// Lets a write name the running attempt whose code makes it, and wait if a full Redis has no room even for that.
+import { WRITER_FIELD } from "../../contract/worker-protocol.js";
+import type { Writer } from "../../gen/mesh/v1/writer.js";
+import { toClientError, UnavailableError } from "./client-errors.js";
+
+/** The attempt on whose behalf some code runs. */
+export interface WriterScope {
+  /** Undefined if no attempt is running. */
+  readonly writer: Writer | undefined;
+  /** Resolves when a write may be sent again. Rejects if the attempt has ended instead. */
+  waitForMemory(): Promise<unknown>;
+  /** Called if the mesh has taken a write for a producer's. It is sent again if `writer` has changed. */
+  onRejected?(): void | Promise<void>;
+}
+
+/** The writes of a scope share a pause, so that they resume in order. */
+const pauses = new WeakMap<WriterScope, Promise<unknown>>();
+
+export function isOverloaded(error: unknown): boolean {
+  const cause = toClientError(error);
+  return cause instanceof UnavailableError && cause.code === "overloaded";
+}
+
+/** Whether running attempts have used up the reserve of a full Redis. */
+export function isReserveExhausted(error: unknown): boolean {
+  const cause = toClientError(error);
+  return cause instanceof UnavailableError && cause.field === WRITER_FIELD;
+}
+
+/**
+ * Calls `send` synchronously, unless earlier writes of the scope are waiting.
+ * @param during wraps each pause
+ */
+export function writeIn<T>(
+  scope: WriterScope | undefined,
+  send: (writer?: Writer) => Promise<T>,
+  during?: (pause: Promise<unknown>) => Promise<unknown>,
+): Promise<T> {
+  return scope === undefined ? send() : sendUntilAdmitted(scope, send, during);
+}
+
+async function sendUntilAdmitted<T>(
+  scope: WriterScope,
+  send: (writer?: Writer) => Promise<T>,
+  during = (pause: Promise<unknown>) => pause,
+): Promise<T> {
+  for (;;) {
+    const pause = pauses.get(scope);
+    if (pause !== undefined) await during(pause);
+    const { writer } = scope;
+    try {
+      return await send(writer);
+    } catch (error) {
+      if (isReserveExhausted(error)) startPause(scope);
+      else if (!isOverloaded(error) || !(await hasOtherWriter(scope, writer))) throw error;
+    }
+  }
+}
+
+async function hasOtherWriter(scope: WriterScope, rejected: Writer | undefined): Promise<boolean> {
+  await scope.onRejected?.();
+  const { writer } = scope;
+  if (writer === undefined) return false;
+  return writer.taskId !== rejected?.taskId || writer.fence !== rejected.fence;
+}
+
+function startPause(scope: WriterScope): void {
+  if (pauses.has(scope)) return;
+  const pause = scope.waitForMemory().finally(() => pauses.delete(scope));
+  pauses.set(scope, pause);
+}

@@ -1,0 +1,125 @@
+// Finds the job that a write belongs to, so that a full Redis admits it.
+import { MEMORY_RETRY_MS, REDIS_FULL } from "../../contract/worker-protocol.js";
+import type { Writer } from "../../gen/mesh/v1/writer.js";
+import { writerTracker } from "../../rpc/calls/writer-tracker.js";
+import type { WriterScope } from "../../rpc/calls/writer-scope.js";
+import { startTimer } from "../../worker/attempts/real-time.js";
+import type { HeldJob } from "./held-job.js";
+import { type SandboxedJob, sandboxedJob } from "./sandbox.js";
+
+function waitForMemory(): Promise<void> {
+  return new Promise((resolve) => startTimer(MEMORY_RETRY_MS, resolve));
+}
+
+function writerOf({ taskId, fence }: Writer): Writer {
+  return { taskId, fence };
+}
+
+export function attemptScope(assignment: Writer): WriterScope {
+  return { writer: writerOf(assignment), waitForMemory };
+}
+
+function runningWriterOf(held: HeldJob): Writer | undefined {
+  return held.isHeld() && !held.isEnding ? writerOf(held.attempt.assignment) : undefined;
+}
+
+class JobScope implements WriterScope {
+  readonly waitForMemory = waitForMemory;
+
+  constructor(readonly held: HeldJob) {}
+
+  get writer(): Writer | undefined {
+    return runningWriterOf(this.held);
+  }
+}
+
+/** BullMQ starts no other job while it prepares one, so that job returns to its queue instead of waiting. */
+export function startingJobScope(held: HeldJob): WriterScope {
+  return {
+    writer: writerOf(held.attempt.assignment),
+    waitForMemory: async () => {
+      held.consumer.forget(held);
+      await held.attempt.handBack(REDIS_FULL, false);
+      throw new Error(`Redis is full, so job ${held.job.id} will start later`);
+    },
+  };
+}
+
+/**
+ * BullMQ does not let its backend wrap a processor. All that follows from a worker's fetch therefore shares one scope,
+ * which names the worker's oldest job.
+ */
+export class WorkerScope implements WriterScope {
+  readonly waitForMemory = waitForMemory;
+  readonly #jobs = new Map<HeldJob, { readonly period: number | undefined; untrack(): void }>();
+  /** The period of tracking in which BullMQ's loop is known to be in this scope. */
+  #loopPeriod: number | undefined;
+
+  constructor() {
+    writerTracker.resume();
+    this.#loopPeriod = writerTracker.period;
+  }
+
+  get writer(): Writer | undefined {
+    for (const held of this.#jobs.keys()) {
+      const writer = runningWriterOf(held);
+      if (writer !== undefined) return writer;
+    }
+    return undefined;
+  }
+
+  add(held: HeldJob): void {
+    const { period } = writerTracker;
+    this.#jobs.set(held, {
+      period,
+      untrack: writerTracker.add(new JobScope(held), this.#loopPeriod),
+    });
+  }
+
+  delete(held: HeldJob): void {
+    this.#jobs.get(held)?.untrack();
+    this.#jobs.delete(held);
+  }
+
+  /** Call it in the context of a job. If tracking has resumed, the loop enters the scope with its own next fetch. */
+  needsOwnFetch(held: HeldJob): boolean {
+    const { period } = writerTracker;
+    if (period === undefined || period === this.#loopPeriod) return false;
+    if (this.#jobs.get(held)?.period !== period || !writerTracker.isIn(this))
+      return held.isAutomatic;
+    this.#loopPeriod = period;
+    return false;
+  }
+}
+
+type FindAttempt = (job: SandboxedJob) => Promise<Writer | undefined>;
+
+/** A sandbox receives only the ID of its job, and looks up the attempt once it is needed. */
+class SandboxScope implements WriterScope {
+  writer: Writer | undefined;
+  readonly waitForMemory = waitForMemory;
+  #lookup: ReturnType<FindAttempt> | undefined;
+
+  constructor(
+    readonly job: SandboxedJob,
+    public findAttempt: FindAttempt,
+  ) {}
+
+  async onRejected(): Promise<void> {
+    // The sandbox's token need not cover the job's own queue.
+    this.writer ??= await (this.#lookup ??= this.findAttempt(this.job).catch(() => undefined));
+    this.#lookup = undefined;
+  }
+}
+
+let sandboxScope: SandboxScope | undefined;
+
+/** The scope of the calling code. Undefined for a producer. */
+export function currentScope(findAttempt: FindAttempt): WriterScope | undefined {
+  const job = sandboxedJob();
+  if (job === undefined) return writerTracker.scopeOfWrite();
+  if (sandboxScope?.job !== job) sandboxScope = new SandboxScope(job, findAttempt);
+  // The connection of an earlier write may have been closed.
+  sandboxScope.findAttempt = findAttempt;
+  return sandboxScope;
+}
