@@ -5,9 +5,10 @@ import os
 import signal
 import time
 import zlib
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from celery import Celery, Task, signals
+from celery import Celery, Task, chord, signals
 from celery.exceptions import Reject
 from celery.worker.request import Request
 from kombu import Exchange, Queue
@@ -140,3 +141,27 @@ def hold_late(entry):
 def doomed(self, entry):
     write(f"{entry} {self.request.retries}")
     raise self.retry(countdown=3600)
+
+
+@app.task(bind=True, acks_late=True, autoretry_for=[KeyError], default_retry_delay=0)
+def busy(self):
+    """Makes every kind of write, and returns 6."""
+    self.update_state(state="PROGRESS", meta={"text": "x" * 2_000})
+    if not self.request.retries:
+        raise KeyError
+    note.apply_async(["later"], countdown=0.1)
+    (digest.s("x" * 1_100_000) | note.si("large")).delay()
+    return self.replace(chord([add.s(n, n) for n in range(3)], total.s()))
+
+
+@app.task
+def note_from_thread(entry):
+    with ThreadPoolExecutor() as pool:
+        pool.submit(note.delay, entry).result()
+
+
+@app.task
+def forward(entry, seconds=0):
+    write(entry)
+    note.delay(f"{entry} forwarded")
+    time.sleep(seconds)

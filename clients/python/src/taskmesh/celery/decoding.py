@@ -11,6 +11,7 @@ from contextlib import suppress
 from ..client.store import Store
 from ..errors import TaskmeshError
 from ..gen.transaction_pb2 import Change, IncrementChange, Transaction
+from ..transport.writer import writing_as
 from ..worker.consumer import HeldTask
 
 #: More than the five workers that a running task can kill while another message is being decoded.
@@ -31,7 +32,7 @@ class Decoding:
         # Counting takes a commit, which must not slow a first delivery or block during an outage.
         if self._task.is_redelivered and self._task.is_connected:
             change = Change(increment=IncrementChange(key=self._key, ttl_ms=COUNTER_TTL_MS))
-            with suppress(TaskmeshError):
+            with suppress(TaskmeshError), writing_as(self._task._writer):
                 self._count = self._store.transact(self._transaction_of(change)).number
         if self._count <= MAX_INTERRUPTIONS:
             return True

@@ -6,6 +6,7 @@ that declared them, so nothing remains in the mesh when it exits.
 
 from __future__ import annotations
 
+import asyncio
 import functools
 import json
 import logging
@@ -19,9 +20,10 @@ from typing import Any
 
 from ..client.app import App
 from ..client.store import Store, Subscription
-from ..errors import RefusedError, TaskmeshError, invalid, warn_once
+from ..errors import RefusedError, TaskmeshError, UnavailableError, invalid, warn_once
 from ..gen.transaction_pb2 import Transaction
 from ..transport.forks import PerProcess
+from ..transport.writer import RETRY_SECONDS
 
 logger = logging.getLogger(__package__)
 
@@ -48,7 +50,9 @@ class LocalQueue:
 class Exchanges:
     def __init__(self, app: App, control_queue: str, key_prefix: str) -> None:
         self._store, self._queue = app.store, control_queue
-        self._key_prefix = key_prefix
+        self._app, self._key_prefix = app, key_prefix
+        #: The keys of the bindings that a full Redis has yet to accept.
+        self._postponed: set[str] = set()
         self.local: dict[str, LocalQueue] = {}
         self._subscription: Subscription | None = None
         self._lock = threading.Lock()
@@ -57,17 +61,34 @@ class Exchanges:
 
     def bind(self, store: Store, exchange: str, binding: Binding, is_bound: bool = True) -> None:
         key = _binding_prefix(self._scoped(exchange)) + json.dumps(binding)
+        self._postponed.discard(key)
         try:
             store.set(self._queue, key, "1" if is_bound else None)
+        except UnavailableError as error:
+            # A worker must be able to start while Redis is full.
+            if error.code != "overloaded" or not is_bound:
+                raise
+            self._postponed.add(key)
+            self._app.connection.background.start(self._bind_later(key))
         except RefusedError as error:
             # Routing by queue name needs no shared binding.
             if error.code != "forbidden":
                 raise
 
+    async def _bind_later(self, key: str) -> None:
+        write = Transaction(queue=self._queue, changes=[Store.set_change(key, "1")])
+        while key in self._postponed:
+            try:
+                await self._store._transact(write)
+                self._postponed.discard(key)
+            except UnavailableError:
+                await asyncio.sleep(RETRY_SECONDS)
+
     def bindings(self, store: Store, exchange: str) -> list[Binding]:
         # Earlier releases stored bindings without the key prefix.
         for prefix in map(_binding_prefix, dict.fromkeys([self._scoped(exchange), exchange])):
-            if keys := store.scan(self._queue, prefix):
+            postponed = [key for key in self._postponed.copy() if key.startswith(prefix)]
+            if keys := [*store.scan(self._queue, prefix), *postponed]:
                 return [tuple(json.loads(key.removeprefix(prefix))) for key in keys]
         return []
 

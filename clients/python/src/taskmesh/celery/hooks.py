@@ -14,8 +14,10 @@ from kombu.utils.functional import maybe_list
 from vine import promise
 
 from ..errors import message_of
+from ..transport.writer import current_writer
 from ..worker.consumer import HeldTask
-from .message import Message, unsettled
+from . import time_limits
+from .message import ATTEMPT, Message, unsettled
 from .transport import Channel, Transport, celery_worker
 
 MAX_RESULT_CHARACTERS = 1_024
@@ -27,6 +29,7 @@ RECONNECT_POLL_SECONDS = 0.05
 def install() -> None:
     signals.worker_init.connect(_on_worker_init)
     signals.task_received.connect(_on_received)
+    signals.task_prerun.connect(_on_prerun)
     signals.task_revoked.connect(_on_revoked)
     signals.task_unknown.connect(_on_unknown)
 
@@ -49,6 +52,7 @@ def _extend_worker() -> None:
     from celery.worker.consumer import Gossip, Mingle
     from celery.worker.control import Panel
 
+    time_limits.install()
     for step in (Gossip, Mingle):
         step.compatible_transports = {*step.compatible_transports, Transport.driver_type}
     original = Panel.data["revoke"]
@@ -79,8 +83,18 @@ def _on_received(request: Any, **_: Any) -> None:
     message = getattr(request, "message", None)
     if isinstance(message, Message) and message.task is not None:
         message.decoding.finish()
+        attempt = message.task.id, message.task._writer.fence
+        request.request_dict["properties"] = {**message.properties, ATTEMPT: attempt}
         request.__class__ = _observed(request.__class__)
         _forward_verdicts(request, message)
+
+
+def _on_prerun(task: Any, **_: Any) -> None:
+    """Runs in the pool. The writer need not be reset, because the mesh ignores a finished one."""
+    if attempt := (task.request.properties or {}).get(ATTEMPT):
+        current_writer.set(writer := time_limits.TaskWriter(*attempt))
+        if os.getpid() != celery_worker.pid:
+            writer.take_process()
 
 
 def _forward_verdicts(request: Any, message: Message) -> None:

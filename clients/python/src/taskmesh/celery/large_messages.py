@@ -11,6 +11,7 @@ from ..client.store import Store
 from ..errors import invalid
 from ..gen import transaction_pb2 as pb
 from ..gen.query_pb2 import Query, VariableRange
+from ..transport.writer import active_writer
 from ..worker.attempt import now_ms
 from ..worker.consumer import HeldTask
 
@@ -24,6 +25,8 @@ MAX_MESSAGE_BYTES = 32 * 1_048_576
 PART_LENGTH = 768 * 1_024
 #: If its publisher is lost, an incomplete message becomes a dead letter after this long.
 UPLOAD_MS = 3_600_000
+#: The same for a task, whose upload can wait for a full Redis.
+TASK_UPLOAD_MS = 7 * 86_400_000
 SHOWN_HEADERS, MAX_HEADER_LENGTH = ("task", "id", "argsrepr", "kwargsrepr"), 4_096
 
 
@@ -38,7 +41,7 @@ def upload(store: Store, submission: pb.Change, message: dict[str, Any]) -> pb.C
     place = pb.Placement(run_at_ms=task.run_at_ms) if task.run_at_ms else pb.Placement(front=False)
     marks = {key: value for key, value in message.items() if key.startswith("taskmesh.")}
     task.data = json.dumps({"headers": shown, **marks, PARTS: len(starts)})
-    task.run_at_ms = now_ms() + UPLOAD_MS
+    task.run_at_ms = now_ms() + (TASK_UPLOAD_MS if active_writer() else UPLOAD_MS)
     task.requires.append(PARTS_LABEL)
     owner = pb.TaskRef(queue=task.queue, id=task.id, states=["TASK_STATE_DELAYED"])
     for index, start in enumerate(starts):

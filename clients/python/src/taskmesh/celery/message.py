@@ -9,10 +9,14 @@ from typing import Any, Literal
 from kombu.transport import virtual
 
 from ..errors import message_of
+from ..transport.writer import current_writer
 from ..worker.consumer import HeldTask
 from .decoding import Decoding
 
 Verdict = Literal["ack", "reject", "requeue"]
+
+#: The property that passes the ID and fence of an attempt to the pool.
+ATTEMPT = "taskmesh.attempt"
 
 #: The messages that have been delivered in this process, by delivery tag.
 unsettled: dict[str, Message] = {}
@@ -58,9 +62,12 @@ class Message(virtual.Message):
     def awaiting_outcome(self) -> Iterator[None]:
         """Defers a verdict to the end of the block: Celery acknowledges before it gives a reason."""
         self._holds.append(None)
+        # Celery calls errbacks, and counts a chord's part, for a task that it has lost or revoked.
+        token = current_writer.set(self.task._writer if self.task else None)
         try:
             yield
         finally:
+            current_writer.reset(token)
             self._holds.pop()
             self._settle()
 

@@ -248,14 +248,14 @@ class App:
         :param data: a JSON value. A Python handler receives an object as keyword arguments
         """
         with self._outgoing(Submission(name, data, options)) as task:
-            handle = self.connection.run(task.send())
+            handle = self.connection.background.run(task.send())
         self.connection.after_submitting([handle.id])
         return handle
 
     async def asubmit(self, name: str, data: Any = None, **options: Unpack[Options]) -> Handle[Any]:
         with self._outgoing(Submission(name, data, options)) as task:
             await admit([task])
-            handle = task.recorded() or await self.connection.arun(task.send())
+            handle = task.recorded() or await self.connection.background.arun(task.send())
         await deliver([task])
         await self.connection.aafter_submitting([handle.id])
         return handle

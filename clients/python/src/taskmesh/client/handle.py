@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from datetime import datetime
 from typing import Any, Generic, Literal, TypeVar, cast
@@ -29,6 +29,7 @@ from ..listing import Listing, Page
 from ..round_trip import FOR_ANY_READER, encode_as, fields_of
 from ..task_info import Duration, Status, StepFailure, StepInfo, TaskInfo, milliseconds, seconds_of
 from ..transport.connection import Connection, with_timeout
+from ..transport.writer import name_writer
 from ..values import MismatchError, json_of, restore
 from .option_values import Priority, wire_priority, wire_run_at
 from .variants import variants
@@ -36,6 +37,7 @@ from .variants import variants
 __all__ = ["Handle", "Status", "TaskInfo"]
 
 R = TypeVar("R")
+W = TypeVar("W")
 Difference = Literal["type", "queue", "data"]
 
 #: How long one read waits for a task to finish before it is repeated.
@@ -147,7 +149,7 @@ class Handle(Generic[R]):
         :raises RefusedError: "not_editable", "already_ended"
         """
         request = self._edit_request(data, job_data, priority, delay, run_at)
-        return self._connection.run(self._edit(request))
+        return self._connection.background.run(self._write(self._edit, request))
 
     async def aedit(
         self,
@@ -159,7 +161,7 @@ class Handle(Generic[R]):
         run_at: datetime | None = None,
     ) -> TaskInfo:
         request = self._edit_request(data, job_data, priority, delay, run_at)
-        return await self._connection.arun(self._edit(request))
+        return await self._connection.background.arun(self._write(self._edit, request))
 
     async def _delete(self) -> None:
         """Permanently deletes a finished task with its result, steps and logs.
@@ -177,14 +179,14 @@ class Handle(Generic[R]):
         :param event_id: queues the event behind earlier ones of its name, and makes a resend safe
         :returns: False if the task already has an event with this ID or, without an ID, this name
         """
-        return self._connection.run(self._send_event(self._event_request(name, value, event_id)))
+        request = self._event_request(name, value, event_id)
+        return self._connection.background.run(self._write(self._send_event, request))
 
     async def asend_event(
         self, name: str, value: Any = None, *, event_id: str | None = None
     ) -> bool:
-        return await self._connection.arun(
-            self._send_event(self._event_request(name, value, event_id))
-        )
+        request = self._event_request(name, value, event_id)
+        return await self._connection.background.arun(self._write(self._send_event, request))
 
     def steps(self) -> Listing[StepInfo]:
         """The recorded steps, sleeps and events, oldest first. Supports `for` and `async for`."""
@@ -245,6 +247,10 @@ class Handle(Generic[R]):
             with converting("run_at", run_at, "a datetime"):
                 request.run_at_ms = wire_run_at(run_at)
         return request
+
+    async def _write(self, send: Callable[[Any], Coroutine[Any, Any, W]], request: Any) -> W:
+        name_writer(request)
+        return await self._connection.write(lambda: send(request))
 
     async def _edit(self, request: EditTaskRequest) -> TaskInfo:
         if request.HasField("job_data"):

@@ -29,6 +29,7 @@ from ..transport.connection import Connection
 from ..transport.forks import PerProcess
 from ..transport.node import Method
 from ..transport.outcomes import error_of, outcome_unknown
+from ..transport.writer import name_writer, until_admitted
 from ..transport.writes import new_id
 from .options import Options, optional_ms, submission_of
 from .watch import follow
@@ -142,7 +143,8 @@ class Store:
         if (session := self._session.get()).mesh is not self._connection().mesh:
             self._session.pop()
             session = self._session.get()
-        return await session.send(transaction)
+        name_writer(transaction)
+        return await until_admitted(lambda: session.send(transaction))
 
     async def _query(self, queue: str, queries: Sequence[Query]) -> list[QueryResult]:
         connection = self._connection()

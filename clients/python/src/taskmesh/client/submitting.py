@@ -98,6 +98,9 @@ class Outgoing:
         return None if response is None else self._handle_of(response, created=False)
 
     async def send(self) -> Handle[Any]:
+        return await self._connection.write(self.send_once, is_child=self._parent is not None)
+
+    async def send_once(self) -> Handle[Any]:
         request = self._request
         if self._parent is None:
             response = await self._connection.submit(request)
@@ -190,7 +193,7 @@ class Group:
 
     async def _send_one(self, index: int) -> None:
         try:
-            self._outcomes[index] = await self._connection.timed(self._tasks[index].send())
+            self._outcomes[index] = await self._tasks[index].send()
         except TaskmeshError as error:
             self._outcomes[index] = error
 
@@ -226,7 +229,7 @@ class AtomicGroup(Group):
         requests = [task._request for task in self._tasks]
         if not requests:
             return []
-        responses = await self._connection.timed(self._connection.submit_atomic(requests))
+        responses = await self._connection.write(partial(self._connection.submit_atomic, requests))
         # A resent batch finds the tasks that its first try created.
         return [
             task._handle_of(response, response.created or response.task.id == request.id)

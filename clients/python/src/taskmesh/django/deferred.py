@@ -109,7 +109,8 @@ class DeferredTask:
     async def send(self) -> None:
         handle, is_resend, self._was_sent = self.handle, self._was_sent, True
         try:
-            sent = await handle._target.timed(self.outgoing.send(), is_resend)
+            # Even a child waits for a full Redis, because another run may not commit again.
+            sent = await handle._target.write(self.outgoing.send_once, is_resend=is_resend)
         except Exception as error:
             # A later temporary failure does not show that the earlier try had no effect.
             if not (self.code == "outcome_unknown" and is_temporary(error)):

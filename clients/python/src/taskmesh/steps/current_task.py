@@ -23,6 +23,7 @@ from ..gen.task_log_pb2 import TaskLogLine
 from ..listing import Listing
 from ..task_info import Duration
 from ..transport.connection import Connection
+from ..transport.writer import current_writer
 from ..values import Match, MismatchError, annotation_of, restore
 from .family import Children, TaskResult
 from .link import Link
@@ -86,6 +87,8 @@ class CurrentTask:
         self._has_warned_of_progress = False
         #: Set once the worker has reported that the attempt timed out.
         self._timeout: TimeoutError | None = None
+        #: Reported by the pool process that runs the task.
+        self._has_process_waited = False
         self._retry_on: tuple[type[BaseException], ...] | None = None
 
     def __getstate__(self) -> dict[str, Any]:
@@ -126,6 +129,11 @@ class CurrentTask:
             return
         self.percent = progress.percent
         self._unsent_progress.append(progress)
+
+    @property
+    def _has_waited_for_memory(self) -> bool:
+        """If so, a timeout hands the task back."""
+        return self._link.writer.has_waited if self._link else self._has_process_waited
 
     def _take_progress(self) -> Progress | None:
         return self._unsent_progress.pop() if self._unsent_progress else None
@@ -322,9 +330,11 @@ _current: ContextVar[CurrentTask] = ContextVar("taskmesh_task")
 def running(task: CurrentTask) -> Iterator[None]:
     """Makes `task` the current task for everything that the handler calls, starts and awaits."""
     token = _current.set(task)
+    writer_token = current_writer.set(task._link.writer if task._link else current_writer.get())
     try:
         yield
     finally:
+        current_writer.reset(writer_token)
         _current.reset(token)
 
 

@@ -11,6 +11,7 @@ from .family import Family, ResultTypes
 from .plain.plain_family import PlainFamily
 from .plain.plain_steps import PlainSteps
 from .run import Run
+from .run_writer import RunWriter
 from .step_log import StepLog
 from .step_options import Step
 from .workflow.event_slots import TASK_CLASSES
@@ -33,7 +34,7 @@ class Link:
         step_defaults: Step | None = None,
         retry_on: tuple[type[BaseException], ...] | None = None,
     ) -> None:
-        self.run = run
+        self.run, self.writer = run, RunWriter(run)
         self._result_types, self._defaults, self._retry_on = result_types, step_defaults, retry_on
         self._select_rules(is_workflow=step_defaults is not None)
         self._knows_rules = not run.assigned.resumed

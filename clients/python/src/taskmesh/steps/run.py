@@ -102,11 +102,11 @@ class Run:
         self.lock = threading.RLock()
         #: Once set, this is the outcome, whatever the handler returns or raises.
         self.suspension: Suspension | None = None
-        #: Once set, the attempt fails with it, whatever the handler returns or raises.
-        self.fatal_error: Exception | None = None
+        #: Once set, the attempt ends with it, whatever the handler returns or raises.
+        self.fatal_error: BaseException | None = None
         #: The task of an `async def` handler.
         self.owner: asyncio.Task[Any] | None = None
-        #: Whether the mesh has rejected the attempt's fence.
+        #: Whether the mesh has rejected the attempt's fence, or the task is being handed back.
         self.is_superseded = False
         #: The thread that has called the handler.
         self.thread: threading.Thread | None = None
@@ -202,7 +202,7 @@ class Run:
     def diverge(self, message: str) -> NoReturn:
         self.abort(ReplayDivergedError(message))
 
-    def abort(self, error: Exception) -> NoReturn:
+    def abort(self, error: BaseException) -> NoReturn:
         """Unwinds the handler, and prevents any further step, wait or submission."""
         with self.lock:
             self.fatal_error = self.fatal_error or error

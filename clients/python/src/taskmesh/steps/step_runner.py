@@ -28,6 +28,7 @@ from .replay.branches import Call, branch_scope, digest
 from .replay.sequencer import BranchObserver, Replay
 from .replay.turns import UNRECORDED_RANK
 from .run import DRAIN_SECONDS, Interrupted, Run, Scope, current_branch, step_scope
+from .run_writer import RedisFull
 from .step_function import call_async, call_blocking
 from .step_log import RESERVED_PREFIX, UNUSED_PREFIX, StepLog, Stored, Write
 from .step_options import Step
@@ -256,7 +257,7 @@ class Steps(ABC, Generic[F]):
                 self.log.flush(write := self.log.append(name, text, elapsed_ms(started_at)))
             )
         except Exception as error:
-            return self._new_failure(step, error)
+            return self._failure_of(step, error)
         return write
 
     async def _aexecute(self, step: Step, call: Callable[[], Any], annotation: Any) -> Write | F:
@@ -265,8 +266,14 @@ class Steps(ABC, Generic[F]):
             text = step_json(name, await call_async(self._run, step, call), annotation)
             await self._flush(write := self.log.append(name, text, elapsed_ms(started_at)))
         except Exception as error:
-            return self._new_failure(step, error)
+            return self._failure_of(step, error)
         return write
+
+    def _failure_of(self, step: Step, error: Exception) -> F:
+        """A step has not failed if its task is handed back."""
+        if isinstance(self._run.fatal_error, RedisFull):
+            raise self._run.fatal_error from None
+        return self._new_failure(step, error)
 
     async def _shield_from_sibling_errors(
         self, execution: Coroutine[Any, Any, Write | F], scope: Scope

@@ -17,6 +17,7 @@ from google.protobuf.message import Message
 
 from ..errors import TaskmeshError, UnavailableError
 from .delivery import Delivery, current_delivery
+from .writer import is_reserve_exhausted
 
 Item = TypeVar("Item", bound=Message)
 Result = TypeVar("Result")
@@ -87,6 +88,7 @@ class Batcher(Generic[Item, Result]):
     :param now: the clock for that time
     :param expires: whether that time includes the wait for credit. If not, a write can wait
         indefinitely.
+    :param adds_tasks: whether a full Redis that rejects one item would reject all
     """
 
     def __init__(
@@ -96,7 +98,9 @@ class Batcher(Generic[Item, Result]):
         now: Callable[[], float],
         *,
         expires: bool,
+        adds_tasks: bool = False,
     ) -> None:
+        self._adds_tasks = adds_tasks
         self._send, self._retry_for, self._expires = send, retry_for, expires
         self._now = now
         self._max_wait = MAX_WAIT_SHARE * retry_for
@@ -217,6 +221,11 @@ class Batcher(Generic[Item, Result]):
             self._max_call_bytes = min(MAX_CALL_BYTES, int(self._max_call_bytes * CALL_GROWTH))
             for write, outcome in zip(writes, response.outcomes, strict=True):
                 write.settle(outcome)
+            if self._adds_tasks:
+                # A rejected task is sent again, so later ones with its key must not overtake it.
+                rejection = next(filter(is_reserve_exhausted, response.outcomes), None)
+                while rejection is not None and self._waiting:
+                    self._pop().settle(rejection)
             return
         except Exception as error:
             code = error.code if isinstance(error, TaskmeshError) and len(writes) > 1 else None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from typing import Any, TypeVar, cast
 
@@ -26,6 +26,7 @@ from .forks import PerProcess
 from .mesh import OPTIONAL_FIELDS_VERSION, Mesh
 from .node import Method
 from .transfer_clock import TransferClock
+from .writer import name_writer, until_admitted
 from .writes import Writes
 
 T = TypeVar("T")
@@ -80,9 +81,12 @@ class Connection:
             background.close(release)
 
     async def submit(self, task: SubmitTaskRequest) -> SubmitTaskResponse:
+        if not task.parent:
+            name_writer(task)
         return await self._writes.get().submit(task)
 
     async def submit_atomic(self, tasks: Sequence[SubmitTaskRequest]) -> list[SubmitTaskResponse]:
+        name_writer(tasks[0])
         return await self._writes.get().submit_atomic(tasks)
 
     def validate(self, task: SubmitTaskRequest) -> None:
@@ -151,6 +155,16 @@ class Connection:
     async def arun(self, work: Coroutine[Any, Any, T]) -> T:
         """Like `run`. Cancelling the caller cancels the work."""
         return await self.background.arun(self.timed(work))
+
+    async def write(
+        self,
+        send: Callable[[], Coroutine[Any, Any, T]],
+        *,
+        is_child: bool = False,
+        is_resend: bool = False,
+    ) -> T:
+        """Like `timed`, for a call that adds data. That of a task outlasts a full Redis."""
+        return await until_admitted(lambda: self.timed(send(), is_resend), is_child)
 
     async def timed(self, work: Coroutine[Any, Any, T], is_resend: bool = False) -> T:
         """Applies the timeout. Run it as a separate task in the background loop."""

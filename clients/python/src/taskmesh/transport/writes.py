@@ -34,7 +34,9 @@ DIGIT_PAIRS = [high + low for high in CROCKFORD for low in CROCKFORD]
 class Writes:
     def __init__(self, mesh: Mesh, retry_for: float, now: Callable[[], float]) -> None:
         self._mesh = mesh
-        self._submissions = Batcher(self._send_submissions, retry_for, now, expires=True)
+        self._submissions = Batcher(
+            self._send_submissions, retry_for, now, expires=True, adds_tasks=True
+        )
         # Steps never expire here, because dropping one would repeat its work.
         self._steps = Batcher(self._send_steps, retry_for, now, expires=False)
         self._last_id = 0

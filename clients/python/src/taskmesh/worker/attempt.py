@@ -18,6 +18,7 @@ from ..errors import (
     NonRetryableError,
     RefusedError,
     RetryAfterError,
+    SoftTimeoutError,
     TaskmeshError,
     is_retryable,
     leaves_of,
@@ -32,6 +33,7 @@ from ..steps.current_task import CurrentTask, ObservedTask, running, sanitize_te
 from ..steps.introspection import is_sdk_frame
 from ..steps.link import Link
 from ..steps.run import DRAIN_SECONDS, Run
+from ..steps.run_writer import REDIS_FULL, RedisFull
 from ..steps.step_runner import Steps
 from ..task_info import time_of
 from ..values import native_json
@@ -362,6 +364,9 @@ def start_run(task: Task[..., Any], assigned: TaskToRun, current: ObservedTask) 
 def outcome_of_run(run: Run, current: ObservedTask, error: BaseException) -> Outcome:
     if run.suspension is not None:
         return {"suspended": run.suspension}
+    is_stopped = isinstance(error, SoftTimeoutError) or current._is_cancelled
+    if (is_stopped and current._has_waited_for_memory) or isinstance(run.fatal_error, RedisFull):
+        return {"handed_back": REDIS_FULL}
     if run.is_superseded:
         return {"handed_back": LEASE_EXPIRED}
     outcome = outcome_of(error)

@@ -24,6 +24,7 @@ from ..gen.task_pb2 import (
 )
 from ..gen.transaction_pb2 import AttemptEnd, Change, TaskRef, Transaction
 from ..task_info import Duration
+from ..transport.writer import Writer
 from ..values import json_of
 from .attempt import Attempt, Outcome, failure
 from .runners import MAX_CONCURRENCY, LoopRunner
@@ -125,6 +126,7 @@ class HeldTask:
     def __init__(self, worker: _Relay, attempt: Attempt, is_suspect: bool = False) -> None:
         self._worker, self._attempt, self._is_suspect = worker, attempt, is_suspect
         self.id: str = attempt.assigned.task_id
+        self._writer = Writer(self.id, attempt.assigned.fence)
         self.queue: str = attempt.assigned.queue
         #: JSON text.
         self.data: str = attempt.assigned.data

@@ -58,7 +58,8 @@ class Child:
         if attempt.current.is_draining():
             self.drain()
         while True:
-            progress, lines, outcome, self.resident_bytes = await self._receive()
+            progress, lines, has_waited, outcome, self.resident_bytes = await self._receive()
+            attempt.current._has_process_waited = has_waited
             attempt.current.lines.extend(map(TaskLogLine.FromString, lines))
             if progress is not None:
                 attempt.current._unsent_progress.append(progress)

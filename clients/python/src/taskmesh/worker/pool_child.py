@@ -173,8 +173,9 @@ class Updates:
         current = self._current
         progress = current._take_progress()
         lines = [current.lines.popleft().SerializeToString() for _ in range(len(current.lines))]
-        if lines or progress is not None or outcome is not None:
-            self._socket.sendall(frame((progress, lines, outcome, resident_bytes())))
+        has_waited = current._has_waited_for_memory
+        if lines or has_waited or progress is not None or outcome is not None:
+            self._socket.sendall(frame((progress, lines, has_waited, outcome, resident_bytes())))
 
 
 def run(app: App, assigned: TaskToRun, start_limit: float, updates: Updates) -> None:

@@ -36,6 +36,7 @@ from ..gen.worker_service_pb2 import (
 )
 from ..steps.current_task import TaskLogHandler
 from ..steps.run import KEY_HOLD_SECONDS
+from ..steps.run_writer import REDIS_FULL
 from ..task_info import Duration, seconds_of
 from ..transport import forks
 from ..transport.background import Mailbox
@@ -611,15 +612,7 @@ class Worker:
 
     def _on_timeout(self, attempt: Attempt) -> None:
         if self._is_running(attempt) and attempt.outcome is None:
-            message = f"the handler did not finish within {attempt.assigned.timeout_ms} ms"
-            error = attempt.current._timeout = TimeoutError(message)
-            self._abandon(attempt)
-            if self._pool is not None and not self._app._handler(attempt.assigned.type).is_async:
-                notify_middleware(self._app, attempt.assigned, error)
-            retryable = is_retryable(error, self._app._handler(attempt.assigned.type).retry_on)
-            outcome = failed_outside_handler(
-                attempt.assigned, "timeout", message, timed_out=True, retryable=retryable
-            )
+            outcome = self._stop_late_handler(attempt)
             if attempt.assigned.ordered:
                 # The task stays running in the log, which holds its key under any leader.
                 attempt.delayed_failure = outcome
@@ -629,6 +622,20 @@ class Worker:
             else:
                 self._report(attempt.create_report(**outcome))
             self._start_waiting()
+
+    def _stop_late_handler(self, attempt: Attempt) -> Outcome:
+        if attempt.current._has_waited_for_memory:
+            self._abandon(attempt)
+            return {"handed_back": REDIS_FULL}
+        message = f"the handler did not finish within {attempt.assigned.timeout_ms} ms"
+        error = attempt.current._timeout = TimeoutError(message)
+        self._abandon(attempt)
+        if self._pool is not None and not self._app._handler(attempt.assigned.type).is_async:
+            notify_middleware(self._app, attempt.assigned, error)
+        retryable = is_retryable(error, self._app._handler(attempt.assigned.type).retry_on)
+        return failed_outside_handler(
+            attempt.assigned, "timeout", message, timed_out=True, retryable=retryable
+        )
 
     def _report_delayed_failure(self, attempt: Attempt) -> None:
         if attempt.delayed_failure is not None and self._is_running(attempt):

@@ -1,0 +1,33 @@
+"""Decides whether a handler waits or returns to its queue if a full Redis rejects its write."""
+
+from __future__ import annotations
+
+import math
+
+from ..transport.writer import Writer
+from .run import Interrupted, Run, step_scope
+
+#: The server matches this exact text, and delays the task.
+REDIS_FULL = "Redis is full"
+
+
+class RedisFull(Interrupted):
+    """Unwinds a handler whose task is handed back."""
+
+
+class RunWriter(Writer):
+    def __init__(self, run: Run) -> None:
+        super().__init__(run.assigned.task_id, run.assigned.fence)
+        self._run = run
+        self.has_waited = False
+
+    def before_wait(self, is_child: bool) -> None:
+        """A parent frees its slot for its children. Other writes could take effect twice in
+        another run, so they wait, unless that would make a step time out."""
+        scope = step_scope.get()
+        while scope is not None and not math.isfinite(scope.deadline):
+            scope = scope.parent
+        if is_child or scope is not None:
+            self._run.is_superseded = True
+            self._run.abort(RedisFull(REDIS_FULL))
+        self.has_waited = True
