@@ -89,7 +89,16 @@ def test_every_submission_field_has_an_option() -> None:
     assert set(WIRE_FIELDS) == set(Options.__annotations__) - {"key", "child"}
     sent = {field for field, _, _ in WIRE_FIELDS.values()}
     wire_fields = set(SubmitTaskRequest.DESCRIPTOR.fields_by_name)
-    without_option = {"id", "type", "data", "parent", "parent_fence", "detached", "within"}
+    without_option = {
+        "id",
+        "type",
+        "data",
+        "parent",
+        "parent_fence",
+        "writer",
+        "detached",
+        "within",
+    }
     without_option |= {"accepts_unknown_type", "matches_finished"}
     assert sent == wire_fields - without_option
 
