@@ -4,7 +4,8 @@ import { randomUUID } from "node:crypto";
 import { readdirSync, readFileSync } from "node:fs";
 import { join, sep } from "node:path";
 import { configDefaults, defineConfig } from "vitest/config";
-import { BaseSequencer, type TestSpecification } from "vitest/node";
+import { MAX_WORKERS } from "./test/support/free-ports.js";
+import { LongestFirst, scheduledPool } from "./test/support/schedule/scheduler.js";
 
 const includesEndToEnd = process.env["TASKMESH_ALL_TESTS"] === "true";
 
@@ -35,32 +36,16 @@ const ISOLATED = [
 /** Three whole machines need both cores, and would starve the mesh of another file. */
 const ALONE = ["test/e2e/deploy/servers/*.test.ts"];
 
-/** These take minutes. If they started last, they would keep running after all other files have finished. */
-const SLOWEST =
-  /\/e2e\/(install\/installed-package|languages\/(python|python-hosts|celery)|compatibility\/.*|proxies\/(python|typescript))\./;
-
-/** Without the timings of an earlier run, Vitest orders files by size. */
-class SlowestFirst extends BaseSequencer {
-  override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
-    const sorted = await super.sort(files);
-    const slowest = sorted.filter(({ moduleId }) => SLOWEST.test(moduleId));
-    const others = sorted.filter((file) => !slowest.includes(file));
-    // Spread out, because several at once starve the meshes of other tests.
-    const gap = Math.floor(others.length / 2 / Math.max(1, slowest.length));
-    slowest.forEach((file, position) => others.splice(position * gap, 0, file));
-    return others;
-  }
-}
-
 export default defineConfig({
   test: {
-    sequence: { sequencer: SlowestFirst },
+    sequence: { sequencer: LongestFirst },
+    pool: scheduledPool,
     exclude: [...configDefaults.exclude, ...(includesEndToEnd ? [] : ["test/e2e/**"])],
     experimental: { fsModuleCache: true },
     setupFiles: ["test/support/setup.ts"],
     provide: { runId: randomUUID() },
-    // Sized for two cores. End-to-end tests start many processes, which starve a mesh that runs on one thread.
-    maxWorkers: includesEndToEnd ? 2 : 3,
+    // The pool decides how many of them run a file. Each loads the modules again, which a short run does not repay.
+    maxWorkers: includesEndToEnd ? MAX_WORKERS : 3,
     // Only a guard against hangs: CPU-bound property tests share two cores with meshes.
     testTimeout: 150_000,
     hookTimeout: 150_000,

@@ -6,8 +6,8 @@ import { createServer } from "node:net";
 const FIRST_PORT = 7_000;
 const LAST_PORT = 15_000;
 /** Concurrent test files get separate ranges, because a file may use a port long after it reserved it. */
-const RANGES = 4;
-const PORTS_PER_RANGE = (LAST_PORT - FIRST_PORT) / RANGES;
+export const MAX_WORKERS = 6;
+const PORTS_PER_RANGE = Math.floor((LAST_PORT - FIRST_PORT) / MAX_WORKERS);
 /** The only port in the range that `fetch` blocks (https://fetch.spec.whatwg.org/#port-blocking). */
 const BLOCKED_PORT = 10_080;
 
@@ -15,7 +15,7 @@ const reserved = new Set<number>([BLOCKED_PORT]);
 
 /** Returns `count` consecutive free ports. */
 export async function freePorts(count: number): Promise<number[]> {
-  const range = Number(process.env["VITEST_POOL_ID"] ?? 0) % RANGES;
+  const range = Number(process.env["VITEST_POOL_ID"] ?? 0) % MAX_WORKERS;
   for (;;) {
     const first = FIRST_PORT + range * PORTS_PER_RANGE + randomInt(PORTS_PER_RANGE - count);
     const ports = Array.from({ length: count }, (_, offset) => first + offset);

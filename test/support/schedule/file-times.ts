@@ -1,0 +1,80 @@
+// Stores how long each test file computes and waits. Unlike its duration, these depend little on what else is running.
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import path from "node:path";
+
+export type FileTimes = readonly [cpuSeconds: number, waitSeconds: number];
+
+const TEST_ROOT = path.resolve(import.meta.dirname, "../..");
+const STORE = path.join(import.meta.dirname, "file-times.json");
+/** A shorter file is not stored. */
+const MIN_STORED_SECONDS = 3;
+const DEFAULT_TIMES: FileTimes = [0.7, 0.3];
+const SAMPLE_INTERVAL_MS = 250;
+const TICKS_PER_SECOND = 100;
+
+const stored = new Map(
+  Object.entries(JSON.parse(readFileSync(STORE, "utf8")) as Record<string, FileTimes>),
+);
+
+const nameOf = (file: string): string => path.relative(TEST_ROOT, file).replaceAll(path.sep, "/");
+
+export function timesOf(file: string): FileTimes {
+  return stored.get(nameOf(file)) ?? DEFAULT_TIMES;
+}
+
+/** Samples a worker and its descendants, on Linux. The returned function stores the file's times. */
+export function recordTimes(file: string, workerPid: number): () => void {
+  // The highest figure of each process is kept, because a killed process passes nothing to its parent.
+  const ticksByPid = new Map<number, number>();
+  let sampledAtMs = performance.now();
+  let waitMs = 0;
+  const sample = (): number => {
+    const processes = processTree(workerPid);
+    for (const { pid, ticks } of processes) ticksByPid.set(pid, ticks);
+    if (!processes.some(({ isRunnable }) => isRunnable)) waitMs += performance.now() - sampledAtMs;
+    sampledAtMs = performance.now();
+    return [...ticksByPid.values()].reduce((sum, ticks) => sum + ticks, 0) / TICKS_PER_SECOND;
+  };
+  const cpuBefore = sample();
+  const timer = setInterval(sample, SAMPLE_INTERVAL_MS);
+  return () => {
+    clearInterval(timer);
+    const times: FileTimes = [Math.ceil(sample() - cpuBefore), Math.round(waitMs / 1_000)];
+    if (times[0] + times[1] < MIN_STORED_SECONDS) stored.delete(nameOf(file));
+    else stored.set(nameOf(file), times);
+    const lines = [...stored].map(([name, pair]) => `  "${name}": [${pair.join(", ")}]`);
+    writeFileSync(STORE, `{\n${lines.sort().join(",\n")}\n}\n`);
+  };
+}
+
+interface ProcessSample {
+  readonly pid: number;
+  readonly parent: number;
+  readonly isRunnable: boolean;
+  readonly ticks: number;
+}
+
+let latest: { atMs: number; processes: ProcessSample[] } | undefined;
+
+function processTree(root: number): ProcessSample[] {
+  // The files that are running share one scan.
+  if (latest === undefined || performance.now() - latest.atMs > SAMPLE_INTERVAL_MS) {
+    const pids = readdirSync("/proc").map(Number).filter(Number.isInteger);
+    latest = { atMs: performance.now(), processes: pids.flatMap(readProcess) };
+  }
+  const tree = readProcess(root);
+  for (const { pid } of tree) tree.push(...latest.processes.filter(({ parent }) => parent === pid));
+  return tree;
+}
+
+/** Empty if the process has exited. */
+function readProcess(pid: number): ProcessSample[] {
+  try {
+    const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
+    const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
+    const ticks = Number(fields[11]) + Number(fields[12]);
+    return [{ pid, parent: Number(fields[1]), isRunnable: fields[0] === "R", ticks }];
+  } catch {
+    return [];
+  }
+}
