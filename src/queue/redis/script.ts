@@ -21,13 +21,15 @@ export type ScriptArguments = readonly (string | number | Buffer)[];
 
 /** A script that runs in one atomic step. */
 export class RedisScript {
-  readonly #source: string;
-  readonly #digest: string;
+  readonly #text: string;
+  #compiled: { readonly source: string; readonly digest: string } | undefined;
 
-  /** @param file name of a file in scripts/ */
+  /**
+   * Reads the files now, because an upgrade may replace them. The slower expansion waits for the first call.
+   * @param file name of a file in scripts/
+   */
   constructor(file: string) {
-    this.#source = assembleScript(file);
-    this.#digest = createHash("sha1").update(this.#source).digest("hex");
+    this.#text = insertIncludes(file, readScript);
   }
 
   /** Like `run`, with the errors of `callRedis`. */
@@ -44,11 +46,12 @@ export class RedisScript {
    * after a restart or flush.
    */
   async run(redis: Redis, prefix: string, args: ScriptArguments): Promise<unknown> {
+    const { source, digest } = (this.#compiled ??= compile(this.#text));
     try {
-      return await redis.callBuffer("EVALSHA", [this.#digest, 1, prefix, ...args]);
+      return await redis.callBuffer("EVALSHA", [digest, 1, prefix, ...args]);
     } catch (error) {
       if (!isErrorReply(error) || errorCode(error) !== "NOSCRIPT") throw error;
-      return await redis.callBuffer("EVAL", [this.#source, 1, prefix, ...args]);
+      return await redis.callBuffer("EVAL", [source, 1, prefix, ...args]);
     }
   }
 }
@@ -58,6 +61,15 @@ export class RedisScript {
  * @param read returns the text of a file in scripts/
  */
 export function assembleScript(file: string, read: (file: string) => string = readScript): string {
+  return compile(insertIncludes(file, read)).source;
+}
+
+function compile(text: string): { source: string; digest: string } {
+  const source = inlineConstants(expandMacros(text));
+  return { source, digest: createHash("sha1").update(source).digest("hex") };
+}
+
+function insertIncludes(file: string, read: (file: string) => string): string {
   const included = new Set<string>();
   const withIncludes = (source: string): string =>
     source.replace(INCLUDE, (_line, directive: string, name: string) => {
@@ -66,7 +78,7 @@ export function assembleScript(file: string, read: (file: string) => string = re
       const text = withIncludes(read(`lib/${name}`));
       return directive === "enclose" ? `do\n${text}end\n` : text;
     });
-  return inlineConstants(expandMacros(withIncludes(read(file))));
+  return withIncludes(read(file));
 }
 
 /** Line numbers are unchanged. */
