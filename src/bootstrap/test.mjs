@@ -1,7 +1,7 @@
-// The `npm test` command. It runs any missing setup, the static checks and then the tests. All checks run even
+// The `npm test` command. It runs any missing setup, the static checks and the tests. All checks run even
 // if one fails, and the last line is a summary.
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { constants, setPriority, tmpdir } from "node:os";
 import { join } from "node:path";
 import { runTool } from "./run-tool.mjs";
 import { packageRoot, printSetupError, setup } from "./setup.mjs";
@@ -68,9 +68,13 @@ try {
   const redisServer = await provideRedis();
   const args = process.argv.slice(2);
   const isFullRun = args.length === 0;
-  if (isFullRun) await runChecks([...CHECKS, ...(await luaChecks()), ...(await releaseChecks())]);
+  const checks = isFullRun ? [...CHECKS, ...(await luaChecks()), ...(await releaseChecks())] : [];
   const isQuick = isFullRun && process.env["TASKMESH_ALL_TESTS"] !== "true";
-  await runTests(isQuick ? QUICK_TESTS : args, redisServer, isFullRun);
+  const tests = runTests(isQuick ? QUICK_TESTS : args, redisServer, isFullRun);
+  // The checks have no timeouts, so they can use the CPU time that the tests leave. They inherit this priority.
+  setPriority(constants.priority.PRIORITY_LOW);
+  const [reports] = await Promise.all([runChecks(checks), tests]);
+  for (const report of reports) console.log(report);
   if (isQuick) console.log("`npm run test:all` adds the other integration tests and test/e2e");
 } catch (error) {
   totals.failed += 1;
@@ -83,21 +87,23 @@ console.log(
 );
 process.exitCode = totals.failed > 0 ? 1 : 0;
 
-/** @param {readonly Check[]} checks */
+/** Returns the lines to print. @param {readonly Check[]} checks */
 async function runChecks(checks) {
   const waiting = [...checks];
+  /** @type {string[]} */
+  const reports = [];
   const worker = async () => {
     for (let check = waiting.shift(); check !== undefined; check = waiting.shift()) {
       const result = await runTool(process.execPath, [check.script, ...check.args], {
         cwd: packageRoot,
       });
       totals[result.ok ? "passed" : "failed"] += 1;
-      const seconds = (result.durationMs / 1_000).toFixed(1);
-      console.log(`${result.ok ? "ok    " : "FAILED"}  ${check.name} (${seconds} s)`);
-      if (!result.ok) console.log(result.output === "" ? result.exit : result.output);
+      reports.push(`${result.ok ? "ok    " : "FAILED"}  ${check.name}`);
+      if (!result.ok) reports.push(result.output === "" ? result.exit : result.output);
     }
   };
   await Promise.all(Array.from({ length: CHECK_CONCURRENCY }, worker));
+  return reports;
 }
 
 /**

@@ -30,10 +30,15 @@ export function buildCli(): void {
 export const REGISTRY_CERTIFICATES = { NODE_EXTRA_CA_CERTS: process.env["NODE_EXTRA_CA_CERTS"] };
 const NOT_INHERITED = /^(TASKMESH_(?!REDIS_SERVER$)|npm_|REDIS_URL$|NODE_EXTRA_CA_CERTS$)/;
 
+const LATE_OPTIMIZER = JSON.stringify(path.join(packageRoot, "test/support/late-optimizer.cjs"));
+/** The benchmarks share this file, and measure the product's own tuning. */
+const TEST_TUNING =
+  process.env["VITEST"] === undefined ? {} : { NODE_OPTIONS: `--require ${LATE_OPTIMIZER}` };
+
 /** Returns this process's environment without the variables that configure a mesh. */
 export function plainEnvironment(extra: NodeJS.ProcessEnv = {}): NodeJS.ProcessEnv {
   const inherited = Object.entries(process.env).filter(([name]) => !NOT_INHERITED.test(name));
-  return { ...Object.fromEntries(inherited), ...extra };
+  return { ...Object.fromEntries(inherited), ...TEST_TUNING, ...extra };
 }
 
 /** Starts the CLI in an empty directory. */

@@ -2,6 +2,10 @@
 import { AsyncLocalStorage, createHook } from "node:async_hooks";
 import { afterAll, vi } from "vitest";
 
+// Python compiles a module on its first import. Compiling every installed one takes most of pip's time.
+process.env["PIP_COMPILE"] = "false";
+delete process.env["PYTHONDONTWRITEBYTECODE"];
+
 // Vitest's default timeout of one second is too short on a busy machine.
 
 const TIMEOUT_MS = 20_000;

@@ -2,6 +2,8 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 const PAUSE = { minMs: 20, maxMs: 500, factor: 2 };
+/** A long wait polls less often, so that it leaves the CPU to other test files. */
+const LONG_WAIT = { share: 0.05, maxPauseMs: 200 };
 /** Only a guard against hangs. */
 const TIMEOUT_MS = 60_000;
 
@@ -19,6 +21,7 @@ export async function waitFor<T>(
   timeoutMs = TIMEOUT_MS,
 ): Promise<T> {
   const deadline = Date.now() + timeoutMs;
+  const firstMs = performance.now();
   let failure: unknown;
   for (;;) {
     const startMs = performance.now();
@@ -34,12 +37,15 @@ export async function waitFor<T>(
         cause: failure,
       });
     }
-    await pauseAfter(startMs);
+    await pauseAfter(
+      startMs,
+      Math.min(LONG_WAIT.maxPauseMs, (startMs - firstMs) * LONG_WAIT.share),
+    );
   }
 }
 
 /** Pauses longer after slow work. Repeating it immediately would starve a mesh that shares this thread. */
-export function pauseAfter(startMs: number): Promise<void> {
+export function pauseAfter(startMs: number, minMs = 0): Promise<void> {
   const pauseMs = (performance.now() - startMs) * PAUSE.factor;
-  return sleep(Math.min(PAUSE.maxMs, Math.max(PAUSE.minMs, pauseMs)));
+  return sleep(Math.min(PAUSE.maxMs, Math.max(PAUSE.minMs, minMs, pauseMs)));
 }

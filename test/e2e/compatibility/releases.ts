@@ -1,6 +1,6 @@
 // Builds released commits from the git history, each with its own lock file and build tools.
 import { execFile, spawnSync } from "node:child_process";
-import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { homedir } from "node:os";
 import path from "node:path";
 import { promisify } from "node:util";
@@ -47,25 +47,6 @@ export async function installReleasedPython(release: Release): Promise<string> {
     await run(root, path.join(root, "bin/python"), "-m", "pip", "install", "--quiet", sdk);
   });
   return path.join(environment, "bin/python");
-}
-
-let currentPython: Promise<string> | undefined;
-
-/** Returns a Python interpreter that has this checkout's SDK installed. */
-export function installCurrentPython(): Promise<string> {
-  const install = async (): Promise<string> => {
-    const root = path.join(packageRoot, "node_modules/.cache/taskmesh-python/compatibility");
-    const python = path.join(root, "venv/bin/python");
-    // A copy, because the build rewrites the generated modules.
-    for (const source of ["clients/python", "proto", "LICENSE"]) {
-      rmSync(path.join(root, source), { recursive: true, force: true });
-      cpSync(path.join(packageRoot, source), path.join(root, source), { recursive: true });
-    }
-    if (!existsSync(python)) await run(root, "python3", "-m", "venv", "venv");
-    await run(root, python, "-m", "pip", "install", "--quiet", "./clients/python");
-    return python;
-  };
-  return (currentPython ??= install());
 }
 
 async function cached(name: string, build: (root: string) => Promise<void>): Promise<string> {

@@ -6,6 +6,7 @@ import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } fr
 import { buildCli, packageRoot } from "../../support/built-cli.js";
 import { COMPACTING } from "../../support/compacting.js";
 import { waitFor } from "../../support/wait-for.js";
+import { PythonPackage } from "../languages/python-package.js";
 import { MixedMesh, NODE_IDS, WAIT_TIMEOUT_MS } from "./mixed-mesh.js";
 import { BUILD_TIMEOUT_MS, buildRelease, hasHistory, RELEASES } from "./releases.js";
 import {
@@ -24,6 +25,7 @@ import {
 const SECRET = "Zoë 注文 🧾 ".repeat(100);
 const DAY_MS = 86_400_000;
 
+const python = new PythonPackage();
 /** By format. Each starts its release and writes the data, once. */
 const writers = new Map<number, () => Promise<void>>();
 /** A name filter can skip a suite whose mesh the previous one has started. */
@@ -204,7 +206,7 @@ describe.skipIf(!hasHistory).each(RELEASES)(
       restoreDisks();
       await restoreRedis();
       await expectDataIntact();
-      if (isFormat3) await expectHandlersToContinue(mesh, handlers);
+      if (isFormat3) await expectHandlersToContinue(mesh, handlers, python.interpreter);
     });
 
     test("opens from snapshots and logs with an empty Redis", async () => {

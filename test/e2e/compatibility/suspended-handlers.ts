@@ -5,12 +5,7 @@ import { expect } from "vitest";
 import { packageRoot } from "../../support/built-cli.js";
 import { waitFor } from "../../support/wait-for.js";
 import { type MixedMesh, WAIT_TIMEOUT_MS } from "./mixed-mesh.js";
-import {
-  buildRelease,
-  installCurrentPython,
-  installReleasedPython,
-  type Release,
-} from "./releases.js";
+import { buildRelease, installReleasedPython, type Release } from "./releases.js";
 
 interface Case {
   readonly name: string;
@@ -80,9 +75,10 @@ export async function suspendHandlers(
 export async function expectHandlersToContinue(
   mesh: MixedMesh,
   handlers: readonly SuspendedHandler[],
+  python: string,
 ): Promise<void> {
   const { http } = mesh;
-  const exited = startWorkers(mesh, "current", packageRoot, await installCurrentPython());
+  const exited = startWorkers(mesh, "current", packageRoot, python);
   const checks = handlers.map(async ({ type, name, id, outcome, children = 0 }) => {
     for (const event of ["late", "upgraded"])
       await http.expectOk("POST", `/tasks/${id}/events/${event}`, {});

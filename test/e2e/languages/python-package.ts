@@ -60,8 +60,16 @@ export class PythonPackage {
   async testWithInterpreter(interpreter: string, args: readonly string[]): Promise<void> {
     const environment = path.join(ROOT, "other-venv");
     const python = path.join(environment, "bin/python");
-    await expectSuccess(interpreter, "-m", "venv", "--clear", environment);
-    await expectSuccess(python, "-m", ...INSTALL, "pytest", ...wheels());
+    await expectSuccess(interpreter, "-m", "venv", "--clear", "--without-pip", environment);
+    await expectSuccess(
+      "env",
+      `PIP_PYTHON=${python}`,
+      interpreter,
+      "-m",
+      ...INSTALL,
+      "pytest",
+      ...wheels(),
+    );
     await expectSuccess("env", "-C", FOLDER, python, "-m", ...PYTEST, ...args);
   }
 

@@ -1,0 +1,15 @@
+// Preloaded into the processes that tests start. Most live for seconds, which does not repay the early compilation that
+// src/cli/launcher/v8-tuning.ts selects. They keep the threshold that it selects on a starved machine.
+const { syncBuiltinESMExports } = require("node:module");
+const v8 = require("node:v8");
+const { isMainThread } = require("node:worker_threads");
+
+const FLAG = "--interrupt-budget=";
+
+if (isMainThread && process.versions.v8.startsWith("11.")) {
+  const { setFlagsFromString } = v8;
+  // A changed flag disables the code cache of Node.js's own modules, so it is set no earlier than the product sets it.
+  v8.setFlagsFromString = (flag) =>
+    setFlagsFromString(flag.startsWith(FLAG) ? `${FLAG}1000000` : flag);
+  syncBuiltinESMExports();
+}
