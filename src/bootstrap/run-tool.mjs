@@ -1,10 +1,9 @@
 // Runs a tool as a child process, and either shows its output or captures it.
 import { Buffer } from "node:buffer";
 import { spawn } from "node:child_process";
-import { performance } from "node:perf_hooks";
 
 /**
- * @typedef {{ ok: boolean, output: string, exit: string, durationMs: number }} ToolResult
+ * @typedef {{ ok: boolean, output: string, exit: string }} ToolResult
  */
 
 /**
@@ -16,7 +15,6 @@ import { performance } from "node:perf_hooks";
  * @returns {Promise<ToolResult>}
  */
 export function runTool(command, args, options) {
-  const startedAt = performance.now();
   return new Promise((resolve) => {
     const child = spawn(command, args, {
       cwd: options.cwd,
@@ -33,7 +31,6 @@ export function runTool(command, args, options) {
         ok,
         exit,
         output: Buffer.concat(chunks).toString("utf8").trimEnd(),
-        durationMs: performance.now() - startedAt,
       });
     child.on("error", (error) => finish(false, error.message));
     child.on("close", (code, signal) =>

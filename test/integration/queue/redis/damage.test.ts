@@ -8,10 +8,11 @@ import {
   RedisBehind,
   RedisDamaged,
 } from "../../../../src/queue/redis/errors.js";
+import { KEY_KINDS } from "../../../../src/queue/redis/key-kinds.js";
 import { RedisRestorer } from "../../../../src/queue/redis/restorer.js";
 import { RedisScrubber } from "../../../../src/queue/redis/scrubber.js";
 import { AppliedLog, submit } from "../../../support/queue/redis/applied-log.js";
-import { DAMAGES, GUARDED_KINDS, keysOf, storeEveryKind } from "./every-key-kind.js";
+import { DAMAGES, GUARDED_KINDS, keysOf, storeState } from "./every-key-kind.js";
 import { withFreshRedis } from "./fresh-redis.js";
 import { randomLog } from "./random-log.js";
 import { stateOf } from "./stored-content.js";
@@ -24,13 +25,12 @@ withFreshRedis((freshRedis, freshLog) => {
 });
 
 const findDamage = () => new RedisScrubber({ redis, keys: log.keys }).findDamage();
-const fill = () => storeEveryKind(log);
+const fill = () => storeState(log);
 
-/** The keys that a snapshot determines. */
-async function keyNames(): Promise<string[]> {
-  const guarded = await Promise.all(GUARDED_KINDS.map((kind) => keysOf({ redis, log }, kind)));
-  return [...new Set(guarded.flat()), log.keys.ledger];
-}
+/** Positions and the event history are not part of a snapshot. */
+const NOT_IN_SNAPSHOT = /(applied|events)$/;
+const keyNames = async () =>
+  (await redis.keys("*")).filter((key) => !NOT_IN_SNAPSHOT.test(key)).sort();
 
 async function snapshot(): Promise<DumpPiece[]> {
   const dump = await RedisDump.begin({ redis, keys: log.keys, rejectsDamage: true });
@@ -39,30 +39,30 @@ async function snapshot(): Promise<DumpPiece[]> {
   return pieces;
 }
 
-test.for(DAMAGES)(
-  "any kind of key that %s fails the snapshot and is restored",
-  async ([, damage]) => {
-    await fill();
+test.for([...GUARDED_KINDS, KEY_KINDS.ledger])(
+  "damage to $name fails the snapshot and is repaired",
+  async (kind) => {
+    await storeState(log, kind);
     const [content, state, keys] = [
       await snapshot(),
       await stateOf({ redis, log }),
       await keyNames(),
     ];
-    const samples = await Promise.all(
-      GUARDED_KINDS.map(async (kind) => (await keysOf({ redis, log }, kind)).slice(0, 1)),
-    );
-    for (const key of [...samples.flat(), log.keys.task("c"), log.keys.ledger]) {
+    // A restore keeps the keys of a completed task, so those are the harder case.
+    const names = await keysOf({ redis, log }, kind);
+    const key = names.find((name) => name.endsWith(":c")) ?? names[0] ?? "";
+    for (const [problem, damage] of DAMAGES) {
       await damage(redis, key);
 
-      await expect(snapshot(), key).rejects.toThrow(RedisDamaged);
+      await expect(snapshot(), problem).rejects.toThrow(RedisDamaged);
 
       await new RedisRestorer(redis, log.keys).restore(
         { index: log.lastIndex, term: 1, hasCompletedTasks: true, content },
         { foundIndex: -1, leaderTerm: 1, signal: new AbortController().signal },
       );
-      expect(await keyNames(), key).toEqual(keys);
-      expect(await stateOf({ redis, log }), key).toEqual(state);
-      expect(await findDamage(), key).toEqual([]);
+      expect(await keyNames(), problem).toEqual(keys);
+      expect(await stateOf({ redis, log }), problem).toEqual(state);
+      expect(await findDamage(), problem).toEqual([]);
     }
   },
 );

@@ -1,8 +1,8 @@
 // Damages each kind of key, and makes every kind of call before a scan can find it. A call must fail, or do exactly what
 // it does on intact data.
 import { isDeepStrictEqual } from "node:util";
-import { Redis } from "ioredis";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import type { Redis } from "ioredis";
+import { expect, test } from "vitest";
 import { KeyScope, TaskState, TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
 import { TaskRelation } from "../../../../src/gen/mesh/v1/task_family.js";
 import { isRedisFailure } from "../../../../src/queue/redis/errors.js";
@@ -11,18 +11,10 @@ import { QueueReader } from "../../../../src/queue/redis/queue-reader.js";
 import { VariableReader } from "../../../../src/queue/redis/variable-reader.js";
 import { lineName } from "../../../../src/queue/task/backlog-query.js";
 import * as command from "../../../support/queue/redis/applied-log.js";
-import { RedisServer } from "../../../support/redis-server.js";
 import { changes, conditions, idOf, queries } from "../../../support/transactions.js";
 import { everyVariable } from "../../../support/variables.js";
-import {
-  call,
-  child,
-  DAMAGES,
-  GUARDED_KINDS,
-  keysOf,
-  step,
-  storeEveryKind,
-} from "./every-key-kind.js";
+import { call, child, DAMAGES, GUARDED_KINDS, keysOf, step, storeState } from "./every-key-kind.js";
+import { withFreshRedis } from "./fresh-redis.js";
 import { QUEUE, TransactionLog } from "./transaction-log.js";
 
 const { AT_MS, definition, submit } = command;
@@ -66,11 +58,12 @@ const ENTRIES: Record<string, command.CommandKind> = {
   trim: call(2, changes.trim({ state: TaskState.COMPLETED, keep: 0 })),
 };
 
-let server: RedisServer;
 let redis: Redis;
 let log: command.AppliedLog;
-/** Each call, and its result on intact data. */
-const calls: { name: string; run: () => Promise<unknown>; expected: unknown }[] = [];
+withFreshRedis((freshRedis, freshLog) => {
+  redis = freshRedis;
+  log = freshLog;
+});
 
 function reads(): Record<string, () => Promise<unknown>> {
   const { reader } = log;
@@ -139,25 +132,20 @@ async function apply(kind: command.CommandKind, from: number): Promise<unknown> 
   }
 }
 
-beforeAll(async () => {
-  server = await RedisServer.start({ appendOnly: false });
-  redis = new Redis(server.url);
-  log = new command.AppliedLog(redis, "test");
-  await storeEveryKind(log);
+/** Returns each call, and its result on intact data. */
+async function callsWithResults() {
+  const calls = [];
   await copy(LIVE, INTACT);
   for (const [name, run] of Object.entries(reads()))
     calls.push({ name, run, expected: await run() });
   for (const [name, kind] of Object.entries(ENTRIES))
     calls.push({ name, run: () => apply(kind, DAMAGED), expected: await apply(kind, INTACT) });
-});
-
-afterAll(async () => {
-  redis.disconnect();
-  await server.stop();
-});
+  return calls;
+}
 
 test.for(GUARDED_KINDS)("damage to $name changes no result", async (kind) => {
-  await copy(INTACT, LIVE);
+  await storeState(log, kind);
+  const calls = await callsWithResults();
   const position = (await redis.get(log.keys.applied)) ?? "";
   const wrong: string[] = [];
   for (const [n, key] of (await keysOf({ redis, log }, kind)).entries()) {

@@ -1,4 +1,4 @@
-// Stores a state with every kind of key that the ledger guards, and lists the ways to damage a key.
+// Stores a state with any kind of key that the ledger guards, and lists the ways to damage a key.
 import type { Redis } from "ioredis";
 import { StepKind } from "../../../../src/gen/mesh/v1/steps.js";
 import { KeyScope, type TaskDefinition } from "../../../../src/gen/mesh/v1/task.js";
@@ -15,6 +15,11 @@ const { AT_MS, definition, submit } = command;
 const LARGE = JSON.stringify("x".repeat(3_000));
 /** More ancestors than one command updates, and more dependencies than a task tracks exactly. */
 const CHAIN_LENGTH = MAX_EXACT_WAITS + 2;
+/** The chain makes the state four times as large, so only these get it. */
+const KINDS_OF_CHAIN = new Set<KeyKind | undefined>([
+  KEY_KINDS.staleBranches,
+  KEY_KINDS.failureDependents,
+]);
 
 export const GUARDED_KINDS = Object.values(KEY_KINDS).filter(({ guard }) => guard !== undefined);
 
@@ -35,7 +40,7 @@ export const DAMAGES: [string, (redis: Redis, key: string) => Promise<unknown>][
 export async function keysOf({ redis, log }: LoggedRedis, { name }: KeyKind): Promise<string[]> {
   const all = await redis.keys(log.keys.prefix + name.replace(/<\w+>/g, "*"));
   const keys = all.filter((key) => !/link[1-9]/.test(key)).sort();
-  if (keys.length === 0) throw new Error(`add a key of the kind ${name} to storeEveryKind`);
+  if (keys.length === 0) throw new Error(`add a key of the kind ${name} to storeState`);
   return keys;
 }
 
@@ -58,9 +63,12 @@ export function child(
 }
 
 /** `p` is pending, `s` scheduled, `r` running, `c` completed, `d` dead and `x` cancelled. Listed task 1 is completed. */
-export async function storeEveryKind(log: command.AppliedLog): Promise<void> {
+export async function storeState(log: command.AppliedLog, kind?: KeyKind): Promise<void> {
   log.version = SUPPORTED_VERSION;
-  const chain = Array.from({ length: CHAIN_LENGTH }, (_, n) => `link${n}`);
+  const chain = Array.from(
+    { length: KINDS_OF_CHAIN.has(kind) ? CHAIN_LENGTH : 1 },
+    (_, n) => `link${n}`,
+  );
   await log.append([
     submit(
       definition("p", { data: LARGE, idempotencyKey: "i", concurrencyKey: "k" }),
