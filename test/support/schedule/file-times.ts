@@ -9,17 +9,17 @@ const STORE = path.join(import.meta.dirname, "file-times.json");
 /** A shorter file is not stored. */
 const MIN_STORED_SECONDS = 3;
 const DEFAULT_TIMES: FileTimes = [0.7, 0.3];
-const SAMPLE_INTERVAL_MS = 250;
+const SAMPLE_INTERVAL_MS = 500;
 const TICKS_PER_SECOND = 100;
 
-const stored = new Map(
-  Object.entries(JSON.parse(readFileSync(STORE, "utf8")) as Record<string, FileTimes>),
-);
+const readStore = () =>
+  new Map(Object.entries(JSON.parse(readFileSync(STORE, "utf8")) as Record<string, FileTimes>));
+const timesByName = readStore();
 
 const nameOf = (file: string): string => path.relative(TEST_ROOT, file).replaceAll(path.sep, "/");
 
 export function timesOf(file: string): FileTimes {
-  return stored.get(nameOf(file)) ?? DEFAULT_TIMES;
+  return timesByName.get(nameOf(file)) ?? DEFAULT_TIMES;
 }
 
 /** Samples a worker and its descendants, on Linux. The returned function stores the file's times. */
@@ -40,6 +40,7 @@ export function recordTimes(file: string, workerPid: number): () => void {
   return () => {
     clearInterval(timer);
     const times: FileTimes = [Math.ceil(sample() - cpuBefore), Math.round(waitMs / 1_000)];
+    const stored = readStore();
     if (times[0] + times[1] < MIN_STORED_SECONDS) stored.delete(nameOf(file));
     else stored.set(nameOf(file), times);
     const lines = [...stored].map(([name, pair]) => `  "${name}": [${pair.join(", ")}]`);

@@ -1,98 +1,153 @@
-// Decides when each test file starts: the longest first, and as many at once as keep the cores busy. A fixed number of
-// workers would leave cores idle while files wait, and starve their meshes while they compute.
+// Decides which test file starts next. A fixed number of workers would leave cores idle while files wait, and starve
+// their meshes while they compute. So the longest files start first, as many as the cores can carry on average, and
+// the shortest ones fill the moments in which a core is idle nevertheless.
 import type { ChildProcess } from "node:child_process";
-import { availableParallelism } from "node:os";
+import { availableParallelism, cpus } from "node:os";
 import {
   BaseSequencer,
   ForksPoolWorker,
+  type PoolOptions,
   type PoolRunnerInitializer,
+  type TestProject,
   type TestSpecification,
   type WorkerRequest,
   type WorkerResponse,
 } from "vitest/node";
 import { recordTimes, timesOf } from "./file-times.js";
 
-/** The running files may use this much per core on average. It is above 1, because their use varies. */
-const LOAD_PER_CORE = 1.2;
+/** Limits on the stored CPU use of the running files, per core: for starting a long file, and a short one. */
+const MAX_LOAD = { long: 0.75, short: 1.4 };
+const CHECK_INTERVAL_MS = 250;
+const MIN_IDLE_CORES = 0.5;
 const POOL_NAME = "scheduled";
 
-function secondsOf(file: string): number {
-  const [cpuSeconds, waitSeconds] = timesOf(file);
+function secondsOf({ moduleId }: TestSpecification): number {
+  const [cpuSeconds, waitSeconds] = timesOf(moduleId);
   return cpuSeconds + waitSeconds;
 }
 
+const coresOf = (file: TestSpecification): number => timesOf(file.moduleId)[0] / secondsOf(file);
+
+interface Schedule {
+  /** Longest first. */
+  files: TestSpecification[];
+  /** The last one ran a file most recently, so it has the most modules loaded. */
+  waiting: ScheduledWorker[];
+  readonly running: Map<ScheduledWorker, { cores: number; isLong: boolean }>;
+}
+
+// Vitest loads the configuration, and so this module, once per project.
+const shared = globalThis as { testSchedule?: Schedule };
+const schedule: Schedule = (shared.testSchedule ??= { files: [], waiting: [], running: new Map() });
+
 export class LongestFirst extends BaseSequencer {
+  readonly idleWatch = watchIdleCores(() => startNext("short"));
+
   /** Isolated files come last, because each would otherwise end a worker that has loaded its modules. */
   override sort(files: TestSpecification[]): Promise<TestSpecification[]> {
-    return Promise.resolve(
-      files.toSorted(
-        (a, b) =>
-          Number(a.project.config.isolate) - Number(b.project.config.isolate) ||
-          secondsOf(b.moduleId) - secondsOf(a.moduleId) ||
-          a.moduleId.localeCompare(b.moduleId),
-      ),
+    schedule.files = files.toSorted(
+      (a, b) =>
+        Number(a.project.config.isolate) - Number(b.project.config.isolate) ||
+        secondsOf(b) - secondsOf(a) ||
+        a.moduleId.localeCompare(b.moduleId),
     );
+    return Promise.resolve([...schedule.files]);
   }
 }
 
-interface Turn {
-  readonly cores: number;
-  start(): void;
+/** Time at a low priority counts as idle, because the static checks yield it. */
+function watchIdleCores(onIdle: () => void): NodeJS.Timeout {
+  const read = () => ({
+    atMs: performance.now(),
+    idleMs: cpus().reduce((sum, { times }) => sum + times.idle + times.nice, 0),
+  });
+  let before = read();
+  return setInterval(() => {
+    const now = read();
+    if (now.idleMs - before.idleMs >= MIN_IDLE_CORES * (now.atMs - before.atMs)) onIdle();
+    before = now;
+  }, CHECK_INTERVAL_MS).unref();
 }
 
-const waiting = new Set<Turn>();
-const running = new Set<Turn>();
-
-function startWhatFits(): void {
-  for (const turn of waiting) {
-    const load = [...running].reduce((sum, { cores }) => sum + cores, 0);
-    if (load + turn.cores / 2 > LOAD_PER_CORE * availableParallelism()) return;
-    waiting.delete(turn);
-    running.add(turn);
-    turn.start();
-  }
+/** Returns whether a file was started. */
+function startNext(length: keyof typeof MAX_LOAD): boolean {
+  const { files, waiting, running } = schedule;
+  const isLong = length === "long";
+  const workerFor = (file: TestSpecification) =>
+    waiting.findLast(({ project }) => project === file.project);
+  const file = isLong ? files.find(workerFor) : files.findLast(workerFor);
+  const worker = file && workerFor(file);
+  if (file === undefined || worker === undefined) return false;
+  const counted = [...running.values()].filter((one) => one.isLong || !isLong);
+  const load = counted.reduce((sum, { cores }) => sum + cores, coresOf(file) / 2);
+  if (load > MAX_LOAD[length] * availableParallelism()) return false;
+  files.splice(files.indexOf(file), 1);
+  waiting.splice(waiting.indexOf(worker), 1);
+  running.set(worker, { cores: coresOf(file), isLong });
+  worker.run(file);
+  return true;
 }
 
-/** Holds back each request to run a file until its turn. */
+/** Vitest sends one request per file. Each is held back, and then runs the file of its project that is due. */
 class ScheduledWorker extends ForksPoolWorker {
   override readonly name = POOL_NAME;
-  #turn: Turn | undefined;
+  readonly project: TestProject;
+  #request: Extract<WorkerRequest, { type: "run" }> | undefined;
+  #file = "";
   #storeTimes: (() => void) | undefined;
+
+  constructor(options: PoolOptions) {
+    super(options);
+    this.project = options.project;
+  }
 
   override async start(): Promise<void> {
     await super.start();
     this.on("message", (message: WorkerResponse) => {
-      if (message.type === "testfileFinished") this.#endTurn();
+      if (message.type === "testfileFinished") this.#finish();
     });
-    this.on("exit", () => this.#endTurn());
+    this.on("exit", () => {
+      if (schedule.running.has(this)) console.error(`the worker of ${this.#file} exited`);
+      this.#finish();
+    });
   }
 
   override send(message: WorkerRequest): void {
-    const [only, ...others] = message.type === "run" ? message.context.files : [];
-    if (only === undefined || others.length > 0) {
+    // A single worker gets all its files in one request.
+    if (message.type !== "run" || message.context.files.length !== 1) {
       super.send(message);
       return;
     }
-    const file = only.filepath;
-    this.#turn = {
-      cores: timesOf(file)[0] / secondsOf(file),
-      start: () => {
-        if (process.env["RECORD_TEST_TIMES"] === "true") {
-          const { pid = 0 } = Reflect.get(this, "fork") as ChildProcess;
-          this.#storeTimes = recordTimes(file, pid);
-        }
-        super.send(message);
-      },
-    };
-    waiting.add(this.#turn);
-    startWhatFits();
+    this.#request = message;
+    schedule.waiting.push(this);
+    while (startNext("long"));
   }
 
-  #endTurn(): void {
-    if (this.#turn === undefined) return;
-    waiting.delete(this.#turn);
-    if (running.delete(this.#turn)) this.#storeTimes?.();
-    startWhatFits();
+  run({ moduleId, testLines, testNamePattern, testIds }: TestSpecification): void {
+    if (this.#request === undefined) throw new Error("the worker has no request");
+    this.#file = moduleId;
+    if (process.env["RECORD_TEST_TIMES"] === "true") {
+      const { pid = 0 } = Reflect.get(this, "fork") as ChildProcess;
+      this.#storeTimes = recordTimes(moduleId, pid);
+    }
+    const { context } = this.#request;
+    const files = context.files.map((file) => ({
+      ...file,
+      filepath: moduleId,
+      testLocations: testLines,
+      testNamePattern,
+      testIds,
+    }));
+    super.send({ ...this.#request, context: { ...context, files } });
+  }
+
+  #finish(): void {
+    schedule.waiting = schedule.waiting.filter((worker) => worker !== this);
+    if (schedule.running.delete(this)) this.#storeTimes?.();
+    // By then, this worker has its next request.
+    setImmediate(() => {
+      while (startNext("long"));
+    });
   }
 }
 
