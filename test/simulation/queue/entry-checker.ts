@@ -2,16 +2,12 @@
 import type { Redis } from "ioredis";
 import { CommandBatch } from "../../../src/gen/mesh/v1/command.js";
 import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
-import { RedisApplier } from "../../../src/queue/redis/apply/applier.js";
 import { NEVER_EXPIRES_MS, parseVariableKey } from "../../../src/queue/redis/keys.js";
-import { pairsOf } from "../../../src/queue/redis/keyspace.js";
 import { STEP, STEP_KIND } from "../../../src/queue/redis/records/layouts.js";
 import {
   asArray,
-  asBytes,
   asNumber,
   asText,
-  readPacked,
   readPackedSequence,
 } from "../../../src/queue/redis/records/message-pack.js";
 import {
@@ -23,32 +19,12 @@ import { decodeResults } from "../../../src/queue/redis/records/transaction-resu
 import type { CommittedEntry } from "../../../src/queue/state/committed-entry.js";
 import { problemFrom } from "../../../src/rpc/transport/status.js";
 import { EMPTY_KEYRING } from "../../../src/security/encryption/keyring.js";
+import { applyWithoutFaults } from "./faultless-redis.js";
 import { KEYS } from "./lockstep-redis.js";
 import type { Model } from "./model/model.js";
 import { type Task, variableName } from "./model/tasks.js";
 import { stateOf } from "./model/transactions.js";
 import { check, checkEqual } from "./violation.js";
-
-/** Returns the tasks, steps and variables that differ from the previous call, with "" for a deleted one. */
-const READ_CHANGES = String.raw`
-local before, now, changes = cmsgpack.unpack(redis.call("GET", "seen") or "\128"), {}, {}
-for _, kind in ipairs({ "task:", "data:", "result:", "idempotent:\5" }) do
-  local keys = redis.call("KEYS", ARGV[1] .. kind .. "*")
-  for i, value in ipairs(keys[1] and redis.call("MGET", unpack(keys)) or {}) do now[keys[i]] = value end
-end
-for _, key in ipairs(redis.call("KEYS", ARGV[1] .. "steps:*")) do
-  local records = {}
-  repeat
-    local record = redis.call("HGET", key, #records + 1)
-    records[#records + 1] = record or nil
-  until not record
-  now[key] = table.concat(records)
-end
-local function add(key, value) changes[#changes + 1], changes[#changes + 2] = key, value end
-for key, value in pairs(now) do if before[key] ~= value then add(key, value) end end
-for key in pairs(before) do if not now[key] then add(key, "") end end
-redis.call("SET", "seen", cmsgpack.pack(now))
-return cmsgpack.pack(changes)`;
 
 const STEPS_PREFIX = `${KEYS.prefix}steps:`;
 
@@ -67,7 +43,6 @@ function describeSteps(packed: Buffer): string[] {
 }
 
 export class EntryChecker {
-  readonly #applier: RedisApplier;
   readonly #states = new Map<string, RunState & { readonly data: string }>();
   /** Separately stored data and results, by key. */
   readonly #texts = new Map<string, string>();
@@ -77,22 +52,15 @@ export class EntryChecker {
   constructor(
     readonly redis: Redis,
     readonly model: Model,
-  ) {
-    this.#applier = new RedisApplier({ redis, keys: KEYS });
-  }
+  ) {}
 
   async apply(entry: CommittedEntry): Promise<void> {
     const { index } = entry;
     // The entry's own batch holds large payloads as bytes.
     const batch = entry.batch && CommandBatch.decode(CommandBatch.encode(entry.batch).finish());
-    // The log starts with a no-op, which caches the script. From then on, Redis runs these two in order.
-    const [[outcome], changes] = await Promise.all([
-      this.#applier.apply([entry]),
-      this.redis.callBuffer("EVAL", READ_CHANGES, 0, KEYS.prefix),
-    ]);
+    const { outcome, changes } = await applyWithoutFaults(this.redis, entry);
     if (batch === undefined) return;
-    for (const [key, value] of pairsOf(asArray(readPacked(changes as Buffer))))
-      this.#store(asText(key), asBytes(value));
+    for (const [key, value] of changes) this.#store(key.toString(), value);
     const calls = batch.commands.flatMap(({ kind }) =>
       kind?.$case === "transact" ? kind.value : [],
     );
@@ -107,15 +75,20 @@ export class EntryChecker {
     const { tasks } = this.model;
     for (const id of this.#states.keys())
       check(tasks.byId.has(id), "model", `${id} should not exist`);
-    for (const task of tasks.byId.values()) this.#compare(task);
+    const blocked = tasks
+      .where(({ link }) => link?.blocks === true)
+      .map(({ link }) => link?.parent);
+    for (const task of tasks.byId.values())
+      this.#compare(task, blocked.filter((parent) => parent === task).length);
     for (const name of new Set([...tasks.variables.keys(), ...this.#variables.keys()])) {
       const [found, expected] = [this.#variables, tasks.variables].map((all) => {
         const { text, untilMs = 0 } = all.get(name) ?? {};
         return untilMs > batch.atMs
-          ? `${text} until ${Math.min(untilMs, NEVER_EXPIRES_MS)}`
+          ? { text, untilMs: Math.min(untilMs, NEVER_EXPIRES_MS) }
           : undefined;
       });
-      checkEqual(found, expected, "model", `the variable ${name}`);
+      if (found?.text !== expected?.text || found?.untilMs !== expected?.untilMs)
+        checkEqual(found, expected, "model", `the variable ${name}`);
     }
   }
 
@@ -136,7 +109,7 @@ export class EntryChecker {
     } else this.#texts.set(key, value.toString());
   }
 
-  #compare(task: Task): void {
+  #compare(task: Task, blockers: number): void {
     const { id } = task;
     const state = this.#states.get(id);
     check(state !== undefined, "model", `${id} is missing, but should be ${task.status}`);
@@ -153,10 +126,11 @@ export class EntryChecker {
       result.kind === "inline" ? result.text : (this.#texts.get(KEYS.result(id)) ?? ""),
       task.result,
     );
-    compare("list of steps", this.#steps.get(id) ?? [], [
-      ...task.steps.recorded.map(({ kind, name, value }) => `${kind} ${name}=${value}`),
-      ...Array.from(task.steps.events, ([wait, { value }]) => `event ${wait}=${value}`),
-    ]);
+    if (this.#steps.has(id) || task.steps.recorded.length + task.steps.events.size > 0)
+      compare("list of steps", this.#steps.get(id) ?? [], [
+        ...task.steps.recorded.map(({ kind, name, value }) => `${kind} ${name}=${value}`),
+        ...Array.from(task.steps.events, ([wait, { value }]) => `event ${wait}=${value}`),
+      ]);
     compare("external ID", listing?.externalId, task.externalId);
     if (task.status === "running")
       compare("owner", `${state.workerId} ${state.fence}`, `${task.workerId} ${task.fence}`);
@@ -165,6 +139,6 @@ export class EntryChecker {
     if (listing === undefined) return;
     compare("state", listing.state, stateOf(task));
     compare("rank", listing.rank, task.rank);
-    compare("number of blocking children", listing.blockers, this.model.tasks.blockersOf(task));
+    compare("number of blocking children", listing.blockers, blockers);
   }
 }

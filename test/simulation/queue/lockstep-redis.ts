@@ -6,7 +6,9 @@ import { join } from "node:path";
 import { Redis } from "ioredis";
 import { isErrorReply } from "../../../src/platform/redis/error-reply.js";
 import { RedisKeys } from "../../../src/queue/redis/keys.js";
+import { assembleScript } from "../../../src/queue/redis/script.js";
 import { RedisServer } from "../../support/redis-server.js";
+import { ScriptCache } from "./script-cache.js";
 import { check } from "./violation.js";
 import type { VirtualTime } from "./virtual-time.js";
 
@@ -30,13 +32,17 @@ export async function startDatabases() {
     appendOnly: false,
     args: [...LISTPACKS, "--unixsocket", path],
   });
-  const open = (db: number): Redis => new Redis({ path, db });
+  const [scripts, applyScript] = [new ScriptCache(), assembleScript("apply.lua")];
+  const open = (db: number): Redis => scripts.attach(new Redis({ path, db }));
   const clients = { primary: open(0), replica: open(1), faultless: open(2), rebuilt: open(3) };
   await Promise.all(Object.values(clients).map((client) => client.ping()));
   return {
     ...clients,
-    /** A cached script would save the next run a round trip, and so change its timing. */
-    reset: () => clients.primary.pipeline().flushall().script("FLUSH").exec(),
+    reset: async (): Promise<void> => {
+      scripts.clear();
+      await scripts.load(clients.primary, applyScript);
+      await clients.primary.flushall();
+    },
     stop: async (): Promise<void> => {
       for (const client of Object.values(clients)) client.disconnect();
       await server.stop();

@@ -38,6 +38,8 @@ for (const trace of flags.replay ?? [])
   if (!/^\d+( \w+:\d+)*$/.test(trace))
     exitWithUsage(`--replay takes a seed or "SEED ACTION:SEED ...", not "${trace}"`, USAGE);
 
+// Most errors are expected, and capturing their stacks is slow.
+if (!flags.verbose) Error.stackTraceLimit = 0;
 const databases = await startDatabases();
 // The run in progress still needs Redis, so a signal only prevents the next one.
 for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => (durationMs = 0));

@@ -42,6 +42,7 @@ export class VirtualTime {
   async advance(ms: number): Promise<void> {
     const untilMs = this.elapsedMs + ms;
     for (let events = 0; ; events += 1) {
+      while (this.#timers.at(-1)?.isCleared === true) this.#timers.pop();
       // A tick that is queued from a microtask runs after all other microtasks.
       await Promise.resolve();
       await new Promise((resolve) => process.nextTick(resolve));
