@@ -28,6 +28,8 @@ type DebouncedTask = Pick<Assignment, "queue" | "type" | "debounceKey">;
 export class QueueGates {
   /** The queues whose pending tasks a transaction in flight may change. See leader/scheduler/transaction-queue.ts. */
   readonly closedQueues = new Set<string>();
+  /** Queues that start nothing until the backlog has been read again. */
+  readonly unreadQueues = new Set<string>();
   readonly #speculative = new QueueTable();
   /** Running tasks by queue, excluding those whose end is proposed. Zero counts are removed. */
   readonly #runningByQueue = new Map<string, number>();
@@ -59,7 +61,7 @@ export class QueueGates {
    * tasks finishes or its settings change.
    */
   opensAtMs(queue: string): number {
-    if (this.closedQueues.has(queue)) return Infinity;
+    if (this.closedQueues.has(queue) || this.unreadQueues.has(queue)) return Infinity;
     const controls = this.#speculative.get(queue);
     if (controls === undefined) return 0;
     const { concurrency } = this.#speculative.limitsOf(queue);

@@ -197,12 +197,14 @@ export class LineCache {
       this.close(flow);
       return;
     }
-    if (size > 0 && flow.state === "empty") this.#roundRobin.setState(flow, "ready");
-    if (size === 0 && flow.state === "ready") this.#roundRobin.setState(flow, "empty");
+    const first = flow.tasks.first();
+    const isPastCursor = first === undefined || placeOf(first) > flow.cursor;
+    // After a reload, Redis may have unread tasks that precede a listed one.
+    const canStart = first !== undefined && !(isPastCursor && first.place !== undefined);
+    if (canStart && flow.state === "empty") this.#roundRobin.setState(flow, "ready");
+    if (!canStart && flow.state === "ready") this.#roundRobin.setState(flow, "empty");
     if (flow.cursor === COMPLETE) return;
     const lowWater = Math.min(this.#context.lowWater, this.flowCapacity / 2);
-    const first = flow.tasks.first();
-    if (size <= lowWater || first === undefined || placeOf(first) > flow.cursor)
-      this.lowFlows.add(flow);
+    if (size <= lowWater || isPastCursor) this.lowFlows.add(flow);
   }
 }

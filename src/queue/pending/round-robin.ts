@@ -98,7 +98,7 @@ export const COMPLETE = Infinity;
 
 export class Flow {
   readonly tasks = new Fifo();
-  /** "ready": in the round robin. "blocked": at a per-key limit. "closed": no longer in its line. */
+  /** "empty": no task can start. "ready": in the round robin. "blocked": at a per-key limit. "closed": no longer in its line. */
   state: "empty" | "ready" | "blocked" | "closed" = "empty";
   /** Index of the newest entry that made one of its tasks pending. */
   newestIndex = 0;

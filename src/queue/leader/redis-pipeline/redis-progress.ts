@@ -8,7 +8,7 @@ import { RedisUnavailable } from "../../redis/errors.js";
 import { OccurrenceResolver } from "./occurrence-resolver.js";
 import { taskSequence } from "../../state/committed-entry.js";
 import type { ScheduleTable } from "../../state/schedule-table.js";
-import { pendingFromRedis } from "../../task/pending-task.js";
+import { pendingFromRedis, type PendingTask } from "../../task/pending-task.js";
 import type { Affinity } from "../scheduler/affinity.js";
 import type { Backlog } from "./backlog.js";
 import type { MeteredLog } from "../scheduler/metered-log.js";
@@ -22,7 +22,6 @@ import type { MemoryMonitor } from "./memory-monitor.js";
 import type { PromotionClock } from "../scheduler/promotion-clock.js";
 import type { CommittedLog, RedisSyncEvents, SyncState } from "./redis-sync.js";
 import type { Retention } from "./retention.js";
-import type { TransactionPredictor } from "../scheduler/transaction-predictor.js";
 import type { TransactionQueue } from "../scheduler/transaction-queue.js";
 import type { Verdicts } from "./verdicts.js";
 
@@ -48,7 +47,6 @@ export interface RedisProgressParts {
   readonly promotions: PromotionClock;
   readonly verdicts: Verdicts;
   readonly transactions?: TransactionQueue;
-  readonly predictor?: Pick<TransactionPredictor, "backlogLoaded">;
   readonly deadlines: DeadlineMonitor;
   readonly dependencies: DependencyResolver;
   readonly retention: Retention;
@@ -195,7 +193,7 @@ export class RedisProgress implements RedisSyncEvents {
     const hasUnappliedEntries = (): boolean =>
       this.#closed || committedLog.appliedIndex() > redisIndex;
     await backlog.refill(redisIndex, hasUnappliedEntries);
-    this.#parts.predictor?.backlogLoaded(redisIndex);
+    this.#parts.transactions?.backlogLoaded(redisIndex);
     if (isFirstRead) {
       this.#finishCatchUp();
       deadlines.refresh();
@@ -216,6 +214,13 @@ export class RedisProgress implements RedisSyncEvents {
     this.#trustedAfterIndex = Math.max(this.#trustedAfterIndex, redisIndex);
   }
 
+  #prepareListed({ id, queue, place, mutable }: PendingTask): void {
+    const { pending, backlog, transactions } = this.#parts;
+    // A listed task that is in memory is reported again when it gains a variable or a child, or is released.
+    if (mutable || pending.get(id)?.place !== place) pending.remove(id);
+    if (!backlog.isLoaded) transactions?.holdUntilLoaded(queue);
+  }
+
   /** Processes what only Redis knows, such as tasks that became pending, duplicates and contradictions. */
   #handleOutcome(outcome: ApplyOutcome): void {
     const { speculativeState, pending, verdicts, definitions, logger } = this.#parts;
@@ -227,8 +232,7 @@ export class RedisProgress implements RedisSyncEvents {
     for (const task of outcome.promoted) {
       if (speculativeState.isTakenSince(task.id, outcome.index)) continue;
       const promoted = pendingFromRedis(task);
-      // A listed task that is in memory is reported again when it gains a variable or a child.
-      if (promoted.place !== undefined && promoted.mutable) pending.remove(task.id);
+      if (promoted.place !== undefined) this.#prepareListed(promoted);
       if (this.#parts.affinity?.tryHold(promoted) === true) this.#parts.proposalTrigger.request();
       else pending.add(promoted, outcome.index);
     }

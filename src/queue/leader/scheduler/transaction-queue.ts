@@ -38,7 +38,7 @@ export interface TransactionCall {
 export interface TransactionQueueParts {
   readonly table: AssignmentTable;
   readonly speculativeState: Pick<SpeculativeState, "recordTransactionEnd">;
-  readonly gates: Pick<QueueGates, "closedQueues">;
+  readonly gates: Pick<QueueGates, "closedQueues" | "unreadQueues">;
   readonly pending: Pick<PendingSet, "remove" | "removeQueue" | "markListedMutable">;
   readonly affinity: Pick<Affinity, "drop">;
   readonly predictor: TransactionPredictor;
@@ -157,9 +157,24 @@ export class TransactionQueue {
       affinity.drop(({ queue }) => queues.has(queue));
     }
     if (this.#stale === undefined || this.#stale.index > redisIndex) return false;
-    for (const queue of this.#stale.queues) gates.closedQueues.delete(queue);
+    for (const queue of this.#stale.queues) {
+      gates.closedQueues.delete(queue);
+      this.holdUntilLoaded(queue);
+    }
     this.#stale = undefined;
     return true;
+  }
+
+  /** Keeps the queue's tasks in memory from overtaking those that are only in Redis. */
+  holdUntilLoaded(queue: string): void {
+    this.#parts.gates.unreadQueues.add(queue);
+  }
+
+  /** Call once the outcomes up to `redisIndex` are handled and the backlog is read. */
+  backlogLoaded(redisIndex: number): void {
+    const { gates, predictor } = this.#parts;
+    if (gates.unreadQueues.size > 0) gates.unreadQueues.clear();
+    predictor.backlogLoaded(redisIndex);
   }
 
   #endHold(): void {

@@ -196,6 +196,8 @@ local function release(entry, command)
       if reason == ATTEMPT_OUTCOME.LOST then state[LOSSES] = state[LOSSES] + 1 end
       if reason == ATTEMPT_OUTCOME.LAPSED then state[LAPSES] = state[LAPSES] + 1 end
       mark_changed(entry, id)
+      -- The leader knows only the place that the task had when it started.
+      if state.listing then report(entry, OUTCOME.PROMOTED, id) end
     else
       report(entry, OUTCOME.STALE, id)
     end
