@@ -2,9 +2,10 @@
 // because it replaces the timers. Later edits of the source do not affect a run.
 import { cpSync, mkdtempSync, symlinkSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { build } from "vite";
+import { countBranches } from "./instrument.mjs";
 
 const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
 /** The real generator remembers its last ID, which would make a run depend on the one before it. */
@@ -25,8 +26,16 @@ export async function compile(edit = (_file, source) => source) {
       {
         name: "simulation",
         enforce: "pre",
-        transform: (source, file) =>
-          file.endsWith("/transport/task-ids.ts") ? TASK_IDS : edit(file, source),
+        transform: (source, file) => {
+          if (file.endsWith("/transport/task-ids.ts")) return TASK_IDS;
+          let edited = edit(file, source);
+          // The limits of the reserve become KiB, so that small writes reach them.
+          if (file.endsWith("/requests/reserve.ts"))
+            edited = edited.replace("MIB = 1_048_576", "MIB = 1_024");
+          return file.includes("/src/queue/leader/")
+            ? countBranches(basename(file), edited)
+            : edited;
+        },
       },
     ],
     build: {

@@ -2,6 +2,7 @@
 import type { Redis } from "ioredis";
 import { CommandBatch } from "../../../src/gen/mesh/v1/command.js";
 import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
+import type { TransactionResult } from "../../../src/gen/mesh/v1/transaction.js";
 import { NEVER_EXPIRES_MS, parseVariableKey } from "../../../src/queue/redis/keys.js";
 import { STEP, STEP_KIND } from "../../../src/queue/redis/records/layouts.js";
 import {
@@ -21,7 +22,7 @@ import { problemFrom } from "../../../src/rpc/transport/status.js";
 import { EMPTY_KEYRING } from "../../../src/security/encryption/keyring.js";
 import { applyWithoutFaults } from "./faultless-redis.js";
 import { KEYS } from "./lockstep-redis.js";
-import type { Model } from "./model/model.js";
+import type { Model, Proposal } from "./model/model.js";
 import { type Task, variableName } from "./model/tasks.js";
 import { stateOf } from "./model/transactions.js";
 import { check, checkEqual } from "./violation.js";
@@ -54,24 +55,46 @@ export class EntryChecker {
     readonly model: Model,
   ) {}
 
-  async apply(entry: CommittedEntry): Promise<void> {
+  /** Returns the results of each call of Transact. */
+  async apply(entry: CommittedEntry, proposal: Proposal): Promise<TransactionResult[][]> {
     const { index } = entry;
     // The entry's own batch holds large payloads as bytes.
     const batch = entry.batch && CommandBatch.decode(CommandBatch.encode(entry.batch).finish());
     const { outcome, changes } = await applyWithoutFaults(this.redis, entry);
-    if (batch === undefined) return;
+    if (batch === undefined) return [];
     for (const [key, value] of changes) this.#store(key.toString(), value);
     const calls = batch.commands.flatMap(({ kind }) =>
       kind?.$case === "transact" ? kind.value : [],
     );
-    const results = outcome?.transactions?.map((packed) =>
+    const results = (outcome?.transactions ?? []).map((packed) =>
       decodeResults(packed, EMPTY_KEYRING, problemFrom),
     );
-    this.model.apply(index, batch, {
+    const expected = this.model.apply(index, batch, proposal, {
       isRemoved: (id) => !this.#states.has(id),
       isSuspended: (id) => this.#states.get(id)?.suspension !== undefined,
-      isApplied: (call, position) => results?.[calls.indexOf(call)]?.[position]?.applied === true,
+      isApplied: (call, position) => results[calls.indexOf(call)]?.[position]?.applied === true,
     });
+    checkEqual(outcome?.contradictions ?? [], [], "model", `what contradicts entry ${index}`);
+    for (const [call, outcomes] of expected) {
+      const found = results[calls.indexOf(call)]?.map(({ applied, number, reports, rejected }) => ({
+        applied,
+        number,
+        tags: reports.map(({ tag }) => tag),
+        isRejected: rejected !== undefined,
+      }));
+      checkEqual(found, outcomes, "model", `the verdict of call ${call.sequence}`);
+    }
+    this.#compareAll(batch.atMs);
+    for (const { kind } of batch.commands)
+      for (const { taskId, sequence } of kind?.$case === "assign" ? kind.value.assignments : []) {
+        // An assignee finds the data of a listed task by its sequence.
+        const stored = this.#states.get(taskId)?.sequence;
+        checkEqual(sequence, stored, "assignment", `the sequence of ${taskId}`);
+      }
+    return results;
+  }
+
+  #compareAll(nowMs: number): void {
     const { tasks } = this.model;
     for (const id of this.#states.keys())
       check(tasks.byId.has(id), "model", `${id} should not exist`);
@@ -83,9 +106,7 @@ export class EntryChecker {
     for (const name of new Set([...tasks.variables.keys(), ...this.#variables.keys()])) {
       const [found, expected] = [this.#variables, tasks.variables].map((all) => {
         const { text, untilMs = 0 } = all.get(name) ?? {};
-        return untilMs > batch.atMs
-          ? { text, untilMs: Math.min(untilMs, NEVER_EXPIRES_MS) }
-          : undefined;
+        return untilMs > nowMs ? { text, untilMs: Math.min(untilMs, NEVER_EXPIRES_MS) } : undefined;
       });
       if (found?.text !== expected?.text || found?.untilMs !== expected?.untilMs)
         checkEqual(found, expected, "model", `the variable ${name}`);

@@ -1,6 +1,7 @@
 // The faults of the leader and Redis. Each waits for a point inside the next operation that reaches it.
 import type { Prng } from "../raft/prng.js";
 import { copyDatabase } from "./lockstep-redis.js";
+import { loseKey } from "./lost-keys.js";
 import { POINTS } from "./mesh.js";
 import { action, type Actions, oneOf } from "./workload/action.js";
 import type { World } from "./world.js";
@@ -51,6 +52,7 @@ const FAULTS: Record<string, Fault> = {
       reads.server = primary;
     });
   },
+  loseKey: (world, _forMs, random) => loseKey(world, random),
   snapshot: (world, _forMs, random) =>
     world.track("snapshot", world.mesh.takeSnapshot(oneOf(random, 1, 3, 50))),
 };
@@ -66,7 +68,8 @@ export function arm(
   const forMs = oneOf(random, 1, 5, 5, 30, 30, 100, 300, 2_500);
   const inject = async (): Promise<void> => {
     world.note(`fault: ${name} at "${point}" for ${forMs} ms`);
-    world.covered.add(`fault ${name}`).add(`point ${point}`);
+    world.coverage.count(`fault ${name}`);
+    world.coverage.count(`point ${point}`);
     world.disturb(forMs);
     await FAULTS[name]?.(world, forMs, random);
   };
@@ -74,6 +77,8 @@ export function arm(
 }
 
 export const FAULT_NAMES = Object.keys(FAULTS);
+/** Adding one would change the traces of past bugs. */
+const SERIES_FAULTS = FAULT_NAMES.filter((name) => name !== "loseKey");
 const COMMON_FAULTS = ["snapshot", "changeLeader", "loseReply"];
 
 export const FAULT_ACTIONS: Actions = {
@@ -87,7 +92,7 @@ export const FAULT_ACTIONS: Actions = {
   ),
   // These also hit the leader's follow-up work, and its recovery from the previous fault.
   faultSeries: action(4, (world, random) => {
-    const names = [oneOf(random, ...COMMON_FAULTS), oneOf(random, ...FAULT_NAMES)];
+    const names = [oneOf(random, ...COMMON_FAULTS), oneOf(random, ...SERIES_FAULTS)];
     for (let count = 0; count < 6; count += 1)
       arm(world, random, oneOf(random, ...names), random.below(4));
   }),

@@ -7,6 +7,8 @@ import type { World } from "./world.js";
 const SAMPLE_MS = 100;
 /** Longer than the leader's polls, and the backoff of a few consecutive restores. */
 const MAX_DELAY_MS = 4_000;
+/** The leader must find a lost key in this time, even if nothing reads it. */
+const DETECTION_MS = 2_500;
 const MAX_FINISH_MS = 60_000;
 
 /** What the leader owes a task right now. */
@@ -52,7 +54,12 @@ function unblock(world: World, task: Task): void {
   const isParkedForever =
     task.park !== undefined &&
     tasks.where((one) => one.link?.parent === task && !one.isFinished).length === 0;
-  if (isParkedForever || task.waitsFor.some((one) => one.hasFailed && !one.isAwaited))
+  const lacksWorker = !world.workers.some((worker) => worker.hasLabelsFor(task));
+  if (
+    isParkedForever ||
+    lacksWorker ||
+    task.waitsFor.some((one) => one.hasFailed && !one.isAwaited)
+  )
     world.track("unblock", cancel(world, task));
 }
 
@@ -69,7 +76,8 @@ export async function finishAllWork(world: World): Promise<void> {
       ...tasks.map(({ id, status }) => `${id} (${status})`),
     ];
     const isHealthy =
-      time.elapsedMs > world.disturbedUntilMs && mesh.publishedIndex === mesh.log.length;
+      time.elapsedMs > world.disturbedUntilMs + (world.hasLostKey ? DETECTION_MS : 0) &&
+      mesh.appliedWatch.appliedIndex === mesh.log.length;
     if (remaining.length === 0 && isHealthy && !mesh.hasProposals) break;
     check(
       waitedMs < MAX_FINISH_MS,

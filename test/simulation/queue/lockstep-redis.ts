@@ -4,12 +4,10 @@ import { rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Redis } from "ioredis";
-import { isErrorReply } from "../../../src/platform/redis/error-reply.js";
 import { RedisKeys } from "../../../src/queue/redis/keys.js";
 import { assembleScript } from "../../../src/queue/redis/script.js";
 import { RedisServer } from "../../support/redis-server.js";
 import { ScriptCache } from "./script-cache.js";
-import { check } from "./violation.js";
 import type { VirtualTime } from "./virtual-time.js";
 
 export const KEYS = new RedisKeys("simulated");
@@ -18,9 +16,12 @@ export const KEYS = new RedisKeys("simulated");
 const LISTPACKS = ["zset", "hash"].flatMap((type) =>
   ["entries", "value"].flatMap((limit) => [`--${type}-max-listpack-${limit}`, "100000"]),
 );
-/** The errors by which a script reports a lost race or lost writes. Any other is a bug. */
-const EXPECTED_ERROR = /^(NOSCRIPT|APPLIEDMISMATCH|DUMPLOST|RESTOREINTERRUPTED|REBUILDING)\b/;
-const COPY_ALL = `for _, key in ipairs(redis.call("KEYS", "*")) do redis.call("COPY", key, key, "DB", ARGV[1]) end`;
+/** After its first write, a script may exceed maxmemory. */
+const COPY_ALL = `redis.call("DEL", "")
+redis.call("SELECT", ARGV[1])
+redis.call("FLUSHDB")
+redis.call("SELECT", ARGV[2])
+for _, key in ipairs(redis.call("KEYS", "*")) do redis.call("COPY", key, key, "DB", ARGV[1]) end`;
 
 /** The databases of one server. `faultless` applies each entry once, as it commits. */
 export type Databases = Awaited<ReturnType<typeof startDatabases>>;
@@ -33,15 +34,24 @@ export async function startDatabases() {
     args: [...LISTPACKS, "--unixsocket", path],
   });
   const [scripts, applyScript] = [new ScriptCache(), assembleScript("apply.lua")];
-  const open = (db: number): Redis => scripts.attach(new Redis({ path, db }));
-  const clients = { primary: open(0), replica: open(1), faultless: open(2), rebuilt: open(3) };
+  const open = (db: number, cache = scripts): Redis => cache.attach(new Redis({ path, db }));
+  // The copies of loss-checker.ts must not affect the timing.
+  const copies = { intact: open(4, new ScriptCache()), damaged: open(5, new ScriptCache()) };
+  const clients = {
+    ...copies,
+    primary: open(0),
+    replica: open(1),
+    faultless: open(2),
+    rebuilt: open(3),
+  };
   await Promise.all(Object.values(clients).map((client) => client.ping()));
   return {
     ...clients,
+    scripts,
     reset: async (): Promise<void> => {
       scripts.clear();
       await scripts.load(clients.primary, applyScript);
-      await clients.primary.flushall();
+      await clients.primary.pipeline().flushall().config("SET", "maxmemory", 0).exec();
     },
     stop: async (): Promise<void> => {
       for (const client of Object.values(clients)) client.disconnect();
@@ -52,8 +62,7 @@ export async function startDatabases() {
 }
 
 export async function copyDatabase(from: Redis, to: Redis): Promise<void> {
-  await to.flushdb();
-  await from.eval(COPY_ALL, 0, to.options.db ?? 0);
+  await from.eval(COPY_ALL, 0, to.options.db ?? 0, from.options.db ?? 0);
 }
 
 type Call = readonly [method: string, args: unknown[]];
@@ -64,6 +73,17 @@ const invoke = (target: object, [method, args]: Call): unknown =>
 const intercept = (get: (name: string) => unknown): object =>
   new Proxy({}, { get: (_, name: string) => get(name) });
 
+export interface Observer {
+  /** Replaces the reply to INFO. */
+  readonly info: () => string;
+  /** Runs before a raw command, such as EVALSHA. */
+  readonly onCall: (server: Redis, words: string[]) => Promise<void>;
+  /** Throws to end the run. */
+  readonly onError: (error: unknown) => void;
+  /** Runs after Redis has executed a call, and before its reply is sent. */
+  readonly onExecuted: () => Promise<void>;
+}
+
 /** Delivers calls and replies in order, each after a delay. */
 export class LockstepConnection {
   readonly client = intercept(
@@ -71,10 +91,8 @@ export class LockstepConnection {
       (...args: unknown[]) =>
         method === "pipeline"
           ? this.#pipeline()
-          : this.#send((redis) => invoke(redis, [method, args])),
+          : this.#send((redis) => this.#execute(redis, [method, args])),
   ) as Redis;
-  /** Runs after Redis has executed a call, and before its reply is sent. */
-  onExecuted: (() => Promise<void>) | undefined;
   readonly #inFlight = new Set<(error: Error) => void>();
   #downUntilMs = 0;
   #lastSentMs = -1;
@@ -85,7 +103,12 @@ export class LockstepConnection {
     readonly time: VirtualTime,
     public server: Redis,
     readonly latencyMs: () => number,
+    readonly observer: Observer,
   ) {}
+
+  get isConnected(): boolean {
+    return this.time.elapsedMs >= this.#downUntilMs;
+  }
 
   /** Fails the calls in flight, whether or not Redis has executed them, and new calls for `forMs`. */
   disconnect(forMs: number): void {
@@ -96,6 +119,12 @@ export class LockstepConnection {
 
   stallReplies(forMs: number): void {
     this.#lastReplyMs = Math.max(this.#lastReplyMs, this.time.elapsedMs + forMs);
+  }
+
+  async #execute(redis: Redis, [method, args]: Call): Promise<unknown> {
+    if (method === "info") return this.observer.info();
+    if (method === "callBuffer") await this.observer.onCall(redis, args.flat() as string[]);
+    return invoke(redis, [method, args]);
   }
 
   #pipeline(): object {
@@ -118,7 +147,7 @@ export class LockstepConnection {
 
   #send(execute: (redis: Redis) => unknown): Promise<unknown> {
     const { time } = this;
-    if (time.elapsedMs < this.#downUntilMs) return Promise.reject(new Error("not connected"));
+    if (!this.isConnected) return Promise.reject(new Error("not connected"));
     // Calls that are sent together arrive together.
     if (time.elapsedMs > this.#lastSentMs)
       this.#lastArrivalMs = Math.max(this.#lastArrivalMs, time.elapsedMs + this.latencyMs());
@@ -128,14 +157,8 @@ export class LockstepConnection {
       time.after(this.#lastArrivalMs - time.elapsedMs, async () => {
         if (!this.#inFlight.has(reject)) return;
         const reply = Promise.resolve(execute(this.server));
-        await reply.catch((error: unknown) => {
-          check(
-            isErrorReply(error) && EXPECTED_ERROR.test(error.message),
-            "script error",
-            String(error),
-          );
-        });
-        await this.onExecuted?.();
+        await reply.catch(this.observer.onError);
+        await this.observer.onExecuted();
         this.#lastReplyMs = Math.max(this.#lastReplyMs, time.elapsedMs + this.latencyMs());
         time.after(this.#lastReplyMs - time.elapsedMs, () => {
           if (this.#inFlight.delete(reject)) resolve(reply);

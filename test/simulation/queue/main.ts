@@ -1,5 +1,6 @@
 // The command line of the queue simulation.
 import { exitWithUsage, print, readFlags } from "../../support/command-flags.js";
+import { branchCounts, Coverage } from "./coverage.js";
 import { startDatabases } from "./lockstep-redis.js";
 import { simulate } from "./simulation.js";
 import { formatTrace, generateTrace, parseTrace, shrink, type Trace } from "./trace.js";
@@ -12,7 +13,8 @@ const USAGE = `usage: npm run simulate:queue -- [options]
   --verbose        print every step, fault and log entry
   --bail           stop at the first failure
   --no-shrink      do not shrink failures
-  --json           end with each run's digest and the covered features`;
+  --coverage       print how often each branch of the leader and each feature was reached, and by which seed
+  --json           end with those counts and each run's digest`;
 const REPORT_EVERY_MS = 60_000;
 
 const [text, flag] = [{ type: "string" }, { type: "boolean" }] as const;
@@ -25,6 +27,7 @@ const flags = readFlags(
     verbose: flag,
     bail: flag,
     "no-shrink": flag,
+    coverage: flag,
     json: flag,
   },
   USAGE,
@@ -46,7 +49,11 @@ for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => (duration
 const startMs = performance.now();
 const totals = { failures: 0, operations: 0, entries: 0, ms: 0 };
 const digests: string[] = [];
-const covered = new Set<string>();
+const coverage = new Coverage();
+/** The seed of the shortest run that reached each branch or feature. */
+const shortestRuns = new Map<string, { seed: number; entries: number }>();
+const allCounts = (): Record<string, number> =>
+  flags.coverage ? { ...branchCounts(), ...coverage.counts } : {};
 
 function* generatedTraces(): Generator<Trace> {
   for (let done = 0; done < seedCount && performance.now() - startMs < durationMs; done += 1)
@@ -63,6 +70,7 @@ function printTotals(): void {
 
 let reportedMs = 0;
 for (const trace of flags.replay?.map(parseTrace) ?? generatedTraces()) {
+  const countsBefore = allCounts();
   const runStartMs = performance.now();
   const { violation, ...result } = await simulate(
     trace,
@@ -73,7 +81,14 @@ for (const trace of flags.replay?.map(parseTrace) ?? generatedTraces()) {
   totals.operations += result.operations;
   totals.entries += result.entries;
   digests.push(result.digest);
-  if (flags.json) for (const feature of result.covered) covered.add(feature);
+  for (const [feature, times] of Object.entries(result.coverage.counts))
+    coverage.count(feature, times);
+  for (const [name, count] of Object.entries(allCounts()))
+    if (
+      count > (countsBefore[name] ?? 0) &&
+      result.entries < (shortestRuns.get(name)?.entries ?? Infinity)
+    )
+      shortestRuns.set(name, { seed: trace.seed, entries: result.entries });
   if (violation !== undefined) {
     totals.failures += 1;
     print(`seed ${trace.seed} failed: ${violation.message}`);
@@ -92,6 +107,9 @@ for (const trace of flags.replay?.map(parseTrace) ?? generatedTraces()) {
   }
 }
 printTotals();
-if (flags.json) print(JSON.stringify({ digests, covered: [...covered] }));
+for (const [name, count] of Object.entries(allCounts()))
+  print(`${count}\t${shortestRuns.get(name)?.seed ?? "-"}\t${name}`);
+if (flags.json)
+  print(JSON.stringify({ digests, features: coverage.counts, branches: branchCounts() }));
 await databases.stop();
 process.exitCode = totals.failures === 0 ? 0 : 1;

@@ -3,17 +3,19 @@
 import { Readable } from "node:stream";
 import { notLeaderError } from "../../../src/contract/errors.js";
 import type { CommandBatch } from "../../../src/gen/mesh/v1/command.js";
-import type { TaskReads } from "../../../src/node/api/handlers.js";
 import type { NodeContext } from "../../../src/node/context/node-context.js";
 import { leaderTaskOperations } from "../../../src/node/leadership/leader-operations.js";
 import { variableHandlers } from "../../../src/node/leadership/leader-variables.js";
+import { NodeTaskReads, type TaskReadsOptions } from "../../../src/node/reads/task-reads.js";
 import { QueueSnapshots, RedisRestore } from "../../../src/node/snapshots/queue-snapshots.js";
 import type { Logger } from "../../../src/platform/telemetry/logger.js";
 import { type LeaderParts, QueueLeader } from "../../../src/queue/leader/leader.js";
+import type { TransactionCall } from "../../../src/queue/leader/scheduler/transaction-queue.js";
 import type { LogProposal } from "../../../src/queue/leader/scheduler/entry-proposer.js";
 import { readAppliedEntry, RedisApplier } from "../../../src/queue/redis/apply/applier.js";
 import { RedisDump } from "../../../src/queue/redis/dump.js";
 import { DumpLost, RedisUnavailable } from "../../../src/queue/redis/errors.js";
+import type { RedisMemory } from "../../../src/queue/redis/memory.js";
 import { OperationReader } from "../../../src/queue/redis/operation-reader.js";
 import { QueryReader } from "../../../src/queue/redis/query-reader.js";
 import { TaskReader } from "../../../src/queue/redis/reader.js";
@@ -23,7 +25,8 @@ import { type CommittedEntry, committedEntry } from "../../../src/queue/state/co
 import { QueueMachine } from "../../../src/queue/state/queue-machine.js";
 import type { Entry, SnapshotMeta } from "../../../src/raft/index.js";
 import { problemFrom } from "../../../src/rpc/transport/status.js";
-import { type Databases, KEYS, LockstepConnection } from "./lockstep-redis.js";
+import { type Databases, KEYS, LockstepConnection, type Observer } from "./lockstep-redis.js";
+import { takePlacedCalls } from "./placed-calls.js";
 import { check, checkSameText, show, Violation } from "./violation.js";
 import type { VirtualTime } from "./virtual-time.js";
 import type { Redis } from "ioredis";
@@ -43,9 +46,14 @@ export interface MeshOptions {
   readonly leader: Pick<LeaderParts, "settings" | "pendingLimits" | "backlogReadLimit">;
   readonly commitMs: () => number;
   readonly redisMs: () => number;
+  /** @param calls the entry's calls of Transact, with their predicted results */
+  readonly onPropose: (index: number, calls: TransactionCall[]) => void;
   /** These two are called with time frozen. */
   readonly onCommit: (entry: CommittedEntry) => Promise<void>;
   readonly onPoint: (point: Point) => Promise<void>;
+  readonly observer: Omit<Observer, "onExecuted">;
+  /** Called when the leader has read the memory figures, or has failed to. */
+  readonly onMemory: (reading: RedisMemory | undefined) => void;
   readonly onElected: () => void;
   readonly note: (text: string) => void;
 }
@@ -65,8 +73,18 @@ export class Mesh {
   leader: QueueLeader | undefined;
   snapshot: { readonly meta: SnapshotMeta; readonly bytes: Buffer } | undefined;
   isDumping = false;
-  /** The last applied index that Redis published. */
-  publishedIndex = 0;
+  /** The applied indexes that Redis has published. */
+  readonly appliedWatch = {
+    appliedIndex: 0,
+    highestIndex: 0,
+    waitFor: async (index: number, timeoutMs: number): Promise<boolean> => {
+      const { time } = this.#options;
+      const untilMs = time.elapsedMs + timeoutMs;
+      while (this.appliedWatch.appliedIndex < index && time.elapsedMs < untilMs)
+        await time.sleep(APPLIED_POLL_MS);
+      return this.appliedWatch.appliedIndex >= index;
+    },
+  };
   readonly #options: MeshOptions;
   readonly #proposals: Proposal[] = [];
   readonly #dumps: LockstepConnection;
@@ -157,7 +175,7 @@ export class Mesh {
       maxItemsPerPiece,
       leaseMs: DUMP_LEASE_MS,
     };
-    const appliedWatch = { appliedIndex: this.publishedIndex };
+    const appliedWatch = { appliedIndex: this.appliedWatch.appliedIndex };
     const source = new QueueSnapshots({ dump, storage: this.#storage, appliedWatch });
     const timeout = new AbortController();
     this.#options.time.after(500, () => timeout.abort());
@@ -170,7 +188,10 @@ export class Mesh {
       const [{ index }, bytes] = [taken, Buffer.concat(frames)];
       const meta = { index, term: this.#storage.term(index), sizeBytes: bytes.length };
       this.snapshot = { meta: meta as SnapshotMeta, bytes };
-      this.#firstIndex = Math.max(this.#firstIndex, Math.min(index, this.publishedIndex) + 1);
+      this.#firstIndex = Math.max(
+        this.#firstIndex,
+        Math.min(index, this.appliedWatch.appliedIndex) + 1,
+      );
       this.#options.note(`took the snapshot of entry ${index}`);
     } catch (error) {
       if (!(error instanceof RedisUnavailable || error instanceof DumpLost)) throw error;
@@ -203,34 +224,36 @@ export class Mesh {
       if (this.leader !== leader) throw notLeaderError();
       return leader;
     };
-    const waitFor = async (index: number, timeoutMs: number): Promise<boolean> => {
-      const untilMs = time.elapsedMs + timeoutMs;
-      while (this.publishedIndex < index && time.elapsedMs < untilMs)
-        await time.sleep(APPLIED_POLL_MS);
-      return this.publishedIndex >= index;
-    };
+    const { appliedWatch } = this;
     const node = {
       raft: { slackMs: 0, status: () => ({ commit: machine.appliedIndex }) },
       leadership: { requireLeader },
-      redis: { reader, operations: new OperationReader(keyspace), appliedWatch: { waitFor } },
+      redis: { reader, operations: new OperationReader(keyspace), appliedWatch },
+      machine,
       version,
     };
-    const tasks = leaderTaskOperations(
-      node as unknown as NodeContext,
-      {} as TaskReads,
-      () => undefined,
-    );
+    const readIndex = async (): Promise<number> => {
+      await time.sleep(1);
+      requireLeader();
+      return machine.appliedIndex;
+    };
+    const reads = new NodeTaskReads({
+      ...{ raft: { readIndex }, machine, reader, appliedWatch, maxWaitMs: 0, now: time.now },
+      applyDeferred: () => leader.applyDeferred(),
+      redisConnected: () => this.reads.isConnected,
+    } as unknown as TaskReadsOptions);
+    const tasks = leaderTaskOperations(node as unknown as NodeContext, reads, () => undefined);
     const variables = variableHandlers({
       ...{ leadership: node.leadership, reader, version, now: time.now },
       variables: new VariableReader(keyspace),
       queries: new QueryReader(keyspace),
       waitForAcknowledged: async () => {
         const index = machine.appliedIndex;
-        await waitFor(index, 1_500);
+        await appliedWatch.waitFor(index, 1_500);
         return index;
       },
     });
-    return { leader, tasks, variables };
+    return { leader, tasks, variables, reads };
   }
 
   #leaderParts(): LeaderParts {
@@ -250,8 +273,9 @@ export class Mesh {
     const term = this.#term;
     const writes = this.#connect(async () => {
       const { index } = await readAppliedEntry(databases.primary, KEYS);
-      const hasAdvanced = index > this.publishedIndex;
-      this.publishedIndex = Math.max(0, index);
+      const hasAdvanced = index > this.appliedWatch.appliedIndex;
+      this.appliedWatch.appliedIndex = Math.max(0, index);
+      this.appliedWatch.highestIndex = Math.max(this.appliedWatch.highestIndex, index);
       if (index <= 0) await onPoint("restoring");
       else if (hasAdvanced) await onPoint("written");
     });
@@ -282,7 +306,7 @@ export class Mesh {
             .slice(from - 1, Math.min(from - 1 + count, machine.appliedIndex))
             .map((entry) => machine.recentEntry(entry.index) ?? committedEntry(entry)),
       },
-      reader: new TaskReader({ redis: this.reads.client, keys: KEYS }),
+      reader: this.#leaderReader(),
       now: time.now,
       version: () => machine.version.active,
       random: () => time.random.float(),
@@ -292,10 +316,26 @@ export class Mesh {
     };
   }
 
+  #leaderReader(): TaskReader {
+    const term = this.#term;
+    const reader = new TaskReader({ redis: this.reads.client, keys: KEYS });
+    const readMemory = reader.memory.bind(reader);
+    reader.memory = async () => {
+      let reading: RedisMemory | undefined;
+      try {
+        return (reading = await readMemory());
+      } finally {
+        if (term === this.#term) this.#options.onMemory(reading);
+      }
+    };
+    return reader;
+  }
+
   #propose(data: Uint8Array, batch: CommandBatch): LogProposal {
     const { time, commitMs, onPoint } = this.#options;
     const entry = this.#entry("command", Buffer.from(data));
     this.machine.recordProposed({ index: entry.index, term: entry.term, batch });
+    this.#options.onPropose(entry.index, takePlacedCalls());
     const committed = new Promise<void>((resolve, reject) => {
       this.#proposals.push({ entry, resolve, reject });
     });
@@ -327,9 +367,11 @@ export class Mesh {
   }
 
   #connect(onExecuted: () => Promise<void>): LockstepConnection {
-    const { time, databases, redisMs } = this.#options;
-    const connection = new LockstepConnection(time, databases.primary, redisMs);
-    connection.onExecuted = onExecuted;
+    const { time, databases, redisMs, observer } = this.#options;
+    const connection = new LockstepConnection(time, databases.primary, redisMs, {
+      ...observer,
+      onExecuted,
+    });
     this.connections.push(connection);
     return connection;
   }

@@ -2,6 +2,10 @@
 const SCRIPTS = "redis/scripts/lib";
 const SPECULATION = "leader/scheduler/speculative-state.ts";
 const TRANSACTIONS = "leader/scheduler/transaction-queue.ts";
+const PREDICTOR = "leader/scheduler/transaction-predictor.ts";
+const NUMBERS = "leader/scheduler/job-numbers.ts";
+const RESERVE = "leader/requests/reserve.ts";
+const LEDGER = `${SCRIPTS}/ledger.lua`;
 const PROGRESS = "leader/redis-pipeline/redis-progress.ts";
 
 /** @type {Record<string, [file: string, correct: string, faulty: string]>} */
@@ -34,9 +38,9 @@ export const MUTATIONS = {
   ],
   "a lost reply does not reload the backlog": [PROGRESS, "      backlog.invalidate();\n", ""],
   "reads trust a stale replica": [
-    "redis/reader.ts",
-    "if (applied >= index) return;",
-    "if (applied >= 0) return;",
+    "redis/checked-reads.ts",
+    "if (applied < index) throw",
+    "if (applied < 0) throw",
   ],
   "a new leader does not count running tasks toward limits": [
     "leader/components.ts",
@@ -93,5 +97,51 @@ export const MUTATIONS = {
     `${SCRIPTS}/removal.lua`,
     "remember_ids(ids, entry[ENTRY.AT_MS])",
     "",
+  ],
+  "a resend confirms its session to a new leader": [
+    PREDICTOR,
+    "newCalls[position] === true",
+    "newCalls[position] !== undefined",
+  ],
+  "a predicted task overtakes one that only Redis knows": [
+    PREDICTOR,
+    "if (mayMakePending(transaction)) this.#uncertainIndex = index;",
+    "",
+  ],
+  "a report after an exit is predicted": [PREDICTOR, "mayHaveExited ? undefined : ", ""],
+  "a counter reset in a branch goes unnoticed": [
+    NUMBERS,
+    "this.#forgetUsedBy(kind.value.changes, ownQueue);",
+    "continue;",
+  ],
+  "an earlier attempt may use the reserve": [
+    RESERVE,
+    "running?.fence !== writer.fence",
+    "running === undefined",
+  ],
+  "the reserve counts only the last write": [
+    RESERVE,
+    "period.reserveUsedBytes += bytes;",
+    "period.reserveUsedBytes = bytes;",
+  ],
+  "the end of an attempt needs room in Redis": [
+    "leader/requests/transactions.ts",
+    "if (logged.ending === undefined) {",
+    "{",
+  ],
+  "a missing value is not checked if others are read with it": [
+    LEDGER,
+    '["MGET"] = "read each"',
+    '["MGET"] = "look up"',
+  ],
+  "a write records the actual size, which hides a loss": [
+    LEDGER,
+    '"XX", "INCR", string.format("%d", change), key)',
+    '"XX", "INCR", ledger.size_of(key) - (call("ZSCORE", KEY.LEDGER, key) or 0), key)',
+  ],
+  "a size check ignores the script's own writes": [
+    LEDGER,
+    "size + (changes[key] or 0) ~=",
+    "tonumber(size) ~=",
   ],
 };

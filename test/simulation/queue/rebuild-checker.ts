@@ -1,6 +1,7 @@
 // Checks that Redis depends only on the log, and not on faults, batching or the snapshot that it was restored from.
 import type { Redis } from "ioredis";
 import { RedisAudit } from "../../../src/queue/redis/audit.js";
+import { KEY_KINDS } from "../../../src/queue/redis/key-kinds.js";
 import { asArray, asBytes, readPacked } from "../../../src/queue/redis/records/message-pack.js";
 import { RedisScrubber } from "../../../src/queue/redis/scrubber.js";
 import { committedEntry } from "../../../src/queue/state/committed-entry.js";
@@ -11,6 +12,7 @@ import { pairsOf } from "../../../src/queue/redis/keyspace.js";
 
 /** Snapshots omit the event stream, the names of empty queues, and the bookkeeping of dumps and scrubs. */
 const NOT_REPLICATED = /^(applied|events|large-events|queues|ledger.*|dump.*)$/;
+const UNGUARDED = /^(applied|backlog:applied|events|large-events|ledger|dump.*)$/;
 
 const READ_ALL = `
 local all = {}
@@ -27,31 +29,52 @@ for _, key in ipairs(redis.call("KEYS", ARGV[1] .. "*")) do
 end
 return cmsgpack.pack(all)`;
 
-async function contentOf(redis: Redis): Promise<Map<string, string>> {
+export async function contentOf(redis: Redis): Promise<Map<string, string>> {
   const reply = (await redis.callBuffer("EVAL", READ_ALL, 0, KEYS.prefix)) as Buffer;
   const texts = asArray(readPacked(reply)).map((value) => asBytes(value).toString("latin1"));
   return new Map(pairsOf(texts).filter(([key]) => !NOT_REPLICATED.test(key)));
 }
 
-/** Call it with time frozen and the real timers in place. It skips a primary that is behind the log. */
+/** The scrub compares the recorded sizes, but cannot notice a key that is not listed. */
+async function checkLedger(redis: Redis, name: string): Promise<void> {
+  const damage = await new RedisScrubber({ redis, keys: KEYS }).findDamage();
+  checkEqual(damage, [], "ledger", `the damage of the ${name} Redis`);
+  const membersOf = async (set: string, prefix: string) =>
+    (await redis.zrange(set, "0", "-1")).map((member) => prefix + member);
+  const lists = await Promise.all([
+    membersOf(KEYS.prefix + KEY_KINDS.ledger.name, ""),
+    membersOf(KEYS.all, KEYS.task("")),
+    membersOf(KEYS.idempotentUntil, KEYS.idempotent("")),
+  ]);
+  const listed = new Set(lists.flat());
+  const unlisted = (await redis.keys("*")).filter(
+    (key) => !listed.has(key) && !UNGUARDED.test(key.slice(KEYS.prefix.length)),
+  );
+  checkEqual(unlisted.sort(), [], "ledger", `what the ${name} Redis could lose unnoticed`);
+}
+
+/** Call it with time frozen and the real timers in place. It skips a primary that is behind the log, or may have lost a key. */
 export async function checkRebuild(
   mesh: Mesh,
   { primary, faultless, rebuilt }: Databases,
+  mayBeDamaged: boolean,
 ): Promise<void> {
   await mesh.restartedMachine();
   await rebuilt.flushdb();
   const { applier, snapshots } = mesh.writersOf(rebuilt);
   await snapshots.restore(0, NEVER_ABORTED);
   await applier.apply(mesh.log.slice(snapshots.index()).map(committedEntry));
-  const isCurrent = (await mesh.writersOf(primary).applier.appliedIndex()) === mesh.log.length;
+  const isCurrent =
+    !mayBeDamaged && (await mesh.writersOf(primary).applier.appliedIndex()) === mesh.log.length;
   const expected = await contentOf(faultless);
   for (const [name, redis] of Object.entries(isCurrent ? { rebuilt, primary } : { rebuilt })) {
     const found = await contentOf(redis);
     for (const key of [...new Set([...found.keys(), ...expected.keys()])].sort())
       checkSameText(found.get(key), expected.get(key), `the key ${key} of the ${name} Redis`);
+    await checkLedger(redis, name);
   }
   const keyspace = { redis: rebuilt, keys: KEYS };
-  checkEqual(await new RedisScrubber(keyspace).findDamage(), [], "audit", "the damage");
+  await checkLedger(faultless, "faultless");
   const audit = new RedisAudit({
     ...keyspace,
     onFinding: ({ taskId, text }) => {

@@ -20,7 +20,7 @@ export function checkSchedulers(tasks: Tasks): void {
     if (!name.startsWith(PREFIX)) continue;
     const { id, nextAtMs, data } = JSON.parse(text) as Scheduler;
     const jobId = `repeat:${id}:${nextAtMs}`;
-    const job = tasks.byExternalId.get(jobId);
+    const job = tasks.byExternalId.get(`jobs ${jobId}`);
     check(job !== undefined, "scheduler", `the next job ${jobId} was never added`);
     check(job.definition.data.includes(data), "scheduler", `${jobId} has an old template`);
     const copies = tasks.where(

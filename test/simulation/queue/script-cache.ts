@@ -13,17 +13,22 @@ function digestOf(source: string): string {
 
 export class ScriptCache {
   readonly #compiled = new Set<string>();
-  readonly #cached = new Set<string>();
+  readonly #cached = new Map<string, string>();
 
   clear(): void {
     this.#cached.clear();
+  }
+
+  /** The script that a command would run, if any. */
+  sourceOf(command: unknown, script: string): string | undefined {
+    return command === "EVAL" ? script : this.#cached.get(script);
   }
 
   /** Marks a script as cached, as if a client had sent it. */
   async load(redis: Redis, source: string): Promise<void> {
     if (!this.#compiled.has(digestOf(source))) await redis.script("LOAD", source);
     this.#compiled.add(digestOf(source));
-    this.#cached.add(digestOf(source));
+    this.#cached.set(digestOf(source), source);
   }
 
   /** Takes over the client's `callBuffer`, through which the queue runs its scripts. */

@@ -4,18 +4,31 @@ import { FAULT_ACTIONS } from "./faults.js";
 import { type Actions, oneOf } from "./workload/action.js";
 import { BULLMQ_ACTIONS } from "./workload/bullmq.js";
 import { CELERY_ACTIONS } from "./workload/celery.js";
+import { COUNTER_ACTIONS } from "./workload/counters.js";
+import { DAMAGE_ACTIONS } from "./workload/damage.js";
+import { FULL_REDIS_ACTIONS } from "./workload/full-redis.js";
 import { RACE_ACTIONS } from "./workload/races.js";
+import { READ_ACTIONS } from "./workload/reads.js";
 import { SETTING_ACTIONS } from "./workload/settings.js";
 import { TASK_ACTIONS } from "./workload/tasks.js";
 import { WORKER_ACTIONS } from "./workload/workers.js";
 import { WORKFLOW_ACTIONS } from "./workload/workflows.js";
 
-const SHARED = { ...RACE_ACTIONS, ...SETTING_ACTIONS, ...WORKER_ACTIONS, ...FAULT_ACTIONS };
+const SHARED = {
+  ...RACE_ACTIONS,
+  ...SETTING_ACTIONS,
+  ...WORKER_ACTIONS,
+  ...FAULT_ACTIONS,
+  ...FULL_REDIS_ACTIONS,
+  ...DAMAGE_ACTIONS,
+  ...READ_ACTIONS,
+};
 export const ACTIONS: Actions = {
   ...TASK_ACTIONS,
   ...WORKFLOW_ACTIONS,
   ...BULLMQ_ACTIONS,
   ...CELERY_ACTIONS,
+  ...COUNTER_ACTIONS,
   ...SHARED,
 };
 const WORKLOADS = [
@@ -23,6 +36,8 @@ const WORKLOADS = [
   { ...BULLMQ_ACTIONS, ...CELERY_ACTIONS },
   { ...TASK_ACTIONS, ...WORKFLOW_ACTIONS },
   ACTIONS,
+  COUNTER_ACTIONS,
+  FULL_REDIS_ACTIONS,
 ];
 
 export interface Trace {
@@ -39,17 +54,31 @@ function draw(random: Prng, actions: Actions, count: number): string[] {
   return Array.from({ length: count }, () => random.pick(names) ?? "submit");
 }
 
+function drawNames(random: Prng, workload: Actions): string[] {
+  // Most other calls stop the leader from predicting, so there are few of them.
+  if (workload === COUNTER_ACTIONS)
+    return draw(random, { ...workload, ...SHARED }, oneOf(random, 2, 4, 6)).flatMap((name) => [
+      "addNumbered",
+      name,
+    ]);
+  if (workload === FULL_REDIS_ACTIONS)
+    return draw(random, ACTIONS, oneOf(random, 1, 1, 1, 2)).flatMap((name) => [
+      "drainFullRedis",
+      name,
+    ]);
+  // Later work hides a lost wake-up, so some traces have only a few calls, followed by faults.
+  if (random.chance(0.4))
+    return [
+      ...draw(random, workload, random.between(2, 5)),
+      oneOf(random, "changeLeader", "loseReply"),
+      "faultSeries",
+    ];
+  return draw(random, { ...workload, ...SHARED }, oneOf(random, 20, 40, 80));
+}
+
 export function generateTrace(seed: number): Trace {
   const random = new Prng(seed);
-  const workload = WORKLOADS[seed % WORKLOADS.length] ?? {};
-  // Later work hides a lost wake-up, so some traces have only a few calls, followed by faults.
-  const names = random.chance(0.4)
-    ? [
-        ...draw(random, workload, random.between(2, 5)),
-        oneOf(random, "changeLeader", "loseReply"),
-        "faultSeries",
-      ]
-    : draw(random, { ...workload, ...SHARED }, oneOf(random, 20, 40, 80));
+  const names = drawNames(random, WORKLOADS[seed % WORKLOADS.length] ?? {});
   // The position keeps the seeds distinct, and with them the IDs that the steps generate.
   return {
     seed,

@@ -2,15 +2,22 @@
 import { createHash } from "node:crypto";
 import { QueueError } from "../../../src/contract/errors.js";
 import { BackoffType } from "../../../src/gen/mesh/v1/task.js";
+import { isErrorReply } from "../../../src/platform/redis/error-reply.js";
+import type { TransactionCall } from "../../../src/queue/leader/scheduler/transaction-queue.js";
 import type { CommittedEntry } from "../../../src/queue/state/committed-entry.js";
 import { Prng } from "../raft/prng.js";
-import { featuresOf } from "./coverage.js";
+import { AdmissionChecker } from "./admission-checker.js";
+import { Coverage, featuresOf } from "./coverage.js";
 import { EntryChecker } from "./entry-checker.js";
 import type { Databases } from "./lockstep-redis.js";
+import { LossChecker } from "./loss-checker.js";
 import { Mesh, type MeshOptions, type Point } from "./mesh.js";
 import { Model } from "./model/model.js";
 import type { Task } from "./model/tasks.js";
+import { SimulatedMemory } from "./redis-memory.js";
 import { checkSchedulers } from "./scheduler-checker.js";
+import { VerdictChecker } from "./verdict-checker.js";
+import { check, checkEqual } from "./violation.js";
 import type { VirtualTime } from "./virtual-time.js";
 import { oneOf } from "./workload/action.js";
 import { Client } from "./workload/client.js";
@@ -52,6 +59,8 @@ function leaderOptions({ retentionMs, hasLittleMemory }: Profile): MeshOptions["
   };
 }
 
+/** The errors by which a script reports a lost race or lost writes. Any other is a bug. */
+const EXPECTED_ERROR = /^(NOSCRIPT|APPLIEDMISMATCH|DUMPLOST|RESTOREINTERRUPTED)\b|\bREBUILDING\b/;
 const MAX_PRINTED_BYTES = 80;
 
 /** Omits default values, and shows the start of a buffer as text. */
@@ -65,14 +74,19 @@ function abbreviate(this: Record<string, unknown>, key: string, value: unknown):
 export class World {
   readonly profile: Profile;
   readonly model: Model;
+  readonly memory: SimulatedMemory;
+  readonly admission: AdmissionChecker;
   readonly mesh: Mesh;
   readonly client: Client;
   readonly workers: readonly Worker[];
   readonly armed: { readonly point: Point; skips: number; readonly inject: () => Promise<void> }[] =
     [];
-  readonly covered = new Set<string>();
+  readonly coverage = new Coverage();
+  readonly verdicts = new VerdictChecker(this.coverage);
   /** The calls and handlers that have not returned. */
   readonly unfinished = new Set<{ readonly name: string }>();
+  /** Called after the model has applied an entry. */
+  readonly onEntry = new Set<() => void>();
   /** A hash of every entry, fault and response, with its time. */
   readonly history = createHash("sha256");
   /** The number of actions and handler runs. */
@@ -81,7 +95,11 @@ export class World {
   disturbedUntilMs = 0;
   /** Once it is set, every handler completes. */
   isFinishing = false;
+  /** Until it is set, no script may report damage. */
+  hasLostKey = false;
   readonly #checker: EntryChecker;
+  /** What the leader and the clients knew when each entry was proposed. */
+  readonly #proposals = new Map<number, { calls: TransactionCall[]; reportedIndex: number }>();
 
   constructor(
     seed: number,
@@ -92,18 +110,23 @@ export class World {
     const profile = (this.profile = profileOf(new Prng(seed).fork("profile")));
     this.note(JSON.stringify(profile));
     this.model = new Model(profile.retentionMs);
+    this.memory = new SimulatedMemory(databases.primary, this.model.tasks);
+    this.admission = new AdmissionChecker(this.model.tasks, this.coverage);
     this.#checker = new EntryChecker(databases.faultless, this.model);
     this.client = new Client(this);
     this.workers = [
       new Worker(this, "node", { labels: ["gpu"] }),
       new Worker(this, "app~1", { attachedBy: "node", leaseMs: 1_500 }),
     ];
+    const losses = new LossChecker(databases, new Prng(seed).fork("losses"), this.coverage);
     this.mesh = new Mesh({
       time,
       databases,
       leader: leaderOptions(profile),
       commitMs: () => time.random.between(1, profile.commitMs),
       redisMs: () => time.random.between(1, profile.redisMs),
+      onPropose: (index, calls) =>
+        this.#proposals.set(index, { calls, reportedIndex: this.verdicts.reportedIndex }),
       onCommit: (entry) => this.#committed(entry),
       onPoint: async (point) => {
         const position = this.armed.findIndex((fault) => fault.point === point);
@@ -112,7 +135,23 @@ export class World {
         this.armed.splice(position, 1);
         await fault.inject();
       },
-      onElected: () => this.workers.forEach((worker) => worker.attach()),
+      observer: {
+        info: this.memory.info,
+        onCall: async (server, [command, script = "", ...args]) => {
+          const source = databases.scripts.sourceOf(command, script);
+          if (source !== undefined && !this.hasLostKey) await losses.check(server, source, args);
+        },
+        onError: (error) => {
+          if (!isErrorReply(error)) throw error;
+          const isDamage = this.hasLostKey && error.message.includes("DAMAGED<");
+          check(isDamage || EXPECTED_ERROR.test(error.message), "script error", error.message);
+        },
+      },
+      onMemory: (reading) => this.admission.recordReading(reading),
+      onElected: () => {
+        this.admission.startTerm();
+        for (const worker of this.workers) worker.attach();
+      },
       note: (text) => print?.(`${time.elapsedMs} ${text}`),
     });
   }
@@ -129,11 +168,15 @@ export class World {
 
   /** Runs work in the background. The mesh may reject it, but any other error fails the run. */
   track(name: string, work: unknown): void {
+    void this.settle(name, work);
+  }
+
+  /** Like `track`, but resolves once the work has finished or was rejected. */
+  async settle(name: string, work: unknown): Promise<void> {
     const call = { name };
     this.operations += 1;
     this.unfinished.add(call);
-    void Promise.resolve(work)
-      .then(() => this.covered.add(`action ${name}`))
+    await Promise.resolve(work)
       .catch((error: unknown) => {
         if (error instanceof QueueError) this.note(`${name} is rejected: ${error.message}`);
         else this.mesh.fail(error);
@@ -158,9 +201,15 @@ export class World {
       this.print?.(
         `${this.time.elapsedMs} entry ${index} ${command.kind?.$case} ${JSON.stringify(command.kind?.value, abbreviate)}`,
       );
-      for (const feature of featuresOf(command)) this.covered.add(feature);
+      for (const feature of featuresOf(command)) this.coverage.count(feature);
     }
-    await this.#checker.apply(entry);
+    const { calls = [], reportedIndex = 0 } = (batch && this.#proposals.get(index)) ?? {};
+    const closedQueues = calls.map(({ footprint }) => footprint.closedQueues);
+    const results = await this.#checker.apply(entry, { reportedIndex, closedQueues });
+    checkEqual(calls.length, results.length, "prediction", "the number of observed calls");
+    for (const [position, call] of calls.entries())
+      this.verdicts.checkCommitted(call, entry, results[position] ?? []);
+    for (const listener of this.onEntry) listener();
     checkSchedulers(this.model.tasks);
     if (batch !== undefined) for (const worker of this.workers) worker.committed(index, batch);
   }

@@ -17,6 +17,7 @@ import { StepKind, type StepWrite, type Suspension } from "../../../../src/gen/m
 import type { TaskDefinition } from "../../../../src/gen/mesh/v1/task.js";
 import { check, checkEqual } from "../violation.js";
 import { Queues } from "./queues.js";
+import { findOvertaken } from "./start-order.js";
 import { type Task, Tasks, variableName } from "./tasks.js";
 import { ModelTransaction } from "./transactions.js";
 
@@ -28,7 +29,16 @@ export interface Choices {
   isApplied(command: TransactCommand, position: number): boolean;
 }
 
+/** What limits the order of starts, but is not in the log. */
+export interface Proposal {
+  /** The last entry whose verdict a client had received from Redis. */
+  readonly reportedIndex: number;
+  /** For each call of Transact, the queues whose later starts must reflect it. */
+  readonly closedQueues: readonly ReadonlySet<string>[];
+}
+
 export interface TransactionOutcome {
+  readonly isRejected: boolean;
   readonly applied: boolean;
   readonly number: number;
   readonly tags: readonly number[];
@@ -39,20 +49,37 @@ export class Model {
   readonly queues = new Queues(this.tasks);
   /** The IDs of the tasks that each operation changed. */
   readonly operations = new Map<string, string[]>();
-  /** By session and sequence. */
-  readonly transactions = new Map<string, TransactionOutcome[]>();
   /** The values that WriteVariables has stored. */
   readonly writtenValues = new Set<string>();
   readonly #occurrences = new Set<string>();
+  /** The session and sequence of every call. */
+  readonly #calls = new Set<string>();
+  /** The last change of each entry, and of the last call that closed each queue. */
+  readonly #entryTicks = new Map<number, number>();
+  readonly #closingTicks = new Map<string, number>();
 
   constructor(readonly retentionMs: number) {}
 
-  apply(index: number, { atMs, commands }: CommandBatch, choices: Choices): void {
+  /** Returns the outcomes of the calls of Transact that are not resends. */
+  apply(
+    index: number,
+    { atMs, commands }: CommandBatch,
+    proposal: Proposal,
+    choices: Choices,
+  ): Map<TransactCommand, TransactionOutcome[]> {
     const { tasks } = this;
     check(atMs >= tasks.nowMs, "log time", `entry ${index} is older than its predecessor`);
     [tasks.index, tasks.nowMs] = [index, atMs];
+    const outcomes = new Map<TransactCommand, TransactionOutcome[]>();
+    const closedQueues = [...proposal.closedQueues];
+    const lastAssign = commands.findLast(({ kind }) => kind?.$case === "assign")?.kind;
     for (const { kind } of commands) {
-      this.#applyCommand(kind, choices);
+      if (kind?.$case === "transact") {
+        if (this.#isNew(kind.value)) outcomes.set(kind.value, this.#transact(kind.value, choices));
+        for (const queue of closedQueues.shift() ?? []) this.#closingTicks.set(queue, tasks.tick);
+      } else this.#applyCommand(kind, choices);
+      // An entry groups its assignments by worker, so they have no order among themselves.
+      if (kind === lastAssign) this.#checkStartOrder(proposal);
       for (const task of tasks.byId.values())
         if (task.suspension?.descendants)
           task.suspension.mayWake ||= task.descendants.every((one) => one.isFinished);
@@ -60,6 +87,20 @@ export class Model {
     // Counts of descendants reach their ancestors over several entries.
     for (const task of tasks.where(({ suspension }) => suspension?.mayWake === true))
       if (!choices.isSuspended(task.id)) tasks.schedule(task, atMs);
+    this.#entryTicks.set(index, tasks.tick);
+    return outcomes;
+  }
+
+  #checkStartOrder({ reportedIndex }: Proposal): void {
+    const { tasks } = this;
+    for (const task of tasks.where(({ fence }) => fence === tasks.index)) {
+      const knownTick = Math.max(
+        this.#entryTicks.get(reportedIndex) ?? 0,
+        this.#closingTicks.get(task.definition.queue) ?? 0,
+      );
+      const overtaken = findOvertaken(tasks, task, knownTick);
+      check(overtaken === undefined, "start order", `${task.id} starts before ${overtaken?.id}`);
+    }
   }
 
   #applyCommand(kind: Command["kind"], choices: Choices): void {
@@ -79,8 +120,7 @@ export class Model {
         for (const one of kind.value.releases) this.#release(one);
         return;
       case "promote":
-        for (const task of tasks.where((one) => one.status === "scheduled" && one.isDue(nowMs)))
-          tasks.move(task, "pending");
+        tasks.promote();
         return;
       case "overdue":
         for (const task of this.#named(kind.value.taskIds))
@@ -100,9 +140,6 @@ export class Model {
         return;
       case "writeVariables":
         for (const one of kind.value.writes) this.#write(one);
-        return;
-      case "transact":
-        this.#transact(kind.value, choices);
         return;
       case "operate":
         this.#operate(kind.value, choices);
@@ -248,9 +285,13 @@ export class Model {
     }
   }
 
-  #transact(command: TransactCommand, choices: Choices): void {
-    const call = `${command.session} ${command.sequence}`;
-    if (this.transactions.has(call)) return;
+  #isNew({ session, sequence }: TransactCommand): boolean {
+    const isNew = session === "" || !this.#calls.has(`${session} ${sequence}`);
+    this.#calls.add(`${session} ${sequence}`);
+    return isNew;
+  }
+
+  #transact(command: TransactCommand, choices: Choices): TransactionOutcome[] {
     const run = (
       { queue, conditions, ending, changes }: LoggedTransaction,
       position: number,
@@ -259,17 +300,23 @@ export class Model {
       const hasRevision = conditions.some(
         ({ kind }) => kind?.$case !== "anyTask" && kind?.value.revision !== undefined,
       );
-      const applied = ending
-        ? this.#owned(ending.value) !== undefined
-        : queue !== "" &&
-          conditions.every(transaction.holds) &&
+      const holds = ending
+        ? this.#owned(ending.value)?.definition.queue === queue
+        : conditions.every(transaction.holds) &&
           (!hasRevision || choices.isApplied(command, position));
+      const isRejected = queue === "" || (holds && !ending && transaction.incrementsText(changes));
+      const applied = holds && !isRejected;
       if (ending?.$case === "finish") this.#finish(ending.value, true);
       if (ending?.$case === "release") this.#release(ending.value);
       if (applied) transaction.apply(changes);
-      return { applied, number: ending ? 0 : transaction.number, tags: transaction.tags };
+      return {
+        applied,
+        number: ending ? 0 : transaction.number,
+        tags: transaction.tags,
+        isRejected,
+      };
     };
-    this.transactions.set(call, command.transactions.map(run));
+    return command.transactions.map(run);
   }
 
   #operate({ operation, command }: OperateCommand, choices: Choices): void {

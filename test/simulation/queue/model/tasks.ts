@@ -6,6 +6,7 @@ import {
   type Parentage,
   type Park,
 } from "../../../../src/gen/mesh/v1/transaction.js";
+import type { Place } from "./start-order.js";
 import { Steps } from "./steps.js";
 
 export type Status = "scheduled" | "pending" | "running" | "completed" | "dead" | "cancelled";
@@ -49,6 +50,8 @@ export class Task {
   // The rest applies to listed tasks.
   externalId: string | undefined;
   rank = 0;
+  /** It lasts while the task is pending or running. */
+  place: Place = { end: "back", index: 0, tick: 0 };
   park: Park | undefined;
   link: (Omit<Parentage, "parent"> & { readonly parent: Task; blocks: boolean }) | undefined;
 
@@ -109,15 +112,18 @@ export class Tasks {
   readonly idempotencyKeys = new Map<string, string>();
   /** Every ID that has had a task. */
   readonly created = new Set<string>();
-  /** The newest task that was submitted with each external ID, even if it has been removed. */
-  readonly byExternalId = new Map<string | undefined, Task>();
+  /** The newest task that was submitted with each "<queue> <external ID>", even if it has been removed. */
+  readonly byExternalId = new Map<string, Task>();
   readonly #merged = new Map<string, string>();
   index = 0;
   nowMs = 0;
-  #ticks = 0;
+  /** Counts the changes of status and place. */
+  tick = 0;
 
   where(matches: (task: Task) => boolean): Task[] {
-    return [...this.byId.values()].filter(matches);
+    const found = [];
+    for (const task of this.byId.values()) if (matches(task)) found.push(task);
+    return found;
   }
 
   variable(name: string): Variable | undefined {
@@ -141,8 +147,20 @@ export class Tasks {
   }
 
   move(task: Task, status: Status, runAtMs = task.runAtMs): void {
-    const changed = { index: this.index, tick: (this.#ticks += 1) };
+    if (status === "pending" && task.status !== "pending" && task.status !== "running")
+      this.place(task, "back");
+    const changed = { index: this.index, tick: (this.tick += 1) };
     Object.assign(task, { status, runAtMs, changed, suspension: undefined, park: undefined });
+  }
+
+  place(task: Task, end: Place["end"], details?: Pick<Place, "sortKey" | "cause">): void {
+    task.place = { end, ...details, index: this.index, tick: (this.tick += 1) };
+  }
+
+  promote(): void {
+    const due = this.where((task) => task.status === "scheduled" && task.isDue(this.nowMs));
+    due.sort((a, b) => a.runAtMs - b.runAtMs || (a.id < b.id ? -1 : 1));
+    for (const task of due) this.move(task, "pending");
   }
 
   /** Makes a task pending if nothing delays it, and scheduled otherwise. */
@@ -231,7 +249,9 @@ export class Tasks {
   }
 
   unpark(task: Task): void {
-    this.schedule(task, this.nowMs + (task.park?.delayMs ?? 0));
+    const { delayMs = 0, front = true } = task.park ?? {};
+    this.schedule(task, this.nowMs + delayMs);
+    this.place(task, front && task.rank === 0 ? "front" : "back", { cause: "woken" });
   }
 
   /** Returns the parent if this was the last child that blocked it. */

@@ -52,6 +52,16 @@ export class ModelTransaction {
     }
   }
 
+  /** Whether any branch increments a variable that is not a counter. */
+  incrementsText(changes: readonly Change[]): boolean {
+    return changes.some(({ kind }) => {
+      if (kind?.$case === "branch") return this.incrementsText(kind.value.changes);
+      if (kind?.$case !== "increment") return false;
+      const name = variableName(kind.value.queue || this.queue, "", kind.value.key);
+      return Number.isNaN(Number(this.tasks.variable(name)?.text ?? 0));
+    });
+  }
+
   #matches(kind: Condition["kind"]): boolean {
     if (kind === undefined) return false;
     if (kind.$case === "anyTask") return this.#listed(kind.value.states).length > 0;
@@ -103,6 +113,7 @@ export class ModelTransaction {
         const { queue, key, amount, ttlMs = Infinity } = kind.value;
         const name = variableName(queue || this.queue, "", key);
         const { text = "0", untilMs = tasks.nowMs + ttlMs } = tasks.variable(name) ?? {};
+        if (Number.isNaN(Number(text))) return;
         this.number = Number(text) + (amount || 1);
         tasks.variables.set(name, { text: String(this.number), untilMs });
         return;
@@ -120,7 +131,7 @@ export class ModelTransaction {
     const task = this.tasks.submit(logged.value, this.#idOf(logged.value.id, numbered));
     if (typeof task === "string") return;
     [task.externalId, task.rank] = [numbered ? String(this.number) : externalId, rank];
-    this.tasks.byExternalId.set(task.externalId, task);
+    this.tasks.byExternalId.set(`${task.definition.queue} ${task.externalId}`, task);
     if (placement) this.#place(task, placement);
     if (parentage) this.#attach(task, parentage);
   }
@@ -142,6 +153,10 @@ export class ModelTransaction {
       [task.data, task.priority] = [data ?? task.data, priority ?? task.priority];
     task.externalId ??= externalId;
     if (task.externalId === undefined) return;
+    if (rank !== undefined && rank !== task.rank)
+      tasks.place(task, "back", {
+        cause: task.status === "running" ? "ranked while running" : undefined,
+      });
     task.rank = rank ?? task.rank;
     if (detaches) tasks.wakeAfterRemoval(tasks.detach(task));
     if (parentage) this.#attach(task, parentage);
@@ -160,6 +175,8 @@ export class ModelTransaction {
     }
     if (kind?.$case !== "park") {
       tasks.move(task, "pending", tasks.nowMs);
+      if (kind?.$case === "sortKey") tasks.place(task, "sorted", { sortKey: kind.value });
+      else tasks.place(task, kind?.value === true ? "front" : "back");
       return;
     }
     tasks.move(task, "scheduled", tasks.nowMs);

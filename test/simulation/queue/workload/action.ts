@@ -1,9 +1,11 @@
-// An action is one step of a trace. It starts calls or arms a fault, and the next action does not wait for it.
+// An action is one step of a trace. It starts calls or arms a fault, and the next action rarely waits for it.
 import type { Prng } from "../../raft/prng.js";
 import type { World } from "../world.js";
 
 export interface Action {
   readonly weight: number;
+  /** Whether the next action usually waits for it. */
+  readonly isAwaited?: boolean;
   readonly run: (world: World, random: Prng) => unknown;
 }
 

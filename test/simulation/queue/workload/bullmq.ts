@@ -3,8 +3,10 @@ import type { JobJson, JobsOptions } from "bullmq";
 import type { QueryQueueRequest } from "../../../../src/gen/mesh/v1/query.js";
 import { TaskState } from "../../../../src/gen/mesh/v1/task.js";
 import type { Transaction } from "../../../../src/gen/mesh/v1/transaction.js";
+import type { Writer } from "../../../../src/gen/mesh/v1/writer.js";
 import { HeldJob, type Holder } from "../../../../src/sdk/bullmq/held-job.js";
 import {
+  obliterate,
   removeInState,
   removeJob,
   removeUnprocessedChildren,
@@ -25,6 +27,10 @@ import { check } from "../violation.js";
 import type { World } from "../world.js";
 import { action, type Actions, maybe, oneOf, payload } from "./action.js";
 import type { Handler } from "./handlers.js";
+import { cancel } from "./tasks.js";
+
+/** Only the first has job schedulers. */
+export const JOB_QUEUES = ["jobs", "mails"];
 
 /** Every job is listed from the start, so there is nothing to adopt. */
 const ADOPTER = { withAllJobs: (read) => read(), claimsReady: () => undefined } as Adopter;
@@ -34,23 +40,35 @@ const CONSUMER = {
   forget: () => undefined,
 } as unknown as Holder;
 
-function openQueue({ client }: World): MeshQueue {
+function openQueue(
+  world: World,
+  random: Prng,
+  name: string = oneOf(random, "jobs", ...JOB_QUEUES),
+  writer?: Writer,
+): MeshQueue {
+  const { client, model } = world;
+  const sender = client.session(random);
   const session = {
     clock: { meshTimeOf: (localMs: number) => localMs },
     rankOf: (priority = 0) => priority,
-    transact: (transaction: Transaction) => client.transact(transaction),
+    transact: (transaction: Transaction) => sender.transact({ ...transaction, writer }),
+    // `obliterate` cancels the active jobs. It also resets the settings, which other actions own.
+    change: (call: string, { id }: { id: string }) =>
+      cancel(world, call === "cancelTask" ? model.tasks.byId.get(id) : undefined),
     query: async (request: QueryQueueRequest) =>
       (await client.call(({ variables }) => variables.queryQueue(request, undefined as never)))
         .results,
   };
-  const queue: MeshQueue = new MeshQueue(
-    session as unknown as Session,
-    "jobs",
-    "bull",
-    () => queue,
-    () => ADOPTER,
-  );
-  return queue;
+  const queues: Record<string, MeshQueue> = {};
+  const open = (one: string): MeshQueue =>
+    (queues[one] ??= new MeshQueue(
+      session as unknown as Session,
+      one,
+      "bull",
+      open,
+      () => ADOPTER,
+    ));
+  return open(name);
 }
 
 /** BullMQ's own errors, such as for a job in the wrong state, have a numeric code. */
@@ -63,6 +81,7 @@ function newJob(
   random: Prng,
   options: Record<string, unknown>,
   parentId?: string,
+  parentQueue = queue,
 ): NewJob {
   const opts = {
     priority: maybe(random, 0.3, 1, 2),
@@ -72,8 +91,8 @@ function newJob(
   } as JobsOptions;
   const policy = oneOf(random, {}, { fpof: true }, { cpof: true }, { idof: true }, { rdof: true });
   const family = parentId && {
-    parent: { id: parentId, queueKey: queue.qualifiedName, ...policy },
-    parentKey: queue.jobKey(parentId),
+    parent: { id: parentId, queueKey: parentQueue.qualifiedName, ...policy },
+    parentKey: parentQueue.jobKey(parentId),
   };
   const job = {
     name: "job",
@@ -85,9 +104,25 @@ function newJob(
   return { queue, job, jobId: opts.jobId };
 }
 
+export function addDelayedJobs(world: World, random: Prng, delay: number): Promise<unknown> {
+  const queue = openQueue(world, random);
+  return addJobs(queue, [newJob(queue, random, { delay }), newJob(queue, random, { delay })]);
+}
+
+/** Adds a job with the custom ID of an existing one, if it has one. */
+export function addAgain(
+  world: World,
+  random: Prng,
+  { definition, externalId = "" }: Task,
+): Promise<unknown> {
+  const queue = openQueue(world, random, definition.queue);
+  const jobId = /^(\d|repeat:)/.test(externalId) ? undefined : externalId;
+  return addJobs(queue, [newJob(queue, random, { jobId })]);
+}
+
 const adding = (weight: number, options: (random: Prng) => Record<string, unknown>) =>
   action(weight, (world, random) => {
-    const queue = openQueue(world);
+    const queue = openQueue(world, random);
     return addJobs(
       queue,
       Array.from({ length: oneOf(random, 1, 1, 3) }, () => newJob(queue, random, options(random))),
@@ -100,9 +135,17 @@ const changing = (
   change: (queue: MeshQueue, jobId: string, random: Prng, task: Task) => Promise<unknown>,
 ) =>
   action(weight, (world, random) => {
-    const task = world.pick(random, prefers, ({ definition }) => definition.queue === "jobs");
+    const task = world.pick(random, prefers, ({ definition }) =>
+      JOB_QUEUES.includes(definition.queue),
+    );
     return (
-      task && change(openQueue(world), task.externalId ?? "", random, task).catch(ignoreJobError)
+      task &&
+      change(
+        openQueue(world, random, task.definition.queue),
+        task.externalId ?? "",
+        random,
+        task,
+      ).catch(ignoreJobError)
     );
   });
 
@@ -111,7 +154,7 @@ const isScheduled = (task: Task): boolean => task.status === "scheduled";
 
 function checkAdded({ model }: World, jobId: string): void {
   check(
-    model.tasks.byExternalId.has(jobId),
+    model.tasks.byExternalId.has(`jobs ${jobId}`),
     "response",
     `${jobId} was acknowledged, but never existed`,
   );
@@ -130,14 +173,14 @@ async function upsert(world: World, random: Prng): Promise<void> {
     data: payload(random),
     template: {},
   };
-  const [jobId] = await upsertScheduler(openQueue(world), definition, 0, {});
+  const [jobId] = await upsertScheduler(openQueue(world, random, "jobs"), definition, 0, {});
   checkAdded(world, jobId);
 }
 
 export const BULLMQ_ACTIONS: Actions = {
   addJob: adding(6, (random) => ({ jobId: maybe(random, 0.4, "x", "y", "z") })),
   addInSequence: action(4, async (world, random) => {
-    const queue = openQueue(world);
+    const queue = openQueue(world, random);
     for (let count = oneOf(random, 3, 6, 12); count > 0; count -= 1)
       await addJobs(queue, [newJob(queue, random, { delay: 0, lifo: false })]);
   }),
@@ -154,7 +197,7 @@ export const BULLMQ_ACTIONS: Actions = {
     },
   })),
   addFlow: action(3, (world, random) => {
-    const [queue, id] = [openQueue(world), `flow-${random.uint32()}`];
+    const [queue, id] = [openQueue(world, random), `flow-${random.uint32()}`];
     const parent = {
       ...newJob(queue, random, { jobId: id }),
       parentKeyOpts: { addToWaitingChildren: true },
@@ -165,7 +208,14 @@ export const BULLMQ_ACTIONS: Actions = {
       ({ definition }) => definition.uniqueKey.startsWith("bullmq:"),
     );
     const children = [maybe(random, 0.5, existing?.externalId) ?? `${id}-a`, `${id}-b`].map(
-      (jobId) => newJob(queue, random, { jobId }, id),
+      (jobId) =>
+        newJob(
+          queue.sibling(maybe(random, 0.3, ...JOB_QUEUES) ?? queue.name),
+          random,
+          { jobId },
+          id,
+          queue,
+        ),
     );
     return addJobs(queue, [parent, ...children], true);
   }),
@@ -174,7 +224,7 @@ export const BULLMQ_ACTIONS: Actions = {
     Promise.all(Array.from({ length: random.between(1, 3) }, () => upsert(world, random))),
   ),
   removeScheduler: action(2, (world, random) =>
-    removeScheduler(openQueue(world), oneOf(random, "s", "t")),
+    removeScheduler(openQueue(world, random, "jobs"), oneOf(random, "s", "t")),
   ),
   updateJob: changing(2, isWaiting, (queue, id, random) =>
     updates.updateData(queue, id, payload(random)),
@@ -201,18 +251,41 @@ export const BULLMQ_ACTIONS: Actions = {
     1,
     (task) => task.link !== undefined,
     (queue, id, _, { link }) =>
-      updates.removeFromParent(queue, id, queue.jobKey(link?.parent.externalId ?? "none")),
+      updates.removeFromParent(
+        queue,
+        id,
+        queue
+          .sibling(link?.parent.definition.queue ?? "jobs")
+          .jobKey(link?.parent.externalId ?? "none"),
+      ),
   ),
   cleanJobs: action(1, (world, random) =>
-    removeInState(openQueue(world), oneOf(random, "wait", "delayed", "completed", "failed")),
+    removeInState(
+      openQueue(world, random),
+      oneOf(random, "wait", "delayed", "completed", "failed"),
+    ),
   ),
+  // It resets the counter, so that later jobs reuse the IDs of earlier ones.
+  obliterate: action(2, async (world, random) => {
+    const queue = openQueue(world, random, "mails");
+    const add = () => addJobs(queue, [newJob(queue, random, { delay: 0, lifo: false })]);
+    await add();
+    await obliterate(queue, true);
+    await add();
+    await add();
+  }),
   retryJobs: action(1, (world, random) =>
-    updates.moveAllToWait(openQueue(world), oneOf(random, TaskState.DEAD, TaskState.DELAYED)),
+    updates.moveAllToWait(
+      openQueue(world, random),
+      oneOf(random, TaskState.DEAD, TaskState.DELAYED),
+    ),
   ),
 };
 
 export const runJob: Handler = async (world, { task, fence }, random) => {
-  const queue = openQueue(world);
+  const queue = openQueue(world, random, task.definition.queue, { taskId: task.id, fence });
+  const active = queue.publish({ event: "active", jobId: task.externalId ?? "", prev: "waiting" });
+  world.track("held event", queue.transact([active], { mayWait: true }));
   const found = await queue.findJob(queue.taskRef(task.id));
   if (found === undefined) return undefined;
   const job = { ...found, task: { ...found.task, fence } };
@@ -224,9 +297,11 @@ export const runJob: Handler = async (world, { task, fence }, random) => {
     const nextId = await advanceScheduler(queue, job.envelope.scheduler, 0, {}, job.id);
     if (nextId !== null) {
       checkAdded(world, nextId);
-      world.covered.add("scheduler iteration");
+      world.coverage.count("scheduler iteration");
     }
   }
+  if (random.chance(0.2))
+    await updates.updateData(queue, job.id, payload(random)).catch(ignoreJobError);
   const transitions = await Transitions.of(queue, job.id, "0", "moveToFinished");
   const [keep, failure] = [maybe(random, 0.4, true, 2, { age: 0.2 }), { failedReason: "failed" }];
   const complete = () => transitions.complete(payload(random), keep, random.chance(0.5));

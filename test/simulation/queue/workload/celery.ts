@@ -11,6 +11,7 @@ import {
   taskRef,
   transaction,
 } from "../../../support/transactions.js";
+import type { Prng } from "../../raft/prng.js";
 import type { World } from "../world.js";
 import { action, type Actions, maybe, payload } from "./action.js";
 import type { Handler } from "./handlers.js";
@@ -22,6 +23,14 @@ const send = ({ client }: World, list: Change[], fields?: Partial<Transaction>) 
   client.transact(transaction("celery", list, fields));
 const missing = (key: string) => conditions.not(conditions.variable(key));
 
+const RETRYING = "retrying";
+const publication = (random: Prng, externalId: string, delayMs?: number): Change =>
+  changes.submit({ id: ulid(), type: "plain", data: payload(random), delayMs }, { externalId });
+
+/** Publishes a task that calls `self.retry()` once. */
+export const publishRetrying = (world: World, random: Prng, delayMs?: number) =>
+  send(world, [publication(random, RETRYING, delayMs)]);
+
 export const CELERY_ACTIONS: Actions = {
   publishMessage: action(5, (world, random) => {
     const [id, externalId, delayMs] = [ulid(), `c${random.below(4)}`, maybe(random, 0.5, 20, 500)];
@@ -32,6 +41,7 @@ export const CELERY_ACTIONS: Actions = {
     const link = changes.set(`delayed/${externalId}`, taskRef(id), { ttlMs: delayMs });
     return send(world, delayMs === undefined ? [submit] : [submit, link]);
   }),
+  publishRetrying: action(2, publishRetrying),
   publishLargeMessage: action(2, async (world, random) => {
     const owner = taskRef({ id: ulid(), ...DELAYED });
     const submit = changes.submit(
@@ -77,7 +87,9 @@ export const runMessage: Handler = async (
   { task: { id, externalId, runs }, fence },
   random,
 ) => {
-  if (runs > 1) await send(world, [changes.increment(`deliveries/${id}`, TTL)]);
+  const named = { writer: { taskId: id, fence } };
+  if (runs > 1) await send(world, [changes.increment(`deliveries/${id}`, TTL)], named);
+  if (externalId === RETRYING) await send(world, [publication(random, "retried", 20)], named);
   if (random.chance(0.2)) return { $case: "handedBack", value: "requeued" };
   if (random.chance(0.2)) {
     await send(
@@ -88,12 +100,16 @@ export const runMessage: Handler = async (
   } else {
     const key = `result/${externalId}`;
     const unlessStored = changes.branch([conditions.variable(key)], [], true);
-    await send(world, [
-      changes.branch(
-        [],
-        [unlessStored, changes.set(key, payload(random), TTL), changes.publish(key)],
-      ),
-    ]);
+    await send(
+      world,
+      [
+        changes.branch(
+          [],
+          [unlessStored, changes.set(key, payload(random), TTL), changes.publish(key)],
+        ),
+      ],
+      named,
+    );
   }
   return { $case: "result", value: "null" };
 };

@@ -2,30 +2,40 @@
 import { randomUUID } from "node:crypto";
 import { QueueError } from "../../../../src/contract/errors.js";
 import type { Operation } from "../../../../src/gen/mesh/v1/operation.js";
-import type { SubmitTaskRequest } from "../../../../src/gen/mesh/v1/task_service.js";
-import {
-  type Transaction,
-  type TransactionResult,
-  TransactRequest,
-  type TransactResponse,
-} from "../../../../src/gen/mesh/v1/transaction.js";
+import { SubmitTaskRequest } from "../../../../src/gen/mesh/v1/task_service.js";
+import type { Transaction, TransactionResult } from "../../../../src/gen/mesh/v1/transaction.js";
 import { UnavailableError } from "../../../../src/rpc/calls/client-errors.js";
-import { TransactionSender } from "../../../../src/rpc/calls/transaction-sender.js";
-import { problemFrom, queueErrorFrom } from "../../../../src/rpc/transport/status.js";
+import { queueErrorFrom } from "../../../../src/rpc/transport/status.js";
+import type { Prng } from "../../raft/prng.js";
+import { isFullError, type Write } from "../admission-checker.js";
 import type { Mesh } from "../mesh.js";
-import { check, checkEqual, show } from "../violation.js";
+import { check, checkEqual } from "../violation.js";
 import type { World } from "../world.js";
+import { Session } from "./session.js";
 
 const TRANSIENT_CODES = ["not_leader", "outcome_unknown", "redis_unavailable", "overloaded"];
 const OPERATION_LIFETIME_MS = 120_000;
 /** Acknowledges a resend whose task has already been removed. */
 const GONE = 410;
+const PROCESSES = 3;
 const MAX_BACKOFF_MS = 300;
 
-export class Client {
-  readonly #sender = new TransactionSender((request) => this.#transact(request));
+function writeOf(items: readonly SubmitTaskRequest[]): Write {
+  const { writer, parent = "", parentFence } = items[0] ?? {};
+  return {
+    writer: parentFence === undefined ? writer : { taskId: parent, fence: parentFence },
+    tasks: items.length,
+    values: [],
+    maxBytes: items.reduce((sum, item) => sum + SubmitTaskRequest.encode(item).finish().length, 0),
+  };
+}
 
-  constructor(readonly world: World) {}
+export class Client {
+  readonly #sessions: [Session, ...Session[]];
+
+  constructor(readonly world: World) {
+    this.#sessions = [new Session(world, false)];
+  }
 
   /** @throws QueueError if the call is definitely rejected */
   async call<T>(
@@ -34,7 +44,7 @@ export class Client {
     const { time } = this.world;
     for (let tries = 0; ; tries += 1) {
       try {
-        return await this.#tryOnce((handlers) => send(handlers, tries > 0));
+        return await this.tryOnce((handlers) => send(handlers, tries > 0));
       } catch (error) {
         if (!(error instanceof UnavailableError)) throw error;
       }
@@ -43,7 +53,7 @@ export class Client {
   }
 
   /** @throws UnavailableError if another try may succeed */
-  async #tryOnce<T>(send: (handlers: Mesh["handlers"]) => Promise<T> | T): Promise<T> {
+  async tryOnce<T>(send: (handlers: Mesh["handlers"]) => Promise<T> | T): Promise<T> {
     const { mesh, time, profile } = this.world;
     try {
       const response = await send(mesh.handlers);
@@ -67,11 +77,29 @@ export class Client {
     const { created, idempotencyKeys } = this.world.model.tasks;
     await this.call(async ({ leader }, isResend) => {
       const resend = isResend || wasSent;
-      const results = await leader.submissions.submit({
-        items: structuredClone(items),
-        resend,
-        atomic,
-      });
+      const decisions = (atomic ? [items] : items.map((item) => [item])).map((group) =>
+        this.world.admission.receive(writeOf(group)),
+      );
+      const results = await leader.submissions
+        .submit({
+          items: structuredClone(items),
+          resend,
+          atomic,
+        })
+        .catch((error: unknown) => {
+          if (isFullError(error)) for (const decide of decisions) decide(false);
+          throw error;
+        });
+      for (const [position, decide] of decisions.entries()) {
+        const outcome = results[position]?.outcome;
+        if (outcome?.$case === "refused" && isFullError(outcome.value)) decide(false);
+        else if (
+          !resend &&
+          outcome?.$case === "submitted" &&
+          created.has(items[position]?.id ?? "")
+        )
+          decide(true);
+      }
       for (const [position, { id, idempotencyKey, uniqueKey, debounce }] of items.entries()) {
         const outcome = results[position]?.outcome;
         if (outcome?.$case === "refused") {
@@ -98,28 +126,14 @@ export class Client {
   }
 
   transact(transaction: Transaction): Promise<TransactionResult> {
-    return this.#sender.send(transaction, Infinity);
+    return this.#sessions[0].transact(transaction);
   }
 
-  async #transact(request: TransactRequest): Promise<TransactResponse> {
-    const bytes = TransactRequest.encode(request).finish();
-    const call = `${request.session} ${request.sequence}`;
-    return this.#tryOnce(async ({ leader }) => {
-      const response = await leader.transactions.transact(
-        TransactRequest.decode(bytes),
-        problemFrom,
-      );
-      const found = response.results.map(({ applied, number, reports, rejected }) => {
-        check(rejected === undefined, "response", `a transaction was rejected: ${show(rejected)}`);
-        return { applied, number, tags: reports.map(({ tag }) => tag) };
-      });
-      checkEqual(
-        found,
-        this.world.model.transactions.get(call),
-        "response",
-        `the result of call ${call}`,
-      );
-      return response;
-    });
+  /** The session of one of several processes, which sometimes has just started. */
+  session(random: Prng): Session {
+    const position = random.below(PROCESSES);
+    const running = random.chance(0.03) ? undefined : this.#sessions[position];
+    return (this.#sessions[position] =
+      running ?? new Session(this.world, position === PROCESSES - 1));
   }
 }

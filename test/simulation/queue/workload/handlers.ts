@@ -1,6 +1,7 @@
 // What the handler of a native task does: it records steps, submits children, waits, fails or completes.
 import { StepKind, Suspension } from "../../../../src/gen/mesh/v1/steps.js";
 import type { TaskReport } from "../../../../src/gen/mesh/v1/worker_service.js";
+import type { Writer } from "../../../../src/gen/mesh/v1/writer.js";
 import type { Prng } from "../../raft/prng.js";
 import type { Task } from "../model/tasks.js";
 import { check } from "../violation.js";
@@ -12,6 +13,8 @@ export interface Attempt {
   readonly task: Task;
   readonly fence: number;
 }
+
+export const writerOf = ({ task, fence }: Attempt): Writer => ({ taskId: task.id, fence });
 
 /** Resolves with the worker's report, or undefined if a transaction has ended the attempt. */
 export type Handler = (
@@ -84,7 +87,11 @@ export const runNativeTask: Handler = async (world, attempt, random) => {
       // A task that parents can adopt has no children of its own, so that waits cannot form a cycle.
       if (task.definition.uniqueKey === "shared") break;
       const child = () =>
-        submission(random, { parent: task.id, uniqueKey: maybe(random, 0.2, "shared") ?? "" });
+        submission(random, {
+          parent: task.id,
+          parentFence: attempt.fence,
+          uniqueKey: maybe(random, 0.2, "shared") ?? "",
+        });
       await world.client.submit(Array.from({ length: random.between(1, 2) }, child));
       if (random.chance(0.8))
         return suspended({ children: true, descendants: maybe(random, 0.4, true) });

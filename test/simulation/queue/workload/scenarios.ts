@@ -1,6 +1,13 @@
 // Races that random actions rarely produce. Only written traces name them, so a new one changes no seed.
-import { action, type Actions } from "./action.js";
+import { ulid } from "ulid";
+import type { Change } from "../../../../src/gen/mesh/v1/transaction.js";
+import { changes, transaction } from "../../../support/transactions.js";
+import { arm } from "../faults.js";
+import { action, type Actions, oneOf } from "./action.js";
 import { submission } from "./tasks.js";
+
+const submit = (rank: number): Change =>
+  changes.submit({ id: ulid(), type: "plain" }, { externalId: "ranked", rank });
 
 export const SCENARIOS: Actions = {
   raceForIdempotencyKey: action(0, async ({ client, time }, random) => {
@@ -9,5 +16,42 @@ export const SCENARIOS: Actions = {
     const batch = client.submit(items, true);
     await time.sleep(random.between(0, 4));
     await Promise.all([batch, client.submit([submission(random, { idempotencyKey: "i" })])]);
+  }),
+  // After the fault, the leader must read the backlog again.
+  addToBacklog: {
+    weight: 0,
+    isAwaited: true,
+    run: async (world, random) => {
+      const send = (...list: Change[]) =>
+        world.client
+          .session(random)
+          .transact(transaction("celery", list, { ordered: random.chance(0.2) }));
+      await send(...Array.from({ length: 8 }, () => submit(1)));
+      arm(
+        world,
+        random,
+        oneOf(random, "changeLeader", "loseReply"),
+        random.between(1, 4),
+        "written",
+      );
+      for (let count = 0; count < 20; count += 1) {
+        world.track("addition", send(submit(random.below(3))));
+        await world.time.sleep(random.between(1, 2 * world.profile.redisMs));
+      }
+    },
+  },
+  rankRunningTask: action(0, async (world, random) => {
+    const { client, model, time, workers, mesh } = world;
+    const send = (...list: Change[]) => client.transact(transaction("celery", list));
+    await send(...Array.from({ length: 6 }, () => submit(9)));
+    await time.sleep(random.between(20, 60));
+    const edits = model.tasks
+      .where(({ status }) => status === "running")
+      .map(({ id }) => changes.edit(id, { rank: 0 }));
+    await send(...edits, ...Array.from({ length: 20 }, () => submit(5)));
+    for (const worker of workers) {
+      world.track("crash", worker.disconnect(50));
+      mesh.leader?.attempts.releaseCrashed(worker.id);
+    }
   }),
 };

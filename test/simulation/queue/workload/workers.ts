@@ -1,5 +1,6 @@
 // Workers that follow the log, renew their leases and resend their reports to each new leader.
-import { LEASE_EXPIRED, UNSTARTED } from "../../../../src/contract/worker-protocol.js";
+import { QueueError } from "../../../../src/contract/errors.js";
+import { LEASE_EXPIRED, REDIS_FULL, UNSTARTED } from "../../../../src/contract/worker-protocol.js";
 import type { Assignment, CommandBatch } from "../../../../src/gen/mesh/v1/command.js";
 import { type TaskReport, WorkerHello } from "../../../../src/gen/mesh/v1/worker_service.js";
 import { Prng } from "../../raft/prng.js";
@@ -7,14 +8,18 @@ import type { Task } from "../model/tasks.js";
 import { check } from "../violation.js";
 import type { World } from "../world.js";
 import { action, type Actions, message, oneOf } from "./action.js";
-import { runJob } from "./bullmq.js";
+import { JOB_QUEUES, runJob } from "./bullmq.js";
 import { runMessage } from "./celery.js";
+import { COUNTER_QUEUES, runNumbered } from "./counters.js";
+import { runWriter, WRITERS_QUEUE } from "./full-redis.js";
 import { type Attempt, type Handler, runNativeTask } from "./handlers.js";
 import { runWorkflow } from "./workflows.js";
 
 const KEEPALIVE_MS = 200;
 const HANDLERS: Record<string, Handler> = {
-  jobs: runJob,
+  ...Object.fromEntries(JOB_QUEUES.map((queue) => [queue, runJob])),
+  ...Object.fromEntries(COUNTER_QUEUES.map((queue) => [queue, runNumbered])),
+  [WRITERS_QUEUE]: runWriter,
   celery: runMessage,
   workflows: runWorkflow,
 };
@@ -26,6 +31,11 @@ interface Run extends Attempt {
 
 const isCurrent = ({ task, fence }: Attempt): boolean =>
   task.status === "running" && task.fence === fence;
+
+function handBackIfFull(error: unknown): TaskReport["outcome"] {
+  if (!(error instanceof QueueError && error.code === "overloaded")) throw error;
+  return { $case: "handedBack", value: REDIS_FULL };
+}
 
 export class Worker {
   hello: WorkerHello;
@@ -39,7 +49,7 @@ export class Worker {
     fields: Partial<WorkerHello>,
   ) {
     const { concurrency, prefetch } = world.profile;
-    const types = ["plain", "bullmq:jobs"];
+    const types = ["plain", ...JOB_QUEUES.map((queue) => `bullmq:${queue}`)];
     this.hello = message(WorkerHello, {
       nodeId: id,
       types,
@@ -52,7 +62,7 @@ export class Worker {
   }
 
   hasSlotFor(task: Task): boolean {
-    return this.#runs.length < this.hello.concurrency && this.#hasLabelsFor(task);
+    return this.#runs.length < this.hello.concurrency && this.hasLabelsFor(task);
   }
 
   attach(): void {
@@ -81,12 +91,21 @@ export class Worker {
   /** Call it after the model has applied the entry. */
   committed(index: number, { atMs, commands }: CommandBatch): void {
     for (const { kind } of commands) {
-      for (const { taskId, fence, cause } of kind?.$case === "release" ? kind.value.releases : []) {
+      for (const { taskId, fence, cause, runAtMs } of kind?.$case === "release"
+        ? kind.value.releases
+        : []) {
         const run = this.#runs.find((one) => one.task.id === taskId && one.fence === fence);
         check(
           cause !== LEASE_EXPIRED || (run?.ownedUntilMs ?? 0) <= atMs,
           "lease",
           `${taskId} is taken from ${this.id} too early`,
+        );
+        if (cause !== REDIS_FULL) continue;
+        this.world.coverage.count("full Redis: a task is handed back");
+        check(
+          runAtMs > atMs,
+          "admission",
+          `${taskId} is handed back without a delay, and blocks its queue`,
         );
       }
       if (kind?.$case === "assign" && kind.value.nodeId === this.id)
@@ -101,7 +120,7 @@ export class Worker {
     );
   }
 
-  #hasLabelsFor({ definition }: Task): boolean {
+  hasLabelsFor({ definition }: Task): boolean {
     return definition.requires.every((label) => this.hello.labels.includes(label));
   }
 
@@ -109,8 +128,8 @@ export class Worker {
     const { world } = this;
     const task = world.model.tasks.byId.get(taskId);
     if (task === undefined) return;
-    check(this.#hasLabelsFor(task), "assignment", `${this.id} lacks a label of ${taskId}`);
-    if (behindSlots !== undefined) world.covered.add("prefetch");
+    check(this.hasLabelsFor(task), "assignment", `${this.id} lacks a label of ${taskId}`);
+    if (behindSlots !== undefined) world.coverage.count("prefetch");
     const run = { task, fence, ownedUntilMs: this.#leaseEndMs };
     this.#runs.push(run);
     world.track(`the handler of ${taskId}`, this.#run(run, behindSlots !== undefined));
@@ -119,14 +138,20 @@ export class Worker {
   async #run(run: Run, isPrefetched: boolean): Promise<void> {
     const { world } = this;
     const { task, fence } = run;
+    // Numbered tasks have the same IDs in every run.
+    const isNumbered = /^\d+$/.test(task.externalId ?? "");
     // A handler's choices depend only on its task, so they stay the same while a trace shrinks.
-    const random = new Prng(task.runs).fork(task.id.slice(10));
+    const random = new Prng(task.runs).fork(
+      task.id.slice(10) + (isNumbered ? String(task.definition.data) : ""),
+    );
     await world.time.sleep(oneOf(random, 1, 5, world.profile.handlerMs));
     let outcome: TaskReport["outcome"] = { $case: "result", value: "null" };
     if (isPrefetched && world.time.random.chance(0.2))
       outcome = { $case: "handedBack", value: UNSTARTED };
     else if (!world.isFinishing)
-      outcome = await (HANDLERS[task.definition.queue] ?? runNativeTask)(world, run, random);
+      outcome = await (HANDLERS[task.definition.queue] ?? runNativeTask)(world, run, random).catch(
+        handBackIfFull,
+      );
     if (outcome === undefined) return;
     run.report = {
       taskId: task.id,

@@ -1,0 +1,35 @@
+// The runs of `npm test`. `npm run mutate:queue` judges the planted bugs with the same ones.
+
+/** If a change of the workload or the leader leaves a feature or branch unreached, add a seed that reaches it. */
+export const SEEDS = [
+  ...Array.from({ length: 48 }, (_, offset) => 1 + offset),
+  // Every sixth seed exercises the predictor.
+  ...Array.from({ length: 8 }, (_, offset) => 52 + 6 * offset),
+];
+
+/** Shrunk traces of past bugs. */
+const REGRESSIONS = [
+  // A resent task was running when its lookup began, and had finished when it ended.
+  "6898 drainWorker:291100 submit:177401 changeLeader:478203 edit:431704 submit:461305 writeVariables:157606 retry:901907 syncSchedules:886508 submitTimed:864909 wipe:846410 changeSchedule:59211 bulk:852212 putSchedule:70913 retry:808714 transact:619415 submitTimed:779816 sendEvent:706917 loseReply:20918 retry:412619 snapshot:4220 debounce:397721 loseRead:317922 submit:80223 submitDependent:381524 partition:782325 submit:252526 debounce:212028 resendLate:667129 sendEvent:722432 submitTimed:158433 changeSchedule:466635 retry:505838 submitMixed:221239 debounce:784740 faultSeries:654841 submit:575342 submit:612743 submit:191644 loseReply:773847 transfer:315149 changeSchedule:303750 edit:442653 wipe:729355 changeLeader:85956 loseReply:321858 submit:802659 changeSchedule:549560 edit:583261 debounce:910962 submit:684863 sendEvent:171864 resendLate:960765 submit:392767 sendEvent:296070 debounce:359771 retry:584972 debounce:261275 limit:598876 faultSeries:385677 loseRead:94778 debounce:167679",
+  // A resend ran its task again, because the leader had restarted and Redis was unavailable.
+  "162 submitUnique:751413 resendLate:344814 faultSeries:95115 sendEvent:730716 snapshot:350245 loseReply:882456",
+  // A task started although the entry that retried it also cancelled it in a transaction.
+  "275 resendLate:738102 edit:457703 sendEvent:622004 raceOperations:612405",
+  // An idle mesh never updated the dependents of a task that finished just before a fault.
+  "7 submitDependent:971512 cancel:22533 changeLeader:436396",
+  "58 submitMixed:746178 faultSeries:104993",
+  // Redis applied the resend of an edit that the leader had rejected.
+  "3330 changeLeader:316200 changeLeader:253502 changeLeader:963304 transfer:434706 bulk:934207 changeLeader:273609 submitKeyed:160711 retryFamily:256612 writeVariables:338013 syncSchedules:425115 submitKeyed:430325 submitKeyed:551126 submitMixed:744627 bulk:707328 faultSeries:676229 edit:311935 resendLate:190737 submitKeyed:982638 edit:272241 snapshot:340143 pause:57144 retry:364850",
+  // An atomic batch treated an idempotency key as unused while Redis was unavailable, or another call took the key.
+  "3438 submitUnique:956527 pause:43454 submitUnique:678862 submit:38970 faultSeries:993477",
+  "1 raceForIdempotencyKey:1",
+  // A transaction reported that it had ended an attempt, which was cancelled while its assignment was in flight.
+  "940431188 putSchedule:504400 cancel:747801 retry:604202 edit:280803 raceTransactions:114605 cancel:927506 crashWorker:25107 delete:624609",
+  // A task never started again, because it was given a lower rank while it ran, and was then released.
+  "236 rankRunningTask:1",
+  // After a fault, a listed task started ahead of those that the leader had yet to read.
+  "236 addToBacklog:15",
+  "16 addToBacklog:16",
+];
+
+export const FIXED_RUNS = [...SEEDS.map(String), ...REGRESSIONS];
