@@ -7,6 +7,17 @@ export const SEEDS = [
   ...Array.from({ length: 8 }, (_, offset) => 52 + 6 * offset),
 ];
 
+/** Short traces for what the seeds rarely reach. */
+const RARE_CASES = [
+  "1 cancelRunningTasks:1",
+  "2 cancelRunningTasks:2",
+  "1 interruptRestore:1",
+  "1 snapshotBeforeSettling:1",
+  // No later work hides a lost wake-up.
+  "1 queueEvents:1",
+  "20 addJob:1 addJob:2 addFlow:3 addJob:4 addJob:5 addJob:6 promoteJob:1 promoteJob:2 cleanJobs:1",
+];
+
 /** Shrunk traces of past bugs. */
 const REGRESSIONS = [
   // A resent task was running when its lookup began, and had finished when it ended.
@@ -32,4 +43,4 @@ const REGRESSIONS = [
   "16 addToBacklog:16",
 ];
 
-export const FIXED_RUNS = [...SEEDS.map(String), ...REGRESSIONS];
+export const FIXED_RUNS = [...RARE_CASES, ...SEEDS.map(String), ...REGRESSIONS];

@@ -50,7 +50,7 @@ beforeAll(async () => {
 }, 600_000);
 afterAll(() => rmSync(folder, { recursive: true }));
 
-test("the fixed seeds and the traces of past bugs break no guarantee", () => {
+test("the fixed runs break no guarantee", () => {
   expect(fixed.failures).toEqual([]);
   expect(new Set(fixed.digests).size).toBe(FIXED_RUNS.length);
 });
@@ -105,7 +105,7 @@ test("a seed reproduces its run in another process and Redis, whatever ran befor
     ...seeds.flatMap((seed) => ["--replay", formatTrace(generateTrace(seed))]),
   );
 
-  expect(digests).toEqual(seeds.map((seed) => fixed.digests[SEEDS.indexOf(seed)]));
+  expect(digests).toEqual(seeds.map((seed) => fixed.digests[FIXED_RUNS.indexOf(String(seed))]));
 });
 
 test("shrinking keeps only the steps that a failure needs", async () => {

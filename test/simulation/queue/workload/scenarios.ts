@@ -4,7 +4,7 @@ import type { Change } from "../../../../src/gen/mesh/v1/transaction.js";
 import { changes, transaction } from "../../../support/transactions.js";
 import { arm } from "../faults.js";
 import { action, type Actions, oneOf } from "./action.js";
-import { submission } from "./tasks.js";
+import { cancel, submission } from "./tasks.js";
 
 const submit = (rank: number): Change =>
   changes.submit({ id: ulid(), type: "plain" }, { externalId: "ranked", rank });
@@ -40,6 +40,32 @@ export const SCENARIOS: Actions = {
       }
     },
   },
+  // The snapshot may hold a finished task whose dependent still waits.
+  snapshotBeforeSettling: action(0, async (world, random) => {
+    const first = submission(random, { delayMs: 600 });
+    await world.client.submit([first, submission(random, { after: [first.id] })]);
+    await world.time.sleep(100);
+    arm(world, random, "snapshot", 0, "written");
+    await cancel(world, world.model.tasks.byId.get(first.id));
+  }),
+  // The connection survives both wipes, so only the restore itself can notice the second.
+  interruptRestore: action(0, async ({ client, mesh, time, armed, databases }, random) => {
+    const inject = async (): Promise<void> => void (await databases.primary.flushdb());
+    await client.submit([submission(random)]);
+    await time.sleep(50);
+    await mesh.takeSnapshot(1);
+    time.after(0, inject);
+    armed.push({ point: "restoring", skips: random.between(2, 9), inject });
+    await client.submit([submission(random)]);
+  }),
+  // The key stays held until the worker confirms, and its report can arrive during the cancellation.
+  cancelRunningTasks: action(0, async (world, random) => {
+    const debounced = (key: string) => submission(random, { debounce: { key, delayMs: 0 } });
+    await world.client.submit(["a", "b", "c", "d"].map(debounced));
+    const running = () => world.model.tasks.where(({ status }) => status === "running");
+    while (running().length === 0 && !world.isFinishing) await world.time.sleep(1);
+    await Promise.all(running().map((task) => cancel(world, task)));
+  }),
   rankRunningTask: action(0, async (world, random) => {
     const { client, model, time, workers, mesh } = world;
     const send = (...list: Change[]) => client.transact(transaction("celery", list));
