@@ -55,6 +55,7 @@ export class AdmissionChecker {
   /** Includes only the acknowledged writes since it may have been renewed. */
   #admitted = new Usage();
   #maxBytes = Infinity;
+  readonly #valueNames = new Set<string>();
 
   constructor(
     readonly tasks: Tasks,
@@ -87,7 +88,8 @@ export class AdmissionChecker {
   receive(write: Write): (isAdmitted: boolean) => void {
     const [changes, attempt] = [this.#changes, this.#attemptOf(write)];
     this.#recordOffer(write);
-    const rejection = this.#reasonToReject(write, attempt);
+    const minBytes = this.#minCostOf(write);
+    const rejection = this.#reasonToReject(write, attempt, minBytes);
     return (isAdmitted) => {
       if (changes !== this.#changes || attempt !== this.#attemptOf(write)) return;
       const admission = this.#reasonToAdmit(write, attempt);
@@ -95,7 +97,7 @@ export class AdmissionChecker {
         check(rejection === undefined, "admission", `a full Redis admitted ${rejection}`);
       else check(admission === undefined, "admission", `Redis was too full for ${admission}`);
       if (this.#isFull) this.coverage.count(`full Redis: ${rejection ?? admission ?? "either"}`);
-      if (isAdmitted) this.#recordAdmission(write, attempt);
+      if (isAdmitted) this.#recordAdmission(write, attempt, minBytes);
     };
   }
 
@@ -113,7 +115,7 @@ export class AdmissionChecker {
     return isAllowed ? "a value within its attempt's allowance" : undefined;
   }
 
-  #reasonToReject(write: Write, attempt: string | undefined): string | undefined {
+  #reasonToReject(write: Write, attempt: string | undefined, minBytes: number): string | undefined {
     const { tasks, values, writer } = write;
     if (this.#reading === undefined || !this.#isFull || tasks + values.length === 0)
       return undefined;
@@ -130,9 +132,9 @@ export class AdmissionChecker {
     }
     if (!this.#isExhausted(this.#reading)) return undefined;
     if (tasks > 0) return "a task past the reserve";
-    const ownBytes = (this.#admitted.byAttempt.get(attempt) ?? 0) + minCostOf(write);
+    const ownBytes = (this.#admitted.byAttempt.get(attempt) ?? 0) + minBytes;
     // A large value may have come from the reserve, and left room in the allowance for a smaller one.
-    const hasRoom = ownBytes <= ALLOWANCE_BYTES || minCostOf(write) < ALLOWANCE_BYTES / 2;
+    const hasRoom = ownBytes <= ALLOWANCE_BYTES || minBytes < ALLOWANCE_BYTES / 2;
     return hasRoom ? undefined : "a value past the reserve";
   }
 
@@ -159,15 +161,27 @@ export class AdmissionChecker {
       this.#offered.reserveBytes += bytes;
   }
 
-  #recordAdmission(write: Write, attempt: string | undefined): void {
+  #recordAdmission(write: Write, attempt: string | undefined, bytes: number): void {
     if (write.tasks > 0 && this.#reading?.maxBytes === Infinity) this.#offered = new Usage();
     if (attempt === undefined || !this.#isFull) return;
-    const [admitted, bytes] = [this.#admitted, minCostOf(write)];
+    const admitted = this.#admitted;
     const excessBytes =
       write.tasks > 0 ? bytes : Math.min(bytes, admitted.add(attempt, bytes) - ALLOWANCE_BYTES);
     if (excessBytes <= 0) return;
     if (admitted.reserveBytes === 0) admitted.baselineBytes = this.#reading?.usedBytes ?? Infinity;
     admitted.reserveBytes += excessBytes;
+  }
+
+  /** A value that an attempt replaces counts once. */
+  #minCostOf({ writer, tasks, values }: Write): number {
+    let costBytes = tasks * OVERHEAD_BYTES.task;
+    for (const { key, bytes } of values) {
+      const name = `${writer && nameOf(writer)} ${key}`;
+      if (key !== undefined && !this.#valueNames.has(name))
+        costBytes += bytes + OVERHEAD_BYTES.value;
+      this.#valueNames.add(name);
+    }
+    return costBytes;
   }
 
   #attemptOf({ writer }: Write): string | undefined {
@@ -180,9 +194,3 @@ export class AdmissionChecker {
 }
 
 const nameOf = ({ taskId, fence }: Writer): string => `${taskId} ${fence}`;
-
-const minCostOf = ({ tasks, values }: Write): number =>
-  values.reduce(
-    (sum, { bytes }) => sum + bytes + OVERHEAD_BYTES.value,
-    tasks * OVERHEAD_BYTES.task,
-  );

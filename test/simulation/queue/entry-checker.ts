@@ -69,11 +69,16 @@ export class EntryChecker {
     const results = (outcome?.transactions ?? []).map((packed) =>
       decodeResults(packed, EMPTY_KEYRING, problemFrom),
     );
-    const expected = this.model.apply(index, batch, proposal, {
-      isRemoved: (id) => !this.#states.has(id),
-      isSuspended: (id) => this.#states.get(id)?.suspension !== undefined,
-      isApplied: (call, position) => results[calls.indexOf(call)]?.[position]?.applied === true,
-    });
+    const expected = this.model.apply(
+      index,
+      batch,
+      {
+        isRemoved: (id) => !this.#states.has(id),
+        isSuspended: (id) => this.#states.get(id)?.suspension !== undefined,
+        isApplied: (call, position) => results[calls.indexOf(call)]?.[position]?.applied === true,
+      },
+      proposal,
+    );
     checkEqual(outcome?.contradictions ?? [], [], "model", `what contradicts entry ${index}`);
     for (const [call, outcomes] of expected) {
       const found = results[calls.indexOf(call)]?.map(({ applied, number, reports, rejected }) => ({

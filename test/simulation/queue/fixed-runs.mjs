@@ -13,6 +13,9 @@ const RARE_CASES = [
   "2 cancelRunningTasks:2",
   "1 interruptRestore:1",
   "1 snapshotBeforeSettling:1",
+  "1 finishChildOfHeldParent:1",
+  "1 resendInTurn:1",
+  "2 resendInTurn:2",
   // No later work hides a lost wake-up.
   "1 queueEvents:1",
   "20 addJob:1 addJob:2 addFlow:3 addJob:4 addJob:5 addJob:6 promoteJob:1 promoteJob:2 cleanJobs:1",

@@ -64,8 +64,8 @@ export class Model {
   apply(
     index: number,
     { atMs, commands }: CommandBatch,
-    proposal: Proposal,
     choices: Choices,
+    proposal: Proposal = { reportedIndex: 0, closedQueues: [] },
   ): Map<TransactCommand, TransactionOutcome[]> {
     const { tasks } = this;
     check(atMs >= tasks.nowMs, "log time", `entry ${index} is older than its predecessor`);

@@ -291,7 +291,13 @@ export const runJob: Handler = async (world, { task, fence }, random) => {
   const job = { ...found, task: { ...found.task, fence } };
   queue.held.set(
     job.id,
-    new HeldJob(CONSUMER, { isHeld: () => true } as HeldJob["attempt"], "0", true, job),
+    new HeldJob(
+      CONSUMER,
+      { isHeld: () => true, assignment: { taskId: task.id, fence } } as HeldJob["attempt"],
+      "0",
+      true,
+      job,
+    ),
   );
   if (job.envelope.scheduler !== undefined) {
     const nextId = await advanceScheduler(queue, job.envelope.scheduler, 0, {}, job.id);

@@ -287,6 +287,35 @@ async function addNumbered(world: World, random: Prng): Promise<void> {
   await producer.send(left.map(({ id, definition: { queue } }) => changes.delete({ id, queue })));
 }
 
+/** Resends several committed calls one by one, while another session keeps the counter predictable. */
+export async function resendInTurn(world: World, random: Prng): Promise<void> {
+  const producer = new Producer(world, random, "n1");
+  producer.requires = ["nowhere"];
+  const session = `resent-${random.uint32()}`;
+  const lists = [
+    producer.addition(),
+    ...Array.from({ length: 4 }, () => predictable(producer, random)),
+  ];
+  const calls = lists.map((list, position) => ({
+    transactions: [transaction("n1", list)],
+    session,
+    sequence: position + 1,
+    settledThrough: 0,
+  }));
+  // A first try that is rejected stays so, although the leader accepts the resend.
+  for (const call of calls) {
+    const isSubmission = call.transactions[0]?.changes[0]?.kind?.$case === "submit";
+    await sendOnce(world, { ...call, within: isSubmission ? { queues: ["a"] } : undefined });
+  }
+  for (const changesLeader of [false, true]) {
+    if (changesLeader) arm(world, random, "changeLeader", 0, "committed");
+    for (const call of calls) {
+      await add(producer, random);
+      await sendOnce(world, call);
+    }
+  }
+}
+
 export const COUNTER_ACTIONS: Actions = {
   addNumbered: { weight: 0.3, isAwaited: true, run: addNumbered },
   holdNotices: action(1, async (world, random) => {

@@ -105,7 +105,7 @@ function write(world: World, random: Prng, writer: Writer | undefined): Promise<
     () => Promise.all([send(submit()), send(changes.set("large")), send(changes.publish("freed"))]),
     () => send(changes.set("large", LARGE_VALUE)),
     () =>
-      send(changes.set("large", LARGE_VALUE)).then(() => send(changes.set("large", LARGE_VALUE))),
+      send(changes.set("large", LARGE_VALUE)).then(() => send(changes.set("second", LARGE_VALUE))),
     () => send(changes.set("celery-task-meta-1", LARGE_VALUE)),
     () => send(changes.increment("small")),
     () =>

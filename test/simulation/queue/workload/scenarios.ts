@@ -1,9 +1,10 @@
 // Races that random actions rarely produce. Only written traces name them, so a new one changes no seed.
 import { ulid } from "ulid";
 import type { Change } from "../../../../src/gen/mesh/v1/transaction.js";
-import { changes, transaction } from "../../../support/transactions.js";
+import { changes, childOf, placements, transaction } from "../../../support/transactions.js";
 import { arm } from "../faults.js";
 import { action, type Actions, oneOf } from "./action.js";
+import { resendInTurn } from "./counters.js";
 import { cancel, submission } from "./tasks.js";
 
 const submit = (rank: number): Change =>
@@ -65,6 +66,19 @@ export const SCENARIOS: Actions = {
     const running = () => world.model.tasks.where(({ status }) => status === "running");
     while (running().length === 0 && !world.isFinishing) await world.time.sleep(1);
     await Promise.all(running().map((task) => cancel(world, task)));
+  }),
+  resendInTurn: { weight: 0, isAwaited: true, run: resendInTurn },
+  finishChildOfHeldParent: action(0, ({ client }) => {
+    const id = ulid();
+    const parent = changes.submit(
+      { id, type: "plain" },
+      { externalId: "parent", placement: placements.park({ held: true }) },
+    );
+    const child = changes.submit(
+      { id: ulid(), type: "plain" },
+      { externalId: "child", parentage: childOf(id) },
+    );
+    return client.transact(transaction("celery", [parent, child]));
   }),
   rankRunningTask: action(0, async (world, random) => {
     const { client, model, time, workers, mesh } = world;

@@ -35,7 +35,8 @@ export class Session {
       "response",
       `a valid transaction was rejected: ${show(result.rejected)}`,
     );
-    throw error;
+    // With the field, BullMQ's backend would wait for memory on the real clock.
+    throw new QueueError(error.code, error.message);
   }
 
   async sendInvalid(transaction: Transaction): Promise<void> {
