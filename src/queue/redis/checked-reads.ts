@@ -13,14 +13,52 @@ const script = new RedisScript("read.lua");
 
 export type ReadCommand = readonly [name: Uppercase<string>, ...args: (string | number)[]];
 
-/** What the replies on one connection have shown of the applied index. */
-interface Progress {
-  index: number;
-  /** For each call of `readAtIndex` in flight, the lowest index since it began. */
-  readonly reads: Set<{ lowestIndex: number }>;
+/** A call of `readAtIndex` in flight. */
+interface OpenRead {
+  readonly number: number;
+  lowestIndex: number;
 }
 
-const progressByConnection = new WeakMap<Redis, Progress>();
+/** The open reads of one connection. */
+class OpenReads {
+  readonly #reads = new Set<OpenRead>();
+  #count = 0;
+  #highestIndex = 0;
+
+  open(index: number): OpenRead {
+    const read = { number: (this.#count += 1), lowestIndex: index };
+    this.#highestIndex = Math.max(this.#highestIndex, index);
+    this.#reads.add(read);
+    return read;
+  }
+
+  close(read: OpenRead): void {
+    this.#reads.delete(read);
+  }
+
+  /**
+   * Call it when a command is sent whose reply starts with the applied position. That position counts for the reads
+   * that are open now, because the command may be one of theirs. Returns the rest of the reply.
+   */
+  async track<Value>(reply: Promise<Value[]>): Promise<Value[]> {
+    const count = this.#count;
+    const [position, ...values] = await reply;
+    const { index } = parseApplied(Buffer.isBuffer(position) ? position.toString() : null);
+    for (const read of index < this.#highestIndex ? this.#reads : []) {
+      if (read.number > count) break;
+      read.lowestIndex = Math.min(read.lowestIndex, index);
+    }
+    return values;
+  }
+}
+
+const readsByConnection = new WeakMap<Redis, OpenReads>();
+
+function openReadsOf(redis: Redis): OpenReads {
+  const reads = readsByConnection.get(redis) ?? new OpenReads();
+  readsByConnection.set(redis, reads);
+  return reads;
+}
 
 /**
  * Runs `read`, and verifies that the server has applied the log up to `index` during each of its round trips. A rebuild
@@ -36,41 +74,24 @@ export async function readAtIndex<T>(
   const requireIndex = (applied: number): void => {
     if (applied < index) throw new RedisBehind(applied, index);
   };
-  const seen = { lowestIndex: index };
-  // Sent together with the first round trip of `read`, so that the same server handles both. Replies before this one
-  // belong to earlier reads.
-  const started = callRedis(() => redis.get(keys.applied)).then((position) => {
-    const { index: applied, reads } = recordPosition(redis, position);
-    requireIndex(applied);
-    return reads.add(seen);
-  });
+  const reads = openReadsOf(redis);
+  const seen = reads.open(index);
+  // Sent together with the first round trip of `read`, so that the same server handles both.
+  const started = callRedis(() => redis.get(keys.applied)).then((position) =>
+    requireIndex(parseApplied(position).index),
+  );
   try {
     const [, result] = await Promise.all([started, read()]);
     requireIndex(seen.lowestIndex);
     return result;
   } finally {
-    (await started).delete(seen);
+    reads.close(seen);
   }
 }
 
-function recordPosition(redis: Redis, position: Buffer | string | null | undefined): Progress {
-  const { index } = parseApplied(position?.toString() ?? null);
-  const progress = progressByConnection.get(redis) ?? { index, reads: new Set() };
-  if (index < progress.index)
-    for (const seen of progress.reads) seen.lowestIndex = Math.min(seen.lowestIndex, index);
-  progress.index = index;
-  progressByConnection.set(redis, progress);
-  return progress;
-}
-
-async function run(
-  keyspace: KeyspaceOptions,
-  commands: readonly ReadCommand[],
-): Promise<unknown[]> {
+function run(keyspace: KeyspaceOptions, commands: readonly ReadCommand[]): Promise<unknown[]> {
   const args = commands.flatMap((command) => [command.length, ...command]);
-  const [position, ...replies] = await script.call<[Buffer | null, ...unknown[]]>(keyspace, args);
-  recordPosition(keyspace.redis, position);
-  return replies;
+  return openReadsOf(keyspace.redis).track(script.call<unknown[]>(keyspace, args));
 }
 
 function decode(reply: unknown): unknown {
@@ -117,9 +138,8 @@ export async function readValues(
   const { redis, keys } = keyspace;
   const values: (Buffer | null)[] = [];
   for (const part of chunksOf([...names, ...unguardedNames], MAX_READS_PER_CALL)) {
-    const [position, ...found] = await callRedis(() => redis.mgetBuffer([keys.applied, ...part]));
-    recordPosition(redis, position);
-    values.push(...found);
+    const reply = callRedis(() => redis.mgetBuffer([keys.applied, ...part]));
+    values.push(...(await openReadsOf(redis).track(reply)));
   }
   const missing = [...names.entries()].filter(([at]) => !values[at]?.length);
   const reread = await lookUpValues(

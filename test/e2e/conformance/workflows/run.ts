@@ -124,9 +124,7 @@ export class Run {
 
   async #childrenFinished(exceptId?: string): Promise<void> {
     const route = `/tasks?parent=${await this.id}`;
-    const { tasks } = await waitFor("Redis has caught up", () =>
-      this.http.expectOk<{ tasks: TaskJson[] }>("GET", route),
-    );
+    const { tasks } = await this.http.expectOk<{ tasks: TaskJson[] }>("GET", route);
     for (const child of tasks) {
       if (child.id !== exceptId && !isFinished(child)) await this.http.waitUntilFinished(child.id);
     }

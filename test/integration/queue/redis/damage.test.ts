@@ -88,7 +88,9 @@ test("a notice that release 0.4 did not record in the ledger is not taken for da
 
 test("a lost task is detected if the ACL denies ZMSCORE", async () => {
   await redis.acl("SETUSER", "default", "-zmscore");
-  onTestFinished(async () => void (await redis.acl("SETUSER", "default", "+zmscore")));
+  onTestFinished(async () => {
+    await redis.acl("SETUSER", "default", "+zmscore");
+  });
   await log.append(submit("a"));
   expect(await log.reader.getTask("b")).toBeUndefined();
   await redis.del(log.keys.task("a"));
@@ -115,6 +117,19 @@ test("a read fails if a whole rebuild falls between its first and last round tri
     return found;
   });
   await expect(read).rejects.toThrow(RedisBehind);
+});
+
+test("the reply to an earlier read is not taken for a rebuild", async () => {
+  await log.append(submit("a"));
+  await log.reader.existing(["a"]);
+  // The pause makes the replies arrive together.
+  await redis.client("PAUSE", 50);
+  const [, , found] = await Promise.all([
+    log.reader.existing(["a"]),
+    log.append(submit("b")),
+    log.reader.readAtIndex(2, () => log.reader.existing(["b"])),
+  ]);
+  expect([...found]).toEqual(["b"]);
 });
 
 test("later writes do not hide the loss of an index", async () => {
