@@ -13,13 +13,18 @@ local keep = ARGV[1]
 local at, key = 2, nil
 while at < #ARGV do
   local id, count = ARGV[at], tonumber(ARGV[at + 2])
-  if is_fence_unapplied(ARGV[at + 1]) or redis.call("EXISTS", KEY.STATE .. id) == 1 then
+  local is_running = is_fence_unapplied(ARGV[at + 1]) or redis.call("ZSCORE", KEY.RUNNING, id)
+  if is_running or redis.call("EXISTS", KEY.STATE .. id) == 1 then
     key = KEY.LOG .. id
     local last = redis.call("XREVRANGE", key, "+", "-", "COUNT", 1)[1]
     local offset, newest_offset = 1, 1
     if last then
       local start, length = string.match(last[1], "^(%d+)-(%d+)$")
       offset, newest_offset = start + length, tonumber(start)
+    end
+    -- A full Redis accepts the first MAX_BYTES of a running task's log.
+    if is_running and offset < MAX_BYTES then
+      --- @include "allow-oom.lua"
     end
     for n = at + 3, at + 2 + count do
       redis.call("XADD", key, string.format("%.0f-%d", offset, #ARGV[n]), "line", ARGV[n])

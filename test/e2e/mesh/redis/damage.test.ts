@@ -105,9 +105,8 @@ test("a full Redis accepts only the writes that let tasks finish", async () => {
     status: 503,
   });
 
-  expect(await callMesh(mesh, "appendTaskLog", { id, messages: ["dropped"] })).toEqual({
-    count: 0,
-  });
+  const log = (task: string) => callMesh(mesh, "appendTaskLog", { id: task, messages: ["line"] });
+  expect([await log(id), await log(waiting)]).toEqual([{ count: 1 }, { count: 0 }]);
   expect(await write("default", setOwn(id))).toBe(true);
   expect(await write("default", changes.increment("limiter"), changes.set("k"))).toBe(true);
   expect(await write("results", changes.set("celery-task-meta-1", TEXT))).toBe(true);

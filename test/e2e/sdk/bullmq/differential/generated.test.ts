@@ -17,7 +17,7 @@ import { firstDifference, Normalizer } from "./observations.js";
 
 const QUICK_SEEDS = 17;
 /** The workers of these programs run on a full Redis. With DIFF_FULL=true, those of all programs do. */
-const FULL_SEEDS = [0, 3, 5, 13];
+const FULL_SEEDS = [0, 3, 4, 5, 13];
 /** The SDKs of earlier releases cannot share a queue with this one. */
 const FIRST_MIXABLE_FORMAT = 5;
 const setting = (name: string) => process.env[`DIFF_${name}`];
