@@ -51,7 +51,9 @@ export const SCENARIOS: Actions = {
   }),
   // The connection survives both wipes, so only the restore itself can notice the second.
   interruptRestore: action(0, async ({ client, mesh, time, armed, databases }, random) => {
-    const inject = async (): Promise<void> => void (await databases.primary.flushdb());
+    const inject = async (): Promise<void> => {
+      await databases.primary.flushdb();
+    };
     await client.submit([submission(random)]);
     await time.sleep(50);
     await mesh.takeSnapshot(1);
