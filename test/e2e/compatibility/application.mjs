@@ -5,13 +5,15 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { connect } from "taskmesh/client";
 import { createWorker } from "taskmesh/worker";
 
+/** Each task runs until the next is submitted, so one is always in flight. */
+const INTERVAL_MS = 250;
 const [type = "", mode] = process.argv.slice(2);
 const nodes = String(process.env["TASKMESH_NODES"]).split(",");
 const worker = createWorker({
   nodes,
   handlers: {
     [type]: async ({ data }, ctx) => {
-      const double = () => sleep(50, Number(data) * 2);
+      const double = () => sleep(INTERVAL_MS, Number(data) * 2);
       if (mode !== "steps") return double();
       const result = await ctx.step("multiply", double);
       // Suspends the task, so that a replay reads the step.
@@ -30,7 +32,7 @@ while (!process.stdin.readableEnded) {
   const handle = await mesh.submit(type, handles.length);
   handles.push(handle);
   console.log(handle.id);
-  await sleep(50);
+  await sleep(INTERVAL_MS);
 }
 for (const [number, handle] of handles.entries()) assert.equal(await handle.result(), number * 2);
 await worker.stop();

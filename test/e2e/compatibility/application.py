@@ -7,11 +7,13 @@ import time
 
 import taskmesh
 
+INTERVAL_SECONDS = 0.25
+
 app = taskmesh.App()
 
 
 def multiply(number):
-    time.sleep(0.05)
+    time.sleep(INTERVAL_SECONDS)
     return number * 3
 
 
@@ -27,7 +29,7 @@ def triple(number):
 
 if __name__ == "__main__":
     handles = []
-    while not select.select([sys.stdin], [], [], 0.05)[0]:
+    while not select.select([sys.stdin], [], [], INTERVAL_SECONDS)[0]:
         handles.append(triple.submit(len(handles)))
         print(handles[-1].id, flush=True)
     for number, handle in enumerate(handles):
