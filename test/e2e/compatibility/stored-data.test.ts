@@ -55,7 +55,6 @@ describe.skipIf(!hasHistory).each(RELEASES)(
     let handlers: SuspendedHandler[] = [];
     let shortSleepId: string | undefined;
     const routes = ["/queues/paused", "/schedules/leap"];
-    let suspensionsAreFinal: Promise<void> | undefined;
     const savedFolder = () => path.join(mesh.folder, "saved");
 
     /** Creates a task in every stable state. Returns their paths, the completed task's first. */
@@ -123,26 +122,13 @@ describe.skipIf(!hasHistory).each(RELEASES)(
       const inLog = [...(await writeTasks()), ...(await writeWorkflows(oldBuild, "log"))];
       if (isFormat3) handlers = await suspendHandlers(mesh, release);
       routes.unshift(...inSnapshot, ...inLog);
-      if (hasProvisionalSuspensions(release.formatVersion))
-        suspensionsAreFinal = waitUntilSuspensionsAreFinal();
     }
-    let writing: Promise<void> | undefined;
-    const writeOnce = () => (writing ??= writeData());
-    writers.set(release.formatVersion, writeOnce);
 
-    beforeAll(writeOnce, BUILD_TIMEOUT_MS);
-    // The next release must idle for over a minute, which it can do during this suite. Its own suite reports a failure.
-    beforeAll(async () => {
-      const next = release.formatVersion + 1;
-      if (hasProvisionalSuspensions(next))
-        await writers
-          .get(next)?.()
-          .catch(() => undefined);
-    }, BUILD_TIMEOUT_MS);
-    beforeAll(async () => {
+    /** Records the release's responses and data, and stops it. */
+    async function saveData(): Promise<void> {
       const { http } = mesh;
       const oldBuild = await buildRelease(release);
-      await suspensionsAreFinal;
+      if (hasProvisionalSuspensions(release.formatVersion)) await waitUntilSuspensionsAreFinal();
       if (isFormat3) shortSleepId = await startShortSleep(mesh);
       const { commitIndex } = await http.cluster();
       await waitFor("Redis and every node have the whole log", async () => {
@@ -165,6 +151,26 @@ describe.skipIf(!hasHistory).each(RELEASES)(
         }
         return durableKeys;
       });
+    }
+
+    let writing: Promise<void> | undefined;
+    let saving: Promise<void> | undefined;
+    const writeOnce = (): Promise<void> => {
+      writing ??= writeData();
+      // Its own suite reports a failure.
+      (saving ??= writing.then(saveData)).catch(() => undefined);
+      return writing;
+    };
+    writers.set(release.formatVersion, writeOnce);
+
+    beforeAll(() => writeOnce().then(() => saving), BUILD_TIMEOUT_MS);
+    // The next release must idle for over a minute, which it can do during this suite.
+    beforeAll(async () => {
+      const next = release.formatVersion + 1;
+      if (hasProvisionalSuspensions(next))
+        await writers
+          .get(next)?.()
+          .catch(() => undefined);
     }, BUILD_TIMEOUT_MS);
     beforeEach(async () => {
       rmSync(mesh.dataDir, { recursive: true, force: true });
