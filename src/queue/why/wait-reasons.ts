@@ -1,5 +1,6 @@
 // Explains why a task is not running, from the state that the leader schedules by. The cost does not depend on
 // the size of the backlog.
+import { REDIS_FULL } from "../../contract/worker-protocol.js";
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import type { Reason } from "../../gen/mesh/v1/task_why.js";
 import { AttemptOutcome, type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
@@ -236,6 +237,10 @@ function notDueReason({ runAtMs, history, schedule }: Task): Reason {
   if (last !== undefined && OUTCOMES_WITH_BACKOFF.has(last.outcome)) {
     const message = `attempt ${last.attempt} did not complete, and its backoff lasts until ${timeText(runAtMs)}`;
     return reason("retry_backoff", message, { atMs: runAtMs, index: last.endedIndex });
+  }
+  if (last?.outcome === AttemptOutcome.HANDED_BACK && last.error === REDIS_FULL) {
+    const message = `Redis was too full for its writes, so it runs again at ${timeText(runAtMs)}`;
+    return reason("delayed", message, { atMs: runAtMs, index: last.endedIndex });
   }
   const scheduleText = schedule === "" ? "" : ` by the schedule ${schedule}`;
   return reason(

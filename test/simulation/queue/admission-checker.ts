@@ -9,6 +9,8 @@ import { check } from "./violation.js";
 /** The documented limits, in KiB instead of MiB; see compile.mjs. */
 const ALLOWANCE_BYTES = 4_096;
 const reserveBytesOf = ({ maxBytes }: RedisMemory): number => Math.max(16_384, maxBytes / 2);
+/** Beyond this part of the reserve, only one task at a time is admitted. */
+const SHARED_PART = 0.75;
 const OVERHEAD_BYTES = { task: 1_024, value: 256 };
 /** More than the leader ever adds to a reading for the entries that it does not include. */
 export const MAX_UNMEASURED_BYTES = 300_000;
@@ -139,8 +141,12 @@ export class AdmissionChecker {
   }
 
   #mayBeExhausted(reading: RedisMemory): boolean {
-    if (reading.evictsTasks !== true) return this.#offered.reserveBytes >= reserveBytesOf(reading);
-    return reading.usedBytes + MAX_UNMEASURED_BYTES >= EVICTING.maxShare * reading.maxBytes;
+    if (reading.evictsTasks !== true)
+      return this.#offered.reserveBytes >= SHARED_PART * reserveBytesOf(reading);
+    return (
+      reading.usedBytes + MAX_UNMEASURED_BYTES >=
+      (1 + SHARED_PART * (EVICTING.maxShare - 1)) * reading.maxBytes
+    );
   }
 
   #isExhausted(reading: RedisMemory): boolean {

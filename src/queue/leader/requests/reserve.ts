@@ -18,6 +18,13 @@ const MIB = 1_048_576;
 const ALLOWANCE_BYTES = 4 * MIB;
 /** What all attempts share, for new tasks and for values beyond their allowance. */
 const RESERVE = { share: 0.5, minBytes: 16 * MIB };
+/**
+ * The rest of the reserve serves one task at a time. Parents hold their children until they finish, so parents that
+ * each had a part of their children would otherwise wait for each other forever.
+ */
+const SHARED_PART = 0.75;
+/** A task's turn passes to another once it has added nothing for this long. */
+const TURN_IDLE_MS = 5_000;
 /** A Redis that evicts tasks counts as full early, and its reserve must fit below maxmemory. */
 const MAX_EVICTING_USED_SHARE = 1.1;
 /** What Redis needs for keys and indexes, in addition to the bytes of a request. */
@@ -52,6 +59,7 @@ interface FullPeriod {
   baselineBytes?: number;
   reserveUsedBytes: number;
   exhaustedSinceMs?: number | undefined;
+  turn?: { readonly taskId: string; readonly untilMs: number } | undefined;
 }
 
 export class Reserve {
@@ -94,12 +102,25 @@ export class Reserve {
     const allowance = period.allowances.get(attempt) ?? new Allowance();
     period.allowances.set(attempt, allowance);
     if (tasks === 0 && allowance.tryTake(values ?? bytes())) return;
-    this.#take(period, bytes() + tasks * TASK_BYTES + (values?.length ?? 0) * VALUE_BYTES);
+    this.#take(
+      period,
+      attempt.assignment.taskId,
+      bytes() + tasks * TASK_BYTES + (values?.length ?? 0) * VALUE_BYTES,
+    );
   }
 
-  #take(period: FullPeriod, bytes: number): void {
-    if (this.#isExhausted(period)) {
-      period.exhaustedSinceMs ??= this.#parts.monotonicMs();
+  #take(period: FullPeriod, taskId: string, bytes: number): void {
+    const nowMs = this.#parts.monotonicMs();
+    const usedPart = this.#usedPart(period);
+    const { turn } = period;
+    if (usedPart < SHARED_PART) period.turn = undefined;
+    else if (
+      usedPart < 1 &&
+      (turn === undefined || turn.taskId === taskId || turn.untilMs <= nowMs)
+    )
+      period.turn = { taskId, untilMs: nowMs + TURN_IDLE_MS };
+    else {
+      period.exhaustedSinceMs ??= nowMs;
       const message =
         "Redis is full, and running tasks have used up their reserve: raise maxmemory, or delete tasks or variables";
       throw new QueueError("overloaded", message, { ...RETRY, field: WRITER_FIELD });
@@ -109,12 +130,12 @@ export class Reserve {
   }
 
   /** Neither measure is enough: growth includes results, and the admitted bytes include tasks that are long gone. */
-  #isExhausted(period: FullPeriod): boolean {
+  #usedPart(period: FullPeriod): number {
     const { latest, usedBytes, usedShare } = this.#parts.memory;
-    if (latest?.evictsTasks === true) return usedShare >= MAX_EVICTING_USED_SHARE;
+    if (latest?.evictsTasks === true) return (usedShare - 1) / (MAX_EVICTING_USED_SHARE - 1);
     period.baselineBytes ??= usedBytes;
     const sizeBytes = Math.max(RESERVE.minBytes, RESERVE.share * period.maxBytes);
-    return Math.min(period.reserveUsedBytes, usedBytes - period.baselineBytes) >= sizeBytes;
+    return Math.min(period.reserveUsedBytes, usedBytes - period.baselineBytes) / sizeBytes;
   }
 
   /** Undefined unless Redis is full. */

@@ -93,6 +93,24 @@ test.each([
   expect(redis.repeat(TASK)).toBe(3);
 });
 
+test("the last quarter of the reserve serves one task at a time", () => {
+  const redis = new Redis(80, 80);
+  redis.table.restore([runningTask("a", 7), runningTask("b", 7)]);
+  const other = { ...TASK, writer: { taskId: "b", fence: 7 } };
+  for (; redis.usedMib < 110; redis.usedMib++)
+    expect(redis.verdictOn(redis.usedMib % 2 ? TASK : other)).toBe("admitted");
+  const verdicts = () => [other, TASK].map((write) => redis.verdictOn(write));
+
+  expect(verdicts()).toEqual(["admitted", "waits"]);
+  redis.nowMs += 4_999;
+  expect(redis.verdictOn(TASK)).toBe("waits");
+  redis.nowMs += 1;
+  expect(redis.verdictOn(TASK)).toBe("admitted");
+  expect(verdicts()).toEqual(["waits", "admitted"]);
+  redis.usedMib -= 1;
+  expect(verdicts()).toEqual(["admitted", "admitted"]);
+});
+
 test("the reserve of a Redis that evicts tasks fits below maxmemory", () => {
   expect(Object.assign(new Redis(100), { evictsTasks: true }).repeat(TASK)).toBe(10);
 });

@@ -217,6 +217,15 @@ describe("a scheduled task", () => {
     });
   });
 
+  test("names a full Redis as the cause of its delay", () => {
+    const attempt = { attempt: 1, workerId: "n1", fence: 3, startedAtMs: 1, finishedAtMs: 2 };
+    const outcome = AttemptOutcome.HANDED_BACK;
+    const history = [{ ...attempt, outcome, error: "Redis is full", endedIndex: 4, stack: "" }];
+    const task = { ...scheduled, runAtMs: NOW_MS + 5, history };
+
+    expect(createFixture().onlyReason(task)?.message).toContain("Redis was too full");
+  });
+
   test("waits for both its dependencies and its run time", () => {
     const { codes, onlyReason } = createFixture();
 

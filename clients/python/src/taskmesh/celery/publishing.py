@@ -90,6 +90,8 @@ class DeadlineStore(Store):
                     return outcome_unknown()
                 await asyncio.sleep(min(deadline - time.monotonic(), REFUSAL_CHECK_SECONDS))
             reason = f"the mesh did not confirm the message within {self._seconds:g} s"
+            if cause is not None and cause.code == "overloaded":
+                reason += f" ({cause})"
             error: Exception = OperationalError(f"{reason}: it may or may not be stored")
             error.__cause__ = cause
             return error

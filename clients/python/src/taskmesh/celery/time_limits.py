@@ -62,7 +62,9 @@ def install() -> None:
 
     _waits_by_process()
     for name in ("_on_soft_timeout", "_on_hard_timeout"):
-        setattr(AsynPool, name, _postponing(getattr(AsynPool, name)))
+        # A version without these private methods keeps its time limits.
+        if hasattr(AsynPool, name):
+            setattr(AsynPool, name, _postponing(getattr(AsynPool, name)))
     if "gevent" in sys.modules:
         _extend_gevent()
 
