@@ -36,6 +36,7 @@ import {
   InvalidCursor,
   isRedisFailure,
   RedisBehind,
+  RedisDamaged,
   RedisRefused,
 } from "../../queue/redis/errors.js";
 import type { LogReader } from "../../queue/redis/log-reader.js";
@@ -343,15 +344,21 @@ export class NodeTaskReads implements TaskReads {
     const { redisConnected, appliedWatch, machine } = this.#options;
     const running = redisConnected() ? undefined : this.#fromLog(id, requiredIndex);
     if (running !== undefined) return running;
+    const seenIndex = highestSeenIndex(appliedWatch, machine);
     try {
-      const index = Math.max(requiredIndex, highestSeenIndex(appliedWatch, machine));
+      const index = Math.max(requiredIndex, seenIndex);
       const task = await this.#readFromRedis(id, index, deadlineMs, signal);
       if (task !== undefined) return task;
       const readIndex = await this.#readIndex();
       const reread = await this.#readFromRedis(id, readIndex, deadlineMs, signal);
       if (reread !== undefined) return reread;
     } catch (error) {
-      const fromLog = isRedisFailure(error) ? this.#fromLog(id, requiredIndex) : undefined;
+      // The log alone does not show the children and history that the rebuild will bring back.
+      const isRebuilding =
+        error instanceof RedisDamaged ||
+        (redisConnected() && error instanceof RedisBehind && error.applied < seenIndex);
+      const fromLog =
+        isRedisFailure(error) && !isRebuilding ? this.#fromLog(id, requiredIndex) : undefined;
       if (fromLog !== undefined) return fromLog;
       throw asUnavailable(error);
     }
@@ -391,7 +398,9 @@ export class NodeTaskReads implements TaskReads {
     if (machine.appliedIndex < requiredIndex) return undefined;
     const definition = machine.definitions.current(id);
     const running = machine.table.get(id);
-    if (definition === undefined) return undefined;
+    // Only Redis knows what a task waits for between two attempts.
+    if (definition === undefined || (running === undefined && machine.definitions.hasStarted(id)))
+      return undefined;
     return decryptTask(taskFromLog(definition, running, now()), keyring);
   }
 

@@ -173,8 +173,7 @@ export function toRedisError(cause: unknown): RedisUnavailable | RedisRefused {
   if (!isErrorReply(cause)) return new RedisUnavailable(cause);
   const damagedKey = DAMAGE_PATTERN.exec(cause.message)?.[1];
   if (damagedKey !== undefined) return new RedisDamaged(`the key ${damagedKey} has lost data`);
-  if (cause.message.includes(REBUILDING_MARK))
-    return new RedisUnavailable(new Error("its data is being restored from the log"));
+  if (cause.message.includes(REBUILDING_MARK)) return new RedisDamaged("its data is incomplete");
   const code = errorCode(cause);
   const detail = cause.message.slice(cause.message.indexOf(" ") + 1);
   if (code === "FOREIGNMESH") return new ForeignMeshData(detail);

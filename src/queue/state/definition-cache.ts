@@ -25,6 +25,7 @@ interface CachedTask {
   /** Set when the task finishes, to the number of removals so far. */
   removalsAtFinish: number | undefined;
   isEdited?: true;
+  hasStarted?: true;
 }
 
 /** Tasks that were submitted together are evicted together. */
@@ -88,6 +89,16 @@ export class DefinitionCache {
       return undefined;
     const definition = definitionOf(cached);
     return definition.debounce === undefined ? definition : undefined;
+  }
+
+  hasStarted(id: string): boolean {
+    return this.#byId.get(id)?.hasStarted === true;
+  }
+
+  /** Records an attempt that left the task unfinished. */
+  markStarted(id: string): void {
+    const cached = this.#byId.get(id);
+    if (cached !== undefined) cached.hasStarted = true;
   }
 
   markEdited(id: string): void {

@@ -143,7 +143,7 @@ export class QueueMachine implements StateMachine {
       this.#appliedIndex = entry.index;
       this.#lastAtMs = Math.max(this.#lastAtMs, committed.batch?.atMs ?? 0);
       if (proposed !== undefined) this.#recentEntries.push(proposed, entry.data.length);
-      for (const change of changes) this.#markIfFinished(change);
+      for (const change of changes) this.#markEnding(change);
       if (committed.batch?.commands.some(removesTasks) === true) this.definitions.markRemoval();
       this.statistics.count(changes);
       if (committed.batch?.commands.some(outdatesSnapshots) === true)
@@ -229,7 +229,7 @@ export class QueueMachine implements StateMachine {
         this.operations.get(operation?.id ?? "")?.index === index;
       for (const step of stepsOf(batch, tookEffect)) {
         this.#cacheDefinitions(step, submissions);
-        this.#markFinishedTasks(step.batch);
+        this.#markEndings(step.batch);
       }
       return [];
     }
@@ -280,28 +280,31 @@ export class QueueMachine implements StateMachine {
     }
   }
 
-  /**
-   * For an entry that the restored tables already include, records only which tasks finished, in case they are
-   * resubmitted.
-   */
-  #markFinishedTasks({ commands }: CommandBatch): void {
+  /** For an entry that the restored tables already include, updates only the definition cache. */
+  #markEndings({ commands }: CommandBatch): void {
     for (const { kind } of commands) {
       if (kind?.$case === "finish") {
         for (const { taskId, outcome } of kind.value.outcomes) {
-          if (outcome?.$case !== "retry") this.definitions.markFinished(taskId);
+          if (outcome?.$case === "retry") this.definitions.markStarted(taskId);
+          else this.definitions.markFinished(taskId);
         }
+      } else if (kind?.$case === "release") {
+        for (const { taskId } of kind.value.releases) this.definitions.markStarted(taskId);
       } else if (kind?.$case === "cancel" || kind?.$case === "overdue") {
         for (const taskId of kind.value.taskIds) this.definitions.markFinished(taskId);
       }
     }
   }
 
-  #markIfFinished(change: QueueChange): void {
+  #markEnding(change: QueueChange): void {
     switch (change.kind) {
       case "finished":
-        if (change.finish.outcome?.$case !== "retry") {
-          this.definitions.markFinished(change.finish.taskId);
-        }
+        if (change.finish.outcome?.$case === "retry")
+          this.definitions.markStarted(change.finish.taskId);
+        else this.definitions.markFinished(change.finish.taskId);
+        break;
+      case "released":
+        if (change.release.unstarted !== true) this.definitions.markStarted(change.release.taskId);
         break;
       case "cancelled":
       case "overdue":
@@ -311,7 +314,6 @@ export class QueueMachine implements StateMachine {
       case "retried":
       case "submitted":
       case "assigned":
-      case "released":
       case "settled":
         break;
     }

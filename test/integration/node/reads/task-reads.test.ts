@@ -184,6 +184,41 @@ describe("a call on the leader wakes a deferred write and waits for it", () => {
   });
 });
 
+describe("the log does not replace Redis", () => {
+  const UNAVAILABLE = { code: "redis_unavailable" };
+  let definitions: DefinitionCache;
+  beforeEach(async () => {
+    definitions = new DefinitionCache(100_000);
+    definitions.add([definition("a")]);
+    await log.append(submit("a"));
+  });
+
+  test("for a task between two attempts", async () => {
+    const reader = {
+      ...NO_READER,
+      readAtIndex: () => Promise.reject(new RedisUnavailable("it is down")),
+    };
+    const node = { committed: 1, connected: false, definitions, reader };
+    expect((await read({}, node)).status).toBe(TaskStatus.PENDING);
+    definitions.markStarted("a");
+    await expect(read({}, node)).rejects.toMatchObject(UNAVAILABLE);
+  });
+
+  test("if Redis is damaged", async () => {
+    await log.reader.redis.del(log.keys.task("a"));
+    await expect(read({}, { committed: 1, definitions })).rejects.toMatchObject(UNAVAILABLE);
+  });
+
+  test("until a rebuild has caught up", async () => {
+    const watch = {
+      appliedIndex: 1,
+      highestIndex: 2,
+      waitFor: (index: number) => Promise.resolve(index <= 1),
+    };
+    await expect(read({}, { committed: 2, definitions, watch })).rejects.toMatchObject(UNAVAILABLE);
+  });
+});
+
 test("a task that has not reached Redis yet is not reported as missing", async () => {
   const result = read({}, { committed: 1 });
   await log.append(submit("a"));

@@ -101,9 +101,9 @@ test("reads keep failing after the first one has found the damage", async () => 
   await fill();
   await redis.del(log.keys.task("d"), log.keys.dead);
   await expect(log.reader.getTask("d")).rejects.toThrow(RedisDamaged);
-  await expect(log.reader.getTask("d")).rejects.toThrow("being restored");
-  await expect(log.reader.getSteps("d", "")).rejects.toThrow("being restored");
-  await expect(log.reader.counts()).rejects.toThrow("being restored");
+  await expect(log.reader.getTask("d")).rejects.toThrow(RedisDamaged);
+  await expect(log.reader.getSteps("d", "")).rejects.toThrow(RedisDamaged);
+  await expect(log.reader.counts()).rejects.toThrow(RedisDamaged);
 });
 
 test("a read fails if a whole rebuild falls between its first and last round trip", async () => {
