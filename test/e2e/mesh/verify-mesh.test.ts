@@ -34,6 +34,9 @@ afterAll(async () => {
 
 const verify = (): Promise<VerifyResult> => mesh.http.expectOk("POST", "/cluster/verify");
 
+/** A transaction whose changes to these sets the ledger does not notice. */
+const tamperWith = (...sets: string[]) => redis.multi().zrem(keys.ledger, ...sets);
+
 /** Starts a task that keeps running for the whole test. */
 async function startLongTask(): Promise<string> {
   const { id } = await mesh.http.submit({ type: "hold", data: { ms: 60_000 } });
@@ -73,10 +76,10 @@ describe("an audit of the mesh", () => {
     const sets = [keys.all, keys.scheduled, keys.due];
     const state = await redis.getBuffer(keys.task(id));
     const scores = await Promise.all(sets.map((set) => redis.zscore(set, id)));
-    await redis.del(keys.task(id), keys.task(finished.id));
-    for (const set of [...sets, keys.completed, keys.endedCompleted]) {
-      await redis.zrem(set, id, finished.id);
-    }
+    const listing = [...sets, keys.completed, keys.endedCompleted];
+    const removal = tamperWith(...listing).del(keys.task(id), keys.task(finished.id));
+    for (const set of listing) removal.zrem(set, id, finished.id);
+    await removal.exec();
     await redis.zincrby(keys.counts("default"), -1, String(TaskStatus.SCHEDULED));
     await redis.zincrby(keys.counts("default"), -1, String(TaskStatus.COMPLETED));
 
@@ -84,8 +87,9 @@ describe("an audit of the mesh", () => {
 
     const text = "is unfinished according to the log, but not in Redis";
     expect(contradictions).toEqual([{ taskId: id, text }]);
-    await redis.set(keys.task(id), state ?? "");
-    await Promise.all(sets.map((set, at) => redis.zadd(set, scores[at] ?? "", id)));
+    const repair = tamperWith(...sets).set(keys.task(id), state ?? "");
+    for (const [at, set] of sets.entries()) repair.zadd(set, scores[at] ?? "", id);
+    await repair.exec();
     await redis.zincrby(keys.counts("default"), 1, String(TaskStatus.SCHEDULED));
     expect(await verify()).toMatchObject({ contradictions: [] });
   });
@@ -110,7 +114,7 @@ describe("an audit of the mesh", () => {
 
   test("finds a running task that is missing from Redis", async () => {
     const id = await startLongTask();
-    await redis.del(keys.task(id));
+    await tamperWith(keys.all).del(keys.task(id)).zrem(keys.all, id).exec();
 
     const { consistent, contradictions } = await verify();
 

@@ -41,8 +41,9 @@ meshTest(
       });
       const denied = (await mesh.redis.withClient((redis) =>
         redis.call("ACL", "LOG"),
-      )) as unknown[];
-      expect(denied).toEqual([]);
+      )) as unknown[][];
+      // It is optional: ledger.lua falls back to ZSCORE.
+      expect(denied.map((entry) => entry[entry.indexOf("object") + 1])).toEqual(["zmscore"]);
     } finally {
       events.close();
     }
