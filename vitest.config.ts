@@ -47,8 +47,8 @@ export default defineConfig({
     // The pool decides how many of them run a file. Each loads the modules again, which a short run does not repay.
     maxWorkers: includesEndToEnd ? MAX_WORKERS : 3,
     // Only a guard against hangs: CPU-bound property tests share two cores with meshes.
-    testTimeout: 150_000,
-    hookTimeout: 150_000,
+    testTimeout: 300_000,
+    hookTimeout: 300_000,
     // The default is one second. This matches the `vi.waitFor` timeout in test/support/setup.ts.
     expect: { poll: { timeout: 20_000 } },
     projects: [

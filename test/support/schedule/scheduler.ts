@@ -16,7 +16,7 @@ import {
 import { recordTimes, timesOf } from "./file-times.js";
 
 /** Limits on the stored CPU use of the running files, per core: for starting a long file, and a short one. */
-const MAX_LOAD = { long: 0.75, short: 1.4 };
+const MAX_LOAD = { long: 0.7, short: 1.2 };
 const CHECK_INTERVAL_MS = 250;
 const MIN_IDLE_CORES = 0.5;
 const POOL_NAME = "scheduled";
@@ -107,7 +107,7 @@ class ScheduledWorker extends ForksPoolWorker {
       if (message.type === "testfileFinished") this.#finish();
     });
     this.on("exit", () => {
-      if (schedule.running.has(this)) console.error(`the worker of ${this.#file} exited`);
+      if (schedule.running.has(this)) process.stderr.write(`the worker of ${this.#file} exited\n`);
       this.#finish();
     });
   }
