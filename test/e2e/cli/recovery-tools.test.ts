@@ -1,7 +1,7 @@
 // Tests `backup`, `restore`, `recover` and a misdirected `up` against a real mesh.
 import { existsSync, rmSync } from "node:fs";
 import path from "node:path";
-import { afterEach, beforeAll, expect, test, vi } from "vitest";
+import { afterEach, beforeAll, expect, test } from "vitest";
 import { RegistryKeys } from "../../../src/platform/discovery/keys.js";
 import { peekIdentity } from "../../../src/raft/index.js";
 import { freePorts } from "../../support/free-ports.js";
@@ -10,7 +10,6 @@ import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
 import { buildCli, cli } from "../../support/built-cli.js";
 
-vi.setConfig({ testTimeout: 120_000 });
 const IDS = ["n1", "n2", "n3"];
 const DELAYED_TASK = { type: "note", delayMs: 3_600_000 };
 

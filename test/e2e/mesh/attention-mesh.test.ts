@@ -1,7 +1,7 @@
 // Stages incidents on a real mesh, and checks what HTTP and the CLI report.
 import { FlowProducer, Queue, setDefaultBackendFactory, Worker } from "bullmq";
 import { taskmeshBackend } from "taskmesh/bullmq";
-import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import type { AttentionJson, WorkProblemJson } from "../../../src/contract/resources/attention.js";
 import type { WorkersJson } from "../../../src/contract/resources/cluster.js";
 import type {
@@ -17,7 +17,6 @@ import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 import { TestTokens } from "../../support/tokens.js";
 import { waitFor } from "../../support/wait-for.js";
 
-vi.setConfig({ testTimeout: 90_000 });
 const tokens = new TestTokens();
 const scopedToken = tokens.add("other", "operate:other");
 let mesh: TestMesh;

@@ -3,7 +3,6 @@ import { createWorker } from "taskmesh/worker";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 
-vi.setConfig({ testTimeout: 120_000, hookTimeout: 120_000 });
 const POLL_OPTIONS = { timeout: 90_000, interval: 100 };
 const NODES = ["n1", "n2", "n3"];
 const applicationHandler = (): string => "from the application";

@@ -2,13 +2,11 @@
 // ignore it.
 import { mkdir, rename } from "node:fs/promises";
 import path from "node:path";
-import { afterEach, expect, test, vi } from "vitest";
+import { afterEach, expect, test } from "vitest";
 import { ClientPool } from "../../../src/rpc/transport/client-pool.js";
 import { problemOf } from "../../../src/rpc/transport/status.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
-
-vi.setConfig({ testTimeout: 120_000 });
 
 let mesh: TestMesh;
 afterEach(() => mesh.close(), 60_000);

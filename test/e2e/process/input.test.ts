@@ -11,8 +11,6 @@ import { MeshHttp, type TaskView } from "../../support/mesh-http.js";
 import { MeshProcess } from "../../support/mesh-process.js";
 import { waitFor } from "../../support/wait-for.js";
 
-vi.setConfig({ testTimeout: 90_000 });
-
 const task = { type: "process", data: { kept: null } };
 let mesh: MeshProcess;
 let http: MeshHttp;

@@ -1,7 +1,7 @@
 // Tests prefetch, recalls and ordered keys with real workers on a real mesh.
 import { setTimeout as delay } from "node:timers/promises";
 import { createWorker } from "taskmesh/worker";
-import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from "vitest";
 import { ExternalWorkerProcess } from "../../support/external-worker.js";
 import { Journal } from "../../support/journal.js";
 import { MeshProcess } from "../../support/mesh-process.js";
@@ -9,7 +9,6 @@ import { waitFor } from "../../support/wait-for.js";
 import { deferred } from "../../support/worker/support.js";
 
 const WAIT_LIMIT_MS = 90_000;
-vi.setConfig({ testTimeout: 2 * WAIT_LIMIT_MS });
 
 let mesh: MeshProcess;
 let nodes: string[];

@@ -6,9 +6,10 @@ export type FileTimes = readonly [cpuSeconds: number, waitSeconds: number];
 
 const TEST_ROOT = path.resolve(import.meta.dirname, "../..");
 const STORE = path.join(import.meta.dirname, "file-times.json");
-/** A shorter file is not stored. */
+/** A shorter file is not stored, unless it is an end-to-end test. */
 const MIN_STORED_SECONDS = 3;
 const DEFAULT_TIMES: FileTimes = [0.7, 0.3];
+const DEFAULT_END_TO_END_TIMES: FileTimes = [18, 7];
 const SAMPLE_INTERVAL_MS = 500;
 const TICKS_PER_SECOND = 100;
 
@@ -18,8 +19,12 @@ const timesByName = readStore();
 
 const nameOf = (file: string): string => path.relative(TEST_ROOT, file).replaceAll(path.sep, "/");
 
+const isEndToEnd = (file: string): boolean => nameOf(file).startsWith("e2e/");
+
 export function timesOf(file: string): FileTimes {
-  return timesByName.get(nameOf(file)) ?? DEFAULT_TIMES;
+  return (
+    timesByName.get(nameOf(file)) ?? (isEndToEnd(file) ? DEFAULT_END_TO_END_TIMES : DEFAULT_TIMES)
+  );
 }
 
 /** Samples a worker and its descendants, on Linux. The returned function stores the file's times. */
@@ -39,9 +44,9 @@ export function recordTimes(file: string, workerPid: number): () => void {
   const timer = setInterval(sample, SAMPLE_INTERVAL_MS);
   return () => {
     clearInterval(timer);
-    const times: FileTimes = [Math.ceil(sample() - cpuBefore), Math.round(waitMs / 1_000)];
+    const times: FileTimes = [Math.floor(sample() - cpuBefore) + 1, Math.round(waitMs / 1_000)];
     const stored = readStore();
-    if (times[0] + times[1] < MIN_STORED_SECONDS) stored.delete(nameOf(file));
+    if (times[0] + times[1] < MIN_STORED_SECONDS && !isEndToEnd(file)) stored.delete(nameOf(file));
     else stored.set(nameOf(file), times);
     const lines = [...stored].map(([name, pair]) => `  "${name}": [${pair.join(", ")}]`);
     writeFileSync(STORE, `{\n${lines.sort().join(",\n")}\n}\n`);

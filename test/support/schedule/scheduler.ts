@@ -17,6 +17,8 @@ import { recordTimes, timesOf } from "./file-times.js";
 
 /** Limits on the stored CPU use of the running files, per core: for starting a long file, and a short one. */
 const MAX_LOAD = { long: 0.7, short: 1.2 };
+/** A longer file would outlast the idle moment by far. */
+const MAX_SHORT_SECONDS = 20;
 const CHECK_INTERVAL_MS = 250;
 const MIN_IDLE_CORES = 0.5;
 const POOL_NAME = "scheduled";
@@ -78,6 +80,7 @@ function startNext(length: keyof typeof MAX_LOAD): boolean {
   const file = isLong ? files.find(workerFor) : files.findLast(workerFor);
   const worker = file && workerFor(file);
   if (file === undefined || worker === undefined) return false;
+  if (!isLong && secondsOf(file) > MAX_SHORT_SECONDS) return false;
   const counted = [...running.values()].filter((one) => one.isLong || !isLong);
   const load = counted.reduce((sum, { cores }) => sum + cores, coresOf(file) / 2);
   if (load > MAX_LOAD[length] * availableParallelism()) return false;

@@ -1,7 +1,7 @@
 // Tests scheduled backups on real nodes: the schedule, retention and the reported problems.
 import { existsSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { afterEach, beforeAll, expect, test, vi } from "vitest";
+import { afterEach, beforeAll, expect, test } from "vitest";
 import type { AttentionJson } from "../../../../src/contract/resources/attention.js";
 import { readManifest } from "../../../../src/node/recovery/backup-file.js";
 import { RegistryKeys } from "../../../../src/platform/discovery/keys.js";
@@ -9,7 +9,6 @@ import { buildCli } from "../../../support/built-cli.js";
 import { startMesh, type TestMesh } from "../../../support/start-mesh.js";
 import { waitFor } from "../../../support/wait-for.js";
 
-vi.setConfig({ testTimeout: 120_000 });
 const BACKUPS = { intervalMs: 1_000, keep: 2 };
 
 let mesh: TestMesh;

@@ -26,9 +26,6 @@ import {
 import { startMesh, type TestMesh } from "../../../support/start-mesh.js";
 import { waitFor } from "../../../support/wait-for.js";
 
-const WAIT_LIMIT_MS = 60_000;
-vi.setConfig({ testTimeout: 2 * WAIT_LIMIT_MS });
-
 let mesh: TestMesh;
 afterEach(() => mesh.close(), 60_000);
 
