@@ -23,6 +23,8 @@ const RARE_CASES = [
 
 /** Shrunk traces of past bugs. */
 const REGRESSIONS = [
+  // A resend to a full Redis was rejected, although its first try had a verdict.
+  "200109",
   // A resent task was running when its lookup began, and had finished when it ended.
   "6898 drainWorker:291100 submit:177401 changeLeader:478203 edit:431704 submit:461305 writeVariables:157606 retry:901907 syncSchedules:886508 submitTimed:864909 wipe:846410 changeSchedule:59211 bulk:852212 putSchedule:70913 retry:808714 transact:619415 submitTimed:779816 sendEvent:706917 loseReply:20918 retry:412619 snapshot:4220 debounce:397721 loseRead:317922 submit:80223 submitDependent:381524 partition:782325 submit:252526 debounce:212028 resendLate:667129 sendEvent:722432 submitTimed:158433 changeSchedule:466635 retry:505838 submitMixed:221239 debounce:784740 faultSeries:654841 submit:575342 submit:612743 submit:191644 loseReply:773847 transfer:315149 changeSchedule:303750 edit:442653 wipe:729355 changeLeader:85956 loseReply:321858 submit:802659 changeSchedule:549560 edit:583261 debounce:910962 submit:684863 sendEvent:171864 resendLate:960765 submit:392767 sendEvent:296070 debounce:359771 retry:584972 debounce:261275 limit:598876 faultSeries:385677 loseRead:94778 debounce:167679",
   // A resend ran its task again, because the leader had restarted and Redis was unavailable.

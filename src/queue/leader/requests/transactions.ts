@@ -113,11 +113,12 @@ export class Transactions {
       throw new QueueError("outcome_unknown", "Redis did not confirm the transactions", RETRY);
     const results = decodeResults(packed, keyring, toProblem).map((result, position) => {
       const error = defined[position];
-      // An earlier try may have been applied before a limit was reached.
-      if (error instanceof QueueError && !result.applied) return rejectedResult(toProblem(error));
-      // Redis does not record why an earlier try was rejected, so an attempt must not give up.
+      // Any other verdict is that of an earlier try, which was admitted before a limit was reached.
       const { rejected } = result;
-      return rejected?.code === "overloaded" && request.transactions[position]?.writer
+      if (rejected?.code !== "overloaded") return result;
+      if (error instanceof QueueError) return rejectedResult(toProblem(error));
+      // Redis does not record why an earlier try was rejected, so an attempt must not give up.
+      return request.transactions[position]?.writer
         ? rejectedResult({ ...rejected, field: WRITER_FIELD })
         : result;
     });

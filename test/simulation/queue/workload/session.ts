@@ -11,7 +11,7 @@ import { UnavailableError } from "../../../../src/rpc/calls/client-errors.js";
 import { TransactionSender } from "../../../../src/rpc/calls/transaction-sender.js";
 import { problemFrom, queueErrorFrom } from "../../../../src/rpc/transport/status.js";
 import { isFullError, type Write } from "../admission-checker.js";
-import { check, show } from "../violation.js";
+import { check, show, Violation } from "../violation.js";
 import type { World } from "../world.js";
 import { oneOf } from "./action.js";
 
@@ -59,7 +59,11 @@ export class Session {
       throw new UnavailableError("outcome_unknown", "the call timed out");
     }
     if (this.isRemote && time.random.chance(0.2)) await time.sleep(time.random.between(1, 8));
-    return deliver(world, request);
+    // The sender would replace a violation by the error of an earlier try.
+    return deliver(world, request).catch((error: unknown) => {
+      if (error instanceof Violation) world.mesh.fail(error);
+      throw error;
+    });
   }
 }
 
