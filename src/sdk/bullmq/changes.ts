@@ -107,8 +107,9 @@ export function writeJson(variable: VariableRef, value: unknown): Change {
   );
 }
 
-export function increment({ queue, key }: VariableRef, ttlMs?: number): Change {
-  return { kind: { $case: "increment", value: { queue, key, amount: 0, ttlMs } } };
+/** @param amount 0 means 1, and is shorter on the wire */
+export function increment({ queue, key }: VariableRef, ttlMs?: number, amount = 0): Change {
+  return { kind: { $case: "increment", value: { queue, key, amount, ttlMs } } };
 }
 
 /** @param subject the task that supplies the values of `FROM_MESH`, other than the number */

@@ -205,7 +205,6 @@ export class Consumer implements Holder {
     const active = [...this.#held];
     for (const held of active) this.forget(held);
     await this.#intake.close(active.map(({ attempt }) => attempt));
-    for (const metrics of Object.values(this.#metrics)) await metrics.retry();
   }
 
   #openSlots(): void {

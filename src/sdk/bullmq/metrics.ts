@@ -1,8 +1,9 @@
-// The `metrics` option of BullMQ's workers: finished jobs in total and per minute, in one variable per outcome.
-import { MEMORY_RETRY_MS } from "../../contract/worker-protocol.js";
+// The `metrics` option of BullMQ's workers: finished jobs in total and per minute. The transaction that finishes a job
+// increments a counter, so neither a crash nor a full Redis loses it. Workers then move that count to the series.
+import type { Change } from "../../gen/mesh/v1/transaction.js";
 import type { Writer } from "../../gen/mesh/v1/writer.js";
 import { isOverloaded } from "../../rpc/calls/writer-scope.js";
-import { hasRevision, writeJson } from "./changes.js";
+import { hasRevision, increment, isSet, writeJson } from "./changes.js";
 import type { MeshQueue } from "./mesh-queue.js";
 
 type Outcome = "completed" | "failed";
@@ -19,19 +20,47 @@ interface Series {
 }
 
 const keyOf = (outcome: Outcome): string => `metrics/${outcome}`;
+const counterKeyOf = (outcome: Outcome): string => `${keyOf(outcome)}/new`;
 
-function withJob(series: Series | undefined, atMs: number, maxMinutes: number): Series {
-  if (series === undefined) return { count: 1, sinceMs: atMs, countBefore: 0, minutes: [] };
+export function countJob(queue: MeshQueue, outcome: Outcome): Change {
+  return increment(queue.variable(counterKeyOf(outcome)));
+}
+
+interface StoredMetrics {
+  readonly series: Series | undefined;
+  readonly revision: number | undefined;
+  /** Finished jobs that are not in the series yet. */
+  readonly newJobs: number;
+}
+
+/** Reads both variables at the same moment. */
+async function readStored(queue: MeshQueue, outcome: Outcome): Promise<StoredMetrics> {
+  const variables = await queue.list(queue.variable(keyOf(outcome)));
+  const series = variables.find(({ key }) => key === keyOf(outcome));
+  return {
+    series: series && (JSON.parse(series.value) as Series),
+    revision: series?.revision,
+    newJobs: Number(variables.find(({ key }) => key === counterKeyOf(outcome))?.value ?? 0),
+  };
+}
+
+function withJobs(
+  series: Series | undefined,
+  jobs: number,
+  atMs: number,
+  maxMinutes: number,
+): Series {
+  if (series === undefined) return { count: jobs, sinceMs: atMs, countBefore: 0, minutes: [] };
   const { count, sinceMs, countBefore, minutes } = series;
   const elapsedMinutes = Math.min(
     Math.floor(atMs / MINUTE_MS) - Math.floor(sinceMs / MINUTE_MS),
     maxMinutes,
   );
-  if (elapsedMinutes <= 0) return { ...series, count: count + 1 };
+  if (elapsedMinutes <= 0) return { ...series, count: count + jobs };
   const idleMinutes = Array.from({ length: elapsedMinutes - 1 }, () => 0);
   const allMinutes = [...idleMinutes, count - countBefore, ...minutes];
   return {
-    count: count + 1,
+    count: count + jobs,
     sinceMs: atMs,
     countBefore: count,
     minutes: allMinutes.slice(0, maxMinutes),
@@ -44,7 +73,8 @@ export class MetricsRecorder {
   readonly #outcome: Outcome;
   readonly #maxMinutes: number;
   readonly #writer: () => Writer | undefined;
-  #timesMs: number[] = [];
+  /** When the newest job finished. Undefined unless a write is waiting. */
+  #finishedAtMs: number | undefined;
   #lastWrite: Promise<unknown> = Promise.resolve();
 
   /** @param writer returns another job of the worker, because those that are counted have finished */
@@ -60,47 +90,33 @@ export class MetricsRecorder {
     this.#maxMinutes = maxMinutes;
   }
 
-  /** Resolves once the job is counted, or a full Redis has postponed that. */
+  /** Moves the count of new jobs to the series. If Redis is full, a later job does that. */
   record(atMs: number): Promise<unknown> {
-    return this.#timesMs.push(atMs) === 1 ? this.#schedule() : this.#lastWrite;
+    const flush = (): Promise<void> => {
+      const finishedAtMs = this.#finishedAtMs ?? atMs;
+      this.#finishedAtMs = undefined;
+      return this.#write(finishedAtMs).catch((error: unknown) => {
+        if (!isOverloaded(error)) throw error;
+      });
+    };
+    if (this.#finishedAtMs === undefined) this.#lastWrite = this.#lastWrite.then(flush, flush);
+    this.#finishedAtMs = atMs;
+    return this.#lastWrite;
   }
 
-  /** Writes the counts that are postponed. Never rejects. */
-  retry(): Promise<unknown> | undefined {
-    return this.#timesMs.length === 0 ? undefined : this.#schedule().catch(() => undefined);
-  }
-
-  #schedule(): Promise<unknown> {
-    const flush = (): Promise<void> => this.#flush();
-    return (this.#lastWrite = this.#lastWrite.then(flush, flush));
-  }
-
-  async #flush(): Promise<void> {
-    const timesMs = this.#timesMs;
-    this.#timesMs = [];
-    try {
-      if (timesMs.length > 0) await this.#write(timesMs);
-    } catch (error) {
-      if (!isOverloaded(error)) throw error;
-      const isScheduled = this.#timesMs.length > 0;
-      this.#timesMs = timesMs.concat(this.#timesMs);
-      if (!isScheduled) setTimeout(() => void this.retry(), MEMORY_RETRY_MS).unref();
-    }
-  }
-
-  async #write(timesMs: readonly number[]): Promise<void> {
+  async #write(atMs: number): Promise<void> {
     const queue = this.#queue;
     const variable = queue.variable(keyOf(this.#outcome));
+    const counter = queue.variable(counterKeyOf(this.#outcome));
     for (let isApplied = false; !isApplied;) {
-      const stored = await queue.read<Series>(variable);
-      const value = timesMs.reduce(
-        (series, atMs) => withJob(series, atMs, this.#maxMinutes),
-        stored?.value,
-      );
-      const conditions = [hasRevision(variable, stored?.revision)];
-      isApplied = (
-        await queue.transact([writeJson(variable, value)], { conditions, writer: this.#writer() })
-      ).applied;
+      const { series, revision, newJobs } = await readStored(queue, this.#outcome);
+      if (newJobs <= 0) return;
+      const changes = [
+        writeJson(variable, withJobs(series, newJobs, atMs, this.#maxMinutes)),
+        increment(counter, undefined, -newJobs),
+      ];
+      const conditions = [hasRevision(variable, revision), isSet(counter)];
+      isApplied = (await queue.transact(changes, { conditions, writer: this.#writer() })).applied;
     }
   }
 }
@@ -111,9 +127,10 @@ export async function readMetrics(
   start: number,
   end: number,
 ): Promise<[string[], string[], number]> {
-  const series = (await queue.read<Series>(queue.variable(keyOf(outcome))))?.value;
-  if (series === undefined) return [[], [], 0];
-  const { count, sinceMs, countBefore, minutes } = series;
+  const { series, newJobs } = await readStored(queue, outcome);
+  if (series === undefined && newJobs === 0) return [[], [], 0];
+  // With no minutes to keep, none is started.
+  const { count, sinceMs, countBefore, minutes } = withJobs(series, newJobs, Date.now(), 0);
   const range = minutes.slice(start, end === -1 ? undefined : end + 1);
   return [[count, sinceMs, countBefore].map(String), range.map(String), minutes.length];
 }

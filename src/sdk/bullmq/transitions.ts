@@ -52,6 +52,7 @@ import {
 } from "./job-format.js";
 import { isWindowFull } from "./limiter.js";
 import type { MeshQueue } from "./mesh-queue.js";
+import { countJob } from "./metrics.js";
 import { isEnabled, numberOf } from "./options.js";
 
 /** With this token, BullMQ skips the check of the lock. */
@@ -235,6 +236,8 @@ export class Transitions {
       keep ?? consumer.options[state === TaskState.DEAD ? "removeOnFail" : "removeOnComplete"];
     changes.push(...removalsOf(rule, this.#ref, state));
     if (state === TaskState.DEAD) changes.push(queue.publish(...events));
+    if (numberOf(consumer.options.metrics?.maxDataPoints))
+      changes.push(countJob(queue, state === TaskState.DEAD ? "failed" : "completed"));
     this.#asksForBacklog = fetchNext;
     if (fetchNext) changes.push(when([hasTaskIn(TaskState.PENDING)], report(BACKLOG_TAG)));
     // The queue cannot be drained while this worker runs another job.

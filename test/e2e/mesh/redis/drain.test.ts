@@ -121,7 +121,7 @@ test("BullMQ jobs of every kind finish, and a producer in their process is rejec
   expect(app.errors).toEqual([]);
 });
 
-test("more than 64 queues with limiters drain, and their metrics catch up", async () => {
+test("more than 64 queues with limiters drain, and their metrics outlive the workers", async () => {
   const app = application("many");
   const queues = Array.from({ length: 66 }, (_, index) => app.queue({}, `many${index}`));
   await Promise.all(queues.map((queue) => queue.add("job", {})));
@@ -129,11 +129,18 @@ test("more than 64 queues with limiters drain, and their metrics catch up", asyn
   onTestFinished(free);
 
   const settings = { limiter: { max: 9, duration: HOUR_MS }, metrics: { maxDataPoints: 1 } };
-  for (const { name } of queues) app.worker(() => Promise.resolve(), settings, name);
+  const work = (name: string) => app.worker(() => Promise.resolve(), settings, name);
+  const workers = queues.map(({ name }) => work(name));
   for (const queue of queues) await waitForCounts(queue, { completed: 1 });
+  await Promise.all(workers.map((worker) => worker.close()));
+  for (const queue of queues) expect((await queue.getMetrics("completed")).meta.count).toBe(1);
+
   await free();
-  for (const queue of queues)
-    await expect.poll(async () => (await queue.getMetrics("completed")).meta.count).toBe(1);
+  for (const queue of queues.slice(-3)) {
+    await queue.add("job", {});
+    await new Promise((resolve) => work(queue.name).once("completed", resolve));
+    expect((await queue.getMetrics("completed")).meta.count).toBe(2);
+  }
   expect(app.errors).toEqual([]);
 });
 
