@@ -8,6 +8,8 @@ import { ExitError, messageOf } from "../exit.js";
 import { holdLifeline, spawnTied } from "../../platform/lifeline/lifeline.js";
 
 const READY_POLL_MS = 100;
+/** Applies until a child reports that it has started. Earlier probes fail, and take CPU time from it. */
+const LOADING_POLL_MS = 1_000;
 const INITIAL_BACKOFF_MS = 200;
 const MAX_BACKOFF_MS = 10_000;
 /** The backoff resets once a child has run this long. */
@@ -105,6 +107,11 @@ export class SupervisedChild {
           `${this.#spec.name} was not ready within ${readyTimeoutMs / 1_000} s (${reason ?? "it has exited"})`,
         );
       }
+      if (this.#spec.program === undefined)
+        await Promise.race([
+          sleep(LOADING_POLL_MS, false, { ref: false }),
+          this.waitUntilRunning(),
+        ]);
       await Promise.race([sleep(READY_POLL_MS), this.#exited]);
     }
     this.#isSupervised = true;
