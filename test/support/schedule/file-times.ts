@@ -1,6 +1,7 @@
 // Stores how long each test file computes and waits. Unlike its duration, these depend little on what else is running.
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
+import { cpuMsOf } from "../../../bench/measuring/cpu-time.js";
 
 export type FileTimes = readonly [cpuSeconds: number, waitSeconds: number];
 
@@ -11,7 +12,6 @@ const MIN_STORED_SECONDS = 3;
 const DEFAULT_TIMES: FileTimes = [0.7, 0.3];
 const DEFAULT_END_TO_END_TIMES: FileTimes = [18, 7];
 const SAMPLE_INTERVAL_MS = 500;
-const TICKS_PER_SECOND = 100;
 
 const readStore = () =>
   new Map(Object.entries(JSON.parse(readFileSync(STORE, "utf8")) as Record<string, FileTimes>));
@@ -30,15 +30,15 @@ export function timesOf(file: string): FileTimes {
 /** Samples a worker and its descendants, on Linux. The returned function stores the file's times. */
 export function recordTimes(file: string, workerPid: number): () => void {
   // The highest figure of each process is kept, because a killed process passes nothing to its parent.
-  const ticksByPid = new Map<number, number>();
+  const cpuMsByPid = new Map<number, number>();
   let sampledAtMs = performance.now();
   let waitMs = 0;
   const sample = (): number => {
     const processes = processTree(workerPid);
-    for (const { pid, ticks } of processes) ticksByPid.set(pid, ticks);
+    for (const { pid, cpuMs } of processes) cpuMsByPid.set(pid, cpuMs);
     if (!processes.some(({ isRunnable }) => isRunnable)) waitMs += performance.now() - sampledAtMs;
     sampledAtMs = performance.now();
-    return [...ticksByPid.values()].reduce((sum, ticks) => sum + ticks, 0) / TICKS_PER_SECOND;
+    return [...cpuMsByPid.values()].reduce((sum, cpuMs) => sum + cpuMs, 0) / 1_000;
   };
   const cpuBefore = sample();
   const timer = setInterval(sample, SAMPLE_INTERVAL_MS);
@@ -57,7 +57,7 @@ interface ProcessSample {
   readonly pid: number;
   readonly parent: number;
   readonly isRunnable: boolean;
-  readonly ticks: number;
+  readonly cpuMs: number;
 }
 
 let latest: { atMs: number; processes: ProcessSample[] } | undefined;
@@ -78,8 +78,9 @@ function readProcess(pid: number): ProcessSample[] {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
     const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-    const ticks = Number(fields[11]) + Number(fields[12]);
-    return [{ pid, parent: Number(fields[1]), isRunnable: fields[0] === "R", ticks }];
+    return [
+      { pid, parent: Number(fields[1]), isRunnable: fields[0] === "R", cpuMs: cpuMsOf(stat) },
+    ];
   } catch {
     return [];
   }

@@ -19,6 +19,8 @@ import { recordTimes, timesOf } from "./file-times.js";
 const MAX_LOAD = { long: 0.7, short: 1.2 };
 /** A longer file would outlast the idle moment by far. */
 const MAX_SHORT_SECONDS = 20;
+/** If the cores stay idle for this long, the shortest file starts whatever its length. */
+const LASTING_IDLE_MS = 2_000;
 const CHECK_INTERVAL_MS = 250;
 const MIN_IDLE_CORES = 0.5;
 const POOL_NAME = "scheduled";
@@ -43,7 +45,7 @@ const shared = globalThis as { testSchedule?: Schedule };
 const schedule: Schedule = (shared.testSchedule ??= { files: [], waiting: [], running: new Map() });
 
 export class LongestFirst extends BaseSequencer {
-  readonly idleWatch = watchIdleCores(() => startNext("short"));
+  readonly idleWatch = watchIdleCores((idleForMs) => startNext("short", idleForMs));
 
   /** Isolated files come last, because each would otherwise end a worker that has loaded its modules. */
   override sort(files: TestSpecification[]): Promise<TestSpecification[]> {
@@ -57,22 +59,29 @@ export class LongestFirst extends BaseSequencer {
   }
 }
 
-/** Time at a low priority counts as idle, because the static checks yield it. */
-function watchIdleCores(onIdle: () => void): NodeJS.Timeout {
+/**
+ * Time at a low priority counts as idle, because the static checks yield it.
+ * @param onIdle returns whether it has started a file
+ */
+function watchIdleCores(onIdle: (idleForMs: number) => boolean): NodeJS.Timeout {
   const read = () => ({
     atMs: performance.now(),
     idleMs: cpus().reduce((sum, { times }) => sum + times.idle + times.nice, 0),
   });
   let before = read();
+  let lastBusy = before;
   return setInterval(() => {
     const now = read();
-    if (now.idleMs - before.idleMs >= MIN_IDLE_CORES * (now.atMs - before.atMs)) onIdle();
+    const isIdleSince = ({ idleMs, atMs }: typeof now) =>
+      now.idleMs - idleMs >= MIN_IDLE_CORES * (now.atMs - atMs);
+    if (!isIdleSince(lastBusy)) lastBusy = now;
+    if (isIdleSince(before) && onIdle(now.atMs - lastBusy.atMs)) lastBusy = now;
     before = now;
   }, CHECK_INTERVAL_MS).unref();
 }
 
 /** Returns whether a file was started. */
-function startNext(length: keyof typeof MAX_LOAD): boolean {
+function startNext(length: keyof typeof MAX_LOAD, idleForMs = 0): boolean {
   const { files, waiting, running } = schedule;
   const isLong = length === "long";
   const workerFor = (file: TestSpecification) =>
@@ -80,7 +89,7 @@ function startNext(length: keyof typeof MAX_LOAD): boolean {
   const file = isLong ? files.find(workerFor) : files.findLast(workerFor);
   const worker = file && workerFor(file);
   if (file === undefined || worker === undefined) return false;
-  if (!isLong && secondsOf(file) > MAX_SHORT_SECONDS) return false;
+  if (!isLong && secondsOf(file) > MAX_SHORT_SECONDS && idleForMs < LASTING_IDLE_MS) return false;
   const counted = [...running.values()].filter((one) => one.isLong || !isLong);
   const load = counted.reduce((sum, { cores }) => sum + cores, coresOf(file) / 2);
   if (load > MAX_LOAD[length] * availableParallelism()) return false;
