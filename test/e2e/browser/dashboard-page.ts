@@ -6,13 +6,19 @@ import { type Browser, type BrowserContextOptions, chromium, type Page } from "p
 import { afterAll, beforeAll, expect } from "vitest";
 import { MeshProcess, type MeshProcessOptions } from "../../support/mesh-process.js";
 
-const BROWSER_NAMES = ["chromium", "chromium-browser", "google-chrome", "google-chrome-stable"];
+/** In order of preference. The headless shell is the same engine, but renders no toolbars for each window. */
+const BROWSER_NAMES = [
+  "chromium-headless-shell",
+  "chromium",
+  "chromium-browser",
+  "google-chrome",
+  "google-chrome-stable",
+];
 
 /** The path of a browser on PATH. If it is undefined, the tests are skipped. */
-export const chromiumPath = (process.env["PATH"] ?? "")
-  .split(path.delimiter)
-  .flatMap((folder) => BROWSER_NAMES.map((name) => path.join(folder, name)))
-  .find(isExecutable);
+export const chromiumPath = BROWSER_NAMES.flatMap((name) =>
+  (process.env["PATH"] ?? "").split(path.delimiter).map((folder) => path.join(folder, name)),
+).find(isExecutable);
 
 const AXE_RULES = ["wcag2a", "wcag2aa", "wcag21aa", "wcag22aa", "best-practice"];
 
@@ -32,8 +38,9 @@ export class DashboardBrowser {
   static async start(address: string): Promise<DashboardBrowser> {
     const browser = await chromium.launch({
       executablePath: chromiumPath ?? "chromium",
-      // Chromium's sandbox does not work as root, and containers have little shared memory.
-      args: ["--no-sandbox", "--disable-dev-shm-usage"],
+      // Chromium's sandbox does not work as root, and containers have little shared memory. An emulated GPU is
+      // slower than none.
+      args: ["--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu"],
       timeout: WAIT_TIMEOUT_MS,
     });
     return new DashboardBrowser(browser, address);
@@ -118,8 +125,10 @@ export class DashboardWindow {
 
   /** Returns the page's WCAG 2.2 AA violations with their elements. `rules` selects the axe rules to check. */
   async accessibilityViolations(rules: readonly string[] = AXE_RULES): Promise<readonly string[]> {
-    const run = `axe.run({ runOnly: ${JSON.stringify(rules)} })`;
-    const { violations } = await this.page.evaluate<AxeResults>(`${axe.source};${run}`);
+    if (!(await this.page.evaluate<boolean>('"axe" in window')))
+      await this.page.evaluate(axe.source);
+    const run = `axe.run(${JSON.stringify({ runOnly: rules, resultTypes: ["violations"] })})`;
+    const { violations } = await this.page.evaluate<AxeResults>(run);
     return violations.flatMap(({ id, help, nodes }) =>
       nodes.map(({ html, failureSummary = "" }) => `${id}: ${help}\n${html}\n${failureSummary}`),
     );

@@ -12,6 +12,7 @@ describe.skipIf(chromiumPath === undefined)(
   "the dashboard of a mesh with tokens (needs chromium)",
   () => {
     const fixture = useDashboard({
+      nodes: 1,
       config: { access: { ...tokens.access, hidePayloads: true } },
       token: tokens.admin,
     });

@@ -63,7 +63,7 @@ describe.skipIf(chromiumPath === undefined)(
     const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-browser-"));
     const handlers = path.join(folder, "handlers.mjs");
     writeFileSync(handlers, HANDLERS);
-    const fixture = useDashboard({ config: { worker: { handlers } } });
+    const fixture = useDashboard({ nodes: 1, config: { worker: { handlers } } });
     afterAll(() => rmSync(folder, { recursive: true }));
 
     const submit = (task: object) => fixture.mesh.http.expectOk<TaskView>("POST", "/tasks", task);

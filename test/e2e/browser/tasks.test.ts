@@ -18,6 +18,7 @@ interface BatchResponse {
 
 describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)", () => {
   const fixture = useDashboard({
+    nodes: 1,
     config: { worker: { handlers }, retries: { maxAttempts: 1 } },
   });
 
