@@ -3,8 +3,9 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { buildCli, packageRoot, REGISTRY_CERTIFICATES } from "../../support/built-cli.js";
+import { REGISTRY_CERTIFICATES } from "../../support/built-cli.js";
 import { freePorts } from "../../support/free-ports.js";
+import { packInto } from "../../support/packed-package.js";
 import { waitFor } from "../../support/wait-for.js";
 import { codeBlocks } from "./code-blocks.js";
 import { ShellCommand } from "./shell-command.js";
@@ -16,7 +17,6 @@ interface Cluster {
 }
 
 test("the tutorial works as printed", { timeout: 600_000 }, async () => {
-  buildCli();
   const home = mkdtempSync(path.join(tmpdir(), "taskmesh-tutorial-"));
   onTestFinished(() => rmSync(home, { recursive: true, force: true }));
   const projectFolder = path.join(home, "shop");
@@ -51,8 +51,7 @@ test("the tutorial works as printed", { timeout: 600_000 }, async () => {
   await new ShellCommand(nextCommand("mkdir"), home).expectExit();
   await run("npm init").expectExit();
   nextCommand("npm pack GIT_URL");
-  const pack = `npm pack --ignore-scripts --pack-destination "${projectFolder}"`;
-  await new ShellCommand(pack, packageRoot).expectExit();
+  await packInto(projectFolder);
   await run("npm install").expectExit();
   await run("taskmesh up").waitForOutput("taskmesh is ready");
   for (const program of codeBlocks(PAGE, "js")) {

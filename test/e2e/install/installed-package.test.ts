@@ -4,13 +4,9 @@ import { cpSync, existsSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { findRedisServer } from "../../../src/cli/launcher/redis/redis-server.js";
-import {
-  buildCli,
-  type ProcessResult,
-  packageRoot,
-  plainEnvironment,
-} from "../../support/built-cli.js";
+import { type ProcessResult, packageRoot } from "../../support/built-cli.js";
 import { freePorts } from "../../support/free-ports.js";
+import { packInto } from "../../support/packed-package.js";
 import { waitFor } from "../../support/wait-for.js";
 import { pressCtrlC, UserAccount } from "./user-account.js";
 
@@ -38,15 +34,8 @@ let user: UserAccount;
 let tarball: string;
 
 beforeAll(async () => {
-  buildCli();
   user = await UserAccount.create();
-  const pack = ["pack", "--silent", "--ignore-scripts", "--pack-destination", user.home];
-  const name = execFileSync("npm", pack, {
-    cwd: packageRoot,
-    env: plainEnvironment(),
-    encoding: "utf8",
-  });
-  tarball = path.join(user.home, name.trim());
+  tarball = await packInto(user.home);
 }, TIMEOUT_MS);
 beforeEach((context) => {
   for (const tool of ["npm", "git", "apt-get"]) {

@@ -8,11 +8,11 @@ import { withSettings } from "../../../../src/cli/init/machine-config.js";
 import { killQuietly } from "../../../../src/cli/launcher/processes.js";
 import { loadConfig } from "../../../../src/platform/config/load.js";
 import {
-  buildCli,
   packageRoot,
   plainEnvironment,
   REGISTRY_CERTIFICATES,
 } from "../../../support/built-cli.js";
+import { packInto } from "../../../support/packed-package.js";
 import { descendantsOf } from "../../../support/process-tree.js";
 import { waitFor } from "../../../support/wait-for.js";
 import { Network, type Settings } from "../network.js";
@@ -49,29 +49,14 @@ export class Servers {
   #hosts: readonly string[] = [];
 
   async installPackage(): Promise<void> {
-    buildCli();
-    const env = plainEnvironment(REGISTRY_CERTIFICATES);
-    const npm = (cwd: string, ...args: string[]) => promisify(execFile)("npm", args, { cwd, env });
-    const packed = await npm(
-      packageRoot,
-      "pack",
-      "--silent",
-      "--ignore-scripts",
-      "--pack-destination",
-      this.#home,
-    );
+    const tarball = await packInto(this.#home);
     const { version } = JSON.parse(
       readFileSync(path.join(packageRoot, "node_modules/bullmq/package.json"), "utf8"),
     ) as { version: string };
     writeFileSync(path.join(this.#home, "package.json"), "{}");
-    await npm(
-      this.#home,
-      "install",
-      "--no-audit",
-      "--prefer-offline",
-      `./${packed.stdout.trim()}`,
-      `bullmq@${version}`,
-    );
+    const args = ["install", "--no-audit", "--prefer-offline", tarball, `bullmq@${version}`];
+    const env = plainEnvironment(REGISTRY_CERTIFICATES);
+    await promisify(execFile)("npm", args, { cwd: this.#home, env });
     for (const file of ["application.mjs", "celery_application.py"]) {
       cpSync(path.join(packageRoot, "test/e2e/deploy/servers", file), path.join(this.#home, file));
     }
