@@ -9,6 +9,11 @@ import { LongestFirst, scheduledPool } from "./test/support/schedule/scheduler.j
 
 const includesEndToEnd = process.env["TASKMESH_ALL_TESTS"] === "true";
 
+// Only npm needs these certificates, and loading them triples the time that Node.js takes to start.
+const { NODE_EXTRA_CA_CERTS } = process.env;
+if (NODE_EXTRA_CA_CERTS !== undefined) process.env["REGISTRY_CA_CERTS"] = NODE_EXTRA_CA_CERTS;
+delete process.env["NODE_EXTRA_CA_CERTS"];
+
 /**
  * A fake clock also captures the timers of whatever an earlier file in the same worker left running, such as
  * a client that is reconnecting.
@@ -50,7 +55,7 @@ export default defineConfig({
     testTimeout: 300_000,
     hookTimeout: 300_000,
     // The default is one second. This matches the `vi.waitFor` timeout in test/support/setup.ts.
-    expect: { poll: { timeout: 20_000 } },
+    expect: { poll: { timeout: 20_000, interval: 100 } },
     projects: [
       {
         extends: true,

@@ -4,6 +4,7 @@ import type { MeshHttp } from "./mesh-http.js";
 import { pauseAfter } from "./wait-for.js";
 
 const CLIENTS = 3;
+const MIN_PAUSE_MS = 80;
 
 export class BackgroundLoad {
   readonly #http: MeshHttp;
@@ -30,7 +31,7 @@ export class BackgroundLoad {
     while (!this.#stopped) {
       const startMs = performance.now();
       await this.#history.submit(this.#http, this.#task);
-      await pauseAfter(startMs);
+      await pauseAfter(startMs, MIN_PAUSE_MS);
     }
   }
 }

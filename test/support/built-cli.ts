@@ -26,8 +26,10 @@ export function buildCli(): void {
   isBuilt = true;
 }
 
-/** npm may need this to reach its registry. Other processes do not get it, because it adds 0.1 s to each start. */
-export const REGISTRY_CERTIFICATES = { NODE_EXTRA_CA_CERTS: process.env["NODE_EXTRA_CA_CERTS"] };
+/** npm may need this to reach its registry. vitest.config.ts hides it from other processes. */
+export const REGISTRY_CERTIFICATES = {
+  NODE_EXTRA_CA_CERTS: process.env["NODE_EXTRA_CA_CERTS"] ?? process.env["REGISTRY_CA_CERTS"],
+};
 const NOT_INHERITED = /^(TASKMESH_(?!REDIS_SERVER$)|npm_|REDIS_URL$|NODE_EXTRA_CA_CERTS$)/;
 
 const LATE_OPTIMIZER = JSON.stringify(path.join(packageRoot, "test/support/late-optimizer.cjs"));

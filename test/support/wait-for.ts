@@ -3,7 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 const PAUSE = { minMs: 20, maxMs: 500, factor: 2 };
 /** A long wait polls less often, so that it leaves the CPU to other test files. */
-const LONG_WAIT = { share: 0.05, maxPauseMs: 200 };
+const LONG_WAIT = { share: 0.12, maxPauseMs: 300 };
 /** Only a guard against hangs. */
 const TIMEOUT_MS = 60_000;
 

@@ -40,13 +40,15 @@ def url_with(token, query=""):
 
 
 def eventually(probe):
-    deadline = time.monotonic() + WAIT_SECONDS
+    started = time.monotonic()
     while True:
         with suppress(UnavailableError, OSError):
             if value := probe():
                 return value
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
+        waited = time.monotonic() - started
+        assert waited < WAIT_SECONDS
+        # Frequent calls would take more CPU time than the worker that they wait for.
+        time.sleep(min(0.5, 0.05 + waited / 4))
 
 
 def http(method, path, body=None):

@@ -20,10 +20,11 @@ HERE = Path(__file__).parent
 
 
 def eventually(description: str, probe: Callable[[], Any]) -> None:
-    deadline = time.monotonic() + 60
+    started = time.monotonic()
     while not probe():
-        assert time.monotonic() < deadline, f"timed out: {description}"
-        time.sleep(0.02)
+        waited = time.monotonic() - started
+        assert waited < 60, f"timed out: {description}"
+        time.sleep(min(0.25, 0.02 + waited / 8))
 
 
 def environment(**variables: str) -> dict[str, str]:

@@ -36,10 +36,11 @@ def http(method: str, path: str, body: object = None) -> Any:
 
 def eventually(description: str, probe: Callable[[], T], seconds: float = 60) -> T:
     """Polls until the probe returns a truthy value, and returns that value."""
-    deadline = time.monotonic() + seconds
+    started = time.monotonic()
     while not (response := probe()):
-        assert time.monotonic() < deadline, f"timed out waiting until {description}"
-        time.sleep(0.02)
+        waited = time.monotonic() - started
+        assert waited < seconds, f"timed out waiting until {description}"
+        time.sleep(min(0.25, 0.02 + waited / 8))
     return response
 
 
