@@ -6,7 +6,7 @@ import { connect } from "taskmesh/client";
 import { createWorker } from "taskmesh/worker";
 
 /** Each task runs until the next is submitted, so one is always in flight. */
-const INTERVAL_MS = 250;
+const INTERVAL_MS = 600;
 const [type = "", mode] = process.argv.slice(2);
 const nodes = String(process.env["TASKMESH_NODES"]).split(",");
 const worker = createWorker({

@@ -7,7 +7,7 @@ import time
 
 import taskmesh
 
-INTERVAL_SECONDS = 0.25
+INTERVAL_SECONDS = 0.6
 
 app = taskmesh.App()
 

@@ -78,10 +78,10 @@ export class MixedMesh {
     this.#startCli("gateway", build, ["gateway"]);
   }
 
-  async startAll(build: string): Promise<void> {
-    for (const id of NODE_IDS) this.startNode(id, build);
+  async startAll(build: string, ids = NODE_IDS): Promise<void> {
+    for (const id of ids) this.startNode(id, build);
     this.startGateway(build);
-    await this.waitUntilReady();
+    await this.waitUntilReady(ids);
   }
 
   /** Runs a command, and throws if it fails. */
@@ -91,8 +91,8 @@ export class MixedMesh {
   }
 
   /** Waits until the current process of every node accepts tasks. */
-  async waitUntilReady(): Promise<void> {
-    const pids = NODE_IDS.map((id) => this.#processes.get(id)?.child.pid);
+  async waitUntilReady(ids = NODE_IDS): Promise<void> {
+    const pids = ids.map((id) => this.#processes.get(id)?.child.pid);
     const areActive = async () => {
       const active = (await this.http.workers()).filter(({ state }) => state === "active");
       return pids.every((pid) => active.some((worker) => worker.pid === pid));

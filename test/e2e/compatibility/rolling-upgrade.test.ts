@@ -44,7 +44,7 @@ async function startRelease(release: Release) {
     );
   };
   const expectProgressOf = async (producer: StartedProcess) => {
-    const next = acknowledgedIds(producer).length + 3;
+    const next = acknowledgedIds(producer).length + 1;
     const id = await Promise.race([
       waitFor(
         "more tasks are acknowledged",

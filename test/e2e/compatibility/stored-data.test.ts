@@ -24,6 +24,8 @@ import {
 
 const SECRET = "Zoë 注文 🧾 ".repeat(100);
 const DAY_MS = 86_400_000;
+/** After a recovery, no other node has data of the release. */
+const RECOVERED_IDS = ["n1"];
 
 const python = new PythonPackage();
 /** By format. Each starts its release and writes the data, once. */
@@ -187,9 +189,9 @@ describe.skipIf(!hasHistory).each(RELEASES)(
         Promise.all(redisKeys.map(([key, value]) => redis.restore(key, 0, value))),
       );
 
-    async function expectDataIntact(except = new Set<string>()): Promise<void> {
+    async function expectDataIntact(nodeIds: string[], except = new Set<string>()): Promise<void> {
       const { http } = mesh;
-      await mesh.startAll(packageRoot);
+      await mesh.startAll(packageRoot, nodeIds);
       for (const [route, response] of responses) {
         if (except.has(route)) continue;
         await expect.poll(() => http.expectOk("GET", route)).toMatchObject(response);
@@ -205,31 +207,31 @@ describe.skipIf(!hasHistory).each(RELEASES)(
       for (const written of workflows) await written.expectToContinue();
       if (shortSleepId !== undefined)
         expectShortSleepFinished(await http.waitUntilFinished(shortSleepId));
-      await mesh.cli(packageRoot, "verify");
+      expect(await http.expectOk("POST", "/cluster/verify")).toMatchObject({ contradictions: [] });
     }
 
     test("opens from the data directories and Redis", async () => {
       restoreDisks();
       await restoreRedis();
-      await expectDataIntact();
+      await expectDataIntact(NODE_IDS);
       if (isFormat3) await expectHandlersToContinue(mesh, handlers, python.interpreter);
     });
 
     test("opens from snapshots and logs with an empty Redis", async () => {
       restoreDisks();
-      await expectDataIntact(onlyInRedis);
+      await expectDataIntact(NODE_IDS, onlyInRedis);
     });
 
     if (isFormat2) {
       test("opens from a backup", async () => {
         await mesh.cli(packageRoot, "recover", "--from-backup", "backup.tgz", "--yes");
-        await expectDataIntact(onlyInRedis);
+        await expectDataIntact(RECOVERED_IDS, onlyInRedis);
       });
 
       test("opens from Redis alone", async () => {
         await restoreRedis();
         await mesh.cli(packageRoot, "recover", "--from-redis", "--yes");
-        await expectDataIntact();
+        await expectDataIntact(RECOVERED_IDS);
       });
     }
   },

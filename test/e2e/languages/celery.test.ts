@@ -1,4 +1,4 @@
-// Runs Celery's own workers on three nodes, and the same program on Redis.
+// Runs Celery's own workers on a mesh, and the same program on Redis.
 import { onTestFinished, test } from "vitest";
 import { cliEntry } from "../../support/built-cli.js";
 import { MeshProcess } from "../../support/mesh-process.js";
@@ -8,29 +8,31 @@ import { PythonPackage, RUN_TIMEOUT_MS } from "./python-package.js";
 const python = new PythonPackage();
 
 test.for([
-  { name: "Celery", tests: "celery_tests" },
+  { name: "Celery", nodes: 3, tests: ["celery_tests"] },
   {
     name: "the oldest Celery",
-    tests: "celery_tests/test_transport.py",
+    nodes: 1,
+    // The SDK handles a leader change below Celery.
+    tests: ["celery_tests/test_transport.py", "-k", "not leader"],
     requirements: "celery_tests/requirements-oldest.txt",
   },
 ])(
   "runs $name despite failures",
   { timeout: 2 * RUN_TIMEOUT_MS },
-  async ({ tests, requirements }, context) => {
+  async ({ nodes, tests, requirements }, context) => {
     python.skipIfMissing(context);
     const overlay = requirements === undefined ? [] : [await python.overlay(requirements)];
     const tokens = new TestTokens();
     onTestFinished(() => tokens.remove());
     const mailToken = tokens.add("mail", "operate:mail");
     const config = { chaos: { enabled: true }, access: tokens.access };
-    const mesh = await MeshProcess.start({ config, token: tokens.admin });
+    const mesh = await MeshProcess.start({ nodes, config, token: tokens.admin });
     onTestFinished(() => mesh.close(), 60_000);
     const [, ...grpcPorts] = mesh.ports;
     const command = `taskmesh_command="${process.execPath}" "${cliEntry}"`;
 
     await python.run(
-      ["pytest", "--quiet", "-o", command, tests],
+      ["pytest", "--quiet", "-o", command, ...tests],
       [
         ...overlay,
         `TASKMESH_NODES=${grpcPorts.map((port) => `127.0.0.1:${port}`).join()}`,

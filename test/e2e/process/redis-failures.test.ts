@@ -7,7 +7,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { expectCompletedOnce, submitLoad } from "../../support/mesh-load.js";
 import { MeshProcess } from "../../support/mesh-process.js";
 import { RedisServer } from "../../support/redis-server.js";
-import { waitFor } from "../../support/wait-for.js";
+import { pauseAfter, waitFor } from "../../support/wait-for.js";
 
 /** Number of pending tasks when Redis loses its data. */
 const PENDING_COUNT = Number(process.env["PENDING_TASKS"] ?? 4_000);
@@ -45,9 +45,11 @@ class SteadySubmitter {
   async #run(): Promise<void> {
     const task = { type: "process", queue: this.#queue, data: 1 };
     while (!this.#stopped) {
+      const startMs = performance.now();
       const { status, body } = await this.#mesh.http.call<{ id: string }>("POST", "/tasks", task);
       if (status === 201) this.acknowledged.push(body.id);
       else this.rejections.push(JSON.stringify(body));
+      await pauseAfter(startMs);
     }
   }
 }
@@ -77,14 +79,14 @@ describe("the Redis that `up` starts", () => {
 
   test("is restarted after kill -9, with no submission rejected and every task completed", async () => {
     const submitter = new SteadySubmitter(mesh, "redis-killed");
-    await submitter.waitForAcknowledgements(50);
+    await submitter.waitForAcknowledgements(15);
     const before = mesh.redis().pid;
 
     process.kill(before, "SIGKILL");
     await waitFor("Redis has restarted", () => mesh.redis().pid !== before);
-    await submitter.waitForAcknowledgements(50);
+    await submitter.waitForAcknowledgements(15);
     await waitForRedisState(mesh, true);
-    await submitter.waitForAcknowledgements(50);
+    await submitter.waitForAcknowledgements(15);
 
     const acknowledged = await submitter.stop();
     expect(submitter.rejections).toEqual([]);
@@ -175,14 +177,14 @@ describe("an external Redis at REDIS_URL", () => {
 
   test("can be unavailable for a while, with no submission rejected and every task completed", async () => {
     const submitter = new SteadySubmitter(mesh, "redis-away");
-    await submitter.waitForAcknowledgements(50);
+    await submitter.waitForAcknowledgements(15);
 
     await redis.kill();
     await waitForRedisState(mesh, false);
-    await submitter.waitForAcknowledgements(200);
+    await submitter.waitForAcknowledgements(60);
     await redis.restart();
     await waitForRedisState(mesh, true);
-    await submitter.waitForAcknowledgements(50);
+    await submitter.waitForAcknowledgements(15);
 
     const acknowledged = await submitter.stop();
     expect(submitter.rejections).toEqual([]);

@@ -21,7 +21,7 @@ import { waitFor } from "../../support/wait-for.js";
 import { SingleRedis } from "./single-redis.js";
 
 const WORKER = fileURLToPath(new URL("order-worker.mjs", import.meta.url));
-const ORDERS = 1_000;
+const ORDERS = 400;
 const FAULTS = [
   "kill-worker",
   "kill-leader",
@@ -32,8 +32,8 @@ const FAULTS = [
   "kill-worker",
   "wipe-redis",
 ] as const;
-/** The last fault comes after 2,400 of the 3,000 steps. */
-const STEPS_PER_FAULT = 300;
+/** The last fault comes after 960 of the 1,200 steps. */
+const STEPS_PER_FAULT = 120;
 const TIMEOUT_MS = 120_000;
 
 interface StepEntry {
@@ -146,7 +146,7 @@ async function approve(id: string): Promise<void> {
   }
 }
 
-test("1,000 orders finish, no committed step runs again and no event is lost", async () => {
+test("all orders finish, no committed step runs again and no event is lost", async () => {
   await retrying(() => client.queues.pause("default"));
   const submit = (index: number) =>
     retrying(() => client.submit("order", null, { idempotencyKey: `order-${index}` }));

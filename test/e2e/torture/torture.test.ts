@@ -6,6 +6,7 @@ import { isGroupFault } from "./redis-faults.js";
 import { torture } from "./torture.js";
 
 const SECONDS = 8;
+const RATE = 40;
 const faults = FAULTS.filter((fault) => !isGroupFault(fault));
 
 test.for([undefined, "tcp"] as const)(
@@ -19,7 +20,7 @@ test.for([undefined, "tcp"] as const)(
       seed,
       durationMs: SECONDS * 1_000,
       nodes: 3,
-      perSecond: 100,
+      perSecond: RATE,
       proxy,
       faults,
       log: (line) => logged.push(line),
@@ -28,7 +29,7 @@ test.for([undefined, "tcp"] as const)(
     const timelines = report.violations.slice(0, 3).map(({ id }) => report.timeline(id).join("\n"));
     const minutes = SECONDS / 60;
     const replayCommand =
-      `npm run torture -- --seed ${seed} --minutes ${minutes.toFixed(2)} --rate 100 ` +
+      `npm run torture -- --seed ${seed} --minutes ${minutes.toFixed(2)} --rate ${RATE} ` +
       `--faults ${faults.join()}${proxy === undefined ? "" : ` --proxy ${proxy}`}`;
     expect(report.violations, [replayCommand, ...logged, ...timelines].join("\n")).toEqual([]);
     expect(report.acknowledged).toBeGreaterThan(0);

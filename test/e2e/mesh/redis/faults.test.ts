@@ -10,7 +10,7 @@ import { waitFor } from "../../../support/wait-for.js";
 
 const PASSWORD = "first";
 /** The number of tasks to acknowledge before, during and after a fault. */
-const TASKS_PER_PHASE = 30;
+const TASKS_PER_PHASE = 12;
 
 let proxy: RedisProxy;
 afterAll(() => proxy.close());

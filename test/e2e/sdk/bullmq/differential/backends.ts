@@ -3,10 +3,13 @@
 import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";
 import { createRequire } from "node:module";
+import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
 import { createRedisBackend, setDefaultBackendFactory } from "bullmq";
+import { build } from "rolldown";
 import { taskmeshBackend } from "../../../../../src/sdk/bullmq/index.js";
-import { plainEnvironment } from "../../../../support/built-cli.js";
+import { packageRoot, plainEnvironment } from "../../../../support/built-cli.js";
 import { fillRedis } from "../../../../support/full-redis.js";
 import { MeshProcess } from "../../../../support/mesh-process.js";
 import { RedisServer } from "../../../../support/redis-server.js";
@@ -16,6 +19,17 @@ import { waitFor } from "../../../../support/wait-for.js";
 export const ROLES = ["producer", "worker", "listener", "remote"] as const;
 export type Role = (typeof ROLES)[number];
 
+// The tests start over a hundred remote processes, and a bundle loads in a fraction of the time.
+const REMOTE_BUNDLE = `${packageRoot}node_modules/.cache/taskmesh-remote/${process.env["VITEST_POOL_ID"]}.mjs`;
+await build({
+  input: fileURLToPath(new URL("remote.mjs", import.meta.url)),
+  platform: "node",
+  logLevel: "silent",
+  output: { file: REMOTE_BUNDLE, codeSplitting: false, comments: false },
+});
+
+const sdkOf = (root: string): string => path.join(root, "dist/sdk/bullmq/index.js");
+
 /** A process that runs remote.mjs. */
 export class Remote {
   readonly #child: ChildProcess;
@@ -23,8 +37,7 @@ export class Remote {
   #requests = 0;
 
   constructor(settings: object) {
-    const script = new URL("remote.mjs", import.meta.url);
-    this.#child = fork(script, [JSON.stringify(settings)], {
+    this.#child = fork(REMOTE_BUNDLE, [JSON.stringify(settings)], {
       env: plainEnvironment(),
       execArgv: [],
     });
@@ -91,8 +104,8 @@ export class Backend {
 
   /** From now on, these roles use the SDK of the release that is built in `root`. */
   async useRelease(root: string, roles: readonly Role[]): Promise<void> {
-    await this.kill();
-    this.#released = { sdk: `${root}/dist/sdk/bullmq/index.js`, roles };
+    if ([...roles, ...(this.#released?.roles ?? [])].includes("remote")) await this.kill();
+    this.#released = { sdk: sdkOf(root), roles };
   }
 
   /** Makes this the backend of the BullMQ objects that are created from now on. */
@@ -114,7 +127,7 @@ export class Backend {
 
   /** Returns the process with this role. It is reused, because starting one takes longer than most programs. */
   remote(role: string): Remote {
-    const sdk = this.#released?.roles.includes("remote") ? this.#released.sdk : undefined;
+    const sdk = this.#released?.roles.includes("remote") ? this.#released.sdk : sdkOf(packageRoot);
     const settings = { connection: this.connection, mesh: this.#meshOptions, sdk };
     const remote = this.#remotes.get(role) ?? new Remote(settings);
     this.#remotes.set(role, remote);

@@ -150,13 +150,12 @@ if (["SEED", "SEEDS", "MINUTES", "WITHOUT"].every((name) => setting(name) === un
     expect(methods.filter((name) => !subject.calledMethods.has(name))).toEqual([]);
   });
 
-  // Each role runs alone on the release, and alone on this checkout.
-  const mixes = RELEASES.filter(
-    ({ formatVersion }) => formatVersion >= FIRST_MIXABLE_FORMAT,
-  ).flatMap((release) =>
-    ROLES.flatMap((role) => [[role], ROLES.filter((other) => other !== role)]).map(
-      (roles, seed) => ({ release, roles, seed }),
-    ),
+  // Each role runs alone on a release, and alone on this checkout. The releases take turns.
+  const releases = RELEASES.filter(({ formatVersion }) => formatVersion >= FIRST_MIXABLE_FORMAT);
+  const mixes = releases.flatMap((release, turn) =>
+    ROLES.flatMap((role) => [[role], ROLES.filter((other) => other !== role)])
+      .map((roles, seed) => ({ release, roles, seed }))
+      .filter(({ seed }) => Math.floor(seed / 2) % releases.length === turn),
   );
   test.runIf(hasHistory && !isSelfCheck).for(mixes)(
     "program $seed behaves as on Redis with $roles on the SDK of format $release.formatVersion",

@@ -3,7 +3,7 @@ import { subscribe } from "node:diagnostics_channel";
 import { setTimeout as sleep } from "node:timers/promises";
 import { FlowProducer, Queue, QueueEvents, setDefaultBackendFactory, Worker } from "bullmq";
 
-const { connection, mesh, sdk = "taskmesh/bullmq" } = JSON.parse(process.argv[2] ?? "");
+const { connection, mesh, sdk } = JSON.parse(process.argv[2] ?? "");
 if (mesh !== undefined) {
   setDefaultBackendFactory((await import(sdk)).taskmeshBackend(mesh));
 }
