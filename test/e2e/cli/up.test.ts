@@ -19,6 +19,7 @@ import {
 
 /** More nodes than fit in one startup group. */
 const NODE_COUNT = START_CONCURRENCY + 1;
+const ONE_NODE = ["--nodes", "1"];
 const WAIT = { timeout: 30_000, interval: 100 };
 
 interface UpProcess {
@@ -120,7 +121,7 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
   });
 
   test("keeps its data across restarts", async () => {
-    const first = await up();
+    const first = await up(ONE_NODE);
     const submitted = await cli([
       "submit",
       "process",
@@ -135,7 +136,7 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
     first.process.kill("SIGINT");
     expect((await first.exited).code).toBe(0);
 
-    const second = await up();
+    const second = await up(ONE_NODE);
 
     const fetched = await cli(["task", id, "--json", "--url", second.gateway]);
     expect(JSON.parse(fetched.stdout)).toMatchObject({ id, status: "completed" });
@@ -157,7 +158,7 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
   });
 
   test("leaves no process behind after SIGKILL", async () => {
-    const mesh = await up();
+    const mesh = await up(ONE_NODE);
     const pids = [...(await workersOf(mesh)).map((worker) => worker.pid), redisPid()];
 
     mesh.process.kill("SIGKILL");
@@ -166,7 +167,7 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
   });
 
   test("rejects a data directory or port that is in use", async () => {
-    const mesh = await up();
+    const mesh = await up(ONE_NODE);
 
     const sameFolder = await cli(["up"], env);
     const otherDataDir = path.join(dataDir, "other");

@@ -7,13 +7,16 @@ import { PythonPackage, RUN_TIMEOUT_MS } from "./python-package.js";
 
 const python = new PythonPackage();
 
+/** The tests that need several nodes. The SDK handles a leader change below Celery, so one version is enough. */
+const REPLICATED = "leader or survive_failures";
+
 test.for([
-  { name: "Celery", nodes: 3, tests: ["celery_tests"] },
+  { name: "Celery", nodes: 1, tests: ["celery_tests", "-k", `not (${REPLICATED})`] },
+  { name: "Celery on three nodes", nodes: 3, tests: ["celery_tests", "-k", REPLICATED] },
   {
     name: "the oldest Celery",
     nodes: 1,
-    // The SDK handles a leader change below Celery.
-    tests: ["celery_tests/test_transport.py", "-k", "not leader"],
+    tests: ["celery_tests/test_transport.py", "-k", `not (${REPLICATED})`],
     requirements: "celery_tests/requirements-oldest.txt",
   },
 ])(

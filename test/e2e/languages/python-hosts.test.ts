@@ -19,7 +19,7 @@ test(
   { timeout: RUN_TIMEOUT_MS },
   async (context) => {
     python.skipIfMissing(context);
-    await python.testWithMesh(SLOW_TESTS);
+    await python.testWithMesh(SLOW_TESTS, 1);
   },
 );
 

@@ -82,11 +82,11 @@ export class PythonPackage {
   }
 
   /** Runs pytest against a new mesh that requires a token. */
-  async testWithMesh(args: readonly string[]): Promise<void> {
+  async testWithMesh(args: readonly string[], nodes = 3): Promise<void> {
     const tokens = new TestTokens();
     onTestFinished(() => tokens.remove());
     const config = { chaos: { enabled: true }, access: tokens.access };
-    const mesh = await MeshProcess.start({ config, token: tokens.admin });
+    const mesh = await MeshProcess.start({ nodes, config, token: tokens.admin });
     onTestFinished(() => mesh.close(), 60_000);
     const [, ...grpcPorts] = mesh.ports;
     await this.run(

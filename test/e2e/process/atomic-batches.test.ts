@@ -27,6 +27,7 @@ async function expectStored(queue: string, count: number): Promise<void> {
   await expect
     .poll(async () => (await mesh.http.call("POST", "/tasks/actions", selection)).body, {
       timeout: TIMEOUT_MS,
+      interval: 1_000,
     })
     .toMatchObject({ count });
 }

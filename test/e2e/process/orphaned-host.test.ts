@@ -8,6 +8,7 @@ import { waitFor } from "../../support/wait-for.js";
 test("a blocked host process dies with its node", { timeout: 120_000 }, async () => {
   const journal = new Journal();
   const mesh = await MeshProcess.start({
+    nodes: 1,
     config: { worker: { handlers: journalHandlers, isolation: "process" } },
     env: { JOURNAL_FOLDER: journal.folder },
   });

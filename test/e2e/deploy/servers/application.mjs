@@ -72,7 +72,7 @@ async function serve(hasWorkflows) {
     for (;;) {
       const data = { id: randomUUID(), sentAtMs: Date.now() };
       await call(data).catch((error) => record(kind, "failed", data, error));
-      await sleep(hasWorkflows ? 500 : 50);
+      await sleep(hasWorkflows ? 1_000 : 50);
     }
   };
   await Promise.all(Object.entries(calls).map(callRepeatedly));

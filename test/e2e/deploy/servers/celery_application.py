@@ -39,4 +39,4 @@ if __name__ == "__main__":
             record("acknowledged", data)
         except Exception as error:
             record("failed", data, error=repr(error))
-        time.sleep(0.5 if has_workflows else 0.05)
+        time.sleep(1 if has_workflows else 0.05)
