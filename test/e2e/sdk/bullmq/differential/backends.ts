@@ -19,7 +19,7 @@ import { waitFor } from "../../../../support/wait-for.js";
 export const ROLES = ["producer", "worker", "listener", "remote"] as const;
 export type Role = (typeof ROLES)[number];
 
-// The tests start over a hundred remote processes, and a bundle loads in a fraction of the time.
+// The tests start many remote processes, and a bundle loads in a fraction of the time.
 const REMOTE_BUNDLE = `${packageRoot}node_modules/.cache/taskmesh-remote/${process.env["VITEST_POOL_ID"]}.mjs`;
 await build({
   input: fileURLToPath(new URL("remote.mjs", import.meta.url)),
