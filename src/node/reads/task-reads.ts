@@ -398,9 +398,10 @@ export class NodeTaskReads implements TaskReads {
     if (machine.appliedIndex < requiredIndex) return undefined;
     const definition = machine.definitions.current(id);
     const running = machine.table.get(id);
-    // Only Redis knows what a task waits for between two attempts.
-    if (definition === undefined || (running === undefined && machine.definitions.hasStarted(id)))
-      return undefined;
+    if (definition === undefined) return undefined;
+    // Only Redis knows what a task waits for between two attempts, and whether a failed dependency has cancelled it.
+    const needsRedis = machine.definitions.hasStarted(id) || definition.after.length > 0;
+    if (running === undefined && needsRedis) return undefined;
     return decryptTask(taskFromLog(definition, running, now()), keyring);
   }
 

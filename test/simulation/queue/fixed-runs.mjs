@@ -23,6 +23,8 @@ const RARE_CASES = [
 
 /** Shrunk traces of past bugs. */
 const REGRESSIONS = [
+  // Without Redis, a task that its dependency had cancelled was read as waiting.
+  "200840",
   // A resend to a full Redis was rejected, although its first try had a verdict.
   "200109",
   // A resent task was running when its lookup began, and had finished when it ended.
