@@ -38,8 +38,7 @@ export class DashboardBrowser {
   static async start(address: string): Promise<DashboardBrowser> {
     const browser = await chromium.launch({
       executablePath: chromiumPath ?? "chromium",
-      // Chromium's sandbox does not work as root, and containers have little shared memory. An emulated GPU is
-      // slower than none.
+      // Chromium's sandbox does not work as root, and containers have little shared memory. No page needs a GPU.
       args: ["--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu"],
       timeout: WAIT_TIMEOUT_MS,
     });

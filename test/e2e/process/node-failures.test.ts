@@ -42,7 +42,7 @@ async function submitWithFault(queue: string, injectFault: () => Promise<void>) 
     count,
     queue,
     type: "note",
-    batchItems: 150,
+    batchItems: 75,
     onProgress,
   });
   await faultInjection;

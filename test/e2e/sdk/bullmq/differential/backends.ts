@@ -104,7 +104,7 @@ export class Backend {
 
   /** From now on, these roles use the SDK of the release that is built in `root`. */
   async useRelease(root: string, roles: readonly Role[]): Promise<void> {
-    if ([...roles, ...(this.#released?.roles ?? [])].includes("remote")) await this.kill();
+    await this.kill();
     this.#released = { sdk: sdkOf(root), roles };
   }
 
