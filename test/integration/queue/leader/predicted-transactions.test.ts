@@ -188,7 +188,7 @@ test("a task can depend on an acknowledged one that Redis does not have yet", as
   await scripted.advance(0);
   scripted.commit();
   await acknowledged;
-  const stored = scripted.reader.getTask(id);
+  const wasStored = scripted.isStored(id);
 
   const results = scripted.leader.submissions.submit({
     items: [submission({ after: [id] })],
@@ -196,6 +196,6 @@ test("a task can depend on an acknowledged one that Redis does not have yet", as
   });
   await scripted.quiesce();
 
-  expect(await stored).toBeUndefined();
+  expect([await wasStored, await scripted.isStored(id)]).toEqual([false, true]);
   expect((await results)[0]?.outcome?.$case).toBe("submitted");
 });

@@ -229,6 +229,11 @@ export class ScriptedLeader {
     return task && TaskStatus[task.status].toLowerCase();
   }
 
+  /** Unlike `reader`, this takes one round trip, so it cannot see a write that is sent after the call. */
+  async isStored(id: string): Promise<boolean> {
+    return (await redis.exists(this.#keys.task(id))) === 1;
+  }
+
   async wipeRedis(): Promise<void> {
     await redis.flushall();
   }
