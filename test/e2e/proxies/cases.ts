@@ -71,9 +71,14 @@ class Application extends Driver {
     for (const id of ids) expect(await this.call("result", id)).toBe(work.resultBytes ?? 0);
   }
 
-  /** Returns once the task is running and the witnesses would detect a crash of its worker. */
   async startLongTask(): Promise<string> {
     const [id = ""] = await this.start({ runMs: HOUR_MS });
+    await this.waitForWitness(id);
+    return id;
+  }
+
+  /** Returns once the task is running and the witnesses would detect a crash of its worker. */
+  async waitForWitness(id: string): Promise<void> {
     await waitFor("a witness sees the worker", async () => {
       const { workerId } = await mesh.http.task(id);
       return workerId !== null && (await isWitnessed(workerId));
@@ -81,7 +86,6 @@ class Application extends Driver {
     // A witness counts a closed connection as a crash only after the second ping, which follows the first
     // response.
     await this.expectCompletion({ runMs: 300 });
-    return id;
   }
 
   async expectUninterrupted(id: string): Promise<void> {
@@ -233,6 +237,8 @@ export function proxyCases(application: readonly string[]): void {
       await frontProxy.restart(3_000);
       await app.expectUninterrupted(id);
 
+      // The presence stream can reconnect later than the work stream.
+      await app.waitForWitness(id);
       app.close();
       await waitForRelease(id);
     },
