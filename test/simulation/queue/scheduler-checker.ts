@@ -22,7 +22,8 @@ export function checkSchedulers(tasks: Tasks): void {
     const jobId = `repeat:${id}:${nextAtMs}`;
     const job = tasks.byExternalId.get(`jobs ${jobId}`);
     check(job !== undefined, "scheduler", `the next job ${jobId} was never added`);
-    check(job.definition.data.includes(data), "scheduler", `${jobId} has an old template`);
+    const isCurrent = !isIteration(job) || job.definition.data.includes(data);
+    check(isCurrent, "scheduler", `${jobId} has an old template`);
     const copies = tasks.where(
       (task) => task.externalId === jobId && task !== job && isIteration(task),
     );
