@@ -22,8 +22,8 @@ export class Line implements LineId {
   /** Index of the newest entry that made one of its tasks pending. */
   #newestIndex = 0;
   /**
-   * Whether a listing of the lines in Redis has reopened this line. Until then it may know only the tasks added
-   * to it.
+   * Whether the line was reopened, usually by a listing of the lines in Redis. Until then it may know only the tasks
+   * added to it.
    */
   isListed = false;
 

@@ -56,6 +56,8 @@ export class PendingSet {
   #sizeAfterTrim = 0;
   /** Whether Redis may have lines that are missing here. The backlog resets it when it starts a listing. */
   needsListing = false;
+  /** Whether the last listing is complete, and none of its lines was left in Redis or dropped since. */
+  hasAllLines = false;
 
   constructor({ limits = PENDING_LIMITS, gate, agingMs = 0, isServed }: PendingSetOptions = {}) {
     this.#limits = limits;
@@ -110,7 +112,10 @@ export class PendingSet {
       // A manually retried task displaces a newer head.
       for (const line of this.#levels.linesOf(queue)) line.evictKey(concurrencyKey, sequence);
     }
-    this.#lineFor(task).add(task, index);
+    const line = this.#lineFor(task);
+    // A listed task must not overtake those of its line that are only in Redis.
+    if (task.place !== undefined && !this.hasAllLines) markListed(line);
+    line.add(task, index);
     this.#trim();
   }
 
@@ -193,9 +198,7 @@ export class PendingSet {
     const id = parseLineName(name);
     const isWithinLimit = this.#lines.size < this.#limits.maxLines || this.#lines.has(name);
     if (!isWithinLimit && !this.#isServed(id)) return false;
-    const line = this.#lineFor(id);
-    if (!line.isListed) line.reopen();
-    line.isListed = true;
+    markListed(this.#lineFor(id));
     return true;
   }
 
@@ -210,6 +213,7 @@ export class PendingSet {
       if (!line.isApplied || this.#isServed(line)) continue;
       line.trim(0);
       this.#close(line);
+      this.hasAllLines = false;
     }
     return this.#lines.size < countBefore;
   }
@@ -266,6 +270,11 @@ export class PendingSet {
     this.#pausedLines.delete(line);
     this.#levels.delete(line);
   }
+}
+
+function markListed(line: Line): void {
+  if (!line.isListed) line.reopen();
+  line.isListed = true;
 }
 
 function isSameLine(a: LineId, b: LineId): boolean {

@@ -48,6 +48,9 @@ const REGRESSIONS = [
   // After a fault, a listed task started ahead of those that the leader had yet to read.
   "236 addToBacklog:15",
   "16 addToBacklog:16",
+  // The same for a task that was released before a new leader had read its line, or after the line left its memory.
+  "7301743 limit:459200 read:76801 upsertScheduler:79402 publishMessage:448805 upsertScheduler:659509 upsertScheduler:537611 changeLeader:121312 read:667415 snapshot:259516 outage:690817 read:898518 faultSeries:799919 addInSequence:115120 addInSequence:940322 faultSeries:66623 addJob:458531 readStaleReplica:422433 pause:664138 publishMessage:498746 callAfterLoss:855553 partitionWorker:266560",
+  "7300896 submitMixed:608201 raceTransactions:250802 submitDependent:965803 edit:309804 submitMixed:966005 debounce:133106 cancel:313607 putSchedule:366008 edit:773509 cancel:209111 edit:807312 callAfterLoss:656713 bulk:795315 debounce:658517 edit:580018 submitMixed:814419 submitKeyed:437820 retryFamily:881021 crashWorker:876622 edit:377524 edit:775725 raceTransactions:318926 crashWorker:879127 cancel:361228 limit:332229 raceTransactions:923130 submitKeyed:885932 pause:692633 submitMixed:946934 edit:367235 edit:312236 retry:606537 raceOperations:331538 limit:691039 submitDependent:760740 faultSeries:860741 limit:852542 debounce:530444 retry:960145 debounce:381546 edit:994647 loseKey:216248 putSchedule:786449 submitMixed:869750 edit:897451 callAfterLoss:739852 changeSchedule:130853 loseRead:89054 edit:255455 edit:837156 callAfterLoss:633160 faultSeries:58861 wipe:302765 faultSeries:858167 loseRead:863269 submitMixed:858270 edit:230271 limit:696473",
 ];
 
 export const FIXED_RUNS = [...RARE_CASES, ...SEEDS.map(String), ...REGRESSIONS];

@@ -117,6 +117,7 @@ export class Backlog {
       this.#nextDropMs = nowMs + UNSERVED_CHECK_MS;
       if (pending.dropUnserved()) {
         this.#linesInPass = [];
+        if (this.#listing !== undefined) this.#listing.skipped += 1;
         if (this.#nextListingMs === Infinity) this.#nextListingMs = nowMs + UNSERVED_CHECK_MS;
       }
     }
@@ -141,6 +142,7 @@ export class Backlog {
     }
     if (names.length < this.#readLimit) {
       this.#listing = undefined;
+      pending.hasAllLines = listing.skipped === 0;
       const pauseMs = UNSERVED_CHECK_MS + listing.skipped * PAUSE_PER_SKIP_MS;
       if (listing.skipped > 0) this.#nextListingMs = now() + pauseMs;
     }
