@@ -137,6 +137,7 @@ export class QueueLeader {
     this.recall.committed(changes);
     this.holds.committed(changes, index);
     this.#supervisor.recoverer.committed(changes);
+    this.#handlers.reserve.committed(changes);
     this.attempts.committed();
     // The entry may have activated a mesh version that the configured limits need.
     if (this.#configuredVersion !== undefined) this.#proposeConfiguredLimits();
@@ -227,7 +228,12 @@ export class QueueLeader {
   get redisState(): SyncState {
     const { state } = this.#redis.progress;
     const reason = this.#redis.memory.fullReason;
-    return state.kind === "in-sync" && reason !== undefined ? { kind: "waiting", reason } : state;
+    if (state.kind !== "in-sync" || reason === undefined) return state;
+    const blocked = "; running tasks have also used up their reserve, and are waiting for memory";
+    return {
+      kind: "waiting",
+      reason: this.#handlers.reserve.isExhausted ? reason + blocked : reason,
+    };
   }
 
   /** Writes deferred entries to Redis now, because a read waits for them. */

@@ -4,6 +4,7 @@ import { hash } from "node:crypto";
 import { QueueError } from "../../../contract/errors.js";
 import {
   MEMORY_RETRY_MS,
+  type QueueChange,
   type RunningTask,
   WRITER_FIELD,
 } from "../../../contract/worker-protocol.js";
@@ -23,7 +24,7 @@ const RESERVE = { share: 0.5, minBytes: 16 * MIB };
  * each had a part of their children would otherwise wait for each other forever.
  */
 const SHARED_PART = 0.75;
-/** A task's turn passes to another once it has added nothing for this long. */
+/** A task's turn passes to another when it finishes, or once it has added nothing for this long. */
 const TURN_IDLE_MS = 5_000;
 /** A Redis that evicts tasks counts as full early, and its reserve must fit below maxmemory. */
 const MAX_EVICTING_USED_SHARE = 1.1;
@@ -78,6 +79,20 @@ export class Reserve {
     const nowMs = this.#parts.monotonicMs();
     const exhaustedForMs = Math.round(nowMs - (this.#period?.exhaustedSinceMs ?? nowMs));
     return Math.min(Math.max(RETRY.retryAfterMs, exhaustedForMs), MAX_HAND_BACK_DELAY_MS);
+  }
+
+  /** Whether it is used up, and has made a write wait. */
+  get isExhausted(): boolean {
+    const period = this.#currentPeriod();
+    return period?.exhaustedSinceMs !== undefined && this.#usedPart(period) >= 1;
+  }
+
+  committed(changes: readonly QueueChange[]): void {
+    const period = this.#period;
+    if (period?.turn === undefined) return;
+    const { taskId } = period.turn;
+    if (changes.some((one) => one.kind === "finished" && one.finish.taskId === taskId))
+      period.turn = undefined;
   }
 
   /**

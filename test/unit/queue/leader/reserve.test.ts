@@ -1,6 +1,7 @@
 // What a full Redis accepts from running attempts, and from other callers.
 import { expect, test } from "vitest";
 import type { QueueError } from "../../../../src/contract/errors.js";
+import { Finish } from "../../../../src/gen/mesh/v1/command.js";
 import { Reserve, type Write } from "../../../../src/queue/leader/requests/reserve.js";
 import { AssignmentTable } from "../../../../src/queue/state/assignment-table.js";
 import { runningTask } from "../../../support/queue-fixtures.js";
@@ -109,6 +110,25 @@ test("the last quarter of the reserve serves one task at a time", () => {
   expect(verdicts()).toEqual(["waits", "admitted"]);
   redis.usedMib -= 1;
   expect(verdicts()).toEqual(["admitted", "admitted"]);
+});
+
+test("the next task's turn begins as soon as the current one finishes", () => {
+  const redis = new Redis(80, 80);
+  const [a, b] = [runningTask("a", 7), runningTask("b", 7)];
+  redis.table.restore([a, b]);
+  const other = { ...TASK, writer: { taskId: "b", fence: 7 } };
+  for (; redis.usedMib < 112; redis.usedMib++) redis.verdictOn(TASK);
+  const finish = (running: typeof a) => {
+    const outcome = { ...Finish.decode(new Uint8Array()), taskId: running.assignment.taskId };
+    redis.reserve.committed([{ kind: "finished", running, finish: outcome }]);
+  };
+
+  finish(runningTask("c", 7));
+  expect(redis.verdictOn(other)).toBe("waits");
+  expect(redis.reserve.isExhausted).toBe(false);
+  finish(a);
+  expect(redis.repeat(other)).toBe(8);
+  expect(redis.reserve.isExhausted).toBe(true);
 });
 
 test("the reserve of a Redis that evicts tasks fits below maxmemory", () => {
