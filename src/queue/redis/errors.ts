@@ -94,7 +94,11 @@ export class AppliedIndexMismatch extends Error {
   readonly outcomes: readonly ApplyOutcome[];
 
   constructor(applied: number, expected: number, outcomes: readonly ApplyOutcome[] = []) {
-    super(`Redis has applied entry ${applied}, not ${expected}`);
+    super(
+      applied < 0
+        ? "Redis is partially updated or damaged"
+        : `Redis has applied entry ${applied}, not ${expected}`,
+    );
     this.applied = applied;
     this.outcomes = outcomes;
   }

@@ -42,6 +42,8 @@ export interface WaitContext {
   readonly ahead: number | undefined;
   /** The oldest unfinished task with its concurrency key, if known. */
   readonly keyHeadId?: string | undefined;
+  /** Reading that task failed. The leader may not know yet that Redis is damaged. */
+  readonly isKeyHeadUnknown?: boolean;
 }
 
 export class WaitReasons {
@@ -140,11 +142,11 @@ export class WaitReasons {
   }
 
   /** Only tasks that are not in memory wait for Redis. */
-  #redisReasons(id: string, { redisIndex, appliedIndex }: WaitContext): Reason[] {
+  #redisReasons(id: string, { redisIndex, appliedIndex, isKeyHeadUnknown }: WaitContext): Reason[] {
     if (this.#parts.isInMemory(id)) return [];
     const { state, isBacklogLoaded } = this.#parts.redis();
     const isBehind = state.kind !== "in-sync" || !isBacklogLoaded || redisIndex < appliedIndex;
-    if (!isBehind) return [];
+    if (!isBehind) return isKeyHeadUnknown === true ? [KEY_UNREADABLE] : [];
     const detail = state.kind === "in-sync" ? "" : ` (${state.reason})`;
     const message = `it must be loaded from Redis, which is behind the log${detail}: Redis has applied entry ${redisIndex} of ${appliedIndex}`;
     return [reason("redis_behind", message, { count: redisIndex, limit: appliedIndex })];
@@ -152,6 +154,11 @@ export class WaitReasons {
 }
 
 const NEXT_IN_LINE = reason("next", "nothing is blocking it: it is about to be assigned");
+
+const KEY_UNREADABLE = reason(
+  "redis_behind",
+  "it must be loaded from Redis, which cannot read the tasks of its key right now",
+);
 
 function beingAssignedReason(index: number, appliedIndex: number): Reason {
   const message =

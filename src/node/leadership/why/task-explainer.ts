@@ -18,6 +18,7 @@ import { reason } from "../../../queue/why/reason.js";
 import { isTerminal, deathReason, type DeathReason } from "../../../contract/resources/task.js";
 import type { TaskReads } from "../../api/handlers.js";
 import type { NodeContext } from "../../context/node-context.js";
+import { readCurrent } from "../../reads/catch-up.js";
 import { unlessUnavailable } from "../../reads/task-reads.js";
 import { explainAttempts } from "./attempts.js";
 
@@ -111,14 +112,16 @@ export class TaskExplainer {
     queue,
     priority,
     concurrencyKey: key,
-  }: Task): Promise<Pick<WaitContext, "ahead" | "keyHeadId">> {
+  }: Task): Promise<Pick<WaitContext, "ahead" | "keyHeadId" | "isKeyHeadUnknown">> {
     const { queues, reader } = this.#node.redis;
+    const tryRead = <T>(read: () => Promise<T>): Promise<T | undefined> =>
+      unlessUnavailable(readCurrent(this.#node, read));
     if (key === undefined) {
-      return { ahead: await unlessUnavailable(queues.tasksAhead(id, queue, priority)) };
+      return { ahead: await tryRead(() => queues.tasksAhead(id, queue, priority)) };
     }
     // Keys are served round-robin, so the position in the queue does not predict the wait.
-    const heads = await unlessUnavailable(reader.keyHeads([{ queue, key }]));
-    return { ahead: undefined, keyHeadId: heads?.[0]?.task.id };
+    const heads = await tryRead(() => reader.keyHeads([{ queue, key }]));
+    return { ahead: undefined, keyHeadId: heads?.[0]?.task.id, isKeyHeadUnknown: !heads };
   }
 
   /** The entry that finished the task, from its last attempt or from the events while they are retained. */

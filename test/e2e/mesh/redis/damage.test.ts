@@ -49,6 +49,24 @@ test("deleted payloads return on their own, and never reach a snapshot", async (
   await expectStored(mesh, ids);
 });
 
+test("a task is not reported as next if the earlier task of its ordered key is lost", async () => {
+  const { mesh } = await startWithBacklog(1);
+  await mesh.http.expectOk("PUT", "/queues/ordered", { perKey: { ordered: true } });
+  const task = { type: "note", queue: "ordered", concurrencyKey: "k", data: { text: "" } };
+  const first = await mesh.http.submit({ ...task, delayMs: 3_600_000 });
+  const { id } = await mesh.http.submit(task);
+  const explain = async () =>
+    JSON.stringify((await mesh.http.call("GET", `/tasks/${id}/why`)).body);
+  const waitForKeyOrder = () =>
+    waitFor("the key's order is the reason", async () => (await explain()).includes("key_order"));
+  await waitForKeyOrder();
+
+  await mesh.redis.withClient((redis) => redis.del(keys.task(first.id)));
+
+  expect(await explain()).toMatch(/key_order|redis_behind|redis_unavailable/);
+  await waitForKeyOrder();
+});
+
 test("an evicting Redis is reported, hides no task, and is rebuilt once it has room", async () => {
   const { mesh, ids } = await startWithBacklog(30, "--maxmemory-policy", "allkeys-lru");
   await mesh.redis.set("maxmemory", "4mb");
