@@ -1,8 +1,12 @@
 """Handlers that write in every way. test_full_redis.py runs them in threads and in processes."""
 
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+
 from taskmesh import App, Step, Submission, current_task
 
 app = App()
+THREADED = ("drain.threaded", "drain.executor", "drain.threaded_step")
 
 
 @app.task(name="drain.leaf")
@@ -39,3 +43,19 @@ async def async_parent():
 @app.workflow(name="drain.step")
 def step():
     current_task().step(Step("write", timeout=3_600), busy.function)
+
+
+@app.task(name="drain.threaded")
+def threaded():
+    with ThreadPoolExecutor() as pool:
+        pool.submit(busy.function).result()
+
+
+@app.task(name="drain.executor")
+async def executor():
+    await asyncio.get_running_loop().run_in_executor(None, busy.function)
+
+
+@app.workflow(name="drain.threaded_step")
+def threaded_step():
+    current_task().step(Step("write", max_attempts=1), threaded.function)

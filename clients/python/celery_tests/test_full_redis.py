@@ -1,9 +1,11 @@
 """Celery's workers and the SDK's own drain a full Redis. All of them start after it is full."""
 
+import asyncio
 import os
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from queue import SimpleQueue
 
@@ -15,6 +17,7 @@ from test_transport import TOKEN, WAIT_SECONDS, Site, eventually, http, kill, me
 
 from taskmesh import Store, TaskmeshError
 from taskmesh.gen.transaction_pb2 import Transaction
+from taskmesh.worker import Worker
 from taskmesh.worker.consumer import Consumer
 
 QUIET = ["--without-mingle", "--without-gossip"]
@@ -103,11 +106,11 @@ def test_retries_and_canvases_finish(site, pool):
     ]
     site.send("add", 1, 1, link=note.si("link"))
     site.send("add", 1, "", link_error=note.si("link_error"))
-    entries = ["link", "link_error", "later", "large"]
+    site.send("note_from_thread", "thread")
+    entries = ["link", "link_error", "later", "large", "thread"]
     if pool == "prefork":
-        site.send("note_from_thread", "thread")
         site.send("crash", "crash", link_error=note.si("lost"))
-        entries += ["thread", "lost"]
+        entries.append("lost")
     queues = ["celery", *(f"extra{n}" for n in range(70 if pool == "solo" else 0))]
 
     with full_redis():
@@ -118,14 +121,31 @@ def test_retries_and_canvases_finish(site, pool):
     eventually(lambda: all(f'"{one}"]' in "".join(bindings("celery", "kombu:")) for one in queues))
 
 
-def test_a_handler_can_make_every_write(site):
-    handle = drainers.app.submit("drain.busy", queue="thread", max_attempts=1)
+@pytest.mark.parametrize("pool", ["thread", "process"])
+def test_a_handler_can_make_every_write_from_any_thread(site, pool):
+    names = ("drain.busy", *drainers.THREADED)
+    handles = [drainers.app.submit(name, queue=pool, max_attempts=1) for name in names]
     with full_redis():
-        start_drainer(site, "thread")
-        assert handle.wait(WAIT_SECONDS).status == "completed"
+        start_drainer(site, pool)
+        for handle in handles:
+            assert handle.wait(WAIT_SECONDS).status == "completed"
+            assert "Redis is full" not in str(http("GET", f"/tasks/{handle.id}"))
 
 
-def test_past_the_reserve_no_task_fails_or_times_out(site):
+def test_an_embedded_worker_drains_tasks_that_write_from_other_threads(site):
+    app = drainers.app
+    handles = [app.submit(name, queue="embedded", max_attempts=1) for name in drainers.THREADED]
+    worker = Worker(app, queues=["embedded"], concurrency=1, lease=WAIT_SECONDS)
+    with full_redis(), ThreadPoolExecutor() as pool:
+        pool.submit(asyncio.run, worker.run())
+        try:
+            assert {one.wait(WAIT_SECONDS).status for one in handles} == {"completed"}
+            assert error_of(app.submit, "drain.leaf").code == "overloaded"
+        finally:
+            worker.stop()
+
+
+def test_past_the_reserve_no_task_fails_or_times_out(site, capfd):
     limit, pools = 10, ["prefork", "gevent"]
     limits = {"soft_time_limit": limit - 1, "time_limit": limit}
     quick = [site.send("forward", pool, queue=pool, **limits) for pool in pools]
@@ -134,6 +154,7 @@ def test_past_the_reserve_no_task_fails_or_times_out(site):
     handles = [submit(name, queue="thread", max_attempts=1) for name in names]
     for pool in ("thread", "process"):
         handles.append(submit("drain.busy", queue=pool, max_attempts=1, timeout=limit))
+    handles.append(submit("drain.threaded", queue="process", max_attempts=1, timeout=limit))
 
     with exhausted_reserve():
         for pool in pools:
@@ -147,8 +168,9 @@ def test_past_the_reserve_no_task_fails_or_times_out(site):
         )
         assert time.monotonic() > expiry
         assert len(site.journal()) == 4
+        assert f"task {handles[-1].id} waits for memory" in capfd.readouterr().err
 
-    assert [one.result(WAIT_SECONDS) for one in handles] == [1, 1, None, None, None]
+    assert [one.result(WAIT_SECONDS) for one in handles] == [1, 1, None, None, None, None]
     assert [one.get(WAIT_SECONDS) for one in quick] == [None, None]
     errors = [type(one.get(WAIT_SECONDS, propagate=False)).__name__ for one in stuck]
     assert errors == ["TimeLimitExceeded"] * 2

@@ -1,7 +1,12 @@
 // Lets a write name the running attempt whose code makes it, and wait if a full Redis has no room even for that.
-import { WRITER_FIELD } from "../../contract/worker-protocol.js";
+import { performance } from "node:perf_hooks";
+import { MEMORY_RETRY_MS, WRITER_FIELD } from "../../contract/worker-protocol.js";
 import type { Writer } from "../../gen/mesh/v1/writer.js";
 import { toClientError, UnavailableError } from "./client-errors.js";
+import { writerTracker } from "./writer-tracker.js";
+
+/** A wait for memory starts a new episode if none has started for this long. */
+const EPISODE_GAP_MS = 30 * MEMORY_RETRY_MS;
 
 /** The attempt on whose behalf some code runs. */
 export interface WriterScope {
@@ -52,7 +57,11 @@ async function sendUntilAdmitted<T>(
       return await send(writer);
     } catch (error) {
       if (isReserveExhausted(error)) startPause(scope);
-      else if (!isOverloaded(error) || !(await hasOtherWriter(scope, writer))) throw error;
+      else if (!isOverloaded(error)) throw error;
+      else if (!(await hasOtherWriter(scope, writer))) {
+        writerTracker.rejections += 1;
+        throw error;
+      }
     }
   }
 }
@@ -68,4 +77,14 @@ function startPause(scope: WriterScope): void {
   if (pauses.has(scope)) return;
   const pause = scope.waitForMemory().finally(() => pauses.delete(scope));
   pauses.set(scope, pause);
+}
+
+/** Returns a function to call at every wait for memory. It calls `report` for the first wait of each episode. */
+export function oncePerEpisode(report: () => void): () => void {
+  let lastWaitMs = -Infinity;
+  return () => {
+    const previousMs = lastWaitMs;
+    lastWaitMs = performance.now();
+    if (lastWaitMs - previousMs > EPISODE_GAP_MS) report();
+  };
 }

@@ -1,14 +1,22 @@
 // Finds the scope of the calling code. Before Node.js 24, an AsyncLocalStorage slows down every promise of its thread,
 // so tracking stops if handlers make no writes, and resumes when the mesh rejects one.
+// Code can also lose its context, as in a batcher's timer. Its writes then name an attempt that counts as untracked.
 import { AsyncLocalStorage } from "node:async_hooks";
+import { performance } from "node:perf_hooks";
 import type { WriterScope } from "./writer-scope.js";
 
 const MAX_ATTEMPTS_WITHOUT_WRITE = 1_000;
+/** For how long new attempts of a type count as untracked, after one of them has written outside its context. */
+const UNTRACKED_MS = 60_000;
+/** Matches the mesh's rejection of a producer. BullMQ passes only the text of an error to its backend. */
+const REJECTION = /Redis (?:has reached|is close to) its maxmemory/;
 
 /** A node of a linked list, because handlers may modify `Set`. */
 interface RunningAttempt {
   readonly scope: WriterScope;
-  readonly period: number | undefined;
+  readonly type: string;
+  /** Undefined if it is untracked. */
+  period: number | undefined;
   older: RunningAttempt | undefined;
   newer?: RunningAttempt | undefined;
 }
@@ -16,11 +24,23 @@ interface RunningAttempt {
 class WriterTracker {
   /** Identifies the current period of tracking. Undefined while tracking is stopped. */
   period: number | undefined = 0;
+  /** Set if the thread only runs tasks, so that all its writes belong to attempts. */
+  isDedicated = false;
+  /** Counts the overloaded writes that were reported to their callers. */
+  rejections = 0;
   readonly #storage = new AsyncLocalStorage<WriterScope>();
   readonly #outside = outsideScope(
     () => this.#untracked(),
-    () => this.resume(),
+    () => {
+      this.#hasOnlyUntracked = this.isDedicated;
+      this.resume();
+    },
   );
+  /** A dedicated thread does not search for an attempt until Redis has been full. */
+  #hasOnlyUntracked = false;
+  #untrackedTypes: Record<string, true> | undefined;
+  #untrackedUntilMs = 0;
+  #hasLostContext = false;
   #lastPeriod = 0;
   #attemptsWithoutWrite = 0;
   #newest: RunningAttempt | undefined;
@@ -30,7 +50,9 @@ class WriterTracker {
     const scope = this.#storage.getStore();
     if (scope === undefined) return this.#newest && this.#outside;
     this.#attemptsWithoutWrite = 0;
-    return scope;
+    // A timer keeps the context of the attempt that started it, and may serve later ones.
+    const isStale = (this.isDedicated || this.#hasLostContext) && scope.writer === undefined;
+    return isStale && this.#newest !== undefined ? this.#outside : scope;
   }
 
   run<T>(scope: WriterScope, code: () => T): T {
@@ -57,12 +79,16 @@ class WriterTracker {
    * Registers an attempt until the returned function is called, which must happen once.
    * @param period in which its code entered a scope
    */
-  add(scope: WriterScope, period: number | undefined): () => void {
+  add(scope: WriterScope, period: number | undefined, type: string): () => void {
     if ((this.#attemptsWithoutWrite += 1) === MAX_ATTEMPTS_WITHOUT_WRITE) {
       this.period = undefined;
       this.#storage.disable();
     }
-    const attempt: RunningAttempt = { scope, period, older: this.#newest, newer: undefined };
+    const attempt: RunningAttempt = { scope, type, period, older: this.#newest, newer: undefined };
+    if (this.#untrackedTypes !== undefined) {
+      if (performance.now() > this.#untrackedUntilMs) this.#untrackedTypes = undefined;
+      else if (this.#untrackedTypes[type]) attempt.period = undefined;
+    }
     if (this.#newest !== undefined) this.#newest.newer = attempt;
     this.#newest = attempt;
     return () => {
@@ -74,12 +100,28 @@ class WriterTracker {
     };
   }
 
-  /** The attempts that have run without tracking, newest first. They matter only once it has resumed. */
+  /**
+   * Returns whether an attempt has failed because its write was taken for a producer's, in which case the caller must
+   * hand it back. The attempts of its type then count as untracked, so that the backlog drains.
+   * @param rejectionsBefore `rejections` when the attempt started. An error that only quotes a rejection is a failure.
+   */
+  excuses(type: string, rejectionsBefore: number, errorText: () => string): boolean {
+    if (this.rejections === rejectionsBefore || !REJECTION.test(errorText())) return false;
+    this.#hasLostContext = true;
+    (this.#untrackedTypes ??= Object.create(null) as Record<string, true>)[type] = true;
+    this.#untrackedUntilMs = performance.now() + UNTRACKED_MS;
+    for (let attempt = this.#newest; attempt !== undefined; attempt = attempt.older)
+      if (attempt.type === type) attempt.period = undefined;
+    return true;
+  }
+
+  /** The attempts whose code may lack their scope, newest first. They matter only while tracking is on. */
   #untracked(): WriterScope[] {
     const scopes: WriterScope[] = [];
-    if (this.period === undefined || this.period === 0) return scopes;
+    const isAllTracked = this.period === 0 && !this.#hasLostContext && !this.#hasOnlyUntracked;
+    if (this.period === undefined || isAllTracked) return scopes;
     for (let attempt = this.#newest; attempt !== undefined; attempt = attempt.older)
-      if (attempt.period !== this.period) scopes.push(attempt.scope);
+      if (this.#hasOnlyUntracked || attempt.period !== this.period) scopes.push(attempt.scope);
     return scopes;
   }
 }

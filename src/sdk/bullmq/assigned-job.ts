@@ -1,11 +1,10 @@
 // Builds the job that a worker is about to start, from its assignment and from what is stored with its task.
-import type { WorkerOptions } from "bullmq";
 import { TaskState } from "../../gen/mesh/v1/task.js";
 import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
 import { hasOldParent } from "./adoption.js";
 import { exists } from "./changes.js";
 import { failedChildOf } from "./dependencies.js";
-import type { StoredState } from "./held-job.js";
+import type { Holder, StoredState } from "./held-job.js";
 import {
   attemptsOf,
   countStalls,
@@ -41,7 +40,7 @@ export function hasStoredState({ resumed, dataJson }: TaskAssignment): boolean {
 export async function readStoredState(
   queue: MeshQueue,
   { taskId, fence }: TaskAssignment,
-  { maxStalledCount = 1 }: WorkerOptions,
+  { options: { maxStalledCount = 1 }, scope }: Holder,
 ): Promise<StoredState> {
   const ref = queue.taskRef(taskId);
   const [job, failedChild] = await Promise.all([queue.findJob(ref), failedChildOf(queue, ref)]);
@@ -53,7 +52,7 @@ export async function readStoredState(
     await queue.transact(
       writeChanges(ref, { stalls }),
       { conditions: [exists(ref)] },
-      { scope: attemptScope({ taskId, fence }) },
+      { scope: attemptScope({ taskId, fence }, scope) },
     );
   const attempts = attemptsOf(job);
   const newFailure =

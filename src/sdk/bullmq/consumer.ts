@@ -42,7 +42,7 @@ export class Consumer implements Holder {
   concurrency: number;
   readonly options: WorkerOptions;
   readonly ready: Promise<void>;
-  readonly scope = new WorkerScope();
+  readonly scope: WorkerScope;
   readonly #queue: MeshQueue;
   readonly #intake: Intake;
   readonly #limiter: Limiter | undefined;
@@ -68,6 +68,7 @@ export class Consumer implements Holder {
     readonly onError: (error: Error) => void,
   ) {
     this.#queue = queue;
+    this.scope = new WorkerScope(onError);
     const { name, concurrency = 1, limiter, stalledInterval = 0 } = options;
     const lockDuration = numberOf(options.lockDuration) ?? 0;
     this.options = { ...options, lockDuration };
@@ -320,7 +321,7 @@ export class Consumer implements Holder {
     if (!isUnprepared(assignment)) return this.#prepared.get(assignment);
     const batch = [assignment, ...this.#intake.assignments.filter(isUnprepared)];
     const reads = batch.map(async (one) =>
-      hasStoredState(one) ? readStoredState(this.#queue, one, this.options) : undefined,
+      hasStoredState(one) ? readStoredState(this.#queue, one, this) : undefined,
     );
     const allRead = Promise.allSettled(reads);
     for (const [position, one] of batch.entries()) {
@@ -328,7 +329,7 @@ export class Consumer implements Holder {
         const stored = await reads[position];
         const waitMs = await limiter?.tryAcquire(
           stored?.job.changes.failure === undefined,
-          attemptScope(one),
+          attemptScope(one, this.scope),
         );
         if (stored?.hasStalled && !waitMs && this.#stalledIds.length < MAX_STALLED_IDS)
           this.#stalledIds.push(stored.job.id);

@@ -2,7 +2,10 @@
 import type { WorkerOptions } from "bullmq";
 import pRetry from "p-retry";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
+import type { TaskError } from "../../gen/mesh/v1/task.js";
 import { UnavailableError } from "../../rpc/calls/client-errors.js";
+import type { WriterScope } from "../../rpc/calls/writer-scope.js";
+import { writerTracker } from "../../rpc/calls/writer-tracker.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
 import type { Job } from "./job-format.js";
 import type { Attempt } from "./lane.js";
@@ -13,6 +16,7 @@ const MAX_DASHBOARD_PROGRESS = 2_048;
 /** The worker that holds a job. Any BullMQ object of the process may end the job. */
 export interface Holder {
   readonly options: WorkerOptions;
+  readonly scope: WriterScope;
   /** Ignores the jobs whose end has been sent. */
   runsOtherJob(held: HeldJob): boolean;
   forget(held: HeldJob): void;
@@ -36,6 +40,7 @@ export class HeldJob {
   lockedUntilMs: number;
   isEnding = false;
   #hasEnded = false;
+  readonly #rejectionsBefore = writerTracker.rejections;
 
   /** @param isAutomatic true if a processor runs the job, false if the application fetched it with `getNextJob` */
   constructor(
@@ -55,6 +60,12 @@ export class HeldJob {
 
   isHeld(): boolean {
     return !this.#hasEnded && this.attempt.isHeld();
+  }
+
+  /** Whether the error comes from a write outside the worker's context, which a full Redis has rejected. */
+  isRejectedWrite({ message, stack }: TaskError): boolean {
+    const { type } = this.attempt.assignment;
+    return writerTracker.excuses(type, this.#rejectionsBefore, () => `${message}\n${stack}`);
   }
 
   /** Waits for the transaction that ends the attempt. If that is rejected, the job stays active. */

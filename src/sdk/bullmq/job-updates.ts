@@ -61,7 +61,7 @@ async function writeToJob(
     { conditions: [exists(ref)] },
     held === undefined
       ? { scope: queue.callerScope }
-      : { isPatient: true, scope: attemptScope(held.attempt.assignment) },
+      : { isPatient: true, scope: attemptScope(held.attempt.assignment, held.consumer.scope) },
   );
   if (!applied) throw missingJob(jobId, command);
 }

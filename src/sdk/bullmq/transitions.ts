@@ -54,6 +54,7 @@ import { isWindowFull } from "./limiter.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { countJob } from "./metrics.js";
 import { isEnabled, numberOf } from "./options.js";
+import { postpone } from "./writer-scopes.js";
 
 /** With this token, BullMQ skips the check of the lock. */
 const ANY_TOKEN = "0";
@@ -276,6 +277,13 @@ export class Transitions {
   }
 
   async #end(outcome: AttemptEnd["outcome"], changes: Change[], ordered: boolean): Promise<void> {
+    const hasFailed = outcome?.$case === "failed" || outcome?.$case === "dead";
+    if (hasFailed && this.held.isRejectedWrite(outcome.value)) {
+      const error = await postpone(this.held);
+      // An application that calls `moveToFailed` itself does not expect an error.
+      if (this.held.isAutomatic) throw error;
+      return;
+    }
     const { id, task } = this.held.job;
     const { fence, startedAtMs = 0 } = task;
     const attempt = { taskId: task.id, fence, startedAtMs, outcome };

@@ -2,20 +2,29 @@
 import { MEMORY_RETRY_MS, REDIS_FULL } from "../../contract/worker-protocol.js";
 import type { Writer } from "../../gen/mesh/v1/writer.js";
 import { writerTracker } from "../../rpc/calls/writer-tracker.js";
-import type { WriterScope } from "../../rpc/calls/writer-scope.js";
+import { oncePerEpisode, type WriterScope } from "../../rpc/calls/writer-scope.js";
 import { startTimer } from "../../worker/attempts/real-time.js";
 import type { HeldJob } from "./held-job.js";
 import { type SandboxedJob, sandboxedJob } from "./sandbox.js";
 
-function waitForMemory(): Promise<void> {
-  return new Promise((resolve) => startTimer(MEMORY_RETRY_MS, resolve));
+type WaitForMemory = WriterScope["waitForMemory"];
+
+function reportedWait(onError: (error: Error) => void): WaitForMemory {
+  const report = oncePerEpisode(() =>
+    onError(new Error("Redis is full, so jobs wait for memory: raise maxmemory, or remove jobs")),
+  );
+  return () => {
+    report();
+    return new Promise<void>((resolve) => startTimer(MEMORY_RETRY_MS, resolve));
+  };
 }
 
 function writerOf({ taskId, fence }: Writer): Writer {
   return { taskId, fence };
 }
 
-export function attemptScope(assignment: Writer): WriterScope {
+/** The scope of one attempt, which waits as its worker does. */
+export function attemptScope(assignment: Writer, { waitForMemory }: WriterScope): WriterScope {
   return { writer: writerOf(assignment), waitForMemory };
 }
 
@@ -24,13 +33,21 @@ function runningWriterOf(held: HeldJob): Writer | undefined {
 }
 
 class JobScope implements WriterScope {
-  readonly waitForMemory = waitForMemory;
-
-  constructor(readonly held: HeldJob) {}
+  constructor(
+    readonly held: HeldJob,
+    readonly waitForMemory: WaitForMemory,
+  ) {}
 
   get writer(): Writer | undefined {
     return runningWriterOf(this.held);
   }
+}
+
+/** Returns the job to its queue without using an attempt. The error makes its worker emit "error" instead of "failed". */
+export async function postpone(held: HeldJob): Promise<Error> {
+  held.consumer.forget(held);
+  await held.attempt.handBack(REDIS_FULL, false);
+  return new Error(`Redis is full, so job ${held.job.id} will start later`);
 }
 
 /** BullMQ starts no other job while it prepares one, so that job returns to its queue instead of waiting. */
@@ -38,9 +55,7 @@ export function startingJobScope(held: HeldJob): WriterScope {
   return {
     writer: writerOf(held.attempt.assignment),
     waitForMemory: async () => {
-      held.consumer.forget(held);
-      await held.attempt.handBack(REDIS_FULL, false);
-      throw new Error(`Redis is full, so job ${held.job.id} will start later`);
+      throw await postpone(held);
     },
   };
 }
@@ -50,12 +65,13 @@ export function startingJobScope(held: HeldJob): WriterScope {
  * which names the worker's oldest job.
  */
 export class WorkerScope implements WriterScope {
-  readonly waitForMemory = waitForMemory;
+  readonly waitForMemory: WaitForMemory;
   readonly #jobs = new Map<HeldJob, { readonly period: number | undefined; untrack(): void }>();
   /** The period of tracking in which BullMQ's loop is known to be in this scope. */
   #loopPeriod: number | undefined;
 
-  constructor() {
+  constructor(onError: (error: Error) => void) {
+    this.waitForMemory = reportedWait(onError);
     writerTracker.resume();
     this.#loopPeriod = writerTracker.period;
   }
@@ -72,7 +88,11 @@ export class WorkerScope implements WriterScope {
     const { period } = writerTracker;
     this.#jobs.set(held, {
       period,
-      untrack: writerTracker.add(new JobScope(held), this.#loopPeriod),
+      untrack: writerTracker.add(
+        new JobScope(held, this.waitForMemory),
+        this.#loopPeriod,
+        held.attempt.assignment.type,
+      ),
     });
   }
 
@@ -94,10 +114,13 @@ export class WorkerScope implements WriterScope {
 
 type FindAttempt = (job: SandboxedJob) => Promise<Writer | undefined>;
 
+/** A sandbox has no worker that could emit an error. */
+const waitInSandbox = reportedWait((error) => process.emitWarning(error.message));
+
 /** A sandbox receives only the ID of its job, and looks up the attempt once it is needed. */
 class SandboxScope implements WriterScope {
   writer: Writer | undefined;
-  readonly waitForMemory = waitForMemory;
+  readonly waitForMemory = waitInSandbox;
   #lookup: ReturnType<FindAttempt> | undefined;
 
   constructor(

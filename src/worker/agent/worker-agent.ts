@@ -22,6 +22,7 @@ import {
   isPrefetched,
   UNSTARTED,
 } from "../../contract/worker-protocol.js";
+import { oncePerEpisode } from "../../rpc/calls/writer-scope.js";
 import type { TransportLogger } from "../../rpc/transport/status.js";
 import { decryptDefinition } from "../../security/encryption/decrypt.js";
 import { DecryptionError, EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
@@ -95,6 +96,9 @@ export class WorkerAgent {
       handBack: (running) => this.#handBack(running, UNSTARTED),
     });
     const calls = new HandlerCalls(options.mesh);
+    const onMemoryWait = oncePerEpisode(() =>
+      options.logger.warn({}, "Redis is full, so tasks wait for memory"),
+    );
     this.executor = new Executor({
       ...options.executor,
       report: (report) => {
@@ -106,7 +110,10 @@ export class WorkerAgent {
         options.checkForStall();
         return this.#lease.check();
       },
-      handleRequest: (assignment, request, signal) => calls.handle(assignment, request, signal),
+      handleRequest: (assignment, request, signal) => {
+        if (request.kind === "memory") onMemoryWait();
+        return calls.handle(assignment, request, signal);
+      },
       progress: (taskId, fence, percent = 0, data) =>
         this.#progress.add({ taskId, fence, percent, data }),
       line: (assignment, line) => {

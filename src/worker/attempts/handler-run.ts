@@ -10,6 +10,7 @@ import { Children } from "./steps/children.js";
 import type { AttemptListener, TaskAssignment } from "./executor/attempt.js";
 import type { AttemptAborted } from "./handler.js";
 import { MeshRequests } from "./mesh-requests.js";
+import { failureOf } from "./outcome.js";
 import { monotonicMs } from "./real-time.js";
 import { type Interruption, never } from "./replay/run-state.js";
 import { type SettledOutcome, Steps } from "./steps/steps.js";
@@ -57,6 +58,7 @@ const MUTABLE_FIELDS = ["attempt", "dataJson", "priority"] as const;
 
 export class HandlerRun implements WriterScope {
   readonly trackingPeriod = writerTracker.period;
+  readonly #rejectionsBefore = writerTracker.rejections;
   #attempt: RunAttempt;
   /**
    * The first attempt's stop order. The handler keeps this signal, and aborts of later attempts are forwarded
@@ -138,6 +140,8 @@ export class HandlerRun implements WriterScope {
       hasOrderedKey: this.#attempt.assignment.hasOrderedKey,
       timeoutMs: this.#attempt.assignment.timeoutMs || undefined,
       unobservedSinceMs: this.#timerObserver === undefined ? this.#startedAtMs : undefined,
+      onStepError: (error) =>
+        this.isRejectedWrite(error) ? this.mesh.waitForMemory(false) : undefined,
       isDraining: () => this.#attempt.stopOrder.isDraining,
       minLingerMs: () => this.#awaitedCalls?.lingerMs ?? 0,
       onInterrupted: (interruption) => {
@@ -171,6 +175,16 @@ export class HandlerRun implements WriterScope {
   /** A client's write could take effect twice in another run, so it waits, unless that would make a step time out. */
   waitForMemory(): Promise<unknown> {
     return this.mesh.waitForMemory(this.#lazySteps?.run.functions.scope?.isTimed !== true);
+  }
+
+  /** Whether the error comes from a write outside this run's context, which a full Redis has rejected. */
+  isRejectedWrite(thrown: unknown): boolean {
+    return writerTracker.excuses(this.#attempt.assignment.type, this.#rejectionsBefore, () => {
+      const { message, details } = failureOf(thrown).error;
+      let text = message;
+      for (const cause of details?.causes ?? []) text += `\n${cause.message}`;
+      return text;
+    });
   }
 
   declareWorkflow(options: WorkflowOptions): Promise<void> | undefined {

@@ -2,6 +2,7 @@
 import { wakeEventOf } from "../../contract/input/request-limits.js";
 import { withHandlerFields } from "../../contract/resources/submission.js";
 import { warnAboutJsonLoss } from "../../contract/task-types/warnings.js";
+import { REDIS_FULL } from "../../contract/worker-protocol.js";
 import type { Suspension } from "../../gen/mesh/v1/steps.js";
 import type { TaskFailure } from "../../gen/mesh/v1/worker_service.js";
 import { writerTracker } from "../../rpc/calls/writer-tracker.js";
@@ -143,7 +144,7 @@ export async function runHandler(
     suspendedContext !== undefined && (await suspendedContext.continueIn(options))
       ? suspendedContext
       : new AttemptContext(options, disableHook !== undefined, wake);
-  const untrack = writerTracker.add(context.run, context.run.trackingPeriod);
+  const untrack = writerTracker.add(context.run, context.run.trackingPeriod, type);
   try {
     // The task may have been cancelled during the wait above.
     if (suspendedContext !== undefined && stopOrder.isRequested) return ABORTED_RESULT;
@@ -172,6 +173,7 @@ export async function runHandler(
         { ...options, assignment: { ...assignment, startByMs: undefined } },
         {},
       );
+    if (context.run.isRejectedWrite(error)) return handedBack(REDIS_FULL);
     const taskFailure = unusableResultFailures.get(error as object) ?? failureOf(error);
     const isFinal = context.run.usedSteps?.run.errors.isFinal(error) === true;
     return {

@@ -1,5 +1,6 @@
 // Starts a handler host in this thread or process: loads the user's module and reports its types.
 import type { HandlerSpans } from "../../platform/tracing/handler-spans.js";
+import { writerTracker } from "../../rpc/calls/writer-tracker.js";
 import { UserModuleError } from "../attempts/errors.js";
 import type { TaskType } from "../attempts/handler.js";
 import { LogRateLimiter, LINES_PER_SECOND, MAX_LINE_LENGTH } from "../attempts/log-line.js";
@@ -20,6 +21,7 @@ export async function runHost(
 ): Promise<HandlerHost | undefined> {
   raiseNiceness(NICENESS);
   captureBuiltins();
+  writerTracker.isDedicated = true;
   const types = new IsolatedMap<string, TaskType>();
   const exit = process.exit.bind(process);
   let spans: HandlerSpans | undefined;

@@ -1,6 +1,7 @@
 // The entry point of a pool thread. It runs one attempt at a time, with the same handlers as the node.
 import { AsyncLocalStorage } from "node:async_hooks";
 import type { HandlerSpans } from "../../platform/tracing/handler-spans.js";
+import { writerTracker } from "../../rpc/calls/writer-tracker.js";
 import type { TaskAssignment } from "../attempts/executor/attempt.js";
 import { BUILTIN_TYPES } from "../attempts/executor/handler-registry.js";
 import type { TaskType } from "../attempts/handler.js";
@@ -27,6 +28,7 @@ interface LoadedHandler {
 // This must run before the user's module is loaded.
 raiseNiceness(NICENESS);
 captureBuiltins();
+writerTracker.isDedicated = true;
 interceptOwnSignals((pid) => {
   throw new Error(
     `process.kill(${pid}) would signal the node: return or throw from the handler instead`,

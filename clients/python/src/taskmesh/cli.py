@@ -14,6 +14,7 @@ import time
 
 from .client.app import App
 from .errors import TaskmeshError
+from .transport.writer import Writer
 from .worker import Worker
 from .worker.pool_child import LOG_FORMAT
 
@@ -134,6 +135,7 @@ def find_app(spec: str) -> App:
 
 async def run_until_signal(worker: Worker) -> None:
     """The first signal lets handlers finish. The second terminates the process."""
+    Writer.is_process_dedicated = True
     running = asyncio.ensure_future(worker.run())
     loop = asyncio.get_running_loop()
     first_signal_at: float | None = None

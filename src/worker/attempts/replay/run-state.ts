@@ -48,6 +48,8 @@ export interface RunOptions {
   readonly steps?: readonly StoredStep[];
   readonly task: StepDefaults & { readonly type: string; readonly isLastAttempt: boolean };
   readonly hasOrderedKey?: boolean | undefined;
+  /** Called before a step's error is stored. If it returns a promise that rejects, that error replaces it. */
+  readonly onStepError?: (error: unknown) => Promise<unknown> | undefined;
   /** The run's timeout. Default: none. */
   readonly timeoutMs?: number | undefined;
   /** When the handler was called, by `monotonicMs`. Set only if its timers are not observed. */
@@ -105,7 +107,11 @@ export class RunState {
     this.calls = new Calls(this.log);
     this.timers = new Timers(this.log, this.calls, this.turns);
     this.errors = this.failures = new StepFailures(this.log, this.calls, this.turns);
-    this.functions = new StepFunctions(() => store.signal, options.hasOrderedKey === true);
+    this.functions = new StepFunctions(
+      () => store.signal,
+      options.hasOrderedKey === true,
+      options.onStepError,
+    );
     this.suspender = new Suspender(
       {
         beforeSuspending: () => {

@@ -34,9 +34,15 @@ export class StepFunctions {
   readonly #controllers = new Set<AbortController>();
   /** The calls that have not returned, by step name. Undefined unless the task has an ordered or debounce key. */
   readonly #unreturned: Map<string, Promise<unknown>> | undefined;
+  readonly #onError: ((error: unknown) => Promise<unknown> | undefined) | undefined;
 
   /** @param signal returns the attempt's signal */
-  constructor(signal: () => AbortSignal, hasOrderedKey: boolean) {
+  constructor(
+    signal: () => AbortSignal,
+    hasOrderedKey: boolean,
+    onError?: (error: unknown) => Promise<unknown> | undefined,
+  ) {
+    this.#onError = onError;
     this.#unreturned = hasOrderedKey ? new Map() : undefined;
     this.#signal = signal;
   }
@@ -63,6 +69,10 @@ export class StepFunctions {
       );
       if (scope.interruption !== undefined) throw scope.interruption;
       return result;
+    } catch (error) {
+      const handling = this.#onError?.(error);
+      if (handling !== undefined) await handling;
+      throw error;
     } finally {
       scope.isRunning = false;
     }

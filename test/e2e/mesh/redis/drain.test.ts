@@ -192,7 +192,7 @@ test("tracking stops while handlers make no writes, and resumes when Redis is fu
     await next.add("next", {});
   });
   const idle = { writer: undefined, waitForMemory: () => Promise.resolve() };
-  for (let attempts = 0; attempts < 1_000; attempts++) writerTracker.add(idle, undefined)();
+  for (let attempts = 0; attempts < 1_000; attempts++) writerTracker.add(idle, undefined, "idle")();
   await waitForCounts(queue, { active: 1 });
   await startWorker({
     quiet: () => first.opened.then(async () => (await client.submit("unhandled", 1)).id),
@@ -206,6 +206,39 @@ test("tracking stops while handlers make no writes, and resumes when Redis is fu
   await expect(next.add("new", {})).rejects.toMatchObject(FULL);
   last.open();
   await waitForCounts(next, { waiting: 4 });
+});
+
+/** Makes writes from a timer that belongs to no attempt. */
+function batcher(): (write: () => Promise<unknown>) => Promise<unknown> {
+  const batch: (() => void)[] = [];
+  const timer = setInterval(() => batch.splice(0).forEach((flush) => flush()), 20);
+  onTestFinished(() => clearInterval(timer));
+  return (write) => new Promise((resolve) => batch.push(() => resolve(write())));
+}
+
+test("an embedded worker drains tasks that write outside their context", async () => {
+  const [app, later] = [application("batch"), batcher()];
+  const [queue, next] = [app.queue(), app.queue({}, "batch-next")];
+  await queue.addBulk([1, 2, 3].map(() => ({ name: "job", data: {} })));
+  const handles = await Promise.all(
+    ["batch", "batchStep"].map((type) => client.submit(type, null, { maxAttempts: 1 })),
+  );
+  await holdAttempt("unrelated");
+  onTestFinished(await fillRedis(mesh));
+
+  const failed: unknown[] = [];
+  app.worker(() => later(() => next.add("next", {}))).on("failed", (job) => failed.push(job));
+  await waitForCounts(queue, { completed: 3, failed: 0 });
+  expect([failed, app.errors]).toEqual([[], [expect.stringContaining("will start later")]]);
+
+  const submit = () =>
+    later(async () => (await client.submit("unhandled", 1)).id).catch((cause: unknown) => {
+      throw new Error("the batch failed", { cause });
+    });
+  const batchStep: TaskHandler = (_, ctx) => ctx.step("s", submit, { maxAttempts: 1 });
+  await startWorker({ batch: submit, batchStep }, 1);
+  await Promise.all(handles.map((handle) => handle.result()));
+  await expect(next.add("new", {})).rejects.toMatchObject(FULL);
 });
 
 test("a token cannot name an attempt outside its queues", async () => {
@@ -260,6 +293,7 @@ test("past the reserve, attempts wait or return to their queues, and none fails"
     );
   await waitForCounts(queue, { active: 1, waiting: 0, failed: 0 });
   await expect.poll(() => scheduled.errors.join()).toContain("will start later");
+  expect(app.errors).toEqual([expect.stringContaining("wait for memory")]);
 
   await free();
   await Promise.all([waits, timed, step].map((handle) => handle.result()));

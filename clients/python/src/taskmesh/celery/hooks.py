@@ -14,7 +14,7 @@ from kombu.utils.functional import maybe_list
 from vine import promise
 
 from ..errors import message_of
-from ..transport.writer import current_writer
+from ..transport.writer import Writer, current_writer
 from ..worker.consumer import HeldTask
 from . import time_limits
 from .message import ATTEMPT, Message, unsettled
@@ -30,6 +30,7 @@ def install() -> None:
     signals.worker_init.connect(_on_worker_init)
     signals.task_received.connect(_on_received)
     signals.task_prerun.connect(_on_prerun)
+    signals.task_postrun.connect(_on_postrun)
     signals.task_revoked.connect(_on_revoked)
     signals.task_unknown.connect(_on_unknown)
 
@@ -37,6 +38,9 @@ def install() -> None:
 def _on_worker_init(sender: Any, **_: Any) -> None:
     celery_worker.pid, celery_worker.name = os.getpid(), sender.hostname
     celery_worker.controller = sender
+    Writer.is_process_dedicated = True
+    # The consumer's own writes must not wait for memory.
+    current_writer.set(None)
     # Only such a name can also be that of an example handler on the nodes.
     names = [name for name in sender.app.tasks if name.replace("-", "").isalnum()]
     celery_worker.types = names[:MAX_DECLARED_TYPES]
@@ -90,11 +94,17 @@ def _on_received(request: Any, **_: Any) -> None:
 
 
 def _on_prerun(task: Any, **_: Any) -> None:
-    """Runs in the pool. The writer need not be reset, because the mesh ignores a finished one."""
+    """Runs in the pool. The writer stays set, for the receivers of later signals."""
     if attempt := (task.request.properties or {}).get(ATTEMPT):
         current_writer.set(writer := time_limits.TaskWriter(*attempt))
         if os.getpid() != celery_worker.pid:
             writer.take_process()
+        writer.start()
+
+
+def _on_postrun(task: Any, **_: Any) -> None:
+    if ATTEMPT in (task.request.properties or {}) and (writer := current_writer.get(None)):
+        writer.finish()
 
 
 def _forward_verdicts(request: Any, message: Message) -> None:

@@ -6,7 +6,6 @@ Returning the task to its queue instead would run an acknowledged task twice.
 from __future__ import annotations
 
 import functools
-import logging
 import mmap
 import os
 import sys
@@ -14,8 +13,6 @@ import time
 from typing import Any, ClassVar
 
 from ..transport.writer import RETRY_SECONDS, Writer
-
-logger = logging.getLogger(__package__)
 
 #: Linux's highest process ID. Only the pages in use take memory.
 PROCESS_SLOTS = 2**22
@@ -29,17 +26,15 @@ class TaskWriter(Writer):
 
     #: By the monotonic clock.
     _counted_until: ClassVar[float] = 0.0
-    _has_waited = False
 
     def take_process(self) -> None:
         """Call it in a prefork child when the task starts."""
-        Writer.of_process, TaskWriter._counted_until = self, 0.0
+        TaskWriter._counted_until = 0.0
         _waits_by_process()[os.getpid() % PROCESS_SLOTS] = 0
 
-    def before_wait(self, is_child: bool) -> None:
-        if not self._has_waited:
-            logger.warning("Redis is full, so task %s waits for memory", self.task_id)
-        self._has_waited, now = True, time.monotonic()
+    def on_wait(self) -> None:
+        super().on_wait()
+        now = time.monotonic()
         # Counted in advance, for the pause and the next try.
         since, until = max(now, TaskWriter._counted_until), now + RETRY_SECONDS + TRY_SECONDS
         TaskWriter._counted_until = until

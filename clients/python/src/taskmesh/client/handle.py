@@ -249,8 +249,11 @@ class Handle(Generic[R]):
         return request
 
     async def _write(self, send: Callable[[Any], Coroutine[Any, Any, W]], request: Any) -> W:
-        name_writer(request)
-        return await self._connection.write(lambda: send(request))
+        def send_named() -> Coroutine[Any, Any, W]:
+            name_writer(request)
+            return send(request)
+
+        return await self._connection.write(send_named)
 
     async def _edit(self, request: EditTaskRequest) -> TaskInfo:
         if request.HasField("job_data"):

@@ -6,7 +6,7 @@ import asyncio
 import logging
 import time
 import uuid
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future
 from typing import Any, Unpack
 
@@ -143,8 +143,12 @@ class Store:
         if (session := self._session.get()).mesh is not self._connection().mesh:
             self._session.pop()
             session = self._session.get()
-        name_writer(transaction)
-        return await until_admitted(lambda: session.send(transaction))
+
+        def send() -> Awaitable[TransactionResult]:
+            name_writer(transaction)
+            return session.send(transaction)
+
+        return await until_admitted(send)
 
     async def _query(self, queue: str, queries: Sequence[Query]) -> list[QueryResult]:
         connection = self._connection()

@@ -330,7 +330,7 @@ _current: ContextVar[CurrentTask] = ContextVar("taskmesh_task")
 def running(task: CurrentTask) -> Iterator[None]:
     """Makes `task` the current task for everything that the handler calls, starts and awaits."""
     token = _current.set(task)
-    writer_token = current_writer.set(task._link.writer if task._link else current_writer.get())
+    writer_token = current_writer.set(task._link.writer if task._link else current_writer.get(None))
     try:
         yield
     finally:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from typing import NoReturn
 
 from ..transport.writer import Writer
 from .run import Interrupted, Run, step_scope
@@ -19,7 +20,12 @@ class RunWriter(Writer):
     def __init__(self, run: Run) -> None:
         super().__init__(run.assigned.task_id, run.assigned.fence)
         self._run = run
-        self.has_waited = False
+
+    def __enter__(self) -> None:
+        self.start(self._run.assigned.type)
+
+    def __exit__(self, *_: object) -> None:
+        self.finish()
 
     def before_wait(self, is_child: bool) -> None:
         """A parent frees its slot for its children. Other writes could take effect twice in
@@ -28,6 +34,9 @@ class RunWriter(Writer):
         while scope is not None and not math.isfinite(scope.deadline):
             scope = scope.parent
         if is_child or scope is not None:
-            self._run.is_superseded = True
-            self._run.abort(RedisFull(REDIS_FULL))
-        self.has_waited = True
+            hand_back(self._run)
+
+
+def hand_back(run: Run) -> NoReturn:
+    run.is_superseded = True
+    run.abort(RedisFull(REDIS_FULL))

@@ -23,12 +23,13 @@ from ..gen.steps_pb2 import (
     Suspension,
 )
 from ..gen.steps_pb2 import Step as StoredStep
+from ..transport.writer import excuses
 from ..values import MismatchError, restore
 from .replay.branches import Call, branch_scope, digest
 from .replay.sequencer import BranchObserver, Replay
 from .replay.turns import UNRECORDED_RANK
 from .run import DRAIN_SECONDS, Interrupted, Run, Scope, current_branch, step_scope
-from .run_writer import RedisFull
+from .run_writer import RedisFull, hand_back
 from .step_function import call_async, call_blocking
 from .step_log import RESERVED_PREFIX, UNUSED_PREFIX, StepLog, Stored, Write
 from .step_options import Step
@@ -273,6 +274,8 @@ class Steps(ABC, Generic[F]):
         """A step has not failed if its task is handed back."""
         if isinstance(self._run.fatal_error, RedisFull):
             raise self._run.fatal_error from None
+        if excuses(self._run.assigned.type, error):
+            hand_back(self._run)
         return self._new_failure(step, error)
 
     async def _shield_from_sibling_errors(

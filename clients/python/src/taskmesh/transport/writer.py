@@ -3,34 +3,65 @@
 from __future__ import annotations
 
 import asyncio
+import logging
+import time
+import weakref
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, ClassVar, TypeVar
 
-from ..errors import UnavailableError
+from ..errors import UnavailableError, sources_of
 
 T = TypeVar("T")
 
+logger = logging.getLogger("taskmesh")
+
 RETRY_SECONDS = 1.0
+#: For how long new attempts of a type are untracked, after one has written outside its context.
+UNTRACKED_SECONDS = 60.0
 
 
 class Writer:
     """A running attempt."""
 
-    #: Covers the threads that a task starts, in a process that runs one task at a time.
-    of_process: ClassVar[Writer | None] = None
+    #: Set if the process only runs tasks, so that all its attempts are untracked.
+    is_process_dedicated: ClassVar[bool] = False
 
     def __init__(self, task_id: str, fence: int) -> None:
         self.task_id, self.fence = task_id, fence
         #: The writes of a connection share a pause, so that they resume in order.
         self.pauses: dict[asyncio.AbstractEventLoop, asyncio.Task[None]] = {}
+        self.has_waited = self.has_finished = False
+
+    def start(self, task_type: str = "") -> None:
+        if Writer.is_process_dedicated or (
+            _untracked_until and time.monotonic() < _untracked_until.get(task_type, 0)
+        ):
+            _untracked[self] = None
+
+    def finish(self) -> None:
+        self.has_finished = True
+        _untracked.pop(self, None)
 
     def before_wait(self, is_child: bool) -> None:
-        """Called in the background loop. It can raise an error to end the attempt instead."""
+        """Called for the attempt's own write. It can raise an error to end the attempt instead."""
+
+    def on_wait(self) -> None:
+        """Called in the background loop, for any write that the attempt may be waiting for."""
+        if not self.has_waited:
+            logger.warning("Redis is full, so task %s waits for memory", self.task_id)
+        self.has_waited = True
 
 
-current_writer: ContextVar[Writer | None] = ContextVar("taskmesh_writer", default=None)
+#: None in a producer's code. Unset if the context is unknown, as in a thread that a task starts.
+current_writer: ContextVar[Writer | None] = ContextVar("taskmesh_writer")
+#: The running attempts that a write from an unknown context may name, oldest first.
+_untracked: dict[Writer, None] = {}
+#: By task type, on the monotonic clock.
+_untracked_until: dict[str, float] = {}
+#: The errors that this process's writes have raised because Redis is full.
+_rejections: weakref.WeakSet[UnavailableError] = weakref.WeakSet()
 
 
 @contextmanager
@@ -42,8 +73,17 @@ def writing_as(writer: Writer | None) -> Iterator[None]:
         current_writer.reset(token)
 
 
+def _is_context_unknown() -> bool:
+    """A background task keeps the context of the attempt that started it, and may serve others."""
+    writer = current_writer.get(True)
+    return writer.has_finished if isinstance(writer, Writer) else writer is not None
+
+
 def active_writer() -> Writer | None:
-    return current_writer.get() or Writer.of_process
+    if _untracked and _is_context_unknown():
+        # The copy is atomic, whereas another thread could interrupt an iteration.
+        return next(iter(_untracked.copy()), None)
+    return current_writer.get(None)
 
 
 def name_writer(request: Any) -> None:
@@ -55,14 +95,50 @@ def is_reserve_exhausted(outcome: object) -> bool:
     return isinstance(outcome, UnavailableError) and outcome.field == "writer"
 
 
+def excuses(task_type: str, error: BaseException) -> bool:
+    """Whether an attempt has failed because its write was taken for a producer's, in which case
+    the caller must hand it back. Its type is then untracked, so that the backlog drains."""
+    sources = sources_of(error, follows_context=True)
+    if not any(isinstance(one, UnavailableError) and one in _rejections for one in sources):
+        return False
+    now = time.monotonic()
+    for name, until in _untracked_until.copy().items():
+        if until < now:
+            _untracked_until.pop(name, None)
+    _untracked_until[task_type] = now + UNTRACKED_SECONDS
+    return True
+
+
 async def until_admitted(send: Callable[[], Awaitable[T]], is_child: bool = False) -> T:
-    """The mesh rejects the write with another error once the attempt has ended."""
-    if (writer := active_writer()) is None:
-        return await send()
+    """`send` must call `name_writer`. The mesh rejects the write once its attempt has ended."""
+    writer, is_guess = active_writer(), _is_context_unknown()
+    ended: list[Writer | None] = []
+    while True:
+        try:
+            if writer is None:
+                return await send()
+            with writing_as(writer):
+                return await _send_as(writer, send, is_child, is_guess)
+        except UnavailableError as error:
+            if error.code != "overloaded" or "maxmemory" not in str(error):
+                raise
+            ended.append(writer)
+            writer = next((one for one in _untracked.copy() if one not in ended), None)
+            if writer is None or not is_guess:
+                _rejections.add(error)
+                raise
+
+
+async def _send_as(
+    writer: Writer, send: Callable[[], Awaitable[T]], is_child: bool, is_guess: bool
+) -> T:
     loop = asyncio.get_running_loop()
     while True:
         if pause := writer.pauses.get(loop):
-            writer.before_wait(is_child)
+            if not is_guess:
+                writer.before_wait(is_child)
+            for one in _untracked.copy() if is_guess else [writer]:
+                one.on_wait()
             await asyncio.shield(pause)
         try:
             return await send()

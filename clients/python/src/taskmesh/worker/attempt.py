@@ -36,6 +36,7 @@ from ..steps.run import DRAIN_SECONDS, Run
 from ..steps.run_writer import REDIS_FULL, RedisFull
 from ..steps.step_runner import Steps
 from ..task_info import time_of
+from ..transport.writer import excuses
 from ..values import native_json
 from .error_details import details_of
 from .lease import Lease
@@ -248,6 +249,7 @@ async def call_coroutine(task: Task[..., Any], current: CurrentTask) -> str:
     try:
         await link.aload()
         with (
+            link.writer,
             running(current),
             task.app._worker_chain.around(current),
             HandlerErrorScope(current),
@@ -278,6 +280,7 @@ def call_function(task: Task[..., Any], current: CurrentTask) -> str:
     try:
         link.load()
         with (
+            link.writer,
             running(current),
             task.app._worker_chain.around(current),
             HandlerErrorScope(current),
@@ -365,7 +368,10 @@ def outcome_of_run(run: Run, current: ObservedTask, error: BaseException) -> Out
     if run.suspension is not None:
         return {"suspended": run.suspension}
     is_stopped = isinstance(error, SoftTimeoutError) or current._is_cancelled
-    if (is_stopped and current._has_waited_for_memory) or isinstance(run.fatal_error, RedisFull):
+    if is_stopped and current._has_waited_for_memory:
+        return {"handed_back": REDIS_FULL}
+    if isinstance(run.fatal_error, RedisFull) or excuses(run.assigned.type, error):
+        logger.warning("Redis is full, so task %s returns to its queue", run.assigned.task_id)
         return {"handed_back": REDIS_FULL}
     if run.is_superseded:
         return {"handed_back": LEASE_EXPIRED}

@@ -25,6 +25,7 @@ from ..gen.external_worker_service_pb2 import TaskToRun
 from ..gen.worker_service_pb2 import TaskReport
 from ..steps.current_task import CurrentTask, TaskLogHandler
 from ..transport import forks
+from ..transport.writer import Writer
 from .attempt import UNSTARTED, Outcome, current_task_of, failed_outside_handler, run_function
 
 LOG_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
@@ -89,6 +90,7 @@ def serve(
     location: AppLocation, sock: socket.socket, watchdog_socket: socket.socket, level: int
 ) -> None:
     os.setsid()
+    Writer.is_process_dedicated = True
     # A service manager may signal every process, but the worker decides when tasks stop.
     # Unlike SIG_IGN, a handler is not inherited by programs that a task runs.
     for number in forks.STOP_SIGNALS:
