@@ -24,8 +24,8 @@ function writerOf({ taskId, fence }: Writer): Writer {
 }
 
 /** The scope of one attempt, which waits as its worker does. */
-export function attemptScope(assignment: Writer, { waitForMemory }: WriterScope): WriterScope {
-  return { writer: writerOf(assignment), waitForMemory };
+export function attemptScope(assignment: Writer, worker: WriterScope): WriterScope {
+  return { writer: writerOf(assignment), waitForMemory: () => worker.waitForMemory() };
 }
 
 function runningWriterOf(held: HeldJob): Writer | undefined {

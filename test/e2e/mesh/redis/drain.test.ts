@@ -27,7 +27,8 @@ let options: { nodes: string[]; token: string };
 let client: Client;
 
 beforeAll(async () => {
-  const config = { access: tokens.access, tasks: { acceptUnknownTypes: true } };
+  const worker = { handlers: `${import.meta.dirname}/batching-handlers.mjs` };
+  const config = { access: tokens.access, worker, tasks: { acceptUnknownTypes: true } };
   mesh = await MeshProcess.start({ nodes: 1, config, token: tokens.admin });
   await waitFor("the mesh is upgraded", () => mesh.http.supportsVersion(SUPPORTED_VERSION));
   options = { nodes: [`127.0.0.1:${mesh.ports[1]}`], token: tokens.admin };
@@ -54,14 +55,25 @@ function session(token = tokens.admin): Session {
   return opened;
 }
 
-/** The worker is the built one, so its handlers use a client from another copy of the package. */
-async function startWorker(handlers: Record<string, TaskHandler>, concurrency = 8): Promise<void> {
+/** The worker is the built one, so its handlers use a client from another copy of the package. Returns its log. */
+async function startWorker(
+  handlers: Record<string, TaskHandler>,
+  concurrency = 8,
+): Promise<string[]> {
   const { createWorker } = (await import(
     `${packageRoot}/dist/sdk/worker/index.js`
   )) as typeof WorkerSdk;
-  const worker = createWorker({ ...options, handlers, concurrency, leaseMs: 60_000 });
+  const messages: string[] = [];
+  const worker = createWorker({
+    ...options,
+    handlers,
+    concurrency,
+    leaseMs: 60_000,
+    log: ({ message }) => messages.push(message),
+  });
   onTestFinished(() => worker.stop());
   await worker.start();
+  return messages;
 }
 
 /** An attempt that runs until the test has finished. */
@@ -241,6 +253,18 @@ test("an embedded worker drains tasks that write outside their context", async (
   await expect(next.add("new", {})).rejects.toMatchObject(FULL);
 });
 
+test("a node's handlers can write outside their context in their first attempt", async () => {
+  const submit = (type: string) =>
+    client.submit(type, options, { maxAttempts: 1, delayMs: HOUR_MS });
+  const handles = await Promise.all(["lazy", "lazy", "hosted", "threaded"].map(submit));
+  onTestFinished(await fillRedis(mesh));
+
+  for (const { id } of handles) {
+    await client.edit(id, { delayMs: 0 });
+    expect(await client.wait(id)).toMatchObject({ status: "completed", history: [{}] });
+  }
+});
+
 test("a token cannot name an attempt outside its queues", async () => {
   const [own, foreign] = [await holdAttempt("mail"), await holdAttempt("foreign")];
   const { id } = await client.submit("unhandled", 1, { queue: "mail", delayMs: HOUR_MS });
@@ -282,7 +306,7 @@ test("past the reserve, attempts wait or return to their queues, and none fails"
   scheduled.worker(() => Promise.resolve());
   const submit = (name: string, data = 0) =>
     client.submit("unhandled", data, { queue: name, concurrencyKey: name }, { timeoutMs: 9_000 });
-  await startWorker({
+  const log = await startWorker({
     submits: async ({ data }) =>
       (await Promise.all([1, 2, 3].map((n) => submit(data as string, n)))).length,
     steps: (_, ctx) => ctx.step("s", async () => (await submit("step")).id, { timeoutMs: HOUR_MS }),
@@ -294,6 +318,7 @@ test("past the reserve, attempts wait or return to their queues, and none fails"
   await waitForCounts(queue, { active: 1, waiting: 0, failed: 0 });
   await expect.poll(() => scheduled.errors.join()).toContain("will start later");
   expect(app.errors).toEqual([expect.stringContaining("wait for memory")]);
+  expect(log.filter((message) => message.includes("wait for memory"))).toHaveLength(1);
 
   await free();
   await Promise.all([waits, timed, step].map((handle) => handle.result()));
