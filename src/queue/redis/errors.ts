@@ -28,18 +28,14 @@ export class RedisBehind extends RedisUnavailable {
     readonly applied: number,
     readonly expected: number,
   ) {
-    super(
-      new Error(
-        `the server being read reflects entry ${applied} and has not reached ${expected} yet`,
-      ),
-    );
+    super(`the server being read reflects entry ${applied} and has not reached ${expected} yet`);
   }
 }
 
 /** Redis has lost data. It is marked, so the leader rebuilds it. */
 export class RedisDamaged extends RedisUnavailable {
   constructor(damage: string) {
-    super(new Error(`${damage}, so it is rebuilt from the log`));
+    super(`${damage}, so it is rebuilt from the log`);
   }
 }
 

@@ -218,7 +218,7 @@ export async function addJobs(
   } catch (error) {
     if (hasCode(error, "outcome_unknown"))
       error.message =
-        "the job may or may not have been added; give it a jobId to add it again safely";
+        "the job may or may not have been added; adding it again is safe only if it has a jobId";
     throw error;
   }
 }
