@@ -162,6 +162,7 @@ do
     ["GET"] = "look up",
     ["HGET"] = "look up",
     ["ZSCORE"] = "look up",
+    ["STRLEN"] = "look up",
     ["MGET"] = "read each",
     ["EXISTS"] = "read each",
     ["MSET"] = "none", -- only for task records
@@ -171,7 +172,7 @@ do
   function redis.call(command, ...)
     local reply, effect, key, value = call(command, ...), effects[command], ...
     if not effect or effect == "look up" then
-      local is_found = effect and reply and reply ~= ""
+      local is_found = effect and reply and reply ~= "" and reply ~= 0
       if not is_found and not is_checked[key] and ledger.guards_reads then check(key) end
     elseif effect == "read each" then
       local is_found = reply == select("#", ...)
