@@ -3,20 +3,10 @@ import { performance } from "node:perf_hooks";
 import { MEMORY_RETRY_MS, WRITER_FIELD } from "../../contract/worker-protocol.js";
 import type { Writer } from "../../gen/mesh/v1/writer.js";
 import { toClientError, UnavailableError } from "./client-errors.js";
-import { writerTracker } from "./writer-tracker.js";
+import { type WriterScope, writerTracker } from "./writer-tracker.js";
 
 /** A wait for memory starts a new episode if none has started for this long. */
 const EPISODE_GAP_MS = 30 * MEMORY_RETRY_MS;
-
-/** The attempt on whose behalf some code runs. */
-export interface WriterScope {
-  /** Undefined if no attempt is running. */
-  readonly writer: Writer | undefined;
-  /** Resolves when a write may be sent again. Rejects if the attempt has ended instead. */
-  waitForMemory(): Promise<unknown>;
-  /** Called if the mesh has taken a write for a producer's. It is sent again if `writer` has changed. */
-  onRejected?(): void | Promise<void>;
-}
 
 /** The writes of a scope share a pause, so that they resume in order. */
 const pauses = new WeakMap<WriterScope, Promise<unknown>>();

@@ -3,13 +3,23 @@
 // Code can also lose its context, as in a batcher's timer. Its writes then name an attempt that counts as untracked.
 import { AsyncLocalStorage } from "node:async_hooks";
 import { performance } from "node:perf_hooks";
-import type { WriterScope } from "./writer-scope.js";
+import type { Writer } from "../../gen/mesh/v1/writer.js";
 
 const MAX_ATTEMPTS_WITHOUT_WRITE = 1_000;
 /** For how long new attempts of a type count as untracked, after one of them has written outside its context. */
 const UNTRACKED_MS = 60_000;
 /** Matches the mesh's rejection of a producer. BullMQ passes only the text of an error to its backend. */
 const REJECTION = /Redis (?:has reached|is close to) its maxmemory/;
+
+/** The attempt on whose behalf some code runs. */
+export interface WriterScope {
+  /** Undefined if no attempt is running. */
+  readonly writer: Writer | undefined;
+  /** Resolves when a write may be sent again. Rejects if the attempt has ended instead. */
+  waitForMemory(): Promise<unknown>;
+  /** Called if the mesh has taken a write for a producer's. It is sent again if `writer` has changed. */
+  onRejected?(): void | Promise<void>;
+}
 
 /** A node of a linked list, because handlers may modify `Set`. */
 interface RunningAttempt {

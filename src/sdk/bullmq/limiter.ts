@@ -1,6 +1,6 @@
 // The `limiter` of BullMQ's workers: a fixed window that all workers of a queue share, as a counter that expires.
 import type { Condition } from "../../gen/mesh/v1/transaction.js";
-import type { WriterScope } from "../../rpc/calls/writer-scope.js";
+import type { WriterScope } from "../../rpc/calls/writer-tracker.js";
 import { increment, isSet, report, stopWhen, write } from "./changes.js";
 import type { MeshQueue } from "./mesh-queue.js";
 

@@ -14,7 +14,8 @@ import type {
 } from "../../gen/mesh/v1/transaction.js";
 import type { Variable } from "../../gen/mesh/v1/variable.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
-import { type WriterScope, writeIn } from "../../rpc/calls/writer-scope.js";
+import { writeIn } from "../../rpc/calls/writer-scope.js";
+import type { WriterScope } from "../../rpc/calls/writer-tracker.js";
 import { hasRevision, type JobEvent, publish, taskRef, variableRef, write } from "./changes.js";
 import type { HeldJob } from "./held-job.js";
 import { CHANGES_PREFIX, type Job, jobKeyOf, jobOf, VISIBLE_STATES } from "./job-format.js";

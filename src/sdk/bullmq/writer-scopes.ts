@@ -1,8 +1,8 @@
 // Finds the job that a write belongs to, so that a full Redis admits it.
 import { MEMORY_RETRY_MS, REDIS_FULL } from "../../contract/worker-protocol.js";
 import type { Writer } from "../../gen/mesh/v1/writer.js";
-import { writerTracker } from "../../rpc/calls/writer-tracker.js";
-import { oncePerEpisode, type WriterScope } from "../../rpc/calls/writer-scope.js";
+import { type WriterScope, writerTracker } from "../../rpc/calls/writer-tracker.js";
+import { oncePerEpisode } from "../../rpc/calls/writer-scope.js";
 import { startTimer } from "../../worker/attempts/real-time.js";
 import type { HeldJob } from "./held-job.js";
 import { type SandboxedJob, sandboxedJob } from "./sandbox.js";

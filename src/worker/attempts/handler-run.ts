@@ -3,8 +3,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { BackoffType } from "../../gen/mesh/v1/task.js";
 import type { Writer } from "../../gen/mesh/v1/writer.js";
-import { writerTracker } from "../../rpc/calls/writer-tracker.js";
-import type { WriterScope } from "../../rpc/calls/writer-scope.js";
+import { type WriterScope, writerTracker } from "../../rpc/calls/writer-tracker.js";
 import { AwaitedCalls } from "./steps/awaited-calls.js";
 import { Children } from "./steps/children.js";
 import type { AttemptListener, TaskAssignment } from "./executor/attempt.js";
