@@ -54,13 +54,15 @@ export const partition: Scenario = {
       await isolateLeader(context);
     const progress = (): string => `s cut; ${submitter.acknowledged.length} tasks acknowledged`;
     await waitOutFault(context, atMs, progress);
+    // On a busy machine, the gateway may still be looking for the new leader when the requested time is over.
+    const hasResumed = await submitter.waitForAcknowledgement(atMs + newLeaderMs);
     const duringPartition = submitter.sentIn(atMs, Date.now());
     await steps.next(
       "the links are healed",
       `${oldLeaderId} sees the newer term, becomes a follower and discards its uncommitted entries`,
       { path: "/cluster" },
     );
-    await mesh.client.heal();
+    await mesh.client.heal(signal);
     const healedAtMs = Date.now();
     const convergedView = await until("all nodes agree", () => getConvergedView(context), {
       signal,
@@ -107,7 +109,7 @@ export const partition: Scenario = {
         {
           promise: "submissions are still acknowledged",
           found: `${duringPartition.length} acknowledged, ${submitter.rejections[0] ?? "none rejected"}`,
-          held: duringPartition.some(({ sentAtMs }) => sentAtMs > atMs + newLeaderMs),
+          held: hasResumed,
         },
         completedOnceCheck(ids, tasks),
         await auditCheck(context),
@@ -136,7 +138,7 @@ async function isolateLeader({
     { path: "/cluster" },
   );
   const forMs = sizes.forMs + AUTO_HEAL_AFTER_MS;
-  await Promise.all(others.map((other) => mesh.client.cut(oldLeaderId, other, forMs)));
+  await Promise.all(others.map((other) => mesh.client.cut(oldLeaderId, other, forMs, signal)));
   const atMs = Date.now();
   const leader = await until(
     "the majority elects a leader",

@@ -114,19 +114,25 @@ export class ScenarioClient {
     return this.#gateway.call<ClusterJson>("/cluster");
   }
 
-  /** Cuts the link between two peers in both directions for `forMs`. */
-  async cut(from: string, to: string, forMs: number): Promise<void> {
+  /** Cuts the link between two peers in both directions for `forMs`. Retries until both ends confirm. */
+  async cut(from: string, to: string, forMs: number, signal: AbortSignal): Promise<void> {
     const body = { from, to, both: true, cut: true, forMs };
-    const { at } = await this.#gateway.call<LinkChangeResult>("/chaos/links", {
-      method: "PUT",
-      body,
-    });
-    if (at.length < 2) throw new ExitError(`the link from ${from} to ${to} is cut at only one end`);
+    const change = () => this.#changeLinks({ method: "PUT", body });
+    await until(`the link from ${from} to ${to} is cut at both ends`, change, { signal });
   }
 
-  /** Heals every link. */
-  async heal(): Promise<void> {
-    await this.#gateway.call("/chaos/links", { method: "DELETE" });
+  /** Heals every link. Retries until every node confirms. */
+  async heal(signal: AbortSignal): Promise<void> {
+    const change = () => this.#changeLinks({ method: "DELETE" });
+    await until("every link is healed", change, { signal });
+  }
+
+  /** A node on a busy machine can miss the gateway's timeout. Changes are idempotent, so they can be retried. */
+  async #changeLinks(request: { method: "PUT" | "DELETE"; body?: unknown }): Promise<true> {
+    const { unreachable } = await this.#gateway.call<LinkChangeResult>("/chaos/links", request);
+    const [missed] = unreachable;
+    if (missed !== undefined) throw new ExitError(`${missed.id} is unreachable: ${missed.reason}`);
+    return true;
   }
 
   /** Counts the inconsistencies between Redis, the assignment table and the log. */

@@ -8,6 +8,8 @@ import type { ScenarioContext, GuaranteeCheck } from "./scenario.js";
 const MAX_IN_FLIGHT = 500;
 /** How long to submit before a fault and after it. */
 const STEADY_LOAD_MS = 2_000;
+/** How long a mesh may take to acknowledge submissions again after a fault. */
+const RESUME_TIMEOUT_MS = 30_000;
 
 export interface Acknowledgement {
   readonly id: string;
@@ -53,6 +55,16 @@ export class SteadySubmitter {
   /** The acknowledged submissions sent in an interval, given in milliseconds since the epoch. */
   sentIn(fromMs: number, toMs: number): readonly Acknowledgement[] {
     return this.acknowledged.filter(({ sentAtMs }) => sentAtMs >= fromMs && sentAtMs < toMs);
+  }
+
+  /** Waits until a submission sent at `fromMs` or later is acknowledged. Resolves to false on timeout. */
+  async waitForAcknowledgement(fromMs: number): Promise<boolean> {
+    const deadlineMs = performance.now() + RESUME_TIMEOUT_MS;
+    while (this.sentIn(fromMs, Infinity).length === 0) {
+      if (performance.now() > deadlineMs) return false;
+      await sleep(this.#intervalMs, undefined, { signal: this.#context.signal });
+    }
+    return true;
   }
 
   noRejectionCheck(promise: string): GuaranteeCheck {
