@@ -173,7 +173,8 @@ export async function upsertScheduler(
       repeat: { ...repeat, offset },
       iteration: old?.iteration ?? 1,
       nextAtMs,
-      lastAtMs: old?.lastAtMs,
+      // If the previous job has started, this write takes the place of its worker's.
+      lastAtMs: isUnstarted ? old?.lastAtMs : old?.nextAtMs,
     };
     const replaced = isUnstarted
       ? inState(queue.taskRef(previous.task.id), TaskState.DELAYED, TaskState.PENDING)

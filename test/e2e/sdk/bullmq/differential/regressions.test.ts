@@ -117,6 +117,41 @@ describe.for([
     },
   );
 
+  test("a slow upsert does not repeat an occurrence that another upsert has followed", async ({
+    skip,
+  }) => {
+    skip(backend.mesh === undefined, "Redis has the same race, in a shorter window");
+    const [slowBegan, slowResumes, jobStarted, workerResumes] = [gate(), gate(), gate(), gate()];
+    const laterMs = Date.now() + HOUR_MS;
+    const upsert = (repeatStrategy: (nowMs: number) => Promise<number> | number) =>
+      app
+        .queue({ settings: { repeatStrategy } })
+        .upsertJobScheduler("s", { pattern: "* * * * *" }, { opts: { removeOnComplete: true } });
+    let occurrenceMs = 0;
+    const slow = upsert(async () => {
+      slowBegan.open();
+      await slowResumes.opened;
+      return occurrenceMs;
+    });
+    await slowBegan.opened;
+    await upsert((nowMs) => (occurrenceMs = nowMs + 1));
+    const repeatStrategy = async () => {
+      jobStarted.open();
+      await workerResumes.opened;
+      return laterMs;
+    };
+    const worker = app.worker(() => Promise.resolve(), { settings: { repeatStrategy } });
+
+    // This upsert adds the next job before the worker can.
+    await jobStarted.opened;
+    await upsert(() => laterMs);
+    workerResumes.open();
+    await once(worker, "completed");
+    slowResumes.open();
+
+    expect((await slow).id).toBe(`repeat:s:${laterMs}`);
+  });
+
   test("a number and its text are the same deduplication ID", async () => {
     const queue = app.queue();
     for (const id of [7, "7", "8", 8])
