@@ -29,9 +29,9 @@ describe("a node's record", () => {
     const { registry } = await fixture.bench.node("n1");
     await fixture.redis.withClient(async (client) => {
       const record = encodeNodeRecord({ ...recordOf("n2"), meshId: undefined });
-      await client.sadd(keys.index, "n2");
       await until(async () => {
-        await client.set(keys.node("n2"), record, "PX", 300);
+        // Like a heartbeat, this writes both: a read removes an ID without a record from the index.
+        await client.multi().set(keys.node("n2"), record, "PX", 300).sadd(keys.index, "n2").exec();
         return registry.watch.get("n2") !== undefined;
       });
     });
