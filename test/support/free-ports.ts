@@ -2,7 +2,8 @@
 import { randomInt } from "node:crypto";
 import { createServer } from "node:net";
 
-// The range is below the ephemeral ports and the ports that `up` uses for its Redis.
+// The range is below the ephemeral ports and the ports that `up` uses for its Redis. A server that records its
+// connections needs one of these too: another test's client can still be connecting to an ephemeral port.
 const FIRST_PORT = 7_000;
 const LAST_PORT = 15_000;
 /** Concurrent test files get separate ranges, because a file may use a port long after it reserved it. */

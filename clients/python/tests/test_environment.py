@@ -57,9 +57,10 @@ def test_a_build_without_the_proto_files_fails(tmp_path: Path) -> None:
 
 
 def test_a_worker_bypasses_the_proxy(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as proxy:
+    # On 127.0.0.1, another test's client can still be connecting to the port.
+    with socket.create_server(("127.0.0.2", 0)) as proxy:
         proxy.setblocking(False)
-        monkeypatch.setenv("https_proxy", f"http://127.0.0.1:{proxy.getsockname()[1]}")
+        monkeypatch.setenv("https_proxy", f"http://127.0.0.2:{proxy.getsockname()[1]}")
         monkeypatch.setenv("no_proxy", "example.org")
 
         with WorkerProcess(tmp_path / "direct.log"), pytest.raises(BlockingIOError):

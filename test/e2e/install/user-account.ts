@@ -16,6 +16,7 @@ import { type AddressInfo, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { type ProcessResult, waitForExit, REGISTRY_CERTIFICATES } from "../../support/built-cli.js";
+import { freePort } from "../../support/redis-server.js";
 
 const NOBODY_ID = 65_534;
 const IDENTITY = process.getuid?.() === 0 ? { uid: NOBODY_ID, gid: NOBODY_ID } : undefined;
@@ -48,7 +49,7 @@ export class UserAccount {
 
   async #setUp(): Promise<void> {
     this.createDirectory(".");
-    await once(this.#proxy.listen(0, "127.0.0.1"), "listening");
+    await once(this.#proxy.listen(await freePort(), "127.0.0.1"), "listening");
     const { port } = this.#proxy.address() as AddressInfo;
     const registry = execFileSync("npm", ["config", "get", "registry"], {
       encoding: "utf8",

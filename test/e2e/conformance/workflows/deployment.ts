@@ -105,6 +105,8 @@ export class Deployment {
     for (const source of [socket, lines] as EventEmitter[])
       source.on("error", () => socket.destroy());
     lines.once("line", (line) => {
+      // Another test's gRPC client can still be connecting to a server that had this port before.
+      if (!line.startsWith("[")) return void socket.destroy();
       const [name, taskId, action] = JSON.parse(line) as [string, string, string];
       this.#runs
         .get(name)

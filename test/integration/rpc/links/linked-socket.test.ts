@@ -5,6 +5,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { noImpairment } from "../../../../src/rpc/links/link-rule.js";
 import { LinkTable } from "../../../../src/rpc/links/link-table.js";
 import { LinkedSocket, type LinkEnds } from "../../../../src/rpc/links/linked-socket.js";
+import { freePort } from "../../../support/redis-server.js";
 import { waitFor } from "../../../support/wait-for.js";
 
 let server: Server;
@@ -28,7 +29,7 @@ beforeEach(async () => {
     accepted.push(socket);
     socket.on("data", (chunk: Buffer) => (serverReceived += chunk.toString()));
     socket.on("error", () => undefined);
-  }).listen(0, "127.0.0.1");
+  }).listen(await freePort(), "127.0.0.1");
   await once(server, "listening");
 });
 afterEach(() => {
