@@ -1,5 +1,6 @@
 // The arguments and IPC messages that the launcher exchanges with its children.
 import { fileURLToPath } from "node:url";
+import type { SupervisorProblem } from "../../contract/fitness.js";
 import type {
   HeldState,
   ProcessAction,
@@ -44,6 +45,8 @@ export interface HeldNode {
 export type ParentMessage =
   /** Tells a node to reload its handlers. */
   | { readonly kind: "renew-handlers" }
+  /** Tells a node what `server` has just checked on its machine. Sent once per second, even if nothing is wrong. */
+  | { readonly kind: "machine"; readonly problems: readonly SupervisorProblem[] }
   /** The nodes that a chaos action is holding. Sent on every change. */
   | { readonly kind: "held"; readonly held: readonly HeldNode[] }
   | { readonly kind: "answer"; readonly request: number; readonly outcome: ProcessOutcome };
