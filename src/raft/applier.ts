@@ -34,6 +34,8 @@ export class Applier {
   /** Entries queued until the pending snapshot is restored, oldest first. */
   #queuedBatches: (readonly Entry[])[] = [];
   #restoring: Promise<void> | undefined;
+  /** The content of the pending snapshot, once the state machine reads it. */
+  #content: SnapshotContent | undefined;
 
   /** If there is a snapshot on disk, entries are queued until `start` has restored it. */
   constructor(parts: ApplierParts) {
@@ -50,6 +52,14 @@ export class Applier {
     return this.#pendingSnapshot !== undefined;
   }
 
+  /**
+   * How much of the snapshot being restored has been read, from 0 to 1. Undefined if none is being restored. A
+   * state machine that needs only the start of its snapshot finishes well before 1.
+   */
+  get restoredFraction(): number | undefined {
+    return this.isRestoring ? (this.#content?.readFraction ?? 0) : undefined;
+  }
+
   /** Restores the snapshot that was found on disk. */
   start(): void {
     if (this.#pendingSnapshot !== undefined) this.#restoring ??= this.#restoreNewest();
@@ -58,6 +68,7 @@ export class Applier {
   /** Restores a received snapshot. It covers all queued entries, so they are dropped. */
   restore(meta: SnapshotMeta): void {
     this.#pendingSnapshot = meta;
+    this.#content = undefined;
     this.#queuedBatches = [];
     this.#restoring ??= this.#restoreNewest();
   }
@@ -98,6 +109,7 @@ export class Applier {
     const { log, stateMachine, signal, beforeRestore, onApplied } = this.#parts;
     await beforeRestore();
     const content = new SnapshotContent(log, meta, signal);
+    if (this.#pendingSnapshot === meta) this.#content = content;
     let failure: { readonly error: unknown } | undefined;
     try {
       await stateMachine.restore(meta, content);
@@ -130,6 +142,7 @@ export class SnapshotContent implements AsyncIterable<Uint8Array> {
   readonly #meta: SnapshotMeta;
   readonly #signal: AbortSignal;
   #isReplaced = false;
+  #readBytes = 0;
 
   constructor(log: Pick<LogReader, "snapshotChunk">, meta: SnapshotMeta, signal: AbortSignal) {
     this.#log = log;
@@ -140,6 +153,11 @@ export class SnapshotContent implements AsyncIterable<Uint8Array> {
   /** Whether a newer snapshot replaced this one before it was fully read. */
   get isReplaced(): boolean {
     return this.#isReplaced;
+  }
+
+  /** From 0 to 1. */
+  get readFraction(): number {
+    return this.#readBytes / Math.max(1, this.#meta.sizeBytes);
   }
 
   /** @throws SnapshotReplaced, NodeStopped */
@@ -155,6 +173,7 @@ export class SnapshotContent implements AsyncIterable<Uint8Array> {
       }
       invariant(chunk.byteLength > 0, `snapshot ${meta.index} is shorter than its recorded size`);
       offset += chunk.byteLength;
+      this.#readBytes = offset;
       yield chunk;
       await setImmediate();
     }

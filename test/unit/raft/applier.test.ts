@@ -69,6 +69,23 @@ test("entries wait until the snapshot on disk is restored", async () => {
   expect(machine.applied).toEqual(["one", "two", "three"]);
 });
 
+test("the restored fraction follows the reads, and is undefined without a restore", async () => {
+  const applier = createApplier();
+  const fractions = [applier.restoredFraction];
+  machine.restore = async (_meta, content) => {
+    for await (const _ of content) fractions.push(applier.restoredFraction);
+  };
+
+  for (const index of [10, 20]) {
+    applier.restore(putOnDisk(index, ["one", "two"]));
+    fractions.push(applier.restoredFraction);
+    await applier.settled();
+    fractions.push(applier.restoredFraction);
+  }
+
+  expect(fractions).toEqual([undefined, 0, 0.5, 1, undefined, 0, 0.5, 1, undefined]);
+});
+
 test("a newer snapshot discards the pending snapshot and the entries that it covers", async () => {
   const { closed, open } = gate();
   machine.restoreGate = closed;
