@@ -6,7 +6,7 @@ import { addressOf, type ClientOptions, createClient } from "./client.js";
 import { isClusterDown, movedTo, ShardRouter } from "./cluster.js";
 import type { RedisEndpoint } from "./endpoint.js";
 import { selectFailureOf } from "./error-reply.js";
-import { PrimaryConnector } from "./primary-connector.js";
+import { PrimaryConnector, type PrimaryInUse } from "./primary-connector.js";
 
 /** Initial and maximum reconnect delay. The maximum limits how long a node takes to reconnect. */
 const RECONNECT_MIN_MS = 50;
@@ -94,6 +94,14 @@ export class RedisConnection {
 
   get state(): RedisConnectionState {
     return this.#currentState;
+  }
+
+  /**
+   * The Sentinel primary that this connection uses, or keeps trying to reach. Undefined without Sentinel, and
+   * until a Sentinel has responded.
+   */
+  get primary(): PrimaryInUse | undefined {
+    return this.#primary?.inUse;
   }
 
   /** False until the first connection has been made. */

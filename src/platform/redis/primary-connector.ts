@@ -28,6 +28,12 @@ interface WatchedSentinel {
   view: GroupView | undefined;
 }
 
+export interface PrimaryInUse {
+  readonly address: string;
+  /** The configuration epoch of the failover that promoted it. */
+  readonly epoch: number;
+}
+
 const watches = new WeakMap<SentinelGroup, PrimaryWatch>();
 
 /** Shared by the connections to one endpoint. It is connected to the Sentinels while it has listeners. */
@@ -35,7 +41,7 @@ class PrimaryWatch {
   readonly #group: SentinelGroup;
   readonly #timeoutMs: number;
   readonly #sentinels = new Map<string, WatchedSentinel>();
-  readonly #listeners = new Set<(primary: HostPort) => void>();
+  readonly #listeners = new Set<(view: GroupView) => void>();
   #newest: GroupView | undefined;
 
   constructor(group: SentinelGroup, timeoutMs: number) {
@@ -44,7 +50,7 @@ class PrimaryWatch {
   }
 
   /** Returns a function that unsubscribes. */
-  onPrimary(listener: (primary: HostPort) => void): () => void {
+  onPrimary(listener: (view: GroupView) => void): () => void {
     this.#listeners.add(listener);
     for (const sentinel of this.#group.sentinels) this.#watch(sentinel);
     return () => {
@@ -59,10 +65,10 @@ class PrimaryWatch {
   }
 
   /** Resolves on the first response. Listeners learn of a newer primary from a later one. */
-  async locate(): Promise<HostPort> {
+  async locate(): Promise<GroupView> {
     const requests = [...this.#sentinels.values()].map(({ refresh }) => refresh.run());
     const failure = await Promise.any(requests).catch((error: unknown) => error as AggregateError);
-    if (failure === undefined && this.#newest !== undefined) return this.#newest.primary;
+    if (failure === undefined && this.#newest !== undefined) return this.#newest;
     const reasons = new Set(failure?.errors.map((error: Error) => error.message));
     throw new Error(`no sentinel reports a primary: ${[...reasons].join("; ")}`);
   }
@@ -111,14 +117,14 @@ class PrimaryWatch {
       newest.epoch !== this.#newest?.epoch ||
       addressText(view.primary) !== addressText(previous.primary);
     this.#newest = newest;
-    if (hasMoved) for (const listener of this.#listeners) listener(newest.primary);
+    if (hasMoved) for (const listener of this.#listeners) listener(newest);
   }
 }
 
 export class PrimaryConnector extends AbstractConnector {
   readonly #group: SentinelGroup;
   readonly #watch: PrimaryWatch;
-  #connectedTo: string | undefined;
+  #inUse: PrimaryInUse | undefined;
   /** Whether a failover closed the last connection, so the next one needs no backoff. */
   hasMoved = false;
   /** Stops following the group. */
@@ -129,11 +135,18 @@ export class PrimaryConnector extends AbstractConnector {
     this.#group = group;
     this.#watch = watches.get(group) ?? new PrimaryWatch(group, timeoutMs);
     watches.set(group, this.#watch);
-    this.close = this.#watch.onPrimary((primary) => {
-      if (this.#connectedTo === undefined || this.#connectedTo === addressText(primary)) return;
+    this.close = this.#watch.onPrimary(({ primary, epoch }) => {
+      const previous = this.#inUse;
+      if (previous === undefined) return;
+      this.#inUse = { address: addressText(primary), epoch };
+      if (previous.address === this.#inUse.address) return;
       this.hasMoved = true;
       this.stream.destroy(new Error(`the primary has moved to ${addressText(primary)}`));
     });
+  }
+
+  get inUse(): PrimaryInUse | undefined {
+    return this.#inUse;
   }
 
   override async connect(): Promise<Socket> {
@@ -142,12 +155,12 @@ export class PrimaryConnector extends AbstractConnector {
     return this.#dial(await this.#watch.locate());
   }
 
-  #dial(primary: HostPort): Socket {
+  #dial({ primary, epoch }: GroupView): Socket {
     if (!this.connecting) throw new Error("Connection is closed.");
     const { tls } = this.#group;
     this.stream = tls === undefined ? connectTcp(primary) : connectTls(tlsOptionsFor(primary, tls));
     this.stream.once("error", (error: Error) => (this.firstError = error));
-    this.#connectedTo = addressText(primary);
+    this.#inUse = { address: addressText(primary), epoch };
     return this.stream;
   }
 

@@ -194,6 +194,7 @@ describe("a connection through Sentinel", () => {
     expect(await inspectRedis(endpoint, TIMEOUT_MS, "{tm:test}:")).toMatchObject({
       kind: "usable",
     });
+    expect(writer.primary).toEqual({ address: `127.0.0.1:${group.first.port}`, epoch: 0 });
 
     if (failure === "hangs") group.first.freeze();
     else await group.first.kill();
@@ -208,6 +209,10 @@ describe("a connection through Sentinel", () => {
       return String(clients).split("name=test").length === 3;
     });
     await waitForState(subscriber, healthy);
+    expect(writer.primary).toEqual({
+      address: `127.0.0.1:${group.second.port}`,
+      epoch: await group.promotions(),
+    });
   });
 
   it("reports the sentinels' error", async () => {
