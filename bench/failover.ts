@@ -1,7 +1,11 @@
 // Tasks restarted by a freeze, and takeover time after a kill. Leases and locks have their default settings.
 // npm run bench -- failover
 import { setTimeout as sleep } from "node:timers/promises";
+import { InvalidArgumentError } from "commander";
+import { messageOf } from "../src/cli/exit.js";
+import { parseSelection, type Selection } from "../test/e2e/deploy/servers/fault-catalogue.js";
 import { waitFor } from "../test/support/wait-for.js";
+import { faultCases, type Report } from "./failover/machine-pauses.js";
 import { measureMachines } from "./failover/machines.js";
 import { run } from "./measuring/command.js";
 import type { Part } from "./measuring/cpu-time.js";
@@ -30,7 +34,10 @@ const KILL_WORKLOAD = "seconds until all its tasks run again after kill -9";
 const WORKERS = "all workers";
 const SERVERS = "all servers (nodes; BullMQ's Redis)";
 
-type Report = (workload: string, metric: string, value: number) => void;
+interface MachineOptions {
+  readonly machines?: boolean;
+  readonly faults?: readonly Selection[];
+}
 
 const command = comparisonBenchmark(
   "failover",
@@ -40,16 +47,30 @@ const command = comparisonBenchmark(
 )
   .option(
     "--machines",
-    "instead, lose whole machines of `taskmesh server` (requires root on Linux)",
+    "instead, inject faults into machines of `taskmesh server` (requires root on Linux, nft and cc; " +
+      "a round takes about 25 minutes)",
   )
-  .action(async (options: ComparisonOptions & { readonly machines?: boolean }) => {
+  .option(
+    "--faults <a,b:role>",
+    "with --machines, only these faults of `npm run torture -- --machines --help`",
+    parseFaults,
+  )
+  .action(async (options: ComparisonOptions & MachineOptions) => {
     const results = await (options.machines === true
-      ? measureMachines(options.rounds)
+      ? measureMachines(options.rounds, faultCases(options.faults))
       : measure(options));
     results.print();
     results.write(options);
   });
 await run(command);
+
+function parseFaults(text: string): Selection[] {
+  try {
+    return text.split(",").map(parseSelection);
+  } catch (error) {
+    throw new InvalidArgumentError(messageOf(error));
+  }
+}
 
 async function measure(options: ComparisonOptions): Promise<Results> {
   const systems = await selectedSystems({ only: ["taskmesh", "BullMQ"], ...options });

@@ -1,94 +1,66 @@
-// Measures three `taskmesh server` machines with a backlog: idle memory, Redis failovers during a flood, and the
-// pause when the machine with the leader and the Redis primary is lost.
+// Measures three `taskmesh server` machines with a backlog: idle memory, stability under load, the cost of a rolling
+// restart, and the pause that each fault causes.
 import { setTimeout as sleep } from "node:timers/promises";
 import { ExitError } from "../../src/cli/exit.js";
-import { type JournalEntry, KINDS, Servers } from "../../test/e2e/deploy/servers/servers.js";
+import { Servers } from "../../test/e2e/deploy/servers/servers.js";
 import { installPython } from "../headline/environments.js";
+import { cancelStopOnInterrupt, stopOnInterrupt } from "../measuring/interrupted.js";
 import { combinedMemory } from "../measuring/process-memory.js";
 import { Results } from "../measuring/results.js";
+import { type FaultCase, isPartial, measurePause, type Report } from "./machine-pauses.js";
+import { measureBusyHost, measureFlood, measureRollingRestart } from "./machine-stability.js";
 
 const HOSTS = ["n1", "n2", "n3"];
-const BACKLOG = 100_000;
 const WARM_UP_MS = 40_000;
-const OBSERVATION_MS = 10_000;
 const SYSTEM = "taskmesh";
 
-export async function measureMachines(rounds: number): Promise<Results> {
-  const results = new Results("Lost machines", [SYSTEM]);
+export async function measureMachines(
+  rounds: number,
+  cases: readonly FaultCase[],
+): Promise<Results> {
+  const results = new Results("Lost and faulty machines", [SYSTEM]);
+  const report: Report = (...row) => results.add(SYSTEM, ...row);
   const python = installPython();
   const servers = new Servers();
-  const { network } = servers;
+  const cleanup = { stop: () => servers.remove() };
+  stopOnInterrupt(cleanup);
   try {
-    const problem = await network.prepare();
+    const problem = await servers.network.prepare();
     if (problem !== "") throw new ExitError(`--machines requires root on Linux: ${problem}`);
-    await servers.installPackage();
+    await servers.installation.install();
     await servers.init(HOSTS);
     for (const host of HOSTS) {
       servers.provision(host);
       servers.start(host);
     }
-    await servers.waitUntilTolerant();
+    await servers.waitUntilReady();
     await servers.asAdmin("queue", "pause", "backlog");
     await sleep(WARM_UP_MS);
     for (const host of HOSTS)
-      results.add(SYSTEM, "idle machine", "memory, MB", combinedMemory(servers.pidsOf(host)));
+      report("idle machine", "memory, MB", combinedMemory(servers.pidsOf(host)));
 
-    servers.startApplications("plain", python);
+    servers.startApplications({ mode: "plain", intervalMs: 50 }, python);
     await sleep(WARM_UP_MS);
-    const epoch = async (): Promise<number> =>
-      Number((await servers.sentinelState("n1"))["config-epoch"]);
-    const epochBefore = await epoch();
-    await servers.runApplication("flood", String(BACKLOG));
-    await servers.waitUntilTolerant();
-    results.add(
-      SYSTEM,
-      `flood of ${BACKLOG} tasks`,
-      "Redis failovers",
-      (await epoch()) - epochBefore,
-    );
+    await measureFlood(servers, report);
+    await measureBusyHost(servers, report);
+    await measureRollingRestart(servers, report);
 
-    const start = (host: string): void => servers.start(host);
-    const faults = [
-      ["killed", (host: string) => servers.kill(host), start],
-      [
-        "packets dropped",
-        (host: string) => network.disconnect(host),
-        (host: string) => network.reconnect(host),
-      ],
-      ["stopped", (host: string) => network.stop(host), start],
-    ] as const;
-    for (let round = 0; round < rounds; round += 1) {
-      for (const [name, lose, restore] of faults) {
-        const host = await servers.concentrate();
-        await sleep(OBSERVATION_MS);
-        const firstEntry = servers.journal().length;
-        await lose(host);
-        await sleep(OBSERVATION_MS);
-        const entries = servers.journal().slice(firstEntry);
-        for (const kind of KINDS) {
-          results.add(SYSTEM, name, `${kind} pause, s`, longestPauseMs(entries, kind) / 1_000);
-        }
-        results.add(
-          SYSTEM,
-          name,
-          "failed calls",
-          entries.filter(({ event }) => event === "failed").length,
-        );
-        await restore(host);
-        await servers.waitUntilTolerant();
-      }
+    const measureAll = async (selected: readonly FaultCase[]): Promise<void> => {
+      for (let round = 0; round < rounds; round += 1)
+        for (const one of selected) await measurePause(servers, one, round, report);
+    };
+    await measureAll(cases.filter((one) => !isPartial(one)));
+    // These disks are in memory, so everything else is measured before.
+    for (const host of HOSTS) {
+      await servers.network.stop(host);
+      await servers.disks.attach(host);
+      servers.start(host);
+      await servers.waitUntilReady();
     }
+    await measureAll(cases.filter(isPartial));
     return results;
   } finally {
-    await servers.remove();
+    cancelStopOnInterrupt(cleanup);
+    await cleanup.stop();
   }
-}
-
-/** The longest time in which no task finished, during the observation that has just ended. */
-function longestPauseMs(entries: readonly JournalEntry[], kind: string): number {
-  const finished = entries.filter((entry) => entry.kind === kind && entry.event === "finished");
-  const nowMs = Date.now();
-  const startMs = Math.min(nowMs - OBSERVATION_MS, finished[0]?.atMs ?? nowMs);
-  const timesMs = [...finished.map(({ atMs }) => atMs), nowMs];
-  return Math.max(...timesMs.map((atMs, at) => atMs - (timesMs[at - 1] ?? startMs)));
 }

@@ -21,3 +21,12 @@ export function readFlags<Options extends FlagOptions>(options: Options, usage: 
     return exitWithUsage(error instanceof Error ? error.message : String(error), usage);
   }
 }
+
+/** Returns a function that parses a numeric flag, and exits with the usage if it is out of range. */
+export function numberReader(usage: string) {
+  return (name: string, text: string, min: number, max: number): number => {
+    const value = Number(text);
+    if (value >= min && value <= max) return value;
+    return exitWithUsage(`--${name} ${text}: expected a number from ${min} to ${max}`, usage);
+  };
+}

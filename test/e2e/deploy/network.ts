@@ -1,4 +1,4 @@
-// Simulates machines with network namespaces. Each has a name, an address and a link that can be disconnected.
+// Simulates machines with network namespaces. Each has a name, an address, a link and a packet filter.
 // The network is isolated from the host and is removed with the test.
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -9,20 +9,33 @@ import { cliEntry, plainEnvironment } from "../../support/built-cli.js";
 import { type ProgramResult, runProgram } from "../../support/run-program.js";
 
 const READY_MESSAGE = "held";
-/** Longer than any test. If the process that holds the namespaces is orphaned, it exits after this time. */
-const HOLD_SECONDS = 3_600;
 
 export type Settings = Readonly<Record<string, string>>;
 
+/** Packets that a machine receives. */
+export interface Packets {
+  readonly to: string;
+  /** Default: every other machine. */
+  readonly from?: string;
+  /** A further condition, in the syntax of nftables. */
+  readonly match?: string;
+}
+
 export class Network {
   readonly #folder = mkdtempSync(path.join(tmpdir(), "taskmesh-network-"));
-  /** Keeps the enclosing network and mount namespaces alive. */
-  readonly #namespaceProcess = spawn("unshare", [
-    ...["--net", "--mount", "--propagation", "private"],
-    ...["sh", "-c", `echo ${READY_MESSAGE} && exec sleep ${HOLD_SECONDS}`],
-  ]);
+  /** Keeps the enclosing network and mount namespaces alive. It exits with this process, which closes its input. */
+  readonly #namespaceProcess = spawn(
+    "unshare",
+    [
+      ...["--net", "--mount", "--propagation", "private"],
+      ...["sh", "-c", `echo ${READY_MESSAGE} && exec cat`],
+    ],
+    // Ctrl+C must leave the namespaces to the cleanup.
+    { detached: true },
+  );
   readonly #addresses: Map<string, string>;
   readonly #processes = new Map<string, ChildProcess>();
+  #filterCount = 0;
 
   /** @param names host names of the machines */
   constructor(names: readonly string[]) {
@@ -102,6 +115,36 @@ export class Network {
     await this.run("ip", ["link", "set", this.#linkOf(name), "up"]);
   }
 
+  /**
+   * Drops packets at their receiver, so that the sender gets no error. Requires `nft`.
+   * @returns a function that ends the loss
+   */
+  async drop(packets: readonly Packets[]): Promise<() => Promise<void>> {
+    const table = `inet filter${(this.#filterCount += 1)}`;
+    const receivers = [...new Set(packets.map(({ to }) => to))];
+    const configure = async (scriptOf: (name: string) => string): Promise<void> => {
+      const nft = (name: string) => this.exec("ip", "netns", "exec", name, "nft", scriptOf(name));
+      await Promise.all(receivers.map(nft));
+    };
+    const ruleOf = ({ from, match = "" }: Packets): string =>
+      `iifname eth0 ${from === undefined ? "" : `ip saddr ${this.addressOf(from)}`} ${match} drop;`;
+    await configure((name) => {
+      const rules = packets.filter(({ to }) => to === name).map(ruleOf);
+      return `table ${table} { chain input { type filter hook input priority 0; ${rules.join(" ")} }; }`;
+    });
+    return () => configure(() => `delete table ${table}`);
+  }
+
+  get names(): string[] {
+    return [...this.#addresses.keys()];
+  }
+
+  addressOf(name: string): string {
+    const address = this.#addresses.get(name);
+    if (address === undefined) throw new Error(`the network has no machine ${name}`);
+    return address;
+  }
+
   /** Gives a machine a new address under the same name, like a restarted container. */
   async move(name: string, address: string): Promise<void> {
     await this.run("ip", ["-n", name, "address", "flush", "dev", "eth0"]);
@@ -113,14 +156,19 @@ export class Network {
   /** Runs the CLI against the gateway from inside the network. @returns its parsed JSON output */
   async cli<T>(...args: readonly string[]): Promise<T> {
     const url = ["--url", "http://gateway:5000", "--json"];
-    const { ok, output } = await this.run(process.execPath, [cliEntry, ...args, ...url]);
-    if (!ok) throw new Error(output);
-    return JSON.parse(output) as T;
+    return JSON.parse(await this.exec(process.execPath, cliEntry, ...args, ...url)) as T;
   }
 
   /** Runs a program to completion in the bridge's namespace, from which it can reach every machine. */
   run(program: string, args: readonly string[]): Promise<ProgramResult> {
     return runProgram("nsenter", [...this.#nsenterArgs(), program, ...args]);
+  }
+
+  /** Like `run`, but returns the output and throws if the program fails. */
+  async exec(program: string, ...args: string[]): Promise<string> {
+    const { ok, output } = await this.run(program, args);
+    if (!ok) throw new Error(output);
+    return output;
   }
 
   async remove(): Promise<void> {
@@ -140,7 +188,7 @@ export class Network {
   }
 
   #linkOf(name: string): string {
-    return `cable${[...this.#addresses.keys()].indexOf(name)}`;
+    return `cable${this.names.indexOf(name)}`;
   }
 
   #nsenterArgs(): string[] {

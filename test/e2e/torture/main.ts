@@ -1,6 +1,6 @@
 // `npm run torture -- --minutes N --seed S` injects random faults into a mesh of processes and reports violated
 // guarantees.
-import { print, readFlags, exitWithUsage } from "../../support/command-flags.js";
+import { numberReader, print, readFlags, exitWithUsage } from "../../support/command-flags.js";
 import { withProgress } from "../../../src/cli/terminal/progress.js";
 import { type Fault, FAULTS } from "./faults.js";
 import { runHistoryCheck, HISTORY_FAULTS } from "./histories.js";
@@ -17,6 +17,7 @@ const USAGE =
   "npm run torture -- --histories [--minutes N] [--runs N] [--clients 1..64] [--seed S] [--nodes 1..5]\n" +
   "  [--faults a,b]: what clients were told of each task is checked for linearizability\n" +
   "both take --secured: the mesh has TLS on every connection, and tokens\n" +
+  "npm run torture -- --machines --help: partial faults of three `taskmesh server` machines\n" +
   `faults, all by default: ${FAULTS.join(", ")}\n` +
   `with one of ${GROUP_FAULTS.join(", ")} Redis is a group that sentinels watch`;
 
@@ -36,11 +37,7 @@ const FLAGS = {
 const values = readFlags(FLAGS, USAGE);
 const SECURED_FLAG = values.secured ? " --secured" : "";
 
-function numberFlag(name: string, text: string, min: number, max: number): number {
-  const value = Number(text);
-  if (value >= min && value <= max) return value;
-  return exitWithUsage(`--${name} ${text}: expected a number from ${min} to ${max}`, USAGE);
-}
+const numberFlag = numberReader(USAGE);
 
 function isFault(name: string): name is Fault {
   return (FAULTS as readonly string[]).includes(name);

@@ -1,4 +1,5 @@
-// Entry point of `npm run torture`. Runs main.ts without a build.
+// Entry point of `npm run torture`. Runs a main.ts without a build.
 import { runnerImport } from "vite";
 
-await runnerImport(new URL("main.ts", import.meta.url).pathname);
+const main = process.argv.includes("--machines") ? "machines/main.ts" : "main.ts";
+await runnerImport(new URL(main, import.meta.url).pathname);

@@ -1,5 +1,5 @@
 // A native and a BullMQ application on default settings, which record their calls in a journal.
-// Usage: application.mjs workflows | plain | flood COUNT
+// Usage: application.mjs workflows INTERVAL_MS | plain INTERVAL_MS | flood COUNT
 import { randomUUID } from "node:crypto";
 import { appendFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -8,21 +8,21 @@ import { taskmeshBackend } from "taskmesh/bullmq";
 import { connect } from "taskmesh/client";
 import { createWorker } from "taskmesh/worker";
 
-const [mode, count] = process.argv.slice(2);
+const [mode, amount] = process.argv.slice(2);
 const { TASKMESH_NODES: nodes, TASKMESH_TOKEN: token, CERTS: tls } = process.env;
 const mesh = { nodes: nodes.split(","), token, tls };
 const client = await connect(mesh);
 
-if (mode === "flood") await flood(Number(count));
-else await serve(mode === "workflows");
+if (mode === "flood") await flood(Number(amount));
+else await serve(mode === "workflows", Number(amount));
 
 function record(kind, event, { id, sentAtMs }, error) {
   const entry = { kind, event, id, sentAtMs, atMs: Date.now(), error: error?.stack };
-  appendFileSync("journal.jsonl", `${JSON.stringify(entry)}\n`);
+  appendFileSync(process.env.JOURNAL, `${JSON.stringify(entry)}\n`);
 }
 
 /** With workflows, every task is delayed and fails once, and native ones have steps and a key. */
-async function serve(hasWorkflows) {
+async function serve(hasWorkflows, intervalMs) {
   const order = async ({ data, attempt }, ctx) => {
     if (hasWorkflows) {
       await ctx.step("reserve", () => data.id);
@@ -72,7 +72,7 @@ async function serve(hasWorkflows) {
     for (;;) {
       const data = { id: randomUUID(), sentAtMs: Date.now() };
       await call(data).catch((error) => record(kind, "failed", data, error));
-      await sleep(hasWorkflows ? 1_000 : 50);
+      await sleep(intervalMs);
     }
   };
   await Promise.all(Object.entries(calls).map(callRepeatedly));

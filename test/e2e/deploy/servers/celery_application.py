@@ -1,6 +1,6 @@
 """A Celery application on default settings, which records its calls in a journal.
 
-Run it to publish tasks: celery_application.py workflows | plain
+Run it to publish tasks: celery_application.py workflows|plain INTERVAL_MS
 With workflows, every task is delayed and fails once.
 """
 
@@ -19,7 +19,7 @@ app = Celery("shop", broker=f"taskmesh://?tls={os.environ['CERTS']}")
 
 def record(event, data, **details):
     entry = {"kind": "Celery", "event": event, **data, "atMs": time.time() * 1000, **details}
-    with open("journal.jsonl", "a") as journal:
+    with open(os.environ["JOURNAL"], "a") as journal:
         journal.write(json.dumps(entry) + "\n")
 
 
@@ -39,4 +39,4 @@ if __name__ == "__main__":
             record("acknowledged", data)
         except Exception as error:
             record("failed", data, error=repr(error))
-        time.sleep(1 if has_workflows else 0.05)
+        time.sleep(int(sys.argv[2]) / 1000)

@@ -5,9 +5,10 @@ import path from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { PythonPackage } from "../../languages/python-package.js";
 import { waitFor } from "../../../support/wait-for.js";
-import { type Health, KINDS, Servers } from "./servers.js";
+import { type Health, Servers } from "./servers.js";
 
 const TIMEOUT_MS = 600_000;
+const POLL = { timeout: 120_000, interval: 250 };
 const HOSTS = ["n1", "n2", "n3"];
 
 const python = new PythonPackage();
@@ -17,7 +18,7 @@ let startedAtMs: number;
 
 beforeAll(async () => {
   skipReason = await servers.network.prepare();
-  if (skipReason === "") await servers.installPackage();
+  if (skipReason === "") await servers.installation.install();
 }, TIMEOUT_MS);
 afterAll(() => servers.remove());
 beforeEach((context) => {
@@ -33,31 +34,18 @@ beforeEach((context) => {
 
 async function waitForNewWork(): Promise<void> {
   const nowMs = Date.now();
-  for (const kind of KINDS) {
-    await waitFor(`a new ${kind} task finishes`, () =>
-      servers
-        .journal()
-        .some(
-          (entry) => entry.kind === kind && entry.event === "finished" && entry.sentAtMs > nowMs,
-        ),
-    );
-  }
+  await expect.poll(() => servers.journal.idleSince(nowMs), POLL).toEqual([]);
 }
 
 async function expectNothingLost(): Promise<void> {
   await waitForNewWork();
-  const entries = (event: string) => servers.journal().filter((entry) => entry.event === event);
-  const acknowledged = entries("acknowledged");
-  const unfinished = () => {
-    const finished = new Set(entries("finished").map(({ id }) => id));
-    return acknowledged.filter(({ id }) => !finished.has(id));
-  };
-  await expect.poll(unfinished, { timeout: 120_000, interval: 250 }).toEqual([]);
+  const nowMs = Date.now();
+  await expect.poll(() => servers.journal.unfinished(nowMs), POLL).toEqual([]);
 }
 
 async function expectFullService(): Promise<void> {
   await expectNothingLost();
-  const failed = servers.journal().filter(({ event }) => event === "failed");
+  const failed = servers.journal.failedSince(startedAtMs);
   expect(failed.filter(({ sentAtMs }) => sentAtMs >= startedAtMs)).toEqual([]);
 }
 
@@ -90,7 +78,7 @@ describe("three servers", { timeout: TIMEOUT_MS }, () => {
       await waitFor(`${host} has started`, () => servers.logOf(host).length > 0);
     }
     await servers.waitUntilTolerant();
-    servers.startApplications("workflows", python.interpreter);
+    servers.startApplications({ mode: "workflows", intervalMs: 1_000 }, python.interpreter);
     await expectFullService();
   });
 

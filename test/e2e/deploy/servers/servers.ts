@@ -1,70 +1,90 @@
 // Machines in network namespaces that are set up as docs/operations/deployment.md describes: from the installed
 // package, with `taskmesh init` and `taskmesh server`.
-import { execFile } from "node:child_process";
 import { cpSync, existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { promisify } from "node:util";
 import { withSettings } from "../../../../src/cli/init/machine-config.js";
 import { killQuietly } from "../../../../src/cli/launcher/processes.js";
+import type { MachinePart } from "../../../../src/contract/fitness.js";
 import { loadConfig } from "../../../../src/platform/config/load.js";
-import {
-  packageRoot,
-  plainEnvironment,
-  REGISTRY_CERTIFICATES,
-} from "../../../support/built-cli.js";
-import { packInto } from "../../../support/packed-package.js";
 import { descendantsOf } from "../../../support/process-tree.js";
 import { waitFor } from "../../../support/wait-for.js";
 import { Network, type Settings } from "../network.js";
+import { Disks } from "./disks.js";
+import { Installation } from "./installation.js";
+import { Journal } from "./journal.js";
+import { NAME_SERVER, NameService } from "./name-service.js";
 
 const TIMEOUT_MS = 150_000;
+const CALL_TIMEOUT_S = 15;
 /** The machine of the operator and the applications. */
 const CLIENT = "client";
 
-/** The applications, as the journal names them. */
-export const KINDS = ["native", "BullMQ", "Celery"];
+export const PORTS = { node: 50_051, gateway: 5_000, redis: 6_380, sentinel: 26_380 } as const;
+
+/** Matches the command lines of the children of `server`. */
+const COMMAND_LINES = {
+  node: /child\.js node /,
+  gateway: /child\.js gateway /,
+  redis: new RegExp(`^\\S*-server \\S*:${PORTS.redis}\\b`),
+  sentinel: new RegExp(`^\\S*-server \\S*:${PORTS.sentinel}\\b`),
+};
+
+export type ServerProcess = keyof typeof COMMAND_LINES | "supervisor";
+
+export interface Finding {
+  readonly node: string | null;
+  readonly part: MachinePart;
+  readonly peer: string | null;
+  readonly message: string;
+}
 
 export interface Health {
   readonly status: string;
-  readonly leader: { readonly id: string } | null;
+  readonly leader: { readonly id: string; readonly term: number } | null;
   readonly faultTolerance: { readonly survivesMachineLoss: string };
+  /** Earlier releases have none. */
+  readonly findings?: readonly Finding[];
 }
 
-/** A line that an application appends to the journal. */
-export interface JournalEntry {
-  readonly kind: string;
-  readonly event: "acknowledged" | "finished" | "failed";
-  readonly id: string;
-  readonly sentAtMs: number;
-  readonly atMs: number;
-  readonly error?: string;
+export interface Load {
+  /** With workflows, every task is delayed and fails once. */
+  readonly mode: "workflows" | "plain";
+  /** Each application's pause between two calls. */
+  readonly intervalMs: number;
 }
 
 /** A machine's host name is the ID that `init` gives it. */
 export class Servers {
-  readonly network = new Network(["n1", "n2", "n3", "n4", CLIENT]);
+  readonly network = new Network(["n1", "n2", "n3", "n4", CLIENT, NAME_SERVER]);
+  readonly disks = new Disks(this.network, (host) => path.join(this.folderOf(host), "data"));
+  readonly names = new NameService(this.network);
   readonly #home = this.network.dataDirOf(CLIENT);
-  readonly #command = path.join(this.#home, "node_modules/.bin/taskmesh");
+  readonly journal = new Journal(path.join(this.#home, "journal.jsonl"));
+  /** What the operator, the applications and, by default, the machines run. */
+  readonly installation = new Installation(path.join(this.#home, "package"));
+  readonly #command = this.installation.command;
   readonly #cluster = path.join(this.#home, "taskmesh-cluster");
   #hosts: readonly string[] = [];
 
-  async installPackage(): Promise<void> {
-    const tarball = await packInto(this.#home);
-    const { version } = JSON.parse(
-      readFileSync(path.join(packageRoot, "node_modules/bullmq/package.json"), "utf8"),
-    ) as { version: string };
-    writeFileSync(path.join(this.#home, "package.json"), "{}");
-    const args = ["install", "--no-audit", "--prefer-offline", tarball, `bullmq@${version}`];
-    const env = plainEnvironment(REGISTRY_CERTIFICATES);
-    await promisify(execFile)("npm", args, { cwd: this.#home, env });
-    for (const file of ["application.mjs", "celery_application.py"]) {
-      cpSync(path.join(packageRoot, "test/e2e/deploy/servers", file), path.join(this.#home, file));
-    }
+  get hosts(): readonly string[] {
+    return this.#hosts;
   }
 
-  async init(hosts: readonly string[]): Promise<void> {
+  /** Starts three new machines whose disks can fail, and waits until they tolerate a loss. */
+  async bootstrap(installation = this.installation): Promise<void> {
+    await this.init(["n1", "n2", "n3"], installation);
+    for (const host of this.#hosts) {
+      this.provision(host);
+      await this.disks.attach(host);
+      this.start(host, installation);
+    }
+    await this.waitUntilTolerant();
+  }
+
+  async init(hosts: readonly string[], { command } = this.installation): Promise<void> {
     this.#hosts = hosts;
-    await this.#run(this.#command, "init", ...hosts, "--out", this.#cluster);
+    await this.names.start();
+    await this.network.exec(command, "init", ...hosts, "--out", this.#cluster);
   }
 
   /** Gives the machine an empty disk with a copy of its folder. */
@@ -79,8 +99,25 @@ export class Servers {
     return path.join(this.network.dataDirOf(host), "taskmesh");
   }
 
-  start(host: string): void {
-    this.#start(host, host, [this.#command, "server", "--config", this.#configOf(host)], {});
+  start(host: string, { command } = this.installation): void {
+    const server = [command, "server", "--config", this.#configOf(host)];
+    this.#start(host, host, this.names.asClient(server), this.disks.settingsOf(host));
+  }
+
+  /** Starts every machine whose `server` is not running, as systemd would. */
+  startExited(): void {
+    for (const host of this.#hosts) if (this.network.pidOf(host) === undefined) this.start(host);
+  }
+
+  /** @throws Error if the process is not running */
+  pidOf(host: string, name: ServerProcess): number {
+    const supervisor = this.network.pidOf(host);
+    const pid =
+      name === "supervisor" || supervisor === undefined
+        ? supervisor
+        : descendantsOf(supervisor).find(({ command }) => COMMAND_LINES[name].test(command))?.pid;
+    if (pid === undefined) throw new Error(`the ${name} of ${host} is not running`);
+    return pid;
   }
 
   pidsOf(name: string): number[] {
@@ -98,7 +135,7 @@ export class Servers {
 
   /** Runs a command on a machine, with its configuration. */
   onMachine(host: string, ...args: string[]): Promise<string> {
-    return this.#run(
+    return this.network.exec(
       "ip",
       "netns",
       "exec",
@@ -117,29 +154,55 @@ export class Servers {
       `TASKMESH_CONFIG=${admin}/cluster.config.json`,
       `TASKMESH_TOKEN_FILE=${admin}/admin.token`,
     ];
-    return this.#run("env", ...env, this.#command, ...args);
+    return this.network.exec("env", ...env, this.#command, ...args);
   }
 
   async get<T>(host: string, route: string): Promise<T> {
     const { TASKMESH_TOKEN: token, CERTS: certs } = this.#applicationSettings();
-    const options = ["-sS", "--noproxy", "*", "-m", "15", "--cacert", `${certs}/ca.crt`];
+    const options = [
+      "-sS",
+      "--noproxy",
+      "*",
+      "-m",
+      String(CALL_TIMEOUT_S),
+      "--cacert",
+      `${certs}/ca.crt`,
+    ];
     const header = ["-H", `authorization: Bearer ${token}`];
     return JSON.parse(
-      await this.#run("curl", ...options, ...header, `https://${host}:5000${route}`),
+      await this.network.exec(
+        "curl",
+        ...options,
+        ...header,
+        `https://${host}:${PORTS.gateway}${route}`,
+      ),
     ) as T;
   }
 
   /** The fields of SENTINEL MASTER on a machine. */
   async sentinelState(host: string): Promise<Record<string, string>> {
-    const { config } = loadConfig({ file: this.#configOf(host), env: {} });
-    const { sentinelPassword, ca = "", certificate = "", key = "" } = config.redis;
-    const output = await this.#run(
-      ...["env", `REDISCLI_AUTH=${sentinelPassword}`, "redis-cli", "-h", host, "-p", "26380"],
-      ...["--tls", "--cacert", ca, "--cert", certificate, "--key", key],
-      ...["sentinel", "master", "taskmesh"],
-    );
+    const output = await this.#callRedis(host, "sentinel", "sentinel", "master", "taskmesh");
     const pairs = [...output.matchAll(/(.*)\n(.*)\n/g)];
     return Object.fromEntries(pairs.map(([, name = "", value = ""]) => [name, value]));
+  }
+
+  /** The machine of the Redis primary, according to the first machine's Sentinel. */
+  async primary(): Promise<string> {
+    const { ip } = await this.sentinelState(this.#hosts[0] ?? "");
+    const host = this.#hosts.find((one) => one === ip || this.network.addressOf(one) === ip);
+    if (host === undefined) throw new Error(`the Redis primary ${ip} is not on a machine`);
+    return host;
+  }
+
+  /** How many full copies the machine's Redis has sent since it started. */
+  async fullSyncsOf(host: string): Promise<number> {
+    const stats = await this.#callRedis(host, "redis", "info", "stats");
+    return Number(/^sync_full:(\d+)/m.exec(stats)?.[1]);
+  }
+
+  /** The step between two machines of an upgrade. */
+  async waitUntilReady(): Promise<void> {
+    await this.asAdmin("status", "--wait-ready", "--timeout", `${TIMEOUT_MS / 1_000}s`);
   }
 
   async waitUntilTolerant(): Promise<void> {
@@ -154,22 +217,32 @@ export class Servers {
     await waitFor("the mesh would survive the loss of a machine", isTolerant, TIMEOUT_MS);
   }
 
-  /** Makes the machine of the Redis primary the leader, so that losing it is the worst case. */
-  async concentrate(): Promise<string> {
-    return waitFor("the leader is on the primary's machine", async () => {
-      const { ip: host = "" } = await this.sentinelState(this.#hosts[0] ?? "");
-      if ((await this.get<Health>(host, "/health")).leader?.id === host) return host;
-      await this.asAdmin("transfer", host);
+  /** Transfers the leadership to the machine that `choose` returns. */
+  placeLeader(choose: (primary: string) => string): Promise<{ leader: string; primary: string }> {
+    return waitFor("the leader is on the chosen machine", async () => {
+      const primary = await this.primary();
+      const leader = choose(primary);
+      if ((await this.get<Health>(leader, "/health")).leader?.id === leader)
+        return { leader, primary };
+      await this.asAdmin("transfer", leader);
       return false;
     });
   }
 
+  /** Makes the machine of the Redis primary the leader, so that losing it is the worst case. */
+  async concentrate(): Promise<string> {
+    return (await this.placeLeader((primary) => primary)).leader;
+  }
+
   /** Starts the native, BullMQ and Celery applications. `python` must have Celery and the SDK. */
-  startApplications(mode: "workflows" | "plain", python: string): void {
+  startApplications({ mode, intervalMs }: Load, ...python: string[]): void {
+    const { folder } = this.installation;
+    const args = [mode, String(intervalMs)];
+    const worker = ["--workdir", folder, "-A", "celery_application", "worker", "-c", "2"];
     const commands = {
-      node: [process.execPath, "application.mjs", mode],
-      celery: [python, "-m", "celery", "-A", "celery_application", "worker", "-c", "2"],
-      publisher: [python, "celery_application.py", mode],
+      node: [process.execPath, path.join(folder, "application.mjs"), ...args],
+      celery: [...python, "-m", "celery", ...worker],
+      publisher: [...python, path.join(folder, "celery_application.py"), ...args],
     };
     for (const [name, command] of Object.entries(commands))
       this.#start(CLIENT, name, command, this.#applicationSettings());
@@ -178,15 +251,26 @@ export class Servers {
   /** Runs application.mjs until it exits. */
   runApplication(...args: string[]): Promise<string> {
     const env = Object.entries(this.#applicationSettings()).map((entry) => entry.join("="));
-    return this.#run("env", "-C", this.#home, ...env, process.execPath, "application.mjs", ...args);
-  }
-
-  journal(): JournalEntry[] {
-    return this.#linesOf("journal.jsonl").map((line) => JSON.parse(line) as JournalEntry);
+    const application = path.join(this.installation.folder, "application.mjs");
+    return this.network.exec("env", ...env, process.execPath, application, ...args);
   }
 
   logOf(name: string): string[] {
-    return this.#linesOf(`${name}.log`);
+    const file = path.join(this.#home, `${name}.log`);
+    return existsSync(file) ? readFileSync(file, "utf8").split("\n").slice(0, -1) : [];
+  }
+
+  /** Copies the journal and the output of `server` and of the applications. */
+  async saveLogs(folder: string): Promise<void> {
+    const script = 'mkdir -p "$1" && cp "$0"/*.log "$0"/*.jsonl "$1"';
+    await this.network.run("sh", ["-c", script, this.#home, folder]);
+  }
+
+  /** Copies the logs of Redis and Sentinel, which their restarts replace. */
+  async saveRedisLogs(folder: string): Promise<void> {
+    const script = 'mkdir -p "$1" && cp "$0"/data/redis/*.log* "$0"/data/sentinel/*.log* "$1"';
+    for (const host of this.#hosts)
+      await this.network.run("sh", ["-c", script, this.folderOf(host), path.join(folder, host)]);
   }
 
   async remove(): Promise<void> {
@@ -194,17 +278,25 @@ export class Servers {
     await this.network.remove();
   }
 
-  #linesOf(name: string): string[] {
-    const file = path.join(this.#home, name);
-    return existsSync(file) ? readFileSync(file, "utf8").split("\n").slice(0, -1) : [];
+  #callRedis(host: string, server: "redis" | "sentinel", ...command: string[]): Promise<string> {
+    const { config } = loadConfig({ file: this.#configOf(host), env: {} });
+    const { password, sentinelPassword, ca = "", certificate = "", key = "" } = config.redis;
+    return this.network.exec(
+      "env",
+      `REDISCLI_AUTH=${server === "redis" ? password : sentinelPassword}`,
+      ...["timeout", String(CALL_TIMEOUT_S), "redis-cli", "-h", host, "-p", String(PORTS[server])],
+      ...["--tls", "--cacert", ca, "--cert", certificate, "--key", key],
+      ...command,
+    );
   }
 
   #applicationSettings(): Settings {
     const folder = path.join(this.#cluster, "application");
     return {
-      TASKMESH_NODES: this.#hosts.map((host) => `${host}:50051`).join(),
+      TASKMESH_NODES: this.#hosts.map((host) => `${host}:${PORTS.node}`).join(),
       TASKMESH_TOKEN: readFileSync(path.join(folder, "application.token"), "utf8").trim(),
       CERTS: path.join(folder, "certs"),
+      JOURNAL: this.journal.file,
     };
   }
 
@@ -215,11 +307,5 @@ export class Servers {
 
   #configOf(host: string): string {
     return path.join(this.folderOf(host), "cluster.config.json");
-  }
-
-  async #run(...[program = "", ...args]: string[]): Promise<string> {
-    const { ok, output } = await this.network.run(program, args);
-    if (!ok) throw new Error(output);
-    return output;
   }
 }
