@@ -22,7 +22,7 @@ const LAYERS = {
   "src/node": [
     ["assembly"],
     ["leadership", "recovery", "metrics", "tracing", "relay", "presence", "snapshots"],
-    ["reads", "membership"],
+    ["reads", "membership", "fitness"],
     ["context"],
     ["transport"],
     ["api"],

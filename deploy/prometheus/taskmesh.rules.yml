@@ -39,6 +39,47 @@ groups:
           summary: The mesh has had no leader for a minute
           description: No tasks can be submitted or started. Check that a majority of the voters are running and can reach each other.
 
+      - alert: TaskmeshNothingCommits
+        expr: max by (job) (taskmesh_unfit{part="commit"}) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The mesh has a leader, but no majority can write to its disks
+          description: No tasks can be submitted or finished. GET /health names the machines.
+
+      - alert: TaskmeshRedisUnreachable
+        expr: max by (job) (taskmesh_redis_connected) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: No node can reach Redis
+          description: BullMQ and Celery have stopped, and so have reads and the backlog. GET /health shows the cause.
+
+      - alert: TaskmeshMachineUnfit
+        expr: max by (job, node, part) (taskmesh_unfit{part!="commit"}) == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The machine of {{ $labels.node }} is unfit: {{ $labels.part }}"
+          description: GET /health shows the cause.
+
+      # A mesh on one machine never survives its loss.
+      - alert: TaskmeshNotFaultTolerant
+        expr: min by (job) (taskmesh_survives_machine_loss and taskmesh_machines > 1) == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The mesh would not survive the loss of a machine
+          description: Do not restart another machine. taskmesh status shows the cause.
+
+      - alert: TaskmeshRedisReplicaMissing
+        expr: min by (job) (taskmesh_redis_replicas - taskmesh_redis_replicas_in_sync) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} of the Redis replicas are down or not in sync"
+          description: Such a replica cannot take over from the primary. taskmesh status shows the cause.
+
       - alert: TaskmeshVoterMissing
         expr: max by (job) (taskmesh_raft_voters - taskmesh_raft_voters_active) > 0
         for: 1m
@@ -76,7 +117,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Redis is behind the log, or a node is disconnected from it
-          description: Tasks are still accepted and run, but reads may be stale. GET /health shows the cause.
+          description: Reads may be stale, and BullMQ and Celery may be slow. GET /health shows the cause.
 
       - alert: TaskmeshTasksWait
         expr: max by (job, queue) (taskmesh_oldest_waiting_seconds) > 300

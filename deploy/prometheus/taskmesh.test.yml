@@ -24,6 +24,60 @@ tests:
               description: No tasks can be submitted or started. Check that a majority of the voters are running and can reach each other.
       - { eval_time: 4m, alertname: TaskmeshNoLeader, exp_alerts: [] }
 
+  - name: a disk hangs, and then nothing commits
+    interval: 1m
+    input_series:
+      - { series: 'taskmesh_unfit{job="a", node="n2", part="disk"}', values: "1x6" }
+      - { series: 'taskmesh_unfit{job="a", part="commit"}', values: "_x4 1 1 1" }
+    promql_expr_test:
+      - expr: 'count by (alertname, node) (ALERTS{alertname=~".*(Unfit|Commits)", alertstate="firing"})'
+        eval_time: 3m
+        exp_samples: [{ labels: '{alertname="TaskmeshMachineUnfit", node="n2"}', value: 1 }]
+      - expr: 'count by (severity) (ALERTS{alertname="TaskmeshNothingCommits", alertstate="firing"})'
+        eval_time: 6m
+        exp_samples: [{ labels: '{severity="critical"}', value: 1 }]
+
+  - name: no node reaches Redis, not just one
+    interval: 1m
+    input_series:
+      - { series: 'taskmesh_redis_connected{job="a", instance="n1"}', values: "0x3" }
+      - { series: 'taskmesh_redis_connected{job="a", instance="n2"}', values: "0x3" }
+      - { series: 'taskmesh_redis_connected{job="b", instance="n1"}', values: "0x3" }
+      - { series: 'taskmesh_redis_connected{job="b", instance="n2"}', values: "1x3" }
+    promql_expr_test:
+      - expr: 'count by (job, severity) (ALERTS{alertname="TaskmeshRedisUnreachable", alertstate="firing"})'
+        eval_time: 2m
+        exp_samples: [{ labels: '{job="a", severity="critical"}', value: 1 }]
+
+  - name: three machines lose their fault tolerance, and one machine never had it
+    interval: 1m
+    input_series:
+      - { series: 'taskmesh_survives_machine_loss{job="a"}', values: "1 0x7" }
+      - { series: 'taskmesh_machines{job="a"}', values: "3x8" }
+      - { series: 'taskmesh_survives_machine_loss{job="b"}', values: "0x8" }
+      - { series: 'taskmesh_machines{job="b"}', values: "1x8" }
+    promql_expr_test:
+      - expr: 'count by (job) (ALERTS{alertname="TaskmeshNotFaultTolerant", alertstate="firing"})'
+        eval_time: 4m
+        exp_samples: []
+      - expr: 'count by (job) (ALERTS{alertname="TaskmeshNotFaultTolerant", alertstate="firing"})'
+        eval_time: 7m
+        exp_samples: [{ labels: '{job="a"}', value: 1 }]
+
+  - name: a replica is not in sync, and one gateway cannot reach a replica that is
+    interval: 1m
+    input_series:
+      - { series: 'taskmesh_redis_replicas{job="a", instance="g1"}', values: "2x8" }
+      - { series: 'taskmesh_redis_replicas_in_sync{job="a", instance="g1"}', values: "1x8" }
+      - { series: 'taskmesh_redis_replicas{job="b", instance="g1"}', values: "2x8" }
+      - { series: 'taskmesh_redis_replicas_in_sync{job="b", instance="g1"}', values: "1x8" }
+      - { series: 'taskmesh_redis_replicas{job="b", instance="g2"}', values: "2x8" }
+      - { series: 'taskmesh_redis_replicas_in_sync{job="b", instance="g2"}', values: "2x8" }
+    promql_expr_test:
+      - expr: 'count by (job) (ALERTS{alertname="TaskmeshRedisReplicaMissing", alertstate="firing"})'
+        eval_time: 7m
+        exp_samples: [{ labels: '{job="a"}', value: 1 }]
+
   - name: a voter is missing
     interval: 1m
     input_series:

@@ -16,6 +16,9 @@ export const MACHINE_PARTS = [
 
 export type MachinePart = (typeof MACHINE_PARTS)[number];
 
+/** A voter counts toward fault tolerance only if all of these work. */
+export const VOTER_PARTS: readonly MachinePart[] = ["node", "disk", "log", "redis-access"];
+
 /** What `taskmesh server` finds on its machine, and passes to its node. */
 export interface SupervisorProblem {
   /** "host" is advice about the operating system's settings, and does not make the machine unfit. */

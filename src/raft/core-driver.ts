@@ -26,6 +26,7 @@ export class CoreDriver {
   readonly #stopping = new AbortController();
   #pendingWrites: Write[] = [];
   #writing: Promise<void> | undefined;
+  #writeStartedAtMs: number | undefined;
   /** Whether messages were passed to the transport in this turn. */
   #isSending = false;
   #scheduled: NodeJS.Immediate | undefined;
@@ -41,6 +42,11 @@ export class CoreDriver {
 
   get isStopped(): boolean {
     return this.#stopping.signal.aborted;
+  }
+
+  /** The age of the write in flight, or 0. */
+  get pendingWriteMs(): number {
+    return this.#writeStartedAtMs === undefined ? 0 : performance.now() - this.#writeStartedAtMs;
   }
 
   /**
@@ -152,7 +158,9 @@ export class CoreDriver {
     try {
       while (this.#pendingWrites.length > 0) {
         const pendingWrites = await this.#takeWrites();
+        this.#writeStartedAtMs = performance.now();
         const outcomes = await log.write(pendingWrites);
+        this.#writeStartedAtMs = undefined;
         if (this.isStopped) return;
         pendingWrites.forEach((write, position) => {
           if (outcomes[position] === "snapshot-corrupt")

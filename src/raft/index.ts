@@ -5,7 +5,12 @@ export type * from "./core/message.js";
 export type { MemberChange, RaftStatus } from "./core/results.js";
 export type { Role, SoftState } from "./core/ready.js";
 export * from "./core/types.js";
-export { emptyMembership, validateMessage, memberOf } from "./core/index.js";
+export {
+  emptyMembership,
+  MAX_LEADERSHIP_PRIORITY,
+  validateMessage,
+  memberOf,
+} from "./core/index.js";
 export type { DurableLog } from "./storage/durable-log.js";
 export * from "./errors.js";
 export {

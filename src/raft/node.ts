@@ -47,6 +47,9 @@ export class RaftNode {
   #softState: SoftState;
   readonly #slack: TimeoutSlack;
   #yieldsLeadership = false;
+  #priority = MAX_LEADERSHIP_PRIORITY;
+  /** What was known to be committed at startup. */
+  readonly #replayThroughIndex: LogIndex;
   #stopTicking: (() => void) | undefined;
 
   constructor(options: RaftNodeOptions) {
@@ -81,12 +84,13 @@ export class RaftNode {
       onFailed: config.onSnapshotFailed,
       onFatal,
     });
-    const { role, leader, term } = core.status();
+    const { role, leader, term, commit } = core.status();
+    this.#replayThroughIndex = commit;
     this.#softState = { role, leader, term };
   }
 
   /**
-   * Starts the node. While a snapshot from disk is being restored, the node votes and responds but prefers not
+   * Starts the node. While it restores a snapshot or replays its log, the node votes and responds but prefers not
    * to lead.
    */
   start(): void {
@@ -97,9 +101,11 @@ export class RaftNode {
       this.#leaderWaiters.expire(nowMs);
       this.#slack.tick(nowMs);
       this.#driver.input(() => {
-        // A leader could not apply entries while its state machine is being restored.
-        const shouldYield = this.#applier.isRestoring || this.#yieldsLeadership;
-        this.#core.setLeadershipPriority(shouldYield ? 0 : MAX_LEADERSHIP_PRIORITY);
+        // A leader could not apply new entries while its state machine is being rebuilt.
+        const isRebuilding =
+          this.#applier.isRestoring || this.appliedIndex < this.#replayThroughIndex;
+        const shouldYield = isRebuilding || this.#yieldsLeadership;
+        this.#core.setLeadershipPriority(shouldYield ? 0 : this.#priority);
         this.#core.setSlack(Math.floor(this.#slack.slackMs / this.#config.tickMs));
         this.#core.tick(clock.takeElapsedTicks(nowMs));
         if (this.#core.isQuorumOverdue()) this.#config.onQuorumOverdue();
@@ -212,6 +218,11 @@ export class RaftNode {
     this.#yieldsLeadership = true;
   }
 
+  /** From 0 to `MAX_LEADERSHIP_PRIORITY`, the default. A leader hands over to a server with a higher priority. */
+  setLeadershipPriority(priority: number): void {
+    this.#priority = priority;
+  }
+
   /**
    * Resolves with the leader's ID as soon as one is known.
    * @throws NodeStopped
@@ -275,6 +286,16 @@ export class RaftNode {
   /** The last applied index. After startup, it is 0 until the state machine is restored. */
   get appliedIndex(): LogIndex {
     return this.#applier.appliedIndex;
+  }
+
+  /** How much of a snapshot has been restored, from 0 to 1. Undefined if none is being restored. */
+  get restoredFraction(): number | undefined {
+    return this.#applier.restoredFraction;
+  }
+
+  /** The age of the disk write in flight, or 0. */
+  get pendingWriteMs(): number {
+    return this.#driver.pendingWriteMs;
   }
 
   /** Index of the newest snapshot on disk, or 0 if there is none. */

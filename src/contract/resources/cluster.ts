@@ -186,7 +186,13 @@ const BALANCER = table<{ policy: string }>()({ policy: text.example("least-loade
 
 export const CLUSTER = table<
   wire.GetClusterResponse,
-  LeaderFields | "meshName" | "balancerPolicy" | "contradictions" | "slackMs" | "maxDataBytes"
+  | LeaderFields
+  | "meshName"
+  | "balancerPolicy"
+  | "contradictions"
+  | "slackMs"
+  | "maxDataBytes"
+  | "fitness"
 >()({
   mesh: text.example("taskmesh").from((cluster) => cluster.meshName),
   meshId: taskId,

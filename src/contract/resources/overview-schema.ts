@@ -1,5 +1,6 @@
 // The response schema of GET /overview: a snapshot of the mesh and its recent events.
 import { z } from "zod";
+import { MACHINE_PARTS } from "../fitness.js";
 import { address, nodeIdSchema, count, taskCounts } from "./schemas.js";
 
 const node = z.object({
@@ -70,6 +71,17 @@ const worker = z.object({
   failed: count,
 });
 
+export const machineFindings = z
+  .array(
+    z.object({
+      node: nodeIdSchema.describe("Null if it concerns the whole mesh.").nullable(),
+      part: z.enum(MACHINE_PARTS),
+      peer: nodeIdSchema.describe("For a link: the node at the other end.").nullable(),
+      message: z.string(),
+    }),
+  )
+  .meta({ description: "The parts of machines that do not work.", examples: [[]] });
+
 const id = z.string().meta({ examples: ["lq3k2v1a-17"] });
 const atMs = z.number().meta({
   description: "Milliseconds since 1970, by this gateway's clock.",
@@ -86,6 +98,7 @@ const frame = z.object({
       reasons: z.array(z.object({ code: z.string(), message: z.string() })),
     })
     .meta({ examples: [{ status: "healthy", reasons: [] }] }),
+  findings: machineFindings,
   term: count,
   leaderId: nodeIdSchema.nullable(),
   nodes: z.array(node),

@@ -1,5 +1,6 @@
 // The responses of `GET /health` and `GET /overview`, which the gateway assembles itself.
 import type { z } from "zod";
+import type { MachinePart } from "../fitness.js";
 import type { ClusterJson, DepartedWorkerJson } from "./cluster.js";
 import type { overview } from "./overview-schema.js";
 
@@ -12,6 +13,23 @@ export interface FaultTolerance {
   readonly reasons: readonly string[];
 }
 
+export interface Readiness {
+  /** Whether every machine is fully back. */
+  readonly ready: boolean;
+  /** Empty if it is ready. */
+  readonly reasons: readonly string[];
+}
+
+/** A part of a machine that does not work. */
+export interface MachineFinding {
+  /** Null if it concerns the whole mesh. */
+  readonly node: string | null;
+  readonly part: MachinePart;
+  /** For the part "link": the node at the other end. */
+  readonly peer: string | null;
+  readonly message: string;
+}
+
 export interface HealthReport extends Pick<ClusterJson, "leader" | "redis"> {
   readonly status: HealthStatus;
   readonly workers: { readonly total: number; readonly active: number } | null;
@@ -20,6 +38,11 @@ export interface HealthReport extends Pick<ClusterJson, "leader" | "redis"> {
   readonly reasons: readonly string[];
   /** Has no effect on `status`. Older gateways omit it. */
   readonly faultTolerance?: FaultTolerance;
+  /** Older gateways omit this and the following fields. */
+  readonly readiness?: Readiness;
+  readonly findings?: readonly MachineFinding[];
+  /** Settings of the machines that should be changed. They have no effect on `status`. */
+  readonly advice?: readonly string[];
 }
 
 /** Each follows the worker's name in a sentence. */
@@ -33,7 +56,9 @@ export const DEPARTURE_TEXTS: Readonly<Record<DepartedWorkerJson["departure"], s
 type Immutable<T> = T extends object ? { readonly [Key in keyof T]: Immutable<T[Key]> } : T;
 type OverviewJson = Immutable<z.infer<typeof overview>>;
 
-export interface Frame extends Omit<OverviewJson["frame"], "workers"> {
+export interface Frame extends Omit<OverviewJson["frame"], "workers" | "findings"> {
+  /** Older gateways omit them. */
+  readonly findings?: readonly MachineFinding[];
   /** External workers, by ID. Older gateways omit them. */
   readonly workers?: readonly FrameWorker[];
 }

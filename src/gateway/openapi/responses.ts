@@ -1,6 +1,7 @@
 // The schemas of responses. Only the OpenAPI document and tests load them: the gateway does not
 // validate what it sends.
 import { z } from "zod";
+import { machineFindings } from "../../contract/resources/overview-schema.js";
 import {
   taskIdSchema,
   nodeIdSchema,
@@ -41,6 +42,16 @@ export const health = z.object({
     .describe(
       "Whether the mesh would survive the loss of any one machine. Does not affect `status`.",
     ),
+  readiness: z
+    .object({
+      ready: z.boolean().meta({ examples: [true] }),
+      reasons: z.array(z.string()).meta({ description: "Why it is not ready.", examples: [[]] }),
+    })
+    .describe("Whether every machine is fully back, so that one may be restarted."),
+  findings: machineFindings,
+  advice: z
+    .array(z.string())
+    .meta({ description: "Settings of the machines that should be changed.", examples: [[]] }),
 });
 
 export const taskResults = schemaOf(TASK_RESULTS);

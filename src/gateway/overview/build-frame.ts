@@ -4,7 +4,7 @@ import { WORKER } from "../../contract/resources/cluster.js";
 import { NodeRole, type Worker, WorkerState } from "../../gen/mesh/v1/cluster_service.js";
 import { type NodeStanding, RaftRole } from "../../gen/mesh/v1/node_watch.js";
 import { alignLogs } from "./align-logs.js";
-import { assessHealth } from "./health.js";
+import { assessHealth, machineFindingsOf } from "./health.js";
 import type { HeldState } from "../process-control.js";
 import type {
   Frame,
@@ -103,6 +103,7 @@ export function buildFrame(parts: FrameParts): FrameContent {
     atMs,
     mesh: cluster?.meshName ?? "",
     health: { status, reasons: findings },
+    findings: machineFindingsOf(lastPoll.cluster),
     term,
     leaderId,
     nodes: aligned.nodes,

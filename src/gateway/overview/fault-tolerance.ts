@@ -6,12 +6,14 @@ import {
   joinHostPort,
   parseHostPort,
 } from "../../contract/input/host-port.js";
+import { type MachinePart, VOTER_PARTS } from "../../contract/fitness.js";
 import type { FaultTolerance } from "../../contract/resources/overview.js";
 import type { ClusterMember, GetClusterResponse } from "../../gen/mesh/v1/cluster_service.js";
+import type { FitnessFinding } from "../../gen/mesh/v1/fitness.js";
 import type { GroupTopology, RedisTopology, SentinelView } from "../../platform/redis/topology.js";
 
 type Member = Pick<ClusterMember, "id" | "address" | "voter" | "reachable">;
-type Cluster = Pick<GetClusterResponse, "nodeId" | "leaderId" | "redis"> & {
+type Cluster = Pick<GetClusterResponse, "nodeId" | "leaderId" | "redis" | "fitness"> & {
   readonly members: readonly Member[];
 };
 
@@ -27,6 +29,20 @@ interface Finding {
   readonly verdict: "no" | "unknown";
   readonly reason: string;
 }
+
+/** What the nodes' reports rule out. A fault counts immediately, because "yes" must be true now. */
+interface Faults {
+  readonly all: readonly FitnessFinding[];
+  /** Whether this process of a machine cannot be relied on. */
+  readonly affect: (process: keyof typeof DEPENDENCIES, machine: string) => boolean;
+}
+
+/** The parts that each process needs. Without its supervisor, nothing is known about a Redis or a Sentinel. */
+const DEPENDENCIES = {
+  voter: VOTER_PARTS,
+  redis: ["redis", "disk", "supervisor"],
+  sentinel: ["sentinel", "disk", "supervisor"],
+} as const satisfies Record<string, readonly MachinePart[]>;
 
 const no = (reason: string): Finding => ({ verdict: "no", reason });
 const unknown = (reason: string): Finding => ({ verdict: "unknown", reason });
@@ -45,32 +61,84 @@ export function runsInContainer(env: NodeJS.ProcessEnv): boolean {
   return Boolean(env["KUBERNETES_SERVICE_HOST"]) || Boolean(env["container"]);
 }
 
+export function machineCountOf({ members }: Pick<Cluster, "members">): number {
+  return new Set(members.map(machineOfMember)).size;
+}
+
 function findingsOf({ cluster, redis, isContainerized }: FaultToleranceInput): Finding[] {
   if (cluster === undefined) return [unknown("no node of the mesh responded in time")];
   if (cluster.leaderId === "") return [no("the mesh has no leader")];
   const machines = new Set(cluster.members.map(machineOfMember));
   if (machines.size === 1) return [no("all nodes run on one machine")];
+  const faults = faultsIn(cluster);
   return [
-    ...voterFindings(cluster),
+    ...voterFindings(cluster, faults),
     ...(cluster.redis?.connected === true ? [] : [no("the nodes cannot reach Redis")]),
-    ...redisFindings(redis, machines),
+    ...redisFindings(redis, machines, faults),
     ...(isContainerized ? [unknown("the mesh runs in containers, which may share a machine")] : []),
   ];
 }
 
-function voterFindings({ members, nodeId, leaderId }: Cluster): Finding[] {
+function faultsIn({ members, fitness }: Cluster): Faults {
+  const all = fitness?.findings ?? [];
+  return {
+    all,
+    affect: (process, machine) =>
+      members
+        .filter((member) => machineOfMember(member) === machine)
+        .some(({ id }) => hasFault(all, id, process)),
+  };
+}
+
+function hasFault(faults: Faults["all"], id: string, process: keyof typeof DEPENDENCIES): boolean {
+  const parts: readonly string[] = DEPENDENCIES[process];
+  return faults.some(({ nodeId, part }) => nodeId === id && parts.includes(part));
+}
+
+function voterFindings({ members, nodeId, leaderId }: Cluster, { all }: Faults): Finding[] {
+  const stalled = all.find(({ part }) => part === "commit");
+  if (stalled !== undefined) return [no(stalled.message)];
   // A follower does not know which other followers are alive.
   const isFromLeader = nodeId === leaderId;
   const voters = members.filter(({ voter }) => voter);
-  const live = voters.filter(({ reachable }) => reachable || !isFromLeader);
+  const up = voters.filter(({ reachable }) => reachable || !isFromLeader);
+  const live = up.filter(({ id }) => !hasFault(all, id, "voter"));
   const needed = majorityOf(voters.length);
   const critical = criticalMachines(live.map(machineOfMember), needed);
-  if (critical === "") return isFromLeader ? [] : [unknown("the leader did not respond")];
-  const state = `${live.length} of ${voters.length} voters are up and a majority is ${needed}`;
-  return [no(`${state}: losing ${critical} would leave too few`)];
+  if (critical !== "") {
+    const state = `${live.length} of ${voters.length} voters are ${live.length < up.length ? "fit" : "up"}`;
+    return [no(`${state} and a majority is ${needed}: losing ${critical} would leave too few`)];
+  }
+  const cuts = all.filter(({ part }) => part === "link");
+  const bridges = [...new Set(live.map(machineOfMember))].filter((lost) => {
+    const rest = live.filter((one) => machineOfMember(one) !== lost).map(({ id }) => id);
+    return !hasLinkedGroup(rest, needed, cuts);
+  });
+  if (bridges.length > 0)
+    return [
+      no(
+        `without ${bridges.sort().join(" or ")}, no majority of the voters could reach each other`,
+      ),
+    ];
+  return isFromLeader ? [] : [unknown("the leader did not respond")];
 }
 
-function redisFindings(redis: RedisTopology, nodeMachines: ReadonlySet<string>): Finding[] {
+/** Whether `size` of these nodes have no broken link between them. */
+function hasLinkedGroup(ids: readonly string[], size: number, cuts: Faults["all"]): boolean {
+  if (ids.length < size) return false;
+  const cut = cuts.find(({ nodeId, peerId }) => ids.includes(nodeId) && ids.includes(peerId));
+  const without = (end: string): string[] => ids.filter((id) => id !== end);
+  return (
+    cut === undefined ||
+    [cut.nodeId, cut.peerId].some((end) => hasLinkedGroup(without(end), size, cuts))
+  );
+}
+
+function redisFindings(
+  redis: RedisTopology,
+  nodeMachines: ReadonlySet<string>,
+  faults: Faults,
+): Finding[] {
   switch (redis.kind) {
     case "unreadable":
       return [unknown(`the gateway cannot inspect Redis: ${redis.reason}`)];
@@ -81,18 +149,18 @@ function redisFindings(redis: RedisTopology, nodeMachines: ReadonlySet<string>):
         ? [no(`the only Redis runs on ${redis.host}, without Sentinel`)]
         : [unknown(`Redis at ${redis.host} is external, so taskmesh cannot check its failover`)];
     case "group":
-      return groupFindings(redis).sort((a, b) => a.reason.localeCompare(b.reason));
+      return groupFindings(redis, faults).sort((a, b) => a.reason.localeCompare(b.reason));
   }
 }
 
 /** Any Sentinel may be elected to perform the failover, so each must be able to. */
-function groupFindings(group: GroupTopology): Finding[] {
+function groupFindings(group: GroupTopology, faults: Faults): Finding[] {
   const { sentinels } = group;
   const active = sentinels.filter(({ isTilted }) => !isTilted);
   if (new Set(active.map(({ primary }) => addressOf(primary))).size > 1) {
     return [no("the Sentinels disagree about the Redis primary")];
   }
-  const election = active.flatMap((sentinel) => electionFindings(sentinel, group));
+  const election = active.flatMap((sentinel) => electionFindings(sentinel, group, faults));
   const tilted = sentinels
     .filter(({ isTilted }) => isTilted)
     .map((one) => no(`Sentinel ${addressOf(one)} is in TILT mode for 30 s after a stall`));
@@ -100,18 +168,25 @@ function groupFindings(group: GroupTopology): Finding[] {
   return [
     ...election,
     ...(isTiltCritical ? tilted : []),
-    ...active.flatMap((sentinel) => replicaFindings(sentinel, group)),
+    ...active.flatMap((sentinel) => replicaFindings(sentinel, group, faults)),
   ];
 }
 
 /** A failover needs the quorum, and a majority of every Sentinel ever seen, including dead ones. */
-function electionFindings(sentinel: SentinelView, { sentinels }: GroupTopology): Finding[] {
+function electionFindings(
+  sentinel: SentinelView,
+  { sentinels }: GroupTopology,
+  faults: Faults,
+): Finding[] {
   const known = [{ ...sentinel, isUp: true }, ...sentinel.peers];
   if (!sentinels.every(({ id }) => known.some((one) => one.id === id))) {
     return [no(`Sentinel ${addressOf(sentinel)} has not discovered all other Sentinels yet`)];
   }
   const viewOf = (id: string) => sentinels.find((one) => one.id === id);
-  const ready = known.filter(({ id, isUp }) => isUp && viewOf(id)?.isTilted !== true);
+  const ready = known.filter(
+    (one) =>
+      one.isUp && viewOf(one.id)?.isTilted !== true && !faults.affect("sentinel", machineOf(one)),
+  );
   const needed = Math.max(sentinel.quorum, majorityOf(known.length));
   const critical = criticalMachines(ready.map(machineOf), needed);
   if (critical !== "") {
@@ -124,7 +199,11 @@ function electionFindings(sentinel: SentinelView, { sentinels }: GroupTopology):
   return silent.map((one) => unknown(`the gateway cannot inspect Sentinel ${addressOf(one)}`));
 }
 
-function replicaFindings(sentinel: SentinelView, { servers }: GroupTopology): Finding[] {
+function replicaFindings(
+  sentinel: SentinelView,
+  { servers }: GroupTopology,
+  faults: Faults,
+): Finding[] {
   const { primary, replicas } = sentinel;
   const viewOf = (at: HostPort) => servers.find((one) => addressOf(one) === addressOf(at));
   const unreadable = (at: HostPort) => unknown(`the gateway cannot inspect Redis ${addressOf(at)}`);
@@ -133,13 +212,15 @@ function replicaFindings(sentinel: SentinelView, { servers }: GroupTopology): Fi
     return [no(`the Redis primary ${addressOf(primary)} is down or being replaced`)];
   }
   if (own === undefined) return [unreadable(primary)];
+  if (faults.affect("redis", machineOf(primary)))
+    return [no(`the Redis primary runs on ${primary.host}, which is unfit`)];
   // A replica that a failover overlooks would follow the dead primary forever.
   if (replicas.length < own.connectedReplicas) {
     return [no(`Sentinel ${addressOf(sentinel)} has not discovered all Redis replicas yet`)];
   }
-  const candidates = replicas.filter(
-    (one) => one.isUp && one.isPromotable && machineOf(one) !== machineOf(primary),
-  );
+  const candidates = replicas
+    .filter((one) => one.isUp && one.isPromotable && machineOf(one) !== machineOf(primary))
+    .filter((one) => !faults.affect("redis", machineOf(one)));
   if (candidates.some((one) => viewOf(one)?.role === "synced-replica")) return [];
   const silent = candidates.filter((one) => viewOf(one) === undefined);
   if (silent.length > 0) return silent.map(unreadable);

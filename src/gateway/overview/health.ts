@@ -6,8 +6,14 @@ import {
   type Worker,
   WorkerState,
 } from "../../gen/mesh/v1/cluster_service.js";
+import type { FitnessFinding } from "../../gen/mesh/v1/fitness.js";
+import type { MachinePart } from "../../contract/fitness.js";
 import { COUNTS, LEADER, REDIS } from "../../contract/resources/cluster.js";
-import type { HealthReport, HealthStatus } from "../../contract/resources/overview.js";
+import type {
+  HealthReport,
+  HealthStatus,
+  MachineFinding,
+} from "../../contract/resources/overview.js";
 
 const MAX_NAMED_QUEUES = 10;
 
@@ -33,6 +39,7 @@ export interface HealthFinding {
     | "redis-behind"
     | "contradiction"
     | "node-unreachable"
+    | `unfit-${Exclude<MachinePart, "node">}`
     | "gateway-redis-unreachable"
     | "clock"
     | "handlers"
@@ -77,10 +84,10 @@ export function assessHealth(input: HealthInput): HealthAssessment {
     for (const contradiction of cluster.contradictions) {
       addDegraded("contradiction", `the log is inconsistent: ${contradiction}`);
     }
-    for (const { id, reachable } of cluster.members) {
-      if (!reachable && id !== cluster.nodeId) {
-        addDegraded("node-unreachable", `node ${id} is not reachable`);
-      }
+    for (const { part, message } of machineFindingsOf(cluster)) {
+      if (part === "commit") fatal.push({ code: "unfit-commit", message });
+      else if (part === "node") addDegraded("node-unreachable", message);
+      else if (part !== "redis-access" || connected) addDegraded(`unfit-${part}`, message);
     }
   }
   if (registryError !== undefined) {
@@ -107,7 +114,9 @@ export function assessHealth(input: HealthInput): HealthAssessment {
 }
 
 /** The response of `GET /health`. */
-export function healthReport(input: HealthInput): HealthReport {
+export function healthReport(
+  input: HealthInput,
+): Required<Omit<HealthReport, "faultTolerance" | "readiness">> {
   const { cluster, leader, registryError } = input;
   const { status, findings } = assessHealth(input);
   const workers = leader?.workers;
@@ -121,8 +130,44 @@ export function healthReport(input: HealthInput): HealthReport {
     workers: workers === undefined ? null : { total: workers.length, active: countActive(workers) },
     queues: COUNTS.value(cluster?.counts),
     reasons: findings.map(({ message }) => message),
+    findings: machineFindingsOf(cluster),
+    advice: (cluster?.fitness?.findings ?? []).filter(isAdvice).map(({ message }) => message),
   };
 }
+
+type ClusterFitness = Pick<GetClusterResponse, "nodeId" | "fitness"> & {
+  readonly members: readonly Pick<GetClusterResponse["members"][number], "id" | "reachable">[];
+};
+
+/**
+ * Every part that does not work right now. A closed connection shows a lost node sooner than its missing reports do,
+ * and also shows one that never reports.
+ */
+export function faultsOf({ nodeId, members, fitness }: ClusterFitness): FitnessFinding[] {
+  const lost = members
+    .filter(({ id, reachable }) => !reachable && id !== nodeId)
+    .map(({ id }) => id);
+  const reported = (fitness?.findings ?? []).filter(
+    (one) => !isAdvice(one) && !(one.part === "node" && lost.includes(one.nodeId)),
+  );
+  const unreachable = lost.map((id) => ({
+    ...{ nodeId: id, part: "node", peerId: "", lasting: true },
+    message: `node ${id} is not reachable`,
+  }));
+  return [...unreachable, ...reported];
+}
+
+/** The faults that affect health. */
+export function machineFindingsOf(cluster: ClusterFitness | undefined): MachineFinding[] {
+  return (cluster === undefined ? [] : faultsOf(cluster))
+    .filter(({ lasting }) => lasting)
+    .map(({ nodeId, part, peerId, message }) => ({
+      ...{ node: nodeId || null, part: part as MachinePart, peer: peerId || null },
+      message,
+    }));
+}
+
+const isAdvice = ({ part }: FitnessFinding): boolean => part === "host";
 
 function unservedMessages({ leader, hidesQueues }: HealthInput): string[] {
   const unserved = leader?.coverage?.unserved ?? [];

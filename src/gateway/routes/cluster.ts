@@ -10,13 +10,12 @@ import {
 } from "../../contract/resources/cluster.js";
 import { validated } from "../http/validated.js";
 import { operationOf } from "../http/idempotency.js";
-import { assessFaultTolerance, runsInContainer } from "../overview/fault-tolerance.js";
-import { healthReport } from "../overview/health.js";
 import { orUndefined } from "../../rpc/calls/mesh-rejection.js";
 import { unavailableProblem } from "../http/problem.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
 import type { Section } from "./endpoint.js";
 import { withClientSignal } from "./context.js";
+import { readCondition } from "./mesh-condition.js";
 
 const MAX_PROBLEMS_PER_KIND = 50;
 
@@ -105,28 +104,10 @@ export const clusterSection = {
       },
       response: ({ health }) => health,
       preHandler: [],
-      handle: async ({
-        mesh,
-        reply,
-        context: { directory, redisTopology, certificates, access },
-      }) => {
-        const [cluster, leader, redis] = await Promise.all([
-          orUndefined(mesh.cluster("short")),
-          orUndefined(mesh.workers("short")),
-          redisTopology.read(),
-        ]);
-        const report = healthReport({
-          cluster,
-          leader,
-          registryError: directory.redisError,
-          certificateProblem: certificates?.problem ?? access?.problem,
-        });
+      handle: async ({ mesh, reply, context }) => {
+        const { report } = await readCondition(mesh, context);
         if (report.status === "unhealthy") reply.code(503).header("retry-after", "1");
-        const isContainerized = runsInContainer(process.env);
-        return {
-          ...report,
-          faultTolerance: assessFaultTolerance({ cluster, redis, isContainerized }),
-        };
+        return report;
       },
     },
     getLiveness: {

@@ -16,7 +16,10 @@ export interface RouteContext {
   readonly mesh: Mesh;
   /** For calls on behalf of a request's caller. */
   readonly meshOf: (request: FastifyRequest) => CallerMesh;
-  readonly config: Pick<Config, "mesh" | "tls" | "access" | "gateway" | "limits" | "retries">;
+  readonly config: Pick<
+    Config,
+    "mesh" | "nodes" | "tls" | "access" | "gateway" | "limits" | "retries"
+  >;
   readonly directory: Registry;
   readonly redisTopology: Pick<TopologyReader, "read">;
   readonly stopping: AbortSignal;

@@ -10,6 +10,7 @@ import {
 } from "../../platform/telemetry/metrics.js";
 import { statisticsEndpoints } from "./statistics.js";
 import type { RouteContext } from "./context.js";
+import { type MeshCondition, readCondition } from "./mesh-condition.js";
 import { z } from "zod";
 import { routeOf, type Section } from "./endpoint.js";
 import { unavailableProblem } from "../http/problem.js";
@@ -46,12 +47,17 @@ export const metricsSection = {
  */
 export function metricsRoutes(
   app: FastifyInstance,
-  { directory, mesh, certificates }: RouteContext,
+  context: RouteContext,
   renderMetrics: () => Promise<string>,
 ): void {
-  app.get(routeOf("getMetrics").url, async (_request, reply) =>
-    reply.header("content-type", Metrics.contentType).send(await renderMetrics()),
-  );
+  const { directory, mesh, certificates } = context;
+  app.get(routeOf("getMetrics").url, async (_request, reply) => {
+    const texts = await Promise.all([
+      readCondition(mesh, context).then(conditionMetricsText),
+      renderMetrics(),
+    ]);
+    return reply.header("content-type", Metrics.contentType).send(texts.join("\n"));
+  });
 
   // Nodes use TLS if the gateway has a mesh certificate. Prometheus reads the scheme from this label.
   const scheme = certificates?.mesh === undefined ? {} : { __scheme__: "https" };
@@ -68,6 +74,35 @@ export function metricsRoutes(
       labels: { instance: id, ...scheme },
     })),
   );
+}
+
+function conditionMetricsText({ report, redis, machineCount }: MeshCondition): Promise<string> {
+  const metrics = new Metrics();
+  const add = (name: string, help: string, value: number | undefined): void =>
+    metrics.gauge({ name, help }, () => value);
+  const group = redis.kind === "group" ? redis : undefined;
+  add("taskmesh_machines", "Machines that run a node.", machineCount);
+  add(
+    "taskmesh_survives_machine_loss",
+    "1 if the mesh would survive the loss of any one machine, 0 if not. Absent if unknown.",
+    { yes: 1, no: 0, unknown: undefined }[report.faultTolerance.survivesMachineLoss],
+  );
+  add(
+    "taskmesh_ready",
+    "1 if every machine is fully back, otherwise 0.",
+    Number(report.readiness.ready),
+  );
+  add(
+    "taskmesh_redis_replicas",
+    "Replicas of Redis that the Sentinels know. Absent without Sentinel.",
+    group && Math.max(...group.sentinels.map(({ replicas }) => replicas.length)),
+  );
+  add(
+    "taskmesh_redis_replicas_in_sync",
+    "Replicas of Redis that respond and are in sync. Absent without Sentinel.",
+    group?.servers.filter(({ role }) => role === "synced-replica").length,
+  );
+  return metrics.text();
 }
 
 // The nodes that Prometheus should scrape. A registry record expires when its node dies or Redis rejects writes.

@@ -16,13 +16,15 @@ import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { TaskFilter } from "../../gen/mesh/v1/task_selection.js";
 import type { Writer } from "../../gen/mesh/v1/writer.js";
 import { WeightedSemaphore } from "../../platform/collections/weighted-semaphore.js";
+import { requirePresent } from "../../rpc/calls/responses.js";
 import { DEFAULT_CALL_TIMEOUT_MS } from "../../rpc/transport/fixed-limits.js";
 import type { ServiceBinding } from "../../rpc/transport/caller-identity.js";
 import type { TransportLogger } from "../../rpc/transport/status.js";
 import { withOperation, newOperation } from "../../rpc/transport/operation-id.js";
 import { type PeerStub, stubOf } from "../../rpc/transport/unary-client.js";
 import type { FailoverWait } from "./failover-wait.js";
-import type { Forwarder } from "./forwarding/forwarding.js";
+import { whileRedisIsReachable, withDetour } from "./forwarding/detour.js";
+import { detachedContext, type Forwarder } from "./forwarding/forwarding.js";
 import { MESH_RULES } from "./scoping/mesh-rules.js";
 import { type FindTask, ScopedCaller, type ScopeRules } from "./scoping/caller.js";
 import { TASK_RULES } from "./scoping/task-rules.js";
@@ -35,7 +37,7 @@ import {
   unaryHandler,
   type UnaryMethod,
 } from "./server/unary-call.js";
-import type { Handlers, TaskReads } from "./handlers.js";
+import type { Handlers, NodeFitness, TaskReads } from "./handlers.js";
 
 /**
  * The request fields that a row of the operation table can refer to. The table's type checks that the request
@@ -48,6 +50,7 @@ interface Request {
   readonly operation?: Operation | undefined;
   readonly writer?: Writer | undefined;
   readonly sender?: string | undefined;
+  readonly waitMs?: number;
 }
 
 // Handlers and rules are checked against their messages where they are defined.
@@ -96,18 +99,28 @@ export interface OperationParts {
   readonly log: TransportLogger;
   /** Default: calls fail as soon as Redis is unavailable. */
   readonly failover?: FailoverWait | undefined;
+  /** Default: this node serves reads even if it is unfit. */
+  readonly fitness?: NodeFitness;
 }
 
 export function serveOperations<Service extends ServiceName>(
   service: Service,
   handlers: Handlers<Service>,
-  { forwarder, reads, log, failover }: OperationParts,
+  { forwarder, reads, log, failover, fitness }: OperationParts,
 ): ServiceBinding {
   const definition: ServiceDefinition = DEFINITIONS[service];
   const findTask: FindTask = (id) => {
-    const find = () =>
-      reads.get({ id, waitMs: 0, linearizable: false, minIndex: 0 }, NEVER_ABORTED);
-    return failover?.run(find) ?? find();
+    const request = { id, waitMs: 0, linearizable: false, minIndex: 0 };
+    const find = () => reads.get(request, NEVER_ABORTED);
+    const local = () => failover?.run(find) ?? find();
+    if (fitness === undefined) return local();
+    const operation = {
+      ...{ request, repeat: "none" as const, stub: stubOf("getTask") },
+      local: async () => ({ task: await local() }),
+    };
+    return withDetour(fitness, local, async () =>
+      requirePresent((await forwarder.run(operation, detachedContext(Infinity))).task),
+    );
   };
   const scanSlots = new WeightedSemaphore(MAX_SCANS);
   const unscoped = {} as Record<UnaryName, Unary>;
@@ -121,7 +134,8 @@ export function serveOperations<Service extends ServiceName>(
       failover === undefined
         ? limited
         : (request, context) => failover.run(() => limited(request, context), context.signal);
-    const routed = runsOn === "leader" ? routeToLeader(name, method, local, forwarder) : local;
+    const onLeader = routeToLeader(name, method, local, forwarder);
+    const routed = routeOf(runsOn, local, onLeader, fitness);
     unscoped[name] = requiresId === true ? withRequiredId(routed) : routed;
     const rule = scopeRule(name, method);
     const hasSender = FLOW_CONTROLLED.has(name);
@@ -140,7 +154,10 @@ export function serveOperations<Service extends ServiceName>(
   function serveStream(name: RpcName, handler: Stream): UntypedHandleCall {
     const rule = CUSTOM_RULES[name] as StreamRule | undefined;
     return streamHandler((request: Request, signal, metadata) => {
-      const messages = handler(request, signal);
+      const messages =
+        fitness === undefined
+          ? handler(request, signal)
+          : whileRedisIsReachable(fitness, (either) => handler(request, either), signal);
       const scope = callerScopeOf(metadata);
       if (rule === undefined || scope === undefined) return messages;
       return scopedStream(messages, rule, new ScopedCaller(scope, findTask));
@@ -189,6 +206,28 @@ function withRequiredId(handler: Unary): Unary {
     if (request.id === "") throw new QueueError("invalid_field", "id is required", { field: "id" });
     return handler(request, context);
   };
+}
+
+function routeOf(
+  runsOn: RpcRow["runsOn"],
+  local: Unary,
+  onLeader: Unary,
+  fitness: NodeFitness | undefined,
+): Unary {
+  if (runsOn === "leader") return onLeader;
+  // A submission's handler forwards it in a batch.
+  if (runsOn === "leader-batched" || fitness === undefined) return local;
+  return (request, context) =>
+    withDetour(
+      fitness,
+      async () => await local(request, context),
+      async (elapsedMs) => await onLeader(withShorterWait(request, elapsedMs), context),
+    );
+}
+
+function withShorterWait(request: Request, elapsedMs: number): Request {
+  const { waitMs } = request;
+  return waitMs ? { ...request, waitMs: Math.max(0, Math.round(waitMs - elapsedMs)) } : request;
 }
 
 /** Runs the handler if this node leads, and forwards the call otherwise. */

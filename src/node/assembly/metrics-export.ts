@@ -1,5 +1,4 @@
 // Connects a node's metrics to their sources, and serves them on a port.
-import { statfs } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Socket } from "node:net";
 import { principalOfSocket, rejectionOf } from "../../security/access/principal.js";
@@ -14,7 +13,7 @@ import {
 } from "../../platform/telemetry/metrics.js";
 import { type MetricsServer, serveMetrics } from "../../platform/telemetry/metrics-server.js";
 import { secureContextOptions } from "../../security/tls/certificate-files.js";
-import { addNodeMetrics, isConfirmedLeader } from "../metrics/node-metrics.js";
+import { addFitnessMetric, addNodeMetrics, isConfirmedLeader } from "../metrics/node-metrics.js";
 import { addRaftMetrics } from "../metrics/raft-metrics.js";
 import { addTaskMetrics } from "../metrics/task-metrics.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
@@ -68,7 +67,7 @@ export async function exportMetrics(
 
 /** Connects every metric to its source, and returns a function that renders them. */
 function createRenderer(
-  { config, certificates }: NodeParts,
+  { certificates, disk }: NodeParts,
   metrics: Metrics,
   consensus: Consensus,
   { statistics, agent, stalls }: MetricSources,
@@ -76,21 +75,18 @@ function createRenderer(
   const { leadership } = consensus;
   /** Read at the start of each scrape. */
   let depths: TaskDepths | undefined;
-  let freeBytes: number | undefined;
   addTaskMetrics(metrics, {
     statistics: statistics.tasks,
     depths: () => depths,
     handles: (type) => leadership.leader?.workers.handles(type) ?? true,
   });
   addCertificateMetric(metrics, () => certificates?.expiresAtMs);
-  addRaftMetrics(metrics, consensus, () => freeBytes);
+  addRaftMetrics(metrics, consensus, () => disk.freeBytes);
   addNodeMetrics(metrics, consensus, agent, stalls);
+  addFitnessMetric(metrics, consensus, () => consensus.fitness.monitor.findings());
   watchProcess();
   return async () => {
-    [depths, freeBytes] = await Promise.all([
-      isConfirmedLeader(consensus) ? readDepths(statistics) : undefined,
-      freeBytesAt(config.nodes.dataDir),
-    ]);
+    depths = isConfirmedLeader(consensus) ? await readDepths(statistics) : undefined;
     return `${await metrics.text()}\n${await processMetricsText()}`;
   };
 }
@@ -99,14 +95,4 @@ function createRenderer(
 function readDepths({ depths }: NodeStatistics): Promise<TaskDepths | undefined> {
   const timeout = sleep(DEPTHS_TIMEOUT_MS, undefined, { ref: false });
   return Promise.race([depths.read().catch(() => undefined), timeout]);
-}
-
-async function freeBytesAt(folder: string): Promise<number | undefined> {
-  try {
-    const { bavail, bsize } = await statfs(folder);
-    return bavail * bsize;
-  } catch {
-    // Some file systems do not support statfs.
-    return undefined;
-  }
 }

@@ -4,6 +4,7 @@ import type { ChannelCredentials } from "@grpc/grpc-js";
 import { MIN_HEARTBEATS_PER_TIMEOUT } from "../../platform/config/schema.js";
 import { repeat } from "../../platform/timers/repeat.js";
 import { CommandBatch } from "../../gen/mesh/v1/command.js";
+import type { FitnessReport } from "../../gen/mesh/v1/fitness.js";
 import type { Introduction } from "../../gen/raft/v1/raft.js";
 import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
 import { MeshMismatch } from "../../platform/discovery/errors.js";
@@ -36,6 +37,7 @@ import { PeerLinks } from "../transport/peer-links.js";
 import { committedLog } from "../context/committed-log.js";
 import { exitProcess } from "./errors.js";
 import { NodeAddresses, members } from "./node-addresses.js";
+import { createFitness, type Fitness } from "./node-fitness.js";
 import { createLogTime } from "./node-log-time.js";
 import type { NodeParts } from "./node-parts.js";
 import type { EventReporter } from "./event-log-wiring.js";
@@ -51,6 +53,7 @@ const STALL_THRESHOLD_DIVISOR = 2;
 export interface Consensus extends NodeContext {
   readonly minimumVersion: MinimumVersion;
   readonly notices: CommitNotices;
+  readonly fitness: Fitness;
   /** Called when a peer announces its address. */
   readonly onIntroduction: (peer: Introduction) => void;
   /** Announces this node's address to the members, if it knows no leader. */
@@ -98,13 +101,16 @@ export function createConsensus(
     ...{ caller, self, incarnations, addressOf, logTime },
     credentials: localLinks?.credentials("messages", nodeIdAt, channel) ?? channel,
     raft: () => raft,
+    fitness: () => fitness.monitor.report,
   });
   const notices = new CommitNotices(links);
   const raft: RaftNode = createRaft(parts, machine, {
     transport: notices,
     onRaftEvents: reporter.recordRaftEvents,
     onQuorumOverdue: () => sessions.quorumOverdue(),
+    onFatal: (error) => fitness.fail(error),
   });
+  const fitness: Fitness = createFitness(parts, { raft, links, addressOf });
   takeRequestedSnapshots(machine, raft);
   incarnations.update(raft.status().membership);
   raft.onMembership((membership) => incarnations.update(membership));
@@ -119,11 +125,7 @@ export function createConsensus(
   stalls.onStall(electionTimeoutMs / STALL_THRESHOLD_DIVISOR, () => sessions.markUnconfirmed());
   const minimumVersion = new MinimumVersion({ raft, machine, links, logTime, logger });
   const leadership: LeadershipTracker = new LeadershipTracker({
-    raft,
-    sessions,
-    minimumVersion,
-    addressOf,
-    logger,
+    ...{ raft, sessions, minimumVersion, addressOf, logger },
     emptyCommand: () => CommandBatch.encode({ atMs: now(), commands: [] }).finish(),
     openLeader: (startIndex, onLost) => {
       logTime.clock.startLeading();
@@ -151,7 +153,7 @@ export function createConsensus(
   const consensus: Consensus = {
     ...parts,
     ...{ raft, machine, links, localLinks, notices, sessions, leadership, addressOf },
-    minimumVersion,
+    ...{ minimumVersion, fitness },
     ...{ logTime, now, onIntroduction, introduce, caller, incarnations, peerCredentials },
     version: () => machine.version.active,
     termAt: (index) => storage.term(logIndex(index)),
@@ -164,11 +166,12 @@ type LinkDependencies = Pick<Consensus, "caller" | "incarnations" | "addressOf" 
   readonly self: Omit<Introduction, "address">;
   readonly credentials: ChannelCredentials | undefined;
   readonly raft: () => RaftNode;
+  readonly fitness: () => FitnessReport;
 };
 
 function createLinks(
   { id, meshId, description, links: localLinks }: NodeParts,
-  { caller, self, incarnations, addressOf, logTime, credentials, raft }: LinkDependencies,
+  { caller, self, incarnations, addressOf, logTime, credentials, raft, fitness }: LinkDependencies,
 ): PeerLinks {
   return new PeerLinks({
     meshId,
@@ -186,6 +189,7 @@ function createLinks(
       localLinks && ((peer, messages) => localLinks.applyLossAndDuplication(peer, messages)),
     clockFor: (peer) => logTime.exchange.nextReading(peer),
     loopDelayMs: () => raft().loopDelayMs,
+    fitness,
   });
 }
 
@@ -303,7 +307,7 @@ function openLeader(
 function createRaft(
   parts: NodeParts,
   machine: QueueMachine,
-  wiring: Pick<RaftNodeOptions, "transport" | "onRaftEvents" | "onQuorumOverdue">,
+  wiring: Pick<RaftNodeOptions, "transport" | "onRaftEvents" | "onQuorumOverdue" | "onFatal">,
 ): RaftNode {
   const { config, id, storage, logger, spans } = parts;
   const { raft } = config;
@@ -331,6 +335,5 @@ function createRaft(
     },
     ...(spans && { onPersisted: (index) => spans.entries.persisted(index) }),
     onSnapshotFailed: (error) => logger.warn({ err: error }, "snapshot failed; will retry"),
-    onFatal: exitProcess,
   });
 }

@@ -10,6 +10,7 @@ import type { Clocks } from "../../queue/log-time/clocks.js";
 import type { RaftStorage } from "../../raft/index.js";
 import type { NodeKeys } from "../../security/encryption/node-keys.js";
 import type { Keyring } from "../../security/encryption/keyring.js";
+import type { DiskWatch } from "../fitness/disk-watch.js";
 import type { Instruments } from "../metrics/instruments.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 import type { CertificateWatch } from "../../security/tls/certificate-watch.js";
@@ -29,6 +30,9 @@ export interface NodeParts {
   /** Set if the user has a handler module. */
   readonly host: HostSupervisor | undefined;
   readonly storage: RaftStorage;
+  readonly disk: DiskWatch;
+  /** Whether `taskmesh server` checks the machine for this node. */
+  readonly isSupervised: boolean;
   readonly redis: NodeRedis;
   readonly registry: Registry;
   readonly writer: RegistryWriter;

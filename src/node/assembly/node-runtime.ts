@@ -1,11 +1,14 @@
 // The composition root of a node, which connects Raft, the queue, the worker, Redis and gRPC. Data flows one
 // way: a command is proposed, committed and applied, and then its changes are published.
+import type { SupervisorProblem } from "../../contract/fitness.js";
 import { repeat, type StopRepeating } from "../../platform/timers/repeat.js";
 import type { RaftNode } from "../../raft/index.js";
 import { detachedContext } from "../api/forwarding/forwarding.js";
 import { MembershipReconciler } from "../membership/membership-reconciler.js";
 import { ClusterView } from "../reads/cluster-view.js";
 import { TaskFeed } from "../reads/task-feed.js";
+import type { NodeTaskReads } from "../reads/task-reads.js";
+import type { MeshAccess } from "../../worker/agent/handler-calls.js";
 import { BackupSchedule } from "../recovery/backup-schedule.js";
 import { ExternalWorkers } from "../relay/external-workers.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
@@ -51,6 +54,8 @@ export interface RunningNode {
    * @throws UserModuleError if it fails to load, in which case the node keeps its current code
    */
   reloadHandlers(): Promise<void>;
+  /** Adds what the supervisor has found on the machine to the node's fitness reports. */
+  reportMachine(problems: readonly SupervisorProblem[]): void;
   /** Finishes or hands back running tasks, then shuts down. */
   stop(): Promise<void>;
 }
@@ -61,17 +66,11 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   const stalls = createStallWatch(parts, () => link.resendHello());
   const reporter = createEventReporter(parts, () => consensus.raft);
   const consensus: Consensus = createConsensus(parts, { stalls, reporter });
-  const { raft, leadership, machine } = consensus;
+  const { raft, leadership, machine, fitness } = consensus;
   const feed = new TaskFeed();
-  const agent = createAgent(parts, machine, stalls, reporter.recordLeaseChange, {
-    get: (request, signal) => reads.get(request, signal),
-    recordSteps: (request) => server.recordSteps(request),
-    sendEvent: (request) => server.sendEvent(request),
-    listSteps: (request) => reads.steps(request),
-    listResults: (request) => reads.results(request),
-    submit: (item, signal) =>
-      server.submissions.submitOne(item, { ...detachedContext(Infinity), signal }),
-  });
+  const { events, reads } = createReads(consensus, feed);
+  const access = handlerAccess(reads, () => server);
+  const agent = createAgent(parts, machine, stalls, reporter.recordLeaseChange, access);
   const membershipReconciler = new MembershipReconciler(consensus);
   const stage: NodeStage = { isUp: false, isDraining: false, isStopping: false };
   const link = createLeaderLink(parts, consensus, agent, () => ({
@@ -89,13 +88,13 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
     health.update();
     link.follow();
     externalWorkers.follow();
+    externalWorkers.setSidelined(fitness.monitor.sidelinedBy);
   });
   leadership.onChange(() => membershipReconciler.check());
   redis.onConnected(() => leadership.leader?.redisConnected());
   followLog(parts, consensus, { agent, externalWorkers, feed, drain });
-  const { events, reads } = createReads(consensus, feed);
   const statistics = createStatistics(consensus);
-  const cluster = new ClusterView(consensus, (request) => statistics.read(request));
+  const cluster = new ClusterView(consensus, (query) => statistics.read(query), fitness.monitor);
   const selfWatch = createSelfWatch(parts, consensus, { agent, stalls, reporter });
   const erasure = createErasure(parts, consensus, () => server.clients);
   const served = { reads, erasure, cluster, selfWatch, health, agent, externalWorkers, statistics };
@@ -116,6 +115,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   stage.isUp = true;
   health.update();
   const stopIntroductions = startIntroductions(consensus);
+  const stopFitness = fitness.start();
   agent.start();
   stalls.start();
   erasure.start();
@@ -141,10 +141,27 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
     await metrics?.close();
     stalls.stop();
     await transferLeadership(consensus);
+    stopFitness();
     await Promise.all([backups.stop(), shutDown(parts, consensus, server, statistics)]);
   };
-  const reloadHandlers = async (): Promise<void> => parts.host?.reload();
-  return { address: server.address, raft, reloadHandlers, stop: () => (stopping ??= stop()) };
+  return {
+    ...{ address: server.address, raft, reportMachine: fitness.recordMachine },
+    reloadHandlers: async () => parts.host?.reload(),
+    stop: () => (stopping ??= stop()),
+  };
+}
+
+/** The calls of this node's own handlers. */
+function handlerAccess(reads: NodeTaskReads, server: () => NodeServer): MeshAccess {
+  return {
+    get: (request, signal) => reads.get(request, signal),
+    recordSteps: (request) => server().recordSteps(request),
+    sendEvent: (request) => server().sendEvent(request),
+    listSteps: (request) => reads.steps(request),
+    listResults: (request) => reads.results(request),
+    submit: (item, signal) =>
+      server().submissions.submitOne(item, { ...detachedContext(Infinity), signal }),
+  };
 }
 
 function startIntroductions({ introduce }: Consensus): StopRepeating {
@@ -153,15 +170,16 @@ function startIntroductions({ introduce }: Consensus): StopRepeating {
   return repeat(introduce, INTRODUCE_INTERVAL_MS);
 }
 
-/** Calls `listener` whenever the leader or its address may have changed. */
+/** Calls `listener` whenever the leader, its address or this node's fitness to reach it may have changed. */
 function onPossibleLeaderChange(
   { registry }: NodeParts,
-  { leadership, raft }: Consensus,
+  { leadership, raft, fitness }: Consensus,
   listener: () => void,
 ): void {
   leadership.onChange(listener);
   registry.watch.onChange(listener);
   raft.onMembership(listener);
+  fitness.monitor.onChange(listener);
 }
 
 interface LogFollowers {

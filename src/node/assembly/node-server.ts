@@ -13,6 +13,7 @@ import {
 import { ClientPool } from "../../rpc/transport/client-pool.js";
 import { chaosHandlers } from "../api/chaos-service.js";
 import { FailoverWait } from "../api/failover-wait.js";
+import { workingLeadership } from "../api/forwarding/detour.js";
 import { detachedContext, Forwarder } from "../api/forwarding/forwarding.js";
 import type { HealthService } from "../api/server/health-service.js";
 import { LinkControl } from "../../rpc/links/link-control.js";
@@ -110,11 +111,15 @@ export async function serveNode(
       credentials: access.channel(),
     });
   const clients = new ClientPool({ credentials: node.peerCredentials, caller });
-  const forwarder = new Forwarder({ leadership, clients, now });
+  const fitness = node.fitness.monitor;
+  const forwarder = new Forwarder({
+    ...{ clients, now },
+    leadership: workingLeadership(leadership, fitness),
+  });
   const submissions = new SubmissionForwarder(tasks, forwarder);
   const routing = { forwarder, reads, log };
-  // Monitoring calls must report an outage instead of waiting for it.
-  const waiting = { ...routing, failover };
+  // Monitoring calls must report an outage instead of avoiding it.
+  const waiting = { ...routing, failover, fitness };
   const services = [
     serveOperations("tasks", taskHandlers(tasks, reads, submissions, spans?.calls), waiting),
     serveOperations("cluster", clusterHandlers(operations, cluster, selfWatch, erasure), routing),
@@ -204,6 +209,9 @@ function raftService(node: Consensus): ServiceBinding {
       if (!incarnations.isReplaced(peer)) logTime.exchange.receive(peer.nodeId, reading);
     },
     onLoopDelay: (peer, delayMs) => raft.reportLoopDelay(nodeId(peer.nodeId), delayMs),
+    onFitness: (peer, report) => {
+      if (!incarnations.isReplaced(peer)) node.fitness.monitor.receive(peer.nodeId, report);
+    },
     receive: (messages, sender) =>
       raft.receive(incarnations.filterMessages(sender, decodeAndValidateExchange(messages))),
     log: node.logger,

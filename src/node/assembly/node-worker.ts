@@ -77,14 +77,16 @@ export function createLeaderLink(
     access,
     keys,
   }: NodeParts,
-  { leadership, sessions, peerCredentials, caller }: Consensus,
+  { leadership, sessions, peerCredentials, caller, fitness }: Consensus,
   agent: WorkerAgent,
   state: () => Pick<WorkerHello, "draining" | "stalls" | "longestStallMs">,
 ): LeaderLink {
   const link = new LeaderLink({
     agent,
     sessions,
-    leadership: () => leadership.leadership(),
+    // A node applies only what is on its disk. It would hold a lease on tasks that it never learns of.
+    leadership: () =>
+      fitness.monitor.sidelinedBy === "stalled" ? { kind: "unknown" } : leadership.leadership(),
     credentials: peerCredentials,
     caller,
     hello: () => ({

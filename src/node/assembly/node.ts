@@ -36,6 +36,7 @@ import { Keyring } from "../../security/encryption/keyring.js";
 import { watchCertificates } from "../../security/tls/certificate-watch.js";
 import { advertisedAddress } from "./node-parts.js";
 import { asNodeFailure, NodeFailure } from "./errors.js";
+import { DiskWatch } from "../fitness/disk-watch.js";
 import { Instruments } from "../metrics/instruments.js";
 import { ensureMembership, type BootstrapOptions } from "../membership/cluster-bootstrap.js";
 import { createRegistry, startHost } from "./node-handlers.js";
@@ -60,6 +61,8 @@ export interface StartNodeOptions {
   readonly links?: LinkTable;
   /** Default: the process's clocks. Raft's timers do not use them. */
   readonly clocks?: Clocks;
+  /** Whether the caller will call `reportMachine` every second. Default: false. */
+  readonly isSupervised?: boolean;
   /** Aborts the wait to bootstrap or join a mesh. */
   readonly signal?: AbortSignal;
 }
@@ -103,10 +106,14 @@ async function assemble(
   const handlers = createRegistry(config, host);
   const dir = join(config.nodes.dataDir, "nodes", id);
   const instruments = config.metrics.enabled ? new Instruments() : undefined;
+  const disk = new DiskWatch(dir);
   const storage = await openRaftStorage({
     dir,
     segmentBytes: config.raft.segmentBytes,
-    onSync: instruments && ((durationMs, bytes) => instruments.recordSync(durationMs, bytes)),
+    onSync: (durationMs, bytes) => {
+      disk.recordSync(durationMs);
+      instruments?.recordSync(durationMs, bytes);
+    },
   });
   cleanups.push(() => storage.close());
   requireOwnDataDir(dir, storage, id, config.mesh);
@@ -147,14 +154,9 @@ async function assemble(
   redis.setOwner(storage.identity ?? { meshId, supersedes: [] });
   const node = await runNode({
     ...{ config, id, port, logger },
-    links,
-    certificates,
-    ...{ access, keys, keyring },
-    description,
-    meshId,
-    handlers,
-    host,
-    storage,
+    ...{ links, certificates, access, keys, keyring },
+    ...{ description, meshId, handlers, host, storage, disk },
+    isSupervised: options.isSupervised ?? false,
     redis,
     registry,
     writer,

@@ -87,6 +87,8 @@ export class NodeRedis {
   readonly #subscriber: RedisConnection;
   readonly #keys: RedisKeys;
   #owner: QueueOwner | undefined;
+  /** The ping in flight, and the last time that anything was seen to arrive on its connection. */
+  #probe: { readonly bytesRead: number; readonly heardAtMs: number } | undefined;
 
   /** Connects in the background, because a node with Raft state can start without Redis. */
   constructor({ config, nodeId, endpoint, connector, keyring }: NodeRedisOptions) {
@@ -177,6 +179,29 @@ export class NodeRedis {
   /** The combined state of the permanent connections. It is disconnected if any of them is. */
   get state(): RedisConnectionState {
     return combinedState(this.#permanentConnections());
+  }
+
+  /** The Sentinel primary in use. */
+  get primary(): RedisConnection["primary"] {
+    return this.#writer.primary;
+  }
+
+  /** Pings Redis, unless a ping is in flight. See `silentForMs`. */
+  probe(): void {
+    const { client } = this.#reader;
+    if (this.#probe !== undefined || client.status !== "ready") return;
+    this.#probe = { bytesRead: client.stream.bytesRead, heardAtMs: performance.now() };
+    const finish = (): void => (this.#probe = undefined);
+    client.ping().then(finish, finish);
+  }
+
+  /** How long Redis has sent nothing while a ping is in flight. A ping that only waits for its turn gives 0. */
+  get silentForMs(): number {
+    const probe = this.#probe;
+    if (probe === undefined) return 0;
+    const { bytesRead } = this.#reader.client.stream;
+    if (bytesRead !== probe.bytesRead) this.#probe = { bytesRead, heardAtMs: performance.now() };
+    return bytesRead === probe.bytesRead ? performance.now() - probe.heardAtMs : 0;
   }
 
   /** Calls `listener` when a connection is lost or restored. */

@@ -1,4 +1,5 @@
 // Metrics of a node as a worker, a peer and a Redis client.
+import type { FitnessFinding } from "../../gen/mesh/v1/fitness.js";
 import { VERSION } from "../../platform/config/version.js";
 import type { Metrics } from "../../platform/telemetry/metrics.js";
 import type { QueueLeader } from "../../queue/leader/leader.js";
@@ -87,6 +88,24 @@ export function addNodeMetrics(
     () => links.status().filter(({ to }) => localLinks?.isImpaired(to)).length,
   );
   addRedisMetrics(metrics, node);
+}
+
+export function addFitnessMetric(
+  metrics: Metrics,
+  node: NodeContext,
+  findings: () => readonly FitnessFinding[],
+): void {
+  metrics.gauges(
+    {
+      name: "taskmesh_unfit",
+      help: "1 for each part of a machine that does not work. Leader only.",
+      labels: ["node", "part"],
+    },
+    () =>
+      (node.raft.softState.role === "leader" ? findings() : [])
+        .filter(({ lasting, part }) => lasting && part !== "host")
+        .map(({ nodeId, part }) => [{ node: nodeId, part }, 1]),
+  );
 }
 
 function addRedisMetrics(metrics: Metrics, node: NodeContext): void {

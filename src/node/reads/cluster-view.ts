@@ -8,6 +8,7 @@ import {
   WatchClusterResponse,
   WorkerState,
 } from "../../gen/mesh/v1/cluster_service.js";
+import type { FitnessFinding } from "../../gen/mesh/v1/fitness.js";
 import type { Member, RaftStatus } from "../../raft/index.js";
 import type { ClusterReads } from "../api/handlers.js";
 import type { NodeContext } from "../context/node-context.js";
@@ -17,6 +18,7 @@ import { WorkerView } from "./worker-view.js";
 
 export class ClusterView implements ClusterReads {
   readonly #node: NodeContext;
+  readonly #fitness: { findings(): FitnessFinding[] };
   readonly workers: WorkerView;
   /** Notifies watchers. Call its `notify` after any change. */
   readonly changes = new ClusterWatch(() => this.#state());
@@ -24,7 +26,9 @@ export class ClusterView implements ClusterReads {
   constructor(
     node: NodeContext,
     readonly statistics: ClusterReads["statistics"],
+    fitness: { findings(): FitnessFinding[] },
   ) {
+    this.#fitness = fitness;
     this.#node = node;
     this.workers = new WorkerView(node);
     const refresh = (): void => this.changes.notify();
@@ -55,6 +59,7 @@ export class ClusterView implements ClusterReads {
       slackMs: Math.round(raft.slackMs) || undefined,
       balancerPolicy: config.balancer.policy,
       maxDataBytes: config.limits.bodyBytes,
+      fitness: { findings: this.#fitness.findings() },
     };
   }
 

@@ -12,6 +12,8 @@ import type {
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import { externalWorkerId } from "../../contract/input/identifiers.js";
 import { QueueError } from "../../contract/errors.js";
+import { sidelinedError } from "../api/forwarding/detour.js";
+import type { NodeFitness } from "../api/handlers.js";
 import type { AppliedEntry, QueueMachine } from "../../queue/state/queue-machine.js";
 import { ExternalWorker, type ExternalWorkerOptions } from "./external-worker.js";
 
@@ -44,6 +46,9 @@ export class ExternalWorkers implements ExternalWorkerBackend {
   /** Workers that have seen more of the log than this node has applied. */
   readonly #workersAhead = new Set<ExternalWorker>();
   #isStopped = false;
+  #sidelinedBy: NodeFitness["sidelinedBy"];
+  /** The workers that were sent to other nodes since this one was sidelined. */
+  readonly #sentAway = new Set<string>();
 
   constructor(options: ExternalWorkersOptions) {
     this.#options = options;
@@ -53,6 +58,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
   connect(hello: ExternalWorkerHello, connection: WorkerConnection): ExternalWorker {
     if (this.#isStopped) throw stoppingError();
     const id = externalWorkerId(hello.name, hello.session);
+    if (this.#sendsAway(id)) throw sidelinedError();
     const previous = this.#workers.get(id);
     if (previous !== undefined) checkTakeover(hello, previous.queues);
     const running = [...this.#options.machine.table.ofNode(id)];
@@ -116,10 +122,29 @@ export class ExternalWorkers implements ExternalWorkerBackend {
     for (const worker of this.#workers.values()) worker.follow();
   }
 
+  /** Sends the workers to other nodes while this one is sidelined. They keep their running tasks. */
+  setSidelined(sidelinedBy: NodeFitness["sidelinedBy"]): void {
+    if (sidelinedBy === this.#sidelinedBy) return;
+    this.#sidelinedBy = sidelinedBy;
+    this.#sentAway.clear();
+    for (const [id, worker] of [...this.#workers])
+      if (this.#sendsAway(id)) worker.close(sidelinedError());
+  }
+
   /** Sends every worker to another node, and accepts no more. */
   stop(): void {
     this.#isStopped = true;
     for (const worker of [...this.#workers.values()]) worker.close(stoppingError());
+  }
+
+  /** A worker that returns may reach no other node, so it is served unless this node can deliver nothing. */
+  #sendsAway(id: string): boolean {
+    if (this.#sidelinedBy === undefined) return false;
+    if (this.#sidelinedBy === "stalled") return true;
+    if (this.#sentAway.delete(id)) return false;
+    if (this.#sentAway.size >= MAX_EXTERNAL_WORKERS) this.#sentAway.clear();
+    this.#sentAway.add(id);
+    return true;
   }
 
   #startCaughtUpWorkers(index: number): void {

@@ -14,6 +14,7 @@ import {
   type Introduction,
   RaftServiceClient,
 } from "../../gen/raft/v1/raft.js";
+import type { FitnessReport } from "../../gen/mesh/v1/fitness.js";
 import type { Message } from "../../raft/index.js";
 import { EXPECTED_NODE } from "../../security/tls/grpc-credentials.js";
 import { encodeExchange } from "./raft-codec.js";
@@ -51,6 +52,8 @@ export interface PeerLinksOptions {
   readonly clockFor?: (nodeId: string) => ClockReading | undefined;
   /** Sent with every request; see `RaftNode.loopDelayMs`. */
   readonly loopDelayMs?: () => number;
+  /** This node's latest report. A stream that starts without one tells the peer that none will follow. */
+  readonly fitness?: () => FitnessReport;
 }
 
 export interface LinkStatus {
@@ -82,6 +85,11 @@ export class PeerLinks {
   /** Announces this node's address to peers, even if it has no messages for them. */
   introduce(peers: Iterable<string>): void {
     for (const peer of peers) if (peer !== this.#options.self.nodeId) this.#link(peer).introduce();
+  }
+
+  /** Sends this node's fitness report to peers. */
+  sendFitness(peers: readonly string[]): void {
+    for (const peer of peers) this.#link(peer).sendFitness();
   }
 
   /** The peer has just contacted this node, so reconnect to it without waiting for the backoff. */
@@ -125,10 +133,10 @@ class PeerLink {
   #address: string | undefined;
   #isConnected = false;
   /**
-   * Bytes queued on the current stream. It is replaced with the stream, so old write callbacks do not affect
+   * What is queued on the current stream. It is replaced with the stream, so old write callbacks do not affect
    * it.
    */
-  #queue = { bytes: 0 };
+  #queue = { bytes: 0, hasReport: false };
   #sentCount = 0;
   #droppedCount = 0;
   /** Failures since the link was last stable. */
@@ -151,10 +159,7 @@ class PeerLink {
       this.#droppedCount += messages.length;
       return;
     }
-    const { meshId, clockFor } = this.#options;
-    const clock = clockFor?.(this.#peer);
-    const request = encodeExchange(meshId, messages, this.#introduction(), clock);
-    request.loopDelayMs = this.#options.loopDelayMs?.() || undefined;
+    const request = this.#request(messages, this.#options.clockFor?.(this.#peer));
     const bytes = sizeOf(messages);
     const queue = this.#queue;
     queue.bytes += bytes;
@@ -166,10 +171,18 @@ class PeerLink {
 
   introduce(): void {
     const stream = this.#open();
-    const introduction = this.#introduction();
-    if (introduction !== undefined) {
-      stream?.write(encodeExchange(this.#options.meshId, [], introduction));
-    }
+    if (this.#introducedOn !== stream) stream?.write(this.#request([]));
+  }
+
+  /** At most one report is queued, because a later one would arrive as if it were current. */
+  sendFitness(): void {
+    const stream = this.#open();
+    const queue = this.#queue;
+    if (stream === undefined || queue.hasReport) return;
+    queue.hasReport = true;
+    stream.write({ ...this.#request([]), fitness: this.#options.fitness?.() }, () => {
+      queue.hasReport = false;
+    });
   }
 
   /** Skips the backoff, if there is one. */
@@ -197,11 +210,15 @@ class PeerLink {
     this.#client = undefined;
   }
 
-  /** Returns this node's introduction once per stream. */
-  #introduction(): Introduction | undefined {
-    if (this.#introducedOn === this.#stream) return undefined;
+  /** The first request on a stream introduces this node. */
+  #request(messages: readonly Message[], clock?: ClockReading): ExchangeRequest {
+    const { meshId, self, loopDelayMs, fitness } = this.#options;
+    const isFirst = this.#introducedOn !== this.#stream;
     this.#introducedOn = this.#stream;
-    return this.#options.self;
+    const request = encodeExchange(meshId, messages, isFirst ? self : undefined, clock);
+    request.loopDelayMs = loopDelayMs?.() || undefined;
+    if (isFirst) request.fitness = fitness?.();
+    return request;
   }
 
   #open(): ClientDuplexStream<ExchangeRequest, ExchangeResponse> | undefined {
@@ -246,7 +263,7 @@ class PeerLink {
     if (this.#isConnected && nowMs - this.#connectedAtMs >= RECONNECT_MAX_MS) this.#failures = 0;
     this.#stream = undefined;
     this.#isConnected = false;
-    this.#queue = { bytes: 0 };
+    this.#queue = { bytes: 0, hasReport: false };
     const waitMs = backoffMs(this.#failures);
     this.#failures += 1;
     this.#notBeforeMs = nowMs + waitMs;
@@ -264,7 +281,7 @@ class PeerLink {
     this.#address = address;
     this.close();
     this.#isConnected = false;
-    this.#queue = { bytes: 0 };
+    this.#queue = { bytes: 0, hasReport: false };
     this.#notBeforeMs = 0;
   }
 }

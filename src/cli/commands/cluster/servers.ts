@@ -42,6 +42,7 @@ export function gatewayCommand(): Command {
 interface NodeOptions extends CommonOptions {
   readonly id?: string;
   readonly port?: number;
+  readonly supervised?: boolean;
 }
 
 const NO_ID_MESSAGE = "a node requires a unique ID: set --id n4, TASKMESH_NODE_ID or nodes.id";
@@ -55,6 +56,7 @@ export function nodeCommand(): Command {
       1,
       65_535,
     )
+    .addOption(new Option("--supervised", "expect the checks of `taskmesh server`").hideHelp())
     .action(async (options: NodeOptions) => {
       const { config } = serverConfigOf(options, [
         ...flagOverride("--id", "nodes.id", options.id),
@@ -72,8 +74,9 @@ export function nodeCommand(): Command {
       captureGrpcLog(logger);
       await hostComponent({
         start: async () => {
-          const running = await startNode({ config, id, port, logger });
-          reloadOnRequest(running);
+          const isSupervised = options.supervised === true;
+          const running = await startNode({ config, id, port, logger, isSupervised });
+          followParent(running);
           reportVoters(running);
           return running;
         },
@@ -83,15 +86,16 @@ export function nodeCommand(): Command {
     });
 }
 
-/** Reloads the handlers when `up --watch` reports a code change. */
-function reloadOnRequest({ reloadHandlers }: Pick<RunningNode, "reloadHandlers">): void {
+/** Reloads the handlers when `up --watch` reports a code change, and passes on the checks of `server`. */
+function followParent(node: RunningNode): void {
   const notifyParent = (fault: string | undefined): void => {
     const message: ChildMessage = { kind: "handlers-renewed", fault };
     process.send?.(message, () => undefined);
   };
-  process.on("message", ({ kind }: ParentMessage) => {
-    if (kind !== "renew-handlers") return;
-    reloadHandlers().then(
+  process.on("message", (message: ParentMessage) => {
+    if (message.kind === "machine") node.reportMachine(message.problems);
+    if (message.kind !== "renew-handlers") return;
+    node.reloadHandlers().then(
       () => notifyParent(undefined),
       (error: unknown) => notifyParent(reasonLineOf(error)),
     );

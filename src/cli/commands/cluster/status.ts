@@ -1,6 +1,6 @@
 // `taskmesh status`: shows health, workers and queues, once or continuously.
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Command } from "commander";
+import { type Command, Option } from "commander";
 import type {
   AttentionJson,
   QueueSummaryJson,
@@ -13,8 +13,14 @@ import type {
 } from "../../../contract/resources/cluster.js";
 import { DEPARTURE_TEXTS, type HealthReport } from "../../../contract/resources/overview.js";
 import { type GatewayClient, objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
-import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
-import { ExitError, exitLineOf } from "../../exit.js";
+import {
+  callGateway,
+  clientCommand,
+  type ClientOptions,
+  durationParser,
+  gatewayOf,
+} from "../../context.js";
+import { ExitError, exitLineOf, usageError } from "../../exit.js";
 import {
   printOutput,
   formatPairs,
@@ -24,13 +30,17 @@ import {
   truncate,
 } from "../../terminal/output.js";
 import { formatDuration, relativeTime, table, type Column } from "../../terminal/table.js";
+import { waitUntilReady } from "./wait-ready.js";
 import { limitPerKind } from "../../../contract/presentation.js";
 
 interface StatusOptions extends ClientOptions {
   readonly watch?: boolean;
+  readonly waitReady?: boolean;
+  readonly timeout?: number;
 }
 
 const WATCH_INTERVAL_MS = 1_000;
+const READY_TIMEOUT_MS = 600_000;
 
 export function statusCommand(): Command {
   return clientCommand("status", "show health, leader, workers and queues")
@@ -38,13 +48,26 @@ export function statusCommand(): Command {
       "--watch",
       "show live status until q or Ctrl+C; with --json, print one object per second",
     )
+    .addOption(
+      new Option("--wait-ready", "first wait until every machine is fully back").conflicts("watch"),
+    )
+    .option(
+      "--timeout <duration>",
+      "how long --wait-ready waits before it fails (default: 10m)",
+      durationParser("--timeout"),
+    )
     .action((options: StatusOptions) =>
       options.watch === true ? watch(options) : showOnce(options),
     );
 }
 
 async function showOnce(options: StatusOptions): Promise<void> {
-  const meshStatus = await fetchStatus(gatewayOf(options));
+  const { waitReady = false, timeout } = options;
+  if (timeout !== undefined && !waitReady) throw usageError("--timeout requires --wait-ready");
+  const gateway = gatewayOf(options);
+  const meshStatus = await fetchStatus(
+    waitReady ? await waitUntilReady(gateway, timeout ?? READY_TIMEOUT_MS) : gateway,
+  );
   printOutput(options, meshStatus, () => statusLines(meshStatus));
   if (meshStatus.health.status === "unhealthy") throw new ExitError("the mesh is unhealthy");
 }
@@ -90,11 +113,11 @@ async function fetchStatus(gateway: GatewayClient): Promise<MeshStatus> {
 
 function statusLines(meshStatus: MeshStatus): string[] {
   const {
-    health: { faultTolerance, ...health },
+    health: { faultTolerance, readiness, advice = [], ...health },
     workers,
   } = meshStatus;
   const { queues: queueRows, ...counts } = health.queues ?? {};
-  const rows = Object.entries({ ...health, queues: undefined, tasks: counts })
+  const rows = Object.entries({ ...health, findings: undefined, queues: undefined, tasks: counts })
     .map(
       ([name, value]) =>
         [name, name === "status" ? paintStatus(textOf(value)) : formatValue(value)] as const,
@@ -106,6 +129,14 @@ function statusLines(meshStatus: MeshStatus): string[] {
     lines.push("", `survives the loss of a machine: ${textOf(survivesMachineLoss)}`);
     lines.push(...reasons.map((reason) => `  ${textOf(reason)}`));
   }
+  if (readiness !== undefined) {
+    lines.push(`every machine is ready: ${readiness.ready ? "yes" : "no"}`);
+    const unlisted = readiness.reasons.filter(
+      (reason) => !health.reasons.some((shown) => shown.endsWith(reason)),
+    );
+    lines.push(...unlisted.map((reason) => `  ${textOf(reason)}`));
+  }
+  if (advice.length > 0) lines.push("", "advice:", ...advice.map((line) => `  ${textOf(line)}`));
   if (workers.length > 0) lines.push("", ...workerTable(workers));
   const queues = objectsOf(queueRows);
   if (queues.length > 0) lines.push("", ...queueTable(queues));

@@ -1,5 +1,6 @@
 // Shows each health check with its measurements, even when healthy, so that the user can see the margin.
 import type { ComponentChildren } from "preact";
+import { VOTER_PARTS } from "../../../contract/fitness.js";
 import type { Frame } from "../../../contract/resources/overview.js";
 import { Figure } from "../../components/figure.js";
 import { StateMark } from "../../components/state-mark.js";
@@ -59,17 +60,21 @@ function leaderCheck({ leaderId, term }: Frame): Check {
   return { name: "Leader", isHealthy: leaderId !== null, detail };
 }
 
-function votersCheck({ nodes }: Frame): Check {
+function votersCheck({ nodes, findings = [] }: Frame): Check {
   const voterNodes = nodes.filter(({ role }) => role !== "learner");
   const reachable = voterNodes.filter(
     ({ silentForMs, state }) => silentForMs === null && state !== "lost",
+  );
+  const fit = reachable.filter(({ id }) =>
+    findings.every(({ node, part }) => node !== id || !VOTER_PARTS.includes(part)),
   ).length;
-  const toleratedFailures = reachable - Math.floor(voterNodes.length / 2) - 1;
+  const count = `${fit} of ${voterNodes.length} ${fit < reachable.length ? "fit" : "reachable"}`;
+  const toleratedFailures = fit - Math.floor(voterNodes.length / 2) - 1;
   const detail =
     toleratedFailures < 0
-      ? `${reachable} of ${voterNodes.length} reachable: no majority`
-      : `${reachable} of ${voterNodes.length} reachable: ${toleratedFailures === 0 ? "none" : toleratedFailures} can fail without an outage`;
-  return { name: "Voters", isHealthy: reachable === voterNodes.length, detail };
+      ? `${count}: no majority`
+      : `${count}: ${toleratedFailures === 0 ? "none" : toleratedFailures} can fail without an outage`;
+  return { name: "Voters", isHealthy: fit === voterNodes.length, detail };
 }
 
 function workersCheck({ nodes, workers = [], health }: Frame): Check {

@@ -94,6 +94,47 @@ const REMEDIES: Readonly<Record<string, Remedy>> = {
     remedy: "Restart it or repair its links. A permanently lost node is replaced automatically.",
     command: "npx taskmesh node --id ID --port PORT",
   },
+  "unfit-commit": {
+    meaning:
+      "Tasks cannot be submitted or finished until a majority of the voters can write again.",
+    remedy: "Repair the disks, or start the machines that are down.",
+    command: "npx taskmesh status",
+  },
+  "unfit-disk": {
+    meaning: "This machine does not count toward fault tolerance, and a fitter one takes its work.",
+    remedy: "Free space on its data disk, or repair or replace the disk.",
+    command: "df -h /var/lib/taskmesh; dmesg | tail",
+  },
+  "unfit-log": {
+    meaning: "This node has missed entries or has just started. Other nodes serve its clients.",
+    remedy: "Wait for it before you restart another machine.",
+    command: "npx taskmesh status --wait-ready",
+  },
+  "unfit-link": {
+    meaning: "Both machines run, but they could not continue together if a third one failed.",
+    remedy:
+      "Check the network and the firewall between them, for the node, Redis and Sentinel ports.",
+  },
+  "unfit-redis-access": {
+    meaning: "This node does not lead, and forwards its clients’ calls to one that reaches Redis.",
+    remedy: "Check the network and the firewall between this machine and the Redis primary.",
+  },
+  "unfit-redis": {
+    meaning: "This Redis cannot take over from the primary.",
+    remedy: "A copy finishes automatically. Otherwise, check data/redis/redis.log on that machine.",
+  },
+  "unfit-sentinel": {
+    meaning: "This Sentinel cannot take part in a failover of Redis.",
+    remedy: "If this persists, check data/sentinel/sentinel.log on that machine.",
+  },
+  "unfit-gateway": {
+    meaning: "HTTP calls to this machine fail. The SDKs and the other gateways are not affected.",
+    remedy: "Check that machine’s log, and restart its service.",
+  },
+  "unfit-supervisor": {
+    meaning: "Nothing checks this machine’s Redis and Sentinel, or restarts its processes.",
+    remedy: "Check that machine’s log, and restart its service.",
+  },
   "gateway-redis-unreachable": {
     meaning: "This gateway cannot discover new nodes. It continues to use the known ones.",
     remedy: "Compare this gateway’s redis.url with that of the nodes, and check the network.",

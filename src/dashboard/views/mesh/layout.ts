@@ -1,4 +1,5 @@
 // Lays out the nodes in the ring and pairs up their links.
+import type { MachinePart } from "../../../contract/fitness.js";
 import type { Frame, FrameLink, FrameNode } from "../../../contract/resources/overview.js";
 
 /** In percent of the ring's width and height. */
@@ -65,6 +66,25 @@ export function linksOf(frame: Frame): readonly Link[] {
 }
 
 /** Briefly describes the fault in one direction: "cut", "200 ms delay, loses 20%". */
+const PART_NAMES: Readonly<Partial<Record<MachinePart, string>>> = {
+  "redis-access": "access to Redis",
+  redis: "Redis",
+  sentinel: "Sentinel",
+};
+
+/** What does not work on a node's machine. A lost node is shown by its state instead. */
+export function unfitPartsOf(
+  { findings = [] }: Frame,
+  id: string,
+): readonly { readonly name: string; readonly message: string }[] {
+  return findings
+    .filter(({ node, part }) => node === id && part !== "node")
+    .map(({ part, peer, message }) => ({
+      name: peer === null ? (PART_NAMES[part] ?? part) : `link to ${peer}`,
+      message: message.replace(`node ${id}: `, ""),
+    }));
+}
+
 export function faultTextOf({ state, impaired }: FrameLink): string | null {
   if (impaired !== null) return impairmentText(impaired);
   return state === "down" ? "down" : null;

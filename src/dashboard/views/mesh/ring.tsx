@@ -13,6 +13,7 @@ import {
   positionsOf,
   shownNodes,
   faultTextOf,
+  unfitPartsOf,
 } from "./layout.js";
 
 /** Healthy links show their round-trip time only up to this many nodes. */
@@ -163,6 +164,7 @@ function RingNode({ node, frame, position, isSelected }: RingNodeProps) {
   const { id, role, state, running, concurrency } = node;
   const workers = (frame.workers ?? []).filter(({ attachedBy }) => attachedBy === id);
   const isActive = state === "active";
+  const unfit = new Set(unfitPartsOf(frame, id).map(({ name }) => name));
   const hasOtherTerm = node.term !== 0 && node.term !== frame.term;
   return (
     <a
@@ -177,6 +179,9 @@ function RingNode({ node, frame, position, isSelected }: RingNodeProps) {
       </span>
       <span class="words">
         {isActive ? <StateMark state={role} /> : <StateMark state={state} />}
+        {unfit.size === 0 ? null : (
+          <StateMark state="failed">unfit: {[...unfit].join(", ")}</StateMark>
+        )}
         <span class="load">
           {hasOtherTerm ? `term ${node.term} · ` : ""}
           {leasePrefixOf(node)}

@@ -15,7 +15,7 @@ import { canDo } from "../../state/session.js";
 import { ExternalWorkerFacts } from "../workers/external.js";
 import { WorkerProblems } from "../workers/worker.js";
 import { LEARN_PARAM } from "./concept.js";
-import { linksOf, type Link, faultTextOf } from "./layout.js";
+import { linksOf, type Link, faultTextOf, unfitPartsOf } from "./layout.js";
 import { Button } from "../../components/button.js";
 
 export function SelectionPanel({
@@ -169,6 +169,11 @@ function NodeDetails({ node, frame, canAct }: NodeDetailsProps) {
             </>
           )}
         </Fact>
+        {unfitPartsOf(frame, id).map(({ message }) => (
+          <Fact key={message} name="Unfit">
+            {message}
+          </Fact>
+        ))}
         <Fact name="Voted for">{votedFor ?? "nobody in this term"}</Fact>
         {heardLeaderMsAgo === null || role === "leader" ? null : (
           <Fact name="Leader contact">

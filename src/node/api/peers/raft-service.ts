@@ -2,6 +2,7 @@
 // and identifies their link.
 import { Metadata, status } from "@grpc/grpc-js";
 
+import type { FitnessReport } from "../../../gen/mesh/v1/fitness.js";
 import type {
   ClockReading,
   ExchangeRequest,
@@ -27,6 +28,8 @@ export interface RaftServiceOptions {
   readonly onClockReading?: (peer: Introduction, reading: ClockReading) => void;
   /** Called when an introduced peer reports its event loop delay. */
   readonly onLoopDelay?: (peer: Introduction, delayMs: number) => void;
+  /** Called when an introduced peer reports its fitness, and with undefined if its release reports none. */
+  readonly onFitness?: (peer: Introduction, report: FitnessReport | undefined) => void;
   readonly log: TransportLogger;
 }
 
@@ -55,7 +58,7 @@ export function createRaftService(options: RaftServiceOptions): RaftServiceServe
           rejectStream(status.FAILED_PRECONDITION, "this node belongs to another mesh");
           return;
         }
-        const { introduction, clock } = batch;
+        const { introduction, clock, fitness } = batch;
         try {
           const senders = batch.messages.map(({ from }) => from);
           if (introduction !== undefined) senders.push(introduction.nodeId);
@@ -71,6 +74,8 @@ export function createRaftService(options: RaftServiceOptions): RaftServiceServe
         }
         if (clock !== undefined && sender !== undefined) options.onClockReading?.(sender, clock);
         if (sender !== undefined) options.onLoopDelay?.(sender, batch.loopDelayMs ?? 0);
+        if (sender !== undefined && (fitness ?? introduction) !== undefined)
+          options.onFitness?.(sender, fitness);
         try {
           receive(batch.messages, sender);
         } catch (error) {

@@ -1,0 +1,83 @@
+// Implements `taskmesh status --wait-ready`, which waits until every machine is fully back.
+import { setTimeout as sleep } from "node:timers/promises";
+import { parseHostPort } from "../../../contract/input/host-port.js";
+import type { ClusterJson } from "../../../contract/resources/cluster.js";
+import type { HealthReport } from "../../../contract/resources/overview.js";
+import { type GatewayClient, gatewayClient, objectsOf } from "../../connect/gateway-client.js";
+import { ExitError, exitLineOf } from "../../exit.js";
+import { printError } from "../../terminal/output.js";
+import { formatDuration } from "../../terminal/table.js";
+
+const POLL_MS = 500;
+/** The nodes report once per second, so a result that holds for longer includes a report from after the call. */
+const STEADY_MS = 1_500;
+/** A reason that only changes in its figures is printed this often. */
+const PROGRESS_EVERY_MS = 5_000;
+/** Waiting does not fix these. */
+const PERMANENT_FAILURE = /\((401|403|404)\)$/;
+
+/**
+ * Prints what it is waiting for. The gateway itself may be restarting.
+ * @returns the gateway that reported the mesh as ready
+ * @throws ExitError after the timeout
+ */
+export async function waitUntilReady(
+  first: GatewayClient,
+  timeoutMs: number,
+): Promise<GatewayClient> {
+  const deadlineMs = performance.now() + timeoutMs;
+  const printWait = waitPrinter();
+  let gateway = first;
+  let readySinceMs: number | undefined;
+  for (;;) {
+    let reasons: readonly string[];
+    try {
+      ({ gateway, reasons } = await readReadiness(gateway));
+    } catch (error) {
+      const line = exitLineOf(error);
+      if (line === undefined || PERMANENT_FAILURE.test(line)) throw error;
+      reasons = [line];
+    }
+    const nowMs = performance.now();
+    if (reasons.length > 0) {
+      const text = reasons.join("; ");
+      if (nowMs >= deadlineMs)
+        throw new ExitError(`the mesh is not ready after ${formatDuration(timeoutMs)}: ${text}`);
+      readySinceMs = undefined;
+      printWait(text);
+    } else if (nowMs - (readySinceMs ??= nowMs) >= STEADY_MS) return gateway;
+    await sleep(POLL_MS);
+  }
+}
+
+/** During an upgrade, the gateway may run a release that cannot tell. Another machine's gateway is then used. */
+async function readReadiness(
+  gateway: GatewayClient,
+): Promise<{ readonly gateway: GatewayClient; readonly reasons: readonly string[] }> {
+  const read = async (from: GatewayClient) => {
+    const { readiness } = await from.call<HealthReport>("/health", { accept: [503] });
+    return readiness && { gateway: from, reasons: readiness.reasons };
+  };
+  const own = await read(gateway);
+  if (own !== undefined) return own;
+  const { members } = await gateway.call<ClusterJson>("/cluster");
+  const others = objectsOf(members).map(({ address }) => {
+    const url = new URL(gateway.url);
+    const { host = url.hostname } = parseHostPort(address) ?? {};
+    url.hostname = host.includes(":") ? `[${host}]` : host;
+    return read(gatewayClient(url.href, gateway.fetch)).catch(() => undefined);
+  });
+  const reason = `the gateway at ${gateway.url} runs an older release, and no upgraded one responds: specify one with --url`;
+  return (await Promise.all(others)).find(Boolean) ?? { gateway, reasons: [reason] };
+}
+
+function waitPrinter(): (text: string) => void {
+  let last = { shape: "", atMs: -Infinity, text: "" };
+  return (text) => {
+    const [shape, atMs] = [text.replace(/\b\d+(?=%| m?s\b)/g, ""), performance.now()];
+    if (text === last.text || (shape === last.shape && atMs - last.atMs < PROGRESS_EVERY_MS))
+      return;
+    last = { shape, atMs, text };
+    printError(`taskmesh: waiting: ${text}`);
+  };
+}

@@ -1,0 +1,47 @@
+// Wires up a node's fitness: its own report, the exchange with its peers, and its last report after a disk failure.
+import type { SupervisorProblem } from "../../contract/fitness.js";
+import { repeat, type StopRepeating } from "../../platform/timers/repeat.js";
+import { StorageFailure } from "../../raft/index.js";
+import type { NodeContext } from "../context/node-context.js";
+import { FitnessMonitor, REPORT_INTERVAL_MS } from "../fitness/fitness-monitor.js";
+import { OwnReport } from "../fitness/own-report.js";
+import { exitProcess } from "./errors.js";
+import type { NodeParts } from "./node-parts.js";
+
+/** Time for the last report to leave the process. Raft has already stopped. */
+const LAST_REPORT_MS = 100;
+
+export interface Fitness {
+  readonly monitor: FitnessMonitor;
+  readonly recordMachine: (problems: readonly SupervisorProblem[]) => void;
+  readonly start: () => StopRepeating;
+  /** Exits the process. The peers learn of a disk failure first, because they would only see the node vanish. */
+  readonly fail: (error: unknown) => void;
+}
+
+export function createFitness(
+  { id, storage, redis, logger, disk, isSupervised }: NodeParts,
+  { raft, links, addressOf }: Pick<NodeContext, "raft" | "links" | "addressOf">,
+): Fitness {
+  const own = new OwnReport({ raft, storage, redis }, disk, isSupervised);
+  const monitor = new FitnessMonitor({
+    ...{ id, raft, addressOf, logger, own },
+    send: (peers) => links.sendFitness(peers),
+    monotonicMs: () => performance.now(),
+  });
+  return {
+    monitor,
+    recordMachine: (problems) => own.recordMachine(problems),
+    start: () => {
+      monitor.tick();
+      return repeat(() => monitor.tick(), REPORT_INTERVAL_MS);
+    },
+    fail: (error) => {
+      if (error instanceof StorageFailure) {
+        disk.recordFailure(error);
+        monitor.publish();
+        setTimeout(exitProcess, LAST_REPORT_MS, error);
+      } else exitProcess(error);
+    },
+  };
+}

@@ -1,0 +1,110 @@
+// Measures the disk that holds a node's log. The log's own syncs are the best evidence. While there are none, a
+// probe is written, so that an idle mesh does not take a hung disk for a working one.
+import { open, statfs } from "node:fs/promises";
+import path from "node:path";
+import type { FitnessReport } from "../../gen/mesh/v1/fitness.js";
+import { SLOW_SYNC_MS } from "./findings.js";
+
+const PROBE_FILE = "probe";
+const PROBE_AFTER_IDLE_MS = 3_000;
+/** One fast sync among this many shows that the disk is not slow, whatever else delayed the others. */
+const RECENT_SYNCS = 3;
+
+export type DiskFacts = Pick<FitnessReport, "syncMs" | "pendingSyncMs" | "freeBytes" | "diskError">;
+
+export class DiskWatch {
+  readonly #dir: string;
+  /** The shortest sync of each of the last checks that saw any. */
+  #shortestMs: number[] = [];
+  #shortestSinceCheckMs = Infinity;
+  #lastSyncAtMs = performance.now();
+  #probeStartedAtMs: number | undefined;
+  #isReadingFreeBytes = false;
+  #probeError = "";
+  #failure = "";
+  #freeBytes: number | undefined;
+
+  constructor(dir: string) {
+    this.#dir = dir;
+  }
+
+  /** Undefined if the file system does not report it. */
+  get freeBytes(): number | undefined {
+    return this.#freeBytes;
+  }
+
+  recordSync(durationMs: number): void {
+    this.#shortestSinceCheckMs = Math.min(this.#shortestSinceCheckMs, durationMs);
+    this.#lastSyncAtMs = performance.now();
+    this.#probeError = "";
+  }
+
+  /** Records the failure of the log, which is permanent. */
+  recordFailure(error: unknown): void {
+    this.#failure = reasonOf(error);
+  }
+
+  /**
+   * Starts the measurements that are due. A hung disk holds one thread for each, so none is started twice.
+   * @param isLogWriting whether a write of the log is in flight
+   */
+  check(isLogWriting: boolean): void {
+    if (this.#shortestSinceCheckMs < Infinity) {
+      this.#shortestMs = [...this.#shortestMs, this.#shortestSinceCheckMs].slice(-RECENT_SYNCS);
+      this.#shortestSinceCheckMs = Infinity;
+    }
+    const isSuspect = (this.#shortestMs.at(-1) ?? 0) >= SLOW_SYNC_MS || this.#probeError !== "";
+    const isIdle = performance.now() - this.#lastSyncAtMs >= PROBE_AFTER_IDLE_MS;
+    if ((isIdle || isSuspect) && !isLogWriting) void this.#probe();
+    void this.#readFreeBytes();
+  }
+
+  /**
+   * @param logWriteMs the age of the log's write in flight, or 0
+   * @param loopDelayMs how late the event loop is, which adds to both ends of a measured sync
+   */
+  facts(logWriteMs: number, loopDelayMs: number): DiskFacts {
+    const nowMs = performance.now();
+    const shortestMs = this.#shortestMs.length < RECENT_SYNCS ? 0 : Math.min(...this.#shortestMs);
+    return {
+      syncMs: Math.max(0, Math.round(shortestMs - 2 * loopDelayMs)),
+      pendingSyncMs: Math.round(Math.max(logWriteMs, nowMs - (this.#probeStartedAtMs ?? nowMs))),
+      freeBytes: this.#freeBytes,
+      diskError: this.#failure || this.#probeError,
+    };
+  }
+
+  async #probe(): Promise<void> {
+    if (this.#probeStartedAtMs !== undefined) return;
+    this.#probeStartedAtMs = performance.now();
+    try {
+      const file = await open(path.join(this.#dir, PROBE_FILE), "w");
+      try {
+        await file.write("\n");
+        const startedAtMs = performance.now();
+        await file.datasync();
+        this.recordSync(performance.now() - startedAtMs);
+      } finally {
+        await file.close();
+      }
+    } catch (error) {
+      this.#probeError = reasonOf(error);
+    }
+    this.#probeStartedAtMs = undefined;
+  }
+
+  async #readFreeBytes(): Promise<void> {
+    if (this.#isReadingFreeBytes) return;
+    this.#isReadingFreeBytes = true;
+    // Some file systems do not support statfs, and others report a size of 0.
+    const stats = await statfs(this.#dir).catch(() => undefined);
+    this.#freeBytes = stats?.blocks ? stats.bavail * stats.bsize : undefined;
+    this.#isReadingFreeBytes = false;
+  }
+}
+
+/** The system's description without the path, because health is public. */
+function reasonOf(error: unknown): string {
+  const cause = error instanceof Error && error.cause instanceof Error ? error.cause : error;
+  return (cause instanceof Error ? cause.message : String(cause)).replace(/, \w+( '.*)?$/s, "");
+}

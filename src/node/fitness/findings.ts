@@ -1,0 +1,194 @@
+// The one definition of a working machine: pure functions from the nodes' reports to findings. Leadership, health,
+// fault tolerance, readiness and metrics all follow from these.
+import { parseHostPort } from "../../contract/input/host-port.js";
+import type { MachinePart } from "../../contract/fitness.js";
+import type { FitnessFinding, FitnessReport } from "../../gen/mesh/v1/fitness.js";
+
+/** Every recent sync must take this long for a disk to be slow. A spinning disk needs a tenth of it. */
+export const SLOW_SYNC_MS = 200;
+/** A slow disk is only a reason to move work to one that is this many times faster. */
+const CLEARLY_FASTER = 3;
+/** A sync or a commit that has been pending for this long has stalled. */
+const STALL_MS = 1_500;
+/** Room for a few log segments. */
+const MIN_FREE_BYTES = 64 * 2 ** 20;
+
+export interface MemberReport {
+  readonly id: string;
+  readonly address: string;
+  readonly isVoter: boolean;
+  /** The latest report. Undefined if there is none, as from a release that sends none. */
+  readonly report: FitnessReport | undefined;
+  /** Whether it has stopped reporting. */
+  readonly isSilent: boolean;
+}
+
+export interface MeshReports {
+  readonly members: readonly MemberReport[];
+  /** On the leader: how long its oldest uncommitted entry has waited, or 0. Undefined on other nodes. */
+  readonly commitWaitMs: number | undefined;
+  /** What the nodes add to their timeouts because they are short of CPU time. */
+  readonly slackMs: number;
+}
+
+export type Finding = Omit<FitnessFinding, "lasting" | "part"> & { readonly part: MachinePart };
+
+/** Why a node serves badly, from the worst to the mildest. */
+export const IMPAIRMENTS = ["stalled", "behind", "no-redis", "slow"] as const;
+export type Impairment = (typeof IMPAIRMENTS)[number];
+
+interface NodeProblem {
+  readonly impairment: Impairment;
+  readonly part: MachinePart;
+  readonly message: string;
+}
+
+export function findingsOf(mesh: MeshReports): Finding[] {
+  return [
+    ...commitFindings(mesh),
+    ...mesh.members.flatMap((member) => memberFindings(member, mesh)),
+    ...linkFindings(mesh),
+  ];
+}
+
+/** The worst impairment of a member that reports. */
+export function impairmentOf(member: MemberReport, mesh: MeshReports): Impairment | undefined {
+  const problems = member.report === undefined ? [] : nodeProblems(member.report, mesh);
+  return IMPAIRMENTS.find((one) => problems.some(({ impairment }) => impairment === one));
+}
+
+/** Whether work should move from `member` to `other`. A fault that both have is no reason. */
+export function isClearlyFitter(
+  other: MemberReport,
+  member: MemberReport,
+  mesh: MeshReports,
+): boolean {
+  const [theirs, own] = [currentReport(other), currentReport(member)];
+  const impairment = impairmentOf(member, mesh);
+  if (theirs === undefined || own === undefined || impairment === undefined) return false;
+  if (rankOf(impairmentOf(other, mesh)) <= rankOf(impairment)) return false;
+  const isOnlySlow = impairment === "slow" && !isNearlyFull(own);
+  return !isOnlySlow || CLEARLY_FASTER * theirs.syncMs <= own.syncMs;
+}
+
+/** 0 for the worst impairment, and `IMPAIRMENTS.length` for none. */
+export function rankOf(impairment: Impairment | undefined): number {
+  return impairment === undefined ? IMPAIRMENTS.length : IMPAIRMENTS.indexOf(impairment);
+}
+
+function memberFindings(member: MemberReport, mesh: MeshReports): Finding[] {
+  const { id, report, isSilent } = member;
+  if (report === undefined) return [];
+  const finding = (part: MachinePart, message: string): Finding => ({
+    ...{ nodeId: id, part, peerId: "" },
+    message: `node ${id}: ${message}`,
+  });
+  if (isSilent) {
+    // A node whose disk fails reports that, and then exits.
+    const cause = report.diskError === "" ? [] : [finding("disk", diskErrorText(report))];
+    return [{ ...finding("node", ""), message: `node ${id} is not reachable` }, ...cause];
+  }
+  const machineProblems = report.machineProblems.filter(({ part }) => part !== "link");
+  return [...nodeProblems(report, mesh), ...machineProblems].map(({ part, message }) =>
+    finding(part as MachinePart, message),
+  );
+}
+
+function nodeProblems(report: FitnessReport, mesh: MeshReports): NodeProblem[] {
+  const disk = diskProblem(report, mesh.slackMs);
+  // A stalled disk explains why the log is behind.
+  const log = disk?.impairment === "stalled" ? undefined : logProblem(report);
+  return [disk, log, redisProblem(report, mesh)].filter((problem) => problem !== undefined);
+}
+
+function diskProblem(report: FitnessReport, slackMs: number): NodeProblem | undefined {
+  const { diskError, pendingSyncMs, syncMs, freeBytes = 0 } = report;
+  const problem = (impairment: Impairment, message: string): NodeProblem => ({
+    impairment,
+    part: "disk",
+    message,
+  });
+  if (diskError !== "") return problem("stalled", diskErrorText(report));
+  if (pendingSyncMs >= STALL_MS + slackMs)
+    return problem("stalled", `its disk has not finished a sync for ${seconds(pendingSyncMs)}`);
+  if (isNearlyFull(report))
+    return problem("slow", `its disk is nearly full: ${Math.floor(freeBytes / 2 ** 20)} MB free`);
+  if (syncMs >= SLOW_SYNC_MS) return problem("slow", `its disk takes ${syncMs} ms for a sync`);
+  return undefined;
+}
+
+function logProblem({ replay }: FitnessReport): NodeProblem | undefined {
+  if (replay === undefined) return undefined;
+  const { fraction, remainingMs } = replay;
+  const timeLeft = remainingMs === undefined ? "" : `, about ${seconds(remainingMs)} left`;
+  const message = `it is catching up with the log: ${Math.floor(100 * fraction)}%${timeLeft}`;
+  return { impairment: "behind", part: "log", message };
+}
+
+function redisProblem(report: FitnessReport, { members }: MeshReports): NodeProblem | undefined {
+  const { redisError, redisPrimary, redisEpoch } = report;
+  const problem = (message: string): NodeProblem => ({
+    impairment: "no-redis",
+    part: "redis-access",
+    message,
+  });
+  if (redisError !== "") return problem(`it cannot use the Redis primary: ${redisError}`);
+  // A machine that is cut off from the other Sentinels never learns of a failover.
+  const isReplaced = members.some((member) => {
+    const other = currentReport(member);
+    if (other === undefined || other.redisError !== "" || redisPrimary === "") return false;
+    return other.redisEpoch > redisEpoch && other.redisPrimary !== redisPrimary;
+  });
+  return isReplaced ? problem(`it uses ${redisPrimary}, a former Redis primary`) : undefined;
+}
+
+/** A link is blamed only if the process at its other end works. */
+function linkFindings({ members }: MeshReports): Finding[] {
+  const reporting = members.filter((member) => currentReport(member) !== undefined);
+  return reporting.flatMap(({ id, report }) => {
+    const link = (peerId: string, message: string): Finding => ({
+      ...{ nodeId: id, part: "link", peerId },
+      message: `node ${id}: ${message}`,
+    });
+    const silent = reporting
+      .filter((peer) => report?.silentPeers.includes(peer.id))
+      .map((peer) => link(peer.id, `it receives nothing from node ${peer.id}`));
+    const cut = (report?.machineProblems ?? []).flatMap(({ part, peerHost, message }) => {
+      const peer = reporting.find(({ address }) => parseHostPort(address)?.host === peerHost);
+      return part === "link" && peer !== undefined && runsRedisGroup(peer)
+        ? [link(peer.id, message)]
+        : [];
+    });
+    return [...silent, ...cut];
+  });
+}
+
+function runsRedisGroup({ report }: MemberReport): boolean {
+  return !report?.machineProblems.some(({ part }) => part === "redis" || part === "sentinel");
+}
+
+/** An idle mesh has nothing to commit, so the disks are counted too. */
+function commitFindings(mesh: MeshReports): Finding[] {
+  const { members, commitWaitMs, slackMs } = mesh;
+  if (commitWaitMs === undefined) return [];
+  const finding = (cause: string): Finding[] => [
+    { nodeId: "", part: "commit", peerId: "", message: `nothing can be committed: ${cause}` },
+  ];
+  const voters = members.filter(({ isVoter }) => isVoter);
+  const writable = voters.filter((one) => !one.isSilent && impairmentOf(one, mesh) !== "stalled");
+  if (writable.length <= voters.length / 2)
+    return finding(`only ${writable.length} of ${voters.length} voters can write to their disks`);
+  return commitWaitMs >= STALL_MS + slackMs
+    ? finding(`no majority has stored an entry for ${seconds(commitWaitMs)}`)
+    : [];
+}
+
+function currentReport({ report, isSilent }: MemberReport): FitnessReport | undefined {
+  return isSilent ? undefined : report;
+}
+
+const isNearlyFull = ({ freeBytes = Infinity }: FitnessReport): boolean =>
+  freeBytes < MIN_FREE_BYTES;
+const diskErrorText = ({ diskError }: FitnessReport): string =>
+  `it cannot write to its disk: ${diskError}`;
+const seconds = (ms: number): string => `${Math.max(1, Math.round(ms / 1_000))} s`;

@@ -1,0 +1,222 @@
+// Exchanges fitness reports with the other nodes, and acts on the findings once they have lasted: an unfit node
+// gives up leadership, and leaves its clients to the leader.
+import type { FitnessFinding, FitnessReport } from "../../gen/mesh/v1/fitness.js";
+import { MAX_LEADERSHIP_PRIORITY, type RaftStatus } from "../../raft/index.js";
+import type { NodeFitness } from "../api/handlers.js";
+import type { NodeContext } from "../context/node-context.js";
+import {
+  type Finding,
+  findingsOf,
+  type Impairment,
+  IMPAIRMENTS,
+  impairmentOf,
+  isClearlyFitter,
+  type MemberReport,
+  type MeshReports,
+  rankOf,
+} from "./findings.js";
+import type { OwnReport } from "./own-report.js";
+
+export const REPORT_INTERVAL_MS = 1_000;
+/** A peer is silent after it has missed about three reports. */
+const SILENT_AFTER_MS = 3_500;
+/**
+ * How long another node must have been fitter before work moves. The nodes notice a fault that they share, and its
+ * end, up to two reports apart.
+ */
+const MOVE_AFTER_MS = 1_900;
+/** How long a finding must last to affect health. A restart or a failover causes shorter ones. */
+const LASTING_AFTER_MS = 3_900;
+
+export interface FitnessMonitorParts extends Pick<NodeContext, "id" | "addressOf"> {
+  readonly raft: Pick<NodeContext["raft"], "status" | "slackMs" | "setLeadershipPriority">;
+  readonly logger: Pick<NodeContext["logger"], "info" | "warn">;
+  readonly own: Pick<OwnReport, "probe" | "expectIndex" | "read">;
+  /** Sends `report` to these peers. */
+  readonly send: (peers: readonly string[]) => void;
+  readonly monotonicMs: () => number;
+}
+
+export class FitnessMonitor implements NodeFitness {
+  readonly #parts: FitnessMonitorParts;
+  /** Bounded by the members. */
+  readonly #received = new Map<string, { readonly report: FitnessReport; readonly atMs: number }>();
+  /** Since when each peer has been expected to report to this node. */
+  readonly #expected = new Durations();
+  readonly #findingDurations = new Durations();
+  readonly #fitterDurations = new Durations();
+  readonly #listeners = new Set<() => void>();
+  #report: FitnessReport;
+  #commitWait: { readonly commit: number; readonly sinceMs: number } | undefined;
+  #loggedParts = new Set<string>();
+  #sidelinedBy: Impairment | undefined;
+  #isCommitStalled = false;
+
+  constructor(parts: FitnessMonitorParts) {
+    this.#parts = parts;
+    this.#report = parts.own.read([]);
+  }
+
+  /** This node's latest report. */
+  get report(): FitnessReport {
+    return this.#report;
+  }
+
+  get sidelinedBy(): Impairment | undefined {
+    return this.#sidelinedBy;
+  }
+
+  get isCommitStalled(): boolean {
+    return this.#isCommitStalled;
+  }
+
+  onChange(listener: () => void): () => void {
+    this.#listeners.add(listener);
+    return () => this.#listeners.delete(listener);
+  }
+
+  /** @param report undefined if the peer has opened a stream without one, because its release sends none */
+  receive(peerId: string, report: FitnessReport | undefined): void {
+    const { raft, own, monotonicMs } = this.#parts;
+    const isFirst = !this.#received.has(peerId);
+    if (report === undefined) return void this.#received.delete(peerId);
+    this.#received.set(peerId, { report, atMs: monotonicMs() });
+    // A node that has just started learns here how much it has missed, and must not pass for ready meanwhile.
+    if (!isFirst || report.commitIndex <= raft.status().applied) return;
+    own.expectIndex(report.commitIndex);
+    this.publish();
+  }
+
+  /** The current findings, from the reports that this node receives. The leader receives all. */
+  findings(): FitnessFinding[] {
+    return this.#withDurations(findingsOf(this.#mesh(this.#parts.raft.status())));
+  }
+
+  /** Call every `REPORT_INTERVAL_MS`. */
+  tick(): void {
+    const { raft, own } = this.#parts;
+    const status = raft.status();
+    this.publish();
+    const reported = [...this.#received.values()].map(({ report }) => report.commitIndex);
+    own.probe(Math.max(status.commit, ...reported));
+    this.#trackCommit(status);
+    const mesh = this.#mesh(status);
+    const findings = this.#withDurations(findingsOf(mesh));
+    this.#logChanges(findings);
+    const sidelinedBy = this.#compare(mesh, status);
+    const isCommitStalled = findings.some(({ part, lasting }) => part === "commit" && lasting);
+    if (sidelinedBy === this.#sidelinedBy && isCommitStalled === this.#isCommitStalled) return;
+    this.#sidelinedBy = sidelinedBy;
+    this.#isCommitStalled = isCommitStalled;
+    for (const listener of [...this.#listeners]) listener();
+  }
+
+  /** Sends a new report. */
+  publish(): void {
+    const { raft, own, send, monotonicMs } = this.#parts;
+    const peers = peersOf(raft.status());
+    this.#expected.update(peers, monotonicMs());
+    // A report that is kept would pass for a current one when its sender is a peer again.
+    for (const id of this.#received.keys()) if (!peers.includes(id)) this.#received.delete(id);
+    this.#report = own.read(peers.filter((id) => this.#isSilent(id)));
+    send(peers);
+  }
+
+  #isSilent(id: string): boolean {
+    const { raft, monotonicMs } = this.#parts;
+    const nowMs = monotonicMs();
+    const atMs = this.#received.get(id)?.atMs;
+    const silentMs = atMs === undefined ? this.#expected.msOf(id, nowMs) : nowMs - atMs;
+    return silentMs > SILENT_AFTER_MS + raft.slackMs;
+  }
+
+  #mesh({ membership, role }: RaftStatus): MeshReports {
+    const { id: ownId, addressOf, raft, monotonicMs } = this.#parts;
+    const voters = new Set<string>([...membership.voters, ...membership.outgoing].map(idOf));
+    const ids = new Set([...voters, ...membership.learners.map(idOf), ownId]);
+    const members = [...ids].map((id): MemberReport => {
+      const report = id === ownId ? this.#report : this.#received.get(id)?.report;
+      const isSilent = id !== ownId && report !== undefined && this.#isSilent(id);
+      return { id, address: addressOf(id) ?? "", isVoter: voters.has(id), report, isSilent };
+    });
+    const commitWaitMs = monotonicMs() - (this.#commitWait?.sinceMs ?? Infinity);
+    return {
+      members,
+      commitWaitMs: role === "leader" ? Math.max(0, commitWaitMs) : undefined,
+      slackMs: raft.slackMs,
+    };
+  }
+
+  #trackCommit({ role, commit, lastIndex }: RaftStatus): void {
+    if (role !== "leader" || commit === lastIndex) this.#commitWait = undefined;
+    else if (this.#commitWait?.commit !== commit)
+      this.#commitWait = { commit, sinceMs: this.#parts.monotonicMs() };
+  }
+
+  #withDurations(findings: readonly Finding[]): FitnessFinding[] {
+    const { raft, monotonicMs } = this.#parts;
+    const nowMs = monotonicMs();
+    const keyOf = ({ nodeId, part, peerId }: Finding): string => `${nodeId} ${part} ${peerId}`;
+    this.#findingDurations.update(findings.map(keyOf), nowMs);
+    return findings.map((finding) => ({
+      ...finding,
+      lasting:
+        this.#findingDurations.msOf(keyOf(finding), nowMs) >= LASTING_AFTER_MS + raft.slackMs,
+    }));
+  }
+
+  /** Sets this node's leadership priority. Returns its impairment if the leader is clearly fitter. */
+  #compare(mesh: MeshReports, { role, leader }: RaftStatus): Impairment | undefined {
+    const { id: ownId, raft, monotonicMs } = this.#parts;
+    const self = mesh.members.find(({ id }) => id === ownId);
+    if (self === undefined) return undefined;
+    const nowMs = monotonicMs();
+    const fitter = mesh.members
+      .filter((other) => other.isVoter && isClearlyFitter(other, self, mesh))
+      .map(idOf);
+    this.#fitterDurations.update(fitter, nowMs);
+    const lasting = fitter.filter(
+      (id) => this.#fitterDurations.msOf(id, nowMs) >= MOVE_AFTER_MS + raft.slackMs,
+    );
+    const impairment = impairmentOf(self, mesh);
+    // A follower does not wait, so that an unfit leader never picks an unfit successor.
+    const yields = (role === "leader" ? lasting : fitter).length > 0;
+    const share = yields ? rankOf(impairment) / IMPAIRMENTS.length : 1;
+    raft.setLeadershipPriority(Math.floor(share * MAX_LEADERSHIP_PRIORITY));
+    return leader !== undefined && lasting.includes(leader) ? impairment : undefined;
+  }
+
+  /** Each node logs only its own findings, so that a fault is logged once. */
+  #logChanges(findings: readonly FitnessFinding[]): void {
+    const { id, logger } = this.#parts;
+    const own = findings.filter(
+      ({ nodeId, part, lasting }) => lasting && part !== "host" && [id, ""].includes(nodeId),
+    );
+    for (const { part, message } of own) if (!this.#loggedParts.has(part)) logger.warn(message);
+    if (own.length === 0 && this.#loggedParts.size > 0) logger.info(`node ${id} is fit again`);
+    this.#loggedParts = new Set(own.map(({ part }) => part));
+  }
+}
+
+/** Voters report to each other, because any of them may have to lead. A learner and the leader do so too. */
+function peersOf({ id: ownId, leader, membership }: RaftStatus): string[] {
+  const voters = [...membership.voters, ...membership.outgoing].map(idOf);
+  const learners = leader === ownId ? membership.learners.map(idOf) : [];
+  const peers = voters.includes(ownId) ? [...voters, ...learners] : [leader ?? ownId];
+  return [...new Set(peers)].filter((id) => id !== ownId);
+}
+
+const idOf = ({ id }: { readonly id: string }): string => id;
+
+/** How long each of a changing set of conditions has held without a break. */
+class Durations {
+  #sinceMs = new Map<string, number>();
+
+  update(keys: readonly string[], nowMs: number): void {
+    this.#sinceMs = new Map(keys.map((key) => [key, this.#sinceMs.get(key) ?? nowMs]));
+  }
+
+  msOf(key: string, nowMs: number): number {
+    return nowMs - (this.#sinceMs.get(key) ?? nowMs);
+  }
+}
