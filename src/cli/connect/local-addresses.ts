@@ -16,7 +16,7 @@ export function localNodes(config: Config): readonly LocalNode[] {
 }
 
 /** The address at which this machine reaches a server that listens on `host`. */
-function reachableHost(host: string): string {
+export function reachableHost(host: string): string {
   if (!isWildcard(host)) return host;
   return host.includes(":") ? "::1" : "127.0.0.1";
 }

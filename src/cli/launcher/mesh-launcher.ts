@@ -2,6 +2,7 @@
 import { availableParallelism } from "node:os";
 import path from "node:path";
 import type { ChannelCredentials } from "@grpc/grpc-js";
+import type { SupervisorProblem } from "../../contract/fitness.js";
 import { parseHostPort } from "../../contract/input/host-port.js";
 import { isAddressList } from "../../platform/config/environment.js";
 import type { Config } from "../../platform/config/schema.js";
@@ -14,6 +15,7 @@ import {
 import { isPretty, type Logger } from "../../platform/telemetry/logger.js";
 import { childArguments, type ProcessRequest } from "./child-message.js";
 import { ExitError } from "../exit.js";
+import { GatewayMonitor } from "./gateway-monitor.js";
 import { NodeProcesses } from "./node-processes.js";
 import { channelOf, fetchOf } from "../connect/credentials.js";
 import {
@@ -40,6 +42,7 @@ import { nodeStopMs, GATEWAY_STOP_MS, MARGIN_MS } from "./shutdown.js";
 import { type ChildSpec, SupervisedChild } from "./supervised-child.js";
 
 const REDIS_PING_TIMEOUT_MS = 3_000;
+const REPORT_EVERY_MS = 1_000;
 /** Number of nodes to start concurrently. It scales with the number of cores. */
 export const START_CONCURRENCY = Math.min(Math.max(3, availableParallelism()), 8);
 const READY_TIMEOUT_MS = 60_000;
@@ -69,6 +72,8 @@ export interface LaunchOptions {
 export class MeshLauncher {
   readonly #options: LaunchOptions;
   #redis: SupervisedChild | GroupMember | undefined;
+  #maintenance: GroupMaintenance | undefined;
+  #reportTimer: NodeJS.Timeout | undefined;
   #voterHosts: readonly string[] = [];
   #redisSpec: ChildSpec | undefined;
   #endpoint: RedisEndpoint | undefined;
@@ -96,6 +101,7 @@ export class MeshLauncher {
     this.#checkNotStopped();
     const env = this.#childEnvironment();
     this.#gateway = new SupervisedChild(this.#gatewaySpec(env), logger);
+    if (machine !== undefined) this.#reportMachine(this.#gateway);
     const nodes = this.#startNodes(this.#initialNodes, this.#initialMemberCount);
     await Promise.all([nodes, this.#gateway.start()]);
     return endpoint;
@@ -199,6 +205,18 @@ export class MeshLauncher {
     });
   }
 
+  /** Sends the latest results of the checks, which run separately so that none can delay the report. */
+  #reportMachine(gateway: SupervisedChild): void {
+    const monitor = new GatewayMonitor(gateway, gatewayUrl(this.#options.config));
+    void monitor.run(this.#stopAbort.signal);
+    this.#reportTimer = setInterval(() => {
+      const problems: readonly SupervisorProblem[] = this.#stopAbort.signal.aborted
+        ? [{ part: "gateway", message: "its service is stopping" }]
+        : [...(this.#maintenance?.problems() ?? []), ...monitor.problems()];
+      for (const node of this.#nodes) node.send({ kind: "machine", problems });
+    }, REPORT_EVERY_MS).unref();
+  }
+
   #checkNotStopped(): void {
     if (this.#stopped !== undefined) throw new ExitError("stopped while starting");
   }
@@ -218,6 +236,7 @@ export class MeshLauncher {
     this.#stopAbort.abort();
     await this.#gateway?.stop();
     await Promise.all(this.#nodes.map((node) => node.stop()));
+    clearInterval(this.#reportTimer);
     await this.#redis?.stop();
   }
 
@@ -253,18 +272,23 @@ export class MeshLauncher {
     const { signal } = this.#stopAbort;
     const env = this.#environment();
     const program = await ensureRedisServer(report, env, signal);
-    this.#checkNotStopped();
-    const member = new GroupMember(
+    const { dataDir } = config.nodes;
+    const member = await GroupMember.create({
       placement,
-      config.nodes.dataDir,
-      { program, env, restart, report },
+      dataDir,
+      program,
+      env,
+      restart,
+      report,
       logger,
-    );
+    });
+    this.#checkNotStopped();
     this.#redis = member;
     await member.start();
     const { eraseWithinMs } = config.retention;
     const voterHosts = (): readonly string[] => this.#voterHosts;
-    void new GroupMaintenance({ member, voterHosts, eraseWithinMs, logger }).run(signal);
+    this.#maintenance = new GroupMaintenance({ member, voterHosts, eraseWithinMs, logger });
+    void this.#maintenance.run(signal);
   }
 
   #nodeSpec(localNode: LocalNode, env: NodeJS.ProcessEnv): ChildSpec {

@@ -12,6 +12,8 @@ const READY_POLL_MS = 100;
 const LOADING_POLL_MS = 1_000;
 const INITIAL_BACKOFF_MS = 200;
 const MAX_BACKOFF_MS = 10_000;
+/** An external program starts in milliseconds, so frequent attempts cost little. */
+const MAX_PROGRAM_BACKOFF_MS = 2_000;
 /** The backoff resets once a child has run this long. */
 const STABLE_AFTER_MS = 30_000;
 
@@ -21,10 +23,15 @@ interface ExternalProgram {
   readonly logFile: string;
   /** Runs before every start. */
   readonly prepare: () => Promise<void>;
-  readonly onSpawn: (pid: number) => void;
-  /** Called after an unexpected exit. Returns true if it has removed the cause. */
-  readonly repair: () => boolean;
-  readonly explainExit: (exitStatus: string) => string;
+  /** Must not reject. */
+  readonly onSpawn: (pid: number) => Promise<void>;
+  /** Explains an unexpected exit, and removes its cause if it can. */
+  readonly diagnose: (exitStatus: string) => Promise<Diagnosis>;
+}
+
+interface Diagnosis {
+  readonly exitLine: string;
+  readonly isRepaired: boolean;
 }
 
 export interface ChildSpec {
@@ -61,6 +68,9 @@ export class SupervisedChild {
   #markStarted: () => void = () => undefined;
   #onReloaded: (failure: string | undefined) => void = () => undefined;
   #exitLine: string | undefined;
+  #exitCause: string | undefined;
+  #lastWarning: string | undefined;
+  #hasStarted = false;
   #isPreparing = false;
   #isRepaired = false;
   #startedAtMs = 0;
@@ -82,6 +92,16 @@ export class SupervisedChild {
   /** Undefined while the process is not running. */
   get pid(): number | undefined {
     return this.#process?.pid;
+  }
+
+  /** Why the last process exited or could not be started. Undefined if that was deliberate. */
+  get exitCause(): string | undefined {
+    return this.#exitCause;
+  }
+
+  /** Whether the running process has reported that it has started. */
+  get hasStarted(): boolean {
+    return this.#hasStarted;
   }
 
   /** Whether startup has finished. From then on, the child is restarted if it exits. */
@@ -191,6 +211,7 @@ export class SupervisedChild {
     const { program, args, env, output = "inherit" } = this.#spec;
     this.#startedAtMs = performance.now();
     this.#exitLine = undefined;
+    this.#isRepaired = false;
     if (program === undefined) {
       // The last pipe lets the child detect that this process has exited. See lifeline.ts.
       const child = spawn(process.execPath, args, {
@@ -205,10 +226,10 @@ export class SupervisedChild {
     try {
       await program.prepare();
       if (isWanted()) this.#observe(spawnTied([program.file, ...args], env, program.logFile));
-      if (this.pid !== undefined) program.onSpawn(this.pid);
+      if (this.pid !== undefined) void program.onSpawn(this.pid);
     } catch (error) {
       this.#exitLine = `${this.name} cannot be started: ${messageOf(error)}`;
-      if (this.pid === undefined) this.#onExit("not started");
+      this.#onExit("not started");
     } finally {
       this.#isPreparing = false;
     }
@@ -227,10 +248,27 @@ export class SupervisedChild {
       // "close" also waits for the shell job that ties a program to this process.
       const event = this.#spec.program === undefined ? "exit" : "close";
       child.once(event, (code: number | null, signal: NodeJS.Signals | null) => {
-        this.#onExit(signal === null ? `exit code ${String(code)}` : `signal ${signal}`);
-        resolve();
+        const exitStatus = signal === null ? `exit code ${String(code)}` : `signal ${signal}`;
+        const finish = (): void => {
+          // "close" also follows an "error".
+          if (this.#process === child) this.#onExit(exitStatus);
+          resolve();
+        };
+        const { program } = this.#spec;
+        if (program === undefined || this.#isStopping || this.#isTakenDown) finish();
+        else void this.#diagnose(program, exitStatus).then(finish);
       });
     });
+  }
+
+  async #diagnose(program: ExternalProgram, exitStatus: string): Promise<void> {
+    try {
+      const { exitLine, isRepaired } = await program.diagnose(exitStatus);
+      this.#exitLine ??= exitLine;
+      this.#isRepaired = isRepaired;
+    } catch (error) {
+      this.#exitLine ??= `${this.name} exited (${exitStatus}), and its files cannot be checked: ${messageOf(error)}`;
+    }
   }
 
   /** Messages are not validated, because only children of the same build send them. */
@@ -249,6 +287,7 @@ export class SupervisedChild {
         this.#spec.onVoters?.(message.addresses);
         return;
       case "started":
+        this.#hasStarted = true;
         this.#markStarted();
         return;
       case undefined:
@@ -258,23 +297,27 @@ export class SupervisedChild {
 
   #onExit(exitStatus: string): void {
     this.#process = undefined;
-    this.#isRepaired = !this.#isStopping && this.#spec.program?.repair() === true;
-    this.#exitLine ??= this.#spec.program?.explainExit(exitStatus);
-    this.#spec.onExit?.();
-    if (this.#isStopping || this.#isTakenDown || !this.#isSupervised) return;
+    this.#hasStarted = false;
     const reason = this.#exitLine ?? exitStatus;
+    const isDeliberate = this.#isStopping || this.#isTakenDown;
+    this.#exitCause = isDeliberate ? undefined : reason;
+    this.#spec.onExit?.();
+    if (isDeliberate || !this.#isSupervised) return;
     if (!this.#spec.restart) {
       this.#logger.error(`${this.#spec.name} exited (${reason}); not restarting it`);
       return;
     }
-    if (performance.now() - this.#startedAtMs > STABLE_AFTER_MS)
+    if (performance.now() - this.#startedAtMs > STABLE_AFTER_MS) {
       this.#backoffMs = INITIAL_BACKOFF_MS;
+      this.#lastWarning = undefined;
+    }
     const retryInMs = this.#backoffMs;
-    this.#backoffMs = Math.min(retryInMs * 2, MAX_BACKOFF_MS);
-    this.#logger.warn(
-      { [logField.retryInMs]: retryInMs },
-      `${this.#spec.name} exited (${reason}); restarting it in ${retryInMs / 1_000} s`,
-    );
+    const maxBackoffMs = this.#spec.program === undefined ? MAX_BACKOFF_MS : MAX_PROGRAM_BACKOFF_MS;
+    this.#backoffMs = Math.min(retryInMs * 2, maxBackoffMs);
+    const warning = `${this.#spec.name} exited (${reason}); restarting it in ${retryInMs / 1_000} s`;
+    if (warning !== this.#lastWarning)
+      this.#logger.warn({ [logField.retryInMs]: retryInMs }, warning);
+    this.#lastWarning = warning;
     setTimeout(() => void this.#launch(), retryInMs);
   }
 }

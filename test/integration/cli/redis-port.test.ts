@@ -35,7 +35,7 @@ test("picks a port if none is recorded", async () => {
 
 test("reuses the previous port unless another is configured", async () => {
   const [previous, configured] = [await freePort(), await freePort()];
-  recordPort(previous);
+  await recordPort(previous);
 
   expect(await chooseRedisPort(folder, undefined, NO_LOG)).toBe(previous);
   expect(await chooseRedisPort(folder, configured, NO_LOG)).toBe(configured);
@@ -43,7 +43,7 @@ test("reuses the previous port unless another is configured", async () => {
 
 test("reports a port that another process holds", async () => {
   const { port, free: release } = await occupyPort();
-  recordPort(port);
+  await recordPort(port);
 
   const expectedError = new RegExp(
     `port ${port} on 127.0.0.1 is in use .*TASKMESH_REDIS_PORT or redis.port`,
@@ -55,7 +55,7 @@ test("reports a port that another process holds", async () => {
 
 test("accepts a port held by the directory's own orphaned Redis", async () => {
   const { port, free: release } = await occupyPort();
-  recordPort(port, { pid: process.pid, startedAt: startTimeOf(process.pid) ?? "" });
+  await recordPort(port, { pid: process.pid, startedAt: startTimeOf(process.pid) ?? "" });
 
   expect(await chooseRedisPort(folder, undefined, NO_LOG)).toBe(port);
   release();

@@ -1,21 +1,21 @@
 // The periodic work that Redis and Sentinel leave to their operator: removing machines that have left, reloading
-// certificates, rewriting a replica's files and damping repeated failovers.
-import { rmSync, statSync } from "node:fs";
+// certificates, rewriting a replica's files, and damping repeated failovers and full syncs. A step waits while a
+// process that it needs does not respond, which the monitor reports.
+import { rm } from "node:fs/promises";
 import path from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
-import type { Redis } from "ioredis";
-import {
-  type GroupView,
-  OnDemandClient,
-  readView,
-  sentinelEndpoint,
-} from "../../../platform/redis/sentinel.js";
+import type { SupervisorProblem } from "../../../contract/fitness.js";
 import type { Logger } from "../../../platform/telemetry/logger.js";
-import { messageOf } from "../../exit.js";
+import { readCertificateFiles, validateCertificateFiles } from "./certificates.js";
+import { freeBytesIn, fullDiskCause, MIN_FREE_BYTES } from "./disk-space.js";
 import { DOWN_AFTER_MS } from "./group-config.js";
-import { ASK_TIMEOUT_MS, type GroupMember } from "./group-member.js";
+import type { GroupMember } from "./group-member.js";
+import { GroupMonitor } from "./group-monitor.js";
+import { MaintenanceStep, type StepOptions } from "./maintenance-step.js";
+import type { SentinelFacts } from "./server-facts.js";
+import { SyncBrake } from "./sync-brake.js";
 
-const CHECK_EVERY_MS = 1_000;
+/** No such user exists, so a replica that logs in with it gets no data. Unlike REPLICAOF, Sentinel leaves it alone. */
+const PAUSED_USER = "paused-by-taskmesh";
 const FORGET_AFTER_MS = 10_000;
 /** The leader finishes erasing at least this share of `retention.eraseWithinMs` before the deadline. */
 const REWRITE_SHARE = 1 / 8;
@@ -59,44 +59,58 @@ export interface MaintenanceOptions {
 
 export class GroupMaintenance {
   readonly #options: MaintenanceOptions;
+  readonly #monitor: GroupMonitor;
+  readonly #steps: readonly MaintenanceStep[];
   readonly #damping = new FailoverDamping();
-  #certificateStamp: string;
+  /** The state of the Redis process with this run ID. */
+  #sync = { runId: "", brake: new SyncBrake(), isPaused: false };
+  #syncFailure: string | undefined;
   #rewrittenAtMs = -Infinity;
 
   constructor(options: MaintenanceOptions) {
+    const { member, logger } = options;
     this.#options = options;
-    this.#certificateStamp = this.#readCertificateStamp();
+    this.#monitor = new GroupMonitor(member, logger);
+    const steps: readonly StepOptions[] = [
+      { part: "redis", goal: "reload the certificates", run: () => this.#reloadCertificates() },
+      { part: "redis", goal: "limit the full syncs of Redis", run: () => this.#limitSyncs() },
+      { part: "redis", goal: "erase the old files of Redis", run: () => this.#eraseOldFiles() },
+      { part: "sentinel", goal: "update the Sentinel", run: () => this.#updateSentinel() },
+    ];
+    this.#steps = steps.map((step) => new MaintenanceStep(step, logger));
   }
 
-  /** Runs until the signal aborts. A step that fails is repeated in the next round. */
+  /** Runs until the signal aborts. */
   async run(signal: AbortSignal): Promise<void> {
-    const { member, logger } = this.#options;
-    const { group, sentinel: address } = member.placement;
-    const sentinel = new OnDemandClient(sentinelEndpoint(group, address), ASK_TIMEOUT_MS);
-    const log = (error: unknown): void => logger.debug(`Redis maintenance: ${messageOf(error)}`);
-    while (await sleep(CHECK_EVERY_MS, true, { signal }).catch(() => false)) {
-      await this.#reloadCertificates().catch(log);
-      await sentinel.run((client) => this.#checkGroup(client)).catch(log);
-    }
-    sentinel.disconnect();
+    await Promise.all([this.#monitor, ...this.#steps].map((one) => one.run(signal)));
   }
 
-  async #checkGroup(sentinel: Redis): Promise<void> {
+  /** What is wrong with Redis, Sentinel and their host. It only reads the latest results, so it never waits. */
+  problems(): SupervisorProblem[] {
+    return [
+      ...this.#monitor.problems(this.#options.voterHosts(), this.#syncFailure),
+      ...this.#steps.flatMap((step) => step.problems()),
+    ];
+  }
+
+  async #updateSentinel(): Promise<void> {
     const { member, logger } = this.#options;
-    const { group, redis } = member.placement;
-    const view = await readView(sentinel, group.name);
+    const view = this.#monitor.sentinel.value;
+    if (view === undefined) return;
     const downAfterMs = this.#damping.downAfterMs(view.epoch, performance.now());
     if (downAfterMs !== view.downAfterMs) {
-      await sentinel.call("SENTINEL", "SET", group.name, "down-after-milliseconds", downAfterMs);
+      const { name } = member.placement.group;
+      await member.sentinel.call((sentinel) =>
+        sentinel.call("SENTINEL", "SET", name, "down-after-milliseconds", downAfterMs),
+      );
       logger.info(`Sentinel now waits ${downAfterMs / 1_000} s for a silent primary`);
     }
     if (view.isFailingOver) return;
     await (view.peers.length === 0 ? this.#rejoin(view) : this.#forgetDeparted(view));
-    await this.#eraseOldFiles(view.primary.host !== redis.host);
   }
 
   /** Sentinels meet through their primary. One that started alone with another primary would never be found. */
-  async #rejoin(view: GroupView): Promise<void> {
+  async #rejoin(view: SentinelFacts): Promise<void> {
     const { member, logger } = this.#options;
     const { primary } = await member.currentState();
     if (primary.host === view.primary.host) return;
@@ -108,11 +122,12 @@ export class GroupMaintenance {
    * Sentinel counts every peer that it has ever seen toward its majority. A machine that is down and no longer a
    * Raft voter is therefore removed. If it returns, it announces itself again.
    */
-  async #forgetDeparted({ primary, peers }: GroupView): Promise<void> {
+  async #forgetDeparted({ primary, peers, replicas }: SentinelFacts): Promise<void> {
     const { member, voterHosts, logger } = this.#options;
     const voters = voterHosts();
     if (voters.length === 0) return;
-    const departed = peers
+    const hosts = [member.placement.redis.host, ...peers.map(({ host }) => host)];
+    const departed = [...peers, ...replicas.filter(({ host }) => !hosts.includes(host))]
       .filter(({ host, downForMs }) => downForMs > FORGET_AFTER_MS && !voters.includes(host))
       .map(({ host }) => host);
     if (departed.length === 0 || departed.includes(primary.host)) return;
@@ -120,33 +135,68 @@ export class GroupMaintenance {
     await member.restartSentinel(departed);
   }
 
+  async #limitSyncs(): Promise<void> {
+    const { member, logger } = this.#options;
+    const redis = this.#monitor.redis.value;
+    if (redis === undefined) return;
+    const { runId, link } = redis;
+    if (runId !== this.#sync.runId) this.#sync = { runId, brake: new SyncBrake(), isPaused: false };
+    const { brake, isPaused } = this.#sync;
+    const { folder, log } = member.redis;
+    const isLinkUp = link === undefined || link.state === "up";
+    const freeBytes = isLinkUp ? Infinity : await freeBytesIn(folder);
+    const isDiskFull = freeBytes < MIN_FREE_BYTES;
+    const primary = this.#monitor.primary.value;
+    const hasRoom = freeBytes > (primary?.usedBytes ?? 0);
+    const circumstances = [link?.primary.host, primary?.runId, isDiskFull, hasRoom].join();
+    const shouldPause = brake.shouldPause(
+      { attempts: log.facts.syncAttempts, isLinkUp, isDiskFull, circumstances },
+      performance.now(),
+    );
+    const cause = isDiskFull ? fullDiskCause(folder) : (log.facts.syncFailure ?? "see redis.log");
+    if (brake.isFailing && this.#syncFailure === undefined) {
+      logger.warn(`Redis cannot copy the primary, and will try less often: ${cause}`);
+    }
+    this.#syncFailure = brake.isFailing ? cause : undefined;
+    // Redis 6 cannot be configured while it loads.
+    if (shouldPause === isPaused || redis.loadedFraction !== undefined) return;
+    const user = shouldPause ? PAUSED_USER : "";
+    await member.redis.call((client) => client.config("SET", "masteruser", user));
+    this.#sync.isPaused = shouldPause;
+  }
+
   /** The leader erases deleted tasks only from the primary's append-only file. */
-  async #eraseOldFiles(isReplica: boolean): Promise<void> {
+  async #eraseOldFiles(): Promise<void> {
     const { member, eraseWithinMs } = this.#options;
+    const redis = this.#monitor.redis.value;
+    if (redis === undefined || redis.loadedFraction !== undefined) return;
     if (performance.now() - this.#rewrittenAtMs < REWRITE_SHARE * eraseWithinMs) return;
     // A full copy from the primary leaves this file behind. A restart reads only the append-only file.
-    rmSync(path.join(member.redisFolder, "dump.rdb"), { force: true });
-    if (isReplica) await member.withRedis((redis) => redis.bgrewriteaof());
+    await rm(path.join(member.redis.folder, "dump.rdb"), { force: true });
+    if (redis.isRewriting || (redis.link !== undefined && redis.link.state !== "up")) return;
+    if (redis.link !== undefined) await member.redis.call((client) => client.bgrewriteaof());
     this.#rewrittenAtMs = performance.now();
   }
 
   async #reloadCertificates(): Promise<void> {
     const { member, logger } = this.#options;
-    const certificate = member.placement.group.tls?.certificate;
-    const stamp = this.#readCertificateStamp();
-    if (certificate === undefined || stamp === this.#certificateStamp) return;
-    // This reloads all three files. It fails and changes nothing if they are invalid, as during a copy.
-    await member.withRedis((redis) => redis.config("SET", "tls-cert-file", certificate));
-    this.#certificateStamp = stamp;
-    logger.info("reloaded the certificates of Redis and Sentinel");
-    await member.restartSentinel();
-  }
-
-  #readCertificateStamp(): string {
-    const { ca, certificate, key } = this.#options.member.placement.group.tls ?? {};
-    const stats = [ca, certificate, key].map((file) =>
-      statSync(file ?? "", { throwIfNoEntry: false }),
-    );
-    return stats.map((stat) => stat?.ctimeMs).join();
+    const { redis, sentinel, placement } = member;
+    const { tls } = placement.group;
+    if (tls === undefined) return;
+    const files = await readCertificateFiles(tls);
+    if ([redis, sentinel].every((server) => server.certificateDigest === files.digest)) return;
+    validateCertificateFiles(files);
+    const facts = this.#monitor.redis.value;
+    const isConfigurable = facts !== undefined && facts.loadedFraction === undefined;
+    if (isConfigurable && redis.certificateDigest !== files.digest) {
+      // This reloads all three files.
+      await redis.call((client) => client.config("SET", "tls-cert-file", tls.certificate ?? ""));
+      redis.certificateDigest = files.digest;
+      logger.info("reloaded the certificates of Redis");
+    }
+    if (sentinel.child.pid !== undefined && sentinel.certificateDigest !== files.digest) {
+      logger.info("restarting Sentinel with the new certificates");
+      await member.restartSentinel();
+    }
   }
 }

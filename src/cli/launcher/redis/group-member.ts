@@ -1,24 +1,20 @@
 // Runs this machine's Redis and Sentinel as members of a group. Sentinel decides which Redis is the primary. This
 // module starts both in the role that the group expects, and requests a failover before a clean stop.
-import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { readdir, readFile } from "node:fs/promises";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Redis } from "ioredis";
 import type { HostPort } from "../../../contract/input/host-port.js";
-import type { RedisAddress } from "../../../platform/redis/endpoint.js";
 import {
   addressText,
   askSentinel,
   type GroupView,
   readView,
-  sentinelEndpoint,
-  serverEndpoint,
-  withClient,
 } from "../../../platform/redis/sentinel.js";
 import { TopologyReader } from "../../../platform/redis/topology.js";
 import type { Logger } from "../../../platform/telemetry/logger.js";
 import { messageOf } from "../../exit.js";
-import { SupervisedChild } from "../supervised-child.js";
+import { ASK_TIMEOUT_MS } from "../probe.js";
+import { chooseSocketPath } from "./control-socket.js";
 import {
   type GroupState,
   newestState,
@@ -27,9 +23,10 @@ import {
   savedState,
   sentinelDirectives,
 } from "./group-config.js";
-import { configFileOf, type RedisProcess, redisSpec } from "./redis-process.js";
+import { LocalServer } from "./local-server.js";
+import { configFileOf, type RedisProcess } from "./redis-process.js";
+import { ignoreMissing } from "./server-log.js";
 
-export const ASK_TIMEOUT_MS = 2_000;
 /** How long to wait for the Sentinels to promote another Redis. */
 const PROMOTION_TIMEOUT_MS = 8_000;
 /** Sentinel reads a replica's role every 10 s, and needs up to three reads to convert a former primary. */
@@ -38,62 +35,60 @@ const POLL_MS = 100;
 /** More replicas than any group has. */
 const UNREACHABLE_REPLICA_COUNT = 1_000;
 
+export interface MemberOptions extends Pick<
+  RedisProcess,
+  "program" | "env" | "restart" | "report"
+> {
+  readonly placement: Placement;
+  readonly dataDir: string;
+  readonly logger: Logger;
+}
+
 export class GroupMember {
   readonly placement: Placement;
-  readonly redisFolder: string;
-  readonly #sentinelFile: string;
-  readonly #redis: SupervisedChild;
-  readonly #sentinel: SupervisedChild;
+  readonly redis: LocalServer;
+  readonly sentinel: LocalServer;
   readonly #logger: Logger;
   /** Hosts that the Sentinel's next start omits. */
   #forgotten: readonly string[] = [];
 
-  constructor(
-    placement: Placement,
-    dataDir: string,
-    common: Pick<RedisProcess, "program" | "env" | "restart" | "report">,
-    logger: Logger,
+  static async create(options: MemberOptions): Promise<GroupMember> {
+    const socketOf = (name: string) => chooseSocketPath(path.join(options.dataDir, name));
+    const sockets = { redis: await socketOf("redis"), sentinel: await socketOf("sentinel") };
+    return new GroupMember(options, sockets);
+  }
+
+  private constructor(
+    { dataDir, logger, ...common }: MemberOptions,
+    sockets: Readonly<Record<RedisProcess["name"], string>>,
   ) {
+    const { placement } = common;
     this.placement = placement;
     this.#logger = logger;
-    const { group, redis, sentinel } = placement;
-    const child = (
-      name: RedisProcess["name"],
-      endpoint: RedisAddress,
-      directives: RedisProcess["directives"],
-    ): SupervisedChild => {
+    const server = (name: RedisProcess["name"], directives: RedisProcess["directives"]) => {
       const folder = path.join(dataDir, name);
-      // Unlike PING, this succeeds while Redis is loading its data.
-      const checkReadiness = (): Promise<string | undefined> =>
-        withClient(endpoint, ASK_TIMEOUT_MS, (client) => client.info("server")).then(
-          () => undefined,
-          messageOf,
-        );
-      const { url } = endpoint;
-      return new SupervisedChild(
-        redisSpec({ ...common, name, folder, url, directives, checkReadiness }),
+      return new LocalServer(
+        { ...common, name, folder, socketPath: sockets[name], directives },
         logger,
       );
     };
-    this.redisFolder = path.join(dataDir, "redis");
-    this.#sentinelFile = configFileOf({ name: "sentinel", folder: path.join(dataDir, "sentinel") });
-    this.#redis = child("redis", serverEndpoint(group, redis), async () =>
+    this.redis = server("redis", async () =>
       redisDirectives(placement, await this.#primaryToFollow()),
     );
-    this.#sentinel = child("sentinel", sentinelEndpoint(group, sentinel), async () => {
+    this.sentinel = server("sentinel", async () => {
       const state = await this.currentState();
       const peers = state.peers.filter(({ host }) => !this.#forgotten.includes(host));
       this.#forgotten = [];
-      return sentinelDirectives(placement, { ...state, peers }, this.#savedFile());
+      return sentinelDirectives(placement, { ...state, peers }, await this.#savedFile());
     });
   }
 
   get wasReady(): boolean {
-    return this.#redis.wasReady && this.#sentinel.wasReady;
+    return this.redis.child.wasReady && this.sentinel.child.wasReady;
   }
 
   async start(): Promise<void> {
-    await Promise.all([this.#sentinel.start(), this.#redis.start()]);
+    await Promise.all([this.sentinel.child.start(), this.redis.child.start()]);
   }
 
   async stop(): Promise<void> {
@@ -102,23 +97,18 @@ export class GroupMember {
         this.#logger.warn(`stopping Redis without a handover: ${messageOf(error)}`),
       );
     }
-    await Promise.all([this.#redis.stop(), this.#sentinel.stop()]);
+    await Promise.all([this.redis.child.stop(), this.sentinel.child.stop()]);
   }
 
   async kill(): Promise<void> {
-    await Promise.all([this.#redis.kill(), this.#sentinel.kill()]);
+    await Promise.all([this.redis.child.kill(), this.sentinel.child.kill()]);
   }
 
   /** Unlike SENTINEL RESET, this leaves no period in which the Sentinel knows no peers or replicas. */
   async restartSentinel(withoutHosts: readonly string[] = []): Promise<void> {
     this.#forgotten = withoutHosts;
-    await this.#sentinel.takeDown();
-    this.#sentinel.bringUp();
-  }
-
-  withRedis<T>(use: (redis: Redis) => Promise<T>): Promise<T> {
-    const { group, redis } = this.placement;
-    return withClient(serverEndpoint(group, redis), ASK_TIMEOUT_MS, use);
+    await this.sentinel.child.takeDown();
+    this.sentinel.child.bringUp();
   }
 
   /**
@@ -127,7 +117,7 @@ export class GroupMember {
    */
   async currentState(): Promise<GroupState> {
     const { group, sentinel: self, redis } = this.placement;
-    const saved = savedState(this.#savedFile(), self);
+    const saved = savedState(await this.#savedFile(), self);
     const others = (sentinels: readonly HostPort[]): HostPort[] => {
       const byHost = new Map(sentinels.map((one) => [one.host, one]));
       return [...byHost.values()].filter(({ host }) => host !== self.host);
@@ -155,7 +145,7 @@ export class GroupMember {
 
   /** A primary that restarts empty would empty its replicas, so it waits for one of them to be promoted. */
   async #primaryToFollow(): Promise<HostPort> {
-    const hasData = readdirSync(this.redisFolder).some((file) =>
+    const hasData = (await readdir(this.redis.folder)).some((file) =>
       /^appendonly(dir|\.aof)$/.test(file),
     );
     const deadlineMs = performance.now() + PROMOTION_TIMEOUT_MS;
@@ -168,14 +158,14 @@ export class GroupMember {
   }
 
   async #handOver(): Promise<void> {
-    const { group, sentinel, redis } = this.placement;
-    await withClient(sentinelEndpoint(group, sentinel), ASK_TIMEOUT_MS, async (client) => {
+    const { group, redis } = this.placement;
+    await this.sentinel.call(async (client) => {
       let view: GroupView = await readView(client, group.name);
       if (view.primary.host !== redis.host || view.peers.every(({ downForMs }) => downForMs > 0))
         return;
       await this.#waitForReplicas();
       // Rejects writes, which the new primary would not receive. CLIENT PAUSE would also block the Sentinels.
-      await this.withRedis((own) =>
+      await this.redis.call((own) =>
         own.config("SET", "min-replicas-to-write", UNREACHABLE_REPLICA_COUNT),
       );
       await client.call("SENTINEL", "FAILOVER", group.name);
@@ -203,7 +193,7 @@ export class GroupMember {
     reader.close();
   }
 
-  #savedFile(): string {
-    return existsSync(this.#sentinelFile) ? readFileSync(this.#sentinelFile, "utf8") : "";
+  async #savedFile(): Promise<string> {
+    return (await readFile(configFileOf(this.sentinel), "utf8").catch(ignoreMissing)) ?? "";
   }
 }

@@ -1,6 +1,7 @@
 // Records the Redis that `up` starts in its data folder. The PID identifies a leftover server, and the URL
 // keeps the port stable across runs.
-import { readFileSync, renameSync, writeFileSync } from "node:fs";
+import { readFileSync } from "node:fs";
+import { rename, writeFile } from "node:fs/promises";
 import path from "node:path";
 
 const INFO_FILE = "redis.json";
@@ -24,10 +25,10 @@ export function readRedisInfo(folder: string): RedisInfo | undefined {
 }
 
 /** Writes the file atomically. */
-export function writeRedisInfo(folder: string, info: RedisInfo): void {
+export async function writeRedisInfo(folder: string, info: RedisInfo): Promise<void> {
   const file = path.join(folder, INFO_FILE);
-  writeFileSync(`${file}.new`, `${JSON.stringify(info)}\n`);
-  renameSync(`${file}.new`, file);
+  await writeFile(`${file}.new`, `${JSON.stringify(info)}\n`);
+  await rename(`${file}.new`, file);
 }
 
 function isRedisInfo(info: unknown): info is RedisInfo {

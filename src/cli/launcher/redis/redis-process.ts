@@ -1,16 +1,20 @@
 // Describes a redis-server process, as a Redis or a Sentinel, to the supervisor.
-import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import { mkdir, rename, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { isAlive, startTimeOf } from "../../../lock/holder.mjs";
+import { errorCodeOf, messageOf } from "../../exit.js";
 import { killQuietly } from "../processes.js";
 import { REDIS_STOP_MS } from "../shutdown.js";
 import type { ChildSpec } from "../supervised-child.js";
 import { setAsideDamagedFiles } from "./damaged-files.js";
+import { freeBytesIn, fullDiskCause, MIN_FREE_BYTES } from "./disk-space.js";
 import { readRedisInfo, writeRedisInfo } from "./redis-info.js";
+import { ServerLog } from "./server-log.js";
 
 const READY_TIMEOUT_MS = 60_000;
 const POLL_MS = 50;
+const READ_LOG_EVERY_MS = 1_000;
 
 /** One line of a Redis config file. */
 export type Directive = readonly (string | number)[];
@@ -37,38 +41,61 @@ export function configFileOf({ name, folder }: Pick<RedisProcess, "name" | "fold
   return path.join(folder, `${name}.conf`);
 }
 
-export function redisSpec(server: RedisProcess): ChildSpec {
+export function redisSpec(server: RedisProcess): ChildSpec & { readonly log: ServerLog } {
   const { name, folder, url, env, restart, checkReadiness } = server;
   const configFile = configFileOf(server);
-  const logFile = path.join(folder, `${name}.log`);
-  const readLog = (): string => (existsSync(logFile) ? readFileSync(logFile, "utf8") : "");
+  const log = new ServerLog(path.join(folder, `${name}.log`));
+  let logTimer: NodeJS.Timeout | undefined;
+  const warned = new Set<string>();
+  const warnOnce = (action: string) => (error: unknown) => {
+    if (!warned.has(action)) server.report(`WARNING: cannot ${action}: ${messageOf(error)}`);
+    warned.add(action);
+  };
+  const readLog = (): Promise<void> => log.update().catch(warnOnce(`read or rotate ${log.file}`));
   return {
-    ...{ name, env, restart, checkReadiness },
+    ...{ name, env, restart, checkReadiness, log },
     // Settings go in a file, because any user can read a process's arguments.
     args: [configFile, ...(name === "sentinel" ? ["--sentinel"] : [])],
     readyTimeoutMs: READY_TIMEOUT_MS,
     stopTimeoutMs: REDIS_STOP_MS,
+    onExit: () => clearInterval(logTimer),
     program: {
       file: server.program,
-      logFile,
+      logFile: log.file,
       prepare: async () => {
-        mkdirSync(folder, { recursive: true });
-        await stopLeftoverRedis(folder);
-        if (existsSync(logFile)) renameSync(logFile, `${logFile}.1`);
-        const lines = [["dir", folder], ...(await server.directives())].map(formatDirective);
-        writeFileSync(`${configFile}.new`, lines.join(""), { mode: 0o600, flush: true });
-        renameSync(`${configFile}.new`, configFile);
+        try {
+          await mkdir(folder, { recursive: true });
+          await stopLeftoverRedis(folder);
+          const lines = [["dir", folder], ...(await server.directives())].map(formatDirective);
+          await writeFile(`${configFile}.new`, lines.join(""), { mode: 0o600, flush: true });
+          await rename(`${configFile}.new`, configFile);
+          await log.reset();
+        } catch (error) {
+          const isFull = ["ENOSPC", "EDQUOT"].includes(errorCodeOf(error));
+          throw isFull ? new Error(fullDiskCause(folder)) : error;
+        }
       },
-      onSpawn: (pid) => {
+      onSpawn: async (pid) => {
+        logTimer = setInterval(() => void readLog(), READ_LOG_EVERY_MS).unref();
         const startedAt = startTimeOf(pid);
-        if (startedAt !== undefined) writeRedisInfo(folder, { pid, startedAt, url });
+        if (startedAt === undefined) return;
+        await writeRedisInfo(folder, { pid, startedAt, url }).catch(
+          warnOnce(`record the PID of ${name}`),
+        );
       },
-      repair: () => {
-        const warning = setAsideDamagedFiles(folder, readLog());
+      diagnose: async (exitStatus) => {
+        await readLog();
+        const isFull = (await freeBytesIn(folder)) < MIN_FREE_BYTES;
+        // A process that was killed has not logged why.
+        const logged = exitStatus === "signal SIGKILL" ? undefined : log.facts.exitCause;
+        const cause = isFull ? fullDiskCause(folder) : logged;
+        const warning = log.facts.hasDamagedFiles ? await setAsideDamagedFiles(folder) : undefined;
         if (warning !== undefined) server.report(`WARNING: ${warning}`);
-        return warning !== undefined;
+        return {
+          exitLine: `redis-server exited (${exitStatus})${cause === undefined ? "" : `: ${cause}`}`,
+          isRepaired: warning !== undefined,
+        };
       },
-      explainExit: (exitStatus) => `redis-server exited (${exitStatus})${causeIn(readLog())}`,
     },
   };
 }
@@ -94,15 +121,4 @@ function formatDirective(directive: Directive): string {
       /^[\w.:/-]+$/.test(word) ? word : `"${word.replace(/["\\]|\p{Cc}/gu, escape)}"`,
     );
   return `${words.join(" ")}\n`;
-}
-
-/** The log's last warning, or the line of the config file that the server rejected. */
-function causeIn(log: string): string {
-  const lines = log.trim().split("\n");
-  if (lines.some((line) => line.startsWith(">>> 'tls-port"))) {
-    return ": it was built without TLS; set TASKMESH_REDIS_SERVER to one with TLS";
-  }
-  const isConfigError = lines.some((line) => line.includes("FATAL CONFIG FILE ERROR"));
-  const cause = isConfigError ? lines.at(-1) : lines.findLast((line) => line.includes(" # "));
-  return cause === undefined ? "" : `: ${cause.replace(/^.* # /, "")}`;
 }

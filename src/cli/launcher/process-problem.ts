@@ -1,0 +1,21 @@
+// Describes a supervised process that does not work, for the machine report.
+import type { Checked } from "./probe.js";
+
+export interface ProcessStatus<T> {
+  readonly isRunning: boolean;
+  /** Why it last exited or could not be started. Undefined before its first start and during a planned restart. */
+  readonly exitCause: string | undefined;
+  /** Its latest response. */
+  readonly checked: Checked<T>;
+}
+
+/**
+ * @param title the subject of the message, such as "its Redis"
+ * @returns undefined if the process responds
+ */
+export function processProblem(title: string, status: ProcessStatus<unknown>): string | undefined {
+  const { isRunning, exitCause, checked } = status;
+  if (!isRunning && exitCause !== undefined) return `${title} is not running: ${exitCause}`;
+  if (!isRunning || checked.kind === "unchecked") return `${title} is starting`;
+  return checked.kind === "failed" ? `${title} does not respond (${checked.reason})` : undefined;
+}
