@@ -3,7 +3,6 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { printError } from "../../src/cli/terminal/output.js";
 import {
   FAULT_NAMES,
-  type FaultName,
   FAULTS,
   labelOf,
   type MachineFault,
@@ -21,12 +20,9 @@ const SETTLE_MS = 10_000;
 const FAULT_MS = 20_000;
 const TOTAL_OUTAGE_MS = 43_000;
 const RESUME_LIMIT_MS = 150_000;
-const WHOLE_MACHINE_FAULTS: readonly FaultName[] = ["killed", "unplugged", "stopped"];
 
 export type Report = (workload: string, metric: string, value: number) => void;
 export type FaultCase = Required<Selection>;
-
-export const isPartial = ({ fault }: FaultCase): boolean => !WHOLE_MACHINE_FAULTS.includes(fault);
 
 /** By default, a fault hits the machine that has both roles, or the link between the two roles. */
 export function faultCases(

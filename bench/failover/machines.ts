@@ -2,12 +2,13 @@
 // restart, and the pause that each fault causes.
 import { setTimeout as sleep } from "node:timers/promises";
 import { ExitError } from "../../src/cli/exit.js";
+import { isPartial } from "../../test/e2e/deploy/servers/fault-catalogue.js";
 import { Servers } from "../../test/e2e/deploy/servers/servers.js";
 import { installPython } from "../headline/environments.js";
 import { cancelStopOnInterrupt, stopOnInterrupt } from "../measuring/interrupted.js";
 import { combinedMemory } from "../measuring/process-memory.js";
 import { Results } from "../measuring/results.js";
-import { type FaultCase, isPartial, measurePause, type Report } from "./machine-pauses.js";
+import { type FaultCase, measurePause, type Report } from "./machine-pauses.js";
 import { measureBusyHost, measureFlood, measureRollingRestart } from "./machine-stability.js";
 
 const HOSTS = ["n1", "n2", "n3"];
@@ -25,8 +26,8 @@ export async function measureMachines(
   const cleanup = { stop: () => servers.remove() };
   stopOnInterrupt(cleanup);
   try {
-    const problem = await servers.network.prepare();
-    if (problem !== "") throw new ExitError(`--machines requires root on Linux: ${problem}`);
+    const problem = await servers.prepare();
+    if (problem !== "") throw new ExitError(`--machines ${problem}`);
     await servers.installation.install();
     await servers.init(HOSTS);
     for (const host of HOSTS) {

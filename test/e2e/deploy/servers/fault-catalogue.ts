@@ -144,6 +144,8 @@ export const FAULTS = {
 export type FaultName = keyof typeof FAULTS;
 export const FAULT_NAMES = Object.keys(FAULTS) as FaultName[];
 
+const WHOLE_MACHINE_FAULTS: readonly FaultName[] = ["stopped", "killed", "unplugged"];
+
 export interface Selection {
   readonly fault: FaultName;
   /** Default: chosen by the seed. */
@@ -166,6 +168,8 @@ export function parseSelection(text: string): Selection {
 export function labelOf({ fault, target }: Required<Selection>): string {
   return target === "" ? fault : `${fault}:${target}`;
 }
+
+export const isPartial = ({ fault }: Selection): boolean => !WHOLE_MACHINE_FAULTS.includes(fault);
 
 /** Whether a finding names the fault that was injected into these machines. */
 export function isNamedBy(

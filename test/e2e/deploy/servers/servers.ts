@@ -70,6 +70,14 @@ export class Servers {
     return this.#hosts;
   }
 
+  /** Sets up the network. @returns why this host cannot run the machines, or "" on success */
+  async prepare(): Promise<string> {
+    const problem = await this.network.prepare();
+    if (problem !== "") return `requires root on Linux with network namespaces: ${problem}`;
+    const { ok } = await this.network.run("sh", ["-c", "nft list tables && cc --version"]);
+    return ok ? "" : "requires nftables and a C compiler";
+  }
+
   /** Starts three new machines whose disks can fail, and waits until they tolerate a loss. */
   async bootstrap(installation = this.installation): Promise<void> {
     await this.init(["n1", "n2", "n3"], installation);
@@ -85,6 +93,12 @@ export class Servers {
     this.#hosts = hosts;
     await this.names.start();
     await this.network.exec(command, "init", ...hosts, "--out", this.#cluster);
+  }
+
+  /** Kills the machines and applications, so that the next `init` sets up another mesh. */
+  async discard(): Promise<void> {
+    await this.kill(...this.network.processNames.filter((name) => name !== NAME_SERVER));
+    rmSync(this.#cluster, { recursive: true });
   }
 
   /** Gives the machine an empty disk with a copy of its folder. */

@@ -3,7 +3,7 @@ import { cpSync, mkdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { installPython } from "../../../../bench/headline/environments.js";
 import { cancelStopOnInterrupt, stopOnInterrupt } from "../../../../bench/measuring/interrupted.js";
-import { messageOf } from "../../../../src/cli/exit.js";
+import { ExitError, messageOf } from "../../../../src/cli/exit.js";
 import { exitWithUsage, numberReader, print, readFlags } from "../../../support/command-flags.js";
 import { runProgram } from "../../../support/run-program.js";
 import { waitFor } from "../../../support/wait-for.js";
@@ -80,8 +80,8 @@ async function pythonOf(checkout: string | undefined, folder: string): Promise<s
 
 async function startMesh(servers: Servers): Promise<void> {
   const checkout = flags.package === undefined ? undefined : path.resolve(flags.package);
-  const problem = await servers.network.prepare();
-  if (problem !== "") throw new Error(`--machines requires root on Linux: ${problem}`);
+  const problem = await servers.prepare();
+  if (problem !== "") throw new ExitError(`--machines ${problem}`);
   await servers.installation.install(checkout);
   const python = await pythonOf(checkout, servers.installation.folder);
   await servers.bootstrap();
