@@ -32,6 +32,7 @@ export {
   type FileSystem,
   peekIdentity,
   LogCorrupt,
+  nodeFileSystem,
   openRaftStorage,
   RaftStorage,
   type RaftStorageOptions,

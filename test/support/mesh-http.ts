@@ -100,6 +100,8 @@ export interface HealthView {
   readonly reasons: readonly string[];
   readonly leader: { readonly id: string } | null;
   readonly workers: { readonly total: number; readonly active: number };
+  readonly findings: readonly { readonly node: string | null; readonly part: string }[];
+  readonly readiness: { readonly ready: boolean };
 }
 
 export interface BatchView {

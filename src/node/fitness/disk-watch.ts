@@ -1,8 +1,9 @@
 // Measures the disk that holds a node's log. The log's own syncs are the best evidence. While there are none, a
 // probe is written, so that an idle mesh does not take a hung disk for a working one.
-import { open, statfs } from "node:fs/promises";
+import { statfs } from "node:fs/promises";
 import path from "node:path";
 import type { FitnessReport } from "../../gen/mesh/v1/fitness.js";
+import { nodeFileSystem } from "../../raft/index.js";
 import { SLOW_SYNC_MS } from "./findings.js";
 
 const PROBE_FILE = "probe";
@@ -78,11 +79,11 @@ export class DiskWatch {
     if (this.#probeStartedAtMs !== undefined) return;
     this.#probeStartedAtMs = performance.now();
     try {
-      const file = await open(path.join(this.#dir, PROBE_FILE), "w");
+      const file = await nodeFileSystem.open(path.join(this.#dir, PROBE_FILE), "create");
       try {
-        await file.write("\n");
+        await file.write(Buffer.from("\n"), 0);
         const startedAtMs = performance.now();
-        await file.datasync();
+        await file.sync();
         this.recordSync(performance.now() - startedAtMs);
       } finally {
         await file.close();

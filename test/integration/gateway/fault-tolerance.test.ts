@@ -3,6 +3,8 @@ import {
   assessFaultTolerance,
   type FaultToleranceInput,
 } from "../../../src/gateway/overview/fault-tolerance.js";
+import { assessReadiness, type ReadinessInput } from "../../../src/gateway/overview/readiness.js";
+import { WorkerState } from "../../../src/gen/mesh/v1/cluster_service.js";
 import { configSchema } from "../../../src/platform/config/schema.js";
 import { endpointOf } from "../../../src/platform/redis/endpoint.js";
 import { TopologyReader } from "../../../src/platform/redis/topology.js";
@@ -54,11 +56,66 @@ function withSentinelB(change: (sentinel: Sentinel) => Partial<Sentinel>): Case 
   return { redis: { ...GROUP, sentinels } };
 }
 
+/** Each fault is a node, a part and, for a link, a peer. None has lasted yet. */
+function withFaults(hosts: string, ...faults: string[]) {
+  const findings = faults.map((message) => {
+    const [nodeId = "", part = "", peerId = ""] = message.split(" ");
+    return { nodeId, part, peerId, message, lasting: false };
+  });
+  return { cluster: { ...clusterOn(hosts), fitness: { findings } }, redis: groupOn(hosts) };
+}
+
 function verdictOf(input: Case): string {
   const defaults = { cluster: clusterOn("abc"), redis: GROUP, isContainerized: false };
   const { survivesMachineLoss, reasons } = assessFaultTolerance({ ...defaults, ...input });
   return [survivesMachineLoss, ...reasons].join("; ");
 }
+
+describe("readiness", () => {
+  const attached = (state: WorkerState) => ({
+    workers: ["n0", "n1", "n2"].map((id) => ({
+      id,
+      state: id === "n2" ? state : WorkerState.ACTIVE,
+    })),
+  });
+  const copying = GROUP.servers.map((one) =>
+    one.host === "c" ? { ...one, role: "unsynced-replica" as const } : one,
+  );
+  const members = clusterOn("abc").members.map((one) => ({ ...one, voter: one.id !== "n2" }));
+  const withLearner = { cluster: { ...clusterOn("abc"), members } };
+
+  it.each<[string, object, RegExp]>([
+    ["three machines", {}, /^$/],
+    ["one machine", { cluster: clusterOn("aaa"), redis: { kind: "single", host: "a" } }, /^$/],
+    ["advice", withFaults("abc", "n2 host"), /^$/],
+    ["a fault that has just begun", withFaults("abc", "n1 redis"), /^n1 redis$/],
+    ["a dead node", { cluster: clusterOn("abc", "c") }, /^node n2 is not reachable$/],
+    ["a detached node", { leader: attached(WorkerState.LOST) }, /^node n2 has not attached/],
+    ["a new disk", withLearner, /^node n2 is not a voter yet$/],
+    ["a drained node", { ...withLearner, leader: attached(WorkerState.DRAINED) }, /^$/],
+    [
+      "a replica that copies",
+      { redis: { ...GROUP, servers: copying } },
+      /^[^;]*replica c:6379[^;]*$/,
+    ],
+    ["a stalled Sentinel", withSentinelB(() => ({ isTilted: true })), /b:26379 is in TILT/],
+    ["a dead Sentinel", { redis: groupOn("abc", "c") }, /Sentinel c:26379 is not reachable/],
+    [
+      "a rebuild",
+      { cluster: { ...clusterOn("abc"), redis: { connected: true, error: "rebuilding" } } },
+      /^rebuilding$/,
+    ],
+    ["a leader that replays", { leader: undefined }, /^the leader is not serving yet$/],
+  ])("%s", (_, input, expected) => {
+    const defaults = { cluster: clusterOn("abc"), leader: attached(WorkerState.ACTIVE) };
+    const state = { ...defaults, redis: GROUP, wantedVoters: 3, ...input };
+
+    const { ready, reasons } = assessReadiness(state as unknown as ReadinessInput);
+
+    expect(reasons.join("; ")).toMatch(expected);
+    expect(ready).toBe(reasons.length === 0);
+  });
+});
 
 describe("surviving the loss of a machine", () => {
   const unsynced = GROUP.servers.map((one) =>
@@ -72,6 +129,18 @@ describe("surviving the loss of a machine", () => {
       { cluster: clusterOn("abcde", "e"), redis: groupOn("abcde", "e") },
       /^yes$/,
     ],
+    ["a hung disk", withFaults("abc", "n2 disk"), /^no; 2 of 3 voters are fit.*2 of 3 Sentinels/],
+    ["a hung disk among five", withFaults("abcde", "n2 disk"), /^yes$/],
+    ["a voter that replays its log", withFaults("abc", "n1 log"), /^no; 2 of 3 voters are fit/],
+    ["a cut between the followers", withFaults("abc", "n1 link n2"), /^no; without a, no majority/],
+    ["a cut among five", withFaults("abcde", "n1 link n2", "n2 link n1"), /^yes$/],
+    ["two cuts among five", withFaults("abcde", "n1 link n2", "n3 link n4"), /^no; without a,/],
+    ["one unfit replica", withFaults("abc", "n1 redis"), /^yes$/],
+    ["two unfit replicas", withFaults("abc", "n1 redis", "n2 redis"), /^no; .*no in-sync replica/],
+    ["an unfit primary", withFaults("abc", "n0 redis"), /^no; .*runs on a, which is unfit/],
+    ["an unfit Sentinel", withFaults("abc", "n1 sentinel"), /^no; 2 of 3 Sentinels/],
+    ["a silent supervisor", withFaults("abc", "n1 supervisor"), /^no; 2 of 3 Sentinels/],
+    ["a gateway and advice", withFaults("abc", "n1 gateway", "n2 host"), /^yes$/],
     ["one machine", { cluster: clusterOn("aaa") }, /^no; all nodes run on one machine$/],
     [
       "two voters on a machine",

@@ -1,0 +1,248 @@
+// Tests three fitness monitors that exchange reports on a simulated clock, each at its own offset within the second.
+import fc from "fast-check";
+import { describe, expect, test } from "vitest";
+import { FitnessReport } from "../../../../src/gen/mesh/v1/fitness.js";
+import {
+  FitnessMonitor,
+  type FitnessMonitorParts,
+} from "../../../../src/node/fitness/fitness-monitor.js";
+
+const IDS = ["n1", "n2", "n3"];
+const STEP_MS = 50;
+const FIT = FitnessReport.decode(new Uint8Array());
+const NO_REDIS = { redisError: "it does not respond" };
+const HUNG = { pendingSyncMs: 2_000 };
+
+/** n1 leads. */
+class Mesh {
+  readonly facts: Record<string, Partial<FitnessReport>> = {};
+  readonly priorities: Record<string, number> = {};
+  /** Directions, such as "n2 n3", in which nothing arrives. */
+  readonly cuts = new Set<string>();
+  readonly warnings: string[] = [];
+  readonly #monitors = new Map<string, FitnessMonitor>();
+  slackMs = 0;
+  uncommitted = 0;
+  #nowMs = 0;
+
+  constructor(readonly offsetsMs = [0, 300, 600]) {
+    for (const id of IDS) this.#monitors.set(id, this.#monitorOf(id));
+    this.run(2_000);
+  }
+
+  at(id: string): FitnessMonitor {
+    return this.#monitors.get(id) as FitnessMonitor;
+  }
+
+  /** Returns the lowest priority that the leader had. */
+  run(ms: number): number {
+    let lowest = Infinity;
+    for (const endMs = this.#nowMs + ms; this.#nowMs < endMs; this.#nowMs += STEP_MS) {
+      IDS.forEach((id, at) => {
+        if (this.#nowMs % 1_000 === this.offsetsMs[at]) this.at(id).tick();
+      });
+      lowest = Math.min(lowest, this.priorities["n1"] ?? Infinity);
+    }
+    return lowest;
+  }
+
+  /** The leader's lasting findings. */
+  findings(): string[] {
+    const lasting = this.at("n1")
+      .findings()
+      .filter((one) => one.lasting);
+    return lasting.map(({ nodeId, part, peerId }) => `${nodeId} ${part} ${peerId}`.trim());
+  }
+
+  #monitorOf(id: string): FitnessMonitor {
+    const slackMs = () => this.slackMs;
+    const membership = { voters: IDS.map((one) => ({ id: one })), outgoing: [], learners: [] };
+    const role = id === "n1" ? "leader" : "follower";
+    const log = { commit: 0, applied: 0 };
+    const raft = {
+      status: () => ({ id, role, leader: "n1", membership, ...log, lastIndex: this.uncommitted }),
+      get slackMs() {
+        return slackMs();
+      },
+      setLeadershipPriority: (priority: number) => (this.priorities[id] = priority),
+    };
+    return new FitnessMonitor({
+      id,
+      raft,
+      addressOf: (one: string) => `host-${one}:50051`,
+      logger: { info: () => undefined, warn: (line: string) => this.warnings.push(line) },
+      own: {
+        probe: () => undefined,
+        expectIndex: () => undefined,
+        read: (silentPeers: string[]) => ({ ...FIT, ...this.facts[id], silentPeers }),
+      },
+      send: (peers: string[]) => {
+        for (const peer of peers)
+          if (!this.cuts.has(`${id} ${peer}`)) this.at(peer).receive(id, this.at(id).report);
+      },
+      monotonicMs: () => this.#nowMs,
+    } as unknown as FitnessMonitorParts);
+  }
+}
+
+describe("a fault of the leader", () => {
+  test.each<[string, Partial<FitnessReport>]>([
+    ["disk", HUNG],
+    ["disk", { syncMs: 400 }],
+    ["disk", { freeBytes: 1_000_000 }],
+    ["disk", { diskError: "EIO" }],
+    ["log", { replay: { fraction: 0.4 } }],
+    ["redis-access", NO_REDIS],
+  ])("lowers its priority and is named as %s: %j", (part, facts) => {
+    const mesh = new Mesh();
+    mesh.facts["n1"] = facts;
+
+    expect(mesh.run(1_900)).toBe(10);
+    expect(mesh.run(1_200)).toBeLessThan(10);
+    mesh.run(3_000);
+    expect(mesh.findings()).toEqual([`n1 ${part}`]);
+    expect(mesh.warnings).toEqual([expect.stringContaining("node n1: ")]);
+
+    mesh.facts["n1"] = {};
+    mesh.run(1_000);
+    expect([mesh.priorities["n1"], mesh.findings()]).toEqual([10, []]);
+  });
+
+  test("makes the fittest follower the successor", () => {
+    const mesh = new Mesh();
+    Object.assign(mesh.facts, { n1: NO_REDIS, n2: { syncMs: 400 } });
+    mesh.run(4_000);
+
+    const { n1 = 0, n2 = 0, n3 = 0 } = mesh.priorities;
+    expect([n1 < n2, n2 < n3]).toEqual([true, true]);
+  });
+
+  test("includes using a primary that has been replaced", () => {
+    const mesh = new Mesh();
+    const replaced = { redisPrimary: "b:6380", redisEpoch: 2 };
+    Object.assign(mesh.facts, { n1: { redisPrimary: "a:6380", redisEpoch: 1 }, n2: replaced });
+
+    expect(mesh.run(6_000)).toBeLessThan(10);
+    expect(mesh.findings()).toEqual(["n1 redis-access"]);
+  });
+});
+
+describe("nothing moves", () => {
+  const offset = fc.integer({ min: 0, max: 19 }).map((steps) => steps * STEP_MS);
+
+  test("for a fault that all nodes share, if they notice its start and end up to 900 ms apart", () => {
+    const fault = fc.constantFrom(NO_REDIS, HUNG, { syncMs: 400 });
+    const order = fc.shuffledSubarray(IDS, { minLength: 3 });
+    fc.assert(
+      fc.property(
+        fc.tuple(offset, offset, offset),
+        fault,
+        order,
+        order,
+        (offsets, facts, ...orders) => {
+          const mesh = new Mesh(offsets);
+          for (const [phase, ids] of orders.entries()) {
+            for (const id of ids) {
+              mesh.facts[id] = phase === 0 ? facts : {};
+              expect(mesh.run(450)).toBe(10);
+              expect(IDS.flatMap((one) => mesh.at(one).sidelinedBy ?? [])).toEqual([]);
+            }
+            expect(mesh.run(4_000)).toBe(10);
+          }
+        },
+      ),
+      { seed: 1, numRuns: 100 },
+    );
+  });
+
+  test("to a disk that is only slightly faster", () => {
+    const mesh = new Mesh();
+    Object.assign(mesh.facts, { n1: { syncMs: 250 }, n2: { syncMs: 150 }, n3: { syncMs: 190 } });
+
+    expect(mesh.run(10_000)).toBe(10);
+  });
+
+  test("for a sync that is late because the machine is short of CPU time", () => {
+    const mesh = new Mesh();
+    mesh.slackMs = 2_000;
+    mesh.facts["n1"] = HUNG;
+
+    expect([mesh.run(10_000), mesh.findings()]).toEqual([10, []]);
+  });
+
+  test("to nodes that have stopped reporting", () => {
+    const mesh = new Mesh();
+    mesh.cuts.add("n2 n1").add("n3 n1");
+    mesh.run(4_000);
+    mesh.facts["n1"] = NO_REDIS;
+
+    expect(mesh.run(10_000)).toBe(10);
+  });
+});
+
+test("an unfit follower is sidelined until it recovers", () => {
+  const mesh = new Mesh();
+  const seen: unknown[] = [];
+  mesh.at("n2").onChange(() => seen.push(mesh.at("n2").sidelinedBy));
+
+  for (const facts of [NO_REDIS, HUNG, {}]) {
+    mesh.facts["n2"] = facts;
+    mesh.run(4_000);
+  }
+
+  expect(seen).toEqual(["no-redis", "stalled", undefined]);
+});
+
+describe("the leader names", () => {
+  const cutOff = { part: "link", message: "cut off", peerHost: "host-n3" };
+  const down = { part: "redis", message: "down", peerHost: "" };
+
+  test("a one-way cut between its followers", () => {
+    const mesh = new Mesh();
+    mesh.cuts.add("n2 n3");
+    mesh.run(10_000);
+
+    expect(mesh.findings()).toEqual(["n3 link n2"]);
+  });
+
+  test("a link that a Sentinel reports, unless the process at its other end is down", () => {
+    const mesh = new Mesh();
+    mesh.facts["n2"] = { machineProblems: [cutOff] };
+    mesh.run(6_000);
+    expect(mesh.findings()).toEqual(["n2 link n3"]);
+
+    mesh.facts["n3"] = { machineProblems: [down] };
+    mesh.run(6_000);
+    expect(mesh.findings()).toEqual(["n3 redis"]);
+  });
+
+  test("the disk of a node that reported its failure and exited", () => {
+    const mesh = new Mesh();
+    mesh.facts["n3"] = { diskError: "ENOSPC" };
+    mesh.run(1_000);
+    mesh.cuts.add("n3 n1").add("n3 n2");
+    mesh.run(10_000);
+
+    expect(mesh.findings()).toEqual(["n3 node", "n3 disk"]);
+  });
+
+  test("nothing about a node that was rolled back to a release without reports", () => {
+    const mesh = new Mesh();
+    mesh.cuts.add("n3 n1").add("n3 n2");
+    for (const id of ["n1", "n2"]) mesh.at(id).receive("n3", undefined);
+    mesh.run(10_000);
+
+    expect(mesh.findings()).toEqual([]);
+  });
+
+  test.each<[string, (mesh: Mesh) => unknown]>([
+    ["two hung disks of an idle mesh", (mesh) => Object.assign(mesh.facts, { n2: HUNG, n3: HUNG })],
+    ["an entry that no majority stores", (mesh) => (mesh.uncommitted = 1)],
+  ])("that nothing commits: %s", (_, inject) => {
+    const mesh = new Mesh();
+    inject(mesh);
+    mesh.run(8_000);
+
+    expect([mesh.findings()[0], mesh.at("n1").isCommitStalled]).toEqual(["commit", true]);
+  });
+});
