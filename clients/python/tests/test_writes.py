@@ -3,6 +3,7 @@
 import asyncio
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import ExitStack
@@ -15,7 +16,7 @@ from scripted_leader import Leader
 from taskmesh import App, Handle, RefusedError, Submission, UnavailableError
 from taskmesh.gen.steps_pb2 import StepWrite
 from taskmesh.gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResult
-from taskmesh.transport.batcher import ITEM_CREDIT_BYTES, MAX_CALLS_IN_FLIGHT
+from taskmesh.transport.batcher import ITEM_CREDIT_BYTES, MAX_CALLS_IN_FLIGHT, Batcher
 from taskmesh.transport.channel import Channels
 from taskmesh.transport.connection import Connection, with_timeout
 from taskmesh.transport.delivery import Delivery, current_delivery
@@ -194,6 +195,26 @@ def test_a_submission_that_timed_out_unsent_is_never_sent(leader: Leader, connec
     connection.background.start(submit_both()).result(WAIT_SECONDS)
 
     assert [one.data for call in leader.calls for one in call.request.items] == ["2"]
+
+
+def test_a_write_that_expires_during_an_outage_is_not_called_overload() -> None:
+    async def run() -> list[BaseException]:
+        has_failed, is_stuck = asyncio.Event(), asyncio.Event()
+
+        async def send(_batch: object) -> None:
+            if has_failed.is_set():
+                is_stuck.set()
+                await asyncio.Event().wait()
+            has_failed.set()
+            raise UnavailableError("no_leader", "no leader")
+
+        batcher = Batcher(send, retry_for=1, now=time.monotonic, expires=True)
+        first = await asyncio.gather(batcher.add(task()), return_exceptions=True)
+        batcher.add(task(), "key")
+        await is_stuck.wait()
+        return [*first, *await asyncio.gather(batcher.add(task(), "key"), return_exceptions=True)]
+
+    assert [error.code for error in asyncio.run(run())] == ["no_leader", "no_leader"]
 
 
 def test_a_write_that_waits_too_long_is_not_accepted(leader: Leader, connect: Connect) -> None:

@@ -85,8 +85,8 @@ export class Batcher<Item, Outcome> {
   #isScheduled = false;
   /** Whether the latest call had to leave items for the next one. */
   #lastCallLeftItems = false;
-  /** The latest rate limit error that delayed a call. */
-  #rateLimit: { readonly error: MeshRejection; readonly atMs: number } | undefined;
+  /** The latest rate limit or outage that delayed a call. Items that expire behind it fail with it. */
+  #obstacle: { readonly error: MeshRejection; readonly atMs: number } | undefined;
   #onCapacity: (() => void) | undefined;
 
   constructor(options: BatcherOptions<Item, Outcome>) {
@@ -170,7 +170,7 @@ export class Batcher<Item, Outcome> {
     const maxBytes = Math.min(this.#maxCallBytes, this.#creditBytes / 2);
     const call: Call<Item, Outcome> = { items: [], parts: [], keys: [], bytes: 0 };
     const expiredBeforeMs = performance.now() - maxWaitMs;
-    const { error, atMs = -Infinity } = this.#rateLimit ?? {};
+    const { error, atMs = -Infinity } = this.#obstacle ?? {};
     let expiryError = atMs > expiredBeforeMs ? error : undefined;
     for (let group = this.#firstGroup; group !== undefined; group = this.#firstGroup) {
       if (group.caller?.aborted === true) {
@@ -265,7 +265,7 @@ export class Batcher<Item, Outcome> {
         if (!(error instanceof MeshRejection) || error.problem.code !== "rate_limited") throw error;
         const { retryAfterMs } = error.problem;
         if (performance.now() + retryAfterMs > deadlineMs) throw error;
-        this.#rateLimit = { error, atMs: performance.now() };
+        this.#obstacle = { error, atMs: performance.now() };
         await sleep(retryAfterMs);
       }
     }
@@ -278,6 +278,7 @@ export class Batcher<Item, Outcome> {
       cause.problem.code === "outcome_unknown"
         ? unavailable("no_leader", "not accepted: the leader did not respond to an earlier call")
         : cause;
+    this.#obstacle = { error, atMs: performance.now() };
     while (this.#firstGroup !== undefined && this.#firstGroup.addedAtMs <= addedByMs) {
       this.#failFirstGroup(this.#firstGroup, error);
     }

@@ -73,6 +73,21 @@ test("items that wait too long are not sent, but a started batch is finished", a
   expect(codes(await waiting)).toEqual(new Set(["overloaded"]));
 });
 
+test("items that expire behind a lost call report the outage, not overload", async () => {
+  vi.useFakeTimers({ toFake: ["performance"] });
+  onTestFinished(() => void vi.useRealTimers());
+  const { batcher, settle } = setUp({ maxWaitMs: 100, maxCallsInFlight: 1 });
+  void batcher.add(numbers(1));
+  await nextTurn();
+  vi.advanceTimersByTime(1);
+  const waiting = batcher.add(numbers(1));
+  vi.advanceTimersByTime(101);
+
+  await settle(({ reject }) => reject(unavailable("outcome_unknown", "lost")));
+
+  expect(codes(await waiting)).toEqual(new Set(["no_leader"]));
+});
+
 test("items behind a lost call fail as not accepted, without waiting for their own retries", async () => {
   const { batcher, settle } = setUp();
   const outcomes = batcher.add(numbers(1_000));

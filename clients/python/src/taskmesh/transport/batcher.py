@@ -39,6 +39,7 @@ MAX_WAITING_ITEMS = 50_000
 MAX_WAITING_BYTES = 128 * KIB * KIB
 #: The share of its timeout that a write may spend here. The rest is for the leader's queue.
 MAX_WAIT_SHARE = 0.75
+OUTAGE_CODES = ("no_leader", "no_node")
 #: A call has the deadline of its oldest write, so much younger ones go into the next call.
 MAX_AGE_GAP_SECONDS = 1.0
 
@@ -117,11 +118,14 @@ class Batcher(Generic[Item, Result]):
         #: Whether the latest call had to leave writes for the next one.
         self._has_leftover_writes = False
         self._expiry: asyncio.TimerHandle | None = None
+        #: Whether the latest call found no working leader, so that overload is not why writes wait.
+        self._is_outage = False
 
     def add(self, item: Item, key: str = "") -> asyncio.Future[Result]:
         """:param key: concurrent calls can overtake each other, so each key is in at most one"""
         if len(self._waiting) >= MAX_WAITING_ITEMS or self._waiting_bytes >= MAX_WAITING_BYTES:
-            raise overloaded("too many submissions or steps are waiting")
+            reason = "not accepted: too many submissions or steps are waiting"
+            raise UnavailableError("overloaded", reason, retry_after=1.0)
         result: asyncio.Future[Result] = self._loop.create_future()
         delivery = current_delivery.get() or Delivery()
         write = Write(item, key, item.ByteSize(), self._now(), result, delivery)
@@ -161,7 +165,9 @@ class Batcher(Generic[Item, Result]):
         """Unlike the caller's own timeout, this error guarantees that nothing was sent."""
         cutoff = self._now() - self._max_wait
         while self._waiting and self._waiting[0].added_at <= cutoff:
-            self._pop().settle(overloaded(f"it waited {self._max_wait:g} s behind other writes"))
+            reason = f"not accepted: it waited {self._max_wait:g} s behind other writes"
+            code = "no_leader" if self._is_outage else "overloaded"
+            self._pop().settle(UnavailableError(code, reason, retry_after=1.0))
 
     def _take_batch(self) -> tuple[list[Write[Item, Result]], int]:
         """A call takes half of the credit, so that the next one can follow before its response."""
@@ -217,6 +223,7 @@ class Batcher(Generic[Item, Result]):
         batch = Batch(items, self._sender, retry_for, was_sent, deliveries)
         try:
             response = await (self._send_with_rate_limit(batch) if is_split else self._send(batch))
+            self._is_outage = False
             self._credit_bytes = response.credit_bytes or DEFAULT_CREDIT_BYTES
             self._max_call_bytes = min(MAX_CALL_BYTES, int(self._max_call_bytes * CALL_GROWTH))
             for write, outcome in zip(writes, response.outcomes, strict=True):
@@ -228,6 +235,7 @@ class Batcher(Generic[Item, Result]):
                     self._pop().settle(rejection)
             return
         except Exception as error:
+            self._is_outage = isinstance(error, TaskmeshError) and error.code in OUTAGE_CODES
             code = error.code if isinstance(error, TaskmeshError) and len(writes) > 1 else None
             if code in ("body_too_large", "outcome_unknown"):
                 half_bytes = sum(ITEM_CREDIT_BYTES + write.size_bytes for write in writes) // 2
@@ -251,7 +259,3 @@ class Batcher(Generic[Item, Result]):
                     raise
                 await asyncio.sleep(wait)
                 batch = replace(batch, retry_for=batch.retry_for - wait)
-
-
-def overloaded(reason: str) -> UnavailableError:
-    return UnavailableError("overloaded", f"not accepted: {reason}", retry_after=1.0)
