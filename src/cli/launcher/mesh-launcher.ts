@@ -297,7 +297,10 @@ export class MeshLauncher {
     return {
       name: localNode.id,
       args: childArguments(
-        ["node", "--id", localNode.id, "--port", String(localNode.port)],
+        [
+          ...["node", "--id", localNode.id, "--port", String(localNode.port)],
+          ...(machine === undefined ? [] : ["--supervised"]),
+        ],
         config.nodes.heapMb,
         file,
       ),
