@@ -234,7 +234,8 @@ export class MeshLauncher {
 
   async #stopInOrder(): Promise<void> {
     this.#stopAbort.abort();
-    await this.#gateway?.stop();
+    const announced = this.#redis instanceof GroupMember ? this.#redis.announceStop() : undefined;
+    await Promise.all([announced, this.#gateway?.stop()]);
     await Promise.all(this.#nodes.map((node) => node.stop()));
     clearInterval(this.#reportTimer);
     await this.#redis?.stop();

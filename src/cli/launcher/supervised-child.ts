@@ -157,6 +157,11 @@ export class SupervisedChild {
     clearTimeout(timer);
   }
 
+  /** Call this before asking the process to exit by other means, so that it is not restarted. */
+  expectExit(): void {
+    this.#isStopping = true;
+  }
+
   /** Suspends the process until `thaw()`. False if it is not running. */
   freeze(): boolean {
     return this.#process?.kill("SIGSTOP") ?? false;

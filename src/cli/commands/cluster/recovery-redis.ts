@@ -15,11 +15,9 @@ import { endpointOf } from "../../../platform/redis/endpoint.js";
 import { createLogger } from "../../../platform/telemetry/logger.js";
 import { reasonLineOf } from "../../exit.js";
 import { MeshLauncher } from "../../launcher/mesh-launcher.js";
+import { AOF_FILE, AOF_FOLDER, DUMP_FILE, hasCurrentDump } from "../../launcher/redis/data-files.js";
 import { readRedisInfo } from "../../launcher/redis/redis-info.js";
 import { printError } from "../../terminal/output.js";
-
-/** The other files describe the process that ran on them. */
-const DATA_FILE = /^(appendonly|dump\.rdb$)/;
 
 const redisDirOf = ({ nodes }: Config): string => path.join(nodes.dataDir, "redis");
 const report = (line: string): void => printError(`taskmesh: ${line}`);
@@ -56,9 +54,7 @@ export async function withRedis<T>(
   });
   let target = running;
   try {
-    const filter = (file: string): boolean =>
-      file === source || DATA_FILE.test(path.relative(source, file));
-    await cp(source, redisDirOf(copy), { recursive: true, dereference: true, filter });
+    await copyData(source, redisDirOf(copy));
     const endpoint = await launcher.startRedis();
     const database = config.redis.supervised ? config.redis.database : 0;
     if ("url" in endpoint) target = redisTargetOf(config, { url: `${endpoint.url}/${database}` });
@@ -71,6 +67,16 @@ export async function withRedis<T>(
   } finally {
     await launcher.stop();
     await rm(dataDir, { recursive: true, force: true });
+  }
+}
+
+async function copyData(source: string, target: string): Promise<void> {
+  const copy = (from: string, to: string): Promise<void> =>
+    cp(path.join(source, from), path.join(target, to), { recursive: true, dereference: true });
+  // An append-only file may consist of a dump, and the temporary server loads nothing else.
+  if (await hasCurrentDump(source)) return copy(DUMP_FILE, AOF_FILE);
+  for (const name of [AOF_FOLDER, AOF_FILE]) {
+    if (existsSync(path.join(source, name))) await copy(name, name);
   }
 }
 

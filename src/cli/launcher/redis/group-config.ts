@@ -18,7 +18,8 @@ const QUORUM = 2;
 /** Leaves room for a fork, replication buffers, the node and the gateway. */
 const MEMORY_SHARE = 0.25;
 const MB = 1_048_576;
-const MAX_BACKLOG_BYTES = 64 * MB;
+/** The backlog must hold the writes that a replica misses while its machine restarts. */
+const MAX_BACKLOG_BYTES = 256 * MB;
 const MIN_REPLICA_BUFFER_BYTES = 256 * MB;
 
 /** This machine's place in its Sentinel group. All machines use the same Redis port. */
@@ -67,12 +68,14 @@ export function placementOf(config: Config): Placement {
   };
 }
 
-export function redisDirectives(placement: Placement, primary: HostPort): Directive[] {
+/** @param loadsAof otherwise Redis loads its dump, if it has one, and the append-only file is turned on later */
+export function redisDirectives(placement: Placement, primary: HostPort, loadsAof: boolean): Directive[] {
   const { group, redis, maxMemoryBytes } = placement;
   const replicaBufferBytes = Math.max(MIN_REPLICA_BUFFER_BYTES, maxMemoryBytes / 4);
   return [
     ...listenDirectives(placement, redis.port),
     ...DATA_DIRECTIVES,
+    ...(loadsAof ? [] : [["appendonly", "no"]]),
     ["requirepass", group.password ?? ""],
     ["masterauth", group.password ?? ""],
     ["maxmemory", maxMemoryBytes],

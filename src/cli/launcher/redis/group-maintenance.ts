@@ -1,11 +1,10 @@
 // The periodic work that Redis and Sentinel leave to their operator: removing machines that have left, reloading
-// certificates, rewriting a replica's files, and damping repeated failovers and full syncs. A step waits while a
+// certificates, keeping Redis's files current, and damping repeated failovers and full syncs. A step waits while a
 // process that it needs does not respond, which the monitor reports.
-import { rm } from "node:fs/promises";
-import path from "node:path";
 import type { SupervisorProblem } from "../../../contract/fitness.js";
 import type { Logger } from "../../../platform/telemetry/logger.js";
 import { readCertificateFiles, validateCertificateFiles } from "./certificates.js";
+import { removeDump, removeSupersededAof } from "./data-files.js";
 import { freeBytesIn, fullDiskCause, MIN_FREE_BYTES } from "./disk-space.js";
 import { DOWN_AFTER_MS } from "./group-config.js";
 import type { GroupMember } from "./group-member.js";
@@ -19,6 +18,7 @@ const PAUSED_USER = "paused-by-taskmesh";
 const FORGET_AFTER_MS = 10_000;
 /** The leader finishes erasing at least this share of `retention.eraseWithinMs` before the deadline. */
 const REWRITE_SHARE = 1 / 8;
+const RETRY_REWRITE_AFTER_MS = 5_000;
 /** A failover counts as repeated if it follows the previous one within this time, plus its detection. */
 const REPEATED_WITHIN_MS = 6_000;
 const DAMPING_FACTOR = 4;
@@ -65,7 +65,8 @@ export class GroupMaintenance {
   /** The state of the Redis process with this run ID. */
   #sync = { runId: "", brake: new SyncBrake(), isPaused: false };
   #syncFailure: string | undefined;
-  #rewrittenAtMs = -Infinity;
+  /** Every start of a replica leads to a rewrite. */
+  #rewrittenAtMs = performance.now();
 
   constructor(options: MaintenanceOptions) {
     const { member, logger } = options;
@@ -74,7 +75,7 @@ export class GroupMaintenance {
     const steps: readonly StepOptions[] = [
       { part: "redis", goal: "reload the certificates", run: () => this.#reloadCertificates() },
       { part: "redis", goal: "limit the full syncs of Redis", run: () => this.#limitSyncs() },
-      { part: "redis", goal: "erase the old files of Redis", run: () => this.#eraseOldFiles() },
+      { part: "redis", goal: "update the files of Redis", run: () => this.#updateFiles() },
       { part: "sentinel", goal: "update the Sentinel", run: () => this.#updateSentinel() },
     ];
     this.#steps = steps.map((step) => new MaintenanceStep(step, logger));
@@ -165,16 +166,30 @@ export class GroupMaintenance {
     this.#sync.isPaused = shouldPause;
   }
 
-  /** The leader erases deleted tasks only from the primary's append-only file. */
-  async #eraseOldFiles(): Promise<void> {
+  async #updateFiles(): Promise<void> {
     const { member, eraseWithinMs } = this.#options;
-    const redis = this.#monitor.redis.value;
-    if (redis === undefined || redis.loadedFraction !== undefined) return;
-    if (performance.now() - this.#rewrittenAtMs < REWRITE_SHARE * eraseWithinMs) return;
-    // A full copy from the primary leaves this file behind. A restart reads only the append-only file.
-    await rm(path.join(member.redis.folder, "dump.rdb"), { force: true });
-    if (redis.isRewriting || (redis.link !== undefined && redis.link.state !== "up")) return;
-    if (redis.link !== undefined) await member.redis.call((client) => client.bgrewriteaof());
+    const { redis } = member;
+    const facts = this.#monitor.redis.value;
+    if (facts === undefined) return;
+    const { link, isAofOn, hasAofError, isRewriting, usedBytes } = facts;
+    if (facts.loadedFraction !== undefined || link?.state === "copying") return;
+    const sinceRewriteMs = performance.now() - this.#rewrittenAtMs;
+    // The leader erases deleted tasks only from the primary's append-only file.
+    const mustErase = link !== undefined && sinceRewriteMs > REWRITE_SHARE * eraseWithinMs;
+    // A start and a full sync leave a dump behind.
+    if (isAofOn || mustErase) await removeDump(redis.folder);
+    if (isRewriting) return;
+    if (isAofOn) await removeSupersededAof(redis.folder);
+    // Until a replica is in sync, its files may hold more than its memory does.
+    if (!isAofOn && (link === undefined || link.state === "up")) {
+      await redis.call((client) => client.config("SET", "appendonly", "yes"));
+      return;
+    }
+    // Redis itself waits for up to an hour after failed rewrites, even if there is space again.
+    const mustRetry =
+      hasAofError && sinceRewriteMs > RETRY_REWRITE_AFTER_MS && (await freeBytesIn(redis.folder)) > usedBytes;
+    if (!mustErase && !mustRetry) return;
+    await redis.call((client) => client.bgrewriteaof());
     this.#rewrittenAtMs = performance.now();
   }
 

@@ -1,20 +1,16 @@
 // Runs this machine's Redis and Sentinel as members of a group. Sentinel decides which Redis is the primary. This
-// module starts both in the role that the group expects, and requests a failover before a clean stop.
-import { readdir, readFile } from "node:fs/promises";
+// module starts both in the role that the group expects, and stops them so that a restart copies nothing.
+import { readFile } from "node:fs/promises";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { HostPort } from "../../../contract/input/host-port.js";
-import {
-  addressText,
-  askSentinel,
-  type GroupView,
-  readView,
-} from "../../../platform/redis/sentinel.js";
-import { TopologyReader } from "../../../platform/redis/topology.js";
+import { addressText, askSentinel, serverEndpoint, withClient } from "../../../platform/redis/sentinel.js";
 import type { Logger } from "../../../platform/telemetry/logger.js";
 import { messageOf } from "../../exit.js";
 import { ASK_TIMEOUT_MS } from "../probe.js";
+import { announceStop, outlastPrimary, saveAndStop } from "./clean-stop.js";
 import { chooseSocketPath } from "./control-socket.js";
+import { aofBytes, hasCurrentDump, removeDump } from "./data-files.js";
 import {
   type GroupState,
   newestState,
@@ -23,17 +19,17 @@ import {
   savedState,
   sentinelDirectives,
 } from "./group-config.js";
+import { handOver, PROMOTION_TIMEOUT_MS } from "./handover.js";
 import { LocalServer } from "./local-server.js";
-import { configFileOf, type RedisProcess } from "./redis-process.js";
+import { configFileOf, type Directive, type RedisProcess } from "./redis-process.js";
+import { readRedisFacts } from "./server-facts.js";
 import { ignoreMissing } from "./server-log.js";
 
-/** How long to wait for the Sentinels to promote another Redis. */
-const PROMOTION_TIMEOUT_MS = 8_000;
-/** Sentinel reads a replica's role every 10 s, and needs up to three reads to convert a former primary. */
-const REPLICA_TIMEOUT_MS = 30_000;
+/** With the 27 s that the gateway and the node may take by default, this fits the 90 s of the systemd unit. */
+const STOP_TIMEOUT_MS = 55_000;
+/** Loading more than this takes longer than a failover. */
+const QUICK_LOAD_BYTES = 128 * 1_048_576;
 const POLL_MS = 100;
-/** More replicas than any group has. */
-const UNREACHABLE_REPLICA_COUNT = 1_000;
 
 export interface MemberOptions extends Pick<
   RedisProcess,
@@ -72,9 +68,7 @@ export class GroupMember {
         logger,
       );
     };
-    this.redis = server("redis", async () =>
-      redisDirectives(placement, await this.#primaryToFollow()),
-    );
+    this.redis = server("redis", () => this.#redisDirectives());
     this.sentinel = server("sentinel", async () => {
       const state = await this.currentState();
       const peers = state.peers.filter(({ host }) => !this.#forgotten.includes(host));
@@ -91,13 +85,30 @@ export class GroupMember {
     await Promise.all([this.sentinel.child.start(), this.redis.child.start()]);
   }
 
+  /** Call this when the machine begins to stop, so that no other machine hands the primary to it. */
+  async announceStop(): Promise<void> {
+    // `stop` reports a Redis that does not respond.
+    if (this.wasReady) await announceStop(this.redis).catch(() => undefined);
+  }
+
   async stop(): Promise<void> {
+    const deadlineMs = performance.now() + STOP_TIMEOUT_MS;
+    const warn = (consequence: string) => (error: unknown) =>
+      this.#logger.warn(`${consequence}: ${messageOf(error)}`);
+    const { redis, sentinel } = this;
+    for (const { child } of [redis, sentinel]) child.thaw();
     if (this.wasReady) {
-      await this.#handOver().catch((error: unknown) =>
-        this.#logger.warn(`stopping Redis without a handover: ${messageOf(error)}`),
-      );
+      const primary = await handOver(this).catch(warn("stopping Redis without a handover"));
+      if (primary) this.#logger.info(`handed the Redis primary over to ${addressText(primary)}`);
     }
-    await Promise.all([this.redis.child.stop(), this.sentinel.child.stop()]);
+    // If all machines stop, no Sentinel may remain to mistake the saving primary for a dead one.
+    await sentinel.child.stop();
+    if (redis.child.wasReady && redis.child.pid !== undefined) {
+      await outlastPrimary(redis, this.placement.group)
+        .then(() => saveAndStop(redis, deadlineMs))
+        .catch(warn("Redis has saved no dump, so it will need a full sync"));
+    }
+    await redis.child.stop();
   }
 
   async kill(): Promise<void> {
@@ -143,54 +154,39 @@ export class GroupMember {
     return { primary, epoch, peers: peers.length === 0 ? [] : others([...peers, source]) };
   }
 
-  /** A primary that restarts empty would empty its replicas, so it waits for one of them to be promoted. */
-  async #primaryToFollow(): Promise<HostPort> {
-    const hasData = (await readdir(this.redis.folder)).some((file) =>
-      /^appendonly(dir|\.aof)$/.test(file),
-    );
+  async #redisDirectives(): Promise<Directive[]> {
+    const { placement, redis } = this;
+    const hasDump = await hasCurrentDump(redis.folder);
+    if (!hasDump) await removeDump(redis.folder);
+    const bytes = await aofBytes(redis.folder);
+    // A primary that restarts empty would empty its replicas. One that has crashed alone need not keep them waiting.
+    const prefersFailover =
+      !hasDump && (bytes === undefined || (redis.child.wasReady && bytes > QUICK_LOAD_BYTES));
+    const primary = await this.#primaryToFollow(prefersFailover);
+    // The append-only file has no position in the stream, so a full sync would replace whatever it holds.
+    const loadsAof = !hasDump && !(await this.#canCopy(primary));
+    return redisDirectives(placement, primary, loadsAof);
+  }
+
+  /** @param prefersFailover if this machine has the primary, waits for a replica to be promoted */
+  async #primaryToFollow(prefersFailover: boolean): Promise<HostPort> {
     const deadlineMs = performance.now() + PROMOTION_TIMEOUT_MS;
     for (;;) {
       const { primary, peers } = await this.currentState();
-      const mustWait = primary.host === this.placement.redis.host && !hasData && peers.length > 0;
+      const mustWait = prefersFailover && primary.host === this.placement.redis.host && peers.length > 0;
       if (!mustWait || performance.now() > deadlineMs) return primary;
       await sleep(POLL_MS);
     }
   }
 
-  async #handOver(): Promise<void> {
+  /** Whether that is another machine's Redis, and serves as the primary. */
+  async #canCopy(primary: HostPort): Promise<boolean> {
     const { group, redis } = this.placement;
-    await this.sentinel.call(async (client) => {
-      let view: GroupView = await readView(client, group.name);
-      if (view.primary.host !== redis.host || view.peers.every(({ downForMs }) => downForMs > 0))
-        return;
-      await this.#waitForReplicas();
-      // Rejects writes, which the new primary would not receive. CLIENT PAUSE would also block the Sentinels.
-      await this.redis.call((own) =>
-        own.config("SET", "min-replicas-to-write", UNREACHABLE_REPLICA_COUNT),
-      );
-      await client.call("SENTINEL", "FAILOVER", group.name);
-      const deadlineMs = performance.now() + PROMOTION_TIMEOUT_MS;
-      do {
-        await sleep(POLL_MS);
-        view = await readView(client, group.name);
-      } while (view.isFailingOver && performance.now() < deadlineMs);
-      if (view.primary.host === redis.host) throw new Error("no replica was promoted");
-      this.#logger.info(`handed the Redis primary over to ${addressText(view.primary)}`);
-    });
-  }
-
-  /** A Sentinel that still takes a returned replica for a former primary would undo its promotion. */
-  async #waitForReplicas(): Promise<void> {
-    const reader = new TopologyReader(this.placement.group);
-    const deadlineMs = performance.now() + REPLICA_TIMEOUT_MS;
-    while (performance.now() < deadlineMs) {
-      const topology = await reader.read();
-      const replicas =
-        topology.kind === "group" ? topology.sentinels.flatMap((one) => one.replicas) : undefined;
-      if (replicas?.every(({ isUp, isPromotable }) => isPromotable || !isUp) === true) break;
-      await sleep(POLL_MS);
-    }
-    reader.close();
+    if (primary.host === redis.host) return false;
+    return withClient(serverEndpoint(group, primary), ASK_TIMEOUT_MS, readRedisFacts).then(
+      ({ link, loadedFraction }) => link === undefined && loadedFraction === undefined,
+      () => false,
+    );
   }
 
   async #savedFile(): Promise<string> {

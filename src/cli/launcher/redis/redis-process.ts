@@ -8,6 +8,7 @@ import { killQuietly } from "../processes.js";
 import { REDIS_STOP_MS } from "../shutdown.js";
 import type { ChildSpec } from "../supervised-child.js";
 import { setAsideDamagedFiles } from "./damaged-files.js";
+import { removeTemporaryFiles } from "./data-files.js";
 import { freeBytesIn, fullDiskCause, MIN_FREE_BYTES } from "./disk-space.js";
 import { readRedisInfo, writeRedisInfo } from "./redis-info.js";
 import { ServerLog } from "./server-log.js";
@@ -66,6 +67,7 @@ export function redisSpec(server: RedisProcess): ChildSpec & { readonly log: Ser
         try {
           await mkdir(folder, { recursive: true });
           await stopLeftoverRedis(folder);
+          await removeTemporaryFiles(folder);
           const lines = [["dir", folder], ...(await server.directives())].map(formatDirective);
           await writeFile(`${configFile}.new`, lines.join(""), { mode: 0o600, flush: true });
           await rename(`${configFile}.new`, configFile);

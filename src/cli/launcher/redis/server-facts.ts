@@ -12,9 +12,14 @@ export interface RedisFacts {
   readonly maxClients: number;
   /** How much of its files it has loaded, from 0 to 1. Undefined unless it is loading. */
   readonly loadedFraction: number | undefined;
+  readonly hasKeys: boolean;
+  readonly isAofOn: boolean;
   readonly hasAofError: boolean;
-  /** Whether a rewrite of its append-only file is running or scheduled. */
   readonly isRewriting: boolean;
+  /** False for a primary that has had no replica lately. */
+  readonly hasStream: boolean;
+  /** Undefined for a primary. */
+  readonly priority: number | undefined;
   /** Its position in the replication stream. */
   readonly offset: number;
   /** Undefined for a primary. */
@@ -40,12 +45,17 @@ export interface SentinelFacts extends GroupView {
 interface KnownReplica extends HostPort {
   /** How long it has been considered down, or 0. */
   readonly downForMs: number;
+  /** False if it is down or disconnected. */
+  readonly isUp: boolean;
+  readonly priority: number;
+  readonly offset: number;
 }
 
 export async function readRedisFacts(redis: Redis): Promise<RedisFacts> {
   const info = parseInfo(await redis.info());
   const text = (name: string): string => info.get(name) ?? "";
   const number = (name: string): number => Number(info.get(name) ?? 0);
+  const isPrimary = text("role") === "master";
   const linkState = text("master_link_status") === "up" ? "up" : "down";
   const link: ReplicaLink = {
     primary: { host: text("master_host"), port: number("master_port") },
@@ -62,10 +72,14 @@ export async function readRedisFacts(redis: Redis): Promise<RedisFacts> {
     usedBytes: number("used_memory"),
     maxClients: number("maxclients"),
     loadedFraction: number("loading") === 1 ? number("loading_loaded_perc") / 100 : undefined,
+    hasKeys: [...info.keys()].some((name) => /^db\d+$/.test(name)),
+    isAofOn: number("aof_enabled") === 1,
     hasAofError: writeStatuses.includes("err"),
-    isRewriting: number("aof_rewrite_in_progress") + number("aof_rewrite_scheduled") > 0,
+    isRewriting: number("aof_rewrite_in_progress") === 1,
+    hasStream: !isPrimary || number("repl_backlog_active") === 1,
+    priority: isPrimary ? undefined : number("slave_priority"),
     offset: number("master_repl_offset"),
-    link: text("role") === "master" ? undefined : link,
+    link: isPrimary ? undefined : link,
   };
 }
 
@@ -86,6 +100,9 @@ export async function readSentinelFacts(sentinel: Redis, name: string): Promise<
       host: fieldOf(fields, "ip"),
       port: Number(fieldOf(fields, "port")),
       downForMs: Number(fieldOf(fields, "s-down-time")),
+      isUp: !/s_down|disconnected/.test(fieldOf(fields, "flags")),
+      priority: Number(fieldOf(fields, "slave-priority")),
+      offset: Number(fieldOf(fields, "slave-repl-offset")),
     })),
   };
 }

@@ -64,6 +64,7 @@ export class Machine {
 
   async stop(): Promise<void> {
     this.#abort.abort();
+    await this.member.announceStop();
     await this.member.stop();
   }
 
