@@ -1,4 +1,5 @@
 // Repeats a check in the background and keeps its latest result, so that a reader never waits for a check that hangs.
+import { setMaxListeners } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { messageOf } from "../exit.js";
 
@@ -49,6 +50,8 @@ export class Probe<T> {
   /** Runs until the signal aborts. */
   async run(signal: AbortSignal): Promise<void> {
     const { everyMs = CHECK_EVERY_MS } = this.#options;
+    // More probes share a signal than Node.js expects, and each has only one listener.
+    setMaxListeners(0, signal);
     let checkedAtMs = -Infinity;
     while (!signal.aborted) {
       const isValid = this.latest.kind === "passed" && performance.now() - checkedAtMs < everyMs;

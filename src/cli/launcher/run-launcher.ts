@@ -2,11 +2,13 @@
 // the children on a signal.
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import { destination } from "pino";
 import { describeHolder, type Lock, tryLock } from "../../bootstrap/process-lock.mjs";
 import { isAlive, startTimeOf } from "../../lock/holder.mjs";
 import { ignoreInGit } from "../../platform/config/data-directory.js";
 import type { Config } from "../../platform/config/schema.js";
 import type { RedisEndpoint } from "../../platform/redis/endpoint.js";
+import { createLogger, logField, type Logger } from "../../platform/telemetry/logger.js";
 import { type LocalNode, metricsPort } from "../connect/local-addresses.js";
 import { ExitError, errorCodeOf } from "../exit.js";
 import { printError } from "../terminal/output.js";
@@ -20,6 +22,15 @@ import { waitForStopSignal } from "./shutdown.js";
 const EXIT_GRACE_MS = 500;
 
 export const report = (line: string): void => printError(`taskmesh: ${line}`);
+
+/** The output may go to a file on a full disk. The launcher must stay, to restart its children once there is space. */
+export function launcherLogger({ log }: Config, component: ForegroundOptions["command"]): Logger {
+  const ignore = (): void => undefined;
+  process.stderr.on("error", ignore);
+  // It keeps the lines that it could not write, and writes them before the next one.
+  const stream = destination({ sync: true }).on("error", ignore);
+  return createLogger({ log, fields: { [logField.component]: component }, stream });
+}
 
 export interface ForegroundOptions {
   readonly command: "up" | "server";

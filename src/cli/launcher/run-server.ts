@@ -1,13 +1,12 @@
 // Implements `taskmesh server`, which runs one machine of a mesh until it is stopped.
 import { endpointOf } from "../../platform/redis/endpoint.js";
-import { createLogger, logField } from "../../platform/telemetry/logger.js";
 import { gatewayUrl } from "../connect/local-addresses.js";
 import { type CommonOptions, flagOverride, serverConfigOf } from "../context.js";
 import { usageError } from "../exit.js";
 import { MeshLauncher } from "./mesh-launcher.js";
 import type { PortClaim } from "./ports.js";
 import { type Placement, placementOf } from "./redis/group-config.js";
-import { portClaims, report, runUntilStopped } from "./run-launcher.js";
+import { launcherLogger, portClaims, report, runUntilStopped } from "./run-launcher.js";
 
 const INIT_REMEDY = 'pass a config written by "taskmesh init" with --config';
 
@@ -27,7 +26,7 @@ export async function server(options: ServerOptions): Promise<void> {
   }
   const node = { id, port };
   const placement = config.redis.supervised ? placementOf(config) : undefined;
-  const logger = createLogger({ log: config.log, fields: { [logField.component]: "server" } });
+  const logger = launcherLogger(config, "server");
   const machine = { node, placement };
   await runUntilStopped({
     command: "server",

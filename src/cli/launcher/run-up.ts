@@ -2,7 +2,6 @@
 import path from "node:path";
 import type { Config } from "../../platform/config/schema.js";
 import type { RedisEndpoint } from "../../platform/redis/endpoint.js";
-import { logField, createLogger } from "../../platform/telemetry/logger.js";
 import { localNodes } from "../connect/local-addresses.js";
 import { type CommonOptions, serverConfigOf, flagOverride } from "../context.js";
 import { usageError } from "../exit.js";
@@ -10,7 +9,7 @@ import { paint, formatPairs, print } from "../terminal/output.js";
 import { rejectForeignMesh } from "./foreign-mesh.js";
 import { MeshLauncher, meshAddresses } from "./mesh-launcher.js";
 import { ModuleWatch } from "./module-watch.js";
-import { portClaims, report, runUntilStopped } from "./run-launcher.js";
+import { launcherLogger, portClaims, report, runUntilStopped } from "./run-launcher.js";
 
 /** More nodes than this are shown as a range. */
 const MAX_NODES_SHOWN = 5;
@@ -36,7 +35,7 @@ export async function up(options: UpOptions): Promise<void> {
     throw usageError(NOTHING_TO_WATCH);
   }
   await rejectForeignMesh(config);
-  const logger = createLogger({ log: config.log, fields: { [logField.component]: "up" } });
+  const logger = launcherLogger(config, "up");
   const { restart } = options;
   const launcher = new MeshLauncher({ config, file, restart, logger, report });
   await runUntilStopped({
