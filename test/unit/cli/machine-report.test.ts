@@ -33,7 +33,7 @@ const sentinel = (facts: Partial<SentinelFacts>) => ({
 const problemsWith = (facts: Partial<GroupFacts>) =>
   groupProblems({
     ...{ host: "b", ...redis({}), ...sentinel({}), expectedPeers: ["a", "c"] },
-    primary: { ...REDIS, version: "Redis 8.0.1", link: undefined },
+    primary: { kind: "passed", value: { ...REDIS, version: "Redis 8.0.1", link: undefined } },
     ...{ lagMs: 0, loadTimeLeftMs: undefined, syncFailure: undefined, ...facts },
   });
 
@@ -68,7 +68,10 @@ describe("the report", () => {
     ["its Redis is 8s behind the primary on a", { lagMs: 8_000 }],
     [
       "its Redis is 9s behind",
-      { ...redis({ link: { ...LINK, silentForMs: 9_000 } }), primary: undefined },
+      {
+        ...redis({ link: { ...LINK, silentForMs: 9_000 } }),
+        primary: { kind: "failed", reason: "timed out" },
+      },
     ],
     [
       "its Redis 6.2.6 cannot load the data of the primary on a, which runs Redis 8.0.1; install",

@@ -92,6 +92,7 @@ export function restoreCommand(): Command {
 
 async function prepareToJoin(options: RecoverOptions, config: Config): Promise<void> {
   const { disksToReplace, setAside } = await import("../../../node/recovery/restore.js");
+  const { setRedisRole } = await import("./recovery-redis.js");
   const { id } = config.nodes;
   const found = await disksToReplace(nodesDirOf(config), config.mesh, id);
   const disks = found.filter((disk) => id === undefined || disk.id === id);
@@ -101,6 +102,7 @@ async function prepareToJoin(options: RecoverOptions, config: Config): Promise<v
   );
   if (!isConfirmed(options, undefined)) return;
   await setAside(disks, move.asideDir);
+  await setRedisRole(config, "replica");
   if (options.json !== true) print("This machine will join the restored mesh when it starts.");
 }
 
@@ -116,7 +118,7 @@ async function fromBackup(
   const { obstacleOf, planFromSurvivor } = await import("../../../node/recovery/recovery.js");
   const { disksToReplace, planRestore, restoreBackup } =
     await import("../../../node/recovery/restore.js");
-  const { ownsRedis, withRedis } = await import("./recovery-redis.js");
+  const { ownsRedis, setRedisRole, withRedis } = await import("./recovery-redis.js");
   const manifest = await withProgress(`reading ${file}`, () => readManifest(file));
   const id =
     config.nodes.id ?? (replaces ? await localIdFor(manifest.nodeId, config) : manifest.nodeId);
@@ -152,6 +154,7 @@ async function fromBackup(
         ...{ nowMs: Date.now(), aboveFence: options.aboveFence },
       }),
     );
+    await setRedisRole(config, "primary");
     printOutput(options, recovered, () => nextSteps(id, recovered));
   } finally {
     await unpacked.discard();
@@ -207,7 +210,7 @@ export function backupLine(
 async function fromDisk(options: RecoverOptions, config: Config, folder: string): Promise<void> {
   const { obstacleOf, planFromSurvivor, recoverFromSurvivor } =
     await import("../../../node/recovery/recovery.js");
-  const { withRedis } = await import("./recovery-redis.js");
+  const { setRedisRole, withRedis } = await import("./recovery-redis.js");
   const channel = await channelOf(config);
   const plan = await withProgress("reading the log, and looking for other members", () =>
     withRedis(config, (redis) => planFromSurvivor(folder, redis, channel)),
@@ -219,6 +222,7 @@ async function fromDisk(options: RecoverOptions, config: Config, folder: string)
   const recovered = await withProgress("recovering the mesh", () =>
     recoverFromSurvivor(plan, config.mesh, { nowMs: Date.now(), aboveFence: options.aboveFence }),
   );
+  await setRedisRole(config, "primary");
   printOutput(options, recovered, () => nextSteps(plan.nodeId, recovered));
 }
 
@@ -231,7 +235,7 @@ async function fromRedis(options: RecoverOptions, config: Config, nodesDir: stri
     );
   }
   const { recoverFromRedis } = await import("../../../node/recovery/recovery.js");
-  const { withRedis } = await import("./recovery-redis.js");
+  const { setRedisRole, withRedis } = await import("./recovery-redis.js");
   const channel = await channelOf(config);
   const recoverFrom = (redis: RedisTarget | undefined) => {
     if (redis === undefined)
@@ -249,6 +253,7 @@ async function fromRedis(options: RecoverOptions, config: Config, nodesDir: stri
   const recovered = await withProgress("reading every task that Redis holds", () =>
     withRedis(config, recoverFrom),
   );
+  await setRedisRole(config, "primary");
   printOutput(options, recovered, () => [
     `recovered ${id} as mesh ${recovered.meshId} from entry ${recovered.index} in Redis: ` +
       `${recovered.tasks} tasks, of which ${recovered.running} were ` +

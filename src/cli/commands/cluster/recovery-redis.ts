@@ -1,5 +1,5 @@
 // Provides the Redis of a mesh that may be stopped: the running one, or a temporary server on a copy of the files
-// that `up` or `server` keeps in the data directory.
+// that `up` or `server` keeps in the data directory. It also tells `server` which Redis the new mesh uses.
 import path from "node:path";
 import { existsSync } from "node:fs";
 import { cp, mkdtemp, rm } from "node:fs/promises";
@@ -15,7 +15,13 @@ import { endpointOf } from "../../../platform/redis/endpoint.js";
 import { createLogger } from "../../../platform/telemetry/logger.js";
 import { reasonLineOf } from "../../exit.js";
 import { MeshLauncher } from "../../launcher/mesh-launcher.js";
-import { AOF_FILE, AOF_FOLDER, DUMP_FILE, hasCurrentDump } from "../../launcher/redis/data-files.js";
+import {
+  AOF_FILE,
+  AOF_FOLDER,
+  DUMP_FILE,
+  hasCurrentDump,
+} from "../../launcher/redis/data-files.js";
+import { claimPrimary, dropClaim } from "../../launcher/redis/recovery-claim.js";
 import { readRedisInfo } from "../../launcher/redis/redis-info.js";
 import { printError } from "../../terminal/output.js";
 
@@ -25,6 +31,15 @@ const report = (line: string): void => printError(`taskmesh: ${line}`);
 /** Whether `up` or `server` runs the mesh's Redis. */
 export function ownsRedis(config: Config): boolean {
   return endpointOf(config) === undefined || config.redis.supervised;
+}
+
+/** Under `server`, the recovered machine's Redis becomes the primary, and the other machines follow it. */
+export async function setRedisRole(
+  { redis, nodes }: Config,
+  role: "primary" | "replica",
+): Promise<void> {
+  if (!redis.supervised) return;
+  await (role === "primary" ? claimPrimary(nodes.dataDir, Date.now()) : dropClaim(nodes.dataDir));
 }
 
 /** The configured Redis, or the one that `up` is running. */

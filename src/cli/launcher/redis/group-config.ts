@@ -69,7 +69,11 @@ export function placementOf(config: Config): Placement {
 }
 
 /** @param loadsAof otherwise Redis loads its dump, if it has one, and the append-only file is turned on later */
-export function redisDirectives(placement: Placement, primary: HostPort, loadsAof: boolean): Directive[] {
+export function redisDirectives(
+  placement: Placement,
+  primary: HostPort,
+  loadsAof: boolean,
+): Directive[] {
   const { group, redis, maxMemoryBytes } = placement;
   const replicaBufferBytes = Math.max(MIN_REPLICA_BUFFER_BYTES, maxMemoryBytes / 4);
   return [
@@ -163,7 +167,7 @@ function sentinelId(sentinel: HostPort): string {
   return createHash("sha256").update(addressText(sentinel)).digest("hex").slice(0, 40);
 }
 
-function savedEpoch(savedFile: string, setting: string): number {
+export function savedEpoch(savedFile: string, setting: string): number {
   return Number(savedArguments(savedFile, setting)[0]?.at(-1)) || 0;
 }
 

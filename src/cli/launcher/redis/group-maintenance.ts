@@ -1,8 +1,10 @@
-// The periodic work that Redis and Sentinel leave to their operator: removing machines that have left, reloading
+// The periodic work that Redis and Sentinel leave to their operator: joining the newest group, removing machines that have left, reloading
 // certificates, keeping Redis's files current, and damping repeated failovers and full syncs. A step waits while a
 // process that it needs does not respond, which the monitor reports.
 import type { SupervisorProblem } from "../../../contract/fitness.js";
+import { askSentinel } from "../../../platform/redis/sentinel.js";
 import type { Logger } from "../../../platform/telemetry/logger.js";
+import { ASK_TIMEOUT_MS } from "../probe.js";
 import { readCertificateFiles, validateCertificateFiles } from "./certificates.js";
 import { removeDump, removeSupersededAof } from "./data-files.js";
 import { freeBytesIn, fullDiskCause, MIN_FREE_BYTES } from "./disk-space.js";
@@ -10,6 +12,7 @@ import { DOWN_AFTER_MS } from "./group-config.js";
 import type { GroupMember } from "./group-member.js";
 import { GroupMonitor } from "./group-monitor.js";
 import { MaintenanceStep, type StepOptions } from "./maintenance-step.js";
+import { claimedEpoch, dropClaim } from "./recovery-claim.js";
 import type { SentinelFacts } from "./server-facts.js";
 import { SyncBrake } from "./sync-brake.js";
 
@@ -77,6 +80,7 @@ export class GroupMaintenance {
       { part: "redis", goal: "limit the full syncs of Redis", run: () => this.#limitSyncs() },
       { part: "redis", goal: "update the files of Redis", run: () => this.#updateFiles() },
       { part: "sentinel", goal: "update the Sentinel", run: () => this.#updateSentinel() },
+      { part: "sentinel", goal: "join the other Sentinels", run: () => this.#rejoin() },
     ];
     this.#steps = steps.map((step) => new MaintenanceStep(step, logger));
   }
@@ -106,17 +110,38 @@ export class GroupMaintenance {
       );
       logger.info(`Sentinel now waits ${downAfterMs / 1_000} s for a silent primary`);
     }
-    if (view.isFailingOver) return;
-    await (view.peers.length === 0 ? this.#rejoin(view) : this.#forgetDeparted(view));
+    if (!view.isFailingOver) await this.#forgetDeparted(view);
   }
 
-  /** Sentinels meet through their primary. One that started alone with another primary would never be found. */
-  async #rejoin(view: SentinelFacts): Promise<void> {
+  /** Sentinels meet through their primary, so those with different primaries would never find each other. */
+  async #rejoin(): Promise<void> {
     const { member, logger } = this.#options;
+    const view = this.#monitor.sentinel.value;
+    if (view === undefined || view.isFailingOver) return;
+    const claimed = await claimedEpoch(member.dataDir);
+    const hasClaim = claimed !== undefined && claimed > view.epoch;
+    if (claimed !== undefined && !hasClaim) await dropClaim(member.dataDir);
+    if (!hasClaim && view.peers.length > 0 && !(await this.#hasNewerStranger(view))) return;
     const { primary } = await member.currentState();
-    if (primary.host === view.primary.host) return;
-    logger.info(`joining the other Sentinels, whose primary is on ${primary.host}`);
+    if (!hasClaim && primary.host === view.primary.host) return;
+    logger.info(`joining the Sentinel group whose primary is on ${primary.host}`);
     await member.restartSentinel();
+    // The Sentinels would take up to 30 s to do this, during which the mesh could use two primaries.
+    const target =
+      primary.host === member.placement.redis.host ? ["NO", "ONE"] : [primary.host, primary.port];
+    await member.redis.call((client) => client.call("REPLICAOF", ...target));
+  }
+
+  /** Whether a configured Sentinel that this one has not met knows a later failover, as after a recovery. */
+  async #hasNewerStranger({ peers, epoch }: SentinelFacts): Promise<boolean> {
+    const { group, sentinel } = this.#options.member.placement;
+    const known = [sentinel, ...peers].map(({ host }) => host);
+    const strangers = group.sentinels.filter(({ host }) => !known.includes(host));
+    // The list may name machines that have left. The report names those that should respond.
+    const views = await Promise.allSettled(
+      strangers.map((one) => askSentinel(group, one, ASK_TIMEOUT_MS)),
+    );
+    return views.some((view) => view.status === "fulfilled" && view.value.epoch > epoch);
   }
 
   /**
@@ -187,7 +212,9 @@ export class GroupMaintenance {
     }
     // Redis itself waits for up to an hour after failed rewrites, even if there is space again.
     const mustRetry =
-      hasAofError && sinceRewriteMs > RETRY_REWRITE_AFTER_MS && (await freeBytesIn(redis.folder)) > usedBytes;
+      hasAofError &&
+      sinceRewriteMs > RETRY_REWRITE_AFTER_MS &&
+      (await freeBytesIn(redis.folder)) > usedBytes;
     if (!mustErase && !mustRetry) return;
     await redis.call((client) => client.bgrewriteaof());
     this.#rewrittenAtMs = performance.now();

@@ -4,7 +4,12 @@ import { readFile } from "node:fs/promises";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { HostPort } from "../../../contract/input/host-port.js";
-import { addressText, askSentinel, serverEndpoint, withClient } from "../../../platform/redis/sentinel.js";
+import {
+  addressText,
+  askSentinel,
+  serverEndpoint,
+  withClient,
+} from "../../../platform/redis/sentinel.js";
 import type { Logger } from "../../../platform/telemetry/logger.js";
 import { messageOf } from "../../exit.js";
 import { ASK_TIMEOUT_MS } from "../probe.js";
@@ -21,6 +26,7 @@ import {
 } from "./group-config.js";
 import { handOver, PROMOTION_TIMEOUT_MS } from "./handover.js";
 import { LocalServer } from "./local-server.js";
+import { claimedEpoch } from "./recovery-claim.js";
 import { configFileOf, type Directive, type RedisProcess } from "./redis-process.js";
 import { readRedisFacts } from "./server-facts.js";
 import { ignoreMissing } from "./server-log.js";
@@ -42,6 +48,7 @@ export interface MemberOptions extends Pick<
 
 export class GroupMember {
   readonly placement: Placement;
+  readonly dataDir: string;
   readonly redis: LocalServer;
   readonly sentinel: LocalServer;
   readonly #logger: Logger;
@@ -60,6 +67,7 @@ export class GroupMember {
   ) {
     const { placement } = common;
     this.placement = placement;
+    this.dataDir = dataDir;
     this.#logger = logger;
     const server = (name: RedisProcess["name"], directives: RedisProcess["directives"]) => {
       const folder = path.join(dataDir, name);
@@ -123,11 +131,13 @@ export class GroupMember {
   }
 
   /**
-   * The newest state that this machine has saved or another Sentinel reports. In a new group, the first machine is
+   * The newest state that this machine has saved or claimed, or that another Sentinel reports. In a new group, the first machine is
    * the primary. The Sentinels correct an outdated choice, and the mesh restores missing data from its log.
    */
   async currentState(): Promise<GroupState> {
     const { group, sentinel: self, redis } = this.placement;
+    // The claim is read first, because it is dropped once it has been saved.
+    const claimed = await claimedEpoch(this.dataDir);
     const saved = savedState(await this.#savedFile(), self);
     const others = (sentinels: readonly HostPort[]): HostPort[] => {
       const byHost = new Map(sentinels.map((one) => [one.host, one]));
@@ -143,6 +153,9 @@ export class GroupMember {
     );
     const newest = newestState([
       ...(saved === undefined ? [] : [{ ...saved, source: self }]),
+      ...(claimed === undefined
+        ? []
+        : [{ primary: redis, epoch: claimed, peers: [], source: self }]),
       ...responses.flat(),
     ]);
     if (newest === undefined) {
@@ -173,7 +186,8 @@ export class GroupMember {
     const deadlineMs = performance.now() + PROMOTION_TIMEOUT_MS;
     for (;;) {
       const { primary, peers } = await this.currentState();
-      const mustWait = prefersFailover && primary.host === this.placement.redis.host && peers.length > 0;
+      const mustWait =
+        prefersFailover && primary.host === this.placement.redis.host && peers.length > 0;
       if (!mustWait || performance.now() > deadlineMs) return primary;
       await sleep(POLL_MS);
     }

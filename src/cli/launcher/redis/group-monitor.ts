@@ -93,7 +93,7 @@ export class GroupMonitor {
       ...{ host, syncFailure, lagMs: this.#lag.lagMs, loadTimeLeftMs: this.#loadTimeLeftMs },
       redis: statusOf(redis, this.redis),
       sentinel: statusOf(sentinel, this.sentinel),
-      primary: this.primary.value,
+      primary: this.primary.latest,
       // The list of Sentinels can name machines that have left, and a voter can run without a Sentinel.
       expectedPeers: placement.group.sentinels
         .map((one) => one.host)

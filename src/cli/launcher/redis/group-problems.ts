@@ -19,8 +19,8 @@ export interface GroupFacts {
   readonly host: string;
   readonly redis: ServerStatus<RedisFacts>;
   readonly sentinel: ServerStatus<SentinelFacts>;
-  /** The server that this machine's replica follows, if it responds. */
-  readonly primary: RedisFacts | undefined;
+  /** The server that this machine's replica follows. */
+  readonly primary: Checked<RedisFacts | undefined>;
   readonly lagMs: number;
   readonly loadTimeLeftMs: number | undefined;
   /** Set while full syncs keep failing. */
@@ -86,7 +86,8 @@ function roleProblem({ link }: RedisFacts, { host, sentinel }: GroupFacts): stri
 
 function replicaProblem({ link, version }: RedisFacts, facts: GroupFacts): string | undefined {
   if (link === undefined) return undefined;
-  const { primary, syncFailure } = facts;
+  const { syncFailure } = facts;
+  const primary = valueOf(facts.primary);
   const source = `the primary on ${link.primary.host}`;
   if (link.state === "up") {
     // The Sentinels' messages pass through the primary every 2 s, so a working link is never silent for long.
@@ -105,8 +106,9 @@ function replicaProblem({ link, version }: RedisFacts, facts: GroupFacts): strin
     const total = primary && ` of at most about ${Math.ceil(primary.usedBytes / MB)} MB`;
     return `its Redis is copying ${source} (${received}${total ?? ""})`;
   }
+  const cause = facts.primary.kind === "failed" ? ` (${facts.primary.reason})` : "";
   return syncFailure === undefined
-    ? `its Redis is not connected to ${source}`
+    ? `its Redis is not connected to ${source}${cause}`
     : `its Redis keeps failing to copy ${source}: ${syncFailure}`;
 }
 
