@@ -101,6 +101,10 @@ export class RedisGroup {
     await primary.withClient((client) => client.call("CLIENT", "KILL", "TYPE", "replica"));
   }
 
+  freezeSentinels(): void {
+    for (const sentinel of this.#sentinels) sentinel.freeze();
+  }
+
   /** Forces a failover while the primary is alive. */
   async promote(): Promise<void> {
     const [sentinel] = this.#sentinels;

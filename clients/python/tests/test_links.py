@@ -179,6 +179,7 @@ def test_calls_do_not_wait_for_a_firewalled_leader(
         return await (open_socket(address) if address == node.address else asyncio.Future())
 
     monkeypatch.setattr(channel, "open_socket", firewall)
+    monkeypatch.setattr("taskmesh.dial.REDIAL_SECONDS", 10 * WAIT_SECONDS)
     # Any wait for the leader's address would outlast the timeout.
     for module in ("channel", "mesh", "node"):
         monkeypatch.setattr(f"taskmesh.{module}.CONNECT_SECONDS", 10 * WAIT_SECONDS)

@@ -2,6 +2,7 @@
 // node leads, this includes the queue leader and the probes of silent nodes.
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import { MIN_HEARTBEATS_PER_TIMEOUT } from "../../platform/config/schema.js";
+import { resolveAllInAdvance } from "../../platform/network/host-addresses.js";
 import { repeat } from "../../platform/timers/repeat.js";
 import { CommandBatch } from "../../gen/mesh/v1/command.js";
 import type { FitnessReport } from "../../gen/mesh/v1/fitness.js";
@@ -148,6 +149,7 @@ export function createConsensus(
     if (addresses.recordIntroduction(peer)) links.retryNow(peer.nodeId);
   };
   const introduce = (): void => {
+    resolveAllInAdvance(members(raft).flatMap(({ id }) => addressOf(id) ?? []));
     if (raft.softState.leader === undefined) links.introduce(members(raft).map(({ id }) => id));
   };
   const consensus: Consensus = {

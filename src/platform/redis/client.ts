@@ -6,6 +6,7 @@ import { checkServerIdentity, type ConnectionOptions } from "node:tls";
 import type { HostPort } from "../../contract/input/host-port.js";
 import type { Credentials, RedisEndpoint, RedisTlsFiles, SentinelGroup } from "./endpoint.js";
 import { selectFailureOf } from "./error-reply.js";
+import { ServerConnector } from "./server-connector.js";
 
 // ioredis subclasses String, which leaves String.prototype in V8's dictionary mode. Optimized code then
 // looks up every string method at run time. Enumerating an object that inherits from it restores fast mode.
@@ -64,6 +65,7 @@ function clientFromUrl(text: string, options: ClientOptions): Redis {
   url.password = "";
   const tls = options.tls ?? (url.protocol === "rediss:" ? {} : undefined);
   const redis = new Redis(url.href, {
+    Connector: ServerConnector,
     ...options,
     ...{ username, password, lazyConnect: true },
     ...(tls === undefined ? {} : { tls }),

@@ -3,6 +3,7 @@
 // keys that a script uses. See docs/internals/decisions/0021-one-connection-per-slot.md.
 import type { Redis } from "ioredis";
 import type { HostPort } from "../../contract/input/host-port.js";
+import { resolveInAdvance } from "../network/host-addresses.js";
 import { addressOf, setAddress } from "./client.js";
 import { errorCode, errorReplyOf, isErrorReply } from "./error-reply.js";
 
@@ -60,6 +61,7 @@ export class ShardRouter {
     // A user who may not run CLUSTER SLOTS can still be redirected by the seed.
     const nodes = await clusterNodes(client).catch(() => []);
     if (nodes.length > 0) this.#candidates = [...nodes, this.#seed];
+    for (const { host } of nodes) resolveInAdvance(host);
     const reply = await probeSlot(client, this.#prefix);
     const target = movedTo(client, reply);
     if (target !== undefined) this.redirect(target);

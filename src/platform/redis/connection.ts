@@ -6,6 +6,7 @@ import { addressOf, type ClientOptions, createClient } from "./client.js";
 import { isClusterDown, movedTo, ShardRouter } from "./cluster.js";
 import type { RedisEndpoint } from "./endpoint.js";
 import { selectFailureOf } from "./error-reply.js";
+import { probeWhenIdle } from "./idle-probe.js";
 import { PrimaryConnector, type PrimaryInUse } from "./primary-connector.js";
 
 /** Initial and maximum reconnect delay. The maximum limits how long a node takes to reconnect. */
@@ -15,7 +16,6 @@ const RECONNECT_MAX_MS = 500;
 const RECONNECT_MAX_DOUBLINGS = 4;
 /** Poll interval while the server is loading its data. */
 const LOADING_RETRY_MS = 500;
-const PROBE_EVERY_MS = 5_000;
 
 /** A replica's reply to a write. Older servers add a prefix if it comes from a script. */
 const READ_ONLY = /^READONLY|-READONLY/;
@@ -29,11 +29,11 @@ export interface RedisConnectionOptions {
   readonly keyPrefix?: string;
   /** After this long without a reply, the command fails and the client reconnects. */
   readonly commandTimeoutMs: number;
-  /** Interval between pings on an idle connection. Default 5,000. */
+  /** Interval between pings on an idle connection. Default 2,000. */
   readonly probeEveryMs?: number;
   /** Shown by CLIENT LIST. */
   readonly name: string;
-  /** Creates the sockets, or wraps those of `primary` if the endpoint is a Sentinel group. */
+  /** Wraps the sockets, which are those of `primary` if the endpoint is a Sentinel group. */
   readonly connector?:
     (new (target: unknown, primary?: AbstractConnector) => AbstractConnector) | undefined;
   /** Logs disconnections, their reasons and reconnections. */
@@ -63,9 +63,7 @@ export class RedisConnection {
   #primary: PrimaryConnector | undefined;
   #currentState: RedisConnectionState = { connected: false, error: undefined };
   readonly #listeners = new Set<(state: RedisConnectionState) => void>();
-  readonly #probeTimer: NodeJS.Timeout;
-  /** Bytes received as of the last probe. */
-  #bytesRead = 0;
+  readonly #stopProbing: () => void;
   #reconnectTimer: NodeJS.Timeout | undefined;
   /** Number of connections made so far. */
   #connectionCount = 0;
@@ -86,10 +84,7 @@ export class RedisConnection {
     // Without a listener, a socket error would crash the process.
     this.client.on("error", (error: Error) => this.#recordError(error));
     this.client.on("end", () => this.#scheduleReconnect());
-    this.#probeTimer = setInterval(
-      () => this.#pingIfIdle(),
-      options.probeEveryMs ?? PROBE_EVERY_MS,
-    ).unref();
+    this.#stopProbing = probeWhenIdle(this.client, options.probeEveryMs);
   }
 
   get state(): RedisConnectionState {
@@ -130,7 +125,7 @@ export class RedisConnection {
 
   /** Closes the connection permanently. Commands in flight fail. */
   close(): void {
-    clearInterval(this.#probeTimer);
+    this.#stopProbing();
     clearTimeout(this.#reconnectTimer);
     this.#listeners.clear();
     this.#closed = true;
@@ -177,25 +172,6 @@ export class RedisConnection {
     else if (!connected) {
       logger?.warn({ reason: error }, `${name}: Redis is not reachable, retrying`);
     }
-  }
-
-  /**
-   * Pings an idle connection. A hung server or dead machine leaves sockets open, so a subscriber would
-   * otherwise wait forever. An unanswered ping triggers the socket timeout.
-   */
-  #pingIfIdle(): void {
-    if (this.client.status !== "ready") return;
-    const isIdle = this.client.stream.bytesRead === this.#bytesRead;
-    this.#recordBytesRead();
-    if (!isIdle) return;
-    this.client.ping().then(
-      () => this.#recordBytesRead(),
-      () => undefined,
-    );
-  }
-
-  #recordBytesRead(): void {
-    this.#bytesRead = this.client.stream.bytesRead;
   }
 
   /** ioredis stops reconnecting if its connector fails, for example if no sentinel responds. */

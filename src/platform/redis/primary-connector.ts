@@ -1,13 +1,15 @@
 // Keeps a process's connections on the primary of a Sentinel group. The ioredis connector asks one Sentinel at a
 // time and closes sockets gracefully, so a machine that drops packets costs it up to three timeouts after the
 // promotion. This one asks all Sentinels concurrently, and moves as soon as any of them knows a newer primary.
-import { AbstractConnector, type Redis } from "ioredis";
-import { connect as connectTcp, type Socket } from "node:net";
-import { connect as connectTls } from "node:tls";
+import type { Redis } from "ioredis";
+import type { Socket } from "node:net";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { HostPort } from "../../contract/input/host-port.js";
 import { SingleFlight } from "../collections/single-flight.js";
+import { resolveInAdvance } from "../network/host-addresses.js";
 import { createClient, tlsOptionsFor } from "./client.js";
 import type { SentinelGroup } from "./endpoint.js";
+import { probeWhenIdle } from "./idle-probe.js";
 import {
   addressText,
   type GroupView,
@@ -15,12 +17,19 @@ import {
   readView,
   sentinelEndpoint,
 } from "./sentinel.js";
+import { ServerConnector } from "./server-connector.js";
 
 /** The Sentinel that performs a failover publishes the first at the promotion, and the second only at the end. */
 const FAILOVER_EVENTS = ["+promoted-slave", "+switch-master"];
+/** A new machine's name is resolved before a failover needs it. */
+const MEMBER_EVENTS = ["+sentinel", "+slave"];
+const MAX_RECONNECT_MS = 1_000;
+/** How long a reconnection waits for a Sentinel to confirm the last known primary. */
+const CONFIRMATION_WAIT_MS = 500;
 
 interface WatchedSentinel {
   readonly subscriber: Redis;
+  readonly stopProbing: () => void;
   /** Stays connected, because TLS handshakes would delay a failover on a busy machine. */
   readonly reader: OnDemandClient;
   readonly refresh: SingleFlight;
@@ -56,19 +65,27 @@ class PrimaryWatch {
     return () => {
       this.#listeners.delete(listener);
       if (this.#listeners.size > 0) return;
-      for (const { subscriber, reader } of this.#sentinels.values()) {
+      for (const { subscriber, stopProbing, reader } of this.#sentinels.values()) {
+        stopProbing();
         subscriber.disconnect();
         reader.disconnect();
       }
       this.#sentinels.clear();
+      this.#newest = undefined;
     };
   }
 
-  /** Resolves on the first response. Listeners learn of a newer primary from a later one. */
+  /**
+   * Resolves on the first response. Listeners learn of a newer primary from a later one. Without a response, the
+   * last known primary is used: Sentinels block while they wait for DNS, and the primary does not.
+   */
   async locate(): Promise<GroupView> {
     const requests = [...this.#sentinels.values()].map(({ refresh }) => refresh.run());
-    const failure = await Promise.any(requests).catch((error: unknown) => error as AggregateError);
-    if (failure === undefined && this.#newest !== undefined) return this.#newest;
+    const response = Promise.any(requests).catch((error: unknown) => error as AggregateError);
+    const failure = await (this.#newest === undefined
+      ? response
+      : Promise.race([response, sleep(CONFIRMATION_WAIT_MS)]));
+    if (this.#newest !== undefined) return this.#newest;
     const reasons = new Set(failure?.errors.map((error: Error) => error.message));
     throw new Error(`no sentinel reports a primary: ${[...reasons].join("; ")}`);
   }
@@ -81,19 +98,24 @@ class PrimaryWatch {
       enableReadyCheck: false,
       autoResubscribe: false,
       disconnectTimeout: 0,
-      keepAlive: this.#timeoutMs,
-      retryStrategy: () => this.#timeoutMs,
+      socketTimeout: this.#timeoutMs,
+      autoResendUnfulfilledCommands: false,
+      retryStrategy: () => Math.min(MAX_RECONNECT_MS, this.#timeoutMs),
     });
+    const stopProbing = probeWhenIdle(subscriber);
     const refresh = new SingleFlight(() => this.#refresh(address, sentinel));
-    const sentinel: WatchedSentinel = { subscriber, reader, refresh, view: undefined };
+    const sentinel: WatchedSentinel = { subscriber, stopProbing, reader, refresh, view: undefined };
     this.#sentinels.set(addressText(address), sentinel);
     const ignore = (): void => undefined;
     const update = (): void => void refresh.run().catch(ignore);
     subscriber.on("error", ignore).on("message", update);
-    subscriber.on(
-      "ready",
-      () => void subscriber.subscribe(...FAILOVER_EVENTS).then(update, ignore),
-    );
+    subscriber.on("ready", () => {
+      subscriber.subscribe(...FAILOVER_EVENTS).then(update, ignore);
+      // An ACL may allow only the channels that ordinary clients use.
+      subscriber.subscribe(...MEMBER_EVENTS).catch(ignore);
+      // Whatever broke this connection has probably stalled the other one.
+      subscriber.once("close", () => reader.disconnect());
+    });
   }
 
   async #refresh(address: HostPort, sentinel: WatchedSentinel): Promise<void> {
@@ -107,6 +129,7 @@ class PrimaryWatch {
     const previous = sentinel.view ?? view;
     sentinel.view = view;
     for (const peer of view.peers) if (peer.downForMs === 0) this.#watch(peer);
+    for (const { host } of [...view.peers, ...view.replicas]) resolveInAdvance(host);
     // Only current views count, because the epochs restart if the group is created again.
     let newest = view;
     for (const other of this.#sentinels.values()) {
@@ -121,7 +144,7 @@ class PrimaryWatch {
   }
 }
 
-export class PrimaryConnector extends AbstractConnector {
+export class PrimaryConnector extends ServerConnector {
   readonly #group: SentinelGroup;
   readonly #watch: PrimaryWatch;
   #inUse: PrimaryInUse | undefined;
@@ -131,7 +154,7 @@ export class PrimaryConnector extends AbstractConnector {
   readonly close: () => void;
 
   constructor(group: SentinelGroup, timeoutMs: number) {
-    super(timeoutMs);
+    super({ connectTimeout: timeoutMs, disconnectTimeout: timeoutMs });
     this.#group = group;
     this.#watch = watches.get(group) ?? new PrimaryWatch(group, timeoutMs);
     watches.set(group, this.#watch);
@@ -141,7 +164,7 @@ export class PrimaryConnector extends AbstractConnector {
       this.#inUse = { address: addressText(primary), epoch };
       if (previous.address === this.#inUse.address) return;
       this.hasMoved = true;
-      this.stream.destroy(new Error(`the primary has moved to ${addressText(primary)}`));
+      this.fail(new Error(`the primary has moved to ${addressText(primary)}`));
     });
   }
 
@@ -155,13 +178,11 @@ export class PrimaryConnector extends AbstractConnector {
     return this.#dial(await this.#watch.locate());
   }
 
-  #dial({ primary, epoch }: GroupView): Socket {
+  #dial({ primary, epoch }: GroupView): Promise<Socket> {
     if (!this.connecting) throw new Error("Connection is closed.");
     const { tls } = this.#group;
-    this.stream = tls === undefined ? connectTcp(primary) : connectTls(tlsOptionsFor(primary, tls));
-    this.stream.once("error", (error: Error) => (this.firstError = error));
     this.#inUse = { address: addressText(primary), epoch };
-    return this.stream;
+    return this.connectTo(primary, tls && tlsOptionsFor(primary, tls));
   }
 
   /** Rejects a server that is not the primary. */

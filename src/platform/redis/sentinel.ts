@@ -17,6 +17,7 @@ export interface GroupView {
   readonly isFailingOver: boolean;
   readonly downAfterMs: number;
   readonly peers: readonly Peer[];
+  readonly replicas: readonly HostPort[];
 }
 
 export function addressText({ host, port }: HostPort): string {
@@ -98,11 +99,12 @@ export function askSentinel(
 
 export async function readView(sentinel: Redis, name: string): Promise<GroupView> {
   // Until a failover has finished, MASTER pairs the new epoch with the old address. The address is read second,
-  // so that it is never older than the epoch. An ACL may deny MASTER, which ordinary clients do not send.
-  const [state, address, peers] = await Promise.all([
+  // so that it is never older than the epoch. An ACL may deny MASTER and REPLICAS, which ordinary clients do not send.
+  const [state, address, peers, replicas] = await Promise.all([
     sentinel.call("SENTINEL", "MASTER", name).catch(() => []) as Promise<string[]>,
     sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name),
     sentinel.call("SENTINEL", "SENTINELS", name),
+    sentinel.call("SENTINEL", "REPLICAS", name).catch(() => []) as Promise<string[][]>,
   ]);
   const [host, port] = address as [string, string];
   return {
@@ -111,11 +113,15 @@ export async function readView(sentinel: Redis, name: string): Promise<GroupView
     isFailingOver: fieldOf(state, "failover-state") !== "",
     downAfterMs: Number(fieldOf(state, "down-after-milliseconds")),
     peers: (peers as string[][]).map((fields) => ({
-      host: fieldOf(fields, "ip"),
-      port: Number(fieldOf(fields, "port")),
+      ...addressIn(fields),
       downForMs: Number(fieldOf(fields, "s-down-time")),
     })),
+    replicas: replicas.map(addressIn),
   };
+}
+
+function addressIn(fields: readonly string[]): HostPort {
+  return { host: fieldOf(fields, "ip"), port: Number(fieldOf(fields, "port")) };
 }
 
 /** Returns a field of a reply with alternating names and values, or "" if it is missing. */

@@ -1,5 +1,6 @@
 // Tracks the node addresses that a caller knows. They come from its directory and from the nodes' responses,
 // which remain usable while the directory is unavailable.
+import { resolveAllInAdvance } from "../../platform/network/host-addresses.js";
 import { AVOID_MS, MAX_PEERS } from "./fixed-limits.js";
 
 interface NodeAddress {
@@ -146,5 +147,6 @@ export class Peers {
   }): void {
     if (cluster.members.length === 0) return;
     this.#members = new Map(cluster.members.map(({ id, address }) => [id, address]));
+    resolveAllInAdvance(this.#members.values());
   }
 }

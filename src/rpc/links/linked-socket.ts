@@ -48,13 +48,15 @@ export class LinkedSocket extends Duplex {
   }
 
   /** Calls `open` once the link allows a connection. */
-  static dial(open: () => Socket, ends: LinkEnds): LinkedSocket {
+  static dial(open: () => Promise<Socket>, ends: LinkEnds): LinkedSocket {
     const socket = new LinkedSocket(ends);
-    socket.#handshake(() => {
-      if (socket.destroyed) return;
-      const raw = open();
+    const adopt = (raw: Socket): void => {
+      if (socket.destroyed) return void raw.destroy();
       socket.#attach(raw);
-      raw.once("connect", () => socket.#markConnected());
+      socket.#markConnected();
+    };
+    socket.#handshake(() => {
+      if (!socket.destroyed) open().then(adopt, (error: unknown) => socket.destroy(error as Error));
     });
     return socket;
   }

@@ -53,7 +53,7 @@ export interface ClientPoolOptions {
   readonly credentials?: ChannelCredentials | (() => ChannelCredentials | undefined) | undefined;
   /** Above this limit, the least recently used connection is closed. Default `MAX_POOLED_PEERS`. */
   readonly maxPeers?: number;
-  /** Keepalive ping interval while calls are in flight. Defaults to that of `NODE_CHANNEL_OPTIONS`. */
+  /** Pings at this interval, and only while calls are in flight. Default: as in `NODE_CHANNEL_OPTIONS`. */
   readonly pingEveryMs?: number;
   /** The identity sent with each call. Default: none, as for a client. */
   readonly caller?: Caller | undefined;
@@ -81,7 +81,9 @@ export class ClientPool implements PeerPool {
     const { caller, pingEveryMs } = options;
     this.#channelOptions = {
       ...NODE_CHANNEL_OPTIONS,
-      ...(pingEveryMs === undefined ? {} : { "grpc.keepalive_time_ms": pingEveryMs }),
+      ...(pingEveryMs === undefined
+        ? {}
+        : { "grpc.keepalive_time_ms": pingEveryMs, "grpc.keepalive_permit_without_calls": 0 }),
     };
     this.#maxPeers = options.maxPeers ?? MAX_POOLED_PEERS;
     this.#credentialsOption = options.credentials;
@@ -191,7 +193,9 @@ export async function waitForConnection(
   const channel = peer.tasks.getChannel();
   let triedToConnect = false;
   for (;;) {
-    const state = channel.getConnectivityState(true);
+    // A closed channel that is asked to connect does so, and nothing would close it again.
+    const isOpen = channel.getConnectivityState(false) !== connectivityState.SHUTDOWN;
+    const state = channel.getConnectivityState(isOpen);
     switch (state) {
       case connectivityState.READY:
         return true;

@@ -2,7 +2,7 @@
 // data, so any received byte counts as a sign of life. grpc-js has no such option.
 import type { Http2Session } from "node:http2";
 import type { Socket } from "node:net";
-import { Http2SubchannelConnector } from "@grpc/grpc-js/build/src/transport.js";
+import { closeAfterOutage } from "../../platform/network/outage-watch.js";
 import { repeat } from "../../platform/timers/repeat.js";
 import { FLOW_WINDOW_BYTES, SLOWEST_BYTES_PER_MS } from "./fixed-limits.js";
 
@@ -14,30 +14,15 @@ const UPLOAD_ACK_INTERVAL_MS = 500;
 export const PING_TIMEOUT_MS = 120_000;
 
 type PingCallback = (error: Error | null, durationMs: number, payload: Buffer) => void;
-type CreateSession = (
-  connected: { readonly socket: Socket },
-  ...rest: readonly unknown[]
-) => Promise<{ readonly session: Http2Session }>;
 
 /**
- * The client side of the keepalive. grpc-js does not expose its sessions, so this wraps a private method. The
- * library is pinned and bundled, and a test checks the effect.
+ * The client side of the keepalive.
+ * @param handshakeMs the duration of the HTTP/2 handshake, which is the first estimate of the round trip
  */
-export function watchClientSessions(): void {
-  const connector = Http2SubchannelConnector.prototype as unknown as {
-    createSession: CreateSession;
-  };
-  const create = connector.createSession;
-  connector.createSession = async function (connected, ...rest) {
-    const transport = await create.call(this, connected, ...rest);
-    closeIfSilent(transport.session, connected.socket);
-    return transport;
-  };
-}
-
-function closeIfSilent(session: Http2Session, socket: Socket): void {
+export function closeIfSilent(session: Http2Session, socket: Socket, handshakeMs: number): void {
   const ping = session.ping.bind(session) as (callback: PingCallback) => boolean;
   let deliveredBytes = 0;
+  let roundTripMs = handshakeMs;
   session.ping = ((callback: PingCallback): boolean => {
     const { bytesWritten } = socket;
     let { bytesRead } = socket;
@@ -47,14 +32,16 @@ function closeIfSilent(session: Http2Session, socket: Socket): void {
       ({ bytesRead } = socket);
       // Node.js reads nothing while a write waits for space in the socket's buffer.
       const sendingBytes = Math.min(FLOW_WINDOW_BYTES, socket.bytesWritten - deliveredBytes);
-      if (silentMs > sendingBytes / SLOWEST_BYTES_PER_MS) socket.destroy();
+      if (silentMs > 2 * roundTripMs + sendingBytes / SLOWEST_BYTES_PER_MS) socket.destroy();
+      else if (silentMs > 0) closeAfterOutage(socket);
     };
     // After a stall of this process, read the socket before concluding that the peer is silent.
     const timer = setInterval(() => setImmediate(check), SILENCE_TIMEOUT_MS).unref();
-    return ping((...result) => {
+    return ping((error, durationMs, payload) => {
       clearInterval(timer);
       deliveredBytes = bytesWritten;
-      callback(...result);
+      roundTripMs = Math.min(roundTripMs, durationMs);
+      callback(error, durationMs, payload);
     });
   }) as Http2Session["ping"];
 }

@@ -2,6 +2,7 @@
 // identity or, like a browser, by its host name.
 import { X509Certificate } from "node:crypto";
 import { checkServerIdentity, createSecureContext, type PeerCertificate } from "node:tls";
+import { lookUpRemembered } from "../../platform/network/host-addresses.js";
 import type { Certificates } from "./certificate-files.js";
 import { identityOf } from "./identity.js";
 
@@ -20,7 +21,11 @@ export async function gatewayFetch(current: () => Certificates, mesh: string): P
     return isGateway ? undefined : checkServerIdentity(host, peerCertificate);
   };
   const createAgent = (certificates: Certificates) => {
-    const connect = { secureContext: contextOf(certificates), checkServerIdentity: check };
+    const connect = {
+      secureContext: contextOf(certificates),
+      checkServerIdentity: check,
+      lookup: lookUpRemembered,
+    };
     return { fingerprint: certificates.fingerprint, dispatcher: new Agent({ connect }) };
   };
   let agent = createAgent(current());

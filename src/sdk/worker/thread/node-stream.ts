@@ -4,11 +4,11 @@ import {
   type ChannelCredentials,
   Client,
   type ClientDuplexStream,
-  connectivityState,
   credentials,
   type ServiceError,
   status,
 } from "@grpc/grpc-js";
+import { resolveAllInAdvance } from "../../../platform/network/host-addresses.js";
 import { reasonOf, TLS_HINT } from "../../../rpc/transport/call-outcome.js";
 import { NODE_CHANNEL_OPTIONS } from "../../../rpc/transport/channel-options.js";
 import type { FromWorker, ToWorker } from "../../../contract/worker-protocol.js";
@@ -25,6 +25,7 @@ import { reportMessages } from "../../../worker/agent/outboxes.js";
 import type { LeaderChannel } from "../../../worker/agent/worker-agent.js";
 import { findOtherLeader } from "./leader-lookup.js";
 import { NodeRotation } from "./node-rotation.js";
+import { isConnected, StandbyClients } from "./standby-clients.js";
 
 /** Response timeout until a node has reported the lease duration. */
 const INITIAL_TIMEOUT_MS = 1_000;
@@ -59,7 +60,7 @@ const REPORTS_MESSAGE_BYTES = 192 * 1_024;
 const MAX_RESETS_AT_NODE = 6;
 /** Initial backoff after every node has failed. It also doubles. */
 const INITIAL_BACKOFF_MS = 50;
-const MAX_BACKOFF_MS = 2_000;
+const MAX_BACKOFF_MS = 1_000;
 /** Delay between lookups while no node is known. One in `LOOKUPS_PER_WARNING` failed lookups is logged. */
 const LOOKUP_INTERVAL_MS = 200;
 const LOOKUPS_PER_WARNING = 50;
@@ -122,6 +123,7 @@ export class NodeStream {
   /** Node addresses from the last welcome. */
   #advertisedNodes: readonly string[] = [];
   readonly #rotation: NodeRotation;
+  readonly #standbys = new StandbyClients((node) => this.#switchTo(node));
   #attachment = 0;
   #connection: Connection | undefined;
   /** Streams that have failed since one last made progress. */
@@ -165,6 +167,7 @@ export class NodeStream {
     this.#stopped = true;
     clearTimeout(this.#timer);
     this.#disconnect()?.stream.end();
+    this.#standbys.close();
   }
 
   #connect(node = this.#rotation.next(this.nodes)): void {
@@ -173,7 +176,8 @@ export class NodeStream {
       return;
     }
     const { channel = credentials.createInsecure() } = this.#options;
-    const client = new Client(node, channel, NODE_CHANNEL_OPTIONS);
+    const client =
+      this.#standbys.takeIfConnected(node) ?? new Client(node, channel, NODE_CHANNEL_OPTIONS);
     const { path, responseDeserialize } = ExternalWorkerServiceService.work;
     const passThrough = (message: Buffer): Buffer => message;
     const connection: Connection = {
@@ -206,6 +210,13 @@ export class NodeStream {
     send(connection, { $case: "hello", value: this.#options.hello(this.#attachment) });
   }
 
+  /** A node has accepted a connection that had timed out. */
+  #switchTo(node: string): void {
+    if (this.#connection !== undefined && isConnected(this.#connection.client)) return;
+    this.#disconnect()?.stream.cancel();
+    this.#connect(node);
+  }
+
   #lookUpNodes(): void {
     this.#options.directory.refresh?.();
     if (this.#lookupCount % LOOKUPS_PER_WARNING === 1) this.#options.onNoNodes();
@@ -223,6 +234,8 @@ export class NodeStream {
       const [selfAddress = connection.node, ...others] = nodes;
       this.#advertisedNodes = [...new Set([connection.node, ...others, selfAddress])];
       this.#rotation.markReached(connection.node);
+      this.#standbys.close();
+      resolveAllInAdvance(this.nodes);
       if (connection.channel === undefined) {
         this.#recordResponseTime(connection.sinceMs);
         connection.channel = channelOf(connection);
@@ -313,9 +326,8 @@ export class NodeStream {
         this.#scheduleTimeoutStep(connection, stepMs, elapsedSteps);
         return;
       }
-      const isConnected =
-        connection.client.getChannel().getConnectivityState(false) === connectivityState.READY;
-      if (isConnected && connection.extensionMs > 0) {
+      const hasConnected = isConnected(connection.client);
+      if (hasConnected && connection.extensionMs > 0) {
         this.#scheduleTimeoutStep(
           connection,
           Math.max(stepMs, connection.extensionMs),
@@ -324,11 +336,11 @@ export class NodeStream {
         connection.extensionMs = 0;
         return;
       }
-      if (isConnected) this.#rotation.markReached(connection.node);
+      if (hasConnected) this.#rotation.markReached(connection.node);
       if (!this.#rotation.isUnconfirmed(connection.node)) this.#timeoutCount += 1;
       this.#failOver(
         connection,
-        isConnected ? "it did not grant a lease" : "the connection timed out",
+        hasConnected ? "it did not grant a lease" : "the connection timed out",
       );
     }, stepMs);
   }
@@ -391,7 +403,7 @@ export class NodeStream {
     const connection = this.#connection;
     this.#connection = undefined;
     if (connection?.channel !== undefined) this.#options.onDisconnected(connection.channel);
-    connection?.client.close();
+    if (connection !== undefined) this.#standbys.release(connection.node, connection.client);
     return connection;
   }
 }

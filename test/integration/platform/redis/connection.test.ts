@@ -11,6 +11,8 @@ import { endpointOf, type RedisEndpoint } from "../../../../src/platform/redis/e
 import { inspectRedis } from "../../../../src/platform/redis/inspection.js";
 import { configSchema } from "../../../../src/platform/config/schema.js";
 import { TestCertificates } from "../../../support/certificates.js";
+import { fakeName } from "../../../support/fake-dns.js";
+import { startRelay } from "../../../support/faulty-relay.js";
 import { RedisGroup } from "../../../support/redis-group.js";
 import {
   RedisServer,
@@ -136,6 +138,22 @@ describe("a connection", () => {
     expect(changes).toEqual([]);
   });
 
+  it.each(["fails", "hangs"] as const)("reconnects while DNS %s", async (fault) => {
+    const server = await startRedis();
+    const name = fakeName(["127.0.0.1"]);
+    const connection = connect({ url: `redis://${name.host}:${server.port}` });
+    await waitForState(connection, healthy);
+    const before = await connection.client.client("ID");
+
+    name.response = fault;
+    await server.withClient((client) => client.client("KILL", "ID", before));
+
+    await waitFor(
+      "it has reconnected",
+      async () => (await connection.client.client("ID")) > before,
+    );
+  });
+
   it("reports a write to a read-only replica", async () => {
     const server = await startRedis({ args: ["--replicaof", "127.0.0.1", "1"] });
     const connection = connect({ url: server.url });
@@ -157,6 +175,14 @@ describe("a connection over TLS", () => {
     const { url } = await startRedis({ tls });
 
     await waitForState(connect(endpointFor({ url, ...client })), healthy);
+  });
+
+  it("connects again before its timeout if a handshake stalls", async () => {
+    const { server: tls, client } = await issueCertificates();
+    const relay = await startRelay((await startRedis({ tls })).port, { stalledConnections: 1 });
+    const endpoint = endpointFor({ url: `rediss://127.0.0.1:${relay.port}`, ...client });
+
+    await waitForState(connect(endpoint, { commandTimeoutMs: 60_000 }), healthy);
   });
 
   it("reports certificate errors, and connects once the files are fixed", async () => {
@@ -213,6 +239,38 @@ describe("a connection through Sentinel", () => {
       address: `127.0.0.1:${group.second.port}`,
       epoch: await group.promotions(),
     });
+  });
+
+  it("replaces its connections to a Sentinel if they stall", async () => {
+    const group = await RedisGroup.start();
+    cleanups.push(() => group.stop());
+    const [sentinel = ""] = group.settings["sentinels"] as string[];
+    const relay = await startRelay(Number(sentinel.split(":")[1]));
+    const connection = connect(
+      endpointFor({ ...group.settings, sentinels: [`127.0.0.1:${relay.port}`] }),
+    );
+    await waitForState(connection, healthy);
+    const before = relay.connections.length;
+
+    relay.stall();
+
+    await waitFor("it has reconnected", () => relay.connections.length >= before + 2);
+  });
+
+  it("reconnects to the primary while no Sentinel responds", async () => {
+    const group = await RedisGroup.start();
+    cleanups.push(() => group.stop());
+    const connection = connect(endpointFor(group.settings));
+    await waitForState(connection, healthy);
+    const before = await connection.client.client("ID");
+
+    group.freezeSentinels();
+    await group.first.withClient((client) => client.client("KILL", "ID", before));
+
+    await waitFor(
+      "it has reconnected",
+      async () => (await connection.client.client("ID")) > before,
+    );
   });
 
   it("reports the sentinels' error", async () => {

@@ -42,7 +42,12 @@ afterEach(() => {
 function dial(): LinkedSocket {
   const address = server.address();
   const port = typeof address === "object" ? (address?.port ?? 0) : 0;
-  const socket = LinkedSocket.dial(() => connect(port, "127.0.0.1"), ends);
+  const open = async (): Promise<Socket> => {
+    const raw = connect(port, "127.0.0.1");
+    await once(raw, "connect");
+    return raw;
+  };
+  const socket = LinkedSocket.dial(open, ends);
   socket.on("error", () => undefined);
   opened.push(socket);
   return socket;

@@ -14,6 +14,7 @@ import {
   type WorkResponse,
 } from "../../../../src/gen/mesh/v1/external_worker_service.js";
 import type { LeaderChannel } from "../../../../src/worker/agent/worker-agent.js";
+import { startRelay } from "../../../support/faulty-relay.js";
 import { waitFor } from "../../../support/wait-for.js";
 
 const LEASE_MS = 200;
@@ -158,6 +159,21 @@ test("a worker does not leave a node because of its own stall", async () => {
 
   await waitFor("the worker has received a lease after each stall", () => leases > STALLS);
   expect(abandonedNodes).toEqual([]);
+});
+
+test("a worker uses a connection that completes after it has moved on", async () => {
+  const port = Number((await startNode(0)).split(":")[1]);
+  const slow = await startRelay(port, { roundTripMs: 2_500 });
+  const dead = await startRelay(port, { stalledConnections: Infinity });
+  const addresses = [slow, dead].map((relay) => `127.0.0.1:${relay.port}`);
+  let leases = 0;
+
+  startStream(addresses, (streak) => (leases = streak));
+
+  await waitFor("the worker has a lease", () => leases > 0);
+  await waitFor("its other attempts are closed", () =>
+    dead.connections.every((socket) => socket.destroyed),
+  );
 });
 
 test("a worker does not retry a silent node under another address", async () => {

@@ -26,7 +26,7 @@ from h2.exceptions import H2Error
 
 from ..errors import invalid
 from ..gen.task_service_pb2 import Problem
-from .dial import host_and_port, open_socket
+from .dial import host_and_port, open_socket, with_redial
 from .http2 import Http2Protocol
 from .tls import Tls
 from .transfer_clock import SLOW_LINK_BYTES_PER_SECOND, TransferClock
@@ -34,7 +34,8 @@ from .transfer_clock import SLOW_LINK_BYTES_PER_SECOND, TransferClock
 #: Detects a frozen or unreachable node during a long call.
 PING_AFTER_SECONDS = 1.0
 RECEIVE_WINDOW_BYTES = 4 * 1_048_576
-CONNECT_SECONDS = 10.0
+#: Enough for the handshakes on a link with a round trip of several seconds.
+CONNECT_SECONDS = 20.0
 #: A frozen node never confirms the shutdown, and calls on its connection wait for that.
 TLS_SHUTDOWN_SECONDS = 0.1
 
@@ -81,7 +82,7 @@ class Channel(client.Channel):
         clock: TransferClock,
         window_bytes: int,
     ) -> None:
-        self._address, self._ping_after, self._clock = address, ping_after, clock
+        self._address, self._ping_after, self.clock = address, ping_after, clock
         #: After a GOAWAY, earlier connections stay open until their calls finish.
         self._protocols: WeakSet[Http2Protocol] = WeakSet()
         self.has_connected = False
@@ -187,7 +188,7 @@ class Channel(client.Channel):
             return response
 
         try:
-            return await self._clock.wait_for(isolated(exchange()), timeout)
+            return await self.clock.wait_for(isolated(exchange()), timeout)
         except TimeoutError as error:
             raise RpcError(Status.DEADLINE_EXCEEDED, "no response in time") from error
 
@@ -260,18 +261,22 @@ class Channel(client.Channel):
         return True
 
     def _protocol_factory(self) -> Http2Protocol:
-        return Http2Protocol(self._config, self._h2_config, self._clock, self._ping_after)
+        return Http2Protocol(self._config, self._h2_config, self.clock, self._ping_after)
+
+    async def _attempt_connection(self) -> Http2Protocol:
+        sock = await open_socket(self._address)
+        _, protocol = await asyncio.get_running_loop().create_connection(
+            self._protocol_factory,
+            sock=sock,
+            ssl=self._context,
+            server_hostname=self._verified_name,
+            ssl_shutdown_timeout=TLS_SHUTDOWN_SECONDS if self._context else None,
+        )
+        return protocol
 
     async def _create_connection(self) -> Http2Protocol:
         async with asyncio.timeout(CONNECT_SECONDS):
-            sock = await open_socket(self._address)
-            _, protocol = await asyncio.get_running_loop().create_connection(
-                self._protocol_factory,
-                sock=sock,
-                ssl=self._context,
-                server_hostname=self._verified_name,
-                ssl_shutdown_timeout=TLS_SHUTDOWN_SECONDS if self._context else None,
-            )
+            protocol = await with_redial(self._attempt_connection, Http2Protocol.abort)
         # A dying node or a proxy can accept a connection and then reset it. grpclib would raise
         # AttributeError for a call on it.
         if protocol.connection.is_closing():

@@ -4,20 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import encodings.idna
 import ipaddress
 import logging
 import os
 import re
 import socket
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import SplitResult, unquote, urlsplit
 
 from ..errors import RefusedError, invalid
-from .background import unpatched, uses_gevent
 from .forks import close_on_fork
+from .host_addresses import addresses_of
+
+T = TypeVar("T")
 
 # Unlike https_proxy, grpc_proxy is set on purpose for gRPC.
 PROXY_SETTING = os.environ.get("TASKMESH_USE_PROXY", str(bool(os.environ.get("grpc_proxy"))))  # noqa: SIM112
@@ -25,6 +26,7 @@ USES_PROXY = PROXY_SETTING.strip().lower() in ("true", "yes", "on", "1")
 
 #: The head start of each IP address of a host over the next one (RFC 8305).
 STAGGER_SECONDS = 0.25
+REDIAL_SECONDS = 2.0
 
 
 def seeds_of(nodes: Sequence[str]) -> list[str]:
@@ -90,44 +92,34 @@ async def connect(family: int, address: Any) -> socket.socket:
     return sock
 
 
-async def resolve(host: str, port: int) -> list[Any]:
+async def with_redial(attempt: Callable[[], Awaitable[T]], discard: Callable[[T], object]) -> T:
+    """Starts another attempt at a fixed interval, and returns the outcome of the first to finish.
+
+    During an outage, the intervals of the kernel's retransmissions grow to a minute. Earlier
+    attempts stay open, so that a slow link or a starved process still connects.
+
+    :param discard: closes the result of an attempt that has finished but is not used
+    """
+    attempts: set[asyncio.Future[T]] = set()
     try:
-        if uses_gevent():
-            return await resolve_in_native_thread(host, port)
-        return list(
-            await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
-        )
-    except RuntimeError:
-        # Threads cannot start once the main thread has finished, as in an atexit handler.
-        return list(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
-
-
-async def resolve_in_native_thread(host: str, port: int) -> list[Any]:
-    """Under gevent, asyncio's executor runs in greenlets of this thread, and the main thread can
-    hang when it joins them at exit. The new thread has no hub, so it must not import anything."""
-    loop = asyncio.get_running_loop()
-    outcomes: asyncio.Queue[list[Any] | OSError] = asyncio.Queue()
-    name, getaddrinfo = encodings.idna.Codec().encode(host)[0], unpatched("socket", "getaddrinfo")
-
-    def resolve_blocking() -> None:
-        try:
-            outcome = getaddrinfo(name, port, type=socket.SOCK_STREAM)
-        except OSError as error:
-            outcome = error
-        # The loop may have been closed.
-        with suppress(RuntimeError):
-            loop.call_soon_threadsafe(outcomes.put_nowait, outcome)
-
-    unpatched("_thread", "start_new_thread")(resolve_blocking, ())
-    outcome = await outcomes.get()
-    if isinstance(outcome, OSError):
-        raise outcome
-    return outcome
+        while True:
+            attempts.add(asyncio.ensure_future(attempt()))
+            done, _ = await asyncio.wait(
+                attempts, timeout=REDIAL_SECONDS, return_when=asyncio.FIRST_COMPLETED
+            )
+            if done:
+                first = min(done, key=lambda one: one.exception() is not None)
+                attempts.remove(first)
+                return first.result()
+    finally:
+        for unused in attempts:
+            if not unused.cancel() and unused.exception() is None:
+                discard(unused.result())
 
 
 async def dial(host: str, port: int) -> socket.socket:
     """Connects to the first IP address of the host that accepts."""
-    untried = await resolve(host, port)
+    untried = await addresses_of(host, port)
     pending: set[asyncio.Task[socket.socket]] = set()
     error: BaseException | None = None
     was_refused = False

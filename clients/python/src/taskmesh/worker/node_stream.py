@@ -10,6 +10,7 @@ import random
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from typing import Any, NoReturn
 
@@ -23,12 +24,15 @@ from ..gen.external_worker_service_pb2 import (
     WorkRequest,
     WorkResponse,
 )
-from ..transport.channel import Channels, RpcError, Service
+from ..transport.channel import Channel, Channels, RpcError, Service
+from ..transport.dial import host_and_port
+from ..transport.host_addresses import resolve_in_advance
 from ..transport.http2 import PING_TIMEOUT_MESSAGE
 from ..transport.outcomes import error_of, problem_of
 from ..transport.transfer_clock import SLOW_LINK_BYTES_PER_SECOND, TransferClock
 from .lease import Lease
 from .rotation import Rotation
+from .standby import StandbyChannels
 
 logger = logging.getLogger("taskmesh")
 
@@ -51,7 +55,7 @@ PROGRESS_AFTER_SECONDS = 1.0
 #: Streams that may be reset without progress before another address is tried.
 MAX_RESETS_AT_ADDRESS = 6
 #: The backoff once every address has failed.
-FIRST_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 0.05, 2.0
+FIRST_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 0.05, 1.0
 #: Detects a frozen node while the timeout allows for a large message.
 PING_AFTER_SECONDS = 3.0
 #: Limits the assignments that a lease can wait behind.
@@ -123,6 +127,9 @@ class NodeStream:
             on_reset,
         )
         self._rotation = Rotation()
+        self._standbys = StandbyChannels(lambda: self._abandon_if_connecting())
+        #: Ends the current stream, unless its channel has connected.
+        self._abandon_if_connecting: Callable[[], None] = lambda: None
         self._stream_count = 0
         #: Set between the welcome and the end of a stream.
         self._open_stream: StreamState | None = None
@@ -143,8 +150,13 @@ class NodeStream:
 
     async def run(self) -> NoReturn:
         """:raises TaskmeshError: if the mesh rejects the worker"""
+        with closing(self._standbys):
+            await self._serve_nodes()
+
+    async def _serve_nodes(self) -> NoReturn:
         address = self._rotation.next(self.nodes)
         while True:
+            address = self._standbys.connected_address or address
             stream = StreamState(address)
             reason = await self._serve(stream)
             if stream.was_reset:
@@ -157,7 +169,8 @@ class NodeStream:
             # A reset shows that the address is reachable, which the others may not be.
             if not stream.was_reset or self._failures > MAX_RESETS_AT_ADDRESS:
                 address = self._rotation.next(self.nodes)
-            if rounds := self._failures // len(self.nodes):
+            rounds = self._failures // len(self.nodes)
+            if rounds and self._standbys.connected_address is None:
                 wait = exponential_backoff(FIRST_BACKOFF_SECONDS, rounds, MAX_BACKOFF_SECONDS)
                 await asyncio.sleep(wait * random.uniform(0.5, 1))
 
@@ -174,17 +187,13 @@ class NodeStream:
         """Returns why the stream ended."""
         self._stream_count += 1
         try:
-            channel = self._channels.open(
-                stream.address,
-                ping_after=PING_AFTER_SECONDS,
-                clock=stream.clock,
-                window_bytes=RECEIVE_WINDOW_BYTES,
-            )
+            channel = self._standbys.take_if_connected(stream.address) or self._open(stream.address)
         except RefusedError as error:
             if self._short_lease_seconds is None:
                 raise
             # Its certificate is being renewed.
             return str(error)
+        stream.clock = channel.clock
         stream.send(WorkRequest(hello=self._hello(self._stream_count)))
         keepalive_task: asyncio.Task[None] | None = None
         timeout_task: asyncio.Task[None] | None = None
@@ -205,8 +214,13 @@ class NodeStream:
                     timeout_task.cancel()
                 timeout_task = asyncio.create_task(self._expire(stream, timeout))
 
+        def abandon_if_connecting() -> None:
+            if not channel.has_connected and not timeout.expired():
+                timeout.reschedule(asyncio.get_running_loop().time())
+
         try:
             async with asyncio.timeout(None) as timeout:
+                self._abandon_if_connecting = abandon_if_connecting
                 timeout_task = asyncio.create_task(
                     self._expire(stream, timeout, lambda: channel.has_connected)
                 )
@@ -215,6 +229,8 @@ class NodeStream:
         except TimeoutError:
             if channel.has_connected:
                 self._rotation.reached(stream.address)
+            else:
+                self._standbys.add(stream.address, channel)
             if not self._rotation.is_unverified(stream.address):
                 self._timeouts += 1
             return "the node did not renew the lease" if self.is_open else "no response in time"
@@ -227,11 +243,16 @@ class NodeStream:
             )
             return str(failure)
         finally:
-            self._open_stream = None
+            self._open_stream, self._abandon_if_connecting = None, lambda: None
             for task in (keepalive_task, timeout_task):
                 if task is not None:
                     task.cancel()
             channel.close()
+
+    def _open(self, address: str) -> Channel:
+        return self._channels.open(
+            address, ping_after=PING_AFTER_SECONDS, window_bytes=RECEIVE_WINDOW_BYTES
+        )
 
     def _on_welcome(self, stream: StreamState, welcome: WorkerWelcome) -> None:
         if not self.is_open:
@@ -244,6 +265,10 @@ class NodeStream:
         own_address, *others = welcome.nodes or [stream.address]
         self.nodes = list(dict.fromkeys([stream.address, *others, own_address, *self._seeds]))
         self._rotation.reached(stream.address)
+        self._standbys.close()
+        for address in self.nodes:
+            with suppress(RefusedError):
+                resolve_in_advance(*host_and_port(address))
         self._open_stream = stream
         if self._is_hello_stale:
             self.hello_changed()
@@ -283,7 +308,8 @@ class NodeStream:
         await self._wait_in_silence(stream, first)
         if seconds > first and has_connected():
             await self._wait_in_silence(stream, max(first, seconds - first))
-        timeout.reschedule(asyncio.get_running_loop().time())
+        if not timeout.expired():
+            timeout.reschedule(asyncio.get_running_loop().time())
 
     async def _wait_in_silence(self, stream: StreamState, seconds: float) -> None:
         now = asyncio.get_running_loop().time

@@ -1,0 +1,141 @@
+// Opens a connection without waiting for the kernel's retransmissions, whose intervals grow to a minute during an
+// outage. While no attempt has finished, another starts at a fixed interval. The earlier ones stay open, so that a
+// slow link or a starved process still connects, and the first to complete its handshake is used.
+import { connect, type Socket } from "node:net";
+import { type HostPort, joinHostPort } from "../../contract/input/host-port.js";
+import { addressesOf } from "./host-addresses.js";
+
+const REDIAL_MS = 2_000;
+/** The head start of each IP address of a host over the next one (RFC 8305). */
+const STAGGER_MS = 250;
+
+export interface DialOptions<Connection> {
+  /** Completes an attempt whose socket has connected. If the attempt is not used, the socket is destroyed. */
+  readonly handshake: (socket: Socket) => Promise<Connection>;
+  /** Limits the wait for the first TCP connection, and then the wait for a handshake. */
+  readonly timeoutMs: number;
+  readonly signal?: AbortSignal | undefined;
+  /** 4 or 6 to use only addresses of that IP version. Default: both. */
+  readonly family?: number | undefined;
+  /** Whether the attempts keep the process alive. Default: true. */
+  readonly ref?: boolean;
+}
+
+/** Rejects if an attempt has failed at every address of the host, on timeout, or with the signal's reason. */
+export async function dial<Connection>(
+  target: HostPort,
+  options: DialOptions<Connection>,
+): Promise<Connection> {
+  const { signal } = options;
+  signal?.throwIfAborted();
+  const attempts = new Attempts(target, options);
+  const abort = (): void => attempts.fail(signal?.reason);
+  signal?.addEventListener("abort", abort);
+  try {
+    return await attempts.outcome;
+  } finally {
+    signal?.removeEventListener("abort", abort);
+  }
+}
+
+class Attempts<Connection> {
+  readonly outcome: Promise<Connection>;
+  readonly #target: HostPort;
+  readonly #options: DialOptions<Connection>;
+  readonly #sockets = new Set<Socket>();
+  readonly #redialTimer: NodeJS.Timeout;
+  readonly #timeoutTimer: NodeJS.Timeout;
+  #resolve: (connection: Connection) => void = () => undefined;
+  #reject: (error: unknown) => void = () => undefined;
+  #isResolvingName = false;
+  #hasConnected = false;
+  #isFinished = false;
+
+  constructor(target: HostPort, options: DialOptions<Connection>) {
+    this.#target = target;
+    this.#options = options;
+    this.outcome = new Promise((resolve, reject) => {
+      this.#resolve = resolve;
+      this.#reject = reject;
+    });
+    const tryHost = (): void => void this.#tryHost().catch((error: unknown) => this.fail(error));
+    this.#redialTimer = setInterval(tryHost, REDIAL_MS).unref();
+    this.#timeoutTimer = setTimeout(() => this.#timeOut(), options.timeoutMs);
+    if (options.ref === false) this.#timeoutTimer.unref();
+    tryHost();
+  }
+
+  fail(error: unknown): void {
+    this.#finish();
+    this.#reject(error);
+  }
+
+  #timeOut(): void {
+    const hadConnected = this.#hasConnected;
+    // After a stall of this process, a response that has arrived still counts.
+    setImmediate(() => {
+      if (this.#hasConnected !== hadConnected) return;
+      const message = `connect ETIMEDOUT ${joinHostPort(this.#target.host, this.#target.port)}`;
+      this.fail(Object.assign(new Error(message), { code: "ETIMEDOUT" }));
+    });
+  }
+
+  /** Resolves the name each time, because it may have moved. */
+  async #tryHost(): Promise<void> {
+    if (this.#isResolvingName) return;
+    this.#isResolvingName = true;
+    const { host } = this.#target;
+    const addresses = (await addressesOf(host)).filter(
+      ({ family }) => family === (this.#options.family || family),
+    );
+    this.#isResolvingName = false;
+    const failures: Promise<unknown>[] = [];
+    for (const { address } of addresses) {
+      if (this.#isFinished) return;
+      const failure = this.#tryAddress(address).catch((error: unknown) => error);
+      failures.push(failure);
+      if (failures.length < addresses.length) await settledWithin(failure, STAGGER_MS);
+    }
+    const errors = (await Promise.all(failures)) as (NodeJS.ErrnoException | undefined)[];
+    if (this.#isFinished) return;
+    // A failed handshake explains more than a refusal, and a refusal more than an unusable IP version.
+    throw (
+      errors.find((error) => error?.syscall !== "connect") ??
+      errors.find((error) => error?.code === "ECONNREFUSED") ??
+      errors[0] ??
+      new Error(`${host} has no usable address`)
+    );
+  }
+
+  async #tryAddress(host: string): Promise<void> {
+    const socket = connect({ host, port: this.#target.port, noDelay: true });
+    if (this.#options.ref === false) socket.unref();
+    this.#sockets.add(socket);
+    try {
+      await new Promise((resolve, reject) => socket.once("connect", resolve).on("error", reject));
+      if (!this.#hasConnected) this.#timeoutTimer.refresh();
+      this.#hasConnected = true;
+      const connection = await this.#options.handshake(socket);
+      this.#sockets.delete(socket);
+      this.#finish();
+      this.#resolve(connection);
+    } catch (error) {
+      socket.destroy();
+      throw error;
+    }
+  }
+
+  #finish(): void {
+    this.#isFinished = true;
+    clearInterval(this.#redialTimer);
+    clearTimeout(this.#timeoutTimer);
+    for (const socket of this.#sockets) socket.destroy();
+  }
+}
+
+function settledWithin(work: Promise<unknown>, ms: number): Promise<unknown> {
+  return new Promise((resolve) => {
+    const timer = setTimeout(resolve, ms);
+    void work.then(resolve).finally(() => clearTimeout(timer));
+  });
+}

@@ -1,0 +1,133 @@
+// Makes grpc-js connect to nodes with `dial`, and keep the connections alive with `closeIfSilent`. It has no hook
+// for either, so this wraps private methods. The library is pinned and bundled, and tests check the effects.
+import { request } from "node:http";
+import type { Http2Session } from "node:http2";
+import { connect as connectSocket, type Socket } from "node:net";
+import { type ChannelOptions, experimental } from "@grpc/grpc-js";
+import { Http2SubchannelConnector } from "@grpc/grpc-js/build/src/transport.js";
+import { joinHostPort } from "../../contract/input/host-port.js";
+import { dial } from "../../platform/network/dial.js";
+import { closeIfSilent } from "./keepalive.js";
+
+/** The channel option that selects this behavior. Other channels of the process are not affected. */
+export const NODE_CONNECTION = "taskmesh.node_connection";
+
+/** Enough for the handshakes on a link with a round trip of several seconds. gRPC then starts again. */
+const DIAL_TIMEOUT_MS = 20_000;
+const DEFAULT_PORT = 443;
+
+type Connect = Http2SubchannelConnector["connect"];
+type Transport = Awaited<ReturnType<Connect>>;
+type SecureConnector = Parameters<Connect>[1];
+
+interface ConnectorInternals {
+  readonly channelTarget: experimental.GrpcUri;
+  createSession(
+    connected: { readonly socket: Socket },
+    address: experimental.SubchannelAddress,
+    options: ChannelOptions,
+  ): Promise<Transport>;
+}
+
+type DnsResolverClass = Parameters<typeof experimental.registerResolver>[1];
+
+export function installNodeConnections(): void {
+  leaveNamesUnresolved();
+  const { prototype } = Http2SubchannelConnector;
+  const connect = Reflect.get(prototype, "connect");
+  prototype.connect = function (address, secureConnector, options) {
+    if (options[NODE_CONNECTION] !== 1)
+      return connect.call(this, address, secureConnector, options);
+    const { channelTarget } = this as unknown as ConnectorInternals;
+    return connectToNode(channelTarget, address, secureConnector, options);
+  };
+}
+
+/** `dial` resolves a name for each attempt, and does not depend on DNS for a name that it knows. */
+function leaveNamesUnresolved(): void {
+  // This resolver differs from the system's, and is chosen on purpose.
+  if (process.env["GRPC_NODE_USE_ALTERNATIVE_RESOLVER"] === "true") return;
+  const sample = experimental.createResolver({ scheme: "dns", path: "localhost" }, () => true, {});
+  const DnsResolver = sample.constructor as DnsResolverClass;
+  experimental.registerResolver(
+    "dns",
+    class extends DnsResolver {
+      constructor(...args: ConstructorParameters<DnsResolverClass>) {
+        super(...args);
+        const [target, , options] = args;
+        if (options[NODE_CONNECTION] !== 1) return;
+        const port = experimental.splitHostPort(target.path)?.port ?? DEFAULT_PORT;
+        Object.assign(this, { lookup: (host: string) => Promise.resolve([{ host, port }]) });
+      }
+    },
+  );
+}
+
+async function connectToNode(
+  target: experimental.GrpcUri,
+  address: experimental.SubchannelAddress,
+  secureConnector: SecureConnector,
+  options: ChannelOptions,
+): Promise<Transport> {
+  const handshake = async (socket: Socket): Promise<Transport> => {
+    const tunnelTarget: unknown = options["grpc.http_connect_target"];
+    if (typeof tunnelTarget === "string")
+      await openTunnel(socket, tunnelTarget, options["grpc.http_connect_creds"]);
+    const secured = await secureConnector.connect(socket);
+    // A connector holds the session of one attempt.
+    const connector = new Http2SubchannelConnector(target) as unknown as ConnectorInternals;
+    const startMs = performance.now();
+    const transport = await connector.createSession(secured, address, options);
+    const { session } = transport as unknown as { readonly session: Http2Session };
+    closeIfSilent(session, secured.socket, performance.now() - startMs);
+    return transport;
+  };
+  const signal = closingSignalOf(secureConnector);
+  await secureConnector.waitForReady();
+  if ("path" in address) return handshake(await connectToPath(address.path));
+  return dial(address, { handshake, timeoutMs: DIAL_TIMEOUT_MS, signal, ref: false });
+}
+
+const closingSignals = new WeakMap<SecureConnector, AbortSignal>();
+
+/** A channel that closes notifies only the connector of its credentials. */
+function closingSignalOf(secureConnector: SecureConnector): AbortSignal {
+  const known = closingSignals.get(secureConnector);
+  if (known !== undefined) return known;
+  const closing = new AbortController();
+  const destroy = secureConnector.destroy.bind(secureConnector);
+  secureConnector.destroy = () => {
+    closing.abort();
+    destroy();
+  };
+  closingSignals.set(secureConnector, closing.signal);
+  return closing.signal;
+}
+
+function connectToPath(path: string): Promise<Socket> {
+  return new Promise((resolve, reject) => {
+    const socket = connectSocket(path, () => resolve(socket)).on("error", reject);
+  });
+}
+
+/** Asks the HTTP proxy at the other end of the socket to connect it to the target. */
+function openTunnel(socket: Socket, target: string, login: unknown): Promise<void> {
+  const { host = "", port = DEFAULT_PORT } =
+    experimental.splitHostPort(target.replace(/^[^:/]+:(\/\/[^/]*\/)?/, "")) ?? {};
+  const path = joinHostPort(host, port);
+  const authorization =
+    typeof login === "string"
+      ? { "proxy-authorization": `Basic ${Buffer.from(login).toString("base64")}` }
+      : {};
+  const headers = { host: path, ...authorization };
+  return new Promise((resolve, reject) => {
+    request({ method: "CONNECT", path, headers, createConnection: () => socket })
+      .on("connect", ({ statusCode }, _, head) => {
+        if (head.length > 0) socket.unshift(head);
+        if (statusCode === 200) resolve();
+        else reject(new Error(`the proxy rejected ${path} with status ${statusCode}`));
+      })
+      .on("error", reject)
+      .end();
+  });
+}

@@ -1,0 +1,121 @@
+// Tests that connecting survives stalled attempts and DNS outages, and that a stalled connection is replaced.
+import { once } from "node:events";
+import { connect, createServer, type Socket } from "node:net";
+import { describe, expect, onTestFinished, test } from "vitest";
+import { dial, type DialOptions } from "../../../../src/platform/network/dial.js";
+import { addressesOf, resolveInAdvance } from "../../../../src/platform/network/host-addresses.js";
+import { closeAfterOutage } from "../../../../src/platform/network/outage-watch.js";
+import { fakeName } from "../../../support/fake-dns.js";
+import { freePorts } from "../../../support/free-ports.js";
+
+const HOST = "127.0.0.1";
+
+async function listen(): Promise<{ port: number; accepted: Socket[] }> {
+  const accepted: Socket[] = [];
+  const server = createServer((socket) => accepted.push(socket.on("error", () => undefined)));
+  const [port = 0] = await freePorts(1);
+  await once(server.listen(port, HOST), "listening");
+  onTestFinished(() => {
+    server.close();
+    for (const socket of accepted) socket.destroy();
+  });
+  return { port, accepted };
+}
+
+/** Its handshake returns the first bytes from the server. */
+const greeted: DialOptions<string> = {
+  handshake: async (socket) => String(await once(socket, "data")),
+  timeoutMs: 60_000,
+};
+const connected: DialOptions<string | undefined> = {
+  handshake: (socket) => Promise.resolve(socket.remoteAddress),
+  timeoutMs: 60_000,
+};
+
+describe("dialing", () => {
+  test.each([
+    ["a later attempt if the first has stalled", 1],
+    ["the first attempt if it is only slow", 0],
+  ])("uses %s, and closes the other", async (_, winner) => {
+    const { port, accepted } = await listen();
+    const greeting = dial({ host: HOST, port }, greeted);
+    await expect.poll(() => accepted.length).toBeGreaterThan(1);
+
+    accepted[winner]?.write("hello");
+
+    expect(await greeting).toBe("hello");
+    await expect.poll(() => accepted[1 - winner]?.destroyed).toBe(true);
+    expect(accepted[winner]?.destroyed).toBe(false);
+  });
+
+  test("reports a refusal and a timeout", async () => {
+    const closed = { host: HOST, port: (await freePorts(1))[0] ?? 0 };
+    await expect(dial(closed, greeted)).rejects.toMatchObject({ code: "ECONNREFUSED" });
+    const silent = { host: HOST, port: (await listen()).port };
+    await expect(dial(silent, { ...greeted, timeoutMs: 50 })).rejects.toThrow("ETIMEDOUT");
+  });
+
+  test("closes its attempts when it is aborted", async () => {
+    const { port, accepted } = await listen();
+    const controller = new AbortController();
+    const greeting = dial({ host: HOST, port }, { ...greeted, signal: controller.signal });
+    await expect.poll(() => accepted.length).toBeGreaterThan(0);
+
+    controller.abort(new Error("closed"));
+
+    await expect(greeting).rejects.toThrow("closed");
+    await expect.poll(() => accepted.every((socket) => socket.destroyed)).toBe(true);
+  });
+
+  test("tries every address of a name", async () => {
+    const { host } = fakeName(["127.0.0.2", HOST]);
+    expect(await dial({ host, port: (await listen()).port }, connected)).toBe(HOST);
+  });
+});
+
+describe("a host name", () => {
+  test.each(["fails", "hangs"] as const)("keeps its address while DNS %s", async (fault) => {
+    const { port } = await listen();
+    const name = fakeName([HOST]);
+    resolveInAdvance(name.host);
+    await new Promise(setImmediate);
+
+    name.response = fault;
+
+    for (let count = 0; count < 3; count++)
+      expect(await dial({ host: name.host, port }, connected)).toBe(HOST);
+    expect(name.lookups).toBe(fault === "hangs" ? 2 : 4);
+  });
+
+  test("leads to its new address immediately after a move", async () => {
+    const name = fakeName([HOST]);
+    await addressesOf(name.host);
+    name.response = ["127.0.0.2"];
+    expect(await addressesOf(name.host)).toMatchObject([{ address: "127.0.0.2" }]);
+  });
+
+  test("that has never been resolved fails with the resolver's error", async () => {
+    await expect(addressesOf(fakeName("fails").host)).rejects.toThrow("EAI_AGAIN");
+  });
+});
+
+describe("a silent connection", () => {
+  test.each([
+    ["is closed if new connections suddenly become fast", [3_000, 1], true],
+    ["stays open on a saturated link", [3_000, 1_500, 950], false],
+    ["stays open if only the peer is busy", [1, 1], false],
+  ])("%s", async (_, probesMs, isClosed) => {
+    const socket = connect((await listen()).port, HOST).on("error", () => undefined);
+    await once(socket, "connect");
+    let isExhausted = false;
+
+    closeAfterOutage(socket, () => {
+      const probeMs = probesMs.shift();
+      isExhausted = probeMs === undefined;
+      return probeMs === undefined ? new Promise(() => undefined) : Promise.resolve(probeMs);
+    });
+
+    await expect.poll(() => isExhausted || socket.destroyed).toBe(true);
+    expect(socket.destroyed).toBe(isClosed);
+  });
+});
