@@ -86,9 +86,9 @@ function identifyServer(redis: Redis, tls: ConnectionOptions): void {
     enumerable: true,
     get: () => [addressOf(redis).host, urlHost].find(isHostName),
   });
+  const check = tls.checkServerIdentity ?? checkServerIdentity;
   tls.checkServerIdentity = (_name, certificate) =>
-    checkServerIdentity(urlHost, certificate) &&
-    checkServerIdentity(addressOf(redis).host, certificate);
+    check(urlHost, certificate) && check(addressOf(redis).host, certificate);
 }
 
 /** SNI must not be an IP address. */
@@ -126,8 +126,15 @@ export function tlsOptionsFor({ host, port }: HostPort, files: RedisTlsFiles): C
 }
 
 /** ioredis copies these options for each connection, so the getters reload the files. */
-function tlsOptions({ ca, certificate, key }: RedisTlsFiles): ConnectionOptions {
-  const options = {};
+function tlsOptions({ ca, certificate, key, machineNames = [] }: RedisTlsFiles): ConnectionOptions {
+  const options: ConnectionOptions = {
+    checkServerIdentity: (host, peer) => {
+      const isMachine = (name: string): boolean => checkServerIdentity(name, peer) === undefined;
+      return !isHostName(host) && machineNames.some(isMachine)
+        ? undefined
+        : checkServerIdentity(host, peer);
+    },
+  };
   for (const [name, file] of Object.entries({ ca, cert: certificate, key })) {
     if (file === undefined) continue;
     Object.defineProperty(options, name, { enumerable: true, get: () => readFileSync(file) });

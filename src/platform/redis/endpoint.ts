@@ -1,4 +1,5 @@
 // Describes a Redis endpoint: a single server by URL, or the primary of a Sentinel group.
+import { isIP } from "node:net";
 import { type HostPort, joinHostPort, parseHostPort } from "../../contract/input/host-port.js";
 import { maskPassword } from "../config/explain.js";
 import type { Config } from "../config/schema.js";
@@ -17,6 +18,8 @@ export interface RedisTlsFiles {
   readonly ca?: string | undefined;
   readonly certificate?: string | undefined;
   readonly key?: string | undefined;
+  /** A server that is addressed by IP may also present a certificate for one of these names. */
+  readonly machineNames?: readonly string[];
 }
 
 /** A server addressed directly. */
@@ -38,8 +41,11 @@ export interface SentinelGroup extends Credentials {
 
 export type RedisEndpoint = RedisAddress | SentinelGroup;
 
+type RedisConfig = Pick<Config, "redis"> & Partial<Pick<Config, "mesh">>;
+
 /** Undefined if no Redis is configured. */
-export function endpointOf({ redis }: Pick<Config, "redis">): RedisEndpoint | undefined {
+export function endpointOf(config: RedisConfig): RedisEndpoint | undefined {
+  const { redis } = config;
   const { url, sentinels, username, password, ca, certificate, key } = redis;
   const files = { ca, certificate, key };
   if (url !== undefined) {
@@ -50,8 +56,20 @@ export function endpointOf({ redis }: Pick<Config, "redis">): RedisEndpoint | un
   return {
     sentinels: sentinels.map(toHostPort),
     ...{ name, database, username, password, sentinelUsername, sentinelPassword },
-    ...(redis.tls ? { tls: files } : {}),
+    ...(redis.tls
+      ? { tls: redis.supervised ? { ...files, machineNames: machineNamesOf(config) } : files }
+      : {}),
   };
+}
+
+/**
+ * A supervised Redis presents its machine's node certificate. A machine that was added later is missing from
+ * `sentinels`, but every node's certificate has the name `node.<mesh>`. A public CA could issue that name to anyone.
+ */
+function machineNamesOf({ redis, mesh }: RedisConfig): readonly string[] {
+  const hosts = redis.sentinels.map((sentinel) => toHostPort(sentinel).host);
+  const names = hosts.filter((host) => isIP(host) === 0);
+  return mesh === undefined || redis.ca === undefined ? names : [...names, `node.${mesh}`];
 }
 
 /** Formats the endpoint for display, without its password. */

@@ -1,19 +1,25 @@
 // Tests the credentials and TLS server name that a client presents.
-import { once } from "node:events";
-import { readFileSync, rmSync } from "node:fs";
+import { type EventEmitter, once } from "node:events";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import type { AddressInfo } from "node:net";
-import { createServer, type TLSSocket } from "node:tls";
-import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { connect, createServer, type TLSSocket } from "node:tls";
+import { afterAll, assert, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { LinkTable } from "../../../../src/rpc/links/link-table.js";
 import { redisConnector } from "../../../../src/rpc/links/redis-connector.js";
 import {
   type ClientOptions,
   createClient,
   setAddress,
+  tlsOptionsFor,
 } from "../../../../src/platform/redis/client.js";
+import { redis as redisSection } from "../../../../src/platform/config/redis-schema.js";
 import { RedisConnection } from "../../../../src/platform/redis/connection.js";
-import type { RedisEndpoint } from "../../../../src/platform/redis/endpoint.js";
+import { endpointOf, type RedisEndpoint } from "../../../../src/platform/redis/endpoint.js";
+import { sentinelEndpoint } from "../../../../src/platform/redis/sentinel.js";
 import type { CertificateFiles } from "../../../../src/security/tls/certificate-files.js";
+import { CertificateFolder } from "../../../../src/security/tls/certificate-folder.js";
 import { TestCertificates } from "../../../support/certificates.js";
 import { RedisServer } from "../../../support/redis-server.js";
 
@@ -126,4 +132,48 @@ describe.each([
     onTestFinished(() => connection.close());
     await expect.poll(namedCount).toBeGreaterThan(1);
   });
+});
+
+describe("a primary and a Sentinel that are addressed by IP", () => {
+  const REJECTED = "ERR_TLS_CERT_ALTNAME_INVALID";
+  const ACCEPTED = "accepted";
+
+  test.each([
+    ["its address", true, "gateway", "shop", "127.0.0.1", ACCEPTED],
+    ["a configured machine", true, "gateway", "shop", "a.invalid", ACCEPTED],
+    ["a machine that was added later", true, "node", "shop", "d.invalid", ACCEPTED],
+    ["another host", true, "gateway", "shop", "d.invalid", REJECTED],
+    ["a node of another mesh", true, "node", "other", "d.invalid", REJECTED],
+    ["a configured machine", false, "node", "shop", "a.invalid", REJECTED],
+  ] as const)(
+    "with a certificate for %s, if supervised is %s",
+    async (_, supervised, role, mesh, host, outcome) => {
+      const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-certs-"));
+      onTestFinished(() => rmSync(folder, { recursive: true }));
+      const authority = new CertificateFolder(folder, mesh);
+      await authority.init();
+      const name = await authority.issue({ mesh, role, name: "n4" }, [host], 1);
+      const certificate = path.join(folder, name);
+      const ca = path.join(folder, "ca.crt");
+      const tls = { ca, certificate, key: certificate.replace(/crt$/, "key") };
+      const identity = { cert: readFileSync(certificate), key: readFileSync(tls.key) };
+      const server = createServer(identity, (socket) => socket.on("error", () => undefined).end());
+      await once(server.listen(0, "127.0.0.1"), "listening");
+      onTestFinished(() => void server.close());
+      const address = { host: "127.0.0.1", port: (server.address() as AddressInfo).port };
+      const redis = { supervised, sentinels: ["a.invalid:26380"], tls: true, ...tls };
+      const group = endpointOf({ mesh: "shop", redis: redisSection.parse(redis) });
+      assert(group !== undefined && "sentinels" in group && group.tls !== undefined);
+      const outcomeOf = (emitter: EventEmitter, event: string): Promise<unknown> =>
+        once(emitter, event).then(
+          () => ACCEPTED,
+          (error: unknown) => (error as NodeJS.ErrnoException).code,
+        );
+
+      const primary = connect(tlsOptionsFor(address, group.tls));
+      onTestFinished(() => void primary.destroy());
+      expect(await outcomeOf(primary, "secureConnect")).toBe(outcome);
+      expect(await outcomeOf(clientOf(sentinelEndpoint(group, address)), "connect")).toBe(outcome);
+    },
+  );
 });
