@@ -38,6 +38,13 @@ export async function dial<Connection>(
   }
 }
 
+/** Connects to a Unix socket, which loses no packets. */
+export function dialPath(path: string): Promise<Socket> {
+  return new Promise((resolve, reject) => {
+    const socket = connect(path, () => resolve(socket)).on("error", reject);
+  });
+}
+
 class Attempts<Connection> {
   readonly outcome: Promise<Connection>;
   readonly #target: HostPort;

@@ -4,10 +4,12 @@ import { once } from "node:events";
 import { Socket } from "node:net";
 import { connect as connectTls, type ConnectionOptions } from "node:tls";
 import type { HostPort } from "../../contract/input/host-port.js";
-import { dial } from "../network/dial.js";
+import { dial, dialPath } from "../network/dial.js";
 
 /** The options of an ioredis client, which can change between connections. */
 interface Target extends HostPort {
+  /** A Unix socket, which takes precedence. */
+  readonly path?: string;
   readonly family?: number;
   readonly tls?: ConnectionOptions | undefined;
   readonly connectTimeout: number;
@@ -48,7 +50,7 @@ export class ServerConnector extends AbstractConnector {
   /** Returns a destroyed socket on failure. After a rejection, ioredis would not apply its retry strategy. */
   protected async connectTo(server: HostPort, tls: ConnectionOptions | undefined): Promise<Socket> {
     const { host, port } = server;
-    const { family, connectTimeout: timeoutMs } = this.#target;
+    const { path, family, connectTimeout: timeoutMs } = this.#target;
     this.#dialing?.abort(DISCONNECTED);
     const { signal } = (this.#dialing = new AbortController());
     const handshake = async (socket: Socket): Promise<Socket> => {
@@ -63,7 +65,9 @@ export class ServerConnector extends AbstractConnector {
     };
     Reflect.deleteProperty(this, "firstError");
     try {
-      this.stream = await dial({ host, port }, { handshake, timeoutMs, signal, family });
+      this.stream = await (path
+        ? dialPath(path).then(handshake)
+        : dial({ host, port }, { handshake, timeoutMs, signal, family }));
       this.stream.on("error", record);
       if (signal.aborted) this.stream.destroy();
     } catch (error) {

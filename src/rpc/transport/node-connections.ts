@@ -2,11 +2,11 @@
 // for either, so this wraps private methods. The library is pinned and bundled, and tests check the effects.
 import { request } from "node:http";
 import type { Http2Session } from "node:http2";
-import { connect as connectSocket, type Socket } from "node:net";
+import type { Socket } from "node:net";
 import { type ChannelOptions, experimental } from "@grpc/grpc-js";
 import { Http2SubchannelConnector } from "@grpc/grpc-js/build/src/transport.js";
 import { joinHostPort } from "../../contract/input/host-port.js";
-import { dial } from "../../platform/network/dial.js";
+import { dial, dialPath } from "../../platform/network/dial.js";
 import { closeIfSilent } from "./keepalive.js";
 
 /** The channel option that selects this behavior. Other channels of the process are not affected. */
@@ -84,7 +84,7 @@ async function connectToNode(
   };
   const signal = closingSignalOf(secureConnector);
   await secureConnector.waitForReady();
-  if ("path" in address) return handshake(await connectToPath(address.path));
+  if ("path" in address) return handshake(await dialPath(address.path));
   return dial(address, { handshake, timeoutMs: DIAL_TIMEOUT_MS, signal, ref: false });
 }
 
@@ -102,12 +102,6 @@ function closingSignalOf(secureConnector: SecureConnector): AbortSignal {
   };
   closingSignals.set(secureConnector, closing.signal);
   return closing.signal;
-}
-
-function connectToPath(path: string): Promise<Socket> {
-  return new Promise((resolve, reject) => {
-    const socket = connectSocket(path, () => resolve(socket)).on("error", reject);
-  });
 }
 
 /** Asks the HTTP proxy at the other end of the socket to connect it to the target. */

@@ -55,6 +55,16 @@ describe("credentials", () => {
   });
 });
 
+test("a URL with a path reaches a Unix socket", async () => {
+  const file = path.join(tmpdir(), `taskmesh-redis-${process.pid}.sock`);
+  const server = await RedisServer.start({ args: ["--unixsocket", file] });
+  onTestFinished(() => server.stop());
+
+  const client = clientOf({ url: `redis://localhost:1?path=${encodeURIComponent(file)}` });
+
+  expect(await client.ping()).toBe("PONG");
+});
+
 const link = new LinkTable(1).direction("n1", "redis");
 const Connector = redisConnector({ outbound: link, inbound: link, retransmits: true });
 
