@@ -1,15 +1,23 @@
-// Follows the deployment guide on three machines, and loses them in every way while applications run. Each test
-// continues with the mesh that the previous one left.
-import { readdirSync } from "node:fs";
+// Follows the deployment guide on three machines of the previous release, upgrades them, and injects faults while
+// applications run. Each test continues with the mesh that the previous one left.
+import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { PythonPackage } from "../../languages/python-package.js";
 import { waitFor } from "../../../support/wait-for.js";
-import { type Health, Servers } from "./servers.js";
+import { buildRelease, hasHistory, type Release, RELEASES } from "../../compatibility/releases.js";
+import { linesOf } from "../../torture/machines/report.js";
+import { stepsOf } from "../../torture/machines/sequence.js";
+import { Trial } from "../../torture/machines/trial.js";
+import { isPartial, labelOf, parseSelection } from "./fault-catalogue.js";
+import { type Load, Servers } from "./servers.js";
 
 const TIMEOUT_MS = 600_000;
 const POLL = { timeout: 120_000, interval: 250 };
 const HOSTS = ["n1", "n2", "n3"];
+const LOAD: Load = { mode: "workflows", intervalMs: 1_000 };
+const TORTURE_SEED = 4;
+const TORTURE_FAULTS = ["hung-fsync:leader", "cut:leader-primary", "unplugged:both"];
 
 const python = new PythonPackage();
 const servers = new Servers();
@@ -17,13 +25,12 @@ let skipReason: string;
 let startedAtMs: number;
 
 beforeAll(async () => {
-  skipReason = await servers.network.prepare();
+  skipReason = hasHistory ? await servers.prepare() : "requires the git history";
   if (skipReason === "") await servers.installation.install();
 }, TIMEOUT_MS);
 afterAll(() => servers.remove());
 beforeEach((context) => {
-  if (skipReason !== "")
-    context.skip(`requires root on Linux with network namespaces: ${skipReason}`);
+  if (skipReason !== "") context.skip(skipReason);
   python.skipIfMissing(context);
   startedAtMs = Date.now();
   context.onTestFailed(() => {
@@ -49,50 +56,53 @@ async function expectFullService(): Promise<void> {
   expect(failed.filter(({ sentAtMs }) => sentAtMs >= startedAtMs)).toEqual([]);
 }
 
-/** Starts with the machine that has both the leader and the Redis primary. */
-async function loseEach(lose: (host: string) => Promise<void>, restore: (host: string) => unknown) {
-  const remaining = new Set(HOSTS);
-  while (remaining.size > 0) {
-    await servers.waitUntilTolerant();
-    const worst = await servers.concentrate();
-    const [host = ""] = remaining.has(worst) ? [worst] : remaining;
-    remaining.delete(host);
-    await lose(host);
-    await expectFullService();
-    const survivor = HOSTS.find((other) => other !== host) ?? "";
-    await expect
-      .poll(async () => (await servers.get<Health>(survivor, "/health")).faultTolerance)
-      .toMatchObject({ survivesMachineLoss: "no" });
-    await restore(host);
-  }
-  await servers.waitUntilTolerant();
-  await expectFullService();
+/** Every file of a machine's folder, except its data. */
+function filesOf(host: string): Record<string, string> {
+  const folder = servers.folderOf(host);
+  const files = readdirSync(folder, { recursive: true, withFileTypes: true })
+    .filter((entry) => entry.isFile())
+    .map((entry) => path.relative(folder, path.join(entry.parentPath, entry.name)))
+    .filter((file) => !file.startsWith(`data${path.sep}`));
+  return Object.fromEntries(
+    files.map((file) => [file, readFileSync(path.join(folder, file), "utf8")]),
+  );
 }
 
 describe("three servers", { timeout: TIMEOUT_MS }, () => {
-  test("form a mesh if the first machine starts last", async () => {
-    await servers.init(HOSTS);
-    for (const host of HOSTS.toReversed()) {
-      servers.provision(host);
-      servers.start(host);
-      await waitFor(`${host} has started`, () => servers.logOf(host).length > 0);
-    }
-    await servers.waitUntilTolerant();
-    servers.startApplications({ mode: "workflows", intervalMs: 1_000 }, python.interpreter);
+  test("of the previous release form a mesh", async () => {
+    const release = await buildRelease(RELEASES.at(-1) as Release);
+    await servers.bootstrap(path.join(release, "src/bootstrap/taskmesh.mjs"));
+    servers.startApplications(LOAD, python.interpreter);
     await expectFullService();
   });
 
-  test("serve every call while each machine is killed", () =>
-    loseEach(
-      (host) => servers.kill(host),
-      (host) => servers.start(host),
-    ));
+  test("are upgraded one by one, with unchanged folders and no failed call", async () => {
+    const folders = HOSTS.map(filesOf);
+    for (const host of HOSTS) {
+      expect(await servers.network.stop(host)).toBe(0);
+      servers.start(host);
+      await servers.waitUntilReady();
+      await waitForNewWork();
+    }
+    await servers.waitUntilTolerant();
+    await expectFullService();
+    expect(HOSTS.map(filesOf)).toEqual(folders);
+  });
 
-  test("serve every call while each machine's packets are dropped", () =>
-    loseEach(
-      (host) => servers.network.disconnect(host),
-      (host) => servers.network.reconnect(host),
-    ));
+  // Each step also kills or unplugs one machine, and each machine has its turn.
+  const steps = stepsOf(TORTURE_SEED, HOSTS, TORTURE_FAULTS.map(parseSelection));
+  for (const step of TORTURE_FAULTS.map(() => steps.next().value)) {
+    test(`report ${labelOf(step)}, continue, and survive the loss that they then allow`, async () => {
+      const outcome = await Trial.run(servers, step, 0);
+
+      const report = linesOf(step, outcome).join("\n");
+      expect(outcome.violations, report).toEqual([]);
+      // The loss of a whole machine, with which every step ends, must fail no call.
+      const lossAtMs = isPartial(step) ? (outcome.phases.at(-1)?.startedAtMs ?? 0) : 0;
+      const failed = outcome.failedCalls.filter(({ sentAtMs }) => sentAtMs >= lossAtMs);
+      expect(failed, report).toEqual([]);
+    });
+  }
 
   test("hand over the primary on a clean stop", async () => {
     const host = await servers.concentrate();
@@ -170,5 +180,20 @@ describe("three servers", { timeout: TIMEOUT_MS }, () => {
     expect(await servers.get("n3", `/tasks/${after}`)).toMatchObject({
       code: "not_found",
     });
+  });
+
+  test("form a new mesh if the first machine starts last", async () => {
+    await servers.discard();
+    await servers.init(HOSTS);
+    for (const host of HOSTS.toReversed()) {
+      const lineCount = servers.logOf(host).length;
+      servers.provision(host);
+      servers.start(host);
+      await waitFor(`${host} has started`, () => servers.logOf(host).length > lineCount);
+    }
+    await servers.waitUntilReady();
+    servers.startApplications(LOAD, python.interpreter);
+    await waitForNewWork();
+    expect(servers.journal.failedSince(startedAtMs)).toEqual([]);
   });
 });
