@@ -59,8 +59,10 @@ async function countRoleChanges(
     );
   const epoch = async () => Number((await servers.sentinelState(host))["config-epoch"]);
   const before = { term: await term(), epoch: await epoch() };
+  const startedAtMs = Date.now();
   await load();
   await servers.waitUntilReady();
   report(workload, "leader changes", (await term()) - before.term);
   report(workload, "Redis failovers", (await epoch()) - before.epoch);
+  report(workload, "failed calls", servers.journal.failedSince(startedAtMs).length);
 }

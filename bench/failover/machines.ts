@@ -29,6 +29,7 @@ export async function measureMachines(
     const problem = await servers.prepare();
     if (problem !== "") throw new ExitError(`--machines ${problem}`);
     await servers.installation.install();
+    await servers.names.start();
     await servers.init(HOSTS);
     for (const host of HOSTS) {
       servers.provision(host);

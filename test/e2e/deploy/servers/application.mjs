@@ -89,9 +89,10 @@ async function flood(total) {
   const submitter = async () => {
     while (remaining > 0) {
       remaining -= batch.length;
+      const data = { id: randomUUID(), sentAtMs: Date.now() };
       const outcomes = await client.submitMany(batch);
       const rejected = outcomes.find((outcome) => outcome.error !== undefined);
-      if (rejected !== undefined) throw rejected.error;
+      if (rejected !== undefined) record("flood", "failed", data, rejected.error);
     }
   };
   await Promise.all(Array.from({ length: 8 }, submitter));

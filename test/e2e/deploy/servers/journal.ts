@@ -6,7 +6,7 @@ export const KINDS = ["native", "BullMQ", "Celery"] as const;
 export type Kind = (typeof KINDS)[number];
 
 export interface JournalEntry {
-  /** One of `KINDS`, or "control" for calls that run no task. */
+  /** One of `KINDS`, or "control" or "flood" for calls whose tasks do not run. */
   readonly kind: string;
   readonly event: "acknowledged" | "finished" | "failed";
   readonly id: string;

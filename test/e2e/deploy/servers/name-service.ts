@@ -17,9 +17,8 @@ export class NameService {
     this.#folder = network.dataDirOf(NAME_SERVER);
   }
 
-  /** Starts the server, unless it is running. */
+  /** Starts the server. Programs that have started before keep using /etc/hosts. */
   async start(): Promise<void> {
-    if (this.#network.pidOf(NAME_SERVER) !== undefined) return;
     writeFileSync(this.#file("hosts"), "127.0.0.1 localhost\n");
     writeFileSync(
       this.#file("resolv.conf"),
@@ -32,6 +31,7 @@ export class NameService {
 
   /** Wraps a command for `Network.start`, which gives each program a mount namespace of its own. */
   asClient(command: readonly string[]): string[] {
+    if (this.#network.pidOf(NAME_SERVER) === undefined) return [...command];
     const script = 'for file in hosts resolv.conf; do mount --bind "$0/$file" "/etc/$file"; done';
     return ["sh", "-ec", `${script}; exec "$@"`, this.#folder, ...command];
   }

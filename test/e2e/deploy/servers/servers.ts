@@ -79,19 +79,18 @@ export class Servers {
   }
 
   /** Starts three new machines whose disks can fail, and waits until they tolerate a loss. */
-  async bootstrap(installation = this.installation): Promise<void> {
-    await this.init(["n1", "n2", "n3"], installation);
+  async bootstrap(command = this.#command): Promise<void> {
+    await this.init(["n1", "n2", "n3"], command);
     for (const host of this.#hosts) {
       this.provision(host);
       await this.disks.attach(host);
-      this.start(host, installation);
+      this.start(host, command);
     }
     await this.waitUntilTolerant();
   }
 
-  async init(hosts: readonly string[], { command } = this.installation): Promise<void> {
+  async init(hosts: readonly string[], command = this.#command): Promise<void> {
     this.#hosts = hosts;
-    await this.names.start();
     await this.network.exec(command, "init", ...hosts, "--out", this.#cluster);
   }
 
@@ -113,7 +112,7 @@ export class Servers {
     return path.join(this.network.dataDirOf(host), "taskmesh");
   }
 
-  start(host: string, { command } = this.installation): void {
+  start(host: string, command = this.#command): void {
     const server = [command, "server", "--config", this.#configOf(host)];
     this.#start(host, host, this.names.asClient(server), this.disks.settingsOf(host));
   }

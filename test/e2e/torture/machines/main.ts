@@ -84,6 +84,7 @@ async function startMesh(servers: Servers): Promise<void> {
   if (problem !== "") throw new ExitError(`--machines ${problem}`);
   await servers.installation.install(checkout);
   const python = await pythonOf(checkout, servers.installation.folder);
+  await servers.names.start();
   await servers.bootstrap();
   servers.startApplications(LOAD, ...python);
   await waitFor("the applications work", () => servers.journal.idleSince(0).length === 0);
