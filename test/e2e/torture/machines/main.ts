@@ -21,7 +21,7 @@ import { linesOf } from "./report.js";
 import { stepsOf } from "./sequence.js";
 import { Trial } from "./trial.js";
 
-const LOAD: Load = { mode: "workflows", intervalMs: 250 };
+const LOAD: Load = { mode: "workflows", intervalMs: 500 };
 const DEFAULT_MINUTES = 10;
 
 const faultsWith = (target: string): string =>

@@ -201,9 +201,12 @@ export class Trial {
     const stalled = () =>
       KINDS.filter((kind) => journal.longestPauseMs(kind, sinceMs, Date.now()) > PAUSE_LIMIT_MS);
     const hasResult = () => journal.idleSince(nowMs).length === 0 || stalled().length > 0;
-    const failing = (await holds(hasResult, PAUSE_LIMIT_MS)) ? stalled() : journal.idleSince(nowMs);
+    // A new task can wait behind a backlog while work continues.
+    const isDecided = await holds(hasResult, FINISH_LIMIT_MS);
+    const failing = isDecided ? stalled() : journal.idleSince(nowMs);
     if (failing.length === 0) return true;
-    this.#violate(check, `${phase}: ${failing.join(", ")} stopped for ${PAUSE_LIMIT_MS / 1_000} s`);
+    const problem = isDecided ? `stopped for ${PAUSE_LIMIT_MS / 1_000} s` : "finished no new task";
+    this.#violate(check, `${phase}: ${failing.join(", ")} ${problem}`);
     return false;
   }
 
