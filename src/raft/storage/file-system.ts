@@ -134,10 +134,14 @@ class NodeFile implements OpenFile {
   }
 }
 
-export async function readEntireFile(files: FileSystem, file: string): Promise<Buffer> {
+export async function readEntireFile(
+  files: FileSystem,
+  file: string,
+  allocate: (sizeBytes: number) => Buffer = (sizeBytes) => Buffer.allocUnsafe(sizeBytes),
+): Promise<Buffer> {
   const handle: OpenFile = await files.open(file, "read");
   try {
-    const bytes = Buffer.allocUnsafe(handle.sizeBytes);
+    const bytes = allocate(handle.sizeBytes);
     return bytes.subarray(0, await handle.read(bytes, 0));
   } finally {
     await handle.close();

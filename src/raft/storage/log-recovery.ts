@@ -109,9 +109,11 @@ async function recoverLog(
     gap: undefined,
     tail: { end: 0, sizeBytes: 0, nextBatch: 0 },
   };
+  const allocate = reusedBuffer();
   for (const [position, sequence] of sequences.entries()) {
     const path = segmentPath(dir, sequence);
-    const scanned = await readSegment(files, path, position === sequences.length - 1);
+    const bytes = await readEntireFile(files, path, allocate);
+    const scanned = scanSegment(path, bytes, position === sequences.length - 1);
     if (scanned === undefined) {
       // Nothing in this segment was acknowledged, so it is safe to remove.
       await files.remove(path);
@@ -132,16 +134,20 @@ async function recoverLog(
   return { segments, index, hardState, end: tail.end, nextBatch: tail.nextBatch };
 }
 
+/** Returns the same memory each time. A new buffer per segment costs more than reading and verifying it. */
+function reusedBuffer(): (sizeBytes: number) => Buffer {
+  let buffer = Buffer.alloc(0);
+  return (sizeBytes) => {
+    if (buffer.byteLength < sizeBytes) buffer = Buffer.allocUnsafeSlow(sizeBytes);
+    return buffer.subarray(0, sizeBytes);
+  };
+}
+
 /**
  * Returns undefined if the last segment has no complete batch, which means that the server crashed while
  * creating it.
  */
-async function readSegment(
-  files: FileSystem,
-  path: string,
-  isLast: boolean,
-): Promise<ScannedSegment | undefined> {
-  const bytes = await readEntireFile(files, path);
+function scanSegment(path: string, bytes: Buffer, isLast: boolean): ScannedSegment | undefined {
   const header = readSegmentHeader(bytes);
   if (header.kind !== "segment") {
     if (isLast && header.kind === "broken" && !hasSecondBatch(bytes)) return undefined;
