@@ -86,6 +86,7 @@ export class AppliedIndexMismatch extends Error {
   override readonly name = "AppliedIndexMismatch";
   /** Index of the last entry that Redis reflects; 0 for an empty Redis. */
   readonly applied: number;
+  readonly expected: number;
   /** The outcomes of the script calls before the rejected one. */
   readonly outcomes: readonly ApplyOutcome[];
 
@@ -96,6 +97,7 @@ export class AppliedIndexMismatch extends Error {
         : `Redis has applied entry ${applied}, not ${expected}`,
     );
     this.applied = applied;
+    this.expected = expected;
     this.outcomes = outcomes;
   }
 }

@@ -6,6 +6,7 @@ import { ownerArgument, type QueueOwner } from "./apply/applied-value.js";
 import type { DumpPiece } from "./dump.js";
 import { RestoreInterrupted } from "./errors.js";
 import type { RedisKeys } from "./keys.js";
+import { overlapCalls } from "./overlapped-calls.js";
 import { RedisScript, type ScriptArguments } from "./script.js";
 import { Keyspace } from "./keyspace.js";
 
@@ -76,22 +77,20 @@ export class RedisRestorer extends Keyspace {
       return script.call<unknown>(this, [token, step++, ...args], RESTORE_INTERRUPTED);
     };
     while ((await runStep(clearScript, [MAX_ITEMS_PER_CALL])) !== 0);
-    for await (const piece of source.content) {
-      if (piece.kind === "tasks") {
-        const args = piece.tasks.flatMap(({ id, state, data, steps }) => [
-          id,
-          state,
-          data,
-          steps ?? "",
-        ]);
-        await runStep(tasksScript, args);
-      } else {
-        await runStep(
-          keysScript,
-          piece.keys.flatMap(({ key, value }) => [key, value]),
-        );
-      }
-    }
+    // Redis must have both scripts, or a step that has to resend its source would be overtaken by the next.
+    await runStep(keysScript, []);
+    await runStep(tasksScript, []);
+    await overlapCalls(source.content, (piece) =>
+      piece.kind === "tasks"
+        ? runStep(
+            tasksScript,
+            piece.tasks.flatMap(({ id, state, data, steps }) => [id, state, data, steps ?? ""]),
+          )
+        : runStep(
+            keysScript,
+            piece.keys.flatMap(({ key, value }) => [key, value]),
+          ),
+    );
     await runStep(endScript, [source.index, source.term, mesh]);
   }
 

@@ -25,6 +25,7 @@ import {
 } from "../errors.js";
 import type { RedisKeys } from "../keys.js";
 import { runPipeline, Keyspace, type KeyspaceOptions } from "../keyspace.js";
+import { overlapCalls } from "../overlapped-calls.js";
 import { RedisScript } from "../script.js";
 import { RedisScrubber } from "../scrubber.js";
 
@@ -36,7 +37,7 @@ const MAX_TASKS_PER_CALL = 1_024;
 /** Maximum entries per script call. */
 const MAX_ENTRIES_PER_CALL = 1_024;
 /** Maximum length of task data and results per script call, unless a single entry has more. */
-const MAX_TEXT_PER_CALL = 4 * 1024 * 1024;
+const MAX_TEXT_PER_CALL = 1024 * 1024;
 
 /** Default length of the event stream, in records. See event-record.ts. */
 const DEFAULT_MAX_EVENT_RECORDS = 10_000;
@@ -107,8 +108,8 @@ export class RedisApplier extends Keyspace {
    * @throws AppliedIndexMismatch if the entries do not follow the applied index
    * @throws ForeignMeshData if the keys hold another mesh's data
    * @throws UnsupportedLayout if a later release wrote the data
-   * @throws RedisRefused if the last call was rejected. `appliedIndex` shows whether it was partly applied.
-   * @throws RedisUnavailable if the last call failed. It may have been applied anyway.
+   * @throws RedisRefused if a call was rejected. `appliedIndex` shows whether it was partly applied.
+   * @throws RedisUnavailable if a call failed. It and the next one may have been applied anyway.
    */
   async apply(entries: readonly CommittedEntry[]): Promise<readonly ApplyOutcome[]> {
     if (this.#isApplying) throw new Error("another call of apply is in progress");
@@ -116,19 +117,22 @@ export class RedisApplier extends Keyspace {
     this.#isApplying = true;
     const outcomes: ApplyOutcome[] = [];
     try {
-      for (const call of splitIntoCalls(entries)) {
-        outcomes.push(...(await this.#applyInOneCall(call, outcomes)));
-      }
+      await overlapCalls(
+        splitIntoCalls(entries),
+        (call) => this.#applyInOneCall(call),
+        (ofCall) => void outcomes.push(...ofCall),
+      );
+    } catch (error) {
+      if (error instanceof AppliedIndexMismatch)
+        throw new AppliedIndexMismatch(error.applied, error.expected, outcomes);
+      throw error instanceof RedisUnavailable ? new RedisUnavailable(error.cause, outcomes) : error;
     } finally {
       this.#isApplying = false;
     }
     return outcomes;
   }
 
-  async #applyInOneCall(
-    entries: readonly CommittedEntry[],
-    earlierOutcomes: readonly ApplyOutcome[],
-  ): Promise<readonly ApplyOutcome[]> {
+  async #applyInOneCall(entries: readonly CommittedEntry[]): Promise<readonly ApplyOutcome[]> {
     const first = entries[0];
     const last = entries.at(-1);
     if (first === undefined || last === undefined) return [];
@@ -144,15 +148,8 @@ export class RedisApplier extends Keyspace {
       ...payloads,
     ];
     const toError = ({ message }: Error): Error =>
-      new AppliedIndexMismatch(Number(message.split(" ")[1]), first.index - 1, earlierOutcomes);
-    try {
-      return decodeOutcomes(
-        await applyScript.call(this, args, { code: "APPLIEDMISMATCH", toError }),
-      );
-    } catch (error) {
-      if (!(error instanceof RedisUnavailable)) throw error;
-      throw new RedisUnavailable(error.cause, earlierOutcomes);
-    }
+      new AppliedIndexMismatch(Number(message.split(" ")[1]), first.index - 1);
+    return decodeOutcomes(await applyScript.call(this, args, { code: "APPLIEDMISMATCH", toError }));
   }
 }
 
