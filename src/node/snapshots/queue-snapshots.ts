@@ -3,6 +3,10 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Logger } from "../../platform/telemetry/logger.js";
 import type { Applier, SnapshotRestorer } from "../../queue/leader/redis-pipeline/redis-sync.js";
+import {
+  NO_SNAPSHOT,
+  type SnapshotExtent,
+} from "../../queue/leader/redis-pipeline/replay-progress.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import { RedisDump, type RedisDumpOptions } from "../../queue/redis/dump.js";
 import {
@@ -30,6 +34,7 @@ import {
   type SnapshotMeta,
   SnapshotReplaced,
 } from "../../raft/index.js";
+import { highestSeenIndex } from "../reads/catch-up.js";
 
 /**
  * The retry delay while another node takes its snapshot. It keeps halving, so that the node that has waited
@@ -47,8 +52,8 @@ const SNAPSHOT_TRY_DELAY_MS = 500;
 
 export interface QueueSnapshotsOptions {
   readonly dump: RedisDumpOptions;
-  readonly storage: Pick<RaftStorage, "snapshot" | "term">;
-  readonly appliedWatch: Pick<AppliedIndexWatch, "appliedIndex">;
+  readonly storage: Pick<RaftStorage, "snapshot" | "term" | "lastIndex">;
+  readonly appliedWatch: Pick<AppliedIndexWatch, "appliedIndex" | "highestIndex">;
 }
 
 export class QueueSnapshots implements SnapshotSource {
@@ -62,7 +67,7 @@ export class QueueSnapshots implements SnapshotSource {
    * @throws RedisUnavailable; its content throws DumpLost too
    */
   async take(machine: QueueMachine, signal: AbortSignal): Promise<StateSnapshot | undefined> {
-    const dump = await this.#beginDump(signal);
+    const dump = await this.#beginDump(machine, signal);
     if (dump === undefined) return undefined;
     try {
       const newestIndex = this.#options.storage.snapshot()?.index ?? 0;
@@ -85,9 +90,28 @@ export class QueueSnapshots implements SnapshotSource {
     return this.#options.appliedWatch.appliedIndex;
   }
 
-  async #beginDump(signal: AbortSignal): Promise<RedisDump | undefined> {
+  /**
+   * Whether this node and Redis have applied the log up to `index`, and Redis is not being rebuilt. An earlier
+   * dump would slow down their replay, and would cover little of the log.
+   */
+  #isCaughtUp(machine: QueueMachine, index: number): boolean {
+    const { storage, appliedWatch } = this.#options;
+    // A new leader may have shortened the log.
+    const needed = Math.max(
+      Math.min(index, storage.lastIndex()),
+      highestSeenIndex(appliedWatch, machine),
+    );
+    return Math.min(machine.appliedIndex, appliedWatch.appliedIndex) >= needed;
+  }
+
+  async #beginDump(machine: QueueMachine, signal: AbortSignal): Promise<RedisDump | undefined> {
     const startMs = performance.now();
+    const lastIndex = this.#options.storage.lastIndex();
     while (!signal.aborted) {
+      if (!this.#isCaughtUp(machine, lastIndex)) {
+        await sleep(CATCH_UP_POLL_MS, undefined, { signal }).catch(() => undefined);
+        continue;
+      }
       const dump = await RedisDump.begin({ ...this.#options.dump, rejectsDamage: true });
       if (dump !== undefined) return dump;
       const { firstMs, halvesAfterMs, minMs } = BUSY_RETRY;
@@ -200,9 +224,8 @@ export class RedisRestore implements SnapshotRestorer {
     this.#options = options;
   }
 
-  /** The index of this node's newest snapshot, or 0. */
-  index(): number {
-    return this.#options.storage.snapshot()?.index ?? 0;
+  newest(): SnapshotExtent {
+    return this.#options.storage.snapshot() ?? NO_SNAPSHOT;
   }
 
   /**
@@ -210,35 +233,45 @@ export class RedisRestore implements SnapshotRestorer {
    * @param redisIndex the applied index in Redis; negative after an incomplete restore
    * @throws RestoreInterrupted if Redis changed meanwhile, RedisUnavailable
    */
-  async restore(redisIndex: number, signal: AbortSignal): Promise<void> {
+  async restore(
+    redisIndex: number,
+    signal: AbortSignal,
+    onProgress: (fraction: number) => void = () => undefined,
+  ): Promise<void> {
     const { storage, restorer, leaderTerm, onRestored, logger } = this.#options;
     const meta = storage.snapshot();
     const startMs = performance.now();
     const index = meta?.index ?? 0;
-    logger.warn({ snapshotIndex: index, redisIndex }, "restoring Redis from a snapshot");
+    logger.warn({ snapshotIndex: index, redisIndex }, "rebuilding Redis from the log");
     const options = { foundIndex: redisIndex, leaderTerm: leaderTerm(), signal };
     try {
       // Without a snapshot the log is complete, so Redis starts empty.
       if (meta === undefined) await restorer.restore({ index, term: 0, content: [] }, options);
-      else await this.#load(meta, options);
+      else await this.#load(meta, options, onProgress);
     } catch (error) {
       const isInterrupted =
         error instanceof SnapshotReplaced || error instanceof AppliedIndexMismatch;
       throw isInterrupted ? new RestoreInterrupted(error.message, { cause: error }) : error;
     }
     onRestored();
+    if (meta === undefined) return;
     const tookMs = Math.round(performance.now() - startMs);
-    logger.info({ snapshotIndex: index, tookMs }, "restored Redis from a snapshot");
+    logger.info({ snapshotIndex: index, tookMs }, "loaded the snapshot into Redis");
   }
 
   /**
    * Loads the tasks, then applies the entries that follow them in a recovered snapshot. Until the last
    * of those, Redis is behind the start of the log, so the next leader starts an interrupted load over.
    */
-  async #load(meta: SnapshotMeta, options: RestoreOptions): Promise<void> {
+  async #load(
+    meta: SnapshotMeta,
+    options: RestoreOptions,
+    onProgress: (fraction: number) => void,
+  ): Promise<void> {
     const { storage, restorer, applier } = this.#options;
     const { term } = meta;
-    const frames = readFrames(new SnapshotContent(storage, meta, options.signal));
+    const content = new SnapshotContent(storage, meta, options.signal);
+    const frames = readFrames(withProgress(content, onProgress));
     const first = await frames.next();
     if (first.value?.$case !== "header") throw new SnapshotUnreadable("it is empty");
     let index = first.value.value.redisIndex;
@@ -257,5 +290,15 @@ export class RedisRestore implements SnapshotRestorer {
       index = value.firstIndex + value.batches.length - 1;
     }
     if (index !== meta.index) throw new SnapshotUnreadable(`it ends at entry ${index}`);
+  }
+}
+
+async function* withProgress(
+  content: SnapshotContent,
+  onProgress: (fraction: number) => void,
+): AsyncGenerator<Uint8Array, void, void> {
+  for await (const chunk of content) {
+    onProgress(content.readFraction);
+    yield chunk;
   }
 }

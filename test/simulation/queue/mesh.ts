@@ -23,7 +23,7 @@ import { RedisRestorer } from "../../../src/queue/redis/restorer.js";
 import { VariableReader } from "../../../src/queue/redis/variable-reader.js";
 import { type CommittedEntry, committedEntry } from "../../../src/queue/state/committed-entry.js";
 import { QueueMachine } from "../../../src/queue/state/queue-machine.js";
-import type { Entry, SnapshotMeta } from "../../../src/raft/index.js";
+import { type Entry, logIndex, type SnapshotMeta } from "../../../src/raft/index.js";
 import { problemFrom } from "../../../src/rpc/transport/status.js";
 import { type Databases, KEYS, LockstepConnection, type Observer } from "./lockstep-redis.js";
 import { takePlacedCalls } from "./placed-calls.js";
@@ -175,8 +175,10 @@ export class Mesh {
       maxItemsPerPiece,
       leaseMs: DUMP_LEASE_MS,
     };
-    const appliedWatch = { appliedIndex: this.appliedWatch.appliedIndex };
-    const source = new QueueSnapshots({ dump, storage: this.#storage, appliedWatch });
+    // The dump does not wait for Redis to catch up, because a rebuild can begin right after that check.
+    const appliedWatch = { appliedIndex: this.appliedWatch.appliedIndex, highestIndex: 0 };
+    const storage = { ...this.#storage, lastIndex: () => logIndex(0) };
+    const source = new QueueSnapshots({ dump, storage, appliedWatch });
     const timeout = new AbortController();
     this.#options.time.after(500, () => timeout.abort());
     try {
@@ -301,6 +303,8 @@ export class Mesh {
       committedLog: {
         firstIndex: () => this.#firstIndex,
         appliedIndex: () => machine.appliedIndex,
+        sizeBytes: (from, to) =>
+          this.log.slice(from - 1, to - 1).reduce((sum, { data }) => sum + data.length, 0),
         read: (from, count) =>
           this.log
             .slice(from - 1, Math.min(from - 1 + count, machine.appliedIndex))

@@ -63,7 +63,7 @@ export async function checkRebuild(
   await rebuilt.flushdb();
   const { applier, snapshots } = mesh.writersOf(rebuilt);
   await snapshots.restore(0, NEVER_ABORTED);
-  await applier.apply(mesh.log.slice(snapshots.index()).map(committedEntry));
+  await applier.apply(mesh.log.slice(snapshots.newest().index).map(committedEntry));
   const isCurrent =
     !mayBeDamaged && (await mesh.writersOf(primary).applier.appliedIndex()) === mesh.log.length;
   const expected = await contentOf(faultless);

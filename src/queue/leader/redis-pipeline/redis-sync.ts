@@ -15,9 +15,21 @@ import type { RedisScrubber } from "../../redis/scrubber.js";
 import type { CommittedEntry } from "../../state/committed-entry.js";
 import { DeferralTimer } from "../../state/deferral.js";
 import { FailingEntry } from "./failing-entry.js";
+import {
+  NO_SNAPSHOT,
+  ReplayProgress,
+  type SizedLog,
+  type SnapshotExtent,
+} from "./replay-progress.js";
 
 /** Maximum entries read from the log at a time. */
 const MAX_ENTRIES_PER_READ = 256;
+/** A replay reads enough for several script calls, so that they overlap. */
+const MAX_ENTRIES_PER_REPLAY_READ = 4_096;
+/** A Redis that is found further behind than this needs a noticeable time, so its progress is reported. */
+const MIN_REPLAY_BYTES = 8 * 1024 * 1024;
+/** Each report adds up the sizes of the remaining entries. */
+const PROGRESS_INTERVAL_MS = 500;
 /** Delay before retrying Redis, unless it reconnects sooner. */
 const RETRY_AFTER_MS = 250;
 /** While idle, check this often that Redis has not lost data. */
@@ -25,12 +37,12 @@ const IDLE_POLL_MS = 1_000;
 /** One page of Redis is checked for damage this often. It is below the poll interval, so no poll skips it. */
 const SCRUB_INTERVAL_MS = 900;
 
+const DATA_LOST = "Redis lost its data";
+
 /** The committed part of the log, as applied by this node's state machine. */
-export interface CommittedLog {
+export interface CommittedLog extends SizedLog {
   /** Oldest entry that can still be read. */
   firstIndex(): number;
-  /** Last entry that is committed and applied to the assignment table. */
-  appliedIndex(): number;
   /** Reads up to `maxEntries` entries starting at `from`. Returns at least one if any exist. */
   read(from: number, maxEntries: number): readonly CommittedEntry[];
 }
@@ -46,13 +58,17 @@ export interface Applier {
 
 /** Loads this node's newest snapshot into a Redis that is too far behind for the log. */
 export interface SnapshotRestorer {
-  /** The snapshot's index. 0 if there is none, in which case the log is complete. */
-  index(): number;
+  newest(): SnapshotExtent;
   /**
    * @param found the applied index found in Redis, negative after an unfinished script or restore
+   * @param onProgress called with the share of the snapshot that is loaded, from 0 to 1
    * @throws RestoreInterrupted if Redis changed in the meantime, RedisUnavailable, RedisRefused
    */
-  restore(found: number, signal: AbortSignal): Promise<void>;
+  restore(
+    found: number,
+    signal: AbortSignal,
+    onProgress?: (fraction: number) => void,
+  ): Promise<void>;
 }
 
 export type SyncState =
@@ -84,6 +100,9 @@ export class RedisSync {
   #isSuspect = false;
   /** Whether Redis has had an applied index since the last restore. */
   #hadData = false;
+  /** Set from the start of a rebuild or a long replay until Redis is in sync. */
+  #replay: ReplayProgress | undefined;
+  #nextProgressMs = 0;
   #nextScrubMs = performance.now() + SCRUB_INTERVAL_MS;
   /** Entries from this index onward are not applied until the timer fires or something else wakes the loop. */
   #deferredIndex: number | undefined;
@@ -165,10 +184,11 @@ export class RedisSync {
     if (next > last + 1) {
       return this.#retryLater("stuck", `Redis reflects entry ${found}, the log ends at ${last}`);
     }
-    if (next < this.#log.firstIndex()) {
-      return this.#restore(found);
-    }
-    if (performance.now() >= this.#nextScrubMs && this.#applier.scrubber !== undefined)
+    if (next < this.#log.firstIndex()) return this.#restore(found);
+    // Loading a snapshot is faster than replaying the entries that it covers.
+    if (found === 0 && this.#newestSnapshot().index > 0) return this.#restore(found);
+    const isScrubDue = this.#replay === undefined && performance.now() >= this.#nextScrubMs;
+    if (isScrubDue && this.#applier.scrubber !== undefined)
       return this.#scrub(this.#applier.scrubber, found);
     if (this.#redisIndex === undefined) {
       this.#redisIndex = found;
@@ -176,8 +196,14 @@ export class RedisSync {
     }
     if (next > last || next >= (this.#deferredIndex ?? Infinity))
       return this.#isReadRequested ? this.#reportProgress("read", []) : this.#pollWhileIdle(found);
-    const maxEntries = Math.min(MAX_ENTRIES_PER_READ, this.#failingEntry.maxEntriesFrom(next));
-    if (maxEntries === 0) return this.#retryLater("stuck", `entry ${next} fails`);
+    const maxEntries = Math.min(
+      this.#replay === undefined ? MAX_ENTRIES_PER_READ : MAX_ENTRIES_PER_REPLAY_READ,
+      this.#failingEntry.maxEntriesFrom(next),
+    );
+    if (maxEntries === 0) {
+      this.#replay = undefined;
+      return this.#retryLater("stuck", `entry ${next} fails`);
+    }
     const entries = this.#log.read(next, maxEntries);
     const lastIndex = entries.at(-1)?.index ?? found;
     const outcomes = await this.#apply(entries, lastIndex);
@@ -228,14 +254,17 @@ export class RedisSync {
       return this.#retryLater("stuck", `Redis reflects entry ${found}, the log begins past it`);
     }
     this.#isSuspect ||= found < 0 && this.#applier.scrubber !== undefined;
-    const { divergence } = this.#detector;
     // A failing entry has its own delay, during which Redis should be whole.
     const backoffMs = this.#failingEntry.reason === undefined ? this.#detector.backoffMs : 0;
-    const state =
-      found < 0 ? "partially updated or damaged" : `at entry ${found}, before the log's first`;
-    const index = this.#snapshots.index();
-    const reason = `${divergence ?? `Redis is ${state}`}: it is restored from the snapshot of entry ${index}`;
-    this.#setState({ kind: "waiting", reason });
+    const snapshot = this.#snapshots.newest();
+    const replay = new ReplayProgress(this.#log, {
+      kind: "rebuild",
+      cause: this.#causeOfRestore(found),
+      snapshot,
+      afterIndex: snapshot.index,
+    });
+    this.#replay = replay;
+    this.#setState({ kind: "waiting", reason: replay.describeLoad(0, performance.now()) });
     // Check permissions first. Otherwise every restore would fail partway through.
     await this.#applier.checkPermissions();
     this.#detector.recordRestoreStart(this.#log.appliedIndex());
@@ -244,9 +273,44 @@ export class RedisSync {
     this.#redisIndex = undefined;
     // The marker may have been evicted during the backoff, which must not cost another one.
     const isEmptied = backoffMs > 0 && (await this.#applier.appliedIndex()) === 0;
-    await this.#snapshots.restore(isEmptied ? 0 : found, this.#stopping.signal);
+    await this.#snapshots.restore(isEmptied ? 0 : found, this.#stopping.signal, (fraction) =>
+      this.#showProgress((nowMs) => replay.describeLoad(fraction, nowMs)),
+    );
     this.#hadData = false;
     this.#detector.recordRestoreEnd();
+  }
+
+  #causeOfRestore(found: number): string {
+    if (this.#detector.divergence !== undefined) return this.#detector.divergence;
+    if (found > 0) return `Redis was at entry ${found}, before the log's first`;
+    if (found === 0) return DATA_LOST;
+    // An interrupted restore leaves the same marker as damage does.
+    return this.#replay?.cause ?? "Redis was partially updated or damaged";
+  }
+
+  #newestSnapshot(): SnapshotExtent {
+    return this.#snapshots?.newest() ?? NO_SNAPSHOT;
+  }
+
+  /** Starts to report progress if Redis is far behind, for example in a rebuild that another leader began. */
+  #detectReplay(index: number): void {
+    const last = this.#log.appliedIndex();
+    if (this.#log.sizeBytes(index + 1, last + 1) < MIN_REPLAY_BYTES) return;
+    const replay = new ReplayProgress(this.#log, {
+      kind: index === 0 ? "rebuild" : "catch-up",
+      cause: index === 0 ? DATA_LOST : `Redis was at entry ${index} of ${last}`,
+      snapshot: this.#newestSnapshot(),
+      afterIndex: index,
+    });
+    this.#replay = replay;
+    this.#setState({ kind: "waiting", reason: replay.describeReplay(index, performance.now()) });
+  }
+
+  #showProgress(describe: (nowMs: number) => string): void {
+    const nowMs = performance.now();
+    if (nowMs < this.#nextProgressMs) return;
+    this.#nextProgressMs = nowMs + PROGRESS_INTERVAL_MS;
+    this.#setState({ kind: "waiting", reason: describe(nowMs) });
   }
 
   async #reportProgress(
@@ -254,13 +318,20 @@ export class RedisSync {
     outcomes: readonly ApplyOutcome[],
   ): Promise<void> {
     this.#isReadRequested = false;
-    this.#failingEntry.recordApplied(this.#redisIndex ?? 0);
-    // A readable Redis may still reject writes, and a writable one may be far behind.
-    const lagEntries = this.#log.appliedIndex() - (this.#redisIndex ?? 0);
-    if (lagEntries <= (cause === "read" ? 0 : MAX_ENTRIES_PER_READ)) {
+    const index = this.#redisIndex ?? 0;
+    this.#failingEntry.recordApplied(index);
+    if (cause === "read" && this.#replay === undefined) this.#detectReplay(index);
+    const replay = this.#replay;
+    // A readable Redis may still reject writes, and a writable one may be far behind. A few large entries can
+    // hold much of the queue, so a replay must also reach its target.
+    const maxLagEntries = cause === "read" ? 0 : MAX_ENTRIES_PER_READ;
+    if (index >= Math.max(this.#log.appliedIndex() - maxLagEntries, replay?.targetIndex ?? 0)) {
+      this.#replay = undefined;
       this.#setState({ kind: "in-sync" });
+    } else if (cause === "written" && replay !== undefined) {
+      this.#showProgress((nowMs) => replay.describeReplay(index, nowMs));
     }
-    if (await this.#events.onProgress(this.#redisIndex ?? 0, outcomes)) return;
+    if (await this.#events.onProgress(index, outcomes)) return;
     await this.#retryLater(
       "waiting",
       "Redis failed or lost data during a read; if this persists, check that it does not evict keys",

@@ -354,6 +354,7 @@ export class ScriptedLeader {
       committedLog: {
         firstIndex: () => 1,
         appliedIndex: () => this.entries.length,
+        sizeBytes: () => 0,
         read: (from) => this.entries.slice(from - 1, from + 2),
       },
       applier: new RedisApplier({ redis, keys: this.#keys }),

@@ -79,6 +79,7 @@ function createSync(
   lastIndex: number,
   firstIndex = 1,
   snapshots?: SnapshotRestorer,
+  entryBytes = 100,
 ) {
   const log = { last: lastIndex };
   const states: SyncState[] = [];
@@ -87,6 +88,7 @@ function createSync(
     {
       firstIndex: () => firstIndex,
       appliedIndex: () => log.last,
+      sizeBytes: (from, to) => Math.max(0, to - Math.max(from, firstIndex)) * entryBytes,
       read: (from, maxEntries) =>
         Array.from({ length: Math.min(maxEntries, log.last - from + 1, 3) }, (_, at) => ({
           index: from + at,
@@ -251,7 +253,7 @@ describe("RedisSync", () => {
       const interrupted = new RestoreInterrupted("another leader restores");
       const outcomes = [interrupted, new RedisUnavailable(new Error("down")), undefined];
       const { sync, states } = createSync(redis, 20, 10, {
-        index: () => 9,
+        newest: () => ({ index: 9, sizeBytes: 900 }),
         restore: (index) => {
           restoredFrom.push(index);
           const error = outcomes.shift();
@@ -312,5 +314,86 @@ describe("RedisSync", () => {
     await turns();
 
     expect(redis.calls).toBe(calls);
+  });
+});
+
+describe("the status of a replay", () => {
+  const MB = 1_048_576;
+  /** It takes as long to load as 100 entries of the log. */
+  const SNAPSHOT = { index: 100, sizeBytes: 200 * MB };
+
+  beforeEach(() => {
+    vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
+  });
+  afterEach(() => {
+    vi.useRealTimers();
+  });
+
+  /** Follows a log of 200 entries of 1 MB. Each takes 100 ms, and the snapshot takes 10 s. */
+  async function replayFrom(redisIndex: number, firstIndex = SNAPSHOT.index + 1) {
+    const scrub = vi.fn(() => Promise.resolve({ damage: [], isPassOver: true }));
+    const redis = Object.assign(new FaultyRedis(), { scrubber: { step: scrub } });
+    redis.applied = redisIndex;
+    const apply = redis.apply.bind(redis);
+    redis.apply = (entries) => {
+      vi.advanceTimersByTime(100 * entries.length);
+      return apply(entries);
+    };
+    const restore = vi.fn<SnapshotRestorer["restore"]>((_found, _signal, onProgress) => {
+      for (let second = 1; second <= 10; second += 1) {
+        vi.advanceTimersByTime(1_000);
+        onProgress?.(second / 10);
+      }
+      redis.applied = SNAPSHOT.index;
+      return Promise.resolve();
+    });
+    const snapshots = { newest: () => SNAPSHOT, restore };
+    const { sync, states } = createSync(redis, 200, firstIndex, snapshots, MB);
+    const reasons: string[] = [];
+    let inSync: { readonly atIndex: number; readonly scrubs: number } | undefined;
+    states.push = (state) => {
+      if (state.kind !== "in-sync") return reasons.push(state.reason);
+      inSync ??= { atIndex: redis.applied, scrubs: scrub.mock.calls.length };
+      return 0;
+    };
+    sync.start();
+    await advanceUntil(() => inSync !== undefined);
+    await sync.stop();
+    const percents = reasons.map((reason) => Number(/(\d+)%/.exec(reason)?.[1]));
+    return { reasons, percents, inSync, restore };
+  }
+
+  test("is one rising figure for the snapshot and the log, with the time left and the cause", async () => {
+    const { reasons, percents } = await replayFrom(0);
+
+    expect(reasons[0]).toBe("rebuilding Redis from the log: 0%; cause: Redis lost its data");
+    expect(reasons).toContain(
+      "rebuilding Redis from the log: 25%, about 15 s left; cause: Redis lost its data",
+    );
+    expect(reasons.at(-1)).toMatch(/^rebuilding Redis from the log: 9\d%, about 1 s left; cause/);
+    expect(percents).toEqual(percents.toSorted((a, b) => a - b));
+    // At most two reports per second.
+    expect(reasons.length).toBeLessThanOrEqual(40);
+  });
+
+  test("continues at the same figure under a leader that takes over", async () => {
+    const { reasons, restore } = await replayFrom(150);
+
+    expect(reasons[0]).toBe(
+      "replaying the log into Redis: 75%; cause: Redis was at entry 150 of 200",
+    );
+    expect(restore).not.toHaveBeenCalled();
+  });
+
+  test("is not in sync, and Redis is not scrubbed, while a few large entries are missing", async () => {
+    expect((await replayFrom(0)).inSync).toEqual({ atIndex: 200, scrubs: 0 });
+  });
+
+  test("is not shown for the small lag that any new leader finds", async () => {
+    expect((await replayFrom(197)).reasons).toEqual([]);
+  });
+
+  test("begins with the snapshot if Redis is empty, even though the log is complete", async () => {
+    expect((await replayFrom(0, 1)).restore).toHaveBeenCalledOnce();
   });
 });
