@@ -86,6 +86,7 @@ export class QueueMachine implements StateMachine {
   /** By index, until it is applied. Bounded by Raft's limit on uncommitted entries. */
   readonly #proposed = new Map<number, CommittedEntry>();
   readonly #listeners = new Set<(entry: AppliedEntry) => void>();
+  #firstCachedIndex = 0;
   #appliedIndex = 0;
   #lastAtMs = 0;
   #snapshotNeededAt = 0;
@@ -132,6 +133,14 @@ export class QueueMachine implements StateMachine {
    */
   recordProposed(entry: CommittedEntry): void {
     this.#proposed.set(entry.index, entry);
+  }
+
+  /**
+   * Skips the definitions of the entries before `index`, as a snapshot does. Caching them is most of the cost of a
+   * long replay, and later entries would evict them.
+   */
+  cacheDefinitionsFrom(index: number): void {
+    this.#firstCachedIndex = index;
   }
 
   /** Applies committed entries in order, and notifies the listeners after each. */
@@ -221,14 +230,15 @@ export class QueueMachine implements StateMachine {
   /** Applies the entry to the tables, unless a restored snapshot already includes it. */
   #applyEntry({ index, batch }: CommittedEntry, data: Uint8Array): readonly QueueChange[] {
     if (batch === undefined) return [];
-    const submissions = encodedSubmissions(data);
-    this.definitions.listed.add(index, batch.commands);
+    const submissions = index < this.#firstCachedIndex ? undefined : encodedSubmissions(data);
+    if (submissions === undefined) this.definitions.markMissingThrough(batch.atMs);
+    else this.definitions.listed.add(index, batch.commands);
     if (index <= this.#tableIndex) {
       // The table shows which unexpired operations took effect. Expired ones no longer matter.
       const tookEffect = ({ operation }: OperateCommand): boolean =>
         this.operations.get(operation?.id ?? "")?.index === index;
       for (const step of stepsOf(batch, tookEffect)) {
-        this.#cacheDefinitions(step, submissions);
+        if (submissions !== undefined) this.#cacheDefinitions(step, submissions);
         this.#markEndings(step.batch);
       }
       return [];
@@ -239,7 +249,7 @@ export class QueueMachine implements StateMachine {
     const begin = (operate: OperateCommand): boolean =>
       this.operations.begin(operate, index, batch.atMs);
     for (const step of stepsOf(batch, begin)) {
-      this.#cacheDefinitions(step, submissions);
+      if (submissions !== undefined) this.#cacheDefinitions(step, submissions);
       changes.push(...this.#applyStep(index, step));
     }
     const { conflict } = this.table;

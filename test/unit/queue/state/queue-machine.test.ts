@@ -44,6 +44,17 @@ const assign = (id: string): CommandKind => ({
 });
 
 describe("the queue's state machine", () => {
+  test("applies old entries without caching their definitions, and records the gap", () => {
+    const machine = new QueueMachine();
+    machine.cacheDefinitionsFrom(2);
+
+    machine.apply([entry(1, NOW_MS, submit("a"), assign("a")), entry(2, NOW_MS + 5, submit("b"))]);
+
+    expect(machine.table.get("a")).toBeDefined();
+    expect(["a", "b"].map((id) => machine.definitions.get(id)?.id)).toEqual([undefined, "b"]);
+    expect(machine.definitions.missingThroughMs).toBe(NOW_MS);
+  });
+
   test("reports every entry once and in order, including those without commands", () => {
     const machine = new QueueMachine();
     const reported: AppliedEntry[] = [];
