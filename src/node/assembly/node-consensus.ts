@@ -35,7 +35,8 @@ import {
 } from "../snapshots/queue-snapshots.js";
 import { CommitNotices } from "../transport/commit-notices.js";
 import { PeerLinks } from "../transport/peer-links.js";
-import { committedLog } from "../context/committed-log.js";
+import { committedLog, recentEntriesStart } from "../context/committed-log.js";
+import { StartIndex } from "../context/start-index.js";
 import { exitProcess } from "./errors.js";
 import { NodeAddresses, members } from "./node-addresses.js";
 import { createFitness, type Fitness } from "./node-fitness.js";
@@ -86,6 +87,7 @@ export function createConsensus(
     new QueueSnapshots({ dump: redis.dump, storage, appliedWatch }),
     (reason) => logger.error({ reason }, "the log is inconsistent"),
   );
+  machine.cacheDefinitionsFrom(recentEntriesStart(storage));
   const incarnations = new Incarnations();
   const addresses = new NodeAddresses({
     ...{ meshId, incarnations },
@@ -157,6 +159,7 @@ export function createConsensus(
     ...{ raft, machine, links, localLinks, notices, sessions, leadership, addressOf },
     ...{ minimumVersion, fitness },
     ...{ logTime, now, onIntroduction, introduce, caller, incarnations, peerCredentials },
+    startIndex: new StartIndex(storage.hardState.commit, () => raft.readIndex()),
     version: () => machine.version.active,
     termAt: (index) => storage.term(logIndex(index)),
     knownNodes: () => addresses.all(),

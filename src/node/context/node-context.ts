@@ -11,6 +11,7 @@ import type { Keyring } from "../../security/encryption/keyring.js";
 import type { NodeRedis } from "./node-redis.js";
 import type { LeaderSessions } from "./leader-sessions.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
+import type { StartIndex } from "./start-index.js";
 import type { ClockExchange } from "../transport/clock-exchange.js";
 import type { PeerLinks } from "../transport/peer-links.js";
 
@@ -26,6 +27,7 @@ export interface NodeContext {
   readonly logger: Logger;
   readonly raft: RaftNode;
   readonly machine: QueueMachine;
+  readonly startIndex: StartIndex;
   readonly links: PeerLinks;
   /** Set if link fault injection is enabled. */
   readonly localLinks: LocalLinks | undefined;

@@ -29,10 +29,18 @@ export function highestSeenIndex(
   return Math.min(appliedWatch.highestIndex, machine.appliedIndex);
 }
 
-/** Reads without waiting. @throws RedisBehind until a rebuild has reached `highestSeenIndex` */
-export function readCurrent<T>(
-  { redis, machine }: NodeContext,
+/**
+ * Reads totals, which a partly rebuilt Redis would understate. It waits only after this node's start, and briefly.
+ * @throws RedisBehind until a rebuild has reached `highestSeenIndex` and the node's start index
+ */
+export async function readCurrent<T>(
+  { redis, machine, startIndex }: NodeContext,
   read: () => Promise<T>,
 ): Promise<T> {
-  return redis.reader.readAtIndex(highestSeenIndex(redis.appliedWatch, machine), read);
+  const { appliedWatch } = redis;
+  const confirmed = () => startIndex.confirm().then(() => startIndex.index);
+  const index = await recentIndex(confirmed, startIndex.index);
+  if (redis.state.connected && appliedWatch.highestIndex < index)
+    await appliedWatch.waitFor(index, BRIEF_CATCH_UP_TIMEOUT_MS).catch(() => false);
+  return redis.reader.readAtIndex(Math.max(index, highestSeenIndex(appliedWatch, machine)), read);
 }

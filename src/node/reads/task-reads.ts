@@ -163,6 +163,7 @@ export class NodeTaskReads implements TaskReads {
    */
   async deadLetterGroups(request: GroupDeadLettersRequest): Promise<GroupDeadLettersResponse> {
     const filter = taskFilterOf(request.filter);
+    await this.#catchUp();
     const { groups, nextCursor, searched } = await this.#search((reader) =>
       reader.deadLetterGroups({
         ...filter,
