@@ -4,6 +4,7 @@ import { isErrorReply } from "../../../platform/redis/error-reply.js";
 import type { SentinelGroup } from "../../../platform/redis/endpoint.js";
 import { OnDemandClient, serverEndpoint } from "../../../platform/redis/sentinel.js";
 import { recordDump, removeDump } from "./data-files.js";
+import { freeBytesIn } from "./disk-space.js";
 import type { LocalServer } from "./local-server.js";
 import { readRedisFacts } from "./server-facts.js";
 
@@ -13,6 +14,8 @@ const STOPPING_PRIORITY = "0";
 const PRIMARY_STOP_MS = 20_000;
 /** A primary that is silent for this long is saving its dump, so its stream has ended. */
 const PRIMARY_SILENCE_MS = 1_000;
+/** The next start needs room for the dump and a new append-only file, and the node for its log. */
+const SPARE_COPIES = 3;
 const POLL_MS = 100;
 
 export async function announceStop(redis: LocalServer): Promise<void> {
@@ -45,11 +48,15 @@ export async function outlastPrimary(redis: LocalServer, group: SentinelGroup): 
  * @throws if there is no dump. The append-only file is intact in any case.
  */
 export async function saveAndStop(redis: LocalServer, deadlineMs: number): Promise<void> {
-  const { hasKeys, hasStream, loadedFraction, link } = await redis.call(readRedisFacts);
+  const { hasKeys, hasStream, loadedFraction, link, usedBytes } = await redis.call(readRedisFacts);
   // A replica that has not copied the primary yet is empty, and its append-only file is not.
   if (!hasKeys || !hasStream || loadedFraction !== undefined || link?.state === "copying") return;
   const timeLeftMs = (): number => Math.max(1, Math.round(deadlineMs - performance.now()));
   await removeDump(redis.folder);
+  // Compression can make the save four times as long.
+  if ((await freeBytesIn(redis.folder)) > SPARE_COPIES * usedBytes) {
+    await redis.call((client) => client.config("SET", "rdbcompression", "no"));
+  }
   // This syncs the file. Redis would also reject SHUTDOWN while it writes its first one.
   await redis.call((client) => client.config("SET", "appendonly", "no"), timeLeftMs());
   redis.child.expectExit();
