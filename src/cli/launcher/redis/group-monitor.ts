@@ -6,8 +6,14 @@ import { addressText, OnDemandClient, serverEndpoint } from "../../../platform/r
 import type { Logger } from "../../../platform/telemetry/logger.js";
 import { ProgressEstimate } from "../../../platform/timers/progress-estimate.js";
 import { reachableHost } from "../../connect/local-addresses.js";
+import { messageOf } from "../../exit.js";
 import { ASK_TIMEOUT_MS, Probe } from "../probe.js";
-import { checkServedCertificate, readCertificateFiles } from "./certificates.js";
+import {
+  type CertificateFiles,
+  checkServedCertificate,
+  readCertificateFiles,
+  validateCertificateFiles,
+} from "./certificates.js";
 import type { GroupMember } from "./group-member.js";
 import { groupProblems } from "./group-problems.js";
 import { hostAdvice, readHostSettings } from "./host-settings.js";
@@ -135,7 +141,13 @@ export class GroupMonitor {
     const { group, listenHost } = this.#member.placement;
     const check = async (): Promise<string | undefined> => {
       if (group.tls === undefined) return undefined;
-      const files = await readCertificateFiles(group.tls);
+      let files: CertificateFiles;
+      try {
+        files = await readCertificateFiles(group.tls);
+        validateCertificateFiles(files);
+      } catch (error) {
+        return `has unusable certificate files (${messageOf(error)}); copy them again`;
+      }
       const problem = await checkServedCertificate(
         { host: reachableHost(listenHost), port },
         files,

@@ -69,6 +69,7 @@ test("a reload that keeps failing is logged once, in a folder too long for a soc
   writeFileSync(keyFile, "incomplete");
 
   await expect.poll(() => machine.messages(), POLL).toContain("cannot reload the certificates");
+  await expect.poll(() => machine.messages(), POLL).toContain("unusable certificate files");
   writeFileSync(keyFile, key);
   await expectWorking(machines);
   expect(machine.lines.filter((line) => line.includes("cannot reload"))).toHaveLength(1);
