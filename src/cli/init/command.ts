@@ -20,6 +20,7 @@ interface InitOptions {
   readonly mesh?: string;
   readonly redis?: string;
   readonly refresh?: boolean;
+  readonly newAdmin?: boolean;
 }
 
 export function initCommand(): Command {
@@ -30,6 +31,7 @@ export function initCommand(): Command {
     .option("--mesh <name>", "mesh name (default: taskmesh)")
     .option("--redis <url>", "use this managed Redis instead of one on each machine")
     .option("--refresh", "copy the admin folder's certificates and tokens to the other folders")
+    .option("--new-admin", "replace a lost admin folder, using copies of the machines' folders")
     .option("--verbose", "show stack traces for unexpected errors")
     .addHelpText("after", "\nTo add or replace a machine, run it again with the new list of hosts.")
     .action(init);
@@ -37,19 +39,44 @@ export function initCommand(): Command {
 
 async function init(names: readonly string[], options: InitOptions): Promise<void> {
   const hosts = parseHosts(names);
-  const { out: directory, mesh, redis: redisUrl, refresh = false } = options;
+  const { out: directory, mesh, redis: redisUrl, refresh = false, newAdmin = false } = options;
   const [issue] =
     incompleteConfigSchema.safeParse({ mesh, redis: { url: redisUrl } }).error?.issues ?? [];
   if (issue !== undefined) throw usageError(`--${String(issue.path[0])}: ${issue.message}`);
   // Imported lazily because the certificate library is slow to load.
   const { writeDeployment } = await import("./deployment.js");
-  const deployment = await writeDeployment({ directory, hosts, mesh, redisUrl, refresh }).catch(
-    (error: unknown) => {
-      if (!(error instanceof Error && "syscall" in error)) throw error;
-      throw new ExitError(`${error.message}; correct that, or choose another --out`);
-    },
-  );
-  printInstructions(deployment, refresh);
+  const deployment = await writeDeployment({
+    directory,
+    hosts,
+    mesh,
+    redisUrl,
+    refresh,
+    newAdmin,
+  }).catch((error: unknown) => {
+    if (!(error instanceof Error && "syscall" in error)) throw error;
+    throw new ExitError(`${error.message}; correct that, or choose another --out`);
+  });
+  printInstructions(deployment, refresh || newAdmin);
+  if (newAdmin) printRotation(deployment, directory);
+}
+
+function section(title: string, lines: readonly string[]): void {
+  print(paint("bold", title));
+  for (const line of lines) print(`  ${line}`);
+  print();
+}
+
+function printRotation({ machines, application }: Deployment, directory: string): void {
+  const hosts = machines.map(({ host }) => host).join(" ");
+  const refresh = `taskmesh init ${hosts} --out ${shellQuote(directory)} --refresh`;
+  section("Replace the lost CA, in this order, with TASKMESH_CONFIG set as above", [
+    "1. Copy each machine's folder to it. That revokes the lost admin token. Wait 10 s, then start any new machine.",
+    `2. Give every application the files in ${application}. Its current token stays valid.`,
+    `3. taskmesh certs renew && ${refresh}`,
+    "   Copy the machines' folders again, and wait 10 s.",
+    `4. taskmesh certs renew --drop-old-ca && ${refresh}`,
+    "   Copy the machines' and the applications' folders again.",
+  ]);
 }
 
 function parseHosts(names: readonly string[]): string[] {
@@ -82,11 +109,6 @@ function printInstructions(deployment: Deployment, isRefreshed: boolean): void {
   const { admin, application, machines, retired } = deployment;
   const [first] = machines;
   if (first === undefined) return;
-  const section = (title: string, lines: readonly string[]): void => {
-    print(paint("bold", title));
-    for (const line of lines) print(`  ${line}`);
-    print();
-  };
   const hasNewList = retired.length > 0 || machines.some(({ isNew }) => isNew);
   const keptText = (host: string): string => {
     if (isRefreshed) return `copy it to ${host} again; no restart is needed`;

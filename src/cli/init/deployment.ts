@@ -14,15 +14,15 @@ import path from "node:path";
 import { CONFIG_FILE, loadConfig } from "../../platform/config/load.js";
 import type { Config } from "../../platform/config/schema.js";
 import { toHostPort } from "../../platform/redis/endpoint.js";
-import { newToken } from "../../security/access/access-token.js";
-import { updateTokenFile } from "../../security/access/token-file.js";
 import { CertificateFolder } from "../../security/tls/certificate-folder.js";
 import { DEFAULT_DAYS, LOCAL_HOSTS } from "../commands/security/certs.js";
 import { usageError } from "../exit.js";
+import { replaceAdmin, writeAdmin } from "./admin-folder.js";
 import {
   CERTS_FOLDER,
   groupSettings,
-  type Machine,
+  type MachineFolder,
+  OWNER_ONLY,
   ownSettings,
   sharedConfig,
   TOKENS_FILE,
@@ -31,7 +31,6 @@ import {
 
 const UNIT_FILE = "taskmesh.service";
 const MACHINE_FOLDER = /^n\d+$/;
-const OWNER_ONLY = { mode: 0o600 };
 
 export interface DeploymentRequest {
   readonly directory: string;
@@ -41,11 +40,8 @@ export interface DeploymentRequest {
   readonly redisUrl: string | undefined;
   /** Whether existing folders get the administrator's current certificates and tokens file. */
   readonly refresh: boolean;
-}
-
-export interface MachineFolder extends Machine {
-  readonly folder: string;
-  readonly config: Config;
+  /** Whether to replace a lost admin folder, which implies `refresh`. */
+  readonly newAdmin?: boolean;
 }
 
 export interface Deployment {
@@ -58,15 +54,19 @@ export interface Deployment {
 
 /** Creates the folders that are missing, and updates the list of machines in the others. */
 export async function writeDeployment(request: DeploymentRequest): Promise<Deployment> {
-  const { directory, hosts } = request;
+  const { directory, hosts, newAdmin = false } = request;
+  const refresh = request.refresh || newAdmin;
   const admin = path.join(directory, "admin");
   const existing = readMachines(directory);
   // A new machine gets the settings of an existing one, including any that the operator has changed.
   const model = existing.find(({ host }) => hosts.includes(host));
+  const retired = existing.filter(({ host }) => !hosts.includes(host));
   requireSameMesh(request, existing, model);
-  if (existing.length === 0) {
-    await createFolder(admin, (folder) => writeAdmin(folder, request.mesh ?? "taskmesh"));
-  }
+  await createFolder(admin, (folder) => {
+    if (model === undefined) return writeAdmin(folder, request.mesh ?? "taskmesh");
+    const survivors = existing.filter((machine) => !retired.includes(machine));
+    return replaceAdmin(folder, model.config.mesh, survivors, retired);
+  });
   const { mesh } = configIn(admin);
   const authority = new CertificateFolder(path.join(admin, CERTS_FOLDER), mesh);
   const hasOwnRedis = model?.config.redis.supervised ?? request.redisUrl === undefined;
@@ -83,7 +83,7 @@ export async function writeDeployment(request: DeploymentRequest): Promise<Deplo
   const machines: Deployment["machines"][number][] = [];
   for (const host of hosts) {
     const known = existing.find((machine) => machine.host === host);
-    const id = known?.id ?? nextId(authority);
+    const id = known?.id ?? nextId(authority, model?.config.nodes.count ?? 0);
     const folder = known?.folder ?? path.join(directory, id);
     await createFolder(folder, async (target) => {
       for (const role of ["node", "gateway"] as const) {
@@ -95,7 +95,7 @@ export async function writeDeployment(request: DeploymentRequest): Promise<Deplo
       copyMachineCredentials(admin, target, id);
     });
     updateConfig(folder, group);
-    if (request.refresh) copyMachineCredentials(admin, folder, id);
+    if (refresh) copyMachineCredentials(admin, folder, id);
     machines.push({ id, host, folder, config: configIn(folder), isNew: known === undefined });
   }
   const contact = model ?? machines[0];
@@ -106,8 +106,7 @@ export async function writeDeployment(request: DeploymentRequest): Promise<Deplo
 
   const application = path.join(directory, "application");
   await createFolder(application, (folder) => copyApplicationCredentials(admin, folder));
-  if (request.refresh) copyApplicationCredentials(admin, application);
-  const retired = existing.filter(({ host }) => !hosts.includes(host));
+  if (refresh) copyApplicationCredentials(admin, application);
   return { admin, application, machines, retired };
 }
 
@@ -123,7 +122,7 @@ function readMachines(directory: string): MachineFolder[] {
 }
 
 function requireSameMesh(
-  { directory, mesh, redisUrl }: DeploymentRequest,
+  { directory, mesh, redisUrl, newAdmin = false }: DeploymentRequest,
   existing: readonly MachineFolder[],
   model: MachineFolder | undefined,
 ): void {
@@ -134,12 +133,20 @@ function requireSameMesh(
     const hosts = existing.map(({ host }) => host).join(" ");
     if (hosts !== "") reject(`holds a mesh on ${hosts}: also list the machines that stay`);
     // The passwords are only in the machines' folders.
-    if (existsSync(path.join(directory, "application"))) {
-      reject("has no machine folders: copy them back from the machines");
+    if (newAdmin || existsSync(path.join(directory, "application"))) {
+      reject(
+        "has no machine folders: copy them back from the machines, as n1, n2 and so on, without data",
+      );
     }
     return;
   }
-  if (!existsSync(path.join(directory, "admin"))) reject("has no admin folder: restore it");
+  const hasAdmin = existsSync(path.join(directory, "admin"));
+  if (!hasAdmin && !newAdmin) {
+    reject("has no admin folder: restore it, add --new-admin to create a new CA and admin token");
+  }
+  if (hasAdmin && newAdmin) {
+    throw usageError(`${directory} has an admin folder: use --refresh instead of --new-admin`);
+  }
   const { config } = model;
   if (mesh !== undefined && mesh !== config.mesh) reject(`holds mesh ${config.mesh}: omit --mesh`);
   if (redisUrl !== undefined && redisUrl !== config.redis.url) {
@@ -147,28 +154,14 @@ function requireSameMesh(
   }
 }
 
-/** An ID is never reused, so a replaced machine that returns cannot conflict with its replacement. */
-function nextId(authority: CertificateFolder): string {
+/**
+ * An ID is not reused, so a replaced machine that returns cannot conflict with its replacement.
+ * @param machineCount the previous size of the mesh. A new admin folder has no certificates of dead machines.
+ */
+function nextId(authority: CertificateFolder, machineCount: number): string {
   const ids = authority.list().map(({ identity }) => identity.name);
   const numbers = ids.filter((id) => MACHINE_FOLDER.test(id)).map((id) => Number(id.slice(1)));
-  return `n${Math.max(0, ...numbers) + 1}`;
-}
-
-async function writeAdmin(folder: string, mesh: string): Promise<void> {
-  const authority = new CertificateFolder(path.join(folder, CERTS_FOLDER), mesh);
-  await authority.init();
-  await authority.issue({ mesh, role: "client", name: "client" }, [], DEFAULT_DAYS);
-  for (const [name, role] of [
-    ["admin", "admin"],
-    ["application", "operate"],
-  ] as const) {
-    const { token, record } = newToken();
-    writeFileSync(path.join(folder, `${name}.token`), `${token}\n`, OWNER_ONLY);
-    const entry = { name, ...record, grants: [{ role }], createdAt: new Date().toISOString() };
-    updateTokenFile(path.join(folder, TOKENS_FILE), (tokens) => [...tokens, entry]);
-  }
-  const settings = { mesh, "tls.folder": CERTS_FOLDER, "access.tokensFile": TOKENS_FILE };
-  writeFileSync(path.join(folder, CONFIG_FILE), withSettings("{}\n", settings), OWNER_ONLY);
+  return `n${Math.max(machineCount, ...numbers) + 1}`;
 }
 
 function copyMachineCredentials(admin: string, folder: string, id: string): void {
@@ -203,7 +196,12 @@ async function createFolder(
   mkdirSync(target, { recursive: true, mode: 0o700 });
   // Every folder holds secrets.
   writeFileSync(path.join(target, ".gitignore"), "*\n");
-  await fill(target);
+  try {
+    await fill(target);
+  } catch (error) {
+    rmSync(target, { recursive: true });
+    throw error;
+  }
   renameSync(target, folder);
 }
 

@@ -3,6 +3,7 @@ import { randomBytes } from "node:crypto";
 import { isIP } from "node:net";
 import { applyEdits, modify } from "jsonc-parser";
 import { isLoopback, joinHostPort } from "../../contract/input/host-port.js";
+import type { Config } from "../../platform/config/schema.js";
 
 /** Not Redis's default ports, which the service of a distribution's Redis package takes. */
 const REDIS_PORT = 6_380;
@@ -12,10 +13,16 @@ const HOUR_MS = 3_600_000;
 
 export const CERTS_FOLDER = "certs";
 export const TOKENS_FILE = "tokens.json";
+export const OWNER_ONLY = { mode: 0o600 };
 
 export interface Machine {
   readonly id: string;
   readonly host: string;
+}
+
+export interface MachineFolder extends Machine {
+  readonly folder: string;
+  readonly config: Config;
 }
 
 /** Settings by their dotted names. */

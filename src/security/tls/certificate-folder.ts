@@ -101,10 +101,11 @@ export class CertificateFolder {
     return files;
   }
 
-  /** Creates a new issuing CA. Earlier CAs stay trusted. */
+  /** Creates a new issuing CA. Earlier CAs stay trusted, and their keys are not needed. */
   async addAuthority(): Promise<void> {
-    this.#loadAuthority();
-    await this.#createAuthority(this.#read(CA_FILE).toString("latin1"));
+    const trusted = this.#read(CA_FILE);
+    parseCertificates(trusted, path.join(this.folder, CA_FILE));
+    await this.#createAuthority(trusted.toString("latin1"));
   }
 
   /**
@@ -142,8 +143,12 @@ export class CertificateFolder {
     try {
       return readFileSync(path.join(this.folder, file));
     } catch {
+      const remedy =
+        file === CA_KEY_FILE
+          ? 'if it is lost, replace the CA with "taskmesh certs renew --new-ca"'
+          : 'create a CA with "taskmesh certs init"';
       throw new CertificateError(
-        `${path.join(this.folder, file)} does not exist: create a CA with "taskmesh certs init", or choose another --folder`,
+        `${path.join(this.folder, file)} does not exist: ${remedy}, or choose another --folder`,
       );
     }
   }

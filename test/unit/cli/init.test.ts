@@ -1,5 +1,15 @@
 // Tests the folders that `taskmesh init` writes, and the Redis and Sentinel settings that follow from them.
-import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { X509Certificate } from "node:crypto";
+import {
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { assert, beforeEach, describe, expect, test } from "vitest";
@@ -13,6 +23,8 @@ import {
   sentinelDirectives,
 } from "../../../src/cli/launcher/redis/group-config.js";
 import { FailoverDamping } from "../../../src/cli/launcher/redis/group-maintenance.js";
+import { KnownTokens } from "../../../src/security/access/known-tokens.js";
+import { parseCertificates } from "../../../src/security/tls/certificate-files.js";
 import { CertificateFolder } from "../../../src/security/tls/certificate-folder.js";
 
 const HOSTS = ["10.0.0.1", "b.example", "fd00::3"];
@@ -127,6 +139,85 @@ describe("init", () => {
     const before = contents();
     const args = [...line.split(" "), "--out", directory];
     await expect(initCommand().parseAsync(args, { from: "user" })).rejects.toThrow(message);
+    expect(contents()).toEqual(before);
+  });
+});
+
+describe("init without the admin folder", () => {
+  const REPLACED = [...HOSTS.slice(0, 2), "10.0.0.4"];
+  const at = (file: string): string => path.join(directory, file);
+  let lost: Record<string, string>;
+
+  beforeEach(async () => {
+    await init();
+    lost = contents();
+    for (const folder of ["admin", "application", "n3"]) rmSync(at(folder), { recursive: true });
+  });
+
+  const trusts = (authorities = "", certificate = ""): boolean =>
+    parseCertificates(Buffer.from(authorities), "ca.crt").some(({ publicKey }) =>
+      new X509Certificate(certificate).verify(publicKey),
+    );
+
+  test("revokes only the admin token", async () => {
+    await init(REPLACED, { newAdmin: true });
+
+    const known = new KnownTokens({ file: at("n1/tokens.json") });
+    const principals = [lost, contents()].flatMap((folders) =>
+      ["admin/admin.token", "application/application.token"].map((file) =>
+        known.principalOfToken(folders[file]?.trim() ?? ""),
+      ),
+    );
+    known.close();
+
+    expect(principals).toMatchObject([
+      { kind: "stranger" },
+      { name: "application" },
+      { name: "admin" },
+      { name: "application-2" },
+    ]);
+  });
+
+  test("replaces a machine, and then the CA in steps that may reach the machines in any order", async () => {
+    const { machines } = await init(REPLACED, { newAdmin: true });
+    const trusting = contents();
+    const authority = new CertificateFolder(at("admin/certs"), "taskmesh");
+    await authority.renew(30);
+    await init(REPLACED, { refresh: true });
+    const renewed = contents();
+    authority.dropOldAuthorities();
+    await init(REPLACED, { refresh: true });
+    const final = contents();
+
+    expect(machines.map(({ id }) => id)).toEqual(["n1", "n2", "n4"]);
+    expect(machines[2]?.config.redis.password).toBe(machines[0]?.config.redis.password);
+    for (const [before, after] of [
+      [lost, trusting],
+      [trusting, renewed],
+      [renewed, final],
+    ] as const) {
+      for (const file of ["n2/certs/node-n2.crt", "n2/certs/gateway.crt"]) {
+        expect(trusts(before["n1/certs/ca.crt"], after[file]), file).toBe(true);
+        expect(trusts(after["application/certs/ca.crt"], before[file]), file).toBe(true);
+      }
+    }
+    const oldClient = lost["application/certs/client.crt"];
+    expect(trusts(renewed["n4/certs/ca.crt"], oldClient)).toBe(true);
+    expect(trusts(final["n1/certs/ca.crt"], oldClient)).toBe(false);
+    expect(trusts(final["n1/certs/ca.crt"], trusting["application/certs/client.crt"])).toBe(true);
+  });
+
+  test.each<[string, boolean, () => unknown]>([
+    ["add --new-admin", false, () => undefined],
+    ["use a copy without data", true, () => mkdirSync(at("n2/data"))],
+    ["is the folder of n2", true, () => renameSync(at("n2"), at("n5"))],
+    ["copy the current one", true, () => writeFileSync(at("n2/tokens.json"), '{"tokens":[]}')],
+    ["use --refresh", true, () => init(REPLACED, { newAdmin: true })],
+    ["copy them back", true, () => ["n1", "n2"].map((id) => renameSync(at(id), at(`old-${id}`)))],
+  ])('fails with "%s" and writes nothing', async (message, newAdmin, prepare) => {
+    await prepare();
+    const before = contents();
+    await expect(init(REPLACED, { newAdmin })).rejects.toThrow(message);
     expect(contents()).toEqual(before);
   });
 });

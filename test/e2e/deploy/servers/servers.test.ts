@@ -1,6 +1,7 @@
 // Follows the deployment guide on three machines of the previous release, upgrades them, and injects faults while
 // applications run. Each test continues with the mesh that the previous one left.
-import { readdirSync, readFileSync } from "node:fs";
+import { X509Certificate } from "node:crypto";
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { PythonPackage } from "../../languages/python-package.js";
@@ -10,10 +11,11 @@ import { linesOf } from "../../torture/machines/report.js";
 import { stepsOf } from "../../torture/machines/sequence.js";
 import { Trial } from "../../torture/machines/trial.js";
 import { isPartial, labelOf, parseSelection } from "./fault-catalogue.js";
-import { type Load, Servers } from "./servers.js";
+import { type Load, PORTS, Servers } from "./servers.js";
 
 const TIMEOUT_MS = 600_000;
 const POLL = { timeout: 120_000, interval: 250 };
+const TLS_PORTS = [PORTS.node, PORTS.gateway, PORTS.redis, PORTS.sentinel];
 const HOSTS = ["n1", "n2", "n3"];
 const LOAD: Load = { mode: "workflows", intervalMs: 1_000 };
 const TORTURE_SEED = 4;
@@ -136,9 +138,12 @@ describe("three servers", { timeout: TIMEOUT_MS }, () => {
 
   const REPLACED = ["n4", "n2", "n3"];
 
-  test("replace a dead machine by one at another address", async () => {
+  test("replace a dead machine by one at another address, without the admin folder", async () => {
+    const lostToken = readFileSync(path.join(servers.adminFolder, "admin.token"), "utf8").trim();
     await servers.kill("n1");
-    await servers.init(REPLACED);
+    await servers.replaceAdminFolder(REPLACED);
+    await waitFor("the new admin token works", () => servers.asAdmin("queues"));
+    await expect(servers.asAdmin("queues", "--token", lostToken)).rejects.toThrow("revoked");
     servers.provision("n4", { "backups.intervalMs": 20_000 });
     servers.start("n4");
     await servers.waitUntilTolerant();
@@ -147,6 +152,27 @@ describe("three servers", { timeout: TIMEOUT_MS }, () => {
         .poll(() => servers.sentinelState(host))
         .toMatchObject({ "num-other-sentinels": "2", "num-slaves": "2" });
     }
+    await expectFullService();
+  });
+
+  test("move to the new CA and drop the lost one", async () => {
+    // The first certificate in the file is that of the new CA.
+    const newCa = path.join(servers.adminFolder, "new-ca.crt");
+    const certs = path.join(servers.adminFolder, "certs");
+    writeFileSync(newCa, String(new X509Certificate(readFileSync(path.join(certs, "ca.crt")))));
+    const connect = `openssl s_client -verify_return_error -CAfile "$0" -cert "$1/client.crt" -key "$1/client.key" -connect "$2" </dev/null`;
+
+    await servers.asAdmin("certs", "renew");
+    await servers.distribute();
+    for (const address of REPLACED.flatMap((host) => TLS_PORTS.map((port) => `${host}:${port}`))) {
+      await waitFor(`${address} has a certificate of the new CA`, () =>
+        servers.network.exec("sh", "-c", connect, newCa, certs, address),
+      );
+    }
+    await servers.asAdmin("certs", "renew", "--drop-old-ca");
+    await servers.distribute();
+
+    await servers.waitUntilTolerant();
     await expectFullService();
   });
 

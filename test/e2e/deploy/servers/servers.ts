@@ -94,6 +94,24 @@ export class Servers {
     await this.network.exec(command, "init", ...hosts, "--out", this.#cluster);
   }
 
+  /** Loses the admin folder, and creates another from the folders of the running machines among `hosts`. */
+  async replaceAdminFolder(hosts: readonly string[]): Promise<void> {
+    for (const name of ["admin", ...this.#hosts])
+      rmSync(path.join(this.#cluster, name), { recursive: true });
+    const filter = (file: string): boolean => path.basename(file) !== "data";
+    for (const host of this.#hosts.filter((one) => hosts.includes(one)))
+      cpSync(this.folderOf(host), path.join(this.#cluster, host), { recursive: true, filter });
+    this.#hosts = hosts;
+    await this.distribute("--new-admin");
+  }
+
+  /** Runs `init` again, and copies the folders to the running machines. */
+  async distribute(option: "--new-admin" | "--refresh" = "--refresh"): Promise<void> {
+    await this.network.exec(this.#command, "init", ...this.#hosts, "--out", this.#cluster, option);
+    for (const host of this.#hosts.filter((one) => this.network.pidOf(one) !== undefined))
+      cpSync(path.join(this.#cluster, host), this.folderOf(host), { recursive: true });
+  }
+
   /** Kills the machines and applications, so that the next `init` sets up another mesh. */
   async discard(): Promise<void> {
     await this.kill(...this.network.processNames.filter((name) => name !== NAME_SERVER));
@@ -160,9 +178,13 @@ export class Servers {
     );
   }
 
+  get adminFolder(): string {
+    return path.join(this.#cluster, "admin");
+  }
+
   /** Runs a command with the admin folder's configuration and token. */
   asAdmin(...args: string[]): Promise<string> {
-    const admin = path.join(this.#cluster, "admin");
+    const admin = this.adminFolder;
     const env = [
       `TASKMESH_CONFIG=${admin}/cluster.config.json`,
       `TASKMESH_TOKEN_FILE=${admin}/admin.token`,
