@@ -185,7 +185,7 @@ export class RedisSync {
       return this.#retryLater("stuck", `Redis reflects entry ${found}, the log ends at ${last}`);
     }
     if (next < this.#log.firstIndex()) return this.#restore(found);
-    // Loading a snapshot is faster than replaying the entries that it covers.
+    // A snapshot writes each task once, and the entries that it covers may do so many times.
     if (found === 0 && this.#newestSnapshot().index > 0) return this.#restore(found);
     const isScrubDue = this.#replay === undefined && performance.now() >= this.#nextScrubMs;
     if (isScrubDue && this.#applier.scrubber !== undefined)

@@ -2,8 +2,6 @@
 // stored data that Redis holds, so a leader that takes over in the middle continues with about the same figure.
 import { ProgressEstimate } from "../../../platform/timers/progress-estimate.js";
 
-/** Loading a byte of a snapshot takes Redis about this share of the time that a byte of the log takes. */
-const SNAPSHOT_BYTE_COST = 0.5;
 /** A longer time is shown in minutes. */
 const MAX_SHOWN_SECONDS = 120;
 
@@ -36,7 +34,7 @@ export class ReplayProgress {
   readonly targetIndex: number;
   readonly #log: SizedLog;
   readonly #replay: Replay;
-  /** The work up to `targetIndex`, in bytes of the log. */
+  /** The size of the snapshot and the log up to `targetIndex`. */
   readonly #workBytes: number;
   readonly #estimate = new ProgressEstimate();
   #index = 0;
@@ -49,7 +47,7 @@ export class ReplayProgress {
     this.#log = log;
     this.#replay = replay;
     this.#workBytes = Math.max(
-      SNAPSHOT_BYTE_COST * snapshot.sizeBytes + this.#bytesAfter(snapshot.index),
+      snapshot.sizeBytes + this.#bytesAfter(snapshot.index),
       this.#bytesAfter(afterIndex),
     );
   }
@@ -57,7 +55,7 @@ export class ReplayProgress {
   /** The status while the snapshot is loaded, of which Redis has `loadedFraction`. */
   describeLoad(loadedFraction: number, nowMs: number): string {
     const { index, sizeBytes } = this.#replay.snapshot;
-    const snapshotBytes = SNAPSHOT_BYTE_COST * sizeBytes * (1 - loadedFraction);
+    const snapshotBytes = sizeBytes * (1 - loadedFraction);
     return this.#describe(snapshotBytes + this.#bytesAfter(index), nowMs);
   }
 

@@ -319,8 +319,7 @@ describe("RedisSync", () => {
 
 describe("the status of a replay", () => {
   const MB = 1_048_576;
-  /** It takes as long to load as 100 entries of the log. */
-  const SNAPSHOT = { index: 100, sizeBytes: 200 * MB };
+  const SNAPSHOT = { index: 100, sizeBytes: 100 * MB };
 
   beforeEach(() => {
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
