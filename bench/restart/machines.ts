@@ -1,0 +1,163 @@
+// Three `taskmesh server` machines from `taskmesh init`, on loopback addresses.
+import { type ChildProcess, execFile, spawn } from "node:child_process";
+import { once } from "node:events";
+import { closeSync, openSync, readdirSync, readFileSync } from "node:fs";
+import path from "node:path";
+import { promisify } from "node:util";
+import type { Redis } from "ioredis";
+import { loadConfig } from "../../src/platform/config/load.js";
+import type { Config } from "../../src/platform/config/schema.js";
+import { RedisConnection } from "../../src/platform/redis/connection.js";
+import { endpointOf } from "../../src/platform/redis/endpoint.js";
+import { readAppliedEntry } from "../../src/queue/redis/apply/applier.js";
+import { RedisKeys } from "../../src/queue/redis/keys.js";
+import { isSnapshotName } from "../../src/raft/storage/snapshot-file.js";
+import { plainEnvironment } from "../../test/support/built-cli.js";
+import { descendantsOf } from "../../test/support/process-tree.js";
+import { waitFor } from "../../test/support/wait-for.js";
+import type { Part } from "../measuring/cpu-time.js";
+
+/** By ID. The addresses are unusual, because `init` uses the default ports. */
+const HOSTS = { n1: "127.0.7.2", n2: "127.0.7.3", n3: "127.0.7.4" };
+const IDS = Object.keys(HOSTS);
+/** Only a guard against hangs. */
+const TIMEOUT_MS = 600_000;
+
+interface LogLine {
+  readonly time: string;
+  readonly msg: string;
+  readonly role?: string;
+}
+
+export class Machines {
+  readonly #folder: string;
+  readonly #cli: string;
+  #servers: ChildProcess[] = [];
+
+  /** @param checkout a built checkout, whose servers are measured */
+  constructor(folder: string, checkout: string) {
+    this.#folder = folder;
+    this.#cli = path.join(checkout, "src/bootstrap/taskmesh.mjs");
+  }
+
+  async init(): Promise<void> {
+    const args = [this.#cli, "init", ...Object.values(HOSTS), "--out", this.#folder];
+    await promisify(execFile)(process.execPath, args, { env: plainEnvironment() });
+  }
+
+  /** The options with which an application connects. */
+  get connection(): { nodes: string[]; tls: string; token: string } {
+    const folder = path.join(this.#folder, "application");
+    return {
+      nodes: Object.values(HOSTS).map((host) => `${host}:50051`),
+      tls: path.join(folder, "certs"),
+      token: readFileSync(path.join(folder, "application.token"), "utf8").trim(),
+    };
+  }
+
+  /** Starts all machines with empty log files. */
+  start(env: NodeJS.ProcessEnv = {}): void {
+    this.#servers = IDS.map((id) => {
+      const log = openSync(this.#logOf(id), "w");
+      const server = spawn(
+        process.execPath,
+        [this.#cli, "server", "--config", this.#configOf(id)],
+        {
+          env: plainEnvironment(env),
+          stdio: ["ignore", log, log],
+          detached: true,
+        },
+      );
+      closeSync(log);
+      return server;
+    });
+  }
+
+  /** Stops all machines cleanly, at the same time. */
+  async stop(): Promise<void> {
+    const running = this.#servers.filter((one) => (one.exitCode ?? one.signalCode) === null);
+    this.#servers = [];
+    for (const server of running) server.kill("SIGTERM");
+    await Promise.all(running.map((server) => once(server, "exit")));
+  }
+
+  /** The processes of all machines. */
+  parts(): Part[] {
+    const all = this.#servers.flatMap(({ pid }) => (pid === undefined ? [] : descendantsOf(pid)));
+    const part = (name: string, pattern: RegExp): Part => ({
+      name,
+      processes: all.filter(({ command }) => pattern.test(command)).map(({ pid }) => [pid]),
+    });
+    return [part("each node", /child\.js node/), part("each Redis", /^\S*redis-server \S+:6380/)];
+  }
+
+  /** Runs `use` with a connection to the Redis primary. */
+  async withRedis<Result>(use: (redis: Redis) => Promise<Result>): Promise<Result> {
+    const endpoint = endpointOf(this.#config());
+    if (endpoint === undefined) throw new Error("init has configured no Redis");
+    const connection = new RedisConnection({ endpoint, name: "bench", commandTimeoutMs: 10_000 });
+    try {
+      await waitFor("Redis is connected", () => connection.state.connected, TIMEOUT_MS);
+      return await use(connection.client);
+    } finally {
+      connection.close();
+    }
+  }
+
+  /** Waits until both replicas follow the primary, and it writes no file in the background. */
+  async waitUntilSettled(): Promise<void> {
+    await this.withRedis((redis) =>
+      waitFor(
+        "Redis has two replicas and is idle",
+        async () => {
+          const info = await redis.info();
+          return info.match(/state=online/g)?.length === 2 && !/_in_progress:1/.test(info);
+        },
+        TIMEOUT_MS,
+      ),
+    );
+  }
+
+  /** Empties Redis, and returns the time until it has all its entries again. */
+  rebuildRedis(): Promise<number> {
+    const keys = new RedisKeys(this.#config().mesh);
+    return this.withRedis(async (redis) => {
+      const { index } = await readAppliedEntry(redis, keys);
+      const startMs = performance.now();
+      await redis.flushall("ASYNC");
+      const isComplete = async () => (await readAppliedEntry(redis, keys)).index >= index;
+      await waitFor("Redis is rebuilt", isComplete, TIMEOUT_MS);
+      return performance.now() - startMs;
+    });
+  }
+
+  countSnapshots(): number {
+    const filesOf = (id: string) => readdirSync(path.join(this.#folder, id, "data/nodes", id));
+    return IDS.filter((id) => filesOf(id).some(isSnapshotName)).length;
+  }
+
+  /** The time from the first election since `start` until a node logged that it leads the mesh. */
+  electionToLeadingMs(): number {
+    const lines = IDS.flatMap((id) => readFileSync(this.#logOf(id), "utf8").split("\n"))
+      .filter((line) => line.startsWith("{") && line.endsWith("}"))
+      .map((line) => JSON.parse(line) as LogLine);
+    const firstMs = (matches: (line: LogLine) => boolean): number =>
+      Math.min(...lines.filter(matches).map(({ time }) => new Date(time).getTime()));
+    return (
+      firstMs(({ msg }) => msg === "leading the mesh") -
+      firstMs(({ msg, role }) => msg === "raft role" && role === "leader")
+    );
+  }
+
+  #config(): Config {
+    return loadConfig({ file: this.#configOf("n1"), env: {} }).config;
+  }
+
+  #configOf(id: string): string {
+    return path.join(this.#folder, id, "cluster.config.json");
+  }
+
+  #logOf(id: string): string {
+    return path.join(this.#folder, `${id}.log`);
+  }
+}
