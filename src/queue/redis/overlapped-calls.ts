@@ -3,24 +3,24 @@
 const ignore = (): void => undefined;
 
 /**
- * Sends a call for each item, with at most two in flight, and passes on their replies in order. A call is sent
- * before the previous one has succeeded, so its script must reject it if it is out of turn.
+ * Keeps at most two calls in flight, and passes on their replies in order. A call is sent before the previous one
+ * has succeeded, so its script must reject it if it is out of turn.
+ * @param sendAll awaits `overlap` with each call that it has sent
  * @throws the first error, once no call is in flight
  */
-export async function overlapCalls<Item, Reply>(
-  items: Iterable<Item> | AsyncIterable<Item>,
-  send: (item: Item) => Promise<Reply>,
+export async function overlapCalls<Reply>(
+  sendAll: (overlap: (call: Promise<Reply>) => Promise<void>) => Promise<void>,
   onReply: (reply: Reply) => void = ignore,
 ): Promise<void> {
   let newest: Promise<Reply> | undefined;
   let newestSettled: Promise<unknown> | undefined;
   try {
-    for await (const item of items) {
+    await sendAll(async (call) => {
       const previous = newest;
-      newest = send(item);
-      newestSettled = newest.catch(ignore);
+      newest = call;
+      newestSettled = call.catch(ignore);
       if (previous !== undefined) onReply(await previous);
-    }
+    });
     if (newest !== undefined) onReply(await newest);
   } finally {
     await newestSettled;

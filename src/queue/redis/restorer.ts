@@ -80,17 +80,12 @@ export class RedisRestorer extends Keyspace {
     // Redis must have both scripts, or a step that has to resend its source would be overtaken by the next.
     await runStep(keysScript, []);
     await runStep(tasksScript, []);
-    await overlapCalls(source.content, (piece) =>
-      piece.kind === "tasks"
-        ? runStep(
-            tasksScript,
-            piece.tasks.flatMap(({ id, state, data, steps }) => [id, state, data, steps ?? ""]),
-          )
-        : runStep(
-            keysScript,
-            piece.keys.flatMap(({ key, value }) => [key, value]),
-          ),
-    );
+    await overlapCalls(async (overlap) => {
+      for await (const piece of source.content)
+        await overlap(
+          runStep(piece.kind === "tasks" ? tasksScript : keysScript, argumentsOf(piece)),
+        );
+    });
     await runStep(endScript, [source.index, source.term, mesh]);
   }
 
@@ -105,4 +100,10 @@ export class RedisRestorer extends Keyspace {
       RESTORE_INTERRUPTED,
     );
   }
+}
+
+function argumentsOf(piece: DumpPiece): ScriptArguments {
+  return piece.kind === "tasks"
+    ? piece.tasks.flatMap(({ id, state, data, steps }) => [id, state, data, steps ?? ""])
+    : piece.keys.flatMap(({ key, value }) => [key, value]);
 }

@@ -117,9 +117,10 @@ export class RedisApplier extends Keyspace {
     this.#isApplying = true;
     const outcomes: ApplyOutcome[] = [];
     try {
-      await overlapCalls(
-        splitIntoCalls(entries),
-        (call) => this.#applyInOneCall(call),
+      await overlapCalls<readonly ApplyOutcome[]>(
+        async (overlap) => {
+          for (const call of splitIntoCalls(entries)) await overlap(this.#applyInOneCall(call));
+        },
         (ofCall) => void outcomes.push(...ofCall),
       );
     } catch (error) {

@@ -14,7 +14,13 @@ function runCalls(failing?: number) {
     if (item === failing) throw new Error(`call ${item} failed`);
     return item;
   };
-  return { events, replies, done: overlapCalls([1, 2, 3, 4], send, (one) => replies.push(one)) };
+  const done = overlapCalls<number>(
+    async (overlap) => {
+      for (const item of [1, 2, 3, 4]) await overlap(send(item));
+    },
+    (reply) => replies.push(reply),
+  );
+  return { events, replies, done };
 }
 
 test("two calls are in flight, and the replies keep their order", async () => {
