@@ -314,6 +314,9 @@ export class MeshLauncher {
       readyTimeoutMs: this.#readyTimeoutMs,
       stopTimeoutMs: nodeStopMs(config) + MARGIN_MS,
       restart,
+      onAddresses: (machines) => {
+        if (this.#redis instanceof GroupMember) this.#redis.book.update(machines);
+      },
       onVoters: (addresses) => {
         this.#voterHosts = addresses.map((address) => parseHostPort(address)?.host ?? address);
       },

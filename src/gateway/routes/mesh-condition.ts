@@ -1,5 +1,6 @@
 // Reads the state from which /health and the gateway's metrics derive health, fault tolerance and readiness.
 import type { HealthReport } from "../../contract/resources/overview.js";
+import { renameHosts } from "../../platform/redis/sentinel.js";
 import type { RedisTopology } from "../../platform/redis/topology.js";
 import { orUndefined } from "../../rpc/calls/mesh-rejection.js";
 import {
@@ -24,11 +25,16 @@ export async function readCondition(
   mesh: CallerMesh,
   { config, directory, redisTopology, certificates, access }: RouteContext,
 ): Promise<MeshCondition> {
-  const [cluster, leader, redis] = await Promise.all([
+  const [cluster, leader, topology] = await Promise.all([
     orUndefined(mesh.cluster("short")),
     orUndefined(mesh.workers("short")),
     redisTopology.read(),
   ]);
+  const machines = cluster?.fitness?.machines ?? [];
+  const redis = renameHosts(
+    topology,
+    (host) => machines.find(({ addresses }) => addresses.includes(host))?.host ?? host,
+  );
   const isContainerized = runsInContainer(process.env);
   const report = {
     ...healthReport({

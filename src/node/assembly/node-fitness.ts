@@ -1,5 +1,6 @@
 // Wires up a node's fitness: its own report, the exchange with its peers, and its last report after a disk failure.
 import type { SupervisorProblem } from "../../contract/fitness.js";
+import type { MachineAddresses } from "../../gen/mesh/v1/fitness.js";
 import { repeat, type StopRepeating } from "../../platform/timers/repeat.js";
 import { StorageFailure } from "../../raft/index.js";
 import type { NodeContext } from "../context/node-context.js";
@@ -13,17 +14,17 @@ const LAST_REPORT_MS = 100;
 
 export interface Fitness {
   readonly monitor: FitnessMonitor;
-  readonly recordMachine: (problems: readonly SupervisorProblem[]) => void;
+  readonly recordMachine: (problems: readonly SupervisorProblem[]) => readonly MachineAddresses[];
   readonly start: () => StopRepeating;
   /** Exits the process. The peers learn of a disk failure first, because they would only see the node vanish. */
   readonly fail: (error: unknown) => void;
 }
 
 export function createFitness(
-  { id, storage, redis, logger, disk, isSupervised }: NodeParts,
+  { id, config, storage, redis, logger, disk, isSupervised }: NodeParts,
   { raft, links, addressOf }: Pick<NodeContext, "raft" | "links" | "addressOf">,
 ): Fitness {
-  const own = new OwnReport({ raft, storage, redis }, disk, isSupervised);
+  const own = new OwnReport({ config, raft, storage, redis }, disk, isSupervised);
   const monitor = new FitnessMonitor({
     ...{ id, raft, addressOf, logger, own },
     send: (peers) => links.sendFitness(peers),
@@ -31,7 +32,10 @@ export function createFitness(
   });
   return {
     monitor,
-    recordMachine: (problems) => own.recordMachine(problems),
+    recordMachine: (problems) => {
+      own.recordMachine(problems);
+      return monitor.machines;
+    },
     start: () => {
       monitor.tick();
       return repeat(() => monitor.tick(), REPORT_INTERVAL_MS);

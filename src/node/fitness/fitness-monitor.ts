@@ -1,6 +1,6 @@
 // Exchanges fitness reports with the other nodes, and acts on the findings once they have lasted: an unfit node
 // gives up leadership, and leaves its clients to the leader.
-import type { FitnessFinding, FitnessReport } from "../../gen/mesh/v1/fitness.js";
+import type { FitnessFinding, FitnessReport, MachineAddresses } from "../../gen/mesh/v1/fitness.js";
 import { MAX_LEADERSHIP_PRIORITY, type RaftStatus } from "../../raft/index.js";
 import type { NodeFitness } from "../api/handlers.js";
 import type { NodeContext } from "../context/node-context.js";
@@ -15,6 +15,7 @@ import {
   type MeshReports,
   rankOf,
 } from "./findings.js";
+import { agreedAddresses } from "./machine-addresses.js";
 import type { OwnReport } from "./own-report.js";
 
 export const REPORT_INTERVAL_MS = 1_000;
@@ -41,6 +42,8 @@ export class FitnessMonitor implements NodeFitness {
   readonly #parts: FitnessMonitorParts;
   /** Bounded by the members. */
   readonly #received = new Map<string, { readonly report: FitnessReport; readonly atMs: number }>();
+  /** The peers whose release sends no reports. */
+  readonly #olderPeers = new Set<string>();
   /** Since when each peer has been expected to report to this node. */
   readonly #expected = new Durations();
   readonly #findingDurations = new Durations();
@@ -62,6 +65,13 @@ export class FitnessMonitor implements NodeFitness {
     return this.#report;
   }
 
+  /** As the leader last reported them. */
+  get machines(): MachineAddresses[] {
+    const { id, raft } = this.#parts;
+    const { leader = "" } = raft.status();
+    return (leader === id ? this.#report : this.#received.get(leader)?.report)?.machines ?? [];
+  }
+
   get sidelinedBy(): Impairment | undefined {
     return this.#sidelinedBy;
   }
@@ -79,7 +89,12 @@ export class FitnessMonitor implements NodeFitness {
   receive(peerId: string, report: FitnessReport | undefined): void {
     const { raft, own, monotonicMs } = this.#parts;
     const isFirst = !this.#received.has(peerId);
-    if (report === undefined) return void this.#received.delete(peerId);
+    if (report === undefined) {
+      this.#olderPeers.add(peerId);
+      this.#received.delete(peerId);
+      return;
+    }
+    this.#olderPeers.delete(peerId);
     this.#received.set(peerId, { report, atMs: monotonicMs() });
     // A node that has just started learns here how much it has missed, and must not pass for ready meanwhile.
     if (!isFirst || report.commitIndex <= raft.status().applied) return;
@@ -98,9 +113,12 @@ export class FitnessMonitor implements NodeFitness {
     const status = raft.status();
     this.publish();
     const reported = [...this.#received.values()].map(({ report }) => report.commitIndex);
-    own.probe(Math.max(status.commit, ...reported));
     this.#trackCommit(status);
     const mesh = this.#mesh(status);
+    own.probe(
+      Math.max(status.commit, ...reported),
+      mesh.members.map(({ address }) => address),
+    );
     const findings = this.#withDurations(findingsOf(mesh));
     this.#logChanges(findings);
     const sidelinedBy = this.#compare(mesh, status);
@@ -114,11 +132,16 @@ export class FitnessMonitor implements NodeFitness {
   /** Sends a new report. */
   publish(): void {
     const { raft, own, send, monotonicMs } = this.#parts;
-    const peers = peersOf(raft.status());
+    const status = raft.status();
+    const peers = peersOf(status);
     this.#expected.update(peers, monotonicMs());
     // A report that is kept would pass for a current one when its sender is a peer again.
     for (const id of this.#received.keys()) if (!peers.includes(id)) this.#received.delete(id);
     this.#report = own.read(peers.filter((id) => this.#isSilent(id)));
+    if (status.role === "leader") {
+      const hasOlderMember = peers.some((id) => this.#olderPeers.has(id));
+      this.#report.machines = agreedAddresses(this.#mesh(status).members, hasOlderMember);
+    }
     send(peers);
   }
 

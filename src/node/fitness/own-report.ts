@@ -4,6 +4,7 @@ import type { FitnessReport, MachineProblem, ReplayProgress } from "../../gen/me
 import { ProgressEstimate } from "../../platform/timers/progress-estimate.js";
 import type { NodeContext } from "../context/node-context.js";
 import type { DiskWatch } from "./disk-watch.js";
+import { ResolvedHosts } from "./machine-addresses.js";
 
 /** Slightly less than the interval between reports, so that the next report includes the silence. */
 const REDIS_SILENCE_MS = 900;
@@ -11,12 +12,13 @@ const SUPERVISOR_SILENCE_MS = 5_000;
 /** A node is behind if it has not applied what was committed this many reports ago. */
 const BEHIND_AFTER_REPORTS = 5;
 
-type ReportSources = Pick<NodeContext, "raft" | "storage" | "redis">;
+type ReportSources = Pick<NodeContext, "config" | "raft" | "storage" | "redis">;
 
 export class OwnReport {
   readonly #node: ReportSources;
   readonly #disk: DiskWatch;
   readonly #catchUp: CatchUp;
+  readonly #hosts: ResolvedHosts | undefined;
   /** Undefined if no supervisor checks this machine. */
   #machine: { readonly problems: readonly MachineProblem[]; readonly atMs: number } | undefined;
 
@@ -26,6 +28,9 @@ export class OwnReport {
     this.#disk = disk;
     this.#catchUp = new CatchUp(node);
     if (isSupervised) this.#machine = { problems: [], atMs: -Infinity };
+    const { nodes, redis } = node.config;
+    const own = { host: nodes.advertise.host ?? nodes.host, listenHost: nodes.host };
+    this.#hosts = isSupervised && redis.supervised ? new ResolvedHosts(own) : undefined;
   }
 
   recordMachine(problems: readonly SupervisorProblem[]): void {
@@ -36,8 +41,10 @@ export class OwnReport {
   /**
    * Starts the probes whose results the next report includes.
    * @param commitIndex the highest that any node has reported
+   * @param memberAddresses host:port
    */
-  probe(commitIndex: number): void {
+  probe(commitIndex: number, memberAddresses: readonly string[]): void {
+    this.#hosts?.refresh(memberAddresses);
     this.#disk.check(this.#node.raft.pendingWriteMs > 0);
     this.#node.redis.probe();
     this.#catchUp.recordCommit(commitIndex);
@@ -60,6 +67,8 @@ export class OwnReport {
       redisEpoch: redis.primary?.epoch ?? 0,
       silentPeers,
       machineProblems: this.#machineProblems(),
+      resolved: this.#hosts?.latest ?? [],
+      machines: [],
     };
   }
 

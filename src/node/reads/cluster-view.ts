@@ -8,7 +8,7 @@ import {
   WatchClusterResponse,
   WorkerState,
 } from "../../gen/mesh/v1/cluster_service.js";
-import type { FitnessFinding } from "../../gen/mesh/v1/fitness.js";
+import type { FitnessFinding, MachineAddresses } from "../../gen/mesh/v1/fitness.js";
 import type { Member, RaftStatus } from "../../raft/index.js";
 import type { ClusterReads } from "../api/handlers.js";
 import type { NodeContext } from "../context/node-context.js";
@@ -16,9 +16,14 @@ import { BRIEF_CATCH_UP_TIMEOUT_MS, readCurrent } from "./catch-up.js";
 import { unlessUnavailable } from "./task-reads.js";
 import { WorkerView } from "./worker-view.js";
 
+interface FitnessView {
+  findings(): FitnessFinding[];
+  readonly machines: MachineAddresses[];
+}
+
 export class ClusterView implements ClusterReads {
   readonly #node: NodeContext;
-  readonly #fitness: { findings(): FitnessFinding[] };
+  readonly #fitness: FitnessView;
   readonly workers: WorkerView;
   /** Notifies watchers. Call its `notify` after any change. */
   readonly changes = new ClusterWatch(() => this.#state());
@@ -26,7 +31,7 @@ export class ClusterView implements ClusterReads {
   constructor(
     node: NodeContext,
     readonly statistics: ClusterReads["statistics"],
-    fitness: { findings(): FitnessFinding[] },
+    fitness: FitnessView,
   ) {
     this.#fitness = fitness;
     this.#node = node;
@@ -59,7 +64,7 @@ export class ClusterView implements ClusterReads {
       slackMs: Math.round(raft.slackMs) || undefined,
       balancerPolicy: config.balancer.policy,
       maxDataBytes: config.limits.bodyBytes,
-      fitness: { findings: this.#fitness.findings() },
+      fitness: { findings: this.#fitness.findings(), machines: this.#fitness.machines },
     };
   }
 

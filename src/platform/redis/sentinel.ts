@@ -24,6 +24,17 @@ export function addressText({ host, port }: HostPort): string {
   return joinHostPort(host, port);
 }
 
+/** Copies plain data, and replaces every `host` field in it. Sentinel may know a machine by name or by address. */
+export function renameHosts<T>(value: T, rename: (host: string) => string): T {
+  if (Array.isArray(value)) return value.map((item: unknown) => renameHosts(item, rename)) as T;
+  if (typeof value !== "object" || value === null) return value;
+  const fields = Object.entries(value).map(([name, field]: [string, unknown]) => [
+    name,
+    name === "host" && typeof field === "string" ? rename(field) : renameHosts(field, rename),
+  ]);
+  return Object.fromEntries(fields) as T;
+}
+
 export function serverEndpoint(credentials: Credentials, server: HostPort): RedisAddress {
   const { username, password, tls } = credentials;
   const url = `${tls === undefined ? "redis" : "rediss"}://${addressText(server)}`;

@@ -38,7 +38,8 @@ export function registryLookup(location: string | RegistryAddress): FindNodes {
     const path = ["registry", ...(issue?.path ?? [])].join(".");
     throw invalidField(path, issue?.message ?? "is invalid", section.error);
   }
-  const endpoint = endpointOf({ redis: section.data });
+  // The Sentinels may be those of `taskmesh server`, which announce IP addresses.
+  const endpoint = endpointOf({ redis: { ...section.data, supervised: true }, mesh });
   if (endpoint === undefined) throw invalidField("registry", "must have url or sentinels");
   const ignore = (): void => undefined;
   const logger = { debug: ignore, info: ignore, warn: ignore, error: ignore };

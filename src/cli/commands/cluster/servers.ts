@@ -93,7 +93,11 @@ function followParent(node: RunningNode): void {
     process.send?.(message, () => undefined);
   };
   process.on("message", (message: ParentMessage) => {
-    if (message.kind === "machine") node.reportMachine(message.problems);
+    if (message.kind === "machine") {
+      const machines = node.reportMachine(message.problems);
+      const response: ChildMessage = { kind: "addresses", machines };
+      if (machines.length > 0) process.send?.(response, () => undefined);
+    }
     if (message.kind !== "renew-handlers") return;
     node.reloadHandlers().then(
       () => notifyParent(undefined),

@@ -38,6 +38,10 @@ export interface GroupState {
   readonly peers: readonly HostPort[];
 }
 
+/** How Sentinel and Redis should refer to a named machine. */
+type Spelling = (host: string) => string;
+const asNamed: Spelling = (host) => host;
+
 /** @throws ExitError if the settings do not describe a group that includes this machine */
 export function placementOf(config: Config): Placement {
   const { nodes, redis } = config;
@@ -73,6 +77,7 @@ export function redisDirectives(
   placement: Placement,
   primary: HostPort,
   loadsAof: boolean,
+  spelling: Spelling = asNamed,
 ): Directive[] {
   const { group, redis, maxMemoryBytes } = placement;
   const replicaBufferBytes = Math.max(MIN_REPLICA_BUFFER_BYTES, maxMemoryBytes / 4);
@@ -85,13 +90,13 @@ export function redisDirectives(
     ["maxmemory", maxMemoryBytes],
     // A sync that waits for a rewrite would stall Redis for long enough to cause a failover.
     ["no-appendfsync-on-rewrite", "yes"],
-    ["replica-announce-ip", redis.host],
+    ["replica-announce-ip", spelling(redis.host)],
     ["repl-diskless-sync", "yes"],
     ["repl-diskless-sync-delay", 0],
     ["repl-backlog-size", Math.min(MAX_BACKLOG_BYTES, maxMemoryBytes / 32)],
     // With the default soft limit, a replica cannot finish a full copy during a flood or a rebuild.
     ["client-output-buffer-limit", "replica", replicaBufferBytes, 0, 0],
-    ...(primary.host === redis.host ? [] : [["replicaof", primary.host, primary.port]]),
+    ...(primary.host === redis.host ? [] : [["replicaof", spelling(primary.host), primary.port]]),
   ];
 }
 
@@ -100,6 +105,7 @@ export function sentinelDirectives(
   placement: Placement,
   { primary, epoch, peers }: GroupState,
   savedFile: string,
+  spelling: Spelling = asNamed,
 ): Directive[] {
   const { group, sentinel, redis } = placement;
   const { name } = group;
@@ -108,8 +114,8 @@ export function sentinelDirectives(
     ["myid", sentinelId(sentinel)],
     ["resolve-hostnames", "yes"],
     ["announce-hostnames", "yes"],
-    ["announce-ip", sentinel.host],
-    ["monitor", name, primary.host, primary.port, QUORUM],
+    ["announce-ip", spelling(sentinel.host)],
+    ["monitor", name, spelling(primary.host), primary.port, QUORUM],
     ["auth-pass", name, group.password ?? ""],
     ["down-after-milliseconds", name, DOWN_AFTER_MS],
     ["failover-timeout", name, FAILOVER_TIMEOUT_MS],
@@ -120,8 +126,14 @@ export function sentinelDirectives(
     ["current-epoch", Math.max(epoch, savedEpoch(savedFile, "current-epoch"))],
     ["leader-epoch", name, savedEpoch(savedFile, "leader-epoch")],
     // Sentinel discovers these only through the primary, which may never return.
-    ...replicas.map(({ host }) => ["known-replica", name, host, redis.port]),
-    ...peers.map((peer) => ["known-sentinel", name, peer.host, peer.port, sentinelId(peer)]),
+    ...replicas.map(({ host }) => ["known-replica", name, spelling(host), redis.port]),
+    ...peers.map((peer) => [
+      "known-sentinel",
+      name,
+      spelling(peer.host),
+      peer.port,
+      sentinelId(peer),
+    ]),
   ];
   return [
     ...listenDirectives(placement, sentinel.port),

@@ -5,6 +5,7 @@ import type { SupervisorProblem } from "../../../contract/fitness.js";
 import { askSentinel } from "../../../platform/redis/sentinel.js";
 import type { Logger } from "../../../platform/telemetry/logger.js";
 import { ASK_TIMEOUT_MS } from "../probe.js";
+import { AddressSwitch } from "./address-switch.js";
 import { readCertificateFiles, validateCertificateFiles } from "./certificates.js";
 import { removeDump, removeSupersededAof } from "./data-files.js";
 import { freeBytesIn, fullDiskCause, MIN_FREE_BYTES } from "./disk-space.js";
@@ -63,6 +64,7 @@ export interface MaintenanceOptions {
 export class GroupMaintenance {
   readonly #options: MaintenanceOptions;
   readonly #monitor: GroupMonitor;
+  readonly #addresses: AddressSwitch;
   readonly #steps: readonly MaintenanceStep[];
   readonly #damping = new FailoverDamping();
   /** The state of the Redis process with this run ID. */
@@ -75,11 +77,13 @@ export class GroupMaintenance {
     const { member, logger } = options;
     this.#options = options;
     this.#monitor = new GroupMonitor(member, logger);
+    this.#addresses = new AddressSwitch(member, this.#monitor, logger);
     const steps: readonly StepOptions[] = [
       { part: "redis", goal: "reload the certificates", run: () => this.#reloadCertificates() },
       { part: "redis", goal: "limit the full syncs of Redis", run: () => this.#limitSyncs() },
       { part: "redis", goal: "update the files of Redis", run: () => this.#updateFiles() },
       { part: "sentinel", goal: "update the Sentinel", run: () => this.#updateSentinel() },
+      { part: "sentinel", goal: "use IP addresses", run: () => this.#addresses.apply() },
       { part: "sentinel", goal: "join the other Sentinels", run: () => this.#rejoin() },
     ];
     this.#steps = steps.map((step) => new MaintenanceStep(step, logger));
@@ -94,6 +98,7 @@ export class GroupMaintenance {
   problems(): SupervisorProblem[] {
     return [
       ...this.#monitor.problems(this.#options.voterHosts(), this.#syncFailure),
+      ...this.#addresses.problems(),
       ...this.#steps.flatMap((step) => step.problems()),
     ];
   }
@@ -128,7 +133,9 @@ export class GroupMaintenance {
     await member.restartSentinel();
     // The Sentinels would take up to 30 s to do this, during which the mesh could use two primaries.
     const target =
-      primary.host === member.placement.redis.host ? ["NO", "ONE"] : [primary.host, primary.port];
+      primary.host === member.placement.redis.host
+        ? ["NO", "ONE"]
+        : [member.book.spelling(primary.host), primary.port];
     await member.redis.call((client) => client.call("REPLICAOF", ...target));
   }
 

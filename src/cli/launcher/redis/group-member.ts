@@ -1,6 +1,6 @@
 // Runs this machine's Redis and Sentinel as members of a group. Sentinel decides which Redis is the primary. This
 // module starts both in the role that the group expects, and stops them so that a restart copies nothing.
-import { readFile } from "node:fs/promises";
+import { readFile, rename, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { HostPort } from "../../../contract/input/host-port.js";
@@ -13,6 +13,7 @@ import {
 import type { Logger } from "../../../platform/telemetry/logger.js";
 import { messageOf } from "../../exit.js";
 import { ASK_TIMEOUT_MS } from "../probe.js";
+import { AddressBook } from "./address-book.js";
 import { announceStop, outlastPrimary, saveAndStop } from "./clean-stop.js";
 import { chooseSocketPath } from "./control-socket.js";
 import { aofBytes, hasCurrentDump, removeDump } from "./data-files.js";
@@ -49,6 +50,9 @@ export interface MemberOptions extends Pick<
 export class GroupMember {
   readonly placement: Placement;
   readonly dataDir: string;
+  readonly book: AddressBook;
+  /** The edition of the book that each process has been given. */
+  readonly editions = { redis: "", sentinel: "" };
   readonly redis: LocalServer;
   readonly sentinel: LocalServer;
   readonly #logger: Logger;
@@ -58,16 +62,20 @@ export class GroupMember {
   static async create(options: MemberOptions): Promise<GroupMember> {
     const socketOf = (name: string) => chooseSocketPath(path.join(options.dataDir, name));
     const sockets = { redis: await socketOf("redis"), sentinel: await socketOf("sentinel") };
-    return new GroupMember(options, sockets);
+    const { group, sentinel } = options.placement;
+    const hosts = [sentinel, ...group.sentinels].map(({ host }) => host);
+    return new GroupMember(options, sockets, await AddressBook.open(options.dataDir, hosts));
   }
 
   private constructor(
     { dataDir, logger, ...common }: MemberOptions,
     sockets: Readonly<Record<RedisProcess["name"], string>>,
+    book: AddressBook,
   ) {
     const { placement } = common;
     this.placement = placement;
     this.dataDir = dataDir;
+    this.book = book;
     this.#logger = logger;
     const server = (name: RedisProcess["name"], directives: RedisProcess["directives"]) => {
       const folder = path.join(dataDir, name);
@@ -81,7 +89,12 @@ export class GroupMember {
       const state = await this.currentState();
       const peers = state.peers.filter(({ host }) => !this.#forgotten.includes(host));
       this.#forgotten = [];
-      return sentinelDirectives(placement, { ...state, peers }, await this.#savedFile());
+      const savedFile = await this.#savedFile();
+      await book.save();
+      this.editions.sentinel = book.edition;
+      return sentinelDirectives(placement, { ...state, peers }, savedFile, (host) =>
+        book.spelling(host),
+      );
     });
   }
 
@@ -111,6 +124,7 @@ export class GroupMember {
     }
     // If all machines stop, no Sentinel may remain to mistake the saving primary for a dead one.
     await sentinel.child.stop();
+    await this.#saveNames().catch(warn("the Sentinel's file keeps its IP addresses"));
     if (redis.child.wasReady && redis.child.pid !== undefined) {
       await outlastPrimary(redis, this.placement.group)
         .then(() => saveAndStop(redis, deadlineMs))
@@ -138,7 +152,7 @@ export class GroupMember {
     const { group, sentinel: self, redis } = this.placement;
     // The claim is read first, because it is dropped once it has been saved.
     const claimed = await claimedEpoch(this.dataDir);
-    const saved = savedState(await this.#savedFile(), self);
+    const saved = this.book.named(savedState(await this.#savedFile(), self));
     const others = (sentinels: readonly HostPort[]): HostPort[] => {
       const byHost = new Map(sentinels.map((one) => [one.host, one]));
       return [...byHost.values()].filter(({ host }) => host !== self.host);
@@ -146,7 +160,7 @@ export class GroupMember {
     const responses = await Promise.all(
       others([...group.sentinels, ...(saved?.peers ?? [])]).map((source) =>
         askSentinel(group, source, ASK_TIMEOUT_MS).then(
-          (view) => [{ ...view, source }],
+          (view) => [{ ...this.book.named(view), source }],
           () => [],
         ),
       ),
@@ -178,7 +192,21 @@ export class GroupMember {
     const primary = await this.#primaryToFollow(prefersFailover);
     // The append-only file has no position in the stream, so a full sync would replace whatever it holds.
     const loadsAof = !hasDump && !(await this.#canCopy(primary));
-    return redisDirectives(placement, primary, loadsAof);
+    this.editions.redis = this.book.edition;
+    return redisDirectives(placement, primary, loadsAof, (host) => this.book.spelling(host));
+  }
+
+  /** An older release has no address book, and must find names in the file after a rollback. */
+  async #saveNames(): Promise<void> {
+    const saved = await this.#savedFile();
+    const named = saved.replace(
+      /^(sentinel (?:monitor|known-replica|known-sentinel) \S+ )(\S+)/gm,
+      (_, start: string, host: string) => start + this.book.named({ host }).host,
+    );
+    if (named === saved) return;
+    const file = configFileOf(this.sentinel);
+    await writeFile(`${file}.new`, named, { mode: 0o600, flush: true });
+    await rename(`${file}.new`, file);
   }
 
   /** @param prefersFailover if this machine has the primary, waits for a replica to be promoted */

@@ -56,8 +56,10 @@ export class GroupMonitor {
     };
     this.redis = new Probe({ check: () => this.#checkRedis(), subject: () => redis.child.pid });
     this.sentinel = new Probe({
-      check: () =>
-        this.#clients.sentinel.run((client) => readSentinelFacts(client, placement.group.name)),
+      check: async () =>
+        member.book.named(
+          await this.#clients.sentinel.run((one) => readSentinelFacts(one, placement.group.name)),
+        ),
       subject: () => sentinel.child.pid,
     });
     this.primary = new Probe({
@@ -110,7 +112,7 @@ export class GroupMonitor {
   }
 
   async #checkRedis(): Promise<RedisFacts> {
-    const facts = await this.#clients.redis.run(readRedisFacts);
+    const facts = this.#member.book.named(await this.#clients.redis.run(readRedisFacts));
     if (facts.loadedFraction === undefined) this.#loading = new ProgressEstimate();
     else this.#loadTimeLeftMs = this.#loading.update(facts.loadedFraction, performance.now());
     return facts;

@@ -7,6 +7,7 @@ import type { HostPort } from "../../../contract/input/host-port.js";
 import { OnDemandClient, serverEndpoint } from "../../../platform/redis/sentinel.js";
 import { TopologyReader } from "../../../platform/redis/topology.js";
 import { ASK_TIMEOUT_MS } from "../probe.js";
+import type { AddressBook } from "./address-book.js";
 import type { Placement } from "./group-config.js";
 import type { LocalServer } from "./local-server.js";
 import { readRedisFacts, readSentinelFacts, type SentinelFacts } from "./server-facts.js";
@@ -24,6 +25,7 @@ const POLL_MS = 100;
 
 interface Machine {
   readonly placement: Placement;
+  readonly book: AddressBook;
   readonly redis: LocalServer;
   readonly sentinel: LocalServer;
 }
@@ -123,7 +125,8 @@ class Handover {
       const [target] = synced;
       if (target === undefined || !wouldPromote(synced, (await this.#readSentinel()).replicas))
         return false;
-      await own.call("REPLICAOF", target, this.#machine.placement.redis.port);
+      const { book, placement } = this.#machine;
+      await own.call("REPLICAOF", book.spelling(target), placement.redis.port);
       return true;
     } finally {
       await own.call("CLIENT", "UNPAUSE");
@@ -148,7 +151,7 @@ class Handover {
 
   /** A Sentinel that still takes a returned replica for a former primary would undo its promotion. */
   async #areKnownAsReplicas(hosts: readonly string[]): Promise<boolean> {
-    const topology = await this.#topology.read();
+    const topology = this.#machine.book.named(await this.#topology.read());
     return (
       topology.kind === "group" &&
       topology.sentinels
@@ -165,15 +168,15 @@ class Handover {
       const client = this.#clients.get(host) ?? new OnDemandClient(endpoint, ASK_TIMEOUT_MS);
       this.#clients.set(host, client);
       return client.run(readRedisFacts).then(
-        (facts) => [{ ...facts, host }],
+        (facts) => [{ ...this.#machine.book.named(facts), host }],
         () => [],
       );
     });
     return (await Promise.all(responses)).flat();
   }
 
-  #readSentinel(): Promise<SentinelFacts> {
-    const { placement, sentinel } = this.#machine;
-    return sentinel.call((client) => readSentinelFacts(client, placement.group.name));
+  async #readSentinel(): Promise<SentinelFacts> {
+    const { placement, sentinel, book } = this.#machine;
+    return book.named(await sentinel.call((one) => readSentinelFacts(one, placement.group.name)));
   }
 }

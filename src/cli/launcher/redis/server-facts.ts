@@ -28,6 +28,8 @@ export interface RedisFacts {
 
 interface ReplicaLink {
   readonly primary: HostPort;
+  /** `primary.host`, as Redis has it. */
+  readonly spelling: string;
   readonly state: "up" | "down" | "copying";
   /** How much of a full copy it has received. The primary does not announce the total. */
   readonly copiedBytes: number;
@@ -39,6 +41,8 @@ export interface SentinelFacts extends GroupView {
   readonly isTilted: boolean;
   readonly isPrimaryDown: boolean;
   readonly replicas: readonly KnownReplica[];
+  /** Every `host` of these facts, as Sentinel has it. */
+  readonly spellings: readonly string[];
 }
 
 /** A replica as a Sentinel sees it, which can be 10 s out of date. */
@@ -59,6 +63,7 @@ export async function readRedisFacts(redis: Redis): Promise<RedisFacts> {
   const linkState = text("master_link_status") === "up" ? "up" : "down";
   const link: ReplicaLink = {
     primary: { host: text("master_host"), port: number("master_port") },
+    spelling: text("master_host"),
     state: number("master_sync_in_progress") === 1 ? "copying" : linkState,
     copiedBytes: number("master_sync_read_bytes"),
     silentForMs: 1_000 * number("master_last_io_seconds_ago"),
@@ -92,6 +97,7 @@ export async function readSentinelFacts(sentinel: Redis, name: string): Promise<
   ]);
   return {
     ...view,
+    spellings: [view.primary, ...view.peers, ...view.replicas].map(({ host }) => host),
     isTilted: parseInfo(info).get("sentinel_tilt") === "1",
     // During a failover, MASTER still describes the former primary.
     isPrimaryDown:
