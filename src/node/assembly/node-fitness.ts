@@ -4,7 +4,7 @@ import type { MachineAddresses } from "../../gen/mesh/v1/fitness.js";
 import { repeat, type StopRepeating } from "../../platform/timers/repeat.js";
 import { StorageFailure } from "../../raft/index.js";
 import type { NodeContext } from "../context/node-context.js";
-import { FitnessMonitor, REPORT_INTERVAL_MS } from "../fitness/fitness-monitor.js";
+import { CHECK_INTERVAL_MS, FitnessMonitor } from "../fitness/fitness-monitor.js";
 import { OwnReport } from "../fitness/own-report.js";
 import { exitProcess } from "./errors.js";
 import type { NodeParts } from "./node-parts.js";
@@ -37,8 +37,8 @@ export function createFitness(
       return monitor.machines;
     },
     start: () => {
-      monitor.tick();
-      return repeat(() => monitor.tick(), REPORT_INTERVAL_MS);
+      monitor.check();
+      return repeat(() => monitor.check(), CHECK_INTERVAL_MS);
     },
     fail: (error) => {
       if (error instanceof StorageFailure) {

@@ -18,16 +18,18 @@ import {
 import { agreedAddresses } from "./machine-addresses.js";
 import type { OwnReport } from "./own-report.js";
 
-export const REPORT_INTERVAL_MS = 1_000;
+const REPORT_INTERVAL_MS = 1_000;
+/** Shorter than the reports' interval, which would otherwise add to each of the waits before work moves. */
+export const CHECK_INTERVAL_MS = 250;
 /** A peer is silent after it has missed about three reports. */
 const SILENT_AFTER_MS = 3_500;
 /**
  * How long another node must have been fitter before work moves. The nodes notice a fault that they share, and its
- * end, up to two reports apart.
+ * end, at different times.
  */
-const MOVE_AFTER_MS = 1_900;
+const MOVE_AFTER_MS = 2_000;
 /** How long a finding must last to affect health. A restart or a failover causes shorter ones. */
-const LASTING_AFTER_MS = 3_900;
+const LASTING_AFTER_MS = 4_000;
 
 export interface FitnessMonitorParts extends Pick<NodeContext, "id" | "addressOf"> {
   readonly raft: Pick<NodeContext["raft"], "status" | "slackMs" | "setLeadershipPriority">;
@@ -51,6 +53,8 @@ export class FitnessMonitor implements NodeFitness {
   readonly #listeners = new Set<() => void>();
   #report: FitnessReport;
   #commitWait: { readonly commit: number; readonly sinceMs: number } | undefined;
+  #probedAtMs = -Infinity;
+  #impairment: Impairment | undefined;
   #loggedParts = new Set<string>();
   #sidelinedBy: Impairment | undefined;
   #isCommitStalled = false;
@@ -107,21 +111,27 @@ export class FitnessMonitor implements NodeFitness {
     return this.#withDurations(findingsOf(this.#mesh(this.#parts.raft.status())));
   }
 
-  /** Call every `REPORT_INTERVAL_MS`. */
-  tick(): void {
-    const { raft, own } = this.#parts;
+  /** Call every `CHECK_INTERVAL_MS`. A change of this node's impairment is reported immediately. */
+  check(): void {
+    const { id, raft, own, monotonicMs } = this.#parts;
     const status = raft.status();
-    this.publish();
-    const reported = [...this.#received.values()].map(({ report }) => report.commitIndex);
+    this.#readReport(status);
     this.#trackCommit(status);
     const mesh = this.#mesh(status);
-    own.probe(
-      Math.max(status.commit, ...reported),
-      mesh.members.map(({ address }) => address),
-    );
+    const self = mesh.members.find((member) => member.id === id);
+    const impairment = self && impairmentOf(self, mesh);
+    const isDue = monotonicMs() - this.#probedAtMs >= REPORT_INTERVAL_MS - CHECK_INTERVAL_MS / 2;
+    if (isDue || impairment !== this.#impairment) this.#parts.send(peersOf(status));
+    this.#impairment = impairment;
+    if (isDue) {
+      this.#probedAtMs = monotonicMs();
+      const reported = [...this.#received.values()].map(({ report }) => report.commitIndex);
+      const addresses = mesh.members.map(({ address }) => address);
+      own.probe(Math.max(status.commit, ...reported), addresses);
+    }
     const findings = this.#withDurations(findingsOf(mesh));
     this.#logChanges(findings);
-    const sidelinedBy = this.#compare(mesh, status);
+    const sidelinedBy = self && this.#compare(self, mesh, status);
     const isCommitStalled = findings.some(({ part, lasting }) => part === "commit" && lasting);
     if (sidelinedBy === this.#sidelinedBy && isCommitStalled === this.#isCommitStalled) return;
     this.#sidelinedBy = sidelinedBy;
@@ -131,8 +141,13 @@ export class FitnessMonitor implements NodeFitness {
 
   /** Sends a new report. */
   publish(): void {
-    const { raft, own, send, monotonicMs } = this.#parts;
-    const status = raft.status();
+    const status = this.#parts.raft.status();
+    this.#readReport(status);
+    this.#parts.send(peersOf(status));
+  }
+
+  #readReport(status: RaftStatus): void {
+    const { own, monotonicMs } = this.#parts;
     const peers = peersOf(status);
     this.#expected.update(peers, monotonicMs());
     // A report that is kept would pass for a current one when its sender is a peer again.
@@ -142,7 +157,6 @@ export class FitnessMonitor implements NodeFitness {
       const hasOlderMember = peers.some((id) => this.#olderPeers.has(id));
       this.#report.machines = agreedAddresses(this.#mesh(status).members, hasOlderMember);
     }
-    send(peers);
   }
 
   #isSilent(id: string): boolean {
@@ -189,10 +203,12 @@ export class FitnessMonitor implements NodeFitness {
   }
 
   /** Sets this node's leadership priority. Returns its impairment if the leader is clearly fitter. */
-  #compare(mesh: MeshReports, { role, leader }: RaftStatus): Impairment | undefined {
-    const { id: ownId, raft, monotonicMs } = this.#parts;
-    const self = mesh.members.find(({ id }) => id === ownId);
-    if (self === undefined) return undefined;
+  #compare(
+    self: MemberReport,
+    mesh: MeshReports,
+    { role, leader }: RaftStatus,
+  ): Impairment | undefined {
+    const { raft, monotonicMs } = this.#parts;
     const nowMs = monotonicMs();
     const fitter = mesh.members
       .filter((other) => other.isVoter && isClearlyFitter(other, self, mesh))
