@@ -209,6 +209,8 @@ function recordVote(state: RaftState, from: NodeId, granted: boolean): void {
     case "pending":
       return;
     case "lost":
+      // Nobody leads the new term, so the next campaign needs no slack for a slow leader.
+      if (state.role === "candidate") state.leaderContactElapsed = Infinity;
       becomeFollower(state, state.term, undefined);
       return;
     case "won":
