@@ -27,4 +27,6 @@ export interface SupervisorProblem {
   readonly message: string;
   /** For "link": the host, as its node advertises it, whose Redis or Sentinel cannot be reached. */
   readonly peerHost?: string;
+  /** The process serves nobody, so the links to it are not to blame. */
+  readonly down?: boolean;
 }

@@ -78,7 +78,9 @@ export function assessHealth(input: HealthInput): HealthAssessment {
     } else if (error !== "") {
       addDegraded(
         "redis-behind",
-        error.includes("its maxmemory") ? error : `Redis is behind the log: ${error}`,
+        /its maxmemory|^(rebuilding|replaying)/.test(error)
+          ? error
+          : `Redis is behind the log: ${error}`,
       );
     }
     for (const contradiction of cluster.contradictions) {

@@ -164,7 +164,7 @@ function linkFindings({ members }: MeshReports): Finding[] {
 }
 
 function runsRedisGroup({ report }: MemberReport): boolean {
-  return !report?.machineProblems.some(({ part }) => part === "redis" || part === "sentinel");
+  return !report?.machineProblems.some(({ down }) => down);
 }
 
 /** An idle mesh has nothing to commit, so the disks are counted too. */

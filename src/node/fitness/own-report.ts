@@ -6,8 +6,7 @@ import type { NodeContext } from "../context/node-context.js";
 import type { DiskWatch } from "./disk-watch.js";
 import { ResolvedHosts } from "./machine-addresses.js";
 
-/** Slightly less than the interval between reports, so that the next report includes the silence. */
-const REDIS_SILENCE_MS = 900;
+const REDIS_SILENCE_MS = 1_000;
 const SUPERVISOR_SILENCE_MS = 5_000;
 /** A node is behind if it has not applied what was committed this many reports ago. */
 const BEHIND_AFTER_REPORTS = 5;
@@ -34,7 +33,7 @@ export class OwnReport {
   }
 
   recordMachine(problems: readonly SupervisorProblem[]): void {
-    const wire = problems.map(({ part, message, peerHost = "" }) => ({ part, message, peerHost }));
+    const wire = problems.map((problem) => ({ peerHost: "", down: false, ...problem }));
     this.#machine = { problems: wire, atMs: performance.now() };
   }
 
@@ -85,7 +84,7 @@ export class OwnReport {
     if (performance.now() - atMs < SUPERVISOR_SILENCE_MS + this.#node.raft.slackMs)
       return [...problems];
     const message = 'its "taskmesh server" process does not respond';
-    return [{ part: "supervisor", message, peerHost: "" }];
+    return [{ part: "supervisor", message, peerHost: "", down: false }];
   }
 }
 

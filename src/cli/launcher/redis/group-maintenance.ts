@@ -19,6 +19,15 @@ import { SyncBrake } from "./sync-brake.js";
 
 /** No such user exists, so a replica that logs in with it gets no data. Unlike REPLICAOF, Sentinel leaves it alone. */
 const PAUSED_USER = "paused-by-taskmesh";
+/** A working link carries the Sentinels' messages every 2 s. */
+const REDIAL_TIMEOUT_SECONDS = 3;
+/** Redis's default. */
+const REPLICATION_TIMEOUT_SECONDS = 60;
+/**
+ * TILT mode guards against the timers of a stalled Sentinel, which a new process does not have. A Sentinel that keeps
+ * stalling stays in it.
+ */
+const END_TILT_EVERY_MS = 60_000;
 const FORGET_AFTER_MS = 10_000;
 /** The leader finishes erasing at least this share of `retention.eraseWithinMs` before the deadline. */
 const REWRITE_SHARE = 1 / 8;
@@ -70,6 +79,9 @@ export class GroupMaintenance {
   /** The state of the Redis process with this run ID. */
   #sync = { runId: "", brake: new SyncBrake(), isPaused: false };
   #syncFailure: string | undefined;
+  #tiltEndedAtMs = -Infinity;
+  /** The run ID of the Redis process that has the short replication timeout. */
+  #impatientRunId: string | undefined;
   /** Every start of a replica leads to a rewrite. */
   #rewrittenAtMs = performance.now();
 
@@ -81,6 +93,7 @@ export class GroupMaintenance {
     const steps: readonly StepOptions[] = [
       { part: "redis", goal: "reload the certificates", run: () => this.#reloadCertificates() },
       { part: "redis", goal: "limit the full syncs of Redis", run: () => this.#limitSyncs() },
+      { part: "redis", goal: "reconnect Redis to its primary", run: () => this.#redial() },
       { part: "redis", goal: "update the files of Redis", run: () => this.#updateFiles() },
       { part: "sentinel", goal: "update the Sentinel", run: () => this.#updateSentinel() },
       { part: "sentinel", goal: "use IP addresses", run: () => this.#addresses.apply() },
@@ -107,6 +120,12 @@ export class GroupMaintenance {
     const { member, logger } = this.#options;
     const view = this.#monitor.sentinel.value;
     if (view === undefined) return;
+    if (view.isTilted && performance.now() - this.#tiltEndedAtMs > END_TILT_EVERY_MS) {
+      this.#tiltEndedAtMs = performance.now();
+      logger.info("restarting Sentinel, which would take no action for 30 s after its stall");
+      await member.restartSentinel();
+      return;
+    }
     const downAfterMs = this.#damping.downAfterMs(view.epoch, performance.now());
     if (downAfterMs !== view.downAfterMs) {
       const { name } = member.placement.group;
@@ -196,6 +215,26 @@ export class GroupMaintenance {
     const user = shouldPause ? PAUSED_USER : "";
     await member.redis.call((client) => client.config("SET", "masteruser", user));
     this.#sync.isPaused = shouldPause;
+  }
+
+  /**
+   * After an outage, a replica would wait for the kernel's next retransmission, for up to a minute. The timeout is short
+   * only while the primary responds but the link does not, because it would also interrupt a slow copy.
+   */
+  async #redial(): Promise<void> {
+    const facts = this.#monitor.redis.value;
+    if (facts === undefined || facts.loadedFraction !== undefined) return;
+    const { link, runId } = facts;
+    const isStuck =
+      link?.state === "down" ||
+      (link?.state === "up" && link.silentForMs > 1_000 * REDIAL_TIMEOUT_SECONDS);
+    const isImpatient = isStuck && this.#monitor.primary.value !== undefined;
+    if (isImpatient === (this.#impatientRunId === runId)) return;
+    const seconds = isImpatient ? REDIAL_TIMEOUT_SECONDS : REPLICATION_TIMEOUT_SECONDS;
+    await this.#options.member.redis.call((client) =>
+      client.config("SET", "repl-timeout", seconds),
+    );
+    this.#impatientRunId = isImpatient ? runId : undefined;
   }
 
   async #updateFiles(): Promise<void> {

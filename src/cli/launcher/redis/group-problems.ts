@@ -46,7 +46,10 @@ export function groupProblems(facts: GroupFacts): SupervisorProblem[] {
   return [
     ...(["redis", "sentinel"] as const).flatMap((part) => {
       const message = messages[part];
-      return message === undefined ? [] : [{ part, message }];
+      if (message === undefined) return [];
+      const isDown =
+        processProblem("", facts[part]) !== undefined || facts[part].port.kind !== "passed";
+      return [{ part, message, ...(isDown && { down: true }) }];
     }),
     ...(sentinelFacts === undefined ? [] : linkProblems(sentinelFacts, facts)),
   ];
@@ -91,7 +94,7 @@ function replicaProblem({ link, version }: RedisFacts, facts: GroupFacts): strin
   const source = `the primary on ${link.primary.host}`;
   if (link.state === "up") {
     // The Sentinels' messages pass through the primary every 2 s, so a working link is never silent for long.
-    const lagMs = primary === undefined ? link.silentForMs : facts.lagMs;
+    const lagMs = Math.max(link.silentForMs, primary === undefined ? 0 : facts.lagMs);
     return lagMs > MAX_LAG_MS
       ? `its Redis is ${formatDuration(lagMs)} behind ${source}`
       : undefined;

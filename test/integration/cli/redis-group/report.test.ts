@@ -26,7 +26,13 @@ test("a frozen Redis is reported on its machine, and as a link on the others", a
   await expect
     .poll(() => [last.problems(), first.problems()], POLL)
     .toEqual([
-      [{ part: "redis", message: expect.stringContaining("does not respond") as string }],
+      [
+        {
+          part: "redis",
+          message: expect.stringContaining("does not respond") as string,
+          down: true,
+        },
+      ],
       [
         {
           part: "link",
@@ -37,6 +43,22 @@ test("a frozen Redis is reported on its machine, and as a link on the others", a
     ]);
   last.member.redis.child.thaw();
   await expectWorking(machines);
+});
+
+test("a Sentinel that has stalled is restarted instead of staying in TILT mode", async (context) => {
+  const { machines } = await createMachines(context, 1);
+  const [machine] = machines;
+  await startAll(machines);
+  const { child } = machine.member.sentinel;
+  const { pid } = child;
+
+  child.freeze();
+  await expect.poll(() => machine.messages(), POLL).toContain("its Sentinel does not respond");
+  child.thaw();
+
+  await expect.poll(() => machine.lines.join(), POLL).toContain("restarting Sentinel");
+  await expectWorking(machines);
+  expect(child.pid).not.toBe(pid);
 });
 
 test("expired certificates are replaced by those of another CA", async (context) => {

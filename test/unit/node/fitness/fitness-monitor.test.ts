@@ -3,6 +3,7 @@ import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { FitnessReport } from "../../../../src/gen/mesh/v1/fitness.js";
 import {
+  CHECK_INTERVAL_MS,
   FitnessMonitor,
   type FitnessMonitorParts,
 } from "../../../../src/node/fitness/fitness-monitor.js";
@@ -39,7 +40,8 @@ class Mesh {
     let lowest = Infinity;
     for (const endMs = this.#nowMs + ms; this.#nowMs < endMs; this.#nowMs += STEP_MS) {
       IDS.forEach((id, at) => {
-        if (this.#nowMs % 1_000 === this.offsetsMs[at]) this.at(id).tick();
+        const sinceStartMs = this.#nowMs - (this.offsetsMs[at] ?? 0);
+        if (sinceStartMs >= 0 && sinceStartMs % CHECK_INTERVAL_MS === 0) this.at(id).check();
       });
       lowest = Math.min(lowest, this.priorities["n1"] ?? Infinity);
     }
@@ -98,7 +100,7 @@ describe("a fault of the leader", () => {
     mesh.facts["n1"] = facts;
 
     expect(mesh.run(1_900)).toBe(10);
-    expect(mesh.run(1_200)).toBeLessThan(10);
+    expect(mesh.run(400)).toBeLessThan(10);
     mesh.run(3_000);
     expect(mesh.findings()).toEqual([`n1 ${part}`]);
     expect(mesh.warnings).toEqual([expect.stringContaining("node n1: ")]);
@@ -130,7 +132,7 @@ describe("a fault of the leader", () => {
 describe("nothing moves", () => {
   const offset = fc.integer({ min: 0, max: 19 }).map((steps) => steps * STEP_MS);
 
-  test("for a fault that all nodes share, if they notice its start and end up to 900 ms apart", () => {
+  test("for a fault that all nodes share, if they notice its start and end up to 1.6 s apart", () => {
     const fault = fc.constantFrom(NO_REDIS, HUNG, { syncMs: 400 });
     const order = fc.shuffledSubarray(IDS, { minLength: 3 });
     fc.assert(
@@ -144,7 +146,7 @@ describe("nothing moves", () => {
           for (const [phase, ids] of orders.entries()) {
             for (const id of ids) {
               mesh.facts[id] = phase === 0 ? facts : {};
-              expect(mesh.run(450)).toBe(10);
+              expect(mesh.run(800)).toBe(10);
               expect(IDS.flatMap((one) => mesh.at(one).sidelinedBy ?? [])).toEqual([]);
             }
             expect(mesh.run(4_000)).toBe(10);
@@ -194,8 +196,8 @@ test("an unfit follower is sidelined until it recovers", () => {
 });
 
 describe("the leader names", () => {
-  const cutOff = { part: "link", message: "cut off", peerHost: "host-n3" };
-  const down = { part: "redis", message: "down", peerHost: "" };
+  const cutOff = { part: "link", message: "cut off", peerHost: "host-n3", down: false };
+  const down = { part: "redis", message: "down", peerHost: "", down: true };
 
   test("a one-way cut between its followers", () => {
     const mesh = new Mesh();
@@ -210,6 +212,10 @@ describe("the leader names", () => {
     mesh.facts["n2"] = { machineProblems: [cutOff] };
     mesh.run(6_000);
     expect(mesh.findings()).toEqual(["n2 link n3"]);
+
+    mesh.facts["n3"] = { machineProblems: [{ ...down, down: false }] };
+    mesh.run(6_000);
+    expect(mesh.findings()).toEqual(["n3 redis", "n2 link n3"]);
 
     mesh.facts["n3"] = { machineProblems: [down] };
     mesh.run(6_000);
