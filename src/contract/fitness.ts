@@ -1,4 +1,5 @@
 // The parts of a machine that a fitness finding can name.
+import type { MachineAddresses } from "../gen/mesh/v1/fitness.js";
 
 export const MACHINE_PARTS = [
   "node",
@@ -18,6 +19,14 @@ export type MachinePart = (typeof MACHINE_PARTS)[number];
 
 /** A voter counts toward fault tolerance only if all of these work. */
 export const VOTER_PARTS: readonly MachinePart[] = ["node", "disk", "log", "redis-access"];
+
+/** What a node knows that `taskmesh server` needs for its Sentinel. */
+export interface SupervisorAdvice {
+  /** The addresses that Sentinel and Redis may be given instead of names. */
+  readonly machines: readonly MachineAddresses[];
+  /** If one of these has the Redis primary, this machine's Sentinel should replace it. */
+  readonly lossyHosts: readonly string[];
+}
 
 /** What `taskmesh server` finds on its machine, and passes to its node. */
 export interface SupervisorProblem {

@@ -1,7 +1,6 @@
 // The arguments and IPC messages that the launcher exchanges with its children.
 import { fileURLToPath } from "node:url";
-import type { SupervisorProblem } from "../../contract/fitness.js";
-import type { MachineAddresses } from "../../gen/mesh/v1/fitness.js";
+import type { SupervisorAdvice, SupervisorProblem } from "../../contract/fitness.js";
 import type {
   HeldState,
   ProcessAction,
@@ -17,8 +16,8 @@ export type ChildMessage =
   | { readonly kind: "failed"; readonly exitLine: string }
   /** The addresses of the Raft voters. A node sends them at startup and on every change. */
   | { readonly kind: "voters"; readonly addresses: readonly string[] }
-  /** The IP addresses of the named machines. A node sends them in response to a "machine" message. */
-  | { readonly kind: "addresses"; readonly machines: readonly MachineAddresses[] }
+  /** A node's response to a "machine" message. */
+  | ({ readonly kind: "advice" } & SupervisorAdvice)
   /** A node has reloaded its handlers, or `fault` explains why it could not. */
   | { readonly kind: "handlers-renewed"; readonly fault: string | undefined }
   | ProcessRequest;

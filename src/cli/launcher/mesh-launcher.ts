@@ -314,8 +314,8 @@ export class MeshLauncher {
       readyTimeoutMs: this.#readyTimeoutMs,
       stopTimeoutMs: nodeStopMs(config) + MARGIN_MS,
       restart,
-      onAddresses: (machines) => {
-        if (this.#redis instanceof GroupMember) this.#redis.book.update(machines);
+      onAdvice: (advice) => {
+        if (!this.#stopAbort.signal.aborted) this.#maintenance?.follow(advice);
       },
       onVoters: (addresses) => {
         this.#voterHosts = addresses.map((address) => parseHostPort(address)?.host ?? address);

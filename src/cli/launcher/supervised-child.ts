@@ -2,7 +2,7 @@
 // it exits, and stops it with a timeout.
 import { type ChildProcess, spawn } from "node:child_process";
 import { setTimeout as sleep } from "node:timers/promises";
-import type { MachineAddresses } from "../../gen/mesh/v1/fitness.js";
+import type { SupervisorAdvice } from "../../contract/fitness.js";
 import { logField, type Logger } from "../../platform/telemetry/logger.js";
 import type { ParentMessage, ProcessRequest, ChildMessage } from "./child-message.js";
 import { ExitError, messageOf } from "../exit.js";
@@ -56,8 +56,8 @@ export interface ChildSpec {
   readonly onRequest?: ((request: ProcessRequest) => void) | undefined;
   /** Receives the addresses of the voters from a node. */
   readonly onVoters?: (addresses: readonly string[]) => void;
-  /** Receives the IP addresses of the named machines from a node. */
-  readonly onAddresses?: (machines: readonly MachineAddresses[]) => void;
+  /** Receives a node's responses to the checks of its machine. */
+  readonly onAdvice?: (advice: SupervisorAdvice) => void;
   /** Called when the process exits, for any reason. */
   readonly onExit?: (() => void) | undefined;
 }
@@ -294,8 +294,8 @@ export class SupervisedChild {
       case "voters":
         this.#spec.onVoters?.(message.addresses);
         return;
-      case "addresses":
-        this.#spec.onAddresses?.(message.machines);
+      case "advice":
+        this.#spec.onAdvice?.(message);
         return;
       case "started":
         this.#hasStarted = true;

@@ -71,7 +71,7 @@ export type Leadership =
 /** What the services need to know about this node's fitness. */
 export interface NodeFitness {
   /** Set while the leader is clearly fitter than this node, which then leaves its clients to other nodes. */
-  readonly sidelinedBy: "stalled" | "behind" | "no-redis" | "slow" | undefined;
+  readonly sidelinedBy: "stalled" | "behind" | "lossy" | "no-redis" | "slow" | undefined;
   /** Whether this node leads, but no majority can store entries. */
   readonly isCommitStalled: boolean;
   /** Calls `listener` after either has changed. Returns a function that unsubscribes. */

@@ -1,11 +1,11 @@
 // Wires up a node's fitness: its own report, the exchange with its peers, and its last report after a disk failure.
-import type { SupervisorProblem } from "../../contract/fitness.js";
-import type { MachineAddresses } from "../../gen/mesh/v1/fitness.js";
+import type { SupervisorAdvice, SupervisorProblem } from "../../contract/fitness.js";
 import { repeat, type StopRepeating } from "../../platform/timers/repeat.js";
 import { StorageFailure } from "../../raft/index.js";
 import type { NodeContext } from "../context/node-context.js";
 import { CHECK_INTERVAL_MS, FitnessMonitor } from "../fitness/fitness-monitor.js";
 import { OwnReport } from "../fitness/own-report.js";
+import { PacketLoss } from "../fitness/packet-loss.js";
 import { exitProcess } from "./errors.js";
 import type { NodeParts } from "./node-parts.js";
 
@@ -14,7 +14,7 @@ const LAST_REPORT_MS = 100;
 
 export interface Fitness {
   readonly monitor: FitnessMonitor;
-  readonly recordMachine: (problems: readonly SupervisorProblem[]) => readonly MachineAddresses[];
+  readonly recordMachine: (problems: readonly SupervisorProblem[]) => SupervisorAdvice;
   readonly start: () => StopRepeating;
   /** Exits the process. The peers learn of a disk failure first, because they would only see the node vanish. */
   readonly fail: (error: unknown) => void;
@@ -25,16 +25,18 @@ export function createFitness(
   { raft, links, addressOf }: Pick<NodeContext, "raft" | "links" | "addressOf">,
 ): Fitness {
   const own = new OwnReport({ config, raft, storage, redis }, disk, isSupervised);
+  const monotonicMs = (): number => performance.now();
   const monitor = new FitnessMonitor({
     ...{ id, raft, addressOf, logger, own },
+    loss: isSupervised ? new PacketLoss(monotonicMs) : undefined,
     send: (peers) => links.sendFitness(peers),
-    monotonicMs: () => performance.now(),
+    monotonicMs,
   });
   return {
     monitor,
     recordMachine: (problems) => {
       own.recordMachine(problems);
-      return monitor.machines;
+      return { machines: monitor.machines, lossyHosts: monitor.lossyHosts };
     },
     start: () => {
       monitor.check();

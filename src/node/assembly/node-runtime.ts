@@ -1,7 +1,6 @@
 // The composition root of a node, which connects Raft, the queue, the worker, Redis and gRPC. Data flows one
 // way: a command is proposed, committed and applied, and then its changes are published.
-import type { SupervisorProblem } from "../../contract/fitness.js";
-import type { MachineAddresses } from "../../gen/mesh/v1/fitness.js";
+import type { SupervisorAdvice, SupervisorProblem } from "../../contract/fitness.js";
 import { repeat, type StopRepeating } from "../../platform/timers/repeat.js";
 import type { RaftNode } from "../../raft/index.js";
 import { detachedContext } from "../api/forwarding/forwarding.js";
@@ -55,11 +54,8 @@ export interface RunningNode {
    * @throws UserModuleError if it fails to load, in which case the node keeps its current code
    */
   reloadHandlers(): Promise<void>;
-  /**
-   * Adds what the supervisor has found on the machine to the node's fitness reports.
-   * @returns the addresses that the supervisor may give Sentinel and Redis instead of names
-   */
-  reportMachine(problems: readonly SupervisorProblem[]): readonly MachineAddresses[];
+  /** Adds what the supervisor has found on the machine to the node's fitness reports. */
+  reportMachine(problems: readonly SupervisorProblem[]): SupervisorAdvice;
   /** Finishes or hands back running tasks, then shuts down. */
   stop(): Promise<void>;
 }

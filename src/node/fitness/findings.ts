@@ -16,6 +16,8 @@ const MIN_FREE_BYTES = 64 * 2 ** 20;
 export interface MemberReport {
   readonly id: string;
   readonly address: string;
+  /** The name or address of its machine, and the other addresses by which Sentinel may know it. */
+  readonly hosts: readonly string[];
   readonly isVoter: boolean;
   /** The latest report. Undefined if there is none, as from a release that sends none. */
   readonly report: FitnessReport | undefined;
@@ -34,7 +36,7 @@ export interface MeshReports {
 export type Finding = Omit<FitnessFinding, "lasting" | "part"> & { readonly part: MachinePart };
 
 /** Why a node serves badly, from the worst to the mildest. */
-export const IMPAIRMENTS = ["stalled", "behind", "no-redis", "slow"] as const;
+export const IMPAIRMENTS = ["stalled", "behind", "lossy", "no-redis", "slow"] as const;
 export type Impairment = (typeof IMPAIRMENTS)[number];
 
 interface NodeProblem {
@@ -53,7 +55,7 @@ export function findingsOf(mesh: MeshReports): Finding[] {
 
 /** The worst impairment of a member that reports. */
 export function impairmentOf(member: MemberReport, mesh: MeshReports): Impairment | undefined {
-  const problems = member.report === undefined ? [] : nodeProblems(member.report, mesh);
+  const problems = nodeProblems(member, mesh);
   return IMPAIRMENTS.find((one) => problems.some(({ impairment }) => impairment === one));
 }
 
@@ -89,16 +91,45 @@ function memberFindings(member: MemberReport, mesh: MeshReports): Finding[] {
     return [{ ...finding("node", ""), message: `node ${id} is not reachable` }, ...cause];
   }
   const machineProblems = report.machineProblems.filter(({ part }) => part !== "link");
-  return [...nodeProblems(report, mesh), ...machineProblems].map(({ part, message }) =>
+  return [...nodeProblems(member, mesh), ...machineProblems].map(({ part, message }) =>
     finding(part as MachinePart, message),
   );
 }
 
-function nodeProblems(report: FitnessReport, mesh: MeshReports): NodeProblem[] {
+function nodeProblems(member: MemberReport, mesh: MeshReports): NodeProblem[] {
+  const { report } = member;
+  if (report === undefined) return [];
   const disk = diskProblem(report, mesh.slackMs);
   // A stalled disk explains why the log is behind.
   const log = disk?.impairment === "stalled" ? undefined : logProblem(report);
-  return [disk, log, redisProblem(report, mesh)].filter((problem) => problem !== undefined);
+  const network = lossProblem(member, mesh);
+  const redis = redisProblem(report, mesh) ?? lossyPrimaryProblem(member, mesh);
+  return [disk, log, network, redis].filter((problem) => problem !== undefined);
+}
+
+/** The voters with a lossy link to this member, as either end has measured it. */
+function lossyPeersOf(member: MemberReport, { members }: MeshReports): MemberReport[] {
+  const own = currentReport(member)?.lossyPeers ?? [];
+  return members.filter(
+    (peer) =>
+      peer.isVoter &&
+      (own.includes(peer.id) || currentReport(peer)?.lossyPeers.includes(member.id)),
+  );
+}
+
+/** A machine is to blame if its clean links do not reach a majority. With two machines, either could be. */
+function lossProblem(member: MemberReport, mesh: MeshReports): NodeProblem | undefined {
+  const voters = mesh.members.filter(({ isVoter }) => isVoter).length;
+  const lossy = lossyPeersOf(member, mesh).length;
+  if (lossy < 2 || voters - lossy > voters / 2) return undefined;
+  return { impairment: "lossy", part: "node", message: "its network loses many packets" };
+}
+
+function lossyPrimaryProblem(member: MemberReport, mesh: MeshReports): NodeProblem | undefined {
+  const { host = "" } = parseHostPort(member.report?.redisPrimary ?? "") ?? {};
+  if (!lossyPeersOf(member, mesh).some(({ hosts }) => hosts.includes(host))) return undefined;
+  const message = "many packets to the Redis primary are lost";
+  return { impairment: "no-redis", part: "redis-access", message };
 }
 
 function diskProblem(report: FitnessReport, slackMs: number): NodeProblem | undefined {
@@ -153,13 +184,16 @@ function linkFindings({ members }: MeshReports): Finding[] {
     const silent = reporting
       .filter((peer) => report?.silentPeers.includes(peer.id))
       .map((peer) => link(peer.id, `it receives nothing from node ${peer.id}`));
+    const lossy = (report?.lossyPeers ?? []).map((peerId) =>
+      link(peerId, `many packets to node ${peerId} are lost`),
+    );
     const cut = (report?.machineProblems ?? []).flatMap(({ part, peerHost, message }) => {
-      const peer = reporting.find(({ address }) => parseHostPort(address)?.host === peerHost);
+      const peer = reporting.find(({ hosts }) => hosts.includes(peerHost));
       return part === "link" && peer !== undefined && runsRedisGroup(peer)
         ? [link(peer.id, message)]
         : [];
     });
-    return [...silent, ...cut];
+    return [...silent, ...lossy, ...cut];
   });
 }
 

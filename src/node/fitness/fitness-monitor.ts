@@ -1,5 +1,6 @@
 // Exchanges fitness reports with the other nodes, and acts on the findings once they have lasted: an unfit node
 // gives up leadership, and leaves its clients to the leader.
+import { parseHostPort } from "../../contract/input/host-port.js";
 import type { FitnessFinding, FitnessReport, MachineAddresses } from "../../gen/mesh/v1/fitness.js";
 import { MAX_LEADERSHIP_PRIORITY, type RaftStatus } from "../../raft/index.js";
 import type { NodeFitness } from "../api/handlers.js";
@@ -17,10 +18,13 @@ import {
 } from "./findings.js";
 import { agreedAddresses } from "./machine-addresses.js";
 import type { OwnReport } from "./own-report.js";
+import type { PacketLoss } from "./packet-loss.js";
 
 const REPORT_INTERVAL_MS = 1_000;
 /** Shorter than the reports' interval, which would otherwise add to each of the waits before work moves. */
 export const CHECK_INTERVAL_MS = 250;
+/** A report that follows the previous one after this time was delayed. */
+const LATE_AFTER_MS = 1_400;
 /** A peer is silent after it has missed about three reports. */
 const SILENT_AFTER_MS = 3_500;
 /**
@@ -34,7 +38,9 @@ const LASTING_AFTER_MS = 4_000;
 export interface FitnessMonitorParts extends Pick<NodeContext, "id" | "addressOf"> {
   readonly raft: Pick<NodeContext["raft"], "status" | "slackMs" | "setLeadershipPriority">;
   readonly logger: Pick<NodeContext["logger"], "info" | "warn">;
-  readonly own: Pick<OwnReport, "probe" | "expectIndex" | "read">;
+  readonly own: Pick<OwnReport, "probe" | "expectIndex" | "read" | "isRedisLate">;
+  /** Default: links are not measured. */
+  readonly loss?: Pick<PacketLoss, "check" | "lossyPeers"> | undefined;
   /** Sends `report` to these peers. */
   readonly send: (peers: readonly string[]) => void;
   readonly monotonicMs: () => number;
@@ -53,6 +59,7 @@ export class FitnessMonitor implements NodeFitness {
   readonly #listeners = new Set<() => void>();
   #report: FitnessReport;
   #commitWait: { readonly commit: number; readonly sinceMs: number } | undefined;
+  #lossyHosts: readonly string[] = [];
   #probedAtMs = -Infinity;
   #impairment: Impairment | undefined;
   #loggedParts = new Set<string>();
@@ -74,6 +81,14 @@ export class FitnessMonitor implements NodeFitness {
     const { id, raft } = this.#parts;
     const { leader = "" } = raft.status();
     return (leader === id ? this.#report : this.#received.get(leader)?.report)?.machines ?? [];
+  }
+
+  /**
+   * The machines that should not have the Redis primary. Only one fit voter names them, so that Sentinel is asked for
+   * one failover.
+   */
+  get lossyHosts(): readonly string[] {
+    return this.#lossyHosts;
   }
 
   get sidelinedBy(): Impairment | undefined {
@@ -129,6 +144,7 @@ export class FitnessMonitor implements NodeFitness {
       const addresses = mesh.members.map(({ address }) => address);
       own.probe(Math.max(status.commit, ...reported), addresses);
     }
+    this.#watchLoss(mesh);
     const findings = this.#withDurations(findingsOf(mesh));
     this.#logChanges(findings);
     const sidelinedBy = self && this.#compare(self, mesh, status);
@@ -153,10 +169,32 @@ export class FitnessMonitor implements NodeFitness {
     // A report that is kept would pass for a current one when its sender is a peer again.
     for (const id of this.#received.keys()) if (!peers.includes(id)) this.#received.delete(id);
     this.#report = own.read(peers.filter((id) => this.#isSilent(id)));
+    this.#report.lossyPeers = this.#parts.loss?.lossyPeers ?? [];
     if (status.role === "leader") {
       const hasOlderMember = peers.some((id) => this.#olderPeers.has(id));
       this.#report.machines = agreedAddresses(this.#mesh(status).members, hasOlderMember);
     }
+  }
+
+  #watchLoss(mesh: MeshReports): void {
+    const { id: ownId, loss, own, monotonicMs } = this.#parts;
+    if (loss === undefined) return;
+    const voters = mesh.members.filter(({ isVoter }) => isVoter);
+    const isLate = [...this.#received.values()].some(({ report, atMs }) => {
+      const ageMs = monotonicMs() - atMs;
+      return ageMs < SILENT_AFTER_MS && (ageMs > LATE_AFTER_MS || report.lossyPeers.length > 0);
+    });
+    const peers = voters.filter(({ id }) => id !== ownId);
+    void loss.check(
+      new Map(peers.map(({ id, address }) => [id, address])),
+      isLate || own.isRedisLate,
+    );
+    const lossy = voters.filter((one) => impairmentOf(one, mesh) === "lossy");
+    const [first] = voters
+      .filter((one) => one.report !== undefined && !one.isSilent && !lossy.includes(one))
+      .map(idOf)
+      .sort();
+    this.#lossyHosts = first === ownId ? lossy.flatMap(({ hosts }) => hosts) : [];
   }
 
   #isSilent(id: string): boolean {
@@ -171,10 +209,14 @@ export class FitnessMonitor implements NodeFitness {
     const { id: ownId, addressOf, raft, monotonicMs } = this.#parts;
     const voters = new Set<string>([...membership.voters, ...membership.outgoing].map(idOf));
     const ids = new Set([...voters, ...membership.learners.map(idOf), ownId]);
+    const { machines } = this;
     const members = [...ids].map((id): MemberReport => {
       const report = id === ownId ? this.#report : this.#received.get(id)?.report;
       const isSilent = id !== ownId && report !== undefined && this.#isSilent(id);
-      return { id, address: addressOf(id) ?? "", isVoter: voters.has(id), report, isSilent };
+      const address = addressOf(id) ?? "";
+      const { host = "" } = parseHostPort(address) ?? {};
+      const hosts = [host, ...(machines.find((one) => one.host === host)?.addresses ?? [])];
+      return { id, address, hosts, isVoter: voters.has(id), report, isSilent };
     });
     const commitWaitMs = monotonicMs() - (this.#commitWait?.sinceMs ?? Infinity);
     return {

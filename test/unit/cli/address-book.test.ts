@@ -18,7 +18,7 @@ afterEach(() => rmSync(folder, { recursive: true }));
 
 function update(book: AddressBook, views: Views, hasOlderMember = false): void {
   const members = views.map((view, at) => ({
-    ...{ id: `n${at}`, address: "", isVoter: true, isSilent: view === undefined },
+    ...{ id: `n${at}`, address: "", hosts: [], isVoter: true, isSilent: view === undefined },
     report: { ...EMPTY, resolved: [{ host: "a", addresses: (view ?? "10.9.9.9").split(" ") }] },
   }));
   book.update(agreedAddresses(members, hasOlderMember));

@@ -94,9 +94,8 @@ function followParent(node: RunningNode): void {
   };
   process.on("message", (message: ParentMessage) => {
     if (message.kind === "machine") {
-      const machines = node.reportMachine(message.problems);
-      const response: ChildMessage = { kind: "addresses", machines };
-      if (machines.length > 0) process.send?.(response, () => undefined);
+      const response: ChildMessage = { kind: "advice", ...node.reportMachine(message.problems) };
+      process.send?.(response, () => undefined);
     }
     if (message.kind !== "renew-handlers") return;
     node.reloadHandlers().then(

@@ -1,9 +1,10 @@
 // The periodic work that Redis and Sentinel leave to their operator: joining the newest group, removing machines that have left, reloading
 // certificates, keeping Redis's files current, and damping repeated failovers and full syncs. A step waits while a
 // process that it needs does not respond, which the monitor reports.
-import type { SupervisorProblem } from "../../../contract/fitness.js";
+import type { SupervisorAdvice, SupervisorProblem } from "../../../contract/fitness.js";
 import { askSentinel } from "../../../platform/redis/sentinel.js";
 import type { Logger } from "../../../platform/telemetry/logger.js";
+import { messageOf } from "../../exit.js";
 import { ASK_TIMEOUT_MS } from "../probe.js";
 import { AddressSwitch } from "./address-switch.js";
 import { readCertificateFiles, validateCertificateFiles } from "./certificates.js";
@@ -28,6 +29,7 @@ const REPLICATION_TIMEOUT_SECONDS = 60;
  * stalling stays in it.
  */
 const END_TILT_EVERY_MS = 60_000;
+const REQUEST_FAILOVER_EVERY_MS = 5_000;
 const FORGET_AFTER_MS = 10_000;
 /** The leader finishes erasing at least this share of `retention.eraseWithinMs` before the deadline. */
 const REWRITE_SHARE = 1 / 8;
@@ -80,6 +82,7 @@ export class GroupMaintenance {
   #sync = { runId: "", brake: new SyncBrake(), isPaused: false };
   #syncFailure: string | undefined;
   #tiltEndedAtMs = -Infinity;
+  #requestedAtMs = -Infinity;
   /** The run ID of the Redis process that has the short replication timeout. */
   #impatientRunId: string | undefined;
   /** Every start of a replica leads to a rewrite. */
@@ -114,6 +117,24 @@ export class GroupMaintenance {
       ...this.#addresses.problems(),
       ...this.#steps.flatMap((step) => step.problems()),
     ];
+  }
+
+  /** Sentinel keeps a primary whose machine loses many packets, because some pings still get through. */
+  follow({ machines, lossyHosts }: SupervisorAdvice): void {
+    const { member, logger } = this.#options;
+    member.book.update(machines);
+    const view = this.#monitor.sentinel.value;
+    if (view === undefined || view.isFailingOver || !lossyHosts.includes(view.primary.host)) return;
+    const { epoch, primary } = view;
+    // The view is up to a second old, so it may still show the primary that a request has replaced.
+    if (performance.now() - this.#requestedAtMs < REQUEST_FAILOVER_EVERY_MS) return;
+    this.#requestedAtMs = performance.now();
+    logger.warn({ epoch }, `requesting a failover, because ${primary.host} loses many packets`);
+    member.sentinel
+      .call((sentinel) => sentinel.call("SENTINEL", "FAILOVER", member.placement.group.name))
+      .catch((error: unknown) =>
+        logger.warn(`Sentinel rejected the failover: ${messageOf(error)}`),
+      );
   }
 
   async #updateSentinel(): Promise<void> {

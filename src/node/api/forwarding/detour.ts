@@ -51,7 +51,7 @@ export async function* whileRedisIsReachable<Message>(
 ): AsyncIterable<Message> {
   const cutOff = new AbortController();
   const check = (): void => {
-    if (fitness.sidelinedBy === "no-redis") cutOff.abort();
+    if (fitness.sidelinedBy === "no-redis" || fitness.sidelinedBy === "lossy") cutOff.abort();
   };
   const unsubscribe = fitness.onChange(check);
   check();

@@ -20,6 +20,8 @@ class Mesh {
   readonly priorities: Record<string, number> = {};
   /** Directions, such as "n2 n3", in which nothing arrives. */
   readonly cuts = new Set<string>();
+  /** The peers to which each node measures loss. */
+  readonly lossy: Record<string, string[]> = {};
   readonly warnings: string[] = [];
   readonly #monitors = new Map<string, FitnessMonitor>();
   slackMs = 0;
@@ -57,6 +59,7 @@ class Mesh {
   }
 
   #monitorOf(id: string): FitnessMonitor {
+    const { lossy } = this;
     const slackMs = () => this.slackMs;
     const membership = { voters: IDS.map((one) => ({ id: one })), outgoing: [], learners: [] };
     const role = id === "n1" ? "leader" : "follower";
@@ -77,6 +80,12 @@ class Mesh {
         probe: () => undefined,
         expectIndex: () => undefined,
         read: (silentPeers: string[]) => ({ ...FIT, ...this.facts[id], silentPeers }),
+      },
+      loss: {
+        check: () => Promise.resolve(),
+        get lossyPeers() {
+          return lossy[id] ?? [];
+        },
       },
       send: (peers: string[]) => {
         for (const peer of peers)
@@ -193,6 +202,41 @@ test("an unfit follower is sidelined until it recovers", () => {
   }
 
   expect(seen).toEqual(["no-redis", "stalled", undefined]);
+});
+
+describe("packet loss", () => {
+  const withPrimaryOn = (id: string): Mesh => {
+    const mesh = new Mesh();
+    for (const one of IDS) mesh.facts[one] = { redisPrimary: `host-${id}:6380` };
+    return mesh;
+  };
+  const requests = (mesh: Mesh) => IDS.map((id) => mesh.at(id).lossyHosts.join());
+
+  test("of one machine moves the leader, and makes one other machine ask for a failover", () => {
+    const mesh = withPrimaryOn("n1");
+    Object.assign(mesh.lossy, { n2: ["n1"], n3: ["n1"] });
+    mesh.run(6_000);
+
+    const { n1 = 0, n2 = 0 } = mesh.priorities;
+    expect(n1).toBeLessThan(n2);
+    expect(requests(mesh)).toEqual(["", "host-n1", ""]);
+    expect(mesh.findings()).toContain("n1 node");
+  });
+
+  test.each([
+    ["n2", true],
+    ["n3", false],
+  ])(
+    "on the leader's link to n2 moves only the leader, if the primary is on %s: %s",
+    (id, moves) => {
+      const mesh = withPrimaryOn(id);
+      mesh.lossy["n2"] = ["n1"];
+
+      expect(mesh.run(6_000) < 10).toBe(moves);
+      expect(requests(mesh)).toEqual(["", "", ""]);
+      expect(mesh.findings()).toContain("n2 link n1");
+    },
+  );
 });
 
 describe("the leader names", () => {
