@@ -7,7 +7,7 @@ import { dial } from "../../platform/network/dial.js";
 const BURST_SIZE = 24;
 /** Shorter than the first retransmission of a SYN. */
 const HANDSHAKE_TIMEOUT_MS = 800;
-const COUNTED_BURSTS = 3;
+const COUNTED_BURSTS = 5;
 /**
  * A link is lossy if it fails this many more handshakes than a multiple of the best link's failures, so that loss on all
  * links blames none. One burst shows that for a link that loses 30% of its packets, and two for 10%.

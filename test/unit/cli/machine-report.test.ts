@@ -89,6 +89,7 @@ describe("the report", () => {
   ])("says: %s", (message, facts) => {
     expect(problemsWith(facts)).toEqual([
       {
+        ...(/is not running|is starting/.test(message) && { down: true }),
         part: message.startsWith("its Sentinel") ? "sentinel" : "redis",
         message: expect.stringContaining(message) as string,
       },
