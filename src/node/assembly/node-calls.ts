@@ -41,7 +41,7 @@ export function createHealth(
 }
 
 export function createReads(
-  { config, redis, keyring, raft, machine, leadership, now }: NodeContext,
+  { config, redis, keyring, raft, machine, leadership, now, startIndex }: NodeContext,
   feed: TaskFeed,
 ): { readonly events: TaskEvents; readonly reads: NodeTaskReads } {
   const events = new TaskEvents({
@@ -50,6 +50,9 @@ export function createReads(
     appliedIndex: () => machine.appliedIndex,
     readIndex: () => raft.readIndex(),
   });
+  leadership.onChange(() => {
+    if (leadership.leadership().kind !== "unknown") void startIndex.confirm();
+  });
   const reads = new NodeTaskReads({
     raft,
     machine,
@@ -57,6 +60,7 @@ export function createReads(
     logs: redis.logReader,
     logWriter: redis.logWriter,
     appliedWatch: redis.appliedWatch,
+    startIndex,
     applyDeferred: () => leadership.leader?.applyDeferred(),
     redisConnected: () => redis.state.connected,
     feed,

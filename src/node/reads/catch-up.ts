@@ -20,13 +20,15 @@ export function recentIndex(
 
 /**
  * The index that every response must reflect, because a Redis that is being rebuilt shows old states and too few tasks.
+ * A node that starts during the rebuild has seen no such index, and uses the commit index at its `start`.
  * It is capped at the applied index, because a recovered mesh's log may end before what Redis has published.
  */
 export function highestSeenIndex(
   appliedWatch: { readonly highestIndex: number },
   machine: { readonly appliedIndex: number },
+  start?: { readonly index: number },
 ): number {
-  return Math.min(appliedWatch.highestIndex, machine.appliedIndex);
+  return Math.min(Math.max(appliedWatch.highestIndex, start?.index ?? 0), machine.appliedIndex);
 }
 
 /**

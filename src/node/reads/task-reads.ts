@@ -78,6 +78,7 @@ export interface TaskReadsOptions {
   readonly logs: Pick<LogReader, "read">;
   readonly logWriter: Pick<LogWriter, "append">;
   readonly appliedWatch: Pick<AppliedIndexWatch, "appliedIndex" | "highestIndex" | "waitFor">;
+  readonly startIndex?: { readonly index: number };
   /** On the leader, writes deferred entries to Redis now. */
   readonly applyDeferred: () => void;
   readonly redisConnected: () => boolean;
@@ -323,7 +324,9 @@ export class NodeTaskReads implements TaskReads {
     const { reader, appliedWatch, machine, raft } = this.#options;
     const index = await recentIndex(() => raft.readIndex(), machine.appliedIndex);
     await this.#waitForRedis(index, BRIEF_CATCH_UP_TIMEOUT_MS);
-    return this.#readAt(highestSeenIndex(appliedWatch, machine), () => read(reader));
+    return this.#readAt(highestSeenIndex(appliedWatch, machine, this.#options.startIndex), () =>
+      read(reader),
+    );
   }
 
   #readAt<T>(index: number, read: () => Promise<T>): Promise<T> {
@@ -345,7 +348,7 @@ export class NodeTaskReads implements TaskReads {
     const { redisConnected, appliedWatch, machine } = this.#options;
     const running = redisConnected() ? undefined : this.#fromLog(id, requiredIndex);
     if (running !== undefined) return running;
-    const seenIndex = highestSeenIndex(appliedWatch, machine);
+    const seenIndex = highestSeenIndex(appliedWatch, machine, this.#options.startIndex);
     try {
       const index = Math.max(requiredIndex, seenIndex);
       const task = await this.#readFromRedis(id, index, deadlineMs, signal);

@@ -20,7 +20,7 @@ function viewOf(id: string): Promise<GetClusterResponse> {
   });
 }
 
-test("nodes that start with an empty Redis report no counts until it is rebuilt", async () => {
+test("nodes that start with an empty Redis report no counts or lists until it is rebuilt", async () => {
   mesh = await startMesh();
   await mesh.http.expectOk("POST", "/queues/stored/pause");
   await submitLoad(mesh.http, {
@@ -36,6 +36,8 @@ test("nodes that start with an empty Redis report no counts until it is rebuilt"
   await mesh.restart("n1");
   await waitFor("n1 reaches Redis", async () => (await viewOf("n1")).redis?.connected);
   expect((await viewOf("n1")).counts).toBeUndefined();
+  await waitFor("n1 has replayed its log", async () => (await viewOf("n1")).appliedIndex > 0);
+  expect((await mesh.http.call("GET", "/tasks?queue=stored")).status).toBe(503);
 
   await Promise.all([mesh.restart("n2"), mesh.restart("n3")]);
   const pendingCounts = new Set<number>();
