@@ -91,6 +91,7 @@ test("the history counts each task once across a failover and a restart from sna
   await submit();
   const leader = await mesh.leader();
   mesh.kill(leader);
+  await mesh.leaderAmong(ids.filter((id) => id !== leader));
   await submit();
   await mesh.restart(leader);
   await mesh.ready(ids.length);
