@@ -56,7 +56,7 @@ export function nodeCommand(): Command {
       1,
       65_535,
     )
-    .addOption(new Option("--supervised", "expect the checks of `taskmesh server`").hideHelp())
+    .option("--supervised", "set by taskmesh server, whose checks the node then expects")
     .action(async (options: NodeOptions) => {
       const { config } = serverConfigOf(options, [
         ...flagOverride("--id", "nodes.id", options.id),
