@@ -57,10 +57,14 @@ async function call<Body>(gateway: Gateway, path: string, options: CallOptions):
 
 export class NotFoundError extends ExitError {}
 
+/** The request may have taken effect. */
+export class UnknownOutcomeError extends ExitError {}
+
 /** Converts the gateway's error response to a one-line error. */
 export async function gatewayProblem(response: Response): Promise<ExitError> {
-  const line = problemLine(parseObject(await response.text()));
-  const message = `${line ?? response.statusText} (${response.status})`;
+  const body = parseObject(await response.text());
+  const message = `${problemLine(body) ?? response.statusText} (${response.status})`;
+  if (body?.["code"] === "outcome_unknown") return new UnknownOutcomeError(message);
   return response.status === 404 ? new NotFoundError(message) : new ExitError(message);
 }
 

@@ -111,7 +111,7 @@ export const partition: Scenario = {
           found: `${duringPartition.length} acknowledged, ${submitter.rejections[0] ?? "none rejected"}`,
           held: hasResumed,
         },
-        completedOnceCheck(ids, tasks),
+        completedOnceCheck(ids, tasks, submitter.unknownOutcomes),
         await auditCheck(context),
       ],
     };

@@ -92,7 +92,7 @@ export const redisOutage: Scenario = {
           found: `${completedDuring} were`,
           held: completedDuring > 0,
         },
-        completedOnceCheck(ids, tasks),
+        completedOnceCheck(ids, tasks, submitter.unknownOutcomes),
         await auditCheck(context),
       ],
     };

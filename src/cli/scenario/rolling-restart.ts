@@ -89,7 +89,7 @@ export const rollingRestart: Scenario = {
           found: `${medianMs} ms`,
           held: medianMs <= MAX_WAIT_MS,
         },
-        completedOnceCheck(ids, tasks),
+        completedOnceCheck(ids, tasks, submitter.unknownOutcomes),
         await auditCheck(context),
       ],
     };

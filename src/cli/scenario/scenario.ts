@@ -85,20 +85,26 @@ export function waitUntilFinished(
   });
 }
 
-/** Checks that every acknowledged task completed exactly once, and that no other task exists. */
+/**
+ * Checks that every acknowledged task completed exactly once, and that no rejected submission created a task.
+ * @param unknownOutcomes the number of submissions that were neither acknowledged nor definitely rejected
+ */
 export function completedOnceCheck(
   ids: readonly string[],
   tasks: readonly ObservedTask[],
+  unknownOutcomes = 0,
 ): GuaranteeCheck {
   const completedIds = new Set(tasks.filter(completedOnce).map(({ id }) => id));
   const done = ids.filter((id) => completedIds.has(id)).length;
-  const unacknowledged = tasks.length - ids.length;
+  const acknowledged = new Set(ids);
+  const unacknowledged = tasks.filter(({ id }) => !acknowledged.has(id)).length;
   const suffix =
     unacknowledged === 0 ? "" : `, and ${unacknowledged} more that were not acknowledged`;
   return {
     promise: `each of the ${ids.length} acknowledged tasks completed exactly once`,
     found: `${done} of ${ids.length}${suffix}`,
-    held: done === ids.length && unacknowledged === 0,
+    held:
+      done === ids.length && acknowledged.size === ids.length && unacknowledged <= unknownOutcomes,
   };
 }
 

@@ -1,5 +1,6 @@
 // Submits tasks at a steady rate regardless of the mesh's state, and records each response.
 import { setTimeout as sleep } from "node:timers/promises";
+import { UnknownOutcomeError } from "../connect/gateway-client.js";
 import { exitLineOf } from "../exit.js";
 import type { NewTask } from "./scenario-client.js";
 import type { ScenarioContext, GuaranteeCheck } from "./scenario.js";
@@ -25,6 +26,8 @@ export class SteadySubmitter {
   readonly acknowledged: Acknowledgement[] = [];
   /** One line per rejected submission. */
   readonly rejections: string[] = [];
+  /** How many of the rejected submissions may have created a task. */
+  unknownOutcomes = 0;
   #isStopped = false;
   #running: Promise<void> | undefined;
 
@@ -94,6 +97,7 @@ export class SteadySubmitter {
       const id = await this.#context.mesh.client.submit(this.#task);
       this.acknowledged.push({ id, sentAtMs, latencyMs: Date.now() - sentAtMs });
     } catch (error) {
+      if (error instanceof UnknownOutcomeError) this.unknownOutcomes += 1;
       this.rejections.push(exitLineOf(error) ?? String(error));
     }
   }

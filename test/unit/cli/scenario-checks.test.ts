@@ -32,6 +32,15 @@ describe("completed exactly once", () => {
   ])("is violated if a task %s", (_label, tasks) => {
     expect(completedOnceCheck(["a", "b"], tasks).held).toBe(false);
   });
+
+  test("allows one more task for each submission with an unknown outcome", () => {
+    const tasks = [task("a", 1), task("b", 2), task("c", 3)];
+
+    expect([1, 2].map((unknown) => completedOnceCheck(["a"], tasks, unknown).held)).toEqual([
+      false,
+      true,
+    ]);
+  });
 });
 
 describe("priorities", () => {
