@@ -47,6 +47,7 @@ const BUSY_RETRY = { firstMs: 250, halvesAfterMs: 15_000, minMs: 10 };
  */
 const CATCH_UP_TIMEOUT_MS = 10_000;
 const CATCH_UP_POLL_MS = 20;
+const OUTAGE_POLL_MS = 500;
 const MAX_SNAPSHOT_TRIES = 30;
 const SNAPSHOT_TRY_DELAY_MS = 500;
 
@@ -109,7 +110,9 @@ export class QueueSnapshots implements SnapshotSource {
     const lastIndex = this.#options.storage.lastIndex();
     while (!signal.aborted) {
       if (!this.#isCaughtUp(machine, lastIndex)) {
-        await sleep(CATCH_UP_POLL_MS, undefined, { signal }).catch(() => undefined);
+        const waitedMs = performance.now() - startMs;
+        const pollMs = waitedMs < CATCH_UP_TIMEOUT_MS ? CATCH_UP_POLL_MS : OUTAGE_POLL_MS;
+        await sleep(pollMs, undefined, { signal }).catch(() => undefined);
         continue;
       }
       const dump = await RedisDump.begin({ ...this.#options.dump, rejectsDamage: true });
