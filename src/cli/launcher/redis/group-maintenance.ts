@@ -1,29 +1,19 @@
-// The periodic work that Redis and Sentinel leave to their operator: joining the newest group, removing machines that have left, reloading
-// certificates, keeping Redis's files current, and damping repeated failovers and full syncs. A step waits while a
-// process that it needs does not respond, which the monitor reports.
+// The periodic work that a Sentinel group leaves to its operator: joining the newest group, removing machines that have
+// left, reloading certificates, and requesting and damping failovers. A step waits while a process that it needs does
+// not respond, which the monitor reports.
 import type { SupervisorAdvice, SupervisorProblem } from "../../../contract/fitness.js";
 import { askSentinel } from "../../../platform/redis/sentinel.js";
-import type { Logger } from "../../../platform/telemetry/logger.js";
 import { messageOf } from "../../exit.js";
 import { ASK_TIMEOUT_MS } from "../probe.js";
 import { AddressSwitch } from "./address-switch.js";
 import { readCertificateFiles, validateCertificateFiles } from "./certificates.js";
-import { removeDump, removeSupersededAof } from "./data-files.js";
-import { freeBytesIn, fullDiskCause, MIN_FREE_BYTES } from "./disk-space.js";
 import { DOWN_AFTER_MS } from "./group-config.js";
-import type { GroupMember } from "./group-member.js";
 import { GroupMonitor } from "./group-monitor.js";
 import { MaintenanceStep, type StepOptions } from "./maintenance-step.js";
 import { claimedEpoch, dropClaim } from "./recovery-claim.js";
+import { RedisMaintenance, type RedisMaintenanceOptions } from "./redis-maintenance.js";
 import type { SentinelFacts } from "./server-facts.js";
-import { SyncBrake } from "./sync-brake.js";
 
-/** No such user exists, so a replica that logs in with it gets no data. Unlike REPLICAOF, Sentinel leaves it alone. */
-const PAUSED_USER = "paused-by-taskmesh";
-/** A working link carries the Sentinels' messages every 2 s. */
-const REDIAL_TIMEOUT_SECONDS = 3;
-/** Redis's default. */
-const REPLICATION_TIMEOUT_SECONDS = 60;
 /**
  * TILT mode guards against the timers of a stalled Sentinel, which a new process does not have. A Sentinel that keeps
  * stalling stays in it.
@@ -31,9 +21,6 @@ const REPLICATION_TIMEOUT_SECONDS = 60;
 const END_TILT_EVERY_MS = 60_000;
 const REQUEST_FAILOVER_EVERY_MS = 5_000;
 const FORGET_AFTER_MS = 10_000;
-/** The leader finishes erasing at least this share of `retention.eraseWithinMs` before the deadline. */
-const REWRITE_SHARE = 1 / 8;
-const RETRY_REWRITE_AFTER_MS = 5_000;
 /** A failover counts as repeated if it follows the previous one within this time, plus its detection. */
 const REPEATED_WITHIN_MS = 6_000;
 const DAMPING_FACTOR = 4;
@@ -64,40 +51,30 @@ export class FailoverDamping {
   }
 }
 
-export interface MaintenanceOptions {
-  readonly member: GroupMember;
+export interface MaintenanceOptions extends RedisMaintenanceOptions {
   /** The hosts of the mesh's voters. Empty until this machine's node has reported them. */
   readonly voterHosts: () => readonly string[];
-  readonly eraseWithinMs: number;
-  readonly logger: Logger;
 }
 
 export class GroupMaintenance {
   readonly #options: MaintenanceOptions;
   readonly #monitor: GroupMonitor;
   readonly #addresses: AddressSwitch;
+  readonly #redis: RedisMaintenance;
   readonly #steps: readonly MaintenanceStep[];
   readonly #damping = new FailoverDamping();
-  /** The state of the Redis process with this run ID. */
-  #sync = { runId: "", brake: new SyncBrake(), isPaused: false };
-  #syncFailure: string | undefined;
   #tiltEndedAtMs = -Infinity;
   #requestedAtMs = -Infinity;
-  /** The run ID of the Redis process that has the short replication timeout. */
-  #impatientRunId: string | undefined;
-  /** Every start of a replica leads to a rewrite. */
-  #rewrittenAtMs = performance.now();
 
   constructor(options: MaintenanceOptions) {
     const { member, logger } = options;
     this.#options = options;
     this.#monitor = new GroupMonitor(member, logger);
     this.#addresses = new AddressSwitch(member, this.#monitor, logger);
+    this.#redis = new RedisMaintenance(options, this.#monitor);
     const steps: readonly StepOptions[] = [
       { part: "redis", goal: "reload the certificates", run: () => this.#reloadCertificates() },
-      { part: "redis", goal: "limit the full syncs of Redis", run: () => this.#limitSyncs() },
-      { part: "redis", goal: "reconnect Redis to its primary", run: () => this.#redial() },
-      { part: "redis", goal: "update the files of Redis", run: () => this.#updateFiles() },
+      ...this.#redis.steps,
       { part: "sentinel", goal: "update the Sentinel", run: () => this.#updateSentinel() },
       { part: "sentinel", goal: "use IP addresses", run: () => this.#addresses.apply() },
       { part: "sentinel", goal: "join the other Sentinels", run: () => this.#rejoin() },
@@ -113,7 +90,7 @@ export class GroupMaintenance {
   /** What is wrong with Redis, Sentinel and their host. It only reads the latest results, so it never waits. */
   problems(): SupervisorProblem[] {
     return [
-      ...this.#monitor.problems(this.#options.voterHosts(), this.#syncFailure),
+      ...this.#monitor.problems(this.#options.voterHosts(), this.#redis.syncFailure),
       ...this.#addresses.problems(),
       ...this.#steps.flatMap((step) => step.problems()),
     ];
@@ -206,85 +183,6 @@ export class GroupMaintenance {
     if (departed.length === 0 || departed.includes(primary.host)) return;
     logger.info(`removing ${departed.join(", ")} from this machine's Sentinel`);
     await member.restartSentinel(departed);
-  }
-
-  async #limitSyncs(): Promise<void> {
-    const { member, logger } = this.#options;
-    const redis = this.#monitor.redis.value;
-    if (redis === undefined) return;
-    const { runId, link } = redis;
-    if (runId !== this.#sync.runId) this.#sync = { runId, brake: new SyncBrake(), isPaused: false };
-    const { brake, isPaused } = this.#sync;
-    const { folder, log } = member.redis;
-    const isLinkUp = link === undefined || link.state === "up";
-    const freeBytes = isLinkUp ? Infinity : await freeBytesIn(folder);
-    const isDiskFull = freeBytes < MIN_FREE_BYTES;
-    const primary = this.#monitor.primary.value;
-    const hasRoom = freeBytes > (primary?.usedBytes ?? 0);
-    const circumstances = [link?.primary.host, primary?.runId, isDiskFull, hasRoom].join();
-    const shouldPause = brake.shouldPause(
-      { attempts: log.facts.syncAttempts, isLinkUp, isDiskFull, circumstances },
-      performance.now(),
-    );
-    const cause = isDiskFull ? fullDiskCause(folder) : (log.facts.syncFailure ?? "see redis.log");
-    if (brake.isFailing && this.#syncFailure === undefined) {
-      logger.warn(`Redis cannot copy the primary, and will try less often: ${cause}`);
-    }
-    this.#syncFailure = brake.isFailing ? cause : undefined;
-    // Redis 6 cannot be configured while it loads.
-    if (shouldPause === isPaused || redis.loadedFraction !== undefined) return;
-    const user = shouldPause ? PAUSED_USER : "";
-    await member.redis.call((client) => client.config("SET", "masteruser", user));
-    this.#sync.isPaused = shouldPause;
-  }
-
-  /**
-   * After an outage, a replica would wait for the kernel's next retransmission, for up to a minute. The timeout is short
-   * only while the primary responds but the link does not, because it would also interrupt a slow copy.
-   */
-  async #redial(): Promise<void> {
-    const facts = this.#monitor.redis.value;
-    if (facts === undefined || facts.loadedFraction !== undefined) return;
-    const { link, runId } = facts;
-    const isStuck =
-      link?.state === "down" ||
-      (link?.state === "up" && link.silentForMs > 1_000 * REDIAL_TIMEOUT_SECONDS);
-    const isImpatient = isStuck && this.#monitor.primary.value !== undefined;
-    if (isImpatient === (this.#impatientRunId === runId)) return;
-    const seconds = isImpatient ? REDIAL_TIMEOUT_SECONDS : REPLICATION_TIMEOUT_SECONDS;
-    await this.#options.member.redis.call((client) =>
-      client.config("SET", "repl-timeout", seconds),
-    );
-    this.#impatientRunId = isImpatient ? runId : undefined;
-  }
-
-  async #updateFiles(): Promise<void> {
-    const { member, eraseWithinMs } = this.#options;
-    const { redis } = member;
-    const facts = this.#monitor.redis.value;
-    if (facts === undefined) return;
-    const { link, isAofOn, hasAofError, isRewriting, usedBytes } = facts;
-    if (facts.loadedFraction !== undefined || link?.state === "copying") return;
-    const sinceRewriteMs = performance.now() - this.#rewrittenAtMs;
-    // The leader erases deleted tasks only from the primary's append-only file.
-    const mustErase = link !== undefined && sinceRewriteMs > REWRITE_SHARE * eraseWithinMs;
-    // A start and a full sync leave a dump behind.
-    if (isAofOn || mustErase) await removeDump(redis.folder);
-    if (isRewriting) return;
-    if (isAofOn) await removeSupersededAof(redis.folder);
-    // Until a replica is in sync, its files may hold more than its memory does.
-    if (!isAofOn && (link === undefined || link.state === "up")) {
-      await redis.call((client) => client.config("SET", "appendonly", "yes"));
-      return;
-    }
-    // Redis itself waits for up to an hour after failed rewrites, even if there is space again.
-    const mustRetry =
-      hasAofError &&
-      sinceRewriteMs > RETRY_REWRITE_AFTER_MS &&
-      (await freeBytesIn(redis.folder)) > usedBytes;
-    if (!mustErase && !mustRetry) return;
-    await redis.call((client) => client.bgrewriteaof());
-    this.#rewrittenAtMs = performance.now();
   }
 
   async #reloadCertificates(): Promise<void> {
