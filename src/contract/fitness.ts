@@ -39,3 +39,9 @@ export interface SupervisorProblem {
   /** The process serves nobody, so the links to it are not to blame. */
   readonly down?: boolean;
 }
+
+/** Why a node serves badly, from the worst to the mildest. */
+export const IMPAIRMENTS = ["stalled", "behind", "lossy", "no-redis", "slow"] as const;
+export type Impairment = (typeof IMPAIRMENTS)[number];
+
+export const unreachableText = (nodeId: string): string => `node ${nodeId} is not reachable`;

@@ -7,7 +7,7 @@ import {
   WorkerState,
 } from "../../gen/mesh/v1/cluster_service.js";
 import type { FitnessFinding } from "../../gen/mesh/v1/fitness.js";
-import type { MachinePart } from "../../contract/fitness.js";
+import { type MachinePart, unreachableText } from "../../contract/fitness.js";
 import { COUNTS, LEADER, REDIS } from "../../contract/resources/cluster.js";
 import type {
   HealthReport,
@@ -154,7 +154,7 @@ export function faultsOf({ nodeId, members, fitness }: ClusterFitness): FitnessF
   );
   const unreachable = lost.map((id) => ({
     ...{ nodeId: id, part: "node", peerId: "", lasting: true },
-    message: `node ${id} is not reachable`,
+    message: unreachableText(id),
   }));
   return [...unreachable, ...reported];
 }

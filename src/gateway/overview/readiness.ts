@@ -1,12 +1,12 @@
 // Decides whether every machine is fully back, so that the next one may be restarted. Fault tolerance needs enough
 // voters and replicas to work; this needs all of them to. It is a pure function of the mesh's live state.
-import { joinHostPort } from "../../contract/input/host-port.js";
 import type { Readiness } from "../../contract/resources/overview.js";
 import {
   type GetClusterResponse,
   type ListWorkersResponse,
   WorkerState,
 } from "../../gen/mesh/v1/cluster_service.js";
+import { addressText } from "../../platform/redis/sentinel.js";
 import type { GroupTopology, RedisTopology } from "../../platform/redis/topology.js";
 import { faultsOf } from "./health.js";
 
@@ -60,27 +60,26 @@ function redisReasons(redis: RedisTopology): string[] {
 
 /** Any Sentinel may have to perform the next failover, so each must see the whole group. */
 function groupReasons({ sentinels, servers }: GroupTopology): string[] {
-  const addressOf = ({ host, port }: { host: string; port: number }): string =>
-    joinHostPort(host, port);
-  const viewOf = (address: string) => servers.find((one) => addressOf(one) === address);
-  if (new Set(sentinels.map(({ primary }) => addressOf(primary))).size > 1)
+  const viewOf = (address: string) => servers.find((one) => addressText(one) === address);
+  if (new Set(sentinels.map(({ primary }) => addressText(primary))).size > 1)
     return ["the Sentinels disagree about the Redis primary"];
   return sentinels.flatMap((sentinel) => {
     const { primary, replicas, peers } = sentinel;
-    const name = `Sentinel ${addressOf(sentinel)}`;
-    const own = viewOf(addressOf(primary));
+    const name = `Sentinel ${addressText(sentinel)}`;
+    const own = viewOf(addressText(primary));
     if (sentinel.isTilted) return [`${name} is in TILT mode for 30 s after a stall`];
     if (!primary.isUp || own?.role !== "primary")
-      return [`the Redis primary ${addressOf(primary)} is down or being replaced`];
+      return [`the Redis primary ${addressText(primary)} is down or being replaced`];
     if (peers.length + 1 < sentinels.length || replicas.length < own.connectedReplicas)
       return [`${name} has not discovered the whole group yet`];
     const absent = peers.filter(({ id, isUp }) => !isUp || !sentinels.some((one) => one.id === id));
     const unsynced = replicas.filter(
-      (one) => !one.isUp || !one.isPromotable || viewOf(addressOf(one))?.role !== "synced-replica",
+      (one) =>
+        !one.isUp || !one.isPromotable || viewOf(addressText(one))?.role !== "synced-replica",
     );
     return [
-      ...absent.map((peer) => `Sentinel ${addressOf(peer)} is not reachable`),
-      ...unsynced.map((one) => `the Redis replica ${addressOf(one)} cannot be promoted yet`),
+      ...absent.map((peer) => `Sentinel ${addressText(peer)} is not reachable`),
+      ...unsynced.map((one) => `the Redis replica ${addressText(one)} cannot be promoted yet`),
     ];
   });
 }

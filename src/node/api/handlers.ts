@@ -1,4 +1,5 @@
 // The handler type of each operation, and the task and cluster handlers with the backends they need.
+import type { Impairment } from "../../contract/fitness.js";
 import {
   type ChangeTasksRequest,
   type ChangeTasksResponse,
@@ -71,7 +72,7 @@ export type Leadership =
 /** What the services need to know about this node's fitness. */
 export interface NodeFitness {
   /** Set while the leader is clearly fitter than this node, which then leaves its clients to other nodes. */
-  readonly sidelinedBy: "stalled" | "behind" | "lossy" | "no-redis" | "slow" | undefined;
+  readonly sidelinedBy: Impairment | undefined;
   /** Whether this node leads, but no majority can store entries. */
   readonly isCommitStalled: boolean;
   /** Calls `listener` after either has changed. Returns a function that unsubscribes. */

@@ -1,7 +1,12 @@
 // The one definition of a working machine: pure functions from the nodes' reports to findings. Leadership, health,
 // fault tolerance, readiness and metrics all follow from these.
 import { parseHostPort } from "../../contract/input/host-port.js";
-import type { MachinePart } from "../../contract/fitness.js";
+import {
+  type Impairment,
+  IMPAIRMENTS,
+  type MachinePart,
+  unreachableText,
+} from "../../contract/fitness.js";
 import type { FitnessFinding, FitnessReport } from "../../gen/mesh/v1/fitness.js";
 
 /** Every recent sync must take this long for a disk to be slow. A spinning disk needs a tenth of it. */
@@ -34,10 +39,6 @@ export interface MeshReports {
 }
 
 export type Finding = Omit<FitnessFinding, "lasting" | "part"> & { readonly part: MachinePart };
-
-/** Why a node serves badly, from the worst to the mildest. */
-export const IMPAIRMENTS = ["stalled", "behind", "lossy", "no-redis", "slow"] as const;
-export type Impairment = (typeof IMPAIRMENTS)[number];
 
 interface NodeProblem {
   readonly impairment: Impairment;
@@ -73,6 +74,17 @@ export function isClearlyFitter(
   return !isOnlySlow || CLEARLY_FASTER * theirs.syncMs <= own.syncMs;
 }
 
+/**
+ * The machines that should not have the Redis primary. Only the first fit voter names them, so that Sentinel is asked
+ * for one failover.
+ */
+export function lossyHostsFor(id: string, mesh: MeshReports): string[] {
+  const voters = mesh.members.filter(({ isVoter }) => isVoter);
+  const lossy = voters.filter((one) => impairmentOf(one, mesh) === "lossy");
+  const fit = voters.filter((one) => currentReport(one) !== undefined && !lossy.includes(one));
+  return fit.map((one) => one.id).sort()[0] === id ? lossy.flatMap(({ hosts }) => hosts) : [];
+}
+
 /** 0 for the worst impairment, and `IMPAIRMENTS.length` for none. */
 export function rankOf(impairment: Impairment | undefined): number {
   return impairment === undefined ? IMPAIRMENTS.length : IMPAIRMENTS.indexOf(impairment);
@@ -88,7 +100,7 @@ function memberFindings(member: MemberReport, mesh: MeshReports): Finding[] {
   if (isSilent) {
     // A node whose disk fails reports that, and then exits.
     const cause = report.diskError === "" ? [] : [finding("disk", diskErrorText(report))];
-    return [{ ...finding("node", ""), message: `node ${id} is not reachable` }, ...cause];
+    return [{ ...finding("node", ""), message: unreachableText(id) }, ...cause];
   }
   const machineProblems = report.machineProblems.filter(({ part }) => part !== "link");
   return [...nodeProblems(member, mesh), ...machineProblems].map(({ part, message }) =>
@@ -117,7 +129,7 @@ function lossyPeersOf(member: MemberReport, { members }: MeshReports): MemberRep
   );
 }
 
-/** A machine is to blame if its clean links do not reach a majority. With two machines, either could be. */
+/** A machine is to blame if its clean links do not reach a majority. With one lossy link, either end could be. */
 function lossProblem(member: MemberReport, mesh: MeshReports): NodeProblem | undefined {
   const voters = mesh.members.filter(({ isVoter }) => isVoter).length;
   const lossy = lossyPeersOf(member, mesh).length;

@@ -1,5 +1,6 @@
 // Exchanges fitness reports with the other nodes, and acts on the findings once they have lasted: an unfit node
 // gives up leadership, and leaves its clients to the leader.
+import { type Impairment, IMPAIRMENTS } from "../../contract/fitness.js";
 import { parseHostPort } from "../../contract/input/host-port.js";
 import type { FitnessFinding, FitnessReport, MachineAddresses } from "../../gen/mesh/v1/fitness.js";
 import { MAX_LEADERSHIP_PRIORITY, type RaftStatus } from "../../raft/index.js";
@@ -8,10 +9,9 @@ import type { NodeContext } from "../context/node-context.js";
 import {
   type Finding,
   findingsOf,
-  type Impairment,
-  IMPAIRMENTS,
   impairmentOf,
   isClearlyFitter,
+  lossyHostsFor,
   type MemberReport,
   type MeshReports,
   rankOf,
@@ -59,7 +59,6 @@ export class FitnessMonitor implements NodeFitness {
   readonly #listeners = new Set<() => void>();
   #report: FitnessReport;
   #commitWait: { readonly commit: number; readonly sinceMs: number } | undefined;
-  #lossyHosts: readonly string[] = [];
   #probedAtMs = -Infinity;
   #impairment: Impairment | undefined;
   #loggedParts = new Set<string>();
@@ -83,12 +82,10 @@ export class FitnessMonitor implements NodeFitness {
     return (leader === id ? this.#report : this.#received.get(leader)?.report)?.machines ?? [];
   }
 
-  /**
-   * The machines that should not have the Redis primary. Only one fit voter names them, so that Sentinel is asked for
-   * one failover.
-   */
+  /** The machines for which this one should request a Redis failover. */
   get lossyHosts(): readonly string[] {
-    return this.#lossyHosts;
+    const { id, raft } = this.#parts;
+    return lossyHostsFor(id, this.#mesh(raft.status()));
   }
 
   get sidelinedBy(): Impairment | undefined {
@@ -144,7 +141,7 @@ export class FitnessMonitor implements NodeFitness {
       const addresses = mesh.members.map(({ address }) => address);
       own.probe(Math.max(status.commit, ...reported), addresses);
     }
-    this.#watchLoss(mesh);
+    this.#probeLinks(mesh);
     const findings = this.#withDurations(findingsOf(mesh));
     this.#logChanges(findings);
     const sidelinedBy = self && this.#compare(self, mesh, status);
@@ -176,25 +173,18 @@ export class FitnessMonitor implements NodeFitness {
     }
   }
 
-  #watchLoss(mesh: MeshReports): void {
+  #probeLinks(mesh: MeshReports): void {
     const { id: ownId, loss, own, monotonicMs } = this.#parts;
     if (loss === undefined) return;
-    const voters = mesh.members.filter(({ isVoter }) => isVoter);
     const isLate = [...this.#received.values()].some(({ report, atMs }) => {
       const ageMs = monotonicMs() - atMs;
       return ageMs < SILENT_AFTER_MS && (ageMs > LATE_AFTER_MS || report.lossyPeers.length > 0);
     });
-    const peers = voters.filter(({ id }) => id !== ownId);
+    const peers = mesh.members.filter(({ id, isVoter }) => isVoter && id !== ownId);
     void loss.check(
       new Map(peers.map(({ id, address }) => [id, address])),
       isLate || own.isRedisLate,
     );
-    const lossy = voters.filter((one) => impairmentOf(one, mesh) === "lossy");
-    const [first] = voters
-      .filter((one) => one.report !== undefined && !one.isSilent && !lossy.includes(one))
-      .map(idOf)
-      .sort();
-    this.#lossyHosts = first === ownId ? lossy.flatMap(({ hosts }) => hosts) : [];
   }
 
   #isSilent(id: string): boolean {
