@@ -35,7 +35,7 @@ type Settings = Readonly<Record<string, unknown>>;
 export function sharedConfig(mesh: string, machineCount: number, redisUrl?: string): string {
   const newPassword = (): string => randomBytes(24).toString("hex");
   const ownRedis = {
-    ...{ supervised: true, port: REDIS_PORT, name: mesh },
+    ...{ supervised: true, port: REDIS_PORT, name: mesh, announce: "addresses" },
     ...{ password: newPassword(), sentinelPassword: newPassword() },
     ...{ tls: true, ca: `${CERTS_FOLDER}/ca.crt` },
   };

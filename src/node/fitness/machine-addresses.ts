@@ -1,21 +1,30 @@
 // Finds the IP address by which every machine reaches a named one. Sentinel and Redis block while they resolve a name,
-// so `server` gives them these addresses instead. No machine can tell alone: many resolve their own name to a loopback
-// address, and behind NAT a name may have no address that works for all.
+// so `server` can give them these addresses instead. No machine can tell alone: many resolve their own name to a
+// loopback address, and behind NAT a name may have no address that works for all.
 import { isIP } from "node:net";
 import { networkInterfaces } from "node:os";
 import { isWildcard, parseHostPort } from "../../contract/input/host-port.js";
 import type { HostAddresses, MachineAddresses } from "../../gen/mesh/v1/fitness.js";
-import { addressesOf } from "../../platform/network/host-addresses.js";
+import { addressesOf, msSinceLookupFailed } from "../../platform/network/host-addresses.js";
 import type { MemberReport } from "./findings.js";
 
-const RESOLVE_EVERY_MS = 5_000;
+const RESOLVE_EVERY_MS = 2_000;
+/** Each switch between names and addresses restarts the Sentinels, so DNS must work for this long first. */
+const DNS_RECOVERED_AFTER_MS = 30_000;
+
+interface OwnMachine {
+  readonly host: string;
+  readonly listenHost: string;
+  /** `redis.announce` */
+  readonly announce: "names" | "addresses";
+}
 
 /** The names of the members' machines, as this one resolves them. */
 export class ResolvedHosts {
-  readonly #own: { readonly host: string; readonly listenHost: string };
+  readonly #own: OwnMachine;
   readonly #addresses = new Map<string, { addresses: string[]; askedAtMs: number }>();
 
-  constructor(own: { readonly host: string; readonly listenHost: string }) {
+  constructor(own: OwnMachine) {
     this.#own = own;
   }
 
@@ -23,7 +32,11 @@ export class ResolvedHosts {
   get latest(): HostAddresses[] {
     return [...this.#addresses]
       .filter(([, { addresses }]) => addresses.length > 0)
-      .map(([host, { addresses }]) => ({ host, addresses }));
+      .map(([host, { addresses }]) => ({
+        ...{ host, addresses },
+        needsAddress:
+          this.#own.announce === "addresses" || msSinceLookupFailed(host) < DNS_RECOVERED_AFTER_MS,
+      }));
   }
 
   /** @param memberAddresses host:port */
@@ -69,6 +82,11 @@ export function agreedAddresses(
 ): MachineAddresses[] {
   const views = members.map(({ report, isSilent }) => (isSilent ? [] : (report?.resolved ?? [])));
   const hosts = new Set(views.flat().map(({ host }) => host));
+  // The name of a lost machine often stops resolving, which is no DNS outage.
+  const liveHosts = members.filter(({ isSilent }) => !isSilent).flatMap((one) => one.hosts);
+  const inUse = views
+    .flat()
+    .some(({ host, needsAddress }) => needsAddress && liveHosts.includes(host));
   return [...hosts].sort().map((host) => {
     const lists = views.flatMap((view) => view.filter((one) => one.host === host));
     const [first, ...others] = lists.map(({ addresses }) => addresses);
@@ -77,6 +95,7 @@ export function agreedAddresses(
       host,
       addresses: hasOlderMember ? [] : shared.sort((a, b) => isIP(a) - isIP(b) || (a < b ? -1 : 1)),
       unanimous: lists.length === members.length && lists.length > 1,
+      inUse,
     };
   });
 }

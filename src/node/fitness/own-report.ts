@@ -29,7 +29,11 @@ export class OwnReport {
     this.#catchUp = new CatchUp(node);
     if (isSupervised) this.#machine = { problems: [], atMs: -Infinity };
     const { nodes, redis } = node.config;
-    const own = { host: nodes.advertise.host ?? nodes.host, listenHost: nodes.host };
+    const own = {
+      host: nodes.advertise.host ?? nodes.host,
+      listenHost: nodes.host,
+      announce: redis.announce,
+    };
     this.#hosts = isSupervised && redis.supervised ? new ResolvedHosts(own) : undefined;
   }
 

@@ -67,6 +67,13 @@ export const redis = z
         "`taskmesh server` runs a Redis on `port`, and the Sentinel that `sentinels` lists for " +
           "this machine. Both use this section's passwords and certificate.",
       ),
+    announce: z
+      .enum(["names", "addresses"])
+      .default("names")
+      .describe(
+        'How the Sentinels of `taskmesh server` refer to named machines. With "addresses", a ' +
+          'failover never needs DNS. With "names", they use IP addresses only while DNS fails.',
+      ),
     maxMemoryMb: integer(16, 16_777_216)
       .optional()
       .describe(

@@ -10,16 +10,20 @@ import { parseHostPort } from "../../contract/input/host-port.js";
 const FRESH_RESULT_WAIT_MS = 100;
 /** A name that is only resolved in advance is resolved again after this long. */
 const ADVANCE_INTERVAL_MS = 60_000;
+/** A lookup that takes this long counts as failed. It would put a Sentinel into TILT mode. */
+const SLOW_LOOKUP_MS = 2_000;
 const MAX_NAMES = 1_024;
 
 interface Name {
   /** The last successful result. */
   addresses?: readonly LookupAddress[];
   resolvedAtMs: number;
+  failedAtMs: number;
   lookup?: Lookup | undefined;
 }
 
 interface Lookup {
+  readonly startedAtMs: number;
   readonly result: Promise<readonly LookupAddress[]>;
   /** Resolves once the lookup has finished or is overdue. */
   readonly waited: Promise<void>;
@@ -39,6 +43,13 @@ export async function addressesOf(host: string): Promise<readonly LookupAddress[
   const { result, waited } = lookUp(host, name);
   await waited;
   return name.addresses ?? result;
+}
+
+/** The time since a lookup of this host last failed or was slow. Infinity if none has. */
+export function msSinceLookupFailed(host: string): number {
+  const name = names.get(host);
+  if (name === undefined) return Infinity;
+  return isSlow(name.lookup) ? 0 : performance.now() - name.failedAtMs;
 }
 
 /** Resolves a host that a failover may need later. */
@@ -68,7 +79,7 @@ export const lookUpRemembered: LookupFunction = (host, { all }, done) => {
 };
 
 function nameOf(host: string): Name {
-  const name = names.get(host) ?? { resolvedAtMs: -Infinity };
+  const name = names.get(host) ?? { resolvedAtMs: -Infinity, failedAtMs: -Infinity };
   names.delete(host);
   names.set(host, name);
   for (const oldest of names.keys()) {
@@ -84,16 +95,24 @@ function lookUp(host: string, name: Name): Lookup {
   const waited = new Promise<void>((resolve) => {
     // After a stall of this process, a result that has arrived still counts.
     const timer = setTimeout(() => setImmediate(resolve), FRESH_RESULT_WAIT_MS);
-    const finish = (): void => {
+    const finish = (hasFailed: boolean): void => {
+      if (hasFailed) name.failedAtMs = performance.now();
       name.lookup = undefined;
       clearTimeout(timer);
       resolve();
     };
-    result.then((addresses) => {
-      name.addresses = addresses;
-      name.resolvedAtMs = performance.now();
-      finish();
-    }, finish);
+    result.then(
+      (addresses) => {
+        name.addresses = addresses;
+        name.resolvedAtMs = performance.now();
+        finish(isSlow(name.lookup));
+      },
+      () => finish(true),
+    );
   });
-  return (name.lookup = { result, waited });
+  return (name.lookup = { startedAtMs: performance.now(), result, waited });
+}
+
+function isSlow(lookup: Lookup | undefined): boolean {
+  return lookup !== undefined && performance.now() - lookup.startedAtMs >= SLOW_LOOKUP_MS;
 }

@@ -16,10 +16,18 @@ let folder: string;
 beforeEach(() => void (folder = mkdtempSync(path.join(tmpdir(), "taskmesh-book-"))));
 afterEach(() => rmSync(folder, { recursive: true }));
 
-function update(book: AddressBook, views: Views, hasOlderMember = false): void {
+function update(
+  book: AddressBook,
+  views: Views,
+  hasOlderMember = false,
+  needsAddress = true,
+): void {
   const members = views.map((view, at) => ({
-    ...{ id: `n${at}`, address: "", hosts: [], isVoter: true, isSilent: view === undefined },
-    report: { ...EMPTY, resolved: [{ host: "a", addresses: (view ?? "10.9.9.9").split(" ") }] },
+    ...{ id: `n${at}`, address: "", hosts: ["a"], isVoter: true, isSilent: view === undefined },
+    report: {
+      ...EMPTY,
+      resolved: [{ host: "a", addresses: (view ?? "10.9.9.9").split(" "), needsAddress }],
+    },
   }));
   book.update(agreedAddresses(members, hasOlderMember));
 }
@@ -55,6 +63,36 @@ test.each<[string, Views, boolean, string]>([
   expect([book.spelling("a"), book.spelling("10.0.0.1")]).toEqual([expected, expected]);
   expect(book.named({ peers: [{ host: "10.0.0.1" }] })).toEqual({ peers: [{ host: "a" }] });
 });
+
+test("a name gives way to its address only while that is needed, even if a member is lost by then", async () => {
+  const book = await AddressBook.open(folder, []);
+  const { edition } = book;
+  update(book, SAME, false, false);
+  expect([book.spelling("a"), book.edition]).toEqual(["a", edition]);
+
+  update(book, ["10.0.0.1", "10.0.0.1", undefined]);
+  expect(book.spelling("a")).toBe("10.0.0.1");
+  expect(book.edition).not.toBe(edition);
+
+  update(book, SAME, false, false);
+  expect([book.spelling("10.0.0.1"), book.edition]).toEqual(["a", edition]);
+});
+
+test.each([
+  [true, false],
+  [false, true],
+])(
+  "if a name fails to resolve and its machine is lost: %s, addresses are used: %s",
+  (isLost, inUse) => {
+    const resolved = [{ host: "a", addresses: ["10.0.0.1"], needsAddress: true }];
+    const members = ["a", "b"].map((host) => ({
+      ...{ id: host, address: "", hosts: [host], isVoter: true, isSilent: isLost && host === "a" },
+      report: { ...EMPTY, resolved },
+    }));
+
+    expect(agreedAddresses(members, false)).toMatchObject([{ host: "a", inUse }]);
+  },
+);
 
 test("a new disk recognizes the address of a configured name, but does not adopt it", async () => {
   const book = await AddressBook.open(folder, ["10.0.0.2", "localhost"]);

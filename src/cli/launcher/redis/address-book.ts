@@ -17,7 +17,9 @@ import { ignoreMissing } from "./server-log.js";
 const MAX_KNOWN_ADDRESSES = 256;
 
 const pairs = z.array(z.tuple([z.string(), z.string()])).catch([]);
-const fileSchema = z.object({ chosen: pairs, names: pairs }).catch({ chosen: [], names: [] });
+const fileSchema = z
+  .object({ chosen: pairs, names: pairs, isInUse: z.boolean().catch(false) })
+  .catch({ chosen: [], names: [], isInUse: false });
 
 export class AddressBook {
   readonly #file: string;
@@ -25,6 +27,8 @@ export class AddressBook {
   readonly #chosen: Map<string, string>;
   /** The name of each address, including former ones that a Sentinel may still hold. Oldest first. */
   readonly #names: Map<string, string>;
+  /** Otherwise the names are used, which clients that verify certificates may need. */
+  #isInUse: boolean;
   #savedText: string;
 
   /**
@@ -46,22 +50,23 @@ export class AddressBook {
   }
 
   private constructor(file: string, text = "") {
-    const { chosen, names } = fileSchema.parse(tryParse(text));
+    const { chosen, names, isInUse } = fileSchema.parse(tryParse(text));
     this.#file = file;
     this.#chosen = new Map(chosen);
     this.#names = new Map(names);
+    this.#isInUse = isInUse;
     this.#savedText = text;
   }
 
-  /** Changes whenever a name gets another address. */
+  /** Changes whenever a machine gets another spelling. */
   get edition(): string {
-    return JSON.stringify([...this.#chosen]);
+    return JSON.stringify(this.#isInUse ? [...this.#chosen] : []);
   }
 
   /** How Sentinel and Redis should refer to a machine, given its name or any of its addresses. */
   spelling(host: string): string {
     const name = this.#nameOf(host);
-    return this.#chosen.get(name) ?? name;
+    return (this.#isInUse ? this.#chosen.get(name) : undefined) ?? name;
   }
 
   /** Replaces the address in every `host` field with the machine's name. */
@@ -71,7 +76,8 @@ export class AddressBook {
 
   /** An address is adopted once every machine has confirmed it, and kept until one contradicts it. */
   update(machines: readonly MachineAddresses[]): void {
-    for (const { host, addresses, unanimous } of machines) {
+    for (const { host, addresses, unanimous, inUse } of machines) {
+      this.#isInUse = inUse;
       resolveInAdvance(host);
       const [address = ""] = addresses;
       if (addresses.includes(this.#chosen.get(host) ?? "")) continue;
@@ -87,7 +93,7 @@ export class AddressBook {
 
   /** Call this before an address goes into Sentinel's file, which cannot be understood without it. */
   async save(): Promise<void> {
-    const text = `${JSON.stringify({ chosen: [...this.#chosen], names: [...this.#names] })}\n`;
+    const text = `${JSON.stringify({ chosen: [...this.#chosen], names: [...this.#names], isInUse: this.#isInUse })}\n`;
     if (text === this.#savedText || (this.#savedText === "" && this.#chosen.size === 0)) return;
     await mkdir(path.dirname(this.#file), { recursive: true });
     await writeFile(`${this.#file}.new`, text, { flush: true });

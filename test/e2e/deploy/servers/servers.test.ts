@@ -106,6 +106,10 @@ describe("three servers", { timeout: TIMEOUT_MS }, () => {
     });
   }
 
+  test("still announce the names that released SDKs verify", async () => {
+    expect(HOSTS).toContain((await servers.sentinelState("n1")).ip);
+  });
+
   test("hand over the primary on a clean stop", async () => {
     const host = await servers.concentrate();
     expect(await servers.network.stop(host)).toBe(0);
@@ -220,6 +224,7 @@ describe("three servers", { timeout: TIMEOUT_MS }, () => {
     await servers.waitUntilReady();
     servers.startApplications(LOAD, python.interpreter);
     await waitForNewWork();
+    await expect.poll(async () => (await servers.sentinelState("n1")).ip, POLL).toMatch(/^[\d.]+$/);
     expect(servers.journal.failedSince(startedAtMs)).toEqual([]);
   });
 });

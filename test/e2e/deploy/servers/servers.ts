@@ -79,10 +79,10 @@ export class Servers {
   }
 
   /** Starts three new machines whose disks can fail, and waits until they tolerate a loss. */
-  async bootstrap(command = this.#command): Promise<void> {
+  async bootstrap(command = this.#command, settings: Record<string, unknown> = {}): Promise<void> {
     await this.init(["n1", "n2", "n3"], command);
     for (const host of this.#hosts) {
-      this.provision(host);
+      this.provision(host, settings);
       await this.disks.attach(host);
       this.start(host, command);
     }

@@ -34,6 +34,7 @@ const USAGE = `npm run torture -- --machines [options]      (requires root on Li
   --hold SECONDS   the minimum duration of a fault (default: 20)
   --logs DIR       keep the logs, the journal and the health responses
   --package DIR    test the package of another built checkout
+  --announce names use this redis.announce, as in the folders of release 0.4
 faults of a machine: ${faultsWith(MACHINE_TARGETS[0])}
   roles: ${MACHINE_TARGETS.join(", ")}
 faults of a link: ${faultsWith(PAIR_TARGETS[0])}
@@ -49,6 +50,7 @@ const flags = readFlags(
     hold: { type: "string", default: "20" },
     logs: { type: "string" },
     package: { type: "string" },
+    announce: { type: "string" },
     help: { type: "boolean", default: false },
   } as const,
   USAGE,
@@ -85,7 +87,8 @@ async function startMesh(servers: Servers): Promise<void> {
   await servers.installation.install(checkout);
   const python = await pythonOf(checkout, servers.installation.folder);
   await servers.names.start();
-  await servers.bootstrap();
+  const settings = flags.announce === undefined ? {} : { "redis.announce": flags.announce };
+  await servers.bootstrap(servers.installation.command, settings);
   servers.startApplications(LOAD, ...python);
   await waitFor("the applications work", () => servers.journal.idleSince(0).length === 0);
 }

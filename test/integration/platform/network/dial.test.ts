@@ -3,7 +3,11 @@ import { once } from "node:events";
 import { connect, createServer, type Socket } from "node:net";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { dial, type DialOptions } from "../../../../src/platform/network/dial.js";
-import { addressesOf, resolveInAdvance } from "../../../../src/platform/network/host-addresses.js";
+import {
+  addressesOf,
+  msSinceLookupFailed,
+  resolveInAdvance,
+} from "../../../../src/platform/network/host-addresses.js";
 import { closeAfterOutage } from "../../../../src/platform/network/outage-watch.js";
 import { fakeName } from "../../../support/fake-dns.js";
 import { freePorts } from "../../../support/free-ports.js";
@@ -85,6 +89,19 @@ describe("a host name", () => {
     for (let count = 0; count < 3; count++)
       expect(await dial({ host: name.host, port }, connected)).toBe(HOST);
     expect(name.lookups).toBe(fault === "hangs" ? 2 : 4);
+  });
+
+  test.each(["fails", "hangs"] as const)("is known to be failing while DNS %s", async (fault) => {
+    const name = fakeName([HOST]);
+    await addressesOf(name.host);
+    expect(msSinceLookupFailed(name.host)).toBe(Infinity);
+
+    name.response = fault;
+    await addressesOf(name.host);
+
+    await expect
+      .poll(() => msSinceLookupFailed(name.host), { timeout: 10_000 })
+      .toBeLessThan(Infinity);
   });
 
   test("leads to its new address immediately after a move", async () => {
