@@ -118,10 +118,10 @@ function statusLines(meshStatus: MeshStatus): string[] {
   } = meshStatus;
   const { queues: queueRows, ...counts } = health.queues ?? {};
   const rows = Object.entries({ ...health, findings: undefined, queues: undefined, tasks: counts })
-    .map(
-      ([name, value]) =>
-        [name, name === "status" ? paintStatus(textOf(value)) : formatValue(value)] as const,
-    )
+    .flatMap(([name, value]): [string, string][] => {
+      if (Array.isArray(value)) return value.map((one, at) => [at === 0 ? name : "", textOf(one)]);
+      return [[name, name === "status" ? paintStatus(textOf(value)) : formatValue(value)]];
+    })
     .filter(([, text]) => text !== "");
   const lines = formatPairs(rows);
   if (faultTolerance !== undefined) {
@@ -154,7 +154,6 @@ function queueTable(queues: NonNullable<HealthReport["queues"]>["queues"]): stri
 
 // {"pending": 3, "running": 1} → "pending 3   running 1"
 function formatValue(value: unknown): string {
-  if (Array.isArray(value)) return value.map(textOf).join("; ");
   const entries = Object.entries(objectOf(value)).filter(([, part]) => textOf(part) !== "");
   if (entries.length === 0) return typeof value === "object" ? "" : textOf(value);
   return entries.map(([name, part]) => `${name} ${textOf(part)}`).join("   ");

@@ -1,12 +1,12 @@
 // Implements `taskmesh status --wait-ready`, which waits until every machine is fully back.
 import { setTimeout as sleep } from "node:timers/promises";
+import { formatExactDuration } from "../../../contract/input/duration.js";
 import { parseHostPort } from "../../../contract/input/host-port.js";
 import type { ClusterJson } from "../../../contract/resources/cluster.js";
 import type { HealthReport } from "../../../contract/resources/overview.js";
 import { type GatewayClient, gatewayClient, objectsOf } from "../../connect/gateway-client.js";
 import { ExitError, exitLineOf } from "../../exit.js";
 import { printError } from "../../terminal/output.js";
-import { formatDuration } from "../../terminal/table.js";
 
 const POLL_MS = 500;
 /** The nodes report once per second, so a result that holds for longer includes a report from after the call. */
@@ -42,7 +42,9 @@ export async function waitUntilReady(
     if (reasons.length > 0) {
       const text = reasons.join("; ");
       if (nowMs >= deadlineMs)
-        throw new ExitError(`the mesh is not ready after ${formatDuration(timeoutMs)}: ${text}`);
+        throw new ExitError(
+          `the mesh is not ready after ${formatExactDuration(timeoutMs)}: ${text}`,
+        );
       readySinceMs = undefined;
       printWait(text);
     } else if (nowMs - (readySinceMs ??= nowMs) >= STEADY_MS) return gateway;
