@@ -120,7 +120,7 @@ export class FitnessMonitor implements NodeFitness {
 
   /** The current findings, from the reports that this node receives. The leader receives all. */
   findings(): FitnessFinding[] {
-    return this.#withDurations(findingsOf(this.#mesh(this.#parts.raft.status())));
+    return this.#findingsIn(this.#mesh(this.#parts.raft.status()));
   }
 
   /** Call every `CHECK_INTERVAL_MS`. A change of this node's impairment is reported immediately. */
@@ -142,7 +142,7 @@ export class FitnessMonitor implements NodeFitness {
       own.probe(Math.max(status.commit, ...reported), addresses);
     }
     this.#probeLinks(mesh);
-    const findings = this.#withDurations(findingsOf(mesh));
+    const findings = this.#findingsIn(mesh);
     this.#logChanges(findings);
     const sidelinedBy = self && this.#compare(self, mesh, status);
     const isCommitStalled = findings.some(({ part, lasting }) => part === "commit" && lasting);
@@ -222,16 +222,21 @@ export class FitnessMonitor implements NodeFitness {
       this.#commitWait = { commit, sinceMs: this.#parts.monotonicMs() };
   }
 
-  #withDurations(findings: readonly Finding[]): FitnessFinding[] {
+  #findingsIn(mesh: MeshReports): FitnessFinding[] {
+    const findings = findingsOf(mesh);
     const { raft, monotonicMs } = this.#parts;
     const nowMs = monotonicMs();
     const keyOf = ({ nodeId, part, peerId }: Finding): string => `${nodeId} ${part} ${peerId}`;
     this.#findingDurations.update(findings.map(keyOf), nowMs);
-    return findings.map((finding) => ({
-      ...finding,
-      lasting:
-        this.#findingDurations.msOf(keyOf(finding), nowMs) >= LASTING_AFTER_MS + raft.slackMs,
-    }));
+    // The mesh must not look healthy between a move of its work and the report of the cause.
+    const outranked = mesh.members
+      .filter((member) => mesh.members.some((other) => isClearlyFitter(other, member, mesh)))
+      .map(idOf);
+    return findings.map((finding) => {
+      const afterMs = outranked.includes(finding.nodeId) ? MOVE_AFTER_MS : LASTING_AFTER_MS;
+      const lasting = this.#findingDurations.msOf(keyOf(finding), nowMs) >= afterMs + raft.slackMs;
+      return { ...finding, lasting };
+    });
   }
 
   /** Sets this node's leadership priority. Returns its impairment if the leader is clearly fitter. */

@@ -110,7 +110,6 @@ describe("a fault of the leader", () => {
 
     expect(mesh.run(1_900)).toBe(10);
     expect(mesh.run(400)).toBeLessThan(10);
-    mesh.run(3_000);
     expect(mesh.findings()).toEqual([`n1 ${part}`]);
     expect(mesh.warnings).toEqual([expect.stringContaining("node n1: ")]);
 
