@@ -1,15 +1,11 @@
 // Decides whether the mesh would survive the loss of any one machine, as a pure function of its live state.
 // A machine is identified by the host that its processes advertise.
-import {
-  type HostPort,
-  isLoopback,
-  joinHostPort,
-  parseHostPort,
-} from "../../contract/input/host-port.js";
+import { type HostPort, isLoopback, parseHostPort } from "../../contract/input/host-port.js";
 import { type MachinePart, VOTER_PARTS } from "../../contract/fitness.js";
 import type { FaultTolerance } from "../../contract/resources/overview.js";
 import type { ClusterMember, GetClusterResponse } from "../../gen/mesh/v1/cluster_service.js";
 import type { FitnessFinding } from "../../gen/mesh/v1/fitness.js";
+import { addressText } from "../../platform/redis/sentinel.js";
 import type { GroupTopology, RedisTopology, SentinelView } from "../../platform/redis/topology.js";
 
 type Member = Pick<ClusterMember, "id" | "address" | "voter" | "reachable">;
@@ -157,16 +153,18 @@ function redisFindings(
 function groupFindings(group: GroupTopology, faults: Faults): Finding[] {
   const { sentinels } = group;
   const active = sentinels.filter(({ isTilted }) => !isTilted);
-  if (new Set(active.map(({ primary }) => addressOf(primary))).size > 1) {
+  if (new Set(active.map(({ primary }) => addressText(primary))).size > 1) {
     return [no("the Sentinels disagree about the Redis primary")];
   }
   const election = active.flatMap((sentinel) => electionFindings(sentinel, group, faults));
   const tilted = sentinels
     .filter(({ isTilted }) => isTilted)
-    .map((one) => no(`Sentinel ${addressOf(one)} is in TILT mode for 30 s after a stall`));
+    .map((one) => no(`Sentinel ${addressText(one)} is in TILT mode for 30 s after a stall`));
   const isTiltCritical = active.length === 0 || election.some(({ verdict }) => verdict === "no");
   return [
-    ...election,
+    // Across a cut link, each Sentinel would give the same reason for other machines.
+    ...election.filter(({ verdict }) => verdict === "no").slice(0, 1),
+    ...election.filter(({ verdict }) => verdict === "unknown"),
     ...(isTiltCritical ? tilted : []),
     ...active.flatMap((sentinel) => replicaFindings(sentinel, group, faults)),
   ];
@@ -180,7 +178,7 @@ function electionFindings(
 ): Finding[] {
   const known = [{ ...sentinel, isUp: true }, ...sentinel.peers];
   if (!sentinels.every(({ id }) => known.some((one) => one.id === id))) {
-    return [no(`Sentinel ${addressOf(sentinel)} has not discovered all other Sentinels yet`)];
+    return [no(`Sentinel ${addressText(sentinel)} has not discovered all other Sentinels yet`)];
   }
   const viewOf = (id: string) => sentinels.find((one) => one.id === id);
   const ready = known.filter(
@@ -196,27 +194,29 @@ function electionFindings(
   const silent = ready.filter(({ id }) => viewOf(id) === undefined);
   const confirmed = ready.filter((one) => !silent.includes(one));
   if (criticalMachines(confirmed.map(machineOf), needed) === "") return [];
-  return silent.map((one) => unknown(`the gateway cannot inspect Sentinel ${addressOf(one)}`));
+  return silent.map((one) => unknown(`the gateway cannot inspect Sentinel ${addressText(one)}`));
 }
 
 function replicaFindings(
   sentinel: SentinelView,
-  { servers }: GroupTopology,
+  { sentinels, servers }: GroupTopology,
   faults: Faults,
 ): Finding[] {
   const { primary, replicas } = sentinel;
-  const viewOf = (at: HostPort) => servers.find((one) => addressOf(one) === addressOf(at));
-  const unreadable = (at: HostPort) => unknown(`the gateway cannot inspect Redis ${addressOf(at)}`);
+  const viewOf = (at: HostPort) => servers.find((one) => addressText(one) === addressText(at));
+  const unreadable = (at: HostPort) =>
+    unknown(`the gateway cannot inspect Redis ${addressText(at)}`);
   const own = viewOf(primary);
-  if (!primary.isUp || (own !== undefined && own.role !== "primary")) {
-    return [no(`the Redis primary ${addressOf(primary)} is down or being replaced`)];
-  }
+  const name = `the Redis primary ${addressText(primary)}`;
+  if (!sentinels.some((one) => one.primary.isUp) || (own !== undefined && own.role !== "primary"))
+    return [no(`${name} is down or being replaced`)];
+  if (!primary.isUp) return [no(`Sentinel ${addressText(sentinel)} cannot use ${name}`)];
   if (own === undefined) return [unreadable(primary)];
   if (faults.affect("redis", machineOf(primary)))
     return [no(`the Redis primary runs on ${primary.host}, which is unfit`)];
   // A replica that a failover overlooks would follow the dead primary forever.
   if (replicas.length < own.connectedReplicas) {
-    return [no(`Sentinel ${addressOf(sentinel)} has not discovered all Redis replicas yet`)];
+    return [no(`Sentinel ${addressText(sentinel)} has not discovered all Redis replicas yet`)];
   }
   const candidates = replicas
     .filter((one) => one.isUp && one.isPromotable && machineOf(one) !== machineOf(primary))
@@ -239,7 +239,6 @@ function criticalMachines(machines: readonly string[], needed: number): string {
 }
 
 const majorityOf = (count: number): number => Math.floor(count / 2) + 1;
-const addressOf = ({ host, port }: HostPort): string => joinHostPort(host, port);
 
 function machineOfMember({ address }: Member): string {
   return machineOf(parseHostPort(address) ?? { host: address });

@@ -12,6 +12,8 @@ const RESPONSE_WAIT_MS = 500;
 /** How long the request itself stays open. Until it finishes, later reads do not wait for that server. */
 const REQUEST_TIMEOUT_MS = 5_000;
 const IDLE_CONNECTION_MS = 60_000;
+/** Redis reports a cut link as up for a minute. A working one carries the Sentinels' messages every 2 s. */
+const MAX_LINK_SILENCE_SECONDS = 5;
 
 export type RedisTopology =
   | { readonly kind: "single"; readonly host: string }
@@ -168,7 +170,10 @@ export class TopologyReader {
 
 async function readServer(client: Redis, { host, port }: HostPort): Promise<ServerView> {
   const info = await client.info("replication");
-  const replicaRole = /^master_link_status:up/m.test(info) ? "synced-replica" : "unsynced-replica";
+  const silentSeconds = Number(/^master_last_io_seconds_ago:(\d+)/m.exec(info)?.[1] ?? 0);
+  const isSynced =
+    /^master_link_status:up/m.test(info) && silentSeconds <= MAX_LINK_SILENCE_SECONDS;
+  const replicaRole = isSynced ? "synced-replica" : "unsynced-replica";
   return {
     host,
     port,

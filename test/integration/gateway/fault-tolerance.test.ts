@@ -194,6 +194,11 @@ describe("surviving the loss of a machine", () => {
       withSentinelB(({ primary }) => ({ primary: { ...primary, host: "c" } })),
       /^no; .*disagree/,
     ],
+    [
+      "a primary that only one Sentinel cannot reach",
+      withSentinelB(({ primary }) => ({ primary: { ...primary, isUp: false } })),
+      /^no; Sentinel b:26379 cannot use the Redis primary a:6379$/,
+    ],
     ["a dead primary", { redis: groupOn("abcde", "a") }, /^no; the Redis primary a:6379 is down/],
     [
       "a Sentinel that only its peers see",
@@ -262,7 +267,7 @@ describe("reading Redis", () => {
         ];
         return start({ tls, password: "other", args: bind, sentinel });
       };
-      const [first, , third] = await Promise.all(hosts.map(startSentinel));
+      const [first, second, third] = await Promise.all(hosts.map(startSentinel));
       const reader = readerFor({
         ...{ sentinels: [`127.0.0.1:${first?.port}`], name: "tasks", tls: true, ...tls },
         ...{ password: "secret", sentinelPassword: "other" },
@@ -272,10 +277,16 @@ describe("reading Redis", () => {
 
       third?.freeze();
       expect(await verdict()).not.toBe("yes");
+      // With two Sentinels frozen there is no failover, and Redis reports the silent link as up for a minute.
+      second?.freeze();
+      primary.freeze();
+      const topology = async () => JSON.stringify(await reader.read());
+      await expect.poll(topology, { timeout: 30_000 }).toContain("unsynced-replica");
       await replica.kill();
+      primary.thaw();
       await expect
         .poll(verdict, { timeout: 60_000 })
-        .toMatch(/^no; 2 of 3 Sentinels.*no in-sync replica/);
+        .toMatch(/^no; 1 of 3 Sentinels.*no in-sync replica/);
     },
     120_000,
   );

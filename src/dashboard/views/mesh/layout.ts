@@ -67,8 +67,8 @@ export function linksOf(frame: Frame): readonly Link[] {
 
 /** Briefly describes the fault in one direction: "cut", "200 ms delay, loses 20%". */
 const PART_NAMES: Readonly<Partial<Record<MachinePart, string>>> = {
-  "redis-access": "access to Redis",
-  redis: "Redis",
+  "redis-access": "link to the Redis primary",
+  redis: "local Redis",
   sentinel: "Sentinel",
 };
 
