@@ -145,8 +145,9 @@ export class GroupMember {
   }
 
   /**
-   * The newest state that this machine has saved or claimed, or that another Sentinel reports. In a new group, the first machine is
-   * the primary. The Sentinels correct an outdated choice, and the mesh restores missing data from its log.
+   * The newest state that this machine has saved or claimed, or that another Sentinel reports. In a new group, the
+   * first machine is the primary. The Sentinels correct an outdated choice, and the mesh restores missing data from
+   * its log.
    */
   async currentState(): Promise<GroupState> {
     const { group, sentinel: self, redis } = this.placement;

@@ -65,7 +65,6 @@ export function linksOf(frame: Frame): readonly Link[] {
   return links;
 }
 
-/** Briefly describes the fault in one direction: "cut", "200 ms delay, loses 20%". */
 const PART_NAMES: Readonly<Partial<Record<MachinePart, string>>> = {
   "redis-access": "link to the Redis primary",
   redis: "local Redis",
@@ -85,6 +84,7 @@ export function unfitPartsOf(
     }));
 }
 
+/** Briefly describes the fault in one direction: "cut", "200 ms delay, loses 20%". */
 export function faultTextOf({ state, impaired }: FrameLink): string | null {
   if (impaired !== null) return impairmentText(impaired);
   return state === "down" ? "down" : null;
