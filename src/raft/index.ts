@@ -35,6 +35,7 @@ export {
   nodeFileSystem,
   openRaftStorage,
   RaftStorage,
+  timeSync,
   type RaftStorageOptions,
   StateLost,
   StorageClosed,

@@ -110,8 +110,8 @@ async function assemble(
   const storage = await openRaftStorage({
     dir,
     segmentBytes: config.raft.segmentBytes,
-    onSync: (durationMs, bytes) => {
-      disk.recordSync(durationMs);
+    onSync: (durationMs, bytes, idleMs) => {
+      disk.recordSync({ durationMs, idleMs });
       instruments?.recordSync(durationMs, bytes);
     },
   });

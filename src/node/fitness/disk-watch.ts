@@ -3,7 +3,7 @@
 import { statfs } from "node:fs/promises";
 import path from "node:path";
 import type { FitnessReport } from "../../gen/mesh/v1/fitness.js";
-import { nodeFileSystem } from "../../raft/index.js";
+import { nodeFileSystem, timeSync } from "../../raft/index.js";
 import { SLOW_SYNC_MS } from "./findings.js";
 
 const PROBE_FILE = "probe";
@@ -13,11 +13,17 @@ const RECENT_SYNCS = 3;
 
 export type DiskFacts = Pick<FitnessReport, "syncMs" | "pendingSyncMs" | "freeBytes" | "diskError">;
 
+/** See `SyncListener`. */
+interface SyncTime {
+  readonly durationMs: number;
+  readonly idleMs: number;
+}
+
 export class DiskWatch {
   readonly #dir: string;
   /** The shortest sync of each of the last checks that saw any. */
-  #shortestMs: number[] = [];
-  #shortestSinceCheckMs = Infinity;
+  #shortest: SyncTime[] = [];
+  #shortestSinceCheck: SyncTime | undefined;
   #lastSyncAtMs = performance.now();
   #probeStartedAtMs: number | undefined;
   #isReadingFreeBytes = false;
@@ -34,8 +40,9 @@ export class DiskWatch {
     return this.#freeBytes;
   }
 
-  recordSync(durationMs: number): void {
-    this.#shortestSinceCheckMs = Math.min(this.#shortestSinceCheckMs, durationMs);
+  recordSync(sync: SyncTime): void {
+    if (sync.durationMs < (this.#shortestSinceCheck?.durationMs ?? Infinity))
+      this.#shortestSinceCheck = sync;
     this.#lastSyncAtMs = performance.now();
     this.#probeError = "";
   }
@@ -50,11 +57,12 @@ export class DiskWatch {
    * @param isLogWriting whether a write of the log is in flight
    */
   check(isLogWriting: boolean): void {
-    if (this.#shortestSinceCheckMs < Infinity) {
-      this.#shortestMs = [...this.#shortestMs, this.#shortestSinceCheckMs].slice(-RECENT_SYNCS);
-      this.#shortestSinceCheckMs = Infinity;
+    if (this.#shortestSinceCheck !== undefined) {
+      this.#shortest = [...this.#shortest, this.#shortestSinceCheck].slice(-RECENT_SYNCS);
+      this.#shortestSinceCheck = undefined;
     }
-    const isSuspect = (this.#shortestMs.at(-1) ?? 0) >= SLOW_SYNC_MS || this.#probeError !== "";
+    const isSuspect =
+      (this.#shortest.at(-1)?.durationMs ?? 0) >= SLOW_SYNC_MS || this.#probeError !== "";
     const isIdle = performance.now() - this.#lastSyncAtMs >= PROBE_AFTER_IDLE_MS;
     if ((isIdle || isSuspect) && !isLogWriting) void this.#probe();
     void this.#readFreeBytes();
@@ -66,9 +74,12 @@ export class DiskWatch {
    */
   facts(logWriteMs: number, loopDelayMs: number): DiskFacts {
     const nowMs = performance.now();
-    const shortestMs = this.#shortestMs.length < RECENT_SYNCS ? 0 : Math.min(...this.#shortestMs);
+    // Both are lower limits. The first hides a slow disk for a while after a stall, and the second under full load.
+    const diskMs = this.#shortest.map(({ durationMs, idleMs }) =>
+      Math.max(durationMs - 2 * loopDelayMs, idleMs),
+    );
     return {
-      syncMs: Math.max(0, Math.round(shortestMs - 2 * loopDelayMs)),
+      syncMs: diskMs.length < RECENT_SYNCS ? 0 : Math.round(Math.min(...diskMs)),
       pendingSyncMs: Math.round(Math.max(logWriteMs, nowMs - (this.#probeStartedAtMs ?? nowMs))),
       freeBytes: this.#freeBytes,
       diskError: this.#failure || this.#probeError,
@@ -82,9 +93,7 @@ export class DiskWatch {
       const file = await nodeFileSystem.open(path.join(this.#dir, PROBE_FILE), "create");
       try {
         await file.write(Buffer.from("\n"), 0);
-        const startedAtMs = performance.now();
-        await file.sync();
-        this.recordSync(performance.now() - startedAtMs);
+        this.recordSync(await timeSync(file));
       } finally {
         await file.close();
       }

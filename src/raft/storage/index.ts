@@ -10,5 +10,5 @@ export {
 export type { FileSystem, OpenFile, OpenMode } from "./file-system.js";
 export { nodeFileSystem } from "./file-system.js";
 export { peekIdentity, type StorageIdentity } from "./identity.js";
-export { openRaftStorage, type RaftStorageOptions } from "./open-storage.js";
+export { openRaftStorage, type RaftStorageOptions, timeSync } from "./open-storage.js";
 export { RaftStorage } from "./storage.js";

@@ -118,8 +118,11 @@ function lockedFiles(files: FileSystem, lock: DirectoryLock): FileSystem {
 
 // Log syncs are timed because every acknowledgement waits for one.
 
-/** @param sizeBytes bytes written since the previous sync */
-export type SyncListener = (durationMs: number, sizeBytes: number) => void;
+/**
+ * @param sizeBytes bytes written since the previous sync
+ * @param idleMs the part of the duration in which the event loop was idle, and so did not delay the completion
+ */
+export type SyncListener = (durationMs: number, sizeBytes: number, idleMs: number) => void;
 
 /** Wraps `files` to call `onSync` after each successful sync of a segment. */
 function timedFiles(files: FileSystem, onSync: SyncListener): FileSystem {
@@ -129,6 +132,16 @@ function timedFiles(files: FileSystem, onSync: SyncListener): FileSystem {
       const opened = await files.open(file, mode);
       return sequenceOf(path.basename(file)) === undefined ? opened : timedFile(opened, onSync);
     },
+  };
+}
+
+/** See `SyncListener`. */
+export async function timeSync(file: OpenFile): Promise<{ durationMs: number; idleMs: number }> {
+  const [startedAtMs, idleBeforeMs] = [performance.now(), performance.nodeTiming.idleTime];
+  await file.sync();
+  return {
+    durationMs: performance.now() - startedAtMs,
+    idleMs: performance.nodeTiming.idleTime - idleBeforeMs,
   };
 }
 
@@ -143,9 +156,8 @@ function timedFile(file: OpenFile, onSync: SyncListener): OpenFile {
     sync: async () => {
       const sizeBytes = writtenBytes;
       writtenBytes = 0;
-      const startedAtMs = performance.now();
-      await file.sync();
-      onSync(performance.now() - startedAtMs, sizeBytes);
+      const { durationMs, idleMs } = await timeSync(file);
+      onSync(durationMs, sizeBytes, idleMs);
     },
     truncate: (sizeBytes) => file.truncate(sizeBytes),
     read: (into, position) => file.read(into, position),
