@@ -55,6 +55,8 @@ export class FitnessMonitor implements NodeFitness {
   /** Since when each peer has been expected to report to this node. */
   readonly #expected = new Durations();
   readonly #findingDurations = new Durations();
+  /** A finding stays lasting, even if the time that it needs for that grows. */
+  #lastingKeys = new Set<string>();
   readonly #fitterDurations = new Durations();
   readonly #listeners = new Set<() => void>();
   #report: FitnessReport;
@@ -104,16 +106,18 @@ export class FitnessMonitor implements NodeFitness {
   /** @param report undefined if the peer has opened a stream without one, because its release sends none */
   receive(peerId: string, report: FitnessReport | undefined): void {
     const { raft, own, monotonicMs } = this.#parts;
-    const isFirst = !this.#received.has(peerId);
+    const previous = this.#received.get(peerId)?.report;
     if (report === undefined) {
       this.#olderPeers.add(peerId);
       this.#received.delete(peerId);
       return;
     }
+    // After an outage, the kernel can still deliver what was written to an abandoned connection.
+    if (report.createdAtMs < (previous?.createdAtMs ?? 0) && !this.#isSilent(peerId)) return;
     this.#olderPeers.delete(peerId);
     this.#received.set(peerId, { report, atMs: monotonicMs() });
     // A node that has just started learns here how much it has missed, and must not pass for ready meanwhile.
-    if (!isFirst || report.commitIndex <= raft.status().applied) return;
+    if (previous !== undefined || report.commitIndex <= raft.status().applied) return;
     own.expectIndex(report.commitIndex);
     this.publish();
   }
@@ -232,11 +236,19 @@ export class FitnessMonitor implements NodeFitness {
     const outranked = mesh.members
       .filter((member) => mesh.members.some((other) => isClearlyFitter(other, member, mesh)))
       .map(idOf);
-    return findings.map((finding) => {
+    const isLasting = (finding: Finding): boolean => {
+      const key = keyOf(finding);
       const afterMs = outranked.includes(finding.nodeId) ? MOVE_AFTER_MS : LASTING_AFTER_MS;
-      const lasting = this.#findingDurations.msOf(keyOf(finding), nowMs) >= afterMs + raft.slackMs;
-      return { ...finding, lasting };
-    });
+      return (
+        this.#lastingKeys.has(key) ||
+        this.#findingDurations.msOf(key, nowMs) >= afterMs + raft.slackMs
+      );
+    };
+    this.#lastingKeys = new Set(findings.filter(isLasting).map(keyOf));
+    return findings.map((finding) => ({
+      ...finding,
+      lasting: this.#lastingKeys.has(keyOf(finding)),
+    }));
   }
 
   /** Sets this node's leadership priority. Returns its impairment if the leader is clearly fitter. */

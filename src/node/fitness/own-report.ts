@@ -79,6 +79,7 @@ export class OwnReport {
       resolved: this.#hosts?.latest ?? [],
       machines: [],
       lossyPeers: [],
+      createdAtMs: Math.floor(performance.timeOrigin + performance.now()),
     };
   }
 

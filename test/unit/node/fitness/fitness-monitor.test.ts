@@ -96,6 +96,19 @@ class Mesh {
   }
 }
 
+test("a report that arrives late is ignored, but a sender whose clock went back is heard again", () => {
+  const mesh = new Mesh();
+  mesh.facts["n2"] = { createdAtMs: 50_000 };
+  mesh.run(1_000);
+
+  mesh.at("n1").receive("n2", { ...FIT, ...NO_REDIS, createdAtMs: 10_000 });
+  expect(mesh.at("n1").findings()).toEqual([]);
+
+  mesh.facts["n2"] = { ...NO_REDIS, createdAtMs: 10_000 };
+  mesh.run(10_000);
+  expect(mesh.findings()).toEqual(["n2 redis-access"]);
+});
+
 describe("a fault of the leader", () => {
   test.each<[string, Partial<FitnessReport>]>([
     ["disk", HUNG],
@@ -116,6 +129,15 @@ describe("a fault of the leader", () => {
     mesh.facts["n1"] = {};
     mesh.run(1_000);
     expect([mesh.priorities["n1"], mesh.findings()]).toEqual([10, []]);
+  });
+
+  test("stays named if the machine becomes busy", () => {
+    const mesh = new Mesh();
+    mesh.facts["n1"] = { syncMs: 400 };
+    mesh.run(3_000);
+    mesh.slackMs = 5_000;
+
+    expect(mesh.findings()).toEqual(["n1 disk"]);
   });
 
   test("makes the fittest follower the successor", () => {
