@@ -78,6 +78,9 @@ function requireCopyWithoutData({ folder, host, config }: MachineFolder): void {
 /** Merging different files could restore a revoked token. */
 function sharedTokens(machines: readonly MachineFolder[]): readonly StoredToken[] {
   const files = machines.map(({ folder }) => path.join(folder, TOKENS_FILE));
+  const missing = files.find((file) => !existsSync(file));
+  if (missing !== undefined)
+    throw usageError(`${missing} is missing: copy the machine's folder again`);
   const [tokens = [], ...others] = files.map(readTokenFile);
   if (others.every((other) => JSON.stringify(other) === JSON.stringify(tokens))) return tokens;
   throw usageError(`${files.join(", ")} differ: copy the current one over the others`);

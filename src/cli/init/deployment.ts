@@ -122,7 +122,7 @@ function readMachines(directory: string): MachineFolder[] {
 }
 
 function requireSameMesh(
-  { directory, mesh, redisUrl, newAdmin = false }: DeploymentRequest,
+  { directory, hosts: wantedHosts, mesh, redisUrl, newAdmin = false }: DeploymentRequest,
   existing: readonly MachineFolder[],
   model: MachineFolder | undefined,
 ): void {
@@ -148,6 +148,15 @@ function requireSameMesh(
     throw usageError(`${directory} has an admin folder: use --refresh instead of --new-admin`);
   }
   const { config } = model;
+  // It would get the folder of a new machine, with another ID.
+  const uncopied = config.redis.sentinels
+    .map((sentinel) => toHostPort(sentinel).host)
+    .find((host) => wantedHosts.includes(host) && existing.every((one) => one.host !== host));
+  if (newAdmin && uncopied !== undefined) {
+    throw usageError(
+      `${uncopied} belongs to the mesh, but has no folder in ${directory}: copy it back from that machine. If its disk is lost, omit the machine, and add it again afterwards`,
+    );
+  }
   if (mesh !== undefined && mesh !== config.mesh) reject(`holds mesh ${config.mesh}: omit --mesh`);
   if (redisUrl !== undefined && redisUrl !== config.redis.url) {
     reject("holds a mesh with another Redis: omit --redis");

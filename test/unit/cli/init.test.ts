@@ -212,6 +212,8 @@ describe("init without the admin folder", () => {
     ["use a copy without data", true, () => mkdirSync(at("n2/data"))],
     ["is the folder of n2", true, () => renameSync(at("n2"), at("n5"))],
     ["copy the current one", true, () => writeFileSync(at("n2/tokens.json"), '{"tokens":[]}')],
+    ["has no folder in", true, () => renameSync(at("n2"), at("old-n2"))],
+    ["folder again", true, () => renameSync(at("n2/tokens.json"), at("n2/old.json"))],
     ["use --refresh", true, () => init(REPLACED, { newAdmin: true })],
     ["copy them back", true, () => ["n1", "n2"].map((id) => renameSync(at(id), at(`old-${id}`)))],
   ])('fails with "%s" and writes nothing', async (message, newAdmin, prepare) => {
