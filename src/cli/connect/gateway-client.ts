@@ -100,6 +100,9 @@ function remedyFor(base: string, reason: string): string {
   if (reason === "UND_ERR_SOCKET" && protocol === "http:") {
     return "if it uses TLS, set TASKMESH_TLS_FOLDER";
   }
+  if (reason === "CERT_HAS_EXPIRED") {
+    return 'its certificate has expired: run "taskmesh certs renew", and copy the new files to the machines';
+  }
   return isLoopback(hostname)
     ? 'start one with "taskmesh up" or specify another with --url'
     : "if that machine is down, specify another machine's gateway with --url";

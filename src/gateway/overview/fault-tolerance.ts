@@ -113,7 +113,7 @@ function voterFindings({ members, nodeId, leaderId }: Cluster, { all }: Faults):
   if (bridges.length > 0)
     return [
       no(
-        `without ${bridges.sort().join(" or ")}, no majority of the voters could reach each other`,
+        `without ${bridges.sort().join(" or ")}, no majority of the machines would have working links`,
       ),
     ];
   return isFromLeader ? [] : [unknown("the leader did not respond")];

@@ -13,3 +13,11 @@ test.each([
   expect(message.includes("taskmesh up")).toBe(suggestsUp);
   expect(message).toContain("--url");
 });
+
+test("a gateway with an expired certificate is not called down", () => {
+  const cause = Object.assign(new Error("expired"), { code: "CERT_HAS_EXPIRED" });
+
+  const { message } = unreachableError("https://a:5000", new Error("fetch failed", { cause }));
+
+  expect(message).toMatch(/expired: run "taskmesh certs renew"/);
+});
