@@ -49,7 +49,10 @@ describe("the report", () => {
       "its Redis is not running: no space",
       { redis: { ...running(REDIS), isRunning: false, exitCause: "no space" } },
     ],
-    ["its Redis is starting", { redis: { ...running(REDIS), port: { kind: "unchecked" } } }],
+    [
+      "its Redis is starting or loading a certificate",
+      { redis: { ...running(REDIS), port: { kind: "unchecked" } } },
+    ],
     [
       "its Redis is loading its data (25%, about 12s left)",
       { ...redis({ loadedFraction: 0.25 }), loadTimeLeftMs: 11_500 },
@@ -119,11 +122,20 @@ test("a replica's lag is the age of the oldest write that it lacks, whatever the
   ] as const;
 
   const lagsMs = samples.map(([runId, offset, replicaOffset], second) => {
-    lag.update({ runId, offset }, replicaOffset, second * 1_000);
+    lag.update({ runId, offset }, { offset: replicaOffset, atMs: second * 1_000 }, second * 1_000);
     return lag.lagMs;
   });
 
   expect(lagsMs).toEqual([0, 0, 1_000, 2_000, 0]);
+});
+
+test("a replica does not lag because its supervisor was frozen after reading its offset", () => {
+  const lag = new ReplicaLag();
+
+  for (const nowMs of [0, 10_000])
+    lag.update({ runId: "a", offset: 100 + nowMs }, { offset: 50, atMs: 0 }, nowMs);
+
+  expect(lag.lagMs).toBe(0);
 });
 
 describe("failing full syncs", () => {

@@ -42,6 +42,8 @@ export class GroupMonitor {
   readonly #clients: Readonly<Record<"redis" | "sentinel", OnDemandClient>>;
   #primaryClient: { readonly address: string; readonly client: OnDemandClient } | undefined;
   readonly #lag = new ReplicaLag();
+  /** When the latest facts about this machine's Redis were requested. */
+  #redisReadAtMs = 0;
   #loading = new ProgressEstimate();
   #loadTimeLeftMs: number | undefined;
   readonly #loggedAdvice = new Set<string>();
@@ -112,7 +114,9 @@ export class GroupMonitor {
   }
 
   async #checkRedis(): Promise<RedisFacts> {
+    const startedAtMs = performance.now();
     const facts = this.#member.book.named(await this.#clients.redis.run(readRedisFacts));
+    this.#redisReadAtMs = startedAtMs;
     if (facts.loadedFraction === undefined) this.#loading = new ProgressEstimate();
     else this.#loadTimeLeftMs = this.#loading.update(facts.loadedFraction, performance.now());
     return facts;
@@ -125,7 +129,7 @@ export class GroupMonitor {
     const replica = this.redis.value;
     // Until the link is up, the replica's offset may belong to another stream.
     const offset = replica?.link?.state === "up" ? replica.offset : Infinity;
-    this.#lag.update(primary, offset, performance.now());
+    this.#lag.update(primary, { offset, atMs: this.#redisReadAtMs }, performance.now());
     return primary;
   }
 

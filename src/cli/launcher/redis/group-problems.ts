@@ -58,7 +58,7 @@ export function groupProblems(facts: GroupFacts): SupervisorProblem[] {
 function portProblem(title: string, port: Checked<string | undefined>): string | undefined {
   switch (port.kind) {
     case "unchecked":
-      return `${title} is starting`;
+      return `${title} is starting or loading a certificate`;
     case "failed":
       return `${title} accepts no connection on its port (${port.reason})`;
     case "passed":

@@ -8,19 +8,19 @@ export class ReplicaLag {
   #unreached: { readonly offset: number; readonly atMs: number }[] = [];
   #primaryRunId: string | undefined;
 
-  /** The time since the primary was first seen at an offset that the replica still lacks. */
+  /** The time from when the primary was first seen at an offset until the replica was last seen to lack it. */
   lagMs = 0;
 
   update(
     primary: { readonly runId: string; readonly offset: number },
-    replicaOffset: number,
+    replica: { readonly offset: number; readonly atMs: number },
     nowMs: number,
   ): void {
     const earlier = primary.runId === this.#primaryRunId ? this.#unreached : [];
     this.#primaryRunId = primary.runId;
     this.#unreached = [...earlier, { offset: primary.offset, atMs: nowMs }]
-      .filter(({ offset }) => offset > replicaOffset)
+      .filter(({ offset }) => offset > replica.offset)
       .slice(-MAX_SAMPLES);
-    this.lagMs = nowMs - (this.#unreached[0]?.atMs ?? nowMs);
+    this.lagMs = Math.max(0, replica.atMs - (this.#unreached[0]?.atMs ?? Infinity));
   }
 }
