@@ -188,7 +188,9 @@ function electionFindings(
   const needed = Math.max(sentinel.quorum, majorityOf(known.length));
   const critical = criticalMachines(ready.map(machineOf), needed);
   if (critical !== "") {
-    const state = `${ready.length} of ${known.length} Sentinels are ready and a failover needs ${needed}`;
+    const isCutOff = known.some(({ id, isUp }) => !isUp && viewOf(id) !== undefined);
+    const viewpoint = isCutOff ? `as seen from ${sentinel.host}, ` : "";
+    const state = `${viewpoint}${ready.length} of ${known.length} Sentinels are ready and a failover needs ${needed}`;
     return [no(ready.length < needed ? state : `${state}: losing ${critical} would leave too few`)];
   }
   const silent = ready.filter(({ id }) => viewOf(id) === undefined);

@@ -164,7 +164,7 @@ function logProblem({ replay }: FitnessReport): NodeProblem | undefined {
   if (replay === undefined) return undefined;
   const { fraction, remainingMs } = replay;
   const timeLeft = remainingMs === undefined ? "" : `, about ${seconds(remainingMs)} left`;
-  const message = `it is catching up with the log: ${Math.floor(100 * fraction)}%${timeLeft}`;
+  const message = `it is catching up with the log: ${Math.min(99, Math.floor(100 * fraction))}%${timeLeft}`;
   return { impairment: "behind", part: "log", message };
 }
 

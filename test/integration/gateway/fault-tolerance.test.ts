@@ -199,6 +199,11 @@ describe("surviving the loss of a machine", () => {
       withSentinelB(({ primary }) => ({ primary: { ...primary, isUp: false } })),
       /^no; Sentinel b:26379 cannot use the Redis primary a:6379$/,
     ],
+    [
+      "a Sentinel that reaches no other",
+      withSentinelB(({ peers }) => ({ peers: peers.map((one) => ({ ...one, isUp: false })) })),
+      /^no; as seen from b, 1 of 3 Sentinels[^;]*$/,
+    ],
     ["a dead primary", { redis: groupOn("abcde", "a") }, /^no; the Redis primary a:6379 is down/],
     [
       "a Sentinel that only its peers see",

@@ -214,9 +214,7 @@ function waitForTurn({ waiters }: Session, sequence: number): Promise<void> {
     };
     const timer = setTimeout(() => {
       if (waiters.get(sequence) === wake) waiters.delete(sequence);
-      reject(
-        new QueueError("overloaded", `call ${sequence - 1} of the session has not arrived`, RETRY),
-      );
+      reject(new QueueError("overloaded", "an earlier call of this client has not arrived", RETRY));
     }, TURN_TIMEOUT_MS);
     waiters.set(sequence, wake);
   });
