@@ -1,5 +1,5 @@
 // The file system operations that storage uses, behind an interface so that tests can inject failures.
-import { readSync, writeSync } from "node:fs";
+import { readSync } from "node:fs";
 import { type FileHandle, mkdir, open, readdir, rename, unlink } from "node:fs/promises";
 import path from "node:path";
 import { errorCode } from "./errors.js";
@@ -62,12 +62,6 @@ export const nodeFileSystem: FileSystem = {
   syncDirectory,
 };
 
-/**
- * Writes up to this size are synchronous. They reach the page cache within tens of microseconds, which is
- * faster than a round trip to the thread pool. Syncs always use the thread pool.
- */
-const MAX_DIRECT_WRITE_BYTES = 64 * 1024;
-
 async function syncDirectory(dir: string): Promise<void> {
   // Windows cannot open directories, and its file systems journal directory changes.
   if (process.platform === "win32") return;
@@ -88,14 +82,17 @@ class NodeFile implements OpenFile {
     this.#handle = handle;
   }
 
+  /** Even a write to the page cache blocks if the disk hangs, and the node must keep running to report that. */
   async write(bytes: Uint8Array, position: number): Promise<void> {
-    const isDirect = bytes.byteLength <= MAX_DIRECT_WRITE_BYTES;
     for (let transferred = 0; transferred < bytes.byteLength;) {
-      const remaining = bytes.byteLength - transferred;
-      transferred += isDirect
-        ? writeSync(this.#handle.fd, bytes, transferred, remaining, position + transferred)
-        : (await this.#handle.write(bytes, transferred, remaining, position + transferred))
-            .bytesWritten;
+      const rest = bytes.subarray(transferred);
+      const { bytesWritten } = await this.#handle.write(
+        rest,
+        0,
+        rest.length,
+        position + transferred,
+      );
+      transferred += bytesWritten;
     }
   }
 
