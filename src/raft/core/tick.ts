@@ -27,8 +27,9 @@ function tickFollower(state: RaftState): void {
   state.leaderContactElapsed += 1;
   tickForwardedReads(state);
   // Slack is for a slow leader. It does not apply before any contact with a leader, or after the leader has
-  // exited.
-  const slackTicks = Number.isFinite(state.leaderContactElapsed) ? state.slackTicks : 0;
+  // exited. Nor does it delay the next pre-vote, which disrupts no leader (§9.6).
+  const needsSlack = Number.isFinite(state.leaderContactElapsed) && state.role !== "pre-candidate";
+  const slackTicks = needsSlack ? state.slackTicks : 0;
   if (state.electionElapsed >= state.electionTimeout + slackTicks) maybeCampaign(state);
 }
 

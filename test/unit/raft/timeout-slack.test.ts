@@ -72,6 +72,15 @@ describe("with 30 ticks of slack and an election timeout of 10", () => {
     expect(ticksUntil(server, isCampaigning)).toBe(2);
   });
 
+  test("a pre-vote without responses is repeated after 10 ticks", () => {
+    const server = follower();
+    ticksUntil(server, isCampaigning);
+
+    for (let count = 0; count < 10; count += 1) server.core.tick();
+
+    expect(processAll(server).map(({ kind }) => kind)).toEqual(["vote-request", "vote-request"]);
+  });
+
   test("the first election is not delayed", () => {
     expect(ticksUntil(start([], 0), isCampaigning)).toBe(10);
   });
