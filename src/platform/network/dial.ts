@@ -54,6 +54,8 @@ class Attempts<Connection> {
   readonly #timeoutTimer: NodeJS.Timeout;
   #resolve: (connection: Connection) => void = () => undefined;
   #reject: (error: unknown) => void = () => undefined;
+  /** Settles when the next handshake may start. */
+  #turn: Promise<unknown> = Promise.resolve();
   #isResolvingName = false;
   #hasConnected = false;
   #isFinished = false;
@@ -122,7 +124,7 @@ class Attempts<Connection> {
       await new Promise((resolve, reject) => socket.once("connect", resolve).on("error", reject));
       if (!this.#hasConnected) this.#timeoutTimer.refresh();
       this.#hasConnected = true;
-      const connection = await this.#options.handshake(socket);
+      const connection = await this.#handshakeInTurn(socket);
       this.#sockets.delete(socket);
       this.#finish();
       this.#resolve(connection);
@@ -130,6 +132,19 @@ class Attempts<Connection> {
       socket.destroy();
       throw error;
     }
+  }
+
+  /** Many attempts connect together when an outage ends, and all their TLS handshakes would stall both processes. */
+  #handshakeInTurn(socket: Socket): Promise<Connection> {
+    const previous = this.#turn;
+    const handshake = previous.then(() => {
+      if (socket.destroyed) throw socket.errored ?? new Error("the connection was closed");
+      return this.#options.handshake(socket);
+    });
+    // A success must not pass the turn before the other attempts are closed.
+    const failure = handshake.then(() => this.outcome).catch(() => undefined);
+    this.#turn = previous.then(() => settledWithin(failure, REDIAL_MS));
+    return handshake;
   }
 
   #finish(): void {
@@ -142,7 +157,7 @@ class Attempts<Connection> {
 
 function settledWithin(work: Promise<unknown>, ms: number): Promise<unknown> {
   return new Promise((resolve) => {
-    const timer = setTimeout(resolve, ms);
+    const timer = setTimeout(resolve, ms).unref();
     void work.then(resolve).finally(() => clearTimeout(timer));
   });
 }

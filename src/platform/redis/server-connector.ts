@@ -2,7 +2,12 @@
 import { AbstractConnector } from "ioredis";
 import { once } from "node:events";
 import { Socket } from "node:net";
-import { connect as connectTls, type ConnectionOptions } from "node:tls";
+import {
+  connect as connectTls,
+  type ConnectionOptions,
+  createSecureContext,
+  type SecureContext,
+} from "node:tls";
 import type { HostPort } from "../../contract/input/host-port.js";
 import { dial, dialPath } from "../network/dial.js";
 
@@ -18,6 +23,17 @@ interface Target extends HostPort {
 
 /** The reason for an interruption that is not a failure. */
 const DISCONNECTED = new Error("Connection is closed.");
+
+let shared: { readonly settings: string; readonly context: SecureContext } | undefined;
+
+/** Creating a context costs about as much as the handshake, and a process reconnects many clients together. */
+function withSharedContext(tls: ConnectionOptions): ConnectionOptions {
+  // Copying reads the certificate files.
+  const options = { ...tls };
+  const settings = JSON.stringify({ ...options, host: "", port: 0, servername: "" });
+  if (shared?.settings !== settings) shared = { settings, context: createSecureContext(options) };
+  return { secureContext: shared.context, ...options };
+}
 
 export class ServerConnector extends AbstractConnector {
   readonly #target: Target;
@@ -55,7 +71,7 @@ export class ServerConnector extends AbstractConnector {
     const { signal } = (this.#dialing = new AbortController());
     const handshake = async (socket: Socket): Promise<Socket> => {
       if (tls === undefined) return socket;
-      const secured = connectTls({ host, ...tls, socket });
+      const secured = connectTls({ host, ...withSharedContext(tls), socket });
       await once(secured, "secureConnect");
       return secured;
     };

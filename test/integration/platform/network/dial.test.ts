@@ -1,7 +1,7 @@
 // Tests that connecting survives stalled attempts and DNS outages, and that a stalled connection is replaced.
 import { once } from "node:events";
 import { connect, createServer, type Socket } from "node:net";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { dial, type DialOptions } from "../../../../src/platform/network/dial.js";
 import {
   addressesOf,
@@ -50,6 +50,25 @@ describe("dialing", () => {
     expect(await greeting).toBe("hello");
     await expect.poll(() => accepted[1 - winner]?.destroyed).toBe(true);
     expect(accepted[winner]?.destroyed).toBe(false);
+  });
+
+  test("runs one handshake at a time, and the next only if that fails", async () => {
+    const { host } = fakeName([HOST, HOST, HOST]);
+    const { port, accepted } = await listen();
+    const events: string[] = [];
+    const handshake = async (): Promise<void> => {
+      events.push("start");
+      await expect.poll(() => accepted.length).toBeGreaterThan(2);
+      events.push("end");
+      if (events.length === 2) throw new Error("reset");
+    };
+    // Time passes only for the attempts' head starts, so no handshake counts as stalled.
+    vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+    onTestFinished(() => void vi.useRealTimers());
+
+    await dial({ host, port }, { handshake, timeoutMs: 60_000 });
+
+    expect(events).toEqual(["start", "end", "start", "end"]);
   });
 
   test("reports a refusal and a timeout", async () => {
