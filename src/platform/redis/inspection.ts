@@ -59,7 +59,7 @@ export async function inspectRedis(
   try {
     await redis.connect();
     if (prefix !== undefined) await connectToShard(redis, prefix);
-    const finding = findingOf(await redis.info());
+    const finding = findingOf(await redis.info(), "sentinels" in endpoint);
     if (finding.kind !== "usable" || prefix === undefined) return finding;
     const channel = `${prefix}access:channel`;
     const denial =
@@ -88,7 +88,7 @@ export async function serverWarningOf(redis: Redis): Promise<string | undefined>
   }
 }
 
-function findingOf(info: string): RedisFinding {
+function findingOf(info: string, isGroup: boolean): RedisFinding {
   if (/^loading:1/m.test(info)) return { kind: "away", reason: "it is loading its data" };
   const outdatedVersion = unsupportedVersionOf(info);
   if (outdatedVersion !== undefined) {
@@ -98,7 +98,10 @@ function findingOf(info: string): RedisFinding {
     const host = /^master_host:(\S+)/m.exec(info)?.[1] ?? "?";
     const port = /^master_port:(\d+)/m.exec(info)?.[1] ?? "0";
     const reason = `it is a read-only replica of ${joinHostPort(host, Number(port))}`;
-    return { kind: "unusable", reason, remedy: REPLICA_REMEDY };
+    // A Sentinel names the former primary until it learns of a failover.
+    return isGroup
+      ? { kind: "away", reason }
+      : { kind: "unusable", reason, remedy: REPLICA_REMEDY };
   }
   return { kind: "usable", warning: evictionWarning(info) };
 }

@@ -273,6 +273,23 @@ describe("a connection through Sentinel", () => {
     );
   });
 
+  it("counts a primary that has become a replica as temporarily unavailable", async () => {
+    const server = await RedisServer.start({ args: ["--replicaof", "127.0.0.1", "1"] });
+    cleanups.push(() => server.stop());
+    const sentinel = await RedisServer.start({
+      sentinel: [
+        `sentinel monitor stale 127.0.0.1 ${server.port} 2`,
+        "sentinel down-after-milliseconds stale 600000",
+      ],
+    });
+    cleanups.push(() => sentinel.stop());
+    const endpoint = endpointFor({ sentinels: [`127.0.0.1:${sentinel.port}`], name: "stale" });
+
+    await expect
+      .poll(() => inspectRedis(endpoint, TIMEOUT_MS, "{tm:test}:"))
+      .toEqual({ kind: "away", reason: "it is a read-only replica of 127.0.0.1:1" });
+  });
+
   it("reports the sentinels' error", async () => {
     const group = await RedisGroup.start();
     cleanups.push(() => group.stop());
