@@ -11,7 +11,7 @@ afterAll(() => mesh.close());
 beforeEach(() => mesh.tasks.clear());
 
 describe("POST /tasks/batch", () => {
-  afterEach(() => mesh.node("n1").rejectionOfType.clear());
+  afterEach(() => mesh.rejectionOfType.clear());
   const batch = (payload: string, contentType = "application/json", query = "") =>
     mesh.app.inject({
       method: "POST",
@@ -21,7 +21,7 @@ describe("POST /tasks/batch", () => {
     });
 
   it("accepts valid items and rejects invalid ones, with results in order", async () => {
-    mesh.node("n1").rejectionOfType.set("alien", problem("unknown_type", 422, { field: "type" }));
+    mesh.rejectionOfType.set("alien", problem("unknown_type", 422, { field: "type" }));
 
     const response = await batch(
       JSON.stringify([

@@ -308,16 +308,14 @@ describe("a node's rejection", () => {
     ["redis_unavailable", 503, 0, "1"],
     ["gone", 410, 0, undefined],
   ])("%s is passed on as %i", async (code, status, retryAfterMs, retryAfter) => {
-    mesh
-      .node("n1")
-      .rejectionOfType.set("process", problem(code, status, { field: "type", retryAfterMs }));
+    mesh.rejectionOfType.set("process", problem(code, status, { field: "type", retryAfterMs }));
 
     const { statusAndCode, headers, body } = await submit({ type: "process" });
 
     expect(statusAndCode).toEqual([status, code]);
     expect(body["field"]).toBe("type");
     expect(headers["retry-after"]).toBe(retryAfter);
-    mesh.node("n1").rejectionOfType.clear();
+    mesh.rejectionOfType.clear();
   });
 
   it("of a whole call is passed on", async () => {

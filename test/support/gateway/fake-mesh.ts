@@ -33,6 +33,8 @@ export interface FakeMeshOptions {
 export class FakeMesh {
   readonly tasks = new Map<string, Task>();
   readonly operations = new Map<string, Task>();
+  /** Shared, because a call can go to any node until the gateway knows the leader. */
+  readonly rejectionOfType: FakeNode["rejectionOfType"] = new Map();
   readonly stopping = new AbortController();
   readonly nodes: readonly FakeNode[];
   readonly app: FastifyInstance;
@@ -54,6 +56,7 @@ export class FakeMesh {
   private constructor(options: FakeMeshOptions) {
     const names = ["n1", "n2", "n3"].slice(0, options.nodes ?? 3);
     this.nodes = names.map((id) => new FakeNode(id, this.tasks, this.operations));
+    for (const node of this.nodes) node.rejectionOfType = this.rejectionOfType;
     const { directory } = this;
     const { links, retryForMs = 5_000 } = options;
     this.#client = new MeshClient({ directory, links, retryForMs });
