@@ -15,7 +15,7 @@ const LAST_REPORT_MS = 100;
 export interface Fitness {
   readonly monitor: FitnessMonitor;
   readonly recordMachine: (problems: readonly SupervisorProblem[]) => SupervisorAdvice;
-  readonly start: () => StopRepeating;
+  readonly start: (unreachableMembers: () => readonly string[]) => StopRepeating;
   /** Exits the process. The peers learn of a disk failure first, because they would only see the node vanish. */
   readonly fail: (error: unknown) => void;
 }
@@ -38,9 +38,9 @@ export function createFitness(
       own.recordMachine(problems);
       return { machines: monitor.machines, lossyHosts: monitor.lossyHosts };
     },
-    start: () => {
+    start: (unreachableMembers) => {
       monitor.check();
-      return repeat(() => monitor.check(), CHECK_INTERVAL_MS);
+      return repeat(() => monitor.check(unreachableMembers()), CHECK_INTERVAL_MS);
     },
     fail: (error) => {
       if (error instanceof StorageFailure) {

@@ -115,7 +115,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   stage.isUp = true;
   health.update();
   const stopIntroductions = startIntroductions(consensus);
-  const stopFitness = fitness.start();
+  const stopFitness = fitness.start(() => cluster.unreachableMembers());
   agent.start();
   stalls.start();
   erasure.start();

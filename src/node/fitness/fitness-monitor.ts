@@ -34,6 +34,9 @@ const SILENT_AFTER_MS = 3_500;
 const MOVE_AFTER_MS = 2_000;
 /** How long a finding must last to affect health. A restart or a failover causes shorter ones. */
 const LASTING_AFTER_MS = 4_000;
+/** How long a node must work after a network fault to count again. Packet loss causes faults with gaps between them. */
+const RECOVERY_MS = 10_000;
+const NETWORK_PARTS: readonly string[] = ["node", "redis-access"];
 
 export interface FitnessMonitorParts extends Pick<NodeContext, "id" | "addressOf"> {
   readonly raft: Pick<NodeContext["raft"], "status" | "slackMs" | "setLeadershipPriority">;
@@ -58,6 +61,8 @@ export class FitnessMonitor implements NodeFitness {
   /** A finding stays lasting, even if the time that it needs for that grows. */
   #lastingKeys = new Set<string>();
   readonly #fitterDurations = new Durations();
+  /** When each member last had a network fault that affected health. */
+  readonly #networkFaultAtMs = new Map<string, number>();
   readonly #listeners = new Set<() => void>();
   #report: FitnessReport;
   #commitWait: { readonly commit: number; readonly sinceMs: number } | undefined;
@@ -124,11 +129,16 @@ export class FitnessMonitor implements NodeFitness {
 
   /** The current findings, from the reports that this node receives. The leader receives all. */
   findings(): FitnessFinding[] {
-    return this.#findingsIn(this.#mesh(this.#parts.raft.status()));
+    const mesh = this.#mesh(this.#parts.raft.status());
+    const findings = this.#findingsIn(mesh);
+    return [...findings, ...this.#recoveryFindings(mesh, findings)];
   }
 
-  /** Call every `CHECK_INTERVAL_MS`. A change of this node's impairment is reported immediately. */
-  check(): void {
+  /**
+   * Call every `CHECK_INTERVAL_MS`. A change of this node's impairment is reported immediately.
+   * @param unreachable the members whose connections show that they are lost
+   */
+  check(unreachable: readonly string[] = []): void {
     const { id, raft, own, monotonicMs } = this.#parts;
     const status = raft.status();
     this.#readReport(status);
@@ -148,6 +158,7 @@ export class FitnessMonitor implements NodeFitness {
     this.#probeLinks(mesh);
     const findings = this.#findingsIn(mesh);
     this.#logChanges(findings);
+    this.#recordNetworkFaults(findings, unreachable);
     const sidelinedBy = self && this.#compare(self, mesh, status);
     const isCommitStalled = findings.some(({ part, lasting }) => part === "commit" && lasting);
     if (sidelinedBy === this.#sidelinedBy && isCommitStalled === this.#isCommitStalled) return;
@@ -248,6 +259,34 @@ export class FitnessMonitor implements NodeFitness {
     return findings.map((finding) => ({
       ...finding,
       lasting: this.#lastingKeys.has(keyOf(finding)),
+    }));
+  }
+
+  #recordNetworkFaults(findings: readonly FitnessFinding[], unreachable: readonly string[]): void {
+    const nowMs = this.#parts.monotonicMs();
+    const faults = findings.filter(({ part, lasting }) => lasting && NETWORK_PARTS.includes(part));
+    for (const id of [...unreachable, ...faults.map(({ nodeId }) => nodeId)])
+      this.#networkFaultAtMs.set(id, nowMs);
+    for (const [id, atMs] of this.#networkFaultAtMs)
+      if (nowMs - atMs >= RECOVERY_MS) this.#networkFaultAtMs.delete(id);
+  }
+
+  /** These affect only fault tolerance and readiness. */
+  #recoveryFindings(
+    { members }: MeshReports,
+    current: readonly FitnessFinding[],
+  ): FitnessFinding[] {
+    const nowMs = this.#parts.monotonicMs();
+    const isRecovering = ({ id, report }: MemberReport): boolean => {
+      if (current.some(({ nodeId, part }) => nodeId === id && NETWORK_PARTS.includes(part)))
+        return false;
+      const agoMs = nowMs - (this.#networkFaultAtMs.get(id) ?? -Infinity);
+      // A restart explains the faults before it, and those while the node reconnects.
+      return (report?.uptimeMs ?? 0) - agoMs > RECOVERY_MS;
+    };
+    return members.filter(isRecovering).map(({ id }) => ({
+      ...{ nodeId: id, part: "node", peerId: "", lasting: false },
+      message: `node ${id}: it lost a connection in the last ${RECOVERY_MS / 1_000} s`,
     }));
   }
 

@@ -16,6 +16,7 @@ type ReportSources = Pick<NodeContext, "config" | "raft" | "storage" | "redis">;
 
 export class OwnReport {
   readonly #node: ReportSources;
+  readonly #startedAtMs = performance.now();
   readonly #disk: DiskWatch;
   readonly #catchUp: CatchUp;
   readonly #hosts: ResolvedHosts | undefined;
@@ -80,6 +81,7 @@ export class OwnReport {
       machines: [],
       lossyPeers: [],
       createdAtMs: Math.floor(performance.timeOrigin + performance.now()),
+      uptimeMs: Math.floor(performance.now() - this.#startedAtMs),
     };
   }
 

@@ -68,6 +68,11 @@ export class ClusterView implements ClusterReads {
     };
   }
 
+  unreachableMembers(): string[] {
+    const members = this.#members(this.#node.raft.status());
+    return members.filter(({ reachable }) => !reachable).map(({ id }) => id);
+  }
+
   /** The state now and after each change, until `signal` is aborted. */
   watchCluster(signal: AbortSignal): AsyncIterable<WatchClusterResponse> {
     return this.changes.watch(signal);

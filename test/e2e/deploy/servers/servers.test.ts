@@ -107,7 +107,7 @@ describe("three servers", { timeout: TIMEOUT_MS }, () => {
   }
 
   test("still announce the names that released SDKs verify", async () => {
-    expect(HOSTS).toContain((await servers.sentinelState("n1")).ip);
+    await expect.poll(async () => (await servers.sentinelState("n1")).ip, POLL).toBeOneOf(HOSTS);
   });
 
   test("hand over the primary on a clean stop", async () => {

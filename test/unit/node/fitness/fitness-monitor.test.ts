@@ -109,6 +109,40 @@ test("a report that arrives late is ignored, but a sender whose clock went back 
   expect(mesh.findings()).toEqual(["n2 redis-access"]);
 });
 
+describe("after a network fault", () => {
+  const messages = (mesh: Mesh) =>
+    mesh
+      .at("n1")
+      .findings()
+      .map(({ message }) => message);
+  const UP = { uptimeMs: 60_000 };
+
+  test.each<[string, (mesh: Mesh) => unknown]>([
+    ["a closed connection", (mesh) => mesh.at("n1").check(["n2"])],
+    ["missing reports", (mesh) => [mesh.cuts.add("n2 n1"), mesh.run(9_000)]],
+    ["no Redis", (mesh) => [(mesh.facts["n2"] = { ...UP, ...NO_REDIS }), mesh.run(9_000)]],
+  ])("such as %s, a node counts again after 10 s, but health recovers sooner", (_, inject) => {
+    const mesh = new Mesh();
+    inject(mesh);
+    mesh.cuts.clear();
+    mesh.facts["n2"] = UP;
+
+    mesh.run(9_000);
+    expect(messages(mesh)).toEqual(["node n2: it lost a connection in the last 10 s"]);
+    expect(mesh.findings()).toEqual([]);
+    mesh.run(3_000);
+    expect(messages(mesh)).toEqual([]);
+  });
+
+  test("a node that has restarted counts immediately", () => {
+    const mesh = new Mesh();
+    mesh.at("n1").check(["n2"]);
+    mesh.facts["n2"] = { uptimeMs: 3_000 };
+    mesh.run(2_000);
+    expect(messages(mesh)).toEqual([]);
+  });
+});
+
 describe("a fault of the leader", () => {
   test.each<[string, Partial<FitnessReport>]>([
     ["disk", HUNG],
