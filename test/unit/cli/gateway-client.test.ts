@@ -14,7 +14,7 @@ test.each([
   expect(message).toContain("--url");
 });
 
-test("a gateway with an expired certificate is not called down", () => {
+test("an expired gateway certificate is reported with its remedy", () => {
   const cause = Object.assign(new Error("expired"), { code: "CERT_HAS_EXPIRED" });
 
   const { message } = unreachableError("https://a:5000", new Error("fetch failed", { cause }));

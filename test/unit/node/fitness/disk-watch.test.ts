@@ -1,4 +1,4 @@
-// Tests that a slow disk is told apart from a busy event loop.
+// Tests that a slow disk is distinguished from a busy event loop.
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, test } from "vitest";
 import { DiskWatch } from "../../../../src/node/fitness/disk-watch.js";
