@@ -1,19 +1,23 @@
-"""TLS connections. The test that needs a TLS mesh runs only if TASKMESH_TLS_NODE is set."""
+"""TLS connections. The tests that need a TLS mesh run only if TASKMESH_TLS_NODE is set."""
 
 import os
 import shutil
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
 
 from taskmesh import App, RefusedError, Tls, UnavailableError
+from taskmesh.transport.mesh import LEADER_REFRESH_SECONDS
 
 NODE = os.environ.get("TASKMESH_TLS_NODE", "")
 FOLDER = Path(os.environ.get("TASKMESH_TLS_FOLDER", "."))
 
+needs_mesh = pytest.mark.skipif(NODE == "", reason="TASKMESH_TLS_NODE names no mesh with TLS")
 
-@pytest.mark.skipif(NODE == "", reason="TASKMESH_TLS_NODE names no mesh with TLS")
+
+@needs_mesh
 def test_an_application_authenticates_with_its_certificate() -> None:
     files = Tls(FOLDER / "ca.crt", FOLDER / "client.crt", FOLDER / "client.key")
 
@@ -23,6 +27,39 @@ def test_an_application_authenticates_with_its_certificate() -> None:
         }
     with pytest.raises(UnavailableError):
         App(NODE, timeout=2).submit("process", "hi")
+
+
+def copy_files(folder: Path) -> None:
+    for name in ("ca.crt", "client.crt", "client.key"):
+        shutil.copyfile(FOLDER / name, folder / name)
+
+
+@needs_mesh
+@pytest.mark.filterwarnings("ignore:TLS cannot use")
+def test_a_client_without_a_connection_reloads_its_files(tmp_path: Path) -> None:
+    copy_files(tmp_path)
+    (tmp_path / "ca.crt").write_text("")
+    app = App(NODE, tls=tmp_path, timeout=2)
+    with pytest.raises(UnavailableError):
+        app.submit("process", "hi")
+
+    copy_files(tmp_path)
+
+    assert app.submit("process", "hi").result(timeout=60) == {"output": "Processed: hi"}
+
+
+@needs_mesh
+def test_a_client_stays_connected_while_its_files_are_replaced(tmp_path: Path) -> None:
+    copy_files(tmp_path)
+    app = App(NODE, tls=tmp_path)
+    task = app.submit("process", "hi")
+
+    (tmp_path / "ca.crt").write_text("")
+
+    # A refresh of the members must keep the connection.
+    until = time.monotonic() + 2 * LEADER_REFRESH_SECONDS
+    while time.monotonic() < until:
+        assert app.submit("process", "hi").result(timeout=60) == task.result(timeout=60)
 
 
 def test_the_error_names_a_missing_tls_file() -> None:

@@ -12,6 +12,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager, suppress
 from http import HTTPStatus
+from ssl import SSLContext
 from typing import Any
 from weakref import WeakSet
 
@@ -24,7 +25,7 @@ from grpclib.exceptions import GRPCError, ProtocolError, StreamTerminatedError
 from grpclib.metadata import Deadline, decode_metadata
 from h2.exceptions import H2Error
 
-from ..errors import invalid
+from ..errors import RefusedError, invalid
 from ..gen.task_service_pb2 import Problem
 from .dial import host_and_port, open_socket, with_redial
 from .http2 import Http2Protocol
@@ -92,8 +93,11 @@ class Channel(client.Channel):
         self.was_refused = False
         self._connecting_since = 0.0
         host, port = host_and_port(address)
-        self._context = None if tls is None else tls.context()
-        self._verified_name = None if tls is None else tls.verified_name() or host
+        self._tls = tls
+        self._tls_state: tuple[int, ...] | None = None
+        self._context: SSLContext | None = None
+        self._verified_name: str | None = None
+        self._load_tls()
         self._headers = {} if token is None else {"authorization": f"Bearer {token}"}
         self._connecting: asyncio.Task[bool] | None = None
         name = self._verified_name or host
@@ -263,6 +267,14 @@ class Channel(client.Channel):
     def _protocol_factory(self) -> Http2Protocol:
         return Http2Protocol(self._config, self._h2_config, self.clock, self._ping_after)
 
+    def _load_tls(self) -> None:
+        """:raises RefusedError: if the files have changed and cannot be read"""
+        if self._tls is None or (state := self._tls.state) == self._tls_state:
+            return
+        self._context = self._tls.context()
+        self._verified_name = self._tls.verified_name() or host_and_port(self._address)[0]
+        self._tls_state = state
+
     async def _attempt_connection(self) -> Http2Protocol:
         sock = await open_socket(self._address)
         _, protocol = await asyncio.get_running_loop().create_connection(
@@ -275,6 +287,9 @@ class Channel(client.Channel):
         return protocol
 
     async def _create_connection(self) -> Http2Protocol:
+        # A file can be missing for a moment while it is replaced.
+        with suppress(RefusedError):
+            self._load_tls()
         async with asyncio.timeout(CONNECT_SECONDS):
             protocol = await with_redial(self._attempt_connection, Http2Protocol.abort)
         # A dying node or a proxy can accept a connection and then reset it. grpclib would raise
@@ -286,7 +301,7 @@ class Channel(client.Channel):
         return protocol
 
     def __del__(self) -> None:
-        """Replaced channels are dropped rather than closed, so that calls in flight can finish."""
+        """Removed channels are dropped rather than closed, so that calls in flight can finish."""
         protocol = self._protocol
         if protocol is not None and not self._loop.is_closed():
             self._loop.call_soon_threadsafe(protocol.processor.close)
@@ -318,11 +333,6 @@ class Channels:
         self, tls: Tls | None = None, token: str | None = None, insecure: bool = False
     ) -> None:
         self._tls, self._token, self._insecure = tls, token, insecure
-
-    @property
-    def state(self) -> tuple[int, ...]:
-        """Changes when the certificate files change. Empty if they cannot be read."""
-        return () if self._tls is None else self._tls.state
 
     def open(
         self,

@@ -395,8 +395,7 @@ class Mesh:
         known = {*self._seeds, *addresses}
         self._nodes = {address: node for address, node in self._nodes.items() if address in known}
         for address in known:
-            node = self._nodes.get(address)
-            if node is None or not node.has_current_tls(self._channels):
+            if address not in self._nodes:
                 # The token may be allowed only for a local proxy, and not for the nodes behind it.
                 with suppress(RefusedError):
                     self._nodes[address] = Node(address, self._channels, self._clock)

@@ -29,7 +29,6 @@ class Reachability(enum.IntEnum):
 class Node:
     def __init__(self, address: str, channels: Channels, clock: TransferClock) -> None:
         self.address = address
-        self._tls_state = channels.state
         self.channel = channels.open(address, clock=clock)
         self.tasks = Service(task_service_pb2)
         self.cluster = Service(cluster_service_pb2)
@@ -38,10 +37,6 @@ class Node:
         #: Reads prefer other nodes until this monotonic time, because a response was lost.
         self.avoided_until = 0.0
         self._streams: dict[str, CallStream] = {}
-
-    def has_current_tls(self, channels: Channels) -> bool:
-        """Whether the channel uses the current TLS files. Unreadable files count as unchanged."""
-        return channels.state in ((), self._tls_state)
 
     @property
     def reachability(self) -> Reachability:

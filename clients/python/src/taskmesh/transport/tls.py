@@ -52,9 +52,11 @@ class Tls:
         """Changes whenever a file is modified."""
         files = (self.ca, self.certificate, self.key)
         try:
-            return tuple(Path(file).stat().st_mtime_ns for file in files)
+            stats = [Path(file).stat() for file in files]
         except OSError:
             return ()
+        # Two writes within one clock tick have the same modification time.
+        return tuple(value for stat in stats for value in (stat.st_mtime_ns, stat.st_size))
 
     def context(self) -> ssl.SSLContext:
         """:raises RefusedError: "invalid_field", for files that cannot be read"""
