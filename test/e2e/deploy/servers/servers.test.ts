@@ -150,6 +150,8 @@ describe("three servers", { timeout: TIMEOUT_MS }, () => {
     await expect(servers.asAdmin("queues", "--token", lostToken)).rejects.toThrow("revoked");
     servers.provision("n4", { "backups.intervalMs": 20_000 });
     servers.start("n4");
+    await servers.waitUntilReady();
+    servers.updateApplications();
     await servers.waitUntilTolerant();
     for (const host of REPLACED) {
       await expect
@@ -175,6 +177,7 @@ describe("three servers", { timeout: TIMEOUT_MS }, () => {
     }
     await servers.asAdmin("certs", "renew", "--drop-old-ca");
     await servers.distribute();
+    servers.updateApplications();
 
     await servers.waitUntilTolerant();
     await expectFullService();

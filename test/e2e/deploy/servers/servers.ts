@@ -64,6 +64,7 @@ export class Servers {
   readonly installation = new Installation(path.join(this.#home, "package"));
   readonly #command = this.installation.command;
   readonly #cluster = path.join(this.#home, "taskmesh-cluster");
+  readonly #applicationFolder = path.join(this.#home, "application");
   #hosts: readonly string[] = [];
 
   get hosts(): readonly string[] {
@@ -92,6 +93,12 @@ export class Servers {
   async init(hosts: readonly string[], command = this.#command): Promise<void> {
     this.#hosts = hosts;
     await this.network.exec(command, "init", ...hosts, "--out", this.#cluster);
+    this.updateApplications();
+  }
+
+  /** Gives the applications the latest certificates and token. */
+  updateApplications(): void {
+    cpSync(path.join(this.#cluster, "application"), this.#applicationFolder, { recursive: true });
   }
 
   /** Loses the admin folder, and creates another from the folders of the running machines among `hosts`. */
@@ -326,7 +333,7 @@ export class Servers {
   }
 
   #applicationSettings(): Settings {
-    const folder = path.join(this.#cluster, "application");
+    const folder = this.#applicationFolder;
     return {
       TASKMESH_NODES: this.#hosts.map((host) => `${host}:${PORTS.node}`).join(),
       TASKMESH_TOKEN: readFileSync(path.join(folder, "application.token"), "utf8").trim(),
