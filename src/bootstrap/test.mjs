@@ -9,6 +9,7 @@ import { packageRoot, printSetupError, setup } from "./setup.mjs";
 /**
  * @typedef {{ name: string, script: string, args: readonly string[] }} Check
  * @typedef {{ passed: number, failed: number, skipped: number }} Figures
+ * @typedef {{ name: string, reason: string }} Verdict
  */
 
 const VITEST = "node_modules/vitest/vitest.mjs";
@@ -126,10 +127,10 @@ async function runTests(args, redisServer, isFullRun) {
   });
   const counts = readCounts(countsFile);
   totals.passed += counts?.passed ?? 0;
-  totals.failed += counts?.failed ?? 0;
+  totals.failed += counts?.failed.length ?? 0;
   totals.skipped += counts?.skipped.length ?? 0;
   // A failed run without a failed test counts as one failure.
-  if (!result.ok && (counts === undefined || counts.failed === 0)) totals.failed += 1;
+  if (!result.ok && (counts?.failed.length ?? 0) === 0) totals.failed += 1;
   for (const test of counts?.skipped ?? []) {
     // A command-line filter also skips tests, so only a full run requires a reason.
     if (test.reason !== "") console.log(`skipped  ${test.name}: ${test.reason}`);
@@ -138,11 +139,13 @@ async function runTests(args, redisServer, isFullRun) {
       totals.failed += 1;
     }
   }
+  // A truncated log keeps only its end.
+  for (const test of counts?.failed ?? []) console.log(`FAILED  ${test.name}: ${test.reason}`);
 }
 
 /**
  * @param {string} file
- * @returns {{ passed: number, failed: number, skipped: { name: string, reason: string }[] } | undefined}
+ * @returns {{ passed: number, failed: Verdict[], skipped: Verdict[] } | undefined}
  */
 function readCounts(file) {
   try {
