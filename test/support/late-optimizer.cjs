@@ -12,4 +12,12 @@ if (isMainThread && process.versions.v8.startsWith("11.")) {
   v8.setFlagsFromString = (flag) =>
     setFlagsFromString(flag.startsWith(FLAG) ? `${FLAG}1000000` : flag);
   syncBuiltinESMExports();
+
+  // The first `fetch` makes V8 optimize its HTTP parser, which is WebAssembly. That takes a third of a command's CPU time.
+  const { compile } = WebAssembly;
+  WebAssembly.compile = (...args) => {
+    // A new module reads the budget. Restoring the default restores the code cache.
+    setFlagsFromString("--wasm-tiering-budget=2000000000");
+    return compile(...args).finally(() => setFlagsFromString("--wasm-tiering-budget=1800000"));
+  };
 }
