@@ -97,7 +97,7 @@ const redisInfo = (): { pid: number; url: string } =>
 const redisPid = (): number => redisInfo().pid;
 
 describe("taskmesh up", { timeout: 120_000 }, () => {
-  test("starts a mesh that runs a task, and cleans up on SIGTERM", async () => {
+  test("starts a mesh that runs a task, restarts a killed node, and cleans up on SIGTERM", async () => {
     const mesh = await up();
     const pids = [...(await workersOf(mesh)).map((worker) => worker.pid), redisPid()];
     expect(pids).toHaveLength(4);
@@ -113,6 +113,16 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
       mesh.gateway,
     ]);
     expect(JSON.parse(submitted.stdout)).toMatchObject({ status: "completed" });
+
+    const victim = (await workersOf(mesh)).find((worker) => worker.id === "n2");
+    if (victim === undefined) throw new Error("there is no n2");
+    process.kill(victim.pid, "SIGKILL");
+    await vi.waitFor(async () => {
+      const restarted = (await workersOf(mesh)).find((worker) => worker.id === "n2");
+      expect(restarted?.state).toBe("active");
+      expect(restarted?.pid).not.toBe(victim.pid);
+      pids.push(restarted?.pid ?? victim.pid);
+    }, WAIT);
 
     mesh.process.kill("SIGTERM");
     expect((await mesh.exited).code).toBe(0);
@@ -141,20 +151,6 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
     const fetched = await cli(["task", id, "--json", "--url", second.gateway]);
     expect(JSON.parse(fetched.stdout)).toMatchObject({ id, status: "completed" });
     expect(redisInfo().url).toBe(redisUrl);
-  });
-
-  test("restarts a killed node", async () => {
-    const mesh = await up();
-    const victim = (await workersOf(mesh)).find((worker) => worker.id === "n2");
-    if (victim === undefined) throw new Error("there is no n2");
-
-    process.kill(victim.pid, "SIGKILL");
-
-    await vi.waitFor(async () => {
-      const restarted = (await workersOf(mesh)).find((worker) => worker.id === "n2");
-      expect(restarted?.state).toBe("active");
-      expect(restarted?.pid).not.toBe(victim.pid);
-    }, WAIT);
   });
 
   test("leaves no process behind after SIGKILL", async () => {

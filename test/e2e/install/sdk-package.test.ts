@@ -219,11 +219,12 @@ test("the types of taskmesh-sdk need only those of Node.js", async () => {
   expect(await run(process.execPath, [tsc, ...flags, ...files])).toBe("");
 });
 
-describe.each(PACKAGES)("%s", (name) => {
-  test.each([
-    ["cjs", "cjs"],
-    ["esm", "mjs"],
-  ])("runs tasks from an esbuild %s bundle, away from node_modules", async (format, extension) => {
+// Both packages contain the same build, so each takes one format.
+describe.each([
+  ["taskmesh-sdk", "esm", "mjs"],
+  ["taskmesh", "cjs", "cjs"],
+])("%s", (name, format, extension) => {
+  test(`runs tasks from an esbuild ${format} bundle, away from node_modules`, async () => {
     const source = writeAppFile("main.js", `${program(name, "esm")}scenario();`);
     const bundle = path.join(home, `${name}.${extension}`);
     const flags = ["--bundle", "--platform=node", `--format=${format}`, `--outfile=${bundle}`];

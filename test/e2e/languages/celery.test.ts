@@ -9,6 +9,9 @@ const python = new PythonPackage();
 
 /** The tests that need several nodes. The SDK handles a leader change below Celery, so one version is enough. */
 const REPLICATED = "leader or survive_failures";
+/** These test the mesh or Redis, and not the parts of Celery that differ between its versions. */
+const VERSION_INDEPENDENT =
+  "key_prefix or token or large_message or operator or (brokers and redis)";
 
 test.for([
   { name: "Celery", nodes: 1, tests: ["celery_tests", "-k", `not (${REPLICATED})`] },
@@ -16,7 +19,11 @@ test.for([
   {
     name: "the oldest Celery",
     nodes: 1,
-    tests: ["celery_tests/test_transport.py", "-k", `not (${REPLICATED})`],
+    tests: [
+      "celery_tests/test_transport.py",
+      "-k",
+      `not (${REPLICATED} or ${VERSION_INDEPENDENT})`,
+    ],
     requirements: "celery_tests/requirements-oldest.txt",
   },
 ])(

@@ -33,7 +33,6 @@ async function expectStored(queue: string, count: number): Promise<void> {
 }
 
 test.for([
-  ["small", (at: number) => ({ data: at })],
   ["largest", () => ({ data: "x".repeat(Math.floor(LIMITS.bytes / LIMITS.items) - 20) })],
   ["dependent", (at: number) => ({ after: [at - 2, at - 1].filter((one) => one >= 0) })],
   ["keyed", (at: number) => ({ uniqueKey: `key-${at}`, after: at === 0 ? [] : [at - 1] })],

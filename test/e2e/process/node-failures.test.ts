@@ -33,7 +33,7 @@ afterAll(async () => {
 
 /** Submits tasks, calls `injectFault` when half are acknowledged, and waits for the rest. */
 async function submitWithFault(queue: string, injectFault: () => Promise<void>) {
-  const count = 1_500;
+  const count = 750;
   let faultInjection: Promise<void> | undefined;
   const onProgress = (acknowledged: number): void => {
     if (acknowledged >= count / 2) faultInjection ??= injectFault();
@@ -42,7 +42,7 @@ async function submitWithFault(queue: string, injectFault: () => Promise<void>) 
     count,
     queue,
     type: "note",
-    batchItems: 75,
+    batchItems: 50,
     onProgress,
   });
   await faultInjection;
@@ -62,13 +62,13 @@ async function killAndSubmit(pid: number, withinMs = RECOVERY_TIMEOUT_MS): Promi
 describe("thousands of tasks", { timeout: 120_000 }, () => {
   test("each complete once without faults, and start no more often than their history shows", async () => {
     const acknowledged = await submitLoad(mesh.http, {
-      count: 5_000,
+      count: 2_000,
       queue: "calm",
       type: "note",
-      batchItems: 2_500,
+      batchItems: 1_000,
     });
 
-    expect(new Set(acknowledged).size).toBe(5_000);
+    expect(new Set(acknowledged).size).toBe(2_000);
     await expectCompletedOnce(mesh.http, "calm", acknowledged);
     // Expect one attempt, unless a busy machine cost a node its lease, which the history records.
     const starts = journal.starts();

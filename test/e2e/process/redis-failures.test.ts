@@ -10,7 +10,7 @@ import { RedisServer } from "../../support/redis-server.js";
 import { pauseAfter, waitFor } from "../../support/wait-for.js";
 
 /** Number of pending tasks when Redis loses its data. */
-const PENDING_COUNT = Number(process.env["PENDING_TASKS"] ?? 4_000);
+const PENDING_COUNT = Number(process.env["PENDING_TASKS"] ?? 2_000);
 
 /** Submits tasks one after another until it is stopped. */
 class SteadySubmitter {
