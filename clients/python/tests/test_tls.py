@@ -1,5 +1,6 @@
 """TLS connections. The tests that need a TLS mesh run only if TASKMESH_TLS_NODE is set."""
 
+import asyncio
 import os
 import shutil
 import subprocess
@@ -9,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from taskmesh import App, RefusedError, Tls, UnavailableError
+from taskmesh.transport.channel import Channels
 from taskmesh.transport.mesh import LEADER_REFRESH_SECONDS
 
 NODE = os.environ.get("TASKMESH_TLS_NODE", "")
@@ -60,6 +62,20 @@ def test_a_client_stays_connected_while_its_files_are_replaced(tmp_path: Path) -
     until = time.monotonic() + 2 * LEADER_REFRESH_SECONDS
     while time.monotonic() < until:
         assert app.submit("process", "hi").result(timeout=60) == task.result(timeout=60)
+
+
+@needs_mesh
+def test_a_new_connection_uses_the_previous_files_if_these_are_invalid(tmp_path: Path) -> None:
+    async def connect() -> bool:
+        copy_files(tmp_path)
+        channel = Channels(Tls.of(tmp_path)).open(NODE)
+        (tmp_path / "ca.crt").write_text("")
+        try:
+            return await channel.is_ready(30)
+        finally:
+            channel.abort()
+
+    assert asyncio.run(connect())
 
 
 def test_the_error_names_a_missing_tls_file() -> None:

@@ -29,7 +29,7 @@ from ..errors import RefusedError, invalid
 from ..gen.task_service_pb2 import Problem
 from .dial import host_and_port, open_socket, with_redial
 from .http2 import Http2Protocol
-from .tls import Tls
+from .tls import Tls, is_loadable
 from .transfer_clock import SLOW_LINK_BYTES_PER_SECOND, TransferClock
 
 #: Detects a frozen or unreachable node during a long call.
@@ -95,6 +95,7 @@ class Channel(client.Channel):
         host, port = host_and_port(address)
         self._tls = tls
         self._tls_state: tuple[int, ...] | None = None
+        self._has_valid_tls = False
         self._context: SSLContext | None = None
         self._verified_name: str | None = None
         self._load_tls()
@@ -268,12 +269,16 @@ class Channel(client.Channel):
         return Http2Protocol(self._config, self._h2_config, self.clock, self._ping_after)
 
     def _load_tls(self) -> None:
-        """:raises RefusedError: if the files have changed and cannot be read"""
+        """:raises RefusedError: if the files cannot be read, and no valid ones were loaded"""
         if self._tls is None or (state := self._tls.state) == self._tls_state:
+            return
+        is_valid = is_loadable(self._tls)
+        # The files do not match while they are being replaced.
+        if self._has_valid_tls and not is_valid:
             return
         self._context = self._tls.context()
         self._verified_name = self._tls.verified_name() or host_and_port(self._address)[0]
-        self._tls_state = state
+        self._tls_state, self._has_valid_tls = state, is_valid
 
     async def _attempt_connection(self) -> Http2Protocol:
         sock = await open_socket(self._address)
@@ -287,7 +292,6 @@ class Channel(client.Channel):
         return protocol
 
     async def _create_connection(self) -> Http2Protocol:
-        # A file can be missing for a moment while it is replaced.
         with suppress(RefusedError):
             self._load_tls()
         async with asyncio.timeout(CONNECT_SECONDS):

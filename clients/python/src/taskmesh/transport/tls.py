@@ -126,6 +126,17 @@ class Tls:
                 end.do_handshake()
 
 
+def is_loadable(tls: Tls) -> bool:
+    """False if a file is missing or invalid, or if the key does not match the certificate."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    try:
+        context.load_verify_locations(tls.ca)
+        context.load_cert_chain(tls.certificate, tls.key, password="")
+    except OSError:
+        return False
+    return True
+
+
 def read(file: str | Path) -> bytes:
     try:
         return Path(file).read_bytes()
