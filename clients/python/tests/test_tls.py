@@ -65,7 +65,7 @@ def test_a_client_stays_connected_while_its_files_are_replaced(tmp_path: Path) -
 
 
 @needs_mesh
-def test_a_new_connection_uses_the_previous_files_if_these_are_invalid(tmp_path: Path) -> None:
+def test_a_new_connection_ignores_files_that_have_become_invalid(tmp_path: Path) -> None:
     async def connect() -> bool:
         copy_files(tmp_path)
         channel = Channels(Tls.of(tmp_path)).open(NODE)

@@ -67,9 +67,7 @@ class Tls:
             warnings.warn(problem, RuntimeWarning, stacklevel=1)
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.set_alpn_protocols(["h2"])
-        with suppress(OSError):
-            context.load_verify_locations(self.ca)
-            context.load_cert_chain(self.certificate, self.key, password="")
+        _load_into(context, self)
         return context
 
     def credentials(self) -> Any:
@@ -128,7 +126,10 @@ class Tls:
 
 def is_loadable(tls: Tls) -> bool:
     """False if a file is missing or invalid, or if the key does not match the certificate."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    return _load_into(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), tls)
+
+
+def _load_into(context: ssl.SSLContext, tls: Tls) -> bool:
     try:
         context.load_verify_locations(tls.ca)
         context.load_cert_chain(tls.certificate, tls.key, password="")
