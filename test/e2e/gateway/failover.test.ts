@@ -174,7 +174,9 @@ describe("concurrent submissions", () => {
 
     await target.app.inject({ method: "POST", url: "/tasks/batch", payload: items });
 
-    expect(target.node("n1").submissions.map((call) => call.items.length)).toEqual([1, 1, 2, 2]);
+    // Concurrent calls can arrive in any order.
+    const sizes = target.node("n1").submissions.map((call) => call.items.length);
+    expect(sizes.toSorted((a, b) => a - b)).toEqual([1, 1, 2, 2]);
   });
 });
 

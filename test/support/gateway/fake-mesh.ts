@@ -8,6 +8,7 @@ import { Overview } from "../../../src/gateway/overview/overview.js";
 import { buildServer, type ServerLimits, type ServerOptions } from "../../../src/gateway/server.js";
 import type { Task } from "../../../src/gen/mesh/v1/task.js";
 import type { LocalLinks } from "../../../src/rpc/links/local-links.js";
+import { waitFor } from "../wait-for.js";
 import { FakeNode } from "./fake-node.js";
 import { findMismatch } from "./openapi/description-check.js";
 
@@ -88,7 +89,19 @@ export class FakeMesh {
     mesh.directory.nodes = mesh.nodes.map(recordOf);
     mesh.elect("n1");
     mesh.#client.start();
+    await mesh.#waitUntilConnected();
     return mesh;
+  }
+
+  /** If connecting to the leader is slow, the gateway uses another node, and fake nodes do not forward calls. */
+  async #waitUntilConnected(): Promise<void> {
+    await waitFor("the gateway calls the leader", async () => {
+      const request = { withoutCounts: true };
+      const { nodeId, leaderId } = await this.#client.call("getCluster", request, {
+        target: "leader",
+      });
+      return nodeId === leaderId;
+    });
   }
 
   node(id: string): FakeNode {
