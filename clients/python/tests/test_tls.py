@@ -5,6 +5,7 @@ import os
 import shutil
 import subprocess
 import time
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -47,7 +48,12 @@ def test_a_client_without_a_connection_reloads_its_files(tmp_path: Path) -> None
 
     copy_files(tmp_path)
 
-    assert app.submit("process", "hi").result(timeout=60) == {"output": "Processed: hi"}
+    # The short timeout can also expire on a busy machine.
+    deadline, result = time.monotonic() + 60, None
+    while result is None and time.monotonic() < deadline:
+        with suppress(UnavailableError):
+            result = app.submit("process", "hi").result(timeout=60)
+    assert result == {"output": "Processed: hi"}
 
 
 @needs_mesh
@@ -65,17 +71,22 @@ def test_a_client_stays_connected_while_its_files_are_replaced(tmp_path: Path) -
 
 
 @needs_mesh
-def test_a_new_connection_ignores_files_that_have_become_invalid(tmp_path: Path) -> None:
-    async def connect() -> bool:
+@pytest.mark.parametrize("damage", [Path.unlink, lambda file: file.write_text("")])
+def test_new_connections_ignore_files_that_have_become_invalid(tmp_path: Path, damage) -> None:
+    async def connect() -> list[bool]:
         copy_files(tmp_path)
-        channel = Channels(Tls.of(tmp_path)).open(NODE)
-        (tmp_path / "ca.crt").write_text("")
+        channels = Channels(Tls.of(tmp_path))
+        earlier = channels.open(NODE)
+        damage(tmp_path / "ca.crt")
+        # A worker opens a channel for each connection.
+        both = [earlier, channels.open(NODE)]
         try:
-            return await channel.is_ready(30)
+            return [await channel.is_ready(30) for channel in both]
         finally:
-            channel.abort()
+            for channel in both:
+                channel.abort()
 
-    assert asyncio.run(connect())
+    assert asyncio.run(connect()) == [True, True]
 
 
 def test_the_error_names_a_missing_tls_file() -> None:

@@ -12,7 +12,6 @@ import time
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager, suppress
 from http import HTTPStatus
-from ssl import SSLContext
 from typing import Any
 from weakref import WeakSet
 
@@ -29,7 +28,7 @@ from ..errors import RefusedError, invalid
 from ..gen.task_service_pb2 import Problem
 from .dial import host_and_port, open_socket, with_redial
 from .http2 import Http2Protocol
-from .tls import Tls, is_loadable
+from .tls import Tls, TlsLoader
 from .transfer_clock import SLOW_LINK_BYTES_PER_SECOND, TransferClock
 
 #: Detects a frozen or unreachable node during a long call.
@@ -77,7 +76,7 @@ class Channel(client.Channel):
     def __init__(
         self,
         address: str,
-        tls: Tls | None,
+        tls: TlsLoader | None,
         token: str | None,
         ping_after: float | None,
         clock: TransferClock,
@@ -93,12 +92,8 @@ class Channel(client.Channel):
         self.was_refused = False
         self._connecting_since = 0.0
         host, port = host_and_port(address)
-        self._tls = tls
-        self._tls_state: tuple[int, ...] | None = None
-        self._has_valid_tls = False
-        self._context: SSLContext | None = None
-        self._verified_name: str | None = None
-        self._load_tls()
+        self._tls_loader = tls
+        self._tls = tls.load() if tls else None
         self._headers = {} if token is None else {"authorization": f"Bearer {token}"}
         self._connecting: asyncio.Task[bool] | None = None
         name = self._verified_name or host
@@ -106,7 +101,7 @@ class Channel(client.Channel):
         super().__init__(
             f"[{name}]" if ":" in name else name,
             port,
-            ssl=self._context,
+            ssl=self._tls.context if self._tls else None,
             # By default, grpclib would try an import in the background thread.
             codec=ProtoCodec(),
             config=Configuration(http2_stream_window_size=window_bytes),
@@ -268,32 +263,25 @@ class Channel(client.Channel):
     def _protocol_factory(self) -> Http2Protocol:
         return Http2Protocol(self._config, self._h2_config, self.clock, self._ping_after)
 
-    def _load_tls(self) -> None:
-        """:raises RefusedError: if the files cannot be read, and no valid ones were loaded"""
-        if self._tls is None or (state := self._tls.state) == self._tls_state:
-            return
-        is_valid = is_loadable(self._tls)
-        # The files do not match while they are being replaced.
-        if self._has_valid_tls and not is_valid:
-            return
-        self._context = self._tls.context()
-        self._verified_name = self._tls.verified_name() or host_and_port(self._address)[0]
-        self._tls_state, self._has_valid_tls = state, is_valid
+    @property
+    def _verified_name(self) -> str | None:
+        return (self._tls.verified_name or host_and_port(self._address)[0]) if self._tls else None
 
     async def _attempt_connection(self) -> Http2Protocol:
         sock = await open_socket(self._address)
         _, protocol = await asyncio.get_running_loop().create_connection(
             self._protocol_factory,
             sock=sock,
-            ssl=self._context,
+            ssl=self._tls.context if self._tls else None,
             server_hostname=self._verified_name,
-            ssl_shutdown_timeout=TLS_SHUTDOWN_SECONDS if self._context else None,
+            ssl_shutdown_timeout=TLS_SHUTDOWN_SECONDS if self._tls else None,
         )
         return protocol
 
     async def _create_connection(self) -> Http2Protocol:
-        with suppress(RefusedError):
-            self._load_tls()
+        if self._tls_loader is not None:
+            with suppress(RefusedError):
+                self._tls = self._tls_loader.load(self._tls)
         async with asyncio.timeout(CONNECT_SECONDS):
             protocol = await with_redial(self._attempt_connection, Http2Protocol.abort)
         # A dying node or a proxy can accept a connection and then reset it. grpclib would raise
@@ -336,7 +324,8 @@ class Channels:
     def __init__(
         self, tls: Tls | None = None, token: str | None = None, insecure: bool = False
     ) -> None:
-        self._tls, self._token, self._insecure = tls, token, insecure
+        self._tls = TlsLoader(tls) if tls else None
+        self._token, self._insecure = token, insecure
 
     def open(
         self,

@@ -124,12 +124,39 @@ class Tls:
                 end.do_handshake()
 
 
-def is_loadable(tls: Tls) -> bool:
-    """False if a file is missing or invalid, or if the key does not match the certificate."""
-    return _load_into(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), tls)
+@dataclass(frozen=True)
+class LoadedTls:
+    context: ssl.SSLContext
+    verified_name: str | None
+    #: `Tls.state` before the files were read.
+    state: tuple[int, ...]
+
+
+class TlsLoader:
+    """Keeps an application's last valid files, because new ones are invalid while being copied."""
+
+    def __init__(self, tls: Tls) -> None:
+        self._tls = tls
+        self._last_valid: LoadedTls | None = None
+
+    def load(self, current: LoadedTls | None = None) -> LoadedTls:
+        """:param current: returned if the files have not changed
+        :raises RefusedError: if the files cannot be read, and no valid ones were loaded
+        """
+        state = self._tls.state
+        if current is not None and current.state == state:
+            return current
+        is_valid = _load_into(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), self._tls)
+        if not is_valid and self._last_valid is not None:
+            return self._last_valid
+        loaded = LoadedTls(self._tls.context(), self._tls.verified_name(), state)
+        if is_valid and self._tls.state == state:
+            self._last_valid = loaded
+        return self._last_valid or loaded
 
 
 def _load_into(context: ssl.SSLContext, tls: Tls) -> bool:
+    """False if a file is missing or invalid, or if the key does not match the certificate."""
     try:
         context.load_verify_locations(tls.ca)
         context.load_cert_chain(tls.certificate, tls.key, password="")
