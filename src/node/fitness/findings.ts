@@ -7,7 +7,7 @@ import {
   type MachinePart,
   unreachableText,
 } from "../../contract/fitness.js";
-import type { FitnessFinding, FitnessReport } from "../../gen/mesh/v1/fitness.js";
+import type { FitnessFinding, FitnessReport, MachineProblem } from "../../gen/mesh/v1/fitness.js";
 
 /** Every recent sync must take this long for a disk to be slow. A spinning disk needs a tenth of it. */
 export const SLOW_SYNC_MS = 200;
@@ -38,10 +38,21 @@ export interface MeshReports {
   readonly slackMs: number;
 }
 
-export type Finding = Omit<FitnessFinding, "lasting" | "part"> & { readonly part: MachinePart };
+export interface Finding extends Omit<FitnessFinding, "lasting" | "part"> {
+  readonly part: MachinePart;
+  /** Whether the report itself shows that the fault has lasted. */
+  readonly lasting?: boolean;
+}
+
+/** Between its stalls, a disk can store entries. */
+const RECURRING_IMPAIRMENTS: Readonly<Record<string, Impairment>> = {
+  disk: "slow",
+  "redis-access": "no-redis",
+};
 
 interface NodeProblem {
-  readonly impairment: Impairment;
+  /** Absent if the node itself serves well. */
+  readonly impairment?: Impairment | undefined;
   readonly part: MachinePart;
   readonly message: string;
 }
@@ -56,7 +67,7 @@ export function findingsOf(mesh: MeshReports): Finding[] {
 
 /** The worst impairment of a member that reports. */
 export function impairmentOf(member: MemberReport, mesh: MeshReports): Impairment | undefined {
-  const problems = nodeProblems(member, mesh);
+  const problems = problemsOf(member, mesh);
   return IMPAIRMENTS.find((one) => problems.some(({ impairment }) => impairment === one));
 }
 
@@ -70,7 +81,7 @@ export function isClearlyFitter(
   const impairment = impairmentOf(member, mesh);
   if (theirs === undefined || own === undefined || impairment === undefined) return false;
   if (rankOf(impairmentOf(other, mesh)) <= rankOf(impairment)) return false;
-  const isOnlySlow = impairment === "slow" && !isNearlyFull(own);
+  const isOnlySlow = impairment === "slow" && !isNearlyFull(own) && !isRecurring(own, "disk");
   return !isOnlySlow || CLEARLY_FASTER * theirs.syncMs <= own.syncMs;
 }
 
@@ -94,7 +105,7 @@ function memberFindings(member: MemberReport, mesh: MeshReports): Finding[] {
   const { id, report, isSilent } = member;
   if (report === undefined) return [];
   const finding = (part: MachinePart, message: string): Finding => ({
-    ...{ nodeId: id, part, peerId: "" },
+    ...{ nodeId: id, part, peerId: "", lasting: isRecurring(report, part) },
     message: `node ${id}: ${message}`,
   });
   if (isSilent) {
@@ -102,13 +113,11 @@ function memberFindings(member: MemberReport, mesh: MeshReports): Finding[] {
     const cause = report.diskError === "" ? [] : [finding("disk", diskErrorText(report))];
     return [{ ...finding("node", ""), message: unreachableText(id) }, ...cause];
   }
-  const machineProblems = report.machineProblems.filter(({ part }) => part !== "link");
-  return [...nodeProblems(member, mesh), ...machineProblems].map(({ part, message }) =>
-    finding(part as MachinePart, message),
-  );
+  return problemsOf(member, mesh).map(({ part, message }) => finding(part, message));
 }
 
-function nodeProblems(member: MemberReport, mesh: MeshReports): NodeProblem[] {
+/** The problems in a member's latest report, except those of its links. */
+export function problemsOf(member: MemberReport, mesh: MeshReports): NodeProblem[] {
   const { report } = member;
   if (report === undefined) return [];
   const disk = diskProblem(report, mesh.slackMs);
@@ -116,7 +125,16 @@ function nodeProblems(member: MemberReport, mesh: MeshReports): NodeProblem[] {
   const log = disk?.impairment === "stalled" ? undefined : logProblem(report);
   const network = lossProblem(member, mesh);
   const redis = redisProblem(report, mesh) ?? lossyPrimaryProblem(member, mesh);
-  return [disk, log, network, redis].filter((problem) => problem !== undefined);
+  const machine = report.machineProblems.filter(({ part }) => part !== "link").map(reportedProblem);
+  const current = [disk, log, network, redis, ...machine].filter((one) => one !== undefined);
+  const recurring = report.recurringProblems.filter(
+    ({ part }) => !current.some((one) => one.part === part),
+  );
+  return [...current, ...recurring.map(reportedProblem)];
+}
+
+function reportedProblem({ part, message }: MachineProblem): NodeProblem {
+  return { part: part as MachinePart, message, impairment: RECURRING_IMPAIRMENTS[part] };
 }
 
 /** The voters with a lossy link to this member, as either end has measured it. */
@@ -233,6 +251,8 @@ function currentReport({ report, isSilent }: MemberReport): FitnessReport | unde
   return isSilent ? undefined : report;
 }
 
+const isRecurring = ({ recurringProblems }: FitnessReport, part: MachinePart): boolean =>
+  recurringProblems.some((one) => one.part === part);
 const isNearlyFull = ({ freeBytes = Infinity }: FitnessReport): boolean =>
   freeBytes < MIN_FREE_BYTES;
 const diskErrorText = ({ diskError }: FitnessReport): string =>

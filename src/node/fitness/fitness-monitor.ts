@@ -6,6 +6,7 @@ import type { FitnessFinding, FitnessReport, MachineAddresses } from "../../gen/
 import { MAX_LEADERSHIP_PRIORITY, type RaftStatus } from "../../raft/index.js";
 import type { NodeFitness } from "../api/handlers.js";
 import type { NodeContext } from "../context/node-context.js";
+import { RecentFaults, RecurringFaults } from "./fault-history.js";
 import {
   type Finding,
   findingsOf,
@@ -34,9 +35,6 @@ const SILENT_AFTER_MS = 3_500;
 const MOVE_AFTER_MS = 2_000;
 /** How long a finding must last to affect health. A restart or a failover causes shorter ones. */
 const LASTING_AFTER_MS = 4_000;
-/** How long a node must work after a network fault to count again. Packet loss causes faults with gaps between them. */
-const RECOVERY_MS = 10_000;
-const NETWORK_PARTS: readonly string[] = ["node", "redis-access"];
 
 export interface FitnessMonitorParts extends Pick<NodeContext, "id" | "addressOf"> {
   readonly raft: Pick<NodeContext["raft"], "status" | "slackMs" | "setLeadershipPriority">;
@@ -61,8 +59,8 @@ export class FitnessMonitor implements NodeFitness {
   /** A finding stays lasting, even if the time that it needs for that grows. */
   #lastingKeys = new Set<string>();
   readonly #fitterDurations = new Durations();
-  /** When each member last had a network fault that affected health. */
-  readonly #networkFaultAtMs = new Map<string, number>();
+  readonly #recurringFaults = new RecurringFaults();
+  readonly #recentFaults = new RecentFaults();
   readonly #listeners = new Set<() => void>();
   #report: FitnessReport;
   #commitWait: { readonly commit: number; readonly sinceMs: number } | undefined;
@@ -131,7 +129,7 @@ export class FitnessMonitor implements NodeFitness {
   findings(): FitnessFinding[] {
     const mesh = this.#mesh(this.#parts.raft.status());
     const findings = this.#findingsIn(mesh);
-    return [...findings, ...this.#recoveryFindings(mesh, findings)];
+    return [...findings, ...this.#recentFaults.findings(mesh, findings, this.#parts.monotonicMs())];
   }
 
   /**
@@ -158,7 +156,7 @@ export class FitnessMonitor implements NodeFitness {
     this.#probeLinks(mesh);
     const findings = this.#findingsIn(mesh);
     this.#logChanges(findings);
-    this.#recordNetworkFaults(findings, unreachable);
+    this.#recentFaults.record(findings, unreachable, monotonicMs());
     const sidelinedBy = self && this.#compare(self, mesh, status);
     const isCommitStalled = findings.some(({ part, lasting }) => part === "commit" && lasting);
     if (sidelinedBy === this.#sidelinedBy && isCommitStalled === this.#isCommitStalled) return;
@@ -175,16 +173,20 @@ export class FitnessMonitor implements NodeFitness {
   }
 
   #readReport(status: RaftStatus): void {
-    const { own, monotonicMs } = this.#parts;
+    const { id: ownId, own, monotonicMs } = this.#parts;
     const peers = peersOf(status);
     this.#expected.update(peers, monotonicMs());
     // A report that is kept would pass for a current one when its sender is a peer again.
     for (const id of this.#received.keys()) if (!peers.includes(id)) this.#received.delete(id);
     this.#report = own.read(peers.filter((id) => this.#isSilent(id)));
     this.#report.lossyPeers = this.#parts.loss?.lossyPeers ?? [];
+    const mesh = this.#mesh(status);
+    const self = mesh.members.find(({ id }) => id === ownId);
+    if (self !== undefined)
+      this.#report.recurringProblems = this.#recurringFaults.update(self, mesh, monotonicMs());
     if (status.role === "leader") {
       const hasOlderMember = peers.some((id) => this.#olderPeers.has(id));
-      this.#report.machines = agreedAddresses(this.#mesh(status).members, hasOlderMember);
+      this.#report.machines = agreedAddresses(mesh.members, hasOlderMember);
     }
   }
 
@@ -251,6 +253,7 @@ export class FitnessMonitor implements NodeFitness {
       const key = keyOf(finding);
       const afterMs = outranked.includes(finding.nodeId) ? MOVE_AFTER_MS : LASTING_AFTER_MS;
       return (
+        finding.lasting === true ||
         this.#lastingKeys.has(key) ||
         this.#findingDurations.msOf(key, nowMs) >= afterMs + raft.slackMs
       );
@@ -259,34 +262,6 @@ export class FitnessMonitor implements NodeFitness {
     return findings.map((finding) => ({
       ...finding,
       lasting: this.#lastingKeys.has(keyOf(finding)),
-    }));
-  }
-
-  #recordNetworkFaults(findings: readonly FitnessFinding[], unreachable: readonly string[]): void {
-    const nowMs = this.#parts.monotonicMs();
-    const faults = findings.filter(({ part, lasting }) => lasting && NETWORK_PARTS.includes(part));
-    for (const id of [...unreachable, ...faults.map(({ nodeId }) => nodeId)])
-      this.#networkFaultAtMs.set(id, nowMs);
-    for (const [id, atMs] of this.#networkFaultAtMs)
-      if (nowMs - atMs >= RECOVERY_MS) this.#networkFaultAtMs.delete(id);
-  }
-
-  /** These affect only fault tolerance and readiness. */
-  #recoveryFindings(
-    { members }: MeshReports,
-    current: readonly FitnessFinding[],
-  ): FitnessFinding[] {
-    const nowMs = this.#parts.monotonicMs();
-    const isRecovering = ({ id, report }: MemberReport): boolean => {
-      if (current.some(({ nodeId, part }) => nodeId === id && NETWORK_PARTS.includes(part)))
-        return false;
-      const agoMs = nowMs - (this.#networkFaultAtMs.get(id) ?? -Infinity);
-      // A restart explains the faults before it, and those while the node reconnects.
-      return (report?.uptimeMs ?? 0) - agoMs > RECOVERY_MS;
-    };
-    return members.filter(isRecovering).map(({ id }) => ({
-      ...{ nodeId: id, part: "node", peerId: "", lasting: false },
-      message: `node ${id}: it lost a connection in the last ${RECOVERY_MS / 1_000} s`,
     }));
   }
 

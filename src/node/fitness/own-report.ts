@@ -80,6 +80,7 @@ export class OwnReport {
       resolved: this.#hosts?.latest ?? [],
       machines: [],
       lossyPeers: [],
+      recurringProblems: [],
       createdAtMs: Math.floor(performance.timeOrigin + performance.now()),
       uptimeMs: Math.floor(performance.now() - this.#startedAtMs),
     };

@@ -1,4 +1,5 @@
 // The faults of machines that the torture and the failover benchmark inject, and what health must report for each.
+import { setTimeout as sleep } from "node:timers/promises";
 import { killQuietly } from "../../../../src/cli/launcher/processes.js";
 import type { MachinePart } from "../../../../src/contract/fitness.js";
 import type { Packets } from "../network.js";
@@ -8,6 +9,9 @@ import { type Finding, PORTS, type ServerProcess, type Servers } from "./servers
 const SLOW_SYNC_MS = 400;
 /** Longer than any run. */
 const HUNG_SYNC_MS = 24 * 3_600_000;
+/** Too short for one episode to affect health. */
+const EPISODE_MS = 3_000;
+const EPISODE_GAP_MS = 1_000;
 const MESH_PORTS = [PORTS.node, PORTS.redis, PORTS.sentinel];
 /** The end of a broken link cannot tell it from a dead machine. */
 const NETWORK_PARTS: readonly MachinePart[] = ["link", "redis-access", "node"];
@@ -88,8 +92,30 @@ const lossy = (percent: number, parts: MachineFault["parts"]): MachineFault =>
     servers.network.drop(trafficOf(servers, [host], `numgen random mod 100 < ${percent}`)),
   );
 
+const hungSyncs = ofMachine(["disk"], ({ disks }, host) => disks.delaySyncs(host, HUNG_SYNC_MS));
+
+function intermittent(fault: MachineFault): MachineFault {
+  const inject: MachineFault["inject"] = (servers, ...machines) => {
+    const healed = new AbortController();
+    const pause = (ms: number) => sleep(ms, undefined, healed).catch(() => undefined);
+    const episodes = (async () => {
+      while (!healed.signal.aborted) {
+        const heal = await fault.inject(servers, ...machines);
+        await pause(EPISODE_MS);
+        await heal();
+        await pause(EPISODE_GAP_MS);
+      }
+    })();
+    return () => {
+      healed.abort();
+      return episodes;
+    };
+  };
+  return { ...fault, inject };
+}
+
 export const FAULTS = {
-  "hung-fsync": ofMachine(["disk"], ({ disks }, host) => disks.delaySyncs(host, HUNG_SYNC_MS)),
+  "hung-fsync": hungSyncs,
   "slow-fsync": ofMachine(["disk"], ({ disks }, host) => disks.delaySyncs(host, SLOW_SYNC_MS)),
   "full-disk": ofMachine(["disk"], ({ disks }, host) => disks.fill(host)),
 
@@ -125,6 +151,11 @@ export const FAULTS = {
   },
   "dns-timeout": ofMesh(({ names }) => names.silence()),
   "dns-failure": ofMesh(({ names }) => names.fail()),
+
+  "intermittent-fsync": intermittent(hungSyncs),
+  "intermittent-node": intermittent(frozen("node")),
+  "intermittent-redis": intermittent(frozen("redis")),
+  "intermittent-6380": intermittent(cutPort(PORTS.redis)),
 
   stopped: ofMachine(["node"], async (servers, host) => {
     const code = await servers.network.stop(host);

@@ -20,6 +20,7 @@ class Mesh {
   readonly priorities: Record<string, number> = {};
   /** Directions, such as "n2 n3", in which nothing arrives. */
   readonly cuts = new Set<string>();
+  readonly frozen = new Set<string>();
   /** The peers to which each node measures loss. */
   readonly lossy: Record<string, string[]> = {};
   readonly warnings: string[] = [];
@@ -42,6 +43,7 @@ class Mesh {
     let lowest = Infinity;
     for (const endMs = this.#nowMs + ms; this.#nowMs < endMs; this.#nowMs += STEP_MS) {
       IDS.forEach((id, at) => {
+        if (this.frozen.has(id)) return;
         const sinceStartMs = this.#nowMs - (this.offsetsMs[at] ?? 0);
         if (sinceStartMs >= 0 && sinceStartMs % CHECK_INTERVAL_MS === 0) this.at(id).check();
       });
@@ -140,6 +142,114 @@ describe("after a network fault", () => {
     mesh.facts["n2"] = { uptimeMs: 3_000 };
     mesh.run(2_000);
     expect(messages(mesh)).toEqual([]);
+  });
+});
+
+describe("an intermittent fault", () => {
+  const down = (part: string) => ({
+    machineProblems: [{ part, message: "down", peerHost: "", down: true }],
+  });
+
+  /** Runs a fault that is too short to count on its own, and a gap. Returns the leader's lowest priority. */
+  function episode(mesh: Mesh, facts: Mesh["facts"], { faultMs = 1_500, gapMs = 2_500 } = {}) {
+    const before = IDS.map((id) => [id, mesh.facts[id] ?? {}]);
+    Object.assign(mesh.facts, facts);
+    const lowest = mesh.run(faultMs);
+    Object.assign(mesh.facts, Object.fromEntries(before));
+    return Math.min(lowest, mesh.run(gapMs));
+  }
+
+  test.each<[string, Partial<FitnessReport>, boolean]>([
+    ["disk", HUNG, true],
+    ["disk", { diskError: "EIO" }, true],
+    ["redis-access", NO_REDIS, true],
+    ["redis", down("redis"), false],
+    ["sentinel", down("sentinel"), false],
+    ["gateway", down("gateway"), false],
+  ])("of %s is named from its third episode until 10 s after its last: %j", (part, n1, moves) => {
+    const mesh = new Mesh();
+    for (const id of IDS) mesh.facts[id] = { syncMs: 2 };
+    expect([episode(mesh, { n1 }), episode(mesh, { n1 }), mesh.findings()]).toEqual([10, 10, []]);
+
+    for (let count = 0; count < 3; count++) {
+      episode(mesh, { n1 });
+      expect([mesh.findings(), mesh.priorities["n1"] !== 10]).toEqual([[`n1 ${part}`], moves]);
+    }
+    expect(mesh.warnings).toHaveLength(1);
+    expect(mesh.at("n1").findings()[0]?.message).toContain("intermittent fault, seen 5 times");
+
+    mesh.run(7_000);
+    expect(mesh.findings()).toEqual([`n1 ${part}`]);
+    mesh.run(1_000);
+    expect([mesh.findings(), mesh.priorities["n1"]]).toEqual([[], 10]);
+  });
+
+  test.each<[string, (mesh: Mesh, count: number) => number]>([
+    ["rare stalls", (mesh) => episode(mesh, { n1: HUNG }, { gapMs: 10_000 })],
+    ["what a single check sees", (mesh) => episode(mesh, { n1: HUNG }, { faultMs: 250 })],
+    ["restarts of Redis", (mesh) => episode(mesh, { n1: NO_REDIS, n2: NO_REDIS, n3: NO_REDIS })],
+    [
+      "the failovers of a rolling restart",
+      (mesh, redisEpoch) => {
+        mesh.facts["n1"] = { redisEpoch };
+        return episode(mesh, { n1: { ...NO_REDIS, ...down("redis"), redisEpoch } });
+      },
+    ],
+  ])("is not inferred from %s", (_, inject) => {
+    const mesh = new Mesh();
+
+    for (let count = 0; count < 6; count++)
+      expect([inject(mesh, count), mesh.at("n1").findings()]).toEqual([10, []]);
+  });
+
+  test("of a node's process is named after its third stall, although it never counts as silent", () => {
+    const mesh = new Mesh();
+    mesh.slackMs = 5_000;
+
+    const findings = [1, 2, 3].map(() => {
+      mesh.frozen.add("n2");
+      mesh.run(3_000);
+      mesh.frozen.clear();
+      mesh.run(500);
+      return mesh.findings();
+    });
+
+    expect(findings).toEqual([[], [], ["n2 node"]]);
+  });
+
+  test.each([
+    [3_000, ["n1 disk"]],
+    [1_800, []],
+  ])(
+    "of a busy machine's disk, with syncs of %i ms, has the findings %j",
+    (pendingSyncMs, expected) => {
+      const mesh = new Mesh();
+      mesh.slackMs = 2_000;
+
+      for (let count = 0; count < 3; count++) episode(mesh, { n1: { pendingSyncMs } });
+
+      expect(mesh.findings()).toEqual(expected);
+    },
+  );
+
+  test("of all disks is named, but moves nothing", () => {
+    const mesh = new Mesh();
+
+    for (let count = 0; count < 6; count++)
+      expect(episode(mesh, { n1: HUNG, n2: HUNG, n3: HUNG })).toBe(10);
+
+    expect(mesh.findings()).toEqual(IDS.map((id) => `${id} disk`));
+  });
+
+  test("with long episodes counts against fault tolerance in its first gap", () => {
+    const mesh = new Mesh();
+    mesh.facts["n2"] = { uptimeMs: 60_000 };
+
+    episode(mesh, { n2: HUNG }, { faultMs: 25_000 });
+
+    expect(mesh.at("n1").findings()).toMatchObject([
+      { nodeId: "n2", part: "disk", lasting: false },
+    ]);
   });
 });
 

@@ -1,0 +1,118 @@
+// Remembers faults that have ended, because a part that fails intermittently looks fit between its failures.
+import type { MachinePart } from "../../contract/fitness.js";
+import type { FitnessFinding, MachineProblem } from "../../gen/mesh/v1/fitness.js";
+import { type MemberReport, type MeshReports, problemsOf } from "./findings.js";
+
+/** How long a part must work before its faults are forgotten. */
+const RECOVERY_MS = 10_000;
+/** A restart or a failover can cause two episodes. */
+const RECURRING_EPISODES = 3;
+/** Two checks must see an episode, because a node that resumes from a stall briefly finds everything overdue. */
+const MIN_EPISODE_MS = 200;
+/** The full slack allows for a rare, long delay. It would hide the regular stalls of a busy machine's disk. */
+const SLACK_SHARE = 0.25;
+/** A node that checks nothing for this long was frozen. Its peers allow more time for a node that often stalls. */
+const FROZEN_AFTER_MS = 2_000;
+
+const REDIS_PARTS: readonly MachinePart[] = ["redis-access", "redis", "sentinel"];
+/** The log is left out, because load alone can make it fall behind repeatedly. */
+const OWN_PARTS: readonly MachinePart[] = [...REDIS_PARTS, "disk", "gateway", "supervisor"];
+
+interface Episodes {
+  readonly count: number;
+  /** Of the latest episode. */
+  readonly startedAtMs: number;
+  readonly seenAtMs: number;
+  readonly message: string;
+}
+
+/** The parts of a node's own machine that keep failing. It reports them, so all nodes see one continuous fault. */
+export class RecurringFaults {
+  readonly #failingSinceMs = new Map<MachinePart, number>();
+  readonly #episodes = new Map<MachinePart, Episodes>();
+  #redisEpoch: number | undefined;
+  #updatedAtMs = Infinity;
+
+  /** @param self this node, with a report that has no recurring problems yet */
+  update(self: MemberReport, mesh: MeshReports, nowMs: number): MachineProblem[] {
+    const frozenMs = nowMs - this.#updatedAtMs;
+    if (frozenMs >= FROZEN_AFTER_MS) {
+      const message = `its process stalled for ${Math.round(frozenMs / 1_000)} s`;
+      this.#record("node", { startedAtMs: this.#updatedAtMs, seenAtMs: nowMs, message });
+    }
+    this.#updatedAtMs = nowMs;
+    const current = problemsOf(self, { ...mesh, slackMs: SLACK_SHARE * mesh.slackMs });
+    for (const part of OWN_PARTS) {
+      const { message } = current.find((one) => one.part === part) ?? {};
+      if (message === undefined) this.#failingSinceMs.delete(part);
+      else this.#recordFailure(part, message, nowMs);
+    }
+    this.#forgetRedisOutage(self, mesh);
+    for (const [part, { seenAtMs }] of this.#episodes)
+      if (nowMs - seenAtMs >= RECOVERY_MS) this.#episodes.delete(part);
+    return [...this.#episodes]
+      .filter(([, { count }]) => count >= RECURRING_EPISODES)
+      .map(([part, { count, message }]) => ({
+        ...{ part, peerHost: "", down: false },
+        message: `intermittent fault, seen ${count} times: ${message}`,
+      }));
+  }
+
+  #recordFailure(part: MachinePart, message: string, nowMs: number): void {
+    const startedAtMs = this.#failingSinceMs.get(part) ?? nowMs;
+    this.#failingSinceMs.set(part, startedAtMs);
+    if (nowMs - startedAtMs >= MIN_EPISODE_MS)
+      this.#record(part, { startedAtMs, seenAtMs: nowMs, message });
+  }
+
+  #record(part: MachinePart, episode: Omit<Episodes, "count">): void {
+    const previous = this.#episodes.get(part);
+    const count = (previous?.count ?? 0) + Number(previous?.startedAtMs !== episode.startedAtMs);
+    this.#episodes.set(part, { ...episode, count });
+  }
+
+  /** A failover, or a primary that no node can use, is not a fault of this machine. */
+  #forgetRedisOutage({ report }: MemberReport, { members }: MeshReports): void {
+    if (report?.redisEpoch !== this.#redisEpoch)
+      for (const part of REDIS_PARTS) this.#episodes.delete(part);
+    this.#redisEpoch = report?.redisEpoch;
+    if (!members.some((one) => !one.isSilent && one.report?.redisError === ""))
+      this.#episodes.delete("redis-access");
+  }
+}
+
+const LOST_CONNECTION = { part: "node", text: "it lost a connection" } as const;
+/** What a lasting fault of each part is reported as once it has ended. */
+const RECENT_FAULTS: Readonly<Record<string, { part: MachinePart; text: string }>> = {
+  node: LOST_CONNECTION,
+  "redis-access": LOST_CONNECTION,
+  disk: { part: "disk", text: "its disk had a fault" },
+};
+
+/** The members that had a lasting fault a moment ago. These findings affect only fault tolerance and readiness. */
+export class RecentFaults {
+  readonly #latest = new Map<string, { part: MachinePart; text: string; atMs: number }>();
+
+  /** @param unreachable the members whose connections show that they are lost */
+  record(findings: readonly FitnessFinding[], unreachable: readonly string[], nowMs: number): void {
+    for (const { nodeId, part, lasting } of findings) {
+      const fault = RECENT_FAULTS[part];
+      if (lasting && fault !== undefined) this.#latest.set(nodeId, { ...fault, atMs: nowMs });
+    }
+    for (const id of unreachable) this.#latest.set(id, { ...LOST_CONNECTION, atMs: nowMs });
+    for (const [id, { atMs }] of this.#latest)
+      if (nowMs - atMs >= RECOVERY_MS) this.#latest.delete(id);
+  }
+
+  findings(mesh: MeshReports, current: readonly FitnessFinding[], nowMs: number): FitnessFinding[] {
+    return mesh.members.flatMap(({ id, report }) => {
+      const fault = this.#latest.get(id);
+      if (fault === undefined) return [];
+      if (current.some(({ nodeId, part }) => nodeId === id && part in RECENT_FAULTS)) return [];
+      // A restart explains the faults before it, and those while the node reconnects.
+      if ((report?.uptimeMs ?? 0) - (nowMs - fault.atMs) <= RECOVERY_MS) return [];
+      const message = `node ${id}: ${fault.text} in the last ${RECOVERY_MS / 1_000} s`;
+      return [{ nodeId: id, part: fault.part, peerId: "", lasting: false, message }];
+    });
+  }
+}
