@@ -48,7 +48,7 @@ const command = comparisonBenchmark(
   .option(
     "--machines",
     "instead, inject faults into machines of `taskmesh server` (requires root on Linux, nft and cc; " +
-      "a round takes about 25 minutes)",
+      "a round takes about 30 minutes)",
   )
   .option(
     "--faults <a,b:role>",
