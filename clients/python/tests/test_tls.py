@@ -72,7 +72,7 @@ def test_a_client_stays_connected_while_its_files_are_replaced(tmp_path: Path) -
 
 @needs_mesh
 @pytest.mark.parametrize("damage", [Path.unlink, lambda file: file.write_text("")])
-def test_new_connections_ignore_files_that_have_become_invalid(tmp_path: Path, damage) -> None:
+def test_new_connections_ignore_files_that_have_become_invalid(tmp_path, damage, caplog) -> None:
     async def connect() -> list[bool]:
         copy_files(tmp_path)
         channels = Channels(Tls.of(tmp_path))
@@ -87,6 +87,7 @@ def test_new_connections_ignore_files_that_have_become_invalid(tmp_path: Path, d
                 channel.abort()
 
     assert asyncio.run(connect()) == [True, True]
+    assert caplog.text.count(f"keeping the previous TLS files: TLS cannot use {tmp_path}") == 1
 
 
 def test_the_error_names_a_missing_tls_file() -> None:

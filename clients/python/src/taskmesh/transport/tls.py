@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import binascii
+import logging
 import re
 import ssl
 import warnings
@@ -13,6 +14,8 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import invalid
+
+logger = logging.getLogger("taskmesh")
 
 PEM_CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----([^-]+)-----END CERTIFICATE-----")
 # DER stores names as plain text, so these patterns need no X.509 parser.
@@ -138,6 +141,7 @@ class TlsLoader:
     def __init__(self, tls: Tls) -> None:
         self._tls = tls
         self._last_valid: LoadedTls | None = None
+        self._logged_state: tuple[int, ...] | None = None
 
     def load(self, current: LoadedTls | None = None) -> LoadedTls:
         """:param current: returned if the files have not changed
@@ -148,6 +152,9 @@ class TlsLoader:
             return current
         is_valid = _load_into(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), self._tls)
         if not is_valid and self._last_valid is not None:
+            if state != self._logged_state:
+                self._logged_state = state
+                logger.warning("keeping the previous TLS files: %s", self._tls._problem())
             return self._last_valid
         loaded = LoadedTls(self._tls.context(), self._tls.verified_name(), state)
         if is_valid and self._tls.state == state:
