@@ -81,38 +81,37 @@ export class RecurringFaults {
   }
 }
 
-const LOST_CONNECTION = { part: "node", text: "it lost a connection" } as const;
-/** What a lasting fault of each part is reported as once it has ended. */
-const RECENT_FAULTS: Readonly<Record<string, { part: MachinePart; text: string }>> = {
-  node: LOST_CONNECTION,
-  "redis-access": LOST_CONNECTION,
-  disk: { part: "disk", text: "its disk had a fault" },
-};
-
 /** The members that had a lasting fault a moment ago. These findings affect only fault tolerance and readiness. */
 export class RecentFaults {
-  readonly #latest = new Map<string, { part: MachinePart; text: string; atMs: number }>();
+  readonly #faultAtMs = new Map<string, number>();
 
   /** @param unreachable the members whose connections show that they are lost */
   record(findings: readonly FitnessFinding[], unreachable: readonly string[], nowMs: number): void {
-    for (const { nodeId, part, lasting } of findings) {
-      const fault = RECENT_FAULTS[part];
-      if (lasting && fault !== undefined) this.#latest.set(nodeId, { ...fault, atMs: nowMs });
-    }
-    for (const id of unreachable) this.#latest.set(id, { ...LOST_CONNECTION, atMs: nowMs });
-    for (const [id, { atMs }] of this.#latest)
-      if (nowMs - atMs >= RECOVERY_MS) this.#latest.delete(id);
+    const faults = findings.filter((one) => one.lasting && needsRecovery(one));
+    for (const id of [...unreachable, ...faults.map(({ nodeId }) => nodeId)])
+      this.#faultAtMs.set(id, nowMs);
+    for (const [id, atMs] of this.#faultAtMs)
+      if (nowMs - atMs >= RECOVERY_MS) this.#faultAtMs.delete(id);
   }
 
-  findings(mesh: MeshReports, current: readonly FitnessFinding[], nowMs: number): FitnessFinding[] {
-    return mesh.members.flatMap(({ id, report }) => {
-      const fault = this.#latest.get(id);
-      if (fault === undefined) return [];
-      if (current.some(({ nodeId, part }) => nodeId === id && part in RECENT_FAULTS)) return [];
-      // A restart explains the faults before it, and those while the node reconnects.
-      if ((report?.uptimeMs ?? 0) - (nowMs - fault.atMs) <= RECOVERY_MS) return [];
-      const message = `node ${id}: ${fault.text} in the last ${RECOVERY_MS / 1_000} s`;
-      return [{ nodeId: id, part: fault.part, peerId: "", lasting: false, message }];
-    });
+  findings(
+    { members }: MeshReports,
+    current: readonly FitnessFinding[],
+    ownUptimeMs: number,
+    nowMs: number,
+  ): FitnessFinding[] {
+    const isRecovering = ({ id, report }: MemberReport): boolean => {
+      if (current.some((one) => one.nodeId === id && needsRecovery(one))) return false;
+      const agoMs = nowMs - (this.#faultAtMs.get(id) ?? -Infinity);
+      // A restart of either node explains the faults before it, and those while it reconnects.
+      return Math.min(report?.uptimeMs ?? 0, ownUptimeMs) - agoMs > RECOVERY_MS;
+    };
+    return members.filter(isRecovering).map(({ id }) => ({
+      ...{ nodeId: id, part: "node", peerId: "", lasting: false },
+      message: `node ${id}: it recovered from a fault less than ${RECOVERY_MS / 1_000} s ago`,
+    }));
   }
 }
+
+const needsRecovery = ({ part }: FitnessFinding): boolean =>
+  ["node", "disk", "redis-access"].includes(part);

@@ -129,7 +129,9 @@ export class FitnessMonitor implements NodeFitness {
   findings(): FitnessFinding[] {
     const mesh = this.#mesh(this.#parts.raft.status());
     const findings = this.#findingsIn(mesh);
-    return [...findings, ...this.#recentFaults.findings(mesh, findings, this.#parts.monotonicMs())];
+    const nowMs = this.#parts.monotonicMs();
+    const recent = this.#recentFaults.findings(mesh, findings, this.#report.uptimeMs, nowMs);
+    return [...findings, ...recent];
   }
 
   /**

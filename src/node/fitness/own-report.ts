@@ -96,9 +96,10 @@ export class OwnReport {
   #machineProblems(): MachineProblem[] {
     if (this.#machine === undefined) return [];
     const { problems, atMs } = this.#machine;
-    if (performance.now() - atMs < SUPERVISOR_SILENCE_MS + this.#node.raft.slackMs)
-      return [...problems];
-    const message = 'its "taskmesh server" process does not respond';
+    const silenceMs = SUPERVISOR_SILENCE_MS + this.#node.raft.slackMs;
+    if (performance.now() - atMs < silenceMs) return [...problems];
+    const isStarting = atMs === -Infinity && performance.now() - this.#startedAtMs < silenceMs;
+    const message = `its "taskmesh server" process ${isStarting ? "has not reported yet" : "does not respond"}`;
     return [{ part: "supervisor", message, peerHost: "", down: false }];
   }
 }

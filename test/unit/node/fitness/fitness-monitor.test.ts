@@ -127,19 +127,19 @@ describe("after a network fault", () => {
     const mesh = new Mesh();
     inject(mesh);
     mesh.cuts.clear();
-    mesh.facts["n2"] = UP;
+    Object.assign(mesh.facts, { n1: UP, n2: UP });
 
     mesh.run(9_000);
-    expect(messages(mesh)).toEqual(["node n2: it lost a connection in the last 10 s"]);
+    expect(messages(mesh)).toEqual(["node n2: it recovered from a fault less than 10 s ago"]);
     expect(mesh.findings()).toEqual([]);
     mesh.run(3_000);
     expect(messages(mesh)).toEqual([]);
   });
 
-  test("a node that has restarted counts immediately", () => {
+  test.each(["n1", "n2"])("a node counts immediately if %s has restarted", (id) => {
     const mesh = new Mesh();
     mesh.at("n1").check(["n2"]);
-    mesh.facts["n2"] = { uptimeMs: 3_000 };
+    Object.assign(mesh.facts, { n1: UP, n2: UP, [id]: { uptimeMs: 3_000 } });
     mesh.run(2_000);
     expect(messages(mesh)).toEqual([]);
   });
@@ -243,13 +243,11 @@ describe("an intermittent fault", () => {
 
   test("with long episodes counts against fault tolerance in its first gap", () => {
     const mesh = new Mesh();
-    mesh.facts["n2"] = { uptimeMs: 60_000 };
+    for (const id of IDS) mesh.facts[id] = { uptimeMs: 60_000 };
 
     episode(mesh, { n2: HUNG }, { faultMs: 25_000 });
 
-    expect(mesh.at("n1").findings()).toMatchObject([
-      { nodeId: "n2", part: "disk", lasting: false },
-    ]);
+    expect(mesh.at("n1").findings()).toMatchObject([{ nodeId: "n2", lasting: false }]);
   });
 });
 
