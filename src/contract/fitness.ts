@@ -31,7 +31,7 @@ export interface SupervisorAdvice {
 /** What `taskmesh server` finds on its machine, and passes to its node. */
 export interface SupervisorProblem {
   /** "host" is advice about the operating system's settings, and does not make the machine unfit. */
-  readonly part: Extract<MachinePart, "redis" | "sentinel" | "link" | "gateway" | "host">;
+  readonly part: Extract<MachinePart, "node" | "redis" | "sentinel" | "link" | "gateway" | "host">;
   /** Follows the machine's name and a colon, such as "its Sentinel does not respond". */
   readonly message: string;
   /** For "link": the host, as its node advertises it, whose Redis or Sentinel cannot be reached. */

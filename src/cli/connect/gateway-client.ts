@@ -104,7 +104,7 @@ function remedyFor(base: string, reason: string): string {
     return 'its certificate has expired: run "taskmesh certs renew", and copy the new files to the machines';
   }
   return isLoopback(hostname)
-    ? 'start one with "taskmesh up" or specify another with --url'
+    ? 'start one with "taskmesh up" or "taskmesh server", or specify another with --url'
     : "if that machine is down, specify another machine's gateway with --url";
 }
 

@@ -16,6 +16,7 @@ import { isPretty, type Logger } from "../../platform/telemetry/logger.js";
 import { childArguments, type ProcessRequest } from "./child-message.js";
 import { ExitError } from "../exit.js";
 import { GatewayMonitor } from "./gateway-monitor.js";
+import { crashProblems } from "./process-problem.js";
 import { NodeProcesses } from "./node-processes.js";
 import { channelOf, fetchOf } from "../connect/credentials.js";
 import {
@@ -213,7 +214,8 @@ export class MeshLauncher {
       const problems: readonly SupervisorProblem[] = this.#stopAbort.signal.aborted
         ? [{ part: "gateway", message: "its service is stopping" }]
         : [...(this.#maintenance?.problems() ?? []), ...monitor.problems()];
-      for (const node of this.#nodes) node.send({ kind: "machine", problems });
+      for (const node of this.#nodes)
+        node.send({ kind: "machine", problems: [...problems, ...crashProblems(node)] });
     }, REPORT_EVERY_MS).unref();
   }
 

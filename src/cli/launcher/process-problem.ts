@@ -1,5 +1,7 @@
 // Describes a supervised process that does not work, for the machine report.
+import type { SupervisorProblem } from "../../contract/fitness.js";
 import type { Checked } from "./probe.js";
+import type { SupervisedChild } from "./supervised-child.js";
 
 export interface ProcessStatus<T> {
   readonly isRunning: boolean;
@@ -16,6 +18,14 @@ export interface ProcessStatus<T> {
 export function processProblem(title: string, status: ProcessStatus<unknown>): string | undefined {
   const { isRunning, exitCause, checked } = status;
   if (!isRunning && exitCause !== undefined) return `${title} is not running: ${exitCause}`;
-  if (!isRunning || checked.kind === "unchecked") return `${title} is starting`;
+  if (!isRunning || checked.kind === "unchecked")
+    return exitCause === undefined
+      ? `${title} is starting`
+      : `${title} is restarting: ${exitCause}`;
   return checked.kind === "failed" ? `${title} does not respond (${checked.reason})` : undefined;
+}
+
+/** A node notices the recurring faults of the other processes, but cannot remember its own crashes. */
+export function crashProblems({ crashLoop }: SupervisedChild): SupervisorProblem[] {
+  return crashLoop === undefined ? [] : [{ part: "node", message: `its process ${crashLoop}` }];
 }

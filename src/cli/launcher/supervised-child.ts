@@ -15,8 +15,9 @@ const INITIAL_BACKOFF_MS = 200;
 const MAX_BACKOFF_MS = 10_000;
 /** An external program starts in milliseconds, so frequent attempts cost little. */
 const MAX_PROGRAM_BACKOFF_MS = 2_000;
-/** The backoff resets once a child has run this long. */
+/** The backoff and a crash loop end once a child has run this long. */
 const STABLE_AFTER_MS = 30_000;
+const CRASH_LOOP_EXITS = 3;
 
 /** A program that is not part of taskmesh, and so sends no messages. */
 interface ExternalProgram {
@@ -77,7 +78,8 @@ export class SupervisedChild {
   #isPreparing = false;
   #isRepaired = false;
   #startedAtMs = 0;
-  #backoffMs = INITIAL_BACKOFF_MS;
+  /** Unexpected exits since the child was last stable. */
+  #crashes = 0;
   #isStopping = false;
   #isSupervised = false;
   /** Killed deliberately, so it must not restart automatically. */
@@ -100,6 +102,17 @@ export class SupervisedChild {
   /** Why the last process exited or could not be started. Undefined if that was deliberate. */
   get exitCause(): string | undefined {
     return this.#exitCause;
+  }
+
+  /** Describes the crashes of a child that keeps exiting, even while it runs. */
+  get crashLoop(): string | undefined {
+    if (this.#crashes < CRASH_LOOP_EXITS || this.#isStable || this.#exitCause === undefined)
+      return undefined;
+    return `crashed ${this.#crashes} times in a row: ${this.#exitCause}`;
+  }
+
+  get #isStable(): boolean {
+    return performance.now() - this.#startedAtMs > STABLE_AFTER_MS;
   }
 
   /** Whether the running process has reported that it has started. */
@@ -318,13 +331,13 @@ export class SupervisedChild {
       this.#logger.error(`${this.#spec.name} exited (${reason}); not restarting it`);
       return;
     }
-    if (performance.now() - this.#startedAtMs > STABLE_AFTER_MS) {
-      this.#backoffMs = INITIAL_BACKOFF_MS;
+    if (this.#isStable) {
+      this.#crashes = 0;
       this.#lastWarning = undefined;
     }
-    const retryInMs = this.#backoffMs;
     const maxBackoffMs = this.#spec.program === undefined ? MAX_BACKOFF_MS : MAX_PROGRAM_BACKOFF_MS;
-    this.#backoffMs = Math.min(retryInMs * 2, maxBackoffMs);
+    const retryInMs = Math.min(INITIAL_BACKOFF_MS * 2 ** this.#crashes, maxBackoffMs);
+    this.#crashes += 1;
     const warning = `${this.#spec.name} exited (${reason}); restarting it in ${retryInMs / 1_000} s`;
     if (warning !== this.#lastWarning)
       this.#logger.warn({ [logField.retryInMs]: retryInMs }, warning);

@@ -50,6 +50,10 @@ describe("the report", () => {
       { redis: { ...running(REDIS), isRunning: false, exitCause: "no space" } },
     ],
     [
+      "its Redis is restarting: no space",
+      { redis: { ...running(REDIS), checked: { kind: "unchecked" }, exitCause: "no space" } },
+    ],
+    [
       "its Redis is starting or loading a certificate",
       { redis: { ...running(REDIS), port: { kind: "unchecked" } } },
     ],
@@ -92,7 +96,7 @@ describe("the report", () => {
   ])("says: %s", (message, facts) => {
     expect(problemsWith(facts)).toEqual([
       {
-        ...(/is not running|is starting/.test(message) && { down: true }),
+        ...(/is not running|is (re)?starting/.test(message) && { down: true }),
         part: message.startsWith("its Sentinel") ? "sentinel" : "redis",
         message: expect.stringContaining(message) as string,
       },

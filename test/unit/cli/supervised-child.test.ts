@@ -4,8 +4,10 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { pino } from "pino";
 import { afterEach, describe, expect, test, vi } from "vitest";
+import { crashProblems } from "../../../src/cli/launcher/process-problem.js";
 import { type ChildSpec, SupervisedChild } from "../../../src/cli/launcher/supervised-child.js";
 import { isRunning } from "../../support/built-cli.js";
+import { waitFor } from "../../support/wait-for.js";
 
 const lines: string[] = [];
 const logger = pino({}, { write: (line: string) => void lines.push(line) });
@@ -60,6 +62,25 @@ describe("a supervised child", () => {
     }).start();
 
     await expect(start).rejects.toThrow("n1 exited before it was ready");
+  });
+
+  test("is reported from its third crash in a row until it has run for 30 s", async () => {
+    vi.useFakeTimers({ toFake: ["performance"] });
+    const child = childOf(KEEP_ALIVE);
+    await child.start();
+    const crash = async () => {
+      const { pid } = child;
+      process.kill(pid as number, "SIGKILL");
+      await waitFor("the child restarts", () => (child.pid ?? pid) !== pid);
+      return crashProblems(child);
+    };
+
+    expect([await crash(), await crash()]).toEqual([[], []]);
+    expect(await crash()).toEqual([
+      { part: "node", message: "its process crashed 3 times in a row: signal SIGKILL" },
+    ]);
+    vi.advanceTimersByTime(30_001);
+    expect([crashProblems(child), await crash()]).toEqual([[], []]);
   });
 
   test("gets its full startup timeout even if the clock changes", async () => {
