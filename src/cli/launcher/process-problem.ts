@@ -3,6 +3,8 @@ import type { SupervisorProblem } from "../../contract/fitness.js";
 import type { Checked } from "./probe.js";
 import type { SupervisedChild } from "./supervised-child.js";
 
+const CRASH_LOOP_EXITS = 3;
+
 export interface ProcessStatus<T> {
   readonly isRunning: boolean;
   /** Why it last exited or could not be started. Undefined before its first start and during a planned restart. */
@@ -26,6 +28,8 @@ export function processProblem(title: string, status: ProcessStatus<unknown>): s
 }
 
 /** A node notices the recurring faults of the other processes, but cannot remember its own crashes. */
-export function crashProblems({ crashLoop }: SupervisedChild): SupervisorProblem[] {
-  return crashLoop === undefined ? [] : [{ part: "node", message: `its process ${crashLoop}` }];
+export function crashProblems({ recentCrashes }: SupervisedChild): SupervisorProblem[] {
+  // Health is public, and a node's last error can quote paths or task data.
+  const message = `its process crashed ${recentCrashes} times in a row; see its log`;
+  return recentCrashes < CRASH_LOOP_EXITS ? [] : [{ part: "node", message }];
 }

@@ -17,7 +17,6 @@ const MAX_BACKOFF_MS = 10_000;
 const MAX_PROGRAM_BACKOFF_MS = 2_000;
 /** The backoff and a crash loop end once a child has run this long. */
 const STABLE_AFTER_MS = 30_000;
-const CRASH_LOOP_EXITS = 3;
 
 /** A program that is not part of taskmesh, and so sends no messages. */
 interface ExternalProgram {
@@ -104,11 +103,9 @@ export class SupervisedChild {
     return this.#exitCause;
   }
 
-  /** Describes the crashes of a child that keeps exiting, even while it runs. */
-  get crashLoop(): string | undefined {
-    if (this.#crashes < CRASH_LOOP_EXITS || this.#isStable || this.#exitCause === undefined)
-      return undefined;
-    return `crashed ${this.#crashes} times in a row: ${this.#exitCause}`;
+  /** Consecutive crashes, or 0 once the child is stable. */
+  get recentCrashes(): number {
+    return this.#isStable ? 0 : this.#crashes;
   }
 
   get #isStable(): boolean {

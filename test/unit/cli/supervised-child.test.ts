@@ -77,7 +77,7 @@ describe("a supervised child", () => {
 
     expect([await crash(), await crash()]).toEqual([[], []]);
     expect(await crash()).toEqual([
-      { part: "node", message: "its process crashed 3 times in a row: signal SIGKILL" },
+      { part: "node", message: "its process crashed 3 times in a row; see its log" },
     ]);
     vi.advanceTimersByTime(30_001);
     expect([crashProblems(child), await crash()]).toEqual([[], []]);
