@@ -9,6 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from conftest import eventually
 
 from taskmesh import App, RefusedError, Tls, UnavailableError
 from taskmesh.transport.channel import Channels
@@ -48,12 +49,12 @@ def test_a_client_without_a_connection_reloads_its_files(tmp_path: Path) -> None
 
     copy_files(tmp_path)
 
-    # The short timeout can also expire on a busy machine.
-    deadline, result = time.monotonic() + 60, None
-    while result is None and time.monotonic() < deadline:
+    def run_task():
+        # The short timeout can also expire on a busy machine.
         with suppress(UnavailableError):
-            result = app.submit("process", "hi").result(timeout=60)
-    assert result == {"output": "Processed: hi"}
+            return app.submit("process", "hi").result(timeout=60)
+
+    assert eventually("the client connects", run_task) == {"output": "Processed: hi"}
 
 
 @needs_mesh
