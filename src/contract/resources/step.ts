@@ -22,6 +22,7 @@ import {
 
 const kindName = {
   [StepKind.UNSPECIFIED]: "unknown",
+  [StepKind.UNDOABLE]: "unknown",
   [StepKind.RUN]: "run",
   [StepKind.SLEEP]: "sleep",
   [StepKind.EVENT]: "event",
