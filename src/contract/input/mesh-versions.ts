@@ -8,6 +8,8 @@ export const MINIMUM_VERSION = 4;
 export const VERSION_5 = 5;
 /** Gates everything that release 0.3 would misread. */
 export const VERSION_6 = 6;
+/** Gates everything that release 0.4 would misread. */
+export const VERSION_7 = 7;
 
 const RETRY_AFTER_MS = 1_000;
 

@@ -17,6 +17,7 @@ import {
   type TaskRetention,
   TaskStatus,
   type TaskSuspension,
+  type TaskRollback,
 } from "../../gen/mesh/v1/task.js";
 import type { ListTaskResultsResponse, RelatedResult } from "../../gen/mesh/v1/task_family.js";
 import type { ListTaskLogsResponse, TaskLogLine } from "../../gen/mesh/v1/task_log.js";
@@ -170,6 +171,16 @@ const SUSPENSION = table<TaskSuspension, "blockingChildren">()({
   wakeAt: time.nullable().from((suspension) => suspension.wakeAtMs),
 });
 
+const ROLLBACK = table<TaskRollback>()({
+  state: literal("active", "failed", "finished")
+    .describe("`failed`: the task died before all undos had run, and a retry continues them.")
+    .via<string>((state) => state as "active" | "failed" | "finished"),
+  status: literal("dead", "cancelled")
+    .describe("The task's status once the rollback has finished.")
+    .via<TaskStatus>((status) => (status === TaskStatus.DEAD ? "dead" : "cancelled")),
+  fence: count.describe("Attempts with a higher fence belong to the rollback.").example(42),
+});
+
 const CHILD_COUNTS = table<ChildCounts>()({
   total: count.example(3),
   completed: count.example(2),
@@ -274,6 +285,9 @@ export const TASK = table<Task, "unopened">()({
   retention: RETENTION,
   suspension: SUSPENSION.describe(
     "Set while the task is suspended. It resumes when any one of these waits is over.",
+  ).optional(),
+  rollback: ROLLBACK.describe(
+    "Set once a failure or cancellation has started the undos of its steps.",
   ).optional(),
   payloadHidden,
 });
@@ -449,11 +463,15 @@ export function deathReason({
   maxAttempts,
   history,
   job,
-}: Pick<Task, "error" | "attempts" | "maxAttempts" | "history" | "job">): DeathReason {
+  rollback,
+}: Pick<Task, "error" | "attempts" | "maxAttempts" | "history" | "job" | "rollback">): DeathReason {
   if (error?.name === "DeadlineExceeded") return "deadline_exceeded";
   if (error?.name === "NodeLost") return "node_lost";
   if (attempts < maxAttempts && job?.exhausted !== true) return "not_retryable";
-  return history.at(-1)?.outcome === AttemptOutcome.TIMED_OUT ? "timed_out" : "attempts_exhausted";
+  const last = history.findLast(
+    ({ fence }) => rollback?.state !== "finished" || fence < rollback.fence,
+  );
+  return last?.outcome === AttemptOutcome.TIMED_OUT ? "timed_out" : "attempts_exhausted";
 }
 
 export function taskJson(task: Task): string {
@@ -503,6 +521,7 @@ function canUseCachedJson(task: Task): boolean {
     task.progressData === undefined &&
     task.suspension === undefined &&
     task.children === undefined &&
+    task.rollback === undefined &&
     task.payloadHidden !== true &&
     task.idempotencyKey === "" &&
     task.uniqueKey === "" &&

@@ -345,7 +345,8 @@ export const taskSection = {
     },
     cancelTask: {
       summary: "Cancel a task",
-      description: "A pending task never runs. A running task is signalled to abort.",
+      description:
+        "A pending task never runs. A running task is signalled to abort. A workflow with undos stays unfinished until they have run, and has a `rollback`.",
       response: ({ task }) => task,
       errors: ["not_found", "already_ended", "not_upgraded"],
       query: cancelQuery,
@@ -370,6 +371,7 @@ export const taskSection = {
         const { task } = await rpc({
           id: taskIdFrom(params.id),
           dependents,
+          failed: query.failed === "true" || undefined,
           fromStep: query.fromStep,
         });
         return sendJson(reply, taskJson(requirePresent(task)));

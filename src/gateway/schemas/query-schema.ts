@@ -85,6 +85,12 @@ export const resultsQuery = z.strictObject({
 });
 
 export const retryQuery = z.strictObject({
+  failed: z
+    .enum(["true", "false"])
+    .describe(
+      "Run the failed steps again, even if later steps followed them, and retry the dead children.",
+    )
+    .optional(),
   fromStep: z.string().describe("Discard this step and all later ones.").optional(),
   dependents: z
     .enum(["true", "false"])

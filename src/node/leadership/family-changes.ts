@@ -1,7 +1,7 @@
-// Retries a task with its dependents, and cancels a task with its descendants. Both take several log
-// entries, in an order that lets a repeated call finish what an interrupted one began.
+// Retries a task with its dependents or dead children, and cancels a task with its descendants. These can take
+// several log entries, in an order that lets a repeated call finish what an interrupted one began.
 import { setTimeout as sleep } from "node:timers/promises";
-import { QueueError } from "../../contract/errors.js";
+import { QueueError, requireThat } from "../../contract/errors.js";
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
@@ -13,6 +13,8 @@ import { uniqueKeyOf } from "../../queue/state/definition-rules.js";
 import type { RaftNode } from "../../raft/index.js";
 import { asUnavailable } from "../reads/task-reads.js";
 import type { TaskChanges, TaskChangesOptions } from "./task-changes.js";
+import { notUpgraded, VERSION_7 } from "../../contract/input/mesh-versions.js";
+import { deadDescendants } from "../reads/dead-children.js";
 
 const TASKS_PER_ENTRY = SEARCH_LIMITS.ids;
 /** Branches that are cancelled concurrently share log entries. */
@@ -54,8 +56,33 @@ export class FamilyChanges {
   /** Retries the task itself last, so that nothing runs early and a repeated call can still find the rest. */
   retry(request: RetryTaskRequest): Promise<Task> {
     return this.retryWithRelatives([request.id], request, ({ readAt }) =>
-      this.#options.changes.retry(request, readAt),
+      this.#options.changes.retry(request, { descendantsReadAt: readAt }),
     );
+  }
+
+  /** Retries a task's failed steps and dead descendants. It takes one command unless they exceed an entry. */
+  async retryFailed(request: RetryTaskRequest): Promise<Task> {
+    const { leadership, changes, reader, version } = this.#options;
+    const { id, operation, within, fromStep, dependents } = request;
+    const { operations } = leadership.requireLeader();
+    if (version() < VERSION_7) throw notUpgraded("failed", VERSION_7);
+    requireThat(fromStep === undefined, "failed", "cannot be combined with fromStep: choose one");
+    return this.#deduplicate(operation, async () => {
+      const roots = operations.isNew(operation) ? await this.#retryableAmong([id]) : [];
+      const ids = await this.#read(() => deadDescendants(reader, roots, within?.queues));
+      const plan =
+        dependents === true ? await this.#retryRelatives([id, ...ids], request) : undefined;
+      while (ids.length > TASKS_PER_ENTRY) {
+        const deepest = ids.splice(-TASKS_PER_ENTRY);
+        await operations.runSubOperation(
+          changes.retryCommand(deepest, true, { failed: { descendantIds: [] } }),
+        );
+      }
+      return changes.retry(request, {
+        descendantsReadAt: plan?.readAt,
+        failed: { descendantIds: ids },
+      });
+    });
   }
 
   /** Retries the tasks that were cancelled with `roots`, and then calls `retryRoots`. */
@@ -64,18 +91,22 @@ export class FamilyChanges {
     request: RetryCall,
     retryRoots: (plan: RetryPlan) => Promise<T>,
   ): Promise<T> {
+    return this.#deduplicate(request.operation, async () =>
+      retryRoots(await this.#retryRelatives(roots, request)),
+    );
+  }
+
+  async #retryRelatives(roots: readonly string[], request: RetryCall): Promise<RetryPlan> {
     const { leadership, changes } = this.#options;
-    return this.#deduplicate(request.operation, async () => {
-      const { operations } = leadership.requireLeader();
-      const plan = await this.#planRetry(roots, request);
-      for (let from = 0; from < plan.ids.length; from += TASKS_PER_ENTRY) {
-        const chunk = plan.ids.slice(from, from + TASKS_PER_ENTRY);
-        await operations.runSubOperation(
-          changes.retryCommand(chunk, false, { descendantsReadAt: plan.readAt, keepsDelays: true }),
-        );
-      }
-      return retryRoots(plan);
-    });
+    const { operations } = leadership.requireLeader();
+    const plan = await this.#planRetry(roots, request);
+    for (let from = 0; from < plan.ids.length; from += TASKS_PER_ENTRY) {
+      const chunk = plan.ids.slice(from, from + TASKS_PER_ENTRY);
+      await operations.runSubOperation(
+        changes.retryCommand(chunk, false, { descendantsReadAt: plan.readAt, keepsDelays: true }),
+      );
+    }
+    return plan;
   }
 
   /** Cancels parents first, so that each child is either found or cancelled when it arrives. */
@@ -203,10 +234,11 @@ export class FamilyChanges {
       const next: IndexedTask[] = [];
       for await (const page of this.#childPages(parents, queues)) {
         next.push(...parentsAmong(page));
-        for (const [child, { options }] of page) {
+        for (const [child, { status, options }] of page) {
           if (options.closedBy === undefined) intact.push(child);
           if (options.isCancelledByAncestor !== true) continue;
           if (options.closedBy !== closedBy && options.closedBy !== id) continue;
+          if (options.rollback?.isActive === true) throw rollingBackError(child, status);
           cancelled.push(child);
           isSettled &&= options.isAwaited !== true;
         }
@@ -217,12 +249,13 @@ export class FamilyChanges {
     return { ids: generations.toReversed().flat(), intact, isSettled };
   }
 
-  /** Of several tasks with one unique key, only the first can be retried. */
+  /** The tasks that a retry would run forward. Of several with one unique key, only the first can be retried. */
   async #retryableAmong(ids: readonly string[]): Promise<[string, RunState][]> {
     const failed = [...(await this.#readStates(ids))].filter(
       ([, { status, options }]) =>
         (status === TaskStatus.DEAD || status === TaskStatus.CANCELLED) &&
-        options.isOutdated !== true,
+        options.isOutdated !== true &&
+        options.rollback?.isActive !== true,
     );
     const keys = failed.map(([, state]) => uniqueKeyOf(definitionOf(state)));
     const owners = await this.#read(() => this.#options.reader.uniqueKeyOwners(keys));
@@ -324,6 +357,13 @@ export class FamilyChanges {
       throw asUnavailable(error);
     }
   }
+}
+
+/** The descendant would end as cancelled, and its retried parent would continue without it. */
+function rollingBackError(id: string, status: TaskStatus): QueueError {
+  const remedy = status === TaskStatus.DEAD ? "retry that task first" : "retry after it has";
+  const message = `descendant ${id} has not finished its rollback: ${remedy}`;
+  return new QueueError("not_retryable", message, { field: "dependents" });
 }
 
 function parentsAmong(states: Iterable<readonly [string, RunState]>): IndexedTask[] {

@@ -52,6 +52,7 @@ export function leaderTaskOperations(
     creditBytes,
     cancel: (request) => (request.descendants === true ? family : changes).cancel(request),
     retry: (request) => {
+      if (request.failed === true) return family.retryFailed(request);
       const includesFamily = request.dependents === true && request.fromStep === undefined;
       return (includesFamily ? family : changes).retry(request);
     },

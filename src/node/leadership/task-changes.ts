@@ -29,6 +29,7 @@ import {
   type RejectedChange,
   rejectionError,
 } from "./task-rejections.js";
+import { REJECTION } from "../../queue/redis/records/layouts.js";
 
 /**
  * Timeout for Redis to apply a change. The caller's deadline is only slightly longer, and it should still get a
@@ -63,20 +64,27 @@ export class TaskChanges {
     this.#options = options;
   }
 
-  /** @throws QueueError "not_found", "already_ended", or an operation's rejection */
+  /**
+   * Returns the task, which is unfinished if it is rolling back.
+   * @throws QueueError "not_found", "already_ended", or an operation's rejection
+   */
   async cancel({ id, operation, descendants }: CancelTaskRequest): Promise<Task> {
     const { operations, recall } = this.#options.leadership.requireLeader();
     const value = { taskIds: [id], root: descendants === true ? id : undefined };
     const { known } = await operations.run(operation, { $case: "cancel", value });
     await recall.awaitCancelled([id], known.index);
     const response = await this.responseTo(known);
-    return response.task ?? this.#reject({ action: "cancel", id }, response);
+    const task =
+      response.rejection === REJECTION.ROLLING_BACK
+        ? await this.#read((reader) => reader.getTask(id))
+        : response.task;
+    return task ?? this.#reject({ action: "cancel", id }, response);
   }
 
   /** @throws QueueError "not_found", "not_retryable", or an operation's rejection */
   async retry(
     { id, operation, fromStep, dependents }: RetryTaskRequest,
-    descendantsReadAt?: number,
+    family: Pick<RetryCommand, "descendantsReadAt" | "failed"> = {},
   ): Promise<Task> {
     const { operations } = this.#options.leadership.requireLeader();
     if (fromStep !== undefined) {
@@ -85,7 +93,7 @@ export class TaskChanges {
     }
     const successor = (await this.successorsOf([id])).get(id);
     const { known } = await (successor === undefined
-      ? operations.run(operation, this.retryCommand([id], false, { descendantsReadAt, fromStep }))
+      ? operations.run(operation, this.retryCommand([id], false, { ...family, fromStep }))
       : operations.reject(operation, supersededError(id, successor)));
     const response = await this.responseTo(known);
     return response.task ?? this.#reject({ action: "retry", id, fromStep }, response);
@@ -186,6 +194,7 @@ export class TaskChanges {
       const lookups = Array.from(await reader.getStates(ids), async ([id, state]) => {
         const { debounce, queue, type } = definitionOf(state);
         if (debounce === undefined || !FAILED_STATUSES.includes(state.status)) return;
+        if (state.options.rollback?.isActive === true) return;
         const { ids: newest } = await reader.listIds({
           debounceKey: debounce.key,
           queues: [queue],
@@ -230,7 +239,7 @@ export class TaskChanges {
   retryCommand(
     taskIds: string[],
     onlyDead: boolean,
-    family: Pick<RetryCommand, "descendantsReadAt" | "keepsDelays" | "fromStep"> = {},
+    family: Pick<RetryCommand, "descendantsReadAt" | "keepsDelays" | "fromStep" | "failed"> = {},
   ): NonNullable<Command["kind"]> {
     return { $case: "retry", value: { taskIds, onlyDead, awaitsDependencies: true, ...family } };
   }

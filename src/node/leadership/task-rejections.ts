@@ -79,6 +79,9 @@ export function rejectionError(
         "not_deletable",
         `task ${id} is ${status}: cancel it first, or let it finish`,
       );
+    // A cancellation reports this only if the task has been removed since.
+    case REJECTION.ROLLING_BACK:
+      return notFound(id);
     case REJECTION.STILL_NEEDED:
       return new QueueError(
         "not_deletable",

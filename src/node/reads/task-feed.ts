@@ -91,7 +91,7 @@ export class TaskFeed {
   }
 }
 
-/** The ID of the task that a change finishes, if any. */
+/** The ID of the task that a change finishes, if any. Only Redis knows whether a rollback starts instead. */
 function finishedTaskId(change: QueueChange): string | undefined {
   switch (change.kind) {
     case "finished":
@@ -99,9 +99,10 @@ function finishedTaskId(change: QueueChange): string | undefined {
     case "cancelled":
     case "overdue":
       return change.taskId;
+    case "released":
+      return change.release.suspension?.rolledBack === true ? change.release.taskId : undefined;
     case "submitted":
     case "assigned":
-    case "released":
     case "retried":
     case "settled":
       return undefined;

@@ -49,7 +49,7 @@ import { NodeStopped, NoLeader, type RaftNode } from "../../raft/index.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
 import { taskNotFound } from "../api/scoping/caller.js";
 import { VERSION_6 } from "../../contract/input/mesh-versions.js";
-import { checkFromStep } from "../../queue/task/step-rules.js";
+import { checkFromStep, undoUnsupportedError } from "../../queue/task/step-rules.js";
 import { publicPage } from "./step-listing.js";
 import { BRIEF_CATCH_UP_TIMEOUT_MS, highestSeenIndex, recentIndex } from "./catch-up.js";
 import { FinishWaiter } from "./finish-waiter.js";
@@ -57,6 +57,7 @@ import type { TaskEvents } from "./task-events.js";
 import { changeableBy, listFilterOf, orderOf, taskFilterOf } from "./task-filter.js";
 import type { TaskFeed } from "./task-feed.js";
 import type { ListTaskStepsRequest, ListTaskStepsResponse } from "../../gen/mesh/v1/steps.js";
+import { needsUndoSupport } from "../../queue/task/step-markers.js";
 
 const DEFAULT_PAGE_SIZE = 50;
 const MAX_PAGE_SIZE = 1_000;
@@ -229,6 +230,7 @@ export class NodeTaskReads implements TaskReads {
     fence,
     cursor,
     fromStep,
+    supportsUndo = false,
   }: ListTaskStepsRequest): Promise<ListTaskStepsResponse> {
     const { reader, machine } = this.#options;
     if (fromStep !== undefined) checkFromStep(fromStep);
@@ -240,8 +242,9 @@ export class NodeTaskReads implements TaskReads {
       const stored = await this.#readAt(requiredIndex, () => reader.getSteps(id, at));
       if (fence !== 0 && stored?.runningFence !== fence) throw attemptFinishedError(id, fence);
       if (stored === undefined) throw taskNotFound(id);
-      if (fence !== 0) return { ...stored.page, suspendedFence: stored.suspendedFence };
-      return stored.page;
+      if (fence === 0) return stored.page;
+      if (!supportsUndo && stored.page.steps.some(needsUndoSupport)) throw undoUnsupportedError(id);
+      return { ...stored.page, suspendedFence: stored.suspendedFence };
     };
     const preview =
       fromStep === undefined

@@ -53,6 +53,12 @@ export class FamilyReader extends Keyspace {
     return readMerged(this, [keys.children(id)], { above, below: Infinity }, "oldest", limit);
   }
 
+  /** Like `children`, but includes shared children, at the sequence of the submission that adopted each. */
+  countedChildren(id: string, above: number, limit: number): Promise<IndexStep> {
+    const indexes = [this.keys.children(id), this.keys.adopted(id)];
+    return readMerged(this, indexes, { above, below: Infinity }, "oldest", limit);
+  }
+
   /**
    * Returns one page of the results of a task's relatives. Undefined if there is no such task.
    * @throws InvalidCursor, QueueError "overloaded"

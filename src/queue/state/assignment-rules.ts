@@ -5,7 +5,7 @@
 //   Assign           starts an attempt, unless one is running. The entry's index is its fence.
 //   Finish, Release  end the running attempt if they carry its fence.
 //   Transact         ends an attempt exactly as its Finish or Release would.
-//   Cancel           ends the running attempt, whatever its fence.
+//   Cancel           ends the running attempt, whatever its fence, unless it belongs to a rollback.
 //   Overdue          ends the running attempt if its deadline has passed.
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import type { AssignCommand, Assignment, Finish, Release } from "../../gen/mesh/v1/command.js";
@@ -62,7 +62,13 @@ export function endedByReport(
 
 /** The attempt that a Cancel ends, if any. */
 export function endedByCancel(attempts: Attempts, taskId: string): RunningTask | undefined {
-  return attempts.get(taskId);
+  const running = attempts.get(taskId);
+  return isRollback(running) ? undefined : running;
+}
+
+/** Whether the attempt runs the undos of its task. */
+export function isRollback(running: RunningTask | undefined): boolean {
+  return running?.assignment.rollbackStatus !== undefined;
 }
 
 /** The attempt that an Overdue ends, if any. A retry may have removed the deadline since it was proposed. */

@@ -95,7 +95,7 @@ export class AssignmentTable {
         case "cancel":
           for (const taskId of kind.value.taskIds) {
             const running = this.#remove(endedByCancel(this, taskId));
-            changes.push({ kind: "cancelled", taskId, running });
+            if (!this.#byTask.has(taskId)) changes.push({ kind: "cancelled", taskId, running });
           }
           break;
         case "overdue":

@@ -7,6 +7,7 @@ import type { CommandBatch, Release } from "../../gen/mesh/v1/command.js";
 import type { SuspensionRecord } from "../../gen/mesh/v1/snapshot.js";
 import type { AssignmentTable } from "./assignment-table.js";
 import { savesSuspensions } from "./migration.js";
+import { MARKER } from "../task/step-markers.js";
 
 /** If its worker is lost within this time of a suspension, the task is replayed. */
 export const PROVISIONAL_MS = 60_000;
@@ -29,6 +30,8 @@ export interface ResumableSuspension {
   readonly process: WorkerProcess;
   /** Whether snapshots may contain it. */
   readonly isSaved: boolean;
+  /** Whether a step waits for its next try. Snapshots omit this. */
+  readonly hasBackoff: boolean;
 }
 
 export function isWoken(suspension: ResumableSuspension): boolean {
@@ -99,7 +102,8 @@ export class ResumableSuspensions {
     const { taskId, fence, suspension, workerStartedAtMs = 0 } = release;
     if (suspension?.events.includes(wakeEventOf(fence)) !== true) return;
     const record = { taskId, fence, atMs, workerId: running.nodeId, workerStartedAtMs };
-    const added = this.#add(record, savesSuspensions(version));
+    const hasBackoff = suspension.sleeps.some((name) => name.startsWith(MARKER.backoff));
+    const added = this.#add(record, savesSuspensions(version), hasBackoff);
     if (this.#wokenEarly.has(running)) this.#markWoken(added);
   }
 
@@ -111,7 +115,7 @@ export class ResumableSuspensions {
     if (running !== undefined && name === wakeEventOf(running.fence)) this.#wokenEarly.add(running);
   }
 
-  #add(record: SuspensionRecord, isSaved: boolean): ResumableSuspension {
+  #add(record: SuspensionRecord, isSaved: boolean, hasBackoff = false): ResumableSuspension {
     const { taskId, fence, atMs, workerId, workerStartedAtMs: startedAtMs } = record;
     if (this.#byTask.size >= this.#maxSize) this.#evict();
     const key = processKey(workerId, startedAtMs);
@@ -120,7 +124,7 @@ export class ResumableSuspensions {
       startedAtMs,
       awaitingWake: new Set(),
     };
-    const suspension = { taskId, fence, atMs, process, isSaved };
+    const suspension = { taskId, fence, atMs, process, isSaved, hasBackoff };
     process.awaitingWake.add(suspension);
     this.#processes.set(key, process);
     this.#byTask.set(taskId, suspension);

@@ -4,6 +4,7 @@ import type { QueueChange } from "../../contract/worker-protocol.js";
 import type { CommandBatch } from "../../gen/mesh/v1/command.js";
 import { RunOutcome, type ScheduleRun, type ScheduleRuns } from "../../gen/mesh/v1/schedule.js";
 import type { ScheduleTable } from "./schedule-table.js";
+import { TaskStatus } from "../../gen/mesh/v1/task.js";
 
 /** Per schedule and stage. Eviction is part of applying the log, so changing it needs a new mesh version. */
 export const MAX_RUNS = 10;
@@ -23,6 +24,15 @@ const FINISH_OUTCOMES = { completed: COMPLETED, retry: RETRYING, dead: DEAD } as
 function stageOf({ outcome }: ScheduleRun): "unconfirmed" | "unfinished" | "finished" {
   if (outcome === UNCONFIRMED) return "unconfirmed";
   return [COMPLETED, DEAD, CANCELLED].includes(outcome) ? "finished" : "unfinished";
+}
+
+function outcomeOfRelease({
+  running,
+  release,
+}: Extract<QueueChange, { kind: "released" }>): RunOutcome {
+  const { rollbackStatus } = running.assignment;
+  if (rollbackStatus === undefined || release.suspension?.rolledBack !== true) return WAITING;
+  return rollbackStatus === TaskStatus.DEAD ? DEAD : CANCELLED;
 }
 
 export class ScheduleRunTable {
@@ -77,7 +87,8 @@ export class ScheduleRunTable {
 
   #applyChange(change: QueueChange, atMs: number): void {
     if (change.kind === "assigned") this.#update(change.running.assignment.taskId, RUNNING, atMs);
-    else if (change.kind === "released") this.#update(change.release.taskId, WAITING, atMs);
+    else if (change.kind === "released")
+      this.#update(change.release.taskId, outcomeOfRelease(change), atMs);
     else if (change.kind === "finished") {
       const { taskId, outcome } = change.finish;
       this.#update(taskId, FINISH_OUTCOMES[outcome?.$case ?? "dead"], atMs);

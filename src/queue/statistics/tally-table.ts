@@ -1,6 +1,6 @@
 // Counts task transitions by queue and type. Clients choose both names, so names beyond a limit are counted as
 // `other`. Counting a task costs one lookup and a few additions, and readers collect the totals.
-import { AttemptOutcome } from "../../gen/mesh/v1/task.js";
+import { AttemptOutcome, TaskStatus } from "../../gen/mesh/v1/task.js";
 import { type QueueChange, attemptStartedBy } from "../../contract/worker-protocol.js";
 import { TaskTally } from "./task-tally.js";
 
@@ -122,7 +122,9 @@ export class TallyTable {
       return;
     }
     tally.counts.failed += 1;
-    tally.counts[finish.outcome?.$case === "retry" ? "retried" : "dead"] += 1;
+    if (finish.outcome?.$case === "retry") tally.counts.retried += 1;
+    // The failure that started a rollback has already counted as the task's death.
+    else if (running.assignment.rollbackStatus !== TaskStatus.DEAD) tally.counts.dead += 1;
   }
 
   #tallyOf(labels: TaskLabels): TaskTally {

@@ -1,6 +1,6 @@
 // Converts a worker's report into the command that ends the attempt: completed, retried later, dead or handed
 // back.
-import type { Finish, Release } from "../../gen/mesh/v1/command.js";
+import type { Dead, Finish, Release } from "../../gen/mesh/v1/command.js";
 import {
   AttemptOutcome,
   type TaskError,
@@ -21,6 +21,7 @@ import {
 import { COUNTS_STALLS_LABEL, frameworkOf } from "../../contract/jobs.js";
 import { suspensionProblem } from "./step-rules.js";
 import type { Suspension } from "../../gen/mesh/v1/steps.js";
+import { VERSION_7 } from "../../contract/input/mesh-versions.js";
 
 /** The cause recorded when the leader releases tasks before the lease has expired. */
 export const PROCESS_EXITED = "the worker's process exited or closed all its connections";
@@ -29,6 +30,16 @@ export const PROCESS_EXITED = "the worker's process exited or closed all its con
 const STALLS_PER_DOUBLING = 20;
 /** A worker of release 0.3 counts only the stalls in a task's history, which has this many attempts. */
 const STALLS_IN_HISTORY = 20;
+
+const UNDOS_SKIPPED: Dead = {
+  error: {
+    name: "UndoFailedError",
+    message:
+      "the handler returned without running the undos: deploy the workflow that declared them, and retry the task",
+    stack: "",
+  },
+  timedOut: false,
+};
 
 const LOST_IN_SHUTDOWN = "the worker was killed or lost while it was shutting down";
 
@@ -59,6 +70,8 @@ export interface EndingRules {
   readonly random: () => number;
   /** Undefined if the attempt's worker has not attached to this leader. */
   readonly workerLabels?: readonly string[] | undefined;
+  /** The active mesh version. Default: the latest. */
+  readonly version?: number | undefined;
 }
 
 export type Ending =
@@ -73,6 +86,8 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
   }
   switch (outcome.$case) {
     case "result":
+      if (running.assignment.rollbackStatus !== undefined)
+        return finish(running, report, rules, { $case: "dead", value: UNDOS_SKIPPED });
       return finish(running, report, rules, { $case: "completed", value: outcome.value });
     case "handedBack":
       if (outcome.value === UNSTARTED) {
@@ -94,13 +109,19 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
       return endingOfLoss(running, "gone", rules, outcome.value);
     case "failure": {
       const { error, retryable, timedOut, retryAfterMs } = outcome.value;
-      const { attempt, maxAttempts, backoff } = running.assignment;
+      const { maxAttempts, backoff } = running.assignment;
+      const resets =
+        outcome.value.resetsAttempts === true && (rules.version ?? VERSION_7) >= VERSION_7;
+      const attempt = resets ? 1 : running.assignment.attempt;
       if (!retryable || attempt >= maxAttempts || backoff === undefined) {
-        return finish(running, report, rules, { $case: "dead", value: { error, timedOut } });
+        // Reverting the deploy and retrying must continue a task whose replay diverged.
+        const skipsRollback = error?.name === "ReplayDivergedError" || undefined;
+        const value = { error, timedOut, skipsRollback };
+        return finish(running, report, rules, { $case: "dead", value });
       }
       const waitMs = retryAfterMs ?? retryDelayMs(backoff, attempt, rules.random);
       const runAtMs = rules.nowMs + waitMs;
-      const value = { error, timedOut, runAtMs };
+      const value = { error, timedOut, runAtMs, resetsAttempts: resets || undefined };
       return finish(running, report, rules, { $case: "retry", value });
     }
   }
@@ -112,7 +133,10 @@ function endingOfSuspension(
   suspension: Suspension,
   rules: EndingRules,
 ): Ending {
-  const message = suspensionProblem(suspension);
+  const message =
+    suspension.rolledBack === true && running.assignment.rollbackStatus === undefined
+      ? "rolled_back requires an active rollback"
+      : suspensionProblem(suspension);
   if (message !== undefined) {
     const error = { name: "SuspensionRejected", message, stack: "" };
     return finish(running, report, rules, { $case: "dead", value: { error, timedOut: false } });

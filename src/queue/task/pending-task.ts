@@ -1,6 +1,11 @@
 // A task that is waiting for a slot, as the leader holds it: everything except its payload.
 import type { Release } from "../../gen/mesh/v1/command.js";
-import { AttemptOutcome, type Backoff, type TaskDefinition } from "../../gen/mesh/v1/task.js";
+import {
+  AttemptOutcome,
+  type Backoff,
+  type TaskDefinition,
+  type TaskStatus,
+} from "../../gen/mesh/v1/task.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import { deadlineAtMs } from "../state/definition-rules.js";
 
@@ -30,6 +35,8 @@ export interface StoredPendingTask {
   readonly resumed?: true | undefined;
   /** See `Assignment.mutable`. */
   readonly mutable?: true | undefined;
+  /** See `Assignment.rollbackStatus`. */
+  readonly rollbackStatus?: TaskStatus | undefined;
   readonly runAtMs: number;
   /** Milliseconds since the epoch; 0 for none. */
   readonly deadlineAtMs: number;
@@ -83,6 +90,7 @@ export function pendingFromDefinition(task: TaskDefinition, sequence: number): P
     lapses: 0,
     resumed: undefined,
     mutable: undefined,
+    rollbackStatus: undefined,
     runAtMs: task.runAtMs,
     deadlineAtMs: deadlineAtMs(task),
   };
@@ -120,6 +128,7 @@ export function pendingFromRelease(
     lapses: assignment.lapses + (reason === AttemptOutcome.LAPSED ? 1 : 0),
     resumed: resumed || undefined,
     mutable: mutable || undefined,
+    rollbackStatus: assignment.rollbackStatus,
     runAtMs: assignment.runAtMs,
     deadlineAtMs: assignment.deadlineAtMs,
   };

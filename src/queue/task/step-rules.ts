@@ -8,8 +8,10 @@ import {
 } from "../../contract/input/request-limits.js";
 import { isPlain } from "../../contract/input/text-rule.js";
 import { StepKind, type StepWrite, type Suspension } from "../../gen/mesh/v1/steps.js";
+import { MARKER } from "./step-markers.js";
 
 const NAME_RULE = `must have 1 to ${STEP_LIMITS.nameLength} characters and no control characters`;
+const UNDOABLE_RULE = `must start with "${MARKER.undoable}" if kind is UNDOABLE`;
 const DURATION_RULE = `must be at most ${SUBMISSION_LIMITS.aheadMs} ms (ten years)`;
 
 const WAKE_EVENT = new RegExp(`^${RESERVED_STEP_PREFIX}wake:\\d+$`);
@@ -17,7 +19,13 @@ const WAKE_EVENT = new RegExp(`^${RESERVED_STEP_PREFIX}wake:\\d+$`);
 /** @throws QueueError "invalid_field" */
 export function checkStep({ kind, name, value, durationMs }: StepWrite): void {
   const isWait = kind === StepKind.SLEEP || kind === StepKind.EVENT;
-  requireThat(isWait || kind === StepKind.RUN, "kind", "must be RUN, SLEEP or EVENT");
+  const isUndoable = kind === StepKind.UNDOABLE;
+  requireThat(
+    isWait || isUndoable || kind === StepKind.RUN,
+    "kind",
+    "must be RUN, SLEEP, EVENT or UNDOABLE",
+  );
+  requireThat(!isUndoable || name.startsWith(MARKER.undoable), "name", UNDOABLE_RULE);
   requireThat(!isWait || value === "", "value", "must be empty for a wait");
   requireThat(
     kind !== StepKind.SLEEP || durationMs !== undefined,
@@ -73,6 +81,11 @@ export function checkEventId(name: string, eventId: string): void {
 export function unknownStepError(id: string, fromStep: string): QueueError {
   const message = `task ${id} has no step ${JSON.stringify(fromStep)}: set fromStep to a step, sleep or wait that it has recorded`;
   return new QueueError("invalid_field", message, { field: "fromStep" });
+}
+
+export function undoUnsupportedError(id: string): QueueError {
+  const message = `task ${id} has had a rollback, which this worker's SDK does not support: upgrade the worker, and retry the task`;
+  return new QueueError("invalid_field", message, { field: "supportsUndo" });
 }
 
 /** Whether an event can be stored under a numbered form of its name. */

@@ -1,6 +1,5 @@
 // Builds a task from its definition in the log and its current state.
 import type { Complete } from "../../contract/resources/fields.js";
-import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { frameworkOf, PARENT_DELAY_MS, RETRIES_KEY } from "../../contract/jobs.js";
 import type { WaitReason } from "../../contract/resources/task.js";
 import {
@@ -12,6 +11,7 @@ import {
 import { deadlineAtMs } from "../state/definition-rules.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import { payloadText } from "../../wire/payload.js";
+import { MARKER } from "./step-markers.js";
 
 /** The fields that can change after submission. */
 type TaskState = Omit<Task, keyof TaskDefinition> & Pick<Task, "queue" | "priority" | "runAtMs">;
@@ -38,6 +38,7 @@ export function assembleTask(definition: TaskDefinition, state: TaskState): Task
     progressData: state.progressData,
     history: state.history,
     suspension: state.suspension,
+    rollback: state.rollback,
     backoff: definition.backoff,
     timeoutMs: definition.timeoutMs,
     requires: definition.requires,
@@ -68,7 +69,7 @@ function waitReasonOf(definition: TaskDefinition, state: TaskState): WaitReason 
     const { children, events, sleeps, wakeAtMs } = suspension;
     if (children) return "children";
     if (events.length > 0) return "event";
-    if (sleeps.some((name) => name.startsWith(`${RESERVED_STEP_PREFIX}backoff:`))) return "retry";
+    if (sleeps.some((name) => name.startsWith(MARKER.backoff))) return "retry";
     if (sleeps.length > 0) return "sleep";
     // It is parked until a transaction releases it.
     if (wakeAtMs === undefined) return "event";

@@ -1,6 +1,6 @@
 // Keeps new fields away from a mesh that predates them. An older node ignores unknown fields, so it could apply a
 // bulk action to more tasks than the caller selected.
-import { VERSION_5, VERSION_6 } from "../../contract/input/mesh-versions.js";
+import { VERSION_5, VERSION_6, VERSION_7 } from "../../contract/input/mesh-versions.js";
 import type { UnaryName } from "../../contract/operations.js";
 import type { QueueLimits } from "../../gen/mesh/v1/queue.js";
 import type { TaskFilter } from "../../gen/mesh/v1/task_selection.js";
@@ -8,6 +8,7 @@ import type { DeadLetterSelection } from "../../gen/mesh/v1/task_service.js";
 
 interface VersionedRequest {
   readonly eventId?: string;
+  readonly failed?: boolean;
   readonly fromStep?: string;
   readonly jobData?: string;
   readonly selection?: DeadLetterSelection;
@@ -24,7 +25,8 @@ export function requiredVersionOf(
   name: UnaryName,
   request: object,
 ): { readonly version: number; readonly field: string } | undefined {
-  const { eventId }: VersionedRequest = request;
+  const { eventId, failed }: VersionedRequest = request;
+  if (name === "retryTask" && failed === true) return { version: VERSION_7, field: "failed" };
   if (name === "sendEvent" && eventId !== undefined)
     return { version: VERSION_6, field: "eventId" };
   const field = version5FieldOf(name, request);

@@ -119,6 +119,8 @@ export interface SendEventOptions extends CallOptions {
 }
 
 export interface RetryOptions extends CallOptions {
+  /** Runs the failed steps again, even if later steps followed them, and retries the dead children. Requires mesh version 7. */
+  readonly failed?: boolean | undefined;
   /** Discards this step and all later ones. Children and events are kept. */
   readonly fromStep?: string | undefined;
   /** Also retry the dependents and descendants that were cancelled with it. */
@@ -313,7 +315,8 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   }
 
   /**
-   * Cancels a task. A waiting task never runs; a running task is signalled to abort.
+   * Cancels a task. A waiting task never runs; a running task is signalled to abort. A workflow with undos
+   * stays unfinished until they have run: see `rollback` in the returned task.
    *
    * @throws RefusedError "already_ended"
    */
@@ -329,13 +332,16 @@ export class Client<Types extends TaskTypes = TaskTypes> {
    *
    * @throws RefusedError "not_retryable"
    */
-  async retry(id: string, { dependents, fromStep, ...call }: RetryOptions = {}): Promise<Task> {
+  async retry(
+    id: string,
+    { dependents, failed, fromStep, ...call }: RetryOptions = {},
+  ): Promise<Task> {
     validateOptions(
-      { dependents: FLAG, fromStep: STRING, ...CALL_RULES },
-      { dependents, fromStep, ...call },
+      { dependents: FLAG, failed: FLAG, fromStep: STRING, ...CALL_RULES },
+      { dependents, failed, fromStep, ...call },
     );
     requireString("id", id);
-    const { task } = await this.#request("retryTask", { id, dependents, fromStep }, call);
+    const { task } = await this.#request("retryTask", { id, dependents, failed, fromStep }, call);
     return taskFrom(requirePresent(task));
   }
 

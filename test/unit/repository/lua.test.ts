@@ -82,7 +82,7 @@ it("an unknown or misplaced field fails when a script is assembled", () => {
 
 // One edit changes both languages, so the other tests would pass while older data became unreadable.
 it("stored fields, stored codes and the limits that a replay depends on keep their values", async () => {
-  const stored = `ATTEMPT SUSPENSION RELATIVES OPTION FAMILY KEY_HOLD TREE SUM OMISSION DEBOUNCE DATA_AGE RETENTION
+  const stored = `ATTEMPT SUSPENSION RELATIVES OPTION FAMILY KEY_HOLD TREE SUM OMISSION DEBOUNCE DATA_AGE RETENTION ROLLBACK ROLLBACK_PHASE
     LISTING PARK PARENTAGE STEP STEP_KIND USAGE TALLY VARIABLE VARIABLE_KIND RESPONSE SESSION SESSION_CALL
     REJECTION VERDICT TRANSACTION_RESULT REPORT EVENT_RECORD EVENT_RUN ENDED_ATTEMPTS DETAILS LIMIT`;
   const lines = stored

@@ -83,6 +83,7 @@ export function cancelCommand(): Command {
 
 interface RetryOptions extends ClientOptions {
   readonly dependents?: true;
+  readonly failed?: true;
   readonly fromStep?: string;
   readonly dryRun?: true;
 }
@@ -91,6 +92,11 @@ export function retryCommand(): Command {
   return clientCommand("retry", "retry a dead or cancelled task, resetting its attempt count")
     .argument("<id>", ID_HELP)
     .option("--dependents", "also retry the dependents and descendants that were cancelled with it")
+    .addOption(
+      new Option("--failed", "run only its failed steps and dead children again").conflicts(
+        "fromStep",
+      ),
+    )
     .option("--from-step <name>", "discard this step and all later ones, and list them")
     .option("--dry-run", "with --from-step: only list the steps that it would discard")
     .action((id: string, options: RetryOptions) =>
@@ -99,13 +105,13 @@ export function retryCommand(): Command {
 }
 
 async function retry(id: string, options: RetryOptions): Promise<void> {
-  const { dependents, fromStep } = options;
+  const { dependents, failed, fromStep } = options;
   // An older gateway has no preview, and the retry reports any other error itself.
   const discarded =
     fromStep === undefined || options.json === true
       ? undefined
       : await readDiscarded(id, fromStep, options).catch(() => undefined);
-  const path = `/retry${queryStringOf({ dependents: dependents && "true", fromStep })}`;
+  const path = `/retry${queryStringOf({ dependents: dependents && "true", failed: failed && "true", fromStep })}`;
   const task = await callTask<TaskJson>(options, id, path, { method: "POST" });
   printStatus(options, task);
   if (discarded !== undefined) printLines(discardLines("discarded", discarded));

@@ -96,7 +96,7 @@ export const TASK_RULES = {
     try {
       return await callOperation(
         "retryTask",
-        request.dependents === true ? caller.restrict(request) : request,
+        request.dependents === true || request.failed === true ? caller.restrict(request) : request,
       );
     } catch (error) {
       const isKeyTaken = error instanceof QueueError && error.field === "uniqueKey";

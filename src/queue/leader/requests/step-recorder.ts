@@ -2,7 +2,7 @@
 // Redis has applied its entry and returned a verdict. If the leader has seen every step of a task, it can check
 // the limits itself and acknowledges at the commit.
 import { attemptFinishedError, QueueError } from "../../../contract/errors.js";
-import { notUpgraded, VERSION_6 } from "../../../contract/input/mesh-versions.js";
+import { notUpgraded, VERSION_6, VERSION_7 } from "../../../contract/input/mesh-versions.js";
 import {
   ITEM_CREDIT_BYTES,
   RESERVED_STEP_PREFIX,
@@ -114,8 +114,8 @@ export class StepRecorder {
     }
     const release = await flowControl.enqueue({ sender, timeoutMs }, [creditBytesOf(steps)])[0];
     try {
-      const writes = steps.map(withBudget);
-      const rejections = writes.map((step) => this.#rejectionBeforeCommit(step, queues));
+      const writes = steps.map((step) => withBudget(withStoredKind(step)));
+      const rejections = steps.map((step) => this.#rejectionBeforeCommit(step, queues));
       const valid = writes.filter((_, position) => rejections[position] === undefined);
       const verdictOf = await this.#commit(valid);
       return writes.map(
@@ -220,6 +220,8 @@ export class StepRecorder {
     ) {
       return attemptFinishedError(step.taskId.slice(0, TASK_ID_LENGTH), step.fence);
     }
+    if (step.kind === StepKind.UNDOABLE && this.#parts.version() < VERSION_7)
+      return notUpgraded("undo", VERSION_7);
     try {
       checkStep(step);
       return undefined;
@@ -279,6 +281,11 @@ export class StepRecorder {
     const limit = `${steps} ${step.reserved === true ? "internal " : ""}steps and ${stepBytes} bytes of results`;
     return overLimitError(step.name, `${limit}: move work into child tasks, or return less`);
   }
+}
+
+/** The kind UNDOABLE exists so that an older node rejects it. Redis recognizes the marker by its name. */
+function withStoredKind(step: StepWrite): StepWrite {
+  return step.kind === StepKind.UNDOABLE ? { ...step, kind: StepKind.RUN } : step;
 }
 
 /** Replaces the fields that only the leader may set. The budget is recorded in the log, so that older entries keep their meaning. */

@@ -1,5 +1,5 @@
 // Routes a resumed task back to the worker that suspended it, which can then continue the run instead of
-// replaying it. If its wake event resumed the task, it waits briefly for a slot on that worker. It waits
+// replaying it. After its wake event or a step's backoff, it waits briefly for a slot on that worker. It waits
 // outside the pending set, so it blocks no other task. Queue limits apply afterwards as usual.
 import { canRunTask, servesQueue } from "../../balancing/policy.js";
 import type { PendingSet } from "../../pending/pending-set.js";
@@ -56,7 +56,7 @@ export class Affinity {
   /** Holds a newly pending task if it should wait for its worker. Returns whether the task is held. */
   tryHold(task: PendingTask): boolean {
     const suspension = this.#parts.suspensions.get(task.id);
-    if (suspension === undefined || !isWoken(suspension)) return false;
+    if (suspension === undefined || !(isWoken(suspension) || suspension.hasBackoff)) return false;
     const worker = this.workerOf(task);
     if (worker === undefined || this.#waitingCount >= MAX_WAITING) return false;
     const waitingTask = { task, suspension, untilMs: this.#parts.now() + AFFINITY_WAIT_MS };

@@ -150,6 +150,7 @@ function assignmentOf(task: PendingTask): Assignment {
     lapses: task.lapses,
     resumed: task.resumed,
     mutable: task.mutable,
+    rollbackStatus: task.rollbackStatus,
     place: task.place,
     runAtMs: task.runAtMs,
     deadlineAtMs: task.deadlineAtMs,

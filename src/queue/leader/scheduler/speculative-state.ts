@@ -17,7 +17,12 @@ import { taskOperationOf } from "../../redis/apply/command-cost.js";
 import { dependsOnOthers } from "../../state/definition-rules.js";
 import type { OperationTable } from "../../state/operation-table.js";
 import { taskSequence } from "../../state/committed-entry.js";
-import { endedByCancel, endedByReport, isOverdue } from "../../state/assignment-rules.js";
+import {
+  endedByCancel,
+  endedByReport,
+  isOverdue,
+  isRollback,
+} from "../../state/assignment-rules.js";
 import type { AssignmentTable } from "../../state/assignment-table.js";
 import type { QueueChange, RunningTask } from "../../../contract/worker-protocol.js";
 import { keyOf } from "../../task/backlog-query.js";
@@ -251,7 +256,7 @@ export class SpeculativeState {
     const { taskId, fence, runAtMs } = release;
     // A cancellation in flight ends this attempt first, which makes the release a no-op.
     const cancelledAt = this.#proposedCancels.get(taskId)?.index ?? 0;
-    if (cancelledAt > fence && cancelledAt < index) return;
+    if (cancelledAt > fence && cancelledAt < index && !isRollback(running)) return;
     if (runAtMs > atMs) promotions.schedule(runAtMs);
     else pending.add(pendingFromRelease(running, release), index);
   }

@@ -33,6 +33,8 @@ export interface RunningAttemptsParts {
   readonly proposer: Pick<EntryProposer, "finish" | "release">;
   readonly committedLog: Pick<CommittedLog, "appliedIndex">;
   readonly now: () => number;
+  /** The active mesh version. Default: the latest. */
+  readonly version?: () => number;
   readonly random: () => number;
   /** Stores the progress of running tasks. Default: it is discarded. */
   readonly storeProgress?: ((updates: readonly AttemptProgress[]) => void) | undefined;
@@ -223,6 +225,13 @@ export class RunningAttempts {
   #rules(nodeId: string): EndingRules {
     const { settings, now, random, workers, redisFullDelayMs } = this.#parts;
     const workerLabels = workers.get(nodeId)?.hello.labels;
-    return { losses: settings.losses, nowMs: now(), random, workerLabels, redisFullDelayMs };
+    return {
+      losses: settings.losses,
+      nowMs: now(),
+      random,
+      workerLabels,
+      redisFullDelayMs,
+      version: this.#parts.version?.(),
+    };
   }
 }

@@ -120,9 +120,12 @@ export function costOf(batch: CommandBatch | undefined): { tasks: number; textLe
       case "promote":
         count += Math.min(kind.value.limit, MAX_PROMOTED) * EXPECTED_SHARE_OF_LIMIT;
         break;
-      case "operate":
-        count += taskOperationOf(kind.value)?.value.taskIds.length ?? 0;
+      case "operate": {
+        const inner = taskOperationOf(kind.value);
+        count += inner?.value.taskIds.length ?? 0;
+        if (inner?.$case === "retry") count += inner.value.failed?.descendantIds.length ?? 0;
         break;
+      }
     }
   }
   return { tasks: count, textLength };

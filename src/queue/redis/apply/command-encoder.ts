@@ -10,6 +10,7 @@ import type {
   OperateCommand,
   Release,
   RetryCommand,
+  RetryLater,
   KeepCommand,
   TransactCommand,
   WriteVariablesCommand,
@@ -253,6 +254,7 @@ function writeReleases(w: PackedWriter, allReleases: readonly Release[]): void {
       .number(snoozeMs)
       .number(children ? relatives : 0);
     w.texts(sleeps).texts(events);
+    w.boolean(suspension.resetsAttempts === true).boolean(suspension.rolledBack === true);
   }
 }
 
@@ -306,6 +308,8 @@ function writeRetryFlags(w: PackedWriter, command: RetryCommand): void {
     .boolean(keepsDelays === true);
   if (descendantsReadAt === undefined) w.boolean(false);
   else w.text(String((descendantsReadAt + 1) * MAX_TASKS_PER_ENTRY));
+  if (command.failed === undefined) w.boolean(false);
+  else w.texts(command.failed.descendantIds);
   // The markers of failed tries have the digest of a long name.
   if (fromStep !== undefined)
     w.text(fromStep).text(createHash("sha256").update(fromStep).digest("hex"));
@@ -382,18 +386,19 @@ function writeFinishItem(writer: PackedWriter, item: Finish): void {
     }
     case "retry":
       writer.number(TaskStatus.SCHEDULED);
-      writeFailure(writer, outcome.value, outcome.value.runAtMs);
+      writeFailure(writer, outcome.value);
       break;
     case "dead":
       writer.number(TaskStatus.DEAD);
-      writeFailure(writer, outcome.value, 0);
+      writeFailure(writer, outcome.value);
       break;
     case undefined:
       throw new Error("cannot encode an outcome without a kind");
   }
 }
 
-function writeFailure(writer: PackedWriter, { error, timedOut }: Dead, runAtMs: number): void {
+function writeFailure(writer: PackedWriter, failure: Dead & Partial<RetryLater>): void {
+  const { error, timedOut, runAtMs = 0, resetsAttempts = false, skipsRollback = false } = failure;
   const stack = truncate(error?.stack ?? "", MAX_ERROR_STACK_LENGTH);
   const { name, message } = error ?? { name: "Error", message: "" };
   writer.message(TaskError, {
@@ -404,6 +409,7 @@ function writeFailure(writer: PackedWriter, { error, timedOut }: Dead, runAtMs: 
   });
   writer.array(FAILURE.LENGTH).number(timedOut ? AttemptOutcome.TIMED_OUT : AttemptOutcome.FAILED);
   writer.text(truncate(message, MAX_HISTORY_ERROR_LENGTH)).number(runAtMs).text(stack);
+  writer.boolean(resetsAttempts).boolean(skipsRollback);
 }
 
 /**

@@ -49,11 +49,13 @@ export const FINISH_ITEM = group(
   "VALUE", // the result, or a TaskError
   "DETAIL", // whether the result is large, or a FAILURE
 );
-export const FAILURE = record("OUTCOME MESSAGE RUN_AT STACK");
+export const FAILURE = record("OUTCOME MESSAGE RUN_AT STACK RESETS_ATTEMPTS SKIPS_ROLLBACK");
 /** OUTCOME is 0 if a prefetched task never started. */
 export const RELEASE_ITEM = group("ID FENCE OUTCOME CAUSE RUN_AT");
-/** SNOOZE_MS is -1 for none. The rest is as in a SUSPENSION. */
-export const SUSPEND_ITEM = group("ID FENCE SNOOZE_MS FOR_CHILDREN SLEEPS EVENTS");
+/** SNOOZE_MS is -1 for none. The waits are as in a SUSPENSION. */
+export const SUSPEND_ITEM = group(
+  "ID FENCE SNOOZE_MS FOR_CHILDREN SLEEPS EVENTS RESETS_ATTEMPTS IS_ROLLED_BACK",
+);
 /** DURATION is -1 and EVENT_ID is 0 for none. */
 export const STEP_ITEM = group("ID FENCE KIND NAME DURATION VALUE EVENT_ID");
 /** Added to the KIND of a STEP_ITEM. */
@@ -66,6 +68,7 @@ export const CLIENT_COMMAND = record("KIND ITEMS ARGUMENT");
 export const RETRY_FLAGS = record(
   "ONLY_DEAD AWAITS_DEPENDENCIES KEEPS_DELAYS",
   "UNREAD_FROM", // the first sequence that the leader has not read, or false
+  "DEAD_DESCENDANTS", // their IDs if only failed work is retried, or false
   "STEP DIGEST", // the step to retry from; optional
 );
 /** SOURCE is a definition with the new values. PRIORITY and RUN_AT are -1 if unchanged. */
@@ -190,7 +193,14 @@ export const OPTION = record(
   "WAITS", // IDs of the dependencies that have not completed yet
   "FAMILY", // since mesh version 3; absent or 0 for none
   "DEBOUNCE RETENTION", // since mesh version 4; absent or false for none
+  "ROLLBACK", // since mesh version 7; absent or false unless a step has an undo
 );
+export const ROLLBACK = record(
+  "PHASE",
+  "INDEX STATUS", // once it has started: the entry that started it, and the status that it delays
+  "ATTEMPTS ERROR", // only while it is active: the values to restore
+);
+export const ROLLBACK_PHASE = { DECLARED: 1, ACTIVE: 2, FINISHED: 3 } as const;
 export const FAMILY = record(
   "UNFINISHED_DEPENDENTS", // number of unfinished tasks that depend on this one
   "IS_HOLDING", // 1: it counts in UNFINISHED_DEPENDENTS of its dependencies
@@ -295,6 +305,7 @@ export const REJECTION = {
   SUSPENDED: 10,
   NOT_DELETABLE: 11,
   STILL_NEEDED: 12,
+  ROLLING_BACK: 13,
 } as const;
 
 export const SESSION = record("SETTLED_THROUGH FIRST_CALL");

@@ -35,10 +35,13 @@ import {
   PARENTAGE,
   RELATIVES,
   RETENTION,
+  ROLLBACK,
+  ROLLBACK_PHASE,
   SUM,
   SUSPENSION,
   TREE,
 } from "./layouts.js";
+import { MARKER } from "../../task/step-markers.js";
 
 /**
  * Marks a result stored in a separate key, or an error stack stored in the history. No real text has this
@@ -77,7 +80,7 @@ export interface RunState {
   /** Index of the last entry that changed this state. */
   readonly changedIndex: number;
   readonly options: TaskOptions;
-  /** What a suspended task waits for, excluding its internal wake event. */
+  /** What a suspended task waits for, excluding internal events. */
   readonly suspension?: TaskSuspension | undefined;
   readonly listing?: Listing | undefined;
 }
@@ -126,7 +129,7 @@ export function decodeRunState(bytes: Buffer): RunState {
     priority,
     workerId,
     definition,
-    error: errorOf(error, history),
+    error: errorOf(error, history, options),
     result,
     history,
     changedIndex,
@@ -161,7 +164,7 @@ function suspensionOf(stored: Packed, runAtMs: number): TaskSuspension {
     sleeps: asArray(fields[SUSPENSION.FOR_SLEEPS]).map(asText),
     events: asArray(fields[SUSPENSION.FOR_EVENTS])
       .map(asText)
-      .filter((name) => !isWakeEvent(name)),
+      .filter((name) => !isWakeEvent(name) && !name.startsWith(MARKER.child)),
     children: children !== 0,
     descendants: children === RELATIVES.ALL_DESCENDANTS || undefined,
     wakeAtMs: fields[SUSPENSION.IS_TIMED] === 1 ? runAtMs : undefined,
@@ -173,11 +176,18 @@ function resultOf(stored: string): RunState["result"] {
   return stored === STORED_SEPARATELY ? { kind: "elsewhere" } : { kind: "inline", text: stored };
 }
 
-function errorOf(stored: Buffer, history: readonly AttemptRecord[]): TaskError | undefined {
+function errorOf(
+  stored: Buffer,
+  history: readonly AttemptRecord[],
+  { rollback }: TaskOptions,
+): TaskError | undefined {
   if (stored.length === 0) return undefined;
   const error = TaskError.decode(stored);
   if (error.stack !== STORED_SEPARATELY) return error;
-  return { ...error, stack: history.findLast(({ stack }) => stack !== "")?.stack ?? "" };
+  // A finished rollback has restored the error from before it.
+  const maxFence = rollback?.isActive === false ? rollback.fence : Infinity;
+  const failed = history.findLast(({ stack, fence }) => stack !== "" && fence < maxFence);
+  return { ...error, stack: failed?.stack ?? "" };
 }
 
 export function historyOf(stored: Buffer): AttemptRecord[] {
@@ -238,6 +248,15 @@ export interface TaskOptions {
   readonly keepsKey?: boolean;
   /** Whether the task runs in its parent's place in an ordered key while the parent waits. */
   readonly sharesTurn?: boolean;
+  readonly rollback?: Rollback | undefined;
+}
+
+/** A rollback that has started. See `TaskRollback`. */
+export interface Rollback {
+  /** It stays active if the task dies during it. */
+  readonly isActive: boolean;
+  readonly status: TaskStatus;
+  readonly fence: number;
 }
 
 /** Above this many dependencies, `waitsFor` may include finished ones. */
@@ -360,6 +379,18 @@ export function decodeOptions(bytes: Buffer): TaskOptions {
     adopters: asArray(family[FAMILY.ADOPTERS] ?? []).map(asText),
     keepsKey: family[FAMILY.KEY_HOLD] === KEY_HOLD.KEEPS,
     sharesTurn: family[FAMILY.INHERITS_POSITION] === 1,
+    rollback: rollbackOf(fields[OPTION.ROLLBACK]),
+  };
+}
+
+function rollbackOf(stored: Packed = false): Rollback | undefined {
+  if (stored === false) return undefined;
+  const fields = asArray(stored);
+  if (fields[ROLLBACK.PHASE] === ROLLBACK_PHASE.DECLARED) return undefined;
+  return {
+    isActive: fields[ROLLBACK.PHASE] === ROLLBACK_PHASE.ACTIVE,
+    status: storedStatus(asNumber(fields[ROLLBACK.STATUS])),
+    fence: asNumber(fields[ROLLBACK.INDEX]),
   };
 }
 

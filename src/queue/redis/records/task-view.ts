@@ -36,10 +36,18 @@ export function taskView(
         ? { ...state.suspension, blockingChildren: state.listing.blockers }
         : state.suspension,
     children: state.options.children,
+    rollback: rollbackOf(state),
     externalId: state.listing?.externalId,
     deadlineAtMs: state.options.deadlineAtMs === 0 ? undefined : state.options.deadlineAtMs,
     waitsFor: state.status === TaskStatus.SCHEDULED ? [...state.options.waitsFor] : [],
   });
+}
+
+function rollbackOf({ status, options: { rollback } }: RunState): Task["rollback"] {
+  if (rollback === undefined) return undefined;
+  const openState = status === TaskStatus.DEAD ? "failed" : "active";
+  const state = rollback.isActive ? openState : "finished";
+  return { state, status: rollback.status, fence: rollback.fence };
 }
 
 /** The `waitingFor` of a stored state, or "" if the task is not scheduled. */
@@ -69,6 +77,7 @@ export function pendingTask(state: RunState): StoredPendingTask {
     lapses: state.lapses,
     resumed: state.history.length > 0 || undefined,
     mutable: definition.edited === true || definition.debounce !== undefined || undefined,
+    rollbackStatus: state.options.rollback?.status,
     runAtMs: state.runAtMs,
     deadlineAtMs: state.options.deadlineAtMs,
   };

@@ -30,8 +30,12 @@ import {
   release,
   retry,
   submit,
+  definition,
+  overdue,
+  settle,
 } from "../../../support/queue/redis/applied-log.js";
 import { taskOf, withFreshRedis } from "./fresh-redis.js";
+import { deadDescendants } from "../../../../src/node/reads/dead-children.js";
 
 let log: AppliedLog;
 let redis: Redis;
@@ -464,5 +468,221 @@ describe("version 6", () => {
     const { index } = await log.append(assign(["a"]));
     await log.append([finish(dead("a", index)), drop("a")]);
     expect((await log.reader.getNoticeTimes(0, 9)).size).toBe(0);
+  });
+});
+
+describe("version 7", () => {
+  const UNDOABLE = "taskmesh:undoable:1:1:charge";
+  const marker = (name: string, fence = 1): StepWrite =>
+    step(`taskmesh:${name}`, { fence, reserved: true });
+  const names = async (): Promise<string[]> => (await stepsOf("a")).map(({ name }) => name);
+  const childOf = (parent: string, id: string, more = {}) =>
+    definition(id, { parent, joinsParent: true, ...more });
+  const retryFailed = (...descendantIds: string[]): CommandKind => ({
+    $case: "retry",
+    value: { taskIds: ["a"], onlyDead: false, failed: { descendantIds } },
+  });
+
+  beforeEach(() => {
+    log.version = 7;
+  });
+
+  async function charge(): Promise<void> {
+    await log.append([
+      submit(definition("a", { deadlineMs: 1_000, uniqueKey: "order" })),
+      assign(["a"]),
+      record(marker("workflow"), step("load"), marker("undoable:1:1:charge"), step("charge")),
+    ]);
+  }
+
+  async function undo(): Promise<void> {
+    const fence = log.lastIndex + 1;
+    await log.append([
+      assign(["a"]),
+      record(step("undo:charge", { fence }), marker("undone:1:charge", fence)),
+      suspend({ snoozeMs: 0, rolledBack: true }, fence),
+    ]);
+  }
+
+  test.each([
+    ["failure", finish(dead("a", 1)), TaskStatus.DEAD, "it broke"],
+    ["deadline", overdue("a"), TaskStatus.DEAD, "deadline exceeded"],
+    ["cancellation", cancel("a"), TaskStatus.CANCELLED, undefined],
+  ])("a %s takes effect only after the rollback", async (_, ending, status, message) => {
+    await charge();
+    await log.append(submit(definition("next", { after: ["a"] })));
+    await rebuildFromSnapshot();
+
+    const { promoted } = await log.append([ending, settle()], AT_MS + 1_000);
+
+    expect(promoted).toMatchObject([
+      { id: "a", attempts: 0, deadlineAtMs: 0, resumed: true, rollbackStatus: status },
+    ]);
+    expect(await audit()).toEqual([]);
+    await rebuildFromSnapshot();
+    expect(
+      (await log.append(submit(definition("b", { uniqueKey: "order" })))).duplicates,
+    ).toHaveLength(1);
+    expect((await taskOf(log, "next")).status).toBe(TaskStatus.SCHEDULED);
+
+    await undo();
+    await log.append(settle());
+
+    const task = await taskOf(log, "a");
+    expect(task).toMatchObject({ status, attempts: 1, rollback: { state: "finished", fence: 3 } });
+    expect(task.error?.message).toBe(message);
+    expect((await taskOf(log, "next")).status).toBe(TaskStatus.CANCELLED);
+    expect((await names()).slice(4)).toEqual([
+      "taskmesh:rollback:3",
+      "undo:charge",
+      "taskmesh:undone:1:charge",
+      "taskmesh:rolled-back:5",
+    ]);
+    expect(await audit()).toEqual([]);
+  });
+
+  test("an entry of version 6 declares no undo", async () => {
+    log.version = 6;
+    await charge();
+    await log.append(cancel("a"));
+    expect((await taskOf(log, "a")).status).toBe(TaskStatus.CANCELLED);
+  });
+
+  test("cancelling again changes nothing", async () => {
+    await charge();
+    await log.append(finish(dead("a", 1)));
+    expect((await log.append(cancel("a"))).promoted).toHaveLength(1);
+    await log.append(assign(["a"]));
+    const before = await taskOf(log, "a");
+    await log.append(cancel("a"));
+    expect(await taskOf(log, "a")).toEqual(before);
+  });
+
+  test.each([dead("a", 3), completed("a", 3)])(
+    "a retry continues a rollback that ended as $outcome.$case",
+    async (ending) => {
+      await charge();
+      await log.append(cancel("a"));
+      await log.append([assign(["a"]), finish(ending)]);
+      expect(await taskOf(log, "a")).toMatchObject({
+        status: TaskStatus.DEAD,
+        rollback: { state: "failed" },
+      });
+
+      await log.append(retryFailed());
+      expect((await names()).at(-1)).toBe("taskmesh:rollback:2");
+      await undo();
+      expect(await taskOf(log, "a")).toMatchObject({
+        status: TaskStatus.CANCELLED,
+        error: undefined,
+      });
+    },
+  );
+
+  test.each([
+    ["load", [], TaskStatus.CANCELLED],
+    ["charge", ["load", UNDOABLE], TaskStatus.PENDING],
+    [
+      "undo:charge",
+      ["load", UNDOABLE, "charge", "taskmesh:rollback:2", "taskmesh:rolled-back:3"],
+      TaskStatus.PENDING,
+    ],
+  ])("a retry from %s after a rollback runs forward", async (from, kept, statusAfterCancel) => {
+    await charge();
+    await log.append(cancel("a"));
+    await undo();
+
+    expect((await log.append(retryFrom(from))).promoted).toMatchObject([
+      { rollbackStatus: undefined },
+    ]);
+    expect((await names()).slice(1, -1).sort()).toEqual(
+      [...kept, "taskmesh:undone:1:charge"].sort(),
+    );
+    await log.append(cancel("a"));
+    expect((await taskOf(log, "a")).status).toBe(statusAfterCancel);
+    expect(await audit()).toEqual([]);
+  });
+
+  test.each([
+    ["charge", undefined],
+    ["undo:charge", "active"],
+  ])("a retry from %s leaves a failed rollback %s", async (from, state) => {
+    await charge();
+    await log.append(cancel("a"));
+    await log.append([
+      assign(["a"]),
+      record(marker("failed:1:undo:charge", 3)),
+      finish(dead("a", 3)),
+    ]);
+    await log.append(retryFrom(from));
+    expect((await taskOf(log, "a")).rollback?.state).toBe(state);
+  });
+
+  test.each([
+    [7, "own", TaskStatus.PENDING],
+    [7, "shared", TaskStatus.PENDING],
+    [7, "unrelated", TaskStatus.SCHEDULED],
+    [6, "own", TaskStatus.SCHEDULED],
+  ])("version %i: a wait for one %s task, in either order", async (version, id, status) => {
+    log.version = version;
+    const waits = { children: true, events: [`taskmesh:child:${id}`], snoozeMs: 5 };
+    await start("a");
+    await log.append([
+      submit("unrelated", definition("shared", { uniqueKey: "k" })),
+      submit(...["own", "early", "open"].map((child) => childOf("a", child))),
+      submit(childOf("a", "link", { uniqueKey: "k", adoptsDuplicate: true })),
+      suspend(waits),
+      cancel("early"),
+    ]);
+    expect((await taskOf(log, "a")).suspension).toMatchObject({ children: true, events: [] });
+
+    await log.append(cancel(id));
+    expect((await taskOf(log, "a")).status).toBe(status);
+    await log.append([assign(["a"]), suspend(waits, 4)], AT_MS + 5);
+    expect((await taskOf(log, "a")).status).toBe(status);
+  });
+
+  test.each([
+    [6, 2],
+    [7, 0],
+  ])("version %i: a suspension that resets attempts leaves %i", async (version, attempts) => {
+    log.version = version;
+    await log.append([
+      submit("a"),
+      assign(["a"], { attempt: 3 }),
+      suspend({ snoozeMs: 5, resetsAttempts: true }),
+    ]);
+    expect((await taskOf(log, "a")).attempts).toBe(attempts);
+  });
+
+  test("a retry of failed work includes the dead descendants that no parent has handled", async () => {
+    const failing = ["a", "child", "grandchild", "handled", "hidden"];
+    await log.append([
+      submit("a", ...["child", "handled", "cancelled"].map((id) => childOf("a", id))),
+      submit(childOf("child", "grandchild"), childOf("a", "hidden", { queue: "other" })),
+      assign(failing),
+      record(
+        marker("workflow"),
+        ...["failed", "final"].map((kind) => marker(`${kind}:1:child:process:handled`)),
+      ),
+      cancel("cancelled"),
+      finish(...failing.slice(1).map((id) => dead(id, 1))),
+    ]);
+    const roots = [...(await log.reader.getStates(["a"]))];
+    expect(await deadDescendants(log.reader, roots, undefined)).toEqual([
+      "child",
+      "hidden",
+      "grandchild",
+    ]);
+    expect(await deadDescendants(log.reader, roots, ["default"])).toEqual(["child", "grandchild"]);
+    const command = retryFailed("child", "grandchild", "cancelled");
+    expect((await log.append(command)).promoted).toEqual([]);
+
+    const { promoted } = await log.append([finish(dead("a", 1)), command]);
+
+    expect(promoted.map(({ id }) => id)).toEqual(["a", "child", "grandchild"]);
+    expect((await stepsOf("a")).at(-1)).toMatchObject({ name: "taskmesh:rerun:3", fence: 3 });
+    expect(await stepsOf("child")).toEqual([]);
+    expect(await audit()).toEqual([]);
   });
 });

@@ -95,22 +95,50 @@ function children.adopt(entry, parent_id, id, sequence, unique, scope)
 end
 
 -- Counts a child that has reached (+1) or left (-1) a final status. The last one wakes a waiting parent.
-function children.count(entry, family, status, delta)
+function children.count(entry, child_id, family, status, delta)
   if family[FAMILY.ADOPTERS] then
     load(family[FAMILY.ADOPTERS])
     for _, id in ipairs(family[FAMILY.ADOPTERS]) do
-      children.count_in(entry, id, status, delta)
+      children.count_in(entry, id, status, delta, child_id)
     end
   end
   if family[FAMILY.PARENT_SEQUENCE] == "" then return end
   local id = family[FAMILY.PARENT]
   if load_task(id) and tasks[id][SEQUENCE] == family[FAMILY.PARENT_SEQUENCE] then
-    children.count_in(entry, id, status, delta)
+    children.count_in(entry, id, status, delta, child_id)
   end
 end
 
+-- A task that waits for its children can name some of them as events. Any one of those then wakes it.
+local CHILD_EVENT = "taskmesh:child:"
+
+local function awaits_child(parent, child_id)
+  local name = CHILD_EVENT .. child_id
+  for _, event in ipairs(parent.suspension[SUSPENSION.FOR_EVENTS]) do
+    if event == name then return true end
+  end
+  return false
+end
+
+-- Whether one of the events names a finished child. Other tasks do not count, because a replay may lack them.
+function children.is_any_finished(id, events)
+  local ids = {}
+  for _, event in ipairs(events) do
+    ids[#ids + 1] = string.match(event, "^" .. CHILD_EVENT .. "(.+)")
+  end
+  load(ids)
+  for _, child_id in ipairs(ids) do
+    local family = tasks[child_id] and is_finished(tasks[child_id]) and family_of(tasks[child_id])
+    if family and family[FAMILY.PARENT_SEQUENCE] == tasks[id][SEQUENCE] then return true end
+    for _, adopter in ipairs(family and family[FAMILY.ADOPTERS] or {}) do
+      if adopter == id then return true end
+    end
+  end
+  return false
+end
+
 -- Updates the child counts of one parent or adopter.
-function children.count_in(entry, id, status, delta)
+function children.count_in(entry, id, status, delta, child_id)
   local parent = tasks[id]
   local parent_family = parent and family_of(parent)
   if not parent_family then return end
@@ -123,7 +151,7 @@ function children.count_in(entry, id, status, delta)
   if
     not awaits_children(parent)
     or parent.suspension[SUSPENSION.FOR_CHILDREN] == RELATIVES.BLOCKING_CHILDREN
-    or has_open(parent_family)
+    or (has_open(parent_family) and not (delta > 0 and entry[ENTRY.VERSION] >= 7 and awaits_child(parent, child_id)))
   then
     return touch(entry, id)
   end

@@ -6,13 +6,13 @@
 --- @uses dependencies.lua: dependencies_of, hold_dependencies, mark_awaited, terminate
 --- @uses dump-record.lua: dump
 --- @uses edits.lua: edits
---- @uses family.lua: descendants
+--- @uses family.lua: descendants, rollbacks
 --- @uses flush.lua: flush
 --- @uses holders.lua: retaining_parent
 --- @uses kept-keys.lua: store_key
 --- @uses keys.lua: KEY
 --- @uses options.lua: add_to_wait_indexes, family_of, is_awaited, is_finished, is_held, options_of, set_family
---- @uses options.lua: set_options
+--- @uses options.lua: rollback_phase, set_options
 --- @uses outcome.lua: mark_changed, report
 --- @uses relatives.lua: release_relatives
 --- @uses removal.lua: remove_tasks
@@ -36,7 +36,7 @@ local function mark_cancellation_root(entry, id, state, root)
   touch(entry, id)
 end
 
--- Cancel: cancels unfinished tasks. Reports a TASK_RESULT for each.
+-- Cancel: cancels unfinished tasks, except those that are rolling back. Reports a TASK_RESULT for each.
 -- The optional argument is the task that is being cancelled with its descendants, or "" if each item is.
 local function cancel(entry, command)
   local changed, rejection = {}, nil
@@ -46,7 +46,11 @@ local function cancel(entry, command)
     if command[CLIENT_COMMAND.ARGUMENT] and state and status ~= COMPLETED then
       mark_cancellation_root(entry, id, state, command[CLIENT_COMMAND.ARGUMENT])
     end
-    if status == SCHEDULED or status == PENDING or status == RUNNING then
+    local is_open = state and not is_finished(state)
+    if is_open and rollback_phase(state) == ROLLBACK_PHASE.ACTIVE then
+      rejection = rejection or REJECTION.ROLLING_BACK
+      report(entry, OUTCOME.PROMOTED, id) -- the leader has evicted it from memory
+    elseif is_open then
       if status == RUNNING then
         record_attempt(state, entry[ENTRY.AT_MS], ATTEMPT_OUTCOME.CANCELLED, "", entry[ENTRY.INDEX])
       end
@@ -65,7 +69,7 @@ transitions[COMMAND_KIND.CANCEL], strides[COMMAND_KIND.CANCEL] = cancel, ITEM.LE
 -- A task that needs its dependencies to complete also waits for failed ones, which may be retried next.
 local function wait_for_dependencies(entry, id, state)
   local ids, cancels = dependencies_of(state)
-  if #ids == 0 then return end
+  if #ids == 0 or rollback_phase(state) == ROLLBACK_PHASE.ACTIVE then return end
   local family, waits = family_of(state, true), {}
   family[FAMILY.IS_HOLDING] = 1
   set_family(state, family)
@@ -119,20 +123,21 @@ local function first_position(entry, id, name, digest)
   end
   if entry[ENTRY.VERSION] < 6 or not steps.is_workflow(id) then return first end
   for at = 1, first or steps.count(id) do
-    local record = cmsgpack.unpack(redis.call("HGET", KEY.STEPS .. id, at))
+    local record = steps.record_at(id, at)
     local step = string.gsub(record[STEP.NAME], "^taskmesh:failed:1:", "")
     if record[STEP.KIND] == STEP_KIND.RUN and string.sub(step, 1, #name + 1) == name .. "/" then return at end
   end
   return first
 end
 
--- Discards the records from a position on, except events, notices and links to shared children. Queued events move
--- up, in order, into the slots of discarded waits that had timed out.
+-- Discards the records from a position on, except events, notices, the markers of undone steps and links to shared
+-- children. Queued events move up, in order, into the slots of discarded waits that had timed out.
 local function discard_steps(entry, id, from)
   if dump then save_data_image(id, tasks[id], true) end
+  local closing_position = rollbacks.rewind(entry, id, from)
   local usage, kept, unqueued, last_slots = USAGE { STEPS = 0, STEP_BYTES = 0, EVENTS = 0, EVENT_BYTES = 0 }, {}, {}, {}
   for at = 1, steps.count(id) do
-    local record = cmsgpack.unpack(redis.call("HGET", KEY.STEPS .. id, at))
+    local record = steps.record_at(id, at)
     local kind = record[STEP.KIND]
     if at < from then
       steps.charge(usage, record)
@@ -141,7 +146,9 @@ local function discard_steps(entry, id, from)
       if
         kind == STEP_KIND.EVENT
         or kind == STEP_KIND.LINK
-        or (entry[ENTRY.VERSION] >= 6 and steps.is_notice(record))
+        or (entry[ENTRY.VERSION] >= 6 and steps.marker_kind(record) == "notice")
+        or (entry[ENTRY.VERSION] >= 7 and steps.marker_kind(record) == "undone")
+        or at == closing_position
       then
         kept[#kept + 1] = record
       end
@@ -150,17 +157,7 @@ local function discard_steps(entry, id, from)
   end
   -- A record with a newer fence keeps a worker from continuing a suspended run that it has in memory.
   local name = string.format("taskmesh:retried:%.0f:%d", entry[ENTRY.INDEX], from)
-  kept[#kept + 1] = STEP {
-    INDEX = entry[ENTRY.INDEX],
-    AT = entry[ENTRY.AT_MS],
-    KIND = STEP_KIND.RUN,
-    NAME = name,
-    FENCE = entry[ENTRY.INDEX],
-    ATTEMPT = 0,
-    DURATION = -1,
-    VALUE = "",
-    RESERVED = 1,
-  }
+  kept[#kept + 1] = steps.new_marker(entry, name)
   for _, record in ipairs(kept) do
     local sent_name = record[STEP.SENT_NAME]
     if sent_name then
@@ -177,15 +174,24 @@ end
 -- The argument is a RETRY_FLAGS record.
 local function retry(entry, command)
   --- @unpacks RETRY_FLAGS
-  local only_dead, awaits_dependencies, keeps_delays, unread_from, step, digest =
+  local only_dead, awaits_dependencies, keeps_delays, unread_from, dead_descendants, step, digest =
     unpack(command[CLIENT_COMMAND.ARGUMENT])
   local ids = unread_from and with_late_children(command[CLIENT_COMMAND.ITEMS], unread_from)
     or command[CLIENT_COMMAND.ITEMS]
+  local own_count = #ids
+  if dead_descendants then
+    load(dead_descendants)
+    ids = { unpack(ids) }
+    for i, id in ipairs(dead_descendants) do
+      ids[own_count + i] = id
+    end
+  end
   local changed, previous_status, is_retried, rejection = {}, {}, {}, nil
   for i, id in ipairs(ids) do
     local state = tasks[id]
     previous_status[i] = state and state[STATUS] or 0
     local is_retryable = previous_status[i] == DEAD or (previous_status[i] == CANCELLED and not only_dead)
+    if i > own_count then is_retryable = previous_status[i] == DEAD and #changed > 0 end
     local run_at = is_retryable and state[RUN_AT]
     local keeps_delay = is_retryable
       and run_at > entry[ENTRY.AT_MS]
@@ -197,13 +203,17 @@ local function retry(entry, command)
     local cut = step and first_position(entry, id, step, digest)
     local reason = (not state and REJECTION.NO_TASK)
       or (not is_retryable and REJECTION.NOT_FAILED)
-      or key_conflict(state)
+      or key_conflict(state, step)
       or (step and not cut and REJECTION.UNKNOWN_STEP)
     if reason then
       rejection = rejection or reason
     else
-      revive(entry, id, state)
       if cut then discard_steps(entry, id, cut) end
+      revive(entry, id, state)
+      -- A rollback must replay the errors that the handler received, or it would not reach the same steps.
+      if dead_descendants and steps.is_workflow(id) and rollback_phase(state) ~= ROLLBACK_PHASE.ACTIVE then
+        steps.append_marker(entry, id, "rerun")
+      end
       if keeps_delay then
         state[STATUS], state[RUN_AT] = SCHEDULED, run_at
         report(entry, OUTCOME.WAKE_TIMES, run_at)

@@ -1,9 +1,9 @@
 -- Updates dependents when a task finishes. The task is added to a set and reported to the leader. Settle then
 -- processes a limited number of its dependents per entry.
 --- @uses backlog-index.lua: varint_at
---- @uses family.lua: children, descendants, parentage, release_key
+--- @uses family.lua: children, descendants, parentage, release_key, rollbacks
 --- @uses keys.lua: KEY
---- @uses options.lua: family_of, is_awaited, is_finished, options_of, set_family, set_options
+--- @uses options.lua: family_of, is_awaited, is_finished, options_of, rollback_phase, set_family, set_options
 --- @uses outcome.lua: mark_changed, report
 --- @uses working-set.lua: load, tasks, touch
 --- @defines begin_waiting, cancel_dependent, dependencies_of, hold_dependencies, make_ready, mark_awaited, on_finished
@@ -66,7 +66,7 @@ local function on_finished(entry, id, state)
       set_family(state, family)
       hold_dependencies(entry, state, (dependencies_of(state)), -1, -was_keeping)
     end
-    children.count(entry, family, state[STATUS], 1)
+    children.count(entry, id, family, state[STATUS], 1)
     if state.listing and state.listing[LISTING.PARENTAGE] ~= 0 then parentage.finished(entry, id) end
     if family[FAMILY.TREE] then descendants.update(entry, id) end
     if state[STATUS] == COMPLETED then children.begin_release(entry, id, state) end
@@ -76,8 +76,9 @@ local function on_finished(entry, id, state)
   report(entry, OUTCOME.SETTLING, id)
 end
 
--- Makes an unfinished task cancelled or dead.
+-- Makes an unfinished task cancelled or dead, or starts its rollback.
 local function terminate(entry, id, status)
+  if rollback_phase(tasks[id]) == ROLLBACK_PHASE.DECLARED then return rollbacks.begin(entry, id, status) end
   tasks[id][STATUS], tasks[id][FINISHED_AT] = status, entry[ENTRY.AT_MS]
   mark_changed(entry, id)
   on_finished(entry, id, tasks[id])

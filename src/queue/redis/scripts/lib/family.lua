@@ -1,8 +1,8 @@
--- The modules for tasks that have a parent or children. Redis creates all functions again for each call,
+-- The modules for tasks that have a parent, children or undos. Redis creates all functions again for each call,
 -- and most calls have no such tasks, so the modules are defined on first use.
 --- @uses backlog-index.lua: order_prefix
 --- @uses outcome.lua: report
---- @defines adoption, children, descendants, parentage, release_key
+--- @defines adoption, children, descendants, parentage, release_key, rollbacks
 
 -- The modules share these files with the rest of the script, so they must be outside the function below.
 --- @include "edits.lua"
@@ -14,7 +14,7 @@ local function release_key(entry, state)
   if prefix then report(entry, OUTCOME.RELEASED_KEYS, prefix) end
 end
 
-local children, descendants, adoption, parentage = {}, {}, {}, {}
+local children, descendants, adoption, parentage, rollbacks = {}, {}, {}, {}, {}
 do
   local on_first_use = {}
   function on_first_use.__index(module, name)
@@ -22,10 +22,12 @@ do
     --- @include "adoption.lua"
     --- @include "children.lua"
     --- @include "parentage.lua"
+    --- @include "rollbacks.lua"
     return rawget(module, name)
   end
   setmetatable(children, on_first_use)
   setmetatable(descendants, on_first_use)
   setmetatable(adoption, on_first_use)
   setmetatable(parentage, on_first_use)
+  setmetatable(rollbacks, on_first_use)
 end

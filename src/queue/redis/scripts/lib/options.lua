@@ -5,7 +5,7 @@
 --- @defines ON_FAILURE, add_to_wait_indexes, awaits_children, awaits_descendants, family_of, has_due_time
 --- @defines has_open_children, has_open_descendants, holds_children, index_options, index_stale_branch, index_waits
 --- @defines is_awaited, is_finished, is_held, is_open_sum, is_waiting, keyed_index, options_of
---- @defines remove_from_wait_indexes, retention_of, set_family, set_options, shared_options
+--- @defines remove_from_wait_indexes, retention_of, rollback_phase, set_family, set_options, shared_options
 
 local ON_FAILURE = ":failure"
 
@@ -114,6 +114,12 @@ end
 
 local function is_waiting(state)
   return state[OPTIONS] ~= "" and #shared_options[state[OPTIONS]][OPTION.WAITS] > 0
+end
+
+-- A ROLLBACK_PHASE, or a false value if no step of the task has an undo.
+local function rollback_phase(state)
+  local rollback = shared_options[state[OPTIONS]][OPTION.ROLLBACK]
+  return rollback and rollback[ROLLBACK.PHASE]
 end
 
 -- Whether a scheduled task becomes pending at RUN_AT.

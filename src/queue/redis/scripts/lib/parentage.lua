@@ -150,7 +150,7 @@ function parentage.leave(entry, id)
   local ready_id, family = parentage.unblock(entry, id), family_of(state, true)
   local parent_id, parent = parentage.parent_of(state)
   if parent_id and family[FAMILY.PARENT_SEQUENCE] ~= "" then
-    if is_finished(state) then children.count_in(entry, parent_id, state[STATUS], -1) end
+    if is_finished(state) then children.count_in(entry, parent_id, state[STATUS], -1, id) end
     local parent_family = family_of(parent, true)
     parent_family[FAMILY.CHILD_TOTAL] = math.max(0, parent_family[FAMILY.CHILD_TOTAL] - 1)
     set_family(parent, parent_family)
@@ -177,7 +177,7 @@ function parentage.join(entry, id, parent_id, result_key, error_key, policy)
   set_family(parent, parent_family)
   if stored_status[id] then redis.call("ZADD", KEY.CHILDREN_OF .. parent_id, state[SEQUENCE], id) end
   parent.has_new_children = true
-  if is_finished(state) then children.count_in(entry, parent_id, state[STATUS], 1) end
+  if is_finished(state) then children.count_in(entry, parent_id, state[STATUS], 1, id) end
   edits.set_field(state, PARENT_TAG, "\202\2" .. string.char(#parent_id) .. parent_id)
   state.listing[LISTING.PARENTAGE] = PARENTAGE {
     BLOCKED_ID = parent_id,

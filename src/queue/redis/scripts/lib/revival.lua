@@ -3,10 +3,11 @@
 --- @uses dependencies.lua: mark_awaited
 --- @uses dump-record.lua: dump
 --- @uses edits.lua: edits
---- @uses family.lua: children, parentage
+--- @uses family.lua: children, parentage, rollbacks
 --- @uses holders.lua: unique_key_holder
 --- @uses keys.lua: KEY
---- @uses options.lua: family_of, options_of, remove_from_wait_indexes, set_family, set_options, shared_options
+--- @uses options.lua: family_of, options_of, remove_from_wait_indexes, rollback_phase, set_family, set_options
+--- @uses options.lua: shared_options
 --- @defines key_conflict, key_holder, revive
 
 -- Clears a retried task's deadline and waits, and reacquires its unique or debounce key.
@@ -35,17 +36,23 @@ local function rejoin_family(entry, id, state)
   local family = family_of(state)
   if not family then return end
   if state.listing then parentage.reopen(entry, id) end
-  family[FAMILY.CANCELLED_BY], family[FAMILY.BY_ANCESTOR] = 0, 0
+  if rollback_phase(state) ~= ROLLBACK_PHASE.ACTIVE then
+    family[FAMILY.CANCELLED_BY], family[FAMILY.BY_ANCESTOR] = 0, 0
+  end
   set_family(state, family)
-  children.count(entry, family, state[STATUS], -1)
+  children.count(entry, id, family, state[STATUS], -1)
   -- Dependents that were retried first are already waiting for it.
   if family[FAMILY.UNFINISHED_DEPENDENTS] > 0 then mark_awaited(entry, id) end
 end
 
--- The REJECTION that keeps a finished task from running again, if any.
-local function key_conflict(state)
+-- The REJECTION that keeps a finished task from running again, if any. Outdated data does not prevent a rollback from
+-- continuing, but a retry from a step (`is_rewound`) may abandon the rollback.
+local function key_conflict(state, is_rewound)
   local debounce = shared_options[state[OPTIONS]][OPTION.DEBOUNCE]
-  if debounce and debounce[DEBOUNCE.DATA_AGE] == DATA_AGE.OUTDATED then return REJECTION.OUTDATED_DATA end
+  local is_outdated = debounce and debounce[DEBOUNCE.DATA_AGE] == DATA_AGE.OUTDATED
+  if is_outdated and (is_rewound or rollback_phase(state) ~= ROLLBACK_PHASE.ACTIVE) then
+    return REJECTION.OUTDATED_DATA
+  end
   if key_holder(state) then return debounce and REJECTION.DEBOUNCE_KEY_HELD or REJECTION.UNIQUE_KEY_HELD end
 end
 
@@ -57,4 +64,5 @@ local function revive(entry, id, state)
   rejoin_family(entry, id, state)
   state[STATUS], state[ATTEMPTS], state[ERROR], state[RESULT] = PENDING, 0, "", ""
   state[LOSSES], state[LAPSES], state[RUN_AT], state[FINISHED_AT] = 0, 0, entry[ENTRY.AT_MS], 0
+  if rollback_phase(state) == ROLLBACK_PHASE.FINISHED then rollbacks.declare(entry, id, true) end
 end

@@ -3,12 +3,12 @@
 --- @uses commands.lua: strides, transitions
 --- @uses dependencies.lua: begin_waiting, hold_dependencies, on_finished, terminate
 --- @uses edits.lua: edits
---- @uses family.lua: children
+--- @uses family.lua: children, rollbacks
 --- @uses holders.lua: unique_key_holder
 --- @uses kept-keys.lua: store_key, task_of_key
 --- @uses keys.lua: KEY
 --- @uses ledger.lua: ledger
---- @uses options.lua: family_of, has_due_time, is_waiting, options_of, shared_options
+--- @uses options.lua: family_of, has_due_time, is_waiting, options_of, rollback_phase, shared_options
 --- @uses outcome.lua: mark_changed, report
 --- @uses state.lua: has_fence
 --- @uses working-set.lua: stored_status, tasks
@@ -136,6 +136,10 @@ local function finish(entry, command)
         items[i + FINISH_ITEM.STATUS],
         items[i + FINISH_ITEM.VALUE],
         items[i + FINISH_ITEM.DETAIL]
+      local phase = state[OPTIONS] ~= "" and rollback_phase(state)
+      if phase == ROLLBACK_PHASE.ACTIVE and status == COMPLETED then
+        status, value, detail = rollbacks.incomplete_ending()
+      end
       state[STARTED_AT], state[STATUS] = items[i + FINISH_ITEM.STARTED_AT], status
       if status == COMPLETED then
         state[FINISHED_AT], state[ERROR] = finished_at, ""
@@ -155,10 +159,15 @@ local function finish(entry, command)
           state[FINISHED_AT] = finished_at
         else
           state[RUN_AT] = detail[FAILURE.RUN_AT]
+          if detail[FAILURE.RESETS_ATTEMPTS] then state[ATTEMPTS] = 1 end
         end
       end
-      mark_changed(entry, id)
-      if status ~= SCHEDULED then on_finished(entry, id, state) end
+      if phase == ROLLBACK_PHASE.DECLARED and status == DEAD and not detail[FAILURE.SKIPS_ROLLBACK] then
+        rollbacks.begin(entry, id, DEAD)
+      else
+        mark_changed(entry, id)
+        if status ~= SCHEDULED then on_finished(entry, id, state) end
+      end
     else
       report(entry, OUTCOME.STALE, id)
     end

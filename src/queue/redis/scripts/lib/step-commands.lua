@@ -1,9 +1,10 @@
 -- RecordSteps, and the part of Release that suspends a task.
 --- @uses attempt-history.lua: record_attempt
 --- @uses commands.lua: strides, transitions
---- @uses family.lua: children, release_key
+--- @uses dependencies.lua: terminate
+--- @uses family.lua: children, release_key, rollbacks
 --- @uses keys.lua: KEY
---- @uses options.lua: family_of, has_open_children, has_open_descendants
+--- @uses options.lua: family_of, has_open_children, has_open_descendants, rollback_phase
 --- @uses outcome.lua: mark_changed, report, resume
 --- @uses state.lua: has_fence
 --- @uses steps.lua: steps
@@ -104,7 +105,12 @@ local function write_step(entry, id, fence, kind, name, duration, value, event_i
     VALUE = value,
     RESERVED = reserved,
   }
-  return store_record(entry, id, record)
+  local verdict = store_record(entry, id, record)
+  local is_undoable = reserved and entry[ENTRY.VERSION] >= 7 and steps.marker_kind(record) == "undoable"
+  if is_undoable and verdict == STEP_VERDICT.STORED and not rollback_phase(state) then
+    rollbacks.declare(entry, id, true)
+  end
+  return verdict
 end
 
 -- RecordSteps: stores steps and events, and reports a verdict for each.
@@ -132,11 +138,15 @@ end
 
 -- The waits are checked in log order, so a wake-up cannot be lost while the task is being suspended.
 --- @unpacks SUSPEND_ITEM
-local function suspend_one(entry, id, fence, snooze_ms, for_children, sleeps, events)
+local function suspend_one(entry, id, fence, snooze_ms, for_children, sleeps, events, resets_attempts, is_rolled_back)
   local state = tasks[id]
   if not has_fence(state, fence) then return report(entry, OUTCOME.STALE, id) end
   record_attempt(state, entry[ENTRY.AT_MS], ATTEMPT_OUTCOME.SUSPENDED, "", entry[ENTRY.INDEX])
+  if is_rolled_back and rollback_phase(state) == ROLLBACK_PHASE.ACTIVE then
+    return terminate(entry, id, rollbacks.finish(entry, id))
+  end
   state[ATTEMPTS], state[ERROR] = math.max(0, state[ATTEMPTS] - 1), ""
+  if resets_attempts and entry[ENTRY.VERSION] >= 7 then state[ATTEMPTS] = 0 end
   -- The run did not crash its worker. Without this reset, a long job would be marked dead after unrelated losses.
   state[LOSSES], state[LAPSES] = 0, 0
   local wake_at = wake_time(entry, id, snooze_ms, sleeps, events)
@@ -144,6 +154,7 @@ local function suspend_one(entry, id, fence, snooze_ms, for_children, sleeps, ev
   if for_children ~= 0 then
     local has_open = for_children == RELATIVES.ALL_DESCENDANTS and has_open_descendants or has_open_children
     if not has_open(family_of(state, true)) then return resume(entry, id) end
+    if entry[ENTRY.VERSION] >= 7 and children.is_any_finished(id, events) then return resume(entry, id) end
     -- The turn of an ordered key passes only to direct children.
     if for_children == RELATIVES.ALL_DESCENDANTS then
       children.yield_keys(entry, { [FAMILY.PARENT] = id, [FAMILY.PARENT_SEQUENCE] = state[SEQUENCE] })

@@ -36,6 +36,10 @@ function steps.position(id, kind, name)
   return redis.call("HGET", KEY.STEPS .. id, kind .. ":" .. name)
 end
 
+function steps.record_at(id, position)
+  return (cmsgpack.unpack(redis.call("HGET", KEY.STEPS .. id, position)))
+end
+
 -- Returns the packed record, or false.
 function steps.find(id, kind, name)
   local position = steps.position(id, kind, name)
@@ -79,9 +83,9 @@ function steps.charge(usage, record)
   return at
 end
 
--- Whether an SDK stored the record to report that a replay may have repeated or skipped work.
-function steps.is_notice(record)
-  return record[STEP.KIND] == STEP_KIND.RUN and string.find(record[STEP.NAME], "^taskmesh:notice:")
+-- The kind of a marker, which is named "taskmesh:<kind>:…". A false value for any other record.
+function steps.marker_kind(record)
+  return record[STEP.KIND] == STEP_KIND.RUN and string.match(record[STEP.NAME], "^taskmesh:([^:]+):")
 end
 
 -- The usage must include the record.
@@ -99,13 +103,37 @@ function steps.append(id, usage, record)
   )
   if record[STEP.KIND] == STEP_KIND.LINK then
     redis.call("ZADD", KEY.ADOPTED .. id, "NX", record[STEP.FENCE], record[STEP.VALUE])
-  elseif steps.is_notice(record) then
+  elseif steps.marker_kind(record) == "notice" then
     redis.call("ZADD", KEY.NOTICED, record[STEP.AT], id)
   elseif record[STEP.SLOT] then
     local name, event_id, slot = unpack(record, STEP.SENT_NAME, STEP.SLOT)
     local added = redis.call("HSET", KEY.STEPS .. id, "id:" .. name .. "\1" .. event_id, slot, "last:" .. name, slot)
     redis.call("HSET", KEY.STEPS .. id, "lookups", (redis.call("HGET", KEY.STEPS .. id, "lookups") or 1) + added)
   end
+end
+
+-- Appends a marker of the mesh, which no limit applies to. Its newer fence keeps a worker from continuing a suspended
+-- run that it has in memory.
+function steps.append_marker(entry, id, kind)
+  local name = string.format("taskmesh:%s:%.0f", kind, entry[ENTRY.INDEX])
+  if steps.position(id, STEP_KIND.RUN, name) then return end
+  local usage, record = steps.usage(id), steps.new_marker(entry, name)
+  steps.charge(usage, record)
+  steps.append(id, usage, record)
+end
+
+function steps.new_marker(entry, name)
+  return STEP {
+    INDEX = entry[ENTRY.INDEX],
+    AT = entry[ENTRY.AT_MS],
+    KIND = STEP_KIND.RUN,
+    NAME = name,
+    FENCE = entry[ENTRY.INDEX],
+    ATTEMPT = 0,
+    DURATION = -1,
+    VALUE = "",
+    RESERVED = 1,
+  }
 end
 
 -- A parent that completes drops its unfinished adopted tasks from ADOPTED, but keeps their links. A snapshot marks
@@ -116,7 +144,7 @@ local LINK_DURATION, DROPPED_LINK_DURATION = -1, -2
 function steps.export(id, index)
   local records = {}
   for position = 1, steps.count(id) do
-    local record = cmsgpack.unpack(redis.call("HGET", KEY.STEPS .. id, position))
+    local record = steps.record_at(id, position)
     if record[STEP.INDEX] > index then break end
     if record[STEP.KIND] == STEP_KIND.LINK and not redis.call("ZSCORE", KEY.ADOPTED .. id, record[STEP.VALUE]) then
       record[STEP.DURATION] = DROPPED_LINK_DURATION

@@ -11,6 +11,7 @@
 --- @uses keys.lua: KEY
 --- @uses listing.lua: TASK_ID_LENGTH, listings
 --- @uses options.lua: is_awaited, is_finished, is_held, is_waiting, options_of
+--- @uses options.lua: rollback_phase
 --- @uses outcome.lua: mark_changed, report
 --- @uses relatives.lua: release_relatives
 --- @uses removal.lua: remove_tasks
@@ -209,6 +210,7 @@ local function adopt(id, ref, result_key, error_key, policy)
 end
 
 local function cancel_task(id)
+  if rollback_phase(tasks[id]) == ROLLBACK_PHASE.ACTIVE then return end
   begin_change(id)
   terminate(entry, id, CANCELLED)
 end
@@ -218,7 +220,7 @@ local function release_task(ids, id, cascades)
   local state = tasks[id]
   local ready_id = state.listing and state.listing[LISTING.PARENTAGE] ~= 0 and parentage.leave(entry, id)
   if not is_finished(state) then cancel_task(id) end
-  if not is_awaited(state) and (state.listing or not is_held(state)) then
+  if is_finished(state) and not is_awaited(state) and (state.listing or not is_held(state)) then
     if state[STATUS] ~= COMPLETED then release_relatives(entry, id, state) end
     ids[#ids + 1] = id
   end

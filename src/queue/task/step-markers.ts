@@ -1,0 +1,62 @@
+// The reserved step names that the mesh interprets, and what they show about a workflow's errors.
+import { createHash } from "node:crypto";
+import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
+import { type Step, StepKind } from "../../gen/mesh/v1/steps.js";
+
+/** The prefix of each kind of name. docs/reference/worker-protocol.md describes them. */
+export const MARKER = {
+  backoff: `${RESERVED_STEP_PREFIX}backoff:`,
+  child: `${RESERVED_STEP_PREFIX}child:`,
+  rollback: `${RESERVED_STEP_PREFIX}rollback:`,
+  undoable: `${RESERVED_STEP_PREFIX}undoable:`,
+  undone: `${RESERVED_STEP_PREFIX}undone:`,
+} as const;
+
+const TRY_MARKER = new RegExp(
+  `^${RESERVED_STEP_PREFIX}(failed|final|ended|handled):(\\d+):(.*)$`,
+  "s",
+);
+const MAX_PLAIN_NAME_LENGTH = 200;
+
+type StepName = Pick<Step, "kind" | "name">;
+
+/** The error after which a step stopped retrying. */
+export interface FinalError {
+  /** The task died of it. */
+  readonly isFatal: boolean;
+  /** The handler made a call after it, so a plain retry replays the error. */
+  readonly isHandled: boolean;
+}
+
+/** The form that a step's name has in its markers. */
+export function markedName(step: string): string {
+  return step.length > MAX_PLAIN_NAME_LENGTH
+    ? createHash("sha256").update(step).digest("hex")
+    : step;
+}
+
+/** The steps that have no result and whose last try has a final error, by marked name. */
+export function finalErrorsOf(records: readonly StepName[]): ReadonlyMap<string, FinalError> {
+  const lastTries = new Map<string, { readonly count: string; readonly markers: Set<string> }>();
+  for (const { kind, name } of records) {
+    if (kind !== StepKind.RUN) continue;
+    const [, marker, count = "", step = ""] = TRY_MARKER.exec(name) ?? [];
+    const last = lastTries.get(step);
+    if (marker === undefined) lastTries.delete(markedName(name));
+    else if (marker === "failed") lastTries.set(step, { count, markers: new Set() });
+    else if (last?.count === count) last.markers.add(marker);
+  }
+  const errors = new Map<string, FinalError>();
+  for (const [step, { markers }] of lastTries) {
+    if (markers.has("final"))
+      errors.set(step, { isFatal: markers.has("ended"), isHandled: markers.has("handled") });
+  }
+  return errors;
+}
+
+/** Whether a worker that predates undos would misread a task with this record. */
+export function needsUndoSupport({ kind, name }: StepName): boolean {
+  return (
+    kind === StepKind.RUN && (name.startsWith(MARKER.rollback) || name.startsWith(MARKER.undone))
+  );
+}
