@@ -304,6 +304,8 @@ function allows(
   { keyUsage }: { readonly keyUsage?: readonly string[] | undefined },
   oid: string,
 ): boolean {
+  // Deno returns the basic key usage instead.
+  if ("deno" in process.versions) return true;
   return keyUsage?.includes(oid) ?? true;
 }
 
