@@ -16,6 +16,7 @@ import { connect, type ConnectOptions } from "../client/connect.js";
 import type { MeshAddress } from "../client/mesh-location.js";
 import { createWorker, type Worker } from "../worker/create-worker.js";
 import type { WorkerOptions } from "../worker/worker-options.js";
+import { RUNTIME } from "../../worker/attempts/runtime.js";
 
 const MAX_LOG_LENGTH = 65_536;
 /** Unlike `taskmesh`, this name cannot be the Python package's command. */
@@ -139,7 +140,8 @@ async function declareAllTypes(mesh: TestMesh): Promise<void> {
 function installedServer(): readonly string[] {
   try {
     const manifest = createRequire(path.resolve("package.json")).resolve("taskmesh/package.json");
-    return [process.execPath, path.join(path.dirname(manifest), "src/bootstrap/taskmesh.mjs")];
+    const node = RUNTIME === "node" ? process.execPath : "node";
+    return [node, path.join(path.dirname(manifest), "src/bootstrap/taskmesh.mjs")];
   } catch {
     return [SERVER_COMMAND];
   }

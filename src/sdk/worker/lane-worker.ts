@@ -3,7 +3,9 @@
 import { createRequire } from "node:module";
 import { MessageChannel, Worker as Thread } from "node:worker_threads";
 import type { TaskHandler } from "../../worker/attempts/handler.js";
+import { requireWorkerRuntime, RUNTIME } from "../../worker/attempts/runtime.js";
 import { SharedCell } from "../../worker/protocol/shared-cell.js";
+import { serveClock } from "./clock-alignment.js";
 import { HandlerRunner } from "./handler-runner.js";
 import { laneKey, type ResolvedOptions } from "./worker-options.js";
 import type { Capacity, FromApplication, Lane, ThreadSettings, ToApplication } from "./messages.js";
@@ -69,6 +71,7 @@ export class LaneWorker {
   #restartTimer: NodeJS.Timeout | undefined;
 
   constructor(options: ResolvedOptions, handlers: ReadonlyMap<string, TaskHandler>, lane: Lane) {
+    requireWorkerRuntime();
     this.#options = options;
     this.#handlers = handlers;
     this.key = laneKey(lane);
@@ -125,10 +128,11 @@ export class LaneWorker {
     const cell = new SharedCell();
     const setting: ThreadSettings = { ...shared, ...this.#lane, cell: cell.buffer };
     const { port1: port, port2 } = new MessageChannel();
+    const clock = RUNTIME === "node" ? undefined : serveClock();
     const thread = new Thread(THREAD_LOADER, {
       eval: true,
-      workerData: { modules: threadModules(), setting, port: port2 },
-      transferList: [port2],
+      workerData: { modules: threadModules(), setting, port: port2, clockPort: clock?.port2 },
+      transferList: clock === undefined ? [port2] : [port2, clock.port2],
       // Do not inherit the application's Node.js options, such as loaders.
       execArgv: [],
     });
@@ -151,6 +155,7 @@ export class LaneWorker {
         hasExited = true;
         this.#isAttached = false;
         port.close();
+        clock?.port1.close();
         cell.leaseUntilMs = 0;
         runner.abandon();
         resolve();

@@ -11,7 +11,7 @@ interface Builtins {
   elapsedMs: () => number;
   /** Wall clock, milliseconds since the epoch. */
   nowMs: () => number;
-  /** Monotonic, shared by the whole machine. */
+  /** Monotonic. In Node.js, it is shared by the whole machine. */
   machineNs: () => bigint;
 }
 
@@ -47,13 +47,19 @@ export function afterMicrotasks(callback: () => void): void {
 }
 
 // The machine's monotonic clock, shared by all its threads and processes. In contrast, performance.now() has a
-// different origin in each.
+// different origin in each. In Bun and Deno, so does this clock until the thread has aligned it.
 
 const NS_PER_MS = 1_000_000;
+let machineOffsetMs = 0;
 
 /** Milliseconds since an arbitrary fixed point. */
 export function machineMs(): number {
-  return Number(builtins.machineNs()) / NS_PER_MS;
+  return Number(builtins.machineNs()) / NS_PER_MS + machineOffsetMs;
+}
+
+/** Moves this thread's `machineMs`, to align it with another thread's. */
+export function shiftMachineClock(byMs: number): void {
+  machineOffsetMs += byMs;
 }
 
 // A timer without Node's limit of 24.8 days, beyond which setTimeout fires immediately.

@@ -4,12 +4,15 @@ import { type MessagePort, workerData } from "node:worker_threads";
 import { directoryOf } from "../../client/mesh-location.js";
 import { loadCredentials } from "../../client/credentials.js";
 import { SharedCell } from "../../../worker/protocol/shared-cell.js";
+import { followClock } from "../clock-alignment.js";
 import type { FromApplication, ThreadSettings, ToApplication } from "../messages.js";
 import { WatchedAttempts } from "../../../worker/protocol/watched-attempts.js";
 import { MeshWorker } from "./mesh-worker.js";
 
-const { port, setting } = workerData as {
+const { port, clockPort, setting } = workerData as {
   readonly port: MessagePort;
+  /** Undefined if the threads share a clock. */
+  readonly clockPort: MessagePort | undefined;
   readonly setting: ThreadSettings;
 };
 const application = new WatchedAttempts<ToApplication>(
@@ -24,6 +27,7 @@ function reportSetupFailure(error: unknown): void {
 }
 
 async function openWorker({ place, proofs }: ThreadSettings): Promise<MeshWorker> {
+  if (clockPort !== undefined) await followClock(clockPort);
   const credentials = await loadCredentials(proofs);
   const directory = await directoryOf(place, credentials.fetch);
   const mesh = { directory, channel: credentials.channel };

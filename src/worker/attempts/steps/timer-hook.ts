@@ -2,8 +2,10 @@
 // AbortSignal.timeout. An async hook slows every promise in the thread, so it is enabled only on demand.
 // It also reports the handler's calls of Promise.race and Promise.any, which no hook can identify.
 import { AsyncLocalStorage, AsyncResource, createHook } from "node:async_hooks";
-import { promiseHooks } from "node:v8";
+import v8 from "node:v8";
 import { afterMicrotasks } from "../builtins.js";
+import { RUNTIME } from "../runtime.js";
+import { type Callee, type Timeout, wrapBunTimers, wrapDenoTimers } from "./timer-wrappers.js";
 
 export interface TimerListener {
   /** The timer is due for the first time. `fire` runs its callback, and returns whether it settled a promise. */
@@ -26,28 +28,29 @@ export interface HandlerObserver {
   ) => void;
 }
 
-/** The fields of Node's `Timeout`. Clearing a timer sets its callback to null. */
-interface Timeout {
-  readonly _idleTimeout: number;
-  _onTimeout: ((...args: unknown[]) => void) | null;
-}
-
-const TIMER_MODULE = /^node:(?:internal\/)?(?:timers|async_hooks|abort_controller)/;
-const LIBRARY_MODULE = /^node:|[\\/]node_modules[\\/]/;
+const TIMER_MODULE =
+  /^(?:node:|ext:deno_node\/)(?:internal\/)?(?:timers|async_hooks|abort_controller)|^native$/;
+const LIBRARY_MODULE = /^(?:node|ext|bun|internal):|[\\/]node_modules[\\/]/;
 const CALLER_DEPTH = 10;
 
 const observers = new AsyncLocalStorage<HandlerObserver | undefined>();
-const hook = createHook({ init });
+const hook = RUNTIME === "node" ? createHook({ init }) : undefined;
 let userCount = 0;
 let observesRaces = false;
+
+// This cannot wait for the first handler, because a module may keep a timer function, as with `promisify`.
+if (RUNTIME !== "node") {
+  const wrapTimers = RUNTIME === "bun" ? wrapBunTimers : wrapDenoTimers;
+  wrapTimers({ isObserved: () => observers.getStore() !== undefined, intercept });
+}
 
 /** Enables the hook until the returned function is called. */
 export function enableTimerHook(): () => void {
   userCount += 1;
-  hook.enable();
+  hook?.enable();
   return () => {
     if ((userCount -= 1) > 0) return;
-    hook.disable();
+    hook?.disable();
     observers.disable();
   };
 }
@@ -103,12 +106,14 @@ export class EarlyTimers {
 }
 
 function init(_id: number, type: string, _triggerId: number, resource: object): void {
-  if (type !== "Timeout") return;
-  const timeout = resource as Timeout;
+  if (type === "Timeout") intercept(resource as Timeout, init);
+}
+
+function intercept(timeout: Timeout, callee: Callee): void {
   const callback = timeout._onTimeout;
   const listener = observers
     .getStore()
-    ?.onTimer(timeout._idleTimeout, () => isCalledByLibrary(init));
+    ?.onTimer(timeout._idleTimeout, () => isCalledByLibrary(callee));
   if (listener === undefined) return;
   let current: Timeout["_onTimeout"] = (...args) => {
     current = callback;
@@ -149,16 +154,22 @@ function startRace(combine: Combinator, receiver: unknown, [members]: unknown[])
 
 function settlesPromise(code: () => void): boolean {
   let hasSettled = false;
-  const stop = promiseHooks.onSettled(() => (hasSettled = true)) as () => void;
+  let stop: (() => void) | undefined;
+  try {
+    stop = v8.promiseHooks.onSettled(() => (hasSettled = true)) as () => void;
+  } catch {
+    // Bun has no promise hooks. Recording a timer needlessly can delay a replay, but cannot change its result.
+    hasSettled = true;
+  }
   try {
     code();
   } finally {
-    stop();
+    stop?.();
   }
   return hasSettled;
 }
 
-function isCalledByLibrary(callee: (...args: never[]) => unknown): boolean {
+function isCalledByLibrary(callee: Callee): boolean {
   const { prepareStackTrace, stackTraceLimit } = Error as { [key in keyof typeof Error]: unknown };
   const trace: { stack?: unknown } = {};
   Reflect.set(Error, "stackTraceLimit", CALLER_DEPTH);

@@ -1,0 +1,16 @@
+// Identifies the JavaScript runtime. Bun and Deno also report a version of Node.js.
+
+export const RUNTIME: "node" | "bun" | "deno" =
+  (["bun", "deno"] as const).find((name) => name in process.versions) ?? "node";
+
+/** In an older Bun, imported timer functions cannot be wrapped, so a replay could change the winner of a race. */
+const MIN_BUN_VERSION = "1.5";
+
+/** @throws Error if a worker is not safe on this runtime */
+export function requireWorkerRuntime(): void {
+  const version = process.versions["bun"];
+  if (version !== undefined && version.localeCompare(MIN_BUN_VERSION, "en", { numeric: true }) < 0)
+    throw new Error(
+      `a worker needs Bun ${MIN_BUN_VERSION} or newer, but this is ${version}: run "bun upgrade", or use Node.js`,
+    );
+}
