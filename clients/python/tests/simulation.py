@@ -20,6 +20,7 @@ from taskmesh.gen import steps_pb2 as pb
 from taskmesh.gen import task_pb2
 from taskmesh.gen.external_worker_service_pb2 import TaskToRun
 from taskmesh.transport.forks import PerProcess
+from taskmesh.transport.writer import current_writer
 from taskmesh.worker.attempt import current_task_of, prepare_coroutine, run_coroutine
 
 MAX_RUNS = 300
@@ -73,7 +74,9 @@ class InlineLoop:
         self.tasks: set[asyncio.Task[Any]] = set()
 
     async def arun(self, work: Any) -> Any:
-        task = Context().run(asyncio.create_task, work)
+        context = Context()
+        context.run(current_writer.set, current_writer.get(None))
+        task = context.run(asyncio.create_task, work)
         self.tasks.add(task)
         task.add_done_callback(self.tasks.discard)
         return await task

@@ -67,6 +67,7 @@ def test_task_info_equals_the_http_response() -> None:
             "retention": None,
             "external_id": None,
             "job": None,
+            "rollback": None,
             "waiting_for": None,
             **pythonic(http("GET", f"/tasks/{id}")),
         }

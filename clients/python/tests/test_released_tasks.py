@@ -55,7 +55,20 @@ async def race(step_seconds: float, sleep_seconds: float) -> bool:
     return step in (await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED))[0]
 
 
-HANDLERS = {one.__name__: one for one in (caught, parallel, timeout_won, timeout_lost)}
+async def shared_names() -> list[str]:
+    async def branch(item: str, seconds: float) -> str:
+        await current_task().astep("load", asyncio.sleep, seconds)
+        draft = await current_task().astep("draft", str, item)
+        await current_task().await_for_event(f"upgrade {item}")
+        assert await current_task().astep("draft", str, item) == draft == item
+        return item
+
+    return await asyncio.gather(branch("a", 0.2), branch("b", 0), branch("c", 0.1))
+
+
+HANDLERS = {
+    one.__name__: one for one in (caught, parallel, timeout_won, timeout_lost, shared_names)
+}
 HANDLERS |= {"sleep_won": lambda: race(0.5, 0.05), "sleep_lost": lambda: race(0, 100)}
 
 
@@ -66,6 +79,9 @@ async def workflow(name: str) -> bool:
     await current_task().asleep("pause", 10_000)
     await current_task().await_for_event("upgrade")
     return path == first_path
+
+
+declared = app.workflow(name="declared")(workflow.function)
 
 
 @pytest.mark.parametrize(
@@ -80,15 +96,24 @@ def test_a_suspended_task_keeps_its_path(task: Any) -> None:
         if step.kind == STEP_KIND_EVENT:
             step.status, step.finished_at_ms = STEP_STATUS_COMPLETED, 10**8
         context._mesh.steps[step.kind, step.name] = step
-    assert context.run(workflow, task["handler"])
+    context._mesh.add(STEP_KIND_EVENT, "upgrade", "")
+    assert context.run(declared if task.get("is_declared") else workflow, task["handler"])
+    assert not context.notices
     assert not context._mesh._children
-    assert not any("failed:2" in name for _, name in context._mesh.steps)
+    assert not any(
+        "failed:" in one.name and one.fence > 100 for one in context._mesh.steps.values()
+    )
 
 
 if __name__ == "__main__":
     for name in sys.argv[2:] or HANDLERS:
         with pytest.raises(AssertionError, match="upgrade"):
-            (context := FakeContext()).run(workflow, name)
+            (context := FakeContext()).run(declared, name)
         steps = list(map(MessageToDict, context._mesh.steps.values()))
         with FILE.open("a") as file:
-            print(json.dumps({"release": sys.argv[1], "handler": name, "steps": steps}), file=file)
+            print(
+                json.dumps(
+                    {"release": sys.argv[1], "handler": name, "is_declared": True, "steps": steps}
+                ),
+                file=file,
+            )

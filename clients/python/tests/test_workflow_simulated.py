@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from simulation import Retry, Simulation, io
 
-from taskmesh import current_task
+from taskmesh import Backoff, Step, current_task
 from taskmesh.gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_RUN
 
 
@@ -83,6 +83,24 @@ def test_parallel_branches_keep_their_numbers_and_children(
 
     assert simulation.run(fan_out, is_workflow=True) == 10
     assert len(stored(simulation)) == 15
+
+
+@pytest.mark.parametrize("slots", [1, 3])
+def test_a_backoff_releases_a_semaphore_that_outlives_the_run(
+    simulation: Simulation, slots: int
+) -> None:
+    service, limit = Service(simulation, a=1, b=1, c=1), asyncio.Semaphore(slots)
+
+    async def branch(item: str) -> str:
+        async with limit:
+            return await current_task().astep(
+                Step("fetch", backoff=Backoff(600)), service.call, item
+            )
+
+    async def fan_out() -> list[str]:
+        return await asyncio.gather(*map(branch, "abcde"))
+
+    assert simulation.run(fan_out, is_workflow=True) == list("abcde")
 
 
 def test_a_dispatcher_submits_each_row_once(simulation: Simulation) -> None:

@@ -9,6 +9,7 @@ from .client.schedules import Schedule, ScheduleSpec, SyncResult
 from .client.store import Store, Subscription
 from .client.watch import EndedAttempt, TaskChange, Watch
 from .errors import (
+    ChildFailedError,
     InvalidEventError,
     NonRetryableError,
     RefusedError,
@@ -20,6 +21,7 @@ from .errors import (
     TaskmeshError,
     TimedOutError,
     UnavailableError,
+    UndoFailedError,
 )
 from .listing import Listing
 from .steps.current_task import CurrentTask, current_task
@@ -33,6 +35,7 @@ from .task_info import (
     ErrorCause,
     JobInfo,
     Retention,
+    RollbackInfo,
     StepFailure,
     StepInfo,
     SuspensionInfo,
@@ -47,6 +50,7 @@ __all__ = [
     "AttemptInfo",
     "Backoff",
     "ChildCounts",
+    "ChildFailedError",
     "Children",
     "Consumer",
     "CurrentTask",
@@ -67,6 +71,7 @@ __all__ = [
     "ReplayDivergedError",
     "Retention",
     "RetryAfterError",
+    "RollbackInfo",
     "Schedule",
     "ScheduleSpec",
     "SoftTimeoutError",
@@ -88,6 +93,7 @@ __all__ = [
     "TimedOutError",
     "Tls",
     "UnavailableError",
+    "UndoFailedError",
     "Watch",
     "Worker",
     "current_task",

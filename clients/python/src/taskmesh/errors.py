@@ -65,6 +65,26 @@ class NonRetryableError(Exception):
     """Raise this in a handler to mark the task dead without further attempts."""
 
 
+class UndoFailedError(NonRetryableError):
+    """A rollback could not undo every step. A retry of the task continues the rollback."""
+
+
+class ChildFailedError(Exception):
+    """The child of an `invoke` has finished without a result. Every replay raises this again."""
+
+    def __init__(self, id: str, type: str, status: str, error: str | None = None) -> None:
+        super().__init__(f"child {id} ({type}) is {status}{f': {error}' if error else ''}")
+        self.id = id
+        self.type = type
+        #: `dead`, `cancelled`, or `gone` if the child was removed.
+        self.status = status
+        #: The name and message of the child's last error.
+        self.error = error
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _unpickle, (type(self), self.args), vars(self)
+
+
 class InvalidEventError(NonRetryableError):
     """An event does not match the `type` of its wait. Every replay raises this again."""
 

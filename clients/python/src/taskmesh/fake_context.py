@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import json
+import warnings
 from collections import deque
 from collections.abc import Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -11,7 +13,7 @@ from typing import Any, ParamSpec, TypeVar, overload
 
 from .client.app import Task
 from .client.options import Submission
-from .errors import RefusedError
+from .errors import RefusedError, ReplayDivergedError
 from .gen import steps_pb2 as pb
 from .gen.external_worker_service_pb2 import TaskToRun
 from .gen.task_family_pb2 import (
@@ -29,8 +31,10 @@ from .gen.task_service_pb2 import (
 )
 from .steps.current_task import CurrentTask
 from .steps.progress import Progress
-from .steps.step_log import RESERVED_PREFIX, REVISIT_PREFIX, TIMER_PREFIX
+from .steps.step_log import NOTICE_PREFIX, RESERVED_PREFIX, REVISIT_PREFIX, TIMER_PREFIX
 from .steps.step_values import step_json, step_result
+from .steps.workflow.notices import MESSAGES
+from .steps.workflow.undo_record import ROLLBACK_PREFIX, ROLLED_BACK_PREFIX, UNDOABLE_PREFIX
 from .transport.channel import Channels
 from .transport.connection import Connection
 from .transport.forks import PerProcess
@@ -83,6 +87,8 @@ class FakeContext:
         self._max_attempts = max_attempts
         self._submitted: list[Submission] = []
         self._progress: deque[Progress] = deque()
+        #: The error that has started the active rollback.
+        self._rollback_cause: Exception | None = None
         self._assigned = TaskToRun(
             task_id=TASK_ID,
             queue="default",
@@ -117,6 +123,13 @@ class FakeContext:
         }
 
     @property
+    def notices(self) -> list[tuple[str, str]]:
+        """The kind and subject of each notice that a mesh would report as `unsafe-replay`."""
+        names = (name for _, name in self._mesh.steps if name.startswith(NOTICE_PREFIX))
+        parts = (name.removeprefix(NOTICE_PREFIX).partition(":") for name in names)
+        return [(kind, subject) for kind, _, subject in parts]
+
+    @property
     def progressed(self) -> list[Any]:
         """Every valid value of `progress`, in order, including those of replays."""
         return [percent if data is None else json.loads(data) for percent, data in self._progress]
@@ -133,7 +146,10 @@ class FakeContext:
     @overload
     def run(self, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
     def run(self, task: Any, /, *args: Any, **kwargs: Any) -> Any:
-        """Runs one attempt, and returns its result or raises its error. Steps stay stored."""
+        """Runs one attempt, and returns its result or raises its error. Steps stay stored.
+
+        If the error would make the task dead, the undos of its steps run first.
+        """
         if task.is_async:
             return asyncio.run(self.arun(task, *args, **kwargs))
         with self._connected(task, task.submission(*args, **kwargs)):
@@ -159,6 +175,7 @@ class FakeContext:
         self._assigned.queue = task.options.get("queue") or "default"
         declared = task.options.get("max_attempts") if task._step_defaults else None
         self._assigned.max_attempts = self._max_attempts or declared or DEFAULT_MAX_ATTEMPTS
+        known = len(self.notices)
         saved = app._connection, app._client_chain
         app._connection = PerProcess(lambda: self._mesh)
         app._client_chain = app._client_chain.extended(self._record)
@@ -167,6 +184,10 @@ class FakeContext:
         finally:
             app._connection, app._client_chain = saved
             self._mesh.close()
+            for kind, subject in self.notices[known:]:
+                if kind in MESSAGES:
+                    message = f"unsafe-replay: {MESSAGES[kind].format(subject)}"
+                    warnings.warn(message, RuntimeWarning, stacklevel=4)
 
     def _record(self, submission: Submission) -> Iterator[None]:
         self._submitted.append(submission)
@@ -175,15 +196,28 @@ class FakeContext:
     @contextmanager
     def _next_run(self, task: Task[..., Any]) -> Iterator[CurrentTask]:
         self._assigned.fence += 1
-        current = current_task_of(self._assigned)
+        assigned = copy.copy(self._assigned)
+        if self._rollback_cause:
+            assigned.attempt = 1
+        current = current_task_of(assigned)
         current._unsent_progress = self._progress
-        run = start_run(task, self._assigned, current)
+        run = start_run(task, assigned, current)
         run.skips_backoff = True
         try:
             yield current
         except asyncio.CancelledError:
             if run.suspension is None:
                 raise
+        except Exception as error:
+            is_final = not (current.will_retry(error) or isinstance(error, ReplayDivergedError))
+            if self._rollback_cause or not is_final or not self._mesh.has_undos:
+                raise
+            self._rollback_cause = error
+            self._mesh.mark(ROLLBACK_PREFIX, self._assigned.fence)
+        if run.suspension is not None and run.suspension.rolled_back and self._rollback_cause:
+            cause, self._rollback_cause = self._rollback_cause, None
+            self._mesh.mark(ROLLED_BACK_PREFIX, self._assigned.fence)
+            raise cause
         if run.suspension is not None and (
             run.is_snoozed or not run.suspension.HasField("snooze_ms")
         ):
@@ -219,6 +253,14 @@ class MemoryMesh(Connection):
         step = pb.Step(kind=kind, name=name, value=value, status=pb.STEP_STATUS_COMPLETED)
         return self.steps.setdefault((kind, name), step)
 
+    @property
+    def has_undos(self) -> bool:
+        return any(name.startswith(UNDOABLE_PREFIX) for _, name in self.steps)
+
+    def mark(self, prefix: str, index: int) -> None:
+        """Adds one of the mesh's own markers."""
+        self.add(pb.STEP_KIND_RUN, f"{prefix}{index}", "").fence = index
+
     def resume(self, suspension: pb.Suspension) -> None:
         """Advances the clock to the end of the earliest wait."""
         if suspension.HasField("snooze_ms"):
@@ -245,17 +287,25 @@ class MemoryMesh(Connection):
         """The mesh's rules would reject the readable IDs of this one."""
 
     async def record_step(self, step: pb.StepWrite) -> None:
-        if (step.kind, step.name) in self.steps:
+        kind = pb.STEP_KIND_RUN if step.kind == pb.STEP_KIND_UNDOABLE else step.kind
+        if (kind, step.name) in self.steps:
             return
-        stored = self.add(step.kind, step.name, step.value)
+        stored = self.add(kind, step.name, step.value)
         stored.fence, stored.started_at_ms = step.fence, self._now_ms
-        if step.kind == pb.STEP_KIND_RUN:
+        if kind == pb.STEP_KIND_RUN:
             stored.started_at_ms -= step.duration_ms
             stored.finished_at_ms = self._now_ms
         else:
             stored.status = pb.STEP_STATUS_WAITING
             if step.HasField("duration_ms"):
                 stored.wake_at_ms = self._now_ms + step.duration_ms
+
+    async def send_event(self, request: pb.SendEventRequest) -> bool:
+        if not request.name.startswith(RESERVED_PREFIX):
+            return await super().send_event(request)
+        event = self.add(pb.STEP_KIND_EVENT, request.name, request.value)
+        event.status, event.value = pb.STEP_STATUS_COMPLETED, request.value
+        return True
 
     async def submit(self, task: SubmitTaskRequest) -> SubmitTaskResponse:
         is_new = task.id not in self._children
@@ -275,7 +325,8 @@ class MemoryMesh(Connection):
                 return GetTaskResponse(task={"id": TASK_ID, "started_at_ms": self._now_ms})
             if request.id not in self._children:
                 raise RefusedError("not_found", f"task {request.id} does not exist")
-            return GetTaskResponse(task={"id": request.id, "data": self._child_data[request.id]})
+            child = {field.name: value for field, value in self._children[request.id].ListFields()}
+            return GetTaskResponse(task={**child, "data": self._child_data[request.id]})
         if not isinstance(request, ListTaskResultsRequest):
             return await super().read(method, request)
         if request.relation == TASK_RELATION_DEPENDENCIES:

@@ -15,8 +15,8 @@ from .errors import RefusedError
 from .gen import task_pb2 as pb
 from .gen.external_worker_service_pb2 import TaskToRun
 from .gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
-from .steps.current_task import CurrentTask, running
-from .steps.workflow.local_steps import LocalSteps
+from .steps.current_task import CurrentTask, current_task, running
+from .steps.workflow.local_steps import LocalSteps, invoked_from
 from .steps.workflow.policy import Policy
 from .task_info import TaskInfo, time_of
 from .transport.channel import Channels
@@ -84,11 +84,11 @@ class LocalMesh(Connection):
         return DEFAULT_DATA_LIMIT_BYTES
 
     def after_submitting(self, ids: Iterable[str]) -> None:
-        if self._is_eager:
+        if self._is_eager or _is_invoked():
             self._run(ids)
 
     async def aafter_submitting(self, ids: Iterable[str]) -> None:
-        if self._is_eager:
+        if self._is_eager or _is_invoked():
             await self._arun(ids)
 
     async def submit(self, task: SubmitTaskRequest) -> SubmitTaskResponse:
@@ -174,17 +174,31 @@ class LocalMesh(Connection):
         return self._app._handler(stored.type)
 
     def _run_function(self, task: Task[..., Any], stored: pb.Task) -> None:
+        steps = _steps_of(task, stored)
         while stored.status not in FINISHED:
-            with self._attempt(task, stored) as current:
-                stored.result = result_of(task, task._call(current))
+            with self._attempt(task, stored, steps) as current:
+                try:
+                    stored.result = result_of(task, task._call(current))
+                except Exception as error:
+                    if steps and not current.will_retry(error):
+                        steps.roll_back()
+                    raise
 
     async def _run_coroutine(self, task: Task[..., Any], stored: pb.Task) -> None:
+        steps = _steps_of(task, stored)
         while stored.status not in FINISHED:
-            with self._attempt(task, stored) as current:
-                stored.result = result_of(task, await task._acall(current))
+            with self._attempt(task, stored, steps) as current:
+                try:
+                    stored.result = result_of(task, await task._acall(current))
+                except Exception as error:
+                    if steps and not current.will_retry(error):
+                        await steps.aroll_back()
+                    raise
 
     @contextmanager
-    def _attempt(self, task: Task[..., Any], stored: pb.Task) -> Iterator[CurrentTask]:
+    def _attempt(
+        self, task: Task[..., Any], stored: pb.Task, steps: LocalSteps | None
+    ) -> Iterator[CurrentTask]:
         stored.attempts += 1
         stored.status, stored.started_at_ms = pb.TASK_STATUS_RUNNING, now_ms()
         current = LocalTask(
@@ -201,9 +215,7 @@ class LocalMesh(Connection):
             created_at=time_of(stored.created_at_ms),
         )
         current._data, current._retry_on = stored.data, task.retry_on
-        if task._step_defaults is not None:
-            assigned = TaskToRun(max_attempts=stored.max_attempts)
-            current._local_steps = LocalSteps(Policy(assigned, task._step_defaults, task.retry_on))
+        current._local_steps = steps
         record = stored.history.add(attempt=stored.attempts, started_at_ms=stored.started_at_ms)
         try:
             with running(current), self._app._worker_chain.around(current):
@@ -214,7 +226,7 @@ class LocalMesh(Connection):
             record.error, record.stack = stored.error.message, stored.error.stack
             if not current.will_retry(error):
                 stored.status = pb.TASK_STATUS_DEAD
-                if self._propagate:
+                if self._propagate and not _is_invoked():
                     raise
         else:
             stored.ClearField("error")
@@ -223,6 +235,18 @@ class LocalMesh(Connection):
             record.finished_at_ms = now_ms()
             if stored.status in FINISHED:
                 stored.finished_at_ms = record.finished_at_ms
+
+
+def _steps_of(task: Task[..., Any], stored: pb.Task) -> LocalSteps | None:
+    if task._step_defaults is None:
+        return None
+    assigned = TaskToRun(max_attempts=stored.max_attempts)
+    return LocalSteps(Policy(assigned, task._step_defaults, task.retry_on))
+
+
+def _is_invoked() -> bool:
+    """Whether the submitter waits for the task, and receives its error as a ChildFailedError."""
+    return invoked_from.get() == current_task().id
 
 
 def eager(app: App, *, propagate: bool = True) -> AbstractContextManager[LocalMesh]:

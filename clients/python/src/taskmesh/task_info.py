@@ -224,6 +224,22 @@ class JobInfo:
 
 
 @dataclass(frozen=True)
+class RollbackInfo:
+    """The undoing of a workflow's steps after it failed or was cancelled."""
+
+    #: `failed` means that the task died before all undos had run.
+    state: Literal["active", "failed", "finished"]
+    #: The task's status once the rollback has finished: `dead` or `cancelled`.
+    status: Status
+    #: Attempts with a higher fence belong to the rollback.
+    fence: int
+
+    @classmethod
+    def of(cls, rollback: task_pb2.TaskRollback) -> RollbackInfo:
+        return cls(cast(Any, rollback.state), status_of(rollback.status), rollback.fence)
+
+
+@dataclass(frozen=True)
 class TaskInfo:
     """A snapshot of a task."""
 
@@ -288,6 +304,8 @@ class TaskInfo:
     job: JobInfo | None = None
     #: Why the task is scheduled.
     waiting_for: WaitReason | None = None
+    #: Set from the start of a rollback until a retry runs the task forward again.
+    rollback: RollbackInfo | None = None
 
     @classmethod
     def of(cls, task: task_pb2.Task) -> TaskInfo:
@@ -335,6 +353,7 @@ class TaskInfo:
             error_causes=tuple(map(ErrorCause.of, task.error.details.causes)),
             key_scope=KEY_SCOPES.get(task.key_scope),
             debounce=Debounce.of(task.debounce) if task.HasField("debounce") else None,
+            rollback=RollbackInfo.of(task.rollback) if task.HasField("rollback") else None,
             retention=Retention.of(task.retention) if task.HasField("retention") else None,
         )
 

@@ -30,7 +30,7 @@ from ..gen.task_service_pb2 import WatchTasksRequest
 from ..listing import Listing
 from ..round_trip import FOR_PYTHON, encode_as
 from ..soft_timeout import run_coroutine_with_limit, run_function_with_limit
-from ..steps.current_task import CurrentTask
+from ..steps.current_task import CurrentTask, parent_link
 from ..steps.step_options import Step
 from ..steps.workflow.policy import step_defaults
 from ..task_info import Backoff, Duration, Key, Status, TaskInfo, WaitReason, seconds_of
@@ -40,6 +40,7 @@ from ..transport.forks import PerProcess
 from ..transport.tls import Tls
 from ..values import MismatchError, annotation_of, json_of, native_json, restore
 from .handle import Handle
+from .invoking import ainvoke, invoke
 from .middleware import Chain
 from .option_values import warn_caller
 from .options import UNKNOWN_OPTION, Options, Submission, as_sequence
@@ -188,6 +189,7 @@ class App:
         step_max_attempts: int | None = ...,
         step_backoff: Backoff | None = ...,
         step_timeout: Duration | None = ...,
+        reset_attempts: bool = ...,
         **options: Unpack[Options],
     ) -> Callable[[Callable[P, R]], Task[P, R]]: ...
     def workflow(
@@ -198,6 +200,7 @@ class App:
         step_max_attempts: int | None = None,
         step_backoff: Backoff | None = None,
         step_timeout: Duration | None = None,
+        reset_attempts: bool = False,
         **options: Any,
     ) -> Any:
         """Declares a task with steps, waits or children. It also takes the options of `task`.
@@ -208,15 +211,19 @@ class App:
         :param step_max_attempts: the default for each step; otherwise the task's `max_attempts`
         :param step_backoff: the default for each step; otherwise the task's `backoff`
         :param step_timeout: the default time limit for one try of a step
+        :param reset_attempts: count only consecutive failures against `max_attempts`. A run that
+            commits a new step or starts a new wait resets the count
         """
         if isinstance(function, str):
             raise TypeError(f"pass the name as a keyword: @app.workflow(name={function!r})")
+        if not isinstance(reset_attempts, bool):
+            raise invalid("reset_attempts", f"must be True or False, not {reset_attempts!r}")
         defaults = step_defaults(step_max_attempts, step_backoff, step_timeout)
         declare_task = self.task(**options)
 
         def declare(function: Callable[P, R]) -> Task[P, R]:
             task: Task[P, R] = declare_task(function)
-            task._step_defaults = defaults
+            task._step_defaults, task._resets_attempts = defaults, reset_attempts
             return task
 
         return declare if function is None else declare(function)
@@ -275,6 +282,8 @@ class App:
     ) -> builtins.list[Any]:
         """Submits tasks in batches. Returns a Handle or a TaskmeshError for each, in order.
 
+        A workflow that never reads such an error fails instead of completing.
+
         :param atomic: stores all of the tasks, up to 10,000, or raises an error that names the
             rejected one. An integer in `after` is then the position of an earlier task
         """
@@ -283,7 +292,7 @@ class App:
             with group:
                 outcomes += self.connection.background.run(group.send())
         self.connection.after_submitting(one.id for one in outcomes if isinstance(one, Handle))
-        return outcomes
+        return self._tracked(outcomes)
 
     @overload
     async def asubmit_many(
@@ -307,7 +316,7 @@ class App:
         await self.connection.aafter_submitting(
             one.id for one in outcomes if isinstance(one, Handle)
         )
-        return outcomes
+        return self._tracked(outcomes)
 
     def handle(self, id: str) -> Handle[Any]:
         """Returns a handle for an existing task."""
@@ -474,6 +483,10 @@ class App:
             self.connection, self._client_chain, self._result_type, self._encode, self.tasks, task
         )
 
+    def _tracked(self, outcomes: builtins.list[Any]) -> builtins.list[Any]:
+        link = parent_link(self.connection)
+        return link.track_rejections(outcomes) if link else outcomes
+
     def _groups(self, tasks: Iterable[Submission], atomic: bool) -> Iterator[Group]:
         outgoing = map(self._outgoing, tasks)
         if atomic:
@@ -540,6 +553,7 @@ class Task(Generic[P, R]):
         self.soft_timeout = positive_seconds("soft_timeout", soft_timeout)
         #: Set for a workflow.
         self._step_defaults: Step | None = None
+        self._resets_attempts = False
         self._signature = self._signature_of(function)
         # Resolved on first use, because they may name classes that are defined later.
         self._annotation = functools.cache(functools.partial(annotation_of, function))
@@ -582,6 +596,30 @@ class Task(Generic[P, R]):
             self.name, self._data_of(args, kwargs), **self._options_for(args)
         )
 
+    @overload
+    def invoke(self: Task[P, Coroutine[Any, Any, T]], *args: P.args, **kwargs: P.kwargs) -> T: ...
+    @overload
+    def invoke(self, *args: P.args, **kwargs: P.kwargs) -> R: ...
+    def invoke(self, *args: Any, **kwargs: Any) -> Any:
+        """Submits the task as a child of the running workflow, and returns its result.
+
+        The workflow is suspended while it waits, and the outcome is stored like that of a step.
+
+        :raises ChildFailedError: if the child is dead or was cancelled
+        """
+        submit = functools.partial(self._undeferred().submit, *args, **kwargs)
+        return invoke(self.app.connection, self.name, self.options, submit)
+
+    @overload
+    async def ainvoke(
+        self: Task[P, Coroutine[Any, Any, T]], *args: P.args, **kwargs: P.kwargs
+    ) -> T: ...
+    @overload
+    async def ainvoke(self, *args: P.args, **kwargs: P.kwargs) -> R: ...
+    async def ainvoke(self, *args: Any, **kwargs: Any) -> Any:
+        submit = functools.partial(self._undeferred().asubmit, *args, **kwargs)
+        return await ainvoke(self.app.connection, self.name, self.options, submit)
+
     def submission(self, *args: P.args, **kwargs: P.kwargs) -> Submission:
         """Describes a call for `App.submit_many`."""
         return Submission(self.name, self._data_of(args, kwargs), self._options_for(args).copy())
@@ -614,6 +652,10 @@ class Task(Generic[P, R]):
         return await (
             work if self.soft_timeout is None else run_coroutine_with_limit(self.soft_timeout, work)
         )
+
+    def _undeferred(self) -> Task[P, R]:
+        """The task with options under which a submission is sent immediately."""
+        return self
 
     def _signature_of(self, function: Callable[..., Any]) -> inspect.Signature:
         return inspect.signature(function)

@@ -47,6 +47,8 @@ MIN_LONG_POLL_SECONDS = 1.0
 POLL_SECONDS = 0.25
 #: An earlier mesh would ignore `event_id`, and drop the second event of a name.
 EVENT_ID_VERSION = 6
+#: An earlier mesh would ignore `failed`.
+RETRY_FAILED_VERSION = 7
 FINISHED = (
     task_pb2.TASK_STATUS_COMPLETED,
     task_pb2.TASK_STATUS_DEAD,
@@ -116,17 +118,25 @@ class Handle(Generic[R]):
 
     cancel, acancel = variants(_cancel)
 
-    async def _retry(self, *, dependents: bool = False, from_step: str | None = None) -> TaskInfo:
+    async def _retry(
+        self, *, dependents: bool = False, from_step: str | None = None, failed: bool = False
+    ) -> TaskInfo:
         """Runs a dead or cancelled task again. It keeps its steps.
 
         :param dependents: also retry the dependents and descendants that were cancelled with it
         :param from_step: discard this step and all later ones; events are kept, and so are
             children, except that a workflow detaches those that it does not submit again
+        :param failed: run a workflow's failed steps again, even if later steps have followed their
+            errors, and retry its dead children
         :raises RefusedError: "not_retryable"
         """
+        if failed:
+            await self._connection.require_version("failed", RETRY_FAILED_VERSION)
         if from_step is not None:
             await self._connection.require_version("from_step")
-        request = RetryTaskRequest(id=self.id, dependents=dependents, from_step=from_step)
+        request = RetryTaskRequest(
+            id=self.id, dependents=dependents, from_step=from_step, failed=failed
+        )
         response = await self._connection.change(lambda node: node.tasks.RetryTask, request)
         return TaskInfo.of(response.task)
 
@@ -295,13 +305,7 @@ class Handle(Generic[R]):
     async def _send_event(self, request: SendEventRequest) -> bool:
         if request.HasField("event_id"):
             await self._connection.require_version("event_id", EVENT_ID_VERSION)
-        response = await self._connection.mesh.call(
-            lambda node: node.tasks.SendEvent,
-            lambda _: request,
-            retry_for=self._connection.retry_for,
-            is_write=True,
-        )
-        return bool(response.created)
+        return await self._connection.send_event(request)
 
     async def _steps_page(self, cursor: str) -> Page[StepInfo]:
         request = ListTaskStepsRequest(id=self.id, cursor=cursor)

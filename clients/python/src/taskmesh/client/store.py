@@ -8,6 +8,7 @@ import time
 import uuid
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future
+from functools import partial
 from typing import Any, Unpack
 
 from ..errors import TaskmeshError, UnavailableError
@@ -28,6 +29,7 @@ from ..transport.batcher import Batch, Batcher, BatchResponse
 from ..transport.connection import Connection
 from ..transport.forks import PerProcess
 from ..transport.node import Method
+from ..transport.outages import until_available
 from ..transport.outcomes import error_of, outcome_unknown
 from ..transport.writer import name_writer, until_admitted
 from ..transport.writes import new_id
@@ -148,17 +150,21 @@ class Store:
             name_writer(transaction)
             return session.send(transaction)
 
-        return await until_admitted(send)
+        return await until_admitted(partial(until_available, send, is_idempotent=False))
 
     async def _query(self, queue: str, queries: Sequence[Query]) -> list[QueryResult]:
         connection = self._connection()
         results: list[QueryResult] = []
         while page := queries[len(results) : len(results) + PAGE_SIZE]:
             request = QueryQueueRequest(name=queue, queries=page)
-            response = await _call(
-                connection, lambda node: node.queues.QueryQueue, request, connection.retry_for
+            read = partial(
+                _call,
+                connection,
+                lambda node: node.queues.QueryQueue,
+                request,
+                connection.retry_for,
             )
-            results += response.results
+            results += (await until_available(read)).results
         return results
 
 
@@ -250,7 +256,7 @@ async def _call(
 ) -> Any:
     """Unlike `Mesh.call`, it also retries temporary rejections, as while Redis is rebuilt."""
     deadline, may_be_applied = time.monotonic() + retry_for, False
-    await connection.require_version("store")
+    await connection.mesh.require_version("store", connection.retry_for)
     while True:
         try:
             return await connection.mesh.call(

@@ -156,7 +156,7 @@ class DjangoApp(App):
                 outcomes[index] = error
         if immediate:
             outcomes.update(zip(immediate, super().submit_many(immediate.values()), strict=True))
-        return [outcomes[index] for index in range(len(outcomes))]
+        return self._tracked([outcomes[index] for index in range(len(outcomes))])
 
     async def asubmit_many(
         self, tasks: Iterable[Submission], *, atomic: bool = False
@@ -254,6 +254,9 @@ class DjangoTask(Task[P, R]):
 
     def with_options(self, **options: Unpack[DjangoOptions]) -> Self:
         return cast(Self, super().with_options(**cast(Options, options)))
+
+    def _undeferred(self) -> Self:
+        return self.with_options(on_commit=False)
 
 
 app = DjangoApp()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import json
 import logging
+import math
 import os
 import time
 from collections import deque
@@ -16,7 +17,7 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any, NoReturn, ParamSpec, TypeVar, cast, overload
 
-from ..errors import InvalidEventError, is_retryable
+from ..errors import InvalidEventError, NonRetryableError, is_retryable
 from ..gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_SLEEP, STEP_STATUS_TIMED_OUT, Suspension
 from ..gen.steps_pb2 import Step as StoredStep
 from ..gen.task_log_pb2 import TaskLogLine
@@ -28,9 +29,9 @@ from ..values import Match, MismatchError, annotation_of, restore
 from .family import Children, TaskResult
 from .link import Link
 from .progress import Progress, ignored_warning, progress_of
-from .run import is_step_aborted
+from .run import UNDOABLE_GRACE_SECONDS, is_step_aborted, step_scope
 from .step_function import awaited
-from .step_options import Step, step_of, wait_ms
+from .step_options import Step, reject_undo, step_of, wait_ms
 from .step_values import step_json, step_result
 from .suspender import OpenWait
 from .workflow.local_steps import LocalSteps
@@ -88,7 +89,7 @@ class CurrentTask:
         #: Set once the worker has reported that the attempt timed out.
         self._timeout: TimeoutError | None = None
         #: Reported by the pool process that runs the task.
-        self._has_process_waited = False
+        self._has_process_waited = self._has_process_reset_attempts = False
         self._retry_on: tuple[type[BaseException], ...] | None = None
 
     def __getstate__(self) -> dict[str, Any]:
@@ -102,7 +103,7 @@ class CurrentTask:
     @property
     def is_last_attempt(self) -> bool:
         """Whether any failure now makes the task dead. A NonRetryableError always does."""
-        return self.attempt >= self.max_attempts
+        return (1 if self._resets_attempts else self.attempt) >= self.max_attempts
 
     def will_retry(self, error: BaseException) -> bool:
         """Whether another attempt follows if the handler raises this error."""
@@ -135,6 +136,10 @@ class CurrentTask:
         """If so, a timeout hands the task back."""
         return self._link.writer.has_waited if self._link else self._has_process_waited
 
+    @property
+    def _resets_attempts(self) -> bool:
+        return self._link.resets_attempts if self._link else self._has_process_reset_attempts
+
     def _take_progress(self) -> Progress | None:
         return self._unsent_progress.pop() if self._unsent_progress else None
 
@@ -146,13 +151,13 @@ class CurrentTask:
         Every run gets a copy of the result, with the same types.
         A step that is interrupted before its commit runs again.
 
-        :param name: a `Step` adds a timeout or retries
+        :param name: a `Step` adds a timeout, retries or an undo
         """
         call = partial(function, *args, **kwargs)
         if self._link is None:
             for attempt in itertools.count(1):
                 with self._local_try(name, attempt):
-                    return cast(T, _copy_as_step_result(step_of(name).name, call, call()))
+                    return cast(T, self._local_result(step_of(name), call, call()))
         with running(self):
             return cast(T, self._worker_link.steps.step(step_of(name), call))
 
@@ -174,13 +179,33 @@ class CurrentTask:
         if self._link is None:
             for attempt in itertools.count(1):
                 with self._local_try(name, attempt):
-                    return _copy_as_step_result(step_of(name).name, call, await awaited(call()))
+                    return self._local_result(step_of(name), call, await awaited(call()))
         with running(self):
             return await self._worker_link.steps.astep(step_of(name), call)
 
     def _local_try(self, name: str | Step, attempt: int) -> AbstractContextManager[None]:
         steps = self._local_steps
+        if steps is None and self.id:
+            reject_undo(step_of(name))
         return steps.trying(step_of(name), attempt) if steps else nullcontext()
+
+    def _local_result(self, step: Step, call: Callable[[], Any], value: Any) -> Any:
+        if self._local_steps and step.undo:
+            undo = partial(step.undo, _copy_as_step_result(step.name, call, value))
+            self._local_steps.undos.append((step, undo))
+        return _copy_as_step_result(step.name, call, value)
+
+    def patched(self, name: str) -> bool:
+        """Marks code that a deploy has added to a workflow.
+
+        It is false where the task has already passed this point, and otherwise true. Each call
+        returns the same value in every replay.
+        """
+        if self._link is None:
+            return True
+        if (workflow := self._link.workflow) is None:
+            raise NonRetryableError("patched requires a task that has started as an @app.workflow")
+        return workflow.patched(name)
 
     def sleep(self, name: str, duration: Duration) -> None:
         """Suspends the task. The first call with this name fixes the wake time."""
@@ -252,12 +277,16 @@ class CurrentTask:
     def snooze(self, duration: Duration) -> NoReturn:
         """Runs the handler again after a delay, without using an attempt."""
         run, wait = self._worker_link.run, Suspension(snooze_ms=wait_ms("duration", duration))
+        if (workflow := self._worker_link.workflow) and workflow.rollback and not step_scope.get():
+            workflow.rollback.hold()
         with run.working():
             run.is_snoozed = True
         run.suspend(wait)
 
     async def asnooze(self, duration: Duration) -> NoReturn:
         run, wait = self._worker_link.run, Suspension(snooze_ms=wait_ms("duration", duration))
+        if (workflow := self._worker_link.workflow) and workflow.rollback and not step_scope.get():
+            await workflow.rollback.ahold()
         with run.working():
             run.is_snoozed = True
         await self._worker_link.steps.suspender.park(OpenWait(wait))
@@ -308,6 +337,8 @@ class ObservedTask(CurrentTask):
     saw_cancellation = False
     #: Whether the worker is shutting down.
     is_draining: Callable[[], bool] = staticmethod(bool)
+    #: By the monotonic clock.
+    _cancelled_at = math.inf
 
     def is_attempt_cancelled(self) -> bool:
         is_cancelled = self._is_cancelled
@@ -316,11 +347,16 @@ class ObservedTask(CurrentTask):
 
     @property
     def is_cancelled(self) -> bool:
+        scope, grace_ends_at = step_scope.get(), self._cancelled_at + UNDOABLE_GRACE_SECONDS
+        if scope and scope.outermost.is_undoable and time.monotonic() < grace_ends_at:
+            return is_step_aborted()
         return self.is_attempt_cancelled() or is_step_aborted()
 
     @is_cancelled.setter
     def is_cancelled(self, value: bool) -> None:
         self._is_cancelled = value
+        if value:
+            self._cancelled_at = min(self._cancelled_at, time.monotonic())
 
 
 _current: ContextVar[CurrentTask] = ContextVar("taskmesh_task")

@@ -101,6 +101,20 @@ def is_busy(branch: Branch, waits: Collection[Any]) -> bool:
     return any(is_io for _, is_io in awaited_from(branch, waits))
 
 
+def awaits_lock(task: object) -> bool:
+    """Whether the task, or one that it awaits, is acquiring a lock or semaphore, also in a step."""
+    stack: list[Any] = [task] if isinstance(task, asyncio.Task) else []
+    seen = set()
+    while stack:
+        if (future := stack.pop()) not in seen:
+            seen.add(future)
+            frames = list(frames_of(future)) if isinstance(future, asyncio.Task) else []
+            if any(frame.f_code.co_name == "acquire" for frame in frames):
+                return True
+            stack += _awaited_by(future, frames, (), ())
+    return False
+
+
 def is_blocked(thread: threading.Thread | None) -> bool:
     """Whether the thread waits for other threads, without a timeout or a race."""
     top = sys._current_frames().get((thread and thread.ident) or 0)
@@ -184,7 +198,11 @@ def _completes_into(task: Any, queue: Any) -> bool:
 def _is_synchronizing(frames: list[FrameType]) -> bool:
     """Whether the application awaits a lock, event or queue. Libraries use them to await I/O."""
     modules = set(map(module_of, frames))
-    packages = {module.partition(".")[0] for module in modules} - {"asyncio", "taskmesh"}
+    packages = {module.partition(".")[0] for module in modules} - {
+        "asyncio",
+        "contextlib",
+        "taskmesh",
+    }
     return len(packages) <= 1 and not modules.isdisjoint(("asyncio.locks", "asyncio.queues"))
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
@@ -10,12 +11,13 @@ from ..gen.task_family_pb2 import TASK_RELATION_CHILDREN, ListTaskResultsRequest
 from .family import Family, ResultTypes
 from .plain.plain_family import PlainFamily
 from .plain.plain_steps import PlainSteps
-from .run import Run
+from .run import Run, step_scope
 from .run_writer import RunWriter
 from .step_log import StepLog
 from .step_options import Step
 from .workflow.event_slots import TASK_CLASSES
 from .workflow.policy import Policy
+from .workflow.rejections import tracked
 from .workflow.start_order import StartOrder
 from .workflow.workflow_family import WorkflowFamily
 from .workflow.workflow_steps import WORKFLOW_MARKER, WorkflowSteps
@@ -33,7 +35,9 @@ class Link:
         result_types: ResultTypes,
         step_defaults: Step | None = None,
         retry_on: tuple[type[BaseException], ...] | None = None,
+        resets_attempts: bool = False,
     ) -> None:
+        self._resets_attempts = resets_attempts
         self.run, self.writer = run, RunWriter(run)
         self._result_types, self._defaults, self._retry_on = result_types, step_defaults, retry_on
         self._select_rules(is_workflow=step_defaults is not None)
@@ -50,6 +54,29 @@ class Link:
     async def aload(self) -> None:
         if not self._knows_rules:
             await self.run.arun(self._read_rules())
+
+    def call(self, handler: Callable[[], Any]) -> Any:
+        workflow = self.workflow
+        return workflow.run_handler(handler) if workflow else handler()
+
+    def acall(self, handler: Callable[[], Awaitable[Any]]) -> Awaitable[Any]:
+        workflow = self.workflow
+        return workflow.arun_handler(handler) if workflow else handler()
+
+    def track_rejections(self, outcomes: list[Any]) -> list[Any]:
+        scope = step_scope.get() or self.run.scope
+        return tracked(scope, outcomes) if self._is_workflow else outcomes
+
+    @property
+    def resets_attempts(self) -> bool:
+        """Whether this run counts as attempt 1."""
+        steps = self.steps_if_used
+        return self._resets_attempts and steps is not None and steps.log.has_progressed
+
+    @property
+    def workflow(self) -> WorkflowSteps | None:
+        steps = self.steps if self._is_workflow else None
+        return steps if isinstance(steps, WorkflowSteps) else None
 
     @property
     def steps(self) -> PlainSteps | WorkflowSteps:
@@ -75,7 +102,7 @@ class Link:
             return self._family
 
     def _select_rules(self, is_workflow: bool) -> None:
-        self._is_workflow = is_workflow
+        self._is_workflow = self.writer.is_workflow = is_workflow
         self.run.branches.start_gate = StartOrder() if is_workflow else None
         self.run.branches.task_classes = TASK_CLASSES if is_workflow else {}
 

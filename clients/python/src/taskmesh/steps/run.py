@@ -14,7 +14,13 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any, NoReturn, TypeVar
 
-from ..errors import NonRetryableError, RefusedError, ReplayDivergedError, UnavailableError
+from ..errors import (
+    NonRetryableError,
+    RefusedError,
+    ReplayDivergedError,
+    TaskmeshError,
+    UnavailableError,
+)
 from ..gen.external_worker_service_pb2 import TaskToRun
 from ..gen.steps_pb2 import Suspension
 from ..transport.connection import Connection
@@ -29,6 +35,8 @@ TIMEOUT_SHARE = 0.9
 MAX_DRAIN_SECONDS = 5.0
 #: An ordered key waits this long at most for a stopped handler or step that has not returned.
 KEY_HOLD_SECONDS = 30.0
+#: The function of a step with an undo may run for this long after its attempt has ended.
+UNDOABLE_GRACE_SECONDS = 30.0
 #: How often such functions are checked.
 DRAIN_SECONDS = 0.005
 
@@ -44,11 +52,12 @@ class Scope:
     step: str | None = None
     #: The number of children without a `key`, by the digest of their input.
     occurrences: dict[str, int] = field(default_factory=dict)
-    #: In a workflow: the names in use, by kind, each with its highest number.
-    names: dict[tuple[int, str], int] = field(default_factory=dict)
+    #: In a workflow: the errors that each `submit_many` has returned and nothing has read.
+    rejections: list[dict[int, TaskmeshError]] = field(default_factory=list)
     parent: Scope | None = None
     #: Whether nothing awaits the step's function any more.
     is_aborted: bool = False
+    is_undoable: bool = False
     #: The asyncio task or thread that has called the step.
     branch: object = None
     #: Whether the handler itself awaits the step, and no earlier run had left it unfinished.
@@ -123,6 +132,9 @@ class Run:
         self.skips_backoff = False
         self.on_change: Callable[[], object] = bool
         self.on_exit: Callable[[], object] = bool
+        #: The number of steps with an undo whose outcomes have yet to reach the mesh.
+        self.undoable_steps = 0
+        self.on_undoable: Callable[[], object] = bool
         self.is_stopped = is_stopped
         self.started_at = time.monotonic()
         self._has_returned = False
@@ -144,7 +156,8 @@ class Run:
     def drain_limit(self, scope: Scope, since: float) -> float:
         """Until when a step may run and commit, if nothing has awaited it since this time."""
         until_timeout = self.time_limit(scope.deadline, MAX_DRAIN_SECONDS)
-        return max(since + MAX_DRAIN_SECONDS, until_timeout)
+        grace = self.time_limit(since, UNDOABLE_GRACE_SECONDS if scope.is_undoable else 0)
+        return max(since + MAX_DRAIN_SECONDS, until_timeout, grace)
 
     def has_overdue_call(self, step: str | None = None) -> bool:
         """Whether a function of this step, or of any step, has just timed out and still runs."""
@@ -194,7 +207,7 @@ class Run:
         """Aborts the steps that are still running."""
         self.is_stopped = lambda: True
         for scope in self.open_steps.copy():
-            scope.is_aborted = True
+            scope.is_aborted |= not scope.is_undoable
             if isinstance(task := scope.branch, asyncio.Task):
                 with suppress(RuntimeError):  # The handler has closed its own loop.
                     task.get_loop().call_soon_threadsafe(task.cancel)
@@ -242,6 +255,19 @@ class Run:
             with self.lock:
                 self._in_flight -= 1
                 self.notify_changed()
+
+    @contextmanager
+    def protecting(self) -> Iterator[None]:
+        """Encloses a try of a step with an undo, during which a pool process is not killed."""
+        with self.lock:
+            self.undoable_steps += 1
+        try:
+            self.on_undoable()
+            yield
+        finally:
+            with self.lock:
+                self.undoable_steps -= 1
+            self.on_undoable()
 
     def notify_changed(self) -> None:
         """The run may have become idle."""

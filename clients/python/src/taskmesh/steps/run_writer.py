@@ -6,7 +6,7 @@ import math
 from typing import NoReturn
 
 from ..transport.writer import Writer
-from .run import Interrupted, Run, step_scope
+from .run import Interrupted, Run, is_step_aborted, step_scope
 
 #: The server matches this exact text, and delays the task.
 REDIS_FULL = "Redis is full"
@@ -26,6 +26,9 @@ class RunWriter(Writer):
 
     def __exit__(self, *_: object) -> None:
         self.finish()
+
+    def is_stopped(self) -> bool:
+        return self._run.is_stopped() or is_step_aborted()
 
     def before_wait(self, is_child: bool) -> None:
         """A parent frees its slot for its children. Other writes could take effect twice in

@@ -11,9 +11,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
-from ..errors import NonRetryableError, RefusedError, require_readable
+from ..errors import NonRetryableError, RefusedError, TaskmeshError, require_readable
 from ..gen.steps_pb2 import (
     STEP_KIND_RUN,
+    STEP_KIND_UNDOABLE,
     STEP_STATUS_WAITING,
     ListTaskStepsRequest,
     Step,
@@ -21,6 +22,7 @@ from ..gen.steps_pb2 import (
     StepWrite,
 )
 from ..gen.task_service_pb2 import GetTaskRequest
+from ..transport.mesh import UPGRADE
 from .run import Run
 
 #: Stored steps have lower positions, and those of this run have higher ones.
@@ -31,6 +33,9 @@ RECORD_PREFIX = f"{RESERVED_PREFIX}record:"
 FAILED_PREFIX = f"{RESERVED_PREFIX}failed:"
 RETHROWN_PREFIX = f"{RESERVED_PREFIX}rethrown:"
 UNUSED_PREFIX = f"{RESERVED_PREFIX}unused:"
+NOTICE_PREFIX = f"{RESERVED_PREFIX}notice:"
+#: The mesh adds it when an operator retries the failed steps.
+RERUN_PREFIX = f"{RESERVED_PREFIX}rerun:"
 #: The sleeps that represent asyncio timers, and those after which a task is revisited.
 TIMER_PREFIX = f"{RESERVED_PREFIX}timer:"
 REVISIT_PREFIX = f"{RESERVED_PREFIX}revisit:"
@@ -72,6 +77,10 @@ class StepLog:
         self.assigned_at_ms: int | None = None
         #: The highest position that the handler has reached.
         self.last_reached = -1
+        #: The position of the last retry of the failed steps.
+        self.last_rerun = -1
+        #: Whether this run has stored a new step, wait or child.
+        self.has_progressed = False
         self._marker_numbers = itertools.count(1)
         self._positions = itertools.count(END_OF_REPLAY + 1)
         self._unsent: list[Write] = []
@@ -107,6 +116,9 @@ class StepLog:
             for one in category
             if one.step.name.startswith(prefix)
         ]
+
+    def last_position(self, prefix: str) -> int:
+        return max((one.position for _, one in self.with_prefix(prefix)), default=-1)
 
     def position_of(self, name: str) -> int:
         stored = self._stored.get((STEP_KIND_RUN, name))
@@ -182,10 +194,11 @@ class StepLog:
         with self._run.lock:
             self._markers.append(self.append(name, value, duration_ms, kind))
 
-    def append_json(self, prefix: str, value: object) -> None:
-        """Appends a marker with a unique name."""
+    def append_json(self, prefix: str, value: object, is_required: bool = True) -> None:
+        """Appends a marker with a unique name. Unless it is required, it joins the next write."""
         name = f"{prefix}{self._run.assigned.fence}:{next(self._marker_numbers)}"
-        self.append_marker(name, json.dumps(value, separators=(",", ":")))
+        append = self.append_marker if is_required else self.append
+        append(name, json.dumps(value, separators=(",", ":")))
 
     @property
     def needs_flush(self) -> bool:
@@ -219,6 +232,10 @@ class StepLog:
         # The group holds the writes of other branches too, so it must outlive a cancellation.
         await asyncio.shield(self._send_group(write))
         error = write.error
+        code = error.code if isinstance(error, TaskmeshError) else None
+        if write.step.kind == STEP_KIND_UNDOABLE and code in ("not_upgraded", "invalid_field"):
+            message = f"the undo of step {write.step.value} requires mesh version 7: {UPGRADE}"
+            raise RefusedError("not_upgraded", message, field="undo")
         if isinstance(error, RefusedError) and error.code in ("invalid_field", "too_many_items"):
             raise NonRetryableError(f"step {write.step.name!r} cannot be recorded: {error}")
         if error is not None:
@@ -228,7 +245,9 @@ class StepLog:
     async def fetch(self) -> list[Step]:
         """Returns the task's steps as they are now."""
         run = self._run
-        request = ListTaskStepsRequest(id=run.assigned.task_id, fence=run.assigned.fence)
+        request = ListTaskStepsRequest(
+            id=run.assigned.task_id, fence=run.assigned.fence, supports_undo=True
+        )
         read = partial(run.connection.read, lambda node: node.tasks.ListTaskSteps, request)
         steps: list[Step] = []
         has_more = True
@@ -262,6 +281,7 @@ class StepLog:
             # An event can be stored before any run has come this far.
             elif step.fence:
                 self._unreached[step.kind, name] = position
+        self.last_rerun = self.last_position(RERUN_PREFIX)
         self.is_loaded = True
 
     async def _send_group(self, write: Write) -> None:
@@ -276,6 +296,7 @@ class StepLog:
     async def _send(self, write: Write) -> None:
         try:
             await self._run.retrying(partial(self._run.connection.record_step, write.step))
+            self.has_progressed |= not write.step.name.startswith(RESERVED_PREFIX)
         except Exception as error:
             write.error = error
         write.is_finished = True

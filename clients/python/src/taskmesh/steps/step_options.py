@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
+from typing import Any
 
 from ..errors import NonRetryableError, RetryAfterError, leaves_of
 from ..task_info import Backoff, Duration, milliseconds
@@ -26,8 +28,13 @@ class Step:
     max_attempts: int | None = None
     #: Delays between those calls. Default: that of the workflow, or exponential from 1 second to 1 hour.
     backoff: Backoff | None = None
+    #: Receives the step's result if the task finally fails, is cancelled or passes its deadline.
+    #: Undos run as durable steps, in reverse order. Only for the top-level steps of a workflow.
+    undo: Callable[[Any], object] | None = None
 
     def __post_init__(self) -> None:
+        if self.undo is not None and not callable(self.undo):
+            raise NonRetryableError("undo must be a function that takes the step's result")
         if self.timeout is not None and wait_ms("timeout", self.timeout) == 0:
             raise NonRetryableError(f"timeout must be positive, not {self.timeout!r}")
         count = self.max_attempts
@@ -45,6 +52,14 @@ class Step:
 
 def step_of(name: str | Step) -> Step:
     return name if isinstance(name, Step) else Step(name)
+
+
+def reject_undo(step: Step) -> None:
+    if step.undo is not None:
+        raise NonRetryableError(
+            f"step {step.name!r} cannot have an undo: that requires a task that has started as an "
+            "@app.workflow, and a step that is not inside another"
+        )
 
 
 def retry_delay_ms(step: Step, attempt: int, error: Exception, random: float) -> int | None:

@@ -25,7 +25,7 @@ from ..gen.steps_pb2 import (
 from ..gen.steps_pb2 import Step as StoredStep
 from ..transport.writer import excuses
 from ..values import MismatchError, restore
-from .replay.branches import Call, branch_scope, digest
+from .replay.branches import Call, branch_scope, digest, spawn_scope
 from .replay.sequencer import BranchObserver, Replay
 from .replay.turns import UNRECORDED_RANK
 from .run import DRAIN_SECONDS, Interrupted, Run, Scope, current_branch, step_scope
@@ -93,6 +93,13 @@ class Steps(ABC, Generic[F]):
         """Whether the error is known to make the task dead, even if it has attempts left."""
         return self.is_final
 
+    def start(self, call: Call) -> None:
+        """Precedes the effects of a call that has no stored outcome."""
+        self.replay.start(call)
+
+    async def admit(self, call: Call) -> None:
+        await self.replay.admit(call)
+
     def wait(self, kind: StepKind, name: str, duration_ms: int | None) -> StoredStep:
         self.load()
         return self._wait(kind, self._claim(kind, name), duration_ms)
@@ -119,7 +126,7 @@ class Steps(ABC, Generic[F]):
             if stored and (step := self._finished_wait(stored)):
                 self.replay.deliver_blocking(call, self._rank_of_end(stored), stored)
                 return step
-            self.replay.start(call)
+            self.start(call)
             self.prepare()
             if stored is None:
                 self._run.run(self.log.flush(self.log.append(name, "", duration_ms, kind)))
@@ -133,7 +140,7 @@ class Steps(ABC, Generic[F]):
             if stored and (step := self._finished_wait(stored)):
                 await self.replay.deliver(call, self._rank_of_end(stored))
                 return step
-            await self.replay.admit(call)
+            await self.admit(call)
             await self.aprepare()
             if stored is None:
                 await self._flush(self.log.append(name, "", duration_ms, kind))
@@ -202,7 +209,7 @@ class Steps(ABC, Generic[F]):
         with self._run.lock:
             # The ID depends on the arguments, which may differ between runs.
             self._on_call(f"submit {type!r}")
-            call = self.replay.begin(f"submit {type!r} {id}")
+            call = self.replay.begin(submission_label(type, id))
             self.replay.record.store()
         self.suspender.touch()
         return call
@@ -304,7 +311,7 @@ class Steps(ABC, Generic[F]):
     @contextmanager
     def _scope(self, name: str, call: Call | None) -> Iterator[Scope]:
         """Encloses the function of a step. Its tasks and timers are not the handler's."""
-        with self._run.working(), branch_scope(None):
+        with self._run.working(), branch_scope(None), spawn_scope(None):
             scope = Scope(name, parent=step_scope.get(), branch=current_branch())
             with self._run.lock:
                 if call:
@@ -361,7 +368,7 @@ class Steps(ABC, Generic[F]):
 
     def _step_call(self, name: str) -> AbstractContextManager[Call | None]:
         """Yields None for a nested step, which is not ordered because a replay skips it."""
-        return nullcontext() if step_scope.get() else self.call(f"step {name!r}")
+        return nullcontext() if step_scope.get() else self.call(step_label(name))
 
     def _find(self, name: str, kind: StepKind) -> Stored | None:
         return self.log.find(name, kind)
@@ -379,6 +386,14 @@ class Steps(ABC, Generic[F]):
             )
         if name.startswith(RESERVED_PREFIX):
             raise NonRetryableError(f"name must not start with {RESERVED_PREFIX!r}")
+
+
+def step_label(name: str) -> str:
+    return f"step {name!r}"
+
+
+def submission_label(type: str, id: str) -> str:
+    return f"submit {type!r} {id}"
 
 
 def wait_label(kind: StepKind, name: str) -> str:

@@ -6,11 +6,12 @@ import asyncio
 import time
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, TypeVar, cast
 
 from ..errors import TaskmeshError, TimedOutError, invalid
 from ..gen.cluster_service_pb2 import GetClusterRequest
-from ..gen.steps_pb2 import StepWrite
+from ..gen.steps_pb2 import SendEventRequest, StepWrite
 from ..gen.task_pb2 import Task
 from ..gen.task_service_pb2 import GetTaskRequest, SubmitTaskRequest, SubmitTaskResponse
 from ..validation import (
@@ -25,6 +26,7 @@ from .delivery import Delivery, current_delivery
 from .forks import PerProcess
 from .mesh import OPTIONAL_FIELDS_VERSION, Mesh
 from .node import Method
+from .outages import until_available, waits_out_outages
 from .transfer_clock import TransferClock
 from .writer import name_writer, until_admitted
 from .writes import Writes
@@ -122,7 +124,8 @@ class Connection:
     async def get_task(self, id: str, wait: float, min_index: int, linearizable: bool) -> Task:
         """:param wait: seconds for which the node may wait for the task to finish"""
         mesh = self.mesh
-        response = await mesh.call(
+        call = partial(
+            mesh.call,
             lambda node: node.tasks.GetTask,
             lambda _: GetTaskRequest(
                 id=id,
@@ -133,16 +136,27 @@ class Connection:
             retry_for=self.retry_for,
             first_try_seconds=wait + 2,
         )
-        return cast(Task, response.task)
+        return cast(Task, (await until_available(call)).task)
 
     async def record_step(self, step: StepWrite) -> None:
         await self._writes.get().record_step(step)
 
+    async def send_event(self, request: SendEventRequest) -> bool:
+        """Returns whether the event is new."""
+        response = await self.mesh.call(
+            lambda node: node.tasks.SendEvent,
+            lambda _: request,
+            retry_for=self.retry_for,
+            is_write=True,
+        )
+        return bool(response.created)
+
     async def require_version(self, field: str, version: int = OPTIONAL_FIELDS_VERSION) -> None:
-        await self.mesh.require_version(field, self.retry_for, version)
+        await until_available(partial(self.mesh.require_version, field, self.retry_for, version))
 
     async def read(self, method: Method, request: Any) -> Any:
-        return await self.mesh.call(method, lambda _: request, retry_for=self.retry_for)
+        call = partial(self.mesh.call, method, lambda _: request, retry_for=self.retry_for)
+        return await until_available(call)
 
     async def change(self, method: Method, request: Any) -> Any:
         """Applies a request with an `operation` field once, even if it is resent."""
@@ -164,13 +178,14 @@ class Connection:
         is_resend: bool = False,
     ) -> T:
         """Like `timed`, for a call that adds data. That of a task outlasts a full Redis."""
-        return await until_admitted(lambda: self.timed(send(), is_resend), is_child)
+        return await until_admitted(lambda: self.timed(until_available(send), is_resend), is_child)
 
     async def timed(self, work: Coroutine[Any, Any, T], is_resend: bool = False) -> T:
         """Applies the timeout. Run it as a separate task in the background loop."""
         delivery = Delivery(is_resend=is_resend)
         current_delivery.set(delivery)
-        return await with_timeout(self.timeout, work, clock=self._clock, delivery=delivery)
+        seconds = None if waits_out_outages() else self.timeout
+        return await with_timeout(seconds, work, clock=self._clock, delivery=delivery)
 
     @property
     def _clock(self) -> TransferClock | None:

@@ -22,6 +22,7 @@ from .channel import Channel, Channels, RpcError
 from .delivery import current_delivery
 from .dial import seeds_of
 from .node import CONNECT_SECONDS, Method, Node, Reachability
+from .outages import until_available
 from .outcomes import (
     CallOutcome,
     classify_failure,
@@ -188,7 +189,7 @@ class Mesh:
             request.operation.CopyFrom(operation)
             return await self.call(method, lambda _: request, retry_for=retry_for, is_write=True)
 
-        return await self.with_log_time_expiry(send)
+        return await until_available(partial(self.with_log_time_expiry, send))
 
     async def require_version(
         self, field: str, retry_for: float, version: int = OPTIONAL_FIELDS_VERSION

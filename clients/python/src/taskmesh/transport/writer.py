@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, ClassVar, TypeVar
 
-from ..errors import UnavailableError, sources_of
+from ..errors import TaskmeshError, UnavailableError, sources_of
 
 T = TypeVar("T")
 
@@ -33,6 +33,8 @@ class Writer:
         #: The writes of a connection share a pause, so that they resume in order.
         self.pauses: dict[asyncio.AbstractEventLoop, asyncio.Task[None]] = {}
         self.has_waited = self.has_finished = False
+        #: If so, its calls wait out an outage.
+        self.is_workflow = False
 
     def start(self, task_type: str = "") -> None:
         if Writer.is_process_dedicated or (
@@ -43,6 +45,10 @@ class Writer:
     def finish(self) -> None:
         self.has_finished = True
         _untracked.pop(self, None)
+
+    def is_stopped(self) -> bool:
+        """Whether nothing needs the response to the current call any more."""
+        return self.has_finished
 
     def before_wait(self, is_child: bool) -> None:
         """Called for the attempt's own write. It can raise an error to end the attempt instead."""
@@ -95,6 +101,10 @@ def is_reserve_exhausted(outcome: object) -> bool:
     return isinstance(outcome, UnavailableError) and outcome.field == "writer"
 
 
+def is_redis_full(error: TaskmeshError) -> bool:
+    return error.code == "overloaded" and "maxmemory" in str(error)
+
+
 def excuses(task_type: str, error: BaseException) -> bool:
     """Whether an attempt has failed because its write was taken for a producer's, in which case
     the caller must hand it back. Its type is then untracked, so that the backlog drains."""
@@ -120,7 +130,7 @@ async def until_admitted(send: Callable[[], Awaitable[T]], is_child: bool = Fals
             with writing_as(writer):
                 return await _send_as(writer, send, is_child, is_guess)
         except UnavailableError as error:
-            if error.code != "overloaded" or "maxmemory" not in str(error):
+            if not is_redis_full(error):
                 raise
             ended.append(writer)
             writer = next((one for one in _untracked.copy() if one not in ended), None)

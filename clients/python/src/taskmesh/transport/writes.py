@@ -55,7 +55,7 @@ class Writes:
         _require_at_most(len(tasks), MAX_ATOMIC_ITEMS, "items")
         data_bytes = sum(len(task.data.encode()) for task in tasks)
         _require_at_most(data_bytes, MAX_ATOMIC_BYTES, "bytes of data")
-        deadline = time.monotonic() + self._retry_for
+        deadline, delivery = time.monotonic() + self._retry_for, current_delivery.get()
         await self._mesh.require_version("atomic", self._retry_for)
 
         async def send(expires_at_ms: int) -> SubmitTasksResponse:
@@ -64,7 +64,7 @@ class Writes:
                 lambda sent_before: SubmitTasksRequest(
                     items=tasks,
                     atomic=True,
-                    resend=sent_before,
+                    resend=sent_before or (delivery is not None and delivery.is_resend),
                     expires_at_ms=expires_at_ms,
                     brief=True,
                     without_data=True,

@@ -11,6 +11,7 @@ import traceback
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any
 
 from ..client.app import App, Task
@@ -233,8 +234,14 @@ async def run_coroutine(task: Task[..., Any], current: ObservedTask) -> Outcome:
         return outcome_of_run(current._worker_link.run, current, error)
 
 
-def run_function(task: Task[..., Any], assigned: TaskToRun, current: ObservedTask) -> Outcome:
+def run_function(
+    task: Task[..., Any],
+    assigned: TaskToRun,
+    current: ObservedTask,
+    on_undoable: Callable[[], object] = bool,
+) -> Outcome:
     run = start_run(task, assigned, current)
+    run.on_undoable = on_undoable
     try:
         with task.app._function_scope():
             return {"result": call_function(task, current)}
@@ -260,7 +267,7 @@ async def call_coroutine(task: Task[..., Any], current: CurrentTask) -> str:
                 # The handler's first step or wait reports any error.
                 with suppress(TaskmeshError):
                     await link.steps.aload()
-            return result_of(task, await task._acall(current))
+            return result_of(task, await link.acall(partial(task._acall, current)))
     finally:
         try:
             ended_at = time.monotonic()
@@ -291,7 +298,7 @@ def call_function(task: Task[..., Any], current: CurrentTask) -> str:
                 with suppress(TaskmeshError):
                     link.steps.load()
                 run.check()
-            return result_of(task, task._call(current))
+            return result_of(task, link.call(partial(task._call, current)))
     finally:
         try:
             ended_at = time.monotonic()
@@ -359,13 +366,17 @@ def start_run(task: Task[..., Any], assigned: TaskToRun, current: ObservedTask) 
     run = Run(
         task.app.connection, assigned, current.is_attempt_cancelled, lambda: current.is_draining()
     )
-    current._link = Link(run, task.app._result_type, task._step_defaults, task.retry_on)
+    current._link = Link(
+        run, task.app._result_type, task._step_defaults, task.retry_on, task._resets_attempts
+    )
     current._retry_on = task.retry_on
     return run
 
 
 def outcome_of_run(run: Run, current: ObservedTask, error: BaseException) -> Outcome:
     if run.suspension is not None:
+        if current._resets_attempts:
+            run.suspension.resets_attempts = True
         return {"suspended": run.suspension}
     is_stopped = isinstance(error, SoftTimeoutError) or current._is_cancelled
     if is_stopped and current._has_waited_for_memory:
@@ -379,6 +390,8 @@ def outcome_of_run(run: Run, current: ObservedTask, error: BaseException) -> Out
     steps = current._worker_link.steps_if_used
     if (steps and steps.is_final) or not is_retryable(error, current._retry_on):
         outcome["failure"].retryable = False
+    if current._resets_attempts:
+        outcome["failure"].resets_attempts = True
     if not current.saw_cancellation and current._timeout is None:
         log_failure(run.assigned, outcome["failure"], error)
     return outcome
@@ -386,7 +399,8 @@ def outcome_of_run(run: Run, current: ObservedTask, error: BaseException) -> Out
 
 def log_failure(assigned: TaskToRun, failed: TaskFailure, error: BaseException | None) -> None:
     """Error trackers alert on level ERROR, so it is reserved for tasks that become dead."""
-    is_final = not failed.retryable or assigned.attempt >= assigned.max_attempts
+    attempt = 1 if failed.resets_attempts else assigned.attempt
+    is_final = not failed.retryable or attempt >= assigned.max_attempts
     # A broken log handler must not prevent the report.
     with suppress(Exception):
         logger.log(

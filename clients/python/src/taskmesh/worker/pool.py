@@ -18,6 +18,7 @@ from ..client.app import App, Task
 from ..errors import invalid, is_retryable
 from ..gen.task_log_pb2 import TaskLogLine
 from ..gen.worker_service_pb2 import TaskReport
+from ..steps.run import UNDOABLE_GRACE_SECONDS
 from ..transport.forks import close_on_fork
 from .attempt import LEASE_EXPIRED, Attempt, Outcome, failed_outside_handler, notify_middleware
 from .lease import Lease
@@ -42,7 +43,8 @@ class Child:
         with child_socket, child_watchdog_socket:
             self.process.start()
         self.tasks_run = self.resident_bytes = 0
-        self.is_killed = self._is_ready = self._has_request = False
+        self.is_killed = self._is_ready = self._has_request = self._is_in_undoable_step = False
+        self._kill_timer: asyncio.TimerHandle | None = None
 
     async def run(self, attempt: Attempt, lease: Lease) -> Outcome | None:
         """Returns None if the attempt may no longer start. Raises OSError if the process exits."""
@@ -58,8 +60,12 @@ class Child:
         if attempt.current.is_draining():
             self.drain()
         while True:
-            progress, lines, has_waited, outcome, self.resident_bytes = await self._receive()
-            attempt.current._has_process_waited = has_waited
+            progress, lines, state, outcome, self.resident_bytes = await self._receive()
+            attempt.current._has_process_waited = state.has_waited_for_memory
+            attempt.current._has_process_reset_attempts = state.resets_attempts
+            self._is_in_undoable_step = state.is_in_undoable_step and outcome is None
+            if self._kill_timer and not self._is_in_undoable_step:
+                self.kill()
             attempt.current.lines.extend(map(TaskLogLine.FromString, lines))
             if progress is not None:
                 attempt.current._unsent_progress.append(progress)
@@ -81,7 +87,17 @@ class Child:
         with suppress(OSError):
             self._watchdog_socket.send(DEADLINE_FORMAT.pack(deadline))
 
+    def interrupt(self) -> None:
+        """A step with an undo first gets time to deliver its outcome."""
+        if self._is_in_undoable_step:
+            loop = asyncio.get_running_loop()
+            self._kill_timer = loop.call_later(UNDOABLE_GRACE_SECONDS, self.kill)
+        else:
+            self.kill()
+
     def kill(self) -> None:
+        if self._kill_timer:
+            self._kill_timer.cancel()
         if not self.is_killed:
             self.is_killed = True
             self.process.kill()
@@ -162,7 +178,12 @@ class ProcessPool:
         assigned, error = attempt.assigned, ChildProcessError(message)
         notify_middleware(self._app, assigned, error)
         retryable = is_retryable(error, self._app._handler(assigned.type).retry_on)
-        attempt.finish(failed_outside_handler(assigned, name, message, retryable=retryable))
+        resets = attempt.current._resets_attempts or None
+        attempt.finish(
+            failed_outside_handler(
+                assigned, name, message, retryable=retryable, resets_attempts=resets
+            )
+        )
 
     async def _run(self, attempt: Attempt) -> None:
         try:
@@ -171,7 +192,7 @@ class ProcessPool:
             self._fail(attempt, "ProcessNotStarted", str(error))
             return
         self._busy.add(child)
-        attempt.interrupt = child.kill
+        attempt.interrupt = child.interrupt
         try:
             outcome = await child.run(attempt, self._lease)
         except OSError:

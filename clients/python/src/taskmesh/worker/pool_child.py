@@ -18,6 +18,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass
 from types import ModuleType
+from typing import NamedTuple
 
 from ..client.app import FALLBACK, App
 from ..errors import invalid
@@ -38,6 +39,14 @@ UPDATE_SECONDS = 0.1
 def frame(message: object) -> bytes:
     data = pickle.dumps(message)
     return LENGTH_FORMAT.pack(len(data)) + data
+
+
+class RunState(NamedTuple):
+    """What the worker must know to stop a pool process, and to report for it."""
+
+    has_waited_for_memory: bool = False
+    resets_attempts: bool = False
+    is_in_undoable_step: bool = False
 
 
 @dataclass(frozen=True)
@@ -142,7 +151,7 @@ class Updates:
 
     def __init__(self, sock: socket.socket) -> None:
         self._socket = sock
-        self._current = CurrentTask()
+        self._current, self._state = CurrentTask(), RunState()
         self._is_running = threading.Event()
         #: Ensures that no update follows the outcome.
         self._lock = threading.Lock()
@@ -156,7 +165,7 @@ class Updates:
             return False
 
     def begin(self, current: CurrentTask) -> None:
-        self._current = current
+        self._current, self._state = current, RunState()
         self._is_running.set()
 
     def finish(self, outcome: Outcome) -> None:
@@ -164,20 +173,25 @@ class Updates:
             self._is_running.clear()
             self._send(TaskReport(**outcome).SerializeToString())
 
+    def send(self) -> None:
+        with self._lock:
+            if self._is_running.is_set():
+                self._send(None)
+
     def _send_loop(self) -> None:
         while self._is_running.wait():
             time.sleep(UPDATE_SECONDS)
-            with self._lock:
-                if self._is_running.is_set():
-                    self._send(None)
+            self.send()
 
     def _send(self, outcome: bytes | None) -> None:
         current = self._current
         progress = current._take_progress()
         lines = [current.lines.popleft().SerializeToString() for _ in range(len(current.lines))]
-        has_waited = current._has_waited_for_memory
-        if lines or has_waited or progress is not None or outcome is not None:
-            self._socket.sendall(frame((progress, lines, has_waited, outcome, resident_bytes())))
+        is_undoable = bool(current._link and current._link.run.undoable_steps)
+        state = RunState(current._has_waited_for_memory, current._resets_attempts, is_undoable)
+        if lines or state != self._state or progress is not None or outcome is not None:
+            self._state = state
+            self._socket.sendall(frame((progress, lines, state, outcome, resident_bytes())))
 
 
 def run(app: App, assigned: TaskToRun, start_limit: float, updates: Updates) -> None:
@@ -188,7 +202,7 @@ def run(app: App, assigned: TaskToRun, start_limit: float, updates: Updates) -> 
     if time.monotonic() >= start_limit:
         outcome = {"handed_back": UNSTARTED}
     elif task := app.tasks.get(assigned.type) or app.tasks.get(FALLBACK):
-        outcome = run_function(task, assigned, current)
+        outcome = run_function(task, assigned, current, updates.send)
     else:
         message = f"the process pool requires {assigned.type} to be declared at import time"
         outcome = failed_outside_handler(assigned, "TaskNotImported", message)

@@ -634,7 +634,12 @@ class Worker:
             notify_middleware(self._app, attempt.assigned, error)
         retryable = is_retryable(error, self._app._handler(attempt.assigned.type).retry_on)
         return failed_outside_handler(
-            attempt.assigned, "timeout", message, timed_out=True, retryable=retryable
+            attempt.assigned,
+            "timeout",
+            message,
+            timed_out=True,
+            retryable=retryable,
+            resets_attempts=attempt.current._resets_attempts or None,
         )
 
     def _report_delayed_failure(self, attempt: Attempt) -> None:

@@ -25,12 +25,13 @@ from ..run import Run, current_branch, step_scope
 from ..step_log import (
     BACKOFF_PREFIX,
     MAX_PLAIN_NAME_LENGTH,
+    NOTICE_PREFIX,
     RESERVED_PREFIX,
     StepLog,
     Stored,
     Write,
 )
-from ..step_options import Step, retry_delay_ms
+from ..step_options import Step, reject_undo, retry_delay_ms
 from ..step_runner import SHORT_BACKOFF_MS, Steps
 from ..step_values import step_result
 
@@ -43,7 +44,7 @@ THREAD_ERROR_HOLD_SECONDS = 1.0
 #: Holds the earlier and the new name of a step whose children were matched.
 RENAMED_PREFIX = f"{RESERVED_PREFIX}renamed:"
 #: The mesh shows this marker on the task.
-RERUN_NOTICE_PREFIX = f"{RESERVED_PREFIX}notice:step-rerun:"
+RERUN_NOTICE_PREFIX = f"{NOTICE_PREFIX}step-rerun:"
 REPEATED_WAIT_REMEDY = (
     "to wait repeatedly, start await_for_event once, without a timeout, with asyncio.create_task, "
     "and race that task against asleep with asyncio.wait"
@@ -66,7 +67,7 @@ class PlainSteps(Steps[Failure]):
         self.newly_renamed: set[str] = set()
 
     def _run_with_retries(self, step: Step, call: Callable[[], Any]) -> Any:
-        _validate_backoff(step)
+        _validate_options(step)
         annotation, attempt = annotation_of(call, "return"), 1
         is_nested = step_scope.get() is not None
         if not is_nested and (sticky := self._sticky_error(step.name)):
@@ -88,7 +89,7 @@ class PlainSteps(Steps[Failure]):
         return step_result(step.name, outcome.step.value, annotation)
 
     async def _arun_with_retries(self, step: Step, call: Callable[[], Any]) -> Any:
-        _validate_backoff(step)
+        _validate_options(step)
         annotation, attempt = annotation_of(call, "return"), 1
         is_nested = step_scope.get() is not None
         if not is_nested and (sticky := self._sticky_error(step.name)):
@@ -322,7 +323,8 @@ class PlainSteps(Steps[Failure]):
         return name
 
 
-def _validate_backoff(step: Step) -> None:
+def _validate_options(step: Step) -> None:
+    reject_undo(step)
     if step.backoff is not None and step.max_attempts is None:
         raise NonRetryableError("backoff requires max_attempts, except in a workflow")
 

@@ -27,6 +27,9 @@ MAX_NAME_PARTS = 20
 MAX_RIVALS = 16
 
 _branch: ContextVar[Branch | None] = ContextVar("taskmesh_branch", default=None)
+#: Receives a new task, its coroutine, whether tasks start in a fixed order, and its start gate.
+SpawnObserver = Callable[[asyncio.Task[Any], Any, bool, asyncio.Future[None] | None], None]
+_on_spawn: ContextVar[SpawnObserver | None] = ContextVar("taskmesh_on_spawn", default=None)
 
 
 @dataclasses.dataclass(eq=False)
@@ -234,6 +237,16 @@ def branch_scope(branch: Branch | None) -> Iterator[None]:
         _branch.reset(token)
 
 
+@contextmanager
+def spawn_scope(observer: SpawnObserver | None) -> Iterator[None]:
+    """Reports new tasks to the observer, also inside a step."""
+    token = _on_spawn.set(observer)
+    try:
+        yield
+    finally:
+        _on_spawn.reset(token)
+
+
 def observe(loop: Any) -> bool:
     """Returns False if the loop is already observed."""
     if "_is_observed_by_taskmesh" in vars(loop):
@@ -260,8 +273,12 @@ def observe(loop: Any) -> bool:
 
     def observed_create_task(coro: Any, **options: Any) -> Any:
         parent = _observed_branch(options.get("context"))
+        on_spawn = _on_spawn.get()
         if parent is None or not asyncio.iscoroutine(coro):
-            return create_task(coro, **options)
+            task = create_task(coro, **options)
+            if on_spawn:
+                on_spawn(task, coro, _as_completed_frame() is None, None)
+            return task
         caller, start_gate = _as_completed_frame(), parent.branches.start_gate
         is_unordered = caller is not None
         gate = start_gate(caller, coro) if caller and start_gate else None
@@ -276,6 +293,8 @@ def observe(loop: Any) -> bool:
         parent.branches.add(task, branch, coro.close)
         if replay := parent.branches.replay:
             replay.task_started(branch)
+        if on_spawn:
+            on_spawn(task, coro, gate is not None or not is_unordered, gate)
         return task
 
     loop.call_at, loop.call_later = observed_call_at, observed_call_later

@@ -9,12 +9,15 @@ from __future__ import annotations
 
 import json
 from collections import Counter
+from typing import Any
 
 from ...gen.steps_pb2 import STEP_KIND_SLEEP
 from ..step_log import RECORD_PREFIX, TIMER_PREFIX, StepLog
+from .branches import digest
 
 #: Keeps a marker below the size limit of a step. Further markers hold the rest.
 MAX_KEYS_PER_MARKER = 10_000
+MAX_IDENTITIES_PER_MARKER = 100
 
 
 class CallRecord:
@@ -27,6 +30,9 @@ class CallRecord:
         #: The calls and timers that earlier SDKs have listed as open.
         self.listed: set[str] = set()
         self.unstored: list[str] = []
+        #: What identifies the concurrent calls of a workflow.
+        self.identities: list[list[Any]] = []
+        self.unstored_identities: list[list[Any]] = []
         self._added: set[str] = set()
         self._restarts: Counter[str] = Counter()
 
@@ -37,12 +43,16 @@ class CallRecord:
                 self.ranks.pop(key, None)
                 self.listed.discard(key)
             self._restarts.update(value.get("restarts", ()))
+            self.identities += value.get("calls", ())
             self.listed.update(value.get("open", ()))
             for index, key in enumerate(keys := value.get("entries", ())):
                 self.ranks[key] = stored.position + index / len(keys)
 
     def knows(self, key: str) -> bool:
         return key in self.ranks or f"+{key}" in self.ranks or key in self.listed
+
+    def is_nested(self, step: str) -> bool:
+        return (key := f"/{digest(step)}") in self.ranks or key in self._added
 
     def sleep_name_of(self, timer: str) -> str:
         """The name of the durable sleep that represents the timer with this key."""
@@ -54,6 +64,12 @@ class CallRecord:
         self._added.update(keys)
 
     def store(self) -> None:
+        calls, self.unstored_identities = self.unstored_identities, []
+        for start in range(0, len(calls), MAX_IDENTITIES_PER_MARKER):
+            part = calls[start : start + MAX_IDENTITIES_PER_MARKER]
+            entries = self.unstored[:MAX_KEYS_PER_MARKER]
+            del self.unstored[:MAX_KEYS_PER_MARKER]
+            self._log.append_json(RECORD_PREFIX, {"entries": entries, "calls": part})
         self._append("entries", self.unstored)
         self.unstored = []
 

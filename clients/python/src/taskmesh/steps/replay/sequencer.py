@@ -52,6 +52,8 @@ class Replay:
         self.idle_wakes = self._sleeps = 0
         #: Whether the handler is reacting to the error of a step or asyncio task.
         self.follows_error = self._is_read = False
+        #: Whether no outcome has overtaken a recorded event so far.
+        self.is_in_order = True
         self._unrepeated: dict[str, float] = {}
         #: The entries of the timeouts that were cancelled while an error was being raised.
         self._unwound: list[tuple[BaseException, list[str]]] = []
@@ -174,7 +176,10 @@ class Replay:
 
     def _on_delivered(self, call: Call, rank: float | None) -> None:
         with self._run.lock:
-            self._unrepeated.pop(call.key, None)
+            own = self._unrepeated.pop(call.key, math.inf if rank is None else rank)
+            self.is_in_order = self.is_in_order and own <= next(
+                iter(self._unrepeated.values()), own
+            )
             self._timeouts.current, self.follows_error, call.is_delivered = None, False, True
             if self._rank(call, rank) > END_OF_REPLAY and not (call.is_alone and self.is_alone):
                 self.record.add(call.key)

@@ -14,7 +14,7 @@ from contextlib import suppress
 from contextvars import Context
 from dataclasses import dataclass, field
 
-from ..idleness import is_busy
+from ..idleness import awaits_lock, is_busy
 from ..run import DRAIN_SECONDS, Run
 from ..step_log import END_OF_REPLAY
 from .branches import Branch
@@ -156,7 +156,8 @@ class Turns:
                 heapq.heappush(self._heap, item)
         if held is None or passive is not None:
             return held and passive
-        if run.is_working:
+        # The held branch may have the lock that a winner needs.
+        if run.is_working and not any(awaits_lock(one.task) for one in winners):
             self._progress_at = time.monotonic()
         # A winner that stopped for a shutdown or a snooze continues in the next run.
         self.is_postponed = any(one.HasField("snooze_ms") for one in run.parked.values())

@@ -55,7 +55,6 @@ class ChildRecord:
                     self._index(
                         identity, Child(origin, id or identity, is_confirmed, marker.position)
                     )
-        log.before_append = self.store
 
     @property
     def may_have_detached(self) -> bool:

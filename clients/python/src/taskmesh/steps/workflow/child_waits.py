@@ -38,6 +38,8 @@ class Tally:
     omits_detached: bool
     #: The status and error of each dead or cancelled task, which an operator may retry later.
     failures: dict[str, dict[str, Any]] = field(default_factory=dict)
+    #: After a retry of the failed children: the position of the outcome whose children it counts.
+    until: int | None = None
 
 
 class ChildWait:
@@ -54,9 +56,10 @@ class ChildWait:
     ) -> None:
         self._run, self._log, self._record, self._list = run, log, record, list_tasks
         self._number, self._descendants = number, descendants
-        self.label = f"wait_for_children {number}"
+        self.label = child_wait_label(number)
         self.suspension = Suspension(children=True, descendants=descendants)
         self._revision = 0
+        self._until: int | None = None
         self.stored: Stored | None = None
         while stored := log.find(self._marker):
             self.stored, self._revision = stored, self._revision + 1
@@ -69,10 +72,14 @@ class ChildWait:
         if self.stored is None or self._is_reopened(self.stored):
             return None
         tally = _tally_of(self.stored)
-        if tally.counts.completed < tally.counts.total and last_commit < self.stored.position:
-            return None
+        position = self.stored.position
+        if tally.counts.completed < tally.counts.total:
+            is_rerun = position < self._log.last_rerun
+            self._until = tally.until or (position if is_rerun else None)
+            if is_rerun or last_commit < position:
+                return None
         if tally.omits_detached:
-            self._attached = self._record.ids_until(self.stored.position)
+            self._attached = self._record.ids_until(tally.until or position)
         return tally
 
     async def check(self) -> Tally | None:
@@ -81,12 +88,12 @@ class ChildWait:
         if page.HasField("incomplete"):
             raise NonRetryableError(f"wait_for_children: {page.incomplete}")
         index = page.index if self._descendants else None
-        tally = Tally(
-            counts := ChildCounts.of(page.children), index, self._record.may_have_detached
-        )
+        omits = self._record.may_have_detached or self._until is not None
+        tally = Tally(counts := ChildCounts.of(page.children), index, omits, until=self._until)
         if tally.omits_detached:
             with self._run.lock:
-                self._attached, self._is_attached = self._record.ids_until(math.inf), None
+                self._attached = self._record.ids_until(self._until or math.inf)
+                self._is_attached = None
         elif not _is_finished(counts):
             return None
         if tally.omits_detached or counts.completed < counts.total:
@@ -95,9 +102,18 @@ class ChildWait:
             return None
         with self._run.lock:
             stored = self.stored
-            if stored and not self._is_reopened(stored) and tally == _tally_of(stored):
+            is_current = stored and stored.position > self._log.last_rerun
+            if (
+                stored
+                and is_current
+                and not self._is_reopened(stored)
+                and tally == _tally_of(stored)
+            ):
                 return tally
-        await self._log.flush(self._log.append(self._marker, json_of(asdict(tally))))
+        fields = asdict(tally)
+        if tally.until is None:
+            del fields["until"]  # An earlier release would reject the field.
+        await self._log.flush(self._log.append(self._marker, json_of(fields)))
         return tally
 
     async def page(self, tally: Tally, cursor: str) -> tuple[list[RelatedResult], str]:
@@ -151,6 +167,10 @@ class ChildWait:
                 yield child.id
             if not (cursor := page.next_cursor):
                 return
+
+
+def child_wait_label(number: int) -> str:
+    return f"wait_for_children {number}"
 
 
 def _tally_of(stored: Stored) -> Tally:

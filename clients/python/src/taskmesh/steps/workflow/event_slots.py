@@ -12,7 +12,7 @@ from ...gen.steps_pb2 import STEP_KIND_EVENT
 from ..introspection import is_sdk_frame, race_of
 from ..replay.branches import Branch
 from ..run import Run
-from .names import next_name
+from .names import Names
 
 
 class EventTask(asyncio.Task[Any]):
@@ -72,8 +72,8 @@ class Claim:
 
 
 class EventSlots:
-    def __init__(self, run: Run) -> None:
-        self._run = run
+    def __init__(self, run: Run, names: Names) -> None:
+        self._run, self._names = run, names
         #: By event name, in the order of their slots.
         self._unconsumed: dict[str, list[Claim]] = {}
 
@@ -89,7 +89,7 @@ class EventSlots:
                 if earlier.is_abandoned:
                     claims[index] = Claim(earlier.slot, earlier.predecessors + 1, *waiter)
                     return claims[index]
-            claims.append(Claim(next_name(self._run.scope, STEP_KIND_EVENT, name), 0, *waiter))
+            claims.append(Claim(self._names.claim(STEP_KIND_EVENT, name), 0, *waiter))
             return claims[-1]
 
     def consume(self, name: str, claim: Claim) -> None:

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import json
 import sys
+from collections.abc import Callable
 from dataclasses import dataclass
 
-from ...errors import sources_of
+from ...errors import message_of, sources_of
 from ..replay.branches import Call
 from ..run import Run, Scope, step_scope
-from ..step_log import FAILED_PREFIX, RESERVED_PREFIX, StepLog, try_id
+from ..step_log import FAILED_PREFIX, RERUN_PREFIX, RESERVED_PREFIX, StepLog, try_id
 from ..step_values import error_json, is_distinguishable_copy, stored_error
+from .callers import Caller
 
 #: The try was the step's last, whatever the policy is now.
 FINAL_PREFIX = f"{RESERVED_PREFIX}final:"
@@ -18,6 +20,7 @@ FINAL_PREFIX = f"{RESERVED_PREFIX}final:"
 #: It names that call if the call was made in an `except` or `finally` block for the error.
 HANDLED_PREFIX = f"{RESERVED_PREFIX}handled:"
 #: The task has died since. Unless the error was handled, a retry gives the step new attempts.
+#: A retry of the failed steps does so in any case.
 ENDED_PREFIX = f"{RESERVED_PREFIX}ended:"
 
 
@@ -29,6 +32,10 @@ class FinalError:
     #: None unless an earlier run has stored it.
     position: int | None = None
     call: Call | None = None
+    #: Who has received it, unless the step is nested.
+    caller: Caller | None = None
+    #: Whether its branch has continued with another call.
+    has_fallback: bool = False
 
 
 @dataclass
@@ -42,13 +49,18 @@ class History:
 class Tries:
     """Hold the run's lock while using it."""
 
-    def __init__(self, run: Run, log: StepLog) -> None:
-        self._run, self._log = run, log
+    def __init__(self, run: Run, log: StepLog, is_nested: Callable[[str], bool]) -> None:
+        self._run, self._log, self._is_nested = run, log, is_nested
         self._histories: dict[str, History] = {}
         self._written: set[str] = set()
         self._finals: list[FinalError] = []
         #: The errors that the handler (None) or a step has received since its last call.
         self._received: dict[Scope | None, list[FinalError]] = {}
+        #: The same for each concurrent caller.
+        self._unanswered: dict[Caller, list[FinalError]] = {}
+        #: The errors of concurrent callers, since a wait last found failed children.
+        self.recent: list[FinalError] = []
+        self._committed: set[str] = set()
 
     def history(self, step: str) -> History:
         if step not in self._histories:
@@ -69,12 +81,22 @@ class Tries:
 
     def on_result(self, step: str) -> None:
         self._histories.pop(step, None)
+        self._committed.add(step)
 
-    def on_received(self, final: FinalError, call: Call | None) -> None:
+    def on_received(self, final: FinalError, call: Call | None, caller: Caller) -> None:
         final.call = call
         self._received.setdefault(step_scope.get(), []).append(final)
+        if call and caller.group:
+            final.caller = caller
+            self.recent.append(final)
+            if caller.owner.parent:
+                self._unanswered.setdefault(caller.owner, []).append(final)
 
-    def on_call(self, label: str) -> None:
+    def on_call(self, label: str, caller: Caller) -> None:
+        for one in caller.lineage():
+            for final in self._unanswered.pop(one, ()):
+                # The next call of a pool may be for its next item.
+                final.has_fallback = not one.is_pooled or sys.exception() is not None
         for final in self._received.pop(step_scope.get(), ()):
             error = sys.exception()
             is_reaction = error is not None and final in self.raised_as(error)
@@ -91,21 +113,48 @@ class Tries:
         return self._log.has(ENDED_PREFIX + final.id)
 
     def unhandled_calls(self) -> list[Call]:
-        return [one.call for one in self._finals if one.call and not self._is_handled(one.id)]
+        return [one.call for one in self._finals if one.call and not self.is_handled(one.id)]
 
-    def end(self, raised: list[FinalError]) -> None:
+    def blamed_for(self, error: BaseException) -> list[FinalError]:
+        """The errors that the task dies of. An error with a fallback counts only if it is raised."""
+        raised = self.raised_as(error)
+        parallel = [one for one in self.recent if _is_parallel(one)]
+        groups = {one.caller.group for one in raised or parallel[-1:] if one.caller}
+        siblings = [one for one in parallel if one.caller and one.caller.group in groups]
+        return list(dict.fromkeys(raised + siblings))
+
+    def end(self, blamed: list[FinalError]) -> None:
         """The task dies. That includes unreached errors, and steps that were still retrying."""
         ids = [id for id, _ in self._log.with_prefix(FINAL_PREFIX)]
         ids += [try_id(step, one.total) for step, one in self._histories.items() if one.used]
-        for id in [one.id for one in raised] + [id for id in ids if not self._is_handled(id)]:
-            self._mark(ENDED_PREFIX + id)
+        by_step = {one.step: one for one in blamed}
+        for final in blamed:
+            self._mark(ENDED_PREFIX + final.id)
+        for id in ids:
+            outer = self._enclosing(step := id.partition(":")[2])
+            if any(name in self._committed or self._log.has(name) for name in outer):
+                continue
+            thrown = (by_step[name].error for name in outer if name in by_step)
+            if not self.is_handled(id) or any(self._is_source(step, one) for one in thrown):
+                self._mark(ENDED_PREFIX + id)
+
+    def _enclosing(self, step: str) -> list[str]:
+        if not self._is_nested(step):
+            return []
+        return [step[:index] for index, character in enumerate(step) if character == "/"]
+
+    def _is_source(self, step: str, error: Exception) -> bool:
+        """Compares the text, because a replay has separate copies of the two errors."""
+        final = self.history(step).final
+        return final is not None and message_of(final.error) in map(message_of, sources_of(error))
 
     def _read(self, step: str) -> History:
         history, log = History(), self._log
         while failed := log.find(FAILED_PREFIX + (id := try_id(step, history.total + 1))):
             history.total += 1
             history.used += 1
-            if log.has(ENDED_PREFIX + id) and not self._is_handled(id):
+            ended_at = log.position_of(ENDED_PREFIX + id)
+            if ended_at >= 0 and (ended_at < log.last_rerun or not self.is_handled(id)):
                 history.used = 0
             elif log.has(FINAL_PREFIX + id):
                 history.final = FinalError(
@@ -129,7 +178,7 @@ class Tries:
                 "import the class at module level, or catch the error inside the step"
             )
 
-    def _is_handled(self, id: str) -> bool:
+    def is_handled(self, id: str) -> bool:
         return self._has(HANDLED_PREFIX + id)
 
     def _has(self, marker: str) -> bool:
@@ -139,3 +188,19 @@ class Tries:
         if not self._has(marker):
             self._written.add(marker)
             self._log.append_marker(marker, value)
+
+
+def reactions_to_rerun_errors(log: StepLog) -> set[int]:
+    """The positions of the records that have followed an error which a retry has voided since."""
+    starts: dict[int, int] = {}
+    reruns = [one.position for _, one in log.with_prefix(RERUN_PREFIX)]
+    for id, ended in log.with_prefix(ENDED_PREFIX):
+        rerun = next((one for one in reruns if one > ended.position), None)
+        if rerun and (handled := log.position_of(HANDLED_PREFIX + id)) >= 0:
+            starts[rerun] = min(handled, starts.get(rerun, handled))
+    return {position for rerun, start in starts.items() for position in range(start, rerun)}
+
+
+def _is_parallel(final: FinalError) -> bool:
+    group = final.caller.group if final.caller else None
+    return group is not None and group.is_parallel and not final.has_fallback

@@ -7,6 +7,7 @@ import hashlib
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from ...gen.task_family_pb2 import RelatedResult
 from ...gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
@@ -15,15 +16,22 @@ from ...transport.connection import Connection
 from ...values import json_of
 from ..family import Children, Family, ResultTypes, TaskResult, child_id
 from ..replay.branches import Call
-from ..run import Run, Scope, step_scope
+from ..run import Interrupted, Run, Scope, step_scope
 from ..step_log import FAILED_PREFIX, RESERVED_PREFIX
+from ..step_runner import step_label, stored_value
 from ..suspender import OpenWait
-from .child_record import CHILD_PREFIX, Child, ChildRecord, Origin
+from .callers import Caller
+from .child_record import CHILD_PREFIX, Child, Origin
 from .child_waits import ChildWait, Tally
-from .workflow_steps import WORKFLOW_MARKER, WorkflowSteps
+from .invocations import Invocations, outcome_of
+from .names import SUBMISSION, shortened
+from .undo_record import UNDOABLE_PREFIX
+from .workflow_steps import WORKFLOW_MARKER, NextTry, Outcome, WorkflowSteps
 
 #: Threads and the inside of a step have no recorded order, so each gets this long to claim a child.
 CLAIM_SECONDS = 0.5
+#: Limits the size of the record. The callers of further children are not stored.
+MAX_IDENTIFIED_CHILDREN = 2_000
 
 
 @dataclass(frozen=True)
@@ -35,18 +43,23 @@ class Site:
     call: Call | None
     #: Set if the mesh had already accepted the child.
     confirmed: Child | None
+    caller: Caller
 
 
 class WorkflowFamily(Family[Site]):
     def __init__(self, run: Run, steps: WorkflowSteps, result_types: ResultTypes) -> None:
         super().__init__(run, result_types)
-        self._steps, self._log, self._record = steps, steps.log, ChildRecord(steps.log)
-        self._waits = 0
+        self._steps, self._log, self._record = steps, steps.log, steps.children
+        self._waits = self._identified = 0
+        self._invocations = Invocations(self._get, self._list)
         #: By scope and type: the recorded children without a key that it has yet to submit.
         self._unclaimed: dict[tuple[Scope, str], set[str]] = {}
         #: A first child commits the task to its rules, or to the outcome of the preceding wait.
         self._must_commit = not self._log.has(WORKFLOW_MARKER)
-        commits = (one.position for one in self._log.records() if _is_commit(one.step.name))
+        records = (
+            one for one in self._log.records() if not steps.undo_record.is_undo(one.step.name)
+        )
+        commits = (one.position for one in records if _is_commit(one.step.name))
         self._last_commit = max(commits, default=-1)
 
     def adopt(self, task: SubmitTaskRequest, key: str | None) -> Site:
@@ -57,14 +70,33 @@ class WorkflowFamily(Family[Site]):
             key = f"idempotency {task.idempotency_key}"
         with self._run.lock:
             self._make_child(task, key or _next_occurrence(scope, task))
+            self._identify(task.id)
             call = None if scope.step else self._steps.submission(task.type, task.id)
-            self._steps.tries.on_call(f"submit {task.type!r}")
+            names = self._steps.scopes.names
+            caller = names.callers.current()
+            self._steps.tries.on_call(f"submit {task.type!r}", caller)
             if key is None:
                 if (group := (scope, task.type)) not in self._unclaimed:
                     self._unclaimed[group] = self._record.keyless[task.type, scope.step].copy()
                 self._unclaimed[group].discard(task.id)
             child = self._record.children.get(task.id)
-        return Site(task.id, key, scope, call, child if child and child.is_confirmed else None)
+            confirmed = child if child and child.is_confirmed else None
+            if call:
+                self._steps.reach(call.label)
+        if call and not confirmed:
+            if self._steps.rollback is None:
+                self._steps.before_effect(call)
+            elif not asyncio._get_running_loop():
+                self._steps.rollback.hold()
+        return Site(task.id, key, scope, call, confirmed, caller)
+
+    def _identify(self, identity: str) -> None:
+        """Records which concurrent branch has submitted the child."""
+        names = self._steps.scopes.names
+        caller = names.callers.current().owner
+        if caller.parent and self._identified < MAX_IDENTIFIED_CHILDREN:
+            self._identified += 1
+            names.claim(SUBMISSION, identity)
 
     def recorded(self, site: Site) -> SubmitTaskResponse | None:
         if site.confirmed is None:
@@ -73,6 +105,8 @@ class WorkflowFamily(Family[Site]):
 
     async def admit(self, sites: Sequence[Site]) -> None:
         if (call := sites[0].call) and _rank_of(sites) is None:
+            if self._steps.rollback:
+                await self._steps.rollback.ahold()
             await self._steps.replay.admit(call)
 
     async def deliver(self, sites: Sequence[Site]) -> None:
@@ -84,7 +118,7 @@ class WorkflowFamily(Family[Site]):
         wait, tally, rank = self._next_wait(descendants)
         with steps.call(wait.label) as call:
             if tally is None:
-                steps.replay.start(call)
+                steps.start(call)
                 steps.prepare()
                 tally = self._run.run(wait.check()) or steps.suspender.park_blocking(_open(wait))
             steps.replay.deliver_blocking(call, rank, None)
@@ -96,13 +130,42 @@ class WorkflowFamily(Family[Site]):
         wait, tally, rank = self._next_wait(descendants)
         with steps.call(wait.label) as call:
             if tally is None:
-                await steps.replay.admit(call)
+                await steps.admit(call)
                 await steps.aprepare()
                 tally = await self._run.arun(wait.check()) or await steps.suspender.park(
                     _open(wait)
                 )
             await steps.replay.deliver(call, rank)
             return self._children_of(wait, tally)
+
+    def result(self, type: str, id: str) -> Any:
+        """Waits for one child, and stores its outcome as a step."""
+        steps, name = self._steps, shortened(f"child:{type}:{id}")
+        with steps.call(step_label(name)) as call:
+            if steps.must_start(outcome := steps.resume(name)):
+                steps.start(call)
+            if isinstance(outcome, NextTry):
+                wait = self._invocations.wait_for(id)
+                child = self._run.run(self._invocations.check(id))
+                child = child or steps.suspender.park_blocking(wait)
+                outcome = self._run.run(self._commit(name, type, child))
+            return self._restored(type, id, steps.deliver(outcome, call))
+
+    async def aresult(self, type: str, id: str) -> Any:
+        steps, name = self._steps, shortened(f"child:{type}:{id}")
+        await steps.aload()
+        with steps.call(step_label(name)) as call:
+            if steps.must_start(outcome := steps.resume(name)):
+                wait = self._invocations.wait_for(id)
+                await steps.admit(call)
+            if isinstance(outcome, NextTry):
+                child = await self._run.arun(self._invocations.check(id))
+                child = child or await steps.suspender.park(wait)
+                outcome = await self._run.arun(self._commit(name, type, child))
+            return self._restored(type, id, await steps.adeliver(outcome, call))
+
+    def _restored(self, type: str, id: str, text: str) -> Any:
+        return stored_value(f"the result of task {id}", text, self._result_types(type))
 
     def _next_wait(self, descendants: bool) -> tuple[ChildWait, Tally | None, int | None]:
         """Returns the wait and, if its stored outcome stands, that outcome and its position."""
@@ -120,7 +183,9 @@ class WorkflowFamily(Family[Site]):
             tasks, cursor = await wait.page(tally, cursor)
             return map(self._result_of, tasks), cursor
 
-        self._must_commit |= tally.counts.completed < tally.counts.total
+        if tally.counts.completed < tally.counts.total:
+            self._must_commit = True
+            self._steps.tries.recent.clear()
         return Children(tally.counts, Listing(self._run, page, limit=tally.counts.total))
 
     # The remaining methods run in the background loop.
@@ -130,6 +195,8 @@ class WorkflowFamily(Family[Site]):
     ) -> SubmitTaskResponse:
         if (response := self.recorded(site)) is not None:
             return response
+        if site.call and self._steps.rollback:
+            raise Interrupted("the task is being rolled back")
         origin = Origin(task.type, site.scope.step, site.key is not None, self._waits)
         if child := self._record.children.get(site.identity):
             task.id = child.id
@@ -140,11 +207,23 @@ class WorkflowFamily(Family[Site]):
         response = await self._send(connection, task)
         with self._run.lock:
             self._record.add(site.identity, Child(origin, response.task.id or task.id, True))
+            self._log.has_progressed |= response.created
         return response
+
+    async def _commit(self, name: str, type: str, child: Any) -> Outcome:
+        value, tries = outcome_of(child, type), self._steps.tries
+        if isinstance(value, str):
+            await self._log.flush(write := self._log.append(name, value))
+            return write
+        with self._run.lock:
+            final = tries.history(name).final or tries.add(name, value, is_final=True).final
+        assert final is not None
+        await self._log.require_markers()
+        return final
 
     async def _record_first(self, task: SubmitTaskRequest, site: Site, origin: Origin) -> None:
         if site.key is None:
-            await self._require_all_claimed(site.scope, task.type)
+            await self._require_all_claimed(site, task.type)
         elif self._record.may_have_detached:
             earlier = await self._run.connection.background.arun(self._get(task.id))
             content = _data_digest(task.data)
@@ -157,11 +236,16 @@ class WorkflowFamily(Family[Site]):
             self._record.store()
             self._must_commit = False
 
-    async def _require_all_claimed(self, scope: Scope, type: str) -> None:
-        unclaimed = self._unclaimed[scope, type]
-        while count := len(unclaimed):
+    async def _require_all_claimed(self, site: Site, type: str) -> None:
+        def count_unclaimed() -> int:
+            with self._run.lock:
+                is_excused = self._steps.scopes.top.is_left_to_others
+                unclaimed = self._unclaimed[site.scope, type]
+                return sum(not is_excused(SUBMISSION, one, site.caller) for one in unclaimed)
+
+        while count := count_unclaimed():
             await asyncio.sleep(CLAIM_SECONDS)
-            if len(unclaimed) == count:
+            if count_unclaimed() == count:
                 self._run.diverge(
                     f"the workflow submitted a new child {type!r}, but not one that it had "
                     "submitted earlier with other data. Give each child a key, as in "
@@ -188,7 +272,9 @@ def _rank_of(sites: Sequence[Site]) -> float | None:
 
 def _is_commit(name: str) -> bool:
     """Whether the record shows an effect of the handler."""
-    return name.startswith((FAILED_PREFIX, CHILD_PREFIX)) or not name.startswith(RESERVED_PREFIX)
+    return name.startswith((FAILED_PREFIX, CHILD_PREFIX, UNDOABLE_PREFIX)) or not name.startswith(
+        RESERVED_PREFIX
+    )
 
 
 def _open(wait: ChildWait) -> OpenWait:

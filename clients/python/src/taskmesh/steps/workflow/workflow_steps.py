@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import logging
+import math
+import shlex
+import sys
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 from ...errors import NonRetryableError, ReplayDivergedError, SoftTimeoutError, message_of
@@ -20,17 +25,30 @@ from ...gen.steps_pb2 import (
 from ...gen.steps_pb2 import Step as StoredStep
 from ...values import annotation_of
 from ..replay.branches import Call, branch_scope, digest
+from ..replay.turns import Turn
 from ..run import Interrupted, Run, step_scope
 from ..step_log import BACKOFF_PREFIX, RESERVED_PREFIX, StepLog, Stored, Write, try_id
-from ..step_options import Step
-from ..step_runner import SHORT_BACKOFF_MS, Steps
+from ..step_options import Step, reject_undo
+from ..step_runner import SHORT_BACKOFF_MS, Steps, step_label
 from ..step_values import step_result
 from ..suspender import OpenWait, ReadSteps
+from .child_record import ChildRecord
 from .event_slots import EventSlots
-from .names import next_name
+from .invocations import limit_child_events
+from .notices import Notices
+from .patches import Patches
 from .policy import Policy
-from .tries import FinalError, Tries
+from .recorded_path import RecordedPath
+from .rollback import Rollback
+from .scopes import Scopes
+from .tries import HANDLED_PREFIX, FinalError, Tries
+from .undo_record import UndoRecord
+from .undoable_try import UndoableTry
+from .undos import Undos
 
+logger = logging.getLogger("taskmesh")
+
+MAX_LOGGED_STEPS = 10
 #: Precedes the task's first record, and selects these rules for all its later runs.
 WORKFLOW_MARKER = f"{RESERVED_PREFIX}workflow"
 #: A write after a wait's deadline. The mesh stores any later event in the next slot.
@@ -52,59 +70,187 @@ Outcome = Stored | Write | FinalError
 class WorkflowSteps(Steps[NextTry | FinalError]):
     def __init__(self, run: Run, log: StepLog, policy: Policy) -> None:
         super().__init__(run, log)
-        self._policy, self.tries, self._slots = policy, Tries(run, log), EventSlots(run)
-        #: The next try of an outer step reuses these results.
-        self._nested_results: dict[str, Write] = {}
-        #: Set if the task dies: the final errors that the handler has raised.
-        self._raised: list[FinalError] | None = None
         if not log.has(WORKFLOW_MARKER):
             log.append(WORKFLOW_MARKER)
+        replay, notices = self.replay, Notices(log)
+        self._policy, self.tries = policy, Tries(run, log, replay.record.is_nested)
+        self.scopes, self.children = Scopes(run, replay, notices), ChildRecord(log)
+        self.undo_record = UndoRecord(log, run.assigned.fence)
+        self._slots = EventSlots(run, self.scopes.top)
+        self._path = RecordedPath(run, log, replay, self.children, self.undo_record, notices)
+        self._patches = Patches(log, self._path)
+        self.rollback: Rollback | None = None
+        if self.undo_record.is_rolling_back:
+            undos = Undos(run, self, self.undo_record)
+            self.rollback = Rollback(run, replay, self.scopes, self.tries, undos)
+        #: The next try of an outer step reuses these results.
+        self._nested_results: dict[str, Write] = {}
+        #: Set if the task dies: the final errors that it dies of.
+        self._blamed: list[FinalError] | None = None
+        log.before_append = self._store_pending
+
+    def run_handler(self, handler: Callable[[], Any]) -> Any:
+        if self.rollback:
+            return self.scopes.call(partial(self.rollback.run, handler))
+        return self._on_return(self.scopes.call(handler))
+
+    async def arun_handler(self, handler: Callable[[], Awaitable[Any]]) -> Any:
+        if self.rollback:
+            return await self.scopes.acall(partial(self.rollback.arun, handler))
+        return self._on_return(await self.scopes.acall(handler))
+
+    def patched(self, name: str) -> bool:
+        self._validate(STEP_KIND_RUN, name)
+        with self._run.lock:
+            return self._patches.decide(self.scopes.names, name)
+
+    def start(self, call: Call) -> None:
+        if self.rollback:
+            self.rollback.hold()
+        self.before_effect(call)
+        self.replay.start(call)
+
+    async def admit(self, call: Call) -> None:
+        if self.rollback:
+            await self.rollback.ahold()
+        await self.replay.admit(call)
+        self.before_effect(call)
+
+    def before_effect(self, call: Call) -> None:
+        with self._run.lock:
+            error = sys.exception()
+            is_reaction = isinstance(error, Exception) and not self.tries.raised_as(error)
+            self._path.before_effect(call.label, self.scopes.top.callers.is_alone, is_reaction)
+            if call.key in self.replay.record.ranks:
+                # It runs again after a retry, so its outcome gets a new place in the order.
+                self.replay.record.void([call.key])
+
+    def run_undo(self, step: Step, function: Callable[[], Any]) -> None:
+        outcome = self._retry(step, function, None, self.resume(step.name))
+        if isinstance(outcome, FinalError):
+            raise outcome.error
+
+    async def arun_undo(self, step: Step, function: Callable[[], Any]) -> None:
+        outcome = await self._aretry(step, function, None, self.resume(step.name))
+        if isinstance(outcome, FinalError):
+            raise outcome.error
 
     def _run_with_retries(self, step: Step, function: Callable[[], Any]) -> Any:
-        step = self._policy.named(step, self._claim(STEP_KIND_RUN, step.name))
-        annotation = annotation_of(function, "return")
+        step, annotation = self._named(step, function), annotation_of(function, "return")
         with self._step_call(step.name) as call:
-            outcome = self._resume(step.name)
-            if call and isinstance(outcome, NextTry):
-                self.replay.start(call)
-            while isinstance(outcome, NextTry):
-                if outcome.sleep:
-                    self.suspender.park_blocking(self._backoff_wait(outcome))
-                with self._run.working():
-                    if outcome.delay_ms and not outcome.sleep:
-                        time.sleep(outcome.delay_ms / 1000)
-                    outcome = self._try(step, function, annotation, call)
-                    if not isinstance(outcome, Write):
-                        self.prepare()
-            if call:
-                stored = outcome if isinstance(outcome, Stored) else None
-                self.replay.deliver_blocking(call, _rank_of(outcome), stored)
-            return self._receive(outcome, call, annotation)
+            outcome = self.resume(step.name)
+            if call and self.must_start(outcome):
+                self.start(call)
+            outcome = self._retry(step, function, call, outcome)
+            return step_result(step.name, self.deliver(outcome, call), annotation)
 
     async def _arun_with_retries(self, step: Step, function: Callable[[], Any]) -> Any:
         await self.aload()
-        step = self._policy.named(step, self._claim(STEP_KIND_RUN, step.name))
-        annotation = annotation_of(function, "return")
+        step, annotation = self._named(step, function), annotation_of(function, "return")
         with self._step_call(step.name) as call:
-            outcome = self._resume(step.name)
-            if call and isinstance(outcome, NextTry):
-                await self.replay.admit(call)
-            while isinstance(outcome, NextTry):
-                if outcome.sleep:
-                    await self.suspender.park(self._backoff_wait(outcome))
-                elif outcome.delay_ms:
-                    with self._run.working(), branch_scope(None):
-                        await asyncio.sleep(outcome.delay_ms / 1000)
-                outcome = await self._atry(step, function, annotation, call, is_shielded=True)
-                if not isinstance(outcome, Write):
-                    await self.aprepare()
-            if call:
-                await self.replay.deliver(call, _rank_of(outcome))
-            return self._receive(outcome, call, annotation)
+            outcome = self.resume(step.name)
+            if call is None:
+                await self._await_nested_turn(outcome)
+            elif self.must_start(outcome):
+                await self.admit(call)
+            outcome = await self._aretry(step, function, call, outcome)
+            return step_result(step.name, await self.adeliver(outcome, call), annotation)
 
-    def _resume(self, name: str) -> Outcome | NextTry:
+    def _named(self, step: Step, function: Callable[[], Any]) -> Step:
+        """Returns the step under its stored name, and registers its undo."""
+        self._validate(STEP_KIND_RUN, step.name)
+        if is_nested := step_scope.get() is not None:
+            reject_undo(step)
         with self._run.lock:
-            self.tries.on_call(f"step {name!r}")
+            claimed = self.scopes.names.claim(STEP_KIND_RUN, step.name, function)
+            *undone, name = self.undo_record.generations(claimed)
+            if self.rollback and undone and not self.undo_record.is_announced(name):
+                name = undone.pop()  # Its result may lead to a step whose undo has failed.
+            for earlier in undone:
+                self.reach(step_label(earlier))
+                self.replay.counts[step_label(earlier)] += 1
+            step = self._policy.named(step, name)
+            if step.undo and self.log.has(name) and not self.undo_record.is_announced(name):
+                self._announce(name)
+            if is_nested:
+                self._on_call(step_label(name))
+            elif self.rollback:
+                self.rollback.undos.collect(step, annotation_of(function, "return"))
+            return step
+
+    def must_start(self, outcome: Outcome | NextTry) -> bool:
+        """A rollback also holds the calls whose outcomes cannot lead to another undo."""
+        if self.rollback is None or isinstance(outcome, NextTry):
+            return isinstance(outcome, NextTry)
+        is_last = isinstance(outcome, FinalError) and not self.tries.is_handled(outcome.id)
+        return is_last or self.rollback.undos.are_ready
+
+    def _retry(
+        self, step: Step, function: Callable[[], Any], call: Call | None, outcome: Outcome | NextTry
+    ) -> Outcome:
+        def execute(body: Callable[[], Any]) -> Outcome | NextTry:
+            tried = self._try(step, partial(self.scopes.call, body), annotation, call)
+            if not isinstance(tried, Write):
+                self.prepare()
+            return tried
+
+        while isinstance(outcome, NextTry):
+            annotation = annotation_of(function, "return")
+            if outcome.sleep:
+                self.suspender.park_blocking(self._backoff_wait(outcome))
+            with self._run.working():
+                if outcome.delay_ms and not outcome.sleep:
+                    time.sleep(outcome.delay_ms / 1000)
+                if step.undo:
+                    outcome = self._undoable_try(step, function, call).run(execute)
+                else:
+                    outcome = execute(function)
+        return outcome
+
+    async def _aretry(
+        self, step: Step, function: Callable[[], Any], call: Call | None, outcome: Outcome | NextTry
+    ) -> Outcome:
+        async def execute(body: Callable[[], Any]) -> Outcome | NextTry:
+            body = partial(self.scopes.acall, body)
+            tried = await self._atry(step, body, annotation, call, is_shielded=not step.undo)
+            if not isinstance(tried, Write):
+                await self.aprepare()
+            return tried
+
+        while isinstance(outcome, NextTry):
+            annotation = annotation_of(function, "return")
+            if outcome.sleep:
+                await self.suspender.park(self._backoff_wait(outcome))
+            elif outcome.delay_ms:
+                with self._run.working(), branch_scope(None):
+                    await asyncio.sleep(outcome.delay_ms / 1000)
+            if step.undo:
+                undoable = self._undoable_try(step, function, call)
+                outcome = await undoable.arun(execute, lambda: self.replay.follows_error)
+            else:
+                outcome = await execute(function)
+        return outcome
+
+    def _undoable_try(
+        self, step: Step, function: Callable[[], Any], call: Call | None
+    ) -> UndoableTry:
+        self._run.check()
+        self._stop_if_draining(call)
+        annotation = annotation_of(function, "return")
+        return UndoableTry(self._run, function, annotation, partial(self._announce, step.name))
+
+    def _announce(self, name: str) -> str:
+        with self._run.lock:
+            return self.undo_record.announce(name, self.tries.history(name).total + 1)
+
+    async def _await_nested_turn(self, outcome: Outcome | NextTry) -> None:
+        """When an outer step runs again, its parallel steps finish in the order of their commits."""
+        if self.scopes.names.has_identities:
+            position = None if isinstance(outcome, NextTry) else outcome.position
+            await self.replay.turns.wait(Turn(position or math.inf, bool, list))
+
+    def resume(self, name: str) -> Outcome | NextTry:
+        with self._run.lock:
             if result := self.log.find(name) or self._nested_results.get(name):
                 return result
             history = self.tries.history(name)
@@ -135,27 +281,63 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
 
     def _backoff_wait(self, retry: NextTry) -> OpenWait:
         stored = self.log.find(retry.sleep, STEP_KIND_SLEEP)
-        return self._open_wait(STEP_KIND_SLEEP, retry.sleep, retry.delay_ms, stored)
+        wait = self._open_wait(STEP_KIND_SLEEP, retry.sleep, retry.delay_ms, stored)
+        if self.rollback:
+            self._run.suspend(wait.suspension)  # Only this undo is running.
+        return wait
 
-    def _receive(self, outcome: Outcome, call: Call | None, annotation: Any) -> Any:
-        if isinstance(outcome, FinalError):
-            with self._run.lock:
-                self.replay.follows_error |= call is not None
-                self.tries.on_received(outcome, call)
-            raise outcome.error
+    def deliver(self, outcome: Outcome, call: Call | None) -> str:
+        """Returns the JSON text of a result, or raises a final error."""
+        if call:
+            stored = outcome if isinstance(outcome, Stored) else None
+            self.replay.deliver_blocking(call, _rank_of(outcome), stored)
+        return self._receive(outcome, call)
+
+    async def adeliver(self, outcome: Outcome, call: Call | None) -> str:
+        if call and self.rollback and isinstance(outcome, FinalError):
+            await self.rollback.postpone_error(self.log.position_of(HANDLED_PREFIX + outcome.id))
+        if call:
+            await self.replay.deliver(call, _rank_of(outcome))
+        return self._receive(outcome, call)
+
+    def _receive(self, outcome: Outcome, call: Call | None) -> str:
         with self._run.lock:
+            if isinstance(outcome, FinalError):
+                self.replay.follows_error |= call is not None
+                self.tries.on_received(outcome, call, self.scopes.names.callers.current())
+                raise outcome.error
             self.tries.on_result(outcome.step.name)
         if call is None and isinstance(outcome, Write):
             self._nested_results[outcome.step.name] = outcome
-        return step_result(outcome.step.name, outcome.step.value, annotation)
+        return outcome.step.value
 
     def _claim(self, kind: StepKind, name: str) -> str:
         self._validate(kind, name)
         with self._run.lock:
-            return next_name(step_scope.get() or self._run.scope, kind, name)
+            return self.scopes.names.claim(kind, name)
 
     def _on_call(self, label: str) -> None:
-        self.tries.on_call(label)
+        self.tries.on_call(label, self.scopes.names.callers.current())
+        self.reach(label)
+
+    def reach(self, label: str) -> None:
+        """Advances the caller along the recorded path. Hold the run's lock."""
+        if recorded := self._path.reach(label):
+            callers = self.scopes.top.callers
+            caller = callers.current()
+            caller.cursor = recorded.position
+            was_delivered = self.replay.next_key(label) in self.replay.record.ranks
+            caller.is_replaying = was_delivered or callers.is_alone
+
+    def _store_pending(self) -> None:
+        self._patches.store()
+        self.children.store()
+
+    def _on_return(self, result: Any) -> Any:
+        with self._run.lock:
+            if not self._run.ended.is_set():
+                self._path.on_return()
+        return result
 
     async def await_(self, kind: StepKind, name: str, duration_ms: int | None) -> StoredStep:
         if kind != STEP_KIND_EVENT:
@@ -225,9 +407,11 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
                 self.log.before_append()
             elif not run.assigned.ordered:
                 run.overdue_steps.clear()
-            if run.fatal_error is None:
+            if run.fatal_error is None and not self.rollback:
                 self._store_unused(has_returned=error is None)
             if run.suspension is not None:
+                limit_child_events(run.suspension)
+                self._path.on_suspension()
                 self.replay.record.store()
             elif isinstance(error, Exception):
                 self._fail(error, will_retry)
@@ -235,19 +419,34 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
     def _fail(self, error: Exception, will_retry: bool) -> None:
         self._has_failed, self.is_final = True, self.ends_task(error)
         self.replay.void([] if will_retry else self.tries.unhandled_calls(), error)
+        raised = self.tries.raised_as(error)
+        if not raised and self._run.fatal_error is None:
+            self._path.on_error()
         if will_retry:
             return
-        self._raised = self.tries.raised_as(error)
-        for final in filter(self.tries.has_ended_before, self._raised):
+        self._blamed = [] if self._run.fatal_error else self.tries.blamed_for(error)
+        command = f"taskmesh retry {self._run.assigned.task_id}"
+        for final in self._blamed[:MAX_LOGGED_STEPS]:
+            logger.warning(
+                "step %r failed: %s: %s. To run the failed steps again, run `%s --failed`",
+                final.step,
+                type(final.error).__name__,
+                message_of(final.error),
+                command,
+            )
+        for final in filter(self.tries.has_ended_before, raised):
+            first = next((one.name for one in self._path.calls.values() if one.name), final.step)
             raise NonRetryableError(
                 f"step {final.step!r} failed ({message_of(final.error)}), and later steps have "
-                "acted on the error. Retry with --from-step and the first step that must run again"
+                f"acted on the error. To run only the failed steps again, run `{command} --failed`. "
+                "If those later steps undid earlier work, name the first step that must run again, "
+                f"as in `{command} --from-step {shlex.quote(first)}`"
             ) from error
 
     def store_remaining_failures(self) -> None:
         with self._run.lock:
-            if self._raised is not None:
-                self.tries.end(self._raised)
+            if self._blamed is not None:
+                self.tries.end(self._blamed)
 
 
 def _rank_of(outcome: Outcome) -> int | None:

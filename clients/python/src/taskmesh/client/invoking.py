@@ -1,0 +1,67 @@
+"""Submits a child and returns its result, on a mesh or in a local mode."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from ..errors import ChildFailedError, NonRetryableError, TaskFailedError
+from ..steps.current_task import current_task, parent_link
+from ..steps.workflow.local_steps import invoked_from
+from ..steps.workflow.workflow_family import WorkflowFamily
+from ..transport.connection import Connection
+from .handle import Handle
+from .options import Options
+
+
+def invoke(
+    connection: Connection, type: str, options: Options, submit: Callable[[], Handle[Any]]
+) -> Any:
+    if family := _family(connection, options):
+        return family.result(type, submit().id)
+    with _locally():
+        return submit().result()
+
+
+async def ainvoke(
+    connection: Connection,
+    type: str,
+    options: Options,
+    submit: Callable[[], Awaitable[Handle[Any]]],
+) -> Any:
+    if family := _family(connection, options):
+        return await family.aresult(type, (await submit()).id)
+    with _locally():
+        return await (await submit()).aresult()
+
+
+def _family(connection: Connection, options: Options) -> WorkflowFamily | None:
+    """Returns None in a local mode."""
+    if options.get("child") is False:
+        raise NonRetryableError("invoke submits a child; remove child=False, or use submit")
+    if connection.is_local and (current_task()._local_steps or not current_task().id):
+        return None
+    link = parent_link(connection)
+    if link is None or not isinstance(family := link.family, WorkflowFamily):
+        raise NonRetryableError(
+            "invoke requires a task that has started as an @app.workflow, and in another thread, "
+            "a copy of its context; elsewhere, use submit(...).result()"
+        )
+    link.run.require_outside_step("invoke a task")
+    return family
+
+
+@contextmanager
+def _locally() -> Iterator[None]:
+    token = invoked_from.set(current_task().id)
+    try:
+        yield
+    except TaskFailedError as failure:
+        child = failure.task
+        error = ChildFailedError(child.id, child.type, child.status, child.error)
+        if steps := current_task()._local_steps:
+            steps.add_final(error)
+        raise error from None
+    finally:
+        invoked_from.reset(token)

@@ -1,0 +1,252 @@
+"""Finds a call among the recorded calls of its name.
+
+No single fact is reliable. Arguments can hold a timestamp, a deploy changes the outcome that
+precedes a call, and a pool gives an item to another caller. So the combinations of facts are tried
+from the strongest to the weakest, and a weak one never takes the call of another known caller.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+import traceback
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from itertools import islice
+from types import CodeType
+
+from ..introspection import is_sdk_frame
+from ..replay.branches import digest
+from ..step_options import Step
+from .callers import Caller, Callers
+from .fingerprints import describe
+from .identities import Identity
+
+#: Keeps the replay of a large fan-out linear.
+MAX_CANDIDATES = 64
+
+Key = tuple[str, ...]
+
+
+class RecordedName:
+    """The calls of one name in one scope. Hold the run's lock."""
+
+    def __init__(self, callers: Callers) -> None:
+        self._callers = callers
+        self.calls: dict[int, Identity] = {}
+        self.is_shared = False
+        #: The lowest number that may be free, and the same among those without an identity.
+        self.next_number = self.next_new_number = 1
+        #: Who has made the latest call, and when.
+        self.latest: tuple[Caller, float] | None = None
+        self._unclaimed: defaultdict[Key, dict[Identity, None]] = defaultdict(dict)
+        #: How many calls have each key, including the claimed and the new ones.
+        self._counts: Counter[Key] = Counter()
+        #: The recorded calls that went to a call with another path or other values.
+        self._guesses: dict[Key, tuple[Identity, Caller]] = {}
+        self._recorded_ids: set[str] = set()
+        self._has_stable_ids = False
+
+    def add_recorded(self, call: Identity) -> None:
+        self.calls[call.number] = call
+        self._recorded_ids.add(call.ids)
+        self.is_shared |= call.is_shared
+        for key in _keys_of(call):
+            self._unclaimed[key][call] = None
+            self._counts[key] += 1
+
+    def add_new(self, call: Identity) -> None:
+        self._counts.update(_keys_of(call))
+
+    def claim(self, recorded: Identity, call: Identity, caller: Caller) -> None:
+        for key in _keys_of(recorded):
+            self._unclaimed[key].pop(recorded, None)
+        self._has_stable_ids |= self.shares_item(recorded, call)
+        if (key := _owner_key(recorded, caller)) != _owner_key(call, caller):
+            self._guesses[key] = recorded, caller
+
+    def misassigned(self, call: Identity, caller: Caller) -> Identity | None:
+        """The record of this call, if another caller has received it."""
+        recorded, taker = self._guesses.get(_owner_key(call, caller), (None, None))
+        return None if taker is caller else recorded
+
+    def shares_item(self, recorded: Identity, call: Identity) -> bool:
+        """Whether the two have an ID in common that not all calls of the name have."""
+        own, other = call.ids.split(), recorded.ids.split()
+        if len(self.calls) == 1:
+            return own[:1] == other[:1]
+        return any(id in other and self._counts["id", id] < self._counts["any",] for id in own)
+
+    def has_twin(self, call: Identity) -> bool:
+        return self._counts["values cause", call.values, call.cause] > 0
+
+    def has_path(self, call: Identity) -> bool:
+        return any(self._with("path", call.path))
+
+    def exact(self, call: Identity) -> Identity | None:
+        return next(self._with("exact", call.values, call.cause, call.path), None)
+
+    def find(self, call: Identity, caller: Caller, is_in_order: bool) -> Identity | None:
+        """:param is_in_order: whether the replay has repeated the recorded order so far"""
+        if caller.is_pooled:
+            return self.exact(call) or next(self._for_pool(call, caller, is_in_order), None)
+        found = (one for one in self._for_item(call, caller) if not self.is_foreign(one, caller))
+        return self.exact(call) or next(found, None)
+
+    def orphans(self, caller: Caller) -> list[Identity]:
+        """The unclaimed calls that no other caller is known to own."""
+        if caller.owner.code in self._callers.recognized or self._counts["path", caller.path]:
+            return []
+        return [one for one in self._with("any") if not self.is_foreign(one, caller)]
+
+    def is_foreign(self, recorded: Identity, caller: Caller) -> bool:
+        if recorded.path == caller.path:
+            return False
+        has_owner = recorded.path in self._callers.by_path
+        if caller.owner.code in self._callers.recognized:
+            return has_owner or len(recorded.path) == len(caller.path)
+        # A deploy may have moved the call into a new task.
+        return has_owner and not caller.path.startswith(recorded.path)
+
+    def is_other_call(self, recorded: Identity, call: Identity, caller: Caller) -> bool:
+        """Whether there is evidence that a name with one caller so far has a second one.
+
+        A name that the program computes may hold an item's ID, and is then unique.
+        """
+        differs = recorded.shape == call.shape and recorded.ids != call.ids
+        if caller.is_pooled:
+            if differs:
+                return _is_constant(call.name, caller) or not _names_an_id(call)
+            is_same = recorded.cause == call.cause or _has_item(call, caller) or _names_an_id(call)
+            return not is_same and _is_constant(call.name, caller)
+        if not self.is_foreign(recorded, caller):
+            return differs and self._is_added_item(call, caller)
+        owner, code = self._callers.by_path.get(recorded.path), caller.owner.code
+        if owner and owner.code is not code and _has_literal(owner.code, call.name):
+            return True
+        is_sibling = owner is None or owner.code is code
+        if _is_constant(call.name, caller):
+            return differs or is_sibling
+        has_own_item = not set(caller.owner.ids).isdisjoint(call.ids.split())
+        return is_sibling and ((differs and has_own_item) or _follows_sibling(recorded, call))
+
+    def _is_added_item(self, call: Identity, caller: Caller) -> bool:
+        """Whether the other steps of its `gather` show that recorded calls keep their IDs."""
+        if (batch := caller.batch) is None:
+            return False
+        for _, ids, shape in map(describe, batch.functions.pop(call.name, ())):
+            if ids and ids in self._recorded_ids:
+                batch.stable.add((call.name, shape))
+        return (call.name, call.shape) in batch.stable and call.ids not in self._recorded_ids
+
+    def _for_item(self, call: Identity, caller: Caller) -> Iterator[Identity]:
+        if caller.is_bare:
+            yield from self._with("values path", call.values, call.path)
+            yield from self._with("ids path", call.ids, call.path)
+        if self._is_added_item(call, caller):
+            yield from self._by_values(call)
+            return
+        yield from self._with("path", call.path)
+        if caller.has_called:
+            yield from self._with("cause", call.cause)
+        yield from self._by_values(call)
+        if call.seat:
+            yield from self._with("seat", call.seat)
+
+    def _for_pool(self, call: Identity, caller: Caller, is_in_order: bool) -> Iterator[Identity]:
+        yield from self._with("values cause", call.values, call.cause)
+        # The only call of a name shows nothing about which values are constant.
+        if len(self.calls) > 1 or _has_item(call, caller):
+            yield from self._by_values(call)
+        yield from self._with("ids cause", call.ids, call.cause)
+        for one in self._with("cause", call.cause):
+            is_same_item = one.shape != call.shape or self.shares_item(one, call)
+            # Without a stable ID, only the order is left to go by.
+            is_same_turn = is_in_order and one.path == call.path and not self._has_stable_ids
+            if is_same_turn or (is_same_item and caller.owner.has_called):
+                yield one
+        for cause in caller.causes:
+            for one in (*self._with("cause", cause), *self._with("earlier cause", cause)):
+                is_alike = one.ids == call.ids or one.shape != call.shape
+                if is_alike and not _follows_sibling(one, call):
+                    yield one
+        # The first call for an item follows the last outcome of any other item.
+        if caller.owner.first_name in (None, call.name):
+            yield from self._with("values", call.values)
+            yield from self._with("ids", call.ids)
+
+    def _by_values(self, call: Identity) -> Iterator[Identity]:
+        """The calls that are alone in having these values, or the only known one of these IDs."""
+        keys = [("values", call.values), ("ids", call.ids)]
+        counts = {id: self._counts["id", id] for id in call.ids.split()}
+        known = [id for id, count in counts.items() if 0 < count < self._counts["any",]]
+        if len(known) == 1 and all(counts[id] for id in list(counts)[:1]):
+            keys.append(("id", known[0]))
+        for key in keys:
+            if key[1] and self._counts[key] == 1:
+                yield from self._with(*key)
+
+    def _with(self, *key: str) -> Iterator[Identity]:
+        return islice(self._unclaimed.get(key, ()), MAX_CANDIDATES)
+
+
+def _keys_of(call: Identity) -> list[Key]:
+    return [
+        ("any",),
+        ("exact", call.values, call.cause, call.path),
+        ("values cause", call.values, call.cause),
+        ("values path", call.values, call.path),
+        ("values", call.values),
+        ("ids cause", call.ids, call.cause),
+        ("ids path", call.ids, call.path),
+        ("ids", call.ids),
+        ("cause", call.cause),
+        ("earlier cause", call.earlier_cause),
+        ("path", call.path),
+        ("seat", call.seat),
+        *(("id", id) for id in set(call.ids.split())),
+    ]
+
+
+def _owner_key(call: Identity, caller: Caller) -> Key:
+    return (call.ids,) if caller.is_pooled else (call.ids, call.path)
+
+
+def _follows_sibling(recorded: Identity, call: Identity) -> bool:
+    """Whether the two follow different calls of one name, such as `load` and `load#2`."""
+    names = {one.cause.partition(".")[0] for one in (recorded, call)}
+    return len(names) == 1 and recorded.cause != call.cause
+
+
+def _has_literal(code: CodeType | None, name: str) -> bool:
+    constants = code.co_consts if code else ()
+    return any(one == name or (isinstance(one, tuple) and name in one) for one in constants)
+
+
+def _names_an_id(call: Identity) -> bool:
+    """Whether the name starts or ends with one of the call's IDs, as `load-17` does."""
+    name, cuts = call.name, [one.start() for one in re.finditer(r"[\W_]", call.name)]
+    parts = [name, *(name[:at] for at in cuts), *(name[at + 1 :] for at in cuts)]
+    return not set(call.ids.split()).isdisjoint(map(digest, parts))
+
+
+def _has_item(call: Identity, caller: Caller) -> bool:
+    """Whether a pool's call has an ID that may differ between its items."""
+    fixed = {*map(digest, _constants(caller)), *caller.owner.ids}
+    return not fixed.issuperset(call.ids.split())
+
+
+def _is_constant(name: str, caller: Caller) -> bool:
+    # Python interns a literal that looks like an identifier, wherever it is defined.
+    is_interned = len(name) > 1 and sys.intern(name[0] + name[1:]) is name
+    return is_interned or name in _constants(caller)
+
+
+def _constants(caller: Caller) -> set[str]:
+    """The strings that the calling code has as literals or in global variables."""
+    found = list(caller.owner.code.co_consts if caller.owner.code else ())
+    for frame, _ in traceback.walk_stack(None):
+        if not is_sdk_frame(frame):
+            found += (*frame.f_code.co_consts, *map(frame.f_globals.get, frame.f_code.co_names))
+    names = (one.name if type(one) is Step else one for one in found)
+    return {one for one in names if type(one) is str}

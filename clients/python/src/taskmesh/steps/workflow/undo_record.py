@@ -1,0 +1,100 @@
+"""The markers of steps that have an undo, and of rollbacks."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from itertools import count
+
+from ...gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_UNDOABLE, STEP_STATUS_COMPLETED
+from ..step_log import FAILED_PREFIX, RESERVED_PREFIX, StepLog, try_id
+from .child_record import RETRIED_PREFIX
+from .names import shortened
+
+#: Precedes each try. The rest of the name, `<fence>:<try>`, is the ID of that announcement.
+UNDOABLE_PREFIX = f"{RESERVED_PREFIX}undoable:"
+UNDONE_PREFIX = f"{RESERVED_PREFIX}undone:"
+#: The event with the outcome of a try that could not commit: {"result": JSON text}, or {}.
+LATE_PREFIX = f"{RESERVED_PREFIX}late:"
+#: The mesh adds these two.
+ROLLBACK_PREFIX = f"{RESERVED_PREFIX}rollback:"
+ROLLED_BACK_PREFIX = f"{RESERVED_PREFIX}rolled-back:"
+
+
+class UndoRecord:
+    """Hold the run's lock."""
+
+    def __init__(self, log: StepLog, fence: int) -> None:
+        self._log, self._fence = log, fence
+        finished_at = log.last_position(ROLLED_BACK_PREFIX)
+        self.is_rolling_back = log.last_position(ROLLBACK_PREFIX) > finished_at
+        since = max(finished_at, log.last_position(RETRIED_PREFIX))
+        #: By step: the IDs of the announcements that no rollback or retry has dealt with.
+        self._announced: dict[str, list[str]] = {}
+        #: By step: the position of its first announcement.
+        self.started_at: dict[str, int] = {}
+        for id, marker in log.with_prefix(UNDOABLE_PREFIX):
+            self.started_at.setdefault(step := json.loads(marker.step.value), marker.position)
+            ids = self._announced.setdefault(step, [])
+            ids += [id] if marker.position > since else []
+        self._undos = set(map(undo_name, self._announced))
+        for name in self._undos:
+            log.find(name)  # No replay asks for it, and yet it is not unused.
+
+    def announce(self, step: str, try_number: int) -> str:
+        id = f"{self._fence}:{try_id(step, try_number)}"
+        self._announced.setdefault(step, [])
+        self._log.append_marker(UNDOABLE_PREFIX + id, json.dumps(step), kind=STEP_KIND_UNDOABLE)
+        return id
+
+    def is_announced(self, step: str) -> bool:
+        return step in self._announced
+
+    def is_undo(self, name: str) -> bool:
+        return name in self._undos
+
+    def generations(self, step: str) -> Iterator[str]:
+        """`step`, `step~2` and so on, up to the first that has not been undone."""
+        for number in count(1):
+            yield (name := step if number == 1 else shortened(f"{step}~{number}"))
+            if not self.is_undone(name):
+                return
+
+    def is_undone(self, step: str) -> bool:
+        return self._log.has(step) and self._log.has(self.undone_marker(step))
+
+    def undone_marker(self, step: str) -> str:
+        stored = self._log.find(step)
+        return UNDONE_PREFIX + try_id(step, stored.step.fence if stored else self._fence)
+
+    def outstanding(self) -> set[str]:
+        """The steps that have a result to undo."""
+        steps = (one for one in self._announced if self._log.has(one) or self.late_result(one))
+        return {step for step in steps if not self.is_undone(step)}
+
+    def late_result(self, step: str) -> str | None:
+        outcomes = (self._late_outcome(id) or {} for id in reversed(self._announced.get(step, ())))
+        return next((one["result"] for one in outcomes if "result" in one), None)
+
+    def interrupted(self) -> dict[str, str]:
+        """By step: the last announcement whose outcome is unknown."""
+        return {
+            step: id
+            for step, ids in self._announced.items()
+            if not (self._log.has(step) or self.late_result(step))
+            for id in ids
+            if self._late_outcome(id) is None
+            and not self._log.has(FAILED_PREFIX + id.partition(":")[2])
+        }
+
+    def _late_outcome(self, id: str) -> dict[str, str] | None:
+        # An event that follows the timeout of its wait goes to the next slot.
+        for slot in (id, f"{id}#2"):
+            event = self._log.find(LATE_PREFIX + slot, STEP_KIND_EVENT)
+            if event and event.step.status == STEP_STATUS_COMPLETED:
+                return dict(json.loads(event.step.value))
+        return None
+
+
+def undo_name(step: str) -> str:
+    return shortened(f"undo:{step}")

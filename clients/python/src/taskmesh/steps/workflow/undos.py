@@ -1,0 +1,165 @@
+"""Runs the undos that a rollback has collected, and decides the outcome of its run."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Any, NoReturn, Protocol
+
+from ...errors import UndoFailedError, message_of
+from ...gen.steps_pb2 import STEP_KIND_EVENT, STEP_STATUS_WAITING, Suspension
+from ..run import UNDOABLE_GRACE_SECONDS, Run
+from ..step_function import awaited
+from ..step_log import RESERVED_PREFIX, StepLog
+from ..step_options import Step
+from ..step_values import step_result
+from .tries import Tries
+from .undo_record import LATE_PREFIX, UndoRecord, undo_name
+
+#: The task has died because of this interrupted try, so an operator's retry acknowledges it.
+REPORTED_PREFIX = f"{RESERVED_PREFIX}interrupted:"
+MAX_LISTED_PROBLEMS = 10
+#: The mesh limits the waits of a suspension.
+MAX_LATE_WAITS = 500
+
+
+class StepRunner(Protocol):
+    log: StepLog
+    tries: Tries
+
+    def run_undo(self, step: Step, function: Callable[[], Any]) -> None: ...
+    async def arun_undo(self, step: Step, function: Callable[[], Any]) -> None: ...
+
+
+class Undos:
+    def __init__(self, run: Run, steps: StepRunner, record: UndoRecord) -> None:
+        self._run, self._steps, self._log, self._record = run, steps, steps.log, record
+        #: The steps that the replay has yet to reach.
+        self.missing = record.outstanding()
+        #: Each step with the annotation of its result, by name.
+        self._collected: dict[str, tuple[Step, Any]] = {}
+        self._problems: list[str] = []
+
+    def collect(self, step: Step, annotation: Any) -> None:
+        has_result = step.name in self.missing or self._log.has(step.name)
+        if step.undo and has_result and not self._record.is_undone(step.name):
+            self._collected[step.name] = step, annotation
+        self.missing.discard(step.name)
+
+    def count_missing_before(self, position: int) -> int:
+        return sum(self._record.started_at[step] < position for step in self.missing.copy())
+
+    @property
+    def are_ready(self) -> bool:
+        """An undo may use a variable that the handler assigns after its step."""
+        steps = (step for step, _ in list(self._collected.values()))
+        return not self.missing and not any(_has_unassigned_variable(one.undo) for one in steps)
+
+    def wait_for_late_outcomes(self) -> None:
+        """Suspends the task while the function of a step may still be running elsewhere."""
+        events = []
+        for id in self._record.interrupted().values():
+            stored = self._log.find(name := LATE_PREFIX + id, STEP_KIND_EVENT)
+            if stored is None:
+                duration_ms = round(UNDOABLE_GRACE_SECONDS * 1000)
+                self._log.append_marker(name, "", duration_ms, STEP_KIND_EVENT)
+            if stored is None or stored.step.status == STEP_STATUS_WAITING:
+                events.append(name)
+        if events:
+            self._run.suspend(Suspension(events=events[:MAX_LATE_WAITS]))
+
+    def run(self) -> NoReturn:
+        for name, step, call in self._in_order():
+            with self._undoing(name):
+                self._steps.run_undo(step, blocking(call))
+        self._run.run(self._log.require_markers())
+        self._finish()
+
+    async def arun(self) -> NoReturn:
+        for name, step, call in self._in_order():
+            with self._undoing(name):
+                await self._steps.arun_undo(step, _without_result(call))
+        await self._run.arun(self._log.require_markers())
+        self._finish()
+
+    def _in_order(self) -> Iterator[tuple[str, Step, Callable[[], Any]]]:
+        log, results = self._log, {}
+        for name in sorted(self._collected, key=log.position_of):
+            if stored := log.find(name):
+                results[name] = stored.step.value
+        for name in sorted(self._collected.keys() - results.keys()):
+            results[name] = self._record.late_result(name) or ""
+            log.append_marker(name, results[name])
+        for name, text in reversed(results.items()):
+            step, annotation = self._collected[name]
+            yield (
+                name,
+                replace(step, name=undo_name(name), undo=None),
+                _bound(step, text, annotation),
+            )
+
+    @contextmanager
+    def _undoing(self, name: str) -> Iterator[None]:
+        if self._run.is_draining():
+            self._run.suspend(Suspension(snooze_ms=0))
+        try:
+            yield
+        except Exception as error:
+            if not self._steps.tries.raised_as(error):
+                raise
+            self._problems.append(f"the undo of step {name!r} failed ({message_of(error)})")
+        else:
+            self._log.append_marker(self._record.undone_marker(name))
+
+    def _finish(self) -> NoReturn:
+        run, problems = self._run, self._problems
+        for name in sorted(self.missing):
+            problems.append(
+                f"the replay did not reach step {name!r}, so restore the code before it"
+            )
+        for name, id in self._record.interrupted().items():
+            # Only a retry starts at attempt 1 again. A worker may have died before its report.
+            if not self._log.has(REPORTED_PREFIX + id) or run.assigned.attempt > 1:
+                self._log.append_marker(REPORTED_PREFIX + id)
+                problems.append(
+                    f"step {name!r} was interrupted and may have taken effect, so check it"
+                )
+        if not problems:
+            run.suspend(Suspension(rolled_back=True, snooze_ms=0))
+        if more := len(problems[MAX_LISTED_PROBLEMS:]):
+            problems[MAX_LISTED_PROBLEMS:] = [f"and {more} more"]
+        remedy = f"To continue the rollback, run `taskmesh retry {run.assigned.task_id}`"
+        run.abort(UndoFailedError(f"{'; '.join(problems)}. {remedy}"))
+
+
+def blocking(call: Callable[[], Any]) -> Callable[[], None]:
+    """Nothing reads the result of an undo, so it need not be storable."""
+
+    def undo() -> None:
+        if inspect.isawaitable(result := call()):
+            asyncio.run(awaited(result))
+
+    return undo
+
+
+def _without_result(call: Callable[[], Any]) -> Callable[[], Any]:
+    async def undo() -> None:
+        await awaited(call())
+
+    return undo
+
+
+def _bound(step: Step, text: str, annotation: Any) -> Callable[[], Any]:
+    return lambda: step.undo and step.undo(step_result(step.name, text, annotation))
+
+
+def _has_unassigned_variable(function: object) -> bool:
+    try:
+        for cell in getattr(function, "__closure__", None) or ():
+            _ = cell.cell_contents
+    except ValueError:
+        return True
+    return False
