@@ -15,6 +15,7 @@ import { asUnavailable } from "../reads/task-reads.js";
 import type { TaskChanges, TaskChangesOptions } from "./task-changes.js";
 import { notUpgraded, VERSION_7 } from "../../contract/input/mesh-versions.js";
 import { deadDescendants } from "../reads/dead-children.js";
+import { submissionIndex } from "../../queue/state/committed-entry.js";
 
 const TASKS_PER_ENTRY = SEARCH_LIMITS.ids;
 /** Branches that are cancelled concurrently share log entries. */
@@ -34,6 +35,11 @@ export interface RetryPlan {
   readonly ids: readonly string[];
   /** The log index up to which they were read. */
   readonly readAt?: number;
+}
+
+interface Parent extends IndexedTask {
+  /** The entry that started its rollback, or Infinity. */
+  readonly rollbackIndex: number;
 }
 
 interface CancelledDescendants {
@@ -163,7 +169,7 @@ export class FamilyChanges {
   ): Promise<void> {
     return this.#deduplicate(operation, async () => {
       const states = await this.#readStates(ids);
-      const branches = new Map<string, IndexedTask[]>();
+      const branches = new Map<string, Parent[]>();
       for (const parent of parentsAmong(states)) {
         const { closedBy, parent: grandparentId = "" } = states.get(parent.id)?.options ?? {};
         // A task without `closedBy` has been retried since. One whose parent is also in the page is reached
@@ -231,7 +237,7 @@ export class FamilyChanges {
     let parents = closedBy === undefined ? [] : parentsAmong([[id, root]]);
     while (parents.length > 0) {
       const cancelled: string[] = [];
-      const next: IndexedTask[] = [];
+      const next: Parent[] = [];
       for await (const page of this.#childPages(parents, queues)) {
         next.push(...parentsAmong(page));
         for (const [child, { status, options }] of page) {
@@ -290,13 +296,13 @@ export class FamilyChanges {
 
   async #cancelSubtree(
     root: string,
-    roots: readonly IndexedTask[],
+    roots: readonly Parent[],
     queues: readonly string[] | undefined,
   ): Promise<void> {
     const { operations, recall } = this.#options.leadership.requireLeader();
     let parents = roots;
     while (parents.length > 0) {
-      const next: IndexedTask[] = [];
+      const next: Parent[] = [];
       const open: string[] = [];
       const cancelChunk = async (): Promise<void> => {
         const taskIds = open.splice(0, TASKS_PER_ENTRY);
@@ -319,20 +325,23 @@ export class FamilyChanges {
 
   /**
    * Yields pages of children. It includes only those that are younger than their parent, which rules out
-   * cycles.
+   * cycles. It omits those that undos have submitted, so that a cancellation does not stop its own compensation.
    */
   async *#childPages(
-    parents: readonly IndexedTask[],
+    parents: readonly Parent[],
     queues: readonly string[] | undefined,
   ): AsyncIterable<[string, RunState][]> {
     const { family } = this.#options.reader;
-    for (const { id, sequence } of parents) {
+    for (const { id, sequence, rollbackIndex } of parents) {
+      const isIncluded = (child: RunState): boolean =>
+        queues?.includes(child.queue) !== false &&
+        (submissionIndex(child.sequence) <= rollbackIndex || child.options.closedBy !== undefined);
       for (let after = sequence, isLast = false; !isLast;) {
         const { tasks, isExhausted } = await this.#read(() =>
           family.children(id, after, TASKS_PER_ENTRY),
         );
         const states = await this.#readStates(tasks.map((task) => task.id));
-        yield [...states].filter(([, { queue }]) => queues?.includes(queue) !== false);
+        yield [...states].filter(([, child]) => isIncluded(child));
         after = tasks.at(-1)?.sequence ?? after;
         isLast = isExhausted;
       }
@@ -366,9 +375,11 @@ function rollingBackError(id: string, status: TaskStatus): QueueError {
   return new QueueError("not_retryable", message, { field: "dependents" });
 }
 
-function parentsAmong(states: Iterable<readonly [string, RunState]>): IndexedTask[] {
+function parentsAmong(states: Iterable<readonly [string, RunState]>): Parent[] {
   return [...states].flatMap(([id, { sequence, options }]) =>
-    options.children === undefined ? [] : [{ id, sequence }],
+    options.children === undefined
+      ? []
+      : [{ id, sequence, rollbackIndex: options.rollback?.fence ?? Infinity }],
   );
 }
 

@@ -46,7 +46,7 @@ export function watchProgress(world: World): void {
 function unblock(world: World, task: Task): void {
   const { tasks } = world.model;
   const [event] = task.suspension?.events ?? [];
-  if (event !== undefined && task.runAtMs === Infinity) {
+  if (event !== undefined && task.suspension?.children !== true && task.runAtMs === Infinity) {
     // Only an event with a new ID is sure to reach a later wait of its name.
     const [name = "", eventId] = event.split(/(?=#)/);
     world.track("unblock", sendEvent(world, task, name, "1", eventId));

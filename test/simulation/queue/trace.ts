@@ -13,6 +13,7 @@ import { SETTING_ACTIONS } from "./workload/settings.js";
 import { TASK_ACTIONS } from "./workload/tasks.js";
 import { WORKER_ACTIONS } from "./workload/workers.js";
 import { WORKFLOW_ACTIONS } from "./workload/workflows.js";
+import { SAGA_ACTIONS } from "./workload/sagas.js";
 
 const SHARED = {
   ...RACE_ACTIONS,
@@ -23,7 +24,7 @@ const SHARED = {
   ...DAMAGE_ACTIONS,
   ...READ_ACTIONS,
 };
-export const ACTIONS: Actions = {
+const MIXED: Actions = {
   ...TASK_ACTIONS,
   ...WORKFLOW_ACTIONS,
   ...BULLMQ_ACTIONS,
@@ -31,11 +32,12 @@ export const ACTIONS: Actions = {
   ...COUNTER_ACTIONS,
   ...SHARED,
 };
+export const ACTIONS: Actions = { ...MIXED, ...SAGA_ACTIONS };
 const WORKLOADS = [
   TASK_ACTIONS,
   { ...BULLMQ_ACTIONS, ...CELERY_ACTIONS },
   { ...TASK_ACTIONS, ...WORKFLOW_ACTIONS },
-  ACTIONS,
+  MIXED,
   COUNTER_ACTIONS,
   FULL_REDIS_ACTIONS,
 ];
@@ -62,7 +64,7 @@ function drawNames(random: Prng, workload: Actions): string[] {
       name,
     ]);
   if (workload === FULL_REDIS_ACTIONS)
-    return draw(random, ACTIONS, oneOf(random, 1, 1, 1, 2)).flatMap((name) => [
+    return draw(random, MIXED, oneOf(random, 1, 1, 1, 2)).flatMap((name) => [
       "drainFullRedis",
       name,
     ]);
@@ -78,7 +80,10 @@ function drawNames(random: Prng, workload: Actions): string[] {
 
 export function generateTrace(seed: number): Trace {
   const random = new Prng(seed);
-  const names = drawNames(random, WORKLOADS[seed % WORKLOADS.length] ?? {});
+  const workload = WORKLOADS[seed % WORKLOADS.length] ?? {};
+  // Half of the seeds with only native tasks also have sagas.
+  const hasSagas = workload === TASK_ACTIONS && seed % 100 >= 50;
+  const names = drawNames(random, hasSagas ? { ...workload, ...SAGA_ACTIONS } : workload);
   // The position keeps the seeds distinct, and with them the IDs that the steps generate.
   return {
     seed,

@@ -48,6 +48,7 @@ import {
 } from "./submission-responses.js";
 import type { Verdicts } from "../redis-pipeline/verdicts.js";
 import { requireVersion5, VERSION_5 } from "../../../contract/input/mesh-versions.js";
+import { isRollback } from "../../state/assignment-rules.js";
 
 export interface SubmissionParts extends DeduplicatorParts, SubmissionResponsesParts {
   readonly reader: DeduplicatorParts["reader"];
@@ -316,6 +317,10 @@ export class Submissions {
         field: "type",
       });
     }
+    // A parent that is rolling back runs again immediately, but a child of its aborted attempt is still late.
+    const parent = definition.parent === "" ? undefined : this.#parts.table.get(definition.parent);
+    if (isRollback(parent) && parentFence < (parent?.fence ?? 0))
+      definition.placement = { late: true, ordered: false, parentOrdered: false };
     return withFamilyRules(definition);
   }
 

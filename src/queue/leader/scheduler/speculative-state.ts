@@ -148,8 +148,9 @@ export class SpeculativeState {
     const parent = this.#parts.table.get(task.parent)?.assignment;
     const late =
       parent === undefined ||
+      task.placement?.late === true ||
       this.#endingTaskIds.has(task.parent) ||
-      this.#proposedCancels.has(task.parent);
+      (this.#proposedCancels.has(task.parent) && parent.rollbackStatus === undefined);
     const ordered = this.#isOrdered(task);
     const parentOrdered = !late && this.#isOrdered(parent);
     return late || ordered || parentOrdered

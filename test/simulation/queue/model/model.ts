@@ -49,6 +49,8 @@ export class Model {
   readonly queues = new Queues(this.tasks);
   /** The IDs of the tasks that each operation changed. */
   readonly operations = new Map<string, string[]>();
+  /** The cancellations of one task that was already rolling back. They succeed without a change. */
+  readonly redundantOperations = new Set<string>();
   /** The values that WriteVariables has stored. */
   readonly writtenValues = new Set<string>();
   readonly #occurrences = new Set<string>();
@@ -181,7 +183,10 @@ export class Model {
     }
   }
 
-  #assign({ taskId, attempt, priority, mutable }: Assignment, workerId: string): void {
+  #assign(
+    { taskId, attempt, priority, mutable, rollbackStatus }: Assignment,
+    workerId: string,
+  ): void {
     const { tasks, queues } = this;
     const task = tasks.byId.get(taskId);
     check(
@@ -192,8 +197,8 @@ export class Model {
     const obstacle = queues.obstacle(task, tasks.nowMs, "certain");
     check(obstacle === undefined, "limit", `${taskId} starts although ${obstacle}`);
     checkEqual(
-      { attempt, priority },
-      { attempt: task.attempts + 1, priority: task.priority },
+      { attempt, priority, isRollback: rollbackStatus !== undefined },
+      { attempt: task.attempts + 1, priority: task.priority, isRollback: task.steps.isRollingBack },
       "stale assignment",
       taskId,
     );
@@ -216,12 +221,18 @@ export class Model {
     const task = this.#owned(finish);
     const { outcome, finishedAtMs } = finish;
     if (task === undefined || outcome === undefined) return;
+    const skipsRollback = outcome.$case === "dead" && outcome.value.skipsRollback === true;
+    if (skipsRollback || (outcome.$case === "completed" && task.steps.isRollingBack)) {
+      this.tasks.finishNow(task, "dead", finishedAtMs);
+      return;
+    }
     if (outcome.$case === "completed") task.result = outcome.value;
     else task.error = outcome.value.error?.message ?? "";
     if (outcome.$case !== "retry") {
       this.tasks.finish(task, outcome.$case, finishedAtMs);
       return;
     }
+    if (outcome.value.resetsAttempts === true) task.attempts = 1;
     check(
       mayExceedAttempts || task.attempts < task.definition.maxAttempts,
       "attempts",
@@ -236,11 +247,13 @@ export class Model {
     task.attempts -= 1;
     if (release.unstarted === true) task.runs -= 1;
     if (release.suspension === undefined) this.tasks.schedule(task, release.runAtMs);
+    else if (release.suspension.rolledBack === true) this.tasks.finishRollback(task);
     else this.#suspend(task, release.suspension);
   }
 
   #suspend(task: Task, suspension: Suspension): void {
     const { snoozeMs = Infinity, sleeps, events } = suspension;
+    if (suspension.resetsAttempts === true) task.attempts = 0;
     const wakeAtMs = Math.min(
       this.tasks.nowMs + snoozeMs,
       ...sleeps.map((name) => task.steps.endOf(StepKind.SLEEP, name) ?? 0),
@@ -250,7 +263,7 @@ export class Model {
     );
     this.tasks.schedule(task, wakeAtMs);
     if (task.status === "scheduled") task.suspension = { ...suspension };
-    this.tasks.wakeIfChildless(task);
+    this.tasks.wakeForChildren(task);
   }
 
   #recordStep(step: StepWrite): void {
@@ -326,6 +339,11 @@ export class Model {
       operation.expiresAtMs <= this.tasks.nowMs
     )
       return;
+    const [cancelled] = this.#named(
+      command?.kind?.$case === "cancel" ? command.kind.value.taskIds : [],
+    );
+    if (cancelled?.isFinished === false && cancelled.steps.isRollingBack)
+      this.redundantOperations.add(operation.id);
     this.operations.set(
       operation.id,
       this.#changeTasks(command?.kind, choices).map(({ id }) => id),
@@ -359,12 +377,18 @@ export class Model {
     const isRoot = root === "" ? task.parent?.closed === undefined : root === task.id;
     if (root !== undefined && task.status !== "completed")
       task.closed ??= isRoot || task.isFinished ? "itself" : "by ancestor";
-    if (task.isFinished) return false;
+    if (task.isFinished || task.steps.isRollingBack) return false;
     this.tasks.finish(task, "cancelled");
     return true;
   }
 
-  #retry({ taskIds, onlyDead, fromStep, descendantsReadAt = Infinity }: RetryCommand): Task[] {
+  #retry({
+    taskIds,
+    onlyDead,
+    fromStep,
+    failed,
+    descendantsReadAt = Infinity,
+  }: RetryCommand): Task[] {
     const { tasks } = this;
     const named = this.#named(taskIds);
     for (const parent of named) {
@@ -375,13 +399,27 @@ export class Model {
     const retried = named.filter((task) => {
       const { runAtMs } = task;
       if (fromStep !== undefined && task.steps.startOf(fromStep) < 0) return false;
-      if (!task.hasFailed || (onlyDead && task.status !== "dead") || !tasks.revive(task))
+      if (
+        !task.hasFailed ||
+        (onlyDead && task.status !== "dead") ||
+        !tasks.revive(task, fromStep !== undefined)
+      )
         return false;
       if (fromStep !== undefined) task.steps.discardFrom(fromStep);
+      if (!task.steps.isRollingBack) task.closed = undefined;
       if (task.runs === 0) task.runAtMs = runAtMs;
       return true;
     });
-    for (const task of retried) tasks.waitFor(task, tasks.dependenciesOf(task));
+    for (const task of this.#named(retried.length > 0 ? (failed?.descendantIds ?? []) : [])) {
+      const { runAtMs } = task;
+      if (task.status !== "dead" || !tasks.revive(task)) continue;
+      if (task.runs === 0) task.runAtMs = runAtMs;
+      retried.push(task);
+    }
+    for (const task of retried.filter(({ steps }) => !steps.isRollingBack)) {
+      if (failed !== undefined && task.steps.isWorkflow) task.steps.mark("rerun", tasks.index);
+      tasks.waitFor(task, tasks.dependenciesOf(task));
+    }
     return retried;
   }
 

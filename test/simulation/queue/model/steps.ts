@@ -16,6 +16,11 @@ interface ReceivedEvent extends StepWrite {
 /** The name of a handler's nth wait for an event name, from 1. */
 export const waitName = (name: string, nth: number): string => (nth > 1 ? `${name}#${nth}` : name);
 
+const isMarker =
+  (kind: string) =>
+  ({ name }: Step): boolean =>
+    name.startsWith(`taskmesh:${kind}:`);
+
 export class Steps {
   /** In log order. */
   readonly recorded: Step[] = [];
@@ -37,6 +42,23 @@ export class Steps {
       this.recorded.push({ ...step, endMs: nowMs + durationMs });
   }
 
+  /** Records a marker of the mesh. */
+  mark(kind: string, index: number): void {
+    const name = `taskmesh:${kind}:${index}`;
+    this.record({ taskId: "", fence: index, kind: StepKind.RUN, name, value: "" }, 0);
+  }
+
+  get hasUndos(): boolean {
+    return this.recorded.some(isMarker("undoable"));
+  }
+
+  get isRollingBack(): boolean {
+    const { recorded } = this;
+    return (
+      recorded.findLastIndex(isMarker("rollback")) > recorded.findLastIndex(isMarker("rolled-back"))
+    );
+  }
+
   /** Without an ID, any event of the name matches. */
   findEvent(name: string, eventId = ""): ReceivedEvent | undefined {
     return [...this.events.values()].find(
@@ -47,7 +69,7 @@ export class Steps {
   receive(event: StepWrite, atMs: number): void {
     const { name, eventId } = event;
     if (this.findEvent(name, eventId) !== undefined) return;
-    const isQueued = eventId !== undefined && (eventId !== "" || this.#isWorkflow);
+    const isQueued = eventId !== undefined && (eventId !== "" || this.isWorkflow);
     this.#deliver({ ...event, atMs, isQueued });
   }
 
@@ -55,19 +77,21 @@ export class Steps {
   startOf(step: string): number {
     return this.recorded.findIndex(
       ({ kind, name }) =>
-        name === step || (this.#isWorkflow && kind === StepKind.RUN && name.startsWith(`${step}/`)),
+        name === step || (this.isWorkflow && kind === StepKind.RUN && name.startsWith(`${step}/`)),
     );
   }
 
   /** Events are delivered again as if the discarded waits had never existed. */
   discardFrom(step: string): void {
-    this.recorded.length = this.startOf(step);
+    for (const one of this.recorded.splice(this.startOf(step)))
+      if (isMarker("undone")(one) || (isMarker("rolled-back")(one) && this.isRollingBack))
+        this.recorded.push(one);
     const events = [...this.events.values()];
     this.events.clear();
     for (const event of events) this.#deliver(event);
   }
 
-  get #isWorkflow(): boolean {
+  get isWorkflow(): boolean {
     return this.endOf(StepKind.RUN, WORKFLOW_MARKER) !== undefined;
   }
 

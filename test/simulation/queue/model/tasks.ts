@@ -47,6 +47,8 @@ export class Task {
   closed: "itself" | "by ancestor" | undefined;
   suspension: (Suspension & { mayWake?: boolean }) | undefined;
   readonly steps = new Steps();
+  /** What its latest rollback restores. */
+  beforeRollback = { status: "dead" as Status, attempts: 0, error: "" };
   // The rest applies to listed tasks.
   externalId: string | undefined;
   rank = 0;
@@ -169,22 +171,49 @@ export class Tasks {
     this.move(task, isReady ? "pending" : "scheduled", runAtMs);
   }
 
+  /** Finishes a task, or starts its rollback. */
   finish(task: Task, status: Status, atMs = this.nowMs): void {
+    const { steps, attempts, error } = task;
+    if (status === "completed" || !steps.hasUndos || steps.isRollingBack) {
+      this.finishNow(task, status, atMs);
+      return;
+    }
+    task.beforeRollback = { status, attempts, error };
+    Object.assign(task, { attempts: 0, deadlineAtMs: Infinity, waitsFor: [] });
+    steps.mark("rollback", this.index);
+    this.schedule(task, this.nowMs);
+  }
+
+  finishRollback(task: Task): void {
+    const { status, ...restored } = task.beforeRollback;
+    Object.assign(task, restored);
+    task.steps.mark("rolled-back", this.index);
+    this.finishNow(task, status);
+  }
+
+  finishNow(task: Task, status: Status, atMs = this.nowMs): void {
     this.move(task, status);
     [task.finishedAtMs, task.waitsFor] = [atMs, []];
     for (const parent of this.where(({ children }) => children.has(task)))
-      this.wakeIfChildless(parent);
+      this.wakeForChildren(parent);
     this.reportToParent(task);
   }
 
-  wakeIfChildless(task: Task): void {
+  wakeForChildren(task: Task): void {
     if (task.suspension?.children !== true || task.suspension.descendants === true) return;
-    if ([...task.children].every((child) => child.isFinished)) this.schedule(task, this.nowMs);
+    const { events } = task.suspension;
+    const finished = [...task.children].filter((child) => child.isFinished);
+    if (
+      finished.length === task.children.size ||
+      finished.some(({ id }) => events.includes(`taskmesh:child:${id}`))
+    )
+      this.schedule(task, this.nowMs);
   }
 
   /** Makes a finished task pending, unless another has its key. */
-  revive(task: Task): boolean {
-    if (task.isSuperseded || this.keyHolder(task.definition) !== undefined) return false;
+  revive(task: Task, isRewound = false): boolean {
+    const isOutdated = task.isSuperseded && (isRewound || !task.steps.isRollingBack);
+    if (isOutdated || this.keyHolder(task.definition) !== undefined) return false;
     if (task.link !== undefined && this.variables.delete(outcomeName(task)))
       task.link.blocks = true;
     Object.assign(task, {
@@ -192,7 +221,7 @@ export class Tasks {
       result: "",
       error: "",
       deadlineAtMs: Infinity,
-      closed: undefined,
+      closed: task.steps.isRollingBack ? task.closed : undefined,
       wasRetried: true,
     });
     task.isAwaited ||= this.where(({ waitsFor }) => waitsFor.includes(task)).length > 0;
@@ -320,7 +349,9 @@ export class Tasks {
     task.parent?.children.add(task);
     const dependencies = previous ? [previous] : this.dependenciesOf(task);
     this.waitFor(task, dependencies);
-    if (task.parent?.closed !== undefined) task.closed = "by ancestor";
+    // A closed task runs only to roll back, and its undos may submit children.
+    const isFromUndo = task.parent?.status === "running" && definition.placement?.late !== true;
+    if (task.parent?.closed !== undefined && !isFromUndo) task.closed = "by ancestor";
     const lacksResult =
       dependencies.length < definition.after.length || dependencies.some((one) => one.hasFailed);
     if (task.closed !== undefined || (lacksResult && task.needsSuccess))

@@ -97,7 +97,7 @@ export class ModelTransaction {
         return;
       case "cancel": {
         const task = this.#find(kind.value);
-        if (task?.isWaiting === true) tasks.finish(task, "cancelled");
+        if (task?.isWaiting === true && !task.steps.isRollingBack) tasks.finish(task, "cancelled");
         return;
       }
       case "delete":
@@ -194,7 +194,8 @@ export class ModelTransaction {
   #delete(task: Task | undefined, cascades: boolean): void {
     if (task === undefined || task.status === "running") return;
     const parent = this.tasks.detach(task);
-    this.tasks.remove(task);
+    if (task.isFinished || !task.steps.hasUndos) this.tasks.remove(task);
+    else if (!task.steps.isRollingBack) this.tasks.finish(task, "cancelled");
     if (cascades && parent?.definition.queue === task.definition.queue) this.#delete(parent, true);
     else this.tasks.wakeAfterRemoval(parent);
   }

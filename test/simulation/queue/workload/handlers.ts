@@ -43,7 +43,8 @@ export const stepRecorder =
       leader.steps.record({ steps: [{ ...step }], queues: [] }),
     );
     check(
-      error !== undefined || task.steps.accepted.has(`${kind} ${name}`),
+      error !== undefined ||
+        task.steps.accepted.has(`${kind === StepKind.UNDOABLE ? StepKind.RUN : kind} ${name}`),
       "response",
       `an acknowledged step of ${task.id} is not stored`,
     );

@@ -35,7 +35,7 @@ export function submission(
 }
 
 /** Submits a batch whose items have these options. */
-const submitting = (
+export const submitting = (
   weight: number,
   options: (random: Prng, earlierIds: string[]) => Partial<SubmitTaskRequest>,
 ) =>
@@ -49,7 +49,7 @@ const submitting = (
     return world.client.submit(items, random.chance(0.2) && items[0]?.debounce === undefined);
   });
 
-const timing = (random: Prng) => ({
+export const timing = (random: Prng) => ({
   delayMs: maybe(random, 0.4, 5, 30),
   deadlineMs: maybe(random, 0.4, 40, 400),
 });
@@ -57,7 +57,7 @@ const keys = (random: Prng) => ({
   uniqueKey: oneOf(random, "", "u", "v"),
   idempotencyKey: random.chance(0.4) ? `i${random.below(6)}` : "",
 });
-const dependencies = (random: Prng, ids: string[]) => ({
+export const dependencies = (random: Prng, ids: string[]) => ({
   after: random.shuffled(ids).slice(0, random.between(1, 2)),
   onDependencyFailure:
     maybe(random, ids.length && 0.4, OnDependencyFailure.RUN) ?? OnDependencyFailure.UNSPECIFIED,
@@ -82,6 +82,7 @@ export async function change(
         return error.message;
       },
     );
+  if (response === "success" && world.model.redundantOperations.has(request.operation.id)) return;
   const isChanged = world.model.operations.get(request.operation.id)?.includes(task.id) === true;
   checkEqual(
     isChanged,

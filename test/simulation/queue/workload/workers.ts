@@ -14,6 +14,7 @@ import { COUNTER_QUEUES, runNumbered } from "./counters.js";
 import { runWriter, WRITERS_QUEUE } from "./full-redis.js";
 import { type Attempt, type Handler, runNativeTask } from "./handlers.js";
 import { runWorkflow } from "./workflows.js";
+import { isSaga, runSaga } from "./sagas.js";
 
 const KEEPALIVE_MS = 200;
 const HANDLERS: Record<string, Handler> = {
@@ -23,6 +24,9 @@ const HANDLERS: Record<string, Handler> = {
   celery: runMessage,
   workflows: runWorkflow,
 };
+
+const handlerOf = (task: Task): Handler =>
+  isSaga(task) ? runSaga : (HANDLERS[task.definition.queue] ?? runNativeTask);
 
 interface Run extends Attempt {
   ownedUntilMs: number;
@@ -149,9 +153,7 @@ export class Worker {
     if (isPrefetched && world.time.random.chance(0.2))
       outcome = { $case: "handedBack", value: UNSTARTED };
     else if (!world.isFinishing)
-      outcome = await (HANDLERS[task.definition.queue] ?? runNativeTask)(world, run, random).catch(
-        handBackIfFull,
-      );
+      outcome = await handlerOf(task)(world, run, random).catch(handBackIfFull);
     if (outcome === undefined) return;
     run.report = {
       taskId: task.id,
