@@ -1,4 +1,5 @@
 // Rules that the CLI and the dashboard share. This module must run in a browser.
+import type { AttemptJson, TaskJson } from "./resources/task.js";
 
 /** The filter parameters of `GET /tasks`. */
 export const TASK_FILTERS = [
@@ -51,4 +52,16 @@ export function entriesShown({ nodes, redis }: LogPositions, newest: number): nu
   let entries = MIN_ENTRIES;
   while (entries * 0.8 < maxLag) entries *= GROWTH_FACTOR;
   return entries;
+}
+
+/** Qualifies the count of a bulk cancellation, if some of its tasks have yet to run their undos. */
+export function rollingBackSuffix(count: number): string {
+  return count === 0 ? "" : ` (${count} still rolling back)`;
+}
+
+/** An attempt's outcome for display. A worker reports the end of a rollback as a suspension. */
+export function shownOutcome({ rollback, fence }: TaskJson, attempt: AttemptJson): string {
+  return rollback?.state === "finished" && attempt.fence === fence
+    ? "rolled_back"
+    : attempt.outcome;
 }

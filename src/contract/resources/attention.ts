@@ -22,6 +22,7 @@ import {
 export const PROBLEM_KINDS = [
   "no-worker",
   "growing-backlog",
+  "failed-undo",
   "new-errors",
   "failing-queue",
   "failing-schedule",

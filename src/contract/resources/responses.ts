@@ -12,7 +12,7 @@ export type GroupPage = Page<{ groups: readonly DeadLetterGroupJson[]; searched:
 export type QueuePage = Page<{ queues: readonly QueueJson[] }>;
 export type SchedulePage = Page<{ schedules: readonly ScheduleJson[] }>;
 /** One step of a bulk action. */
-export type ActionPage = Page<{ count: number }>;
+export type ActionPage = Page<{ count: number; rollingBack?: number }>;
 
 /** The dead letters that one call retried or dropped. */
 export interface DeadLetterActionJson {

@@ -68,7 +68,9 @@ export const STEP_FAILURE = table<StepFailure>()({
 });
 
 const NOTICE = table<ReplayNotice>()({
-  kind: text.describe("`child-changed` or `step-rerun`.").example("step-rerun"),
+  kind: text
+    .describe("`child-changed`, `step-rerun`, `shared-name` or `path-changed`.")
+    .example("step-rerun"),
   name: text.describe("The child's type or the step's name.").example("charge"),
   message: text.describe("What happened, and the remedy."),
 });

@@ -34,6 +34,9 @@ const NODE = table<ConsideredNode>()({
 export const REASON = table<Reason>()({
   code: text.describe("Stable; docs/reference/http-api.md lists them.").example("queue_paused"),
   message: text.example("queue mail is paused"),
+  command: text
+    .describe("The CLI command that continues a dead task, once the cause is fixed.")
+    .optional(),
   nodes: list(NODE).optional(),
   missingLabels: texts.optional(),
   taskIds: texts.optional(),

@@ -6,6 +6,7 @@ import { refetchAll } from "../state/responses.js";
 import { call, reasonOf, type TaskFilter } from "../state/calls.js";
 import { requestConfirmation, type Confirmation, showNotice, showError } from "./confirm.js";
 import { formatNumber } from "./figure.js";
+import { rollingBackSuffix } from "../../contract/presentation.js";
 
 export type BulkAction = "retry" | "cancel" | "delete" | "drop";
 
@@ -38,7 +39,7 @@ const ACTION_TEXTS: Readonly<Record<BulkAction, ActionTexts>> = {
     progressLabel: "Cancelling",
     pastParticiple: "cancelled",
     consequence:
-      "Waiting tasks will not start, and running tasks are aborted. A cancelled task can be retried.",
+      "Waiting tasks will not start, and running tasks are aborted. Workflows run their undos first. A cancelled task can be retried.",
     eligibility: "Only unfinished tasks can be cancelled.",
   },
   delete: {
@@ -91,9 +92,13 @@ export async function runBulkAction(
     }
     if (!(await requestConfirmation(confirmationFor(action, counted.count, target, descendants))))
       return 0;
-    const { count, problem } = await forEachPage(progressLabel, { action, descendants }, target);
+    const { count, rollingBack, problem } = await forEachPage(
+      progressLabel,
+      { action, descendants },
+      target,
+    );
     refetchAll();
-    const outcome = `${tasksText(count)} ${pastParticiple}`;
+    const outcome = `${tasksText(count)} ${pastParticiple}${rollingBackSuffix(rollingBack)}`;
     if (problem === undefined) showNotice(`${outcome}.`);
     else showError(new Error(`${outcome}, then: ${problem}`));
     return count;
@@ -124,6 +129,7 @@ function confirmationFor(
 
 interface BulkResult {
   readonly count: number;
+  readonly rollingBack: number;
   readonly isStopped: boolean;
   /** The error that interrupted the action after some tasks were changed. */
   readonly problem?: string;
@@ -143,6 +149,7 @@ async function forEachPage(
   target: BulkTarget,
 ): Promise<BulkResult> {
   let count = 0;
+  let rollingBack = 0;
   let isStopped = false;
   const stop = (): void => void (isStopped = true);
   const shouldContinue = (): boolean => !isStopped;
@@ -154,14 +161,15 @@ async function forEachPage(
         const body = { ...request, ...selector, ...(cursor === null ? {} : { cursor }) };
         const page: ActionPage = await call<ActionPage>("POST", "tasks/actions", body);
         count += page.count;
+        rollingBack += page.rollingBack ?? 0;
         cursor = page.nextCursor;
       } while (cursor !== null && shouldContinue());
       if (!shouldContinue()) break;
     }
-    return { count, isStopped };
+    return { count, rollingBack, isStopped };
   } catch (error) {
     if (count === 0 || request.dryRun === true) throw error;
-    return { count, isStopped, problem: reasonOf(error) };
+    return { count, rollingBack, isStopped, problem: reasonOf(error) };
   } finally {
     bulkProgress.value = undefined;
   }

@@ -220,6 +220,9 @@ export const taskSection = {
       response: ({ taskIdSchema, count, nextCursor, searched }) =>
         z.object({
           count,
+          rollingBack: count
+            .describe("How many cancelled tasks run their undos first, if any.")
+            .optional(),
           ids: z.array(taskIdSchema).describe("Absent for a `dryRun`.").optional(),
           nextCursor,
           searched: searched.optional(),
@@ -405,6 +408,11 @@ async function changeTasks({ rpc, mesh, request }: Call<"changeTasks">): Promise
     return { count, nextCursor: nextCursor || null, searched };
   }
   const response = await rpc({ action, filter, limit, cursor, descendants, dependents });
-  const { nextCursor } = response;
-  return { count: response.ids.length, ids: response.ids, nextCursor: nextCursor || null };
+  const { nextCursor, rollingBack } = response;
+  return {
+    count: response.ids.length,
+    rollingBack,
+    ids: response.ids,
+    nextCursor: nextCursor || null,
+  };
 }

@@ -72,12 +72,16 @@ export class BulkChanges {
     const { known } = await (dependents
       ? family.retryWithRelatives(ids, request, propose)
       : family.withFirstDescendants(descendants ? ids : [], "", request.within?.queues, propose));
-    const { changed } = await changes.responseTo(known);
+    const { changed, rollbacks } = await changes.responseTo(known);
     if (action === TaskAction.CANCEL) await recall.awaitCancelled(changed, known.index);
     if (descendants) await family.cancelDescendants(changed, request);
     const [next = "", selected] = Buffer.from(known.note).toString().split(" ");
     const page = { selected: Number(selected), deleted: changed.length, nextCursor: next };
-    return { ids: [...changed], nextCursor: pass ? nextDeleteCursor(pass, page) : next };
+    return {
+      ids: [...changed],
+      nextCursor: pass ? nextDeleteCursor(pass, page) : next,
+      rollingBack: rollbacks,
+    };
   }
 
   async #find(request: ChangeTasksRequest, filter: ChangeableTasks): Promise<IdPage> {

@@ -1,10 +1,10 @@
 // Finds the dead children that a retry of a task's failed work includes.
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
-import type { Step } from "../../gen/mesh/v1/steps.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 import { definitionOf, type RunState } from "../../queue/redis/records/run-state.js";
-import { finalErrorsOf, markedName } from "../../queue/task/step-markers.js";
+import { markedName } from "../../queue/task/step-markers.js";
+import { readFinalErrors } from "./step-listing.js";
 
 type Reader = Pick<TaskReader, "family" | "getStates" | "getSteps">;
 type StoredTask = readonly [id: string, state: RunState];
@@ -34,7 +34,7 @@ async function* deadChildren(
 ): AsyncIterable<StoredTask> {
   let remaining = options.children?.dead ?? 0;
   if (remaining === 0 || options.rollback?.isActive === true) return;
-  const errors = finalErrorsOf(await stepNames(reader, parentId));
+  const errors = await readFinalErrors(reader, parentId);
   for (let after = sequence; remaining > 0;) {
     const { tasks, isExhausted } = await reader.family.countedChildren(
       parentId,
@@ -52,15 +52,4 @@ async function* deadChildren(
     if (isExhausted) return;
     after = tasks.at(-1)?.sequence ?? after;
   }
-}
-
-async function stepNames(reader: Reader, id: string): Promise<Pick<Step, "kind" | "name">[]> {
-  const names: Pick<Step, "kind" | "name">[] = [];
-  let cursor = "";
-  do {
-    const { steps = [], nextCursor = "" } = (await reader.getSteps(id, cursor))?.page ?? {};
-    for (const { kind, name } of steps) names.push({ kind, name });
-    cursor = nextCursor;
-  } while (cursor !== "");
-  return names;
 }

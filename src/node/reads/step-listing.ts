@@ -10,16 +10,28 @@ import {
   StepKind,
   StepStatus,
 } from "../../gen/mesh/v1/steps.js";
+import { type FinalError, finalErrorsOf } from "../../queue/task/step-markers.js";
+import type { TaskReader } from "../../queue/redis/reader.js";
 
 const FAILED_MARKER = new RegExp(`^${RESERVED_STEP_PREFIX}failed:\\d+:`);
 const UNUSED_MARKER = `${RESERVED_STEP_PREFIX}unused:`;
 const FIRST_FAILURE = `${RESERVED_STEP_PREFIX}failed:1:`;
 const WORKFLOW_MARKER = `${RESERVED_STEP_PREFIX}workflow`;
-const NOTICE_MARKER = new RegExp(
-  `^${RESERVED_STEP_PREFIX}notice:(child-changed|step-rerun):(.*)$`,
-  "s",
-);
+const NOTICE_MARKER = new RegExp(`^${RESERVED_STEP_PREFIX}notice:([^:]+):(.*)$`, "s");
 const MAX_NOTICES = 20;
+const NO_STEPS: ListTaskStepsResponse = { steps: [], nextCursor: "", failures: [], notices: [] };
+const NOTICE_MESSAGES = new Map(
+  Object.entries<(quotedName: string) => string>({
+    "child-changed": (type) =>
+      `A replay submitted a child of type ${type} with different data and received the earlier child, so work may be missing. Give the child a key.`,
+    "step-rerun": (step) =>
+      `Step ${step} ran again after later steps had acted on its error, so it may have followed its own compensation. Wrap the handler in a workflow.`,
+    "shared-name": (step) =>
+      `Parallel branches share the step name ${step} and their order cannot be checked, so a replay may give one branch the result of another. Put the item's ID in the name.`,
+    "path-changed": (step) =>
+      `A later run continued without step ${step}, which may have been a compensation. Check the task's effects, and move all I/O into steps.`,
+  }),
+);
 
 type ReadPage = (cursor: string) => Promise<ListTaskStepsResponse>;
 
@@ -49,6 +61,15 @@ export async function publicPage(
     }));
   const notices = records.flatMap(noticesOf).slice(0, MAX_NOTICES);
   return { ...page, steps, failures: page.steps.flatMap(failuresOf), notices };
+}
+
+/** The final errors of a task's steps, by marked name. @throws RedisUnavailable */
+export async function readFinalErrors(
+  reader: Pick<TaskReader, "getSteps">,
+  id: string,
+): Promise<ReadonlyMap<string, FinalError>> {
+  const read: ReadPage = async (cursor) => (await reader.getSteps(id, cursor))?.page ?? NO_STEPS;
+  return finalErrorsOf(await readOutline(read));
 }
 
 /** A marker can affect any page, so this reads them all. It keeps only the values of unused markers. */
@@ -100,13 +121,10 @@ function discardedKeys(
 }
 
 function noticesOf(step: Step): ReplayNotice[] {
-  const [, kind, name = ""] = NOTICE_MARKER.exec(step.name) ?? [];
-  if (step.kind !== StepKind.RUN || kind === undefined) return [];
-  const message =
-    kind === "child-changed"
-      ? `A replay submitted a child of type ${JSON.stringify(name)} with different data and received the earlier child, so work may be missing. Give the child a key.`
-      : `Step ${JSON.stringify(name)} ran again after later steps had acted on its error, so it may have followed its own compensation. Wrap the handler in a workflow.`;
-  return [{ kind, name, message }];
+  const [, kind = "", name = ""] = NOTICE_MARKER.exec(step.name) ?? [];
+  const describe = NOTICE_MESSAGES.get(kind);
+  if (step.kind !== StepKind.RUN || describe === undefined) return [];
+  return [{ kind, name, message: describe(JSON.stringify(name)) }];
 }
 
 function keyOf({ kind, name }: Step): string {

@@ -30,6 +30,8 @@ export interface OperationResponse {
   readonly uniqueKeyOwner: string | undefined;
   /** Why its only task is unchanged. Entries from before mesh version 6 store no reason. */
   readonly rejection?: Rejection | undefined;
+  /** How many rollbacks a cancellation has started, if any. */
+  readonly rollbacks?: number | undefined;
 }
 
 export class OperationReader extends Keyspace {
@@ -52,7 +54,8 @@ export class OperationReader extends Keyspace {
       previousStatus: storedStatus(asNumber(fields[RESPONSE.STATUS])),
       task: copy.length === 0 ? undefined : await this.#store.taskFromCopy(decodeRunState(copy)),
       uniqueKeyOwner: asText(uniqueKeyOwner) === "" ? undefined : asText(uniqueKeyOwner),
-      rejection: fields[RESPONSE.REJECTION] as Rejection | undefined,
+      rejection: (fields[RESPONSE.REJECTION] || undefined) as Rejection | undefined,
+      rollbacks: fields[RESPONSE.ROLLBACKS] as number | undefined,
     };
   }
 }

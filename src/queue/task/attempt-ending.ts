@@ -31,6 +31,9 @@ const STALLS_PER_DOUBLING = 20;
 /** A worker of release 0.3 counts only the stalls in a task's history, which has this many attempts. */
 const STALLS_IN_HISTORY = 20;
 
+/** This error starts no rollback, so that a retry continues the task once its deploy is reverted. */
+export const DIVERGED_ERROR = "ReplayDivergedError";
+
 const UNDOS_SKIPPED: Dead = {
   error: {
     name: "UndoFailedError",
@@ -114,8 +117,7 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
         outcome.value.resetsAttempts === true && (rules.version ?? VERSION_7) >= VERSION_7;
       const attempt = resets ? 1 : running.assignment.attempt;
       if (!retryable || attempt >= maxAttempts || backoff === undefined) {
-        // Reverting the deploy and retrying must continue a task whose replay diverged.
-        const skipsRollback = error?.name === "ReplayDivergedError" || undefined;
+        const skipsRollback = error?.name === DIVERGED_ERROR || undefined;
         const value = { error, timedOut, skipsRollback };
         return finish(running, report, rules, { $case: "dead", value });
       }

@@ -7,6 +7,7 @@ import { type Step, StepKind } from "../../gen/mesh/v1/steps.js";
 export const MARKER = {
   backoff: `${RESERVED_STEP_PREFIX}backoff:`,
   child: `${RESERVED_STEP_PREFIX}child:`,
+  late: `${RESERVED_STEP_PREFIX}late:`,
   rollback: `${RESERVED_STEP_PREFIX}rollback:`,
   undoable: `${RESERVED_STEP_PREFIX}undoable:`,
   undone: `${RESERVED_STEP_PREFIX}undone:`,

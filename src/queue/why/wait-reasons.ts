@@ -9,6 +9,7 @@ import type { QueueGates } from "../controls/queue-gates.js";
 import { MAX_RATE_LIMITED_KEYS } from "../state/key-rates.js";
 import { nodeReasons, type NodeAvailability } from "./node-reasons.js";
 import { listText, reason, timeText } from "./reason.js";
+import { MARKER } from "../task/step-markers.js";
 
 type SharePolicy = Pick<BalancerPolicy, "shareOf">;
 
@@ -191,7 +192,10 @@ function suspensionReasons(
   const quoted = (names: readonly string[]): string =>
     listText(names, (name) => JSON.stringify(name));
   const reasons: Reason[] = [];
-  if (events.length > 0) {
+  if (events.some((name) => name.startsWith(MARKER.late))) {
+    const message = `it is waiting for the outcome of an interrupted step${resumeText}`;
+    reasons.push(reason("waiting_for_event", message, { atMs }));
+  } else if (events.length > 0) {
     const message = `it is waiting for the event${events.length === 1 ? "" : "s"} ${quoted(events)}${resumeText}`;
     reasons.push(reason("waiting_for_event", message, { atMs }));
   }

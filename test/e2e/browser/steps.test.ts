@@ -90,12 +90,14 @@ describe.skipIf(chromiumPath === undefined)("steps in a browser (needs chromium)
     await window.close();
   });
 
-  test("explains that a workflow died because a step used its attempts", async () => {
+  test("names the step that a workflow died of, and retries only that step", async () => {
     const { http, ports } = fixture.mesh;
     await expect.poll(() => http.supportsVersion(SUPPORTED_VERSION)).toBe(true);
     const refund = workflow(async (_, ctx) => {
       await ctx.step("look-up", () => ({ receipt: 7 }));
-      await ctx.step("pay-out", () => Promise.reject(new Error("the bank is unavailable")));
+      await ctx
+        .step("pay-out", () => Promise.reject(new Error("the bank is unavailable")))
+        .finally(() => ctx.step("alert", () => true));
     });
     const nodes = `127.0.0.1:${String(ports[1])}`;
     const worker = createWorker({ nodes, stopOnSignals: false, handlers: { refund } });
@@ -106,10 +108,13 @@ describe.skipIf(chromiumPath === undefined)("steps in a browser (needs chromium)
 
     const window = await fixture.browser.open(`tasks/${id}`);
     const { page } = window;
-    await page.getByLabel("Status explanation").getByText("A step used all its attempts").waitFor();
+    await page.getByLabel("Status explanation").getByText('Step "pay-out" failed').waitFor();
     await page.getByText("3 failed tries").waitFor();
     const text = await page.getByRole("main").innerText();
     expect(text.match(/the bank is unavailable/g)).toHaveLength(1);
+    expect(text).toContain(`taskmesh retry ${id} --failed`);
+    await page.getByRole("button", { name: "Retry what failed" }).click();
+    await page.getByText("Failed steps and dead children retried.").waitFor();
     await window.close();
   });
 

@@ -101,6 +101,7 @@ test
       client.submitMany([{ type: "process", data: "", queue: "atomic" }], { atomic: true });
     const inbox = await client.submit("process", "", { queue: "inbox", delayMs: 3_600_000 });
     const queueEvent = (eventId: string) => client.sendEvent(inbox.id, "message", 1, { eventId });
+    const retryFailed = () => client.retry(inbox.id, { failed: true });
 
     for (const id of NODE_IDS) {
       // Both builds lead the mixed mesh in turn.
@@ -109,6 +110,8 @@ test
       expect((await http.cluster()).version).toBe(release.formatVersion);
       if (release.formatVersion < 6)
         await expect(queueEvent(id)).rejects.toMatchObject({ code: "not_upgraded" });
+      if (release.formatVersion < 7)
+        await expect(retryFailed()).rejects.toMatchObject({ code: "not_upgraded" });
       await mesh.stop(id);
       mesh.startNode(id, packageRoot);
       await mesh.waitUntilReady();
@@ -134,6 +137,8 @@ test
       { name: "message" },
       { name: "message#2" },
     ]);
+    await client.cancel(inbox.id);
+    expect((await retryFailed()).status).toBe("scheduled");
     await client.cancel(inbox.id);
     const { perKey } = await setRule();
     await mesh.cli(oldBuild, "queue", "set", "keyed", "--weight", "2");

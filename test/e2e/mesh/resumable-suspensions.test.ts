@@ -12,6 +12,7 @@ import { AFFINITY_WAIT_MS } from "../../../src/queue/leader/scheduler/affinity.j
 import { RawWorker } from "../../support/raw-worker.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
+import { StepKind } from "../../../src/gen/mesh/v1/steps.js";
 
 interface Run extends TaskToRun {
   readonly worker: RawWorker;
@@ -108,6 +109,34 @@ test.each([
   expect(await mesh.http.expectOk("GET", `/tasks/${woken.taskId}/steps`)).toMatchObject({
     steps: [],
   });
+});
+
+test("after a step's backoff, a task waits for a slot on its worker", async () => {
+  const preferredWorker = await attachWorker("backoff");
+  const run = await startTask("backoff");
+  const { id } = await mesh.http.submit({ type: "backoff" });
+  const name = "taskmesh:backoff:1:charge";
+  const sleep = {
+    taskId: run.taskId,
+    fence: run.fence,
+    kind: StepKind.SLEEP,
+    name,
+    value: "",
+    durationMs: 500,
+  };
+  await new Promise((resolve) =>
+    mesh.at("n1").tasks.recordSteps({ steps: [sleep], queues: [] }, resolve),
+  );
+  const value = { sleeps: [name], events: [wakeEventOf(run.fence)], children: false };
+  preferredWorker.report(run, { $case: "suspended", value });
+  const blocker = await nextRun(id);
+  await attachWorker("backoff");
+  await waitFor("the backoff is over", async () => (await statusOf(run)) !== "scheduled");
+  await complete(await startTask("backoff"));
+  await complete(blocker);
+  const resumed = await nextRun(run.taskId);
+  expect(resumed.worker === preferredWorker).toBe(true);
+  await complete(resumed);
 });
 
 test("a woken task goes elsewhere if its worker stays busy, unless it was cancelled", async () => {

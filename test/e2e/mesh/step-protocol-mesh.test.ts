@@ -17,6 +17,8 @@ import {
 import {
   type RecordStepsResponse,
   TaskServiceClient,
+  SubmitTaskRequest,
+  type SubmitTaskResponse,
 } from "../../../src/gen/mesh/v1/task_service.js";
 import { RedisKeys } from "../../../src/queue/redis/keys.js";
 import { isTransient } from "../../../src/rpc/transport/call-outcome.js";
@@ -116,9 +118,12 @@ async function recordSteps(
   return rejected.map(({ position, problem }) => `${position} ${problem?.code} ${problem?.field}`);
 }
 
-function listStepsForReplay({ taskId: id, fence }: TaskToRun): Promise<ListTaskStepsResponse> {
+function listStepsForReplay(
+  { taskId: id, fence }: TaskToRun,
+  supportsUndo?: true,
+): Promise<ListTaskStepsResponse> {
   return call(workerToken, (metadata, done) =>
-    client.listTaskSteps({ id, fence, cursor: "" }, metadata, done),
+    client.listTaskSteps({ id, fence, cursor: "", supportsUndo }, metadata, done),
   );
 }
 
@@ -331,15 +336,123 @@ test("the notices of a completed task are shown with their remedies", async () =
   await recordSteps(run, [
     { name: "taskmesh:notice:child-changed:mail" },
     { name: "taskmesh:notice:step-rerun:charge" },
+    { name: "taskmesh:notice:shared-name:draft" },
+    { name: "taskmesh:notice:path-changed:refund" },
   ]);
   await complete(run);
 
   for (const command of ["task", "steps"])
     expect(await output(command, run.taskId)).toMatch(
-      /"mail".*child a key.*"charge".*in a workflow/s,
+      /"mail".*child a key.*"charge".*in a workflow.*"draft".*ID in the name.*"refund".*into steps/s,
     );
   const { problems } = await mesh.http.expectOk<AttentionJson>("GET", "/attention");
   expect(problems.filter(({ kind }) => kind === "unsafe-replay")).toMatchObject([
     { queue: "orders", type: "order", count: 1, taskId: run.taskId },
   ]);
+});
+
+function declareUndo(run: TaskToRun): Promise<string[]> {
+  const name = `taskmesh:undoable:${run.fence}:1:charge`;
+  return recordSteps(run, [{ kind: StepKind.UNDOABLE, name, value: '"charge"' }, {}]);
+}
+
+/** Dies of a step's final error. */
+async function failStep(run: TaskToRun, step: string, ...moreMarkers: string[]): Promise<void> {
+  const markers = ["failed", "final", "ended", ...moreMarkers];
+  await recordSteps(
+    run,
+    markers.map((kind) => ({ name: `taskmesh:${kind}:1:${step}` })),
+  );
+  const error = { name: "Error", message: "declined", stack: `at ${step}` };
+  worker.report(run, { $case: "failure", value: { error, retryable: false, timedOut: false } });
+}
+
+async function submitChild(parent: TaskToRun, fields: Partial<SubmitTaskRequest>): Promise<string> {
+  const request = {
+    ...SubmitTaskRequest.decode(new Uint8Array()),
+    type: "order",
+    data: "null",
+    parent: parent.taskId,
+    parentFence: parent.fence,
+    ...fields,
+  };
+  const { task } = await call<SubmitTaskResponse>(tokens.admin, (metadata, done) =>
+    client.submitTask(request, metadata, done),
+  );
+  return task?.id ?? "";
+}
+
+test("a cancelled task finishes only after its rollback, which further cancellations do not disturb", async () => {
+  const first = await startTask();
+  const id = first.taskId;
+  await declareUndo(first);
+  const finished = mesh.http.expectOk("GET", `/tasks/${id}?wait=60s`);
+
+  expect(
+    await output("tasks", "cancel", "--queue", "orders", "--status", "running", "--yes"),
+  ).toContain("1 cancelled (1 still rolling back)");
+  const run = await nextRun();
+  const refund = await submitChild(run, { queue: "mail" });
+  expect(await output("cancel", id, "--descendants")).toContain(
+    "is rolling back, and becomes cancelled",
+  );
+
+  const late = await submitChild(first, { queue: "mail" });
+  await expect(listStepsForReplay(run)).rejects.toThrow("upgrade the worker");
+  expect((await listStepsForReplay(run, true)).steps).toMatchObject([
+    { kind: StepKind.RUN, value: '"charge"' },
+    { name: "charge" },
+    { attempt: 0 },
+  ]);
+  suspend(run, { rolledBack: true, snoozeMs: 0 });
+  expect(await finished).toMatchObject({ status: "cancelled", rollback: { state: "finished" } });
+  expect((await mesh.http.task(refund)).status).toBe("pending");
+  expect((await mesh.http.task(late)).status).toBe("cancelled");
+});
+
+test("a failed undo needs attention, and a retry ends with the original error", async () => {
+  const first = await startTask();
+  const id = first.taskId;
+  await declareUndo(first);
+  await failStep(first, "ship");
+  await failStep(await nextRun(), "undo:charge");
+  await waitFor("the undo is reported", async () => {
+    const { problems } = await mesh.http.expectOk<AttentionJson>("GET", "/attention");
+    return problems.some(({ kind, taskId }) => kind === "failed-undo" && taskId === id);
+  });
+  expect(await output("why", id)).toMatch(
+    new RegExp(`"undo:charge" failed.*taskmesh retry ${id}\n`, "s"),
+  );
+
+  await mesh.http.expectOk("POST", `/tasks/${id}/retry`);
+  const run = await nextRun();
+  await recordSteps(run, [{ name: "undo:charge" }]);
+  suspend(run, { rolledBack: true, snoozeMs: 0 });
+
+  expect((await mesh.http.waitUntilFinished(id)).status).toBe("dead");
+  expect(await output("task", id)).toMatch(
+    /at ship.*step "ship" failed: declined.*its undos have run/s,
+  );
+});
+
+test("a scoped token retries failed steps and only the dead children in its queues", async () => {
+  const run = await startTask();
+  const own = await submitChild(run, { queue: "orders", deadlineMs: 1 });
+  const hidden = await submitChild(run, { queue: "mail", deadlineMs: 1 });
+  await failStep(run, "send", "handled");
+  for (const id of [own, hidden, run.taskId]) await mesh.http.waitUntilFinished(id);
+  expect(await output("steps", run.taskId)).toMatch(
+    new RegExp(
+      `step "send" failed, and 2 of its children are dead.*retry ${run.taskId} --failed.*--from-step`,
+      "s",
+    ),
+  );
+  expect(
+    (await mesh.http.call("POST", `/tasks/${run.taskId}/retry?failed=true&fromStep=send`)).status,
+  ).toBe(422);
+
+  await cli(["retry", run.taskId, "--failed", "--url", mesh.http.url, "--token", workerToken]);
+
+  for (const id of [run.taskId, own]) expect((await complete(await nextRun())).id).toBe(id);
+  expect((await mesh.http.task(hidden)).status).toBe("dead");
 });

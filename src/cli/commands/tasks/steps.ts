@@ -14,10 +14,12 @@ import {
 } from "../../terminal/output.js";
 import { type Column, relativeTime, table } from "../../terminal/table.js";
 import { parseData } from "./submit.js";
+import type { ReasonJson, WhyJson } from "../../../contract/resources/why.js";
 
 const MAX_VALUE_CHARS = 60;
 const MAX_ERROR_CHARS = 200;
 const RECENT_FAILURES = 10;
+const REMEDY_CODES = ["error_handled", "rolling_back", "rolled_back"];
 const COLUMNS: readonly (string | Column)[] = [
   { title: "NAME", minWidth: 10 },
   "KIND",
@@ -52,6 +54,7 @@ async function showSteps(id: string, options: ClientOptions & { cursor?: string 
   else if (failures.length === 0) print("no steps");
   printFailures(failures);
   printNotices(page.notices);
+  await showRemedy(id, options);
   printNextCursor(textOf(page.nextCursor));
 }
 
@@ -69,6 +72,21 @@ export async function showStepProblems(id: string, options: ClientOptions): Prom
   } while (cursor !== undefined);
   printFailures(failures);
   printNotices(notices);
+}
+
+/** Prints the failed steps of a dead task with the command that retries them, and the state of its rollback. */
+export async function showRemedy(id: string, options: ClientOptions): Promise<void> {
+  const path = `/tasks/${encodeURIComponent(id)}/why`;
+  // Only the leader can explain a task.
+  const why = await callGateway<WhyJson>(gatewayOf(options), path).catch(() => undefined);
+  const lines = objectsOf(why?.reasons ?? [])
+    .filter(({ code, command }) => command !== undefined || REMEDY_CODES.includes(code))
+    .flatMap((reason) => [textOf(reason.message), ...commandLines(reason)]);
+  if (lines.length > 0) printLines(["", ...lines]);
+}
+
+export function commandLines({ command }: ReasonJson): string[] {
+  return command === undefined ? [] : [`  fix the cause, then run: ${textOf(command)}`];
 }
 
 function printNotices(notices: StepPageJson["notices"]): void {

@@ -7,6 +7,7 @@ import { attemptErrorText } from "../../../contract/worker-protocol.js";
 import { objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
 import { truncate, formatPairs, paintStatus } from "../../terminal/output.js";
 import { type Column, table, relativeTime, timeOfDay } from "../../terminal/table.js";
+import { shownOutcome } from "../../../contract/presentation.js";
 
 const MAX_CELL_LENGTH = 40;
 
@@ -37,7 +38,9 @@ export function taskTable(tasks: readonly TaskJson[]): string[] {
   const rows = tasks.map((task) => [
     textOf(task.id),
     truncate(nameOf(task), MAX_CELL_LENGTH),
-    statusOf(task),
+    task.rollback?.state === "active"
+      ? `${paintStatus(textOf(task.status))} (rollback)`
+      : statusOf(task),
     truncate(textOf(task.queue), MAX_CELL_LENGTH),
     task.job?.framework === "bullmq" ? "" : textOf(task.priority),
     `${textOf(task.attempts)}/${textOf(task.maxAttempts)}`,
@@ -116,6 +119,7 @@ export function taskDetails(task: TaskJson): string[] {
     status: paintStatus(textOf(task.status)),
     debounce: debounce && `${textOf(debounce.key)} (${debounceText(debounce)})`,
     retention: retention && retentionText(retention),
+    rollback: textOf(task.rollback?.state),
     progressData: textOf(task.progressData),
   };
   const rows = fields.map(([name, value]) => [name, formatted[name] ?? valueText(value)] as const);
@@ -131,7 +135,7 @@ function historyLines(task: TaskJson): string[] {
   if (attempts.length === 0) return [];
   const rows = attempts.map((attempt) => [
     textOf(attempt.attempt),
-    textOf(attempt.outcome),
+    textOf(shownOutcome(task, attempt)),
     textOf(attempt.workerId),
     textOf(attempt.fence),
     textOf(attempt.startedAt),
@@ -140,9 +144,12 @@ function historyLines(task: TaskJson): string[] {
   return ["", ...table(ATTEMPT_COLUMNS, rows), ...(task.error ? [] : stackLines(task))];
 }
 
-/** The stack trace of the last attempt that has one. */
-function stackLines({ history }: TaskJson): string[] {
-  const failed = objectsOf(history).findLast((attempt) => textOf(attempt.stack) !== "");
+/** The stack trace of the last attempt that has one, except those of a finished rollback. */
+function stackLines({ history, rollback }: TaskJson): string[] {
+  const maxFence = rollback?.state === "finished" ? rollback.fence : Infinity;
+  const failed = objectsOf(history).findLast(
+    (attempt) => textOf(attempt.stack) !== "" && attempt.fence < maxFence,
+  );
   if (failed === undefined) return [];
   const lines = textOf(failed.stack).split("\n");
   return ["", `attempt ${textOf(failed.attempt)} failed with`, ...lines];

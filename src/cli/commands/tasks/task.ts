@@ -22,7 +22,7 @@ import {
   paint,
   printNextCursor,
 } from "../../terminal/output.js";
-import { showStepProblems } from "./steps.js";
+import { commandLines, showRemedy, showStepProblems } from "./steps.js";
 import { callTask, ID_HELP } from "./task-call.js";
 import { taskDetails, treeLines } from "./task-view.js";
 import { usageError } from "../../exit.js";
@@ -61,7 +61,9 @@ async function showTask(id: string, options: TaskOptions): Promise<void> {
   });
   const task = await callTask<TaskJson>(options, id, search, { waitMs: options.wait ?? 0 });
   printOutput(options, task, () => taskDetails(task));
-  if (options.json !== true) await showStepProblems(task.id, options);
+  if (options.json === true) return;
+  await showStepProblems(task.id, options);
+  if (task.status === "dead" || task.rollback !== undefined) await showRemedy(task.id, options);
 }
 
 // `taskmesh cancel`: cancels a task.
@@ -143,7 +145,12 @@ function discardLines(verb: string, names: readonly string[]): string[] {
 }
 
 function printStatus(options: ClientOptions, task: TaskJson): void {
-  printOutput(options, task, () => [`${textOf(task.id)} is ${paintStatus(textOf(task.status))}`]);
+  const { id, status, rollback } = task;
+  const text =
+    rollback?.state === "active"
+      ? `rolling back, and becomes ${paintStatus(textOf(rollback.status))} once its undos have run`
+      : paintStatus(textOf(status));
+  printOutput(options, task, () => [`${textOf(id)} is ${text}`]);
 }
 
 interface ResultsOptions extends PageOptions {
@@ -222,7 +229,7 @@ function whyLines(response: WhyJson): string[] {
   const job = externalId === undefined ? "" : ` (${textOf(type)} ${textOf(externalId)})`;
   return [
     `${textOf(response.id)}${job} is ${paintStatus(textOf(response.status))}`,
-    ...objectsOf(response.reasons).map(reasonLine),
+    ...objectsOf(response.reasons).flatMap((one) => [reasonLine(one), ...commandLines(one)]),
     ...objectsOf(response.attempts).flatMap(attemptLines),
   ];
 }

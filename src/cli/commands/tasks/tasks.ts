@@ -24,7 +24,7 @@ import { ExitError, usageError } from "../../exit.js";
 import { formatPairs, print, printJson, printOutput } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
 import { taskTable } from "./task-view.js";
-import { TASK_FILTERS } from "../../../contract/presentation.js";
+import { TASK_FILTERS, rollingBackSuffix } from "../../../contract/presentation.js";
 
 const DEFAULT_LIMIT = 50;
 const ACTIONS = ["list", "retry", "cancel", "delete", "drop", "waiting"] as const;
@@ -151,12 +151,13 @@ async function changeTasks(
   isConfirmed: boolean,
   options: ClientOptions,
 ): Promise<void> {
-  const count = await applyToAllPages(gatewayOf(options), change, isConfirmed);
+  const { count, rollingBack } = await applyToAllPages(gatewayOf(options), change, isConfirmed);
   const pastTense = PAST_TENSE[change.action];
   const relatives = (["descendants", "dependents"] as const).find((name) => change[name] === true);
   const suffix = relatives === undefined ? "" : `, with their ${relatives}`;
-  if (options.json === true) printJson({ count, [pastTense]: isConfirmed });
-  else if (isConfirmed) print(`${count} ${pastTense}${suffix}`);
+  if (options.json === true)
+    printJson({ count, [pastTense]: isConfirmed, rollingBack: rollingBack || undefined });
+  else if (isConfirmed) print(`${count} ${pastTense}${rollingBackSuffix(rollingBack)}${suffix}`);
   else print(`${count} would be ${pastTense}${suffix}: add --yes to confirm`);
 }
 
@@ -164,8 +165,8 @@ async function applyToAllPages(
   gateway: GatewayClient,
   change: TaskChange,
   isConfirmed: boolean,
-): Promise<number> {
-  let [count, cursor] = [0, change.cursor];
+): Promise<{ readonly count: number; readonly rollingBack: number }> {
+  let [count, rollingBack, cursor] = [0, 0, change.cursor];
   const pastTense = isConfirmed ? PAST_TENSE[change.action] : "counted";
   const progress = () => ({ text: `${count.toLocaleString("en")} tasks ${pastTense}` });
   return withProgress(progress, async () => {
@@ -173,9 +174,10 @@ async function applyToAllPages(
       const body = { ...change, cursor, dryRun: !isConfirmed };
       const response = await gateway.call<ActionPage>("/tasks/actions", { method: "POST", body });
       count += response.count;
+      rollingBack += response.rollingBack ?? 0;
       cursor = textOf(response.nextCursor) || undefined;
     } while (cursor !== undefined);
-    return count;
+    return { count, rollingBack };
   }).catch((error: unknown) => {
     if (!(error instanceof ExitError) || !isConfirmed || cursor === undefined) throw error;
     const resumeHint = `${count} ${pastTense} so far; continue with --cursor ${cursor}`;

@@ -157,7 +157,7 @@ function TimelineRow({
         {failures === undefined ? null : <FailedTries failures={failures} task={task} />}
         {canRetry && step !== undefined ? (
           <div>
-            <Button onClick={() => void retryFrom(task.id, step).catch(showError)}>
+            <Button onClick={() => void retryFrom(task, step).catch(showError)}>
               Retry from here…
             </Button>
           </div>
@@ -167,14 +167,18 @@ function TimelineRow({
   );
 }
 
-async function retryFrom(id: string, step: string): Promise<void> {
+async function retryFrom({ id, rollback }: TaskJson, step: string): Promise<void> {
   const items = await discardedSteps(step, (query) => call("GET", `tasks/${id}/steps${query}`));
   const warning = items?.length
     ? ` The committed steps below are discarded. ${COMPENSATION_WARNING}`
     : "";
+  const abandonment =
+    rollback?.state === "failed" && !step.startsWith("undo:")
+      ? " Its unfinished rollback is abandoned."
+      : "";
   const isConfirmed = await requestConfirmation({
     title: `Retry from "${step}"?`,
-    consequence: `The task runs again from this step. Children and received events are kept.${warning}`,
+    consequence: `The task runs again from this step.${abandonment} Children and received events are kept.${warning}`,
     items,
     action: "Discard and retry",
   });

@@ -8,8 +8,15 @@ import { goTo, hrefOf } from "../../state/route.js";
 import { EditDialog, EventDialog } from "./task-dialogs.js";
 import { Button } from "../../components/button.js";
 
-export function TaskActions({ task }: { readonly task: TaskJson }) {
-  const { id, type, status, children, suspension } = task;
+interface TaskActionsProps {
+  readonly task: TaskJson;
+  /** Whether it has failed steps or dead children that a plain retry would not run again. */
+  readonly hasFailedWork: boolean;
+}
+
+export function TaskActions({ task, hasFailedWork }: TaskActionsProps) {
+  const { id, type, status, children, suspension, rollback } = task;
+  const isRollingBack = rollback?.state === "active";
   // A dialog stays open if the task's status changes, so that no input is lost.
   const dialog = useSignal<"edit" | "event" | null>(null);
   const close = (): void => void (dialog.value = null);
@@ -19,14 +26,25 @@ export function TaskActions({ task }: { readonly task: TaskJson }) {
     void runAndNotify(call("POST", `tasks/${id}/retry${query}`), () => notice);
   return (
     <div class="task-actions">
-      {suspension === undefined || suspension.events.length === 0 ? null : (
+      {suspension === undefined || suspension.events.length === 0 || isRollingBack ? null : (
         <Button onClick={() => (dialog.value = "event")}>Send event…</Button>
       )}
-      {isFinished || status === "running" ? null : (
+      {isFinished || isRollingBack || status === "running" ? null : (
         <Button onClick={() => (dialog.value = "edit")}>Edit…</Button>
       )}
-      {canRetry ? (
+      {rollback?.state === "failed" ? (
+        <Button onClick={() => retry("", "Rollback continued.")}>Continue rollback</Button>
+      ) : null}
+      {canRetry && rollback?.state !== "failed" ? (
         <>
+          {hasFailedWork ? (
+            <Button
+              title="Run only its failed steps and dead children again"
+              onClick={() => retry("?failed=true", "Failed steps and dead children retried.")}
+            >
+              Retry what failed
+            </Button>
+          ) : null}
           <Button onClick={() => retry("", "Task retried.")}>Retry</Button>
           <Button
             title="Also retry the dependents and descendants that were cancelled with it"
@@ -36,7 +54,7 @@ export function TaskActions({ task }: { readonly task: TaskJson }) {
           </Button>
         </>
       ) : null}
-      {isFinished ? null : (
+      {isFinished || isRollingBack ? null : (
         <Button onClick={() => void runBulkAction("cancel", { ids: new Set([id]) })}>
           Cancel…
         </Button>
@@ -62,7 +80,7 @@ async function cancelDescendants(id: string, isFinished: boolean): Promise<void>
   const isConfirmed = await requestConfirmation({
     title: isFinished ? "Cancel this task's descendants?" : "Cancel this task and its descendants?",
     consequence:
-      "Unfinished children are cancelled at every depth, and running handlers are aborted. Finished tasks are not affected.",
+      "Unfinished children are cancelled at every depth, and running handlers are aborted. Workflows run their undos first. Finished tasks are not affected.",
     action: "Cancel all",
   });
   if (!isConfirmed) return;

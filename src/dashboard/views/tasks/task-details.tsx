@@ -32,6 +32,7 @@ export function TaskDetails({ id, snapshot }: TaskDetailsProps) {
   const why = useResponse<WhyJson>(`${path}/why`);
   const steps = useResponse<StepPageJson>(task === undefined ? null : `${path}/steps`).data;
   if (task === undefined) return <MissingTask id={id} problem={problem} isPast={snapshot.isPast} />;
+  const command = why.data?.reasons.find((reason) => reason.command !== undefined)?.command;
   const canAct = canDo(snapshot, "operate", task.queue);
   return (
     <article class="view task">
@@ -43,14 +44,25 @@ export function TaskDetails({ id, snapshot }: TaskDetailsProps) {
           </span>
         )}
         <StateMark state={task.status} />
+        {task.rollback?.state === "active" ? (
+          <StateMark state="waiting">rolling back</StateMark>
+        ) : null}
         <Copyable text={task.id} />
-        {canAct ? <TaskActions task={task} /> : null}
+        {canAct ? (
+          <TaskActions task={task} hasFailedWork={command?.endsWith("--failed") === true} />
+        ) : null}
       </div>
       <LastError task={task} />
       <div class="why" role="status" aria-label="Status explanation">
         {why.data?.reasons.map((reason) => (
           <p key={reason.message}>
             {formatSentence({ message: withoutLastError(task, reason.message) })}
+            {reason.command === undefined ? null : (
+              <>
+                {" "}
+                Fix the cause, then run <Copyable text={reason.command} />
+              </>
+            )}
           </p>
         ))}
         {why.data === undefined && why.problem !== null ? <p>{why.problem}</p> : null}

@@ -11,6 +11,7 @@ import { hrefOf } from "../../state/route.js";
 import { processOf } from "../workers/external.js";
 import { isLastError } from "./last-error.js";
 import { Section } from "./section.js";
+import { shownOutcome } from "../../../contract/presentation.js";
 
 interface HistoryEntry {
   /** A `StateMark` state. Null if the entry has none. */
@@ -31,6 +32,7 @@ const STATE_OF_OUTCOME: Readonly<Record<string, string>> = {
   lost: "lost",
   lapsed: "lost",
   suspended: "waiting",
+  rolled_back: "completed",
 };
 
 /** Shorter waits are not shown. */
@@ -46,31 +48,27 @@ function historyOf(task: TaskJson, nowMs: number): readonly HistoryEntry[] {
     const startMs = Date.parse(
       finishedAttempt.startedAt ?? finishedAttempt.finishedAt ?? task.createdAt,
     );
-    entries.push(attemptEntry(finishedAttempt, { startMs, waitedMs: startMs - waitingSinceMs }));
+    entries.push(
+      attemptEntry(task, finishedAttempt, { startMs, waitedMs: startMs - waitingSinceMs }),
+    );
     waitingSinceMs = Date.parse(finishedAttempt.finishedAt ?? task.createdAt);
   }
   return [...entries, finalEntry(task, { waitingSinceMs, nowMs })];
 }
 
 function attemptEntry(
-  {
-    attempt: attemptNumber,
-    workerId,
-    outcome,
-    startedAt,
-    finishedAt,
-    error,
-    stack,
-    fence,
-  }: AttemptJson,
+  task: TaskJson,
+  attempt: AttemptJson,
   { startMs, waitedMs }: { readonly startMs: number; readonly waitedMs: number },
 ): HistoryEntry {
+  const { workerId, outcome, startedAt, finishedAt, error, stack, fence } = attempt;
+  const shown = shownOutcome(task, attempt);
   const ranMs = Date.parse(finishedAt ?? "") - Date.parse(startedAt ?? "");
-  const outcomeText = outcome.replaceAll("_", " ");
+  const outcomeText = shown.replaceAll("_", " ");
   const durationSuffix = Number.isNaN(ranMs) ? "" : ` after ${formatSpan(ranMs)}`;
   return {
-    state: STATE_OF_OUTCOME[outcome] ?? "cancelled",
-    title: `Attempt ${attemptNumber}`,
+    state: STATE_OF_OUTCOME[shown] ?? "cancelled",
+    title: attemptTitle(task, attempt.attempt, fence),
     atMs: startMs,
     precedingWait: waitText(waitedMs),
     summary: `${outcomeText}${durationSuffix}`,
@@ -89,7 +87,7 @@ function finalEntry(
     const progress = task.progress === null ? "" : `, ${formatNumber(task.progress)}% done`;
     return {
       state: status,
-      title: `Attempt ${task.attempts}`,
+      title: attemptTitle(task, task.attempts, task.fence),
       atMs: startMs,
       precedingWait: waitText(startMs - waitingSinceMs),
       summary: `running for ${formatSpan(nowMs - startMs)}${progress}`,
@@ -109,6 +107,10 @@ function finalEntry(
     precedingWait: waitText(endMs - waitingSinceMs),
     summary: `${formatSpan(endMs - Date.parse(task.createdAt))} in total`,
   };
+}
+
+function attemptTitle({ rollback }: TaskJson, attempt: number, fence: number | null): string {
+  return (fence ?? 0) > (rollback?.fence ?? Infinity) ? "Rollback" : `Attempt ${attempt}`;
 }
 
 function waitText(ms: number): string | null {

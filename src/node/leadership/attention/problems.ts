@@ -83,7 +83,7 @@ export async function replayProblems(reader: TaskReader, nowMs: number): Promise
   }
   return groups.describe(
     ({ count, queue, type }) =>
-      `${countText(count, "task")} of type ${JSON.stringify(type)} in queue ${queue} may have repeated or skipped work in a replay: give each child a key, and wrap the handler in a workflow`,
+      `${countText(count, "task")} of type ${JSON.stringify(type)} in queue ${queue} may have repeated or skipped work in a replay: check the effects, and follow the task's notice`,
   );
 }
 
@@ -93,7 +93,7 @@ export interface DeadTaskProblems {
 }
 
 /**
- * Finds new error groups, failing job schedulers and blocked parents in one pass over the newest dead tasks.
+ * Finds failed undos, new error groups, failing job schedulers and blocked parents in one pass over the newest dead tasks.
  * @throws RedisUnavailable
  */
 export async function deadTaskProblems(
@@ -104,6 +104,7 @@ export async function deadTaskProblems(
   const errors = new ProblemGroups();
   const isNew = ({ sinceMs = 0 }: Problem): boolean => sinceMs > nowMs - DAY_MS;
   const names = new JobNameCollector<Problem>(reader);
+  const undos = new ProblemGroups();
   const schedulers = new ProblemGroups();
   const blockedSinceMs = new Map<string, number>();
   const { next } = await reader.scan(DEAD_SCAN, (taskId, state) => {
@@ -111,6 +112,15 @@ export async function deadTaskProblems(
     const { queue, type, parent, finishedAtMs } = view;
     const error = decryptError(taskId, TaskError.decode(view.error), keyring);
     const message = `${error.name}: ${error.message}`.slice(0, MAX_ERROR_LENGTH);
+    const hasFailedUndo = view.options.rollback?.isActive === true;
+    if (hasFailedUndo) {
+      // The filter must not match tasks that have rolled back, because a retry runs those forward.
+      undos.add(`${queue} ${errorGroupKey(type, error)}`, 1, finishedAtMs, () => {
+        const filter = { status: "dead", queue, group: errorGroupOf(type, error) };
+        return { kind: "failed-undo", message: "", queue, type, taskId, filter };
+      });
+      return undos.size < MAX_ERROR_GROUPS;
+    }
     const group = errors.add(`${queue} ${errorGroupKey(type, error)}`, 1, finishedAtMs, () => {
       const filter = { status: "dead", queue, group: errorGroupOf(type, error) };
       return { kind: "new-errors", message, queue, type, taskId, filter };
@@ -147,6 +157,10 @@ export async function deadTaskProblems(
       : `${countText(group.count, "task")} of type "${group.type}"`;
   };
   const problems = [
+    ...undos.describe(
+      (group) =>
+        `${subjectOf(group)} in queue ${group.queue} could not undo all steps: fix the cause, and retry to finish the rollback`,
+    ),
     ...errors.describe((group) => `${subjectOf(group)} died with ${group.message}`).filter(isNew),
     ...schedulers.describe(
       ({ count, message }) => `${message}: ${countText(count, "run")} died in the last day`,

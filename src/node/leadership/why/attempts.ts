@@ -42,6 +42,12 @@ export function explainAttempts(task: Task, sources: AttemptSources): AttemptWhy
   const attempts = task.history.map((one) =>
     explain(one.attempt, one, explainEnding(one, sources)),
   );
+  // A worker reports the end of a rollback as a suspension.
+  const last = attempts.at(-1);
+  if (task.rollback?.state === "finished" && last?.ended !== undefined) {
+    const message = `its handler on ${last.workerId} finished the rollback`;
+    last.ended = { ...last.ended, code: "rolled_back", message };
+  }
   if (task.status === TaskStatus.RUNNING) attempts.push(explain(task.attempts, task));
   return attempts;
 }

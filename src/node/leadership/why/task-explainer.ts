@@ -15,12 +15,15 @@ import { submissionIndex } from "../../../queue/state/committed-entry.js";
 import { isRestarting } from "../../../queue/why/node-reasons.js";
 import type { WaitContext } from "../../../queue/why/wait-reasons.js";
 import { reason } from "../../../queue/why/reason.js";
-import { isTerminal, deathReason, type DeathReason } from "../../../contract/resources/task.js";
+import { isTerminal } from "../../../contract/resources/task.js";
 import type { TaskReads } from "../../api/handlers.js";
 import type { NodeContext } from "../../context/node-context.js";
 import { readCurrent } from "../../reads/catch-up.js";
 import { unlessUnavailable } from "../../reads/task-reads.js";
 import { explainAttempts } from "./attempts.js";
+import { explainDeath, type FailureContext, rollbackReasons } from "./failures.js";
+import { readFinalErrors } from "../../reads/step-listing.js";
+import { VERSION_7 } from "../../../contract/input/mesh-versions.js";
 
 /** How long to wait for Redis to catch up before reporting it as behind. */
 const CATCH_UP_TIMEOUT_MS = 500;
@@ -73,18 +76,27 @@ export class TaskExplainer {
     const { status, queue, type, externalId } = task;
     const ownerProblems =
       status === TaskStatus.RUNNING ? workerWaitReasons(task.workerId, task.type, leader) : [];
+    const failure =
+      status === TaskStatus.DEAD ? await unlessUnavailable(this.#failureContext(id)) : undefined;
+    const reasons = isWaiting
+      ? leader.waitReasons.of(task, context)
+      : [...stateReasons(task, attempts, finishingEntry, failure), ...ownerProblems];
     return {
       ...{ id, status, queue, attempts },
       ...(externalId !== undefined && { type, externalId }),
-      reasons: isWaiting
-        ? leader.waitReasons.of(task, context)
-        : [...stateReasons(task, attempts, finishingEntry), ...ownerProblems],
+      reasons: [...reasons, ...rollbackReasons(task)],
       leaderId: nodeId,
       term,
       commitIndex: commit,
       redisAppliedIndex: context.redisIndex,
       accepted: await unlessUnavailable(this.#acceptance(id)),
     };
+  }
+
+  async #failureContext(id: string): Promise<FailureContext> {
+    const { redis, machine } = this.#node;
+    const errors = await readFinalErrors(redis.reader, id);
+    return { errors, canRetryFailed: machine.version.active >= VERSION_7 };
   }
 
   async #acceptance(id: string): Promise<AcceptedWhy | undefined> {
@@ -154,19 +166,12 @@ function withFinishIndex(task: Task, index: number): Task {
 
 // Explains the state of a running or finished task.
 
-const DEATH_MESSAGES: Readonly<Record<DeathReason, string>> = {
-  deadline_exceeded: "its deadline passed before it completed",
-  node_lost: "too many workers were lost while running it",
-  attempts_exhausted: "its last attempt failed",
-  timed_out: "its last attempt ran for longer than timeoutMs",
-  not_retryable: "a step used all its attempts, or the error is not retryable",
-};
-
 /** @param finishingEntry the log entry that finished it, if known */
 export function stateReasons(
   task: Task,
   attempts: readonly AttemptWhy[],
   finishingEntry: FinishingEntry,
+  failure?: FailureContext,
 ): Reason[] {
   const { status, workerId, finishedAtMs: atMs, error } = task;
   const finish = { atMs, ...finishingEntry };
@@ -178,10 +183,8 @@ export function stateReasons(
     }
     case TaskStatus.COMPLETED:
       return [reason("completed", `attempt ${task.attempts} completed on ${workerId}`, finish)];
-    case TaskStatus.DEAD: {
-      const code = deathReason(task);
-      return [reason(code, `${DEATH_MESSAGES[code]}: ${error?.message ?? ""}`, finish)];
-    }
+    case TaskStatus.DEAD:
+      return explainDeath(task, finish, failure);
     case TaskStatus.CANCELLED:
       return error?.name === "DependencyFailed"
         ? [reason("dependency_failed", error.message, finish)]

@@ -290,7 +290,8 @@ export const RESPONSE = record(
   "STATUS", // the first task's previous one, or 0 if there is no such task
   "STATE", // its new state if it is the only task and was changed, or ""
   "KEY_HOLDER", // the task that holds its unique or debounce key, or ""
-  "REJECTION", // since mesh version 6, and only if its one task is unchanged
+  "REJECTION", // since mesh version 6, and only if its one task is unchanged; otherwise absent or false
+  "ROLLBACKS", // the number that a cancellation has started; absent for none
 );
 export const REJECTION = {
   NO_TASK: 1,

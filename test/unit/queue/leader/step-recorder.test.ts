@@ -135,3 +135,16 @@ test.each([
     await expect(sent).rejects.toThrow(text);
   },
 );
+
+test.each([
+  [6, "taskmesh:undoable:1:1:x", "not_upgraded"],
+  [7, "taskmesh:undoable:1:1:x", undefined],
+  [7, "x", "invalid_field"],
+])("version %i: an undoable marker named %s", async (version, name, code) => {
+  const steps = [{ ...STEP, kind: StepKind.UNDOABLE, name }];
+  const [error] = await recorderWith("stored", { version: () => version }).record({
+    ...REQUEST,
+    steps,
+  });
+  expect(error?.code).toBe(code);
+});

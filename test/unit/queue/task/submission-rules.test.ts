@@ -153,6 +153,31 @@ describe("the outcome of an attempt", () => {
     });
   });
 
+  test.each([
+    [6, { $case: "dead" }],
+    [7, { $case: "retry", value: { resetsAttempts: true } }],
+  ])("version %i: a last attempt fails and asks to reset the count", (version, outcome) => {
+    const running = runningTask("a", 7, { attempt: 3, maxAttempts: 3 });
+    const report = taskReport("a", 7, {
+      $case: "failure",
+      value: { ...failure, resetsAttempts: true },
+    });
+
+    expect(endingOf(running, report, { ...rules, version })).toMatchObject({ finish: { outcome } });
+  });
+
+  test("a diverged replay starts no rollback", () => {
+    const value = {
+      ...failure,
+      retryable: false,
+      error: { ...error, name: "ReplayDivergedError" },
+    };
+
+    expect(
+      endingOf(runningTask("a", 7), taskReport("a", 7, { $case: "failure", value }), rules),
+    ).toMatchObject({ finish: { outcome: { value: { skipsRollback: true } } } });
+  });
+
   test("an error keeps its details", () => {
     const details = { code: "EIO", causes: [] };
     const error = { name: "E", message: "", stack: "", details };

@@ -38,8 +38,9 @@ end
 
 -- Cancel: cancels unfinished tasks, except those that are rolling back. Reports a TASK_RESULT for each.
 -- The optional argument is the task that is being cancelled with its descendants, or "" if each item is.
+-- Its third return value is the number of rollbacks that it has started, or nil.
 local function cancel(entry, command)
-  local changed, rejection = {}, nil
+  local changed, rejection, rollback_count = {}, nil, nil
   for _, id in ipairs(command[CLIENT_COMMAND.ITEMS]) do
     local state = tasks[id]
     local status = state and state[STATUS] or 0
@@ -55,13 +56,14 @@ local function cancel(entry, command)
         record_attempt(state, entry[ENTRY.AT_MS], ATTEMPT_OUTCOME.CANCELLED, "", entry[ENTRY.INDEX])
       end
       terminate(entry, id, CANCELLED)
+      if not is_finished(state) then rollback_count = (rollback_count or 0) + 1 end
       changed[#changed + 1] = id
     else
       rejection = rejection or (state and REJECTION.FINISHED or REJECTION.NO_TASK)
     end
     report(entry, OUTCOME.CANCELLED, TASK_RESULT { ID = id, STATUS = status })
   end
-  return changed, rejection
+  return changed, rejection, rollback_count
 end
 
 transitions[COMMAND_KIND.CANCEL], strides[COMMAND_KIND.CANCEL] = cancel, ITEM.LENGTH
@@ -298,12 +300,15 @@ local function operate(entry, command)
   if expires_at_ms <= at_ms then return end
   local first = ids[1] and tasks[ids[1]]
   local status = first and first[STATUS] or 0
-  local changed, rejection = transitions[command[OPERATE.INNER_KIND]](
+  local changed, rejection, rollback_count = transitions[command[OPERATE.INNER_KIND]](
     entry,
     CLIENT_COMMAND { KIND = command[OPERATE.INNER_KIND], ITEMS = ids, ARGUMENT = command[OPERATE.ARGUMENT] }
   )
   local response = outcome_of(ids, changed, status)
   if entry[ENTRY.VERSION] >= 6 and #ids == 1 and #changed == 0 then response[RESPONSE.REJECTION] = rejection end
+  if rollback_count then
+    response[RESPONSE.REJECTION], response[RESPONSE.ROLLBACKS] = false, rollback_count
+  end
   store_key(key, cmsgpack.pack(response), at_ms, expires_at_ms)
 end
 
