@@ -68,6 +68,10 @@ function drawNames(random: Prng, workload: Actions): string[] {
       "drainFullRedis",
       name,
     ]);
+  if (workload === SAGA_ACTIONS)
+    return draw(random, { ...TASK_ACTIONS, ...SHARED }, oneOf(random, 8, 16, 24)).flatMap(
+      (name) => [oneOf(random, ...Object.keys(workload)), name],
+    );
   // Later work hides a lost wake-up, so some traces have only a few calls, followed by faults.
   if (random.chance(0.4))
     return [
@@ -83,7 +87,7 @@ export function generateTrace(seed: number): Trace {
   const workload = WORKLOADS[seed % WORKLOADS.length] ?? {};
   // Half of the seeds with only native tasks also have sagas.
   const hasSagas = workload === TASK_ACTIONS && seed % 100 >= 50;
-  const names = drawNames(random, hasSagas ? { ...workload, ...SAGA_ACTIONS } : workload);
+  const names = drawNames(random, hasSagas ? SAGA_ACTIONS : workload);
   // The position keeps the seeds distinct, and with them the IDs that the steps generate.
   return {
     seed,

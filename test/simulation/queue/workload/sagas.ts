@@ -13,7 +13,7 @@ const metadata = { saga: "true" };
 export const isSaga = ({ definition }: Task): boolean => "saga" in definition.metadata;
 
 export const SAGA_ACTIONS: Actions = {
-  submitSaga: submitting(20, (random, ids) =>
+  submitSaga: submitting(1, (random, ids) =>
     random.chance(0.15)
       ? { metadata, debounce: { key: "d", delayMs: 0 } }
       : {
@@ -24,14 +24,16 @@ export const SAGA_ACTIONS: Actions = {
           concurrencyKey: maybe(random, 0.5, "k0", "k1"),
         },
   ),
-  cancelSaga: action(10, async (world, random) => {
+  cancelSaga: action(1, async (world, random) => {
+    await world.time.sleep(oneOf(random, 0, 50, 300));
     const task = world.pick(random, (one) => one.steps.hasUndos && !one.isFinished, isSaga);
     for (let count = random.between(1, 4); count > 0; count -= 1) {
       world.track("cancel", cancel(world, task));
       await world.time.sleep(oneOf(random, 0, 2, 10, 40));
     }
   }),
-  retrySaga: action(10, (world, random) => {
+  retrySaga: action(1, async (world, random) => {
+    await world.time.sleep(oneOf(random, 0, 300, 800));
     const options = oneOf(
       random,
       {},
