@@ -3,7 +3,7 @@ import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 import { definitionOf, type RunState } from "../../queue/redis/records/run-state.js";
-import { markedName } from "../../queue/task/step-markers.js";
+import { markedName } from "../../queue/state/step-markers.js";
 import { readFinalErrors } from "./step-listing.js";
 
 type Reader = Pick<TaskReader, "family" | "getStates" | "getSteps">;

@@ -10,7 +10,7 @@ import {
   StepKind,
   StepStatus,
 } from "../../gen/mesh/v1/steps.js";
-import { type FinalError, finalErrorsOf } from "../../queue/task/step-markers.js";
+import { type FinalError, finalErrorsOf } from "../../queue/state/step-markers.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 
 const FAILED_MARKER = new RegExp(`^${RESERVED_STEP_PREFIX}failed:\\d+:`);

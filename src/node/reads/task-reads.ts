@@ -57,7 +57,7 @@ import type { TaskEvents } from "./task-events.js";
 import { changeableBy, listFilterOf, orderOf, taskFilterOf } from "./task-filter.js";
 import type { TaskFeed } from "./task-feed.js";
 import type { ListTaskStepsRequest, ListTaskStepsResponse } from "../../gen/mesh/v1/steps.js";
-import { needsUndoSupport } from "../../queue/task/step-markers.js";
+import { needsUndoSupport } from "../../queue/state/step-markers.js";
 
 const DEFAULT_PAGE_SIZE = 50;
 const MAX_PAGE_SIZE = 1_000;

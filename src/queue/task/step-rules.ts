@@ -8,7 +8,7 @@ import {
 } from "../../contract/input/request-limits.js";
 import { isPlain } from "../../contract/input/text-rule.js";
 import { StepKind, type StepWrite, type Suspension } from "../../gen/mesh/v1/steps.js";
-import { MARKER } from "./step-markers.js";
+import { MARKER } from "../state/step-markers.js";
 
 const NAME_RULE = `must have 1 to ${STEP_LIMITS.nameLength} characters and no control characters`;
 const UNDOABLE_RULE = `must start with "${MARKER.undoable}" if kind is UNDOABLE`;

@@ -11,7 +11,7 @@ import {
 import { deadlineAtMs } from "../state/definition-rules.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import { payloadText } from "../../wire/payload.js";
-import { MARKER } from "./step-markers.js";
+import { MARKER } from "../state/step-markers.js";
 
 /** The fields that can change after submission. */
 type TaskState = Omit<Task, keyof TaskDefinition> & Pick<Task, "queue" | "priority" | "runAtMs">;

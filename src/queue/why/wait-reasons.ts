@@ -9,7 +9,7 @@ import type { QueueGates } from "../controls/queue-gates.js";
 import { MAX_RATE_LIMITED_KEYS } from "../state/key-rates.js";
 import { nodeReasons, type NodeAvailability } from "./node-reasons.js";
 import { listText, reason, timeText } from "./reason.js";
-import { MARKER } from "../task/step-markers.js";
+import { MARKER } from "../state/step-markers.js";
 
 type SharePolicy = Pick<BalancerPolicy, "shareOf">;
 

@@ -3,7 +3,7 @@ import { deathReason, type DeathReason } from "../../../contract/resources/task.
 import { type Task, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import type { Reason } from "../../../gen/mesh/v1/task_why.js";
 import { DIVERGED_ERROR } from "../../../queue/task/attempt-ending.js";
-import type { FinalError } from "../../../queue/task/step-markers.js";
+import type { FinalError } from "../../../queue/state/step-markers.js";
 import { listText, reason } from "../../../queue/why/reason.js";
 
 const DEATH_MESSAGES: Readonly<Record<DeathReason, string>> = {

@@ -41,7 +41,7 @@ import {
   SUSPENSION,
   TREE,
 } from "./layouts.js";
-import { MARKER } from "../../task/step-markers.js";
+import { MARKER } from "../../state/step-markers.js";
 
 /**
  * Marks a result stored in a separate key, or an error stack stored in the history. No real text has this
