@@ -18,6 +18,7 @@ import {
 } from "../../../gen/mesh/v1/steps.js";
 import type { RecordStepsRequest } from "../../../gen/mesh/v1/task_service.js";
 import type { StepVerdict } from "../../redis/apply/apply-outcome.js";
+import { MARKER } from "../../state/step-markers.js";
 import {
   checkEventId,
   checkNameAndValue,
@@ -144,8 +145,8 @@ export class StepRecorder {
     if (id.length > TASK_ID_LENGTH) throw taskNotFound(`${id.slice(0, TASK_ID_LENGTH)}…`);
     this.#requireReady();
     this.#parts.admission.admitWrite();
-    // A wake event lets a task finish, so it is accepted while Redis is full, as steps are.
-    if (!isWakeEvent(name) || value !== "")
+    // A wake event and a step's late result let a task finish, so they are accepted while Redis is full, as steps are.
+    if (!(isWakeEvent(name) && value === "") && !name.startsWith(MARKER.late))
       this.#parts.reserve?.admit({
         writer,
         tasks: 0,
