@@ -37,6 +37,10 @@ export function warnAboutChangedChild(childType: string): void {
   );
 }
 
+export function warnAboutUnsafeReplay(message: string): void {
+  warnOnce("TASKMESH_UNSAFE_REPLAY", `unsafe-replay: ${message}`);
+}
+
 export function warnAboutKeyConflict(message: string): void {
   warnOnce("TASKMESH_KEY_CONFLICT", message);
 }

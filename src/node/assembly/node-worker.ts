@@ -18,6 +18,7 @@ import type { Consensus } from "./node-consensus.js";
 import { createThreads, hostHello } from "./node-handlers.js";
 import type { NodeParts } from "./node-parts.js";
 import type { EventReporter } from "./event-log-wiring.js";
+import { describeFailure } from "../../worker/attempts/outcome.js";
 
 export function createAgent(
   parts: NodeParts,
@@ -179,7 +180,7 @@ export function writeFailure(
   }
   const { name = "", message = "", stack = "" } = result.failure.error ?? {};
   const error = { type: name, message, stack };
-  logger.warn({ ...fields, [logField.error]: error }, `an attempt failed: ${name}: ${message}`);
+  logger.warn({ ...fields, [logField.error]: error }, describeFailure(result));
 }
 
 /** Writes a handler's line to the node's log. */

@@ -1,10 +1,10 @@
 // Turns the markers that the SDKs store into failed tries, notices and unused steps, and previews a retry from a step.
 import { createHash } from "node:crypto";
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
+import { noticeOf } from "../../contract/replay-notices.js";
 import { unknownStepError } from "../../queue/task/step-rules.js";
 import {
   type ListTaskStepsResponse,
-  type ReplayNotice,
   type Step,
   type StepFailure,
   StepKind,
@@ -17,21 +17,8 @@ const FAILED_MARKER = new RegExp(`^${RESERVED_STEP_PREFIX}failed:\\d+:`);
 const UNUSED_MARKER = `${RESERVED_STEP_PREFIX}unused:`;
 const FIRST_FAILURE = `${RESERVED_STEP_PREFIX}failed:1:`;
 const WORKFLOW_MARKER = `${RESERVED_STEP_PREFIX}workflow`;
-const NOTICE_MARKER = new RegExp(`^${RESERVED_STEP_PREFIX}notice:([^:]+):(.*)$`, "s");
 const MAX_NOTICES = 20;
 const NO_STEPS: ListTaskStepsResponse = { steps: [], nextCursor: "", failures: [], notices: [] };
-const NOTICE_MESSAGES = new Map(
-  Object.entries<(quotedName: string) => string>({
-    "child-changed": (type) =>
-      `A replay submitted a child of type ${type} with different data and received the earlier child, so work may be missing. Give the child a key.`,
-    "step-rerun": (step) =>
-      `Step ${step} ran again after later steps had acted on its error, so it may have followed its own compensation. Wrap the handler in a workflow.`,
-    "shared-name": (step) =>
-      `Parallel branches share the step name ${step} and their order cannot be checked, so a replay may give one branch the result of another. Put the item's ID in the name.`,
-    "path-changed": (step) =>
-      `A later run continued without step ${step}, which may have been a compensation. Check the task's effects, and move all I/O into steps.`,
-  }),
-);
 
 type ReadPage = (cursor: string) => Promise<ListTaskStepsResponse>;
 
@@ -59,7 +46,9 @@ export async function publicPage(
       unused: unused.has(keyOf(step)) || undefined,
       discarded: discarded?.has(keyOf(step)),
     }));
-  const notices = records.flatMap(noticesOf).slice(0, MAX_NOTICES);
+  const notices = records
+    .flatMap(({ kind, name }) => (kind === StepKind.RUN && noticeOf(name)) || [])
+    .slice(0, MAX_NOTICES);
   return { ...page, steps, failures: page.steps.flatMap(failuresOf), notices };
 }
 
@@ -118,13 +107,6 @@ function discardedKeys(
       .filter(({ kind, status }) => kind !== StepKind.EVENT || status !== StepStatus.COMPLETED)
       .map(keyOf),
   );
-}
-
-function noticesOf(step: Step): ReplayNotice[] {
-  const [, kind = "", name = ""] = NOTICE_MARKER.exec(step.name) ?? [];
-  const describe = NOTICE_MESSAGES.get(kind);
-  if (step.kind !== StepKind.RUN || describe === undefined) return [];
-  return [{ kind, name, message: describe(JSON.stringify(name)) }];
 }
 
 function keyOf({ kind, name }: Step): string {

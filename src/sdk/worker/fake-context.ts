@@ -56,6 +56,8 @@ export interface FakeContext extends HandlerContext {
   readonly steps: Readonly<Record<string, unknown>>;
   /** Milliseconds of each sleep, by name. Sleeps take no time. */
   readonly sleeps: Readonly<Record<string, number>>;
+  /** What a mesh would report as `unsafe-replay`. Each also emits the warning `TASKMESH_UNSAFE_REPLAY`. */
+  readonly notices: readonly { kind: string; name: string; message: string }[];
   /** Aborts the handler's signal. Default reason: "cancelled". */
   readonly abort: (reason?: AbortReason) => void;
 }
@@ -103,8 +105,10 @@ export function fakeContext({
       void lines.push({ level, message, fields });
   const store = new MemorySteps(stored.steps ?? {}, stored.events ?? {}, controller.signal);
   const fakeChildren = new FakeChildren(children, descendants);
-  const task = { type: FAKE_TASK.type, maxAttempts, isLastAttempt: attempt >= maxAttempts };
+  const task = { ...FAKE_TASK, maxAttempts, isLastAttempt: attempt >= maxAttempts };
   const runs = new SimulatedRuns(store, task, () => fakeChildren.beginRun());
+  const prepare = (type: string, data: unknown, options: ChildOptions): PrepareChild =>
+    fakeChildren.prepare(runs.steps, { type, data: jsonRoundTrip(data), options });
   const context: FakeContext & Declarable = {
     ...{
       attempt,
@@ -119,6 +123,7 @@ export function fakeContext({
     isSuspended: false,
     steps: store.steps,
     sleeps: store.sleeps,
+    notices: store.notices,
     signal: controller.signal,
     progress: (value) => {
       const progress = progressOf(value);
@@ -131,7 +136,10 @@ export function fakeContext({
       throw new RetryAfterError(ms, message);
     },
     submit: (type, data = null, options = {}) =>
-      fakeChildren.submit(runs.steps, { type, data: jsonRoundTrip(data), options }),
+      runs.steps.request(`submit "${type}"`, prepare(type, data, options)),
+    invoke: (type, data = null, options = {}) =>
+      runs.steps.invoke(fakeChildren, { type, mayBeShared: false }, prepare(type, data, options)),
+    patched: (name) => runs.steps.patched(name),
     results: () => Promise.resolve(results),
     abort: (reason = "cancelled") => controller.abort(new AttemptAborted(reason)),
     iterateResults: () =>
@@ -144,8 +152,11 @@ export function fakeContext({
           error: null,
         })),
       ),
-    step: <Result>(name: string, run: (signal: AbortSignal) => Result, options?: StepOptions) =>
-      runs.steps.step(name, run, options),
+    step: <Result>(
+      name: string,
+      run: (signal: AbortSignal) => Result,
+      options?: StepOptions<never>,
+    ) => runs.steps.step(name, run, options),
     sleep: (name, ms) => runs.steps.sleep(name, ms),
     waitForEvent: (name: string, options?: EventOptions) => runs.steps.waitForEvent(name, options),
     waitForChildren: (options) =>
@@ -159,6 +170,8 @@ export function fakeContext({
   });
   return context;
 }
+
+type PrepareChild = () => () => Promise<ChildTask>;
 
 class FakeChildren {
   readonly submitted: SubmittedChild[] = [];
@@ -192,9 +205,19 @@ class FakeChildren {
     this.#waitCount = 0;
   }
 
-  submit(steps: Steps, child: SubmittedChild): Promise<ChildTask> {
+  outcomes(): Promise<TaskResult[]> {
+    const types = this.submitted.map(({ type }) => type);
+    const results = resultsOf("child", types, this.#outcomes);
+    return Promise.resolve(results.map((one, index) => ({ ...one, id: `child-${index + 1}` })));
+  }
+
+  hasOpenChildren(): Promise<boolean> {
+    return Promise.resolve(false);
+  }
+
+  prepare(steps: Steps, child: SubmittedChild): PrepareChild {
     const { type, data, options } = child;
-    return steps.request(`submit "${type}"`, () => {
+    return () => {
       if (steps.workflow !== undefined) {
         const submit = ({ child: key }: { child: string }) =>
           Promise.resolve({ id: this.#add(child, undefined, key) });
@@ -207,7 +230,7 @@ class FakeChildren {
       }
       const id = this.#add(child, steps.run.functions.scope?.name);
       return () => Promise.resolve({ id });
-    });
+    };
   }
 
   /** Returns the child's ID. */

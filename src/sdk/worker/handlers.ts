@@ -4,6 +4,7 @@ import {
   type DataOf,
   type HandledDataOf,
   isDefined,
+  type ResultOf,
   type ReturnedOf,
   type TaskTypes,
   withDefaults,
@@ -56,8 +57,30 @@ type ChildName<Name, Declared> = Name extends Declared
     ? Name
     : Intended<Name, Declared>;
 
-/** A handler's context, with `submit` checked against the declared task types. */
-export interface ContextOf<Types extends TaskTypes> extends Omit<HandlerContext, "submit"> {
+type ChildData<Types extends TaskTypes, Name, Data> = Name extends keyof Types
+  ? unknown extends Data
+    ? Data
+    : DataOf<Types[Name]>
+  : unknown;
+
+/** A handler's context, with `submit` and `invoke` checked against the declared task types. */
+export interface ContextOf<Types extends TaskTypes> extends Omit<
+  HandlerContext,
+  "submit" | "invoke"
+> {
+  /** See {@link HandlerContext.invoke}. */
+  readonly invoke: {
+    <Name extends keyof Types & string>(
+      type: Name,
+      data: DataOf<Types[Name]>,
+      options?: ChildOptions,
+    ): Promise<ResultOf<Types[Name]>>;
+    <Name extends string, Data>(
+      type: ChildName<Name, keyof Types>,
+      data?: ChildData<Types, Name, Data>,
+      options?: ChildOptions,
+    ): Promise<unknown>;
+  };
   /** See {@link HandlerContext.submit}. */
   readonly submit: {
     <Name extends keyof Types & string>(
@@ -67,11 +90,7 @@ export interface ContextOf<Types extends TaskTypes> extends Omit<HandlerContext,
     ): Promise<ChildTask>;
     <Name extends string, Data>(
       type: ChildName<Name, keyof Types>,
-      data?: Name extends keyof Types
-        ? unknown extends Data
-          ? Data
-          : DataOf<Types[Name]>
-        : unknown,
+      data?: ChildData<Types, Name, Data>,
       options?: ChildOptions,
     ): Promise<ChildTask>;
   };
@@ -143,15 +162,24 @@ function declareLike(handler: TaskHandler, wrapper: TaskHandler): TaskHandler {
 
 function withChildDefinitions(handler: TaskHandler, tasks: TaskTypes | undefined): TaskHandler {
   if (tasks === undefined) return handler;
+  const resolve = (
+    type: string,
+    options: ChildOptions = {},
+  ): ChildOptions & { isDefined?: true } =>
+    isDefined(tasks, type) && isObject(options)
+      ? { ...withDefaults(tasks[type], options), isDefined: true }
+      : options;
   return (task, context) => {
-    const originalSubmit = context.submit;
-    const submit: HandlerContext["submit"] = (type, data, options = {}) => {
-      if (!isDefined(tasks, type) || !isObject(options)) return originalSubmit(type, data, options);
-      const resolved = { ...withDefaults(tasks[type], options), isDefined: true };
-      return originalSubmit(type, data, resolved);
+    const { submit: originalSubmit, invoke: originalInvoke } = context;
+    const submit: HandlerContext["submit"] = (type, data, options) =>
+      originalSubmit(type, data, resolve(type, options));
+    const invoke: HandlerContext["invoke"] = (type, data, options) => {
+      const invoked = originalInvoke(type, data, resolve(type, options));
+      const schema = isDefined(tasks, type) ? tasks[type]?.result : undefined;
+      return schema ? invoked.then((result) => validate("result", schema, result)) : invoked;
     };
     // Each attempt has its own context. A copy would read `signal`, which is created lazily.
-    return handler(task, Object.assign(context, { submit }));
+    return handler(task, Object.assign(context, { submit, invoke }));
   };
 }
 

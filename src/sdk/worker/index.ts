@@ -24,6 +24,7 @@ export {
   type AsJson,
   AttemptAborted,
   type AwaitedResult,
+  ChildFailedError,
   type ChildrenOptions,
   type ChildTask,
   type EventOptions,

@@ -1,6 +1,13 @@
 // An in-memory step store for unit tests. Time is simulated, so waits finish immediately.
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
-import { StepKind, StepStatus, type Suspension } from "../../gen/mesh/v1/steps.js";
+import { noticeOf } from "../../contract/replay-notices.js";
+import { warnAboutUnsafeReplay } from "../../contract/task-types/warnings.js";
+import {
+  type ReplayNotice,
+  StepKind,
+  StepStatus,
+  type Suspension,
+} from "../../gen/mesh/v1/steps.js";
 import type { NewStep, StepStore, StoredStep } from "../../worker/attempts/steps/step-log.js";
 
 type Values = Readonly<Record<string, unknown>>;
@@ -8,6 +15,7 @@ type Values = Readonly<Record<string, unknown>>;
 export class MemorySteps implements StepStore {
   readonly steps: Record<string, unknown> = {};
   readonly sleeps: Record<string, number> = {};
+  readonly notices: ReplayNotice[] = [];
   readonly isResumed = true;
   readonly #records = new Map<string, StoredStep>();
   readonly #events: Values;
@@ -45,8 +53,26 @@ export class MemorySteps implements StepStore {
   }
 
   record(step: NewStep): Promise<void> {
-    this.#add(step);
+    const notice = noticeOf(step.name);
+    if (notice !== undefined) {
+      this.notices.push(notice);
+      warnAboutUnsafeReplay(notice.message);
+    }
+    this.#add(step.kind === StepKind.UNDOABLE ? { ...step, kind: StepKind.RUN } : step);
     return Promise.resolve();
+  }
+
+  /** Starts a rollback as the mesh does, if a step has an undo. Returns whether it did. */
+  startRollback(): boolean {
+    const prefix = `${RESERVED_STEP_PREFIX}undoable:`;
+    const isUndoable = this.stored.some(({ name }) => name.startsWith(prefix));
+    if (isUndoable) this.mark("rollback");
+    return isUndoable;
+  }
+
+  mark(marker: "rollback" | "rolled-back"): void {
+    const name = `${RESERVED_STEP_PREFIX}${marker}:${this.#records.size}`;
+    this.#add({ kind: StepKind.RUN, name, value: "" });
   }
 
   /** Moves the clock to the end of the earliest of these waits. If none ends, the next `list` fails. */

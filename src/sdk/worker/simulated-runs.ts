@@ -1,9 +1,11 @@
 // Runs a handler against in-memory steps. It replays after each wait, as in a mesh, but waits take no time.
 import { AsyncLocalStorage } from "node:async_hooks";
+import { failureOf } from "../../worker/attempts/outcome.js";
 import { monotonicMs, setImmediate, startTimer } from "../../worker/attempts/real-time.js";
 import type { Interruption, RunOptions } from "../../worker/attempts/replay/run-state.js";
 import type { StoredStep } from "../../worker/attempts/steps/step-log.js";
 import { type SettledOutcome, Steps, TaskSnoozed } from "../../worker/attempts/steps/steps.js";
+import { ThreadRuns } from "../../worker/attempts/steps/thread-runs.js";
 import { enableTimerHook, observeTimers } from "../../worker/attempts/steps/timer-hook.js";
 import type { MemorySteps } from "./memory-steps.js";
 
@@ -14,6 +16,9 @@ const NATIVE_POLL_MS = 5;
 /** Keeps code that outlives a suspended run out of the replay, which has the same context. */
 const currentRun = new AsyncLocalStorage<{ readonly store: MemorySteps; readonly steps: Steps }>();
 
+/** Tests share module-level limiters as tasks do. */
+const thread = new ThreadRuns();
+
 type RunOutcome = Interruption | (SettledOutcome & { readonly kind: "settled" });
 
 export class SimulatedRuns {
@@ -21,6 +26,7 @@ export class SimulatedRuns {
   readonly #task: RunOptions["task"];
   readonly #onRun: () => void;
   #latestSteps: Steps;
+  #rollbackCause: unknown;
 
   /** @param onRun is called before each call of the handler */
   constructor(store: MemorySteps, task: RunOptions["task"], onRun: () => void) {
@@ -42,19 +48,29 @@ export class SimulatedRuns {
     return current?.store === this.#store ? current.steps : this.#latestSteps;
   }
 
-  /** Runs one attempt. */
+  /** Runs one attempt, and the rollback if the attempt makes the task dead. */
   async attempt(code: () => unknown): Promise<unknown> {
     for (;;) {
       const stored = await this.#store.list();
       const disableHook = enableTimerHook();
+      thread.onAttemptStarted();
       const runOutcome = await this.#run(code, stored).finally(disableHook);
+      const { run } = this.#latestSteps;
+      thread.onAttemptFinished();
+      run.close();
       if (runOutcome.kind === "diverged") throw runOutcome.error;
       if (runOutcome.kind === "settled") {
-        if (runOutcome.isThrown) throw runOutcome.value;
-        return runOutcome.value;
-      }
-      if (!runOutcome.isResumable) throw new TaskSnoozed(runOutcome.suspension.snoozeMs ?? 0);
-      this.#store.advance(runOutcome.suspension);
+        const { isThrown, value } = runOutcome;
+        if (!isThrown) return value;
+        const isDead =
+          run.isLastAttempt || run.errors.isFinal(value) || !failureOf(value).retryable;
+        if (!isDead || !this.#store.startRollback()) throw value;
+        this.#rollbackCause = value;
+      } else if (runOutcome.suspension.rolledBack === true) {
+        this.#store.mark("rolled-back");
+        throw this.#rollbackCause;
+      } else if (runOutcome.isResumable) this.#store.advance(runOutcome.suspension);
+      else if (!run.isRestarting) throw new TaskSnoozed(runOutcome.suspension.snoozeMs ?? 0);
     }
   }
 
@@ -62,6 +78,9 @@ export class SimulatedRuns {
     const resourcesBefore = activeResources();
     return new Promise((resolve) => {
       let activityCount = 0;
+      // A resource that closes elsewhere in the process can hide the handler's timer from the count.
+      const hasTimerBefore = (atMs: number): boolean =>
+        [...steps.run.timers.live].some(({ dueMs }) => dueMs < atMs);
       const onInterrupted = async (interruption: Interruption): Promise<void> => {
         const activityBefore = activityCount;
         const deadlineMs = monotonicMs() + NATIVE_WORK_MS;
@@ -70,22 +89,23 @@ export class SimulatedRuns {
         while (
           isResumable &&
           activityCount === activityBefore &&
-          activeResources() > resourcesBefore &&
+          (activeResources() > resourcesBefore || hasTimerBefore(deadlineMs)) &&
           monotonicMs() < deadlineMs
         )
           await new Promise((settle) => startTimer(NATIVE_POLL_MS, () => setImmediate(settle)));
-        if (activityCount > activityBefore) {
+        const isBackingOff =
+          isResumable && activityCount === activityBefore && steps.run.pending.size > 0;
+        if (isBackingOff) this.#store.advance(interruption.suspension);
+        if (isBackingOff || activityCount > activityBefore) {
           steps.run.resume();
           return;
         }
-        steps.run.close();
         resolve(interruption);
       };
-      const steps = this.#createSteps(
-        stored,
-        (interruption) => void onInterrupted(interruption),
-        () => (activityCount += 1),
-      );
+      const steps = this.#createSteps(stored, (interruption) => void onInterrupted(interruption), {
+        onActivity: () => (activityCount += 1),
+        thread,
+      });
       this.#latestSteps = steps;
       this.#onRun();
       const finish = async (outcome: SettledOutcome): Promise<void> =>
@@ -102,10 +122,11 @@ export class SimulatedRuns {
   #createSteps(
     steps: readonly StoredStep[],
     onInterrupted: (interruption: Interruption) => void,
-    onActivity: () => void = () => undefined,
+    options: Pick<RunOptions, "onActivity" | "thread"> = { onActivity: () => undefined },
   ): Steps {
     return new Steps({
-      ...{ store: this.#store, task: this.#task, steps, onInterrupted, onActivity },
+      ...{ store: this.#store, task: this.#task, steps, onInterrupted, ...options },
+      fence: () => 1,
       isSimulated: true,
       isDraining: () => false,
     });

@@ -9,7 +9,7 @@ import type { RequestOf, ResponseOf } from "../../contract/operations.js";
 import { MEMORY_RETRY_MS, WRITER_FIELD } from "../../contract/worker-protocol.js";
 import type { StepWrite } from "../../gen/mesh/v1/steps.js";
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
-import { TaskRelation } from "../../gen/mesh/v1/task_family.js";
+import { type RelatedResult, TaskRelation } from "../../gen/mesh/v1/task_family.js";
 import type {
   GetTaskRequest,
   Problem,
@@ -49,6 +49,8 @@ const MAX_RESULTS_BYTES = 4 * 1_048_576;
 const RETRY_MS = 200;
 /** Older nodes cannot list results, and allow this many dependencies. */
 const MAX_SINGLE_READS = 100;
+/** More children are read from the list of all children. */
+const MAX_SINGLE_OUTCOMES = 16;
 /**
  * The maximum number of children whose data a replay compares with that of a new child, and how many are read
  * concurrently.
@@ -130,9 +132,9 @@ export class HandlerCalls {
     }
   }
 
-  /** Resumes a suspended run's task. Never rejects, and retries until `signal` is aborted. */
-  async wake(taskId: string, fence: number, signal: AbortSignal): Promise<void> {
-    const event = { id: taskId, name: wakeEventOf(fence), value: "" };
+  /** Sends a run's event, by default the one that resumes its task. Never rejects, and retries until `signal` is aborted. */
+  async wake(run: SuspendedRun, signal: AbortSignal): Promise<void> {
+    const event = { id: run.taskId, name: wakeEventOf(run.fence), value: "", ...run.event };
     // A permanent rejection means that the task has finished or has been removed.
     await withRetries(signal, Infinity, () => this.#mesh.sendEvent(event)).catch(() => undefined);
   }
@@ -158,7 +160,12 @@ export class HandlerCalls {
           children: await this.#listSiblings(task, meshRequest.type, signal),
         };
       case "results":
-        return { kind: "results", results: await this.#readResults(task, signal) };
+        return {
+          kind: "results",
+          results: await this.#readResults(task, retryMsOf(meshRequest), signal),
+        };
+      case "outcomes":
+        return this.#readOutcomes(task, meshRequest.ids, signal);
       case "related":
         return this.#listRelated(task, meshRequest, signal);
       case "childCounts": {
@@ -194,7 +201,9 @@ export class HandlerCalls {
     if (meshRequest.exists === true)
       return { kind: "submitted", id: childId(parent.taskId, meshRequest.type, meshRequest.child) };
     const request = childSubmissionOf(parent, meshRequest);
-    const submitted = await unlessRemoved(signal, () => this.#mesh.submit(request, signal));
+    const submitted = await unlessRemoved(signal, retryMsOf(meshRequest), () =>
+      this.#mesh.submit(request, signal),
+    );
     this.#childIndexes.set(parent, Math.max(this.#minIndex(parent), submitted?.index ?? 0));
     // If the task has been removed, an earlier attempt submitted it and it finished long ago.
     return { kind: "submitted", id: submitted?.task?.id ?? request.id };
@@ -206,12 +215,12 @@ export class HandlerCalls {
     signal: AbortSignal,
   ): Promise<ExistingChild | null> {
     const request = { id, waitMs: 0, linearizable: false, minIndex: this.#minIndex(parent) };
-    const child = await unlessRemoved(signal, () => this.#mesh.get(request, signal)).catch(
-      (error: unknown) => {
-        // A token that may submit a child need not be allowed to read it.
-        if (toProblem(error).code !== "forbidden") throw error;
-      },
-    );
+    const child = await unlessRemoved(signal, Infinity, () =>
+      this.#mesh.get(request, signal),
+    ).catch((error: unknown) => {
+      // A token that may submit a child need not be allowed to read it.
+      if (toProblem(error).code !== "forbidden") throw error;
+    });
     if (child === undefined || child.payloadHidden === true || child.unopened !== undefined)
       return null;
     return { digest: shortDigest(child.data), createdAtMs: child.createdAtMs };
@@ -249,7 +258,7 @@ export class HandlerCalls {
     let cursor = "";
     let suspendedFence: number | undefined;
     do {
-      const request = { id: taskId, fence, cursor };
+      const request = { id: taskId, fence, cursor, supportsUndo: true };
       const page = await withRetries(signal, Infinity, () => this.#mesh.listSteps(request, signal));
       requireReadable(`the steps of ${taskId}`, page);
       for (const step of page.steps) steps.push({ ...step, position: steps.length });
@@ -258,10 +267,14 @@ export class HandlerCalls {
     return { kind: "steps", steps, suspendedFence };
   }
 
-  async #readResults(task: RequestingTask, signal: AbortSignal): Promise<StoredResult[]> {
+  async #readResults(
+    task: RequestingTask,
+    retryForMs: number,
+    signal: AbortSignal,
+  ): Promise<StoredResult[]> {
     const results: StoredResult[] = [];
     let remainingBytes = MAX_RESULTS_BYTES;
-    for await (const { id, status, resultJson } of this.#dependencies(task, signal)) {
+    for await (const { id, status, resultJson } of this.#dependencies(task, retryForMs, signal)) {
       const sizeBytes = Buffer.byteLength(resultJson);
       const isLeftOut = sizeBytes > remainingBytes;
       if (!isLeftOut) remainingBytes -= sizeBytes;
@@ -272,12 +285,15 @@ export class HandlerCalls {
 
   async *#dependencies(
     task: RequestingTask,
+    retryForMs: number,
     signal: AbortSignal,
   ): AsyncGenerator<Omit<StoredResult, "isLeftOut">> {
     if (task.after.length <= MAX_SINGLE_READS) {
       for (const id of task.after) {
         const request = { id, waitMs: 0, linearizable: false, minIndex: task.fence };
-        const found = await unlessRemoved(signal, () => this.#mesh.get(request, signal));
+        const found = await unlessRemoved(signal, retryForMs, () =>
+          this.#mesh.get(request, signal),
+        );
         requireReadable(`the result of ${id}`, found ?? {});
         yield {
           id,
@@ -301,18 +317,29 @@ export class HandlerCalls {
     signal: AbortSignal,
   ): Promise<RelatedPage> {
     const page = await this.#listResults(task, meshRequest, 0, signal);
-    const results = page.results.map((relatedTask): RelatedPage["results"][number] => {
-      const { id, type, status, error, result = "" } = relatedTask;
-      requireReadable(`the result of ${id}`, relatedTask);
-      return {
-        id,
-        type,
-        status: status === TaskStatus.UNSPECIFIED ? "gone" : statusName[status],
-        error: error === undefined ? null : ERROR.value(error),
-        resultJson: result,
-      };
-    });
-    return { kind: "related", results, nextCursor: page.nextCursor };
+    return { kind: "related", results: page.results.map(resultOf), nextCursor: page.nextCursor };
+  }
+
+  /** Omits the children that have been removed. */
+  async #readOutcomes(
+    task: RequestingTask,
+    ids: readonly string[],
+    signal: AbortSignal,
+  ): Promise<RelatedPage> {
+    const unread = new Set(ids);
+    const results: RelatedPage["results"][number][] = [];
+    for (let cursor = ""; unread.size > MAX_SINGLE_OUTCOMES;) {
+      const page = await this.#listRelated(task, { relation: "children", cursor }, signal);
+      results.push(...page.results.filter(({ id }) => unread.delete(id)));
+      if ((cursor = page.nextCursor) === "") break;
+    }
+    const read = async (id: string): Promise<void> => {
+      const request = { id, waitMs: 0, linearizable: false, minIndex: this.#minIndex(task) };
+      const child = await unlessRemoved(signal, Infinity, () => this.#mesh.get(request, signal));
+      if (child !== undefined) results.push(resultOf(child));
+    };
+    await Promise.all(Array.from(unread, read));
+    return { kind: "related", results, nextCursor: "" };
   }
 
   /** @param limit 0 for a full page */
@@ -332,6 +359,22 @@ export class HandlerCalls {
     };
     return withRetries(signal, Infinity, () => this.#mesh.listResults(request, signal));
   }
+}
+
+function resultOf(task: RelatedResult): RelatedPage["results"][number] {
+  const { id, type, status, error, result = "" } = task;
+  requireReadable(`the result of ${id}`, task);
+  return {
+    id,
+    type,
+    status: status === TaskStatus.UNSPECIFIED ? "gone" : statusName[status],
+    error: error === undefined ? null : ERROR.value(error),
+    resultJson: result,
+  };
+}
+
+function retryMsOf({ waitsOutOutage }: { readonly waitsOutOutage?: boolean }): number {
+  return waitsOutOutage === true ? Infinity : RETRY_FOR_MS;
 }
 
 /** A placeholder must never reach a handler as if it were the value. */
@@ -369,10 +412,11 @@ async function withRetries<T>(
 /** Retries `call`, and returns undefined if its task was removed. */
 async function unlessRemoved<T>(
   signal: AbortSignal,
+  retryForMs: number,
   call: () => Promise<T>,
 ): Promise<T | undefined> {
   try {
-    return await withRetries(signal, RETRY_FOR_MS, call);
+    return await withRetries(signal, retryForMs, call);
   } catch (error) {
     const { code } = toProblem(error);
     if (code === "gone" || code === "not_found") return undefined;
@@ -444,7 +488,7 @@ function childId(parentId: string, type: string, child: string): string {
 const MAX_PARALLEL_REPLAYS = 16;
 
 /** Never rejects, and retries until `signal` is aborted. */
-type SendWake = (taskId: string, fence: number, signal: AbortSignal) => Promise<void>;
+type SendWake = (run: SuspendedRun, signal: AbortSignal) => Promise<void>;
 
 export class WakeSender implements WakeListener {
   readonly #send: SendWake;
@@ -456,9 +500,9 @@ export class WakeSender implements WakeListener {
     setMaxListeners(0, this.#stopped.signal);
   }
 
-  onWake({ taskId, fence }: SuspendedRun): void {
+  onWake(run: SuspendedRun): void {
     const { signal } = this.#stopped;
-    if (!signal.aborted) void this.#send(taskId, fence, signal);
+    if (!signal.aborted) void this.#send(run, signal);
   }
 
   onLost(runs: readonly SuspendedRun[]): void {
@@ -476,9 +520,9 @@ export class WakeSender implements WakeListener {
   }
 
   async #replay(runs: Iterable<SuspendedRun>): Promise<void> {
-    for (const { taskId, fence } of runs) {
+    for (const run of runs) {
       if (this.#isStopping) return;
-      await this.#send(taskId, fence, this.#stopped.signal);
+      await this.#send(run, this.#stopped.signal);
     }
   }
 }

@@ -121,7 +121,7 @@ export class WorkerAgent {
         this.#logs.add(assignment, line);
       },
     });
-    this.#wakes = new WakeSender((taskId, fence, signal) => calls.wake(taskId, fence, signal));
+    this.#wakes = new WakeSender((run, signal) => calls.wake(run, signal));
     this.executor.onWake(this.#wakes);
     this.executor.aborts.onRemoved(() => this.#outbox.abortDelivered());
   }

@@ -24,7 +24,6 @@ const PROGRESS_INTERVAL_MS = 200;
 export interface AttemptContextOptions extends RunAttempt {
   /** Wall clock, milliseconds since the epoch. */
   readonly nowMs: () => number;
-  readonly wake?: ((taskId: string, fence: number) => void) | undefined;
 }
 
 /** Maximum number of lines that a suspended run buffers for the attempt that continues it. */
@@ -104,13 +103,25 @@ export class AttemptContext {
           run.steps.request(label, () => run.children.prepare(type, data, child)),
         );
       },
+      invoke: (type, data, child) =>
+        run.call(`invoke "${type}"`, () =>
+          run.steps.invoke(run.mesh, { type, mayBeShared: child?.uniqueKey !== undefined }, () =>
+            run.children.prepare(type, data, child),
+          ),
+        ),
+      patched: (name) => run.steps.patched(name),
       results: () =>
-        run.call("results", () => run.steps.request("results", () => () => run.mesh.results())),
+        run.call("results", () =>
+          run.steps.request(
+            "results",
+            () => () => run.mesh.results(run.steps.workflow !== undefined),
+          ),
+        ),
       iterateResults: () => run.mesh.related("dependencies", options.assignment.after.length),
       step: <Result>(
         name: string,
         step: (signal: AbortSignal) => Result,
-        stepOptions?: StepOptions,
+        stepOptions?: StepOptions<never>,
       ) => run.call(`step ${name}`, () => run.steps.step(name, step, stepOptions)),
       sleep: (name, ms) => run.call(`sleep ${name}`, () => run.steps.sleep(name, ms)),
       waitForEvent: <Value>(name: string, wait?: EventOptions) =>

@@ -7,12 +7,14 @@ import { type WriterScope, writerTracker } from "../../rpc/calls/writer-tracker.
 import { AwaitedCalls } from "./steps/awaited-calls.js";
 import { Children } from "./steps/children.js";
 import type { AttemptListener, TaskAssignment } from "./executor/attempt.js";
+import type { SendWake } from "./executor/handler-place.js";
 import type { AttemptAborted } from "./handler.js";
 import { MeshRequests } from "./mesh-requests.js";
 import { failureOf } from "./outcome.js";
 import { monotonicMs } from "./real-time.js";
 import { type Interruption, never } from "./replay/run-state.js";
 import { type SettledOutcome, Steps } from "./steps/steps.js";
+import { type ThreadRuns, threadRuns } from "./steps/thread-runs.js";
 import type { StopOrder } from "./stop-order.js";
 import {
   EarlyTimers,
@@ -30,6 +32,8 @@ export interface RunAttempt {
   readonly listener: AttemptListener;
   /** Outermost first. */
   readonly middleware?: readonly unknown[] | undefined;
+  readonly wake?: SendWake | undefined;
+  readonly thread?: ThreadRuns | undefined;
 }
 
 export interface RunListener {
@@ -94,6 +98,7 @@ export class HandlerRun implements WriterScope {
       this.#timerObserver = {
         onTimer: (delayMs, isLibrary) => this.#onTimer(delayMs, isLibrary),
         onRace: (...race) => this.#lazySteps?.run.onRace(...race),
+        onJoin: (...join) => this.#lazySteps?.run.onJoin(...join),
       };
     this.#listener = listener;
   }
@@ -124,11 +129,17 @@ export class HandlerRun implements WriterScope {
 
   get steps(): Steps {
     if (this.#lazySteps !== undefined) return this.#lazySteps;
-    const { type, attempt, maxAttempts, backoff } = this.#attempt.assignment;
+    const { taskId: id, type, dataJson, attempt, maxAttempts, backoff } = this.#attempt.assignment;
     const { run } = (this.#lazySteps = new Steps({
       store: this.mesh,
+      thread: this.#attempt.thread ?? threadRuns,
+      fence: () => this.#attempt.assignment.fence,
+      sendEvent: (name, value) =>
+        this.#attempt.wake?.(id, this.#attempt.assignment.fence, { name, value }),
       task: {
+        id,
         type,
+        dataLength: dataJson.length,
         maxAttempts,
         isLastAttempt: attempt >= maxAttempts,
         backoff: backoff && {
@@ -230,6 +241,7 @@ export class HandlerRun implements WriterScope {
     if (response.kind !== "steps" || (response.suspendedFence ?? fence) !== fence) return false;
     if (response.steps.some((step) => step.fence > fence) || attempt.stopOrder.isRequested)
       return false;
+    if (this.steps.run.isClosed) return false;
     const { signal } = attempt.stopOrder;
     signal.addEventListener("abort", () =>
       this.#stopOrder.request((signal.reason as AttemptAborted).reason),

@@ -70,9 +70,21 @@ export interface HandlerContext {
    * create duplicates: a child is identified by its `key`, or else by its type and data. A plain
    * handler falls back on the position among the children of that type.
    *
-   * @throws MeshRequestError if the mesh rejects the task or remains unreachable
+   * @throws MeshRequestError if the mesh rejects the task, or stays unreachable for a plain handler
    */
   readonly submit: (type: string, data?: unknown, options?: ChildOptions) => Promise<ChildTask>;
+  /**
+   * In a `workflow`: submits a child like `submit`, and returns its result. The task holds no slot while it
+   * waits, and the outcome is stored like that of a step.
+   *
+   * @throws ChildFailedError if the child is dead or cancelled
+   */
+  readonly invoke: (type: string, data?: unknown, options?: ChildOptions) => Promise<unknown>;
+  /**
+   * In a `workflow`: marks code that a deploy has added. It is false if the task had already passed this
+   * point, and otherwise true. Each call keeps its value in every replay.
+   */
+  readonly patched: (name: string) => boolean;
   /**
    * Returns the results of the tasks in `after`, in order, up to 4 MiB of JSON in total.
    *
@@ -95,7 +107,7 @@ export interface HandlerContext {
     <Result>(
       name: string,
       run: (signal: AbortSignal) => Result,
-      options: StepOptions,
+      options: StepOptions<AsJson<Awaited<NoInfer<Result>>>>,
     ): Promise<AsJson<Awaited<Result>>>;
   };
   /**
@@ -129,7 +141,12 @@ export type AsJson<Value> = Value extends Json
       ? { [Key in keyof Value]: AsJson<Value[Key]> }
       : Value;
 
-export interface StepOptions {
+export interface StepOptions<Result = unknown> {
+  /**
+   * In a `workflow`: reverts the step if the task finally fails, is cancelled or passes its deadline. Undos run
+   * in reverse order, as durable steps with the options of their steps.
+   */
+  readonly undo?: ((result: Result, signal: AbortSignal) => unknown) | undefined;
   /** Limits each call of the function, which then fails with a `StepTimeoutError`. Default: no limit. */
   readonly timeoutMs?: number | undefined;
   /**
@@ -201,7 +218,7 @@ export interface AwaitedResult {
   readonly isLeftOut: boolean;
 }
 
-/** A task submitted by a handler. To wait for it, use `waitForChildren` or `after`. */
+/** A task submitted by a handler. To wait for it, use `waitForChildren` or `after`, or `invoke` it. */
 export interface ChildTask {
   readonly id: string;
 }
@@ -248,6 +265,24 @@ export class StepTimeoutError extends Error {
   override readonly name = "StepTimeoutError";
 }
 
+/** The child of `ctx.invoke` has not completed. If the handler does not catch this, its task is dead. */
+export class ChildFailedError extends Error {
+  override readonly name = "ChildFailedError";
+  /** The child's ID. */
+  readonly id: string;
+  /** `gone` means that the child was removed. */
+  readonly status: TaskResult["status"];
+  /** The name of the child's last error, if it has one. */
+  readonly errorName: string | undefined;
+
+  constructor({ id, type, status, error }: Omit<TaskResult, "result">) {
+    super(`child ${id} of type "${type}" is ${status}${error ? `: ${error.message}` : ""}`);
+    this.id = id;
+    this.status = status;
+    this.errorName = error?.name;
+  }
+}
+
 /** A handler's request to the mesh failed. If uncaught, this error fails the attempt. */
 export class MeshRequestError extends Error {
   override readonly name = "MeshRequestError";
@@ -288,6 +323,7 @@ shareErrorIdentity({
   NonRetryableError,
   RetryAfterError,
   StepTimeoutError,
+  ChildFailedError,
   MeshRequestError,
   AttemptAborted,
 });

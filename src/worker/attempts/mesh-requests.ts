@@ -1,6 +1,7 @@
 // A running handler's requests to the mesh, and their responses. Both are plain data, because they may cross
 // threads and processes.
 import { createHash } from "node:crypto";
+import { StepKind } from "../../gen/mesh/v1/steps.js";
 import {
   AttemptAborted,
   type AwaitedResult,
@@ -19,7 +20,9 @@ export type MeshRequest =
   /** Lists the task's children of a type. */
   | { readonly kind: "siblings"; readonly type: string }
   /** Requests the results of the task's dependencies. */
-  | { readonly kind: "results" }
+  | { readonly kind: "results"; readonly waitsOutOutage?: boolean }
+  /** Requests the current state of some children. The response is one page. */
+  | { readonly kind: "outcomes"; readonly ids: readonly string[] }
   | RelatedRequest
   | { readonly kind: "childCounts"; readonly relation: DescendantRelation }
   | { readonly kind: "steps"; readonly isLinearizable?: boolean }
@@ -68,6 +71,8 @@ export interface ChildRequest {
   readonly child: string;
   /** An earlier run submitted the child, so only its ID is needed. */
   readonly exists?: true;
+  /** Retry for as long as the attempt lasts. A workflow must not act on an error that a replay would not get. */
+  readonly waitsOutOutage?: boolean;
 }
 
 /** Looks up children without submitting them. */
@@ -206,6 +211,9 @@ export class MeshRequests implements StepStore {
     } catch (cause) {
       if (!(cause instanceof MeshRequestError)) throw cause;
       if (cause.code === "already_ended") throw new AttemptAborted("superseded");
+      const isUnsupported = cause.code === "not_upgraded" || cause.field === "kind";
+      if (step.kind === StepKind.UNDOABLE && isUnsupported)
+        throw new Error("ctx.step: undo needs mesh version 7; upgrade every node first", { cause });
       if (cause.code !== "invalid_field" && cause.code !== "too_many_items") throw cause;
       throw new NonRetryableError(`step "${step.name}" cannot be stored: ${cause.message}`, {
         cause,
@@ -221,6 +229,15 @@ export class MeshRequests implements StepStore {
     return this.#request("childCounts", { kind: "childCounts", relation });
   }
 
+  async hasOpenChildren(): Promise<boolean> {
+    const { total, completed, dead, cancelled } = (await this.childCounts("children")).counts;
+    return completed + dead + cancelled < total;
+  }
+
+  async outcomes(ids: readonly string[]): Promise<TaskResult[]> {
+    return (await this.#request("related", { kind: "outcomes", ids })).results.map(withResult);
+  }
+
   async *related(
     relation: RelatedRequest["relation"],
     limit: number,
@@ -229,21 +246,16 @@ export class MeshRequests implements StepStore {
     let cursor = "";
     for (let remaining = limit; remaining > 0;) {
       const page = await this.#request("related", { kind: "related", relation, cursor, maxIndex });
-      for (const { resultJson, ...task } of page.results.slice(0, remaining)) {
-        yield { ...task, result: resultJson === "" ? null : parse(resultJson) };
-      }
+      for (const task of page.results.slice(0, remaining)) yield withResult(task);
       cursor = page.nextCursor;
       remaining = cursor === "" ? 0 : remaining - page.results.length;
     }
   }
 
   /** See `HandlerContext.results`. */
-  async results(): Promise<readonly AwaitedResult[]> {
-    const { results } = await this.#request("results", { kind: "results" });
-    return results.map(({ resultJson, ...fields }) => ({
-      ...fields,
-      result: resultJson === "" ? null : parse(resultJson),
-    }));
+  async results(waitsOutOutage: boolean): Promise<readonly AwaitedResult[]> {
+    const request = { kind: "results", ...(waitsOutOutage && { waitsOutOutage }) } as const;
+    return (await this.#request("results", request)).results.map(withResult);
   }
 
   async #request<Kind extends MeshResponse["kind"]>(
@@ -298,6 +310,13 @@ export class MeshRequests implements StepStore {
     for (const pending of this.#inFlight) pending.resolve(ABORTED_RESPONSE);
     while (this.#first !== undefined) this.#shift()?.resolve(ABORTED_RESPONSE);
   }
+}
+
+function withResult<Stored extends { readonly resultJson: string }>({
+  resultJson,
+  ...fields
+}: Stored): Omit<Stored, "resultJson"> & { readonly result: unknown } {
+  return { ...fields, result: resultJson === "" ? null : parse(resultJson) };
 }
 
 function lengthOf(request: MeshRequest): number {

@@ -32,7 +32,12 @@ const CAUSED_BY = "\ncaused by: ";
 
 export type AttemptResult =
   | { readonly kind: "result"; readonly json: string }
-  | { readonly kind: "failure"; readonly failure: TaskFailure }
+  | {
+      readonly kind: "failure";
+      readonly failure: TaskFailure;
+      /** The first steps whose errors have made a workflow fail. */
+      readonly failedSteps?: readonly string[];
+    }
   | { readonly kind: "suspended"; readonly suspension: Suspension }
   /**
    * The handler did not run, or was terminated by something else. Another node gets the task. `lost` means that
@@ -339,4 +344,11 @@ function remainingAfterList(list: readonly unknown[], budget: number, depth: num
 
 function elementCountOf(view: ArrayBufferView): number {
   return "length" in view && typeof view.length === "number" ? view.length : 0;
+}
+
+/** The line for the worker's log. */
+export function describeFailure(result: Extract<AttemptResult, { kind: "failure" }>): string {
+  const { name = "", message = "" } = result.failure.error ?? {};
+  const steps = result.failedSteps?.map((step) => JSON.stringify(step)).join(", ");
+  return `an attempt failed: ${name}: ${message}${steps === undefined ? "" : ` (in step ${steps})`}`;
 }

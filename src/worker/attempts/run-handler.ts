@@ -24,9 +24,10 @@ import {
   resultOf,
 } from "./outcome.js";
 import type { TaskAssignment } from "./executor/attempt.js";
-import type { PlacedAttempt } from "./executor/handler-place.js";
+import type { PlacedAttempt, SendWake } from "./executor/handler-place.js";
 import { type Interruption, StartedAsWorkflow } from "./replay/run-state.js";
 import { isLate, UNSTARTED_RESULT } from "./start-deadline.js";
+import { type ThreadRuns, threadRuns } from "./steps/thread-runs.js";
 import { enableTimerHook } from "./steps/timer-hook.js";
 import { monotonicMs } from "./real-time.js";
 import { workflowOptionsOf } from "./workflow/declaration.js";
@@ -97,7 +98,9 @@ export interface RunHandlerOptions extends PlacedAttempt {
   /** Wraps the handler. Default: it is called directly. */
   readonly around?: AroundHandler | undefined;
   /** Sends the wake event of a suspended run. It is called after that run's attempt has been reported. */
-  readonly wake?: ((taskId: string, fence: number) => void) | undefined;
+  readonly wake?: SendWake | undefined;
+  /** Default: those of this thread. */
+  readonly thread?: ThreadRuns | undefined;
   /** Outermost first. */
   readonly middleware?: readonly WorkerMiddleware[] | undefined;
 }
@@ -109,9 +112,13 @@ export type AroundHandler = (assignment: TaskAssignment, run: () => unknown) => 
 const unusableResultFailures = new WeakMap<object, TaskFailure>();
 
 const resumableRuns = new ResumableRuns<AttemptContext>();
+/** The runs that were suspended during a step's backoff, or while they waited for a limiter. */
+const parkedRuns = new ResumableRuns<AttemptContext>();
 
 /** Whether any run of a task type has used steps in this thread. If none has, the type's timers are not observed. */
 const usesSteps = Object.create(null) as Record<string, boolean | undefined>;
+
+const MAX_LOGGED_STEPS = 10;
 
 /** The outcome of an aborted attempt. */
 const ABORTED_RESULT = handedBack("it was told to stop");
@@ -124,7 +131,7 @@ export async function runHandler(
   options: RunHandlerOptions,
   workflow = workflowOptionsOf(options.handler),
 ): Promise<AttemptResult> {
-  const { assignment, stopOrder, maxResultBytes } = options;
+  const { assignment, stopOrder, maxResultBytes, thread = threadRuns } = options;
   const { taskId, type } = assignment;
   let data: unknown;
   try {
@@ -137,13 +144,21 @@ export async function runHandler(
   if (isLate(assignment)) return UNSTARTED_RESULT;
   // A replay would restart the native timers of such a task, so its runs continue in place if they can.
   const hasNativeWork = assignment.resumed === true && resumableRuns.has(taskId);
-  const suspendedContext = hasNativeWork ? resumableRuns.take(taskId) : undefined;
+  const parkedContext = assignment.resumed === true ? parkedRuns.take(taskId) : undefined;
+  const wokenContext = hasNativeWork ? resumableRuns.take(taskId) : undefined;
+  const isParked = parkedContext?.run.steps.run.isBlocked === true;
+  // The suspension has unwound any middleware, which may have closed what the handler uses.
+  const suspendedContext =
+    (isParked && !options.middleware?.length ? parkedContext : undefined) ?? wokenContext;
   const mayUseSteps = workflow !== undefined || (usesSteps[type] ?? options.handler.length > 1);
   const disableHook = mayUseSteps || assignment.resumed === true ? enableTimerHook() : undefined;
   const context =
     suspendedContext !== undefined && (await suspendedContext.continueIn(options))
       ? suspendedContext
       : new AttemptContext(options, disableHook !== undefined, wake);
+  if (parkedContext !== context) parkedContext?.run.usedSteps?.run.close();
+  if (wokenContext !== context) wokenContext?.run.usedSteps?.run.close();
+  thread.onAttemptStarted();
   const untrack = writerTracker.add(context.run, context.run.trackingPeriod, type);
   try {
     // The task may have been cancelled during the wait above.
@@ -158,6 +173,9 @@ export async function runHandler(
     if (interruption?.kind === "suspended") {
       if (hasNativeWork && interruption.isResumable)
         resumableRuns.holdWeakly(taskId, assignment.fence, context);
+      const mayHoldLimiter = context.run.steps.run.isBlocked || thread.isLimited(type);
+      if (mayHoldLimiter && interruption.isResumable)
+        parkedRuns.holdWeakly(taskId, assignment.fence, context);
       return { kind: "suspended", suspension: await suspensionOf(context, interruption) };
     }
     if (mayUseSteps && assignment.resumed === true) await recordEarlyReturn(context);
@@ -174,14 +192,10 @@ export async function runHandler(
         {},
       );
     if (context.run.isRejectedWrite(error)) return handedBack(REDIS_FULL);
-    const taskFailure = unusableResultFailures.get(error as object) ?? failureOf(error);
-    const isFinal = context.run.usedSteps?.run.errors.isFinal(error) === true;
-    return {
-      kind: "failure",
-      failure: isFinal ? { ...taskFailure, retryable: false } : taskFailure,
-    };
+    return failureResult(error, context);
   } finally {
     untrack();
+    thread.onAttemptFinished();
     context.close();
     noteUseOfSteps(type, context.run.usedSteps?.run.hasSteps === true);
     disableHook?.();
@@ -189,6 +203,23 @@ export async function runHandler(
     const returned = context.run.usedSteps?.run.functions.waitForReturn();
     if (returned !== undefined) await returned;
   }
+}
+
+function failureResult(error: unknown, { run, context }: AttemptContext): AttemptResult {
+  const taskFailure = unusableResultFailures.get(error as object) ?? failureOf(error);
+  const steps = run.usedSteps;
+  if (steps === undefined) return { kind: "failure", failure: taskFailure };
+  const failedSteps = steps.workflow?.errors.failedSteps.slice(0, MAX_LOGGED_STEPS) ?? [];
+  for (const step of failedSteps) context.log.error(`step "${step}" failed`);
+  return {
+    kind: "failure",
+    ...(failedSteps.length > 0 && { failedSteps }),
+    failure: {
+      ...taskFailure,
+      ...(steps.run.errors.isFinal(error) && { retryable: false }),
+      ...(steps.run.resetsAttempts && { resetsAttempts: true }),
+    },
+  };
 }
 
 function wake(context: AttemptContext): void {
@@ -263,8 +294,11 @@ function runChain(
         result = await runChain(options, task, attempt, index + 1);
       } catch (error) {
         // Error reporters skip the failures that will be retried.
-        if (attempt.run.usedSteps?.run.errors.isFinal(error) === true)
-          Object.assign(attempt.context, { isLastAttempt: true });
+        const { run } = attempt.run.usedSteps ?? {};
+        if (run !== undefined)
+          Object.assign(attempt.context, {
+            isLastAttempt: run.isLastAttempt || run.errors.isFinal(error),
+          });
         throw error;
       }
       if (index + 1 === options.middleware?.length) requireStorable(result, options.maxResultBytes);

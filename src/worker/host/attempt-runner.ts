@@ -174,9 +174,9 @@ export class AttemptRunner {
             outbox.add({ kind: "request", number, requestId, request }),
           ),
       },
-      wake: (taskId, fence) => {
-        onWake?.();
-        outbox.add({ kind: "wake", run: { taskId, fence } });
+      wake: (taskId, fence, event) => {
+        if (event === undefined) onWake?.();
+        outbox.add({ kind: "wake", run: { taskId, fence, event } });
       },
     });
   }

@@ -200,7 +200,7 @@ test("lost runs are replayed a few at a time", async () => {
 
 test("a stopping worker sends wakes until it has stopped, and leaves replays to the leader", () => {
   const sent: [string, AbortSignal][] = [];
-  const sender = new WakeSender((taskId, _fence, signal) => {
+  const sender = new WakeSender(({ taskId }, signal) => {
     sent.push([taskId, signal]);
     return Promise.resolve();
   });

@@ -2,6 +2,7 @@
 import { readFileSync } from "node:fs";
 import ts from "typescript";
 import { expect, test, vi } from "vitest";
+import { checkBranchingProgram } from "./branching-programs.js";
 import { interpret } from "./interpreter.mjs";
 import { checkOrdinaryProgram } from "./ordinary-programs.js";
 import { checkProgram, checkStopped } from "./programs.js";
@@ -64,4 +65,16 @@ test("a handler that finishes after an abort has no effect", { timeout: 600_000 
   expect(failed.length, [`${failed.length} failed`, ...failed.slice(0, 5).flat()].join("\n")).toBe(
     0,
   );
+});
+
+test("each branch gets its own results, or its task stops", { timeout: 3_600_000 }, async () => {
+  const runs = Math.ceil(RUNS / 5);
+  const failed: object[] = [];
+
+  for (let seed = FIRST_SEED; seed < FIRST_SEED + runs; seed += 1) {
+    const { violations, program } = await checkBranchingProgram(seed);
+    if (violations.length > 0) failed.push({ seed, violations, program });
+  }
+
+  expect(failed).toEqual([]);
 });

@@ -14,8 +14,12 @@ import {
 import type { AttemptResult } from "../../../src/worker/attempts/outcome.js";
 import { runHandler } from "../../../src/worker/attempts/run-handler.js";
 import type { NewStep, StoredStep } from "../../../src/worker/attempts/steps/step-log.js";
+import { ThreadRuns } from "../../../src/worker/attempts/steps/thread-runs.js";
 import { StopOrder } from "../../../src/worker/attempts/stop-order.js";
-import { workflow } from "../../../src/worker/attempts/workflow/declaration.js";
+import {
+  workflow,
+  type WorkflowOptions,
+} from "../../../src/worker/attempts/workflow/declaration.js";
 import { assignmentOf } from "../../support/worker/support.js";
 import {
   monotonicMs as now,
@@ -39,6 +43,8 @@ export interface Process {
 
 export type SimulatedHandler = (ctx: HandlerContext, process: Process) => unknown;
 
+export const CANCELLED: AttemptResult = { kind: "handed-back", reason: "cancelled", lost: false };
+
 const HOP_MS = 2;
 const TAKEOVER_MS = 1_000;
 const PROVISIONAL_MS = 60_000;
@@ -50,10 +56,18 @@ class WorkerProcess implements Process {
   isAlive = true;
   /** Suspended runs are stored by task ID and must not outlive their process, so each process uses a new ID. */
   readonly taskId = `task-${(processCount += 1)}`;
+  readonly thread = new ThreadRuns();
   readonly native = (ms: number): Promise<void> =>
     new Promise((resolve) => startNativeTimer(ms, resolve, () => this.isAlive));
   readonly io = (ms: number): Promise<void> =>
     new Promise((resolve) => startTimer(ms, () => this.isAlive && resolve()));
+}
+
+/** What the tasks of one worker share. */
+interface Worker {
+  process: WorkerProcess;
+  readonly tasks: SimulatedTask[];
+  slots: number;
 }
 
 export class SimulatedTask {
@@ -75,6 +89,11 @@ export class SimulatedTask {
   handler: SimulatedHandler;
   isWorkflow = false;
   backoffMs = 600;
+  options: WorkflowOptions = {};
+  /** The kinds of the requests that the mesh has received. */
+  readonly requests: string[] = [];
+  isChildDead = (_id: string) => false;
+  readonly worker: Worker;
   eventValue = (_name: string) => "true";
   middleware: readonly WorkerMiddleware[] = [];
   /** Whether every run goes to another worker, because the previous one has no free slot. */
@@ -88,7 +107,10 @@ export class SimulatedTask {
    */
   outage: { readonly fromMs: number; readonly toMs: number; readonly target: string } | undefined;
   readonly #events = new Map<string, number>();
-  #process = new WorkerProcess();
+  readonly #eventValues = new Map<string, string>();
+  /** During a rollback: the outcome that follows it. */
+  #afterRollback: AttemptResult | undefined;
+  #isPending = false;
   #running: { readonly fence: number; readonly order: StopOrder } | undefined;
   #suspended: { readonly suspension: Suspension; readonly atMs: number } | undefined;
   #fence = 0;
@@ -96,22 +118,33 @@ export class SimulatedTask {
   #attempt = 1;
   #startedAtMs = 0;
 
-  constructor(handler: SimulatedHandler) {
-    reset();
+  constructor(handler: SimulatedHandler, worker?: Worker) {
+    if (worker === undefined) reset();
+    this.worker = worker ?? { process: new WorkerProcess(), tasks: [], slots: Infinity };
+    this.worker.tasks.push(this);
     this.handler = handler;
   }
 
+  /** Runs all unfinished tasks of the worker. */
   async finish(): Promise<AttemptResult | undefined> {
-    this.#assign();
-    await runUntil(() => this.outcome !== undefined, this.maxMs);
+    const { tasks } = this.worker;
+    for (const task of tasks) task.#assign();
+    await runUntil(() => tasks.every((task) => task.outcome ?? task.isCancelled), this.maxMs);
     return this.outcome;
   }
 
-  /** An operator's retry of the dead task. */
-  retry(): Promise<AttemptResult | undefined> {
+  /** An operator's retry of the dead or cancelled task. */
+  retry({ failed = false } = {}): Promise<AttemptResult | undefined> {
     this.outcome = undefined;
+    this.isCancelled = false;
     this.#attempt = 1;
+    if (failed) this.#mark("rerun");
     return this.finish();
+  }
+
+  /** Such as `shared-name:draft`. */
+  get notices(): string[] {
+    return this.records.flatMap(({ name }) => /^taskmesh:notice:(.*)/.exec(name)?.[1] ?? []);
   }
 
   /** The names of the steps that the last replay passed without asking for them. */
@@ -135,18 +168,41 @@ export class SimulatedTask {
       else if (fault === "stall") running?.order.request("lease-lost");
       else if (fault === "timeout") running?.order.request("timed-out");
       else this.#exitProcess();
-      if (fault === "shutdown" || running === undefined) return;
-      this.#running = undefined;
-      this.#suspendedFence = 0;
-      startTimer(TAKEOVER_MS, () => this.#assign());
+      if (fault !== "shutdown") this.#loseAttempt();
     });
+  }
+
+  #loseAttempt(): void {
+    if (this.#running === undefined) return;
+    this.#running = undefined;
+    this.#suspendedFence = 0;
+    startTimer(TAKEOVER_MS, () => this.#assign());
   }
 
   /** The worker stays alive, and its handler continues. */
   #cancel(): void {
-    this.isCancelled = true;
+    if (this.#afterRollback !== undefined) return;
     this.#running?.order.request("cancelled");
     this.#running = this.#suspended = undefined;
+    this.#suspendedFence = 0;
+    this.isCancelled = this.outcome !== undefined || !this.#startRollback(CANCELLED);
+    this.#assignPending();
+  }
+
+  #startRollback(outcome: AttemptResult): boolean {
+    const isUndoable = this.records.some(({ name }) => name.startsWith("taskmesh:undoable:"));
+    if (!isUndoable || this.#afterRollback !== undefined) return false;
+    this.#afterRollback = outcome;
+    this.#attempt = 1;
+    this.#mark("rollback");
+    startTimer(HOP_MS, () => this.#assign());
+    return true;
+  }
+
+  #mark(marker: string): void {
+    const fence = (this.#fence += 1);
+    const name = `taskmesh:${marker}:${fence}`;
+    this.records.push({ kind: StepKind.RUN, name, value: "", fence, atMs: now() });
   }
 
   #isDown(target: string): boolean {
@@ -156,27 +212,38 @@ export class SimulatedTask {
   }
 
   #exitProcess(): void {
-    this.#process.isAlive = false;
-    this.#process = new WorkerProcess();
-    const fence = this.#fence;
-    if (now() - (this.#suspended?.atMs ?? -Infinity) < PROVISIONAL_MS)
-      startTimer(TAKEOVER_MS, () => this.#sendEvent(`taskmesh:wake:${fence}`));
+    this.worker.process.isAlive = false;
+    this.worker.process = new WorkerProcess();
+    for (const task of this.worker.tasks) {
+      const fence = task.#fence;
+      if (now() - (task.#suspended?.atMs ?? -Infinity) < PROVISIONAL_MS)
+        startTimer(TAKEOVER_MS, () => task.#sendEvent(`taskmesh:wake:${fence}`));
+      task.#loseAttempt();
+    }
   }
 
-  #sendEvent(name: string): void {
+  #sendEvent(name: string, value?: string): void {
     if (!this.#events.has(name)) this.#events.set(name, now());
+    if (value !== undefined) this.#eventValues.set(name, value);
     this.#resumeIfDue();
   }
 
+  #assignPending(): void {
+    for (const task of this.worker.tasks) if (task.#isPending) task.#assign();
+  }
+
   #assign(): void {
-    if (this.isCancelled) return;
+    if (this.isCancelled || (this.outcome ?? this.#running ?? this.#suspended)) return;
+    const { tasks, slots } = this.worker;
+    this.#isPending = tasks.filter((task) => task.#running).length >= slots;
+    if (this.#isPending) return;
     const running = (this.#running = { fence: (this.#fence += 1), order: new StopOrder() });
     const { fence, order } = running;
-    if (this.hasBusyWorkers) this.#process = new WorkerProcess();
-    const process = this.#process;
+    if (this.hasBusyWorkers) this.worker.process = new WorkerProcess();
+    const { process } = this.worker;
     this.#startedAtMs = now();
     order.onRequested(() => running === this.#running && this.stopped.set(order, undefined));
-    const { taskId } = process;
+    const taskId = `${process.taskId}-${tasks.indexOf(this)}`;
     const sendRequest = async (request: MeshRequest): Promise<MeshResponse> => {
       if (!process.isAlive) await process.io(0);
       await sleep(HOP_MS);
@@ -192,10 +259,11 @@ export class SimulatedTask {
     };
     void runHandler({
       handler: this.isWorkflow
-        ? workflow(handler, { backoff: { delayMs: this.backoffMs } })
+        ? workflow(handler, { backoff: { delayMs: this.backoffMs }, ...this.options })
         : handler,
       middleware: this.middleware,
       stopOrder: order,
+      thread: process.thread,
       assignment: assignmentOf("job", {
         taskId,
         fence,
@@ -204,8 +272,10 @@ export class SimulatedTask {
         resumed: fence > 1,
       }),
       listener: { progress: () => undefined, line: () => undefined, sendRequest },
-      wake: (_, target) =>
-        void process.io(HOP_MS).then(() => this.#sendEvent(`taskmesh:wake:${target}`)),
+      wake: (_, target, event) =>
+        void process
+          .io(HOP_MS)
+          .then(() => this.#sendEvent(event?.name ?? `taskmesh:wake:${target}`, event?.value)),
       maxResultBytes: 1_000_000,
       nowMs: now,
     }).then(async (result) => {
@@ -215,6 +285,7 @@ export class SimulatedTask {
       this.#running = undefined;
       this.#report(result);
       if (order.isDraining) this.#exitProcess();
+      this.#assignPending();
     });
   }
 
@@ -222,7 +293,13 @@ export class SimulatedTask {
     this.history.push(result);
     this.slotMs += now() - this.#startedAtMs;
     this.#suspendedFence = result.kind === "suspended" ? this.#fence : 0;
-    if (result.kind === "suspended") {
+    const failure = result.kind === "failure" ? result.failure : undefined;
+    const suspension = result.kind === "suspended" ? result.suspension : undefined;
+    if ((failure ?? suspension)?.resetsAttempts) this.#attempt = 1;
+    if (suspension?.rolledBack) {
+      [this.outcome, this.#afterRollback] = [this.#afterRollback, undefined];
+      this.#mark("rolled-back");
+    } else if (result.kind === "suspended") {
       this.#suspended = { suspension: result.suspension, atMs: now() };
       this.#resumeIfDue();
     } else if (
@@ -232,7 +309,11 @@ export class SimulatedTask {
     ) {
       this.#attempt += 1;
       startTimer(TAKEOVER_MS, () => this.#assign());
-    } else {
+    } else if (
+      !failure ||
+      failure.error?.name === "ReplayDivergedError" ||
+      !this.#startRollback(result)
+    ) {
       this.outcome = result;
       this.finishedAtMs = now();
     }
@@ -249,6 +330,9 @@ export class SimulatedTask {
     const dueMs = Math.min(
       suspended.atMs + snoozeMs,
       children ? Math.max(0, ...this.children.values()) + CHILD_MS : Infinity,
+      ...events.map(
+        (name) => (this.children.get(name.replace("taskmesh:child:", "")) ?? Infinity) + CHILD_MS,
+      ),
       ...sleeps.map((name) => dueAtOf(StepKind.SLEEP, name)),
       ...events.map((name) => this.#events.get(name) ?? dueAtOf(StepKind.EVENT, name)),
     );
@@ -262,8 +346,16 @@ export class SimulatedTask {
 
   #respond(request: MeshRequest, isCurrent: boolean): MeshResponse {
     if (!isCurrent) return rejection("already_ended");
+    this.requests.push(request.kind);
+    if (request.kind === "outcomes")
+      return {
+        kind: "related",
+        results: request.ids.map((id) => this.#outcomeOf(id)),
+        nextCursor: "",
+      };
     if (request.kind === "record") {
-      const { step } = request;
+      const isUndoable = request.step.kind === StepKind.UNDOABLE;
+      const step = isUndoable ? { ...request.step, kind: StepKind.RUN } : request.step;
       const code = this.rejectWrite(step);
       if (code !== undefined) return rejection(code);
       if (!this.records.some(({ kind, name }) => kind === step.kind && name === step.name))
@@ -310,6 +402,13 @@ export class SimulatedTask {
     return { kind: "steps", steps, suspendedFence: this.#suspendedFence };
   }
 
+  /** A child returns its data. */
+  #outcomeOf(id: string) {
+    const isRunning = now() < (this.children.get(id) ?? 0) + CHILD_MS;
+    const status = isRunning ? "running" : this.isChildDead(id) ? "dead" : "completed";
+    return { id, type: "", status, error: null, resultJson: this.childData.get(id) ?? "" } as const;
+  }
+
   #stepAt(position: number): StoredStep {
     const { kind, name, value, fence, atMs, durationMs } = this.records[
       position
@@ -320,7 +419,11 @@ export class SimulatedTask {
     const wakeAtMs = atMs + (durationMs ?? Infinity);
     const arrivedAtMs = kind === StepKind.EVENT ? (this.#events.get(name) ?? Infinity) : Infinity;
     if (arrivedAtMs < wakeAtMs)
-      return { ...step, value: this.eventValue(name), finishedAtMs: arrivedAtMs };
+      return {
+        ...step,
+        value: this.#eventValues.get(name) ?? this.eventValue(name),
+        finishedAtMs: arrivedAtMs,
+      };
     if (this.#startedAtMs < wakeAtMs) return { ...step, wakeAtMs, status: StepStatus.WAITING };
     const status = kind === StepKind.SLEEP ? StepStatus.COMPLETED : StepStatus.TIMED_OUT;
     return { ...step, status, wakeAtMs, finishedAtMs: wakeAtMs };

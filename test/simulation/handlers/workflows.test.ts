@@ -9,38 +9,12 @@ import {
   workflow,
 } from "../../../src/sdk/worker/index.js";
 import { type HandlerContext, NonRetryableError } from "../../../src/worker/attempts/handler.js";
-import { type SimulatedHandler, SimulatedTask } from "./simulated-task.js";
+import { SimulatedTask } from "./simulated-task.js";
 import { monotonicMs, runUntil, startTimer } from "./virtual-clock.js";
+import { deadWith, service, workflowTask } from "./workflow-task.js";
 
 vi.mock("../../../src/worker/attempts/real-time.js", () => import("./virtual-clock.js"));
 
-function workflowTask(handler: SimulatedHandler): SimulatedTask {
-  return Object.assign(new SimulatedTask(handler), { isWorkflow: true });
-}
-
-/** @param failures how often each step fails before it succeeds */
-function service(failures: Record<string, number> = {}) {
-  const done: string[] = [];
-  const act = (ctx: HandlerContext, name: string) =>
-    ctx.step(name, () => {
-      if ((failures[name] = (failures[name] ?? 0) - 1) >= 0) throw new Error(`${name} failed`);
-      done.push(name);
-    });
-  const saga = async (ctx: HandlerContext) => {
-    await act(ctx, "book");
-    try {
-      await act(ctx, "charge");
-    } catch (error) {
-      await act(ctx, "cancel");
-      throw error;
-    }
-  };
-  return { done, act, saga };
-}
-
-const deadWith = (text: string) => ({
-  failure: { retryable: false, error: { message: expect.stringContaining(text) as string } },
-});
 const markersOf = (task: SimulatedTask) => task.records.map(({ name }) => name);
 
 describe("an operator's retry", () => {

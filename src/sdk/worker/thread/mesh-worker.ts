@@ -31,6 +31,7 @@ import type { Capacity, LogLine, ThreadSettings, ToApplication } from "../messag
 import { AssignedTasks } from "./assigned-tasks.js";
 import { NodeStream, type MeshConnectionOptions } from "./node-stream.js";
 import { FALLBACK_TYPE, MAX_PREFETCH } from "../../../contract/worker-protocol.js";
+import { describeFailure } from "../../../worker/attempts/outcome.js";
 
 /** Time allowed for the last stream to close cleanly. */
 const CLOSE_GRACE_MS = 50;
@@ -400,8 +401,8 @@ export class MeshWorker {
       this.#log(level, `an attempt was handed back: ${result.reason}`, fields);
       return;
     }
-    const { name = "", message = "", stack = "" } = result.failure.error ?? {};
-    this.#log("warn", `an attempt failed: ${name}: ${message}`, { ...fields, stack });
+    const { stack = "" } = result.failure.error ?? {};
+    this.#log("warn", describeFailure(result), { ...fields, stack });
   }
 
   #log(level: LogLine["level"], message: string, fields: object = {}): void {

@@ -10,7 +10,7 @@ import {
   type HandlerOutput,
   type TaskAssignment,
 } from "./attempt.js";
-import type { HandlerPlace, WakeListener } from "./handler-place.js";
+import type { HandlerPlace, SendWake, WakeListener } from "./handler-place.js";
 import type { RegisteredType, HandlerRegistry } from "./handler-registry.js";
 import type { AbortReason } from "../handler.js";
 import { Waiters } from "./waiters.js";
@@ -47,8 +47,8 @@ export class Executor {
     () => this.#returnPrefetched(),
   );
   #slots: number;
-  readonly #wake = (taskId: string, fence: number): void =>
-    this.#wakeListener?.onWake({ taskId, fence });
+  readonly #wake: SendWake = (taskId, fence, event) =>
+    this.#wakeListener?.onWake({ taskId, fence, event });
   #wakeListener: WakeListener | undefined;
   #permitUntilMs = Number.POSITIVE_INFINITY;
   #completed = 0;

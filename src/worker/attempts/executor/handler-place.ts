@@ -47,7 +47,11 @@ export interface HandlerPlace {
 export interface SuspendedRun {
   readonly taskId: string;
   readonly fence: number;
+  /** Replaces the wake event, to report the outcome of a step that has outlived its attempt. */
+  readonly event?: { readonly name: string; readonly value: string } | undefined;
 }
+
+export type SendWake = (taskId: string, fence: number, event?: SuspendedRun["event"]) => void;
 
 export interface WakeListener {
   /** The run has made a call, returned or thrown, and waits for its task. */

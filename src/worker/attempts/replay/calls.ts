@@ -3,12 +3,20 @@ import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js"
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import type { StepLog, StoredStep } from "../steps/step-log.js";
 
-/** The replay could run a child twice, skip one, or take another branch after a stored error. */
+/** The replay could run a child twice, skip one, use another branch's result or take another branch than before. */
 export class ReplayDivergedError extends Error {
   override readonly name = "ReplayDivergedError";
 }
 
-export interface Call {
+/** Set in a workflow. */
+export interface CallNames {
+  /** The label without the number of a repeated name. */
+  readonly name?: string | undefined;
+  /** Replaces the key across runs, because a step that has been undone gets another label. */
+  readonly identity?: string;
+}
+
+export interface Call extends CallNames {
   /** Such as `step "charge"`. */
   readonly label: string;
   /** The label and how often it has been used. It is the same in every run. */
@@ -17,6 +25,10 @@ export interface Call {
   stored?: StoredStep | undefined;
   /** The call's outcome has a position in the step log, but has not reached the handler. */
   isSettling?: boolean;
+  /** Set if the call followed I/O or a native timer, or the outcome of another task, as it does behind a limiter. */
+  trigger?: "io" | "task" | undefined;
+  /** Whether an earlier run went on from its outcome, beyond this run. Undefined if its causes do not show that. */
+  wasPassed?: () => boolean | undefined;
 }
 
 export interface RecordedCall {
@@ -32,6 +44,8 @@ export class Calls {
   /** The step or wait whose outcome the handler received last. */
   lastDelivered: Call | undefined;
   deliveries = 0;
+  /** The highest position among the stored outcomes that the handler has received. */
+  lastStoredPosition = -1;
   /** Whether a call other than the first has followed a native timer or I/O, instead of an outcome. */
   hasUnprompted = false;
   /** Whether the handler has made a call while another was open. */

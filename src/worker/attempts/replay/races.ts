@@ -56,6 +56,10 @@ export class Races {
     this.#suspender = suspender;
   }
 
+  get hasUndecided(): boolean {
+    return this.#undecided.size > 0;
+  }
+
   /** Call it once the log is loaded. */
   read(): void {
     for (const [, { position, value = "" }] of this.#log.markers("races:")) {

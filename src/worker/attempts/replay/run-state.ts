@@ -4,13 +4,20 @@ import { warnAboutJsonLoss } from "../../../contract/task-types/warnings.js";
 import { StepKind, type Suspension } from "../../../gen/mesh/v1/steps.js";
 import { NonRetryableError } from "../handler.js";
 import { OpenWaits } from "../steps/open-waits.js";
+import { PendingCalls } from "../steps/pending-calls.js";
+import { type ThreadRun, ThreadRuns } from "../steps/thread-runs.js";
 import { monotonicMs, setImmediate } from "../real-time.js";
 import { type StepFunction, StepFunctions } from "../steps/step-function.js";
 import { StepLog, type StepStore, type StoredStep } from "../steps/step-log.js";
 import { type OpenWait, Suspender } from "../steps/suspender.js";
 import { serializeResult, type StepDefaults, type StepPolicy } from "../steps/step-arguments.js";
-import { type HandlerObserver, observeRaces, type TimerObserver } from "../steps/timer-hook.js";
-import { type Call, Calls, isStep } from "./calls.js";
+import {
+  type HandlerObserver,
+  observeRaces,
+  type TimerObserver,
+  unobserved,
+} from "../steps/timer-hook.js";
+import { type Call, type CallNames, Calls, isStep } from "./calls.js";
 import { Races } from "./races.js";
 import { StepFailures } from "./step-failures.js";
 import { Timers } from "./timers.js";
@@ -21,11 +28,27 @@ export type Interruption =
   | { readonly kind: "suspended"; readonly suspension: Suspension; readonly isResumable: boolean }
   | { readonly kind: "diverged"; readonly error: Error };
 
+/** The handler, or in a workflow also the function of a step. */
+export interface Caller {
+  readonly turns: Turns;
+  readonly calls: Calls;
+}
+
+/** Follows the steps and waits of a workflow's handler. */
+export interface Sequencer {
+  onCall(call: Call): void;
+  onDelivered(call: Call): void;
+  /** Called between turns. Returns whether a call must continue before the next one. */
+  advance(): boolean;
+  onSuspended(): void;
+  close(): void;
+}
+
 /** What becomes of the errors of steps. Plain handlers and workflows each have their own rules. */
 export interface ErrorRules {
-  onCall(call: Call): void;
+  onCall(call: Call, caller: Caller): void;
   /** Returns an error if the handler has inspected an inexact copy of an error, and now does something new. */
-  wrongBranchError(label: string): Error | undefined;
+  wrongBranchError(label: string, caller: Caller): Error | undefined;
   /** Called when the handler or a middleware has thrown. Resolves with the error to pass on. */
   onThrown(thrown: unknown, isOutermost: boolean): Promise<unknown>;
   /** Whether the error makes the task dead, although it may have attempts left. */
@@ -46,7 +69,18 @@ export interface RunOptions {
   readonly store: StepStore;
   /** The stored steps, if they have already been read. */
   readonly steps?: readonly StoredStep[];
-  readonly task: StepDefaults & { readonly type: string; readonly isLastAttempt: boolean };
+  readonly task: StepDefaults & {
+    readonly id: string;
+    readonly type: string;
+    readonly isLastAttempt: boolean;
+    readonly dataLength?: number;
+  };
+  /** Default: the run is alone. */
+  readonly thread?: ThreadRuns | undefined;
+  /** The fence of the current attempt. */
+  readonly fence?: () => number;
+  /** Sends an event to the task, even after the attempt has ended. */
+  readonly sendEvent?: (name: string, value: string) => void;
   readonly hasOrderedKey?: boolean | undefined;
   /** Called before a step's error is stored. If it returns a promise that rejects, that error replaces it. */
   readonly onStepError?: (error: unknown) => Promise<unknown> | undefined;
@@ -71,19 +105,29 @@ const MAX_KEPT_TIMER_MS = 60_000;
 const IO_LINGER_MS = 1_000;
 /** A longer timer wakes its task itself. This is a fallback in case its worker has exited. */
 const TIMER_FALLBACK_MS = 10_000;
+/** The same for a run that has given up its slot while it waits for another run. */
+const YIELD: OpenWait = { snoozeMs: 60_000 };
 
-export class RunState {
+export class RunState implements ThreadRun {
   readonly options: RunOptions;
   readonly log: StepLog;
   readonly calls: Calls;
-  readonly turns = new Turns(() => this.#startTurn());
+  readonly startedAtMs = monotonicMs();
+  readonly turns: Turns;
+  readonly thread: ThreadRuns;
+  readonly pending = new PendingCalls(() => this.#parkIfInactive());
+  sequencer: Sequencer | undefined;
+  onJoin: HandlerObserver["onJoin"] = () => undefined;
+  countsConsecutiveFailures = false;
+  /** Whether the run has snoozed itself, to be replayed. */
+  isRestarting = false;
   readonly timers: Timers;
   readonly races: Races;
   /** The errors of a plain handler. */
   readonly failures: StepFailures;
   errors: ErrorRules;
-  /** May append markers that must precede any other write. */
-  beforeAppend: (() => void) | undefined;
+  /** These may append markers that must precede any other write. */
+  readonly beforeAppend: (() => void)[] = [];
   readonly functions: StepFunctions;
   readonly suspender: Suspender;
   readonly waits: OpenWaits;
@@ -94,16 +138,19 @@ export class RunState {
   #racesWritten: Promise<unknown> | undefined;
   #timerWait: OpenWait | undefined;
   #isAbandoned = false;
+  #isClosed = false;
+  #hasYielded = false;
+  /** When the suspended run became active. */
+  #wokenAtMs = Infinity;
   #isRead = false;
   #nestedCount = 0;
 
   constructor(options: RunOptions) {
     const { store } = options;
     this.options = options;
-    this.log = new StepLog(store, options.steps, () => {
-      this.beforeAppend?.();
-      void this.recordRaces();
-    });
+    this.thread = options.thread ?? new ThreadRuns();
+    this.turns = new Turns(() => this.#startTurn(), this.thread);
+    this.log = new StepLog(store, options.steps, () => this.writeMarkers());
     this.calls = new Calls(this.log);
     this.timers = new Timers(this.log, this.calls, this.turns);
     this.errors = this.failures = new StepFailures(this.log, this.calls, this.turns);
@@ -120,9 +167,17 @@ export class RunState {
         },
         onSuspended: (suspension, isResumable) => {
           this.waits.stop();
+          this.#hasYielded = this.suspender.waits.delete(YIELD);
+          if (this.#hasYielded || this.#racesHiddenBranch) this.thread.onSuspendedIdle(this);
+          this.sequencer?.onSuspended();
+          this.#parkIfInactive();
+          if (this.resetsAttempts) suspension.resetsAttempts = true;
           options.onInterrupted({ kind: "suspended", suspension, isResumable });
         },
-        onActivity: options.onActivity,
+        onActivity: () => {
+          this.#wokenAtMs = Math.min(this.#wokenAtMs, monotonicMs());
+          options.onActivity();
+        },
       },
       options.isSimulated !== true,
       () => Math.max(this.#replayLingerMs, options.minLingerMs?.() ?? 0),
@@ -130,6 +185,46 @@ export class RunState {
     this.waits = new OpenWaits(store, this.suspender);
     this.races = new Races(this.log, this.calls, this.turns, this.suspender);
     observeRaces();
+    this.thread.activate(this);
+  }
+
+  get type(): string {
+    return this.options.task.type;
+  }
+
+  get length(): number {
+    return this.log.length + (this.options.task.dataLength ?? 0);
+  }
+
+  get dueMs(): number {
+    return this.#isClosed ? -Infinity : Math.min(this.#wokenAtMs, this.waits.dueMs);
+  }
+
+  get isIdle(): boolean {
+    return !this.suspender.isBusy && this.pending.size + this.timers.live.size === 0;
+  }
+
+  get progress(): number {
+    return this.turns.number;
+  }
+
+  get resetsAttempts(): boolean {
+    return this.countsConsecutiveFailures && this.log.hasProgressed;
+  }
+
+  /** Whether a retryable error now makes the task dead. */
+  get isLastAttempt(): boolean {
+    const { isLastAttempt, maxAttempts } = this.options.task;
+    return this.resetsAttempts ? maxAttempts === 1 : isLastAttempt;
+  }
+
+  /** Whether the suspended run is in the middle of a call, or has only given up its slot. */
+  get isBlocked(): boolean {
+    return this.pending.size > 0 || this.#hasYielded;
+  }
+
+  get isClosed(): boolean {
+    return this.#isClosed;
   }
 
   get isInStep(): boolean {
@@ -155,28 +250,33 @@ export class RunState {
   };
 
   /** Call it synchronously, when the handler makes a request whose response is not stored. */
-  beginRequest(label: string): Call {
-    const { turns, calls, suspender, options } = this;
+  beginRequest(label: string, caller: Caller = this): Call {
+    const [{ turns, calls }, { suspender, options }] = [caller, this];
     const turnBefore = turns.number;
     turns.enter();
     const call = calls.begin(label, turns.number > 1 && !turns.isPrompted);
-    suspender.isAboutToWait = false;
-    if (suspender.isEnding) return call;
-    if (options.unobservedSinceMs !== undefined && this.hasSteps && turns.number > turnBefore)
-      this.#writeRace("call:", this.timers.unobserved.markerFor(call, options.unobservedSinceMs));
-    const divergence = this.errors.wrongBranchError(label);
-    this.errors.onCall(call);
-    this.races.onCall(call, turns.number > turnBefore);
+    if (!turns.isPrompted) call.trigger = this.thread.triggerOf(this.type, turns.number > 1);
+    if (caller === this) {
+      suspender.isAboutToWait = false;
+      suspender.waits.delete(YIELD);
+      if (suspender.isEnding) return call;
+      if (options.unobservedSinceMs !== undefined && this.hasSteps && turns.number > turnBefore)
+        this.#writeRace("call:", this.timers.unobserved.markerFor(call, options.unobservedSinceMs));
+      this.races.onCall(call, turns.number > turnBefore);
+    }
+    const divergence = this.errors.wrongBranchError(label, caller);
+    this.errors.onCall(call, caller);
     if (divergence !== undefined) this.diverge(divergence);
     return call;
   }
 
   /** Call it synchronously, when the handler starts a step or a wait. */
-  begin(label: string): Call {
-    const call = this.beginRequest(label);
+  begin(label: string, names?: CallNames): Call {
+    const call = Object.assign(this.beginRequest(label), names);
     this.hasSteps = true;
     this.calls.open.set(call.key, call);
     this.timers.onCall(call);
+    this.sequencer?.onCall(call);
     return call;
   }
 
@@ -238,6 +338,12 @@ export class RunState {
     if (this.#isAbandoned) return never();
   }
 
+  /** Starts the writes that would otherwise share the next commit. */
+  writeMarkers(): void {
+    for (const write of this.beforeAppend) write();
+    void this.recordRaces();
+  }
+
   /** Resolves once the races and other decisions so far are durable. No call may have an effect before that. */
   recordRaces(): Promise<unknown> | undefined {
     for (const value of this.timers.takeMarkers()) this.#writeRace("timers:", value);
@@ -260,12 +366,18 @@ export class RunState {
     this.calls.open.delete(call.key);
     this.calls.lastDelivered = call;
     this.calls.deliveries += 1;
+    const { position = -1 } = call.stored ?? {};
+    this.calls.lastStoredPosition = Math.max(this.calls.lastStoredPosition, position);
+    this.sequencer?.onDelivered(call);
     this.suspender.isAboutToWait = false;
   }
 
   /** Called when the task has been assigned to this suspended run again. */
   resume(): void {
     this.suspender.resume();
+    this.#wokenAtMs = Infinity;
+    this.log.hasProgressed = false;
+    this.thread.activate(this);
     this.turns.schedule();
     // Let the calls that woke the task run before the waits that have finished since then.
     void this.suspender.track(async () => {
@@ -276,7 +388,7 @@ export class RunState {
 
   /** Called when the handler returns. Abandons the run if its result cannot be trusted. */
   async checkResult(): Promise<void> {
-    const divergence = this.errors.wrongBranchError("the end of the handler");
+    const divergence = this.errors.wrongBranchError("the end of the handler", this);
     // Lets the calls start that the handler did not await.
     await endOfMicrotasks();
     if (this.log.isLoading) await this.ready().then(endOfMicrotasks, () => undefined);
@@ -290,6 +402,7 @@ export class RunState {
     this.waits.clear();
     this.timers.close();
     this.races.close();
+    this.sequencer?.close();
     this.functions.abortAll();
     if (this.suspender.snoozeMs === undefined && !this.suspender.isBusy) return true;
     return this.suspender.drain(willRunAgain);
@@ -297,6 +410,7 @@ export class RunState {
 
   /** Fails the attempt without the handler being able to catch the error. */
   diverge(error: Error): void {
+    if (this.sequencer !== undefined) this.functions.interrupt();
     if (this.#isAbandoned) return;
     this.#isAbandoned = true;
     void (async () => {
@@ -311,18 +425,47 @@ export class RunState {
     this.waits.clear();
     this.timers.close();
     this.races.close();
+    this.sequencer?.close();
     this.suspender.close();
+    this.#isClosed = true;
+    this.#parkIfInactive();
+  }
+
+  yieldSlot(): void {
+    if (this.suspender.waits.has(YIELD)) return;
+    this.suspender.waits.add(YIELD);
+    this.suspender.isAboutToWait = true;
+    this.suspender.check();
+  }
+
+  release(): void {
+    this.pending.release();
+    this.close();
+  }
+
+  /** Whether a wait races something that is neither a call nor a timer. */
+  get #racesHiddenBranch(): boolean {
+    return this.races.hasUndecided && this.calls.open.size + this.timers.live.size < 2;
+  }
+
+  #parkIfInactive(): void {
+    if (this.#isClosed || this.suspender.isSuspended)
+      this.thread.deactivate(this, this.pending.size > 0);
   }
 
   #startTurn(): void {
     const { timers, turns, suspender } = this;
     this.races.update();
+    if (!suspender.isSuspended && this.sequencer?.advance() === true) {
+      turns.schedule();
+      return;
+    }
     if (timers.advance()) return;
     const next = turns.waiting.findLast(
       (turn) =>
         turn.isHeld !== true &&
         timers.blockerOf(turn) === undefined &&
-        !this.#waitsForAddedStep(turn),
+        !(turn.isEarly ?? this.#waitsForAddedStep(turn)),
     );
     if (this.#timerWait !== undefined) suspender.waits.delete(this.#timerWait);
     const held = next === undefined ? turns.waiting.at(-1) : undefined;
@@ -357,7 +500,7 @@ export class RunState {
   /** A replay that has stored nothing may have been woken by the very timer or I/O that it now waits for. */
   get #replayLingerMs(): number {
     const { log, timers, calls, options } = this;
-    if (log.steps.length === 0 || options.isDraining()) return 0;
+    if (log.steps.length === 0 || options.isDraining() || this.suspender.waits.has(YIELD)) return 0;
     const maxMs = Math.min(MAX_KEPT_TIMER_MS, (options.timeoutMs ?? Infinity) / 2);
     const awaited = [...timers.live].filter(
       (timer) =>
@@ -376,7 +519,7 @@ export class RunState {
 
   /** Makes the handler's next effect wait for the write of a marker. */
   beforeNextEffect(write: Promise<unknown>, subject: string): void {
-    const written = Promise.all([this.#racesWritten, write]);
+    const written = unobserved.all([this.#racesWritten, write]);
     this.#racesWritten = written.catch((cause: unknown) => {
       this.options.store.signal.throwIfAborted();
       // A replay could not follow anything that the handler did next, including its catch blocks.

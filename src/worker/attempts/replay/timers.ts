@@ -243,7 +243,8 @@ export class Timers {
     if (this.#log.isLoading) return true;
     const [order = Infinity] = timer.orders;
     const stored = this.#turns.waiting.filter(
-      ({ call, isHeld }) => call.stored !== undefined && isHeld !== true,
+      ({ call, isHeld, isEarly }) =>
+        call.stored !== undefined && isHeld !== true && isEarly !== true,
     );
     const first = stored.at(-1);
     const blocks = (turn: Turn): boolean => this.blockerOf(turn, [timer]) !== undefined;

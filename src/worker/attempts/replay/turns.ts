@@ -5,6 +5,7 @@
 // 2. The outcomes of the steps and waits that the handler has asked for, by their position in the task's steps.
 // A race therefore keeps its winner, and children of parallel branches keep their numbers.
 import { afterMicrotasks } from "../builtins.js";
+import type { ThreadRuns } from "../steps/thread-runs.js";
 import type { Call } from "./calls.js";
 
 /** An outcome that waits to be delivered. */
@@ -14,6 +15,8 @@ export interface Turn {
   readonly deliver: () => void;
   /** It waits for the winner of a race. See races.ts. */
   isHeld?: boolean;
+  /** Whether it waits for the outcome that preceded it. Set only in a strict replay; see outcome-order.ts. */
+  isEarly?: boolean | undefined;
 }
 
 export function endOfMicrotasks(): Promise<void> {
@@ -29,6 +32,7 @@ export class Turns {
   isPrompted = false;
   isInTurn = false;
   readonly #betweenTurns: () => void;
+  readonly #thread: Pick<ThreadRuns, "onDelivery"> | undefined;
   /** Requests that have a response, by their number. */
   readonly #responses = new Map<number, () => void>();
   #requestsMade = 0;
@@ -36,8 +40,13 @@ export class Turns {
   #isScheduled = false;
 
   /** @param betweenTurns is called when the next turn may start */
-  constructor(betweenTurns: () => void) {
+  constructor(betweenTurns: () => void, thread?: Pick<ThreadRuns, "onDelivery">) {
     this.#betweenTurns = betweenTurns;
+    this.#thread = thread;
+  }
+
+  get hasRequests(): boolean {
+    return this.#requestsDelivered < this.#requestsMade;
   }
 
   /** Called when the handler is active. Starts a turn unless one is in progress. */
@@ -83,7 +92,7 @@ export class Turns {
 
   /** Delivers the next response, or `turn` if no request is in flight. */
   deliver(turn: Turn | undefined): void {
-    if (this.#requestsDelivered < this.#requestsMade) {
+    if (this.hasRequests) {
       this.#responses.get(this.#requestsDelivered)?.();
       if (!this.#responses.delete(this.#requestsDelivered)) return;
       this.#requestsDelivered += 1;
@@ -92,6 +101,7 @@ export class Turns {
       this.waiting.splice(this.waiting.lastIndexOf(turn), 1);
       turn.deliver();
     }
+    this.#thread?.onDelivery();
     this.enter(true);
   }
 }

@@ -3,6 +3,7 @@
 import { monotonicMs, startTimer } from "../real-time.js";
 import { keyOf, type StepStore, type StoredStep } from "./step-log.js";
 import type { OpenWait, Suspender } from "./suspender.js";
+import { unobserved } from "./timer-hook.js";
 
 /** Returns the current state of a wait's step. */
 export type FindStep = (step: Pick<StoredStep, "kind" | "name">) => Promise<StoredStep | undefined>;
@@ -35,6 +36,14 @@ export class OpenWaits {
     this.#suspender = suspender;
   }
 
+  /** When the earliest wait is due. */
+  get dueMs(): number {
+    return [...this.#checks.keys()].reduce(
+      (min, { dueMs = min }) => Math.min(min, dueMs),
+      Infinity,
+    );
+  }
+
   /** Resolves only if the wait finishes during this run. */
   watch<Outcome>(wait: WatchedWait<Outcome>): Promise<Outcome> {
     return new Promise((resolve, reject) => {
@@ -59,7 +68,7 @@ export class OpenWaits {
     let steps: Promise<ReadonlyMap<string, StoredStep>> | undefined;
     const list = async () => new Map((await this.#store.list()).map((one) => [keyOf(one), one]));
     const find: FindStep = async (step) => (await (steps ??= list())).get(keyOf(step));
-    await Promise.all(
+    await unobserved.all(
       Array.from(this.#checks, ([{ dueMs = Infinity }, check]) => check(find, dueMs <= startMs)),
     );
     this.#intervalMs = Math.max(POLL_MS, (monotonicMs() - startMs) / MAX_POLL_TIME_FRACTION);

@@ -34,6 +34,7 @@ export interface StepPolicy {
   readonly maxAttempts: number | undefined;
   /** The delay after the step's nth failure. */
   readonly backoffMs: (failures: number) => number;
+  readonly undo?: StepOptions["undo"];
 }
 
 export function checkName(method: string, name: unknown): void {
@@ -59,6 +60,12 @@ export function calledTwiceError(method: string, name: string): Error {
   );
 }
 
+export function needsWorkflowError(feature: string): Error {
+  return new NonRetryableError(
+    `${feature} needs a task that has started as a workflow; wrap the handler in workflow(), and let older tasks finish first`,
+  );
+}
+
 /** A negative duration counts as zero, because `deadline - Date.now()` is negative on replay. */
 export function validateDuration(field: string, ms: unknown): number {
   if (typeof ms === "number" && ms <= SUBMISSION_LIMITS.aheadMs) return Math.max(0, Math.ceil(ms));
@@ -81,8 +88,10 @@ export function includesDescendants(options: ChildrenOptions | undefined): boole
 }
 
 export function validatePolicy(options: StepOptions, defaults: StepDefaults = {}): StepPolicy {
-  checkKeys("ctx.step: options", options, ["timeoutMs", "maxAttempts", "backoff"]);
-  const { timeoutMs = defaults.timeoutMs, maxAttempts } = options;
+  checkKeys("ctx.step: options", options, ["timeoutMs", "maxAttempts", "backoff", "undo"]);
+  const { timeoutMs = defaults.timeoutMs, maxAttempts, undo } = options;
+  if (undo !== undefined && typeof undo !== "function")
+    throw new NonRetryableError("ctx.step: undo must be a function");
   if (options.backoff !== undefined)
     checkKeys("ctx.step: backoff", options.backoff, Object.keys(DEFAULT_BACKOFF));
   const backoff: StepDefaults["backoff"] = options.backoff ?? defaults.backoff ?? {};
@@ -117,7 +126,7 @@ export function validatePolicy(options: StepOptions, defaults: StepDefaults = {}
     const factor = type === "fixed" ? 1 : 2 ** Math.min(failures - 1, 40);
     return Math.min(maxMs, Math.round(delayMs * factor * (1 + jitter * Math.random())));
   };
-  return { timeoutMs, maxAttempts: maxAttempts ?? defaults.maxAttempts, backoffMs };
+  return { timeoutMs, maxAttempts: maxAttempts ?? defaults.maxAttempts, backoffMs, undo };
 }
 
 /** How long a run keeps its slot during a backoff. Undefined if the backoff is too long for that. */
@@ -125,7 +134,7 @@ export function backoffLingerMs(delayMs: number): number | undefined {
   return delayMs <= SHORT_BACKOFF_MS ? 1.5 * SHORT_BACKOFF_MS : undefined;
 }
 
-function checkKeys(subject: string, options: unknown, keys: readonly string[]): void {
+export function checkKeys(subject: string, options: unknown, keys: readonly string[]): void {
   if (
     typeof options !== "object" ||
     options === null ||

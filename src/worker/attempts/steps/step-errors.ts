@@ -1,6 +1,11 @@
 // Stores a step's error as JSON, and makes a copy of it for a replay.
 import { createHash } from "node:crypto";
-import { NonRetryableError, RetryAfterError, StepTimeoutError } from "../handler.js";
+import {
+  ChildFailedError,
+  NonRetryableError,
+  RetryAfterError,
+  StepTimeoutError,
+} from "../handler.js";
 import { propertyOf, taskErrorOf } from "../outcome.js";
 
 const MAX_CAUSES = 3;
@@ -46,6 +51,7 @@ const BUILT_IN_CLASSES = [
   NonRetryableError,
   RetryAfterError,
   StepTimeoutError,
+  ChildFailedError,
 ];
 
 /**

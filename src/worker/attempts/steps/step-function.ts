@@ -5,6 +5,7 @@ import { KEY_HOLD_MS } from "../../../contract/worker-protocol.js";
 import { AttemptAborted, StepTimeoutError } from "../handler.js";
 import { startTimer } from "../real-time.js";
 import type { StepPolicy } from "./step-arguments.js";
+import { unobserved } from "./timer-hook.js";
 
 /** The step whose function the current code was called from. */
 export interface StepScope {
@@ -15,23 +16,27 @@ export interface StepScope {
   /** This step or an enclosing one has a timeout. */
   readonly isTimed?: boolean;
   hasNested?: boolean;
-  /** The function may still be running, alongside the step's next try. */
-  hasTimedOut?: boolean;
+  /** The try has timed out or failed, but its code may still be running, alongside the step's next try. */
+  isDiscarded?: boolean;
   /**
    * Set if the function called `ctx.snooze`, or if the end of the run interrupted a nested step of a workflow. Its
    * result is then discarded, even if it caught the error.
    */
   interruption?: Error;
+  onFinished?: () => unknown;
 }
 
 export type StepFunction = (signal: AbortSignal) => unknown;
+
+/** A step with an undo may finish for this long after its attempt. Aborting it would leave its effect unknown. */
+export const UNDOABLE_GRACE_MS = 30_000;
 
 const scopes = new AsyncLocalStorage<StepScope>();
 
 export class StepFunctions {
   readonly #signal: () => AbortSignal;
-  /** The controllers of the running functions that were given a signal. */
-  readonly #controllers = new Set<AbortController>();
+  /** These abort the running functions that were given a signal. */
+  readonly #aborts = new Set<(reason: unknown) => void>();
   /** The calls that have not returned, by step name. Undefined unless the task has an ordered or debounce key. */
   readonly #unreturned: Map<string, Promise<unknown>> | undefined;
   readonly #onError: ((error: unknown) => Promise<unknown> | undefined) | undefined;
@@ -75,12 +80,21 @@ export class StepFunctions {
       throw error;
     } finally {
       scope.isRunning = false;
+      scope.onFinished?.();
     }
+  }
+
+  /** Discards the results of the steps that enclose the caller, even if they catch the returned error. */
+  interrupt(innermost = this.scope): Error {
+    const error = new AttemptAborted("superseded");
+    for (let scope = innermost; scope?.isRunning === true; scope = scope.parent)
+      scope.interruption ??= error;
+    return error;
   }
 
   /** Call it when the handler has finished. */
   abortAll(): void {
-    for (const controller of this.#controllers) controller.abort(new AttemptAborted("superseded"));
+    for (const abort of this.#aborts) abort(new AttemptAborted("superseded"));
   }
 
   /**
@@ -95,7 +109,7 @@ export class StepFunctions {
         for (const name of names) this.#unreturned?.delete(name);
         resolve();
       });
-      void Promise.allSettled(calls).then(stopTimer).then(resolve);
+      void unobserved.allSettled(calls).then(stopTimer).then(resolve);
     });
   }
 
@@ -110,14 +124,19 @@ export class StepFunctions {
   async #withSignal(
     scope: StepScope,
     run: StepFunction,
-    { timeoutMs }: StepPolicy,
+    { timeoutMs, undo }: StepPolicy,
   ): Promise<unknown> {
     const { name } = scope;
     const controller = new AbortController();
     const attemptSignal = this.#signal();
-    const forwardAbort = (): void => controller.abort(attemptSignal.reason);
+    let stopGrace: (() => void) | undefined;
+    const abort = (reason: unknown): void => {
+      if (undo === undefined) controller.abort(reason);
+      else stopGrace ??= startTimer(UNDOABLE_GRACE_MS, () => controller.abort(reason));
+    };
+    const forwardAbort = (): void => abort(attemptSignal.reason);
     let stopTimer: (() => void) | undefined;
-    this.#controllers.add(controller);
+    this.#aborts.add(abort);
     setMaxListeners(0, attemptSignal);
     attemptSignal.addEventListener("abort", forwardAbort);
     try {
@@ -127,7 +146,7 @@ export class StepFunctions {
             const error = new StepTimeoutError(
               `step "${name}" did not finish within ${timeoutMs} ms`,
             );
-            scope.hasTimedOut = true;
+            scope.isDiscarded = true;
             reject(error);
             controller.abort(error);
           });
@@ -137,7 +156,8 @@ export class StepFunctions {
     } finally {
       stopTimer?.();
       attemptSignal.removeEventListener("abort", forwardAbort);
-      this.#controllers.delete(controller);
+      stopGrace?.();
+      this.#aborts.delete(abort);
     }
   }
 }

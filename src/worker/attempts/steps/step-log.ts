@@ -1,7 +1,9 @@
 // A task's step log: the steps that earlier runs stored and those that this run appends.
 import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js";
+import type { NoticeKind } from "../../../contract/replay-notices.js";
 import { type Step, StepKind, type StepWrite } from "../../../gen/mesh/v1/steps.js";
 import { monotonicMs } from "../real-time.js";
+import { unobserved } from "./timer-hook.js";
 
 export interface StoredStep extends Pick<
   Step,
@@ -33,9 +35,14 @@ const MAX_NOTICE_SUBJECT = 200;
 
 export class StepLog {
   isLoading = false;
+  /** Whether this run has stored a step or started a wait of the handler. */
+  hasProgressed = false;
+  /** The characters in the values that this run has read and written. */
+  length = 0;
   readonly #store: StepStore;
   readonly #beforeAppend: () => void;
   readonly #notices = new Set<string>();
+  readonly #lastPositions = new Map<string, number>();
   #steps: readonly StoredStep[] | undefined;
   #byName: ReadonlyMap<string, StoredStep> = new Map();
   #loading: Promise<void> | undefined;
@@ -64,6 +71,11 @@ export class StepLog {
 
   get hasAppended(): boolean {
     return this.#nextPosition > FIRST_NEW_POSITION;
+  }
+
+  /** The number of records, including those of this run. */
+  get count(): number {
+    return this.steps.length + this.#nextPosition - FIRST_NEW_POSITION;
   }
 
   /** The steps that earlier runs stored. Empty until `load` has resolved. */
@@ -102,6 +114,14 @@ export class StepLog {
     }
   }
 
+  /** The position of the last stored marker with this prefix, or -1. The log must be loaded. */
+  lastPositionOf(prefix: string): number {
+    const position =
+      this.#lastPositions.get(prefix) ?? [...this.markers(prefix)].at(-1)?.[1].position ?? -1;
+    this.#lastPositions.set(prefix, position);
+    return position;
+  }
+
   /**
    * Resolves with the step's position once it is durable. Concurrent calls to the mesh could be reordered, so
    * only one batch of writes is in flight.
@@ -112,13 +132,15 @@ export class StepLog {
     const index = this.#unsent.push({ step, queuedAtMs: monotonicMs() }) - 1;
     if (index === 0) {
       this.#lastBatch = this.#lastBatch.then(() =>
-        Promise.allSettled(
+        unobserved.allSettled(
           this.#unsent.splice(0).map((one) => this.#record(one.step, one.queuedAtMs)),
         ),
       );
     }
     const result = (await this.#lastBatch)[index];
     if (result?.status === "rejected") throw result.reason;
+    this.hasProgressed ||= !step.name.startsWith(RESERVED_STEP_PREFIX);
+    this.length += step.value.length;
     return position;
   }
 
@@ -139,14 +161,21 @@ export class StepLog {
     return this.appendMarker(`${prefix}${number}`, value);
   }
 
-  /** Reports a hazard of a plain handler. Only operators read the marker, so it has no position and may be lost. */
-  addNotice(kind: "child-changed" | "step-rerun", subject: string): void {
+  /** Reports a replay that may be wrong. Only operators read the marker, so it may be lost. */
+  addNotice(kind: NoticeKind, subject: string): void {
     const name = `notice:${kind}:${Array.from(subject).slice(0, MAX_NOTICE_SUBJECT).join("")}`;
     if (this.findMarker(name) !== undefined || this.#notices.has(name)) return;
     this.#notices.add(name);
-    this.#store
-      .record({ kind: StepKind.RUN, name: RESERVED_STEP_PREFIX + name, value: "", durationMs: 0 })
-      .catch(() => undefined);
+    const notice = {
+      kind: StepKind.RUN,
+      name: RESERVED_STEP_PREFIX + name,
+      value: "",
+      durationMs: 0,
+    };
+    // The first record of a workflow must be its own marker.
+    (this.steps.length === 0 ? this.append(notice) : this.#store.record(notice)).catch(
+      () => undefined,
+    );
   }
 
   /** The mesh derives a step's start from its duration, so that must include the wait for earlier writes. */
@@ -167,6 +196,7 @@ export class StepLog {
 
   #setSteps(steps: readonly StoredStep[]): void {
     this.#steps = [...steps];
+    for (const { value = "" } of steps) this.length += value.length;
     this.#byName = new Map(steps.map((step) => [keyOf(step), step]));
   }
 }

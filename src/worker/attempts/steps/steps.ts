@@ -3,11 +3,12 @@
 // An unfinished wait returns a promise that does not settle, so no `catch` block can mistake it for a failure.
 import { setTimeout as delay } from "node:timers/promises";
 import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js";
-import { StepKind, StepStatus } from "../../../gen/mesh/v1/steps.js";
+import { StepKind, StepStatus, type Suspension } from "../../../gen/mesh/v1/steps.js";
 import {
   type AsJson,
   AttemptAborted,
   type ChildrenOptions,
+  type ChildTask,
   type EventOptions,
   NonRetryableError,
   type StepOptions,
@@ -18,8 +19,11 @@ import { monotonicMs } from "../real-time.js";
 import { type Call, isStep, labelFor, ReplayDivergedError } from "../replay/calls.js";
 import { never, type RunOptions, RunState, WORKFLOW_MARKER } from "../replay/run-state.js";
 import type { WorkflowOptions } from "../workflow/declaration.js";
+import type { PreparedRequest } from "../workflow/child-record.js";
+import type { ChildReader, InvokedChild } from "../workflow/child-results.js";
+import { Patches } from "../workflow/patches.js";
 import { Workflow } from "../workflow/workflow.js";
-import type { ChildrenWait } from "./children-wait.js";
+import { type ChildrenWait, findCheckpoint } from "./children-wait.js";
 import {
   backoffLingerMs,
   calledTwiceError,
@@ -28,6 +32,7 @@ import {
   validateTimeout,
   checkName,
   includesDescendants,
+  needsWorkflowError,
   type StepPolicy,
   parseResult,
 } from "./step-arguments.js";
@@ -49,7 +54,10 @@ export interface SettledOutcome {
   readonly value: unknown;
 }
 
-type Wait = Pick<StoredStep, "kind" | "name">;
+interface Wait extends Pick<StoredStep, "kind" | "name"> {
+  /** The name without its number. */
+  readonly given?: string;
+}
 
 /** Finished waits that have no position yet sort after everything that has one, by finish time. */
 const UNPOSITIONED_ORDER = 2 ** 32;
@@ -63,6 +71,7 @@ export class Steps {
   /** Undefined if the task has the rules of a plain handler. */
   workflow: Workflow | undefined;
   readonly #usedNames = new Set<string>();
+  #patches: Patches | undefined;
   #isDeclared = false;
 
   constructor(options: RunOptions) {
@@ -84,24 +93,58 @@ export class Steps {
         "a step, wait or child came before the workflow; apply workflow() to the outermost handler",
       );
     this.#isDeclared = true;
-    const start = (): Workflow =>
-      (this.workflow = new Workflow(run, options, () => this.snoozeFor(0)));
-    if (hasChildren === undefined || !run.options.store.isResumed) {
-      start();
-      return undefined;
-    }
+    const start = (): Promise<void> | undefined =>
+      (this.workflow = new Workflow(run, options, (extra) => this.snoozeFor(0, extra))).start();
+    if (hasChildren === undefined || !run.options.store.isResumed) return start();
     return run.log.load().then(async () => {
       const isPlain =
         run.log.findMarker(WORKFLOW_MARKER) === undefined &&
         (run.log.steps.some(({ fence }) => fence !== 0) || (await hasChildren()));
-      if (!isPlain) start();
+      if (!isPlain) await start();
     });
   }
 
-  async step<Result>(
+  step<Result>(
     name: string,
     run: (signal: AbortSignal) => Result,
-    options?: StepOptions,
+    options?: StepOptions<never>,
+  ): Promise<AsJson<Awaited<Result>>> {
+    return this.#releasable(() => this.#step(name, run, options as StepOptions | undefined));
+  }
+
+  /** @param prepare is that of the child's submission */
+  invoke(
+    reader: ChildReader,
+    child: Omit<InvokedChild, "id">,
+    prepare: () => PreparedRequest<ChildTask>,
+  ): Promise<unknown> {
+    return this.#releasable(async () => {
+      const { workflow } = this;
+      this.#requireBetweenSteps("invoke");
+      if (workflow === undefined) throw needsWorkflowError("ctx.invoke");
+      const { id } = await this.#request(`submit "${child.type}"`, prepare);
+      return parseResult(await workflow.childResult(reader, { ...child, id }));
+    });
+  }
+
+  patched(name: string): boolean {
+    const { run, workflow } = this;
+    this.#requireBetweenSteps("patched");
+    checkName("patched", name);
+    if (!this.#isDeclared) throw needsWorkflowError("ctx.patched");
+    const recorded = workflow?.path.calls ?? run.calls.recorded;
+    return (this.#patches ??= new Patches(run, recorded, workflow?.children.traces)).decide(name);
+  }
+
+  /** A call inside a step always settles. */
+  #releasable<Value>(call: () => Promise<Value>): Promise<Value> {
+    return this.run.isInStep ? call() : this.run.pending.watch(call);
+  }
+
+  async #step<Result>(
+    name: string,
+    run: (signal: AbortSignal) => Result,
+    options: StepOptions | undefined,
   ): Promise<AsJson<Awaited<Result>>> {
     if (typeof run !== "function")
       throw new NonRetryableError("ctx.step takes a name and a function");
@@ -109,6 +152,7 @@ export class Steps {
     if (this.workflow !== undefined)
       return parseResult(await this.workflow.step(name, run, options)) as AsJson<Awaited<Result>>;
     const policy = options === undefined ? undefined : validatePolicy(options);
+    if (policy?.undo !== undefined) throw needsWorkflowError("ctx.step: undo");
     const key = this.#claimName("step", { kind: StepKind.RUN, name });
     try {
       const json = await (this.run.isInStep
@@ -163,6 +207,10 @@ export class Steps {
     if (run.suspender.isEnding) return never();
     const check = start(descendants);
     const call = run.begin("waitForChildren");
+    const stored = findCheckpoint(run.log, Number.parseInt(call.key, 10));
+    const admitted = this.workflow?.admitRequest(undefined, stored === undefined);
+    if (admitted !== undefined) await admitted;
+    this.workflow?.errors.onWait();
     const { value, position } = await this.#sendInOrder(check)
       .then((finished) => finished ?? this.#watch({ children: true, descendants, check }))
       .catch((error: unknown) => {
@@ -175,6 +223,7 @@ export class Steps {
   }
 
   snooze(ms: number): never {
+    if (this.workflow?.rollback !== undefined && !this.run.isInStep) throw new TaskSnoozed(ms);
     const error = new TaskSnoozed(this.snoozeFor(validateDuration("ctx.snooze: ms", ms)));
     for (let { scope } = this.run.functions; scope !== undefined; scope = scope.parent)
       scope.interruption = error;
@@ -185,14 +234,21 @@ export class Steps {
    * Makes a request whose response is not stored.
    * @param start is called synchronously. It returns the function that sends the request.
    */
-  async request<Value>(label: string, start: () => () => Promise<Value>): Promise<Value> {
-    const { run } = this;
-    this.workflow?.admitCall();
-    if (run.isInStep) return start()();
-    if (run.isInterrupted) return never();
+  request<Value>(label: string, start: () => PreparedRequest<Value>): Promise<Value> {
+    return this.#releasable(() => this.#request(label, start));
+  }
+
+  async #request<Value>(label: string, start: () => PreparedRequest<Value>): Promise<Value> {
+    const { run, workflow } = this;
+    const { isInStep } = run;
+    workflow?.requireLiveScope();
+    if (!isInStep && run.isInterrupted) return never();
     const send = start();
-    run.beginRequest(label);
-    return this.#sendInOrder(send);
+    if (!isInStep) run.beginRequest(label);
+    const { child } = send;
+    const admitted = child && workflow?.admitRequest(child, !workflow.children.has(child.slot));
+    if (admitted !== undefined) await admitted;
+    return isInStep ? send() : this.#sendInOrder(send);
   }
 
   /**
@@ -206,8 +262,11 @@ export class Steps {
   ): Promise<SettledOutcome & { readonly hasRunningSteps: boolean }> {
     const { run } = this;
     if (run.isAbandoned) return never();
+    const thrown = outcome.isThrown ? { error: outcome.value } : undefined;
+    if (this.workflow?.rollback !== undefined) return this.workflow.block(thrown);
     if (run.suspender.snoozeMs === undefined) await run.suspender.ensureResumed();
     if (!outcome.isThrown && !run.isInterrupted) await run.checkResult();
+    if (isOutermost) this.workflow?.onSettled(thrown);
     if (this.run.isAbandoned) return never();
     const hasRunningSteps = !(await run.drain(outcome.isThrown || run.isInterrupted));
     if (run.isInterrupted) return never();
@@ -231,12 +290,14 @@ export class Steps {
   }
 
   /** Suspends the run without using an attempt, once its steps have committed. Returns the delay. */
-  snoozeFor(ms: number): number {
+  snoozeFor(ms: number, fields?: Partial<Suspension>): number {
     const { suspender, failures, timers, races } = this.run;
     if (suspender.snoozeMs === undefined) {
-      void suspender.ensureResumed()?.then(() => this.snoozeFor(ms));
+      void suspender.ensureResumed()?.then(() => this.snoozeFor(ms, fields));
       if (suspender.isSuspended) return ms;
       suspender.snoozeMs = ms;
+      suspender.snoozeFields = fields;
+      this.run.sequencer?.close();
       timers.close();
       races.close();
       if (this.workflow === undefined)
@@ -368,16 +429,17 @@ export class Steps {
   }
 
   async #wait(
-    wait: Wait,
+    { given, ...wait }: Wait,
     durationMs: number | undefined,
     lingerMs?: number,
   ): Promise<Pick<StoredStep, "status" | "value">> {
     const { run } = this;
     if (run.suspender.isEnding) return never();
     const isSleep = wait.kind === StepKind.SLEEP;
-    const call = run.begin(labelFor(wait));
+    const call = run.begin(labelFor(wait), { name: given && labelFor({ ...wait, name: given }) });
     await run.ready();
     const stored = run.log.find(wait.kind, wait.name);
+    if (this.workflow !== undefined) await this.workflow.admitWait(call, stored);
     let remainingMs = durationMs ?? Infinity;
     if (stored === undefined) {
       if (this.run.suspender.isEnding) return never();
@@ -449,7 +511,8 @@ export class Steps {
   #claimWait(method: string, kind: StepKind, name: string): Wait {
     this.#requireBetweenSteps(method);
     checkName(method, name);
-    if (this.workflow !== undefined) return { kind, name: this.workflow.nameOf(kind, name) };
+    if (this.workflow !== undefined)
+      return { kind, name: this.workflow.nameOf(kind, name), given: name };
     this.#claimName(method, { kind, name });
     return { kind, name };
   }

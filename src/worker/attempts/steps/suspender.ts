@@ -27,6 +27,8 @@ const DRAIN_TIMEOUT_MS = 5_000;
 export class Suspender {
   readonly waits = new Set<OpenWait>();
   snoozeMs: number | undefined;
+  /** Further fields for the suspension of a snooze. */
+  snoozeFields: Partial<Suspension> | undefined;
   /** Whether the handler's most recent action was to start a wait. */
   isAboutToWait = false;
   /** Whether the handler has settled. Its middleware may still continue afterwards. */
@@ -183,7 +185,8 @@ export class Suspender {
   #currentSuspension(): Suspension | undefined {
     const { snoozeMs } = this;
     // Other waits must not cut a snooze short.
-    if (snoozeMs !== undefined) return { sleeps: [], events: [], children: false, snoozeMs };
+    if (snoozeMs !== undefined)
+      return { sleeps: [], events: [], children: false, snoozeMs, ...this.snoozeFields };
     const waits = [...this.waits];
     if (this.hasFinished || waits.length === 0) return undefined;
     const snoozeWait = waits.find((wait) => wait.snoozeMs !== undefined);

@@ -26,6 +26,8 @@ export interface HandlerObserver {
     members: readonly unknown[],
     isLibrary: () => boolean,
   ) => void;
+  /** Called for Promise.all and Promise.allSettled. */
+  readonly onJoin: (result: Promise<unknown>, memberCount: number) => void;
 }
 
 const TIMER_MODULE =
@@ -132,15 +134,25 @@ function intercept(timeout: Timeout, callee: Callee): void {
 export function observeRaces(): void {
   if (observesRaces) return;
   observesRaces = true;
-  for (const name of ["race", "any"])
-    Reflect.set(
-      Promise,
-      name,
-      new Proxy(Reflect.get(Promise, name) as Combinator, { apply: startRace }),
-    );
+  const traps = { race: startRace, any: startRace, all: startJoin, allSettled: startJoin };
+  for (const [name, apply] of Object.entries(traps))
+    Reflect.set(Promise, name, new Proxy(Reflect.get(Promise, name) as Combinator, { apply }));
 }
 
+/** For the runtime's own use, which must not look like parallel branches of the handler. */
+export const unobserved = {
+  all: Promise.all.bind(Promise),
+  allSettled: Promise.allSettled.bind(Promise),
+};
+
 type Combinator = (members: unknown) => Promise<unknown>;
+
+function startJoin(combine: Combinator, receiver: unknown, [members]: unknown[]): Promise<unknown> {
+  const result = combine.call(receiver, members);
+  const count = Array.isArray(members) ? members.length : Infinity;
+  if (count > 1) observers.getStore()?.onJoin(result, count);
+  return result;
+}
 
 function startRace(combine: Combinator, receiver: unknown, [members]: unknown[]): Promise<unknown> {
   const result = combine.call(receiver, members);

@@ -15,6 +15,9 @@ import { childRequestOf, splitChildOptions } from "../steps/step-arguments.js";
 import { tryIdOf } from "../steps/step-errors.js";
 import type { StepScope } from "../steps/step-function.js";
 import type { StoredStep } from "../steps/step-log.js";
+import { unobserved } from "../steps/timer-hook.js";
+import type { Trace } from "./patches.js";
+import type { Effect } from "./recorded-path.js";
 
 /** Keeps a marker below the size limit of a step. */
 const MAX_MARKER_ENTRIES = 1_000;
@@ -54,7 +57,12 @@ interface ChildCall {
   readonly claims: Claims | undefined;
 }
 
+/** Sends a request of the handler. A workflow's submission also names its child. */
+export type PreparedRequest<Value> = (() => Promise<Value>) & { readonly child?: Required<Effect> };
+
 export class ChildRecord {
+  /** The markers of the children outside steps. */
+  readonly traces: Trace[] = [];
   /** The latest retry from a step. Without one, no child is detached. */
   readonly lastRetry: StoredStep | undefined;
   /** The children by ID, with their positions in the task's steps. New ones follow all stored steps. */
@@ -68,6 +76,7 @@ export class ChildRecord {
   readonly #claims = new WeakMap<StepScope | this, Map<string, Claims>>();
   /** The position of the last child of each outermost step, by the key of its call. */
   readonly #lastInStep = new Map<string, number>();
+  readonly #reached = new Set<string>();
   readonly #ambiguousSteps = new Set<string>();
   readonly #unwritten: Marker[] = [];
   #lastClaimed = -1;
@@ -79,7 +88,7 @@ export class ChildRecord {
     this.#markWorkflow = markWorkflow;
     const retries = Array.from(run.log.markers("retried:"), ([, marker]) => marker);
     this.lastRetry = retries.at(-1);
-    for (const [, { position, value = "" }] of run.log.markers("submitted:")) {
+    for (const [, { position, fence, value = "" }] of run.log.markers("submitted:")) {
       const { steps, entries } = JSON.parse(value) as Marker;
       if (
         this.#wasDiscarded(
@@ -90,8 +99,9 @@ export class ChildRecord {
         continue;
       entries.forEach((entry, index) => this.#remember(entry, position + index / entries.length));
       const name = steps.at(-1);
-      if (name !== undefined)
-        this.#lastInStep.set(`1 ${labelFor({ kind: StepKind.RUN, name })}`, position);
+      const isReached = (): boolean => this.#reached.has(entries.at(-1)?.slot ?? "");
+      if (name === undefined) this.traces.push({ position, fence, isReached });
+      else this.#lastInStep.set(`1 ${labelFor({ kind: StepKind.RUN, name })}`, position);
     }
   }
 
@@ -111,6 +121,10 @@ export class ChildRecord {
     );
   }
 
+  has(slot: string): boolean {
+    return this.#entries.get(slot)?.id !== undefined;
+  }
+
   isAmbiguousIn(step: string): boolean {
     return this.#ambiguousSteps.has(step);
   }
@@ -121,7 +135,7 @@ export class ChildRecord {
     type: string,
     data: unknown,
     options?: ChildOptions,
-  ): () => Promise<ChildTask> {
+  ): PreparedRequest<ChildTask> {
     const { key, submitOptions } = splitChildOptions(type, options);
     const steps: string[] = [];
     for (let { scope } = this.#run.functions; scope !== undefined; scope = scope.parent)
@@ -136,11 +150,13 @@ export class ChildRecord {
     }
     const slot = digestOf(JSON.stringify([type, request.child]));
     claims?.unclaimed.delete(slot);
-    return () => {
+    this.#reached.add(slot);
+    const send = (): Promise<ChildTask> => {
       const submission = this.#submit(store, { request, slot, steps, claims });
       this.submitting.add(submission);
       return submission.finally(() => this.submitting.delete(submission));
     };
+    return Object.assign(send, { child: { name: type, slot } });
   }
 
   /** Starts to write the new entries. They are durable before the handler's next effect. */
@@ -156,9 +172,9 @@ export class ChildRecord {
     let id = this.#entries.get(slot)?.id;
     if (id === undefined) {
       const identifying = this.#identify(store, call);
-      await (this.#identified = Promise.allSettled([this.#identified, identifying]).then(
-        () => undefined,
-      ));
+      await (this.#identified = unobserved
+        .allSettled([this.#identified, identifying])
+        .then(() => undefined));
       await identifying;
       // An abandoned run waits for the functions of its steps, so a call inside a step must settle.
       if (this.#run.isAbandoned) {
@@ -166,9 +182,9 @@ export class ChildRecord {
         return steps.length === 0 ? never() : Promise.reject(new AttemptAborted("superseded"));
       }
       const variant = this.#entries.get(slot)?.variant;
-      ({ id } = await store.submit(
-        variant ? { ...request, child: `${variant} ${request.child}` } : request,
-      ));
+      const child = variant ? `${variant} ${request.child}` : request.child;
+      ({ id } = await store.submit({ ...request, child, waitsOutOutage: true }));
+      this.#run.log.hasProgressed = true;
       this.#add(steps, { slot, id });
     }
     this.#lastClaimed = Math.max(this.#lastClaimed, this.positions.get(id) ?? -1);

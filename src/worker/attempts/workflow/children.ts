@@ -17,6 +17,7 @@ import {
   finishedChildren,
 } from "../steps/children-wait.js";
 import type { ChildRecord } from "./child-record.js";
+import { unobserved } from "../steps/timer-hook.js";
 
 /** The results of further failed children show their current status. */
 const MAX_STORED_FAILURES = 10_000;
@@ -54,15 +55,20 @@ export class WorkflowChildren {
     const valueOf = (checkpoint: Checkpoint, before: number): FinishedChildren =>
       finishedChildren(checkpoint, () => this.#results(descendants, checkpoint, before));
     return async () => {
-      await Promise.allSettled(record.submitting);
+      await unobserved.allSettled(record.submitting);
       if (run.isInterrupted) return undefined;
       run.suspender.waits.delete(poll);
       const marker = findCheckpoint(run.log, number);
       const stored = marker && (JSON.parse(marker.value ?? "") as Checkpoint);
       if (stored !== undefined && marker !== undefined && this.#stillHolds(stored, marker.position))
         return { value: valueOf(stored, marker.position), position: marker.position };
-      const before = record.nextPosition;
-      const { counted, isHeldByDetached } = await this.#count(descendants, before);
+      // A wait that an operator's retry has reopened omits the children that followed it.
+      const first = run.log.findMarker(checkpointNameOf(number));
+      const isRecount =
+        first !== undefined && !descendants && !record.hasPassedChildAfter(first.position);
+      const before = isRecount ? first.position : record.nextPosition;
+      const limit = isRecount && record.lastRetry === undefined ? stored?.total : undefined;
+      const { counted, isHeldByDetached } = await this.#count(descendants, before, limit);
       if (!isFinished(counted)) {
         const ageMs = Date.now() - (record.lastRetry?.startedAtMs ?? 0);
         poll.snoozeMs = Math.min(
@@ -70,7 +76,7 @@ export class WorkflowChildren {
           Math.max(POLL.minMs, Math.round(ageMs * POLL.fractionOfAge)),
         );
         if (isHeldByDetached) run.suspender.waits.add(poll);
-        record.write();
+        run.writeMarkers();
         return undefined;
       }
       const checkpoint = { ...counted, revision: (stored?.revision ?? -1) + 1 };
@@ -85,6 +91,7 @@ export class WorkflowChildren {
   /** Failed children may have been retried since. They count again unless the handler has acted on their failure. */
   #stillHolds({ completed, total }: Checkpoint, position: number): boolean {
     if (this.#record.hasPassedChildAfter(position)) return false;
+    if (completed < total && position < this.#run.log.lastPositionOf("rerun:")) return false;
     const isAction = (name: string): boolean =>
       !name.startsWith(RESERVED_STEP_PREFIX) ||
       name.startsWith(`${RESERVED_STEP_PREFIX}submitted:`);
@@ -99,6 +106,7 @@ export class WorkflowChildren {
   async #count(
     descendants: boolean,
     before: number,
+    limit: number | undefined,
   ): Promise<{ counted: Omit<Checkpoint, "revision">; isHeldByDetached: boolean }> {
     const { counts, index, incomplete } = await this.#mesh.childCounts(
       descendants ? "descendants" : "children",
@@ -106,11 +114,16 @@ export class WorkflowChildren {
     if (incomplete !== undefined) throw new NonRetryableError(`ctx.waitForChildren: ${incomplete}`);
     const hasFailures = isFinished(counts) && counts.completed < counts.total;
     const failed: Checkpoint["failed"] = {};
-    if (this.#record.lastRetry === undefined && !hasFailures)
+    if (this.#record.lastRetry === undefined && !hasFailures && counts.total <= (limit ?? Infinity))
       return { counted: { ...counts, index, failed }, isHeldByDetached: false };
     const counted = { total: 0, completed: 0, dead: 0, cancelled: 0, index, failed };
     let isHeldByDetached = false;
-    for await (const [{ id, status }, isAttached] of this.#list(descendants, index, before)) {
+    for await (const [{ id, status }, isAttached] of this.#list(
+      descendants,
+      index,
+      before,
+      limit,
+    )) {
       // A worker's token may not cover the child's queue. Only the mesh can count it then.
       if (status === "gone" && isAttached)
         return { counted: { ...counts, index, failed }, isHeldByDetached: false };

@@ -1,10 +1,16 @@
 // Declares a handler as a workflow. A node and its handler module each load their own copy of the SDK, so the
 // declaration reaches the runtime through registered symbols.
 import type { HandledTask, HandlerContext, StepOptions, TaskHandler } from "../handler.js";
-import { validatePolicy } from "../steps/step-arguments.js";
+import { checkKeys, validatePolicy } from "../steps/step-arguments.js";
 
-/** The defaults for the steps of a workflow. */
-export type WorkflowOptions = StepOptions;
+/** The defaults for the steps of a workflow, and how its own failures count. */
+export interface WorkflowOptions extends Omit<StepOptions, "undo"> {
+  /**
+   * Count only consecutive failures against the task's `maxAttempts`: a run that commits a step or starts a wait
+   * resets the count. Default: false.
+   */
+  readonly resetAttempts?: boolean | undefined;
+}
 
 /** Returns a promise if the task's steps must be read first. */
 type Declare = (options: WorkflowOptions) => Promise<void> | undefined;
@@ -32,7 +38,16 @@ export function workflow<Task = HandledTask, Context = HandlerContext, Returned 
   if (typeof handler !== "function")
     throw new TypeError("workflow takes a handler, and optionally the defaults of its steps");
   try {
-    validatePolicy(options, { maxAttempts: 1 });
+    checkKeys("workflow: options", options, [
+      "timeoutMs",
+      "maxAttempts",
+      "backoff",
+      "resetAttempts",
+    ]);
+    const { resetAttempts = false, ...defaults } = options;
+    if (typeof resetAttempts !== "boolean")
+      throw new Error("workflow: resetAttempts must be true or false");
+    validatePolicy(defaults, { maxAttempts: 1 });
   } catch (cause) {
     throw new TypeError((cause as Error).message.replace("ctx.step", "workflow"), { cause });
   }

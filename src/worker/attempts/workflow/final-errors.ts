@@ -3,10 +3,11 @@
 // - `final:` shows that the step stopped retrying. Every replay gets this error, even under another policy.
 // - `handled:` shows that the handler made a call after it received the error. That call may be a compensation.
 // - `ended:` shows that the task died with the error. If it is not handled, an operator's retry runs the step again.
+//   Otherwise that takes a later `rerun:` marker, which the mesh adds for `retry --failed`.
 import { NonRetryableError } from "../handler.js";
 import { failureOf } from "../outcome.js";
 import { type Call, labelOf, ReplayDivergedError } from "../replay/calls.js";
-import type { ErrorRules, RunState } from "../replay/run-state.js";
+import type { Caller, ErrorRules, RunState } from "../replay/run-state.js";
 import {
   type RestoredError,
   restoreError,
@@ -14,9 +15,8 @@ import {
   sourcesOf,
   tryIdOf,
 } from "../steps/step-errors.js";
-import type { StepScope } from "../steps/step-function.js";
-
-const MAX_NAMED_CALLS = 5;
+import { unobserved } from "../steps/timer-hook.js";
+import type { Sequence } from "./sequence.js";
 
 export interface FinalError extends Partial<RestoredError> {
   readonly step: string;
@@ -25,17 +25,36 @@ export interface FinalError extends Partial<RestoredError> {
   readonly position: number;
 }
 
+/** An error that the handler or a step's function has received. */
+interface Received extends FinalError {
+  readonly sequence: Sequence;
+  readonly turn: number;
+  /** Set if other branches were running. See `Branches.section`. */
+  readonly section: number | undefined;
+  /** Whether its branch continued with another kind of step, which may have replaced the failed one. */
+  hasFallback?: boolean;
+}
+
+/** A rollback has not undone every step. */
+export class UndoFailedError extends Error {
+  override readonly name = "UndoFailedError";
+}
+
 export class FinalErrors implements ErrorRules {
+  /** The steps whose errors have made the task dead. */
+  failedSteps: readonly string[] = [];
   readonly #run: RunState;
   /** The number of failed tries, by step. */
   readonly #counts = new Map<string, number>();
-  /** The steps that had no stored result, by the key of their call. */
-  readonly #steps = new Map<string, string>();
-  readonly #received: FinalError[] = [];
-  /** The received errors that no call of this run has followed, with the turn in which each arrived. */
-  readonly #unhandled = new Map<FinalError, number>();
-  /** The same for nested steps, with the try of the outer step that received each. */
-  readonly #unhandledNested = new Map<FinalError, StepScope | undefined>();
+  /** The steps that had no stored outcome. */
+  readonly #started = new Map<Call, string>();
+  readonly #received: Received[] = [];
+  /** How many of them preceded the handler's last wait. */
+  #receivedBeforeWait = 0;
+  /** Those that no call of their sequence has followed. */
+  readonly #unhandled = new Set<Received>();
+  /** The number of calls of each kind. See `kindOf`. */
+  readonly #kinds = new Map<string, number>();
   /** The final errors of this run, by step. The next try of an outer step receives them again. */
   readonly #finals = new Map<string, FinalError>();
   /** The IDs that this run has marked as handled. */
@@ -58,15 +77,18 @@ export class FinalErrors implements ErrorRules {
     return used;
   }
 
-  find(call: Call, step: string): FinalError | undefined {
-    this.#steps.set(call.key, step);
-    const final = this.#restore(step);
-    if (final !== undefined) call.stored = this.#run.log.findMarker(`failed:${final.id}`);
-    return final;
+  nextId(step: string): string {
+    return tryIdOf(step, this.#countOf(step) + 1);
   }
 
-  findNested(step: string): FinalError | undefined {
+  find(step: string): FinalError | undefined {
     return this.#finals.get(step) ?? this.#restore(step);
+  }
+
+  /** Called for a step that has no stored outcome. Returns whether it has had a final error before. */
+  onStart(call: Call, step: string): boolean {
+    this.#started.set(call, step);
+    return this.#has("final", tryIdOf(step, this.#countOf(step) - this.usedAttempts(step)));
   }
 
   /** Counts the try synchronously, and resolves with the position of its error. */
@@ -82,41 +104,41 @@ export class FinalErrors implements ErrorRules {
   async storeFinal(step: string, error: unknown, durationMs: number): Promise<FinalError> {
     const stored = this.storeTry(step, error, durationMs);
     const id = this.lastId(step);
-    const [position] = await Promise.all([stored, this.#run.log.appendMarker(`final:${id}`)]);
+    const [position] = await unobserved.all([stored, this.#run.log.appendMarker(`final:${id}`)]);
     const final = { step, id, error, position };
     this.#finals.set(step, final);
     return final;
   }
 
-  onReceived(error: FinalError): void {
-    this.#received.push(error);
-    this.#unhandled.set(error, this.#run.turns.number);
+  onReceived(error: FinalError, sequence: Sequence): void {
+    const { isParallel, section } = sequence.names.branches;
+    const turn = sequence.turns.number;
+    const received = { ...error, sequence, turn, section: isParallel ? section : undefined };
+    this.#received.push(received);
+    this.#unhandled.add(received);
   }
 
-  onNestedReceived(error: FinalError): void {
-    this.#received.push(error);
-    this.#unhandledNested.set(error, this.#run.functions.scope);
+  onWait(): void {
+    this.#receivedBeforeWait = this.#received.length;
   }
 
-  onCall(call: Call): void {
-    for (const [{ id }, turn] of this.#unhandled)
-      this.#markHandled(id, this.#isNextOnBranch(turn) ? JSON.stringify(call.key) : "");
-    this.#unhandled.clear();
-  }
-
-  /** Called when a step's function starts a step or submits a child. */
-  onNestedCall(): void {
-    for (const [error, scope] of this.#unhandledNested) {
-      if (scope === this.#run.functions.scope) this.#markHandled(error.id, "");
-      else if (scope?.isRunning === true) continue;
-      this.#unhandledNested.delete(error);
+  /** @param call undefined for a submission inside a step */
+  onCall(call: Call | undefined, caller: Caller): void {
+    const kind = kindOf(call?.label ?? "");
+    this.#kinds.set(kind, (this.#kinds.get(kind) ?? 0) + 1);
+    for (const error of this.#unhandledBy(caller)) {
+      const isNext = call !== undefined && isNextOnBranch(error);
+      error.hasFallback = isNext && kind !== kindOf(error.step);
+      this.#markHandled(error.id, isNext ? JSON.stringify(call.key) : "");
+      this.#unhandled.delete(error);
     }
   }
 
-  wrongBranchError(label: string): Error | undefined {
-    for (const [{ id, step, noticedLoss }, turn] of this.#unhandled) {
+  wrongBranchError(label: string, caller: Caller): Error | undefined {
+    for (const error of this.#unhandledBy(caller)) {
+      const { id, step, noticedLoss } = error;
       const [loss, nextCall] = [noticedLoss?.(), this.#run.log.findMarker(`handled:${id}`)?.value];
-      if (loss === undefined || !nextCall || !this.#isNextOnBranch(turn)) continue;
+      if (loss === undefined || !nextCall || !isNextOnBranch(error)) continue;
       const expected = labelOf(JSON.parse(nextCall) as string);
       if (expected !== label)
         return new ReplayDivergedError(
@@ -127,43 +149,95 @@ export class FinalErrors implements ErrorRules {
   }
 
   isFinal(thrown: unknown): boolean {
-    return thrown instanceof ReplayDivergedError || this.#causesOf(thrown).length > 0;
+    return (
+      thrown instanceof ReplayDivergedError ||
+      thrown instanceof UndoFailedError ||
+      this.#causesOf(thrown).length > 0
+    );
+  }
+
+  isFromNested(step: string, error: unknown): boolean {
+    return this.#received.some((one) => one.error === error && one.sequence.scope?.name === step);
   }
 
   async onThrown(thrown: unknown, isOutermost: boolean): Promise<unknown> {
+    const run = this.#run;
     if (!isOutermost) return thrown;
-    const divergence = this.wrongBranchError("a throw");
+    const divergence = this.wrongBranchError("a throw", run);
     if (divergence !== undefined) return divergence;
     const causes = this.#causesOf(thrown);
     const { retryable, error } = failureOf(thrown);
-    if (causes.length === 0 && retryable && !this.#run.options.task.isLastAttempt) return thrown;
-    const ended = new Set([...causes, ...this.#unhandled.keys()].map(({ id }) => id));
-    // This run may not have reached a nested step, or its outer step may have thrown another error.
-    const storedIds = Array.from(this.#run.log.markers("final:"), ([id]) => id);
-    for (const id of [...storedIds, ...Array.from(this.#finals.values(), (final) => final.id)])
-      if (!this.#isHandled(id) && !this.#has("ended", id)) ended.add(id);
-    // Parallel steps that were still retrying get new attempts too.
-    for (const [key, step] of this.#steps)
-      if (this.#run.calls.open.has(key) && this.#countOf(step) > 0) ended.add(this.lastId(step));
-    await Promise.allSettled(Array.from(ended, (id) => this.#run.log.appendMarker(`ended:${id}`)));
+    if (causes.length === 0 && retryable && !run.isLastAttempt) return thrown;
+    const blamed = this.#blame(thrown, undefined);
+    this.failedSteps = blamed.map(({ step }) => step);
+    await this.endUnhandled(blamed.map(({ id }) => id));
     const repeated = causes.find(({ id }) => this.#has("ended", id));
     if (repeated === undefined) return thrown;
-    const later = this.#run.calls.recorded
-      .filter(({ step }) => step.position > repeated.position)
-      .slice(0, MAX_NAMED_CALLS)
-      .map(({ key }) => labelOf(key));
+    const next = run.log.findMarker(`handled:${repeated.id}`)?.value;
+    const command = `taskmesh retry ${run.options.task.id}`;
     return new NonRetryableError(
-      `step "${repeated.step}" was not run again, because its error (${error.message}) was followed by ${later.join(", ") || "other calls"}. ` +
-        "Retry with --from-step and the first step that was undone, or with this step if none was",
+      `step "${repeated.step}" was not run again, because its error (${error.message}) was followed by ${next ? labelOf(JSON.parse(next) as string) : "other calls"}. ` +
+        `To run only the failed steps again: ${command} --failed. ` +
+        `If the handler has undone earlier steps: ${command} --from-step <the first undone step>`,
       { cause: thrown },
     );
   }
 
+  /** Called when the task dies. It also ends the tries with these IDs. */
+  async endUnhandled(ids: readonly string[] = []): Promise<void> {
+    const { log } = this.#run;
+    const ended = new Set(ids);
+    // This run may not have reached a nested step, or its outer step may have thrown another error.
+    const storedIds = Array.from(log.markers("final:"), ([id]) => id);
+    for (const id of [...storedIds, ...Array.from(this.#finals.values(), (final) => final.id)])
+      if (!this.#isHandled(id) && !this.#has("ended", id)) ended.add(id);
+    // Parallel steps that were still retrying get new attempts too.
+    for (const [call, step] of this.#started)
+      if (call.isSettling !== true && this.#countOf(step) > 0) ended.add(this.lastId(step));
+    await unobserved.allSettled(Array.from(ended, (id) => log.appendMarker(`ended:${id}`)));
+  }
+
+  /**
+   * The errors that have led the handler, or the function of a step, to throw. Running any other failed step again
+   * could duplicate its fallback.
+   */
+  #blame(thrown: unknown, step: string | undefined): Received[] {
+    const isOwn = ({ sequence }: Received): boolean => sequence.scope?.name === step;
+    const { message } = failureOf(thrown).error;
+    const causes = this.#causesOf(thrown).filter(isOwn);
+    const isItem = (one: Received): boolean =>
+      one.section !== undefined || (this.#kinds.get(kindOf(one.step)) ?? 0) > 1;
+    // A handler that has collected the failures of its items throws an error of its own, often after an alert.
+    const collected = this.#received
+      .slice(this.#receivedBeforeWait)
+      .filter(isOwn)
+      .findLast((one) => isItem(one) || message.includes(failureOf(one.error).error.message));
+    const leads = causes.length > 0 || collected === undefined ? causes : [collected];
+    const sections = new Set(leads.map(({ section }) => section));
+    const kinds = new Set(leads.map((lead) => kindOf(lead.step)));
+    const isSibling = (one: Received, index: number): boolean =>
+      one.section === undefined
+        ? index >= this.#receivedBeforeWait && kinds.has(kindOf(one.step))
+        : sections.has(one.section);
+    return this.#received
+      .filter((one, index) => leads.includes(one) || (isSibling(one, index) && !one.hasFallback))
+      .filter(isOwn)
+      .flatMap((one) => [one, ...this.#blame(one.error, one.step)]);
+  }
+
+  #unhandledBy({ turns }: Caller): Received[] {
+    return [...this.#unhandled].filter(({ sequence }) => sequence.turns === turns);
+  }
+
   #restore(step: string): FinalError | undefined {
     const id = this.lastId(step);
-    if (!this.#has("final", id) || (this.#has("ended", id) && !this.#has("handled", id)))
-      return undefined;
-    const { position = 0, value = "{}" } = this.#run.log.findMarker(`failed:${id}`) ?? {};
+    const { log } = this.#run;
+    const ended = log.findMarker(`ended:${id}`);
+    const isRetried =
+      ended !== undefined &&
+      (!this.#has("handled", id) || ended.position < log.lastPositionOf("rerun:"));
+    if (!this.#has("final", id) || isRetried) return undefined;
+    const { position = 0, value = "{}" } = log.findMarker(`failed:${id}`) ?? {};
     return { step, id, position, ...restoreError(value) };
   }
 
@@ -178,12 +252,7 @@ export class FinalErrors implements ErrorRules {
     run.beforeNextEffect(run.log.appendMarker(`handled:${id}`, nextCall), "a caught error");
   }
 
-  /** Whether the handler's current action is certain to be on the branch that received an error in that turn. */
-  #isNextOnBranch(turn: number): boolean {
-    return turn === this.#run.turns.number || !this.#run.calls.hasOverlapped;
-  }
-
-  #causesOf(thrown: unknown): FinalError[] {
+  #causesOf(thrown: unknown): Received[] {
     const sources = sourcesOf(thrown);
     return this.#received.filter(({ error }) => sources.has(error));
   }
@@ -197,4 +266,14 @@ export class FinalErrors implements ErrorRules {
   #has(marker: string, id: string): boolean {
     return this.#run.log.findMarker(`${marker}:${id}`) !== undefined;
   }
+}
+
+/** Whether the current action is certain to be on the branch that received the error. */
+function isNextOnBranch({ turn, sequence }: Received): boolean {
+  return turn === sequence.turns.number || !sequence.calls.hasOverlapped;
+}
+
+/** What the steps of different items have in common, such as `send` in `send#2` or in the label `step "send:17"`. */
+function kindOf(name: string): string {
+  return /^(?:\w+ ")?(?:.*\/(?=\p{L}))?([\p{L} _-]*)/u.exec(name)?.[1] ?? "";
 }

@@ -1,46 +1,62 @@
-// One run under the rules of a workflow: it numbers repeated names, and retries each step until its outcome is final.
-import { RESERVED_STEP_PREFIX, STEP_LIMITS } from "../../../contract/input/request-limits.js";
-import { StepKind, StepStatus } from "../../../gen/mesh/v1/steps.js";
+// One run under the rules of a workflow. Every step, wait and child passes through here before it has an effect.
+import { StepKind, StepStatus, type Suspension } from "../../../gen/mesh/v1/steps.js";
 import { AttemptAborted, NonRetryableError, type StepOptions } from "../handler.js";
 import { shortDigest } from "../mesh-requests.js";
-import { failureOf } from "../outcome.js";
-import { monotonicMs, startTimer } from "../real-time.js";
-import { type Call, labelFor } from "../replay/calls.js";
+import { type Call, labelFor, ReplayDivergedError } from "../replay/calls.js";
 import { never, type RunState, WORKFLOW_MARKER } from "../replay/run-state.js";
-import { backoffLingerMs, type StepPolicy, validatePolicy } from "../steps/step-arguments.js";
+import { parseResult, serializeResult, validatePolicy } from "../steps/step-arguments.js";
+import { tryIdOf } from "../steps/step-errors.js";
 import type { StepFunction, StepScope } from "../steps/step-function.js";
-import { keyOf, type StoredStep } from "../steps/step-log.js";
+import type { StoredStep } from "../steps/step-log.js";
+import { CauseRecord } from "./cause-record.js";
 import { ChildRecord } from "./child-record.js";
+import { type ChildReader, ChildResults, type InvokedChild } from "./child-results.js";
 import type { WorkflowOptions } from "./declaration.js";
 import { EventWaits } from "./event-waits.js";
-import { type FinalError, FinalErrors } from "./final-errors.js";
+import { FinalErrors } from "./final-errors.js";
+import { type Effect, RecordedPath } from "./recorded-path.js";
+import { Rollback } from "./rollback.js";
+import { Sequence } from "./sequence.js";
+import { type Outcome, StepTries } from "./step-tries.js";
+import { announcementsIn, announceTry, currentNameOf, isRollingBack } from "./undo-record.js";
 
-/** What remains of a numbered or nested name that is too long, before its digest. */
-const SHORTENED_LENGTH = 200;
+/** Makes the task's later replays strict. See outcome-order.ts. */
+const STRICT_MARKER = "strict";
 
-interface Step {
+/** The names of a step: as the handler gave it, with its number, and as it is stored. */
+interface StepNames {
+  readonly given: string;
+  readonly numbered: string;
   readonly name: string;
-  readonly run: StepFunction;
-  readonly policy: StepPolicy;
 }
 
 export class Workflow {
   readonly children: ChildRecord;
   readonly events = new EventWaits();
+  readonly errors: FinalErrors;
+  readonly path: RecordedPath;
+  /** Set if this run only undoes the task's steps. */
+  readonly rollback: Rollback | undefined;
   readonly #run: RunState;
   readonly #defaults: StepOptions;
-  readonly #errors: FinalErrors;
-  readonly #snooze: () => void;
-  /** How often each name was used. Each try of a step counts separately, because a replay skips its nested steps. */
-  readonly #counts = new WeakMap<StepScope | this, Map<string, number>>();
-  /** The last errors of nested steps. Retrying the outer step would multiply their attempts. */
-  readonly #exhausted = new Set<unknown>();
-  /** The results that nested steps have committed in this run. The next try of an outer step reuses them. */
-  readonly #nestedResults = new Map<string, string>();
+  readonly #snooze: (extra?: Partial<Suspension>) => void;
+  readonly #causes: CauseRecord;
+  readonly #tries: StepTries;
+  readonly #top: Sequence;
+  readonly #nested = new Map<StepScope, Sequence>();
+  readonly #announced: ReadonlyMap<string, unknown>;
+  readonly #outerSteps: ReadonlySet<unknown>;
+  readonly #isStrict: boolean;
+  #childResults: ChildResults | undefined;
   #isMarked: boolean;
 
   /** @param snooze hands the task back, without using an attempt */
-  constructor(run: RunState, options: WorkflowOptions, snooze: () => void) {
+  constructor(
+    run: RunState,
+    options: WorkflowOptions,
+    snooze: (extra?: Partial<Suspension>) => void,
+  ) {
+    const { log } = run;
     const { maxAttempts, backoff } = run.options.task;
     this.#run = run;
     this.#snooze = snooze;
@@ -49,66 +65,227 @@ export class Workflow {
       maxAttempts: options.maxAttempts ?? maxAttempts,
       backoff: options.backoff ?? backoff,
     };
-    this.#isMarked = run.log.findMarker(WORKFLOW_MARKER) !== undefined;
+    this.#isMarked = log.findMarker(WORKFLOW_MARKER) !== undefined;
+    // Steps that run again after a rollback must keep their order.
+    this.#isStrict =
+      log.findMarker(STRICT_MARKER) !== undefined || log.lastPositionOf("rolled-back:") >= 0;
+    this.#announced = announcementsIn(log);
+    this.#outerSteps = new Set(
+      Array.from(log.markers("nested:"), ([, { value }]) => parseResult(value)),
+    );
+    this.#causes = new CauseRecord(run);
     this.children = new ChildRecord(run, () => this.#mark());
-    run.errors = this.#errors = new FinalErrors(run);
+    this.path = new RecordedPath(run, (slot) => this.children.has(slot));
+    run.sequencer = this.#top = this.#createSequence(undefined);
+    run.errors = this.errors = new FinalErrors(run);
+    this.#tries = new StepTries(run, this.errors, this.children, snooze);
+    if (isRollingBack(log))
+      this.rollback = new Rollback(run, this.errors, this.#tries, this.#top.names);
+    run.countsConsecutiveFailures = options.resetAttempts === true;
     run.races.onDecided = (members) => this.events.onRaceDecided(members);
-    run.beforeAppend = () => this.children.write();
+    run.onJoin = (...join) => this.#sequence.names.branches.onCombinator(...join);
+    run.beforeAppend.push(() => {
+      this.children.write();
+      this.#causes.write();
+    });
+  }
+
+  /** Returns a promise if the handler must not start yet. */
+  start(): Promise<void> | undefined {
+    void this.rollback?.run().then(
+      () => this.#snooze({ rolledBack: true }),
+      (error: unknown) => this.#run.diverge(error as Error),
+    );
+    return this.#top.start(this.#isStrict);
   }
 
   /** The name under which this call is stored. */
   nameOf(kind: StepKind, name: string): string {
-    const scope = this.#run.isInStep ? this.#run.functions.scope : undefined;
-    const counts = this.#counts.get(scope ?? this) ?? new Map<string, number>();
-    this.#counts.set(scope ?? this, counts);
-    let number = (counts.get(keyOf({ kind, name })) ?? 0) + 1;
-    // The handler may have used such a name itself.
-    while (number > 1 && counts.has(keyOf({ kind, name: `${name}#${number}` }))) number += 1;
-    const numbered = number === 1 ? name : `${name}#${number}`;
-    counts.set(keyOf({ kind, name: numbered }), 1).set(keyOf({ kind, name }), number);
-    const path = scope === undefined ? numbered : `${scope.name}/${numbered}`;
-    if (path.length <= STEP_LIMITS.nameLength) return path;
-    return `${Array.from(path).slice(0, SHORTENED_LENGTH).join("")}~${shortDigest(path)}`;
+    return this.#sequence.nameOf(kind, name);
   }
 
   /** Returns the step's result as JSON text. */
   async step(
-    name: string,
+    given: string,
     fn: StepFunction,
     options: StepOptions | undefined,
   ): Promise<string | undefined> {
-    const run = this.#run;
-    this.admitCall();
-    const step: Step = {
-      policy: validatePolicy(options ?? {}, this.#defaults),
-      name: this.nameOf(StepKind.RUN, name),
-      run: (options ?? this.#defaults.timeoutMs) === undefined ? () => (fn as () => unknown)() : fn,
+    const [run, sequence] = [this.#run, this.#sequence];
+    this.requireLiveScope();
+    const policy = validatePolicy(options ?? {}, this.#defaults);
+    if (policy.undo !== undefined && sequence.scope !== undefined)
+      throw new NonRetryableError(
+        `ctx.step("${given}"): undo is not supported in a nested step; move it to step "${sequence.scope.name}"`,
+      );
+    const numbered = sequence.nameOf(StepKind.RUN, given);
+    const name = currentNameOf(run.log, numbered);
+    const takesSignal = (options ?? this.#defaults.timeoutMs) !== undefined;
+    const step = {
+      ...{ name, policy, sequence },
+      run: this.#withSequence(name, takesSignal ? fn : () => (fn as () => unknown)()),
     };
-    if (run.isInStep) return this.#runNested(step);
-    if (run.suspender.isEnding) return never();
-    const call = run.begin(labelFor({ kind: StepKind.RUN, name: step.name }));
-    await run.ready();
-    call.stored = run.log.find(StepKind.RUN, step.name);
-    const outcome =
-      call.stored ??
-      this.#errors.find(call, step.name) ??
-      (await this.#retry(call, step).catch(this.#abandon));
-    await run.deliver(call, outcome.position);
-    if (!("error" in outcome)) return outcome.value;
-    this.#errors.onReceived(outcome);
-    throw outcome.error;
+    const onAdmitted = (): boolean => {
+      // A deploy has added the undo.
+      if (policy.undo && run.log.find(StepKind.RUN, name) && !this.#announced.has(name))
+        run.beforeNextEffect(announceTry(run, name, tryIdOf(name, 0)), "an undo");
+      return this.rollback?.collect(step) === true;
+    };
+    return this.#call({ given, numbered, name }, (call) => this.#tries.run(step, call), onAdmitted);
+  }
+
+  /** Stores a child's outcome as that of a step, so that a replay makes no request for it. */
+  childResult(reader: ChildReader, child: InvokedChild): Promise<string | undefined> {
+    const run = this.#run;
+    const given = `child:${child.type}:${child.id}`;
+    const name = this.nameOf(StepKind.RUN, given);
+    const results = (this.#childResults ??= new ChildResults(run, reader));
+    return this.#call({ given: name, numbered: name, name }, async (call) => {
+      run.writeMarkers();
+      const isNew = (this.children.positions.get(child.id) ?? 0) >= run.log.steps.length;
+      const outcome = await results.outcomeOf(child, isNew);
+      call.isSettling = true;
+      if ("error" in outcome) return this.errors.storeFinal(name, outcome.error, 0);
+      const value = serializeResult(name, outcome.result);
+      const position = await run.log.append({ kind: StepKind.RUN, name, value, durationMs: 0 });
+      return { value, position };
+    });
+  }
+
+  /** Resolves when a sleep or a wait for an event may continue. */
+  async admitWait(call: Call, stored: StoredStep | undefined): Promise<void> {
+    await this.#top.admit(call, { stored });
+    this.errors.onWait();
+    const isOpen =
+      stored?.status === StepStatus.WAITING &&
+      this.#run.log.findMarker(`order:${stored.position}`) === undefined;
+    await this.#admit(undefined, stored === undefined || (isOpen && this.rollback !== undefined));
+  }
+
+  /** Returns a promise unless a submission, or a wait for children, may continue immediately. */
+  admitRequest(effect: Effect | undefined, isNew: boolean): Promise<void> | undefined {
+    if (this.#run.isInStep) {
+      this.errors.onCall(undefined, this.#sequence);
+      return undefined;
+    }
+    this.#top.names.branches.joinIfAlone();
+    const settled = isNew ? this.#top.names.admitEffect() : undefined;
+    return settled?.then(() => this.#admit(effect, isNew)) ?? this.#admit(effect, isNew);
+  }
+
+  /** @throws if the caller is a step's function whose result will be discarded */
+  requireLiveScope(): void {
+    for (let { scope } = this.#run.functions; scope !== undefined; scope = scope.parent) {
+      if (scope.isDiscarded === true) throw new AttemptAborted("superseded");
+      if (scope.isRunning && scope.interruption !== undefined) throw scope.interruption;
+    }
+  }
+
+  /** Stops the handler of a rollback, or one of its branches. */
+  block(thrown?: { readonly error: unknown }): Promise<never> {
+    this.rollback?.onStopped(this.#top.names.branches.isParallel, thrown);
+    return never();
+  }
+
+  /** Called when the handler has returned or thrown. */
+  onSettled(thrown: { readonly error: unknown } | undefined): void {
+    if (this.#run.isInterrupted || this.#run.options.store.signal.aborted) return;
+    if (thrown === undefined) {
+      this.#top.names.checkResult();
+      this.path.checkResult();
+    } else if (!this.errors.isFinal(thrown.error)) this.path.onThrown();
+  }
+
+  get #sequence(): Sequence {
+    const { scope } = this.#run.functions;
+    if (scope?.isRunning !== true) return this.#top;
+    const sequence = this.#nested.get(scope) ?? this.#createSequence(scope);
+    this.#nested.set(scope, sequence);
+    scope.onFinished = () => this.#nested.delete(scope) && sequence.close();
+    return sequence;
   }
 
   /**
-   * Call it when the handler starts a step or makes a request, such as to submit a child.
-   * @throws if the caller is a step's function whose result will be discarded
+   * @param produce is called if the step has no stored outcome
+   * @param onAdmitted returns whether a rollback needs the outcome
    */
-  admitCall(): void {
-    for (let { scope } = this.#run.functions; scope !== undefined; scope = scope.parent) {
-      if (scope.hasTimedOut === true) throw new AttemptAborted("superseded");
-      if (scope.isRunning && scope.interruption !== undefined) throw scope.interruption;
-    }
-    if (this.#run.isInStep) this.#errors.onNestedCall();
+  async #call(
+    { given, numbered, name }: StepNames,
+    produce: (call: Call) => Promise<Outcome | undefined>,
+    onAdmitted?: () => boolean,
+  ): Promise<string | undefined> {
+    const [run, errors, sequence] = [this.#run, this.errors, this.#sequence];
+    const isNested = sequence !== this.#top;
+    if (!isNested && run.suspender.isEnding) return never();
+    const labelOf = (one: string): string => labelFor({ kind: StepKind.RUN, name: one });
+    const call = sequence.begin(labelOf(name), {
+      name: labelOf(given),
+      identity: labelOf(numbered),
+    });
+    if (isNested) run.beginNested(name);
+    else await run.ready();
+    const stored = this.#tries.find(name);
+    call.stored = stored && run.log.steps[stored.position];
+    await sequence.admit(call, {
+      stored,
+      isRerun: !stored && errors.onStart(call, name),
+      hasEffects: this.#outerSteps.has(name) || this.#announced.has(name),
+    });
+    if (!isNested && !(onAdmitted?.() === true && stored)) await this.#admit({ name }, !stored);
+    const outcome = stored ?? (await produce(call).catch(this.#abandon));
+    if (outcome === undefined) return sequence.halt();
+    await sequence.deliver(call, outcome.position);
+    if (!("error" in outcome)) return outcome.value;
+    errors.onReceived(outcome, sequence);
+    throw outcome.error;
+  }
+
+  #admit(effect: Effect | undefined, isNew: boolean): Promise<never> | undefined {
+    const [{ rollback }, { isParallel }] = [this, this.#top.names.branches];
+    if (rollback === undefined) this.path.onCall(effect, isNew, isParallel);
+    else if (isNew || !rollback.needsReplay) return this.block();
+    return this.#run.isAbandoned ? never() : undefined;
+  }
+
+  /** Applies the checks of a handler to a function that has nested steps. */
+  #withSequence(name: string, fn: StepFunction): StepFunction {
+    return async (signal) => {
+      const { scope } = this.#run.functions;
+      if (
+        this.#causes.hasSharedNames(shortDigest(name)) ||
+        (this.#isStrict && this.#outerSteps.has(name))
+      )
+        await this.#sequence.start(this.#isStrict);
+      const check = (label: string): void => {
+        const sequence = scope && this.#nested.get(scope);
+        const divergence = sequence && this.errors.wrongBranchError(label, sequence);
+        if (divergence !== undefined) this.#run.diverge(divergence);
+        sequence?.names.checkResult();
+      };
+      try {
+        const result = await fn(signal);
+        check("the end of the function");
+        return result;
+      } catch (error) {
+        check("a throw");
+        // Its other branches must not continue as calls of the handler.
+        if (scope && this.#nested.get(scope)?.calls.isEmpty === false) scope.isDiscarded = true;
+        throw error;
+      }
+    };
+  }
+
+  #createSequence(scope: StepScope | undefined): Sequence {
+    return new Sequence(this.#run, this.#causes, scope, (name, sequence) => {
+      const run = this.#run;
+      if (scope !== undefined) run.functions.interrupt(scope);
+      if (this.#isStrict) run.diverge(sharedNameError(name, run.options.task.id));
+      else {
+        run.isRestarting = true;
+        run.beforeNextEffect(run.log.appendMarker(STRICT_MARKER), "its order");
+        this.#snooze();
+      }
+      sequence.close();
+    });
   }
 
   /** The marker shares the commit of the task's first record, so that it costs none. */
@@ -119,131 +296,16 @@ export class Workflow {
   }
 
   /** A `catch` block must not act on an error that a replay would not get. */
-  readonly #abandon = (error: unknown): Promise<never> => {
+  readonly #abandon = (error: unknown): undefined => {
     this.#run.options.store.signal.throwIfAborted();
     this.#run.diverge(error as Error);
-    return never();
   };
+}
 
-  async #retry(
-    call: Call,
-    step: Step,
-  ): Promise<FinalError | Pick<StoredStep, "value" | "position">> {
-    const [run, errors, { name }] = [this.#run, this.#errors, step];
-    const backoff = run.log.find(StepKind.SLEEP, this.#backoffName(name));
-    if (backoff?.status === StepStatus.WAITING && errors.usedAttempts(name) > 0)
-      await this.#backOff(name, (backoff.wakeAtMs ?? 0) - run.log.newestAtMs);
-    for (let attempt = errors.usedAttempts(name) + 1; ; attempt += 1) {
-      if (run.options.isDraining()) this.#snooze();
-      await run.recordRaces();
-      if (run.suspender.isEnding) return never();
-      const startedAtMs = monotonicMs();
-      const outcome = await run
-        .callFunction(name, step.run, step.policy)
-        .catch((error: unknown) => ({ error }));
-      if (!("error" in outcome)) {
-        // The function may have caught the error of an ambiguous child.
-        if (this.children.isAmbiguousIn(name)) return never();
-        call.isSettling = true;
-        return {
-          ...outcome,
-          position: await run.log.append({ kind: StepKind.RUN, name, ...outcome }),
-        };
-      }
-      const { error } = outcome;
-      run.options.store.signal.throwIfAborted();
-      if (run.isInterrupted || (this.#run.suspender.isEnding && error instanceof AttemptAborted))
-        return never();
-      const durationMs = Math.round(monotonicMs() - startedAtMs);
-      if (this.#run.suspender.isEnding)
-        return errors.storeTry(name, error, durationMs).then(never, never);
-      const delayMs = this.#delayAfter(error, attempt, step);
-      if (delayMs === undefined) {
-        call.isSettling = true;
-        return errors.storeFinal(name, error, durationMs);
-      }
-      await Promise.all([
-        errors.storeTry(name, error, durationMs),
-        run.log.append({
-          kind: StepKind.SLEEP,
-          name: this.#backoffName(name),
-          value: "",
-          durationMs: delayMs,
-        }),
-      ]);
-      await this.#backOff(name, delayMs);
-    }
-  }
-
-  /** A nested step is skipped along with its outer step, so it needs no turn. */
-  async #runNested(step: Step): Promise<string | undefined> {
-    const [run, errors, { name }] = [this.#run, this.#errors, step];
-    if (this.#nestedResults.has(name)) return this.#nestedResults.get(name);
-    const outcome =
-      run.beginNested(name) ?? errors.findNested(name) ?? (await this.#retryNested(step));
-    if (!("error" in outcome)) return outcome.value;
-    errors.onNestedReceived(outcome);
-    this.#exhausted.add(outcome.error);
-    throw outcome.error;
-  }
-
-  async #retryNested(step: Step): Promise<FinalError | Pick<StoredStep, "value">> {
-    const [run, errors, { name }] = [this.#run, this.#errors, step];
-    const { signal } = run.options.store;
-    for (let attempt = errors.usedAttempts(name) + 1; ; attempt += 1) {
-      await run.recordRaces();
-      signal.throwIfAborted();
-      try {
-        const result = await run.callFunction(name, step.run, step.policy);
-        if (this.children.isAmbiguousIn(name)) throw new AttemptAborted("superseded");
-        await run.log.append({ kind: StepKind.RUN, name, ...result });
-        this.#nestedResults.set(name, result.value);
-        return result;
-      } catch (error) {
-        if (run.suspender.isEnding) this.#interruptOuterSteps();
-        // The outer step may have timed out, and started another try.
-        if (run.suspender.isEnding || signal.aborted || !run.isInStep) throw error;
-        const delayMs = this.#delayAfter(error, attempt, step);
-        if (delayMs === undefined) return await errors.storeFinal(name, error, 0);
-        await errors.storeTry(name, error, 0);
-        await new Promise<void>((resolve) => startTimer(delayMs, resolve));
-        if (!this.#run.isInStep) throw error;
-      }
-    }
-  }
-
-  /** Their `catch` blocks must not act on an error that is not final. */
-  #interruptOuterSteps(): void {
-    for (let { scope } = this.#run.functions; scope !== undefined; scope = scope.parent)
-      scope.interruption ??= new AttemptAborted("superseded");
-  }
-
-  /** Undefined if the error is final. */
-  #delayAfter(error: unknown, attempt: number, { policy }: Step): number | undefined {
-    const { retryable, retryAfterMs } = failureOf(error);
-    if (
-      this.#exhausted.delete(error) ||
-      !retryable ||
-      error instanceof NonRetryableError ||
-      attempt >= (policy.maxAttempts ?? 1)
-    )
-      return undefined;
-    return retryAfterMs ?? policy.backoffMs(attempt);
-  }
-
-  #backoffName(step: string): string {
-    return `${RESERVED_STEP_PREFIX}backoff:${this.#errors.lastId(step)}`;
-  }
-
-  #backOff(step: string, delayMs: number): Promise<unknown> {
-    if (this.#run.suspender.isEnding) return never();
-    const sleep = { kind: StepKind.SLEEP, name: this.#backoffName(step) };
-    return this.#run.waits.watch({
-      sleeps: [sleep.name],
-      dueMs: monotonicMs() + delayMs,
-      lingerMs: backoffLingerMs(delayMs),
-      check: async (find, isDue) =>
-        isDue || (await find(sleep))?.status === StepStatus.COMPLETED || undefined,
-    });
-  }
+function sharedNameError(name: string, id: string): Error {
+  return new ReplayDivergedError(
+    `parallel branches share ${name}, and this replay reached it in another order, so a branch could get another's result. ` +
+      `Put the item's ID in that name for new tasks. To continue this one, revert the deploy and run: taskmesh retry ${id}. ` +
+      "If it stops again, add --from-step and the first parallel step",
+  );
 }

@@ -1,0 +1,102 @@
+// Stores, for the calls of parallel branches, which outcome led to each and in which order their outcomes arrived.
+// The `causes:` markers share the commit of the task's next write. Calls and names appear as digests.
+import type { RunState } from "../replay/run-state.js";
+
+/** Keeps a marker below the size limit of a step. */
+const MAX_MARKER_ENTRIES = 2_000;
+/** Leaves space for the markers that a replay needs. Later calls cannot be checked. */
+const MAX_RECORDS = 25_000;
+
+export interface CauseEntry {
+  /** The call's name, without its number. */
+  readonly name?: string;
+  /** The call whose outcome preceded it. "" is the start of the branches. */
+  readonly after?: string;
+  /** It followed I/O or a native timer. */
+  readonly io?: true;
+  /** Another order of outcomes could have given its number to another branch. The value identifies its sequence. */
+  readonly shared?: string;
+  /** The outcome that arrived before its own. Null if its outcome has been discarded. */
+  readonly previous?: string | null;
+  /** It got its number in a run that had not repeated the recorded order, so repeating that order proves nothing. */
+  readonly drifted?: boolean;
+  /** Its name was new, and it may have taken the place of a recorded call. */
+  readonly added?: true;
+  /** For the last call before parallel branches: the start of their order. */
+  readonly fork?: string;
+}
+
+export class CauseRecord {
+  readonly #run: RunState;
+  readonly #entries = new Map<string, CauseEntry>();
+  readonly #successors = new Map<string, string>();
+  readonly #effects = new Map<string, Set<string>>();
+  readonly #names = new Set<string>();
+  readonly #sharingSequences = new Set<string>();
+  readonly #unwritten = new Map<string, CauseEntry>();
+
+  constructor(run: RunState) {
+    this.#run = run;
+    for (const [, { value = "" }] of run.log.markers("causes:"))
+      for (const [id, entry] of JSON.parse(value) as [string, CauseEntry][]) this.#merge(id, entry);
+  }
+
+  get isFull(): boolean {
+    return this.#run.log.count > MAX_RECORDS;
+  }
+
+  get(id: string): CauseEntry {
+    return this.#entries.get(id) ?? {};
+  }
+
+  /** The outcome that arrived next. */
+  successorOf(id: string): string | undefined {
+    const next = this.#successors.get(id);
+    return next !== undefined && this.get(next).previous === id ? next : undefined;
+  }
+
+  hasName(name: string): boolean {
+    return this.#names.has(name);
+  }
+
+  hasSharedNames(sequence: string): boolean {
+    return this.#sharingSequences.has(sequence);
+  }
+
+  /** The calls that an outcome has led to. */
+  effectsOf(id: string): string[] {
+    return [...(this.#effects.get(id) ?? [])].filter((one) => this.get(one).after === id);
+  }
+
+  update(id: string, entry: CauseEntry): void {
+    if (this.isFull) return;
+    this.#merge(id, entry);
+    this.#unwritten.set(id, { ...this.#unwritten.get(id), ...entry });
+  }
+
+  /** Removes an outcome from the recorded order. */
+  discardOutcome(id: string): void {
+    const [{ previous = null }, next] = [this.get(id), this.successorOf(id)];
+    this.update(id, { previous: null });
+    if (next !== undefined) this.update(next, { previous });
+  }
+
+  write(): void {
+    const entries = [...this.#unwritten];
+    this.#unwritten.clear();
+    while (entries.length > 0) {
+      const value = JSON.stringify(entries.splice(0, MAX_MARKER_ENTRIES));
+      // The write that follows reports any failure, and steps that start meanwhile need not wait.
+      this.#run.log.appendNumbered("causes:", value).catch(() => undefined);
+    }
+  }
+
+  #merge(id: string, entry: CauseEntry): void {
+    const { name, after, shared, previous } = entry;
+    if (after) this.#effects.set(after, (this.#effects.get(after) ?? new Set<string>()).add(id));
+    this.#entries.set(id, { ...this.get(id), ...entry });
+    if (name !== undefined && entry.added !== true) this.#names.add(name);
+    if (shared !== undefined) this.#sharingSequences.add(shared);
+    if (typeof previous === "string") this.#successors.set(previous, id);
+  }
+}

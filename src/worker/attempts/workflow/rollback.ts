@@ -1,0 +1,195 @@
+// Runs the undos of a task that has failed or was cancelled. An undo is a closure, so the handler is first replayed to
+// collect them. That replay starts nothing new.
+import { AsyncResource } from "node:async_hooks";
+import { StepKind, StepStatus } from "../../../gen/mesh/v1/steps.js";
+import { failureOf } from "../outcome.js";
+import { monotonicMs, startTimer } from "../real-time.js";
+import { never, type RunState } from "../replay/run-state.js";
+import { parseResult, serializeResult } from "../steps/step-arguments.js";
+import { UNDOABLE_GRACE_MS } from "../steps/step-function.js";
+import type { StoredStep } from "../steps/step-log.js";
+import { type FinalErrors, UndoFailedError } from "./final-errors.js";
+import { shorten } from "./sequence.js";
+import type { SharedNames } from "./shared-names.js";
+import type { Outcome, Step, StepTries } from "./step-tries.js";
+import {
+  type Announcement,
+  announcementsIn,
+  isUndone,
+  lateEventOf,
+  type LateOutcome,
+  undoneMarkerOf,
+} from "./undo-record.js";
+
+const POLL_MS = 100;
+/** Once one branch has stopped, the others get this long to reach their steps, or longer behind a limiter. */
+const PATIENCE_MS = { sequential: POLL_MS, parallel: 10_000, limiter: 300_000 };
+/** An undo that takes this long may be waiting for a lock that the stopped handler holds. */
+const RELEASE_AFTER_MS = 5_000;
+const MAX_NAMED_PROBLEMS = 5;
+
+type Result = Pick<StoredStep, "value" | "fence">;
+
+export class Rollback {
+  readonly #run: RunState;
+  readonly #errors: FinalErrors;
+  readonly #tries: StepTries;
+  readonly #names: SharedNames;
+  /** The steps that have or may have taken effect, in the order of their undos. */
+  readonly #expected: ReadonlyMap<string, Announcement>;
+  /** Undefined for a step from which a deploy has removed the undo. */
+  readonly #undos = new Map<string, ((result: Result) => Promise<Outcome>) | undefined>();
+  #isCollecting = true;
+  /** Set once a branch of the handler has stopped. */
+  #stop: { readonly isParallel: boolean } | undefined;
+  #thrown: { readonly error: unknown } | undefined;
+
+  constructor(run: RunState, errors: FinalErrors, tries: StepTries, names: SharedNames) {
+    const { log } = run;
+    this.#names = names;
+    this.#run = run;
+    this.#errors = errors;
+    this.#tries = tries;
+    const orderOf = ([name, { position }]: [string, Announcement]): number =>
+      log.find(StepKind.RUN, name)?.position ?? log.steps.length + position;
+    this.#expected = new Map(
+      [...announcementsIn(log)]
+        .filter(([name, announcement]) => this.#mayHaveEffect(name, announcement))
+        .sort((a, b) => orderOf(b) - orderOf(a)),
+    );
+  }
+
+  /** Whether the handler must still receive stored outcomes, to reach further steps or to confirm their order. */
+  get needsReplay(): boolean {
+    return (
+      this.#isCollecting && (this.#undos.size < this.#expected.size || this.#names.isProvisional)
+    );
+  }
+
+  /** Called for each step of the handler. Returns whether it is one to undo. */
+  collect({ name, policy: { undo, ...policy }, sequence }: Omit<Step, "run">): boolean {
+    if (!this.#isCollecting || !this.#expected.has(name)) return false;
+    const runUndo = async ({ value }: Result): Promise<Outcome> => {
+      const run = (signal: AbortSignal): Promise<void> =>
+        Promise.resolve(undo?.(parseResult(value), signal)).then(() => undefined);
+      const step = { name: shorten(`undo:${name}`), run, policy, sequence };
+      return this.#tries.find(step.name) ?? (await this.#tries.run(step, {})) ?? never();
+    };
+    // The undo runs in the async context of its step, which middleware may have set up.
+    this.#undos.set(name, undo && AsyncResource.bind(runUndo));
+    return true;
+  }
+
+  /** Called when the handler has settled, or one of its branches cannot continue. */
+  onStopped(isParallel: boolean, thrown: { readonly error: unknown } | undefined): void {
+    this.#stop = { isParallel: isParallel || this.#stop?.isParallel === true };
+    this.#thrown ??= thrown;
+  }
+
+  /** @throws UndoFailedError, or the error with which the replay has failed */
+  async run(): Promise<void> {
+    const run = this.#run;
+    await run.suspender.track(() => this.#awaitReplay());
+    const { error } = this.#thrown ?? {};
+    const mayPass = this.#thrown && !this.#errors.isFinal(error) && failureOf(error).retryable;
+    if (this.needsReplay && mayPass === true && !run.isLastAttempt) throw error;
+    this.#isCollecting = false;
+    run.sequencer?.close();
+    run.sequencer = undefined;
+    if (this.#names.isProvisional) this.#undos.clear();
+    const problems: string[] = [];
+    const acknowledgements: string[] = [];
+    for (const [name, { id }] of this.#expected) {
+      const result = run.log.find(StepKind.RUN, name) ?? (await this.#awaitLate(name, id));
+      if (result === "unknown") {
+        acknowledgements.push(`interrupted:${id}`);
+        problems.push(`step "${name}" was interrupted and may have taken effect, so check it`);
+      } else if (result !== "failed") problems.push(...(await this.#undo(name, result)));
+    }
+    if (problems.length === 0) return;
+    await this.#errors.endUnhandled();
+    for (const marker of acknowledgements) await run.log.appendMarker(marker);
+    const omitted = problems.splice(MAX_NAMED_PROBLEMS).length;
+    throw new UndoFailedError(
+      `${problems.join("; ")}${omitted > 0 ? `; and ${omitted} more` : ""}. ` +
+        `To continue the rollback, run: taskmesh retry ${run.options.task.id}`,
+    );
+  }
+
+  #mayHaveEffect(name: string, { id, position }: Announcement): boolean {
+    const { log } = this.#run;
+    if (log.find(StepKind.RUN, name) !== undefined) return !isUndone(log, name);
+    return (
+      position > log.lastPositionOf("retried:") &&
+      log.findMarker(`failed:${id.slice(id.indexOf(":") + 1)}`) === undefined &&
+      log.findMarker(`interrupted:${id}`) === undefined
+    );
+  }
+
+  async #awaitReplay(): Promise<void> {
+    const { calls, suspender, thread, options } = this.#run;
+    const othersMayFree = thread.watchOthers(this.#run);
+    let [deliveries, waitedMs] = [0, 0];
+    for (let delayMs = 1; ; delayMs = POLL_MS) {
+      await new Promise<void>((resolve) => startTimer(delayMs, resolve));
+      options.store.signal.throwIfAborted();
+      if (suspender.isEnding || !this.needsReplay) return;
+      waitedMs = deliveries === calls.deliveries ? waitedMs + delayMs : 0;
+      ({ deliveries } = calls);
+      thread.onStall(waitedMs);
+      if (this.#stop === undefined) continue;
+      const parallel = thread.isLimited(this.#run.type) && othersMayFree() ? "limiter" : "parallel";
+      if (waitedMs >= PATIENCE_MS[this.#stop.isParallel ? parallel : "sequential"]) return;
+    }
+  }
+
+  /** Returns a description of the problem, if there is one. */
+  async #undo(name: string, result: Result): Promise<string[]> {
+    const { log, pending, suspender, thread, type } = this.#run;
+    const marker = undoneMarkerOf({ ...result, name });
+    if (log.findMarker(marker) !== undefined) return [];
+    if (suspender.isEnding) return never();
+    if (!this.#undos.has(name)) {
+      const reason = this.#thrown
+        ? `the handler threw first (${failureOf(this.#thrown.error).error.message})`
+        : "the handler took another path, so revert the deploy or the data that changed it";
+      return [`step "${name}" was not undone: ${reason}`];
+    }
+    const undo = this.#undos.get(name);
+    if (undo === undefined) return [];
+    const delayMs = thread.isLimited(type) ? 0 : RELEASE_AFTER_MS;
+    const outcome = await undo(result).finally(startTimer(delayMs, () => pending.release()));
+    if ("error" in outcome)
+      return [`the undo of step "${name}" failed (${failureOf(outcome.error).error.message})`];
+    await log.appendMarker(marker);
+    return [];
+  }
+
+  /** Commits the result of a function that was still running when its attempt ended. */
+  async #awaitLate(name: string, id: string): Promise<Result | "failed" | "unknown"> {
+    const { log, waits, options } = this.#run;
+    const wait = { kind: StepKind.EVENT, name: lateEventOf(id) };
+    let event = log.find(wait.kind, wait.name);
+    if (event === undefined)
+      await log.append({ ...wait, value: "", durationMs: UNDOABLE_GRACE_MS });
+    if (event === undefined || event.status === StepStatus.WAITING) {
+      event = await waits.watch({
+        events: [wait.name],
+        dueMs: monotonicMs() + UNDOABLE_GRACE_MS,
+        check: async (find, isDue) => {
+          const current = await find(wait);
+          return isDue || current?.status !== StepStatus.WAITING ? current : undefined;
+        },
+      });
+    }
+    if (event.status !== StepStatus.COMPLETED) return "unknown";
+    const { hasReturned, result } = parseResult(event.value) as LateOutcome;
+    if (!hasReturned) {
+      await log.appendMarker(`interrupted:${id}`);
+      return "failed";
+    }
+    const value = serializeResult(name, result);
+    await log.append({ kind: StepKind.RUN, name, value, durationMs: 0 });
+    return { value, fence: options.fence?.() ?? 0 };
+  }
+}

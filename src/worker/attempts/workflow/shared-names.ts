@@ -1,0 +1,392 @@
+// Decides whether a numbered call of a parallel branch is the call that had its number in earlier runs.
+//
+// It is if the same outcome led to it, or if the replay has repeated the recorded order of outcomes exactly. A call is
+// never given another number, because the outcome that led to it may only have freed a slot of a limiter.
+// See docs/internals/decisions/0043-checked-replay.md.
+import { shortDigest } from "../mesh-requests.js";
+import { type Call, isStep, type RecordedCall } from "../replay/calls.js";
+import type { RunState } from "../replay/run-state.js";
+import type { StoredStep } from "../steps/step-log.js";
+import type { Turns } from "../replay/turns.js";
+import { type BranchCall, Branches } from "./branches.js";
+import type { CauseRecord } from "./cause-record.js";
+import { OutcomeOrder } from "./outcome-order.js";
+
+export interface CallHistory {
+  /** What earlier runs have stored under the call's name. */
+  readonly stored: Pick<StoredStep, "position"> | undefined;
+  /** The step runs again, although the handler has received its error. */
+  readonly isRerun?: boolean;
+  /** The step is unfinished, but has committed nested steps or announced an undo. */
+  readonly hasEffects?: boolean;
+}
+
+interface Claim extends CallHistory {
+  readonly call: BranchCall;
+  /** No earlier run is known to have made the call, or a deploy has added it. */
+  readonly isNew: boolean;
+  /** Nothing depends on which branch has had its number. */
+  readonly isUnused: boolean;
+  /** The outcome that had led to it has now led to a new name. */
+  readonly isDisplaced: boolean;
+  /** "assumed" holds unless the name turns out to be shared. */
+  verdict?: "own" | "assumed";
+}
+
+export class SharedNames {
+  readonly branches: Branches;
+  readonly order: OutcomeOrder;
+  readonly #run: RunState;
+  readonly #turns: Turns;
+  readonly #record: CauseRecord;
+  readonly #sequence: string;
+  readonly #onAmbiguous: (name: string) => void;
+  readonly #claims = new Map<string, Claim>();
+  /** The calls without a verdict, and those whose effects must wait for the verdicts of others. */
+  readonly #doubts = new Map<Claim, () => void>();
+  readonly #effects: (() => void)[] = [];
+  readonly #calledNames = new Set<string | undefined>();
+  /** The outcomes that have led to a new name. */
+  readonly #extended = new Set<string>();
+  /** The steps that have run again in the place of their errors, with the shared names that were replayed since. */
+  readonly #reruns = new Map<BranchCall, Set<string>>();
+  /** See `CauseEntry.drifted`. */
+  readonly #drifted = new Set<BranchCall>();
+  /** A name whose numbers are right only if the rest of the recorded order repeats too. */
+  #trusted: string | undefined;
+  /** A shared call that an earlier release has stored. */
+  #unrecorded: { readonly name: string; readonly position: number } | undefined;
+  /** Whether a limiter's queue may have another order, in which case a matching cause is a coincidence. */
+  #isReordered = false;
+  #hasAssumed = false;
+  #isStopped = false;
+
+  constructor(
+    run: RunState,
+    turns: Turns,
+    record: CauseRecord,
+    sequence: string,
+    onAmbiguous: (name: string) => void,
+  ) {
+    this.#run = run;
+    this.#turns = turns;
+    this.#record = record;
+    this.#sequence = sequence;
+    this.#onAmbiguous = onAmbiguous;
+    this.order = new OutcomeOrder(run, turns, record, sequence);
+    this.branches = new Branches(turns, {
+      onJoin: () => this.#onJoin(),
+      onCall: (id) => this.order.onCall(id),
+      onParallel: () => {
+        this.order.onParallel();
+        for (const call of this.branches.open.values()) this.#store(call);
+      },
+      onShared: (call) => this.#store(call),
+    });
+  }
+
+  /** Whether a result that the handler has received is not yet known to be its own. */
+  get isProvisional(): boolean {
+    return this.#trusted !== undefined;
+  }
+
+  onDelivered(delivered: Call): void {
+    const call = this.branches.onDelivered(delivered);
+    if (call === undefined) return;
+    const { isNew = false, isRerun = false } = this.#claims.get(call.id) ?? {};
+    const hasPlace = typeof this.#record.get(call.id).previous === "string";
+    this.#isReordered ||= isNew && !hasPlace && this.branches.hasOpenSteps;
+    if (!hasPlace && this.#isDisplacing) this.order.isExact = false;
+    if (isRerun && this.#record.successorOf(call.id) !== undefined)
+      this.#reruns.set(call, new Set());
+    this.order.onDelivered(call.id, this.branches.isParallel);
+  }
+
+  /** Returns a promise unless the call may use its name immediately. */
+  admit(admitted: Call, history: CallHistory): Promise<void> | undefined {
+    const call = this.branches.open.get(admitted);
+    if (call === undefined) return undefined;
+    const { name, after, previous, added, drifted } = this.#record.get(call.id);
+    if (name !== undefined) this.#calledNames.add(name);
+    const claim: Claim = {
+      ...history,
+      call,
+      isNew: added ?? (after === undefined && !history.stored && history.isRerun !== true),
+      isUnused: !history.stored && typeof previous !== "string" && history.hasEffects !== true,
+      isDisplaced: added !== true && after !== undefined && this.#extended.has(after),
+    };
+    this.#claims.set(call.id, claim);
+    const wasUnfinished =
+      history.isRerun === true ||
+      (after !== undefined && typeof previous !== "string" && drifted !== true);
+    admitted.wasPassed = () => !wasUnfinished && (this.#hasUncalledEffect(call.id) || undefined);
+    if (added ?? (claim.isNew && this.#isAdded(call))) this.#extended.add(causeOf(call));
+    if (history.isRerun === true && typeof previous === "string") {
+      this.order.replaced.add(call.id);
+      const effects = this.#record.effectsOf(call.id).map((id) => this.#record.get(id));
+      if (effects.every(({ shared }) => shared === undefined)) this.#record.discardOutcome(call.id);
+    }
+    // The replay cannot continue without a step whose outcome has a recorded place.
+    const isEffect = history.stored === undefined && typeof previous !== "string";
+    if (isEffect && this.#hasOvertakenQueue) this.#stop(call.name);
+    const proceed = (): Promise<void> | undefined => (isEffect ? this.admitEffect() : undefined);
+    if (this.#judge(claim, true)) return proceed();
+    this.#turns.schedule();
+    return new Promise<void>((resolve) => this.#doubts.set(claim, resolve)).then(proceed);
+  }
+
+  /** Returns a promise while a result that the handler has received may yet prove to be another branch's. */
+  admitEffect(): Promise<void> | undefined {
+    if (!this.#isUnsettled) return undefined;
+    this.#turns.schedule();
+    return new Promise((resolve) => this.#effects.push(resolve));
+  }
+
+  /** Call it between turns. Returns whether it has admitted a call, which must continue before the next turn. */
+  advance(): boolean {
+    const count = this.#doubts.size + this.#effects.length;
+    const mayWait = this.#doubts.size > 0 && this.#canContinueExactly;
+    for (const [claim, resolve] of this.#doubts)
+      if (this.#judge(claim, mayWait) && this.#doubts.delete(claim)) resolve();
+    if (this.#trusted !== undefined && !this.#canContinueExactly && count === this.#waitingCount)
+      this.#checkTrusted();
+    this.#adoptOrder();
+    if (this.#effects.length > 0 && !this.#isUnsettled)
+      for (const resolve of this.#effects.splice(0)) resolve();
+    const expected = this.#claims.get(this.order.expected ?? "");
+    const isRunning = expected?.verdict !== undefined && expected.call.call.isSettling !== true;
+    this.order.hold((call) => this.branches.open.get(call)?.id, isRunning);
+    return this.#waitingCount < count;
+  }
+
+  /** Called when the handler or function has returned. */
+  checkResult(): void {
+    this.branches.joinIfAlone();
+  }
+
+  /** Delaying a call could then change the winner. */
+  get #isRacing(): boolean {
+    return this.#run.races.hasUndecided || this.#run.timers.live.size > 0;
+  }
+
+  get #isDisplacing(): boolean {
+    for (const id of this.#extended) if (this.#hasUnmadeEffect(id)) return true;
+    return false;
+  }
+
+  get #waitingCount(): number {
+    return this.#doubts.size + this.#effects.length;
+  }
+
+  get #canContinueExactly(): boolean {
+    const { expected, isStrict } = this.order;
+    if (expected === undefined) return false;
+    const claim = this.#claims.get(expected);
+    if (this.#turns.waiting.some(({ call, isHeld }) => isHeld && call === claim?.call.call))
+      return false;
+    return (
+      isStrict ||
+      this.#turns.hasRequests ||
+      (claim?.stored !== undefined && claim.verdict !== undefined)
+    );
+  }
+
+  get #isUnsettled(): boolean {
+    if (this.#isStopped || this.#trusted !== undefined) return true;
+    const mayBeWrong = this.#hasAssumed || this.#doubts.size > 0 || !this.order.isExact;
+    return (
+      mayBeWrong &&
+      this.#turns.waiting.some(
+        ({ call, isHeld, isEarly }) =>
+          isStep(call) && call.stored !== undefined && isHeld !== true && isEarly !== true,
+      ) &&
+      this.#run.timers.live.size === 0
+    );
+  }
+
+  /** A run that has received every recorded outcome is as good a reference as the earlier ones. */
+  #adoptOrder(): void {
+    const { order } = this;
+    const isInDoubt = this.#isStopped || this.#trusted !== undefined || this.#doubts.size > 0;
+    if ((order.isExact && this.#drifted.size === 0) || isInDoubt || !order.isComplete) return;
+    // A strict replay of the earlier order can still correct a wrong assumption.
+    if (this.#hasAssumed && ![...this.#drifted].some(({ isShared }) => isShared)) return;
+    if (this.#isDisplacing) return;
+    order.adopt();
+    for (const { id } of this.#drifted) this.#record.update(id, { drifted: false });
+    this.#drifted.clear();
+    for (const [id, { verdict }] of this.#claims)
+      if (verdict === "assumed") this.#record.update(id, { drifted: true });
+  }
+
+  #checkTrusted(): void {
+    const name = this.#trusted;
+    this.#trusted = undefined;
+    if (name !== undefined && (!this.order.isExact || this.order.expected !== undefined))
+      this.#stop(name);
+  }
+
+  #onJoin(): void {
+    if (!this.order.isExact) this.#checkTrusted();
+    const { calls } = this.#run;
+    const { name, position = 0 } = this.#unrecorded ?? {};
+    // A deploy may have removed the step that had decided its order.
+    const isSkipped = ({ key, step }: RecordedCall): boolean =>
+      step.position < position && !calls.wasCalled(key);
+    if (name !== undefined && calls.recorded.some(isSkipped)) this.#report(name);
+    this.#trusted = this.#unrecorded = undefined;
+    this.#isReordered = this.#hasAssumed = false;
+    for (const state of [this.#claims, this.#extended, this.#reruns, this.#drifted]) state.clear();
+    this.order.onJoin();
+  }
+
+  /** Whether a new call may have taken the place of a recorded one. */
+  #isAdded(call: BranchCall): boolean {
+    return !this.#record.hasName(shortDigest(call.name)) && this.#hasUnmadeEffect(causeOf(call));
+  }
+
+  #hasUncalledEffect(id: string): boolean {
+    const isOpen = (one: string): boolean =>
+      [...this.branches.open.values()].some((it) => it.id === one);
+    return this.#record.effectsOf(id).some((one) => !this.#claims.has(one) && !isOpen(one));
+  }
+
+  /** Whether this run has overtaken a call that a limiter delays. A deploy would have removed every call of its name. */
+  get #hasOvertakenQueue(): boolean {
+    const { isStrict, isExact, firstMissing } = this.order;
+    if (isStrict || isExact || firstMissing === undefined || this.#claims.has(firstMissing))
+      return false;
+    const { name } = this.#record.get(firstMissing);
+    return this.#extended.size === 0 && this.branches.isFanOut && this.#calledNames.has(name);
+  }
+
+  #hasUnmadeEffect(id: string): boolean {
+    const effects = id === "" ? [this.order.firstCall] : this.#record.effectsOf(id);
+    return effects.some(
+      (one) => one && this.#record.get(one).after === id && !this.#claims.get(one)?.verdict,
+    );
+  }
+
+  /** Returns whether the call is admitted. */
+  #judge(claim: Claim, mayWait: boolean): boolean {
+    const verdict = this.#isStopped ? "wait" : this.#verdictOn(claim, mayWait);
+    if (verdict === "ambiguous") this.#stop(claim.call.name);
+    if (verdict === "ambiguous" || verdict === "wait") return false;
+    claim.verdict = verdict;
+    this.#hasAssumed ||= verdict === "assumed";
+    this.#store(claim.call);
+    return !this.#isStopped;
+  }
+
+  #verdictOn(claim: Claim, mayWait: boolean): "own" | "assumed" | "wait" | "ambiguous" {
+    const { call } = claim;
+    const { after, io, shared, drifted } = this.#record.get(call.id);
+    const previous = call.previous && this.#claims.get(call.previous.id);
+    if (previous !== undefined && previous.verdict === undefined) return "wait";
+    if (after === undefined) return this.#verdictOnUnrecorded(claim, previous);
+    if (io === true && call.reaction.trigger === "io") return "own";
+    const isShared = call.isShared || shared !== undefined;
+    if (isShared && this.#reruns.size > 0) {
+      for (const [rerun, names] of this.#reruns) {
+        if (!this.branches.isDownstream(call.name, rerun.name)) continue;
+        names.add((this.#trusted = call.name));
+      }
+    }
+    const isMatch = after === causeOf(call);
+    const isCoincidence = this.#isReordered || call.reaction.trigger !== undefined;
+    if (isMatch && !(isShared && isCoincidence)) return "own";
+    const { order } = this;
+    const isRepeated = order.isExact && !claim.isDisplaced && drifted !== true;
+    if (isRepeated && order.hasDelivered(after)) {
+      if (isShared) this.#report((this.#trusted = call.name));
+      return "own";
+    }
+    if (mayWait && (isShared || !this.#isRacing)) return "wait";
+    if (isShared) return "ambiguous";
+    return claim.isUnused ? "own" : this.#verdictOnMoved(call, after);
+  }
+
+  /** The call is new, or was made before causes were recorded. */
+  #verdictOnUnrecorded(
+    { call, stored }: Claim,
+    previous: Claim | undefined,
+  ): "own" | "assumed" | "wait" | "ambiguous" {
+    const { cause } = call.reaction;
+    if (stored === undefined) {
+      // A step that has run again may have added a call to its branch, which has shifted the later ones.
+      const isShifted = [...this.#reruns.values()].some((names) => names.has(call.name));
+      const isTwin = previous?.verdict === "assumed" && previous.call.reaction === call.reaction;
+      return isShifted || isTwin ? "ambiguous" : "own";
+    }
+    if (call.isShared) this.#unrecorded ??= { name: call.name, position: stored.position };
+    const leader = cause && this.#claims.get(cause.id);
+    if (leader === undefined || !isStep(call.call) || this.#run.options.isSimulated === true)
+      return "own";
+    // Only a step that a deploy has added is newer than the call to which it leads, unless a limiter has delayed that.
+    const isNewer = (cause?.call.stored?.fence ?? Infinity) > (call.call.stored?.fence ?? Infinity);
+    const mayBeDelayed = cause?.name === call.name || this.#run.thread.isLimited(this.#run.type);
+    if (!isNewer || mayBeDelayed || leader.isRerun === true) return "own";
+    if (call.isShared) return "ambiguous";
+    return this.#mustWaitForNew((one) => isStep(one.call)) ? "wait" : "assumed";
+  }
+
+  /** The name was not shared, but another branch may have reached it first this time. */
+  #verdictOnMoved(call: BranchCall, after: string): "assumed" | "wait" {
+    this.#isReordered ||= this.#knownCauseOf(call) !== after && this.order.isOvertaken(call.id);
+    const isRival = (one: BranchCall): boolean =>
+      this.#knownCauseOf(one) === after &&
+      (after === "" ? this.branches.isFanOut : this.#knownCauseOf(call) !== after);
+    return this.#mustWaitForNew(isRival) ? "wait" : "assumed";
+  }
+
+  /** Skips the calls that a deploy has added. */
+  #knownCauseOf(call: BranchCall): string {
+    let { cause } = call.reaction;
+    while (cause !== undefined && this.#claims.get(cause.id)?.isNew === true)
+      ({ cause } = cause.reaction);
+    return cause?.id ?? "";
+  }
+
+  #mustWaitForNew(matches: (call: BranchCall) => boolean): boolean {
+    if (this.#isRacing) return false;
+    for (const call of this.branches.open.values()) {
+      const claim = this.#claims.get(call.id);
+      if (claim?.isNew === true && claim.verdict !== undefined && matches(call)) return true;
+    }
+    return false;
+  }
+
+  /** Records an admitted call, and does so again if it becomes shared. */
+  #store(call: BranchCall): void {
+    const { id, name, isShared, reaction } = call;
+    const { verdict, isUnused = false, isNew = false } = this.#claims.get(id) ?? {};
+    if (verdict === "assumed" && isShared) this.#stop(name);
+    if (verdict !== "own" || !this.branches.isParallel || this.#isStopped) return;
+    const { after, shared } = this.#record.get(id);
+    if (after === undefined || (isUnused && after !== causeOf(call))) {
+      this.#record.update(id, {
+        ...{ name: shortDigest(name), after: causeOf(call) },
+        ...(isNew && this.#extended.has(causeOf(call)) && { added: true }),
+        ...(reaction.trigger === "io" && { io: true }),
+        ...(!(this.order.isExact && this.order.isComplete) && { drifted: true }),
+      });
+    }
+    if (this.#record.get(id).drifted === true) this.#drifted.add(call);
+    if (isShared && shared === undefined) this.#record.update(id, { shared: this.#sequence });
+    if (isShared && (reaction.trigger !== undefined || this.#record.isFull)) this.#report(name);
+  }
+
+  #report(name: string): void {
+    this.#run.log.addNotice("shared-name", name.slice(name.indexOf('"') + 1, -1));
+  }
+
+  #stop(name: string): void {
+    if (this.#isStopped) return;
+    this.#isStopped = true;
+    this.#onAmbiguous(name);
+  }
+}
+
+function causeOf({ reaction }: BranchCall): string {
+  return reaction.cause?.id ?? "";
+}

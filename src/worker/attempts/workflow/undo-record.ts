@@ -1,0 +1,82 @@
+// The markers of steps that have an undo. See docs/reference/worker-protocol.md.
+import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js";
+import { StepKind } from "../../../gen/mesh/v1/steps.js";
+import type { RunState } from "../replay/run-state.js";
+import { tryIdOf } from "../steps/step-errors.js";
+import type { StepLog, StoredStep } from "../steps/step-log.js";
+import { shorten } from "./sequence.js";
+
+/** The latest try of a step. */
+export interface Announcement {
+  /** The fence of its attempt, and the ID of the try. */
+  readonly id: string;
+  readonly position: number;
+}
+
+/** The value of the event with which a try reports its outcome after its attempt has ended. */
+export interface LateOutcome {
+  readonly hasReturned: boolean;
+  readonly result?: unknown;
+}
+
+/**
+ * Makes a rollback expect the step, even if a cancellation prevents its commit.
+ * @returns a function that reports the JSON result of such a try, or undefined if it has failed
+ */
+export async function announceTry(
+  { log, options }: RunState,
+  step: string,
+  tryId: string,
+): Promise<(value: string | undefined) => void> {
+  const id = `${options.fence?.() ?? 0}:${tryId}`;
+  const sendLate = (value: string | undefined): void => {
+    const result = value ? `,"result":${value}` : "";
+    options.sendEvent?.(lateEventOf(id), `{"hasReturned":${value !== undefined}${result}}`);
+  };
+  const name = `${RESERVED_STEP_PREFIX}undoable:${id}`;
+  try {
+    await log.append({ kind: StepKind.UNDOABLE, name, value: JSON.stringify(step), durationMs: 0 });
+  } catch (error) {
+    sendLate(undefined);
+    throw error;
+  }
+  return sendLate;
+}
+
+export function lateEventOf(id: string): string {
+  return `${RESERVED_STEP_PREFIX}late:${id}`;
+}
+
+/** By the name of the step. */
+export function announcementsIn(log: StepLog): Map<string, Announcement> {
+  return new Map(
+    Array.from(log.markers("undoable:"), ([id, { value = "", position }]) => [
+      JSON.parse(value) as string,
+      { id, position },
+    ]),
+  );
+}
+
+export function isRollingBack(log: StepLog): boolean {
+  return log.lastPositionOf("rollback:") > log.lastPositionOf("rolled-back:");
+}
+
+/** It names the result's fence, because a retry from a step keeps the marker and may discard the result. */
+export function undoneMarkerOf({ name, fence }: Pick<StoredStep, "name" | "fence">): string {
+  return `undone:${tryIdOf(name, fence)}`;
+}
+
+/** Whether an earlier rollback has undone the step. The active one still replays the steps that it undoes. */
+export function isUndone(log: StepLog, name: string): boolean {
+  const result = log.find(StepKind.RUN, name);
+  const marker = result && log.findMarker(undoneMarkerOf(result));
+  if (marker === undefined) return false;
+  return !isRollingBack(log) || marker.position < log.lastPositionOf("rollback:");
+}
+
+/** An undone step runs again as `name~2`, `name~3` and so on. */
+export function currentNameOf(log: StepLog, name: string): string {
+  let current = name;
+  for (let number = 2; isUndone(log, current); number += 1) current = shorten(`${name}~${number}`);
+  return current;
+}

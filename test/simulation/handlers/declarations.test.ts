@@ -1,0 +1,179 @@
+// Tests `undo`, `ctx.invoke` and `ctx.patched` under the virtual clock.
+import { describe, expect, test, vi } from "vitest";
+import { ChildFailedError } from "../../../src/worker/attempts/handler.js";
+import { limiter } from "./limiter.js";
+import { CANCELLED, SimulatedTask } from "./simulated-task.js";
+import { monotonicMs } from "./virtual-clock.js";
+import { COMPLETED, deadWith, service, workflowTask } from "./workflow-task.js";
+
+vi.mock("../../../src/worker/attempts/real-time.js", () => import("./virtual-clock.js"));
+
+describe("undo", () => {
+  function order(failures: Record<string, number> = {}, guard = () => false) {
+    const { done, call, act } = service(failures);
+    const task = workflowTask(async (ctx, { io }) => {
+      if (guard()) return;
+      await act(ctx, "book", { undo: () => call("unbook") });
+      await act(ctx, "mail");
+      const charge = async (signal: AbortSignal) => {
+        await io(100);
+        call("charge");
+        await io(100);
+        signal.throwIfAborted();
+        return "payment";
+      };
+      await ctx.step("charge", charge, { undo: (payment) => call(`refund ${payment}`) });
+      await ctx.sleep("cooling-off", 10_000);
+      await act(ctx, "ship");
+    });
+    return { task, done };
+  }
+  const ROLLED_BACK = ["book", "mail", "charge", "refund payment", "unbook"];
+
+  test("reverts a failed task, and a retry runs the undone steps again", async () => {
+    const { task, done } = order({ ship: 6, unbook: 2 });
+
+    expect(await task.finish()).toMatchObject(deadWith("ship failed"));
+    expect(done.splice(0)).toEqual(ROLLED_BACK);
+    expect(await task.retry()).toMatchObject(deadWith("ship failed"));
+    expect(done.splice(0)).toEqual(["book", "charge", "refund payment", "unbook"]);
+    expect(await task.retry()).toMatchObject(COMPLETED);
+    expect([done, task.notices]).toEqual([["book", "charge", "ship"], []]);
+  });
+
+  test("leaves nothing booked or charged, whenever the task is cancelled", async () => {
+    for (let atMs = 3; atMs < 260; atMs += atMs < 30 || atMs > 200 ? 1 : 40) {
+      const { task, done } = order();
+      task.injectAt(atMs, "cancel");
+
+      expect(await task.finish()).toBe(CANCELLED);
+      const expected = [[], ["book", "unbook"], ["book", "mail", "unbook"], ROLLED_BACK];
+      expect(expected, `at ${atMs} ms`).toContainEqual(done);
+    }
+  });
+
+  test("that fails is named, and a retry continues the rollback", async () => {
+    const { task, done } = order({ "refund payment": 3 });
+    task.injectAt(5_000, "cancel");
+
+    expect(await task.finish()).toMatchObject(deadWith('the undo of step "charge" failed'));
+    expect(await task.retry()).toBe(CANCELLED);
+    expect(done.slice(3)).toEqual(["unbook", "refund payment"]);
+  });
+
+  test("reports a step whose worker was killed", async () => {
+    const { task, done } = order();
+    task.injectAt(150, "crash");
+    task.injectAt(160, "cancel");
+
+    expect(await task.finish()).toMatchObject(deadWith('"charge" was interrupted'));
+    expect(await task.retry()).toBe(CANCELLED);
+    expect(done).toEqual(["book", "mail", "charge", "unbook"]);
+  });
+
+  test("reports a step that the replay does not reach", async () => {
+    const { task } = order({}, () => monotonicMs() > 1_000);
+    task.injectAt(5_000, "cancel");
+
+    expect(await task.finish()).toMatchObject(deadWith('step "charge" was not undone'));
+  });
+
+  test("can use the limiter of the steps", async () => {
+    const [{ done, act, call }, limit] = [service({ ship: 3 }), limiter(1)];
+    const undo = () => limit(() => Promise.resolve("refund").then(call));
+    const task = workflowTask(async (ctx) => {
+      await limit(() => act(ctx, "charge", { undo }));
+      await limit(() => act(ctx, "ship"));
+    });
+
+    expect(await task.finish()).toMatchObject(deadWith("ship failed"));
+    expect(done).toEqual(["charge", "refund"]);
+  });
+
+  test("is rejected where it could not run", async () => {
+    const { done, act } = service();
+    const undo = () => undefined;
+    const nested = workflowTask((ctx) => ctx.step("pay", () => act(ctx, "charge", { undo })));
+    expect(await nested.finish()).toMatchObject(deadWith('move it to step "pay"'));
+    const plain = new SimulatedTask((ctx) => act(ctx, "charge", { undo }));
+    expect(await plain.finish()).toMatchObject(deadWith("workflow()"));
+    const old = workflowTask((ctx) => act(ctx, "charge", { undo }).catch(() => null));
+    old.rejectWrite = ({ name }) => (name.includes(":undoable:") ? "not_upgraded" : undefined);
+    expect(JSON.stringify(await old.finish())).toContain("upgrade every node");
+    expect(done).toEqual([]);
+  });
+});
+
+describe("ctx.invoke", () => {
+  test("makes no request for an earlier child in a replay", async () => {
+    const counts: number[] = [];
+    const task: SimulatedTask = workflowTask(async (ctx) => {
+      counts.push(task.requests.splice(0).length);
+      let sum = 0;
+      for (let turn = 1; turn <= 30; turn += 1) sum += Number(await ctx.invoke("tool", turn));
+      return sum;
+    });
+    task.hasBusyWorkers = true;
+
+    expect(await task.finish()).toMatchObject({ json: "465" });
+    expect(counts).toHaveLength(31);
+    expect(new Set(counts.slice(2)).size).toBe(1);
+  });
+
+  test("checks parallel children together", async () => {
+    const ids = Array.from({ length: 50 }, (_, id) => id);
+    const task = workflowTask((ctx) => Promise.all(ids.map((id) => ctx.invoke("tool", id))));
+    task.hasBusyWorkers = true;
+
+    expect(await task.finish()).toMatchObject({ json: JSON.stringify(ids) });
+    expect(task.requests.filter((kind) => kind === "outcomes").length).toBeLessThan(4);
+  });
+
+  test("keeps a failure that the handler has caught, and asks again after one that it has not", async () => {
+    const task = workflowTask(async (ctx) => [
+      await ctx
+        .invoke("tool", 1)
+        .catch((error: unknown) => error instanceof ChildFailedError && error.status),
+      await ctx.invoke("tool", 2),
+    ]);
+    task.isChildDead = () => true;
+
+    expect(await task.finish()).toMatchObject(deadWith('of type "tool" is dead'));
+    task.isChildDead = () => false;
+    expect(await task.retry({ failed: true })).toMatchObject({ json: '["dead",2]' });
+  });
+});
+
+describe("ctx.patched", () => {
+  test.for([
+    [0, [1, 2, 3, 4, 5, 6, 7, 8]],
+    [55_000, [7, 8]],
+  ] as const)("deployed after %i ms is true in the months %j", async ([atMs, months]) => {
+    const receipts: number[] = [];
+    const task = workflowTask(async (ctx) => {
+      for (let month = 1; month <= 8; month += 1) {
+        await ctx.step("charge", () => month);
+        if (monotonicMs() >= atMs && ctx.patched("receipt"))
+          await ctx.step("receipt", () => receipts.push(month));
+        await ctx.sleep("month", 10_000);
+      }
+    });
+
+    expect(await task.finish()).toMatchObject(COMPLETED);
+    expect(receipts).toEqual(months);
+  });
+
+  test("is decided for each branch", async () => {
+    const task = workflowTask(async (ctx) => {
+      const branch = async (id: number) => {
+        await ctx.sleep("wait", id * 10_000);
+        const isNew = monotonicMs() > 25_000 && ctx.patched("check");
+        if (isNew) await ctx.step("check", () => id);
+        return [await ctx.step("draft", () => id), isNew].join();
+      };
+      return (await Promise.all([4, 1, 3, 2].map(branch))).join(" ");
+    });
+
+    expect(await task.finish()).toMatchObject({ json: '"4,true 1,false 3,true 2,false"' });
+  });
+});
