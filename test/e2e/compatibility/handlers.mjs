@@ -1,7 +1,7 @@
 // Handlers that a release suspends and this build replays. Steps return the name of the build that ran them,
 // which is this program's argument. The expected results are in suspended-handlers.ts.
 import { setTimeout as sleep } from "node:timers/promises";
-import { createWorker } from "taskmesh/worker";
+import * as sdk from "taskmesh/worker";
 
 const DAY_MS = 86_400_000;
 const build = String(process.argv[2]);
@@ -29,6 +29,13 @@ const HANDLERS = {
       return codeOf(error);
     }
   },
+  shared_names: (ctx) =>
+    Promise.all(
+      [60, 0, 30].map(async (ms) => {
+        await ctx.step("load", () => sleep(ms));
+        return ctx.step("draft", () => ctx.step("write", () => `${ms} ${build}`));
+      }),
+    ),
   async fallback_step(ctx) {
     try {
       return await ctx.step("card", charge);
@@ -96,13 +103,16 @@ async function race(ctx, event, sleepMs) {
   return [winner, await ctx.step(`after ${winner}`, work)];
 }
 
-await createWorker({
-  nodes: String(process.env["TASKMESH_NODES"]).split(","),
-  handlers: {
-    typescript: async ({ data }, ctx) => {
-      const outcome = await HANDLERS[/** @type {{ name: string }} */ (data).name]?.(ctx);
-      await ctx.waitForEvent("upgraded");
-      return { outcome, last: await ctx.step("last", work) };
-    },
-  },
-}).start();
+/** @type {import("taskmesh/worker").Handler} */
+async function handle({ data }, ctx) {
+  const outcome = await HANDLERS[/** @type {{ name: string }} */ (data).name]?.(ctx);
+  await ctx.waitForEvent("upgraded");
+  return { outcome, last: await ctx.step("last", work) };
+}
+
+await sdk
+  .createWorker({
+    nodes: String(process.env["TASKMESH_NODES"]).split(","),
+    handlers: { typescript: handle, ...("workflow" in sdk && { declared: sdk.workflow(handle) }) },
+  })
+  .start();

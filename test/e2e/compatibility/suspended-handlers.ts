@@ -30,7 +30,12 @@ const CASES: readonly Case[] = [
   { name: "finished_children", outcome: [2, 3], children: 3 },
   { name: "unfinished_children", outcome: 2, children: 2, isBlocked: true },
 ];
-const TYPES = ["typescript", "python"];
+/** Python's workflows are replayed from recorded tasks, in test_released_tasks.py. */
+const WORKFLOW_CASES: readonly Case[] = [
+  ...CASES.filter(({ name }) => ["fallback_step", "sleep_wins", "open_race"].includes(name)),
+  { name: "shared_names", outcome: ["60 released", "0 released", "30 released"] },
+].map((one) => ({ ...one, sinceFormat: 6 }));
+const TYPES = { typescript: CASES, python: CASES, declared: WORKFLOW_CASES };
 
 export interface SuspendedHandler extends Case {
   readonly type: string;
@@ -61,14 +66,16 @@ export async function suspendHandlers(
     return { ...one, type, id };
   };
   const [build, python] = [await buildRelease(release), await installReleasedPython(release)];
-  const cases = CASES.filter(({ sinceFormat = 0 }) => sinceFormat <= release.formatVersion);
-  const suspendAll = async (type: string): Promise<SuspendedHandler[]> => {
+  const suspendAll = async ([type, all]: [string, readonly Case[]]): Promise<
+    SuspendedHandler[]
+  > => {
+    const cases = all.filter(({ sinceFormat = 0 }) => sinceFormat <= release.formatVersion);
     const suspended = [];
     for (const one of cases) suspended.push(await suspend(type, one));
     return suspended;
   };
   const exited = startWorkers(mesh, "released", build, python);
-  return (await Promise.race([exited, Promise.all(TYPES.map(suspendAll))])).flat();
+  return (await Promise.race([exited, Promise.all(Object.entries(TYPES).map(suspendAll))])).flat();
 }
 
 /** Requires that the paused queue was resumed. Reports every handler that fails. */

@@ -15,7 +15,7 @@ const SDKS = [
   ["python-async", python.interpreter, "programs_async.py"],
   ["python-blocking", python.interpreter, "programs_blocking.py"],
 ] as const;
-const EVENT_PROGRAMS = ["chat", "approval", "wrapped", "unwrapped"];
+const EVENT_PROGRAMS = ["chat", "approval", "subscription", "wrapped", "unwrapped"];
 /** Otherwise, only programs with children run with faults on a full Redis. */
 const FULL_TABLE = process.env["WORKFLOWS_FULL"] === "true";
 let mesh: MeshProcess;
@@ -27,8 +27,8 @@ beforeAll(async () => {
 });
 afterAll(() => mesh.close());
 
-function outcomeOf({ calls, mails = [], error }: Case): object {
-  const status = error === undefined ? "completed" : "dead";
+function outcomeOf({ calls, mails = [], error, isCancelled }: Case): object {
+  const status = isCancelled ? "cancelled" : error === undefined ? "completed" : "dead";
   return { status, error: error && (expect.stringMatching(error) as unknown), calls, mails };
 }
 

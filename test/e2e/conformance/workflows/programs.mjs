@@ -40,6 +40,34 @@ const programs = {
     await ctx.step("confirm", () => call(task, "confirm"));
   },
 
+  async purchase(task, ctx) {
+    await ctx.step("book", () => call(task, "book"), { undo: () => call(task, "cancel") });
+    await ctx.step("charge", () => call(task, "charge"), {
+      undo: (payment) => call(task, `refund ${payment}`),
+    });
+    await ctx.invoke(MAIL, { run: task.data.run, row: "a" });
+    await ctx.step("ship", () => call(task, "ship"));
+  },
+
+  async subscription(task, ctx) {
+    for (const month of ["1", "2"]) {
+      await ctx.step("charge", () => call(task, `charge ${month}`));
+      if (release === "new" && ctx.patched("receipt"))
+        await ctx.step("receipt", () => call(task, `receipt ${month}`));
+      if (month === "1") await ctx.waitForEvent("approval");
+    }
+  },
+
+  async newsletter(task, ctx) {
+    for (const row of ["a", "b", "c"]) await ctx.submit(MAIL, { run: task.data.run, row });
+    const { completed, total } = await ctx.waitForChildren();
+    if (completed < total) {
+      await ctx.submit(MAIL, { run: task.data.run, row: "alert" });
+      throw new Error("some mails failed");
+    }
+    await ctx.step("report", () => call(task, `report ${completed}/${total}`));
+  },
+
   async cleanup(task, ctx) {
     await ctx.step("create", () => call(task, "create"));
     try {

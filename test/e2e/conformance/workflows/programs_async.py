@@ -6,7 +6,7 @@ import sys
 import time
 from pathlib import Path
 
-from taskmesh import App, Worker, current_task
+from taskmesh import App, Step, Worker, current_task
 
 NODES, PORT, SDK, RELEASE = sys.argv[1:]
 app = App(NODES)
@@ -38,6 +38,39 @@ async def saga(run: str) -> None:
         await ctx.astep("cancel", call, run, "cancel")
         raise
     await ctx.astep("confirm", call, run, "confirm")
+
+
+@app.workflow(name=f"{SDK}.purchase")
+async def purchase(run: str) -> None:
+    ctx = current_task()
+    await ctx.astep(Step("book", undo=lambda _: call(run, "cancel")), call, run, "book")
+    charge = Step("charge", undo=lambda payment: call(run, f"refund {payment}"))
+    await ctx.astep(charge, call, run, "charge")
+    await mail.ainvoke(run, "a")
+    await ctx.astep("ship", call, run, "ship")
+
+
+@app.workflow(name=f"{SDK}.subscription")
+async def subscription(run: str) -> None:
+    ctx = current_task()
+    for month in "12":
+        await ctx.astep("charge", call, run, f"charge {month}")
+        if RELEASE == "new" and ctx.patched("receipt"):
+            await ctx.astep("receipt", call, run, f"receipt {month}")
+        if month == "1":
+            await ctx.await_for_event("approval")
+
+
+@app.workflow(name=f"{SDK}.newsletter")
+async def newsletter(run: str) -> None:
+    ctx = current_task()
+    for row in "abc":
+        await mail.asubmit(run, row)
+    children = await ctx.await_for_children()
+    if children.completed < children.total:
+        await mail.asubmit(run, "alert")
+        raise RuntimeError("some mails failed")
+    await ctx.astep("report", call, run, f"report {children.completed}/{children.total}")
 
 
 @app.workflow(name=f"{SDK}.cleanup")

@@ -6,7 +6,7 @@ import socket
 import sys
 import time
 
-from taskmesh import App, Worker, current_task
+from taskmesh import App, Step, Worker, current_task
 
 NODES, PORT, SDK, RELEASE = sys.argv[1:]
 app = App(NODES)
@@ -37,6 +37,39 @@ def saga(run: str) -> None:
         ctx.step("cancel", call, run, "cancel")
         raise
     ctx.step("confirm", call, run, "confirm")
+
+
+@app.workflow(name=f"{SDK}.purchase")
+def purchase(run: str) -> None:
+    ctx = current_task()
+    ctx.step(Step("book", undo=lambda _: call(run, "cancel")), call, run, "book")
+    charge = Step("charge", undo=lambda payment: call(run, f"refund {payment}"))
+    ctx.step(charge, call, run, "charge")
+    mail.invoke(run, "a")
+    ctx.step("ship", call, run, "ship")
+
+
+@app.workflow(name=f"{SDK}.subscription")
+def subscription(run: str) -> None:
+    ctx = current_task()
+    for month in "12":
+        ctx.step("charge", call, run, f"charge {month}")
+        if RELEASE == "new" and ctx.patched("receipt"):
+            ctx.step("receipt", call, run, f"receipt {month}")
+        if month == "1":
+            ctx.wait_for_event("approval")
+
+
+@app.workflow(name=f"{SDK}.newsletter")
+def newsletter(run: str) -> None:
+    ctx = current_task()
+    for row in "abc":
+        mail.submit(run, row)
+    children = ctx.wait_for_children()
+    if children.completed < children.total:
+        mail.submit(run, "alert")
+        raise RuntimeError("some mails failed")
+    ctx.step("report", call, run, f"report {children.completed}/{children.total}")
 
 
 @app.workflow(name=f"{SDK}.cleanup")

@@ -22,6 +22,7 @@ export interface Case {
   readonly mails?: readonly string[];
   /** The error with which the task dies. Without one, it completes. */
   readonly error?: RegExp;
+  readonly isCancelled?: boolean;
 }
 
 const isFinished = ({ status }: TaskJson) => ["completed", "dead", "cancelled"].includes(status);
@@ -32,6 +33,7 @@ export class Run {
   readonly responses = new Map([
     ["unsent", "a b c"],
     ["list", "a b c"],
+    ["charge", "payment"],
     ["lookup", "typo"],
     ["think question", "search"],
     ["search", "link"],
@@ -96,15 +98,19 @@ export class Run {
     for (const text of texts) await this.#post(`events/message?eventId=${text}`, text);
   }
 
+  async cancel(): Promise<void> {
+    await this.http.expectOk("DELETE", `/tasks/${await this.id}`);
+  }
+
   approve(): Promise<void> {
     return this.#post("events/approval", "yes");
   }
 
   /** Waits until the task is dead, and retries it. */
-  async retry(fromStep?: string): Promise<void> {
+  async retry(query = ""): Promise<void> {
     await this.finished();
     this.calls.push("(retry)");
-    await this.#post(fromStep === undefined ? "retry" : `retry?fromStep=${fromStep}`);
+    await this.#post(`retry${query}`);
   }
 
   async #post(route: string, body?: string): Promise<void> {

@@ -52,6 +52,13 @@ const PROGRAMS: Record<string, Case> = {
     calls: ["book", ...DECLINED, "cancel"],
     error: /charge is unavailable/,
   },
+  "purchase that is undone": {
+    program: "purchase",
+    failures: thrice("ship"),
+    calls: ["book", "charge", ...thrice("ship"), "refund payment", "cancel"],
+    mails: ["mail a"],
+    error: /ship is unavailable/,
+  },
   cleanup: { program: "cleanup", waitMs: SUSPENDING_MS, calls: ["create", "build", "destroy"] },
   "cleanup after a failure": {
     program: "cleanup",
@@ -152,6 +159,41 @@ const SCENARIOS: Record<string, Case> = {
     calls: ["book", ...DECLINED, ...thrice("cancel"), "(retry)", "cancel"],
     error: /charge/,
   },
+  "a cancellation undoes a charge that is in flight": {
+    program: "purchase",
+    during: { charge: (run) => run.cancel() },
+    calls: ["book", "charge", "refund payment", "cancel"],
+    isCancelled: true,
+  },
+  "a retry continues a failed undo, and the next one repeats the undone steps": {
+    program: "purchase",
+    failures: [...thrice("ship"), ...thrice("cancel")],
+    drive: (run) => run.retry().then(() => run.retry()),
+    calls: [
+      ["book", "charge", ...thrice("ship"), "refund payment", ...thrice("cancel")],
+      ["(retry)", "cancel", "(retry)", "book", "charge", "ship"],
+    ].flat(),
+    mails: ["mail a"],
+  },
+  "a retry of what failed runs an invoked child again": {
+    program: "purchase",
+    failures: thrice("mail a"),
+    drive: (run) => run.retry("?failed=true"),
+    calls: ["book", "charge", "refund payment", "cancel", "(retry)", "book", "charge", "ship"],
+    mails: [...thrice("mail a"), "mail a"],
+  },
+  "a retry of what failed counts the children again after an alert": {
+    program: "newsletter",
+    failures: thrice("mail b"),
+    drive: (run) => run.retry("?failed=true"),
+    calls: ["(retry)", "report 3/3"],
+    mails: ["mail a", "mail alert", ...thrice("mail b"), "mail b", "mail c"],
+  },
+  "a patched step skips the months that have passed": {
+    program: "subscription",
+    drive: approveAfterDeploy,
+    calls: ["charge 1", "charge 2", "receipt 2"],
+  },
   "a retry keeps a fallback": {
     program: "fallback",
     failures: [...thrice("card"), ...thrice("ship")],
@@ -161,7 +203,7 @@ const SCENARIOS: Record<string, Case> = {
   "a retry from the first step repeats a compensated saga": {
     program: "saga",
     failures: DECLINED,
-    drive: (run) => run.retry("book"),
+    drive: (run) => run.retry("?fromStep=book"),
     calls: ["book", ...DECLINED, "cancel", "(retry)", "book", "charge", "confirm"],
   },
   "a retry from a step replaces changed children and keeps the others": {
@@ -170,7 +212,7 @@ const SCENARIOS: Record<string, Case> = {
     drive: async (run) => {
       await run.finished();
       run.responses.set("lookup", "fixed");
-      await run.retry("lookup");
+      await run.retry("?fromStep=lookup");
     },
     calls: ["lookup", "(retry)", "lookup", "report 4/4"],
     mails: [
@@ -188,7 +230,7 @@ const SCENARIOS: Record<string, Case> = {
     drive: async (run) => {
       await run.finished();
       run.responses.set("list", "c a");
-      await run.retry("list");
+      await run.retry("?fromStep=list");
     },
     calls: ["list", ...thrice("report 3/3"), "(retry)", "list", "report 2/2"],
     mails: MAILS,
