@@ -5,34 +5,30 @@ import { createWorker, NonRetryableError, workflow } from "taskmesh/worker";
 const nodes = process.env["TASKMESH_NODES"] ?? "localhost:50051";
 const tasks = defineTasks({ trip: task<{ card: string }, string>({ maxAttempts: 5 }) });
 
-// A stand-in for your services. The first call to cancel a flight fails.
-const outages = new Set(["cancel flight"]);
-function call(action: string, request: { tripId: string; card: string }): Promise<void> {
-  console.log(action);
-  if (outages.delete(action)) return Promise.reject(new Error("service unavailable"));
-  const isDeclined = action === "charge card" && request.card === "expired";
-  return isDeclined ? Promise.reject(new NonRetryableError("card declined")) : Promise.resolve();
+// Stand-ins for your services. The first call to cancel a flight fails.
+const outages = new Set(["flight"]);
+function book(item: string): { item: string } {
+  console.log("book", item);
+  return { item };
+}
+function cancel(booking: { item: string }): void {
+  console.log("cancel", booking.item);
+  if (outages.delete(booking.item)) throw new Error("service unavailable");
+}
+function charge(card: string): void {
+  console.log("charge card");
+  if (card === "expired") throw new NonRetryableError("card declined");
 }
 
 const worker = createWorker({
   nodes,
   tasks,
   handlers: {
-    trip: workflow(async ({ id, data: { card } }, ctx) => {
-      const run = (action: string) => ctx.step(action, () => call(action, { tripId: id, card }));
-      const undos: string[] = [];
-      try {
-        undos.unshift("cancel flight");
-        await run("book flight");
-        undos.unshift("cancel hotel");
-        await run("book hotel");
-        undos.unshift("void charge");
-        await run("charge card");
-        return "booked";
-      } catch (error) {
-        for (const undo of undos) await run(undo);
-        return `rolled back after ${String(error)}`;
-      }
+    trip: workflow(async ({ data: { card } }, ctx) => {
+      await ctx.step("flight", () => book("flight"), { undo: cancel });
+      await ctx.step("hotel", () => book("hotel"), { undo: cancel });
+      await ctx.step("charge", () => charge(card), { undo: () => console.log("refund") });
+      return "booked";
     }),
   },
 });
@@ -41,7 +37,7 @@ await worker.start();
 const client = await connect({ nodes, tasks });
 for (const card of ["valid", "expired"]) {
   const trip = await client.submit("trip", { card });
-  console.log("=>", await trip.result());
+  console.log("=>", await trip.result().catch(() => "failed"));
 }
 
 await Promise.all([worker.stop(), client.close()]);

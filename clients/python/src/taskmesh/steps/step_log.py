@@ -6,7 +6,6 @@ import asyncio
 import hashlib
 import itertools
 import json
-from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
@@ -85,7 +84,7 @@ class StepLog:
         self._marker_numbers = itertools.count(1)
         self._positions = itertools.count(END_OF_REPLAY + 1)
         self._unsent: list[Write] = []
-        self._markers: deque[Write] = deque()
+        self._markers: list[Write] = []
         #: The stored markers by kind and category, such as `call` for `taskmesh:call:7:1`.
         self._markers_by_category: dict[tuple[int, str], list[Stored]] = {}
         self._call_lock = asyncio.Lock()
@@ -217,14 +216,10 @@ class StepLog:
             self._run.abort(error)
 
     async def flush_markers(self) -> None:
-        """Sends those appended so far as one group, which many branches may be waiting for."""
-        with self._run.lock:
-            last = self._markers[-1] if self._markers else None
-        if last is not None:
-            await asyncio.shield(self._send_group(last))
-        while self._markers and self._markers[0].is_finished:
-            await self.flush(self._markers[0])
-            self._markers.popleft()
+        while self._markers:
+            await self.flush(write := self._markers[0])
+            if self._markers and self._markers[0] is write:
+                del self._markers[0]
 
     async def load(self) -> None:
         if not self.is_loaded:
@@ -234,7 +229,8 @@ class StepLog:
 
     async def flush(self, write: Write) -> int:
         """Returns the step's position once it is durable."""
-        await self._finish(write)
+        # The group holds the writes of other branches too, so it must outlive a cancellation.
+        await asyncio.shield(self._send_group(write))
         error = write.error
         code = error.code if isinstance(error, TaskmeshError) else None
         if write.step.kind == STEP_KIND_UNDOABLE and code in ("not_upgraded", "invalid_field"):
@@ -287,11 +283,6 @@ class StepLog:
                 self._unreached[step.kind, name] = position
         self.last_rerun = self.last_position(RERUN_PREFIX)
         self.is_loaded = True
-
-    async def _finish(self, write: Write) -> None:
-        if not write.is_finished:
-            # The group holds the writes of other branches too, so it must outlive a cancellation.
-            await asyncio.shield(self._send_group(write))
 
     async def _send_group(self, write: Write) -> None:
         """Concurrent calls could overtake each other, so only one group is in flight."""

@@ -161,8 +161,6 @@ class RecordedPath:
         )
 
     def _read(self, children: ChildRecord, undos: UndoRecord) -> Iterator[tuple[str, Recorded]]:
-        for name, position in undos.started_at.items():
-            yield step_label(name), Recorded(position, name)
         for step, position in self._log.records():
             name = step.name
             if name.startswith(FAILED_PREFIX):

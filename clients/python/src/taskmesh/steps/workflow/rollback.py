@@ -15,7 +15,6 @@ from contextlib import suppress
 from types import FrameType
 from typing import Any, NoReturn
 
-from ...errors import NonRetryableError
 from ..idleness import Idleness, awaits_lock
 from ..introspection import is_sdk_frame, module_of
 from ..replay.branches import branch_scope, spawn_scope
@@ -121,10 +120,7 @@ class Rollback:
         """Another attempt may get further. The last one undoes what it has reached."""
         self._require_running()
         task = self._run.assigned
-        may_retry = task.attempt < task.max_attempts and not isinstance(
-            self._error, NonRetryableError
-        )
-        if self.undos.missing and self._error and may_retry:
+        if self.undos.missing and self._error and task.attempt < task.max_attempts:
             self._run.abort(self._error)
 
     def _undo_blocking(self) -> NoReturn:

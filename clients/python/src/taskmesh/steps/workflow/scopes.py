@@ -18,9 +18,6 @@ from .names import Names
 from .notices import Notices
 from .rejections import require_read
 
-#: Limits memory. A further asyncio task is identified only if it makes a call.
-MAX_TRACKED_TASKS = 50_000
-
 
 class Scopes:
     def __init__(self, run: Run, replay: Replay, notices: Notices) -> None:
@@ -66,7 +63,7 @@ class Scopes:
                     if callers:
                         callers.add_task(parent, task, coroutine, is_ordered)
 
-            if is_open and (callers := reference()) and len(callers.by_path) < MAX_TRACKED_TASKS:
+            if is_open and (callers := reference()):
                 with run.lock:
                     parent = callers.current()
                 gate.add_done_callback(add) if gate else add()
