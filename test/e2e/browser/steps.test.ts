@@ -115,6 +115,7 @@ describe.skipIf(chromiumPath === undefined)("steps in a browser (needs chromium)
     expect(text).toContain(`taskmesh retry ${id} --failed`);
     await page.getByRole("button", { name: "Retry what failed" }).click();
     await page.getByText("Failed steps and dead children retried.").waitFor();
+    await page.getByText("6 failed tries").waitFor();
     await window.close();
   });
 

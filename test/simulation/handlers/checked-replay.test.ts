@@ -1,6 +1,6 @@
 // A workflow completes with the effects of an uninterrupted run, or stops with an error that names the remedy.
 import { describe, expect, test, vi } from "vitest";
-import type { HandlerContext } from "../../../src/worker/attempts/handler.js";
+import { type HandlerContext, NonRetryableError } from "../../../src/worker/attempts/handler.js";
 import { ThreadRuns } from "../../../src/worker/attempts/steps/thread-runs.js";
 import { limiter } from "./limiter.js";
 import type { Process, SimulatedHandler, SimulatedTask } from "./simulated-task.js";
@@ -259,6 +259,51 @@ describe("an error outside steps", () => {
 });
 
 describe("a retry of the failed steps", () => {
+  test("keeps the fallbacks of a task that has died of something else", async () => {
+    const { done, call, act } = service({ card1: 3, report: 3 });
+    const task = workflowTask(async (ctx, { io }) => {
+      for (const id of range(2)) await act(ctx, `card${id}`).catch(() => act(ctx, `invoice${id}`));
+      await io(5).then(() => call("report"));
+    });
+
+    expect(await task.finish()).not.toHaveProperty("failedSteps");
+    expect(await task.retry({ failed: true })).toMatchObject(COMPLETED);
+    expect(done).toEqual(["card0", "invoice1", "report"]);
+  });
+
+  test.for([false, true])(
+    "finishes the iterations that had failed (nested: %s)",
+    async (isNested) => {
+      const { done, call, act } = service({ load0: 6, load2: 3, send3: 3, load5: 3 });
+      const loop = async (ctx: HandlerContext) => {
+        const sent: number[] = [];
+        for (const id of range(6)) {
+          await ctx
+            .step("load", () => call(`load${id}`))
+            .then(() => ctx.step("send", () => (call(`send${id}`), id)))
+            .then((result) => ctx.step("mark", () => result))
+            .then(
+              (result) => sent.push(result),
+              () => undefined,
+            );
+        }
+        if (sent.length === 6) return sent;
+        await act(ctx, "alert");
+        throw new NonRetryableError("some mails failed");
+      };
+      const task = workflowTask(async (ctx) => {
+        const sent = await (isNested ? ctx.step("all", () => loop(ctx)) : loop(ctx));
+        return ctx.sleep("day", 5_000).then(() => sent);
+      });
+
+      await task.finish();
+      await task.retry({ failed: true });
+
+      expect(await task.retry({ failed: true })).toMatchObject({ json: "[0,1,2,3,4,5]" });
+      expect(done.filter((one) => one.startsWith("send"))).toHaveLength(6);
+    },
+  );
+
   test.for([
     ["all", Infinity],
     ["all", 3],

@@ -1,3 +1,4 @@
+// Limits concurrent steps as an application does.
 import type { Process } from "./simulated-task.js";
 
 export type Limit = <Value>(work: () => Promise<Value>) => Promise<Value>;

@@ -210,7 +210,7 @@ export class Steps {
     const stored = findCheckpoint(run.log, Number.parseInt(call.key, 10));
     const admitted = this.workflow?.admitRequest(undefined, stored === undefined);
     if (admitted !== undefined) await admitted;
-    this.workflow?.errors.onWait();
+    this.workflow?.errors.blame.onWait();
     const { value, position } = await this.#sendInOrder(check)
       .then((finished) => finished ?? this.#watch({ children: true, descendants, check }))
       .catch((error: unknown) => {

@@ -8,14 +8,9 @@ import { NonRetryableError } from "../handler.js";
 import { failureOf } from "../outcome.js";
 import { type Call, labelOf, ReplayDivergedError } from "../replay/calls.js";
 import type { Caller, ErrorRules, RunState } from "../replay/run-state.js";
-import {
-  type RestoredError,
-  restoreError,
-  serializeError,
-  sourcesOf,
-  tryIdOf,
-} from "../steps/step-errors.js";
+import { type RestoredError, restoreError, serializeError, tryIdOf } from "../steps/step-errors.js";
 import { unobserved } from "../steps/timer-hook.js";
+import { Blame, type Suspect } from "./blame.js";
 import type { Sequence } from "./sequence.js";
 
 export interface FinalError extends Partial<RestoredError> {
@@ -26,13 +21,9 @@ export interface FinalError extends Partial<RestoredError> {
 }
 
 /** An error that the handler or a step's function has received. */
-interface Received extends FinalError {
+interface Received extends FinalError, Suspect {
   readonly sequence: Sequence;
   readonly turn: number;
-  /** Set if other branches were running. See `Branches.section`. */
-  readonly section: number | undefined;
-  /** Whether its branch continued with another kind of step, which may have replaced the failed one. */
-  hasFallback?: boolean;
 }
 
 /** A rollback has not undone every step. */
@@ -43,18 +34,14 @@ export class UndoFailedError extends Error {
 export class FinalErrors implements ErrorRules {
   /** The steps whose errors have made the task dead. */
   failedSteps: readonly string[] = [];
+  readonly blame = new Blame<Received>();
   readonly #run: RunState;
   /** The number of failed tries, by step. */
   readonly #counts = new Map<string, number>();
   /** The steps that had no stored outcome. */
   readonly #started = new Map<Call, string>();
-  readonly #received: Received[] = [];
-  /** How many of them preceded the handler's last wait. */
-  #receivedBeforeWait = 0;
-  /** Those that no call of their sequence has followed. */
+  /** The received errors that no call of their sequence has followed. */
   readonly #unhandled = new Set<Received>();
-  /** The number of calls of each kind. See `kindOf`. */
-  readonly #kinds = new Map<string, number>();
   /** The final errors of this run, by step. The next try of an outer step receives them again. */
   readonly #finals = new Map<string, FinalError>();
   /** The IDs that this run has marked as handled. */
@@ -88,7 +75,13 @@ export class FinalErrors implements ErrorRules {
   /** Called for a step that has no stored outcome. Returns whether it has had a final error before. */
   onStart(call: Call, step: string): boolean {
     this.#started.set(call, step);
-    return this.#has("final", tryIdOf(step, this.#countOf(step) - this.usedAttempts(step)));
+    return this.retriedId(step) !== undefined;
+  }
+
+  /** The ID of the step's last final error that an operator has retried. */
+  retriedId(step: string): string | undefined {
+    const id = tryIdOf(step, this.#countOf(step) - this.usedAttempts(step));
+    return this.#has("final", id) ? id : undefined;
   }
 
   /** Counts the try synchronously, and resolves with the position of its error. */
@@ -113,22 +106,24 @@ export class FinalErrors implements ErrorRules {
   onReceived(error: FinalError, sequence: Sequence): void {
     const { isParallel, section } = sequence.names.branches;
     const turn = sequence.turns.number;
-    const received = { ...error, sequence, turn, section: isParallel ? section : undefined };
-    this.#received.push(received);
+    const received = {
+      ...error,
+      sequence,
+      turn,
+      outerStep: sequence.scope?.name,
+      section: isParallel ? section : undefined,
+    };
+    this.blame.received.push(received);
     this.#unhandled.add(received);
-  }
-
-  onWait(): void {
-    this.#receivedBeforeWait = this.#received.length;
   }
 
   /** @param call undefined for a submission inside a step */
   onCall(call: Call | undefined, caller: Caller): void {
-    const kind = kindOf(call?.label ?? "");
-    this.#kinds.set(kind, (this.#kinds.get(kind) ?? 0) + 1);
-    for (const error of this.#unhandledBy(caller)) {
+    const errors = this.#unhandledBy(caller);
+    if (call !== undefined) this.blame.onCall(call.label, errors.some(isNextOnBranch));
+    for (const error of errors) {
       const isNext = call !== undefined && isNextOnBranch(error);
-      error.hasFallback = isNext && kind !== kindOf(error.step);
+      if (isNextOnBranch(error)) error.nextCall = call?.label ?? "submit";
       this.#markHandled(error.id, isNext ? JSON.stringify(call.key) : "");
       this.#unhandled.delete(error);
     }
@@ -152,12 +147,12 @@ export class FinalErrors implements ErrorRules {
     return (
       thrown instanceof ReplayDivergedError ||
       thrown instanceof UndoFailedError ||
-      this.#causesOf(thrown).length > 0
+      this.blame.causesOf(thrown).length > 0
     );
   }
 
   isFromNested(step: string, error: unknown): boolean {
-    return this.#received.some((one) => one.error === error && one.sequence.scope?.name === step);
+    return this.blame.received.some((one) => one.error === error && one.outerStep === step);
   }
 
   async onThrown(thrown: unknown, isOutermost: boolean): Promise<unknown> {
@@ -165,10 +160,10 @@ export class FinalErrors implements ErrorRules {
     if (!isOutermost) return thrown;
     const divergence = this.wrongBranchError("a throw", run);
     if (divergence !== undefined) return divergence;
-    const causes = this.#causesOf(thrown);
+    const causes = this.blame.causesOf(thrown);
     const { retryable, error } = failureOf(thrown);
     if (causes.length === 0 && retryable && !run.isLastAttempt) return thrown;
-    const blamed = this.#blame(thrown, undefined);
+    const blamed = this.blame.find(thrown);
     this.failedSteps = blamed.map(({ step }) => step);
     await this.endUnhandled(blamed.map(({ id }) => id));
     const repeated = causes.find(({ id }) => this.#has("ended", id));
@@ -195,34 +190,6 @@ export class FinalErrors implements ErrorRules {
     for (const [call, step] of this.#started)
       if (call.isSettling !== true && this.#countOf(step) > 0) ended.add(this.lastId(step));
     await unobserved.allSettled(Array.from(ended, (id) => log.appendMarker(`ended:${id}`)));
-  }
-
-  /**
-   * The errors that have led the handler, or the function of a step, to throw. Running any other failed step again
-   * could duplicate its fallback.
-   */
-  #blame(thrown: unknown, step: string | undefined): Received[] {
-    const isOwn = ({ sequence }: Received): boolean => sequence.scope?.name === step;
-    const { message } = failureOf(thrown).error;
-    const causes = this.#causesOf(thrown).filter(isOwn);
-    const isItem = (one: Received): boolean =>
-      one.section !== undefined || (this.#kinds.get(kindOf(one.step)) ?? 0) > 1;
-    // A handler that has collected the failures of its items throws an error of its own, often after an alert.
-    const collected = this.#received
-      .slice(this.#receivedBeforeWait)
-      .filter(isOwn)
-      .findLast((one) => isItem(one) || message.includes(failureOf(one.error).error.message));
-    const leads = causes.length > 0 || collected === undefined ? causes : [collected];
-    const sections = new Set(leads.map(({ section }) => section));
-    const kinds = new Set(leads.map((lead) => kindOf(lead.step)));
-    const isSibling = (one: Received, index: number): boolean =>
-      one.section === undefined
-        ? index >= this.#receivedBeforeWait && kinds.has(kindOf(one.step))
-        : sections.has(one.section);
-    return this.#received
-      .filter((one, index) => leads.includes(one) || (isSibling(one, index) && !one.hasFallback))
-      .filter(isOwn)
-      .flatMap((one) => [one, ...this.#blame(one.error, one.step)]);
   }
 
   #unhandledBy({ turns }: Caller): Received[] {
@@ -252,11 +219,6 @@ export class FinalErrors implements ErrorRules {
     run.beforeNextEffect(run.log.appendMarker(`handled:${id}`, nextCall), "a caught error");
   }
 
-  #causesOf(thrown: unknown): Received[] {
-    const sources = sourcesOf(thrown);
-    return this.#received.filter(({ error }) => sources.has(error));
-  }
-
   #countOf(step: string): number {
     let count = this.#counts.get(step) ?? 0;
     while (this.#has("failed", tryIdOf(step, count + 1))) count += 1;
@@ -271,9 +233,4 @@ export class FinalErrors implements ErrorRules {
 /** Whether the current action is certain to be on the branch that received the error. */
 function isNextOnBranch({ turn, sequence }: Received): boolean {
   return turn === sequence.turns.number || !sequence.calls.hasOverlapped;
-}
-
-/** What the steps of different items have in common, such as `send` in `send#2` or in the label `step "send:17"`. */
-function kindOf(name: string): string {
-  return /^(?:\w+ ")?(?:.*\/(?=\p{L}))?([\p{L} _-]*)/u.exec(name)?.[1] ?? "";
 }

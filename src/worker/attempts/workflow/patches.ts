@@ -6,6 +6,7 @@ import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import { labelFor, type RecordedCall } from "../replay/calls.js";
 import type { RunState } from "../replay/run-state.js";
 import type { StoredStep } from "../steps/step-log.js";
+import { announcementsIn } from "./undo-record.js";
 
 interface Patch {
   count: number;
@@ -26,10 +27,10 @@ export class Patches {
     const { log, calls } = run;
     this.#run = run;
     run.beforeAppend.push(() => this.#write());
-    const failures = Array.from(log.markers("failed:1:"))
+    const unfinished = [...log.markers("failed:1:"), ...announcementsIn(log)]
       .filter(([name]) => log.find(StepKind.RUN, name) === undefined && !name.includes("/"))
       .map(([name, step]) => ({ step, key: `1 ${labelFor({ kind: StepKind.RUN, name })}` }));
-    this.#traces = [...recorded, ...failures]
+    this.#traces = [...recorded, ...unfinished]
       .map(({ step, key }): Trace => ({ ...step, isReached: () => calls.wasCalled(key) }))
       .concat(children)
       .sort((a, b) => a.position - b.position);

@@ -9,7 +9,7 @@ import { parseResult, serializeResult } from "../steps/step-arguments.js";
 import { UNDOABLE_GRACE_MS } from "../steps/step-function.js";
 import type { StoredStep } from "../steps/step-log.js";
 import { type FinalErrors, UndoFailedError } from "./final-errors.js";
-import { shorten } from "./sequence.js";
+import { shorten } from "./step-names.js";
 import type { SharedNames } from "./shared-names.js";
 import type { Outcome, Step, StepTries } from "./step-tries.js";
 import {

@@ -1,27 +1,21 @@
 // The calls of a workflow's handler, or those of one try of a step. Each sequence numbers its own names and orders its
 // own outcomes, because a replay skips the calls inside a committed step.
-import { STEP_LIMITS } from "../../../contract/input/request-limits.js";
-import type { StepKind } from "../../../gen/mesh/v1/steps.js";
 import { shortDigest } from "../mesh-requests.js";
 import { type Call, type CallNames, Calls } from "../replay/calls.js";
 import { never, type RunState, type Sequencer } from "../replay/run-state.js";
 import { Turns } from "../replay/turns.js";
 import type { StepScope } from "../steps/step-function.js";
-import { keyOf } from "../steps/step-log.js";
 import type { CauseRecord } from "./cause-record.js";
 import { type CallHistory, SharedNames } from "./shared-names.js";
-
-/** What remains of a numbered or nested name that is too long, before its digest. */
-const SHORTENED_LENGTH = 200;
+import { StepNames } from "./step-names.js";
 
 export class Sequence implements Sequencer {
   readonly turns: Turns;
   readonly calls: Calls;
+  readonly numbering: StepNames;
   readonly names: SharedNames;
   readonly #run: RunState;
   readonly #hasSharedNames: boolean;
-  /** How often each name was used. */
-  readonly #counts = new Map<string, number>();
   /** Resolves the waits of nested calls when the run ends. */
   readonly #waiting = new Set<() => void>();
   #unlock: (() => void) | undefined;
@@ -38,6 +32,7 @@ export class Sequence implements Sequencer {
     this.#hasSharedNames = record.hasSharedNames(id);
     this.turns = scope === undefined ? run.turns : new Turns(() => this.#startTurn(), run.thread);
     this.calls = scope === undefined ? run.calls : new Calls(run.log);
+    this.numbering = new StepNames(run.log, scope?.name);
     this.names = new SharedNames(run, this.turns, record, id, (name) => onAmbiguous(name, this));
   }
 
@@ -50,17 +45,6 @@ export class Sequence implements Sequencer {
     const { granted, unlock } = run.thread.lock(run);
     this.#unlock = unlock;
     return run.suspender.track(() => granted);
-  }
-
-  /** The name under which this call is stored. */
-  nameOf(kind: StepKind, name: string): string {
-    const counts = this.#counts;
-    let number = (counts.get(keyOf({ kind, name })) ?? 0) + 1;
-    // The handler may have used such a name itself.
-    while (number > 1 && counts.has(keyOf({ kind, name: `${name}#${number}` }))) number += 1;
-    const numbered = number === 1 ? name : `${name}#${number}`;
-    counts.set(keyOf({ kind, name: numbered }), 1).set(keyOf({ kind, name }), number);
-    return shorten(this.scope === undefined ? numbered : `${this.scope.name}/${numbered}`);
   }
 
   begin(label: string, names: CallNames): Call {
@@ -136,9 +120,4 @@ export class Sequence implements Sequencer {
     if (this.advance()) this.turns.schedule();
     else this.turns.deliver(this.turns.waiting.findLast(({ isEarly }) => isEarly !== true));
   }
-}
-
-export function shorten(name: string): string {
-  if (name.length <= STEP_LIMITS.nameLength) return name;
-  return `${Array.from(name).slice(0, SHORTENED_LENGTH).join("")}~${shortDigest(name)}`;
 }

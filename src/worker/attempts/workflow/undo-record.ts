@@ -4,13 +4,12 @@ import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import type { RunState } from "../replay/run-state.js";
 import { tryIdOf } from "../steps/step-errors.js";
 import type { StepLog, StoredStep } from "../steps/step-log.js";
-import { shorten } from "./sequence.js";
+import { shorten } from "./step-names.js";
 
 /** The latest try of a step. */
-export interface Announcement {
+export interface Announcement extends Pick<StoredStep, "position" | "fence"> {
   /** The fence of its attempt, and the ID of the try. */
   readonly id: string;
-  readonly position: number;
 }
 
 /** The value of the event with which a try reports its outcome after its attempt has ended. */
@@ -50,9 +49,9 @@ export function lateEventOf(id: string): string {
 /** By the name of the step. */
 export function announcementsIn(log: StepLog): Map<string, Announcement> {
   return new Map(
-    Array.from(log.markers("undoable:"), ([id, { value = "", position }]) => [
+    Array.from(log.markers("undoable:"), ([id, { value = "", position, fence }]) => [
       JSON.parse(value) as string,
-      { id, position },
+      { id, position, fence },
     ]),
   );
 }

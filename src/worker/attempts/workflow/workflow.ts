@@ -24,7 +24,7 @@ import { announcementsIn, announceTry, currentNameOf, isRollingBack } from "./un
 const STRICT_MARKER = "strict";
 
 /** The names of a step: as the handler gave it, with its number, and as it is stored. */
-interface StepNames {
+interface NamesOfStep {
   readonly given: string;
   readonly numbered: string;
   readonly name: string;
@@ -101,7 +101,7 @@ export class Workflow {
 
   /** The name under which this call is stored. */
   nameOf(kind: StepKind, name: string): string {
-    return this.#sequence.nameOf(kind, name);
+    return this.#sequence.numbering.next(kind, name);
   }
 
   /** Returns the step's result as JSON text. */
@@ -117,7 +117,7 @@ export class Workflow {
       throw new NonRetryableError(
         `ctx.step("${given}"): undo is not supported in a nested step; move it to step "${sequence.scope.name}"`,
       );
-    const numbered = sequence.nameOf(StepKind.RUN, given);
+    const numbered = sequence.numbering.next(StepKind.RUN, given);
     const name = currentNameOf(run.log, numbered);
     const takesSignal = (options ?? this.#defaults.timeoutMs) !== undefined;
     const step = {
@@ -154,7 +154,7 @@ export class Workflow {
   /** Resolves when a sleep or a wait for an event may continue. */
   async admitWait(call: Call, stored: StoredStep | undefined): Promise<void> {
     await this.#top.admit(call, { stored });
-    this.errors.onWait();
+    this.errors.blame.onWait();
     const isOpen =
       stored?.status === StepStatus.WAITING &&
       this.#run.log.findMarker(`order:${stored.position}`) === undefined;
@@ -189,6 +189,7 @@ export class Workflow {
   /** Called when the handler has returned or thrown. */
   onSettled(thrown: { readonly error: unknown } | undefined): void {
     if (this.#run.isInterrupted || this.#run.options.store.signal.aborted) return;
+    this.errors.blame.isDeliberate = this.#run.turns.isInTurn;
     if (thrown === undefined) {
       this.#top.names.checkResult();
       this.path.checkResult();
@@ -209,7 +210,7 @@ export class Workflow {
    * @param onAdmitted returns whether a rollback needs the outcome
    */
   async #call(
-    { given, numbered, name }: StepNames,
+    { given, numbered, name }: NamesOfStep,
     produce: (call: Call) => Promise<Outcome | undefined>,
     onAdmitted?: () => boolean,
   ): Promise<string | undefined> {
@@ -234,7 +235,11 @@ export class Workflow {
     const outcome = stored ?? (await produce(call).catch(this.#abandon));
     if (outcome === undefined) return sequence.halt();
     await sequence.deliver(call, outcome.position);
-    if (!("error" in outcome)) return outcome.value;
+    if (!("error" in outcome)) {
+      if (!sequence.names.branches.isParallel)
+        sequence.numbering.onResult(name, errors.retriedId(name));
+      return outcome.value;
+    }
     errors.onReceived(outcome, sequence);
     throw outcome.error;
   }
