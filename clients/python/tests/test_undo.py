@@ -1,8 +1,11 @@
 """Undos, `invoke`, partial retries and attempt resets, in the test helpers and on a mesh."""
 
 import asyncio
+import fcntl
+import queue
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from decimal import Decimal
 from io import StringIO
 from pathlib import Path
@@ -87,6 +90,46 @@ def test_threads_and_their_undos_can_share_a_semaphore() -> None:
     with pytest.raises(NonRetryableError, match="lost"):
         FakeContext().run(App().workflow(order))
     assert refunded == charged[::-1]
+
+
+@pytest.mark.parametrize("kind", ["account", "pool", "file"])
+def test_an_undo_can_take_a_lock_that_a_helper_holds(kind: str, tmp_path: Path) -> None:
+    accounts, connections = {"ada": [threading.Lock()]}, queue.Queue()
+    connections.put(1)
+
+    @contextmanager
+    def account() -> Any:
+        assert not accounts["ada"][0].locked()
+        with accounts["ada"][0]:
+            yield
+
+    @contextmanager
+    def pool() -> Any:
+        connection = connections.get_nowait()
+        try:
+            yield
+        finally:
+            connections.put(connection)
+
+    @contextmanager
+    def file() -> Any:
+        with (tmp_path / "lock").open("w") as opened:
+            fcntl.flock(opened, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            yield
+
+    exclusive = {"account": account, "pool": pool, "file": file}[kind]
+
+    def refund(_: int) -> None:
+        with exclusive():
+            pass
+
+    def order() -> None:
+        with exclusive():
+            current_task().step(Step("charge", undo=refund), int)
+            raise NonRetryableError("lost")
+
+    with pytest.raises(NonRetryableError, match="lost"):
+        FakeContext().run(App().workflow(order))
 
 
 def test_an_undo_requires_a_top_level_step_of_a_workflow() -> None:

@@ -11,6 +11,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from simulation import Simulation
 
 from taskmesh import (
     App,
@@ -264,3 +265,21 @@ def test_patched_is_false_for_the_months_that_have_passed(deploys_at: int, adds_
 
     FakeContext().run(App().workflow(subscription))
     assert receipts == list(range(deploys_at, 7))
+
+
+@pytest.mark.parametrize("branches", [1, 2])
+def test_patched_is_false_before_an_unfinished_wait_for_children(branches: int) -> None:
+    simulation = Simulation(0)
+    simulation.max_faults = 0
+
+    async def branch(number: int) -> bool:
+        await simulation.app.asubmit("resize", number)
+        is_patched = bool(simulation.runs) and current_task().patched("announce")
+        await current_task().await_for_children()
+        return is_patched
+
+    async def album() -> list[bool]:
+        return await asyncio.gather(branch(0), branch(1)) if branches > 1 else [await branch(0)]
+
+    assert simulation.run(album, is_workflow=True) == [False] * branches
+    assert len(simulation.runs) > 1

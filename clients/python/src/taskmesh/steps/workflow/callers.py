@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import dis
 import itertools
 import math
-import queue
 import threading
 import traceback
 from collections import Counter, abc
@@ -22,13 +20,12 @@ from ..replay.branches import Branches, digest
 from ..run import current_branch
 from ..step_options import step_of
 from .fingerprints import fingerprint, inputs_of
+from .worker_loops import takes_items
 
 #: A longer path is hashed, so that a chain of tasks does not grow the records.
 MAX_PATH_LENGTH = 48
 #: A deploy can add one step fewer than this before a call, and its cause is still found.
 MAX_CAUSES = 4
-TAKING_METHODS = frozenset(("pop", "popleft", "popitem", "get_nowait", "task_done"))
-ITEM_SOURCES = (asyncio.Queue, queue.Queue, queue.SimpleQueue, abc.Iterator, abc.AsyncIterator)
 
 
 @dataclass(eq=False)
@@ -101,6 +98,10 @@ class Caller:
     def is_pooled(self) -> bool:
         return any(one.takes_any_item for one in self.lineage())
 
+    @property
+    def is_sequential(self) -> bool:
+        return self.group is None or not self.group.is_parallel
+
     def lineage(self) -> Iterator[Caller]:
         caller: Caller | None = self
         while caller is not None:
@@ -142,6 +143,7 @@ class Callers:
         self._jobs: dict[Caller, Callable[[], bool]] = {}
         self._counts: Counter[str] = Counter()
         self._group = Group()
+        self._pool_functions: set[CodeType | None] = set()
 
     @property
     def is_alone(self) -> bool:
@@ -162,6 +164,11 @@ class Callers:
             self._jobs[caller] = is_done
             self._identify(caller, _code_of(function), inputs_of(function))
         return self._known[key]
+
+    def mark_as_pool(self, code: CodeType | None) -> None:
+        self._pool_functions.add(code)
+        for caller in self._running:
+            caller.takes_any_item |= caller.code is code
 
     def nearest(self, path: str) -> Caller:
         """The caller with this path, or else its nearest ancestor that has started."""
@@ -216,7 +223,8 @@ class Callers:
         self._counts[name] += 1
         caller.path = prefix + digest(f"{name} {self._counts[name]}")
         self.by_path[caller.path] = caller
-        caller.takes_any_item = _takes_items(code, inputs) or not (caller.seat or caller.ids)
+        caller.takes_any_item = takes_items(code, inputs) or not (caller.seat or caller.ids)
+        caller.takes_any_item |= code in self._pool_functions
         if self._counts[name] > 1 and not caller.seat:
             caller.takes_any_item = self.by_path[prefix + digest(f"{name} 1")].takes_any_item = True
         if caller.path in self._recorded_paths:
@@ -263,14 +271,3 @@ def _unwrapped(value: Any) -> list[Any]:
     if issubclass(type(value), abc.Coroutine) and (frame := getattr(value, "cr_frame", None)):
         return [one for part in frame.f_locals.values() for one in inputs_of(part)]
     return inputs_of(value)
-
-
-def _takes_items(code: CodeType | None, inputs: list[Any]) -> bool:
-    if code is None:
-        return False
-    has_source = any(issubclass(type(one), ITEM_SOURCES) for one in inputs)
-    if not has_source and TAKING_METHODS.isdisjoint(code.co_names):
-        return False
-    # Every `await` has a backward jump too, of the kind NO_INTERRUPT.
-    names = (dis.opname[operation] for operation in code.co_code[::2])
-    return any("JUMP_BACKWARD" in name and "NO_INTERRUPT" not in name for name in names)

@@ -20,6 +20,8 @@ from ..step_log import RESERVED_PREFIX, StepLog, Stored
 from .child_record import ChildRecord
 
 WAIT_PREFIX = f"{RESERVED_PREFIX}counted:"
+#: Shows that the handler has come this far, even if the wait has no outcome yet.
+WAIT_START_PREFIX = f"{RESERVED_PREFIX}counting:"
 #: The mesh wakes a task only once its detached children have finished too.
 DETACHED_POLL_MS = 2_000
 #: These keep an outcome below the size limit of a step.
@@ -81,6 +83,10 @@ class ChildWait:
         if tally.omits_detached:
             self._attached = self._record.ids_until(tally.until or position)
         return tally
+
+    def mark_start(self) -> None:
+        if not (self.stored or self._log.has(marker := f"{WAIT_START_PREFIX}{self._number}")):
+            self._log.append_marker(marker)
 
     async def check(self) -> Tally | None:
         """Stores and returns the outcome if all children have finished."""

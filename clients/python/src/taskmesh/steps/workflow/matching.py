@@ -31,8 +31,8 @@ Key = tuple[str, ...]
 class RecordedName:
     """The calls of one name in one scope. Hold the run's lock."""
 
-    def __init__(self, callers: Callers) -> None:
-        self._callers = callers
+    def __init__(self, callers: Callers, is_rerun: bool) -> None:
+        self._callers, self._is_rerun = callers, is_rerun
         self.calls: dict[int, Identity] = {}
         self.is_shared = False
         #: The lowest number that may be free, and the same among those without an identity.
@@ -45,11 +45,15 @@ class RecordedName:
         #: The recorded calls that went to a call with another path or other values.
         self._guesses: dict[Key, tuple[Identity, Caller]] = {}
         self._recorded_ids: set[str] = set()
+        self._recorded_values: set[str] = set()
+        self._recorded_paths: set[str] = set()
         self._has_stable_ids = False
 
     def add_recorded(self, call: Identity) -> None:
         self.calls[call.number] = call
         self._recorded_ids.add(call.ids)
+        self._recorded_values.add(call.values)
+        self._recorded_paths.add(call.path)
         self.is_shared |= call.is_shared
         for key in _keys_of(call):
             self._unclaimed[key][call] = None
@@ -68,7 +72,7 @@ class RecordedName:
     def misassigned(self, call: Identity, caller: Caller) -> Identity | None:
         """The record of this call, if another caller has received it."""
         recorded, taker = self._guesses.get(_owner_key(call, caller), (None, None))
-        return None if taker is caller else recorded
+        return None if taker is caller and not self._is_rerun else recorded
 
     def shares_item(self, recorded: Identity, call: Identity) -> bool:
         """Whether the two have an ID in common that not all calls of the name have."""
@@ -76,6 +80,25 @@ class RecordedName:
         if len(self.calls) == 1:
             return own[:1] == other[:1]
         return any(id in other and self._counts["id", id] < self._counts["any",] for id in own)
+
+    def has_changed_worker(self, call: Identity, caller: Caller) -> bool:
+        """Whether the record shows a pool: another caller of the same function had this item."""
+        code, own = caller.owner.code, next(self._with("path", call.path), None)
+        if code is None or (own and own.values == call.values):
+            return False
+        for recorded in islice(self._by_values(call, caller.owner.ids), 1):
+            owner = self._callers.by_path.get(recorded.path)
+            is_sibling = owner.code is code if owner else len(recorded.path) == len(call.path)
+            if recorded.path == call.path:
+                return not caller.is_bare and recorded is not own and self._has_distinct_items
+            if is_sibling and (self._counts["path", call.path] or code in self._callers.recognized):
+                return own is not None or self._has_distinct_items
+        return False
+
+    @property
+    def _has_distinct_items(self) -> bool:
+        """Branches that each loop over the same values, such as page numbers, are not a pool."""
+        return len(self._recorded_values) == len(self.calls) and len(self._recorded_paths) > 1
 
     def has_twin(self, call: Identity) -> bool:
         return self._counts["values cause", call.values, call.cause] > 0
@@ -91,7 +114,14 @@ class RecordedName:
         if caller.is_pooled:
             return self.exact(call) or next(self._for_pool(call, caller, is_in_order), None)
         found = (one for one in self._for_item(call, caller) if not self.is_foreign(one, caller))
+        found = (one for one in found if not self._is_later_item(one, call))
         return self.exact(call) or next(found, None)
+
+    def _is_later_item(self, recorded: Identity, call: Identity) -> bool:
+        """In a branch's loop, a retried step is followed by calls that the dead run had skipped."""
+        if not (self._is_rerun and recorded.path == call.path and _follows_sibling(recorded, call)):
+            return False
+        return recorded.values != call.values or self._counts["values", call.values] > 1
 
     def orphans(self, caller: Caller) -> list[Identity]:
         """The unclaimed calls that no other caller is known to own."""
@@ -147,6 +177,8 @@ class RecordedName:
             yield from self._by_values(call)
             return
         yield from self._with("path", call.path)
+        if call.values and self._counts["values", call.values] == 1 < len(self.calls):
+            yield from self._with("values", call.values)
         if caller.has_called:
             yield from self._with("cause", call.cause)
         yield from self._by_values(call)
@@ -157,7 +189,7 @@ class RecordedName:
         yield from self._with("values cause", call.values, call.cause)
         # The only call of a name shows nothing about which values are constant.
         if len(self.calls) > 1 or _has_item(call, caller):
-            yield from self._by_values(call)
+            yield from self._by_values(call, caller.owner.ids)
         yield from self._with("ids cause", call.ids, call.cause)
         for one in self._with("cause", call.cause):
             is_same_item = one.shape != call.shape or self.shares_item(one, call)
@@ -175,11 +207,13 @@ class RecordedName:
             yield from self._with("values", call.values)
             yield from self._with("ids", call.ids)
 
-    def _by_values(self, call: Identity) -> Iterator[Identity]:
+    def _by_values(self, call: Identity, worker_ids: tuple[str, ...] = ()) -> Iterator[Identity]:
         """The calls that are alone in having these values, or the only known one of these IDs."""
         keys = [("values", call.values), ("ids", call.ids)]
         counts = {id: self._counts["id", id] for id in call.ids.split()}
         known = [id for id, count in counts.items() if 0 < count < self._counts["any",]]
+        if len(known) > 1:
+            known = [id for id in known if id not in worker_ids]
         if len(known) == 1 and all(counts[id] for id in list(counts)[:1]):
             keys.append(("id", known[0]))
         for key in keys:

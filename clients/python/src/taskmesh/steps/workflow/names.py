@@ -19,6 +19,8 @@ from .fingerprints import describe
 from .identities import Identities, Identity, numbered
 from .matching import RecordedName
 from .notices import Notices
+from .reruns import Reruns
+from .worker_loops import reads_queue
 
 MAX_NAME_LENGTH = 256
 DIGEST_LENGTH = 32
@@ -36,15 +38,16 @@ class Names:
         replay: Replay,
         identities: Identities,
         notices: Notices,
+        reruns: Reruns,
         step: str | None,
         root: object,
     ) -> None:
         self._run, self._replay, self._identities, self._notices = run, replay, identities, notices
-        self.step = step
+        self.step, self._reruns = step, reruns
         self.callers = Callers(run.branches, root, identities.paths)
         self._used: set[tuple[int, str]] = set()
         self._names: defaultdict[tuple[int, str], RecordedName]
-        self._names = defaultdict(partial(RecordedName, self.callers))
+        self._names = defaultdict(partial(RecordedName, self.callers, reruns.has_any))
         recorded = identities.by_step.get(step, {}).values()
         #: The recorded calls that it has yet to make, each with its index.
         self.unclaimed = {one: index for index, one in enumerate(recorded)}
@@ -53,7 +56,11 @@ class Names:
             self._names[one.kind, one.name].add_recorded(one)
 
     def claim(self, kind: int, name: str, function: Any = None) -> str:
+        if is_traced := self.step is None and kind != SUBMISSION:
+            name = self._reruns.rename(kind, name, function, self._names[kind, name].is_shared)
         caller, known = self.callers.current(), self._names[kind, name]
+        if caller.code and not caller.takes_any_item:
+            caller.takes_any_item = reads_queue(caller.code)
         while (kind, numbered(name, known.next_number)) in self._used:
             known.next_number += 1
         number = known.next_number
@@ -62,6 +69,8 @@ class Names:
             number = self._number_of(self._identity(kind, name, caller, function), caller, known)
         known.latest = caller, next(self.callers.clock)
         self._used.add((kind, own := numbered(name, number)))
+        if is_traced:
+            self._reruns.on_call(kind, name, shortened(own), function)
         if kind in NOUNS:
             for one in {caller, caller.owner}:
                 one.on_call(name, f"{kind} {own}")
@@ -103,6 +112,8 @@ class Names:
     def _recorded(self, call: Identity, caller: Caller, known: RecordedName) -> Identity | None:
         if known.is_shared and (exact := known.exact(call)):
             return exact
+        if not caller.is_pooled and known.has_changed_worker(call, caller):
+            self.callers.mark_as_pool(caller.owner.code)
         if known.is_shared and (taken := known.misassigned(call, caller)):
             self._stop(call, f"another branch has received {taken.numbered!r}")
         if (following := known.calls.get(known.next_number)) is None:

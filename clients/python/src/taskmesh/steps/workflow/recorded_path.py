@@ -17,7 +17,7 @@ from ..run import Run
 from ..step_log import FAILED_PREFIX, RESERVED_PREFIX, UNUSED_PREFIX, StepLog
 from ..step_runner import step_label, submission_label, wait_label
 from .child_record import ChildRecord
-from .child_waits import WAIT_PREFIX, child_wait_label
+from .child_waits import WAIT_PREFIX, WAIT_START_PREFIX, child_wait_label
 from .notices import Notices
 from .tries import reactions_to_rerun_errors
 from .undo_record import UndoRecord
@@ -165,7 +165,7 @@ class RecordedPath:
             name = step.name
             if name.startswith(FAILED_PREFIX):
                 name = name.removeprefix(FAILED_PREFIX).partition(":")[2]
-            if name.startswith(WAIT_PREFIX):
+            if name.startswith((WAIT_PREFIX, WAIT_START_PREFIX)):
                 yield child_wait_label(int(name.split(":")[2])), Recorded(position)
             elif name.startswith(RESERVED_PREFIX) or undos.is_undo(name):
                 continue

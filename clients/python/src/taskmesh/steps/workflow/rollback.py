@@ -7,20 +7,20 @@ unwound earlier only if it may hold a lock that an undo or another branch needs.
 from __future__ import annotations
 
 import asyncio
+import sys
 import threading
 import time
 import traceback
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
-from types import FrameType
+from itertools import takewhile
 from typing import Any, NoReturn
 
 from ..idleness import Idleness, awaits_lock
-from ..introspection import is_sdk_frame, module_of
 from ..replay.branches import branch_scope, spawn_scope
 from ..replay.sequencer import Replay
 from ..run import DRAIN_SECONDS, Interrupted, Run
 from ..suspender import GRACE_SECONDS, IO_GRACE_SECONDS
+from .held_locks import may_hold_lock
 from .scopes import Scopes
 from .tries import Tries
 from .undos import Undos
@@ -28,7 +28,6 @@ from .undos import Undos
 POLL_SECONDS = 0.02
 #: How long the handler's timers and background I/O get to lead to a missing step.
 BACKGROUND_SECONDS = 30.0
-THREAD_LOCKS = (threading.Semaphore, type(threading.Lock()))
 REASON = "the task is being rolled back"
 
 
@@ -77,8 +76,9 @@ class Rollback:
             while self.undos.missing and not self._is_quiet_for(GRACE_SECONDS):
                 self._require_running()
                 time.sleep(DRAIN_SECONDS)
-            frames = (frame for frame, _ in traceback.walk_stack(None))
-            if not (self.undos.missing or run.owner or any(map(_refers_to_lock, frames))):
+            stack = (frame for frame, _ in traceback.walk_stack(sys._getframe()))
+            frames = takewhile(lambda one: one.f_code is not Rollback.run.__code__, stack)
+            if not (self.undos.missing or run.owner or may_hold_lock(frames)):
                 self._undo_blocking()
         self._is_released = True
         raise Interrupted(REASON)
@@ -183,15 +183,3 @@ class Rollback:
         self._is_released = True
         for held in self._held:
             held.cancel()
-
-
-def _refers_to_lock(frame: FrameType) -> bool:
-    """A thread that waits for a lock cannot be released, so this must be known beforehand."""
-    if is_sdk_frame(frame) or module_of(frame).startswith(("threading", "concurrent.")):
-        return False
-    names = frame.f_code.co_names
-    values = [*frame.f_locals.values(), *map(frame.f_globals.get, names)]
-    for owner in values.copy():
-        with suppress(AttributeError, TypeError):
-            values += map(object.__getattribute__(owner, "__dict__").get, names)
-    return any(issubclass(type(one), THREAD_LOCKS) for one in values)

@@ -17,12 +17,13 @@ from .identities import Identities
 from .names import Names
 from .notices import Notices
 from .rejections import require_read
+from .reruns import Reruns
 
 
 class Scopes:
-    def __init__(self, run: Run, replay: Replay, notices: Notices) -> None:
+    def __init__(self, run: Run, replay: Replay, notices: Notices, reruns: Reruns) -> None:
         self._run = run
-        self._create = partial(Names, run, replay, Identities(replay.record), notices)
+        self._create = partial(Names, run, replay, Identities(replay.record), notices, reruns)
         self.top = self._create(None, run.owner or run.thread or current_branch())
         self._nested: WeakKeyDictionary[Scope, Names] = WeakKeyDictionary()
         #: The asyncio task or thread that runs the function of the latest step.

@@ -13,6 +13,7 @@ from ..run import Run, Scope, step_scope
 from ..step_log import FAILED_PREFIX, RERUN_PREFIX, RESERVED_PREFIX, StepLog, try_id
 from ..step_values import error_json, is_distinguishable_copy, stored_error
 from .callers import Caller
+from .item_errors import ItemErrors
 
 #: The try was the step's last, whatever the policy is now.
 FINAL_PREFIX = f"{RESERVED_PREFIX}final:"
@@ -61,6 +62,7 @@ class Tries:
         #: The errors of concurrent callers, since a wait last found failed children.
         self.recent: list[FinalError] = []
         self._committed: set[str] = set()
+        self.items = ItemErrors()
 
     def history(self, step: str) -> History:
         if step not in self._histories:
@@ -86,6 +88,8 @@ class Tries:
     def on_received(self, final: FinalError, call: Call | None, caller: Caller) -> None:
         final.call = call
         self._received.setdefault(step_scope.get(), []).append(final)
+        if call and caller.is_sequential:
+            self.items.on_error(final.step)
         if call and caller.group:
             final.caller = caller
             self.recent.append(final)
@@ -101,6 +105,7 @@ class Tries:
             error = sys.exception()
             is_reaction = error is not None and final in self.raised_as(error)
             if is_reaction:
+                final.has_fallback |= final.caller is None or final.caller.is_sequential
                 self._require_same_reaction(final, label)
             self._mark(HANDLED_PREFIX + final.id, json.dumps(label) if is_reaction else "")
 
@@ -121,6 +126,9 @@ class Tries:
         parallel = [one for one in self.recent if _is_parallel(one)]
         groups = {one.caller.group for one in raised or parallel[-1:] if one.caller}
         siblings = [one for one in parallel if one.caller and one.caller.group in groups]
+        if raised or not siblings:
+            items = self.items.alongside([one.step for one in raised])
+            siblings += [one for one in self._finals if one.step in items and not one.has_fallback]
         return list(dict.fromkeys(raised + siblings))
 
     def end(self, blamed: list[FinalError]) -> None:

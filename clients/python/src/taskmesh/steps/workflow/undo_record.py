@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from itertools import count
 
@@ -94,6 +95,10 @@ class UndoRecord:
             if event and event.step.status == STEP_STATUS_COMPLETED:
                 return dict(json.loads(event.step.value))
         return None
+
+
+def first_generation(step: str) -> str:
+    return re.sub(r"~\d{1,4}$", "", step)
 
 
 def undo_name(step: str) -> str:

@@ -91,7 +91,7 @@ class WorkflowFamily(Family[Site]):
         return Site(task.id, key, scope, call, confirmed, caller)
 
     def _identify(self, identity: str) -> None:
-        """Records which concurrent branch has submitted the child."""
+        """Records which concurrent branch has submitted the child, or started the wait."""
         names = self._steps.scopes.names
         caller = names.callers.current().owner
         if caller.parent and self._identified < MAX_IDENTIFIED_CHILDREN:
@@ -119,6 +119,7 @@ class WorkflowFamily(Family[Site]):
         with steps.call(wait.label) as call:
             if tally is None:
                 steps.start(call)
+                wait.mark_start()
                 steps.prepare()
                 tally = self._run.run(wait.check()) or steps.suspender.park_blocking(_open(wait))
             steps.replay.deliver_blocking(call, rank, None)
@@ -131,6 +132,7 @@ class WorkflowFamily(Family[Site]):
         with steps.call(wait.label) as call:
             if tally is None:
                 await steps.admit(call)
+                wait.mark_start()
                 await steps.aprepare()
                 tally = await self._run.arun(wait.check()) or await steps.suspender.park(
                     _open(wait)
@@ -140,7 +142,7 @@ class WorkflowFamily(Family[Site]):
 
     def result(self, type: str, id: str) -> Any:
         """Waits for one child, and stores its outcome as a step."""
-        steps, name = self._steps, shortened(f"child:{type}:{id}")
+        steps, name = self._steps, self._step_name(type, id)
         with steps.call(step_label(name)) as call:
             if steps.must_start(outcome := steps.resume(name)):
                 steps.start(call)
@@ -152,7 +154,7 @@ class WorkflowFamily(Family[Site]):
             return self._restored(type, id, steps.deliver(outcome, call))
 
     async def aresult(self, type: str, id: str) -> Any:
-        steps, name = self._steps, shortened(f"child:{type}:{id}")
+        steps, name = self._steps, self._step_name(type, id)
         await steps.aload()
         with steps.call(step_label(name)) as call:
             if steps.must_start(outcome := steps.resume(name)):
@@ -163,6 +165,14 @@ class WorkflowFamily(Family[Site]):
                 child = child or await steps.suspender.park(wait)
                 outcome = await self._run.arun(self._commit(name, type, child))
             return self._restored(type, id, await steps.adeliver(outcome, call))
+
+    def _step_name(self, type: str, id: str) -> str:
+        """It is unique, so it is never renamed. A retry still needs its place among the calls."""
+        name, reruns = shortened(f"child:{type}:{id}"), self._steps.reruns
+        with self._run.lock:
+            reruns.rename(SUBMISSION, name, None, is_shared=False)
+            reruns.on_call(SUBMISSION, name, name, None)
+        return name
 
     def _restored(self, type: str, id: str, text: str) -> Any:
         return stored_value(f"the result of task {id}", text, self._result_types(type))
@@ -175,6 +185,7 @@ class WorkflowFamily(Family[Site]):
             wait = ChildWait(
                 self._run, self._log, self._record, self._list, self._waits, descendants
             )
+            self._identify(wait.label)
             tally = wait.settled(self._last_commit)
         return wait, tally, wait.stored.position if tally and wait.stored else None
 

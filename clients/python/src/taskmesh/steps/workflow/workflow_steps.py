@@ -39,10 +39,11 @@ from .notices import Notices
 from .patches import Patches
 from .policy import Policy
 from .recorded_path import RecordedPath
+from .reruns import Reruns
 from .rollback import Rollback
 from .scopes import Scopes
 from .tries import HANDLED_PREFIX, FinalError, Tries
-from .undo_record import UndoRecord
+from .undo_record import UndoRecord, first_generation
 from .undoable_try import UndoableTry
 from .undos import Undos
 
@@ -74,7 +75,8 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
             log.append(WORKFLOW_MARKER)
         replay, notices = self.replay, Notices(log)
         self._policy, self.tries = policy, Tries(run, log, replay.record.is_nested)
-        self.scopes, self.children = Scopes(run, replay, notices), ChildRecord(log)
+        self.reruns = Reruns(run, log)
+        self.scopes, self.children = Scopes(run, replay, notices, self.reruns), ChildRecord(log)
         self.undo_record = UndoRecord(log, run.assigned.fence)
         self._slots = EventSlots(run, self.scopes.top)
         self._path = RecordedPath(run, log, replay, self.children, self.undo_record, notices)
@@ -304,9 +306,12 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         with self._run.lock:
             if isinstance(outcome, FinalError):
                 self.replay.follows_error |= call is not None
-                self.tries.on_received(outcome, call, self.scopes.names.callers.current())
+                caller = self.scopes.names.callers.current()
+                self.tries.on_received(outcome, call, caller)
+                self.reruns.on_error(first_generation(outcome.step), caller.is_sequential)
                 raise outcome.error
             self.tries.on_result(outcome.step.name)
+            self.reruns.on_result(first_generation(outcome.step.name), outcome.step.value)
         if call is None and isinstance(outcome, Write):
             self._nested_results[outcome.step.name] = outcome
         return outcome.step.value
@@ -318,6 +323,8 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
 
     def _on_call(self, label: str) -> None:
         self.tries.on_call(label, self.scopes.names.callers.current())
+        if step_scope.get() is None:
+            self.tries.items.on_call(label)
         self.reach(label)
 
     def reach(self, label: str) -> None:
@@ -425,6 +432,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         if will_retry:
             return
         self._blamed = [] if self._run.fatal_error else self.tries.blamed_for(error)
+        self.reruns.store({first_generation(one.step) for one in self._blamed})
         command = f"taskmesh retry {self._run.assigned.task_id}"
         for final in self._blamed[:MAX_LOGGED_STEPS]:
             logger.warning(
