@@ -27,7 +27,7 @@ export async function deadDescendants(
   return [...found.keys()].slice(roots.length);
 }
 
-/** Omits a child whose error the parent has handled, and all children of a parent that must finish its rollback. */
+/** Omits a child that the parent has recovered from or will replace, and all children of a parent that must finish its rollback. */
 async function* deadChildren(
   reader: Reader,
   [parentId, { sequence, options }]: StoredTask,
@@ -47,7 +47,8 @@ async function* deadChildren(
         continue;
       remaining -= 1;
       const step = markedName(`child:${definitionOf(state).type}:${id}`);
-      if (errors.get(step)?.isFatal !== false) yield [id, state];
+      const { isFatal = true, isReplaced = false } = errors.get(step) ?? {};
+      if (isFatal && !isReplaced) yield [id, state];
     }
     if (isExhausted) return;
     after = tasks.at(-1)?.sequence ?? after;

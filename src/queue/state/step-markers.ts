@@ -8,6 +8,8 @@ export const MARKER = {
   backoff: `${RESERVED_STEP_PREFIX}backoff:`,
   child: `${RESERVED_STEP_PREFIX}child:`,
   late: `${RESERVED_STEP_PREFIX}late:`,
+  rerun: `${RESERVED_STEP_PREFIX}rerun:`,
+  rolledBack: `${RESERVED_STEP_PREFIX}rolled-back:`,
   rollback: `${RESERVED_STEP_PREFIX}rollback:`,
   undoable: `${RESERVED_STEP_PREFIX}undoable:`,
   undone: `${RESERVED_STEP_PREFIX}undone:`,
@@ -17,6 +19,7 @@ const TRY_MARKER = new RegExp(
   `^${RESERVED_STEP_PREFIX}(failed|final|ended|handled):(\\d+):(.*)$`,
   "s",
 );
+const PHASES = [MARKER.rollback, MARKER.rolledBack, MARKER.rerun];
 const MAX_PLAIN_NAME_LENGTH = 200;
 
 type StepName = Pick<Step, "kind" | "name">;
@@ -27,6 +30,8 @@ export interface FinalError {
   readonly isFatal: boolean;
   /** The handler made a call after it, so a plain retry replays the error. */
   readonly isHandled: boolean;
+  /** It is that of an invoked child, and a rollback has followed. The handler submits a new child on a retry. */
+  readonly isReplaced: boolean;
 }
 
 /** The form that a step's name has in its markers. */
@@ -41,6 +46,9 @@ export function finalErrorsOf(records: readonly StepName[]): ReadonlyMap<string,
   const lastTries = new Map<string, { readonly count: string; readonly markers: Set<string> }>();
   for (const { kind, name } of records) {
     if (kind !== StepKind.RUN) continue;
+    if (PHASES.some((prefix) => name.startsWith(prefix)))
+      for (const [step, { markers }] of lastTries)
+        if (step.startsWith("child:")) enterPhase(name, markers);
     const [, marker, count = "", step = ""] = TRY_MARKER.exec(name) ?? [];
     const last = lastTries.get(step);
     if (marker === undefined) lastTries.delete(markedName(name));
@@ -50,9 +58,20 @@ export function finalErrorsOf(records: readonly StepName[]): ReadonlyMap<string,
   const errors = new Map<string, FinalError>();
   for (const [step, { markers }] of lastTries) {
     if (markers.has("final"))
-      errors.set(step, { isFatal: markers.has("ended"), isHandled: markers.has("handled") });
+      errors.set(step, {
+        isFatal: markers.has("ended"),
+        isHandled: markers.has("handled"),
+        isReplaced: markers.has("replaced"),
+      });
   }
   return errors;
+}
+
+/** Once a retry has replaced a child, its error is not the cause of the next death. */
+function enterPhase(phase: string, markers: Set<string>): void {
+  if (phase.startsWith(MARKER.rolledBack)) markers.add("replaced");
+  else if (markers.has("replaced") && (phase.startsWith(MARKER.rerun) || !markers.has("handled")))
+    markers.delete("ended");
 }
 
 /** Whether a worker that predates undos would misread a task with this record. */

@@ -78,6 +78,26 @@ describe("undo", () => {
     expect(await task.finish()).toMatchObject(deadWith('step "charge" was not undone'));
   });
 
+  test.for([{ key: "parcel" }, {}])(
+    "replaces the child %j whose failure caused it",
+    async (options) => {
+      let count = 0;
+      const task = workflowTask(async (ctx) => {
+        const reservation = await ctx.step("reserve", () => (count += 1), {
+          undo: () => undefined,
+        });
+        return ctx.invoke("ship", reservation, options);
+      });
+      task.isChildDead = (id) => task.childData.get(id) !== "3";
+
+      await task.finish();
+      await task.retry();
+
+      expect(await task.retry()).toMatchObject({ json: "3" });
+      expect([...task.childData.values()]).toEqual(["1", "2", "3"]);
+    },
+  );
+
   test("can use the limiter of the steps", async () => {
     const [{ done, act, call }, limit] = [service({ ship: 3 }), limiter(1)];
     const undo = () => limit(() => Promise.resolve("refund").then(call));

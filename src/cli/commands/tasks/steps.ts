@@ -79,14 +79,21 @@ export async function showRemedy(id: string, options: ClientOptions): Promise<vo
   const path = `/tasks/${encodeURIComponent(id)}/why`;
   // Only the leader can explain a task.
   const why = await callGateway<WhyJson>(gatewayOf(options), path).catch(() => undefined);
-  const lines = objectsOf(why?.reasons ?? [])
-    .filter(({ code, command }) => command !== undefined || REMEDY_CODES.includes(code))
-    .flatMap((reason) => [textOf(reason.message), ...commandLines(reason)]);
+  const reasons = objectsOf(why?.reasons ?? []).filter(
+    ({ code, command }) => command !== undefined || REMEDY_CODES.includes(code),
+  );
+  const lines = [...reasons.map(({ message }) => textOf(message)), ...commandLines(reasons)];
   if (lines.length > 0) printLines(["", ...lines]);
 }
 
-export function commandLines({ command }: ReasonJson): string[] {
-  return command === undefined ? [] : [`  fix the cause, then run: ${textOf(command)}`];
+/** These follow all reasons, because one of them may rule the command out. */
+export function commandLines(reasons: readonly ReasonJson[]): string[] {
+  const condition = reasons.some(({ code }) => code === "error_handled")
+    ? "if no step was reversed, "
+    : "";
+  return reasons.flatMap(({ command }) =>
+    command === undefined ? [] : `  ${condition}fix the cause, then run: ${textOf(command)}`,
+  );
 }
 
 function printNotices(notices: StepPageJson["notices"]): void {

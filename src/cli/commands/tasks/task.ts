@@ -229,7 +229,8 @@ function whyLines(response: WhyJson): string[] {
   const job = externalId === undefined ? "" : ` (${textOf(type)} ${textOf(externalId)})`;
   return [
     `${textOf(response.id)}${job} is ${paintStatus(textOf(response.status))}`,
-    ...objectsOf(response.reasons).flatMap((one) => [reasonLine(one), ...commandLines(one)]),
+    ...objectsOf(response.reasons).map((one) => reasonLine(one)),
+    ...commandLines(objectsOf(response.reasons)),
     ...objectsOf(response.attempts).flatMap(attemptLines),
   ];
 }

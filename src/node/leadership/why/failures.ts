@@ -18,6 +18,9 @@ const DEATH_MESSAGES: Readonly<Record<DeathReason, string>> = {
 const HANDLED_MESSAGE =
   "other steps ran after the error: if they reversed an earlier step, retry with --from-step and that step instead";
 
+const ROLLED_BACK_MESSAGE =
+  "its undos have run, and a retry runs the undone steps again: if other steps or children used their results, add --from-step and the first undone step";
+
 export interface FailureContext {
   /** By step. */
   readonly errors: ReadonlyMap<string, FinalError>;
@@ -65,8 +68,7 @@ export function rollbackReasons({ id, rollback }: Task): Reason[] {
   if (rollback === undefined) return [];
   const [cause, status] =
     rollback.status === TaskStatus.DEAD ? ["failed", "dead"] : ["was cancelled", "cancelled"];
-  if (rollback.state === "finished")
-    return [reason("rolled_back", "its undos have run, and a retry runs the undone steps again")];
+  if (rollback.state === "finished") return [reason("rolled_back", ROLLED_BACK_MESSAGE)];
   if (rollback.state === "active")
     return [
       reason(
@@ -90,7 +92,7 @@ function unhandledDeadChildren(
   // A framework has its own rules for the children of its jobs.
   if (children === undefined || externalId !== undefined) return 0;
   const invoked = [...errors].filter(([name]) => name.startsWith("child:"));
-  const fatalCount = invoked.filter(([, { isFatal }]) => isFatal).length;
+  const fatalCount = invoked.filter(([, one]) => one.isFatal && !one.isReplaced).length;
   return Math.max(
     Math.min(fatalCount, children.dead),
     children.dead - (invoked.length - fatalCount),

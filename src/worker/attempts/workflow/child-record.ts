@@ -18,6 +18,7 @@ import type { StoredStep } from "../steps/step-log.js";
 import { unobserved } from "../steps/timer-hook.js";
 import type { Trace } from "./patches.js";
 import type { Effect } from "./recorded-path.js";
+import { isReplacedChild } from "./undo-record.js";
 
 /** Keeps a marker below the size limit of a step. */
 const MAX_MARKER_ENTRIES = 1_000;
@@ -148,7 +149,12 @@ export class ChildRecord {
       claims.counts.set(digest, occurrence);
       request = { ...request, child: `data ${claims.group} ${digest} #${occurrence}` };
     }
-    const slot = digestOf(JSON.stringify([type, request.child]));
+    let slot = digestOf(JSON.stringify([type, request.child]));
+    while (this.#isReplaced(type, slot)) {
+      this.#reached.add(slot);
+      request = { ...request, child: `again ${request.child}` };
+      slot = digestOf(JSON.stringify([type, request.child]));
+    }
     claims?.unclaimed.delete(slot);
     this.#reached.add(slot);
     const send = (): Promise<ChildTask> => {
@@ -219,11 +225,16 @@ export class ChildRecord {
     if (claims.unclaimed.size === 0) return { slot, group: claims.group };
     this.#run.diverge(
       new ReplayDivergedError(
-        `ctx.submit("${request.type}") has new data, while an earlier child of that type has not been submitted again, ` +
+        `a child of type "${request.type}" has new data, while an earlier child of that type has not been submitted again, ` +
           "so it could be that child or another. Give each child a { key }, such as the ID of its row",
       ),
     );
     return undefined;
+  }
+
+  #isReplaced(type: string, slot: string): boolean {
+    const id = this.#entries.get(slot)?.id;
+    return id !== undefined && isReplacedChild(this.#run.log, type, id);
   }
 
   #claimsFor(type: string): Claims {
@@ -232,7 +243,7 @@ export class ChildRecord {
     const group = digestOf(JSON.stringify([type, scope?.name]));
     const claims = byType.get(type) ?? {
       group,
-      unclaimed: new Set(this.#groups.get(group)),
+      unclaimed: new Set(this.#groups.get(group)?.filter((slot) => !this.#isReplaced(type, slot))),
       counts: new Map<string, number>(),
     };
     this.#claims.set(scope ?? this, byType.set(type, claims));

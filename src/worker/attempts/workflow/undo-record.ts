@@ -79,3 +79,24 @@ export function currentNameOf(log: StepLog, name: string): string {
   for (let number = 2; isUndone(log, current); number += 1) current = shorten(`${name}~${number}`);
   return current;
 }
+
+/**
+ * Whether the task has rolled back after the failure of this invoked child. A new child then replaces it, because its
+ * data may refer to what was undone, and it must not start before those steps have run again.
+ */
+export function isReplacedChild(log: StepLog, type: string, id: string): boolean {
+  const [name, end] = [childStepOf(type, id), log.lastPositionOf("rolled-back:")];
+  if (end < 0 || log.find(StepKind.RUN, name) !== undefined) return false;
+  let count = 1;
+  while (log.findMarker(`failed:${tryIdOf(name, count + 1)}`) !== undefined) count += 1;
+  const positionOf = (marker: string): number =>
+    log.findMarker(`${marker}:${tryIdOf(name, count)}`)?.position ?? Infinity;
+  const ended = positionOf("ended");
+  return (
+    ended < end && (positionOf("handled") === Infinity || ended < log.lastPositionOf("rerun:"))
+  );
+}
+
+export function childStepOf(type: string, id: string): string {
+  return `child:${type}:${id}`;
+}

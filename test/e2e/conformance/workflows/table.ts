@@ -175,7 +175,7 @@ const SCENARIOS: Record<string, Case> = {
     ].flat(),
     mails: ["mail a"],
   },
-  "a retry of what failed runs an invoked child again": {
+  "a retry after a rollback replaces the child that had failed": {
     program: "purchase",
     failures: thrice("mail a"),
     drive: (run) => run.retry("?failed=true"),

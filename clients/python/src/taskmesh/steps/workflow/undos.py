@@ -118,7 +118,8 @@ class Undos:
         run, problems = self._run, self._problems
         for name in sorted(self.missing):
             problems.append(
-                f"the replay did not reach step {name!r}, so restore the code before it"
+                f"the replay did not reach step {name!r}, so restore the code before it, "
+                "or guard an added step with patched"
             )
         for name, id in self._record.interrupted().items():
             # Only a retry starts at attempt 1 again. A worker may have died before its report.

@@ -17,7 +17,7 @@ from ...values import json_of
 from ..family import Children, Family, ResultTypes, TaskResult, child_id
 from ..replay.branches import Call
 from ..run import Interrupted, Run, Scope, step_scope
-from ..step_log import FAILED_PREFIX, RESERVED_PREFIX
+from ..step_log import FAILED_PREFIX, RESERVED_PREFIX, try_id
 from ..step_runner import step_label, stored_value
 from ..suspender import OpenWait
 from .callers import Caller
@@ -25,7 +25,8 @@ from .child_record import CHILD_PREFIX, Child, Origin
 from .child_waits import ChildWait, Tally
 from .invocations import Invocations, outcome_of
 from .names import SUBMISSION, shortened
-from .undo_record import UNDOABLE_PREFIX
+from .tries import ENDED_PREFIX
+from .undo_record import ROLLED_BACK_PREFIX, UNDOABLE_PREFIX
 from .workflow_steps import WORKFLOW_MARKER, NextTry, Outcome, WorkflowSteps
 
 #: Threads and the inside of a step have no recorded order, so each gets this long to claim a child.
@@ -51,6 +52,7 @@ class WorkflowFamily(Family[Site]):
         super().__init__(run, result_types)
         self._steps, self._log, self._record = steps, steps.log, steps.children
         self._waits = self._identified = 0
+        self._rolled_back_at = self._log.last_position(ROLLED_BACK_PREFIX)
         self._invocations = Invocations(self._get, self._list)
         #: By scope and type: the recorded children without a key that it has yet to submit.
         self._unclaimed: dict[tuple[Scope, str], set[str]] = {}
@@ -70,6 +72,8 @@ class WorkflowFamily(Family[Site]):
             key = f"idempotency {task.idempotency_key}"
         with self._run.lock:
             self._make_child(task, key or _next_occurrence(scope, task))
+            while self._is_replaced(task.type, task.id):
+                self._make_child(task, f"again {task.id}")
             self._identify(task.id)
             call = None if scope.step else self._steps.submission(task.type, task.id)
             names = self._steps.scopes.names
@@ -77,7 +81,10 @@ class WorkflowFamily(Family[Site]):
             self._steps.tries.on_call(f"submit {task.type!r}", caller)
             if key is None:
                 if (group := (scope, task.type)) not in self._unclaimed:
-                    self._unclaimed[group] = self._record.keyless[task.type, scope.step].copy()
+                    recorded = self._record.keyless[task.type, scope.step]
+                    self._unclaimed[group] = {
+                        one for one in recorded if not self._is_replaced(task.type, one)
+                    }
                 self._unclaimed[group].discard(task.id)
             child = self._record.children.get(task.id)
             confirmed = child if child and child.is_confirmed else None
@@ -89,6 +96,22 @@ class WorkflowFamily(Family[Site]):
             elif not asyncio._get_running_loop():
                 self._steps.rollback.hold()
         return Site(task.id, key, scope, call, confirmed, caller)
+
+    def _is_replaced(self, type: str, identity: str) -> bool:
+        """Whether the task has rolled back after the failure of this invoked child.
+
+        Its data may refer to what was undone, and it must not start before those steps run again.
+        """
+        child = self._record.children.get(identity)
+        if child is None or self._rolled_back_at < 0:
+            return False
+        name, tries, log = shortened(f"child:{type}:{child.id}"), self._steps.tries, self._log
+        total = 1
+        while log.has(FAILED_PREFIX + try_id(name, total + 1)):
+            total += 1
+        ended_at = log.position_of(ENDED_PREFIX + (id := try_id(name, total)))
+        is_retried = ended_at < log.last_rerun or not tries.is_handled(id)
+        return 0 <= ended_at < self._rolled_back_at and is_retried and not log.has(name)
 
     def _identify(self, identity: str) -> None:
         """Records which concurrent branch has submitted the child, or started the wait."""
