@@ -133,6 +133,7 @@ export class HandlerRun implements WriterScope {
     const { run } = (this.#lazySteps = new Steps({
       store: this.mesh,
       thread: this.#attempt.thread ?? threadRuns,
+      hasMiddleware: this.#handlerLevel > 0,
       fence: () => this.#attempt.assignment.fence,
       sendEvent: (name, value) =>
         this.#attempt.wake?.(id, this.#attempt.assignment.fence, { name, value }),

@@ -2,6 +2,7 @@
 import { describe, expect, test, vi } from "vitest";
 import { type HandlerContext, NonRetryableError } from "../../../src/worker/attempts/handler.js";
 import { ThreadRuns } from "../../../src/worker/attempts/steps/thread-runs.js";
+import { Prng } from "../raft/prng.js";
 import { limiter } from "./limiter.js";
 import type { Process, SimulatedHandler, SimulatedTask } from "./simulated-task.js";
 import { monotonicMs, startTimer } from "./virtual-clock.js";
@@ -259,6 +260,67 @@ describe("an error outside steps", () => {
 });
 
 describe("a retry of the failed steps", () => {
+  test("stops before a second loop gives an item the number of another", async () => {
+    const { done, call } = service({ load1: 3 });
+    const task = workflowTask(async (ctx) => {
+      const loads = await Promise.allSettled(
+        range(4).map((id) => ctx.step("load", () => call(`load${id}`))),
+      );
+      const loaded = range(4).filter((id) => loads[id]?.status === "fulfilled");
+      for (const id of loaded) await ctx.step("send", () => call(`send${id}`));
+      if (loaded.length < 4) throw new NonRetryableError("some loads failed");
+    });
+    await task.finish();
+
+    expect(await task.retry({ failed: true })).toMatchObject(deadWith("--from-step 'load#2'"));
+    expect(done.slice(3)).toEqual(["send0", "send2", "send3", "load1"]);
+  });
+
+  test("finishes the failed branches, or stops if a limiter encloses single steps", async () => {
+    for (const seed of range(Number(process.env["RUNS"] ?? 30))) {
+      const random = new Prng(seed);
+      const [stages, items] = [["load", "draft", "mail"], range(random.between(2, 8))];
+      const failures = range(2).map(
+        () => [`${random.pick(stages)}${random.pick(items)}`, 1] as const,
+      );
+      const { done, call } = service(Object.fromEntries(failures));
+      const [around, size] = [random.pick(["step", "branch", "nothing"]), random.between(1, 3)];
+      const settlesAll = random.chance(0.5);
+      const task = workflowTask(async (ctx, { io }) => {
+        const limit = limiter(size);
+        const within = (part: string) => (part === around ? limit : limiter(1));
+        const branch = async (id: number) => {
+          for (const stage of stages) {
+            const act = () => io(random.between(1, 99)).then(() => (call(`${stage}${id}`), id));
+            const result = await within("step")(() => ctx.step(stage, act, { maxAttempts: 1 }));
+            if (result !== id) await ctx.step("wrong", () => call("wrong"));
+          }
+        };
+        const branches = items.map((id) => within("branch")(() => branch(id)));
+        if (settlesAll) await Promise.allSettled(branches);
+        await Promise.all(branches).catch(async (error: unknown) => {
+          await ctx.step("alert", () => io(150));
+          throw error;
+        });
+        await ctx.sleep("day", 5_000);
+      });
+
+      await task.finish();
+      for (const _ of range(3))
+        if (task.outcome?.kind !== "result") await task.retry({ failed: true });
+
+      const subject = `seed ${seed}: ${around} ${size} ${settlesAll} ${failures.join()} ${done.join()}`;
+      const hasStopped = around === "step" && task.outcome?.kind !== "result";
+      const all = stages.flatMap((stage) => items.map((id) => `${stage}${id}`));
+      expect
+        .soft(task.outcome, subject)
+        .toMatchObject(hasStopped ? deadWith("--from-step 'load") : COMPLETED);
+      expect
+        .soft(done.toSorted(), subject)
+        .toEqual(all.filter((one) => !hasStopped || done.includes(one)).toSorted());
+    }
+  });
+
   test("keeps the fallbacks of a task that has died of something else", async () => {
     const { done, call, act } = service({ card1: 3, report: 3 });
     const task = workflowTask(async (ctx, { io }) => {

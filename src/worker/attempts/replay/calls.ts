@@ -25,6 +25,8 @@ export interface Call extends CallNames {
   stored?: StoredStep | undefined;
   /** The call's outcome has a position in the step log, but has not reached the handler. */
   isSettling?: boolean;
+  /** That outcome is an error. */
+  hasFailed?: boolean;
   /** Set if the call followed I/O or a native timer, or the outcome of another task, as it does behind a limiter. */
   trigger?: "io" | "task" | undefined;
   /** Whether an earlier run went on from its outcome, beyond this run. Undefined if its causes do not show that. */
@@ -128,6 +130,11 @@ export function isStep({ key }: Pick<Call, "key">): boolean {
 
 export function labelOf(key: string): string {
   return key.slice(key.indexOf(" ") + 1);
+}
+
+/** The inverse of `labelFor`. */
+export function nameIn(label: string): string {
+  return label.slice(label.indexOf('"') + 1, -1);
 }
 
 export function labelFor({ kind, name }: Pick<StoredStep, "kind" | "name">): string {

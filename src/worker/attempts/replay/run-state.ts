@@ -77,6 +77,8 @@ export interface RunOptions {
   };
   /** Default: the run is alone. */
   readonly thread?: ThreadRuns | undefined;
+  /** Such a run is replayed after a backoff, instead of being continued. */
+  readonly hasMiddleware?: boolean;
   /** The fence of the current attempt. */
   readonly fence?: () => number;
   /** Sends an event to the task, even after the attempt has ended. */
@@ -107,6 +109,9 @@ const IO_LINGER_MS = 1_000;
 const TIMER_FALLBACK_MS = 10_000;
 /** The same for a run that has given up its slot while it waits for another run. */
 const YIELD: OpenWait = { snoozeMs: 60_000 };
+
+/** A first call that comes later than this has waited for something. */
+const START_MS = 100;
 
 export class RunState implements ThreadRun {
   readonly options: RunOptions;
@@ -197,7 +202,10 @@ export class RunState implements ThreadRun {
   }
 
   get dueMs(): number {
-    return this.#isClosed ? -Infinity : Math.min(this.#wokenAtMs, this.waits.dueMs);
+    const willReplay = this.options.hasMiddleware === true && this.#wokenAtMs === Infinity;
+    return this.#isClosed || (willReplay && this.pending.size > 0)
+      ? -Infinity
+      : Math.min(this.#wokenAtMs, this.waits.dueMs);
   }
 
   get isIdle(): boolean {
@@ -255,7 +263,11 @@ export class RunState implements ThreadRun {
     const turnBefore = turns.number;
     turns.enter();
     const call = calls.begin(label, turns.number > 1 && !turns.isPrompted);
-    if (!turns.isPrompted) call.trigger = this.thread.triggerOf(this.type, turns.number > 1);
+    if (!turns.isPrompted)
+      call.trigger = this.thread.triggerOf(
+        this.type,
+        turns.number > 1 || monotonicMs() - this.startedAtMs > START_MS,
+      );
     if (caller === this) {
       suspender.isAboutToWait = false;
       suspender.waits.delete(YIELD);
@@ -432,7 +444,7 @@ export class RunState implements ThreadRun {
   }
 
   yieldSlot(): void {
-    if (this.suspender.waits.has(YIELD)) return;
+    if (this.suspender.waits.has(YIELD) || this.options.hasMiddleware === true) return;
     this.suspender.waits.add(YIELD);
     this.suspender.isAboutToWait = true;
     this.suspender.check();

@@ -197,13 +197,24 @@ export class ThreadRuns {
     const progress = this.#started + this.#finished;
     const isQuiet = idleMs(this.#lastFinish, progress, this.#started > this.#finished) >= QUIET_MS;
     this.onStall(Math.max(isQuiet ? STALL_MS : 0, ...stalls));
-    // Every slot may belong to a run that waits for one that has no slot.
-    const needsSlot = ({ dueMs, type }: ThreadRun): boolean =>
-      dueMs === Infinity
-        ? this.isLimited(type)
-        : nowMs - dueMs >= POLL_MS && nowMs - dueMs < OVERDUE_MS;
-    if (stalls.every((ms) => ms >= 2 * POLL_MS) && [...this.#parked.keys()].some(needsSlot))
-      [...this.#active.keys()].findLast((run) => run !== this.#lockQueue[0]?.run)?.yieldSlot();
+    this.#makeRoom(stalls);
+  }
+
+  /** Every slot may belong to a run that waits for a parked one, whose task or child has no slot. */
+  #makeRoom(stallsMs: readonly number[]): void {
+    const [nowMs, active, parked] = [
+      monotonicMs(),
+      [...this.#active.keys()],
+      [...this.#parked.keys()],
+    ];
+    if (stallsMs.some((ms) => ms < 2 * POLL_MS)) return;
+    const movable = active.filter((run) => run !== this.#lockQueue[0]?.run);
+    // A child is queued behind every task that was submitted before it.
+    if (parked.some(({ dueMs }) => dueMs === Infinity)) {
+      for (const run of movable) run.yieldSlot();
+    }
+    if (parked.some(({ dueMs }) => nowMs - dueMs >= POLL_MS && nowMs - dueMs < OVERDUE_MS))
+      movable.at(-1)?.yieldSlot();
   }
 }
 

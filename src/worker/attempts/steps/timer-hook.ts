@@ -26,8 +26,8 @@ export interface HandlerObserver {
     members: readonly unknown[],
     isLibrary: () => boolean,
   ) => void;
-  /** Called for Promise.all and Promise.allSettled. */
-  readonly onJoin: (result: Promise<unknown>, memberCount: number) => void;
+  /** Called for Promise.all and Promise.allSettled. `members` is undefined unless they are an array. */
+  readonly onJoin: (result: Promise<unknown>, members: readonly unknown[] | undefined) => void;
 }
 
 const TIMER_MODULE =
@@ -149,8 +149,8 @@ type Combinator = (members: unknown) => Promise<unknown>;
 
 function startJoin(combine: Combinator, receiver: unknown, [members]: unknown[]): Promise<unknown> {
   const result = combine.call(receiver, members);
-  const count = Array.isArray(members) ? members.length : Infinity;
-  if (count > 1) observers.getStore()?.onJoin(result, count);
+  const list = Array.isArray(members) ? members : undefined;
+  if (list === undefined || list.length > 1) observers.getStore()?.onJoin(result, list);
   return result;
 }
 

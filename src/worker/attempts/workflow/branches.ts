@@ -4,11 +4,13 @@
 // have a fixed order if the first was made on the path of outcomes that led to the second. Otherwise they are *shared*:
 // another order of outcomes would exchange their numbers. A limiter can make the calls of several branches look like one
 // path, so in a fan-out every repeated name is shared, unless it appears to contain an ID.
+import { afterMicrotasks } from "../builtins.js";
 import { shortDigest } from "../mesh-requests.js";
 import { type Call, isStep } from "../replay/calls.js";
 import type { Turns } from "../replay/turns.js";
+import { unobserved } from "../steps/timer-hook.js";
 
-const HAS_ID = /[\d:@./]/;
+export const HAS_ID = /[\d:@./]/;
 
 /** The calls that followed one outcome, or one completion of I/O. */
 export interface Reaction {
@@ -44,6 +46,8 @@ export class Branches {
   readonly open = new Map<Call, BranchCall>();
   /** Whether there have been several branches since the last join. */
   isParallel = false;
+  /** Whether one of them has made its combinator reject. */
+  hasFailed = false;
   /** The number of joins so far. */
   section = 0;
   readonly #turns: Turns;
@@ -58,6 +62,8 @@ export class Branches {
   /** The pending combinators, each with the names that its members called first. */
   readonly #combinators = new Set<{ readonly size: number; readonly names: Set<string> }>();
   #mayJoin = false;
+  /** A limiter may start the members of a combinator in microtasks, which is not I/O. */
+  #isStarting = false;
 
   constructor(turns: Turns, listener: BranchListener) {
     this.#turns = turns;
@@ -82,13 +88,23 @@ export class Branches {
   }
 
   /** Called for `Promise.all` and `Promise.allSettled`, whose members may be branches that have no open call. */
-  onCombinator(result: Promise<unknown>, size: number): void {
+  onCombinator(result: Promise<unknown>, members: readonly unknown[] | undefined): void {
     this.joinIfAlone();
-    const combinator = { size, names: this.#names };
+    const combinator = { size: members?.length ?? Infinity, names: this.#names };
     this.#combinators.add(combinator);
     if (this.#latest.size > 0) this.#setParallel();
+    else {
+      this.#isStarting = true;
+      afterMicrotasks(() => (this.#isStarting = false));
+    }
     const onSettled = (): void => void this.#combinators.delete(combinator);
-    result.then(onSettled, onSettled);
+    result.then(onSettled, () => {
+      this.hasFailed = true;
+      // The other branches continue. Any other thenable could start its work again.
+      void unobserved
+        .allSettled(members?.filter((one) => one instanceof Promise) ?? [])
+        .then(onSettled);
+    });
   }
 
   onCall(call: Call): void {
@@ -129,13 +145,14 @@ export class Branches {
     this.#listener.onJoin();
     this.#current = this.#root = { parent: undefined, depth: 0, cause: undefined };
     this.#latest.clear();
-    this.isParallel = false;
+    this.isParallel = this.hasFailed = false;
     this.section += 1;
   }
 
   #reactionTo({ trigger }: Call): Reaction {
     if (
       trigger !== undefined &&
+      !this.#isStarting &&
       (this.isParallel || this.#current !== this.#root) &&
       this.#currentTurn !== this.#turns.number
     ) {

@@ -22,6 +22,10 @@ export interface CauseEntry {
   readonly drifted?: boolean;
   /** Its name was new, and it may have taken the place of a recorded call. */
   readonly added?: true;
+  /** An operator has retried it, and its new outcome keeps the place of its error. */
+  readonly retried?: true;
+  /** How many such steps had succeeded when it got its number. */
+  readonly follows?: number;
   /** For the last call before parallel branches: the start of their order. */
   readonly fork?: string;
 }
@@ -59,13 +63,22 @@ export class CauseRecord {
     return this.#names.has(name);
   }
 
-  hasSharedNames(sequence: string): boolean {
-    return this.#sharingSequences.has(sequence);
+  /** @param sequence default: any */
+  hasSharedNames(sequence?: string): boolean {
+    return sequence === undefined
+      ? this.#sharingSequences.size > 0
+      : this.#sharingSequences.has(sequence);
   }
 
   /** The calls that an outcome has led to. */
   effectsOf(id: string): string[] {
     return [...(this.#effects.get(id) ?? [])].filter((one) => this.get(one).after === id);
+  }
+
+  /** The names of the calls that have led to this name. Undefined stands for the start of the branches. */
+  namesBefore(name: string): (string | undefined)[] {
+    const calls = [...this.#entries.values()].filter((entry) => entry.name === name);
+    return calls.map(({ after = "" }) => this.get(after).name);
   }
 
   update(id: string, entry: CauseEntry): void {

@@ -172,8 +172,8 @@ export class FinalErrors implements ErrorRules {
     const command = `taskmesh retry ${run.options.task.id}`;
     return new NonRetryableError(
       `step "${repeated.step}" was not run again, because its error (${error.message}) was followed by ${next ? labelOf(JSON.parse(next) as string) : "other calls"}. ` +
-        `To run only the failed steps again: ${command} --failed. ` +
-        `If the handler has undone earlier steps: ${command} --from-step <the first undone step>`,
+        `If that undid earlier steps, run "${command} --from-step STEP" with the first undone step. ` +
+        `Otherwise, run only the failed steps again: ${command} --failed`,
       { cause: thrown },
     );
   }

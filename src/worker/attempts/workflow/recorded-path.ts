@@ -5,6 +5,7 @@
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import { isStep, labelOf, type RecordedCall, ReplayDivergedError } from "../replay/calls.js";
 import type { RunState } from "../replay/run-state.js";
+import { quoted } from "./step-names.js";
 import { isUndone } from "./undo-record.js";
 
 const MAX_EFFECTS = 5;
@@ -144,7 +145,7 @@ function returnError(id: string, { skipped }: Detour, { name, slot }: Effect): E
   return new ReplayDivergedError(
     `an earlier run ${slot === undefined ? "ran step" : "submitted"} "${name}" instead of reaching ${labelOf(skipped)}, and threw. ` +
       "This run would continue as if that had not happened. Move the code that can fail into a step. " +
-      `If "${name}" undid work, run: ${command} <the first undone step>` +
-      (slot === undefined ? `. Otherwise, run: ${command} '${name.replaceAll("'", "'\\''")}'` : ""),
+      `If "${name}" undid work, run "${command} STEP" with the first undone step` +
+      (slot === undefined ? `. Otherwise, run: ${command} ${quoted(name)}` : ""),
   );
 }

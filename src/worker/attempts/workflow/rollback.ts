@@ -31,6 +31,8 @@ const MAX_NAMED_PROBLEMS = 5;
 type Result = Pick<StoredStep, "value" | "fence">;
 
 export class Rollback {
+  /** The first step or child that the replay has not been allowed to start. */
+  newStep: string | undefined;
   readonly #run: RunState;
   readonly #errors: FinalErrors;
   readonly #tries: StepTries;
@@ -150,9 +152,13 @@ export class Rollback {
     if (log.findMarker(marker) !== undefined) return [];
     if (suspender.isEnding) return never();
     if (!this.#undos.has(name)) {
+      const remedy =
+        this.newStep === undefined
+          ? "took another path, so revert the deploy or the data that changed it"
+          : `reached "${this.newStep}" first, which this task has not run. If a deploy added it, guard it with ctx.patched`;
       const reason = this.#thrown
         ? `the handler threw first (${failureOf(this.#thrown.error).error.message})`
-        : "the handler took another path, so revert the deploy or the data that changed it";
+        : `the handler ${remedy}`;
       return [`step "${name}" was not undone: ${reason}`];
     }
     const undo = this.#undos.get(name);

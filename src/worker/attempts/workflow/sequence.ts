@@ -1,7 +1,8 @@
 // The calls of a workflow's handler, or those of one try of a step. Each sequence numbers its own names and orders its
 // own outcomes, because a replay skips the calls inside a committed step.
+import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import { shortDigest } from "../mesh-requests.js";
-import { type Call, type CallNames, Calls } from "../replay/calls.js";
+import { type Call, type CallNames, Calls, labelFor } from "../replay/calls.js";
 import { never, type RunState, type Sequencer } from "../replay/run-state.js";
 import { Turns } from "../replay/turns.js";
 import type { StepScope } from "../steps/step-function.js";
@@ -47,6 +48,12 @@ export class Sequence implements Sequencer {
     return run.suspender.track(() => granted);
   }
 
+  /** The name under which the next call is stored. An event keeps the name that its sender uses. */
+  nameOf(kind: StepKind, name: string): string {
+    const suffix = kind === StepKind.EVENT ? "" : this.names.suffixFor(labelFor({ kind, name }));
+    return this.numbering.next(kind, name + suffix);
+  }
+
   begin(label: string, names: CallNames): Call {
     if (this.scope === undefined) return this.#run.begin(label, names);
     const call = Object.assign(this.#run.beginRequest(label, this), names);
@@ -81,7 +88,7 @@ export class Sequence implements Sequencer {
   }
 
   onCall(call: Call): void {
-    this.names.branches.onCall(call);
+    this.names.onCall(call);
   }
 
   onDelivered(call: Call): void {

@@ -4,13 +4,14 @@
 // never given another number, because the outcome that led to it may only have freed a slot of a limiter.
 // See docs/internals/decisions/0043-checked-replay.md.
 import { shortDigest } from "../mesh-requests.js";
-import { type Call, isStep, type RecordedCall } from "../replay/calls.js";
+import { type Call, isStep, nameIn, type RecordedCall } from "../replay/calls.js";
 import type { RunState } from "../replay/run-state.js";
 import type { StoredStep } from "../steps/step-log.js";
 import type { Turns } from "../replay/turns.js";
-import { type BranchCall, Branches } from "./branches.js";
+import { type BranchCall, Branches, HAS_ID } from "./branches.js";
 import type { CauseRecord } from "./cause-record.js";
 import { OutcomeOrder } from "./outcome-order.js";
+import { ResumedBranch } from "./resumed-branch.js";
 
 export interface CallHistory {
   /** What earlier runs have stored under the call's name. */
@@ -48,8 +49,8 @@ export class SharedNames {
   readonly #calledNames = new Set<string | undefined>();
   /** The outcomes that have led to a new name. */
   readonly #extended = new Set<string>();
-  /** The steps that have run again in the place of their errors, with the shared names that were replayed since. */
-  readonly #reruns = new Map<BranchCall, Set<string>>();
+  /** The steps that have succeeded in the place of their errors, and whose branches may be queued in a limiter. */
+  readonly #reruns = new Set<BranchCall>();
   /** See `CauseEntry.drifted`. */
   readonly #drifted = new Set<BranchCall>();
   /** A name whose numbers are right only if the rest of the recorded order repeats too. */
@@ -58,6 +59,8 @@ export class SharedNames {
   #unrecorded: { readonly name: string; readonly position: number } | undefined;
   /** Whether a limiter's queue may have another order, in which case a matching cause is a coincidence. */
   #isReordered = false;
+  #resumed: ResumedBranch | undefined;
+  #isNextResumed = false;
   #hasAssumed = false;
   #isStopped = false;
 
@@ -90,15 +93,41 @@ export class SharedNames {
     return this.#trusted !== undefined;
   }
 
+  /** The steps that the branches have called. */
+  get steps(): string[] {
+    return [...this.#claims.values()].flatMap(({ call: { call } }) =>
+      isStep(call) ? nameIn(call.label) : [],
+    );
+  }
+
+  /** What to append to the name of the next call. See resumed-branch.ts. */
+  suffixFor(label: string): string {
+    const { isInTurn, isPrompted } = this.#turns;
+    this.branches.joinIfAlone();
+    const suffix = isInTurn && isPrompted ? this.#resumed?.claim(label) : undefined;
+    this.#isNextResumed = suffix !== undefined;
+    return suffix ?? "";
+  }
+
+  onCall(call: Call): void {
+    if (this.#isNextResumed && this.#resumed !== undefined) {
+      this.#resumed.open.add(call);
+      this.#reruns.delete(this.#resumed.step);
+    } else this.branches.onCall(call);
+    this.#isNextResumed = false;
+  }
+
   onDelivered(delivered: Call): void {
+    if (this.#resumed?.open.delete(delivered) === true) return;
     const call = this.branches.onDelivered(delivered);
     if (call === undefined) return;
-    const { isNew = false, isRerun = false } = this.#claims.get(call.id) ?? {};
+    const { isNew = false } = this.#claims.get(call.id) ?? {};
+    const isRerun = this.#record.get(call.id).retried === true && delivered.hasFailed !== true;
+    this.#resumed = isRerun ? new ResumedBranch(call, this.#record) : undefined;
     const hasPlace = typeof this.#record.get(call.id).previous === "string";
     this.#isReordered ||= isNew && !hasPlace && this.branches.hasOpenSteps;
     if (!hasPlace && this.#isDisplacing) this.order.isExact = false;
-    if (isRerun && this.#record.successorOf(call.id) !== undefined)
-      this.#reruns.set(call, new Set());
+    if (isRerun) this.#reruns.add(call);
     this.order.onDelivered(call.id, this.branches.isParallel);
   }
 
@@ -125,6 +154,7 @@ export class SharedNames {
       this.order.replaced.add(call.id);
       const effects = this.#record.effectsOf(call.id).map((id) => this.#record.get(id));
       if (effects.every(({ shared }) => shared === undefined)) this.#record.discardOutcome(call.id);
+      else this.#record.update(call.id, { retried: true });
     }
     // The replay cannot continue without a step whose outcome has a recorded place.
     const isEffect = history.stored === undefined && typeof previous !== "string";
@@ -144,7 +174,12 @@ export class SharedNames {
 
   /** Call it between turns. Returns whether it has admitted a call, which must continue before the next turn. */
   advance(): boolean {
-    const count = this.#doubts.size + this.#effects.length;
+    const { open } = this.#resumed ?? {};
+    if (this.order.isStrict && open !== undefined && open.size > 0) {
+      for (const turn of this.#turns.waiting) turn.isEarly = !open.has(turn.call);
+      return false;
+    }
+    const count = this.#waitingCount;
     const mayWait = this.#doubts.size > 0 && this.#canContinueExactly;
     for (const [claim, resolve] of this.#doubts)
       if (this.#judge(claim, mayWait) && this.#doubts.delete(claim)) resolve();
@@ -234,7 +269,7 @@ export class SharedNames {
     const isSkipped = ({ key, step }: RecordedCall): boolean =>
       step.position < position && !calls.wasCalled(key);
     if (name !== undefined && calls.recorded.some(isSkipped)) this.#report(name);
-    this.#trusted = this.#unrecorded = undefined;
+    this.#trusted = this.#unrecorded = this.#resumed = undefined;
     this.#isReordered = this.#hasAssumed = false;
     for (const state of [this.#claims, this.#extended, this.#reruns, this.#drifted]) state.clear();
     this.order.onJoin();
@@ -286,12 +321,7 @@ export class SharedNames {
     if (after === undefined) return this.#verdictOnUnrecorded(claim, previous);
     if (io === true && call.reaction.trigger === "io") return "own";
     const isShared = call.isShared || shared !== undefined;
-    if (isShared && this.#reruns.size > 0) {
-      for (const [rerun, names] of this.#reruns) {
-        if (!this.branches.isDownstream(call.name, rerun.name)) continue;
-        names.add((this.#trusted = call.name));
-      }
-    }
+    if (!claim.isUnused && this.#mayBeShifted(call, after)) return "ambiguous";
     const isMatch = after === causeOf(call);
     const isCoincidence = this.#isReordered || call.reaction.trigger !== undefined;
     if (isMatch && !(isShared && isCoincidence)) return "own";
@@ -306,6 +336,20 @@ export class SharedNames {
     return claim.isUnused ? "own" : this.#verdictOnMoved(call, after);
   }
 
+  /** A retried step may have added a call of this name to a limiter's queue, ahead of the recorded ones. */
+  #mayBeShifted({ id, name }: BranchCall, after: string): boolean {
+    const { branches } = this;
+    if (this.#reruns.size === 0 || HAS_ID.test(name) || !branches.isFanOut) return false;
+    const { follows = 0, shared } = this.#record.get(id);
+    if (branches.hasFailed && shared === undefined) return false;
+    return (
+      follows < this.#reruns.size &&
+      [...this.#reruns].some(
+        (rerun) => rerun.id !== after && branches.isDownstream(name, rerun.name),
+      )
+    );
+  }
+
   /** The call is new, or was made before causes were recorded. */
   #verdictOnUnrecorded(
     { call, stored }: Claim,
@@ -313,10 +357,8 @@ export class SharedNames {
   ): "own" | "assumed" | "wait" | "ambiguous" {
     const { cause } = call.reaction;
     if (stored === undefined) {
-      // A step that has run again may have added a call to its branch, which has shifted the later ones.
-      const isShifted = [...this.#reruns.values()].some((names) => names.has(call.name));
       const isTwin = previous?.verdict === "assumed" && previous.call.reaction === call.reaction;
-      return isShifted || isTwin ? "ambiguous" : "own";
+      return isTwin ? "ambiguous" : "own";
     }
     if (call.isShared) this.#unrecorded ??= { name: call.name, position: stored.position };
     const leader = cause && this.#claims.get(cause.id);
@@ -363,10 +405,11 @@ export class SharedNames {
     if (verdict === "assumed" && isShared) this.#stop(name);
     if (verdict !== "own" || !this.branches.isParallel || this.#isStopped) return;
     const { after, shared } = this.#record.get(id);
-    if (after === undefined || (isUnused && after !== causeOf(call))) {
+    if (after === undefined || (isUnused && (after !== causeOf(call) || this.#reruns.size > 0))) {
       this.#record.update(id, {
         ...{ name: shortDigest(name), after: causeOf(call) },
         ...(isNew && this.#extended.has(causeOf(call)) && { added: true }),
+        ...(this.#reruns.size > 0 && { follows: this.#reruns.size }),
         ...(reaction.trigger === "io" && { io: true }),
         ...(!(this.order.isExact && this.order.isComplete) && { drifted: true }),
       });
@@ -377,7 +420,7 @@ export class SharedNames {
   }
 
   #report(name: string): void {
-    this.#run.log.addNotice("shared-name", name.slice(name.indexOf('"') + 1, -1));
+    this.#run.log.addNotice("shared-name", nameIn(name));
   }
 
   #stop(name: string): void {

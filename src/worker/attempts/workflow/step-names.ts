@@ -24,6 +24,8 @@ export class StepNames {
   readonly #prefix: string;
   /** How often each name was used. */
   readonly #counts = new Map<string, number>();
+  /** The latest retried step, with the positions between which its item was missing. */
+  #retried: (Omit<Resumption, "next"> & { readonly section: number | undefined }) | undefined;
   #resumption: Resumption | undefined;
 
   constructor(log: StepLog, outerStep: string | undefined) {
@@ -49,15 +51,22 @@ export class StepNames {
     return path;
   }
 
-  /** Called when a step outside parallel branches has a result. `lastTry` is the ID of its last final error, if any. */
-  onResult(step: string, lastTry: string | undefined): void {
+  /**
+   * Called when a step has a result.
+   * @param lastTry the ID of its last final error, if any
+   * @param section that of its parallel branches, if any
+   */
+  onResult(step: string, lastTry: string | undefined, section: number | undefined): void {
     const log = this.#log;
     const failure = lastTry && log.findMarker(`handled:${lastTry}`);
-    if (!failure || this.#resumption !== undefined) return;
+    if (!failure) return;
     const [, rerun] =
       [...log.markers("rerun:")].find(([, one]) => one.position > failure.position) ?? [];
+    const to = rerun?.position ?? 0;
+    this.#retried = { step, from: failure.position, to, section };
+    if (section !== undefined || this.#resumption !== undefined) return;
     const start = this.#firstPositionOf(StepKind.RUN, step) ?? 0;
-    for (const { kind, name, position } of log.steps.slice(start, rerun?.position ?? 0)) {
+    for (const { kind, name, position } of log.steps.slice(start, to)) {
       const next = name.replace(FIRST_FAILURE, "");
       const isCounterpart = next.startsWith(this.#prefix) && kindOf(next) === kindOf(step);
       if (kind !== StepKind.RUN || next === step || !isCounterpart) continue;
@@ -67,10 +76,32 @@ export class StepNames {
         step: step.slice(this.#prefix.length),
         next,
         from: position,
-        to: rerun?.position ?? 0,
+        to,
       };
       return;
     }
+  }
+
+  /**
+   * A loop that ran without a failed item, and is now longer, may have given that item the number of another.
+   * @returns the retried step, if this new step extends such a loop
+   */
+  shiftedBy(step: string, section: number): string | undefined {
+    const retried = this.#retried;
+    const [, name, number] = (retried && /^(.*)#(\d+)$/s.exec(step)) ?? [];
+    if (retried === undefined || name === undefined || retried.section === section)
+      return undefined;
+    const previous = number === "2" ? name : `${name}#${Number(number) - 1}`;
+    const position = this.#firstPositionOf(StepKind.RUN, previous) ?? -1;
+    const isNew = this.#firstPositionOf(StepKind.RUN, step) === undefined;
+    return isNew && retried.from < position && position < retried.to ? retried.step : undefined;
+  }
+
+  /** The step from which a retry discards all of these. */
+  firstOf(steps: readonly string[]): string | undefined {
+    const positionOf = (name: string): number =>
+      this.#firstPositionOf(StepKind.RUN, name) ?? this.#log.count;
+    return steps.toSorted((a, b) => positionOf(a) - positionOf(b))[0];
   }
 
   /** Only the mesh's numbers receive events, so such a wait takes the first one that no recorded wait has. */
@@ -101,4 +132,9 @@ export function shorten(name: string): string {
 /** What the steps of different items have in common, such as `send` in `send#2` or in the label `step "send:17"`. */
 export function kindOf(name: string): string {
   return /^(?:\w+ ")?(?:.*\/(?=\p{L}))?([\p{L} _-]*)/u.exec(name)?.[1] ?? "";
+}
+
+/** Makes a name one argument of a shell command. */
+export function quoted(name: string): string {
+  return `'${name.replaceAll("'", "'\\''")}'`;
 }

@@ -17,8 +17,15 @@ import { FinalErrors } from "./final-errors.js";
 import { type Effect, RecordedPath } from "./recorded-path.js";
 import { Rollback } from "./rollback.js";
 import { Sequence } from "./sequence.js";
+import { quoted } from "./step-names.js";
 import { type Outcome, StepTries } from "./step-tries.js";
-import { announcementsIn, announceTry, currentNameOf, isRollingBack } from "./undo-record.js";
+import {
+  announcementsIn,
+  announceTry,
+  childStepOf,
+  currentNameOf,
+  isRollingBack,
+} from "./undo-record.js";
 
 /** Makes the task's later replays strict. See outcome-order.ts. */
 const STRICT_MARKER = "strict";
@@ -66,14 +73,16 @@ export class Workflow {
       backoff: options.backoff ?? backoff,
     };
     this.#isMarked = log.findMarker(WORKFLOW_MARKER) !== undefined;
-    // Steps that run again after a rollback must keep their order.
-    this.#isStrict =
-      log.findMarker(STRICT_MARKER) !== undefined || log.lastPositionOf("rolled-back:") >= 0;
     this.#announced = announcementsIn(log);
     this.#outerSteps = new Set(
       Array.from(log.markers("nested:"), ([, { value }]) => parseResult(value)),
     );
     this.#causes = new CauseRecord(run);
+    // Steps that run again must keep their places among shared names.
+    this.#isStrict =
+      log.findMarker(STRICT_MARKER) !== undefined ||
+      log.lastPositionOf("rolled-back:") >= 0 ||
+      (log.lastPositionOf("rerun:") >= 0 && this.#causes.hasSharedNames());
     this.children = new ChildRecord(run, () => this.#mark());
     this.path = new RecordedPath(run, (slot) => this.children.has(slot));
     run.sequencer = this.#top = this.#createSequence(undefined);
@@ -101,7 +110,7 @@ export class Workflow {
 
   /** The name under which this call is stored. */
   nameOf(kind: StepKind, name: string): string {
-    return this.#sequence.numbering.next(kind, name);
+    return this.#sequence.nameOf(kind, name);
   }
 
   /** Returns the step's result as JSON text. */
@@ -117,7 +126,7 @@ export class Workflow {
       throw new NonRetryableError(
         `ctx.step("${given}"): undo is not supported in a nested step; move it to step "${sequence.scope.name}"`,
       );
-    const numbered = sequence.numbering.next(StepKind.RUN, given);
+    const numbered = sequence.nameOf(StepKind.RUN, given);
     const name = currentNameOf(run.log, numbered);
     const takesSignal = (options ?? this.#defaults.timeoutMs) !== undefined;
     const step = {
@@ -136,7 +145,7 @@ export class Workflow {
   /** Stores a child's outcome as that of a step, so that a replay makes no request for it. */
   childResult(reader: ChildReader, child: InvokedChild): Promise<string | undefined> {
     const run = this.#run;
-    const given = `child:${child.type}:${child.id}`;
+    const given = childStepOf(child.type, child.id);
     const name = this.nameOf(StepKind.RUN, given);
     const results = (this.#childResults ??= new ChildResults(run, reader));
     return this.#call({ given: name, numbered: name, name }, async (call) => {
@@ -232,12 +241,16 @@ export class Workflow {
       hasEffects: this.#outerSteps.has(name) || this.#announced.has(name),
     });
     if (!isNested && !(onAdmitted?.() === true && stored)) await this.#admit({ name }, !stored);
+    const retried = sequence.numbering.shiftedBy(name, sequence.names.branches.section);
+    if (retried !== undefined) run.diverge(shiftedError(given, retried, run.options.task.id));
+    if (!stored && run.isAbandoned) return sequence.halt();
     const outcome = stored ?? (await produce(call).catch(this.#abandon));
     if (outcome === undefined) return sequence.halt();
+    call.hasFailed = "error" in outcome;
     await sequence.deliver(call, outcome.position);
     if (!("error" in outcome)) {
-      if (!sequence.names.branches.isParallel)
-        sequence.numbering.onResult(name, errors.retriedId(name));
+      const { isParallel, section } = sequence.names.branches;
+      sequence.numbering.onResult(name, errors.retriedId(name), isParallel ? section : undefined);
       return outcome.value;
     }
     errors.onReceived(outcome, sequence);
@@ -246,6 +259,7 @@ export class Workflow {
 
   #admit(effect: Effect | undefined, isNew: boolean): Promise<never> | undefined {
     const [{ rollback }, { isParallel }] = [this, this.#top.names.branches];
+    if (rollback !== undefined && isNew) rollback.newStep ??= effect?.name;
     if (rollback === undefined) this.path.onCall(effect, isNew, isParallel);
     else if (isNew || !rollback.needsReplay) return this.block();
     return this.#run.isAbandoned ? never() : undefined;
@@ -283,7 +297,7 @@ export class Workflow {
     return new Sequence(this.#run, this.#causes, scope, (name, sequence) => {
       const run = this.#run;
       if (scope !== undefined) run.functions.interrupt(scope);
-      if (this.#isStrict) run.diverge(sharedNameError(name, run.options.task.id));
+      if (this.#isStrict) run.diverge(sharedNameError(name, run.options.task.id, sequence));
       else {
         run.isRestarting = true;
         run.beforeNextEffect(run.log.appendMarker(STRICT_MARKER), "its order");
@@ -307,10 +321,20 @@ export class Workflow {
   };
 }
 
-function sharedNameError(name: string, id: string): Error {
+function sharedNameError(name: string, id: string, { names, numbering }: Sequence): Error {
+  const first = numbering.firstOf(names.steps);
   return new ReplayDivergedError(
     `parallel branches share ${name}, and this replay reached it in another order, so a branch could get another's result. ` +
-      `Put the item's ID in that name for new tasks. To continue this one, revert the deploy and run: taskmesh retry ${id}. ` +
-      "If it stops again, add --from-step and the first parallel step",
+      `Put the item's ID in that name for new tasks. If a deploy has changed the branches, revert it and run "taskmesh retry ${id}"` +
+      (first === undefined
+        ? ""
+        : `. Otherwise, this repeats every branch: taskmesh retry ${id} --from-step ${quoted(first)}`),
+  );
+}
+
+function shiftedError(name: string, retried: string, id: string): Error {
+  return new ReplayDivergedError(
+    `step "${name}" is called more often since "${retried}" has succeeded, so an item could get another's result. ` +
+      `Put the item's ID in that name for new tasks. This repeats all later steps: taskmesh retry ${id} --from-step ${quoted(retried)}`,
   );
 }
