@@ -190,7 +190,7 @@ export async function checkBranchingProgram(seed: number) {
       await task.retry();
     }
     // The new code may have committed shared steps in its own order, which the old code cannot repeat.
-    const isMixed = program.limit !== "none" || change === "swap";
+    const isMixed = program.limit !== "none" || change === "swap" || ending !== "return";
     const isNamed = { ReplayDivergedError: mayStop && isMixed, UndoFailedError: wasKilled }[
       endingOf(task)
     ];

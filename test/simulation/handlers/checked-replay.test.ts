@@ -171,6 +171,16 @@ describe("a limiter that tasks share", () => {
     expect([task.calls, cleanUp.mock.calls.length]).toEqual([2, 1]);
   });
 
+  test("is released by a task that is cancelled while it waits for its child", async () => {
+    const limit = limiter(1);
+    const { first, tasks } = tasksOf(2, (id) => (ctx) => limit(() => ctx.invoke("tool", id)));
+    first.injectAt(500, "cancel");
+
+    await first.finish();
+
+    expect(tasks[1]?.outcome).toMatchObject(COMPLETED);
+  });
+
   test("is released for a task that races its steps against an event", async () => {
     const [limit, { act }] = [limiter(1), service({ 0: 1 })];
     const { first, tasks } = tasksOf(
@@ -190,7 +200,8 @@ describe("a limiter that tasks share", () => {
     [100, 1_000_000, 67],
   ] as const)("of %i parked runs with %i characters each, keeps %i", ([count, length, kept]) => {
     const [thread, release] = [new ThreadRuns(), vi.fn()];
-    for (const _ of range(count)) thread.deactivate({ length, release } as never, true);
+    for (const _ of range(count))
+      thread.deactivate({ length, release, dueMs: -Infinity } as never, true);
 
     thread.onStall(Infinity);
 

@@ -45,7 +45,7 @@ interface Activity {
 export class ThreadRuns {
   readonly #active = new Map<ThreadRun, Activity>();
   /** Oldest first, with their lengths. */
-  readonly #parked = new Map<ThreadRun, number>();
+  readonly #parked = new Map<ThreadRun, { readonly length: number; readonly atMs: number }>();
   /** The parked runs for which a suspended run may be waiting. */
   readonly #wanted = new WeakSet<ThreadRun>();
   readonly #limitedTypes = new Set<string>();
@@ -98,7 +98,7 @@ export class ThreadRuns {
     this.#active.delete(run);
     this.#unpark(run);
     if (!hasPendingCalls) return;
-    this.#parked.set(run, run.length + 1);
+    this.#parked.set(run, { length: run.length + 1, atMs: monotonicMs() });
     this.#parkedLength += run.length + 1;
     for (const oldest of this.#parked.keys()) {
       if (this.#parked.size <= MAX_PARKED && this.#parkedLength <= MAX_PARKED_LENGTH) break;
@@ -111,9 +111,12 @@ export class ThreadRuns {
   /** Called when a run has waited this long for something that a parked run may hold. */
   onStall(stalledMs: number): void {
     const nowMs = monotonicMs();
-    for (const run of this.#parked.keys()) {
+    for (const [run, { atMs }] of this.#parked) {
       const isWanted = stalledMs >= STALL_MS || this.#isWanted(run);
-      if (stalledMs >= LONG_STALL_MS || (isWanted && nowMs - run.dueMs >= OVERDUE_MS))
+      if (
+        Math.min(stalledMs, nowMs - atMs) >= LONG_STALL_MS ||
+        (isWanted && nowMs - run.dueMs >= OVERDUE_MS)
+      )
         this.#release(run);
     }
   }
@@ -122,8 +125,10 @@ export class ThreadRuns {
   onSuspendedIdle(run: ThreadRun): void {
     if (this.#parked.size === 0) return;
     const { progress } = run;
+    const isStalled = (): boolean => run.progress === progress && run.dueMs > -Infinity;
+    startTimer(LONG_STALL_MS, () => this.onStall(isStalled() ? LONG_STALL_MS : 0));
     startTimer(STALL_MS, () => {
-      if (run.progress !== progress || run.dueMs === -Infinity) return;
+      if (!isStalled()) return;
       for (const parked of this.#parked.keys()) this.#wanted.add(parked);
       this.#schedulePoll();
     });
@@ -161,7 +166,7 @@ export class ThreadRuns {
   }
 
   #unpark(run: ThreadRun): void {
-    this.#parkedLength -= this.#parked.get(run) ?? 0;
+    this.#parkedLength -= this.#parked.get(run)?.length ?? 0;
     this.#parked.delete(run);
   }
 

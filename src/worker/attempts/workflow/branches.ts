@@ -120,12 +120,15 @@ export class Branches {
     this.open.set(call, added);
     if (call.trigger !== "task" && !HAS_ID.test(name)) this.#names.add(name);
     const mayBeQueued =
-      (previous?.reaction ?? reaction) !== reaction && !HAS_ID.test(name) && this.isFanOut;
+      previous !== undefined &&
+      (previous.reaction !== reaction || reaction.cause !== undefined) &&
+      !HAS_ID.test(name) &&
+      this.isFanOut;
     for (let one = previous; one?.isShared === false; one = one.previous) {
       if (!mayBeQueued && descendsFrom(reaction, one.reaction)) break;
       this.#share(one);
     }
-    if (previous?.isShared === true) this.#share(added);
+    if (previous?.isShared === true || this.#followsItem(added)) this.#share(added);
   }
 
   onDelivered(call: Call): BranchCall | undefined {
@@ -147,6 +150,13 @@ export class Branches {
     this.#latest.clear();
     this.isParallel = this.hasFailed = false;
     this.section += 1;
+  }
+
+  /** Every branch that has run the previous step may reach this name, although only one has so far. */
+  #followsItem({ name, reaction: { cause } }: BranchCall): boolean {
+    if (cause === undefined || this.hasFailed || HAS_ID.test(name) || !this.isFanOut) return false;
+    const last = this.#latest.get(cause.name);
+    return last !== undefined && (last.isShared || last.previous?.reaction === last.reaction);
   }
 
   #reactionTo({ trigger }: Call): Reaction {

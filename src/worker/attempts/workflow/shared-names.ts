@@ -331,7 +331,8 @@ export class SharedNames {
       if (isShared) this.#report((this.#trusted = call.name));
       return "own";
     }
-    if (mayWait && (isShared || !this.#isRacing)) return "wait";
+    const canConfirm = drifted !== true && order.expected !== call.id;
+    if (mayWait && canConfirm && (isShared || !this.#isRacing)) return "wait";
     if (isShared) return "ambiguous";
     return claim.isUnused ? "own" : this.#verdictOnMoved(call, after);
   }
