@@ -277,7 +277,10 @@ export class SharedNames {
 
   /** Whether a new call may have taken the place of a recorded one. */
   #isAdded(call: BranchCall): boolean {
-    return !this.#record.hasName(shortDigest(call.name)) && this.#hasUnmadeEffect(causeOf(call));
+    if (this.#record.hasName(shortDigest(call.name))) return false;
+    return (
+      this.#hasUnmadeEffect(causeOf(call)) || !(HAS_ID.test(call.name) || this.order.isComplete)
+    );
   }
 
   #hasUncalledEffect(id: string): boolean {
@@ -323,7 +326,8 @@ export class SharedNames {
     const isShared = call.isShared || shared !== undefined;
     if (!claim.isUnused && this.#mayBeShifted(call, after)) return "ambiguous";
     const isMatch = after === causeOf(call);
-    const isCoincidence = this.#isReordered || call.reaction.trigger !== undefined;
+    const isCoincidence =
+      (this.#isReordered && drifted !== true) || call.reaction.trigger !== undefined;
     if (isMatch && !(isShared && isCoincidence)) return "own";
     const { order } = this;
     const isRepeated = order.isExact && !claim.isDisplaced && drifted !== true;
@@ -333,7 +337,7 @@ export class SharedNames {
     }
     const canConfirm = drifted !== true && order.expected !== call.id;
     if (mayWait && canConfirm && (isShared || !this.#isRacing)) return "wait";
-    if (isShared) return "ambiguous";
+    if (isShared || this.#mayHaveRival(call, after)) return "ambiguous";
     return claim.isUnused ? "own" : this.#verdictOnMoved(call, after);
   }
 
@@ -373,6 +377,13 @@ export class SharedNames {
     return this.#mustWaitForNew((one) => isStep(one.call)) ? "wait" : "assumed";
   }
 
+  /** Whether every branch started with this name, or the branch that had called it may be waiting for a limiter. */
+  #mayHaveRival({ name, reaction }: BranchCall, after: string): boolean {
+    if (HAS_ID.test(name) || !this.branches.isFanOut || this.#isRacing) return false;
+    if (after !== "") return !this.order.isStrict && !this.#claims.has(after);
+    return reaction.cause !== undefined && this.#record.namesBefore(shortDigest(name)).length > 1;
+  }
+
   /** The name was not shared, but another branch may have reached it first this time. */
   #verdictOnMoved(call: BranchCall, after: string): "assumed" | "wait" {
     this.#isReordered ||= this.#knownCauseOf(call) !== after && this.order.isOvertaken(call.id);
@@ -406,13 +417,16 @@ export class SharedNames {
     if (verdict === "assumed" && isShared) this.#stop(name);
     if (verdict !== "own" || !this.branches.isParallel || this.#isStopped) return;
     const { after, shared } = this.#record.get(id);
-    if (after === undefined || (isUnused && (after !== causeOf(call) || this.#reruns.size > 0))) {
+    const hasMoved = after !== causeOf(call) && this.order.expected === undefined;
+    if (after === undefined || (isUnused && (hasMoved || this.#reruns.size > 0))) {
       this.#record.update(id, {
         ...{ name: shortDigest(name), after: causeOf(call) },
         ...(isNew && this.#extended.has(causeOf(call)) && { added: true }),
         ...(this.#reruns.size > 0 && { follows: this.#reruns.size }),
         ...(reaction.trigger === "io" && { io: true }),
-        ...(!(this.order.isExact && this.order.isComplete) && { drifted: true }),
+        ...(!(this.order.isExact && this.order.isComplete && !this.#isDisplacing) && {
+          drifted: true,
+        }),
       });
     }
     if (this.#record.get(id).drifted === true) this.#drifted.add(call);
