@@ -61,6 +61,7 @@ export class SharedNames {
   #isReordered = false;
   #resumed: ResumedBranch | undefined;
   #isNextResumed = false;
+  #delayedChildren = 0;
   #hasAssumed = false;
   #isStopped = false;
 
@@ -127,6 +128,7 @@ export class SharedNames {
     const hasPlace = typeof this.#record.get(call.id).previous === "string";
     this.#isReordered ||= isNew && !hasPlace && this.branches.hasOpenSteps;
     if (!hasPlace && this.#isDisplacing) this.order.isExact = false;
+    if (this.#delayedChildren > 0) [this.#isReordered, this.order.isExact] = [true, false];
     if (isRerun) this.#reruns.add(call);
     this.order.onDelivered(call.id, this.branches.isParallel);
   }
@@ -159,14 +161,21 @@ export class SharedNames {
     // The replay cannot continue without a step whose outcome has a recorded place.
     const isEffect = history.stored === undefined && typeof previous !== "string";
     if (isEffect && this.#hasOvertakenQueue) this.#stop(call.name);
-    const proceed = (): Promise<void> | undefined => (isEffect ? this.admitEffect() : undefined);
+    const proceed = (): Promise<void> | undefined => (isEffect ? this.#admitEffect() : undefined);
     if (this.#judge(claim, true)) return proceed();
     this.#turns.schedule();
     return new Promise<void>((resolve) => this.#doubts.set(claim, resolve)).then(proceed);
   }
 
+  /** Like `admit`, for a new child. Its response has no place in the order, so a delay moves the rest of its branch. */
+  admitChild(): Promise<void> | undefined {
+    const admitted = this.#admitEffect();
+    if (admitted !== undefined) this.#delayedChildren += 1;
+    return admitted?.then(() => void (this.#delayedChildren -= 1));
+  }
+
   /** Returns a promise while a result that the handler has received may yet prove to be another branch's. */
-  admitEffect(): Promise<void> | undefined {
+  #admitEffect(): Promise<void> | undefined {
     if (!this.#isUnsettled) return undefined;
     this.#turns.schedule();
     return new Promise((resolve) => this.#effects.push(resolve));

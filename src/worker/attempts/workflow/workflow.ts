@@ -177,7 +177,7 @@ export class Workflow {
       return undefined;
     }
     this.#top.names.branches.joinIfAlone();
-    const settled = isNew ? this.#top.names.admitEffect() : undefined;
+    const settled = isNew ? this.#top.names.admitChild() : undefined;
     return settled?.then(() => this.#admit(effect, isNew)) ?? this.#admit(effect, isNew);
   }
 
