@@ -126,7 +126,9 @@ export class SharedNames {
     const isRerun = this.#record.get(call.id).retried === true && delivered.hasFailed !== true;
     this.#resumed = isRerun ? new ResumedBranch(call, this.#record) : undefined;
     const hasPlace = typeof this.#record.get(call.id).previous === "string";
-    this.#isReordered ||= isNew && !hasPlace && this.branches.hasOpenSteps;
+    this.#isReordered ||= hasPlace
+      ? this.order.isOvertaken(call.id)
+      : isNew && this.branches.hasOpenSteps;
     if (!hasPlace && this.#isDisplacing) this.order.isExact = false;
     if (this.#delayedChildren > 0) [this.#isReordered, this.order.isExact] = [true, false];
     if (isRerun) this.#reruns.add(call);
@@ -147,11 +149,12 @@ export class SharedNames {
       isDisplaced: added !== true && after !== undefined && this.#extended.has(after),
     };
     this.#claims.set(call.id, claim);
+    this.#isReordered ||= this.order.isOvertaken(call.id);
     const wasUnfinished =
       history.isRerun === true ||
       (after !== undefined && typeof previous !== "string" && drifted !== true);
     admitted.wasPassed = () => !wasUnfinished && (this.#hasUncalledEffect(call.id) || undefined);
-    if (added ?? (claim.isNew && this.#isAdded(call))) this.#extended.add(causeOf(call));
+    if (added ?? (claim.isNew && this.#isAdded(call))) this.#extended.add(after ?? causeOf(call));
     if (history.isRerun === true && typeof previous === "string") {
       this.order.replaced.add(call.id);
       const effects = this.#record.effectsOf(call.id).map((id) => this.#record.get(id));
@@ -395,7 +398,6 @@ export class SharedNames {
 
   /** The name was not shared, but another branch may have reached it first this time. */
   #verdictOnMoved(call: BranchCall, after: string): "assumed" | "wait" {
-    this.#isReordered ||= this.#knownCauseOf(call) !== after && this.order.isOvertaken(call.id);
     const isRival = (one: BranchCall): boolean =>
       this.#knownCauseOf(one) === after &&
       (after === "" ? this.branches.isFanOut : this.#knownCauseOf(call) !== after);
