@@ -443,7 +443,7 @@ test("a scoped token retries failed steps and only the dead children in its queu
   for (const id of [own, hidden, run.taskId]) await mesh.http.waitUntilFinished(id);
   expect(await output("steps", run.taskId)).toMatch(
     new RegExp(
-      `step "send" failed, and 2 of its children are dead.*retry ${run.taskId} --failed.*--from-step`,
+      `step "send" failed, and 2 of its children are dead.*--from-step.*retry ${run.taskId} --failed`,
       "s",
     ),
   );
