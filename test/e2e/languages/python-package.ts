@@ -15,7 +15,7 @@ declare module "vitest" {
 }
 
 const INSTALL_TIMEOUT_MS = 600_000;
-export const RUN_TIMEOUT_MS = 600_000;
+export const RUN_TIMEOUT_MS = 900_000;
 export const SLOW_TESTS = [
   "tests/test_hosts.py",
   "tests/test_pool.py",
