@@ -1,9 +1,9 @@
 // Finds the dead children that a retry of a task's failed work includes.
+import { childStepOf, markedName } from "../../contract/marker-names.js";
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 import { definitionOf, type RunState } from "../../queue/redis/records/run-state.js";
-import { markedName } from "../../queue/state/step-markers.js";
 import { readFinalErrors } from "./step-listing.js";
 
 type Reader = Pick<TaskReader, "family" | "getStates" | "getSteps">;
@@ -46,7 +46,7 @@ async function* deadChildren(
       if (state.status !== TaskStatus.DEAD || (parent !== parentId && !adopters.includes(parentId)))
         continue;
       remaining -= 1;
-      const step = markedName(`child:${definitionOf(state).type}:${id}`);
+      const step = markedName(childStepOf(definitionOf(state).type, id));
       const { isFatal = true, isReplaced = false } = errors.get(step) ?? {};
       if (isFatal && !isReplaced) yield [id, state];
     }

@@ -1,5 +1,5 @@
 // The reserved step names that the mesh interprets, and what they show about a workflow's errors.
-import { createHash } from "node:crypto";
+import { markedName } from "../../contract/marker-names.js";
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { type Step, StepKind } from "../../gen/mesh/v1/steps.js";
 
@@ -20,7 +20,6 @@ const TRY_MARKER = new RegExp(
   "s",
 );
 const PHASES = [MARKER.rollback, MARKER.rolledBack, MARKER.rerun];
-const MAX_PLAIN_NAME_LENGTH = 200;
 
 type StepName = Pick<Step, "kind" | "name">;
 
@@ -32,13 +31,6 @@ export interface FinalError {
   readonly isHandled: boolean;
   /** It is that of an invoked child, and a rollback has followed. The handler submits a new child on a retry. */
   readonly isReplaced: boolean;
-}
-
-/** The form that a step's name has in its markers. */
-export function markedName(step: string): string {
-  return step.length > MAX_PLAIN_NAME_LENGTH
-    ? createHash("sha256").update(step).digest("hex")
-    : step;
 }
 
 /** The steps that have no result and whose last try has a final error, by marked name. */

@@ -1,5 +1,5 @@
 // Stores a step's error as JSON, and makes a copy of it for a replay.
-import { createHash } from "node:crypto";
+import { markedName } from "../../../contract/marker-names.js";
 import {
   ChildFailedError,
   NonRetryableError,
@@ -9,8 +9,6 @@ import {
 import { propertyOf, taskErrorOf } from "../outcome.js";
 
 const MAX_CAUSES = 3;
-/** A longer step name is hashed to fit into the name of a marker. */
-const MAX_PLAIN_NAME_LENGTH = 200;
 /** The property that holds the name of the error's class. */
 const CLASS_KEY = "taskmesh:class";
 const CAUSE_KEY = "taskmesh:cause";
@@ -76,9 +74,7 @@ export function registerErrors(...errorClasses: readonly ErrorClass[]): void {
 
 /** Identifies a step's nth failed try in the names of markers. */
 export function tryIdOf(step: string, count: number): string {
-  const name =
-    step.length > MAX_PLAIN_NAME_LENGTH ? createHash("sha256").update(step).digest("hex") : step;
-  return `${count}:${name}`;
+  return `${count}:${markedName(step)}`;
 }
 
 /** An error and all the errors that it wraps. */

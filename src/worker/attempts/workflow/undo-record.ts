@@ -1,4 +1,5 @@
 // The markers of steps that have an undo. See docs/reference/worker-protocol.md.
+import { childStepOf } from "../../../contract/marker-names.js";
 import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js";
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import type { RunState } from "../replay/run-state.js";
@@ -95,8 +96,4 @@ export function isReplacedChild(log: StepLog, type: string, id: string): boolean
   return (
     ended < end && (positionOf("handled") === Infinity || ended < log.lastPositionOf("rerun:"))
   );
-}
-
-export function childStepOf(type: string, id: string): string {
-  return `child:${type}:${id}`;
 }

@@ -1,4 +1,5 @@
 // One run under the rules of a workflow. Every step, wait and child passes through here before it has an effect.
+import { childStepOf } from "../../../contract/marker-names.js";
 import { StepKind, StepStatus, type Suspension } from "../../../gen/mesh/v1/steps.js";
 import { AttemptAborted, NonRetryableError, type StepOptions } from "../handler.js";
 import { shortDigest } from "../mesh-requests.js";
@@ -19,13 +20,7 @@ import { Rollback } from "./rollback.js";
 import { Sequence } from "./sequence.js";
 import { quoted } from "./step-names.js";
 import { type Outcome, StepTries } from "./step-tries.js";
-import {
-  announcementsIn,
-  announceTry,
-  childStepOf,
-  currentNameOf,
-  isRollingBack,
-} from "./undo-record.js";
+import { announcementsIn, announceTry, currentNameOf, isRollingBack } from "./undo-record.js";
 
 /** Makes the task's later replays strict. See outcome-order.ts. */
 const STRICT_MARKER = "strict";
