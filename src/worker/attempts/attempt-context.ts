@@ -16,6 +16,7 @@ import {
 import { builtins } from "./builtins.js";
 import { type Progress, progressOf } from "./progress.js";
 import { observeTimers } from "./steps/timer-hook.js";
+import { never } from "./replay/run-state.js";
 import { type Declarable, DECLARE } from "./workflow/declaration.js";
 
 /** Minimum interval between progress reports, so that a handler cannot flood the node. */
@@ -131,7 +132,12 @@ export class AttemptContext {
           run.steps.waitForChildren(wait, (descendants) => run.children.wait(descendants)),
         ),
       snooze: (ms) => run.steps.snooze(ms),
-      [DECLARE]: (defaults) => run.declareWorkflow(defaults),
+      [DECLARE]: (defaults) => {
+        // A strict replay may hand its task back while it waits to start.
+        const start = (): Promise<void> | undefined =>
+          run.steps.run.isInterrupted ? never() : undefined;
+        return run.declareWorkflow(defaults)?.then(start) ?? start();
+      },
     });
   }
 

@@ -29,8 +29,6 @@ export interface Call extends CallNames {
   hasFailed?: boolean;
   /** Set if the call followed I/O or a native timer, or the outcome of another task, as it does behind a limiter. */
   trigger?: "io" | "task" | undefined;
-  /** Whether an earlier run went on from its outcome, beyond this run. Undefined if its causes do not show that. */
-  wasPassed?: () => boolean | undefined;
 }
 
 export interface RecordedCall {

@@ -19,6 +19,21 @@ export interface Turn {
   isEarly?: boolean | undefined;
 }
 
+/** A request whose response has not reached the handler. */
+export interface Request {
+  /** In a workflow, it is the same in every run. */
+  readonly id: string;
+  /** Set once it has its response. */
+  deliver?: () => void;
+}
+
+/** Lets a workflow record the order of responses, and repeat it. */
+export interface ResponseOrder {
+  /** The request whose response must come before anything else, if any. */
+  nextOf(requests: readonly Request[]): Request | undefined;
+  onResponse(id: string): void;
+}
+
 export function endOfMicrotasks(): Promise<void> {
   return new Promise(afterMicrotasks);
 }
@@ -31,12 +46,11 @@ export class Turns {
   /** Whether an outcome started the current turn, rather than a native timer or I/O. */
   isPrompted = false;
   isInTurn = false;
+  responseOrder: ResponseOrder | undefined;
   readonly #betweenTurns: () => void;
   readonly #thread: Pick<ThreadRuns, "onDelivery"> | undefined;
-  /** Requests that have a response, by their number. */
-  readonly #responses = new Map<number, () => void>();
-  #requestsMade = 0;
-  #requestsDelivered = 0;
+  /** In call order. */
+  readonly #requests: Request[] = [];
   #isScheduled = false;
 
   /** @param betweenTurns is called when the next turn may start */
@@ -46,7 +60,7 @@ export class Turns {
   }
 
   get hasRequests(): boolean {
-    return this.#requestsDelivered < this.#requestsMade;
+    return this.#nextRequest !== undefined;
   }
 
   /** Called when the handler is active. Starts a turn unless one is in progress. */
@@ -59,14 +73,14 @@ export class Turns {
   }
 
   /** Settles as `work` does, after all earlier requests. */
-  async request<Value>(work: () => Promise<Value>): Promise<Value> {
-    const number = this.#requestsMade;
-    this.#requestsMade += 1;
+  async request<Value>(id: string, work: () => Promise<Value>): Promise<Value> {
+    const request: Request = { id };
+    this.#requests.push(request);
     try {
       return await work();
     } finally {
       await new Promise<void>((deliver) => {
-        this.#responses.set(number, deliver);
+        request.deliver = deliver;
         this.schedule();
       });
     }
@@ -92,10 +106,12 @@ export class Turns {
 
   /** Delivers the next response, or `turn` if no request is in flight. */
   deliver(turn: Turn | undefined): void {
-    if (this.hasRequests) {
-      this.#responses.get(this.#requestsDelivered)?.();
-      if (!this.#responses.delete(this.#requestsDelivered)) return;
-      this.#requestsDelivered += 1;
+    const request = this.#nextRequest;
+    if (request !== undefined) {
+      if (request.deliver === undefined) return;
+      this.#requests.splice(this.#requests.indexOf(request), 1);
+      this.responseOrder?.onResponse(request.id);
+      request.deliver();
     } else {
       if (turn === undefined) return;
       this.waiting.splice(this.waiting.lastIndexOf(turn), 1);
@@ -103,5 +119,9 @@ export class Turns {
     }
     this.#thread?.onDelivery();
     this.enter(true);
+  }
+
+  get #nextRequest(): Request | undefined {
+    return this.responseOrder ? this.responseOrder.nextOf(this.#requests) : this.#requests[0];
   }
 }

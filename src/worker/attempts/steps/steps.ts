@@ -133,7 +133,10 @@ export class Steps {
     checkName("patched", name);
     if (!this.#isDeclared) throw needsWorkflowError("ctx.patched");
     const recorded = workflow?.path.calls ?? run.calls.recorded;
-    return (this.#patches ??= new Patches(run, recorded, workflow?.children.traces)).decide(name);
+    return (this.#patches ??= new Patches(run, recorded, workflow?.children.traces)).decide(
+      name,
+      workflow?.onPatched(),
+    );
   }
 
   /** A call inside a step always settles. */
@@ -211,7 +214,7 @@ export class Steps {
     const admitted = this.workflow?.admitRequest(undefined, stored === undefined);
     if (admitted !== undefined) await admitted;
     this.workflow?.errors.blame.onWait();
-    const { value, position } = await this.#sendInOrder(check)
+    const { value, position } = await this.#sendInOrder(call.label, check)
       .then((finished) => finished ?? this.#watch({ children: true, descendants, check }))
       .catch((error: unknown) => {
         run.finish(call);
@@ -248,7 +251,7 @@ export class Steps {
     const { child } = send;
     const admitted = child && workflow?.admitRequest(child, !workflow.children.has(child.slot));
     if (admitted !== undefined) await admitted;
-    return isInStep ? send() : this.#sendInOrder(send);
+    return isInStep ? send() : this.#sendInOrder(child?.identity ?? label, send);
   }
 
   /**
@@ -279,9 +282,10 @@ export class Steps {
     };
   }
 
-  async #sendInOrder<Value>(send: () => Promise<Value>): Promise<Value> {
+  async #sendInOrder<Value>(subject: string, send: () => Promise<Value>): Promise<Value> {
     const { run } = this;
-    const value = await run.turns.request(async () => {
+    const id = this.workflow?.requestIdOf(subject) ?? "";
+    const value = await run.turns.request(id, async () => {
       await run.ready();
       await run.recordRaces();
       return send();

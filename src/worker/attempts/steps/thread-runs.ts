@@ -42,6 +42,13 @@ interface Activity {
   atMs: number;
 }
 
+interface LockWaiter {
+  readonly run: ThreadRun;
+  /** Hands its task back. Undefined if its handler has started. */
+  readonly leave: (() => void) | undefined;
+  grant: () => void;
+}
+
 export class ThreadRuns {
   readonly #active = new Map<ThreadRun, Activity>();
   /** Oldest first, with their lengths. */
@@ -50,7 +57,7 @@ export class ThreadRuns {
   readonly #wanted = new WeakSet<ThreadRun>();
   readonly #limitedTypes = new Set<string>();
   /** The holder of the replay lock, followed by the runs that wait for it. */
-  readonly #lockQueue: { readonly run: ThreadRun; readonly grant: () => void }[] = [];
+  readonly #lockQueue: LockWaiter[] = [];
   readonly #lastFinish: Activity = { progress: 0, atMs: 0 };
   #parkedLength = 0;
   /** These count all attempts, including those that have made no call. */
@@ -146,9 +153,12 @@ export class ThreadRuns {
   }
 
   /** Replays that hold outcomes back also hold their limiter's slots, so two of them could deadlock. */
-  lock(run: ThreadRun): { readonly granted: Promise<void>; readonly unlock: () => void } {
+  lock(
+    run: ThreadRun,
+    leave: LockWaiter["leave"],
+  ): { readonly granted: Promise<void>; readonly unlock: () => void } {
     const queue = this.#lockQueue;
-    const waiter = { run, grant: (): void => undefined };
+    const waiter: LockWaiter = { run, leave, grant: () => undefined };
     const granted = new Promise<void>((resolve) => (waiter.grant = resolve));
     void granted.then(startTimer(MAX_LOCK_WAIT_MS, waiter.grant));
     queue.push(waiter);
@@ -196,30 +206,36 @@ export class ThreadRuns {
         Object.assign(activity, { progress, atMs: nowMs });
       return nowMs - activity.atMs;
     };
-    const stalls = Array.from(this.#active, ([run, last]) =>
-      idleMs(last, run.progress, run.isIdle),
-    );
+    const locking = new Set(this.#lockQueue.map(({ run }) => run));
+    const stalls = Array.from(this.#active, ([run, last]) => ({
+      run,
+      ms: idleMs(last, run.progress, run.isIdle || locking.has(run)),
+    }));
     const progress = this.#started + this.#finished;
     const isQuiet = idleMs(this.#lastFinish, progress, this.#started > this.#finished) >= QUIET_MS;
-    this.onStall(Math.max(isQuiet ? STALL_MS : 0, ...stalls));
-    this.#makeRoom(stalls);
+    this.onStall(
+      Math.max(isQuiet ? STALL_MS : 0, ...stalls.map(({ run, ms }) => (run.isIdle ? ms : 0))),
+    );
+    if (stalls.every(({ ms }) => ms >= 2 * POLL_MS)) this.#makeRoom();
   }
 
   /** Every slot may belong to a run that waits for a parked one, whose task or child has no slot. */
-  #makeRoom(stallsMs: readonly number[]): void {
+  #makeRoom(): void {
     const [nowMs, active, parked] = [
       monotonicMs(),
       [...this.#active.keys()],
       [...this.#parked.keys()],
     ];
-    if (stallsMs.some((ms) => ms < 2 * POLL_MS)) return;
     const movable = active.filter((run) => run !== this.#lockQueue[0]?.run);
+    const move = (run: ThreadRun): void => {
+      const waiter = this.#lockQueue.find((one) => one.run === run);
+      if (waiter === undefined) run.yieldSlot();
+      else waiter.leave?.();
+    };
     // A child is queued behind every task that was submitted before it.
-    if (parked.some(({ dueMs }) => dueMs === Infinity)) {
-      for (const run of movable) run.yieldSlot();
-    }
-    if (parked.some(({ dueMs }) => nowMs - dueMs >= POLL_MS && nowMs - dueMs < OVERDUE_MS))
-      movable.at(-1)?.yieldSlot();
+    if (parked.some(({ dueMs }) => dueMs === Infinity)) movable.forEach(move);
+    else if (parked.some(({ dueMs }) => nowMs - dueMs >= POLL_MS && nowMs - dueMs < OVERDUE_MS))
+      movable.slice(-1).forEach(move);
   }
 }
 

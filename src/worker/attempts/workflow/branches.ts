@@ -36,6 +36,8 @@ export interface BranchCall {
 export interface BranchListener {
   /** Only one branch is left. */
   onJoin(): void;
+  /** The outermost combinator has settled. */
+  onSettled(): void;
   onCall(id: string): void;
   onParallel(): void;
   onShared(call: BranchCall): void;
@@ -75,6 +77,10 @@ export class Branches {
     return false;
   }
 
+  get hasCombinator(): boolean {
+    return this.#combinators.size > 0;
+  }
+
   /** Whether several branches appear to run the same code. */
   get isFanOut(): boolean {
     for (const { size, names } of this.#combinators) if (size > names.size) return true;
@@ -97,7 +103,10 @@ export class Branches {
       this.#isStarting = true;
       afterMicrotasks(() => (this.#isStarting = false));
     }
-    const onSettled = (): void => void this.#combinators.delete(combinator);
+    const onSettled = (): void => {
+      this.#combinators.delete(combinator);
+      if (!this.hasCombinator) this.#listener.onSettled();
+    };
     result.then(onSettled, () => {
       this.hasFailed = true;
       // The other branches continue. Any other thenable could start its work again.

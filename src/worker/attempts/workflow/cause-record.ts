@@ -6,6 +6,7 @@ import type { RunState } from "../replay/run-state.js";
 const MAX_MARKER_ENTRIES = 2_000;
 /** Leaves space for the markers that a replay needs. Later calls cannot be checked. */
 const MAX_RECORDS = 25_000;
+const MAX_ENTRIES = 40_000;
 
 export interface CauseEntry {
   /** The call's name, without its number. */
@@ -33,6 +34,8 @@ export interface CauseEntry {
 export class CauseRecord {
   readonly #run: RunState;
   readonly #entries = new Map<string, CauseEntry>();
+  /** The earlier attempts that placed each outcome, or that started branches, by `fork`. */
+  readonly #fences = new Map<string, number>();
   readonly #successors = new Map<string, string>();
   readonly #effects = new Map<string, Set<string>>();
   readonly #names = new Set<string>();
@@ -41,16 +44,26 @@ export class CauseRecord {
 
   constructor(run: RunState) {
     this.#run = run;
-    for (const [, { value = "" }] of run.log.markers("causes:"))
-      for (const [id, entry] of JSON.parse(value) as [string, CauseEntry][]) this.#merge(id, entry);
+    for (const [, { value = "", fence }] of run.log.markers("causes:")) {
+      for (const [id, entry] of JSON.parse(value) as [string, CauseEntry][]) {
+        this.#merge(id, entry);
+        if (entry.fork !== undefined) this.#fences.set(entry.fork, fence);
+        if (entry.previous && !this.#fences.has(id)) this.#fences.set(id, fence);
+      }
+    }
   }
 
   get isFull(): boolean {
-    return this.#run.log.count > MAX_RECORDS;
+    return this.#run.log.count > MAX_RECORDS || this.#entries.size > MAX_ENTRIES;
   }
 
   get(id: string): CauseEntry {
     return this.#entries.get(id) ?? {};
+  }
+
+  /** The earlier attempt that first continued from this outcome, or from this start of branches. */
+  fenceOf(id: string | undefined): number | undefined {
+    return this.#fences.get(id ?? "");
   }
 
   /** The outcome that arrived next. */
@@ -110,6 +123,7 @@ export class CauseRecord {
     this.#entries.set(id, { ...this.get(id), ...entry });
     if (name !== undefined && entry.added !== true) this.#names.add(name);
     if (shared !== undefined) this.#sharingSequences.add(shared);
+    if (previous === null) this.#fences.delete(id);
     if (typeof previous === "string") this.#successors.set(previous, id);
   }
 }

@@ -59,7 +59,9 @@ interface ChildCall {
 }
 
 /** Sends a request of the handler. A workflow's submission also names its child. */
-export type PreparedRequest<Value> = (() => Promise<Value>) & { readonly child?: Required<Effect> };
+export type PreparedRequest<Value> = (() => Promise<Value>) & {
+  readonly child?: Required<Effect> & { readonly identity: string };
+};
 
 export class ChildRecord {
   /** The markers of the children outside steps. */
@@ -150,6 +152,7 @@ export class ChildRecord {
       request = { ...request, child: `data ${claims.group} ${digest} #${occurrence}` };
     }
     let slot = digestOf(JSON.stringify([type, request.child]));
+    const identity = slot;
     while (this.#isReplaced(type, slot)) {
       this.#reached.add(slot);
       request = { ...request, child: `again ${request.child}` };
@@ -162,7 +165,7 @@ export class ChildRecord {
       this.submitting.add(submission);
       return submission.finally(() => this.submitting.delete(submission));
     };
-    return Object.assign(send, { child: { name: type, slot } });
+    return Object.assign(send, { child: { name: type, slot, identity } });
   }
 
   /** Starts to write the new entries. They are durable before the handler's next effect. */

@@ -2,6 +2,8 @@
 //
 // A limiter that other tasks share delays calls differently in each run. A *strict* replay therefore holds each outcome
 // until its predecessor has arrived. The calls then enter the limiter in their original order, and keep their numbers.
+// The response to a request, such as a submission, counts as an outcome.
+import { shortDigest } from "../mesh-requests.js";
 import { monotonicMs, startTimer } from "../real-time.js";
 import type { Call } from "../replay/calls.js";
 import type { RunState } from "../replay/run-state.js";
@@ -10,9 +12,14 @@ import type { CauseRecord } from "./cause-record.js";
 
 /** Precedes the ID of the first call, to stand for the start of its branches. */
 const START = "^";
+/** Starts the ID of a response. */
+const RESPONSE = "~";
 const POLL_MS = 100;
 /** How long a strict replay waits for a call that a deploy may have removed, by what else could delay it. */
 const PATIENCE_MS = { nothing: 300, io: 10_000, otherRuns: 35_000, limiter: 300_000 };
+
+/** The fence of the attempt that has continued from the latest outcome. Null for none; undefined if unknown. */
+export type PassedBy = number | null | undefined;
 
 export class OutcomeOrder {
   isStrict = false;
@@ -20,6 +27,9 @@ export class OutcomeOrder {
   isExact = true;
   /** The failed steps that run again, and the calls that had reacted to their errors. */
   readonly replaced = new Set<string>();
+  /** The responses that preceded the first step or wait of the branches. No number depends on their order. */
+  readonly leading = new Set<string>();
+  readonly #requestCounts = new Map<string, number>();
   readonly #run: RunState;
   readonly #turns: Turns;
   readonly #record: CauseRecord;
@@ -49,6 +59,26 @@ export class OutcomeOrder {
   /** The call with which earlier runs started these branches. */
   get firstCall(): string | undefined {
     return this.#record.get(this.#beforeStart).fork?.slice(START.length);
+  }
+
+  get passedBy(): PassedBy {
+    const [record, last = ""] = [this.#record, this.#last];
+    const startedBy = record.fenceOf(record.get(this.#beforeStart).fork);
+    if (this.#delivered.size === 0) return startedBy;
+    const isRecorded = startedBy !== undefined && this.isExact && !record.isFull;
+    return (
+      record.fenceOf(last) ?? (isRecorded && record.effectsOf(last).length === 0 ? null : undefined)
+    );
+  }
+
+  requestIdOf(subject: string): string {
+    const count = (this.#requestCounts.get(subject) ?? 0) + 1;
+    this.#requestCounts.set(subject, count);
+    return RESPONSE + shortDigest(`${count} ${subject}`);
+  }
+
+  hasPlace(id: string): boolean {
+    return typeof this.#record.get(id).previous === "string";
   }
 
   hasDelivered(id: string): boolean {
@@ -91,16 +121,30 @@ export class OutcomeOrder {
     if (this.#start === undefined || this.#start !== this.#last) return;
     if (fork === undefined) this.#record.update(this.#beforeStart, { fork: this.#start });
     else if (this.expected === undefined) this.#last = this.#start = fork;
+    this.#placeLeading();
   }
 
   onDelivered(id: string, isParallel: boolean): void {
+    this.#place(id, isParallel);
+    this.#placeLeading();
+    this.stop();
+  }
+
+  #placeLeading(): void {
+    for (let id = this.expected; id && this.leading.delete(id); id = this.expected)
+      this.#place(id, true);
+    if (this.expected !== undefined) return;
+    for (const id of this.leading) this.#place(id, true);
+    this.leading.clear();
+  }
+
+  #place(id: string, isParallel: boolean): void {
     const previous = this.#record.get(id).previous ?? undefined;
     if (previous === undefined ? this.expected !== undefined : previous !== this.#last)
       this.isExact = false;
     if (previous === undefined && isParallel && this.isExact)
       this.#record.update(id, { previous: this.#last ?? null });
     this.#delivered.add((this.#last = id));
-    this.stop();
   }
 
   /** Replaces the recorded order with that of this run. */
@@ -151,7 +195,7 @@ export class OutcomeOrder {
       const mayDoIo = io === true || timers.live.size > 0;
       if (monotonicMs() - quietSinceMs < PATIENCE_MS[mayDoIo ? "io" : "nothing"]) return;
       const isReaction = this.#record.get(id).shared === undefined;
-      if (isReaction && this.replaced.has(after)) {
+      if (isResponse(id) ? this.replaced.size > 0 : isReaction && this.replaced.has(after)) {
         this.replaced.add(id);
         this.#record.discardOutcome(id);
       } else this.isExact = false;
@@ -168,4 +212,8 @@ export class OutcomeOrder {
     });
     void suspender.track(() => ended);
   }
+}
+
+export function isResponse(id: string | undefined): boolean {
+  return id?.startsWith(RESPONSE) === true;
 }

@@ -6,6 +6,7 @@ import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import { labelFor, type RecordedCall } from "../replay/calls.js";
 import type { RunState } from "../replay/run-state.js";
 import type { StoredStep } from "../steps/step-log.js";
+import type { PassedBy } from "./outcome-order.js";
 import { announcementsIn } from "./undo-record.js";
 
 interface Patch {
@@ -22,6 +23,8 @@ export class Patches {
   readonly #traces: readonly Trace[];
   readonly #patches = new Map<string, Patch>();
   readonly #unwritten = new Map<string, [number, boolean][]>();
+  /** A suspended run can continue in another attempt. */
+  #writtenFence: number | undefined;
 
   constructor(run: RunState, recorded: readonly RecordedCall[], children: readonly Trace[] = []) {
     const { log, calls } = run;
@@ -43,17 +46,22 @@ export class Patches {
     }
   }
 
-  decide(name: string): boolean {
+  /** @param passedBy what the order of parallel branches shows */
+  decide(name: string, passedBy: PassedBy): boolean {
     const patch = this.#patchOf(name);
     const unwritten = this.#unwritten.get(name) ?? [];
     this.#unwritten.set(name, unwritten);
     const stored = patch.values.get((patch.count += 1));
-    const value = stored ?? !this.#hasPassed(patch);
+    const value = stored ?? !this.#hasPassed(patch, passedBy);
     if (stored === undefined) unwritten.push([patch.count, value]);
     return value;
   }
 
   #write(): void {
+    const fence = this.#run.options.fence?.();
+    for (const [name, { count }] of fence === this.#writtenFence ? [] : this.#patches)
+      if (count > 0 && !this.#unwritten.has(name)) this.#unwritten.set(name, []);
+    this.#writtenFence = fence;
     // A run that restarts has made its calls in the wrong order.
     if (this.#unwritten.size === 0 || this.#run.isRestarting) return;
     const value = JSON.stringify([...this.#unwritten]);
@@ -61,10 +69,9 @@ export class Patches {
     this.#run.beforeNextEffect(this.#run.log.appendNumbered("patched:", value), "ctx.patched");
   }
 
-  #hasPassed({ knowingFences }: Patch): boolean {
-    const { lastDelivered, lastStoredPosition } = this.#run.calls;
-    const wasPassed = lastDelivered?.wasPassed?.();
-    if (wasPassed !== undefined) return wasPassed;
+  #hasPassed({ knowingFences }: Patch, passedBy: PassedBy): boolean {
+    if (passedBy !== undefined) return passedBy !== null && !knowingFences.has(passedBy);
+    const { lastStoredPosition } = this.#run.calls;
     const trace = this.#traces.findLast(
       ({ position, fence, isReached }) =>
         position <= lastStoredPosition || !(knowingFences.has(fence) || isReached()),

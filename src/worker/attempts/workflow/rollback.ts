@@ -110,6 +110,8 @@ export class Rollback {
     }
     if (problems.length === 0) return;
     await this.#errors.endUnhandled();
+    // A problem counts as acknowledged only if the task dies of it.
+    if (run.suspender.isEnding) return never();
     for (const marker of acknowledgements) await run.log.appendMarker(marker);
     const omitted = problems.splice(MAX_NAMED_PROBLEMS).length;
     throw new UndoFailedError(

@@ -38,12 +38,12 @@ export class Sequence implements Sequencer {
   }
 
   /** Call it before the handler or function. Returns a promise if the replay is strict, and must wait for others. */
-  start(isStrict: boolean): Promise<void> | undefined {
+  start(isStrict: boolean, leave?: () => void): Promise<void> | undefined {
     const run = this.#run;
     const isLimited = this.#hasSharedNames && run.thread.isLimited(run.type);
     if (!(isStrict || isLimited)) return undefined;
     this.names.order.isStrict = true;
-    const { granted, unlock } = run.thread.lock(run);
+    const { granted, unlock } = run.thread.lock(run, leave);
     this.#unlock = unlock;
     return run.suspender.track(() => granted);
   }

@@ -7,10 +7,10 @@ import { shortDigest } from "../mesh-requests.js";
 import { type Call, isStep, nameIn, type RecordedCall } from "../replay/calls.js";
 import type { RunState } from "../replay/run-state.js";
 import type { StoredStep } from "../steps/step-log.js";
-import type { Turns } from "../replay/turns.js";
+import type { Request, ResponseOrder, Turns } from "../replay/turns.js";
 import { type BranchCall, Branches, HAS_ID } from "./branches.js";
 import type { CauseRecord } from "./cause-record.js";
-import { OutcomeOrder } from "./outcome-order.js";
+import { isResponse, OutcomeOrder, type PassedBy } from "./outcome-order.js";
 import { ResumedBranch } from "./resumed-branch.js";
 
 export interface CallHistory {
@@ -34,7 +34,7 @@ interface Claim extends CallHistory {
   verdict?: "own" | "assumed";
 }
 
-export class SharedNames {
+export class SharedNames implements ResponseOrder {
   readonly branches: Branches;
   readonly order: OutcomeOrder;
   readonly #run: RunState;
@@ -46,7 +46,6 @@ export class SharedNames {
   /** The calls without a verdict, and those whose effects must wait for the verdicts of others. */
   readonly #doubts = new Map<Claim, () => void>();
   readonly #effects: (() => void)[] = [];
-  readonly #calledNames = new Set<string | undefined>();
   /** The outcomes that have led to a new name. */
   readonly #extended = new Set<string>();
   /** The steps that have succeeded in the place of their errors, and whose branches may be queued in a limiter. */
@@ -61,7 +60,6 @@ export class SharedNames {
   #isReordered = false;
   #resumed: ResumedBranch | undefined;
   #isNextResumed = false;
-  #delayedChildren = 0;
   #hasAssumed = false;
   #isStopped = false;
 
@@ -74,12 +72,14 @@ export class SharedNames {
   ) {
     this.#run = run;
     this.#turns = turns;
+    turns.responseOrder = this;
     this.#record = record;
     this.#sequence = sequence;
     this.#onAmbiguous = onAmbiguous;
     this.order = new OutcomeOrder(run, turns, record, sequence);
     this.branches = new Branches(turns, {
       onJoin: () => this.#onJoin(),
+      onSettled: () => this.order.leading.clear(),
       onCall: (id) => this.order.onCall(id),
       onParallel: () => {
         this.order.onParallel();
@@ -99,6 +99,14 @@ export class SharedNames {
     return [...this.#claims.values()].flatMap(({ call: { call } }) =>
       isStep(call) ? nameIn(call.label) : [],
     );
+  }
+
+  /** The calls of `ctx.patched` are numbered like those of a shared name, so a replay in another order restarts. */
+  onPatched(): PassedBy {
+    const { order, branches } = this;
+    branches.joinIfAlone();
+    if (this.#mayBeQueued) this.#stop("ctx.patched");
+    return this.#resumed === undefined ? order.passedBy : null;
   }
 
   /** What to append to the name of the next call. See resumed-branch.ts. */
@@ -125,22 +133,39 @@ export class SharedNames {
     const { isNew = false } = this.#claims.get(call.id) ?? {};
     const isRerun = this.#record.get(call.id).retried === true && delivered.hasFailed !== true;
     this.#resumed = isRerun ? new ResumedBranch(call, this.#record) : undefined;
-    const hasPlace = typeof this.#record.get(call.id).previous === "string";
+    const hasPlace = this.order.hasPlace(call.id);
     this.#isReordered ||= hasPlace
-      ? this.order.isOvertaken(call.id)
+      ? this.order.isOvertaken(call.id) || this.#overtakesResponse
       : isNew && this.branches.hasOpenSteps;
     if (!hasPlace && this.#isDisplacing) this.order.isExact = false;
-    if (this.#delayedChildren > 0) [this.#isReordered, this.order.isExact] = [true, false];
     if (isRerun) this.#reruns.add(call);
     this.order.onDelivered(call.id, this.branches.isParallel);
+  }
+
+  nextOf(requests: readonly Request[]): Request | undefined {
+    const { isStrict, expected } = this.order;
+    if (!isStrict || expected === undefined) return requests[0];
+    const resumed = this.#resumed && requests.find(({ id }) => !this.order.hasPlace(id));
+    if (resumed !== undefined || (this.#resumed?.open.size ?? 0) > 0) return resumed;
+    return requests.find(({ id }) => id === expected);
+  }
+
+  onResponse(id: string): void {
+    const { order, branches } = this;
+    if (!branches.isParallel) {
+      if (branches.hasCombinator) order.leading.add(id);
+    } else if (this.#resumed === undefined || order.hasPlace(id)) {
+      this.#isReordered ||= !order.isStrict && order.hasPlace(id) && order.expected !== id;
+      this.#resumed = undefined;
+      order.onDelivered(id, true);
+    }
   }
 
   /** Returns a promise unless the call may use its name immediately. */
   admit(admitted: Call, history: CallHistory): Promise<void> | undefined {
     const call = this.branches.open.get(admitted);
     if (call === undefined) return undefined;
-    const { name, after, previous, added, drifted } = this.#record.get(call.id);
-    if (name !== undefined) this.#calledNames.add(name);
+    const { after, previous, added } = this.#record.get(call.id);
     const claim: Claim = {
       ...history,
       call,
@@ -150,10 +175,6 @@ export class SharedNames {
     };
     this.#claims.set(call.id, claim);
     this.#isReordered ||= this.order.isOvertaken(call.id);
-    const wasUnfinished =
-      history.isRerun === true ||
-      (after !== undefined && typeof previous !== "string" && drifted !== true);
-    admitted.wasPassed = () => !wasUnfinished && (this.#hasUncalledEffect(call.id) || undefined);
     if (added ?? (claim.isNew && this.#isAdded(call))) this.#extended.add(after ?? causeOf(call));
     if (history.isRerun === true && typeof previous === "string") {
       this.order.replaced.add(call.id);
@@ -163,22 +184,15 @@ export class SharedNames {
     }
     // The replay cannot continue without a step whose outcome has a recorded place.
     const isEffect = history.stored === undefined && typeof previous !== "string";
-    if (isEffect && this.#hasOvertakenQueue) this.#stop(call.name);
-    const proceed = (): Promise<void> | undefined => (isEffect ? this.#admitEffect() : undefined);
+    if (isEffect && !HAS_ID.test(call.name) && this.#mayBeQueued) this.#stop(call.name);
+    const proceed = (): Promise<void> | undefined => (isEffect ? this.admitEffect() : undefined);
     if (this.#judge(claim, true)) return proceed();
     this.#turns.schedule();
     return new Promise<void>((resolve) => this.#doubts.set(claim, resolve)).then(proceed);
   }
 
-  /** Like `admit`, for a new child. Its response has no place in the order, so a delay moves the rest of its branch. */
-  admitChild(): Promise<void> | undefined {
-    const admitted = this.#admitEffect();
-    if (admitted !== undefined) this.#delayedChildren += 1;
-    return admitted?.then(() => void (this.#delayedChildren -= 1));
-  }
-
   /** Returns a promise while a result that the handler has received may yet prove to be another branch's. */
-  #admitEffect(): Promise<void> | undefined {
+  admitEffect(): Promise<void> | undefined {
     if (!this.#isUnsettled) return undefined;
     this.#turns.schedule();
     return new Promise((resolve) => this.#effects.push(resolve));
@@ -214,6 +228,11 @@ export class SharedNames {
   /** Delaying a call could then change the winner. */
   get #isRacing(): boolean {
     return this.#run.races.hasUndecided || this.#run.timers.live.size > 0;
+  }
+
+  /** Only a strict replay can tell whether a limiter has delayed the request, or a deploy has removed it. */
+  get #overtakesResponse(): boolean {
+    return !this.order.isStrict && isResponse(this.order.expected);
   }
 
   get #isDisplacing(): boolean {
@@ -289,25 +308,16 @@ export class SharedNames {
 
   /** Whether a new call may have taken the place of a recorded one. */
   #isAdded(call: BranchCall): boolean {
-    if (this.#record.hasName(shortDigest(call.name))) return false;
+    if (this.#record.hasName(shortDigest(call.name)) || this.#mayBeQueued) return false;
     return (
       this.#hasUnmadeEffect(causeOf(call)) || !(HAS_ID.test(call.name) || this.order.isComplete)
     );
   }
 
-  #hasUncalledEffect(id: string): boolean {
-    const isOpen = (one: string): boolean =>
-      [...this.branches.open.values()].some((it) => it.id === one);
-    return this.#record.effectsOf(id).some((one) => !this.#claims.has(one) && !isOpen(one));
-  }
-
-  /** Whether this run has overtaken a call that a limiter delays. A deploy would have removed every call of its name. */
-  get #hasOvertakenQueue(): boolean {
-    const { isStrict, isExact, firstMissing } = this.order;
-    if (isStrict || isExact || firstMissing === undefined || this.#claims.has(firstMissing))
-      return false;
-    const { name } = this.#record.get(firstMissing);
-    return this.#extended.size === 0 && this.branches.isFanOut && this.#calledNames.has(name);
+  /** Whether a limiter may have made this run leave the recorded order. No replay could repeat its numbers then. */
+  get #mayBeQueued(): boolean {
+    const { isStrict, isExact } = this.order;
+    return !isStrict && !isExact && this.#extended.size === 0 && this.branches.isFanOut;
   }
 
   #hasUnmadeEffect(id: string): boolean {
@@ -342,12 +352,12 @@ export class SharedNames {
       (this.#isReordered && drifted !== true) || call.reaction.trigger !== undefined;
     if (isMatch && !(isShared && isCoincidence)) return "own";
     const { order } = this;
-    const isRepeated = order.isExact && !claim.isDisplaced && drifted !== true;
+    const isRepeated = order.isExact && !claim.isDisplaced && (drifted !== true || claim.isUnused);
     if (isRepeated && order.hasDelivered(after)) {
       if (isShared) this.#report((this.#trusted = call.name));
       return "own";
     }
-    const canConfirm = drifted !== true && order.expected !== call.id;
+    const canConfirm = (drifted !== true || claim.isUnused) && order.expected !== call.id;
     if (mayWait && canConfirm && (isShared || !this.#isRacing)) return "wait";
     if (isShared || this.#mayHaveRival(call, after)) return "ambiguous";
     return claim.isUnused ? "own" : this.#verdictOnMoved(call, after);

@@ -15,6 +15,7 @@ import { type ChildReader, ChildResults, type InvokedChild } from "./child-resul
 import type { WorkflowOptions } from "./declaration.js";
 import { EventWaits } from "./event-waits.js";
 import { FinalErrors } from "./final-errors.js";
+import type { PassedBy } from "./outcome-order.js";
 import { type Effect, RecordedPath } from "./recorded-path.js";
 import { Rollback } from "./rollback.js";
 import { Sequence } from "./sequence.js";
@@ -24,6 +25,8 @@ import { announcementsIn, announceTry, currentNameOf, isRollingBack } from "./un
 
 /** Makes the task's later replays strict. See outcome-order.ts. */
 const STRICT_MARKER = "strict";
+/** For a strict replay that gives up its slot while it waits for another. */
+const LOCK_SNOOZE_MS = 2_000;
 
 /** The names of a step: as the handler gave it, with its number, and as it is stored. */
 interface NamesOfStep {
@@ -100,12 +103,21 @@ export class Workflow {
       () => this.#snooze({ rolledBack: true }),
       (error: unknown) => this.#run.diverge(error as Error),
     );
-    return this.#top.start(this.#isStrict);
+    return this.#top.start(this.#isStrict, () => this.#snooze({ snoozeMs: LOCK_SNOOZE_MS }));
   }
 
   /** The name under which this call is stored. */
   nameOf(kind: StepKind, name: string): string {
     return this.#sequence.nameOf(kind, name);
+  }
+
+  /** Identifies a request across runs. */
+  requestIdOf(subject: string): string {
+    return this.#top.names.order.requestIdOf(subject);
+  }
+
+  onPatched(): PassedBy {
+    return this.#top.names.onPatched();
   }
 
   /** Returns the step's result as JSON text. */
@@ -172,7 +184,7 @@ export class Workflow {
       return undefined;
     }
     this.#top.names.branches.joinIfAlone();
-    const settled = isNew ? this.#top.names.admitChild() : undefined;
+    const settled = isNew ? this.#top.names.admitEffect() : undefined;
     return settled?.then(() => this.#admit(effect, isNew)) ?? this.#admit(effect, isNew);
   }
 
