@@ -1,4 +1,4 @@
-// Rules that the CLI and the dashboard share. This module must run in a browser.
+// Rules for what the CLI, the dashboard and error messages show. This module must run in a browser.
 import type { AttemptJson, TaskJson } from "./resources/task.js";
 
 /** The filter parameters of `GET /tasks`. */
@@ -64,4 +64,9 @@ export function shownOutcome({ rollback, fence }: TaskJson, attempt: AttemptJson
   return rollback?.state === "finished" && attempt.fence === fence
     ? "rolled_back"
     : attempt.outcome;
+}
+
+/** Makes text one argument of a shell command. */
+export function shellQuote(text: string): string {
+  return `'${text.replaceAll("'", String.raw`'\''`)}'`;
 }

@@ -11,6 +11,8 @@ const MESSAGES = {
     `Parallel branches share the step name ${step} and their order cannot be checked, so a replay may give one branch the result of another. Put the item's ID in the name.`,
   "path-changed": (step: string): string =>
     `A later run continued without step ${step}, which may have been a compensation. Check the task's effects, and move all I/O into steps.`,
+  "kept-result": (name: string): string =>
+    `A retry after a rollback kept ${name}, although an earlier step now has another result. Check whether the kept steps and children used the undone one, and give such steps an undo.`,
 };
 const NOTICE_MARKER = new RegExp(`^${RESERVED_STEP_PREFIX}notice:([^:]+):(.*)$`, "s");
 

@@ -2,8 +2,9 @@
 import { isIP } from "node:net";
 import path from "node:path";
 import { Command } from "commander";
+import { shellQuote } from "../../contract/presentation.js";
 import { isLoopback, isWildcard, joinHostPort } from "../../contract/input/host-port.js";
-import { CONFIG_FILE, shellQuote } from "../../platform/config/load.js";
+import { CONFIG_FILE } from "../../platform/config/load.js";
 import { incompleteConfigSchema } from "../../platform/config/schema.js";
 import { toHostPort } from "../../platform/redis/endpoint.js";
 import { ExitError, usageError } from "../exit.js";

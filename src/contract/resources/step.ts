@@ -69,7 +69,7 @@ export const STEP_FAILURE = table<StepFailure>()({
 
 const NOTICE = table<ReplayNotice>()({
   kind: text
-    .describe("`child-changed`, `step-rerun`, `shared-name` or `path-changed`.")
+    .describe("`child-changed`, `step-rerun`, `shared-name`, `path-changed` or `kept-result`.")
     .example("step-rerun"),
   name: text.describe("The child's type or the step's name.").example("charge"),
   message: text.describe("What happened, and the remedy."),

@@ -3,6 +3,7 @@
 import { existsSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
+import { shellQuote } from "../../contract/presentation.js";
 import { decodeUserFile } from "../../contract/input/text-rule.js";
 import { type Environment, type Override, readEnvironment } from "./environment.js";
 import { ConfigError, faultLine } from "./errors.js";
@@ -257,8 +258,4 @@ function isInNodeModules(directory: string): boolean {
 
 function containsMesh(directory: string): boolean {
   return existsSync(path.join(directory, "nodes"));
-}
-
-export function shellQuote(text: string): string {
-  return `'${text.replaceAll("'", String.raw`'\''`)}'`;
 }

@@ -98,6 +98,91 @@ describe("undo", () => {
     },
   );
 
+  test.for([1, 3])("passes the calls that a deploy has added to %i branches", async (length) => {
+    const { done, act, call } = service();
+    const task = workflowTask(async (ctx) => {
+      const isNew = monotonicMs() > 1_000;
+      const branch = async (_: unknown, id: number) => {
+        if (isNew) {
+          await act(ctx, `audit${id}`);
+          await ctx.sleep(`pause${id}`, 10);
+          await ctx.waitForEvent(`approval${id}`);
+          await ctx.invoke("check", id, { key: String(id) });
+        }
+        await act(ctx, `charge${id}`, { undo: () => call(`refund${id}`) });
+      };
+      await Promise.all(Array.from({ length }, branch));
+      await ctx.sleep("cooling-off", 100_000);
+    });
+    task.injectAt(5_000, "cancel");
+
+    expect(await task.finish()).toBe(CANCELLED);
+    expect(done.slice(length)).toEqual(["refund2", "refund1", "refund0"].slice(-length));
+    expect(task.children.size).toBe(0);
+  });
+
+  test("fails if it uses the result of a step that a deploy has added", async () => {
+    const { done, act, call } = service();
+    const task = workflowTask(async (ctx) => {
+      const amount = monotonicMs() > 1_000 ? await ctx.step("price", () => 7) : 5;
+      await act(ctx, "charge", { undo: () => call(`refund ${amount}`) });
+      await ctx.sleep("cooling-off", 10_000);
+    });
+    task.injectAt(5_000, "cancel");
+
+    expect(await task.finish()).toMatchObject(deadWith('needs the result of "price"'));
+    expect(done).toEqual(["charge"]);
+  });
+
+  test("does not share the task's timeout with the other undos", async () => {
+    const fences: number[] = [];
+    const task = workflowTask(async (ctx, { io }) => {
+      const undo = () => io(800).then(() => fences.push(ctx.fence));
+      for (let id = 0; id < 5; id += 1) await ctx.step("book", () => id, { undo });
+      await ctx.sleep("cooling-off", 10_000);
+    });
+    task.timeoutMs = 1_000;
+    task.injectAt(5_000, "cancel");
+
+    expect(await task.finish()).toBe(CANCELLED);
+    expect([fences.length, new Set(fences).size]).toEqual([5, 5]);
+  });
+
+  describe("followed by a retry", () => {
+    async function retried(label: (reservation: string) => unknown, step = 1) {
+      const { done, call, act } = service({ charge: 3 });
+      let count = 0;
+      const task = workflowTask(async (ctx) => {
+        const { id } = await ctx.step("reserve", () => ({ id: `R-${(count += step)}`, qty: 12 }), {
+          undo: (reservation) => call(`release ${reservation.id}`),
+        });
+        await ctx.step("label", () => (call("label"), label(id)));
+        await act(ctx, "charge");
+      });
+      await task.finish();
+      await task.retry();
+      return { task, done };
+    }
+
+    test("stops before a kept step hands on an undone result, until the operator confirms it", async () => {
+      const { task, done } = await retried((id) => ({ url: `/labels/${id}.pdf` }));
+
+      expect(task.outcome).toMatchObject(deadWith("--from-step 'label'"));
+      expect(done.splice(0)).toEqual(["label", "release R-1", "release R-2"]);
+      expect(await task.retry()).toMatchObject(COMPLETED);
+      expect([done, task.notices]).toEqual([["charge"], ["kept-result:label"]]);
+    });
+
+    test.for([
+      ["reports a step that may have used one", () => ["R-10", 12], 1, ["kept-result:label"]],
+      ["reports nothing if the result is the same again", String, 0, []],
+    ] as const)("%s", async ([, label, step, notices]) => {
+      const { task } = await retried(label, step);
+
+      expect([task.outcome, task.notices]).toMatchObject([COMPLETED, notices]);
+    });
+  });
+
   test("can use the limiter of the steps", async () => {
     const [{ done, act, call }, limit] = [service({ ship: 3 }), limiter(1)];
     const undo = () => limit(() => Promise.resolve("refund").then(call));

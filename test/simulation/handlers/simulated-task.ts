@@ -89,6 +89,8 @@ export class SimulatedTask {
   handler: SimulatedHandler;
   isWorkflow = false;
   backoffMs = 600;
+  /** Only the SDK sees it. `injectAt` makes a run time out. */
+  timeoutMs = 0;
   options: WorkflowOptions = {};
   /** The kinds of the requests that the mesh has received. */
   readonly requests: string[] = [];
@@ -269,6 +271,7 @@ export class SimulatedTask {
         fence,
         attempt: this.#attempt,
         maxAttempts: MAX_ATTEMPTS,
+        ...(this.timeoutMs > 0 && { timeoutMs: this.timeoutMs }),
         resumed: fence > 1,
       }),
       listener: { progress: () => undefined, line: () => undefined, sendRequest },

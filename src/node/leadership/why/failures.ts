@@ -21,6 +21,9 @@ const HANDLED_MESSAGE =
 const ROLLED_BACK_MESSAGE =
   "its undos have run, and a retry runs the undone steps again: if other steps or children used their results, add --from-step and the first undone step";
 
+/** The SDKs raise these between steps, with the remedy in the message. */
+const REPLAY_ERRORS = new Set([DIVERGED_ERROR, "StaleResultError"]);
+
 export interface FailureContext {
   /** By step. */
   readonly errors: ReadonlyMap<string, FinalError>;
@@ -46,7 +49,7 @@ export function explainDeath(
   }
   // Otherwise, any errors of its steps are from before an earlier retry.
   const isThrown = code === "not_retryable" || code === "attempts_exhausted";
-  if (!isThrown || error?.name === DIVERGED_ERROR) return explain(DEATH_MESSAGES[code]);
+  if (!isThrown || REPLAY_ERRORS.has(error?.name ?? "")) return explain(DEATH_MESSAGES[code]);
 
   const fatal = [...errors].filter(([, { isFatal }]) => isFatal);
   const deadCount = unhandledDeadChildren(task, errors);

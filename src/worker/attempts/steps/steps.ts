@@ -22,6 +22,7 @@ import type { WorkflowOptions } from "../workflow/declaration.js";
 import type { PreparedRequest } from "../workflow/child-record.js";
 import type { ChildReader, InvokedChild } from "../workflow/child-results.js";
 import { Patches } from "../workflow/patches.js";
+import { placeholderFor } from "../workflow/rollback.js";
 import { Workflow } from "../workflow/workflow.js";
 import { type ChildrenWait, findCheckpoint } from "./children-wait.js";
 import {
@@ -141,7 +142,11 @@ export class Steps {
 
   /** A call inside a step always settles. */
   #releasable<Value>(call: () => Promise<Value>): Promise<Value> {
-    return this.run.isInStep ? call() : this.run.pending.watch(call);
+    return this.run.isInStep ? call() : this.run.pending.watch(() => this.#skippable(call()));
+  }
+
+  #skippable<Value>(call: Promise<Value>): Promise<Value> {
+    return this.workflow?.rollback === undefined ? call : call.catch(placeholderFor);
   }
 
   async #step<Result>(
@@ -172,20 +177,22 @@ export class Steps {
 
   async sleep(name: string, ms: number): Promise<void> {
     const wait = this.#claimWait("sleep", StepKind.SLEEP, name);
-    await this.#wait(wait, validateDuration("ctx.sleep: ms", ms));
+    await this.#skippable(this.#wait(wait, validateDuration("ctx.sleep: ms", ms)));
   }
 
   waitForEvent<Value>(name: string, options: EventOptions = {}): Promise<Value | undefined> {
     const { workflow } = this;
     const start = (withTimeout: boolean): Promise<unknown> =>
-      this.#waitForNextEvent(name, withTimeout ? options : {});
+      this.#skippable(this.#waitForNextEvent(name, withTimeout ? options : {}));
     const startTimeout = (): Promise<unknown> | undefined => {
       const timeoutMs = validateTimeout(options);
       if (timeoutMs === undefined || workflow === undefined) return undefined;
       const kind = StepKind.SLEEP;
-      return this.#wait(
-        { kind, name: workflow.nameOf(kind, `${RESERVED_STEP_PREFIX}timeout:${name}`) },
-        timeoutMs,
+      return this.#skippable(
+        this.#wait(
+          { kind, name: workflow.nameOf(kind, `${RESERVED_STEP_PREFIX}timeout:${name}`) },
+          timeoutMs,
+        ),
       );
     };
     return (workflow?.events.wait(name, { start, startTimeout }) ?? start(true)) as Promise<

@@ -53,6 +53,10 @@ export class CauseRecord {
     }
   }
 
+  get isEmpty(): boolean {
+    return this.#entries.size === 0;
+  }
+
   get isFull(): boolean {
     return this.#run.log.count > MAX_RECORDS || this.#entries.size > MAX_ENTRIES;
   }

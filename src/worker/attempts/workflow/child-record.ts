@@ -128,6 +128,10 @@ export class ChildRecord {
     return this.#entries.get(slot)?.id !== undefined;
   }
 
+  positionOf(slot: string): number | undefined {
+    return this.positions.get(this.#entries.get(slot)?.id ?? "");
+  }
+
   isAmbiguousIn(step: string): boolean {
     return this.#ambiguousSteps.has(step);
   }

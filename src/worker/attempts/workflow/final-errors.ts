@@ -9,6 +9,7 @@ import { failureOf } from "../outcome.js";
 import { type Call, labelOf, ReplayDivergedError } from "../replay/calls.js";
 import type { Caller, ErrorRules, RunState } from "../replay/run-state.js";
 import { type RestoredError, restoreError, serializeError, tryIdOf } from "../steps/step-errors.js";
+import type { StepLog } from "../steps/step-log.js";
 import { unobserved } from "../steps/timer-hook.js";
 import { Blame, type Suspect } from "./blame.js";
 import type { Sequence } from "./sequence.js";
@@ -29,6 +30,11 @@ interface Received extends FinalError, Suspect {
 /** A rollback has not undone every step. */
 export class UndoFailedError extends Error {
   override readonly name = "UndoFailedError";
+}
+
+/** A result that a retry would keep refers to something that a rollback has undone. */
+export class StaleResultError extends Error {
+  override readonly name = "StaleResultError";
 }
 
 export class FinalErrors implements ErrorRules {
@@ -62,6 +68,10 @@ export class FinalErrors implements ErrorRules {
     let used = 0;
     while (used < count && !this.#has("ended", tryIdOf(step, count - used))) used += 1;
     return used;
+  }
+
+  hasFailed(step: string): boolean {
+    return this.#countOf(step) > 0;
   }
 
   nextId(step: string): string {
@@ -146,6 +156,7 @@ export class FinalErrors implements ErrorRules {
   isFinal(thrown: unknown): boolean {
     return (
       thrown instanceof ReplayDivergedError ||
+      thrown instanceof StaleResultError ||
       thrown instanceof UndoFailedError ||
       this.blame.causesOf(thrown).length > 0
     );
@@ -199,11 +210,7 @@ export class FinalErrors implements ErrorRules {
   #restore(step: string): FinalError | undefined {
     const id = this.lastId(step);
     const { log } = this.#run;
-    const ended = log.findMarker(`ended:${id}`);
-    const isRetried =
-      ended !== undefined &&
-      (!this.#has("handled", id) || ended.position < log.lastPositionOf("rerun:"));
-    if (!this.#has("final", id) || isRetried) return undefined;
+    if (!this.#has("final", id) || isRetried(log, id)) return undefined;
     const { position = 0, value = "{}" } = log.findMarker(`failed:${id}`) ?? {};
     return { step, id, position, ...restoreError(value) };
   }
@@ -228,6 +235,13 @@ export class FinalErrors implements ErrorRules {
   #has(marker: string, id: string): boolean {
     return this.#run.log.findMarker(`${marker}:${id}`) !== undefined;
   }
+}
+
+/** Whether an operator's retry has discarded the error of this try. */
+export function isRetried(log: StepLog, id: string): boolean {
+  const ended = log.findMarker(`ended:${id}`);
+  if (ended === undefined) return false;
+  return !log.findMarker(`handled:${id}`) || ended.position < log.lastPositionOf("rerun:");
 }
 
 /** Whether the current action is certain to be on the branch that received the error. */

@@ -2,10 +2,10 @@
 //
 // A run makes a *detour* if it starts anything new before it has reached the last recorded call. A deploy causes
 // that, and so does a `catch` block after an error outside steps. A `detour:` marker precedes the first effects.
+import { shellQuote } from "../../../contract/presentation.js";
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import { isStep, labelOf, type RecordedCall, ReplayDivergedError } from "../replay/calls.js";
 import type { RunState } from "../replay/run-state.js";
-import { quoted } from "./step-names.js";
 import { isUndone } from "./undo-record.js";
 
 const MAX_EFFECTS = 5;
@@ -146,6 +146,6 @@ function returnError(id: string, { skipped }: Detour, { name, slot }: Effect): E
     `an earlier run ${slot === undefined ? "ran step" : "submitted"} "${name}" instead of reaching ${labelOf(skipped)}, and threw. ` +
       "This run would continue as if that had not happened. Move the code that can fail into a step. " +
       `If "${name}" undid work, run "${command} STEP" with the first undone step` +
-      (slot === undefined ? `. Otherwise, run: ${command} ${quoted(name)}` : ""),
+      (slot === undefined ? `. Otherwise, run: ${command} ${shellQuote(name)}` : ""),
   );
 }

@@ -1,9 +1,12 @@
 // Runs the undos of a task that has failed or was cancelled. An undo is a closure, so the handler is first replayed to
 // collect them. That replay starts nothing new.
 import { AsyncResource } from "node:async_hooks";
+import { STEP_LIMITS } from "../../../contract/input/request-limits.js";
 import { StepKind, StepStatus } from "../../../gen/mesh/v1/steps.js";
+import { NonRetryableError } from "../handler.js";
 import { failureOf } from "../outcome.js";
 import { monotonicMs, startTimer } from "../real-time.js";
+import type { Call } from "../replay/calls.js";
 import { never, type RunState } from "../replay/run-state.js";
 import { parseResult, serializeResult } from "../steps/step-arguments.js";
 import { UNDOABLE_GRACE_MS } from "../steps/step-function.js";
@@ -26,13 +29,31 @@ const POLL_MS = 100;
 const PATIENCE_MS = { sequential: POLL_MS, parallel: 10_000, limiter: 300_000 };
 /** An undo that takes this long may be waiting for a lock that the stopped handler holds. */
 const RELEASE_AFTER_MS = 5_000;
+/** Once undos have used this much of the task's timeout, the next one starts in a new run. */
+const MAX_TIMEOUT_SHARE = 0.1;
 const MAX_NAMED_PROBLEMS = 5;
 
 type Result = Pick<StoredStep, "value" | "fence">;
 
+class SkippedCall extends Error {
+  constructor(name: string) {
+    super(
+      `the rollback needs the result of "${name}", which this task has not run. If a deploy added it, guard it with ctx.patched`,
+    );
+  }
+}
+
+/** Gives a skipped call a result that throws when it is used. Other errors pass. */
+export function placeholderFor(error: unknown): never {
+  if (!(error instanceof SkippedCall)) throw error;
+  const reject = (): never => {
+    throw new NonRetryableError(error.message);
+  };
+  const get = (_: object, key: PropertyKey): undefined => (key === "then" ? undefined : reject());
+  return new Proxy({}, { get, has: reject, ownKeys: reject }) as never;
+}
+
 export class Rollback {
-  /** The first step or child that the replay has not been allowed to start. */
-  newStep: string | undefined;
   readonly #run: RunState;
   readonly #errors: FinalErrors;
   readonly #tries: StepTries;
@@ -41,13 +62,25 @@ export class Rollback {
   readonly #expected: ReadonlyMap<string, Announcement>;
   /** Undefined for a step from which a deploy has removed the undo. */
   readonly #undos = new Map<string, ((result: Result) => Promise<Outcome>) | undefined>();
+  readonly #snooze: () => void;
+  /** The calls that the task has never started. Undefined once the replay skips them. */
+  #untried: (() => void)[] | undefined = [];
+  readonly #skipped: string[] = [];
   #isCollecting = true;
+  #firstUndoAtMs: number | undefined;
   /** Set once a branch of the handler has stopped. */
   #stop: { readonly isParallel: boolean } | undefined;
   #thrown: { readonly error: unknown } | undefined;
 
-  constructor(run: RunState, errors: FinalErrors, tries: StepTries, names: SharedNames) {
+  constructor(
+    run: RunState,
+    errors: FinalErrors,
+    tries: StepTries,
+    names: SharedNames,
+    snooze: () => void,
+  ) {
     const { log } = run;
+    this.#snooze = snooze;
     this.#names = names;
     this.#run = run;
     this.#errors = errors;
@@ -82,6 +115,24 @@ export class Rollback {
     return true;
   }
 
+  /**
+   * Stops a call that the task has never started. If undos then remain out of reach, a deploy has probably added it.
+   * @throws SkippedCall in that case
+   */
+  async skip(name: string, isParallel: boolean, call: Call | undefined): Promise<never> {
+    const untried = this.#untried;
+    if (untried !== undefined) {
+      this.onStopped(isParallel, undefined);
+      await new Promise<void>((resolve) => untried.push(resolve));
+    }
+    if (!this.needsReplay || this.#skipped.push(name) > STEP_LIMITS.steps) {
+      this.onStopped(isParallel, undefined);
+      return never();
+    }
+    if (call !== undefined) await this.#run.deliver(call, -1);
+    throw new SkippedCall(name);
+  }
+
   /** Called when the handler has settled, or one of its branches cannot continue. */
   onStopped(isParallel: boolean, thrown: { readonly error: unknown } | undefined): void {
     this.#stop = { isParallel: isParallel || this.#stop?.isParallel === true };
@@ -91,7 +142,20 @@ export class Rollback {
   /** @throws UndoFailedError, or the error with which the replay has failed */
   async run(): Promise<void> {
     const run = this.#run;
-    await run.suspender.track(() => this.#awaitReplay());
+    await run.suspender.track(async () => {
+      await this.#awaitReplay();
+      const untried = this.#untried ?? [];
+      if (
+        this.#undos.size === this.#expected.size ||
+        untried.length === 0 ||
+        run.suspender.isEnding
+      )
+        return;
+      this.#untried = undefined;
+      if (this.#stop?.isParallel === false) this.#stop = undefined;
+      for (const resolve of untried) resolve();
+      await this.#awaitReplay();
+    });
     const { error } = this.#thrown ?? {};
     const mayPass = this.#thrown && !this.#errors.isFinal(error) && failureOf(error).retryable;
     if (this.needsReplay && mayPass === true && !run.isLastAttempt) throw error;
@@ -155,9 +219,9 @@ export class Rollback {
     if (suspender.isEnding) return never();
     if (!this.#undos.has(name)) {
       const remedy =
-        this.newStep === undefined
+        this.#skipped.length === 0
           ? "took another path, so revert the deploy or the data that changed it"
-          : `reached "${this.newStep}" first, which this task has not run. If a deploy added it, guard it with ctx.patched`;
+          : `reached "${this.#skipped[0] ?? ""}" first, which this task has not run. If a deploy added it, guard it with ctx.patched`;
       const reason = this.#thrown
         ? `the handler threw first (${failureOf(this.#thrown.error).error.message})`
         : `the handler ${remedy}`;
@@ -165,6 +229,12 @@ export class Rollback {
     }
     const undo = this.#undos.get(name);
     if (undo === undefined) return [];
+    const { timeoutMs = Infinity } = this.#run.options;
+    const usedMs = monotonicMs() - (this.#firstUndoAtMs ??= monotonicMs());
+    if (usedMs > timeoutMs * MAX_TIMEOUT_SHARE) {
+      this.#snooze();
+      return never();
+    }
     const delayMs = thread.isLimited(type) ? 0 : RELEASE_AFTER_MS;
     const outcome = await undo(result).finally(startTimer(delayMs, () => pending.release()));
     if ("error" in outcome)

@@ -133,8 +133,3 @@ export function shorten(name: string): string {
 export function kindOf(name: string): string {
   return /^(?:\w+ ")?(?:.*\/(?=\p{L}))?([\p{L} _-]*)/u.exec(name)?.[1] ?? "";
 }
-
-/** Makes a name one argument of a shell command. */
-export function quoted(name: string): string {
-  return `'${name.replaceAll("'", "'\\''")}'`;
-}

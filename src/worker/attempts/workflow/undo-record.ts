@@ -5,12 +5,18 @@ import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import type { RunState } from "../replay/run-state.js";
 import { tryIdOf } from "../steps/step-errors.js";
 import type { StepLog, StoredStep } from "../steps/step-log.js";
+import { isRetried } from "./final-errors.js";
 import { shorten } from "./step-names.js";
 
 /** The latest try of a step. */
 export interface Announcement extends Pick<StoredStep, "position" | "fence"> {
   /** The fence of its attempt, and the ID of the try. */
   readonly id: string;
+}
+
+export interface UndoneResult extends StoredStep {
+  /** The position of its `undone:` marker. */
+  readonly undoneAt: number;
 }
 
 /** The value of the event with which a try reports its outcome after its attempt has ended. */
@@ -66,19 +72,30 @@ export function undoneMarkerOf({ name, fence }: Pick<StoredStep, "name" | "fence
   return `undone:${tryIdOf(name, fence)}`;
 }
 
-/** Whether an earlier rollback has undone the step. The active one still replays the steps that it undoes. */
-export function isUndone(log: StepLog, name: string): boolean {
+/** The result of a step that an earlier rollback has undone. The active one still replays the steps that it undoes. */
+function findUndone(log: StepLog, name: string): UndoneResult | undefined {
   const result = log.find(StepKind.RUN, name);
   const marker = result && log.findMarker(undoneMarkerOf(result));
-  if (marker === undefined) return false;
-  return !isRollingBack(log) || marker.position < log.lastPositionOf("rollback:");
+  if (result === undefined || marker === undefined) return undefined;
+  const isActive = isRollingBack(log) && marker.position > log.lastPositionOf("rollback:");
+  return isActive ? undefined : { ...result, undoneAt: marker.position };
+}
+
+export function isUndone(log: StepLog, name: string): boolean {
+  return findUndone(log, name) !== undefined;
 }
 
 /** An undone step runs again as `name~2`, `name~3` and so on. */
-export function currentNameOf(log: StepLog, name: string): string {
-  let current = name;
-  for (let number = 2; isUndone(log, current); number += 1) current = shorten(`${name}~${number}`);
-  return current;
+export function generationsOf(
+  log: StepLog,
+  first: string,
+): { readonly name: string; readonly undone: readonly UndoneResult[] } {
+  const undone: UndoneResult[] = [];
+  for (let name = first; ; name = shorten(`${first}~${undone.length + 1}`)) {
+    const result = findUndone(log, name);
+    if (result === undefined) return { name, undone };
+    undone.push(result);
+  }
 }
 
 /**
@@ -90,10 +107,6 @@ export function isReplacedChild(log: StepLog, type: string, id: string): boolean
   if (end < 0 || log.find(StepKind.RUN, name) !== undefined) return false;
   let count = 1;
   while (log.findMarker(`failed:${tryIdOf(name, count + 1)}`) !== undefined) count += 1;
-  const positionOf = (marker: string): number =>
-    log.findMarker(`${marker}:${tryIdOf(name, count)}`)?.position ?? Infinity;
-  const ended = positionOf("ended");
-  return (
-    ended < end && (positionOf("handled") === Infinity || ended < log.lastPositionOf("rerun:"))
-  );
+  const tryId = tryIdOf(name, count);
+  return isRetried(log, tryId) && (log.findMarker(`ended:${tryId}`)?.position ?? end) < end;
 }

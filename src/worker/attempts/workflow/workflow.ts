@@ -1,9 +1,10 @@
 // One run under the rules of a workflow. Every step, wait and child passes through here before it has an effect.
+import { shellQuote } from "../../../contract/presentation.js";
 import { childStepOf } from "../../../contract/marker-names.js";
 import { StepKind, StepStatus, type Suspension } from "../../../gen/mesh/v1/steps.js";
 import { AttemptAborted, NonRetryableError, type StepOptions } from "../handler.js";
 import { shortDigest } from "../mesh-requests.js";
-import { type Call, labelFor, ReplayDivergedError } from "../replay/calls.js";
+import { type Call, labelFor, nameIn, ReplayDivergedError } from "../replay/calls.js";
 import { never, type RunState, WORKFLOW_MARKER } from "../replay/run-state.js";
 import { parseResult, serializeResult, validatePolicy } from "../steps/step-arguments.js";
 import { tryIdOf } from "../steps/step-errors.js";
@@ -15,13 +16,13 @@ import { type ChildReader, ChildResults, type InvokedChild } from "./child-resul
 import type { WorkflowOptions } from "./declaration.js";
 import { EventWaits } from "./event-waits.js";
 import { FinalErrors } from "./final-errors.js";
+import { KeptResults } from "./kept-results.js";
 import type { PassedBy } from "./outcome-order.js";
 import { type Effect, RecordedPath } from "./recorded-path.js";
 import { Rollback } from "./rollback.js";
 import { Sequence } from "./sequence.js";
-import { quoted } from "./step-names.js";
 import { type Outcome, StepTries } from "./step-tries.js";
-import { announcementsIn, announceTry, currentNameOf, isRollingBack } from "./undo-record.js";
+import { announcementsIn, announceTry, generationsOf, isRollingBack } from "./undo-record.js";
 
 /** Makes the task's later replays strict. See outcome-order.ts. */
 const STRICT_MARKER = "strict";
@@ -47,6 +48,7 @@ export class Workflow {
   readonly #snooze: (extra?: Partial<Suspension>) => void;
   readonly #causes: CauseRecord;
   readonly #tries: StepTries;
+  readonly #kept: KeptResults;
   readonly #top: Sequence;
   readonly #nested = new Map<StepScope, Sequence>();
   readonly #announced: ReadonlyMap<string, unknown>;
@@ -79,15 +81,16 @@ export class Workflow {
     // Steps that run again must keep their places among shared names.
     this.#isStrict =
       log.findMarker(STRICT_MARKER) !== undefined ||
-      log.lastPositionOf("rolled-back:") >= 0 ||
+      (log.lastPositionOf("rolled-back:") >= 0 && !this.#causes.isEmpty) ||
       (log.lastPositionOf("rerun:") >= 0 && this.#causes.hasSharedNames());
     this.children = new ChildRecord(run, () => this.#mark());
     this.path = new RecordedPath(run, (slot) => this.children.has(slot));
     run.sequencer = this.#top = this.#createSequence(undefined);
     run.errors = this.errors = new FinalErrors(run);
     this.#tries = new StepTries(run, this.errors, this.children, snooze);
+    this.#kept = new KeptResults(run);
     if (isRollingBack(log))
-      this.rollback = new Rollback(run, this.errors, this.#tries, this.#top.names);
+      this.rollback = new Rollback(run, this.errors, this.#tries, this.#top.names, snooze);
     run.countsConsecutiveFailures = options.resetAttempts === true;
     run.races.onDecided = (members) => this.events.onRaceDecided(members);
     run.onJoin = (...join) => this.#sequence.names.branches.onCombinator(...join);
@@ -134,7 +137,7 @@ export class Workflow {
         `ctx.step("${given}"): undo is not supported in a nested step; move it to step "${sequence.scope.name}"`,
       );
     const numbered = sequence.nameOf(StepKind.RUN, given);
-    const name = currentNameOf(run.log, numbered);
+    const { name } = generationsOf(run.log, numbered);
     const takesSignal = (options ?? this.#defaults.timeoutMs) !== undefined;
     const step = {
       ...{ name, policy, sequence },
@@ -174,7 +177,12 @@ export class Workflow {
     const isOpen =
       stored?.status === StepStatus.WAITING &&
       this.#run.log.findMarker(`order:${stored.position}`) === undefined;
-    await this.#admit(undefined, stored === undefined || (isOpen && this.rollback !== undefined));
+    await this.#admit(
+      undefined,
+      stored === undefined || (isOpen && this.rollback !== undefined),
+      stored ? undefined : nameIn(call.label),
+      call,
+    );
   }
 
   /** Returns a promise unless a submission, or a wait for children, may continue immediately. */
@@ -184,8 +192,12 @@ export class Workflow {
       return undefined;
     }
     this.#top.names.branches.joinIfAlone();
+    if (effect?.slot !== undefined)
+      this.#kept.onKept(effect.name, this.children.positionOf(effect.slot) ?? -1);
     const settled = isNew ? this.#top.names.admitEffect() : undefined;
-    return settled?.then(() => this.#admit(effect, isNew)) ?? this.#admit(effect, isNew);
+    const admit = (): Promise<never> | undefined =>
+      this.#admit(effect, isNew, isNew ? effect?.name : undefined);
+    return settled?.then(admit) ?? admit();
   }
 
   /** @throws if the caller is a step's function whose result will be discarded */
@@ -242,15 +254,21 @@ export class Workflow {
     else await run.ready();
     const stored = this.#tries.find(name);
     call.stored = stored && run.log.steps[stored.position];
+    const hasEffects = this.#outerSteps.has(name) || this.#announced.has(name);
     await sequence.admit(call, {
       stored,
       isRerun: !stored && errors.onStart(call, name),
-      hasEffects: this.#outerSteps.has(name) || this.#announced.has(name),
+      hasEffects,
     });
-    if (!isNested && !(onAdmitted?.() === true && stored)) await this.#admit({ name }, !stored);
+    if (!isNested && !(onAdmitted?.() === true && stored)) {
+      const wasStarted =
+        stored !== undefined || hasEffects || !onAdmitted || errors.hasFailed(name);
+      await this.#admit({ name }, !stored, wasStarted ? undefined : name, call);
+    }
     const retried = sequence.numbering.shiftedBy(name, sequence.names.branches.section);
     if (retried !== undefined) run.diverge(shiftedError(given, retried, run.options.task.id));
     if (!stored && run.isAbandoned) return sequence.halt();
+    if (this.#kept.check(name)) return sequence.halt();
     const outcome = stored ?? (await produce(call).catch(this.#abandon));
     if (outcome === undefined) return sequence.halt();
     call.hasFailed = "error" in outcome;
@@ -258,16 +276,23 @@ export class Workflow {
     if (!("error" in outcome)) {
       const { isParallel, section } = sequence.names.branches;
       sequence.numbering.onResult(name, errors.retriedId(name), isParallel ? section : undefined);
+      if (this.rollback === undefined) this.#kept.onResult(numbered, outcome.value);
       return outcome.value;
     }
     errors.onReceived(outcome, sequence);
     throw outcome.error;
   }
 
-  #admit(effect: Effect | undefined, isNew: boolean): Promise<never> | undefined {
+  /** @param untried the name of a call that the task has never started */
+  #admit(
+    effect: Effect | undefined,
+    isNew: boolean,
+    untried: string | undefined,
+    call?: Call,
+  ): Promise<never> | undefined {
     const [{ rollback }, { isParallel }] = [this, this.#top.names.branches];
-    if (rollback !== undefined && isNew) rollback.newStep ??= effect?.name;
     if (rollback === undefined) this.path.onCall(effect, isNew, isParallel);
+    else if (untried !== undefined) return rollback.skip(untried, isParallel, call);
     else if (isNew || !rollback.needsReplay) return this.block();
     return this.#run.isAbandoned ? never() : undefined;
   }
@@ -335,13 +360,13 @@ function sharedNameError(name: string, id: string, { names, numbering }: Sequenc
       `Put the item's ID in that name for new tasks. If a deploy has changed the branches, revert it and run "taskmesh retry ${id}"` +
       (first === undefined
         ? ""
-        : `. Otherwise, this repeats every branch: taskmesh retry ${id} --from-step ${quoted(first)}`),
+        : `. Otherwise, this repeats every branch: taskmesh retry ${id} --from-step ${shellQuote(first)}`),
   );
 }
 
 function shiftedError(name: string, retried: string, id: string): Error {
   return new ReplayDivergedError(
     `step "${name}" is called more often since "${retried}" has succeeded, so an item could get another's result. ` +
-      `Put the item's ID in that name for new tasks. This repeats all later steps: taskmesh retry ${id} --from-step ${quoted(retried)}`,
+      `Put the item's ID in that name for new tasks. This repeats all later steps: taskmesh retry ${id} --from-step ${shellQuote(retried)}`,
   );
 }
