@@ -332,6 +332,63 @@ describe("a retry of the failed steps", () => {
     }
   });
 
+  test("gives each item of a loop its own results, or stops", { timeout: 600_000 }, async () => {
+    for (const seed of [
+      ...range(Number(process.env["RUNS"] ?? 30)),
+      61,
+      181,
+      303,
+      493,
+      777,
+      3560,
+    ]) {
+      const random = new Prng(seed);
+      const body = () =>
+        range(random.between(1, 3)).map(() => random.pick(["log", "load", "send"]));
+      const [stages, items] = [body(), range(random.between(2, 5))];
+      const secondLoop = random.chance(0.3) ? ["file"] : [];
+      const failures = range(random.between(1, 3)).map(
+        () => [`${random.pick(items)}.${random.pick(range(stages.length))}`, 1] as const,
+      );
+      const { done, call } = service(Object.fromEntries(failures));
+      const warns = random.chance(0.3);
+      const task = workflowTask(async (ctx) => {
+        const results: boolean[] = [];
+        const step = async (name: string, key: string) =>
+          results.push(key === (await ctx.step(name, () => (call(key), key), { maxAttempts: 1 })));
+        const finished: number[] = [];
+        for (const id of items) {
+          try {
+            for (const [index, name] of stages.entries()) await step(name, `${id}.${index}`);
+            finished.push(id);
+          } catch {
+            if (warns) await ctx.step("warn", () => id);
+          }
+        }
+        for (const name of secondLoop) for (const id of finished) await step(name, `${id}.file`);
+        if (finished.length < items.length) throw new NonRetryableError("some items failed");
+        await ctx.sleep("day", 5_000);
+        return results.every(Boolean);
+      });
+
+      await task.finish();
+      for (const _ of range(3))
+        if (task.outcome?.kind !== "result") await task.retry({ failed: true });
+
+      const subject = `seed ${seed}: ${stages.join()} ${secondLoop.join()} n${items.length} ${warns} ${failures.join(" ")}`;
+      const mayStop = new Set(stages).size < stages.length || secondLoop.length > 0;
+      // A second retried step can run before the replay shows that the first has shifted its number.
+      const mayRepeat = failures.length > 1 && new Set(stages).size < stages.length;
+      if (!mayRepeat || task.outcome?.kind === "result")
+        expect.soft(done, subject).toEqual([...new Set(done)]);
+      expect
+        .soft(task.outcome, subject)
+        .toMatchObject(
+          mayStop && task.outcome?.kind !== "result" ? deadWith("--from-step") : { json: "true" },
+        );
+    }
+  });
+
   test("keeps the fallbacks of a task that has died of something else", async () => {
     const { done, call, act } = service({ card1: 3, report: 3 });
     const task = workflowTask(async (ctx, { io }) => {

@@ -2,7 +2,6 @@
 // could duplicate its fallback.
 import { failureOf } from "../outcome.js";
 import { sourcesOf } from "../steps/step-errors.js";
-import { kindOf } from "./step-names.js";
 
 export interface Suspect {
   readonly step: string;
@@ -84,4 +83,9 @@ export class Blame<Received extends Suspect> {
     const kind = nextCall === undefined ? undefined : kindOf(nextCall);
     return kind === undefined || this.#regularKinds.has(kind) ? undefined : kind;
   }
+}
+
+/** What the steps of different items have in common, such as `send` in `send#2` or in the label `step "send:17"`. */
+export function kindOf(name: string): string {
+  return /^(?:\w+ ")?(?:.*\/(?=\p{L}))?([\p{L} _-]*)/u.exec(name)?.[1] ?? "";
 }

@@ -265,7 +265,12 @@ export class Workflow {
         stored !== undefined || hasEffects || !onAdmitted || errors.hasFailed(name);
       await this.#admit({ name }, !stored, wasStarted ? undefined : name, call);
     }
-    const retried = sequence.numbering.shiftedBy(name, sequence.names.branches.section);
+    const { branches } = sequence.names;
+    const retried = sequence.numbering.retried.shiftedBy(
+      name,
+      branches.section,
+      branches.isParallel,
+    );
     if (retried !== undefined) run.diverge(shiftedError(given, retried, run.options.task.id));
     if (!stored && run.isAbandoned) return sequence.halt();
     if (this.#kept.check(name)) return sequence.halt();
@@ -274,11 +279,16 @@ export class Workflow {
     call.hasFailed = "error" in outcome;
     await sequence.deliver(call, outcome.position);
     if (!("error" in outcome)) {
-      const { isParallel, section } = sequence.names.branches;
-      sequence.numbering.onResult(name, errors.retriedId(name), isParallel ? section : undefined);
+      const { isParallel, section } = branches;
+      sequence.numbering.retried.onResult(
+        name,
+        errors.retriedId(name),
+        isParallel ? section : undefined,
+      );
       if (this.rollback === undefined) this.#kept.onResult(numbered, outcome.value);
       return outcome.value;
     }
+    sequence.numbering.retried.onError();
     errors.onReceived(outcome, sequence);
     throw outcome.error;
   }
@@ -366,7 +376,7 @@ function sharedNameError(name: string, id: string, { names, numbering }: Sequenc
 
 function shiftedError(name: string, retried: string, id: string): Error {
   return new ReplayDivergedError(
-    `step "${name}" is called more often since "${retried}" has succeeded, so an item could get another's result. ` +
+    `step "${name}" is called more often or in another order since "${retried}" has succeeded, so an item could get another's result. ` +
       `Put the item's ID in that name for new tasks. This repeats all later steps: taskmesh retry ${id} --from-step ${shellQuote(retried)}`,
   );
 }
