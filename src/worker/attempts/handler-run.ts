@@ -166,6 +166,7 @@ export class HandlerRun implements WriterScope {
         this.#hasReportedActivity = true;
       },
     }));
+    if (this.#isClosed) run.thread.deactivate(run, false);
     this.#earlyTimers?.handOver(run.onTimer, () => run.timers.advance());
     return this.#lazySteps;
   }

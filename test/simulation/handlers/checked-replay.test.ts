@@ -297,6 +297,7 @@ describe("a retry of the failed steps", () => {
       const { done, call } = service(Object.fromEntries(failures));
       const [around, size] = [random.pick(["step", "branch", "nothing"]), random.between(1, 3)];
       const settlesAll = random.chance(0.5);
+      const submitsAfter = random.pick(["load", "draft", "", ""]);
       const task = workflowTask(async (ctx, { io }) => {
         const limit = limiter(size);
         const within = (part: string) => (part === around ? limit : limiter(1));
@@ -305,6 +306,7 @@ describe("a retry of the failed steps", () => {
             const act = () => io(random.between(1, 99)).then(() => (call(`${stage}${id}`), id));
             const result = await within("step")(() => ctx.step(stage, act, { maxAttempts: 1 }));
             if (result !== id) await ctx.step("wrong", () => call("wrong"));
+            if (stage === submitsAfter) await ctx.submit("audit", id, { key: String(id) });
           }
         };
         const branches = items.map((id) => within("branch")(() => branch(id)));
@@ -320,7 +322,7 @@ describe("a retry of the failed steps", () => {
       for (const _ of range(3))
         if (task.outcome?.kind !== "result") await task.retry({ failed: true });
 
-      const subject = `seed ${seed}: ${around} ${size} ${settlesAll} ${failures.join()} ${done.join()}`;
+      const subject = `seed ${seed}: ${around} ${size} ${settlesAll} ${submitsAfter} ${failures.join()} ${done.join()}`;
       const hasStopped = around === "step" && task.outcome?.kind !== "result";
       const all = stages.flatMap((stage) => items.map((id) => `${stage}${id}`));
       expect

@@ -83,6 +83,7 @@ test.for([
   ["delays submissions", [40487, 40718, 200884, 205136]],
   ["delays branches with a deploy marker", [11342, 104412, 110067, 112665]],
   ["is held by a run that has no slot", [203276]],
+  ["delays a step whose predecessor a deploy has removed", [305722]],
 ] as const)("a task continues if a limiter %s", { timeout: 600_000 }, async ([, seeds]) => {
   for (const seed of seeds)
     expect((await checkBranchingProgram(seed)).violations, `seed ${seed}`).toEqual([]);

@@ -20,7 +20,8 @@ export interface Turn {
 }
 
 /** A request whose response has not reached the handler. */
-export interface Request {
+interface Request {
+  readonly number: number;
   /** In a workflow, it is the same in every run. */
   readonly id: string;
   /** Set once it has its response. */
@@ -29,8 +30,8 @@ export interface Request {
 
 /** Lets a workflow record the order of responses, and repeat it. */
 export interface ResponseOrder {
-  /** The request whose response must come before anything else, if any. */
-  nextOf(requests: readonly Request[]): Request | undefined;
+  /** Whether this response may come next. */
+  isDue(id: string): boolean;
   onResponse(id: string): void;
 }
 
@@ -49,8 +50,10 @@ export class Turns {
   responseOrder: ResponseOrder | undefined;
   readonly #betweenTurns: () => void;
   readonly #thread: Pick<ThreadRuns, "onDelivery"> | undefined;
-  /** In call order. */
-  readonly #requests: Request[] = [];
+  /** By their number. */
+  readonly #requests = new Map<number, Request>();
+  #requestsMade = 0;
+  #firstRequest = 0;
   #isScheduled = false;
 
   /** @param betweenTurns is called when the next turn may start */
@@ -74,8 +77,9 @@ export class Turns {
 
   /** Settles as `work` does, after all earlier requests. */
   async request<Value>(id: string, work: () => Promise<Value>): Promise<Value> {
-    const request: Request = { id };
-    this.#requests.push(request);
+    const request: Request = { number: this.#requestsMade, id };
+    this.#requestsMade += 1;
+    this.#requests.set(request.number, request);
     try {
       return await work();
     } finally {
@@ -109,7 +113,7 @@ export class Turns {
     const request = this.#nextRequest;
     if (request !== undefined) {
       if (request.deliver === undefined) return;
-      this.#requests.splice(this.#requests.indexOf(request), 1);
+      this.#requests.delete(request.number);
       this.responseOrder?.onResponse(request.id);
       request.deliver();
     } else {
@@ -122,6 +126,11 @@ export class Turns {
   }
 
   get #nextRequest(): Request | undefined {
-    return this.responseOrder ? this.responseOrder.nextOf(this.#requests) : this.#requests[0];
+    for (let number = this.#firstRequest; number < this.#requestsMade; number += 1) {
+      const request = this.#requests.get(number);
+      if (request !== undefined && this.responseOrder?.isDue(request.id) !== false) return request;
+      if (request === undefined && number === this.#firstRequest) this.#firstRequest += 1;
+    }
+    return undefined;
   }
 }

@@ -7,7 +7,7 @@ import { shortDigest } from "../mesh-requests.js";
 import { type Call, isStep, nameIn, type RecordedCall } from "../replay/calls.js";
 import type { RunState } from "../replay/run-state.js";
 import type { StoredStep } from "../steps/step-log.js";
-import type { Request, ResponseOrder, Turns } from "../replay/turns.js";
+import type { ResponseOrder, Turns } from "../replay/turns.js";
 import { type BranchCall, Branches, HAS_ID } from "./branches.js";
 import type { CauseRecord } from "./cause-record.js";
 import { isResponse, OutcomeOrder, type PassedBy } from "./outcome-order.js";
@@ -142,12 +142,11 @@ export class SharedNames implements ResponseOrder {
     this.order.onDelivered(call.id, this.branches.isParallel);
   }
 
-  nextOf(requests: readonly Request[]): Request | undefined {
+  isDue(id: string): boolean {
     const { isStrict, expected } = this.order;
-    if (!isStrict || expected === undefined) return requests[0];
-    const resumed = this.#resumed && requests.find(({ id }) => !this.order.hasPlace(id));
-    if (resumed !== undefined || (this.#resumed?.open.size ?? 0) > 0) return resumed;
-    return requests.find(({ id }) => id === expected);
+    if (!isStrict || expected === undefined) return true;
+    if (this.#resumed !== undefined && !this.order.hasPlace(id)) return true;
+    return id === expected && !this.#resumed?.open.size;
   }
 
   onResponse(id: string): void {
@@ -216,6 +215,9 @@ export class SharedNames implements ResponseOrder {
       for (const resolve of this.#effects.splice(0)) resolve();
     const expected = this.#claims.get(this.order.expected ?? "");
     const isRunning = expected?.verdict !== undefined && expected.call.call.isSettling !== true;
+    // The outcome that is due must not wait for a step which is waiting for it.
+    for (const turn of this.#waitingCount > 0 ? this.#turns.waiting : [])
+      if (turn.call === expected?.call.call) turn.isEarly = false;
     this.order.hold((call) => this.branches.open.get(call)?.id, isRunning);
     return this.#waitingCount < count;
   }
