@@ -209,7 +209,11 @@ export class RunState implements ThreadRun {
   }
 
   get isIdle(): boolean {
-    return !this.suspender.isBusy && this.pending.size + this.timers.live.size === 0;
+    return !this.suspender.isBusy && !this.isWorking;
+  }
+
+  get isWorking(): boolean {
+    return this.pending.size + this.timers.live.size > 0;
   }
 
   get progress(): number {

@@ -26,7 +26,9 @@ export interface ThreadRun {
   readonly length: number;
   /** When it needs its task back, by `monotonicMs`. -Infinity if it cannot continue. */
   readonly dueMs: number;
-  /** Whether it has no pending call, request or timer. */
+  /** Whether it has a pending call or timer. */
+  readonly isWorking: boolean;
+  /** Whether it has none, and no request either. */
   readonly isIdle: boolean;
   readonly startedAtMs: number;
   /** Changes whenever it receives an outcome. */
@@ -145,7 +147,7 @@ export class ThreadRuns {
   watchOthers(run: ThreadRun): () => boolean {
     const nowMs = monotonicMs();
     const isWorking = (one: ThreadRun): boolean =>
-      this.#parked.has(one) || !(one.isIdle || this.#lockQueue.some((it) => it.run === one));
+      this.#parked.has(one) || (one.isWorking && !this.#lockQueue.some((it) => it.run === one));
     return () =>
       [...this.#active.keys(), ...this.#parked.keys()].some(
         (one) => one !== run && one.startedAtMs <= nowMs && isWorking(one),

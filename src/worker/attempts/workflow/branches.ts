@@ -9,6 +9,7 @@ import { shortDigest } from "../mesh-requests.js";
 import { type Call, isStep } from "../replay/calls.js";
 import type { Turns } from "../replay/turns.js";
 import { unobserved } from "../steps/timer-hook.js";
+import { kindOf } from "./blame.js";
 
 export const HAS_ID = /[\d:@./]/;
 
@@ -50,12 +51,15 @@ export class Branches {
   isParallel = false;
   /** Whether one of them has made its combinator reject. */
   hasFailed = false;
+  /** The members of all combinators since the last join. */
+  width = 0;
   /** The number of joins so far. */
   section = 0;
   readonly #turns: Turns;
   readonly #listener: BranchListener;
   /** The latest call of each name, in the order in which the names first appeared. */
   readonly #latest = new Map<string, BranchCall>();
+  readonly #kindCounts = new Map<string, number>();
   #root: Reaction = { parent: undefined, depth: 0, cause: undefined };
   #current = this.#root;
   #currentTurn = 0;
@@ -98,6 +102,7 @@ export class Branches {
     this.joinIfAlone();
     const combinator = { size: members?.length ?? Infinity, names: this.#names };
     this.#combinators.add(combinator);
+    this.width += combinator.size;
     if (this.#latest.size > 0) this.#setParallel();
     else {
       this.#isStarting = true;
@@ -105,7 +110,9 @@ export class Branches {
     }
     const onSettled = (): void => {
       this.#combinators.delete(combinator);
-      if (!this.hasCombinator) this.#listener.onSettled();
+      if (this.hasCombinator) return;
+      this.#mayJoin = true;
+      this.#listener.onSettled();
     };
     result.then(onSettled, () => {
       this.hasFailed = true;
@@ -126,6 +133,7 @@ export class Branches {
     const previous = this.#latest.get(name);
     const added: BranchCall = { call, id, name, reaction, previous, isShared: false };
     this.#latest.set(name, added);
+    this.#kindCounts.set(kindOf(name), (this.#kindCounts.get(kindOf(name)) ?? 0) + 1);
     this.open.set(call, added);
     if (call.trigger !== "task" && !HAS_ID.test(name)) this.#names.add(name);
     const mayBeQueued =
@@ -157,13 +165,16 @@ export class Branches {
     this.#listener.onJoin();
     this.#current = this.#root = { parent: undefined, depth: 0, cause: undefined };
     this.#latest.clear();
+    this.#kindCounts.clear();
     this.isParallel = this.hasFailed = false;
+    this.width = 0;
     this.section += 1;
   }
 
   /** Every branch that has run the previous step may reach this name, although only one has so far. */
   #followsItem({ name, reaction: { cause } }: BranchCall): boolean {
     if (cause === undefined || this.hasFailed || HAS_ID.test(name) || !this.isFanOut) return false;
+    if (HAS_ID.test(cause.name)) return (this.#kindCounts.get(kindOf(cause.name)) ?? 0) > 1;
     const last = this.#latest.get(cause.name);
     return last !== undefined && (last.isShared || last.previous?.reaction === last.reaction);
   }

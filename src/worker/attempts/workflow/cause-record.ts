@@ -23,6 +23,12 @@ export interface CauseEntry {
   readonly drifted?: boolean;
   /** Its name was new, and it may have taken the place of a recorded call. */
   readonly added?: true;
+  /** Its outcome has been an error. */
+  readonly failed?: true;
+  /** It reacted to an error that a retry has removed. No other branch gets its number. */
+  readonly obsolete?: true;
+  /** For the start of branches: all of them have finished in some run. */
+  readonly joined?: true;
   /** An operator has retried it, and its new outcome keeps the place of its error. */
   readonly retried?: true;
   /** How many such steps had succeeded when it got its number. */
@@ -96,6 +102,19 @@ export class CauseRecord {
   namesBefore(name: string): (string | undefined)[] {
     const calls = [...this.#entries.values()].filter((entry) => entry.name === name);
     return calls.map(({ after = "" }) => this.get(after).name);
+  }
+
+  /** The calls of a `catch` block that followed this error. Their names never follow any other kind of outcome. */
+  reactionsTo(id: string, causes: readonly (string | undefined)[] = []): string[] {
+    return this.effectsOf(id).flatMap((effect) => {
+      const { name } = this.get(effect);
+      const followsError = ({ after = "" }: CauseEntry): boolean =>
+        this.get(after).failed ?? causes.includes(this.get(after).name);
+      const isReaction = [...this.#entries.values()].every(
+        (one) => one.name !== name || followsError(one),
+      );
+      return isReaction ? [effect, ...this.reactionsTo(effect, [...causes, name])] : [];
+    });
   }
 
   update(id: string, entry: CauseEntry): void {

@@ -82,7 +82,7 @@ export class OutcomeOrder {
   }
 
   hasDelivered(id: string): boolean {
-    return id === "" || this.#delivered.has(id);
+    return id === "" || this.#delivered.has(id) || this.#record.get(id).obsolete === true;
   }
 
   /** Whether the outcome that followed this one has already arrived. */
@@ -108,6 +108,16 @@ export class OutcomeOrder {
     this.#start = this.#last = this.#covered = undefined;
     this.#delivered.clear();
     this.isExact = true;
+  }
+
+  /** Whether the record has every call that the branches made before a retry. */
+  get hasJoined(): boolean {
+    return this.#record.get(this.#start ?? "").joined === true;
+  }
+
+  recordJoin(): void {
+    if (this.#start !== undefined && !this.hasJoined)
+      this.#record.update(this.#start, { joined: true });
   }
 
   onCall(id: string): void {

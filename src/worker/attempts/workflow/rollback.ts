@@ -165,12 +165,19 @@ export class Rollback {
     if (this.#names.isProvisional) this.#undos.clear();
     const problems: string[] = [];
     const acknowledgements: string[] = [];
-    for (const [name, { id }] of this.#expected) {
-      const result = run.log.find(StepKind.RUN, name) ?? (await this.#awaitLate(name, id));
-      if (result === "unknown") {
-        acknowledgements.push(`interrupted:${id}`);
+    for (const [name, announcement] of this.#expected) {
+      let result: Result | undefined = run.log.find(StepKind.RUN, name);
+      const unknown: string[] = [];
+      for (const id of this.#openTries(announcement)) {
+        const late = result ?? (await this.#awaitLate(name, id));
+        if (late === "unknown") unknown.push(`interrupted:${id}`);
+        else if (late !== "failed") result = late;
+      }
+      if (result !== undefined) problems.push(...(await this.#undo(name, result)));
+      else if (unknown.length > 0) {
+        acknowledgements.push(...unknown);
         problems.push(`step "${name}" was interrupted and may have taken effect, so check it`);
-      } else if (result !== "failed") problems.push(...(await this.#undo(name, result)));
+      }
     }
     if (problems.length === 0) return;
     await this.#errors.endUnhandled();
@@ -184,14 +191,23 @@ export class Rollback {
     );
   }
 
-  #mayHaveEffect(name: string, { id, position }: Announcement): boolean {
+  #mayHaveEffect(name: string, announcement: Announcement): boolean {
     const { log } = this.#run;
     if (log.find(StepKind.RUN, name) !== undefined) return !isUndone(log, name);
-    return (
-      position > log.lastPositionOf("retried:") &&
-      log.findMarker(`failed:${id.slice(id.indexOf(":") + 1)}`) === undefined &&
-      log.findMarker(`interrupted:${id}`) === undefined
-    );
+    return this.#openTries(announcement).length > 0;
+  }
+
+  /** The IDs of the tries without a known outcome, newest first. */
+  #openTries(latest: Announcement): string[] {
+    const { log } = this.#run;
+    const ids: string[] = [];
+    for (let one: Announcement | undefined = latest; one !== undefined; one = one.previous) {
+      const { id, position } = one;
+      const hasFailed = log.findMarker(`failed:${id.slice(id.indexOf(":") + 1)}`) !== undefined;
+      if (hasFailed || position < log.lastPositionOf("retried:")) break;
+      if (log.findMarker(`interrupted:${id}`) === undefined) ids.push(id);
+    }
+    return ids;
   }
 
   async #awaitReplay(): Promise<void> {

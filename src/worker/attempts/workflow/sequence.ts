@@ -16,6 +16,7 @@ export class Sequence implements Sequencer {
   readonly numbering: StepNames;
   readonly names: SharedNames;
   readonly #run: RunState;
+  readonly #record: CauseRecord;
   readonly #hasSharedNames: boolean;
   /** Resolves the waits of nested calls when the run ends. */
   readonly #waiting = new Set<() => void>();
@@ -30,6 +31,7 @@ export class Sequence implements Sequencer {
   ) {
     const id = scope === undefined ? "" : shortDigest(scope.name);
     this.#run = run;
+    this.#record = record;
     this.#hasSharedNames = record.hasSharedNames(id);
     this.turns = scope === undefined ? run.turns : new Turns(() => this.#startTurn(), run.thread);
     this.calls = scope === undefined ? run.calls : new Calls(run.log);
@@ -51,7 +53,10 @@ export class Sequence implements Sequencer {
   /** The name under which the next call is stored. An event keeps the name that its sender uses. */
   nameOf(kind: StepKind, name: string): string {
     const suffix = kind === StepKind.EVENT ? "" : this.names.suffixFor(labelFor({ kind, name }));
-    return this.numbering.next(kind, name + suffix);
+    for (;;) {
+      const next = this.numbering.next(kind, name + suffix);
+      if (!this.#record.get(shortDigest(labelFor({ kind, name: next }))).obsolete) return next;
+    }
   }
 
   begin(label: string, names: CallNames): Call {

@@ -11,7 +11,7 @@ import type { ResponseOrder, Turns } from "../replay/turns.js";
 import { type BranchCall, Branches, HAS_ID } from "./branches.js";
 import type { CauseRecord } from "./cause-record.js";
 import { isResponse, OutcomeOrder, type PassedBy } from "./outcome-order.js";
-import { ResumedBranch } from "./resumed-branch.js";
+import { RetriedBranches } from "./retried-branches.js";
 
 export interface CallHistory {
   /** What earlier runs have stored under the call's name. */
@@ -48,8 +48,6 @@ export class SharedNames implements ResponseOrder {
   readonly #effects: (() => void)[] = [];
   /** The outcomes that have led to a new name. */
   readonly #extended = new Set<string>();
-  /** The steps that have succeeded in the place of their errors, and whose branches may be queued in a limiter. */
-  readonly #reruns = new Set<BranchCall>();
   /** See `CauseEntry.drifted`. */
   readonly #drifted = new Set<BranchCall>();
   /** A name whose numbers are right only if the rest of the recorded order repeats too. */
@@ -58,7 +56,7 @@ export class SharedNames implements ResponseOrder {
   #unrecorded: { readonly name: string; readonly position: number } | undefined;
   /** Whether a limiter's queue may have another order, in which case a matching cause is a coincidence. */
   #isReordered = false;
-  #resumed: ResumedBranch | undefined;
+  #retried: RetriedBranches;
   #isNextResumed = false;
   #hasAssumed = false;
   #isStopped = false;
@@ -79,7 +77,10 @@ export class SharedNames implements ResponseOrder {
     this.order = new OutcomeOrder(run, turns, record, sequence);
     this.branches = new Branches(turns, {
       onJoin: () => this.#onJoin(),
-      onSettled: () => this.order.leading.clear(),
+      onSettled: () => {
+        this.order.leading.clear();
+        if (!run.isClosed) this.#retried.onSettled();
+      },
       onCall: (id) => this.order.onCall(id),
       onParallel: () => {
         this.order.onParallel();
@@ -87,6 +88,7 @@ export class SharedNames implements ResponseOrder {
       },
       onShared: (call) => this.#store(call),
     });
+    this.#retried = new RetriedBranches(record, this.order, this.branches);
   }
 
   /** Whether a result that the handler has received is not yet known to be its own. */
@@ -106,56 +108,52 @@ export class SharedNames implements ResponseOrder {
     const { order, branches } = this;
     branches.joinIfAlone();
     if (this.#mayBeQueued) this.#stop("ctx.patched");
-    return this.#resumed === undefined ? order.passedBy : null;
+    return this.#retried.isResuming ? null : order.passedBy;
   }
 
-  /** What to append to the name of the next call. See resumed-branch.ts. */
+  /** What to append to the name of the next call. See retried-branches.ts. */
   suffixFor(label: string): string {
     const { isInTurn, isPrompted } = this.#turns;
     this.branches.joinIfAlone();
-    const suffix = isInTurn && isPrompted ? this.#resumed?.claim(label) : undefined;
+    const suffix = isInTurn && isPrompted ? this.#retried.claim(label) : undefined;
     this.#isNextResumed = suffix !== undefined;
     return suffix ?? "";
   }
 
   onCall(call: Call): void {
-    if (this.#isNextResumed && this.#resumed !== undefined) {
-      this.#resumed.open.add(call);
-      this.#reruns.delete(this.#resumed.step);
-    } else this.branches.onCall(call);
+    if (this.#isNextResumed) this.#retried.open.add(call);
+    else this.branches.onCall(call);
     this.#isNextResumed = false;
   }
 
   onDelivered(delivered: Call): void {
-    if (this.#resumed?.open.delete(delivered) === true) return;
+    if (this.#retried.open.delete(delivered)) return;
     const call = this.branches.onDelivered(delivered);
     if (call === undefined) return;
     const { isNew = false } = this.#claims.get(call.id) ?? {};
-    const isRerun = this.#record.get(call.id).retried === true && delivered.hasFailed !== true;
-    this.#resumed = isRerun ? new ResumedBranch(call, this.#record) : undefined;
+    this.#retried.onDelivered(call);
     const hasPlace = this.order.hasPlace(call.id);
     this.#isReordered ||= hasPlace
       ? this.order.isOvertaken(call.id) || this.#overtakesResponse
-      : isNew && this.branches.hasOpenSteps;
+      : isNew && (this.branches.hasOpenSteps || (this.branches.isFanOut && this.#isDisplacing));
     if (!hasPlace && this.#isDisplacing) this.order.isExact = false;
-    if (isRerun) this.#reruns.add(call);
     this.order.onDelivered(call.id, this.branches.isParallel);
   }
 
   isDue(id: string): boolean {
     const { isStrict, expected } = this.order;
     if (!isStrict || expected === undefined) return true;
-    if (this.#resumed !== undefined && !this.order.hasPlace(id)) return true;
-    return id === expected && !this.#resumed?.open.size;
+    if (this.#retried.isResuming && !this.order.hasPlace(id)) return true;
+    return id === expected && this.#retried.open.size === 0;
   }
 
   onResponse(id: string): void {
     const { order, branches } = this;
     if (!branches.isParallel) {
       if (branches.hasCombinator) order.leading.add(id);
-    } else if (this.#resumed === undefined || order.hasPlace(id)) {
+    } else if (!this.#retried.isResuming || order.hasPlace(id)) {
       this.#isReordered ||= !order.isStrict && order.hasPlace(id) && order.expected !== id;
-      this.#resumed = undefined;
+      this.#retried.onDelivered(undefined);
       order.onDelivered(id, true);
     }
   }
@@ -175,12 +173,7 @@ export class SharedNames implements ResponseOrder {
     this.#claims.set(call.id, claim);
     this.#isReordered ||= this.order.isOvertaken(call.id);
     if (added ?? (claim.isNew && this.#isAdded(call))) this.#extended.add(after ?? causeOf(call));
-    if (history.isRerun === true && typeof previous === "string") {
-      this.order.replaced.add(call.id);
-      const effects = this.#record.effectsOf(call.id).map((id) => this.#record.get(id));
-      if (effects.every(({ shared }) => shared === undefined)) this.#record.discardOutcome(call.id);
-      else this.#record.update(call.id, { retried: true });
-    }
+    if (history.isRerun === true && typeof previous === "string") this.#retried.onRerun(call.id);
     // The replay cannot continue without a step whose outcome has a recorded place.
     const isEffect = history.stored === undefined && typeof previous !== "string";
     if (isEffect && !HAS_ID.test(call.name) && this.#mayBeQueued) this.#stop(call.name);
@@ -199,11 +192,12 @@ export class SharedNames implements ResponseOrder {
 
   /** Call it between turns. Returns whether it has admitted a call, which must continue before the next turn. */
   advance(): boolean {
-    const { open } = this.#resumed ?? {};
-    if (this.order.isStrict && open !== undefined && open.size > 0) {
+    const { open } = this.#retried;
+    if (this.order.isStrict && open.size > 0) {
       for (const turn of this.#turns.waiting) turn.isEarly = !open.has(turn.call);
       return false;
     }
+    if (!this.#turns.hasRequests) this.#retried.dropReactions((id) => this.#claims.has(id));
     const count = this.#waitingCount;
     const mayWait = this.#doubts.size > 0 && this.#canContinueExactly;
     for (const [claim, resolve] of this.#doubts)
@@ -302,9 +296,10 @@ export class SharedNames implements ResponseOrder {
     const isSkipped = ({ key, step }: RecordedCall): boolean =>
       step.position < position && !calls.wasCalled(key);
     if (name !== undefined && calls.recorded.some(isSkipped)) this.#report(name);
-    this.#trusted = this.#unrecorded = this.#resumed = undefined;
+    this.#trusted = this.#unrecorded = undefined;
+    this.#retried = new RetriedBranches(this.#record, this.order, this.branches);
     this.#isReordered = this.#hasAssumed = false;
-    for (const state of [this.#claims, this.#extended, this.#reruns, this.#drifted]) state.clear();
+    for (const state of [this.#claims, this.#extended, this.#drifted]) state.clear();
     this.order.onJoin();
   }
 
@@ -348,7 +343,7 @@ export class SharedNames implements ResponseOrder {
     if (after === undefined) return this.#verdictOnUnrecorded(claim, previous);
     if (io === true && call.reaction.trigger === "io") return "own";
     const isShared = call.isShared || shared !== undefined;
-    if (!claim.isUnused && this.#mayBeShifted(call, after)) return "ambiguous";
+    if (!claim.isUnused && this.#retried.mayHaveShifted(call)) return "ambiguous";
     const isMatch = after === causeOf(call);
     const isCoincidence =
       (this.#isReordered && drifted !== true) || call.reaction.trigger !== undefined;
@@ -365,20 +360,6 @@ export class SharedNames implements ResponseOrder {
     return claim.isUnused ? "own" : this.#verdictOnMoved(call, after);
   }
 
-  /** A retried step may have added a call of this name to a limiter's queue, ahead of the recorded ones. */
-  #mayBeShifted({ id, name }: BranchCall, after: string): boolean {
-    const { branches } = this;
-    if (this.#reruns.size === 0 || HAS_ID.test(name) || !branches.isFanOut) return false;
-    const { follows = 0, shared } = this.#record.get(id);
-    if (branches.hasFailed && shared === undefined) return false;
-    return (
-      follows < this.#reruns.size &&
-      [...this.#reruns].some(
-        (rerun) => rerun.id !== after && branches.isDownstream(name, rerun.name),
-      )
-    );
-  }
-
   /** The call is new, or was made before causes were recorded. */
   #verdictOnUnrecorded(
     { call, stored }: Claim,
@@ -387,7 +368,7 @@ export class SharedNames implements ResponseOrder {
     const { cause } = call.reaction;
     if (stored === undefined) {
       const isTwin = previous?.verdict === "assumed" && previous.call.reaction === call.reaction;
-      return isTwin ? "ambiguous" : "own";
+      return isTwin || this.#retried.isSurplus(call) ? "ambiguous" : "own";
     }
     if (call.isShared) this.#unrecorded ??= { name: call.name, position: stored.position };
     const leader = cause && this.#claims.get(cause.id);
@@ -441,11 +422,11 @@ export class SharedNames implements ResponseOrder {
     if (verdict !== "own" || !this.branches.isParallel || this.#isStopped) return;
     const { after, shared } = this.#record.get(id);
     const hasMoved = after !== causeOf(call) && this.order.expected === undefined;
-    if (after === undefined || (isUnused && (hasMoved || this.#reruns.size > 0))) {
+    if (after === undefined || (isUnused && (hasMoved || this.#retried.silent.size > 0))) {
       this.#record.update(id, {
         ...{ name: shortDigest(name), after: causeOf(call) },
         ...(isNew && this.#extended.has(causeOf(call)) && { added: true }),
-        ...(this.#reruns.size > 0 && { follows: this.#reruns.size }),
+        ...(this.#retried.silent.size > 0 && { follows: this.#retried.silent.size }),
         ...(reaction.trigger === "io" && { io: true }),
         ...(!(this.order.isExact && this.order.isComplete && !this.#isDisplacing) && {
           drifted: true,

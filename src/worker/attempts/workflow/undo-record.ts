@@ -12,6 +12,8 @@ import { shorten } from "./step-names.js";
 export interface Announcement extends Pick<StoredStep, "position" | "fence"> {
   /** The fence of its attempt, and the ID of the try. */
   readonly id: string;
+  /** The announcement before it. That try may have been interrupted after its effect. */
+  readonly previous: Announcement | undefined;
 }
 
 export interface UndoneResult extends StoredStep {
@@ -55,12 +57,12 @@ export function lateEventOf(id: string): string {
 
 /** By the name of the step. */
 export function announcementsIn(log: StepLog): Map<string, Announcement> {
-  return new Map(
-    Array.from(log.markers("undoable:"), ([id, { value = "", position, fence }]) => [
-      JSON.parse(value) as string,
-      { id, position, fence },
-    ]),
-  );
+  const latest = new Map<string, Announcement>();
+  for (const [id, { value = "", position, fence }] of log.markers("undoable:")) {
+    const step = JSON.parse(value) as string;
+    latest.set(step, { id, position, fence, previous: latest.get(step) });
+  }
+  return latest;
 }
 
 export function isRollingBack(log: StepLog): boolean {

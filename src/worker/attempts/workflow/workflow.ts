@@ -339,6 +339,8 @@ export class Workflow {
     return new Sequence(this.#run, this.#causes, scope, (name, sequence) => {
       const run = this.#run;
       if (scope !== undefined) run.functions.interrupt(scope);
+      // A run that is ending no longer holds outcomes back, so its order proves nothing.
+      if (run.isInterrupted) return sequence.close();
       if (this.#isStrict) run.diverge(sharedNameError(name, run.options.task.id, sequence));
       else {
         run.isRestarting = true;
