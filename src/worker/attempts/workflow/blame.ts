@@ -17,19 +17,39 @@ export interface Suspect {
 export class Blame<Received extends Suspect> {
   /** In the order in which they arrived. */
   readonly received: Received[] = [];
+  readonly undoableKinds = new Set<string>();
   /** Whether the handler has thrown directly after an outcome, rather than after I/O that may have failed. */
   isDeliberate = true;
   /** How many errors preceded the handler's last wait. */
   #beforeWait = 0;
-  /** The number of calls of each kind. See `kindOf`. */
-  readonly #counts = new Map<string, number>();
+  /** How many errors preceded the last call that may be a hand-written compensation. */
+  #beforeCompensation = 0;
+  /** By kind; see `kindOf`. The other fields describe the first call. */
+  readonly #usages = new Map<
+    string,
+    { count: number; readonly errorsBefore: number; readonly section: number | undefined }
+  >();
   /** The kinds that the handler also calls without an error before them. */
   readonly #regularKinds = new Set<string>();
 
-  onCall(label: string, followsError: boolean): void {
+  /** @param section that of the call's parallel branches, if any */
+  onCall(label: string, followsError: boolean, section: number | undefined): void {
     const kind = kindOf(label);
-    this.#counts.set(kind, (this.#counts.get(kind) ?? 0) + 1);
+    const usage = this.#usages.get(kind) ?? {
+      count: 0,
+      errorsBefore: this.received.length,
+      section,
+    };
+    this.#usages.set(kind, usage);
+    usage.count += 1;
     if (!followsError) this.#regularKinds.add(kind);
+    if (usage.errorsBefore > 0 && !this.undoableKinds.has(kind))
+      this.#beforeCompensation = this.received.length;
+  }
+
+  /** The errors after which every call has an undo, or is of a kind that preceded all errors. */
+  get uncompensated(): Received[] {
+    return this.received.slice(this.#beforeCompensation);
   }
 
   onWait(): void {
@@ -47,12 +67,18 @@ export class Blame<Received extends Suspect> {
     const own = this.received.filter(({ outerStep }) => outerStep === step);
     const causes = new Set(this.causesOf(thrown).filter(({ outerStep }) => outerStep === step));
     const recent = new Set(this.received.slice(this.#beforeWait));
-    const collected = causes.size > 0 ? undefined : this.#lastCollected(own, recent, thrown);
+    const replaced = this.#replacedKinds();
+    const ranked = own.toSorted(
+      (a, b) => Number(replaced.has(kindOf(b.step))) - Number(replaced.has(kindOf(a.step))),
+    );
+    const collected = causes.size > 0 ? undefined : this.#lastCollected(ranked, recent, thrown);
     const leads = collected === undefined ? causes : new Set([collected]);
     const sections = new Set(Array.from(leads, ({ section }) => section));
     const isCollected = collected !== undefined && this.#isItem(collected);
     const reactions = new Set([undefined, collected && this.#reactionTo(collected)]);
+    const leadKinds = new Set(Array.from(leads, ({ step }) => kindOf(step)));
     const isSibling = (one: Received): boolean =>
+      (leadKinds.has(kindOf(one.step)) || !replaced.has(kindOf(one.step))) &&
       sections.has(one.section) &&
       reactions.has(this.#reactionTo(one)) &&
       (one.section !== undefined || (isCollected && this.#isItem(one)));
@@ -64,18 +90,48 @@ export class Blame<Received extends Suspect> {
   /** A handler that has collected the failures of its items throws an error of its own, often after an alert. */
   #lastCollected(own: Received[], recent: Set<Received>, thrown: unknown): Received | undefined {
     const { message } = failureOf(thrown).error;
-    return own.findLast((one) => {
-      if (recent.has(one) && message.includes(failureOf(one.error).error.message)) return true;
+    const quoted = own.findLast(
+      (one) => recent.has(one) && message.includes(failureOf(one.error).error.message),
+    );
+    if (quoted !== undefined) return quoted;
+    const items = own.filter((one) => {
       const mayBeReplaced = this.#reactionTo(one) !== undefined;
       const isLikely = mayBeReplaced
         ? recent.has(one) && this.isDeliberate
         : recent.has(one) || this.isDeliberate;
       return this.#isItem(one) && isLikely;
     });
+    const bare = items.filter((one) => this.#reactionTo(one) === undefined);
+    const bareKinds = new Set(bare.map(({ step }) => kindOf(step)));
+    // Of several kinds of reactions, any may be a fallback that has succeeded.
+    if (new Set(items.flatMap((one) => this.#reactionTo(one) ?? [])).size > 1) return bare.at(-1);
+    return items.findLast(({ step }) => bare.length === 0 || bareKinds.has(kindOf(step)));
+  }
+
+  /** A limiter around single steps delays a fallback, which then shows only as one call of a new kind per error. */
+  #replacedKinds(): Set<string> {
+    const errors = new Map<string, { count: number; readonly first: number }>();
+    for (const [first, { step }] of this.received.entries()) {
+      const group = errors.get(kindOf(step)) ?? { count: 0, first };
+      errors.set(kindOf(step), group);
+      group.count += 1;
+    }
+    const usages = [...this.#usages].filter(
+      ([kind, { section }]) => section !== undefined && this.#regularKinds.has(kind),
+    );
+    const groups = [...errors].filter(([, { count, first }]) =>
+      usages.some(
+        ([, one]) =>
+          one.count === count &&
+          one.errorsBefore > first &&
+          one.section === this.received[first]?.section,
+      ),
+    );
+    return new Set(groups.map(([kind]) => kind));
   }
 
   #isItem({ section, step }: Received): boolean {
-    return section !== undefined || (this.#counts.get(kindOf(step)) ?? 0) > 1;
+    return section !== undefined || (this.#usages.get(kindOf(step))?.count ?? 0) > 1;
   }
 
   /** The kind of the fallback or alert that followed the error, if one did. */

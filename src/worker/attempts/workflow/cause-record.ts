@@ -11,6 +11,8 @@ const MAX_ENTRIES = 40_000;
 export interface CauseEntry {
   /** The call's name, without its number. */
   readonly name?: string;
+  /** For a name with an ID: what the calls of all items have in common. */
+  readonly kind?: string;
   /** The call whose outcome preceded it. "" is the start of the branches. */
   readonly after?: string;
   /** It followed I/O or a native timer. */
@@ -102,19 +104,6 @@ export class CauseRecord {
   namesBefore(name: string): (string | undefined)[] {
     const calls = [...this.#entries.values()].filter((entry) => entry.name === name);
     return calls.map(({ after = "" }) => this.get(after).name);
-  }
-
-  /** The calls of a `catch` block that followed this error. Their names never follow any other kind of outcome. */
-  reactionsTo(id: string, causes: readonly (string | undefined)[] = []): string[] {
-    return this.effectsOf(id).flatMap((effect) => {
-      const { name } = this.get(effect);
-      const followsError = ({ after = "" }: CauseEntry): boolean =>
-        this.get(after).failed ?? causes.includes(this.get(after).name);
-      const isReaction = [...this.#entries.values()].every(
-        (one) => one.name !== name || followsError(one),
-      );
-      return isReaction ? [effect, ...this.reactionsTo(effect, [...causes, name])] : [];
-    });
   }
 
   update(id: string, entry: CauseEntry): void {

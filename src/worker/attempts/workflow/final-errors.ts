@@ -3,7 +3,8 @@
 // - `final:` shows that the step stopped retrying. Every replay gets this error, even under another policy.
 // - `handled:` shows that the handler made a call after it received the error. That call may be a compensation.
 // - `ended:` shows that the task died with the error. If it is not handled, an operator's retry runs the step again.
-//   Otherwise that takes a later `rerun:` marker, which the mesh adds for `retry --failed`.
+//   Otherwise that takes a later `rerun:` marker, which the mesh adds for `retry --failed`. A rollback suffices if
+//   the marker's value is true, which means that no later call can have been a hand-written compensation.
 import { NonRetryableError } from "../handler.js";
 import { failureOf } from "../outcome.js";
 import { type Call, labelOf, ReplayDivergedError } from "../replay/calls.js";
@@ -130,7 +131,9 @@ export class FinalErrors implements ErrorRules {
   /** @param call undefined for a submission inside a step */
   onCall(call: Call | undefined, caller: Caller): void {
     const errors = this.#unhandledBy(caller);
-    if (call !== undefined) this.blame.onCall(call.label, errors.some(isNextOnBranch));
+    const branches = this.blame.received.at(-1)?.sequence.names.branches;
+    const section = branches?.hasCombinator === true ? branches.section : undefined;
+    if (call !== undefined) this.blame.onCall(call.label, errors.some(isNextOnBranch), section);
     for (const error of errors) {
       const isNext = call !== undefined && isNextOnBranch(error);
       if (isNextOnBranch(error)) error.nextCall = call?.label ?? "submit";
@@ -200,7 +203,12 @@ export class FinalErrors implements ErrorRules {
     // Parallel steps that were still retrying get new attempts too.
     for (const [call, step] of this.#started)
       if (call.isSettling !== true && this.#countOf(step) > 0) ended.add(this.lastId(step));
-    await unobserved.allSettled(Array.from(ended, (id) => log.appendMarker(`ended:${id}`)));
+    const uncompensated = new Set(this.blame.uncompensated.map(({ id }) => id));
+    await unobserved.allSettled(
+      Array.from(ended, (id) =>
+        log.appendMarker(`ended:${id}`, uncompensated.has(id) ? "true" : ""),
+      ),
+    );
   }
 
   #unhandledBy({ turns }: Caller): Received[] {
@@ -241,6 +249,7 @@ export class FinalErrors implements ErrorRules {
 export function isRetried(log: StepLog, id: string): boolean {
   const ended = log.findMarker(`ended:${id}`);
   if (ended === undefined) return false;
+  if (ended.value && ended.position < log.lastPositionOf("rolled-back:")) return true;
   return !log.findMarker(`handled:${id}`) || ended.position < log.lastPositionOf("rerun:");
 }
 

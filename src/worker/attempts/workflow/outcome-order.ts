@@ -71,6 +71,13 @@ export class OutcomeOrder {
     );
   }
 
+  /** The outcomes of these branches. */
+  get recorded(): string[] {
+    const ids = new Set<string>();
+    for (let id = this.#start; (id &&= this.#record.successorOf(id)) && !ids.has(id);) ids.add(id);
+    return [...ids];
+  }
+
   requestIdOf(subject: string): string {
     const count = (this.#requestCounts.get(subject) ?? 0) + 1;
     this.#requestCounts.set(subject, count);
@@ -135,7 +142,8 @@ export class OutcomeOrder {
   }
 
   onDelivered(id: string, isParallel: boolean): void {
-    this.#place(id, isParallel);
+    // A run that is ending makes no further calls, so the outcome has not really been used.
+    this.#place(id, isParallel && !this.#run.suspender.isEnding);
     this.#placeLeading();
     this.stop();
   }

@@ -5,6 +5,8 @@
 // A limiter around single steps hides which calls those are, so the other calls are checked against their record.
 import { shortDigest } from "../mesh-requests.js";
 import { type Call, nameIn } from "../replay/calls.js";
+import { kindOf } from "./blame.js";
+import { BranchShape } from "./branch-shape.js";
 import { type BranchCall, type Branches, HAS_ID } from "./branches.js";
 import type { CauseRecord } from "./cause-record.js";
 import type { OutcomeOrder } from "./outcome-order.js";
@@ -29,6 +31,10 @@ export class RetriedBranches {
   /** The names that `catch` blocks have called. */
   readonly #reactionNames = new Set<string | undefined>();
   #resumed: Resumed | undefined;
+  #lazyShape: BranchShape | undefined;
+  #hasSharedNames: boolean | undefined;
+  /** Whether the error of the latest retried step had let another item start. */
+  #hasFreedSlot = false;
   #hasRetries = false;
   #hasErrors = false;
 
@@ -47,8 +53,12 @@ export class RetriedBranches {
     const record = this.#record;
     this.#hasRetries = true;
     this.#order.replaced.add(id);
-    const effects = [id, ...record.reactionsTo(id)].flatMap((one) => record.effectsOf(one));
-    if (effects.every((one) => record.get(one).shared === undefined)) record.discardOutcome(id);
+    const followers = this.#shape.followersOf(id);
+    const isShared = (one: string): boolean => record.get(one).shared !== undefined;
+    this.#hasSharedNames ??= this.#order.recorded.some(isShared);
+    const isNeeded =
+      followers.some(isShared) || (this.#shape.hasFreedSlot(id) && this.#hasSharedNames);
+    if (!isNeeded) record.discardOutcome(id);
     else record.update(id, { retried: true });
   }
 
@@ -64,6 +74,7 @@ export class RetriedBranches {
       this.#resumed = { step, names: new Set([shortDigest(step.name)]) };
       this.#retriedNames.push(step.name);
       this.#hasRetries = true;
+      this.#hasFreedSlot = this.#shape.hasFreedSlot(step.id);
       this.silent.add(step);
     }
   }
@@ -83,7 +94,7 @@ export class RetriedBranches {
   /** Called when the resumed branch is idle. If its `catch` block has not run, no replay must wait for those calls. */
   dropReactions(wasCalled: (id: string) => boolean): void {
     const record = this.#record;
-    for (const id of this.#resumed ? record.reactionsTo(this.#resumed.step.id) : []) {
+    for (const id of this.#resumed ? this.#shape.reactionsTo(this.#resumed.step.id) : []) {
       if (wasCalled(id)) return;
       this.#reactionNames.add(record.get(id).name);
       if (record.get(id).obsolete === true) continue;
@@ -93,16 +104,16 @@ export class RetriedBranches {
   }
 
   /** Whether a retried branch may have put a call of this name ahead of this recorded one. */
-  mayHaveShifted({ id, name, reaction: { cause } }: BranchCall): boolean {
+  mayHaveShifted({ id, name, reaction: { cause, trigger } }: BranchCall): boolean {
     const [record, branches] = [this.#record, this.#branches];
     if (this.#retriedNames.length === 0 || HAS_ID.test(name) || !branches.isFanOut) return false;
-    const { after, follows = 0, shared } = record.get(id);
-    if ((branches.hasFailed && shared === undefined) || this.#reactionNames.has(shortDigest(name))) return false;
-    // Only the first calls of branches keep their order when a slot is freed earlier.
-    const isEarly = cause !== undefined && cause.id !== after && record.get(cause.id).retried === true;
-    if (isEarly && !record.namesBefore(shortDigest(name)).includes(undefined)) return true;
+    const [{ after, follows = 0, shared }, digest] = [record.get(id), shortDigest(name)];
+    if ((branches.hasFailed && shared === undefined) || this.#reactionNames.has(digest))
+      return false;
+    if ((cause?.id !== after || trigger !== undefined) && !this.#mayMove(digest)) return true;
     return (
       follows < this.silent.size &&
+      !this.#isDirect(digest) &&
       [...this.silent].some((one) => one.id !== after && branches.isDownstream(name, one.name))
     );
   }
@@ -110,25 +121,49 @@ export class RetriedBranches {
   /** Whether this new call shows that a retried branch has taken the number of another. */
   isSurplus({ name, reaction: { cause } }: BranchCall): boolean {
     if (!this.#hasRetries || cause === undefined || HAS_ID.test(name)) return false;
-    const [record, digest] = [this.#record, shortDigest(name)];
-    if (!record.hasName(digest) || this.#reactionNames.has(digest)) return false;
-    const isOld = record.fenceOf(cause.id) !== undefined && cause.call.stored !== undefined;
-    if (this.#order.hasJoined && isOld) return true;
-    if (!this.#retriedNames.includes(name)) return false;
+    const digest = shortDigest(name);
+    const [{ count, atStart }, { width }] = [this.#shape.countOf(digest), this.#branches];
+    if (count === 0 || this.#reactionNames.has(digest)) return false;
+    const isOld = this.#record.fenceOf(cause.id) !== undefined && cause.call.stored !== undefined;
+    const mayStartBranch = atStart > 0 && count < width && !this.#order.hasJoined;
+    if (isOld && !mayStartBranch && cause.call.hasFailed !== true) return true;
     // A queued branch that calls a name twice looks like two branches.
-    const [causes, { width }] = [record.namesBefore(digest), this.#branches];
-    const started = causes.filter((one) => one === undefined).length;
-    return started < width && causes.length >= width;
+    return this.#retriedNames.includes(name) && atStart < width && count >= width;
+  }
+
+  /** Whether a call keeps its number although it follows another outcome than before. */
+  #mayMove(name: string): boolean {
+    const [{ count, atStart }, { width }] = [this.#shape.countOf(name), this.#branches];
+    if (atStart === 0) return !this.isResuming && !this.#isDirect(name);
+    // Branches start in the order of their items, and so do the items of a pool of workers.
+    return count <= width || (atStart >= width && this.#hasFreedSlot);
+  }
+
+  get #shape(): BranchShape {
+    return (this.#lazyShape ??= new BranchShape(this.#record, this.#order.recorded));
+  }
+
+  /** Whether a call of this name may follow the outcome of another branch. */
+  #mayBeQueued(name: string): boolean {
+    return this.#shape.startsBranches(name) || this.#shape.causesOf(name).has(name);
+  }
+
+  /** Whether the record shows that it never does. */
+  #isDirect(name: string): boolean {
+    const shape = this.#shape;
+    return !this.#mayBeQueued(name) && (!shape.isLimited || shape.overtakesStarts(name));
   }
 
   #suffixFor(label: string, { step, names }: Resumed): string | undefined {
     const [record, name] = [this.#record, shortDigest(label)];
-    if (HAS_ID.test(label)) return record.hasName(name) ? undefined : "";
-    if (record.effectsOf(step.id).some((id) => record.get(id).name === name)) return undefined;
-    // Behind a limiter around single steps, a name also follows the outcomes of other branches.
-    const causes = record.namesBefore(name);
-    if (causes.includes(name) || causes.includes(undefined)) return undefined;
-    if (!HAS_ID.test(step.name) && !causes.every((cause) => names.has(cause))) return undefined;
+    if (HAS_ID.test(label))
+      return record.hasName(name) || this.#shape.startsBranches(shortDigest(kindOf(label)))
+        ? undefined
+        : "";
+    const wasEffect = this.#shape.followersOf(step.id).some((id) => record.get(id).name === name);
+    if (wasEffect || label === step.name || this.#mayBeQueued(name)) return undefined;
+    const followsOwn = [...this.#shape.causesOf(name)].every((cause) => names.has(cause));
+    if (!(followsOwn || HAS_ID.test(step.name) || this.#isDirect(name))) return undefined;
     names.add(name);
     return `@${nameIn(step.call.label).split("/").at(-1)}`;
   }

@@ -122,7 +122,9 @@ export class RetriedIterations {
   }
 
   #retryAfter(position: number): number {
-    this.#retries ??= Array.from(this.#log.markers("rerun:"), ([, marker]) => marker.position);
+    this.#retries ??= [...this.#log.markers("rerun:"), ...this.#log.markers("rolled-back:")]
+      .map(([, marker]) => marker.position)
+      .sort((a, b) => a - b);
     return this.#retries.find((one) => one > position) ?? 0;
   }
 

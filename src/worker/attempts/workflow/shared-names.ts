@@ -8,6 +8,7 @@ import { type Call, isStep, nameIn, type RecordedCall } from "../replay/calls.js
 import type { RunState } from "../replay/run-state.js";
 import type { StoredStep } from "../steps/step-log.js";
 import type { ResponseOrder, Turns } from "../replay/turns.js";
+import { kindOf } from "./blame.js";
 import { type BranchCall, Branches, HAS_ID } from "./branches.js";
 import type { CauseRecord } from "./cause-record.js";
 import { isResponse, OutcomeOrder, type PassedBy } from "./outcome-order.js";
@@ -425,6 +426,7 @@ export class SharedNames implements ResponseOrder {
     if (after === undefined || (isUnused && (hasMoved || this.#retried.silent.size > 0))) {
       this.#record.update(id, {
         ...{ name: shortDigest(name), after: causeOf(call) },
+        ...(HAS_ID.test(name) && { kind: shortDigest(kindOf(name)) }),
         ...(isNew && this.#extended.has(causeOf(call)) && { added: true }),
         ...(this.#retried.silent.size > 0 && { follows: this.#retried.silent.size }),
         ...(reaction.trigger === "io" && { io: true }),

@@ -10,6 +10,7 @@ import { parseResult, serializeResult, validatePolicy } from "../steps/step-argu
 import { tryIdOf } from "../steps/step-errors.js";
 import type { StepFunction, StepScope } from "../steps/step-function.js";
 import type { StoredStep } from "../steps/step-log.js";
+import { kindOf } from "./blame.js";
 import { CauseRecord } from "./cause-record.js";
 import { ChildRecord } from "./child-record.js";
 import { type ChildReader, ChildResults, type InvokedChild } from "./child-results.js";
@@ -136,6 +137,7 @@ export class Workflow {
       throw new NonRetryableError(
         `ctx.step("${given}"): undo is not supported in a nested step; move it to step "${sequence.scope.name}"`,
       );
+    if (policy.undo !== undefined) this.errors.blame.undoableKinds.add(kindOf(given));
     const numbered = sequence.nameOf(StepKind.RUN, given);
     const { name } = generationsOf(run.log, numbered);
     const takesSignal = (options ?? this.#defaults.timeoutMs) !== undefined;
@@ -340,7 +342,7 @@ export class Workflow {
       const run = this.#run;
       if (scope !== undefined) run.functions.interrupt(scope);
       // A run that is ending no longer holds outcomes back, so its order proves nothing.
-      if (run.isInterrupted) return sequence.close();
+      if (scope === undefined ? run.suspender.isEnding : run.isInterrupted) return sequence.close();
       if (this.#isStrict) run.diverge(sharedNameError(name, run.options.task.id, sequence));
       else {
         run.isRestarting = true;
