@@ -2,7 +2,7 @@
 import type { StepPageJson } from "./resources/step.js";
 
 export const COMPENSATION_WARNING =
-  "Their effects are not undone. If one of them compensated an earlier step, retry from that earlier step.";
+  "This runs no undos. If one of them reversed an earlier step in a catch block, retry from that earlier step.";
 
 /**
  * The committed steps, sleeps and waits that a retry would discard. Undefined if the node cannot preview a retry.

@@ -7,6 +7,7 @@ import type { StoredStep } from "../../worker/attempts/steps/step-log.js";
 import { type SettledOutcome, Steps, TaskSnoozed } from "../../worker/attempts/steps/steps.js";
 import { ThreadRuns } from "../../worker/attempts/steps/thread-runs.js";
 import { enableTimerHook, observeTimers } from "../../worker/attempts/steps/timer-hook.js";
+import { StaleResultError } from "../../worker/attempts/workflow/final-errors.js";
 import type { MemorySteps } from "./memory-steps.js";
 
 /** How long the handler's own timers and I/O may take before simulated time moves on. */
@@ -58,8 +59,11 @@ export class SimulatedRuns {
       const { run } = this.#latestSteps;
       thread.onAttemptFinished();
       run.close();
-      if (runOutcome.kind === "diverged") throw runOutcome.error;
-      if (runOutcome.kind === "settled") {
+      if (runOutcome.kind === "diverged") {
+        const { error } = runOutcome;
+        if (!(error instanceof StaleResultError && this.#store.startRollback())) throw error;
+        this.#rollbackCause = error;
+      } else if (runOutcome.kind === "settled") {
         const { isThrown, value } = runOutcome;
         if (!isThrown) return value;
         const isDead =

@@ -98,28 +98,37 @@ describe("undo", () => {
     },
   );
 
-  test.for([1, 3])("passes the calls that a deploy has added to %i branches", async (length) => {
-    const { done, act, call } = service();
-    const task = workflowTask(async (ctx) => {
-      const isNew = monotonicMs() > 1_000;
-      const branch = async (_: unknown, id: number) => {
-        if (isNew) {
-          await act(ctx, `audit${id}`);
-          await ctx.sleep(`pause${id}`, 10);
-          await ctx.waitForEvent(`approval${id}`);
-          await ctx.invoke("check", id, { key: String(id) });
-        }
-        await act(ctx, `charge${id}`, { undo: () => call(`refund${id}`) });
-      };
-      await Promise.all(Array.from({ length }, branch));
-      await ctx.sleep("cooling-off", 100_000);
-    });
-    task.injectAt(5_000, "cancel");
+  test.for([
+    [1, false],
+    [3, false],
+    [1, true],
+  ] as const)(
+    "passes the calls that a deploy has added to %i branches (started: %s)",
+    async ([length, hasStarted]) => {
+      const { done, act, call } = service();
+      const task = workflowTask(async (ctx) => {
+        const isNew = monotonicMs() > 1_000;
+        const branch = async (_: unknown, id: number) => {
+          if (isNew) {
+            await ctx.sleep(`pause${id}`, 100_000);
+            await act(ctx, `audit${id}`);
+            await ctx.waitForEvent(`approval${id}`);
+            await ctx.invoke("check", id, { key: String(id) });
+            await ctx.waitForChildren();
+          }
+          await act(ctx, `charge${id}`, { undo: () => call(`refund${id}`) });
+        };
+        await Promise.all(Array.from({ length }, branch));
+        await ctx.sleep("cooling-off", 100_000);
+      });
+      if (hasStarted) task.injectAt(1_500, "crash");
+      task.injectAt(5_000, "cancel");
 
-    expect(await task.finish()).toBe(CANCELLED);
-    expect(done.slice(length)).toEqual(["refund2", "refund1", "refund0"].slice(-length));
-    expect(task.children.size).toBe(0);
-  });
+      expect(await task.finish()).toBe(CANCELLED);
+      expect(done.slice(length)).toEqual(["refund2", "refund1", "refund0"].slice(-length));
+      expect(task.children.size).toBe(0);
+    },
+  );
 
   test("fails if it uses the result of a step that a deploy has added", async () => {
     const { done, act, call } = service();
@@ -148,6 +157,19 @@ describe("undo", () => {
     expect([fences.length, new Set(fences).size]).toEqual([5, 5]);
   });
 
+  test("that outlasts the task's timeout is named, and the others run", async () => {
+    const { done, act, call } = service();
+    const task = workflowTask(async (ctx, { io }) => {
+      await act(ctx, "book", { undo: () => call("unbook") });
+      await act(ctx, "charge", { undo: () => io(3_000) });
+      await ctx.sleep("cooling-off", 10_000);
+    });
+    Object.assign(task, { timeoutMs: 2_000, maxAttempts: 1 }).injectAt(5_000, "cancel");
+
+    expect(await task.finish()).toMatchObject(deadWith('the undo of step "charge" failed'));
+    expect(done).toEqual(["book", "charge", "unbook"]);
+  });
+
   describe("followed by a retry", () => {
     async function retried(label: (reservation: string) => unknown, step = 1) {
       const { done, call, act } = service({ charge: 3 });
@@ -171,6 +193,46 @@ describe("undo", () => {
       expect(done.splice(0)).toEqual(["label", "release R-1", "release R-2"]);
       expect(await task.retry()).toMatchObject(COMPLETED);
       expect([done, task.notices]).toEqual([["charge"], ["kept-result:label"]]);
+    });
+
+    test.for([
+      ["invoke", { key: "k" }],
+      ["submit", { key: "k" }],
+      ["submit", {}],
+    ] as const)("stops if the child of %s %j has received one", async ([method, options]) => {
+      const { done, call, act } = service({ charge: 3 });
+      let count = 10;
+      const task = workflowTask(async (ctx) => {
+        const id = await ctx.step("reserve", () => (count += 1), {
+          undo: (one) => call(`release ${one}`),
+        });
+        await ctx[method]("ship", { id }, options);
+        await act(ctx, "charge");
+      });
+      await task.finish();
+
+      expect(await task.retry()).toMatchObject(deadWith("--from-step 'reserve'"));
+      expect(done).toEqual(["release 11", "release 12"]);
+    });
+
+    test("runs a failed step again that only other branches have followed", async () => {
+      const [{ call }, held] = [service({ book1: 1 }), [] as string[]];
+      const undo = (key: string) => held.splice(held.indexOf(key), 1);
+      const task = workflowTask(async (ctx, { io }) => {
+        const limit = limiter(2);
+        const branch = async (id: number) => {
+          for (const name of ["load", "book"]) {
+            const act = () =>
+              io(20 + id).then(() => (call(name + id), held.push(name + id), name + id));
+            await ctx.step(name, act, { undo, maxAttempts: 1 });
+          }
+        };
+        await Promise.all([0, 1, 2, 3].map((id) => limit(() => branch(id))));
+      });
+      await task.finish();
+
+      expect(await task.retry()).toMatchObject(COMPLETED);
+      expect([held.length, new Set(held).size]).toEqual([8, 8]);
     });
 
     test.for([

@@ -49,7 +49,6 @@ const HOP_MS = 2;
 const TAKEOVER_MS = 1_000;
 const PROVISIONAL_MS = 60_000;
 const CHILD_MS = 700;
-const MAX_ATTEMPTS = 3;
 let processCount = 0;
 
 class WorkerProcess implements Process {
@@ -89,6 +88,7 @@ export class SimulatedTask {
   handler: SimulatedHandler;
   isWorkflow = false;
   backoffMs = 600;
+  maxAttempts = 3;
   /** Only the SDK sees it. `injectAt` makes a run time out. */
   timeoutMs = 0;
   options: WorkflowOptions = {};
@@ -270,7 +270,7 @@ export class SimulatedTask {
         taskId,
         fence,
         attempt: this.#attempt,
-        maxAttempts: MAX_ATTEMPTS,
+        maxAttempts: this.maxAttempts,
         ...(this.timeoutMs > 0 && { timeoutMs: this.timeoutMs }),
         resumed: fence > 1,
       }),
@@ -308,7 +308,7 @@ export class SimulatedTask {
     } else if (
       result.kind === "failure" &&
       result.failure.retryable &&
-      this.#attempt < MAX_ATTEMPTS
+      this.#attempt < this.maxAttempts
     ) {
       this.#attempt += 1;
       startTimer(TAKEOVER_MS, () => this.#assign());

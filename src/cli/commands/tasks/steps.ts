@@ -89,7 +89,7 @@ export async function showRemedy(id: string, options: ClientOptions): Promise<vo
 /** These follow all reasons, because one of them may rule the command out. */
 export function commandLines(reasons: readonly ReasonJson[]): string[] {
   const condition = reasons.some(({ code }) => code === "error_handled")
-    ? "if no step was reversed, "
+    ? "if no catch block reversed a step, "
     : "";
   return reasons.flatMap(({ command }) =>
     command === undefined ? [] : `  ${condition}fix the cause, then run: ${textOf(command)}`,

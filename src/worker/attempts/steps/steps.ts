@@ -218,8 +218,12 @@ export class Steps {
     const check = start(descendants);
     const call = run.begin("waitForChildren");
     const stored = findCheckpoint(run.log, Number.parseInt(call.key, 10));
-    const admitted = this.workflow?.admitRequest(undefined, stored === undefined);
-    if (admitted !== undefined) await admitted;
+    const admitted = this.workflow?.admitRequest(undefined, stored === undefined, call);
+    try {
+      if (admitted !== undefined) await admitted;
+    } catch (error) {
+      return placeholderFor(error);
+    }
     this.workflow?.errors.blame.onWait();
     const { value, position } = await this.#sendInOrder(call.label, check)
       .then((finished) => finished ?? this.#watch({ children: true, descendants, check }))

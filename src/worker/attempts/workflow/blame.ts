@@ -1,6 +1,7 @@
 // Chooses the step errors that a task has died of, which `retry --failed` discards. Running any other failed step again
 // could duplicate its fallback.
 import { failureOf } from "../outcome.js";
+import { nameIn } from "../replay/calls.js";
 import { sourcesOf } from "../steps/step-errors.js";
 
 export interface Suspect {
@@ -17,13 +18,14 @@ export interface Suspect {
 export class Blame<Received extends Suspect> {
   /** In the order in which they arrived. */
   readonly received: Received[] = [];
-  readonly undoableKinds = new Set<string>();
   /** Whether the handler has thrown directly after an outcome, rather than after I/O that may have failed. */
   isDeliberate = true;
   /** How many errors preceded the handler's last wait. */
   #beforeWait = 0;
   /** How many errors preceded the last call that may be a hand-written compensation. */
   #beforeCompensation = 0;
+  /** The names, without numbers, that have an undo or have preceded every error. */
+  readonly #forwardNames = new Set<string>();
   /** By kind; see `kindOf`. The other fields describe the first call. */
   readonly #usages = new Map<
     string,
@@ -43,13 +45,21 @@ export class Blame<Received extends Suspect> {
     this.#usages.set(kind, usage);
     usage.count += 1;
     if (!followsError) this.#regularKinds.add(kind);
-    if (usage.errorsBefore > 0 && !this.undoableKinds.has(kind))
+    if (this.received.length === 0) this.addForward(nameIn(label));
+    else if (!this.#forwardNames.has(withoutNumbers(nameIn(label))))
       this.#beforeCompensation = this.received.length;
   }
 
-  /** The errors after which every call has an undo, or is of a kind that preceded all errors. */
+  /** Records that calls of this name are not compensations. */
+  addForward(name: string): void {
+    this.#forwardNames.add(withoutNumbers(name));
+  }
+
+  /** The errors that only the ordinary calls of other branches have followed. */
   get uncompensated(): Received[] {
-    return this.received.slice(this.#beforeCompensation);
+    return this.received
+      .slice(this.#beforeCompensation)
+      .filter(({ section }) => section !== undefined);
   }
 
   onWait(): void {
@@ -144,4 +154,8 @@ export class Blame<Received extends Suspect> {
 /** What the steps of different items have in common, such as `send` in `send#2` or in the label `step "send:17"`. */
 export function kindOf(name: string): string {
   return /^(?:\w+ ")?(?:.*\/(?=\p{L}))?([\p{L} _-]*)/u.exec(name)?.[1] ?? "";
+}
+
+function withoutNumbers(name: string): string {
+  return name.replaceAll(/[#~]?\d+/g, "");
 }

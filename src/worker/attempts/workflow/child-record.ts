@@ -16,6 +16,7 @@ import { tryIdOf } from "../steps/step-errors.js";
 import type { StepScope } from "../steps/step-function.js";
 import type { StoredStep } from "../steps/step-log.js";
 import { unobserved } from "../steps/timer-hook.js";
+import type { KeptResults } from "./kept-results.js";
 import type { Trace } from "./patches.js";
 import type { Effect } from "./recorded-path.js";
 import { isReplacedChild } from "./undo-record.js";
@@ -58,10 +59,14 @@ interface ChildCall {
   readonly claims: Claims | undefined;
 }
 
+export interface Submission extends Required<Effect> {
+  /** Unlike the slot, it stays the same if the child is replaced. */
+  readonly identity: string;
+  readonly dataJson: string;
+}
+
 /** Sends a request of the handler. A workflow's submission also names its child. */
-export type PreparedRequest<Value> = (() => Promise<Value>) & {
-  readonly child?: Required<Effect> & { readonly identity: string };
-};
+export type PreparedRequest<Value> = (() => Promise<Value>) & { readonly child?: Submission };
 
 export class ChildRecord {
   /** The markers of the children outside steps. */
@@ -72,6 +77,7 @@ export class ChildRecord {
   readonly positions = new Map<string, number>();
   readonly submitting = new Set<Promise<unknown>>();
   readonly #run: RunState;
+  readonly #kept: KeptResults;
   readonly #markWorkflow: () => void;
   readonly #entries = new Map<string, Entry>();
   /** The recorded slots of each group. */
@@ -86,7 +92,8 @@ export class ChildRecord {
   /** Keeps submissions in call order, although only some wait for a write. */
   #identified: Promise<unknown> | undefined;
 
-  constructor(run: RunState, markWorkflow: () => void) {
+  constructor(run: RunState, kept: KeptResults, markWorkflow: () => void) {
+    this.#kept = kept;
     this.#run = run;
     this.#markWorkflow = markWorkflow;
     const retries = Array.from(run.log.markers("retried:"), ([, marker]) => marker);
@@ -169,7 +176,9 @@ export class ChildRecord {
       this.submitting.add(submission);
       return submission.finally(() => this.submitting.delete(submission));
     };
-    return Object.assign(send, { child: { name: type, slot, identity } });
+    return Object.assign(send, {
+      child: { name: type, slot, identity, dataJson: request.dataJson },
+    });
   }
 
   /** Starts to write the new entries. They are durable before the handler's next effect. */
@@ -230,11 +239,13 @@ export class ChildRecord {
     // The other calls of this turn may claim the remaining children.
     await endOfMicrotasks();
     if (claims.unclaimed.size === 0) return { slot, group: claims.group };
+    const [unclaimed = ""] = claims.unclaimed;
     this.#run.diverge(
-      new ReplayDivergedError(
-        `a child of type "${request.type}" has new data, while an earlier child of that type has not been submitted again, ` +
-          "so it could be that child or another. Give each child a { key }, such as the ID of its row",
-      ),
+      this.#kept.unmatchedError(request.type, this.positionOf(unclaimed)) ??
+        new ReplayDivergedError(
+          `a child of type "${request.type}" has new data, while an earlier child of that type has not been submitted again, ` +
+            "so it could be that child or another. Give each child a { key }, such as the ID of its row",
+        ),
     );
     return undefined;
   }

@@ -71,10 +71,6 @@ export class FinalErrors implements ErrorRules {
     return used;
   }
 
-  hasFailed(step: string): boolean {
-    return this.#countOf(step) > 0;
-  }
-
   nextId(step: string): string {
     return tryIdOf(step, this.#countOf(step) + 1);
   }

@@ -5,11 +5,11 @@
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import { shellQuote } from "../../../contract/presentation.js";
 import type { RunState } from "../replay/run-state.js";
-import { tryIdOf } from "../steps/step-errors.js";
-import type { StoredStep } from "../steps/step-log.js";
 import { StaleResultError } from "./final-errors.js";
 import { generationsOf } from "./undo-record.js";
 
+/** The task has stopped for a stale result, so an operator's retry accepts them. */
+const STALE_MARKER = "stale";
 const WORD = /[\p{L}\p{N}]+/gu;
 
 /** An undone result that differs from its replacement. */
@@ -20,11 +20,38 @@ interface Change {
   readonly to: number;
 }
 
+/** Finds the IDs of changed results in other JSON. */
+class IdIndex {
+  /** By their first word with a digit. */
+  readonly #ids = new Map<string, (Change & { readonly text: string })[]>();
+
+  /** Adds the IDs that only the first result has. */
+  add(change: Change, json: string, otherJson: string): void {
+    const others = leavesOf(otherJson);
+    for (const text of leavesOf(json)) {
+      const word = text.match(WORD)?.find((one) => /\d/.test(one));
+      if (word === undefined || text.length < 2 || others.has(text)) continue;
+      this.#ids.set(word, [...(this.#ids.get(word) ?? []), { ...change, text }]);
+    }
+  }
+
+  /** The step whose ID appears in the JSON of a record at this position. */
+  sourceOf(json: string, position: number): string | undefined {
+    for (const leaf of leavesOf(json)) {
+      const source = (leaf.match(WORD) ?? [])
+        .flatMap((word) => this.#ids.get(word) ?? [])
+        .find((one) => covers(one, position) && leaf.includes(one.text));
+      if (source !== undefined) return source.step;
+    }
+    return undefined;
+  }
+}
+
 export class KeptResults {
   readonly #run: RunState;
   readonly #changes: Change[] = [];
-  /** The values that only an undone result has, by their first word with a digit. */
-  readonly #withdrawn = new Map<string, (Change & { readonly text: string })[]>();
+  readonly #oldIds = new IdIndex();
+  readonly #newIds = new IdIndex();
   #hasReported = false;
 
   constructor(run: RunState) {
@@ -36,54 +63,64 @@ export class KeptResults {
     for (const { value = "", position, undoneAt } of generationsOf(this.#run.log, step).undone) {
       if (value === json) continue;
       const change = { step, from: position, to: undoneAt };
-      const current = leavesOf(json);
       this.#changes.push(change);
-      for (const text of leavesOf(value)) {
-        const word = text.match(WORD)?.find((one) => /\d/.test(one));
-        if (word === undefined || text.length < 2 || current.has(text)) continue;
-        this.#withdrawn.set(word, [...(this.#withdrawn.get(word) ?? []), { ...change, text }]);
-      }
+      this.#oldIds.add(change, value, json);
+      this.#newIds.add(change, json, value);
     }
   }
 
   /** Call it before the handler receives a stored result. Returns whether it has stopped the run. */
-  check(name: string): boolean {
-    const { log, options } = this.#run;
-    const result = this.#changes.length > 0 ? log.find(StepKind.RUN, name) : undefined;
+  checkStep(name: string, isChild: boolean): boolean {
+    const result = this.#changes.length > 0 ? this.#run.log.find(StepKind.RUN, name) : undefined;
     if (result === undefined) return false;
-    const source = this.#sourceOf(result);
-    const marker = `stale:${tryIdOf(name, result.fence)}`;
-    if (source === undefined || log.findMarker(marker) !== undefined) {
-      this.onKept(name, result.position);
-      return false;
-    }
-    const command = `taskmesh retry ${options.task.id}`;
-    this.#run.beforeNextEffect(log.appendMarker(marker), "a stale result");
-    this.#run.diverge(
-      new StaleResultError(
-        `step "${name}" holds a value of step "${source}", which was undone and now has another result. ` +
-          `To repeat it and all later steps, run: ${command} --from-step ${shellQuote(name)}. ` +
-          `To keep its result, run: ${command}`,
-      ),
+    const source = this.#oldIds.sourceOf(result.value ?? "", result.position);
+    return this.#keep(
+      name,
+      result.position,
+      source && this.#problem(`step "${name}"`, source, isChild ? source : name),
     );
-    return true;
   }
 
-  /** Reports the first step or child that followed an outdated result. */
-  onKept(name: string, position: number): void {
-    if (this.#hasReported || !this.#changes.some((change) => covers(change, position))) return;
-    this.#hasReported = true;
-    this.#run.log.addNotice("kept-result", name);
+  /** The same for a submission. If its data has a new ID, the existing child has received the old one. */
+  checkChild(
+    { name, dataJson }: { name: string; dataJson: string },
+    position: number | undefined,
+  ): boolean {
+    if (this.#changes.length === 0 || position === undefined) return false;
+    const source = this.#newIds.sourceOf(dataJson, position);
+    return this.#keep(name, position, source && this.#problem(`a child of type "${name}"`, source));
   }
 
-  #sourceOf({ value = "", position }: StoredStep): string | undefined {
-    for (const leaf of leavesOf(value)) {
-      const source = (leaf.match(WORD) ?? [])
-        .flatMap((word) => this.#withdrawn.get(word) ?? [])
-        .find((one) => covers(one, position) && leaf.includes(one.text));
-      if (source !== undefined) return source.step;
+  /** For a child without a key whose data has changed. No call could receive it, so it cannot be kept. */
+  unmatchedError(type: string, position = -1): Error | undefined {
+    const change = this.#changes.find((one) => covers(one, position));
+    return change && new StaleResultError(this.#problem(`a child of type "${type}"`, change.step));
+  }
+
+  #keep(name: string, position: number, problem: string | undefined): boolean {
+    const run = this.#run;
+    if (problem !== undefined && run.log.findMarker(STALE_MARKER) === undefined) {
+      run.beforeNextEffect(run.log.appendMarker(STALE_MARKER), "a stale result");
+      run.diverge(
+        new StaleResultError(
+          `${problem}. To keep all such results, run: taskmesh retry ${run.options.task.id}`,
+        ),
+      );
+      return true;
     }
-    return undefined;
+    if (!this.#hasReported && this.#changes.some((change) => covers(change, position))) {
+      this.#hasReported = true;
+      run.log.addNotice("kept-result", name);
+    }
+    return false;
+  }
+
+  /** @param from the record of a child precedes its result, so only a retry from an earlier step replaces it */
+  #problem(subject: string, source: string, from = source): string {
+    return (
+      `${subject} holds a value of step "${source}", which was undone and now has another result. ` +
+      `To repeat "${from}" and all later steps, run: taskmesh retry ${this.#run.options.task.id} --from-step ${shellQuote(from)}`
+    );
   }
 }
 

@@ -33,6 +33,8 @@ export class RecordedPath {
   readonly #run: RunState;
   readonly #earlier = new Map<string, Detour>();
   readonly #reached = new Set<string>();
+  /** The first position of each earlier detour. */
+  readonly #startedAt = new Map<string, number>();
   #current: Detour | undefined;
 
   constructor(run: RunState, hasChild: (slot: string) => boolean) {
@@ -46,12 +48,19 @@ export class RecordedPath {
       slot === undefined
         ? log.find(StepKind.RUN, name) !== undefined && !isUndone(log, name)
         : hasChild(slot);
-    for (const [, { value = "" }] of log.markers("detour:")) {
+    for (const [, { value = "", position }] of log.markers("detour:")) {
       const detour = JSON.parse(value) as Detour;
       const effects = detour.effects.filter(isCommitted);
+      if (!this.#earlier.has(detour.skipped)) this.#startedAt.set(detour.skipped, position);
       if (detour.hasRejoined !== true) this.#earlier.set(detour.skipped, { ...detour, effects });
       else this.#earlier.delete(detour.skipped);
     }
+  }
+
+  /** Whether a deploy may have added an unfinished call: it has no record, or one from a detour. */
+  mayBeAdded(position: number | undefined): boolean {
+    if (position === undefined) return true;
+    return [...this.#earlier.keys()].some((key) => (this.#startedAt.get(key) ?? 0) < position);
   }
 
   /** Call it for each step, wait and child outside steps, before it can have an effect. */

@@ -31,9 +31,17 @@ const PATIENCE_MS = { sequential: POLL_MS, parallel: 10_000, limiter: 300_000 };
 const RELEASE_AFTER_MS = 5_000;
 /** Once undos have used this much of the task's timeout, the next one starts in a new run. */
 const MAX_TIMEOUT_SHARE = 0.1;
+const LAST_UNDO_SHARE = 0.85;
 const MAX_NAMED_PROBLEMS = 5;
 
 type Result = Pick<StoredStep, "value" | "fence">;
+
+export interface UnfinishedCall {
+  readonly name: string;
+  /** The position of its record, if it has one. */
+  readonly startedAt?: number | undefined;
+  readonly call: Call | undefined;
+}
 
 class SkippedCall extends Error {
   constructor(name: string) {
@@ -63,8 +71,8 @@ export class Rollback {
   /** Undefined for a step from which a deploy has removed the undo. */
   readonly #undos = new Map<string, ((result: Result) => Promise<Outcome>) | undefined>();
   readonly #snooze: () => void;
-  /** The calls that the task has never started. Undefined once the replay skips them. */
-  #untried: (() => void)[] | undefined = [];
+  /** The stopped calls that a deploy may have added. Undefined once the replay skips them. */
+  #added: (() => void)[] | undefined = [];
   readonly #skipped: string[] = [];
   #isCollecting = true;
   #firstUndoAtMs: number | undefined;
@@ -107,7 +115,7 @@ export class Rollback {
     const runUndo = async ({ value }: Result): Promise<Outcome> => {
       const run = (signal: AbortSignal): Promise<void> =>
         Promise.resolve(undo?.(parseResult(value), signal)).then(() => undefined);
-      const step = { name: shorten(`undo:${name}`), run, policy, sequence };
+      const step = { name: shorten(`undo:${name}`), run, policy: this.#limit(policy), sequence };
       return this.#tries.find(step.name) ?? (await this.#tries.run(step, {})) ?? never();
     };
     // The undo runs in the async context of its step, which middleware may have set up.
@@ -116,14 +124,14 @@ export class Rollback {
   }
 
   /**
-   * Stops a call that the task has never started. If undos then remain out of reach, a deploy has probably added it.
-   * @throws SkippedCall in that case
+   * Stops a call that a deploy may have added.
+   * @throws SkippedCall if undos remain out of reach otherwise
    */
-  async skip(name: string, isParallel: boolean, call: Call | undefined): Promise<never> {
-    const untried = this.#untried;
-    if (untried !== undefined) {
+  async skip({ name, call }: UnfinishedCall, isParallel: boolean): Promise<never> {
+    const added = this.#added;
+    if (added !== undefined) {
       this.onStopped(isParallel, undefined);
-      await new Promise<void>((resolve) => untried.push(resolve));
+      await new Promise<void>((resolve) => added.push(resolve));
     }
     if (!this.needsReplay || this.#skipped.push(name) > STEP_LIMITS.steps) {
       this.onStopped(isParallel, undefined);
@@ -144,16 +152,12 @@ export class Rollback {
     const run = this.#run;
     await run.suspender.track(async () => {
       await this.#awaitReplay();
-      const untried = this.#untried ?? [];
-      if (
-        this.#undos.size === this.#expected.size ||
-        untried.length === 0 ||
-        run.suspender.isEnding
-      )
+      const added = this.#added ?? [];
+      if (this.#undos.size === this.#expected.size || added.length === 0 || run.suspender.isEnding)
         return;
-      this.#untried = undefined;
+      this.#added = undefined;
       if (this.#stop?.isParallel === false) this.#stop = undefined;
-      for (const resolve of untried) resolve();
+      for (const resolve of added) resolve();
       await this.#awaitReplay();
     });
     const { error } = this.#thrown ?? {};
@@ -189,6 +193,16 @@ export class Rollback {
       `${problems.join("; ")}${omitted > 0 ? `; and ${omitted} more` : ""}. ` +
         `To continue the rollback, run: taskmesh retry ${run.options.task.id}`,
     );
+  }
+
+  /** An undo that outlasts the task's timeout must fail by name, and let the others run. */
+  #limit(policy: Step["policy"]): Step["policy"] {
+    const { timeoutMs } = this.#run.options;
+    if (timeoutMs === undefined || !this.#run.isLastAttempt) return policy;
+    return {
+      ...policy,
+      timeoutMs: Math.min(policy.timeoutMs ?? Infinity, Math.ceil(timeoutMs * LAST_UNDO_SHARE)),
+    };
   }
 
   #mayHaveEffect(name: string, announcement: Announcement): boolean {

@@ -10,9 +10,8 @@ import { parseResult, serializeResult, validatePolicy } from "../steps/step-argu
 import { tryIdOf } from "../steps/step-errors.js";
 import type { StepFunction, StepScope } from "../steps/step-function.js";
 import type { StoredStep } from "../steps/step-log.js";
-import { kindOf } from "./blame.js";
 import { CauseRecord } from "./cause-record.js";
-import { ChildRecord } from "./child-record.js";
+import { ChildRecord, type Submission } from "./child-record.js";
 import { type ChildReader, ChildResults, type InvokedChild } from "./child-results.js";
 import type { WorkflowOptions } from "./declaration.js";
 import { EventWaits } from "./event-waits.js";
@@ -20,10 +19,17 @@ import { FinalErrors } from "./final-errors.js";
 import { KeptResults } from "./kept-results.js";
 import type { PassedBy } from "./outcome-order.js";
 import { type Effect, RecordedPath } from "./recorded-path.js";
-import { Rollback } from "./rollback.js";
+import { firstPositionOf } from "./retried-iterations.js";
+import { Rollback, type UnfinishedCall } from "./rollback.js";
 import { Sequence } from "./sequence.js";
 import { type Outcome, StepTries } from "./step-tries.js";
-import { announcementsIn, announceTry, generationsOf, isRollingBack } from "./undo-record.js";
+import {
+  type Announcement,
+  announcementsIn,
+  announceTry,
+  generationsOf,
+  isRollingBack,
+} from "./undo-record.js";
 
 /** Makes the task's later replays strict. See outcome-order.ts. */
 const STRICT_MARKER = "strict";
@@ -52,7 +58,7 @@ export class Workflow {
   readonly #kept: KeptResults;
   readonly #top: Sequence;
   readonly #nested = new Map<StepScope, Sequence>();
-  readonly #announced: ReadonlyMap<string, unknown>;
+  readonly #announced: ReadonlyMap<string, Announcement>;
   readonly #outerSteps: ReadonlySet<unknown>;
   readonly #isStrict: boolean;
   #childResults: ChildResults | undefined;
@@ -84,12 +90,12 @@ export class Workflow {
       log.findMarker(STRICT_MARKER) !== undefined ||
       (log.lastPositionOf("rolled-back:") >= 0 && !this.#causes.isEmpty) ||
       (log.lastPositionOf("rerun:") >= 0 && this.#causes.hasSharedNames());
-    this.children = new ChildRecord(run, () => this.#mark());
+    this.#kept = new KeptResults(run);
+    this.children = new ChildRecord(run, this.#kept, () => this.#mark());
     this.path = new RecordedPath(run, (slot) => this.children.has(slot));
     run.sequencer = this.#top = this.#createSequence(undefined);
     run.errors = this.errors = new FinalErrors(run);
     this.#tries = new StepTries(run, this.errors, this.children, snooze);
-    this.#kept = new KeptResults(run);
     if (isRollingBack(log))
       this.rollback = new Rollback(run, this.errors, this.#tries, this.#top.names, snooze);
     run.countsConsecutiveFailures = options.resetAttempts === true;
@@ -137,7 +143,7 @@ export class Workflow {
       throw new NonRetryableError(
         `ctx.step("${given}"): undo is not supported in a nested step; move it to step "${sequence.scope.name}"`,
       );
-    if (policy.undo !== undefined) this.errors.blame.undoableKinds.add(kindOf(given));
+    if (policy.undo !== undefined) this.errors.blame.addForward(given);
     const numbered = sequence.nameOf(StepKind.RUN, given);
     const { name } = generationsOf(run.log, numbered);
     const takesSignal = (options ?? this.#defaults.timeoutMs) !== undefined;
@@ -179,26 +185,29 @@ export class Workflow {
     const isOpen =
       stored?.status === StepStatus.WAITING &&
       this.#run.log.findMarker(`order:${stored.position}`) === undefined;
-    await this.#admit(
-      undefined,
-      stored === undefined || (isOpen && this.rollback !== undefined),
-      stored ? undefined : nameIn(call.label),
+    await this.#admit(undefined, stored === undefined || (isOpen && this.rollback !== undefined), {
+      name: nameIn(call.label),
+      startedAt: stored?.position,
       call,
-    );
+    });
   }
 
   /** Returns a promise unless a submission, or a wait for children, may continue immediately. */
-  admitRequest(effect: Effect | undefined, isNew: boolean): Promise<void> | undefined {
+  admitRequest(
+    effect: Submission | undefined,
+    isNew: boolean,
+    call?: Call,
+  ): Promise<void> | undefined {
     if (this.#run.isInStep) {
       this.errors.onCall(undefined, this.#sequence);
       return undefined;
     }
     this.#top.names.branches.joinIfAlone();
-    if (effect?.slot !== undefined)
-      this.#kept.onKept(effect.name, this.children.positionOf(effect.slot) ?? -1);
+    if (effect && this.#kept.checkChild(effect, this.children.positionOf(effect.slot)))
+      return never();
     const settled = isNew ? this.#top.names.admitEffect() : undefined;
     const admit = (): Promise<never> | undefined =>
-      this.#admit(effect, isNew, isNew ? effect?.name : undefined);
+      this.#admit(effect, isNew, { name: effect?.name ?? "waitForChildren", call });
     return settled?.then(admit) ?? admit();
   }
 
@@ -256,16 +265,15 @@ export class Workflow {
     else await run.ready();
     const stored = this.#tries.find(name);
     call.stored = stored && run.log.steps[stored.position];
-    const hasEffects = this.#outerSteps.has(name) || this.#announced.has(name);
     await sequence.admit(call, {
       stored,
       isRerun: !stored && errors.onStart(call, name),
-      hasEffects,
+      hasEffects: this.#outerSteps.has(name) || this.#announced.has(name),
     });
     if (!isNested && !(onAdmitted?.() === true && stored)) {
-      const wasStarted =
-        stored !== undefined || hasEffects || !onAdmitted || errors.hasFailed(name);
-      await this.#admit({ name }, !stored, wasStarted ? undefined : name, call);
+      const startedAt =
+        this.#announced.get(name)?.position ?? firstPositionOf(run.log, StepKind.RUN, name);
+      await this.#admit({ name }, !stored, { name, startedAt, call });
     }
     const { branches } = sequence.names;
     const retried = sequence.numbering.retried.shiftedBy(
@@ -273,9 +281,9 @@ export class Workflow {
       branches.section,
       branches.isParallel,
     );
-    if (retried !== undefined) run.diverge(shiftedError(given, retried, run.options.task.id));
+    if (retried !== undefined) run.diverge(shiftedError(given, run, retried));
     if (!stored && run.isAbandoned) return sequence.halt();
-    if (this.#kept.check(name)) return sequence.halt();
+    if (this.#kept.checkStep(name, name.startsWith("child:"))) return sequence.halt();
     const outcome = stored ?? (await produce(call).catch(this.#abandon));
     if (outcome === undefined) return sequence.halt();
     call.hasFailed = "error" in outcome;
@@ -295,16 +303,15 @@ export class Workflow {
     throw outcome.error;
   }
 
-  /** @param untried the name of a call that the task has never started */
   #admit(
     effect: Effect | undefined,
     isNew: boolean,
-    untried: string | undefined,
-    call?: Call,
+    unfinished: UnfinishedCall,
   ): Promise<never> | undefined {
     const [{ rollback }, { isParallel }] = [this, this.#top.names.branches];
     if (rollback === undefined) this.path.onCall(effect, isNew, isParallel);
-    else if (untried !== undefined) return rollback.skip(untried, isParallel, call);
+    else if (isNew && this.path.mayBeAdded(unfinished.startedAt))
+      return rollback.skip(unfinished, isParallel);
     else if (isNew || !rollback.needsReplay) return this.block();
     return this.#run.isAbandoned ? never() : undefined;
   }
@@ -343,7 +350,7 @@ export class Workflow {
       if (scope !== undefined) run.functions.interrupt(scope);
       // A run that is ending no longer holds outcomes back, so its order proves nothing.
       if (scope === undefined ? run.suspender.isEnding : run.isInterrupted) return sequence.close();
-      if (this.#isStrict) run.diverge(sharedNameError(name, run.options.task.id, sequence));
+      if (this.#isStrict) run.diverge(sharedNameError(name, run, sequence));
       else {
         run.isRestarting = true;
         run.beforeNextEffect(run.log.appendMarker(STRICT_MARKER), "its order");
@@ -367,20 +374,25 @@ export class Workflow {
   };
 }
 
-function sharedNameError(name: string, id: string, { names, numbering }: Sequence): Error {
-  const first = numbering.firstOf(names.steps);
+function sharedNameError(name: string, run: RunState, { names, numbering }: Sequence): Error {
   return new ReplayDivergedError(
     `parallel branches share ${name}, and this replay reached it in another order, so a branch could get another's result. ` +
-      `Put the item's ID in that name for new tasks. If a deploy has changed the branches, revert it and run "taskmesh retry ${id}"` +
-      (first === undefined
-        ? ""
-        : `. Otherwise, this repeats every branch: taskmesh retry ${id} --from-step ${shellQuote(first)}`),
+      `Put the item's ID in that name for new tasks. If a deploy has changed the branches, revert it and run "taskmesh retry ${run.options.task.id}"` +
+      repeatHint(run, "Otherwise, this repeats every branch", numbering.firstOf(names.steps)),
   );
 }
 
-function shiftedError(name: string, retried: string, id: string): Error {
+function shiftedError(name: string, run: RunState, retried: string): Error {
   return new ReplayDivergedError(
     `step "${name}" is called more often or in another order since "${retried}" has succeeded, so an item could get another's result. ` +
-      `Put the item's ID in that name for new tasks. This repeats all later steps: taskmesh retry ${id} --from-step ${shellQuote(retried)}`,
+      `Put the item's ID in that name for new tasks${repeatHint(run, "This repeats all later steps", retried)}`,
   );
+}
+
+/** A retry from a step would abandon a rollback, and runs no undos. */
+function repeatHint({ log, options }: RunState, effect: string, step: string | undefined): string {
+  if (step === undefined || isRollingBack(log)) return "";
+  const caveat =
+    log.lastPositionOf("undoable:") < 0 ? "" : " and runs no undos, so reverse those steps first";
+  return `. ${effect}${caveat}: taskmesh retry ${options.task.id} --from-step ${shellQuote(step)}`;
 }
