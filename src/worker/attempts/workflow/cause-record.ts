@@ -23,6 +23,8 @@ export interface CauseEntry {
   readonly previous?: string | null;
   /** It got its number in a run that had not repeated the recorded order, so repeating that order proves nothing. */
   readonly drifted?: boolean;
+  /** That run had left the order, rather than not reached its end. */
+  readonly inexact?: true;
   /** Its name was new, and it may have taken the place of a recorded call. */
   readonly added?: true;
   /** Its outcome has been an error. */

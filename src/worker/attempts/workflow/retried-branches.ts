@@ -51,7 +51,6 @@ export class RetriedBranches {
   /** Called when a failed step runs again. Its outcome keeps its place only if a shared name depends on that. */
   onRerun(id: string): void {
     const record = this.#record;
-    this.#hasRetries = true;
     this.#order.replaced.add(id);
     const followers = this.#shape.followersOf(id);
     const isShared = (one: string): boolean => record.get(one).shared !== undefined;
@@ -67,13 +66,13 @@ export class RetriedBranches {
     this.#resumed = undefined;
     if (step === undefined || !this.#branches.isParallel) return;
     const { failed, retried } = this.#record.get(step.id);
+    this.#hasRetries ||= failed === true && step.call.hasFailed !== true;
     if (step.call.hasFailed === true) {
       this.#hasErrors = true;
       if (failed !== true) this.#record.update(step.id, { failed: true });
     } else if (retried === true) {
       this.#resumed = { step, names: new Set([shortDigest(step.name)]) };
       this.#retriedNames.push(step.name);
-      this.#hasRetries = true;
       this.#hasFreedSlot = this.#shape.hasFreedSlot(step.id);
       this.silent.add(step);
     }
@@ -111,10 +110,15 @@ export class RetriedBranches {
     if ((branches.hasFailed && shared === undefined) || this.#reactionNames.has(digest))
       return false;
     if ((cause?.id !== after || trigger !== undefined) && !this.#mayMove(digest)) return true;
+    // A fallback first appears after the names that follow it, and an unfinished record shows no surplus.
+    const mayFollowAny =
+      this.#hasErrors && !this.#order.hasJoined && !this.#shape.startsBranches(digest);
     return (
       follows < this.silent.size &&
       !this.#isDirect(digest) &&
-      [...this.silent].some((one) => one.id !== after && branches.isDownstream(name, one.name))
+      [...this.silent].some(
+        (one) => one.id !== after && (mayFollowAny || branches.isDownstream(name, one.name)),
+      )
     );
   }
 
@@ -123,7 +127,7 @@ export class RetriedBranches {
     if (!this.#hasRetries || cause === undefined || HAS_ID.test(name)) return false;
     const digest = shortDigest(name);
     const [{ count, atStart }, { width }] = [this.#shape.countOf(digest), this.#branches];
-    if (count === 0 || this.#reactionNames.has(digest)) return false;
+    if (!this.#record.hasName(digest) || this.#reactionNames.has(digest)) return false;
     const isOld = this.#record.fenceOf(cause.id) !== undefined && cause.call.stored !== undefined;
     const mayStartBranch = atStart > 0 && count < width && !this.#order.hasJoined;
     if (isOld && !mayStartBranch && cause.call.hasFailed !== true) return true;

@@ -200,9 +200,12 @@ export class SharedNames implements ResponseOrder {
     }
     if (!this.#turns.hasRequests) this.#retried.dropReactions((id) => this.#claims.has(id));
     const count = this.#waitingCount;
-    const mayWait = this.#doubts.size > 0 && this.#canContinueExactly;
-    for (const [claim, resolve] of this.#doubts)
-      if (this.#judge(claim, mayWait) && this.#doubts.delete(claim)) resolve();
+    let mayWait = this.#doubts.size > 0 && this.#canContinueExactly;
+    for (const [claim, resolve] of this.#doubts) {
+      if (!this.#judge(claim, mayWait) || !this.#doubts.delete(claim)) continue;
+      resolve();
+      mayWait ||= this.#canContinueExactly;
+    }
     if (this.#trusted !== undefined && !this.#canContinueExactly && count === this.#waitingCount)
       this.#checkTrusted();
     this.#adoptOrder();
@@ -338,7 +341,7 @@ export class SharedNames implements ResponseOrder {
 
   #verdictOn(claim: Claim, mayWait: boolean): "own" | "assumed" | "wait" | "ambiguous" {
     const { call } = claim;
-    const { after, io, shared, drifted } = this.#record.get(call.id);
+    const { after, io, shared, drifted, inexact } = this.#record.get(call.id);
     const previous = call.previous && this.#claims.get(call.previous.id);
     if (previous !== undefined && previous.verdict === undefined) return "wait";
     if (after === undefined) return this.#verdictOnUnrecorded(claim, previous);
@@ -346,8 +349,11 @@ export class SharedNames implements ResponseOrder {
     const isShared = call.isShared || shared !== undefined;
     if (!claim.isUnused && this.#retried.mayHaveShifted(call)) return "ambiguous";
     const isMatch = after === causeOf(call);
+    // After a revert, calls that follow their own name do so in any order.
+    const isOtherQueue =
+      inexact === true && this.order.isExact && call.reaction.cause?.name === call.name;
     const isCoincidence =
-      (this.#isReordered && drifted !== true) || call.reaction.trigger !== undefined;
+      (drifted === true ? isOtherQueue : this.#isReordered) || call.reaction.trigger !== undefined;
     if (isMatch && !(isShared && isCoincidence)) return "own";
     const { order } = this;
     const isRepeated = order.isExact && !claim.isDisplaced && (drifted !== true || claim.isUnused);
@@ -429,6 +435,7 @@ export class SharedNames implements ResponseOrder {
         ...(HAS_ID.test(name) && { kind: shortDigest(kindOf(name)) }),
         ...(isNew && this.#extended.has(causeOf(call)) && { added: true }),
         ...(this.#retried.silent.size > 0 && { follows: this.#retried.silent.size }),
+        ...(!this.order.isExact && { inexact: true }),
         ...(reaction.trigger === "io" && { io: true }),
         ...(!(this.order.isExact && this.order.isComplete && !this.#isDisplacing) && {
           drifted: true,

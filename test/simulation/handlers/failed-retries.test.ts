@@ -1,0 +1,291 @@
+// `retry --failed` finishes the failed items of loops and parallel branches. RUNS=5000 is the long check.
+import { describe, expect, test, vi } from "vitest";
+import { type HandlerContext, NonRetryableError } from "../../../src/worker/attempts/handler.js";
+import { Prng } from "../raft/prng.js";
+import { limiter } from "./limiter.js";
+import { COMPLETED, deadWith, service, workflowTask } from "./workflow-task.js";
+
+vi.mock("../../../src/worker/attempts/real-time.js", () => import("./virtual-clock.js"));
+
+const range = (length: number) => Array.from({ length }, (_, index) => index);
+
+describe("a retry of the failed steps", () => {
+  test("stops before a second loop gives an item the number of another", async () => {
+    const { done, call } = service({ load1: 3 });
+    const task = workflowTask(async (ctx) => {
+      const loads = await Promise.allSettled(
+        range(4).map((id) => ctx.step("load", () => call(`load${id}`))),
+      );
+      const loaded = range(4).filter((id) => loads[id]?.status === "fulfilled");
+      for (const id of loaded) await ctx.step("send", () => call(`send${id}`));
+      if (loaded.length < 4) throw new NonRetryableError("some loads failed");
+    });
+    await task.finish();
+
+    expect(await task.retry({ failed: true })).toMatchObject(deadWith("--from-step 'load#2'"));
+    expect(done.slice(3)).toEqual(["send0", "send2", "send3", "load1"]);
+  });
+
+  test("finishes the failed branches, or stops if a limiter encloses single steps", async () => {
+    for (const seed of range(Number(process.env["RUNS"] ?? 30))) {
+      const random = new Prng(seed);
+      const [stages, items] = [["load", "draft", "mail"], range(random.between(2, 8))];
+      const failures = range(2).map(
+        () => [`${random.pick(stages)}${random.pick(items)}`, 1] as const,
+      );
+      const { done, call } = service(Object.fromEntries(failures));
+      const [around, size] = [random.pick(["step", "branch", "nothing"]), random.between(1, 3)];
+      const settlesAll = random.chance(0.5);
+      const submitsAfter = random.pick(["load", "draft", "", ""]);
+      const task = workflowTask(async (ctx, { io }) => {
+        const limit = limiter(size);
+        const within = (part: string) => (part === around ? limit : limiter(1));
+        const branch = async (id: number) => {
+          for (const stage of stages) {
+            const act = () => io(random.between(1, 99)).then(() => (call(`${stage}${id}`), id));
+            const result = await within("step")(() => ctx.step(stage, act, { maxAttempts: 1 }));
+            if (result !== id) await ctx.step("wrong", () => call("wrong"));
+            if (stage === submitsAfter) await ctx.submit("audit", id, { key: String(id) });
+          }
+        };
+        const branches = items.map((id) => within("branch")(() => branch(id)));
+        if (settlesAll) await Promise.allSettled(branches);
+        await Promise.all(branches).catch(async (error: unknown) => {
+          await ctx.step("alert", () => io(150));
+          throw error;
+        });
+        await ctx.sleep("day", 5_000);
+      });
+
+      await task.finish();
+      for (const _ of range(3))
+        if (task.outcome?.kind !== "result") await task.retry({ failed: true });
+
+      const subject = `seed ${seed}: ${around} ${size} ${settlesAll} ${submitsAfter} ${failures.join()} ${done.join()}`;
+      const hasStopped = around === "step" && task.outcome?.kind !== "result";
+      const all = stages.flatMap((stage) => items.map((id) => `${stage}${id}`));
+      expect
+        .soft(task.outcome, subject)
+        .toMatchObject(hasStopped ? deadWith("--from-step 'load") : COMPLETED);
+      expect
+        .soft(done.toSorted(), subject)
+        .toEqual(all.filter((one) => !hasStopped || done.includes(one)).toSorted());
+    }
+  });
+
+  test("gives each item of a loop its own results, or stops", { timeout: 600_000 }, async () => {
+    for (const seed of [
+      ...range(Number(process.env["RUNS"] ?? 30)),
+      61,
+      181,
+      303,
+      493,
+      777,
+      3560,
+    ]) {
+      const random = new Prng(seed);
+      const body = () =>
+        range(random.between(1, 3)).map(() => random.pick(["log", "load", "send"]));
+      const [stages, items] = [body(), range(random.between(2, 5))];
+      const secondLoop = random.chance(0.3) ? ["file"] : [];
+      const failures = range(random.between(1, 3)).map(
+        () => [`${random.pick(items)}.${random.pick(range(stages.length))}`, 1] as const,
+      );
+      const { done, call } = service(Object.fromEntries(failures));
+      const warns = random.chance(0.3);
+      const task = workflowTask(async (ctx) => {
+        const results: boolean[] = [];
+        const step = async (name: string, key: string) =>
+          results.push(key === (await ctx.step(name, () => (call(key), key), { maxAttempts: 1 })));
+        const finished: number[] = [];
+        for (const id of items) {
+          try {
+            for (const [index, name] of stages.entries()) await step(name, `${id}.${index}`);
+            finished.push(id);
+          } catch {
+            if (warns) await ctx.step("warn", () => id);
+          }
+        }
+        for (const name of secondLoop) for (const id of finished) await step(name, `${id}.file`);
+        if (finished.length < items.length) throw new NonRetryableError("some items failed");
+        await ctx.sleep("day", 5_000);
+        return results.every(Boolean);
+      });
+
+      await task.finish();
+      for (const _ of range(3))
+        if (task.outcome?.kind !== "result") await task.retry({ failed: true });
+
+      const subject = `seed ${seed}: ${stages.join()} ${secondLoop.join()} n${items.length} ${warns} ${failures.join(" ")}`;
+      const mayStop = new Set(stages).size < stages.length || secondLoop.length > 0;
+      // A second retried step can run before the replay shows that the first has shifted its number.
+      const mayRepeat = failures.length > 1 && new Set(stages).size < stages.length;
+      if (!mayRepeat || task.outcome?.kind === "result")
+        expect.soft(done, subject).toEqual([...new Set(done)]);
+      expect
+        .soft(task.outcome, subject)
+        .toMatchObject(
+          mayStop && task.outcome?.kind !== "result" ? deadWith("--from-step") : { json: "true" },
+        );
+    }
+  });
+
+  test.for(
+    ["invoke", "fallback", "catch"].flatMap((form) => [2, 6].map((size) => [form, size] as const)),
+  )("finishes branches with %s, %i at a time, of which one fails again", async ([form, size]) => {
+    const [{ done, call }, broken] = [service(), new Set([1, 3, 4])];
+    const task = workflowTask(async (ctx, { io }) => {
+      const [limit, errors] = [limiter(size), [] as unknown[]];
+      const step = (name: string, id: number, fails: boolean) =>
+        ctx.step(name, async () => {
+          await io(10 + ((id * 37) % 50));
+          if (fails) throw new NonRetryableError(`${name} failed`);
+          return id;
+        });
+      const load = (id: number) => {
+        if (form === "invoke") return ctx.invoke("load", id, { key: String(id) });
+        const backup = () => step("load", id, broken.has(id));
+        return form === "fallback" ? step("cache", id, id > 0).catch(backup) : backup();
+      };
+      const branch = async (id: number) => {
+        try {
+          const loaded = Number(await load(id));
+          await ctx.step("send", () => call(`${id}=${loaded}`));
+        } catch (error) {
+          errors.push(error);
+          if (form === "catch" && (await step("note", id, false)) !== id) call("wrong note");
+        }
+      };
+      await Promise.all(range(6).map((id) => limit(() => branch(id))));
+      await ctx.step("report", () => call("report"));
+      if (errors.length > 0) throw new AggregateError(errors);
+    });
+    task.isChildDead = (id) => broken.has(Number(id.at(-1)));
+
+    await task.finish();
+    for (const fixed of [[1, 4], [3]]) {
+      for (const id of fixed) broken.delete(id);
+      await task.retry({ failed: true });
+    }
+
+    expect(task.outcome).toMatchObject(COMPLETED);
+    expect(done.toSorted()).toEqual([...range(6).map((id) => `${id}=${id}`), "report"]);
+  });
+
+  test("stops a queued branch that calls a name twice", async () => {
+    const { done, call } = service({ "0a": 3 });
+    const task = workflowTask(async (ctx) => {
+      const limit = limiter(1);
+      const branch = async (id: number) => {
+        for (const part of "ab") await ctx.step("upload", () => call(id + part));
+      };
+      const branches = range(2).map((id) => limit(() => branch(id)));
+      await Promise.allSettled(branches).then(() => Promise.all(branches));
+    });
+    await task.finish();
+
+    expect(await task.retry({ failed: true })).toMatchObject(deadWith("Put the item's ID"));
+    expect(done).toEqual(["1a", "1b", "0a"]);
+  });
+
+  test("continues a pool of workers, of which one had failed", async () => {
+    const { done, call } = service({ 4: 1 });
+    const task = workflowTask(async (ctx, { io }) => {
+      const ids = range(20).values();
+      const work = async () => {
+        for (const id of ids)
+          await ctx.step("send", () => io(50 + id).then(() => call(`${id}`)), { maxAttempts: 1 });
+      };
+      await Promise.all([work(), work(), work()]).catch(async (error: unknown) => {
+        await ctx.step("alert", () => io(150));
+        throw error;
+      });
+    });
+    await task.finish();
+
+    expect(await task.retry({ failed: true })).toMatchObject(COMPLETED);
+    expect(done.toSorted()).toEqual(range(20).map(String).toSorted());
+  });
+
+  test("keeps the fallbacks of a task that has died of something else", async () => {
+    const { done, call, act } = service({ card1: 3, report: 3 });
+    const task = workflowTask(async (ctx, { io }) => {
+      for (const id of range(2)) await act(ctx, `card${id}`).catch(() => act(ctx, `invoice${id}`));
+      await io(5).then(() => call("report"));
+    });
+
+    expect(await task.finish()).not.toHaveProperty("failedSteps");
+    expect(await task.retry({ failed: true })).toMatchObject(COMPLETED);
+    expect(done).toEqual(["card0", "invoice1", "report"]);
+  });
+
+  test.for([false, true])(
+    "finishes the iterations that had failed (nested: %s)",
+    async (isNested) => {
+      const { done, call, act } = service({ load0: 6, load2: 3, send3: 3, load5: 3 });
+      const loop = async (ctx: HandlerContext) => {
+        const sent: number[] = [];
+        for (const id of range(6)) {
+          await ctx
+            .step("load", () => call(`load${id}`))
+            .then(() => ctx.step("send", () => (call(`send${id}`), id)))
+            .then((result) => ctx.step("mark", () => result))
+            .then(
+              (result) => sent.push(result),
+              () => undefined,
+            );
+        }
+        if (sent.length === 6) return sent;
+        await act(ctx, "alert");
+        throw new NonRetryableError("some mails failed");
+      };
+      const task = workflowTask(async (ctx) => {
+        const sent = await (isNested ? ctx.step("all", () => loop(ctx)) : loop(ctx));
+        return ctx.sleep("day", 5_000).then(() => sent);
+      });
+
+      await task.finish();
+      await task.retry({ failed: true });
+
+      expect(await task.retry({ failed: true })).toMatchObject({ json: "[0,1,2,3,4,5]" });
+      expect(done.filter((one) => one.startsWith("send"))).toHaveLength(6);
+    },
+  );
+
+  test.for([
+    ["all", Infinity],
+    ["all", 3],
+    ["allSettled", Infinity],
+    ["allSettled", 3],
+  ] as const)("sends each mail once after %s, %d at a time", async ([combinator, size]) => {
+    const { done, act, call } = service({ card: 3, mail7: 3 });
+    const task = workflowTask(async (ctx, { io }) => {
+      await act(ctx, "card").catch(() => act(ctx, "invoice"));
+      const limit = limiter(size);
+      const send = (id: number) => io(200 + ((id * 137) % 300)).then(() => call(`mail${id}`));
+      const sends = range(20).map((id) =>
+        limit(() => ctx.step("send", () => send(id), { backoff: { delayMs: 1 } })),
+      );
+      try {
+        const results = await (combinator === "all"
+          ? Promise.all(sends)
+          : Promise.allSettled(sends));
+        if (results.some((one) => one?.status === "rejected")) throw new Error("some mails failed");
+      } catch (error) {
+        await ctx.step("alert", () => io(400));
+        throw error;
+      }
+    });
+
+    expect(await task.finish()).toMatchObject({ failedSteps: ["send#8"] });
+    if (combinator === "all") expect(await task.retry()).toMatchObject(deadWith(" --failed"));
+    expect(await task.retry({ failed: true })).toMatchObject(COMPLETED);
+    expect(done.toSorted()).toEqual([
+      "invoice",
+      ...range(20)
+        .map((id) => `mail${id}`)
+        .toSorted(),
+    ]);
+    expect(task.notices).toEqual([]);
+  });
+});
