@@ -358,7 +358,8 @@ export class SharedNames implements ResponseOrder {
     const { order } = this;
     const isRepeated = order.isExact && !claim.isDisplaced && (drifted !== true || claim.isUnused);
     if (isRepeated && order.hasDelivered(after)) {
-      if (isShared) this.#report((this.#trusted = call.name));
+      if (isShared) this.#trusted = call.name;
+      if (isShared && !this.#retried.isResuming) this.#report(call.name);
       return "own";
     }
     const canConfirm = (drifted !== true || claim.isUnused) && order.expected !== call.id;
