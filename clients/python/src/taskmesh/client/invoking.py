@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from ..errors import ChildFailedError, NonRetryableError, TaskFailedError
-from ..steps.current_task import current_task, parent_link
+from ..steps.current_task import current_task, inheriting, parent_link
 from ..steps.workflow.local_steps import invoked_from
 from ..steps.workflow.workflow_family import WorkflowFamily
 from ..transport.connection import Connection
@@ -18,8 +18,9 @@ from .options import Options
 def invoke(
     connection: Connection, type: str, options: Options, submit: Callable[[], Handle[Any]]
 ) -> Any:
-    if family := _family(connection, options):
-        return family.result(type, submit().id)
+    with inheriting():
+        if family := _family(connection, options):
+            return family.result(type, submit().id)
     with _locally():
         return submit().result()
 
@@ -30,8 +31,9 @@ async def ainvoke(
     options: Options,
     submit: Callable[[], Awaitable[Handle[Any]]],
 ) -> Any:
-    if family := _family(connection, options):
-        return await family.aresult(type, (await submit()).id)
+    with inheriting():
+        if family := _family(connection, options):
+            return await family.aresult(type, (await submit()).id)
     with _locally():
         return await (await submit()).aresult()
 
@@ -45,8 +47,8 @@ def _family(connection: Connection, options: Options) -> WorkflowFamily | None:
     link = parent_link(connection)
     if link is None or not isinstance(family := link.family, WorkflowFamily):
         raise NonRetryableError(
-            "invoke requires a task that has started as an @app.workflow, and in another thread, "
-            "a copy of its context; elsewhere, use submit(...).result()"
+            "invoke requires a task that has started as an @app.workflow, and in a background "
+            "thread, a copy of its context; elsewhere, use submit(...).result()"
         )
     link.run.require_outside_step("invoke a task")
     return family

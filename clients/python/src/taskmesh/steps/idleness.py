@@ -121,7 +121,7 @@ def is_blocked(thread: threading.Thread | None) -> bool:
     if top is None or module_of(top) != "threading":
         return False
     return top.f_locals.get("timeout", 0) in (None, -1) and not any(
-        frame.f_code is threading.Thread.start.__code__
+        frame.f_code.co_qualname == "Thread.start"
         or module_of(frame) == "taskmesh.transport.background"
         or (module_of(frame) == "concurrent.futures._base" and _returns_first(frame))
         for frame, _ in traceback.walk_stack(top)

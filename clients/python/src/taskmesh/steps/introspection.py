@@ -1,6 +1,7 @@
 """Reads what frames and the callbacks of asyncio futures show about their code."""
 
-from types import FrameType
+from functools import partial
+from types import CodeType, FrameType
 from typing import Any
 
 
@@ -13,6 +14,14 @@ def race_of(task: Any) -> object:
 def callbacks_of(future: Any) -> dict[str, Any]:
     pairs = getattr(future, "_callbacks", None) or ()
     return {getattr(callback, "__name__", ""): callback for callback, _ in pairs}
+
+
+def code_of(function: Any) -> CodeType | None:
+    """Looks through `Context.run`, whose first argument is the function."""
+    if isinstance(function, partial):
+        return next(filter(None, map(code_of, (function.func, *function.args[:1]))), None)
+    code = getattr(function, "__code__", None) if callable(function) else None
+    return code if isinstance(code, CodeType) else None
 
 
 def is_sdk_frame(frame: FrameType) -> bool:

@@ -68,6 +68,9 @@ class Scope:
     deadline: float = -math.inf
     #: For a function that has timed out: whether it has yet to return.
     is_running: Callable[[], bool] = bool
+    #: In a workflow: whether its function has returned, and has given work to other threads.
+    has_returned: bool = False
+    has_threads: bool = False
 
     @property
     def outermost(self) -> Scope:
@@ -113,6 +116,10 @@ class Run:
         self.suspension: Suspension | None = None
         #: Once set, the attempt ends with it, whatever the handler returns or raises.
         self.fatal_error: BaseException | None = None
+        #: What the handler has raised, unless it was interrupted.
+        self.error: Exception | None = None
+        #: The type of an independent task that a thread has submitted, by the event of its exit.
+        self.stray_jobs: dict[threading.Event, str] = {}
         #: The task of an `async def` handler.
         self.owner: asyncio.Task[Any] | None = None
         #: Whether the mesh has rejected the attempt's fence, or the task is being handed back.

@@ -15,11 +15,12 @@ from types import CodeType
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from ..introspection import is_sdk_frame, module_of
+from ..introspection import code_of, is_sdk_frame, module_of
 from ..replay.branches import Branches, digest
 from ..run import current_branch
 from ..step_options import step_of
 from .fingerprints import fingerprint, inputs_of
+from .threads import Job
 from .worker_loops import takes_items
 
 #: A longer path is hashed, so that a chain of tasks does not grow the records.
@@ -162,7 +163,7 @@ class Callers:
             parent = self._known.get(task, self.root) if task else self.root
             caller = self._known[key] = self._start(parent)
             self._jobs[caller] = is_done
-            self._identify(caller, _code_of(function), inputs_of(function))
+            self._identify(caller, code_of(function), inputs_of(function))
         return self._known[key]
 
     def mark_as_pool(self, code: CodeType | None) -> None:
@@ -251,19 +252,12 @@ def _job_of(thread: threading.Thread) -> tuple[object, Any, Callable[[], bool]]:
             if future := fields.get("future"):
                 # Python 3.14 has one field for all three.
                 call, args, kwargs = fields.get("task") or map(fields.get, ("fn", "args", "kwargs"))
+                call = call.function if isinstance(call, Job) else call
                 return future, partial(call or bool, *args or (), **kwargs or {}), future.done
     fields = vars(thread)
     target = fields.get("_target") or type(thread).run
     function = partial(target, *fields.get("_args", ()), **fields.get("_kwargs", {}))
     return thread, function, lambda: not thread.is_alive()
-
-
-def _code_of(function: Any) -> CodeType | None:
-    """Looks through `Context.run`, whose first argument is the function."""
-    if isinstance(function, partial):
-        return next(filter(None, map(_code_of, (function.func, *function.args[:1]))), None)
-    code = getattr(function, "__code__", None) if callable(function) else None
-    return code if isinstance(code, CodeType) else None
 
 
 def _unwrapped(value: Any) -> list[Any]:

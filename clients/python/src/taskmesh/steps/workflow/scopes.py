@@ -75,4 +75,5 @@ class Scopes:
                 yield
         finally:
             is_open = False
-        require_read(step_scope.get() or run.scope)
+        require_read(scope := step_scope.get() or run.scope)
+        scope.has_returned = scope is not run.scope or not run.ended.is_set()

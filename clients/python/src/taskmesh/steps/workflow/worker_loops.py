@@ -24,7 +24,7 @@ MAX_CACHED_FUNCTIONS = 1_024
 
 def takes_items(code: CodeType | None, inputs: list[Any]) -> bool:
     """Judges the function with which an asyncio task or a thread starts."""
-    if code is None or not _has_loop(code):
+    if code is None or not has_loop(code):
         return False
     has_source = any(issubclass(type(one), ITEM_SOURCES) for one in inputs)
     return has_source or not TAKING_METHODS.isdisjoint(code.co_names)
@@ -35,7 +35,7 @@ def reads_queue(entry: CodeType) -> bool:
     for frame, _ in traceback.walk_stack(sys._getframe()):
         if module_of(frame) in ("asyncio.events", "concurrent.futures.thread"):
             break
-        if _has_loop(code := frame.f_code) and not is_sdk_frame(frame):
+        if has_loop(code := frame.f_code) and not is_sdk_frame(frame):
             if not QUEUE_METHODS.isdisjoint(code.co_names) or _pops_outer_variable(code):
                 return True
             values = *frame.f_locals.values(), *map(frame.f_globals.get, code.co_names)
@@ -58,7 +58,7 @@ def _pops_outer_variable(code: CodeType) -> bool:
 
 
 @lru_cache(MAX_CACHED_FUNCTIONS)
-def _has_loop(code: CodeType) -> bool:
+def has_loop(code: CodeType) -> bool:
     # Every `await` has a backward jump too, of the kind NO_INTERRUPT.
     names = (dis.opname[operation] for operation in code.co_code[::2])
     return any("JUMP_BACKWARD" in name and "NO_INTERRUPT" not in name for name in names)

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from ...gen.steps_pb2 import STEP_KIND_RUN
 from ...gen.task_family_pb2 import RelatedResult
 from ...gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
 from ...listing import Listing, Page
@@ -22,9 +23,10 @@ from ..step_runner import step_label, stored_value
 from ..suspender import OpenWait
 from .callers import Caller
 from .child_record import CHILD_PREFIX, Child, Origin
-from .child_waits import ChildWait, Tally
+from .child_waits import WAIT_START_PREFIX, ChildWait, Tally
 from .invocations import Invocations, outcome_of
 from .names import SUBMISSION, shortened
+from .threads import is_inherited, require_no_strays
 from .tries import ENDED_PREFIX
 from .undo_record import ROLLED_BACK_PREFIX, UNDOABLE_PREFIX
 from .workflow_steps import WORKFLOW_MARKER, NextTry, Outcome, WorkflowSteps
@@ -45,6 +47,8 @@ class Site:
     #: Set if the mesh had already accepted the child.
     confirmed: Child | None
     caller: Caller
+    #: Whether a retry may submit other data instead, as it could when jobs had no children.
+    may_change: bool
 
 
 class WorkflowFamily(Family[Site]):
@@ -62,6 +66,11 @@ class WorkflowFamily(Family[Site]):
             one for one in self._log.records() if not steps.undo_record.is_undo(one.step.name)
         )
         commits = (one.position for one in records if _is_commit(one.step.name))
+        #: Whether only a failure, and no wait, has led to this run.
+        self._is_retry = run.assigned.attempt > 1 and not any(
+            step.kind != STEP_KIND_RUN or step.name.startswith(WAIT_START_PREFIX)
+            for step, _ in self._log.records()
+        )
         self._last_commit = max(commits, default=-1)
 
     def adopt(self, task: SubmitTaskRequest, key: str | None) -> Site:
@@ -95,7 +104,8 @@ class WorkflowFamily(Family[Site]):
                 self._steps.before_effect(call)
             elif not asyncio._get_running_loop():
                 self._steps.rollback.hold()
-        return Site(task.id, key, scope, call, confirmed, caller)
+        may_change = is_inherited.get() and (call is None or self._is_retry)
+        return Site(task.id, key, scope, call, confirmed, caller, may_change)
 
     def _is_replaced(self, type: str, identity: str) -> bool:
         """Whether the task has rolled back after the failure of this invoked child.
@@ -203,6 +213,8 @@ class WorkflowFamily(Family[Site]):
     def _next_wait(self, descendants: bool) -> tuple[ChildWait, Tally | None, int | None]:
         """Returns the wait and, if its stored outcome stands, that outcome and its position."""
         self._run.require_outside_step("wait for children")
+        if not self._record.children:
+            require_no_strays(self._run)
         with self._run.lock:
             self._waits += 1
             wait = ChildWait(
@@ -277,7 +289,7 @@ class WorkflowFamily(Family[Site]):
                 unclaimed = self._unclaimed[site.scope, type]
                 return sum(not is_excused(SUBMISSION, one, site.caller) for one in unclaimed)
 
-        while count := count_unclaimed():
+        while not site.may_change and (count := count_unclaimed()):
             await asyncio.sleep(CLAIM_SECONDS)
             if count_unclaimed() == count:
                 self._run.diverge(

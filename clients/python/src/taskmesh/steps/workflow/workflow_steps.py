@@ -424,6 +424,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
                 self._fail(error, will_retry)
 
     def _fail(self, error: Exception, will_retry: bool) -> None:
+        self._run.error = error
         self._has_failed, self.is_final = True, self.ends_task(error)
         self.replay.void([] if will_retry else self.tries.unhandled_calls(), error)
         raised = self.tries.raised_as(error)
