@@ -326,7 +326,9 @@ class MemoryMesh(Connection):
             if request.id not in self._children:
                 raise RefusedError("not_found", f"task {request.id} does not exist")
             child = {field.name: value for field, value in self._children[request.id].ListFields()}
-            return GetTaskResponse(task={**child, "data": self._child_data[request.id]})
+            return GetTaskResponse(
+                task={**child, "parent": TASK_ID, "data": self._child_data[request.id]}
+            )
         if not isinstance(request, ListTaskResultsRequest):
             return await super().read(method, request)
         if request.relation == TASK_RELATION_DEPENDENCIES:

@@ -27,6 +27,9 @@ from ..gen.task_service_pb2 import (
 )
 from ..listing import Listing, Page
 from ..round_trip import FOR_ANY_READER, encode_as, fields_of
+from ..steps.current_task import inheriting, parent_link
+from ..steps.workflow.handle_waits import HandleWait
+from ..steps.workflow.workflow_family import WorkflowFamily
 from ..task_info import Duration, Status, StepFailure, StepInfo, TaskInfo, milliseconds, seconds_of
 from ..transport.connection import Connection, with_timeout
 from ..transport.writer import name_writer
@@ -84,22 +87,22 @@ class Handle(Generic[R]):
     def result(self, timeout: Duration | None = None) -> R:
         """Waits for the handler's return value, for at most `timeout` seconds if given.
 
+        A workflow that waits for its child outside a step is suspended, and later replayed.
+
         :raises TaskFailedError: if the task is dead or was cancelled
         :raises TimeoutError: if the wait times out, which does not cancel the task
         """
-        return self._result_of(self._connection.background.run(self._wait_with_timeout(timeout)))
+        return self._result_of(self._finished(timeout))
 
     async def aresult(self, timeout: Duration | None = None) -> R:
-        return self._result_of(
-            await self._connection.background.arun(self._wait_with_timeout(timeout))
-        )
+        return self._result_of(await self._afinished(timeout))
 
     def wait(self, timeout: Duration | None = None) -> TaskInfo:
         """Waits until the task has finished with any outcome."""
-        return TaskInfo.of(self._connection.background.run(self._wait_with_timeout(timeout)))
+        return TaskInfo.of(self._finished(timeout))
 
     async def await_(self, timeout: Duration | None = None) -> TaskInfo:
-        return TaskInfo.of(await self._connection.background.arun(self._wait_with_timeout(timeout)))
+        return TaskInfo.of(await self._afinished(timeout))
 
     async def _info(self) -> TaskInfo:
         return TaskInfo.of(await self._get(0))
@@ -270,6 +273,23 @@ class Handle(Generic[R]):
             await self._connection.require_version("job_data")
         response = await self._connection.change(lambda node: node.tasks.EditTask, request)
         return TaskInfo.of(response.task)
+
+    def _finished(self, timeout: Duration | None) -> task_pb2.Task:
+        wait = self._durable_wait(timeout)
+        child: task_pb2.Task | None = wait.run() if wait else None
+        return child or self._connection.background.run(self._wait_with_timeout(timeout))
+
+    async def _afinished(self, timeout: Duration | None) -> task_pb2.Task:
+        wait = self._durable_wait(timeout)
+        child: task_pb2.Task | None = await wait.arun() if wait else None
+        return child or await self._connection.background.arun(self._wait_with_timeout(timeout))
+
+    def _durable_wait(self, timeout: Duration | None) -> HandleWait | None:
+        with inheriting():
+            link = parent_link(self._connection)
+            if link and link.workflow and isinstance(family := link.family, WorkflowFamily):
+                return family.handle_wait(self.id, None if timeout is None else seconds_of(timeout))
+        return None
 
     async def _wait_with_timeout(self, timeout: Duration | None) -> task_pb2.Task:
         seconds = None if timeout is None else seconds_of(timeout)

@@ -134,9 +134,9 @@ class Family(ABC, Generic[S]):
             partial(run.connection.read, lambda node: node.tasks.ListTaskResults, request)
         )
 
-    async def _get(self, id: str) -> Any:
+    async def _get(self, id: str, linearizable: bool = False) -> Any:
         """Returns an empty RelatedResult if the task does not exist."""
-        request = GetTaskRequest(id=id, min_index=self._index)
+        request = GetTaskRequest(id=id, min_index=self._index, linearizable=linearizable)
         read = partial(self._run.connection.read, lambda node: node.tasks.GetTask, request)
         try:
             return (await self._run.retrying(read)).task

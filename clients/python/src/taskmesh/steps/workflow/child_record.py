@@ -42,6 +42,7 @@ class ChildRecord:
     def __init__(self, log: StepLog) -> None:
         self._log = log
         self.children: dict[str, Child] = {}
+        self.ids: set[str] = set()
         #: The identities of the children without a key, by type and step.
         self.keyless: defaultdict[tuple[str, str | None], set[str]] = defaultdict(set)
         #: By the number of earlier waits: the position of the latest child.
@@ -88,6 +89,7 @@ class ChildRecord:
         else:
             self._latest[child.origin.waits] = child.position
         self.children[identity] = child
+        self.ids.add(child.id)
         if not child.origin.has_key:
             self.keyless[child.origin.type, child.origin.step].add(identity)
         return child

@@ -41,8 +41,7 @@ class Invocations:
     def wait_for(self, id: str) -> OpenWait:
         """Safe to call from any thread."""
         self._open.add(id)
-        suspension = Suspension(children=True, events=[CHILD_EVENT_PREFIX + id])
-        return OpenWait(suspension, lambda *_: self.check(id))
+        return OpenWait(child_suspension(id), lambda *_: self.check(id))
 
     async def check(self, id: str) -> Any:
         """Returns the child if it has finished."""
@@ -70,6 +69,10 @@ class Invocations:
                     self._finished[child.id] = child
             cursor = page.next_cursor
         self._listed_at = time.monotonic()
+
+
+def child_suspension(id: str) -> Suspension:
+    return Suspension(children=True, events=[CHILD_EVENT_PREFIX + id])
 
 
 def outcome_of(child: Any, type: str) -> str | ChildFailedError:

@@ -24,6 +24,7 @@ from ..suspender import OpenWait
 from .callers import Caller
 from .child_record import CHILD_PREFIX, Child, Origin
 from .child_waits import WAIT_START_PREFIX, ChildWait, Tally
+from .handle_waits import HandleWait
 from .invocations import Invocations, outcome_of
 from .names import SUBMISSION, shortened
 from .threads import is_inherited, require_no_strays
@@ -198,6 +199,12 @@ class WorkflowFamily(Family[Site]):
                 child = child or await steps.suspender.park(wait)
                 outcome = await self._run.arun(self._commit(name, type, child))
             return self._restored(type, id, await steps.adeliver(outcome, call))
+
+    def handle_wait(self, id: str, seconds: float | None) -> HandleWait | None:
+        """None if the caller cannot be suspended for this task."""
+        if id not in self._record.ids or step_scope.get() or self._run.scope.has_returned:
+            return None
+        return HandleWait(self._run, self._steps, self._get, id, seconds)
 
     def _step_name(self, type: str, id: str) -> str:
         """It is unique, so it is never renamed. A retry still needs its place among the calls."""

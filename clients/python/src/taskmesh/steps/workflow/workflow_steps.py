@@ -54,7 +54,7 @@ MAX_LOGGED_STEPS = 10
 WORKFLOW_MARKER = f"{RESERVED_PREFIX}workflow"
 #: A write after a wait's deadline. The mesh stores any later event in the next slot.
 OVERDUE_PREFIX = f"{RESERVED_PREFIX}overdue:"
-#: The sleep that is the timeout of a wait whose slot already has another wait's deadline.
+#: The sleep that is the timeout of a handle, or of a wait whose slot has another wait's deadline.
 LIMIT_PREFIX = f"{RESERVED_PREFIX}limit:"
 
 
@@ -89,6 +89,8 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         self._nested_results: dict[str, Write] = {}
         #: Set if the task dies: the final errors that it dies of.
         self._blamed: list[FinalError] | None = None
+        #: These receive the error that fails the attempt.
+        self.on_failure: list[Callable[[Exception], None]] = []
         log.before_append = self._store_pending
 
     def run_handler(self, handler: Callable[[], Any]) -> Any:
@@ -281,6 +283,12 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
             self.log.append_marker(sleep, "", delay_ms, STEP_KIND_SLEEP)
             return NextTry(delay_ms, sleep)
 
+    def open_limit(self, name: str, duration_ms: int) -> OpenWait:
+        """The sleep that limits another wait."""
+        if (stored := self.log.find(name, STEP_KIND_SLEEP)) is None:
+            self.log.append_marker(name, "", duration_ms, STEP_KIND_SLEEP)
+        return self._open_wait(STEP_KIND_SLEEP, name, duration_ms, stored)
+
     def _backoff_wait(self, retry: NextTry) -> OpenWait:
         stored = self.log.find(retry.sleep, STEP_KIND_SLEEP)
         wait = self._open_wait(STEP_KIND_SLEEP, retry.sleep, retry.delay_ms, stored)
@@ -425,6 +433,8 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
 
     def _fail(self, error: Exception, will_retry: bool) -> None:
         self._run.error = error
+        for observer in self.on_failure:
+            observer(error)
         self._has_failed, self.is_final = True, self.ends_task(error)
         self.replay.void([] if will_retry else self.tries.unhandled_calls(), error)
         raised = self.tries.raised_as(error)
