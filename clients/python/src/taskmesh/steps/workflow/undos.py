@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import math
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -24,6 +26,8 @@ REPORTED_PREFIX = f"{RESERVED_PREFIX}interrupted:"
 MAX_LISTED_PROBLEMS = 10
 #: The mesh limits the waits of a suspension.
 MAX_LATE_WAITS = 500
+#: Once the undos of a run have used this share of its timeout, the next one gets a new run.
+TIMEOUT_SHARE_PER_RUN = 0.1
 
 
 class StepRunner(Protocol):
@@ -42,6 +46,7 @@ class Undos:
         #: Each step with the annotation of its result, by name.
         self._collected: dict[str, tuple[Step, Any]] = {}
         self._problems: list[str] = []
+        self._used_seconds = 0.0
 
     def collect(self, step: Step, annotation: Any) -> None:
         has_result = step.name in self.missing or self._log.has(step.name)
@@ -103,8 +108,11 @@ class Undos:
 
     @contextmanager
     def _undoing(self, name: str) -> Iterator[None]:
-        if self._run.is_draining():
+        timeout_seconds = self._run.assigned.timeout_ms / 1000 or math.inf
+        if self._run.is_draining() or self._used_seconds > timeout_seconds * TIMEOUT_SHARE_PER_RUN:
             self._run.suspend(Suspension(snooze_ms=0))
+        # A stored failure is no progress, so it must not lead to another run.
+        is_new, started_at = not self._steps.tries.history(undo_name(name)).final, time.monotonic()
         try:
             yield
         except Exception as error:
@@ -113,6 +121,7 @@ class Undos:
             self._problems.append(f"the undo of step {name!r} failed ({message_of(error)})")
         else:
             self._log.append_marker(self._record.undone_marker(name))
+        self._used_seconds += is_new * (time.monotonic() - started_at)
 
     def _finish(self) -> NoReturn:
         run, problems = self._run, self._problems
