@@ -1,83 +1,100 @@
-"""Looks for a lock that a blocking handler may hold, without running application code.
+"""Decides where undos run, without running application code.
 
-A thread that waits for a lock cannot be released, so a rollback must know this beforehand.
+A paused handler keeps its clients open, but also its locks, which may be on a server.
 """
 
 from __future__ import annotations
 
+import dis
 import gc
-import queue
 import re
-import threading
 from collections import deque
 from collections.abc import Iterable
-from inspect import CO_GENERATOR
-from types import CodeType, FrameType, FunctionType, ModuleType
+from contextvars import ContextVar
+from enum import Enum, auto
+from types import FrameType, FunctionType, ModuleType
 from typing import Any
 
-from ..introspection import is_sdk_frame, module_of
+from ..introspection import module_of
 
 MAX_OBJECTS, MAX_DEPTH = 50_000, 8
-LOCK = type(threading.Lock())
-#: The locks inside their objects are not the handler's.
-SKIPPED_MODULES = ("taskmesh.", "threading", "concurrent.", "asyncio.", "logging")
-#: The state of a lock in a file or on a server is not visible.
-LOCKING_CALL = re.compile(r"(.*_)?lock|flock|lockf|.*[a-z]Lock")
+#: Their objects are not clients, and their frames hold none of the handler's locks.
+SKIPPED_MODULES = (
+    "taskmesh.",
+    "threading",
+    "_thread",
+    "asyncio.",
+    "_asyncio",
+    "logging",
+    "pathlib",
+)
+CLOSING_METHODS = ("close", "aclose", "__exit__", "__aexit__")
+LOCKING_CALL = re.compile(r"(?i)(?<![bc])lock|acquire|release|begin|commit|rollback|execute|enter_")
 
 
-def may_hold_lock(frames: Iterable[FrameType]) -> bool:
+class Plan(Enum):
+    #: No undo uses anything that unwinding could close.
+    UNWIND = auto()
+    #: The handler appears to hold only what its undos use.
+    PAUSE = auto()
+    #: The handler is paused until an undo stalls.
+    WATCH = auto()
+
+
+def clients_of(undos: Iterable[Any]) -> dict[int, Any]:
+    """The objects that the functions can reach and that can be closed, by identity."""
     names: set[str] = set()
-    found: deque[tuple[Any, int]] = deque()
-    for frame in frames:
-        if not (is_sdk_frame(frame) or module_of(frame).startswith(SKIPPED_MODULES)):
-            if _takes_lock(code := frame.f_code):
-                return True
-            names.update(code.co_names)
-            found.extendleft((one, 0) for one in frame.f_locals.values())
-            found.extend((frame.f_globals.get(name), 1) for name in code.co_names)
+    found = deque((one, 0) for one in undos)
     seen: dict[int, Any] = {}
     while found and len(seen) < MAX_OBJECTS:
         value, depth = found.popleft()
         if id(value) not in seen:
             seen[id(value)] = value
-            if _is_taken(value, depth):
-                return True
             if depth < MAX_DEPTH:
                 found += ((one, depth + 1) for one in _parts_of(value, names))
-    return False
+    return {key: one for key, one in seen.items() if has_method(one, *CLOSING_METHODS)}
 
 
-def _takes_lock(code: CodeType) -> bool:
-    return any(map(LOCKING_CALL.fullmatch, code.co_names))
+def plan_for(clients: dict[int, Any], stack: Iterable[FrameType]) -> Plan:
+    if not clients:
+        return Plan.UNWIND
+    frames = [one for one in stack if not module_of(one).startswith(SKIPPED_MODULES)]
+    values = [one for frame in frames for one in frame.f_locals.values()]
+    opened = {id(one) for one in values if has_method(one, *CLOSING_METHODS)}
+    connections = {id(one) for one in values if has_method(one, "rollback")}
+    if connections and connections <= clients.keys():
+        # A connection does not wait for its own locks, and may be bound to its thread.
+        return Plan.PAUSE
+    codes = {frame.f_code for frame in frames}
+    blocks = sum(code.co_code[::2].count(dis.opmap["WITH_EXCEPT_START"]) for code in codes)
+    takes_lock = any(LOCKING_CALL.search(name) for code in codes for name in code.co_names)
+    holds_more = takes_lock or blocks > len(opened) or not opened <= clients.keys()
+    return Plan.WATCH if holds_more else Plan.PAUSE
 
 
-def _is_taken(value: Any, depth: int) -> bool:
+def has_method(value: Any, *names: str) -> bool:
     kind = type(value)
-    if kind is FunctionType:
-        # The generator of a context manager that the handler names.
-        code = value.__code__
-        return depth <= 3 and bool(code.co_flags & CO_GENERATOR) and _takes_lock(code)
-    if issubclass(kind, threading.Semaphore):
-        # Other branches may take its remaining slots.
-        return depth <= 2 or not value._value
-    if issubclass(kind, queue.Queue):
-        # A pool whose connections are all in use. A local queue without a limit holds work.
-        return bool((depth or value.maxsize) and value.unfinished_tasks and not value.queue)
-    return kind is LOCK and bool(value.locked())
+    if str(kind.__module__).startswith((*SKIPPED_MODULES, "builtins")):
+        return False
+    return any(name in vars(owner) for owner in kind.__mro__ for name in names)
 
 
 def _parts_of(value: Any, names: set[str]) -> list[Any]:
     """Of a module or class, only the attributes that the code seen so far has named."""
     kind = type(value)
-    if str(value.__module__ if kind is FunctionType else kind.__module__).startswith(
-        SKIPPED_MODULES
-    ):
+    module = value.__module__ if kind is FunctionType else kind.__module__
+    if str(module).startswith(SKIPPED_MODULES):
         return []
+    if kind is ContextVar:
+        return [value.get(None)]
     if kind is FunctionType:
-        names.update(used := value.__code__.co_names)
-        return [*(value.__closure__ or ()), *map(value.__globals__.get, used)]
+        codes = [value.__code__]
+        for code in codes:
+            codes += (one for one in code.co_consts if type(one) is type(code))
+        names.update(used := [name for code in codes for name in code.co_names])
+        bound = value.__closure__, value.__defaults__, value.__kwdefaults__
+        return [*bound, *map(value.__globals__.get, used)]
     if kind is ModuleType or issubclass(kind, type):
         owners = [value] if kind is ModuleType else value.__mro__
         return [one for owner in owners for key, one in vars(owner).copy().items() if key in names]
-    parts = gc.get_referents(value)
-    return [one for one in parts if gc.is_tracked(one) or type(one) in (LOCK, dict, tuple)]
+    return [one for one in gc.get_referents(value) if type(one) not in (str, int, float, bytes)]

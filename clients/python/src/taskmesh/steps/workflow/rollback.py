@@ -1,7 +1,7 @@
 """Replays a handler only to collect its undos. A call without a stored outcome is held.
 
-The undos run while the handler is held, so they can use the clients that it has opened. It is
-unwound earlier only if it may hold a lock that an undo or another branch needs.
+The handler is unwound before the undos run, which releases its locks. If they may use a client that
+it has opened, it stays paused instead, until an undo stalls.
 """
 
 from __future__ import annotations
@@ -11,16 +11,21 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
+from contextvars import Context, copy_context
 from itertools import takewhile
+from types import FrameType
 from typing import Any, NoReturn
 
-from ..idleness import Idleness, awaits_lock
-from ..replay.branches import branch_scope, spawn_scope
+from ...gen.steps_pb2 import Suspension
+from ..idleness import Idleness, awaits_lock, frames_of
+from ..replay.branches import branch_scope, digest, spawn_scope
 from ..replay.sequencer import Replay
 from ..run import DRAIN_SECONDS, Interrupted, Run
+from ..step_log import RESERVED_PREFIX, StepLog
 from ..suspender import GRACE_SECONDS, IO_GRACE_SECONDS
-from .held_locks import may_hold_lock
+from .held_locks import Plan, clients_of, has_method, plan_for
 from .scopes import Scopes
 from .tries import Tries
 from .undos import Undos
@@ -28,15 +33,23 @@ from .undos import Undos
 POLL_SECONDS = 0.02
 #: How long the handler's timers and background I/O get to lead to a missing step.
 BACKGROUND_SECONDS = 30.0
+#: An undo that takes longer may be waiting for the handler. It may also be slow and need the
+#: handler's client, so its next try gets several times as long.
+STALL_SECONDS, STALL_FACTOR = 3.0, 10
+STALLED_PREFIX = f"{RESERVED_PREFIX}stalled:"
 REASON = "the task is being rolled back"
 
 
 class Rollback:
     def __init__(
-        self, run: Run, replay: Replay, scopes: Scopes, tries: Tries, undos: Undos
+        self, run: Run, log: StepLog, replay: Replay, scopes: Scopes, tries: Tries, undos: Undos
     ) -> None:
         self._run, self._replay, self._scopes, self._tries = run, replay, scopes, tries
-        self.undos = undos
+        self._log, self.undos = log, undos
+        self._plan: Plan | None = None
+        #: That of a blocking handler, from before it was unwound.
+        self._context = Context()
+        self._is_in_handler = self._has_stalled = False
         self._held: set[asyncio.Future[None]] = set()
         self._supervisor: asyncio.Task[None] | None = None
         self._undoing = threading.Lock()
@@ -46,22 +59,26 @@ class Rollback:
         self._calls, self._progress_at = 0, time.monotonic()
 
     def run(self, handler: Callable[[], Any]) -> NoReturn:
+        self._context = copy_context()
         self.undos.wait_for_late_outcomes()
         try:
             if self.undos.missing:
                 handler()
         except (Exception, asyncio.CancelledError) as error:
             self._on_error(error)
-        self._undo_blocking()
+        self._context.copy().run(self._undo_blocking)
+        raise Interrupted(REASON)
 
     async def arun(self, handler: Callable[[], Awaitable[Any]]) -> NoReturn:
         self.undos.wait_for_late_outcomes()
         try:
             try:
                 if self.undos.missing:
+                    self._is_in_handler = True
                     await handler()
             except (Exception, asyncio.CancelledError) as error:
                 self._on_error(error)
+            self._is_in_handler = False
             self._require_running()
             await self._supervise()
             raise Interrupted(REASON)
@@ -76,10 +93,8 @@ class Rollback:
             while self.undos.missing and not self._is_quiet_for(GRACE_SECONDS):
                 self._require_running()
                 time.sleep(DRAIN_SECONDS)
-            stack = (frame for frame, _ in traceback.walk_stack(sys._getframe()))
-            frames = takewhile(lambda one: one.f_code is not Rollback.run.__code__, stack)
-            if not (self.undos.missing or run.owner or may_hold_lock(frames)):
-                self._undo_blocking()
+            if not (self.undos.missing or run.owner):
+                self._pause_blocking()
         self._is_released = True
         raise Interrupted(REASON)
 
@@ -92,6 +107,11 @@ class Rollback:
             finally:
                 self._held.discard(held)
         raise Interrupted(REASON)
+
+    def before_try(self) -> None:
+        """After a stall, another run opens the handler's clients again."""
+        if self._has_stalled:
+            self._run.suspend(Suspension(snooze_ms=0))
 
     async def postpone_error(self, handled_at: int) -> None:
         """A step's error may cancel other branches, so they first reach their earlier steps."""
@@ -123,6 +143,45 @@ class Rollback:
         if self.undos.missing and self._error and task.attempt < task.max_attempts:
             self._run.abort(self._error)
 
+    def _pause_blocking(self) -> None:
+        """Returns when the caller must unwind."""
+
+        def undo() -> None:
+            with suppress(Interrupted):
+                self._undo_blocking()
+
+        with self._run.lock:
+            if self._plan is None:
+                if threading.current_thread() is self._run.thread:
+                    self._context = copy_context()
+                self._plan = plan_for(clients_of(self.undos.functions), _stacks_of(self._run))
+                if self._plan is Plan.WATCH:
+                    target = self._context.copy().run
+                    threading.Thread(None, target, "taskmesh-undo", [undo], daemon=True).start()
+        if self._plan is Plan.PAUSE:
+            self._context.copy().run(self._undo_blocking)
+        while self._plan is Plan.WATCH and not self._is_stalled():
+            self._run.ended.wait(POLL_SECONDS)
+            self._require_running()
+
+    def _is_stalled(self) -> bool:
+        with self._run.lock:
+            if not self._has_stalled and (current := self.undos.current):
+                prefix = f"{STALLED_PREFIX}{digest(current[0])}:"
+                seconds = STALL_SECONDS * STALL_FACTOR ** len(self._log.with_prefix(prefix))
+                if time.monotonic() >= self._run.time_limit(current[1], seconds):
+                    self._has_stalled = True
+                    self._log.append_json(prefix, current[0])
+            return self._has_stalled
+
+    async def _unwind(self) -> None:
+        self._release()
+        if self._is_in_handler and self._run.owner:
+            self._run.owner.cancel()
+        deadline = self._run.time_limit(time.monotonic(), GRACE_SECONDS)
+        while self._is_in_handler and time.monotonic() < deadline:  # noqa: ASYNC110
+            await asyncio.sleep(DRAIN_SECONDS)
+
     def _undo_blocking(self) -> NoReturn:
         with self._undoing:
             self._require_collected()
@@ -144,12 +203,19 @@ class Rollback:
                 await asyncio.sleep(POLL_SECONDS)
                 self._require_running()
             self._require_collected()
-            undoing, free_at = asyncio.create_task(self.undos.arun()), time.monotonic()
+            clients = clients_of(self.undos.functions)
+            frames = (one for task in self._run.branches.tasks for one in frames_of(task))
+            plan = plan_for(clients, frames)
+            if plan is Plan.UNWIND:
+                await self._unwind()
+                if self._run.owner is None:
+                    return  # The handler closes its own loop, and `run` continues.
+            needs_loop = any(has_method(one, "aclose", "__aexit__") for one in clients.values())
+            undoing = asyncio.create_task(self.undos.arun(plan is Plan.WATCH and not needs_loop))
             while not (await asyncio.wait([undoing], timeout=POLL_SECONDS))[0]:
-                if not awaits_lock(self._scopes.latest_branch):
-                    free_at = time.monotonic()
-                elif time.monotonic() >= self._run.time_limit(free_at, GRACE_SECONDS):
-                    self._release()
+                may_wait = plan is Plan.WATCH or awaits_lock(self._scopes.latest_branch)
+                if may_wait and self._held and self._is_stalled():
+                    await self._unwind()
             undoing.result()
         except Exception as error:
             self._run.abort(error)
@@ -183,3 +249,11 @@ class Rollback:
         self._is_released = True
         for held in self._held:
             held.cancel()
+
+
+def _stacks_of(run: Run) -> Iterator[FrameType]:
+    """The frames of the caller, and of the handler if that is in another thread."""
+    for thread in {threading.current_thread(), run.thread}:
+        top = sys._current_frames().get((thread and thread.ident) or 0)
+        stack = (frame for frame, _ in traceback.walk_stack(top))
+        yield from takewhile(lambda one: one.f_code is not Rollback.run.__code__, stack)

@@ -47,6 +47,8 @@ class Undos:
         self._collected: dict[str, tuple[Step, Any]] = {}
         self._problems: list[str] = []
         self._used_seconds = 0.0
+        #: The step that is being undone, and since when.
+        self.current: tuple[str, float] | None = None
 
     def collect(self, step: Step, annotation: Any) -> None:
         has_result = step.name in self.missing or self._log.has(step.name)
@@ -54,14 +56,17 @@ class Undos:
             self._collected[step.name] = step, annotation
         self.missing.discard(step.name)
 
+    @property
+    def functions(self) -> list[Any]:
+        return [step.undo for step, _ in list(self._collected.values())]
+
     def count_missing_before(self, position: int) -> int:
         return sum(self._record.started_at[step] < position for step in self.missing.copy())
 
     @property
     def are_ready(self) -> bool:
         """An undo may use a variable that the handler assigns after its step."""
-        steps = (step for step, _ in list(self._collected.values()))
-        return not self.missing and not any(_has_unassigned_variable(one.undo) for one in steps)
+        return not self.missing and not any(map(_has_unassigned_variable, self.functions))
 
     def wait_for_late_outcomes(self) -> None:
         """Suspends the task while the function of a step may still be running elsewhere."""
@@ -83,10 +88,12 @@ class Undos:
         self._run.run(self._log.require_markers())
         self._finish()
 
-    async def arun(self) -> NoReturn:
+    async def arun(self, in_thread: bool) -> NoReturn:
+        """:param in_thread: whether a blocking undo must leave the event loop free"""
         for name, step, call in self._in_order():
             with self._undoing(name):
-                await self._steps.arun_undo(step, _without_result(call))
+                is_async = inspect.iscoroutinefunction(self._collected[name][0].undo)
+                await self._steps.arun_undo(step, _without_result(call, in_thread and not is_async))
         await self._run.arun(self._log.require_markers())
         self._finish()
 
@@ -113,6 +120,7 @@ class Undos:
             self._run.suspend(Suspension(snooze_ms=0))
         # A stored failure is no progress, so it must not lead to another run.
         is_new, started_at = not self._steps.tries.history(undo_name(name)).final, time.monotonic()
+        self.current = name, started_at
         try:
             yield
         except Exception as error:
@@ -155,9 +163,9 @@ def blocking(call: Callable[[], Any]) -> Callable[[], None]:
     return undo
 
 
-def _without_result(call: Callable[[], Any]) -> Callable[[], Any]:
+def _without_result(call: Callable[[], Any], in_thread: bool) -> Callable[[], Any]:
     async def undo() -> None:
-        await awaited(call())
+        await awaited(await asyncio.to_thread(call) if in_thread else call())
 
     return undo
 

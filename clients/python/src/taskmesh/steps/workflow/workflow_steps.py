@@ -84,7 +84,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         self.rollback: Rollback | None = None
         if self.undo_record.is_rolling_back:
             undos = Undos(run, self, self.undo_record)
-            self.rollback = Rollback(run, replay, self.scopes, self.tries, undos)
+            self.rollback = Rollback(run, log, replay, self.scopes, self.tries, undos)
         #: The next try of an outer step reuses these results.
         self._nested_results: dict[str, Write] = {}
         #: Set if the task dies: the final errors that it dies of.
@@ -234,6 +234,11 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
             else:
                 outcome = await execute(function)
         return outcome
+
+    def _stop_if_draining(self, call: Call | None) -> None:
+        if self.rollback and (scope := step_scope.get()) and scope.parent is None:
+            self.rollback.before_try()
+        super()._stop_if_draining(call)
 
     def _undoable_try(
         self, step: Step, function: Callable[[], Any], call: Call | None
