@@ -255,12 +255,16 @@ class App:
         :param data: a JSON value. A Python handler receives an object as keyword arguments
         """
         with self._outgoing(Submission(name, data, options)) as task:
+            if task.placeholder is not None:
+                return cast(Handle[Any], task.placeholder)
             handle = self.connection.background.run(task.send())
         self.connection.after_submitting([handle.id])
         return handle
 
     async def asubmit(self, name: str, data: Any = None, **options: Unpack[Options]) -> Handle[Any]:
         with self._outgoing(Submission(name, data, options)) as task:
+            if task.placeholder is not None:
+                return cast(Handle[Any], task.placeholder)
             await admit([task])
             handle = task.recorded() or await self.connection.background.arun(task.send())
         await deliver([task])

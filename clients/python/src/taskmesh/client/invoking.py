@@ -9,6 +9,7 @@ from typing import Any
 from ..errors import ChildFailedError, NonRetryableError, TaskFailedError
 from ..steps.current_task import current_task, inheriting, parent_link
 from ..steps.workflow.local_steps import invoked_from
+from ..steps.workflow.skips import Placeholder
 from ..steps.workflow.workflow_family import WorkflowFamily
 from ..transport.connection import Connection
 from .handle import Handle
@@ -20,7 +21,8 @@ def invoke(
 ) -> Any:
     with inheriting():
         if family := _family(connection, options):
-            return family.result(type, submit().id)
+            child = submit()
+            return child if isinstance(child, Placeholder) else family.result(type, child.id)
     with _locally():
         return submit().result()
 
@@ -33,7 +35,8 @@ async def ainvoke(
 ) -> Any:
     with inheriting():
         if family := _family(connection, options):
-            return await family.aresult(type, (await submit()).id)
+            child = await submit()
+            return child if isinstance(child, Placeholder) else await family.aresult(type, child.id)
     with _locally():
         return await (await submit()).aresult()
 

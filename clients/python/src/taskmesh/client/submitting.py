@@ -46,6 +46,8 @@ class Outgoing:
         self._submission = original._copy()
         self._warning: str | None = None
         self._is_atomic = False
+        #: Replaces the handle of a child that a rollback skips.
+        self.placeholder: Any = None
 
     def __enter__(self) -> Self:
         task = self._submission
@@ -73,6 +75,7 @@ class Outgoing:
             key = child_key(task.options, self._parent is not None)
             if self._parent is not None:
                 self._site = self._parent.family.adopt(self._request, key)
+                self.placeholder = self._parent.family.placeholder(self._site)
             self._stack = stack.pop_all()
         return self
 
@@ -108,6 +111,8 @@ class Outgoing:
         return await self._connection.write(self.send_once, is_child=self._parent is not None)
 
     async def send_once(self) -> Handle[Any]:
+        if self.placeholder is not None:
+            return Handle(self._connection, self._request.id)  # Django sends it after a commit.
         request = self._request
         if self._parent is None:
             response = await self._connection.submit(request)
@@ -173,6 +178,10 @@ class Group:
                     context.run(task.__enter__)
                 except TaskmeshError as error:
                     self._outcomes[index] = error
+                    continue
+                if task.placeholder is not None:
+                    self._outcomes[index] = task.placeholder
+                    context.run(task.__exit__, None, None, None)
                 else:
                     self._entered[index] = context
                     stack.push(partial(self._exit_one, index))

@@ -96,6 +96,10 @@ class Family(ABC, Generic[S]):
         """The response, if it is known without leaving the handler's event loop."""
         return None
 
+    def placeholder(self, site: S) -> Any:
+        """What replaces the handle if a rollback skips the child, and else None."""
+        return None
+
     async def admit(self, sites: Sequence[S]) -> None:
         """Precedes the submissions of one async call."""
 

@@ -27,6 +27,7 @@ from ..step_log import RESERVED_PREFIX, StepLog
 from ..suspender import GRACE_SECONDS, IO_GRACE_SECONDS
 from .held_locks import Plan, clients_of, has_method, plan_for
 from .scopes import Scopes
+from .skips import Skips
 from .tries import Tries
 from .undos import Undos
 
@@ -45,7 +46,7 @@ class Rollback:
         self, run: Run, log: StepLog, replay: Replay, scopes: Scopes, tries: Tries, undos: Undos
     ) -> None:
         self._run, self._replay, self._scopes, self._tries = run, replay, scopes, tries
-        self._log, self.undos = log, undos
+        self._log, self.undos, self.skips = log, undos, Skips(run, log, undos)
         self._plan: Plan | None = None
         #: That of a blocking handler, from before it was unwound.
         self._context = Context()
@@ -90,7 +91,8 @@ class Rollback:
     def hold(self) -> NoReturn:
         run = self._run
         if not asyncio._get_running_loop():
-            while self.undos.missing and not self._is_quiet_for(GRACE_SECONDS):
+            is_alone = self._replay.is_alone and not run.scope.has_threads
+            while self.undos.missing and not is_alone and not self._is_quiet_for(GRACE_SECONDS):
                 self._require_running()
                 time.sleep(DRAIN_SECONDS)
             if not (self.undos.missing or run.owner):
@@ -142,6 +144,7 @@ class Rollback:
         task = self._run.assigned
         if self.undos.missing and self._error and task.attempt < task.max_attempts:
             self._run.abort(self._error)
+        self.skips.replay_if_needed()
 
     def _pause_blocking(self) -> None:
         """Returns when the caller must unwind."""

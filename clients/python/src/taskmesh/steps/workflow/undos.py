@@ -47,6 +47,8 @@ class Undos:
         self._collected: dict[str, tuple[Step, Any]] = {}
         self._problems: list[str] = []
         self._used_seconds = 0.0
+        #: What has kept the replay from the missing steps, if that is known.
+        self.obstacle = ""
         #: The step that is being undone, and since when.
         self.current: tuple[str, float] | None = None
 
@@ -59,6 +61,10 @@ class Undos:
     @property
     def functions(self) -> list[Any]:
         return [step.undo for step, _ in list(self._collected.values())]
+
+    def is_any_missing_after(self, position: float) -> bool:
+        started_at, log = self._record.started_at, self._log
+        return any(max(started_at[one], log.position_of(one)) > position for one in self.missing)
 
     def count_missing_before(self, position: int) -> int:
         return sum(self._record.started_at[step] < position for step in self.missing.copy())
@@ -133,10 +139,12 @@ class Undos:
 
     def _finish(self) -> NoReturn:
         run, problems = self._run, self._problems
+        if self.missing and self.obstacle:
+            problems.append(self.obstacle)
         for name in sorted(self.missing):
             problems.append(
                 f"the replay did not reach step {name!r}, so restore the code before it, "
-                "or guard an added step with patched"
+                "or guard an added step with ctx.patched"
             )
         for name, id in self._record.interrupted().items():
             # Only a retry starts at attempt 1 again. A worker may have died before its report.

@@ -50,6 +50,7 @@ class Site:
     caller: Caller
     #: Whether a retry may submit other data instead, as it could when jobs had no children.
     may_change: bool
+    placeholder: Any
 
 
 class WorkflowFamily(Family[Site]):
@@ -100,13 +101,14 @@ class WorkflowFamily(Family[Site]):
             confirmed = child if child and child.is_confirmed else None
             if call:
                 self._steps.reach(call.label)
-        if call and not confirmed:
+        placeholder = None if child else self._steps.skipped(f"child {task.type!r}")
+        if call and not confirmed and placeholder is None:
             if self._steps.rollback is None:
                 self._steps.before_effect(call)
             elif not asyncio._get_running_loop():
                 self._steps.rollback.hold()
         may_change = is_inherited.get() and (call is None or self._is_retry)
-        return Site(task.id, key, scope, call, confirmed, caller, may_change)
+        return Site(task.id, key, scope, call, confirmed, caller, may_change, placeholder)
 
     def _is_replaced(self, type: str, identity: str) -> bool:
         """Whether the task has rolled back after the failure of this invoked child.
@@ -131,6 +133,9 @@ class WorkflowFamily(Family[Site]):
         if caller.parent and self._identified < MAX_IDENTIFIED_CHILDREN:
             self._identified += 1
             names.claim(SUBMISSION, identity)
+
+    def placeholder(self, site: Site) -> Any:
+        return site.placeholder
 
     def recorded(self, site: Site) -> SubmitTaskResponse | None:
         if site.confirmed is None:

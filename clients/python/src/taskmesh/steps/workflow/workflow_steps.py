@@ -29,7 +29,7 @@ from ..replay.turns import Turn
 from ..run import Interrupted, Run, step_scope
 from ..step_log import BACKOFF_PREFIX, RESERVED_PREFIX, StepLog, Stored, Write, try_id
 from ..step_options import Step, reject_undo
-from ..step_runner import SHORT_BACKOFF_MS, Steps, step_label
+from ..step_runner import SHORT_BACKOFF_MS, Steps, step_label, wait_label
 from ..step_values import step_result
 from ..suspender import OpenWait, ReadSteps
 from .child_record import ChildRecord
@@ -141,6 +141,8 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
 
     def _run_with_retries(self, step: Step, function: Callable[[], Any]) -> Any:
         step, annotation = self._named(step, function), annotation_of(function, "return")
+        if (placeholder := self._skipped_step(step.name)) is not None:
+            return placeholder
         with self._step_call(step.name) as call:
             outcome = self.resume(step.name)
             if call and self.must_start(outcome):
@@ -151,6 +153,8 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
     async def _arun_with_retries(self, step: Step, function: Callable[[], Any]) -> Any:
         await self.aload()
         step, annotation = self._named(step, function), annotation_of(function, "return")
+        if (placeholder := self._skipped_step(step.name)) is not None:
+            return placeholder
         with self._step_call(step.name) as call:
             outcome = self.resume(step.name)
             if call is None:
@@ -181,6 +185,34 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
             elif self.rollback:
                 self.rollback.undos.collect(step, annotation_of(function, "return"))
             return step
+
+    def skipped(self, label: str) -> Any:
+        """The placeholder for a call without a record, if a rollback skips it, and else None."""
+        if self.rollback is None or step_scope.get():
+            return None
+        with self._run.lock:
+            return self.rollback.skips.placeholder(label, self.scopes.top.callers.current())
+
+    def _skipped_step(self, name: str) -> Any:
+        if self.rollback is None or self.log.has(name) or self.undo_record.is_announced(name):
+            return None
+        with self._run.lock:
+            return None if self.tries.history(name).total else self.skipped(step_label(name))
+
+    def _skips_wait(self, kind: StepKind, name: str) -> bool:
+        if kind != STEP_KIND_SLEEP or self.log.has(name, kind) or name.startswith(RESERVED_PREFIX):
+            return False
+        return self.skipped(wait_label(kind, name)) is not None
+
+    def _wait(self, kind: StepKind, name: str, duration_ms: int | None) -> StoredStep:
+        if self._skips_wait(kind, name):
+            return StoredStep()
+        return super()._wait(kind, name, duration_ms)
+
+    async def _await(self, kind: StepKind, name: str, duration_ms: int | None) -> StoredStep:
+        if self._skips_wait(kind, name):
+            return StoredStep()
+        return await super()._await(kind, name, duration_ms)
 
     def must_start(self, outcome: Outcome | NextTry) -> bool:
         """A rollback also holds the calls whose outcomes cannot lead to another undo."""
