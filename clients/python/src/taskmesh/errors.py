@@ -69,6 +69,10 @@ class UndoFailedError(NonRetryableError):
     """A rollback could not undo every step. A retry of the task continues the rollback."""
 
 
+class StaleResultError(NonRetryableError):
+    """A kept result holds a value of a step that was undone. It fails the task, even if caught."""
+
+
 class ChildFailedError(Exception):
     """The child of an `invoke` has finished without a result. Every replay raises this again."""
 

@@ -19,11 +19,11 @@ from .options import Options
 def invoke(
     connection: Connection, type: str, options: Options, submit: Callable[[], Handle[Any]]
 ) -> Any:
-    with inheriting():
+    with inheriting(), _invoking():
         if family := _family(connection, options):
             child = submit()
             return child if isinstance(child, Placeholder) else family.result(type, child.id)
-    with _locally():
+    with _invoking(), _locally():
         return submit().result()
 
 
@@ -33,11 +33,11 @@ async def ainvoke(
     options: Options,
     submit: Callable[[], Awaitable[Handle[Any]]],
 ) -> Any:
-    with inheriting():
+    with inheriting(), _invoking():
         if family := _family(connection, options):
             child = await submit()
             return child if isinstance(child, Placeholder) else await family.aresult(type, child.id)
-    with _locally():
+    with _invoking(), _locally():
         return await (await submit()).aresult()
 
 
@@ -58,8 +58,16 @@ def _family(connection: Connection, options: Options) -> WorkflowFamily | None:
 
 
 @contextmanager
-def _locally() -> Iterator[None]:
+def _invoking() -> Iterator[None]:
     token = invoked_from.set(current_task().id)
+    try:
+        yield
+    finally:
+        invoked_from.reset(token)
+
+
+@contextmanager
+def _locally() -> Iterator[None]:
     try:
         yield
     except TaskFailedError as failure:
@@ -68,5 +76,3 @@ def _locally() -> Iterator[None]:
         if steps := current_task()._local_steps:
             steps.add_final(error)
         raise error from None
-    finally:
-        invoked_from.reset(token)

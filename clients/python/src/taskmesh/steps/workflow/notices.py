@@ -12,6 +12,8 @@ MESSAGES = {
     "belongs to which; put the item's ID in the name",
     "path-changed": "a later run continued without step {!r}, which may have been a compensation; "
     "check its effects, and move I/O into steps",
+    "kept-result": "{!r} has kept its result, although an earlier step was undone and now has "
+    "another one; if it uses that result, give it an undo",
 }
 
 
@@ -20,9 +22,13 @@ class Notices:
         self._log = log
         self._added: set[str] = set()
 
-    def add(self, kind: Literal["shared-name", "path-changed"], subject: str) -> None:
+    def add(
+        self, kind: Literal["shared-name", "path-changed", "kept-result"], subject: str
+    ) -> bool:
+        """Returns whether the notice is new."""
         marker = f"{NOTICE_PREFIX}{kind}:{subject[:MAX_PLAIN_NAME_LENGTH]}"
         is_known = marker in self._added or self._log.has(marker)
         if not is_known and len(self._added) < MAX_NOTICES_PER_RUN:
             self._added.add(marker)
             self._log.append_marker(marker)
+        return not is_known

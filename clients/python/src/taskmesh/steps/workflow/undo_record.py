@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
+from functools import cached_property
 from itertools import count
 
 from ...gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_UNDOABLE, STEP_STATUS_COMPLETED
@@ -67,6 +68,15 @@ class UndoRecord:
     def undone_marker(self, step: str) -> str:
         stored = self._log.find(step)
         return UNDONE_PREFIX + try_id(step, stored.step.fence if stored else self._fence)
+
+    def span_of(self, step: str) -> range:
+        """The positions between the result of a step and the end of its undo."""
+        log = self._log
+        return range(log.position_of(step) + 1, log.position_of(self.undone_marker(step)))
+
+    @cached_property
+    def undone_spans(self) -> list[range]:
+        return [self.span_of(step) for step in self._announced if self.is_undone(step)]
 
     def outstanding(self) -> set[str]:
         """The steps that have a result to undo."""

@@ -22,10 +22,11 @@ from ..step_log import FAILED_PREFIX, RESERVED_PREFIX, try_id
 from ..step_runner import step_label, stored_value
 from ..suspender import OpenWait
 from .callers import Caller
-from .child_record import CHILD_PREFIX, Child, Origin
+from .child_record import CHILD_PREFIX, RETRIED_PREFIX, Child, Origin
 from .child_waits import WAIT_START_PREFIX, ChildWait, Tally
 from .handle_waits import HandleWait
 from .invocations import Invocations, outcome_of
+from .local_steps import invoked_from
 from .names import SUBMISSION, shortened
 from .threads import is_inherited, require_no_strays
 from .tries import ENDED_PREFIX
@@ -99,6 +100,9 @@ class WorkflowFamily(Family[Site]):
                 self._unclaimed[group].discard(task.id)
             child = self._record.children.get(task.id)
             confirmed = child if child and child.is_confirmed else None
+            if child:
+                step = _step_of(task.type, child.id) if invoked_from.get() else None
+                self._steps.kept.on_child(task.type, child.position, key is not None, step)
             if call:
                 self._steps.reach(call.label)
         placeholder = None if child else self._steps.skipped(f"child {task.type!r}")
@@ -116,15 +120,25 @@ class WorkflowFamily(Family[Site]):
         Its data may refer to what was undone, and it must not start before those steps run again.
         """
         child = self._record.children.get(identity)
+        if child and invoked_from.get() and self._is_discarded(child):
+            return True
         if child is None or self._rolled_back_at < 0:
             return False
-        name, tries, log = shortened(f"child:{type}:{child.id}"), self._steps.tries, self._log
+        name, tries, log = _step_of(type, child.id), self._steps.tries, self._log
         total = 1
         while log.has(FAILED_PREFIX + try_id(name, total + 1)):
             total += 1
         ended_at = log.position_of(ENDED_PREFIX + (id := try_id(name, total)))
         is_retried = ended_at < log.last_rerun or not tries.is_handled(id)
         return 0 <= ended_at < self._rolled_back_at and is_retried and not log.has(name)
+
+    def _is_discarded(self, child: Child) -> bool:
+        """Whether `--from-step` has removed the outcome of a child that followed an undone step."""
+        name, retry = _step_of(child.origin.type, child.id), self._log.last_position(RETRIED_PREFIX)
+        if retry < 0 or self._log.has(name) or self._log.has(FAILED_PREFIX + try_id(name, 1)):
+            return False
+        spans = self._steps.undo_record.undone_spans
+        return any(one.start <= child.position < one.stop < retry for one in spans)
 
     def _identify(self, identity: str) -> None:
         """Records which concurrent branch has submitted the child, or started the wait."""
@@ -213,7 +227,7 @@ class WorkflowFamily(Family[Site]):
 
     def _step_name(self, type: str, id: str) -> str:
         """It is unique, so it is never renamed. A retry still needs its place among the calls."""
-        name, reruns = shortened(f"child:{type}:{id}"), self._steps.reruns
+        name, reruns = _step_of(type, id), self._steps.reruns
         with self._run.lock:
             reruns.rename(SUBMISSION, name, None, is_shared=False)
             reruns.on_call(SUBMISSION, name, name, None)
@@ -309,6 +323,10 @@ class WorkflowFamily(Family[Site]):
                     "submitted earlier with other data. Give each child a key, as in "
                     "with_options(key=...), or compute its data in a step"
                 )
+
+
+def _step_of(type: str, id: str) -> str:
+    return shortened(f"child:{type}:{id}")
 
 
 def _next_occurrence(scope: Scope, task: SubmitTaskRequest) -> str:

@@ -35,6 +35,7 @@ from ..suspender import OpenWait, ReadSteps
 from .child_record import ChildRecord
 from .event_slots import EventSlots
 from .invocations import limit_child_events
+from .kept_results import KeptResults
 from .notices import Notices
 from .patches import Patches
 from .policy import Policy
@@ -78,6 +79,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         self.reruns = Reruns(run, log)
         self.scopes, self.children = Scopes(run, replay, notices, self.reruns), ChildRecord(log)
         self.undo_record = UndoRecord(log, run.assigned.fence)
+        self.kept = KeptResults(run, log, self.undo_record, notices)
         self._slots = EventSlots(run, self.scopes.top)
         self._path = RecordedPath(run, log, replay, self.children, self.undo_record, notices)
         self._patches = Patches(log, self._path)
@@ -174,6 +176,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
             *undone, name = self.undo_record.generations(claimed)
             if self.rollback and undone and not self.undo_record.is_announced(name):
                 name = undone.pop()  # Its result may lead to a step whose undo has failed.
+            self.kept.on_step(name, undone, function)
             for earlier in undone:
                 self.reach(step_label(earlier))
                 self.replay.counts[step_label(earlier)] += 1
@@ -355,6 +358,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
                 self.tries.on_received(outcome, call, caller)
                 self.reruns.on_error(first_generation(outcome.step), caller.is_sequential)
                 raise outcome.error
+            self.kept.on_result(outcome)
             self.tries.on_result(outcome.step.name)
             self.reruns.on_result(first_generation(outcome.step.name), outcome.step.value)
         if call is None and isinstance(outcome, Write):
@@ -469,7 +473,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
                 self._fail(error, will_retry)
 
     def _fail(self, error: Exception, will_retry: bool) -> None:
-        self._run.error = error
+        self._run.error = None if self._run.fatal_error else error
         for observer in self.on_failure:
             observer(error)
         self._has_failed, self.is_final = True, self.ends_task(error)

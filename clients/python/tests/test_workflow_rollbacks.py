@@ -1,0 +1,208 @@
+"""Rollbacks after deploys, under locks and timeouts, and the retries that follow them."""
+
+import asyncio
+import itertools
+import shlex
+import sqlite3
+import time
+from contextlib import closing, suppress
+from io import StringIO
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from taskmesh import App, NonRetryableError, Step, Submission, UndoFailedError, current_task
+from taskmesh.testing import FakeContext, TemporaryMesh
+
+
+def roll_back(task: Any) -> FakeContext:
+    with pytest.raises(NonRetryableError, match=r"^lost$"):
+        (context := FakeContext()).run(task)
+    return context
+
+
+def test_slow_undos_do_not_share_one_timeout() -> None:
+    runs, context = [], FakeContext()
+    context._assigned.timeout_ms = 200
+
+    def refund(item: int) -> None:
+        time.sleep(0.021)
+        runs.append((item, current_task().fence))
+
+    def order() -> None:
+        for item in range(3):
+            current_task().step(Step("charge", undo=refund), int, item)
+        raise NonRetryableError("lost")
+
+    with pytest.raises(NonRetryableError, match="lost"):
+        context.run(App().workflow(order))
+    assert runs == [(2, 2), (1, 3), (0, 4)]
+
+
+@pytest.mark.parametrize("style", ["def", "async def", "async undo"])
+@pytest.mark.parametrize("uses_client", [False, True])
+def test_an_undo_gets_the_database_lock_of_its_handler(
+    style: str, uses_client: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("taskmesh.steps.workflow.rollback.STALL_SECONDS", 0.05)
+    file = str(tmp_path / "shop")
+
+    def refund(client: Any) -> None:
+        client and client.write("refund")
+        with closing(sqlite3.connect(file)) as database:
+            database.execute("begin immediate")
+
+    def charge(opened: StringIO) -> Step:
+        client = opened if uses_client else None
+
+        async def arefund(_: int) -> None:
+            await asyncio.to_thread(refund, client)
+
+        return Step("charge", undo=arefund if style == "async undo" else lambda _: refund(client))
+
+    def blocking() -> None:
+        with StringIO() as client, closing(sqlite3.connect(file)) as database:
+            database.execute("begin immediate")
+            for _ in range(2):
+                current_task().step(charge(client), int)
+            raise NonRetryableError("lost")
+
+    async def asynchronous() -> None:
+        with StringIO() as client, closing(sqlite3.connect(file)) as database:
+            database.execute("begin immediate")
+            for _ in range(2):
+                await current_task().astep(charge(client), int)
+            raise NonRetryableError("lost")
+
+    roll_back(App().workflow(blocking if style == "def" else asynchronous))
+
+
+def test_an_undo_can_use_the_connection_of_its_handler() -> None:
+    def order() -> None:
+        with closing(sqlite3.connect(":memory:")) as database, database:
+            database.execute("begin immediate")
+            current_task().step(Step("charge", undo=database.execute), str, "select 1")
+            raise NonRetryableError("lost")
+
+    roll_back(App().workflow(order))
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_rollback_skips_what_a_deploy_has_added(is_async: bool) -> None:
+    app, added = App(), Mock()
+    child = app.task(name="child")(lambda: None)
+
+    def blocking() -> None:
+        (ctx := current_task()).step(Step("book", undo=id), int)
+        if ctx.fence > 1:
+            ctx.step("log", added, ctx.step("check", added))
+            ctx.sleep("pause", 60)
+            child.submit(), child.invoke(), app.submit_many([Submission("child")])
+        ctx.step(Step("charge", undo=id), int)
+        raise NonRetryableError("lost")
+
+    async def asynchronous() -> None:
+        await (ctx := current_task()).astep(Step("book", undo=id), int)
+        if ctx.fence > 1:
+            await asyncio.gather(ctx.astep("check", added), ctx.asleep("pause", 60))
+            await child.asubmit(), await child.ainvoke()
+            await app.asubmit_many([Submission("child")])
+        await ctx.astep(Step("charge", undo=id), int)
+        raise NonRetryableError("lost")
+
+    context = roll_back(app.workflow(asynchronous if is_async else blocking))
+    assert list(context.steps) == ["book", "charge", "undo:charge", "undo:book"]
+    assert not (added.called or context.sleeps or context.submitted)
+
+
+@pytest.mark.parametrize("use", [bool, str, list, lambda one: one == 1, lambda one: one.id])
+@pytest.mark.parametrize("is_in_undo", [False, True])
+def test_a_skipped_step_has_no_result(use: Any, is_in_undo: bool) -> None:
+    def order() -> None:
+        if (ctx := current_task()).fence > 1:
+            risk = ctx.step("check", int)
+            with suppress(Exception):
+                is_in_undo or use(risk)
+        ctx.step(Step("charge", undo=lambda _: is_in_undo and use(risk)), int)
+        raise NonRetryableError("lost")
+
+    with pytest.raises(UndoFailedError, match=r"step 'check'.*ctx\.patched"):
+        FakeContext().run(App().workflow(order))
+
+
+def test_a_rollback_does_not_skip_forever(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("taskmesh.steps.workflow.skips.MAX_SKIPS", 10)
+
+    def order() -> None:
+        while (ctx := current_task()).fence > 1:
+            ctx.sleep("poll", 60)
+        ctx.step(Step("charge", undo=id), int)
+        raise NonRetryableError("lost")
+
+    with pytest.raises(UndoFailedError, match="did not reach step 'charge'"):
+        FakeContext().run(App().workflow(order))
+
+
+@pytest.mark.parametrize("is_child", [False, True])
+@pytest.mark.parametrize("repeats", [False, True])
+def test_a_stale_result_stops_until_it_is_repeated_or_kept(
+    taskmesh_mesh: TemporaryMesh, is_child: bool, repeats: bool
+) -> None:
+    app, numbers, released = App(), itertools.count(1), []
+
+    @app.task
+    def label(id: str) -> str:
+        return f"label for {id}"
+
+    @app.workflow
+    def order() -> str:
+        ctx = current_task()
+        id = ctx.step(Step("reserve", undo=released.append), lambda: f"R{next(numbers)}")
+        text = label.with_options(key="a").invoke(id) if is_child else ctx.step("label", label, id)
+        if not released:
+            raise NonRetryableError("lost")
+        return text
+
+    with taskmesh_mesh.run(app):
+        (handle := order.submit()).wait(60)
+        handle.retry()
+        error = handle.wait(60).error
+        assert error.startswith("StaleResultError") and released == ["R1", "R2"]
+        step = shlex.split(error.partition("--from-step")[2].partition(". To")[0])[0]
+        handle.retry(from_step=step if repeats else None)
+        assert handle.result(60) == f"label for {'R3' if repeats else 'R1'}"
+
+
+@pytest.mark.filterwarnings("ignore:unsafe-replay")
+@pytest.mark.parametrize(
+    ("old", "new", "kept", "outcome"),
+    [
+        ({"id": 17}, {"id": 18}, ["line\n17"], "stale"),
+        (("r-1",), ("r-2",), {"r-1": True}, "stale"),
+        (17, 18, "170 a17", "notice"),
+        (7, 8, 7, "notice"),
+        ("old", "new", "old", "notice"),
+        ([17, 20], [17, 21], 17, "notice"),
+        (17, 17, 17, ""),
+    ],
+)
+def test_only_a_withdrawn_value_is_stale(old: Any, new: Any, kept: Any, outcome: str) -> None:
+    @App().workflow
+    def order() -> None:
+        ctx = current_task()
+        ctx.step("before", lambda: old)
+        result = ctx.step(Step("reserve", undo=id), lambda: old if ctx.fence == 1 else new)
+        ctx.step("independent", lambda id: id, ctx.id)
+        for _ in range(2):
+            ctx.step("label", lambda _: kept, result)
+        if ctx.fence == 1:
+            raise NonRetryableError("lost")
+
+    context = roll_back(order)
+    for _ in range(2 * (outcome == "stale")):
+        with pytest.raises(NonRetryableError, match='holds a value of step "reserve"'):
+            context.run(order)
+    context.run(order)
+    assert context.notices[:1] == [("kept-result", "label")] * bool(outcome)
