@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import Counter
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -98,7 +99,7 @@ def test_a_retried_item_that_is_recognized_too_late_stops_the_task() -> None:
             await current_task().astep("send", sent.append, item.upper())
         raise NonRetryableError("some have failed")
 
-    with pytest.raises(ReplayDivergedError, match="--from-step 'send#3'"):
+    with pytest.raises(ReplayDivergedError, match="--from-step 'load#3'"):
         Service("c").run(mail, "c")
     assert sent == list("ABDE")
 
@@ -152,3 +153,115 @@ def test_a_pool_can_have_its_loop_in_a_helper(seed: int, source: str, passes_wor
     simulation.run(mail, is_workflow=True)
     counts = Counter(name.partition("#")[0] for _, name in simulation.mesh.steps)
     assert [counts[name] for name in ("load", "added", "send")] == [8, 8, 8]
+
+
+class Hidden:
+    """Its steps show the SDK nothing of their items."""
+
+    def __init__(self, broken: str) -> None:
+        self._broken, self._effects = set(broken), Counter[str]()
+
+    async def step(self, name: str, text: str, *args: object) -> None:
+        self._text = text
+        assert await current_task().astep(name, self._call, *args) == text
+
+    def _call(self, *_: object) -> str:
+        if self._text in self._broken:
+            raise NonRetryableError("broken")
+        self._effects[self._text] += 1
+        return self._text
+
+    run = Service.run
+
+
+@pytest.mark.filterwarnings("ignore:unsafe-replay")
+@pytest.mark.parametrize("broken", ["a", "c", "e", "bd", "ed", "abcde"])
+@pytest.mark.parametrize("logs_failure", [False, True])
+def test_a_name_can_surround_the_retried_step(broken: str, logs_failure: bool) -> None:
+    async def mail(service: Hidden) -> None:
+        failure = None
+        for item in ITEMS:
+            await service.step("log", f"start {item}")
+            try:
+                await service.step("load", item)
+                await service.step("log", f"done {item}")
+                continue
+            except NonRetryableError as error:
+                failure = error
+            if logs_failure:
+                await current_task().astep("log", str)
+        await service.step("log", "end")
+        if failure:
+            raise NonRetryableError("some have failed") from failure
+
+    assert Hidden(broken).run(mail, broken) == Hidden("").run(mail, "")
+
+
+@pytest.mark.parametrize(("items", "broken"), [("ab", "a"), (ITEMS, "b"), (ITEMS, "d")])
+@pytest.mark.parametrize("shape", ["hidden", "index", "named", "gather"])
+def test_a_second_loop_that_hides_its_items_stops(items: str, broken: str, shape: str) -> None:
+    sent = []
+
+    class Letter:
+        def __init__(self, item: str) -> None:
+            self._item = item
+
+        def draft(self, *_: object) -> str:
+            return record(self._item)
+
+    def record(text: str) -> str:
+        sent.append(text)
+        return text
+
+    async def mail(service: Service) -> None:
+        ctx, letters = current_task(), []
+        for item in items:
+            with suppress(NonRetryableError):
+                letters.append(Letter(await service.step("load", item)))
+        if shape == "gather":
+            await asyncio.gather(*(ctx.astep("draft", one.draft) for one in letters))
+        for index, letter in enumerate([] if shape == "gather" else letters):
+            text = await ctx.astep("draft", letter.draft, index if shape == "index" else "smtp")
+            if shape == "named":
+                await ctx.astep(f"send:{letter._item}", record, f"sent {text}")
+        if len(letters) < len(items):
+            raise NonRetryableError("some have failed")
+
+    with pytest.raises(ReplayDivergedError, match=r"--from-step .?load"):
+        Service(broken).run(mail, broken)
+    assert len(sent) == len(set(sent))
+
+
+@pytest.mark.filterwarnings("ignore:unsafe-replay")
+def test_a_later_loop_that_keeps_its_length_continues() -> None:
+    async def mail(service: Hidden) -> None:
+        loaded = 0
+        for item in ITEMS:
+            with suppress(NonRetryableError):
+                await service.step("load", item)
+                loaded += 1
+        for region in ("north", "south"):
+            await service.step("log", region)
+        if loaded < len(ITEMS):
+            raise NonRetryableError("some have failed")
+        await service.step("log", "end")
+
+    assert Hidden("b").run(mail, "b") == Hidden("").run(mail, "")
+
+
+@pytest.mark.filterwarnings("ignore:unsafe-replay")
+@pytest.mark.parametrize("broken", ["a", "c", "e", "bd"])
+def test_only_the_first_step_of_a_second_loop_must_show_its_item(broken: str) -> None:
+    async def mail(service: Hidden) -> None:
+        loaded = []
+        for item in ITEMS:
+            with suppress(NonRetryableError):
+                await service.step("load", item)
+                loaded.append(item)
+        for item in loaded:
+            await service.step("draft", f"draft {item}", item)
+            await service.step("send", f"send {item}")
+        if len(loaded) < len(ITEMS):
+            raise NonRetryableError("some have failed")
+
+    assert Hidden(broken).run(mail, broken) == Hidden("").run(mail, "")

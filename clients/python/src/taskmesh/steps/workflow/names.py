@@ -56,9 +56,12 @@ class Names:
             self._names[one.kind, one.name].add_recorded(one)
 
     def claim(self, kind: int, name: str, function: Any = None) -> str:
+        caller = self.callers.current()
         if is_traced := self.step is None and kind != SUBMISSION:
-            name = self._reruns.rename(kind, name, function, self._names[kind, name].is_shared)
-        caller, known = self.callers.current(), self._names[kind, name]
+            is_shared = self._names[kind, name].is_shared
+            name, passed = self._reruns.rename(kind, name, function, caller, is_shared)
+            self._used.update((kind, one) for one in passed)
+        known = self._names[kind, name]
         if caller.code and not caller.takes_any_item:
             caller.takes_any_item = reads_queue(caller.code)
         while (kind, numbered(name, known.next_number)) in self._used:

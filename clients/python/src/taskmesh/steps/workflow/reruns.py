@@ -10,16 +10,22 @@ from __future__ import annotations
 import json
 import shlex
 from collections import Counter, defaultdict
-from dataclasses import astuple, dataclass
-from typing import Any, NoReturn
+from dataclasses import astuple, dataclass, field
+from typing import Any, NamedTuple, NoReturn
 
 from ...gen.steps_pb2 import STEP_KIND_EVENT
+from ..replay.branches import digest
 from ..run import Run
-from ..step_log import RERUN_PREFIX, RESERVED_PREFIX, StepLog
+from ..step_log import FAILED_PREFIX, RERUN_PREFIX, RESERVED_PREFIX, StepLog, try_id
+from .call_sites import CallSite, call_site
+from .callers import Caller
 from .fingerprints import describe, fingerprint
 from .item_errors import stem_of
+from .later_loops import LaterLoops
 
 TRACE_PREFIX = f"{RESERVED_PREFIX}trace:"
+#: Holds a decision that rests on the source, which a deploy may change.
+ALIGNED_PREFIX = f"{RESERVED_PREFIX}aligned:"
 #: Keeps a marker below the size limit of a step.
 MAX_CALLS_PER_MARKER = 150
 #: Such an ID may be a count, as in `step("report", len(failed))`.
@@ -42,13 +48,25 @@ class Traced:
     is_blamed: bool = False
     #: Whether it has failed without parallel branches.
     is_sequential: bool = False
+    #: As in `CallSite`.
+    lines: list[str] = field(default_factory=list)
+    loops: list[str] = field(default_factory=list)
+
+
+class Place(NamedTuple):
+    site: CallSite
+    caller: Caller
+
+    @property
+    def loops(self) -> list[object]:
+        return [*self.site.loops, *([] if self.caller.is_sequential else [self.caller.group])]
 
 
 class Reruns:
     """Sees the handler's own calls. Hold the run's lock."""
 
     def __init__(self, run: Run, log: StepLog) -> None:
-        self._log = log
+        self._run, self._log = run, log
         self._counts: Counter[tuple[int, str]] = Counter()
         #: The arguments of a call are only digested once there has been an error.
         self._open: dict[str, tuple[int, str, int, Any]] = {}
@@ -59,18 +77,32 @@ class Reruns:
         for _, rerun in log.with_prefix(RERUN_PREFIX):
             steps = [one.step for one in markers if since < one.position < rerun.position]
             parts = [json.loads(one.value) for one in steps if one.fence == steps[-1].fence]
-            self._traces.append(Trace(run, [Traced(*one) for part in parts for one in part]))
+            calls = [Traced(*one) for part in parts for one in part]
+            self._traces += [Trace(run, log, rerun.position, calls)] if calls else []
             since = rerun.position
 
     @property
     def has_any(self) -> bool:
-        return bool(self._traces)
+        return self._log.last_rerun >= 0
 
-    def rename(self, kind: int, name: str, function: Any, is_shared: bool) -> str:
-        """Each trace has the names that the earlier ones have given."""
+    def rename(
+        self, kind: int, name: str, function: Any, caller: Caller, is_shared: bool
+    ) -> tuple[str, list[str]]:
+        """Each trace has the names that the earlier ones have given.
+
+        Also returns the stored names of the calls that only the errors had led to.
+        """
+        passed: list[Traced] = []
+        if self._traces:
+            place = Place(call_site(self._run), caller)
+            for trace in self._traces:
+                name = trace.rename(kind, name, function, place, is_shared, passed)
+            self._counts.update((kind, one.name) for one in passed)
+        return name, [one.stored_name for one in passed]
+
+    def before_new_call(self, caller: Caller) -> None:
         for trace in self._traces:
-            name = trace.rename(kind, name, function, is_shared)
-        return name
+            trace.require_proven(Place(call_site(self._run), caller))
 
     def on_call(self, kind: int, name: str, stored_name: str, function: Any) -> None:
         self._counts[kind, name] += 1
@@ -103,6 +135,7 @@ class Reruns:
 
     def _add(self, stored_name: str, kind: int, name: str, ordinal: int, function: Any) -> None:
         call = Traced(kind, name, ordinal, stored_name, *describe(function)[:2])
+        _, call.lines, call.loops = call_site(self._run)
         self._calls.append(call)
         self._by_name[stored_name] = call
 
@@ -110,8 +143,17 @@ class Reruns:
 class Trace:
     """The calls of one dead run, from its first failed step on."""
 
-    def __init__(self, run: Run, calls: list[Traced]) -> None:
-        self._run, self._calls = run, calls
+    def __init__(self, run: Run, log: StepLog, position: int, calls: list[Traced]) -> None:
+        self._run, self._log, self._position, self._calls = run, log, position, calls
+        self._loops = LaterLoops()
+        #: How many calls have each name, alone and with each digest of values or of an ID.
+        self._totals = Counter(
+            (one.name, key) for one in calls for key in {None, one.values, *one.ids.split()}
+        )
+        #: The calls of this run, including the renamed ones, and the inputs of the parallel ones.
+        self._seen: Counter[tuple[object, ...]] = Counter()
+        #: The indexes of the latest call that this run has made again, and of the latest failed one.
+        self._latest = self._retried = -1
         self._indexes = {(one.kind, one.name, one.ordinal): at for at, one in enumerate(calls)}
         self._counts: Counter[tuple[int, str]] = Counter()
         self._failed = {one.stored_name: one for one in calls if one.is_blamed}
@@ -124,6 +166,8 @@ class Trace:
         #: The failed step whose item is running, and the index of the next item's step.
         self._item: tuple[str, int] | None = None
         self._next_item: dict[Traced, int] = {}
+        #: The index of the next call of the same stem.
+        self._indexes_after: dict[Traced, int] = {}
         following: dict[str, int] = {}
         succeeded: set[str] = set()
         for index, call in reversed(list(enumerate(calls))):
@@ -131,19 +175,48 @@ class Trace:
             # If all later calls have failed too, the loop may exit at its first success.
             if (stem := stem_of(call.name)) in succeeded and call.is_blamed and call.is_sequential:
                 self._next_item[call] = following[stem]
+            self._indexes_after[call] = following.get(stem, len(calls))
             following[stem] = index
             if not call.has_failed:
                 succeeded.add(stem)
 
-    def rename(self, kind: int, name: str, function: Any, is_shared: bool) -> str:
+    def rename(
+        self,
+        kind: int,
+        name: str,
+        function: Any,
+        place: Place,
+        is_shared: bool,
+        passed: list[Traced],
+    ) -> str:
+        self._counts.update((kind, one.name) for one in passed)
+        if place.caller.is_sequential:
+            self._loops.leave_others(place.loops)
+        count, step = self._alignment(kind, name, place)
+        for _ in range(count):
+            self._counts[kind, name] += 1
+            passed.append(self._calls[self._indexes[kind, name, self._counts[kind, name]]])
+        if step:
+            return f"{name}@{step}"
         index = self._indexes.get((kind, name, self._counts[kind, name] + 1))
         if index is not None and self._item and index > self._item[1]:
             if kind == STEP_KIND_EVENT:
-                self._stop(self._calls[index])
+                self._stop(name)
             return f"{name}@{self._item[0]}"
         recorded = None if index is None else self._calls[index]
         if function and not is_shared and (step := self._added_by(name, function, recorded)):
+            self._loops.on_recognized(name, place.loops)
+            is_in_loop = place.site.loops and place.caller.is_sequential
+            if index is not None and is_in_loop and not self._item:
+                self._item = step, index
             return f"{name}@{step}"
+        if index is not None:
+            self._latest = index
+            if self._calls[index].is_blamed:
+                self._retried = index
+                self._loops.on_retried(place.loops)
+        if function and self._retried >= 0 and self._totals[name, None]:
+            self._weigh(name, function, place, recorded)
         self._counts[kind, name] += 1
         if recorded:
             self._ids_ahead[name].subtract(set(recorded.ids.split()))
@@ -158,6 +231,57 @@ class Trace:
             for id in (*failed.ids.split(), *fingerprint([json.loads(text or "null")]).ids):
                 self._retried_ids[id] = failed.stored_name
 
+    def require_proven(self, place: Place) -> None:
+        if name := self._loops.unproven_step(place.loops):
+            self._stop(name)
+
+    def _alignment(self, kind: int, name: str, place: Place) -> tuple[int, str | None]:
+        """For a name with several sites, as in `log; load; log`.
+
+        Returns how many records the call passes, and the failed step that has added it, if any.
+        """
+        self._seen[call := (self._position, self._latest, kind, name)] += 1
+        key = digest(f"{call} {self._seen[call]}")
+        if stored := self._log.find(marker := ALIGNED_PREFIX + key):
+            count, step = json.loads(stored.step.value)
+            return count, step
+        if self._retried < 0 or kind == STEP_KIND_EVENT or not place.caller.is_sequential:
+            return 0, None
+        if any(alignment := self._align(kind, name, place)):
+            self._log.append(marker, json.dumps(alignment))
+        return alignment
+
+    def _align(self, kind: int, name: str, place: Place) -> tuple[int, str | None]:
+        failed, first = self._calls[self._retried], self._counts[kind, name] + 1
+        end = self._indexes_after[failed]
+        count = overtaken = 0
+        while (index := self._indexes.get((kind, name, first + count))) is not None:
+            call = self._calls[index]
+            if index <= end and not place.site.differs_from(call.lines):
+                return count, None
+            if index >= end or not (failed.loops and failed.loops[-1] in call.loops):
+                break
+            count, overtaken = count + 1, overtaken + (index < self._latest)
+        is_in_item = self._latest < end and self._loops.is_retried(place.loops)
+        is_taken = (kind, name, first + overtaken) in self._indexes
+        return overtaken, failed.stored_name if is_in_item and is_taken else None
+
+    def _weigh(self, name: str, function: Any, place: Place, recorded: Traced | None) -> None:
+        """Judges whether the arguments show the call's item."""
+        values, text, _ = describe(function)
+        ids, totals = set(text.split()), self._totals
+        if not place.caller.is_sequential:
+            self._seen[key := (name, values, place.caller.owner.ids)] += 1
+            self._loops.on_recorded(name, place.loops, self._seen[key] == 1)
+        elif recorded:
+            own = {id for id in ids.intersection(recorded.ids.split()) if totals[name, id] == 1}
+            is_unique = values == recorded.values and totals[name, values] == 1
+            # A small number may be a position in the list.
+            is_proven = bool(own - SMALL_NUMBERS) or (is_unique and not own)
+            self._loops.on_recorded(name, place.loops, is_proven and totals[name, None] > 1)
+        elif any(id in self._retried_ids and not totals[name, id] for id in ids):
+            self._loops.on_recognized(name, place.loops)
+
     def _added_by(self, name: str, function: Any, recorded: Traced | None) -> str | None:
         """The failed step to whose item the arguments belong, as in a second loop over results."""
         if not (recorded or self._guesses):
@@ -166,7 +290,7 @@ class Trace:
         if recorded and recorded.values == values:
             return None
         if taken := self._guesses.get((name, values)):
-            self._stop(taken)
+            self._stop(taken.name)
         if recorded is None:
             return None
         ids, ahead = text.split(), self._ids_ahead[name]
@@ -181,11 +305,14 @@ class Trace:
         self._guesses[name, recorded.values] = recorded
         return None
 
-    def _stop(self, call: Traced) -> NoReturn:
-        command = f"taskmesh retry {self._run.assigned.task_id} --from-step"
+    def _stop(self, name: str) -> NoReturn:
+        """A retry from any later step would keep the errors, and so lead here again."""
+        first = min(
+            self._failed, key=lambda one: self._log.position_of(FAILED_PREFIX + try_id(one, 1))
+        )
+        command = f"taskmesh retry {self._run.assigned.task_id} --from-step {shlex.quote(first)}"
         self._run.diverge(
-            f"the retried steps have added a call of {call.name!r}, which takes the record "
-            f"{call.stored_name!r} of another item. To repeat that call and all later ones, run "
-            f"`{command} {shlex.quote(call.stored_name)}`. For new tasks, put the item's ID in "
-            "the name"
+            f"the retried steps have added a call of {name!r}, which may take the record of "
+            f"another item. To repeat the first failed step and all later ones, run `{command}`. "
+            "For new tasks, put the item's ID in the name"
         )

@@ -229,7 +229,8 @@ class WorkflowFamily(Family[Site]):
         """It is unique, so it is never renamed. A retry still needs its place among the calls."""
         name, reruns = _step_of(type, id), self._steps.reruns
         with self._run.lock:
-            reruns.rename(SUBMISSION, name, None, is_shared=False)
+            caller = self._steps.scopes.top.callers.current()
+            reruns.rename(SUBMISSION, name, None, caller, is_shared=False)
             reruns.on_call(SUBMISSION, name, name, None)
         return name
 

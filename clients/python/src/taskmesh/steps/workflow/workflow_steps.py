@@ -91,6 +91,8 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         self._nested_results: dict[str, Write] = {}
         #: Set if the task dies: the final errors that it dies of.
         self._blamed: list[FinalError] | None = None
+        #: The labels of the steps that run again after their undos.
+        self._redone: set[str] = set()
         #: These receive the error that fails the attempt.
         self.on_failure: list[Callable[[Exception], None]] = []
         log.before_append = self._store_pending
@@ -126,6 +128,8 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         with self._run.lock:
             error = sys.exception()
             is_reaction = isinstance(error, Exception) and not self.tries.raised_as(error)
+            if not (call.label in self._path.calls or call.label in self._redone):
+                self.reruns.before_new_call(self.scopes.top.callers.current())
             self._path.before_effect(call.label, self.scopes.top.callers.is_alone, is_reaction)
             if call.key in self.replay.record.ranks:
                 # It runs again after a retry, so its outcome gets a new place in the order.
@@ -178,6 +182,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
                 name = undone.pop()  # Its result may lead to a step whose undo has failed.
             self.kept.on_step(name, undone, function)
             for earlier in undone:
+                self._redone.add(step_label(name))
                 self.reach(step_label(earlier))
                 self.replay.counts[step_label(earlier)] += 1
             step = self._policy.named(step, name)
