@@ -101,7 +101,7 @@ class Program:
         if "was interrupted" in message:
             assert "kill" in self._description["faults"], self._description
             self._stops["interrupted"] += 1
-        elif "did not reach" in message or "item's ID" in message:
+        elif "result is needed" in message or "item's ID" in message:
             assert self._deploy in ("add", "reverse"), (message, self._description)
             self._stops["reverted"] ^= 1
         else:

@@ -128,3 +128,15 @@ def test_a_job_can_submit_an_atomic_batch_or_changing_data(taskmesh_mesh: Any) -
 
     with taskmesh_mesh.run(app):
         album.submit().result(60)
+
+
+def test_a_new_job_can_overtake_the_recorded_ones() -> None:
+    def letters() -> list[str]:
+        ctx = current_task()
+        with ThreadPoolExecutor(1) as pool:
+            items = "ab" if ctx.fence == 1 else "cab"
+            drafts = list(pool.map(lambda item: ctx.step("draft", str, item), items))
+        ctx.sleep("replay", 60)
+        return drafts
+
+    assert FakeContext().run(App().workflow(letters)) == list("cab")

@@ -397,12 +397,14 @@ def _inherited() -> Starter | None:
 
 def _starter() -> Starter | None:
     task = _current.get(None)
-    if task is None or (link := task._link) is None or not link.writer.is_workflow:
+    if task is None or (link := task._link) is None or (workflow := link.workflow) is None:
         return _inherited()
     if link.writer.has_finished:
         return None  # A background task has kept the context.
     scope = step_scope.get() or link.run.scope
-    return Starter(task, link.run, scope, link.writer, sys.exception() is not None)
+    return Starter(
+        task, link.run, scope, link.writer, sys.exception() is not None, workflow.scopes.expect_job
+    )
 
 
 def inheriting() -> AbstractContextManager[None]:

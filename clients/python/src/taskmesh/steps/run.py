@@ -68,9 +68,9 @@ class Scope:
     deadline: float = -math.inf
     #: For a function that has timed out: whether it has yet to return.
     is_running: Callable[[], bool] = bool
-    #: In a workflow: whether its function has returned, and has given work to other threads.
+    #: In a workflow: whether its function has returned, and how many jobs it has given to threads.
     has_returned: bool = False
-    has_threads: bool = False
+    jobs: int = 0
 
     @property
     def outermost(self) -> Scope:

@@ -20,7 +20,7 @@ from ..replay.branches import Branches, digest
 from ..run import current_branch
 from ..step_options import step_of
 from .fingerprints import fingerprint, inputs_of
-from .threads import Job
+from .threads import Job, function_of
 from .worker_loops import takes_items
 
 #: A longer path is hashed, so that a chain of tasks does not grow the records.
@@ -74,6 +74,8 @@ class Caller:
     is_replaying: bool = True
     #: Whether it only awaits one call of the SDK, as in `gather(ctx.astep(...))`.
     is_bare: bool = False
+    #: Whether it runs in another thread.
+    is_job: bool = False
     #: The one that it belongs to, and the one that it is starting.
     batch: Batch | None = None
     open_batch: Batch | None = None
@@ -159,12 +161,19 @@ class Callers:
             return self._known.get(key) or self.add_task(self.root, key, key.get_coro(), False)
         key, function, is_done = _job_of(key)
         if key not in self._known:
-            task = self._branches.current().task
-            parent = self._known.get(task, self.root) if task else self.root
-            caller = self._known[key] = self._start(parent)
-            self._jobs[caller] = is_done
+            caller = self._known[key] = self._start(self._parent_of_job())
+            self._jobs[caller], caller.is_job = is_done, True
             self._identify(caller, code_of(function), inputs_of(function))
         return self._known[key]
+
+    def expect_job(self, function: Any) -> None:
+        """A job that earlier runs did not reach may overtake this one."""
+        if self._recorded_paths and (code := code_of(function)) not in self.recognized:
+            prefix, name = _name_of(
+                self._parent_of_job(), code, fingerprint(inputs_of(function)).ids
+            )
+            if prefix + digest(f"{name} 1") in self._recorded_paths:
+                self.recognized.add(code)
 
     def mark_as_pool(self, code: CodeType | None) -> None:
         self._pool_functions.add(code)
@@ -180,8 +189,12 @@ class Callers:
     def may_call(self, path: str, caller: Caller) -> bool:
         """Whether a caller with this path is running alongside `caller`, or may still start."""
         other = self.nearest(path)
+        # A job is unknown for as long as it waits in the queue of its pool.
+        is_queued = caller.is_job and caller.code in self.recognized
         return other.finished_at == math.inf and (
-            other.path == path or other not in caller.lineage()
+            other.path == path
+            or (is_queued and len(path) == len(caller.path))
+            or other not in caller.lineage()
         )
 
     def add_task(
@@ -207,6 +220,10 @@ class Callers:
         self._identify(caller, code, [one for value in given for one in _unwrapped(value)])
         return caller
 
+    def _parent_of_job(self) -> Caller:
+        task = self._branches.current().task
+        return self._known.get(task, self.root) if task else self.root
+
     def _start(self, parent: Caller) -> Caller:
         if self.is_alone:
             self._group = Group()
@@ -218,9 +235,7 @@ class Callers:
 
     def _identify(self, caller: Caller, code: CodeType | None, inputs: list[Any]) -> None:
         caller.code, caller.ids = code, fingerprint(inputs).ids
-        prefix = caller.parent.path if caller.parent else ""
-        prefix = prefix if len(prefix) < MAX_PATH_LENGTH else digest(prefix)
-        name = f"{prefix} {code and code.co_name} {caller.ids}"
+        prefix, name = _name_of(caller.parent or self.root, code, caller.ids)
         self._counts[name] += 1
         caller.path = prefix + digest(f"{name} {self._counts[name]}")
         self.by_path[caller.path] = caller
@@ -244,6 +259,12 @@ class Callers:
             self._finish(caller)
 
 
+def _name_of(parent: Caller, code: CodeType | None, ids: tuple[str, ...]) -> tuple[str, str]:
+    """The start of a caller's path, and the text that determines the rest."""
+    prefix = parent.path if len(parent.path) < MAX_PATH_LENGTH else digest(parent.path)
+    return prefix, f"{prefix} {code and code.co_name} {ids}"
+
+
 def _job_of(thread: threading.Thread) -> tuple[object, Any, Callable[[], bool]]:
     """A key for what the thread is running, its function, and whether it has finished."""
     for frame, _ in traceback.walk_stack(None):
@@ -254,10 +275,7 @@ def _job_of(thread: threading.Thread) -> tuple[object, Any, Callable[[], bool]]:
                 call, args, kwargs = fields.get("task") or map(fields.get, ("fn", "args", "kwargs"))
                 call = call.function if isinstance(call, Job) else call
                 return future, partial(call or bool, *args or (), **kwargs or {}), future.done
-    fields = vars(thread)
-    target = fields.get("_target") or type(thread).run
-    function = partial(target, *fields.get("_args", ()), **fields.get("_kwargs", {}))
-    return thread, function, lambda: not thread.is_alive()
+    return thread, function_of(thread), lambda: not thread.is_alive()
 
 
 def _unwrapped(value: Any) -> list[Any]:

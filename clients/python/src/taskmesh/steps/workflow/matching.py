@@ -200,6 +200,7 @@ class RecordedName:
         for cause in caller.causes:
             for one in (*self._with("cause", cause), *self._with("earlier cause", cause)):
                 is_alike = one.ids == call.ids or one.shape != call.shape
+                is_alike |= self.shares_item(one, call) and caller.owner.first_name != call.name
                 if is_alike and not _follows_sibling(one, call):
                     yield one
         # The first call for an item follows the last outcome of any other item.

@@ -7,6 +7,7 @@ in each run, so a replay gives each of their calls the number that its identity 
 from __future__ import annotations
 
 import hashlib
+import threading
 from collections import defaultdict
 from functools import partial
 from typing import Any
@@ -24,6 +25,8 @@ from .worker_loops import reads_queue
 
 MAX_NAME_LENGTH = 256
 DIGEST_LENGTH = 32
+#: How long an unknown job waits for the handler to start the recorded ones.
+JOB_START_SECONDS = 0.25
 #: The kinds of calls that are not stored as steps.
 PATCH, SUBMISSION = -1, -2
 NOUNS: dict[int, str] = {STEP_KIND_RUN: "step", STEP_KIND_SLEEP: "sleep", STEP_KIND_EVENT: "event"}
@@ -45,6 +48,7 @@ class Names:
         self._run, self._replay, self._identities, self._notices = run, replay, identities, notices
         self.step, self._reruns = step, reruns
         self.callers = Callers(run.branches, root, identities.paths)
+        self._delayed: set[object] = set()
         self._used: set[tuple[int, str]] = set()
         self._names: defaultdict[tuple[int, str], RecordedName]
         self._names = defaultdict(partial(RecordedName, self.callers, reruns.has_any))
@@ -57,6 +61,7 @@ class Names:
 
     def claim(self, kind: int, name: str, function: Any = None) -> str:
         caller = self.callers.current()
+        self._wait_for_recorded_jobs(caller, self._names[kind, name])
         if is_traced := self.step is None and kind != SUBMISSION:
             is_shared = self._names[kind, name].is_shared
             name, passed = self._reruns.rename(kind, name, function, caller, is_shared)
@@ -87,6 +92,11 @@ class Names:
         if caller.is_pooled:
             return recorded.cause not in (caller.causes[:1] or ("",))
         return recorded.path != caller.path and self.callers.may_call(recorded.path, caller)
+
+    def _wait_for_recorded_jobs(self, caller: Caller, known: RecordedName) -> None:
+        if caller.is_job and caller.code not in self._delayed and known.orphans(caller):
+            threading.Condition(self._run.lock).wait(JOB_START_SECONDS)  # It releases the lock.
+            self._delayed.add(caller.code)
 
     def _identity(self, kind: int, name: str, caller: Caller, function: Any) -> Identity:
         cause, earlier_cause, *_ = *caller.causes, "", ""
@@ -126,7 +136,8 @@ class Names:
             has_own = following.path != call.path and not caller.is_pooled and known.has_path(call)
             if not (has_own or known.is_other_call(following, call, caller)):
                 return following
-        is_in_order = bool(caller.seat) and self._replay.is_in_order
+        is_only_job = self._run.scope.jobs == 1 == len(self._identities.paths)
+        is_in_order = (bool(caller.seat) or is_only_job) and self._replay.is_in_order
         if found := known.find(call, caller, is_in_order):
             has_moved = found.path != call.path and found.cause != call.cause
             if has_moved and found.values != call.values and not known.shares_item(found, call):

@@ -56,10 +56,9 @@ class Traced:
 class Place(NamedTuple):
     site: CallSite
     caller: Caller
-
-    @property
-    def loops(self) -> list[object]:
-        return [*self.site.loops, *([] if self.caller.is_sequential else [self.caller.group])]
+    is_sequential: bool
+    #: As in `LaterLoops`.
+    loops: list[object]
 
 
 class Reruns:
@@ -94,7 +93,8 @@ class Reruns:
         """
         passed: list[Traced] = []
         if self._traces:
-            place = Place(call_site(self._run), caller)
+            place = self._place_of(caller)
+            is_shared |= caller.is_job and not place.is_sequential
             for trace in self._traces:
                 name = trace.rename(kind, name, function, place, is_shared, passed)
             self._counts.update((kind, one.name) for one in passed)
@@ -102,7 +102,7 @@ class Reruns:
 
     def before_new_call(self, caller: Caller) -> None:
         for trace in self._traces:
-            trace.require_proven(Place(call_site(self._run), caller))
+            trace.require_proven(self._place_of(caller))
 
     def on_call(self, kind: int, name: str, stored_name: str, function: Any) -> None:
         self._counts[kind, name] += 1
@@ -117,11 +117,11 @@ class Reruns:
         for trace in self._traces:
             trace.on_result(step, text)
 
-    def on_error(self, step: str, is_sequential: bool) -> None:
+    def on_error(self, step: str, caller: Caller) -> None:
         if step in self._open:
             self._add(step, *self._open.pop(step))
         if call := self._by_name.get(step):
-            call.has_failed, call.is_sequential = True, is_sequential
+            call.has_failed, call.is_sequential = True, self._place_of(caller).is_sequential
 
     def store(self, blamed: set[str]) -> None:
         """The task dies of the errors of these steps."""
@@ -132,6 +132,14 @@ class Reruns:
                 calls.append(astuple(call))
         for start in range(0, len(calls) if calls[1:] else 0, MAX_CALLS_PER_MARKER):
             self._log.append_json(TRACE_PREFIX, calls[start : start + MAX_CALLS_PER_MARKER])
+
+    def _place_of(self, caller: Caller) -> Place:
+        site = call_site(self._run)
+        if self._run.owner is None and any(one.is_job for one in caller.lineage()):
+            # Whether the jobs of a pool overlap differs between runs.
+            return Place(site, caller, False, [caller.code])
+        group = [] if caller.is_sequential else [caller.group]
+        return Place(site, caller, caller.is_sequential, [*site.loops, *group])
 
     def _add(self, stored_name: str, kind: int, name: str, ordinal: int, function: Any) -> None:
         call = Traced(kind, name, ordinal, stored_name, *describe(function)[:2])
@@ -190,7 +198,7 @@ class Trace:
         passed: list[Traced],
     ) -> str:
         self._counts.update((kind, one.name) for one in passed)
-        if place.caller.is_sequential:
+        if place.is_sequential:
             self._loops.leave_others(place.loops)
         count, step = self._alignment(kind, name, place)
         for _ in range(count):
@@ -206,7 +214,7 @@ class Trace:
         recorded = None if index is None else self._calls[index]
         if function and not is_shared and (step := self._added_by(name, function, recorded)):
             self._loops.on_recognized(name, place.loops)
-            is_in_loop = place.site.loops and place.caller.is_sequential
+            is_in_loop = place.site.loops and place.is_sequential
             if index is not None and is_in_loop and not self._item:
                 self._item = step, index
             return f"{name}@{step}"
@@ -245,7 +253,7 @@ class Trace:
         if stored := self._log.find(marker := ALIGNED_PREFIX + key):
             count, step = json.loads(stored.step.value)
             return count, step
-        if self._retried < 0 or kind == STEP_KIND_EVENT or not place.caller.is_sequential:
+        if self._retried < 0 or kind == STEP_KIND_EVENT or not place.is_sequential:
             return 0, None
         if any(alignment := self._align(kind, name, place)):
             self._log.append(marker, json.dumps(alignment))
@@ -270,7 +278,7 @@ class Trace:
         """Judges whether the arguments show the call's item."""
         values, text, _ = describe(function)
         ids, totals = set(text.split()), self._totals
-        if not place.caller.is_sequential:
+        if not place.is_sequential:
             self._seen[key := (name, values, place.caller.owner.ids)] += 1
             self._loops.on_recorded(name, place.loops, self._seen[key] == 1)
         elif recorded:

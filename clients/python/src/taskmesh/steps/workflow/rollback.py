@@ -91,7 +91,7 @@ class Rollback:
     def hold(self) -> NoReturn:
         run = self._run
         if not asyncio._get_running_loop():
-            is_alone = self._replay.is_alone and not run.scope.has_threads
+            is_alone = self._replay.is_alone and not run.scope.jobs
             while self.undos.missing and not is_alone and not self._is_quiet_for(GRACE_SECONDS):
                 self._require_running()
                 time.sleep(DRAIN_SECONDS)

@@ -39,6 +39,11 @@ class Scopes:
                 self._nested[scope] = self._create(scope.step, current_branch())
             return self._nested[scope]
 
+    def expect_job(self, function: Any) -> None:
+        if step_scope.get() is None:
+            with self._run.lock:
+                self.top.callers.expect_job(function)
+
     def call(self, function: Callable[[], Any]) -> Any:
         """Calls the handler, or the function of a step."""
         with self._entered():

@@ -64,7 +64,7 @@ class Skips:
             if step_scope.get():
                 raise NonRetryableError(message)
             # An ordinary error would lead to a fallback, or cancel the other branches.
-            self._undos.obstacle = self._undos.obstacle or message
+            self._undos.obstacles[message] = None
             raise Interrupted(message)
 
         return Placeholder(on_use)

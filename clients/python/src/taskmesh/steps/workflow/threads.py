@@ -41,6 +41,8 @@ class Starter:
     writer: Writer
     #: Whether it was handling an error, so that a retry may not start the job again.
     is_reaction: bool
+    #: Receives the function of each job, with its arguments.
+    on_job: Callable[[Any], None]
 
     @property
     def has_left_job(self) -> bool:
@@ -56,7 +58,7 @@ class Job:
     def __init__(self, function: Callable[..., Any], starter: Starter, is_owned: bool) -> None:
         self.function, self.starter = function, starter if is_owned else None
         self._strays, self._finished = starter.run.stray_jobs, threading.Event()
-        starter.scope.has_threads = True
+        starter.scope.jobs += 1
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         token = current_job.set(self)
@@ -108,15 +110,22 @@ def observe_threads(find_starter: Callable[[], Starter | None]) -> None:
             is_owned = _joins(_application_frame(frame).f_code)
             is_internal = module_of(frame).startswith((*POOL_MODULES, "taskmesh."))
             if not is_internal and (is_owned or not isinstance(thread, threading.Timer)):
+                starter.on_job(function_of(thread))
                 thread.run = Job(thread.run, starter, is_owned)
         start(thread)
 
     def observed(submit: Callable[..., Any]) -> Callable[..., Any]:
         @wraps(submit)
         def observed_submit(pool: object, /, *args: Any, **kwargs: Any) -> Any:
-            if args and (starter := find_starter()) and not isinstance(args[0], Job):
+            if (
+                args
+                and callable(args[0])
+                and (starter := find_starter())
+                and not isinstance(args[0], Job)
+            ):
                 code, frame = code_of(args[0]), _application_frame(sys._getframe(1))
                 is_owned = not (code and has_loop(code)) or _waits_for(pool, frame)
+                starter.on_job(partial(args[0], *args[1:], **kwargs))
                 args = Job(args[0], starter, is_owned), *args[1:]
             return submit(pool, *args, **kwargs)
 
@@ -126,6 +135,12 @@ def observe_threads(find_starter: Callable[[], Starter | None]) -> None:
     ThreadPoolExecutor.submit = observed(ThreadPoolExecutor.submit)  # type: ignore[method-assign]
     for name in ("apply_async", "_map_async", "imap", "imap_unordered"):
         setattr(ThreadPool, name, observed(getattr(ThreadPool, name)))
+
+
+def function_of(thread: threading.Thread) -> Any:
+    fields = vars(thread)
+    target = fields.get("_target") or type(thread).run
+    return partial(target, *fields.get("_args", ()), **fields.get("_kwargs", {}))
 
 
 def _application_frame(frame: FrameType) -> FrameType:

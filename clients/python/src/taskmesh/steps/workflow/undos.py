@@ -48,7 +48,7 @@ class Undos:
         self._problems: list[str] = []
         self._used_seconds = 0.0
         #: What has kept the replay from the missing steps, if that is known.
-        self.obstacle = ""
+        self.obstacles: dict[str, None] = {}
         #: The step that is being undone, and since when.
         self.current: tuple[str, float] | None = None
 
@@ -139,8 +139,8 @@ class Undos:
 
     def _finish(self) -> NoReturn:
         run, problems = self._run, self._problems
-        if self.missing and self.obstacle:
-            problems.append(self.obstacle)
+        if self.missing:
+            problems += list(self.obstacles)[: MAX_LISTED_PROBLEMS // 2]
         for name in sorted(self.missing):
             problems.append(
                 f"the replay did not reach step {name!r}, so restore the code before it, "

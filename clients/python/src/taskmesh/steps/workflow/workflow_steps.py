@@ -361,7 +361,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
                 self.replay.follows_error |= call is not None
                 caller = self.scopes.names.callers.current()
                 self.tries.on_received(outcome, call, caller)
-                self.reruns.on_error(first_generation(outcome.step), caller.is_sequential)
+                self.reruns.on_error(first_generation(outcome.step), caller)
                 raise outcome.error
             self.kept.on_result(outcome)
             self.tries.on_result(outcome.step.name)
