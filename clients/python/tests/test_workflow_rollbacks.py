@@ -145,10 +145,11 @@ def test_a_rollback_does_not_skip_forever(monkeypatch: pytest.MonkeyPatch) -> No
         FakeContext().run(App().workflow(order))
 
 
-@pytest.mark.parametrize("is_child", [False, True])
-@pytest.mark.parametrize("repeats", [False, True])
+@pytest.mark.parametrize(
+    ("kind", "repeats"), [*itertools.product(["step", "child"], [False, True]), ("keyless", True)]
+)
 def test_a_stale_result_stops_until_it_is_repeated_or_kept(
-    taskmesh_mesh: TemporaryMesh, is_child: bool, repeats: bool
+    taskmesh_mesh: TemporaryMesh, kind: str, repeats: bool
 ) -> None:
     app, numbers, released = App(), itertools.count(1), []
 
@@ -160,7 +161,8 @@ def test_a_stale_result_stops_until_it_is_repeated_or_kept(
     def order() -> str:
         ctx = current_task()
         id = ctx.step(Step("reserve", undo=released.append), lambda: f"R{next(numbers)}")
-        text = label.with_options(key="a").invoke(id) if is_child else ctx.step("label", label, id)
+        child = label.with_options(key="a") if kind == "child" else label
+        text = ctx.step("label", label, id) if kind == "step" else child.invoke(id)
         if not released:
             raise NonRetryableError("lost")
         return text

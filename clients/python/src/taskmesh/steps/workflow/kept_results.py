@@ -81,6 +81,12 @@ class KeptResults:
                         word = max(filter(DIGIT.search, WORD.findall(value)), key=len)
                         self._withdrawn[word].append((value, undone))
 
+    def on_unmatched(self, step: str, position: float) -> None:
+        """A child without a key has other data now, so no call can receive its result."""
+        for undone in reversed(self._changed) if self._log.has(step) else ():
+            if _covers(undone, position):
+                self._stop(step, undone.step, can_keep=False)
+
     @cached_property
     def _task_values(self) -> set[str]:
         return {self._run.assigned.task_id, *_leaves(_parsed(self._run.assigned.data))}
@@ -98,14 +104,16 @@ class KeptResults:
         if self._log.has(marker := STALE_PREFIX + try_id(name, fence)):
             return
         self._log.append_marker(marker)
+        self._stop(name, source, can_keep=True)
+
+    def _stop(self, name: str, source: str, can_keep: bool) -> None:
         command, quoted = f"taskmesh retry {self._run.assigned.task_id}", name.replace("'", "'\\''")
-        self._run.abort(
-            StaleResultError(
-                f'step "{name}" holds a value of step "{source}", which was undone and now has '
-                "another result. To repeat it and all later steps, run: "
-                f"{command} --from-step '{quoted}'. To keep its result, run: {command}"
-            )
+        message = (
+            f'step "{name}" holds a value of step "{source}", which was undone and now has another '
+            f"result. To repeat it and all later steps, run: {command} --from-step '{quoted}'"
         )
+        alternative = f". To keep its result, run: {command}" if can_keep else ""
+        self._run.abort(StaleResultError(message + alternative))
 
     def _report_if_kept(self, subject: str, position: float) -> None:
         """Only the first counts, or each replay would report the next one."""

@@ -319,6 +319,10 @@ class WorkflowFamily(Family[Site]):
         while not site.may_change and (count := count_unclaimed()):
             await asyncio.sleep(CLAIM_SECONDS)
             if count_unclaimed() == count:
+                with self._run.lock:
+                    left = [self._record.children[one] for one in self._unclaimed[site.scope, type]]
+                    for child in sorted(left, key=lambda one: one.position):
+                        self._steps.kept.on_unmatched(_step_of(type, child.id), child.position)
                 self._run.diverge(
                     f"the workflow submitted a new child {type!r}, but not one that it had "
                     "submitted earlier with other data. Give each child a key, as in "
