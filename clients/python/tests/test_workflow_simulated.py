@@ -85,7 +85,7 @@ def test_parallel_branches_keep_their_numbers_and_children(
     assert len(stored(simulation)) == 15
 
 
-@pytest.mark.parametrize("slots", [1, 3])
+@pytest.mark.parametrize(("simulation", "slots"), [(0, 1), (1, 3)], indirect=["simulation"])
 def test_a_backoff_releases_a_semaphore_that_outlives_the_run(
     simulation: Simulation, slots: int
 ) -> None:
