@@ -11,6 +11,7 @@ import uuid
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor, as_completed, wait
 from contextlib import suppress
+from contextvars import copy_context
 from random import Random
 from typing import Any
 
@@ -89,6 +90,7 @@ class Program:
     def _workflow(self) -> int:
         if current_task().fence > MAX_RUNS:
             pytest.fail(f"the task does not finish: {self._description}")
+        self._context = copy_context()
         self._fan_out()
         total = current_task().wait_for_children().total
         ending, self._ending = self._ending, ""
@@ -132,6 +134,9 @@ class Program:
             raise errors[0]
 
     def _branch(self, item: str) -> None:
+        self._context.copy().run(self._process, item)
+
+    def _process(self, item: str) -> None:
         for at, operation in enumerate(self._operations):
             time.sleep(self._random.choice([0, 0, 0.002]))
             self._operation(operation, f"{item}{at}")

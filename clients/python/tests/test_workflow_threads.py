@@ -1,16 +1,16 @@
-"""What a workflow's threads submit are its children. Background threads stay independent."""
+"""What a workflow's threads submit is independent, unless they have its context."""
 
 import asyncio
 import queue
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from multiprocessing.pool import ThreadPool
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
-from taskmesh import App, Backoff, ReplayDivergedError, Submission, current_task
+from taskmesh import App, ReplayDivergedError, current_task
 from taskmesh.testing import FakeContext
 
 SHARED = ThreadPoolExecutor(2)
@@ -20,9 +20,9 @@ def in_shared_pool(function: Any) -> None:
     list(SHARED.map(function, range(3)))
 
 
-def in_nested_pools(function: Any) -> None:
+def in_thread_pool(function: Any) -> None:
     with ThreadPool(1) as pool:
-        pool.map(in_shared_pool, [function])
+        pool.map(function, range(3))
 
 
 def in_executor(function: Any) -> None:
@@ -44,24 +44,27 @@ def spawn(function: Any) -> threading.Thread:
     return thread
 
 
-@pytest.mark.parametrize("fan_out", [in_shared_pool, in_nested_pools, in_executor, in_threads])
-@pytest.mark.parametrize("is_in_step", [False, True])
-def test_a_thread_submits_children(fan_out: Any, is_in_step: bool) -> None:
-    app, load = App(), Mock(return_value=1)
-
-    def submit(item: int) -> None:
-        current_task().step(f"load-{item}", lambda: load())
-        app.submit("resize", item)
+@pytest.mark.parametrize("fan_out", [in_shared_pool, in_thread_pool, in_executor, in_threads])
+def test_only_a_thread_with_the_context_submits_children(fan_out: Any) -> None:
+    app = App()
 
     @app.workflow
     def album() -> int:
-        ctx = current_task()
-        ctx.step("submit", fan_out, submit) if is_in_step else fan_out(submit)
-        ctx.sleep("replay", 60)
-        return ctx.wait_for_children().total
+        context = copy_context()
+        fan_out(lambda item: app.submit("audit", item, child=False))
+        assert current_task().wait_for_children().total == 0
+        fan_out(lambda item: app.submit("audit", item))
+        fan_out(lambda item: context.copy().run(app.submit, "resize", item))
+        return current_task().wait_for_children().total
 
-    context = FakeContext()
-    assert (context.run(album), len(context.submitted), load.call_count) == (3, 3, 3)
+    @app.workflow
+    def mistaken() -> None:
+        fan_out(lambda item: app.submit("resize", item))
+        current_task().wait_for_children()
+
+    assert FakeContext().run(album) == 3
+    with pytest.raises(ReplayDivergedError, match="'resize' as an independent task"):
+        FakeContext().run(mistaken)
 
 
 @pytest.mark.parametrize("start", [spawn, lambda function: SHARED.submit(function)])
@@ -83,51 +86,6 @@ def test_a_background_thread_stays_independent(start: Any) -> None:
         assert FakeContext().run(album) == 0
     finally:
         requests.put(False)
-
-
-def test_a_job_that_outlives_its_step_stays_independent() -> None:
-    app, committed, jobs = App(), threading.Event(), []
-
-    def audit() -> None:
-        jobs.append(SHARED.submit(lambda: committed.wait() and app.submit("audit")))
-
-    @app.workflow
-    def album() -> int:
-        current_task().step("audit", audit)
-        committed.set()
-        jobs[0].result()
-        return current_task().wait_for_children().total
-
-    assert FakeContext().run(album) == 0
-
-
-def test_a_wait_that_would_miss_the_tasks_of_a_thread_stops() -> None:
-    app = App()
-
-    @app.workflow
-    def album() -> None:
-        spawn(lambda: app.submit("resize")).join()
-        current_task().wait_for_children()
-
-    with pytest.raises(ReplayDivergedError, match="'resize' as an independent task"):
-        FakeContext().run(album)
-
-
-def test_a_job_can_submit_an_atomic_batch_or_changing_data(taskmesh_mesh: Any) -> None:
-    app, tries = App(), []
-    app.task(name="audit")(lambda number=0: None)
-
-    def submit() -> None:
-        tries.append(SHARED.submit(app.submit, "audit", {"number": len(tries)}).result())
-        SHARED.submit(app.submit_many, [Submission("audit")], atomic=True).result()
-        assert len(tries) == 2
-
-    @app.workflow(step_backoff=Backoff(0.001))
-    def album() -> None:
-        current_task().step("submit", submit)
-
-    with taskmesh_mesh.run(app):
-        album.submit().result(60)
 
 
 def test_a_new_job_can_overtake_the_recorded_ones() -> None:

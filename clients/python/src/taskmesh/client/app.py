@@ -30,7 +30,7 @@ from ..gen.task_service_pb2 import WatchTasksRequest
 from ..listing import Listing
 from ..round_trip import FOR_PYTHON, encode_as
 from ..soft_timeout import run_coroutine_with_limit, run_function_with_limit
-from ..steps.current_task import CurrentTask, inheriting, parent_link
+from ..steps.current_task import CurrentTask, parent_link
 from ..steps.step_options import Step
 from ..steps.workflow.policy import step_defaults
 from ..task_info import Backoff, Duration, Key, Status, TaskInfo, WaitReason, seconds_of
@@ -488,9 +488,8 @@ class App:
         )
 
     def _tracked(self, outcomes: builtins.list[Any]) -> builtins.list[Any]:
-        with inheriting():
-            link = parent_link(self.connection)
-            return link.track_rejections(outcomes) if link else outcomes
+        link = parent_link(self.connection)
+        return link.track_rejections(outcomes) if link else outcomes
 
     def _groups(self, tasks: Iterable[Submission], atomic: bool) -> Iterator[Group]:
         outgoing = map(self._outgoing, tasks)

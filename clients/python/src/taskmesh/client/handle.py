@@ -27,7 +27,7 @@ from ..gen.task_service_pb2 import (
 )
 from ..listing import Listing, Page
 from ..round_trip import FOR_ANY_READER, encode_as, fields_of
-from ..steps.current_task import inheriting, parent_link
+from ..steps.current_task import parent_link
 from ..steps.workflow.handle_waits import HandleWait
 from ..steps.workflow.workflow_family import WorkflowFamily
 from ..task_info import Duration, Status, StepFailure, StepInfo, TaskInfo, milliseconds, seconds_of
@@ -285,10 +285,9 @@ class Handle(Generic[R]):
         return child or await self._connection.background.arun(self._wait_with_timeout(timeout))
 
     def _durable_wait(self, timeout: Duration | None) -> HandleWait | None:
-        with inheriting():
-            link = parent_link(self._connection)
-            if link and link.workflow and isinstance(family := link.family, WorkflowFamily):
-                return family.handle_wait(self.id, None if timeout is None else seconds_of(timeout))
+        link = parent_link(self._connection)
+        if link and link.workflow and isinstance(family := link.family, WorkflowFamily):
+            return family.handle_wait(self.id, None if timeout is None else seconds_of(timeout))
         return None
 
     async def _wait_with_timeout(self, timeout: Duration | None) -> task_pb2.Task:

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from ..errors import ChildFailedError, NonRetryableError, TaskFailedError
-from ..steps.current_task import current_task, inheriting, parent_link
+from ..steps.current_task import current_task, parent_link
 from ..steps.workflow.local_steps import invoked_from
 from ..steps.workflow.skips import Placeholder
 from ..steps.workflow.workflow_family import WorkflowFamily
@@ -19,12 +19,12 @@ from .options import Options
 def invoke(
     connection: Connection, type: str, options: Options, submit: Callable[[], Handle[Any]]
 ) -> Any:
-    with inheriting(), _invoking():
+    with _invoking():
         if family := _family(connection, options):
             child = submit()
             return child if isinstance(child, Placeholder) else family.result(type, child.id)
-    with _invoking(), _locally():
-        return submit().result()
+        with _locally():
+            return submit().result()
 
 
 async def ainvoke(
@@ -33,12 +33,12 @@ async def ainvoke(
     options: Options,
     submit: Callable[[], Awaitable[Handle[Any]]],
 ) -> Any:
-    with inheriting(), _invoking():
+    with _invoking():
         if family := _family(connection, options):
             child = await submit()
             return child if isinstance(child, Placeholder) else await family.aresult(type, child.id)
-    with _invoking(), _locally():
-        return await (await submit()).aresult()
+        with _locally():
+            return await (await submit()).aresult()
 
 
 def _family(connection: Connection, options: Options) -> WorkflowFamily | None:
@@ -50,8 +50,8 @@ def _family(connection: Connection, options: Options) -> WorkflowFamily | None:
     link = parent_link(connection)
     if link is None or not isinstance(family := link.family, WorkflowFamily):
         raise NonRetryableError(
-            "invoke requires a task that has started as an @app.workflow, and in a background "
-            "thread, a copy of its context; elsewhere, use submit(...).result()"
+            "invoke requires a task that has started as an @app.workflow, and in another thread, "
+            "a copy of its context; elsewhere, use submit(...).result()"
         )
     link.run.require_outside_step("invoke a task")
     return family

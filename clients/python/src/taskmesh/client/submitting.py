@@ -13,7 +13,7 @@ from typing import Any, Self
 from ..errors import RefusedError, TaskmeshError, invalid
 from ..gen.task_pb2 import Task
 from ..gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
-from ..steps.current_task import inheriting, parent_link
+from ..steps.current_task import parent_link
 from ..steps.family import ResultTypes
 from ..steps.workflow.threads import current_job
 from ..transport.connection import Connection
@@ -52,10 +52,6 @@ class Outgoing:
     def __enter__(self) -> Self:
         task = self._submission
         with ExitStack() as stack:
-            job = current_job.get()
-            may_be_child = not self._is_atomic and task.options.get("child") is not False
-            if job and may_be_child:
-                stack.enter_context(inheriting())
             stack.enter_context(self._chain.around(task))
             self._request = submission_of(
                 task.type, task.data, task.options, partial(self._encode, task.type)
@@ -67,8 +63,8 @@ class Outgoing:
             link = parent_link(self._connection)
             if link is not None:
                 stack.enter_context(link.run.working())
-            elif job and may_be_child:
-                job.on_independent_task(task.type)
+            elif (job := current_job.get()) and task.options.get("child") is not False:
+                job.on_independent_task(self._connection, task.type)
             self._parent = None if task.options.get("child") is False else link
             if self._is_atomic and self._parent is not None:
                 raise invalid("child", "must be False in an atomic batch that a handler submits")

@@ -7,7 +7,6 @@ import json
 import logging
 import math
 import os
-import sys
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Mapping
@@ -30,13 +29,13 @@ from ..values import Match, MismatchError, annotation_of, restore
 from .family import Children, TaskResult
 from .link import Link
 from .progress import Progress, ignored_warning, progress_of
-from .run import UNDOABLE_GRACE_SECONDS, Scope, is_step_aborted, step_scope
+from .run import UNDOABLE_GRACE_SECONDS, Run, is_step_aborted, step_scope
 from .step_function import awaited
 from .step_options import Step, reject_undo, step_of, wait_ms
 from .step_values import step_json, step_result
 from .suspender import OpenWait
 from .workflow.local_steps import LocalSteps
-from .workflow.threads import Starter, current_job, is_inherited, observe_threads
+from .workflow.threads import observe_threads
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -368,7 +367,7 @@ _current: ContextVar[CurrentTask] = ContextVar("taskmesh_task")
 def running(task: CurrentTask) -> Iterator[None]:
     """Makes `task` the current task for everything that the handler calls, starts and awaits."""
     if task._link and task._link.writer.is_workflow:
-        observe_threads(_starter)
+        observe_threads(_on_job)
     token = _current.set(task)
     writer_token = current_writer.set(task._link.writer if task._link else current_writer.get(None))
     try:
@@ -380,52 +379,16 @@ def running(task: CurrentTask) -> Iterator[None]:
 
 def current_task() -> CurrentTask:
     """Returns the running task, or a placeholder outside a worker, such as in a unit test."""
-    if task := _current.get(None):
-        return task
-    # In the job of a step, further steps are plain calls, which that step's result covers.
-    if (starter := _inherited()) and not (starter.scope.step or starter.scope.has_returned):
-        return cast(CurrentTask, starter.task)
-    return CurrentTask()
+    return _current.get(None) or CurrentTask()
 
 
-def _inherited() -> Starter | None:
-    """Who has started the caller's job, if its thread has no context of its own."""
-    job = current_job.get()
-    starter = job.starter if job and _current.get(None) is None else None
-    return starter if starter and starter.run.pid == os.getpid() else None
-
-
-def _starter() -> Starter | None:
-    task = _current.get(None)
-    if task is None or (link := task._link) is None or (workflow := link.workflow) is None:
-        return _inherited()
-    if link.writer.has_finished:
-        return None  # A background task has kept the context.
-    scope = step_scope.get() or link.run.scope
-    return Starter(
-        task, link.run, scope, link.writer, sys.exception() is not None, workflow.scopes.expect_job
-    )
-
-
-def inheriting() -> AbstractContextManager[None]:
-    """Gives a call from a workflow's job the context of the handler or step that has started it."""
-    starter = _inherited()
-    return nullcontext() if starter is None or starter.has_left_job else _acting_as(starter)
-
-
-@contextmanager
-def _acting_as(starter: Starter) -> Iterator[None]:
-    token = step_scope.set(starter.scope if starter.scope.step else None)
-    inherited = is_inherited.set(True)
-    # Like a step in flight, the call may finish after the handler has returned.
-    starter.run.open_steps.add(call := Scope())
-    try:
-        with running(starter.task):
-            yield
-    finally:
-        starter.run.open_steps.discard(call)
-        is_inherited.reset(inherited)
-        step_scope.reset(token)
+def _on_job(function: Callable[[], Any]) -> Run | None:
+    link = task._link if (task := _current.get(None)) else None
+    if link is None or link.run.pid != os.getpid() or link.writer.has_finished:
+        return None
+    if workflow := link.workflow:
+        workflow.scopes.expect_job(function)
+    return link.run if workflow else None
 
 
 def parent_link(connection: Connection) -> Link | None:

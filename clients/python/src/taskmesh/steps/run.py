@@ -68,8 +68,7 @@ class Scope:
     deadline: float = -math.inf
     #: For a function that has timed out: whether it has yet to return.
     is_running: Callable[[], bool] = bool
-    #: In a workflow: whether its function has returned, and how many jobs it has given to threads.
-    has_returned: bool = False
+    #: For a workflow's handler: how many jobs it has given to threads.
     jobs: int = 0
 
     @property
@@ -116,8 +115,6 @@ class Run:
         self.suspension: Suspension | None = None
         #: Once set, the attempt ends with it, whatever the handler returns or raises.
         self.fatal_error: BaseException | None = None
-        #: What the handler has raised, unless it was interrupted.
-        self.error: Exception | None = None
         #: The type of an independent task that a thread has submitted, by the event of its exit.
         self.stray_jobs: dict[threading.Event, str] = {}
         #: The task of an `async def` handler.

@@ -42,6 +42,7 @@ class Scopes:
     def expect_job(self, function: Any) -> None:
         if step_scope.get() is None:
             with self._run.lock:
+                self._run.scope.jobs += 1
                 self.top.callers.expect_job(function)
 
     def call(self, function: Callable[[], Any]) -> Any:
@@ -80,5 +81,4 @@ class Scopes:
                 yield
         finally:
             is_open = False
-        require_read(scope := step_scope.get() or run.scope)
-        scope.has_returned = scope is not run.scope or not run.ended.is_set()
+        require_read(step_scope.get() or run.scope)

@@ -9,7 +9,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ...gen.steps_pb2 import STEP_KIND_RUN
 from ...gen.task_family_pb2 import RelatedResult
 from ...gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
 from ...listing import Listing, Page
@@ -23,12 +22,12 @@ from ..step_runner import step_label, stored_value
 from ..suspender import OpenWait
 from .callers import Caller
 from .child_record import CHILD_PREFIX, RETRIED_PREFIX, Child, Origin
-from .child_waits import WAIT_START_PREFIX, ChildWait, Tally
+from .child_waits import ChildWait, Tally
 from .handle_waits import HandleWait
 from .invocations import Invocations, outcome_of
 from .local_steps import invoked_from
 from .names import SUBMISSION, shortened
-from .threads import is_inherited, require_no_strays
+from .threads import require_no_strays
 from .tries import ENDED_PREFIX
 from .undo_record import ROLLED_BACK_PREFIX, UNDOABLE_PREFIX
 from .workflow_steps import WORKFLOW_MARKER, NextTry, Outcome, WorkflowSteps
@@ -49,8 +48,6 @@ class Site:
     #: Set if the mesh had already accepted the child.
     confirmed: Child | None
     caller: Caller
-    #: Whether a retry may submit other data instead, as it could when jobs had no children.
-    may_change: bool
     placeholder: Any
 
 
@@ -69,11 +66,6 @@ class WorkflowFamily(Family[Site]):
             one for one in self._log.records() if not steps.undo_record.is_undo(one.step.name)
         )
         commits = (one.position for one in records if _is_commit(one.step.name))
-        #: Whether only a failure, and no wait, has led to this run.
-        self._is_retry = run.assigned.attempt > 1 and not any(
-            step.kind != STEP_KIND_RUN or step.name.startswith(WAIT_START_PREFIX)
-            for step, _ in self._log.records()
-        )
         self._last_commit = max(commits, default=-1)
 
     def adopt(self, task: SubmitTaskRequest, key: str | None) -> Site:
@@ -111,8 +103,7 @@ class WorkflowFamily(Family[Site]):
                 self._steps.before_effect(call)
             elif not asyncio._get_running_loop():
                 self._steps.rollback.hold()
-        may_change = is_inherited.get() and (call is None or self._is_retry)
-        return Site(task.id, key, scope, call, confirmed, caller, may_change, placeholder)
+        return Site(task.id, key, scope, call, confirmed, caller, placeholder)
 
     def _is_replaced(self, type: str, identity: str) -> bool:
         """Whether the task has rolled back after the failure of this invoked child.
@@ -221,7 +212,7 @@ class WorkflowFamily(Family[Site]):
 
     def handle_wait(self, id: str, seconds: float | None) -> HandleWait | None:
         """None if the caller cannot be suspended for this task."""
-        if id not in self._record.ids or step_scope.get() or self._run.scope.has_returned:
+        if id not in self._record.ids or step_scope.get() or self._run.ended.is_set():
             return None
         return HandleWait(self._run, self._steps, self._get, id, seconds)
 
@@ -316,7 +307,7 @@ class WorkflowFamily(Family[Site]):
                 unclaimed = self._unclaimed[site.scope, type]
                 return sum(not is_excused(SUBMISSION, one, site.caller) for one in unclaimed)
 
-        while not site.may_change and (count := count_unclaimed()):
+        while count := count_unclaimed():
             await asyncio.sleep(CLAIM_SECONDS)
             if count_unclaimed() == count:
                 with self._run.lock:

@@ -478,7 +478,6 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
                 self._fail(error, will_retry)
 
     def _fail(self, error: Exception, will_retry: bool) -> None:
-        self._run.error = None if self._run.fatal_error else error
         for observer in self.on_failure:
             observer(error)
         self._has_failed, self.is_final = True, self.ends_task(error)
