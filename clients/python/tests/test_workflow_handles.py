@@ -1,12 +1,18 @@
-"""A workflow that waits for the handle of its child holds no slot."""
+"""A workflow that waits for the handle of its child keeps its slot, except in a deadlock."""
 
 import asyncio
 from typing import Any
 
 import pytest
 
-from taskmesh import App, Backoff, TaskFailedError, current_task
+from taskmesh import App, TaskFailedError, current_task
 from taskmesh.testing import TemporaryMesh
+
+
+@pytest.fixture(autouse=True)
+def short_deadlocks(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("CHECK", "DEADLOCK", "BACKLOG"):
+        monkeypatch.setattr(f"taskmesh.worker.deadlocks.{name}_SECONDS", 0.02)
 
 
 def test_a_parent_leaves_its_slot_to_its_child(taskmesh_mesh: TemporaryMesh) -> None:
@@ -30,31 +36,38 @@ def test_a_parent_leaves_its_slot_to_its_child(taskmesh_mesh: TemporaryMesh) -> 
 
         return await asyncio.gather(branch(1), branch(2))
 
+    @app.workflow
+    def middle() -> float:
+        return invert.invoke(2)
+
+    @app.workflow
+    def indirect() -> Any:
+        first = invert.with_options(after=[invert.submit(4).id]).submit(1)
+        second = middle.submit()
+        return [first.result(), second.result()]
+
     with taskmesh_mesh.run(app, concurrency=1):
+        assert indirect.submit().result(30) == [1, 0.5]
         for handle in (blocking.submit(), parallel.submit()):
             assert handle.result(30) == [1, 0.5]
 
 
-@pytest.mark.parametrize("is_caught", [False, True])
-def test_a_timeout_is_replayed_unless_it_failed_the_attempt(
-    taskmesh_mesh: TemporaryMesh, is_caught: bool
+@pytest.mark.parametrize(
+    ("slots", "queues", "expected_runs"), [(2, [], 1), (1, ["default"], 1), (1, [], 2)]
+)
+def test_only_a_deadlock_replays_a_parent(
+    taskmesh_mesh: TemporaryMesh, slots: int, queues: list[str], expected_runs: int
 ) -> None:
-    app = App()
+    app, runs = App(), []
+    child = app.task(name="child", queue="paused-children")(lambda: None)
 
     @app.workflow
-    def approval() -> Any:
-        return current_task().wait_for_event("decision")
+    def parent() -> None:
+        runs.append(1)
+        with pytest.raises(TimeoutError):
+            child.submit().result(0.3 * expected_runs**2)
 
-    @app.workflow(backoff=Backoff(0.001))
-    def order() -> Any:
-        ctx, child = current_task(), approval.submit()
-        try:
-            return child.result(0.01 if ctx.attempt == 1 else 60)
-        except TimeoutError:
-            ctx.step("remind", child.send_event, "decision", "yes")
-            if not is_caught:
-                raise
-        return f"late {child.result()}"
-
-    with taskmesh_mesh.run(app, concurrency=1):
-        assert order.submit().result(30) == ("late yes" if is_caught else "yes")
+    with taskmesh_mesh.run(app, concurrency=slots, queues=queues):
+        app.queues.pause("paused-children")
+        parent.submit().result(30)
+    assert len(runs) == expected_runs

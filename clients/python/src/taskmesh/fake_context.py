@@ -317,6 +317,9 @@ class MemoryMesh(Connection):
             self._child_data[task.id] = task.data
         return SubmitTaskResponse(created=is_new)
 
+    async def get_task(self, id: str, wait: float, min_index: int, linearizable: bool) -> Any:
+        return (await self.read(lambda node: node.tasks.GetTask, GetTaskRequest(id=id))).task
+
     async def read(self, method: Method, request: Any) -> Any:
         if isinstance(request, pb.ListTaskStepsRequest):
             return pb.ListTaskStepsResponse(steps=self.steps.values())

@@ -87,8 +87,6 @@ class Handle(Generic[R]):
     def result(self, timeout: Duration | None = None) -> R:
         """Waits for the handler's return value, for at most `timeout` seconds if given.
 
-        A workflow that waits for its child outside a step is suspended, and later replayed.
-
         :raises TaskFailedError: if the task is dead or was cancelled
         :raises TimeoutError: if the wait times out, which does not cancel the task
         """
@@ -275,16 +273,16 @@ class Handle(Generic[R]):
         return TaskInfo.of(response.task)
 
     def _finished(self, timeout: Duration | None) -> task_pb2.Task:
-        wait = self._durable_wait(timeout)
-        child: task_pb2.Task | None = wait.run() if wait else None
-        return child or self._connection.background.run(self._wait_with_timeout(timeout))
+        if wait := self._wait_of_parent(timeout):
+            return wait.run(self._wait_with_timeout)
+        return self._connection.background.run(self._wait_with_timeout(timeout))
 
     async def _afinished(self, timeout: Duration | None) -> task_pb2.Task:
-        wait = self._durable_wait(timeout)
-        child: task_pb2.Task | None = await wait.arun() if wait else None
-        return child or await self._connection.background.arun(self._wait_with_timeout(timeout))
+        if wait := self._wait_of_parent(timeout):
+            return await wait.arun(self._wait_with_timeout)
+        return await self._connection.background.arun(self._wait_with_timeout(timeout))
 
-    def _durable_wait(self, timeout: Duration | None) -> HandleWait | None:
+    def _wait_of_parent(self, timeout: Duration | None) -> HandleWait | None:
         link = parent_link(self._connection)
         if link and link.workflow and isinstance(family := link.family, WorkflowFamily):
             return family.handle_wait(self.id, None if timeout is None else seconds_of(timeout))

@@ -91,6 +91,7 @@ class CurrentTask:
         self._timeout: TimeoutError | None = None
         #: Reported by the pool process that runs the task.
         self._has_process_waited = self._has_process_reset_attempts = False
+        self._child_awaited_by_process = ""
         self._retry_on: tuple[type[BaseException], ...] | None = None
 
     def __getstate__(self) -> dict[str, Any]:
@@ -140,6 +141,10 @@ class CurrentTask:
     @property
     def _resets_attempts(self) -> bool:
         return self._link.resets_attempts if self._link else self._has_process_reset_attempts
+
+    @property
+    def _awaited_child(self) -> str:
+        return self._link.run.awaited_child if self._link else self._child_awaited_by_process
 
     def _take_progress(self) -> Progress | None:
         return self._unsent_progress.pop() if self._unsent_progress else None

@@ -117,6 +117,8 @@ class Run:
         self.fatal_error: BaseException | None = None
         #: The type of an independent task that a thread has submitted, by the event of its exit.
         self.stray_jobs: dict[threading.Event, str] = {}
+        #: The children whose handles a workflow waits for, by a future that reports a deadlock.
+        self.handle_waits: dict[futures.Future[None], str] = {}
         #: The task of an `async def` handler.
         self.owner: asyncio.Task[Any] | None = None
         #: Whether the mesh has rejected the attempt's fence, or the task is being handed back.
@@ -181,6 +183,16 @@ class Run:
     @property
     def is_working(self) -> bool:
         return self._in_flight > 0
+
+    @property
+    def awaited_child(self) -> str:
+        """The ID of a child whose handle blocks the run. It is empty if there is none."""
+        return "" if self.is_working else next(iter(self.handle_waits.copy().values()), "")
+
+    def on_deadlock(self) -> None:
+        with suppress(KeyError):
+            while True:
+                self.handle_waits.popitem()[0].set_result(None)
 
     def attach_current_task(self) -> None:
         """Call it in the task of an `async def` handler."""

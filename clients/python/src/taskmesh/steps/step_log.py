@@ -84,6 +84,7 @@ class StepLog:
         self._marker_numbers = itertools.count(1)
         self._positions = itertools.count(END_OF_REPLAY + 1)
         self._unsent: list[Write] = []
+        self._marked: set[str] = set()
         self._markers: list[Write] = []
         #: The stored markers by kind and category, such as `call` for `taskmesh:call:7:1`.
         self._markers_by_category: dict[tuple[int, str], list[Stored]] = {}
@@ -193,6 +194,17 @@ class StepLog:
         """Appends a marker that must be durable before the handler's next effect."""
         with self._run.lock:
             self._markers.append(self.append(name, value, duration_ms, kind))
+
+    def mark(self, name: str, value: str = "") -> None:
+        """Appends a marker unless it exists."""
+        with self._run.lock:
+            if not self.has_marker(name):
+                self._marked.add(name)
+                self.append_marker(name, value)
+
+    def has_marker(self, name: str) -> bool:
+        """Includes what this run has passed to `mark`."""
+        return name in self._marked or self.has(name)
 
     def append_json(self, prefix: str, value: object, is_required: bool = True) -> None:
         """Appends a marker with a unique name. Unless it is required, it joins the next write."""

@@ -22,7 +22,7 @@ from ..steps.run import UNDOABLE_GRACE_SECONDS
 from ..transport.forks import close_on_fork
 from .attempt import LEASE_EXPIRED, Attempt, Outcome, failed_outside_handler, notify_middleware
 from .lease import Lease
-from .pool_child import DEADLINE_FORMAT, LENGTH_FORMAT, AppLocation, frame, serve
+from .pool_child import DEADLINE_FORMAT, DEADLOCK_FRAME, LENGTH_FORMAT, AppLocation, frame, serve
 
 REAP_SECONDS = 0.01
 
@@ -63,6 +63,7 @@ class Child:
             progress, lines, state, outcome, self.resident_bytes = await self._receive()
             attempt.current._has_process_waited = state.has_waited_for_memory
             attempt.current._has_process_reset_attempts = state.resets_attempts
+            attempt.current._child_awaited_by_process = state.awaited_child
             self._is_in_undoable_step = state.is_in_undoable_step and outcome is None
             if self._kill_timer and not self._is_in_undoable_step:
                 self.kill()
@@ -81,6 +82,10 @@ class Child:
         if self._has_request:
             with suppress(OSError):
                 self._socket.shutdown(socket.SHUT_WR)
+
+    def on_deadlock(self) -> None:
+        with suppress(OSError):
+            self._socket.send(DEADLOCK_FRAME)
 
     def kill_at(self, deadline: float) -> None:
         """Sets the time at which the watchdog kills the process, even if the worker is frozen."""
@@ -144,7 +149,7 @@ class ProcessPool:
         self._max_tasks = max_tasks or math.inf
         self._max_bytes = (max_memory_mb or math.inf) * 1_048_576
         self._idle: list[Child] = []
-        self._busy: set[Child] = set()
+        self._busy: dict[Child, Attempt] = {}
         self._runs: set[asyncio.Task[None]] = set()
 
     def start(self, task: Task[..., Any], attempt: Attempt) -> None:
@@ -155,6 +160,11 @@ class ProcessPool:
     def drain(self) -> None:
         for child in self._busy:
             child.drain()
+
+    def on_deadlock(self, attempt: Attempt) -> None:
+        for child, running in self._busy.items():
+            if running is attempt:
+                child.on_deadlock()
 
     def lease_renewed(self) -> None:
         for child in self._busy:
@@ -191,7 +201,7 @@ class ProcessPool:
         except Exception as error:
             self._fail(attempt, "ProcessNotStarted", str(error))
             return
-        self._busy.add(child)
+        self._busy[child] = attempt
         attempt.interrupt = child.interrupt
         try:
             outcome = await child.run(attempt, self._lease)
@@ -206,7 +216,7 @@ class ProcessPool:
             return
         finally:
             attempt.interrupt = None
-            self._busy.discard(child)
+            del self._busy[child]
         child.kill_at(math.inf)
         if outcome is not None:
             attempt.finish(outcome)

@@ -15,7 +15,7 @@ import threading
 import time
 import traceback
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from types import ModuleType
 from typing import NamedTuple
@@ -33,6 +33,8 @@ LOG_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 LENGTH_FORMAT = struct.Struct("I")
 #: A time on the monotonic clock, which all processes share.
 DEADLINE_FORMAT = struct.Struct("d")
+#: Asks the running workflow to give up its slot.
+DEADLOCK_FRAME = LENGTH_FORMAT.pack(0)
 UPDATE_SECONDS = 0.1
 
 
@@ -47,6 +49,7 @@ class RunState(NamedTuple):
     has_waited_for_memory: bool = False
     resets_attempts: bool = False
     is_in_undoable_step: bool = False
+    awaited_child: str = ""
 
 
 @dataclass(frozen=True)
@@ -127,6 +130,8 @@ def serve(
     sock.sendall(frame("ready"))
     with redirection, sock.makefile("rb") as requests:
         while header := requests.read(LENGTH_FORMAT.size):
+            if header == DEADLOCK_FRAME:
+                continue  # Its task has finished.
             request, start_limit = pickle.loads(requests.read(*LENGTH_FORMAT.unpack(header)))
             run(app, TaskToRun.FromString(request), start_limit, updates)
 
@@ -177,6 +182,14 @@ class Updates:
         with self._lock:
             if self._is_running.is_set():
                 self._send(None)
+                self._receive_deadlock()
+
+    def _receive_deadlock(self) -> None:
+        """The worker sends nothing else while a task runs."""
+        link = self._current._link
+        with suppress(BlockingIOError):
+            if link and self._socket.recv(len(DEADLOCK_FRAME), socket.MSG_DONTWAIT):
+                link.run.on_deadlock()
 
     def _send_loop(self) -> None:
         while self._is_running.wait():
@@ -188,7 +201,12 @@ class Updates:
         progress = current._take_progress()
         lines = [current.lines.popleft().SerializeToString() for _ in range(len(current.lines))]
         is_undoable = bool(current._link and current._link.run.undoable_steps)
-        state = RunState(current._has_waited_for_memory, current._resets_attempts, is_undoable)
+        state = RunState(
+            current._has_waited_for_memory,
+            current._resets_attempts,
+            is_undoable,
+            current._awaited_child,
+        )
         if lines or state != self._state or progress is not None or outcome is not None:
             self._state = state
             self._socket.sendall(frame((progress, lines, state, outcome, resident_bytes())))

@@ -20,6 +20,13 @@ class Slots:
         """Whether one more attempt would have to wait for a slot."""
         return len(self._occupied) + len(self.waiting) >= self.count
 
+    def awaited_children(self) -> dict[Attempt, str]:
+        """Empty unless every slot has a workflow that waits for the handle of a child."""
+        occupied = self._occupied
+        if len(occupied) < self.count or not all(one.current._awaited_child for one in occupied):
+            return {}
+        return {one: one.current._awaited_child for one in occupied}
+
     def enqueue(self, attempt: Attempt) -> None:
         size = self.waiting[attempt] = attempt.assigned.ByteSize()
         self.waiting_bytes += size

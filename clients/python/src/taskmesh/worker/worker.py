@@ -50,6 +50,7 @@ from .attempt import (
     notify_middleware,
     now_ms,
 )
+from .deadlocks import Deadlocks
 from .lease import Lease
 from .node_stream import NodeStream
 from .pool import ProcessPool
@@ -305,6 +306,7 @@ class Worker:
         serving = asyncio.create_task(self._stream.run())
         stopping = asyncio.create_task(self._stop_requested.wait())
         watching = asyncio.create_task(self._watch_runners())
+        unblocking = asyncio.create_task(self._break_deadlocks())
         try:
             await asyncio.wait({serving, stopping}, return_when=asyncio.FIRST_COMPLETED)
             if serving.done():
@@ -314,12 +316,26 @@ class Worker:
             stopping.cancel()
             serving.cancel()
             watching.cancel()
+            unblocking.cancel()
             for attempt in self._attempts.values():
                 self._abandon(attempt)
             if self._pool is not None:
                 await self._pool.close()
             if self._presence is not None:
                 self._presence.stop()
+
+    async def _break_deadlocks(self) -> None:
+        deadlocks = Deadlocks(self._app, self._slots, self._registration)
+        async for attempt in deadlocks.parents_to_suspend():
+            logger.warning(
+                "every slot waits for a child, so task %s is suspended and will be replayed; "
+                "use invoke instead of result()",
+                attempt.assigned.task_id,
+            )
+            if link := attempt.current._link:
+                link.run.on_deadlock()
+            elif self._pool is not None:
+                self._pool.on_deadlock(attempt)
 
     async def _watch_runners(self) -> None:
         has_coroutines = any(task.is_async for task in self._app.tasks.values())

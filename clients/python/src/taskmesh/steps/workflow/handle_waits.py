@@ -1,37 +1,39 @@
-"""Suspends a workflow that waits for the handle of its child.
+"""A workflow's wait for the handle of its child.
 
-Unlike `invoke`, it stores no outcome, because a handle returns the whole task and its results have
-no size limit. Only a timeout is stored.
+A replay repeats the I/O outside steps, so the wait keeps its slot and stores nothing, unless the
+worker reports a deadlock.
 """
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import math
-from collections.abc import Awaitable, Callable
+import time
+from collections.abc import Awaitable, Callable, Coroutine
+from concurrent.futures import Future
 from dataclasses import replace
 from typing import Any
 
-from ...errors import TimedOutError, sources_of
+from ...errors import TimedOutError
 from ...gen.steps_pb2 import STEP_KIND_SLEEP, STEP_STATUS_WAITING
-from ..replay.branches import Call
+from ...gen.task_pb2 import Task
 from ..run import Run
 from ..step_log import RESERVED_PREFIX
 from ..step_options import MAX_WAIT_MS
 from ..suspender import OpenWait, ReadSteps
-from .child_waits import FAILED, FINISHED
+from .child_waits import FINISHED
 from .invocations import child_suspension
 from .workflow_steps import LIMIT_PREFIX, WorkflowSteps
 
+#: The handler has received the timeout of a suspended wait, so the next wait starts a new one.
 TIMED_OUT_PREFIX = f"{RESERVED_PREFIX}timed-out:"
-#: The timeout has failed an attempt, so the next one waits again.
-RENEWED_PREFIX = f"{RESERVED_PREFIX}renewed:"
-TIMED_OUT = object()
+
+#: Returns the finished task, given a timeout in seconds.
+Poll = Callable[[float | None], Coroutine[Any, Any, Task]]
 
 
 class HandleWait:
-    """`run` returns the finished task, or None if it is not a child and cannot wake this one."""
-
     def __init__(
         self,
         run: Run,
@@ -42,76 +44,76 @@ class HandleWait:
     ) -> None:
         self._run, self._steps, self._log = run, steps, steps.log
         self._get, self._id, self._seconds = get_task, id, seconds
+        self._started_at = time.monotonic()
+        keys = (f"{id}:{seconds}:{number}" for number in itertools.count())
+        self._key = next(key for key in keys if not self._log.has_marker(TIMED_OUT_PREFIX + key))
+        self._limit = self._log.find(LIMIT_PREFIX + self._key, STEP_KIND_SLEEP)
 
-    def run(self) -> Any:
-        steps = self._steps
-        with steps.replay.call(f"result {self._id}") as call:
-            outcome = self._run.run(self._read(key := self._key_of(call)))
-            if _is_open(outcome):
-                steps.rollback.hold() if steps.rollback else steps.replay.start(call)
-                outcome = steps.suspender.park_blocking(self._open(key))
-            steps.replay.deliver_blocking(call, steps.replay.record.ranks.get(call.key), None)
-            return self._receive(outcome, key)
+    def run(self, poll: Poll) -> Task:
+        steps, background = self._steps, self._run.connection.background
+        if child := background.run(self._wait_in_slot(poll)):
+            return child
+        if not self._is_overdue():
+            if steps.rollback:
+                steps.rollback.hold()
+            steps.suspender.park_blocking(self._open())
+        return background.run(self._outcome(poll))
 
-    async def arun(self) -> Any:
-        steps = self._steps
+    async def arun(self, poll: Poll) -> Task:
+        steps, background = self._steps, self._run.connection.background
+        if child := await background.arun(self._wait_in_slot(poll)):
+            return child
         await steps.aload()
-        with steps.replay.call(f"result {self._id}") as call:
-            outcome = await self._run.arun(self._read(key := self._key_of(call)))
-            if _is_open(outcome):
-                await (steps.rollback.ahold() if steps.rollback else steps.replay.admit(call))
-                outcome = await steps.suspender.park(self._open(key))
-            await steps.replay.deliver(call, steps.replay.record.ranks.get(call.key))
-            return self._receive(outcome, key)
+        if not self._is_overdue():
+            await (steps.rollback.ahold() if steps.rollback else steps.suspender.park(self._open()))
+        return await background.arun(self._outcome(poll))
 
-    def _key_of(self, call: Call) -> str:
-        keys = (f"{call.key}:{number}" for number in itertools.count())
-        return next(key for key in keys if not self._log.has(RENEWED_PREFIX + key))
+    def _is_overdue(self) -> bool:
+        if rollback := self._steps.rollback:
+            # The child is unfinished, so only a timeout can have led to further steps.
+            return self._seconds is not None and bool(rollback.undos.missing)
+        return self._limit is not None and self._limit.step.status != STEP_STATUS_WAITING
 
-    async def _read(self, key: str, is_due: bool = False) -> Any:
-        if self._log.has(TIMED_OUT_PREFIX + key):
-            return TIMED_OUT
-        task = await self._get(self._id)
-        if not task.status or task.parent != self._run.assigned.task_id:
-            return None
-        if task.status in FAILED:
-            # A node that lags may not have seen a retry yet.
-            task = await self._get(self._id, linearizable=True)
-        if sleep := self._log.find(LIMIT_PREFIX + key, STEP_KIND_SLEEP):
-            is_due |= sleep.step.status != STEP_STATUS_WAITING
-        return TIMED_OUT if is_due and _is_open(task) else task
-
-    def _open(self, key: str) -> OpenWait:
-        async def check(_: ReadSteps, is_due: bool) -> Any:
-            return None if _is_open(outcome := await self._read(key, is_due)) else outcome
+    def _open(self) -> OpenWait:
+        async def check(_: ReadSteps, is_due: bool) -> bool | None:
+            return is_due or await self._has_finished() or None
 
         if self._seconds is None:
             return OpenWait(child_suspension(self._id), check)
-        duration_ms = math.ceil(min(MAX_WAIT_MS, max(0, self._seconds * 1000)))
-        wait = self._steps.open_limit(LIMIT_PREFIX + key, duration_ms)
+        remaining = self._started_at + self._seconds - time.monotonic()
+        duration_ms = math.ceil(min(MAX_WAIT_MS, max(0, remaining * 1000)))
+        wait = self._steps.open_limit(LIMIT_PREFIX + self._key, duration_ms)
         wait.suspension.MergeFrom(child_suspension(self._id))
         return replace(wait, check=check)
 
-    def _receive(self, outcome: Any, key: str) -> Any:
-        self._steps.suspender.touch()
-        if outcome is not TIMED_OUT:
-            return outcome
-        counts = self._steps.replay.counts
-        calls = len(counts)
-        timeout = TimedOutError(
+    # The remaining methods run in the background loop.
+
+    async def _wait_in_slot(self, poll: Poll) -> Task | None:
+        """Returns None if the wait must give up its slot."""
+        if self._limit or self._steps.rollback:
+            return await poll(None) if await self._has_finished() else None
+        polling, deadlock = asyncio.create_task(poll(self._seconds)), Future[Any]()
+        self._run.handle_waits[deadlock] = self._id
+        try:
+            await asyncio.wait(
+                [polling, asyncio.wrap_future(deadlock)], return_when=asyncio.FIRST_COMPLETED
+            )
+            # The end of a shared child would not wake this task.
+            if polling.done() or (await self._get(self._id)).parent != self._run.assigned.task_id:
+                return await polling
+            return polling.result() if polling.done() else None
+        finally:
+            self._run.handle_waits.pop(deadlock, None)
+            polling.cancel()
+
+    async def _has_finished(self) -> bool:
+        return (await self._get(self._id, linearizable=True)).status in FINISHED
+
+    async def _outcome(self, poll: Poll) -> Task:
+        if self._seconds is None or await self._has_finished():
+            return await poll(None)
+        self._log.mark(TIMED_OUT_PREFIX + self._key)
+        raise TimedOutError(
             f"no response within {self._seconds} s: "
             f"task {self._id} was not cancelled and may still finish"
         )
-
-        def renew(error: Exception) -> None:
-            if len(counts) == calls or timeout in sources_of(error, follows_context=True):
-                self._log.append_marker(RENEWED_PREFIX + key)
-
-        if not self._log.has(TIMED_OUT_PREFIX + key):
-            self._log.append_marker(TIMED_OUT_PREFIX + key)
-        self._steps.on_failure.append(renew)
-        raise timeout
-
-
-def _is_open(outcome: Any) -> bool:
-    return outcome is not None and outcome is not TIMED_OUT and outcome.status not in FINISHED

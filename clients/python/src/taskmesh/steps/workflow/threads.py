@@ -28,7 +28,7 @@ class Job:
     """A function for another thread. It may outlive the run, so it keeps no reference to it."""
 
     def __init__(self, function: Callable[..., Any], run: Run) -> None:
-        self.function, self._connection = function, run.connection
+        self.function, self._seeds = function, run.connection.seeds
         self._strays, self._finished = run.stray_jobs, threading.Event()
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
@@ -44,7 +44,7 @@ class Job:
         return partial, (self.function,)
 
     def on_independent_task(self, connection: Connection, type: str) -> None:
-        if connection is self._connection:
+        if not connection.seeds.isdisjoint(self._seeds):
             self._strays[self._finished] = type
 
 

@@ -53,7 +53,6 @@ class Tries:
     def __init__(self, run: Run, log: StepLog, is_nested: Callable[[str], bool]) -> None:
         self._run, self._log, self._is_nested = run, log, is_nested
         self._histories: dict[str, History] = {}
-        self._written: set[str] = set()
         self._finals: list[FinalError] = []
         #: The errors that the handler (None) or a step has received since its last call.
         self._received: dict[Scope | None, list[FinalError]] = {}
@@ -76,7 +75,7 @@ class Tries:
         id = try_id(step, history.total)
         self._log.append_marker(FAILED_PREFIX + id, error_json(error, is_final))
         if is_final:
-            self._mark(FINAL_PREFIX + id)
+            self._log.mark(FINAL_PREFIX + id)
             history.final = FinalError(step, id, error)
             self._finals.append(history.final)
         return history
@@ -107,7 +106,7 @@ class Tries:
             if is_reaction:
                 final.has_fallback |= final.caller is None or final.caller.is_sequential
                 self._require_same_reaction(final, label)
-            self._mark(HANDLED_PREFIX + final.id, json.dumps(label) if is_reaction else "")
+            self._log.mark(HANDLED_PREFIX + final.id, json.dumps(label) if is_reaction else "")
 
     def raised_as(self, error: BaseException) -> list[FinalError]:
         """The final errors that `error` is or wraps."""
@@ -137,14 +136,14 @@ class Tries:
         ids += [try_id(step, one.total) for step, one in self._histories.items() if one.used]
         by_step = {one.step: one for one in blamed}
         for final in blamed:
-            self._mark(ENDED_PREFIX + final.id)
+            self._log.mark(ENDED_PREFIX + final.id)
         for id in ids:
             outer = self._enclosing(step := id.partition(":")[2])
             if any(name in self._committed or self._log.has(name) for name in outer):
                 continue
             thrown = (by_step[name].error for name in outer if name in by_step)
             if not self.is_handled(id) or any(self._is_source(step, one) for one in thrown):
-                self._mark(ENDED_PREFIX + id)
+                self._log.mark(ENDED_PREFIX + id)
 
     def _enclosing(self, step: str) -> list[str]:
         if not self._is_nested(step):
@@ -187,15 +186,7 @@ class Tries:
             )
 
     def is_handled(self, id: str) -> bool:
-        return self._has(HANDLED_PREFIX + id)
-
-    def _has(self, marker: str) -> bool:
-        return marker in self._written or self._log.has(marker)
-
-    def _mark(self, marker: str, value: str = "") -> None:
-        if not self._has(marker):
-            self._written.add(marker)
-            self._log.append_marker(marker, value)
+        return self._log.has_marker(HANDLED_PREFIX + id)
 
 
 def reactions_to_rerun_errors(log: StepLog) -> set[int]:

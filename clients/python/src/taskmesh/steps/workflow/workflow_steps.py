@@ -93,8 +93,6 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         self._blamed: list[FinalError] | None = None
         #: The labels of the steps that run again after their undos.
         self._redone: set[str] = set()
-        #: These receive the error that fails the attempt.
-        self.on_failure: list[Callable[[Exception], None]] = []
         log.before_append = self._store_pending
 
     def run_handler(self, handler: Callable[[], Any]) -> Any:
@@ -478,8 +476,6 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
                 self._fail(error, will_retry)
 
     def _fail(self, error: Exception, will_retry: bool) -> None:
-        for observer in self.on_failure:
-            observer(error)
         self._has_failed, self.is_final = True, self.ends_task(error)
         self.replay.void([] if will_retry else self.tries.unhandled_calls(), error)
         raised = self.tries.raised_as(error)
