@@ -208,3 +208,37 @@ def test_only_a_withdrawn_value_is_stale(old: Any, new: Any, kept: Any, outcome:
             context.run(order)
     context.run(order)
     assert context.notices[:1] == [("kept-result", "label")] * bool(outcome)
+
+
+@pytest.mark.parametrize("has_ids", [False, True])
+@pytest.mark.parametrize("compensates", [False, True])
+def test_a_retry_passes_the_calls_of_sibling_branches(has_ids: bool, compensates: bool) -> None:
+    booked: list[str] = []
+
+    def book(item: str) -> str:
+        if item == "b" and current_task().fence == 1:
+            raise NonRetryableError("lost")
+        booked.append(item)
+        return item
+
+    @App().workflow
+    async def trip() -> None:
+        ctx, limit = current_task(), asyncio.Semaphore(2)
+
+        async def branch(item: str) -> None:
+            id = f":{item}" * has_ids
+            async with limit:
+                await ctx.astep(f"load{id}", str, item)
+                await ctx.astep(Step(f"book{id}", undo=booked.remove), book, item)
+
+        outcomes = await asyncio.gather(*map(branch, "abcd"), return_exceptions=True)
+        for error in filter(None, outcomes):
+            compensates and await ctx.astep("load:revert", int)
+            raise error
+
+    context = FakeContext()
+    for message in ["lost", "acted on the error"][: 1 + compensates]:
+        with pytest.raises(NonRetryableError, match=message):
+            context.run(trip)
+    compensates or context.run(trip)
+    assert sorted(booked) == ([] if compensates else list("abcd"))

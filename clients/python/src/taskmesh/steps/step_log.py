@@ -34,7 +34,7 @@ FAILED_PREFIX = f"{RESERVED_PREFIX}failed:"
 RETHROWN_PREFIX = f"{RESERVED_PREFIX}rethrown:"
 UNUSED_PREFIX = f"{RESERVED_PREFIX}unused:"
 NOTICE_PREFIX = f"{RESERVED_PREFIX}notice:"
-#: The mesh adds it when an operator retries the failed steps.
+#: The mesh adds it when an operator retries the failed steps. A finished rollback may add it too.
 RERUN_PREFIX = f"{RESERVED_PREFIX}rerun:"
 #: The sleeps that represent asyncio timers, and those after which a task is revisited.
 TIMER_PREFIX = f"{RESERVED_PREFIX}timer:"

@@ -7,11 +7,13 @@ as if the compensation had not happened.
 from __future__ import annotations
 
 import json
+import re
 import shlex
 from collections.abc import Iterator
 from typing import NamedTuple
 
 from ...gen.steps_pb2 import STEP_KIND_RUN
+from ..replay.branches import digest
 from ..replay.sequencer import Replay
 from ..run import Run
 from ..step_log import FAILED_PREFIX, RESERVED_PREFIX, UNUSED_PREFIX, StepLog
@@ -19,7 +21,7 @@ from ..step_runner import step_label, submission_label, wait_label
 from .child_record import ChildRecord
 from .child_waits import WAIT_PREFIX, WAIT_START_PREFIX, child_wait_label
 from .notices import Notices
-from .tries import reactions_to_rerun_errors
+from .tries import ENDED_PREFIX, HANDLED_PREFIX, reactions_to_rerun_errors
 from .undo_record import UndoRecord
 
 #: Holds a `Detour`.
@@ -59,6 +61,7 @@ class RecordedPath:
         notices: Notices,
     ) -> None:
         self._run, self._log, self._replay, self._notices = run, log, replay, notices
+        self._undos = undos
         calls = dict(self._read(children, undos))
         self.calls = dict(sorted(calls.items(), key=lambda one: one[1].position))
         markers = log.with_prefix(UNUSED_PREFIX)
@@ -128,6 +131,33 @@ class RecordedPath:
         if self._is_sequential and self._made and self._last_wait not in self.ahead:
             self._report()
 
+    def has_only_uncompensated_errors(self) -> bool:
+        """Whether calls have followed the fatal errors, and none can be a compensation.
+
+        Each must have an undo, or be of a kind that was called before the first error.
+        """
+        log = self._log
+        ended = (id for id, one in log.with_prefix(ENDED_PREFIX) if one.position > log.last_rerun)
+        handled = {id: one for id in ended if (one := log.find(HANDLED_PREFIX + id))}
+        if not handled:
+            return False
+        failed_at = min(log.position_of(FAILED_PREFIX + id) for id in handled)
+        earlier = [label for label, one in self.calls.items() if one.position <= failed_at]
+        names, kinds = set(map(_without_numbers, earlier)), set(map(_kind_of, earlier))
+        reactions = tuple(json.loads(one.step.value) for one in handled.values() if one.step.value)
+
+        def is_repetition(label: str) -> bool:
+            # In sequential code, "card:refund" after "card:charge" is not another item.
+            is_parallel = self._replay.record.knows(digest(f"1 {label}"))
+            return _kind_of(label) in kinds if is_parallel else _without_numbers(label) in names
+
+        return all(
+            self._undos.is_announced(one.name)
+            or (is_repetition(label) and not label.startswith(reactions))
+            for label, one in self.calls.items()
+            if one.position > failed_at
+        )
+
     def _skipped(self) -> Iterator[Detour]:
         counts = self._replay.counts
         for detour in self._detours:
@@ -176,3 +206,12 @@ class RecordedPath:
         for identity, child in children.children.items():
             if child.origin.step is None:
                 yield submission_label(child.origin.type, identity), Recorded(child.position)
+
+
+def _without_numbers(label: str) -> str:
+    return re.sub(r"[#~@]?[A-Z]*\d[A-Z\d]*", "", label)
+
+
+def _kind_of(label: str) -> str:
+    """The label up to where the ID of an item may start."""
+    return re.split(r"(?<!'child):|[\d#~@/]|'$|' ", label)[0]

@@ -34,6 +34,7 @@ class StepRunner(Protocol):
     log: StepLog
     tries: Tries
 
+    def on_rolled_back(self) -> None: ...
     def run_undo(self, step: Step, function: Callable[[], Any]) -> None: ...
     async def arun_undo(self, step: Step, function: Callable[[], Any]) -> None: ...
 
@@ -154,6 +155,7 @@ class Undos:
                     f"step {name!r} was interrupted and may have taken effect, so check it"
                 )
         if not problems:
+            self._steps.on_rolled_back()
             run.suspend(Suspension(rolled_back=True, snooze_ms=0))
         if more := len(problems[MAX_LISTED_PROBLEMS:]):
             problems[MAX_LISTED_PROBLEMS:] = [f"and {more} more"]

@@ -27,7 +27,7 @@ from ...values import annotation_of
 from ..replay.branches import Call, branch_scope, digest
 from ..replay.turns import Turn
 from ..run import Interrupted, Run, step_scope
-from ..step_log import BACKOFF_PREFIX, RESERVED_PREFIX, StepLog, Stored, Write, try_id
+from ..step_log import BACKOFF_PREFIX, RERUN_PREFIX, RESERVED_PREFIX, StepLog, Stored, Write, try_id
 from ..step_options import Step, reject_undo
 from ..step_runner import SHORT_BACKOFF_MS, Steps, step_label, wait_label
 from ..step_values import step_result
@@ -132,6 +132,12 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
             if call.key in self.replay.record.ranks:
                 # It runs again after a retry, so its outcome gets a new place in the order.
                 self.replay.record.void([call.key])
+
+    def on_rolled_back(self) -> None:
+        """If nothing can have compensated for the errors, a plain retry acts as `--failed`."""
+        with self._run.lock:
+            if self._path.has_only_uncompensated_errors():
+                self.log.append_json(RERUN_PREFIX, None)
 
     def run_undo(self, step: Step, function: Callable[[], Any]) -> None:
         outcome = self._retry(step, function, None, self.resume(step.name))
