@@ -13,7 +13,15 @@ from unittest.mock import Mock
 
 import pytest
 
-from taskmesh import App, NonRetryableError, Step, Submission, UndoFailedError, current_task
+from taskmesh import (
+    App,
+    Backoff,
+    NonRetryableError,
+    Step,
+    Submission,
+    UndoFailedError,
+    current_task,
+)
 from taskmesh.testing import FakeContext, TemporaryMesh
 
 
@@ -242,3 +250,34 @@ def test_a_retry_passes_the_calls_of_sibling_branches(has_ids: bool, compensates
             context.run(trip)
     compensates or context.run(trip)
     assert sorted(booked) == ([] if compensates else list("abcd"))
+
+
+@pytest.mark.parametrize("added", ["sleep", "event", "step", "children", "invoke"])
+def test_a_rollback_skips_the_added_call_in_which_the_task_waits(
+    taskmesh_mesh: TemporaryMesh, added: str
+) -> None:
+    app, undone, runs = App(), [], []
+    child = app.task(name="child")(lambda: None).with_options(delay=600)
+
+    @app.workflow(step_backoff=Backoff(600))
+    def order() -> None:
+        runs.append(ctx := current_task())
+        ctx.step(Step("book", undo=undone.append), str, "book")
+        if runs[1:]:
+            ctx.step("log", int)
+            {
+                "sleep": lambda: ctx.sleep("new", 600),
+                "event": lambda: ctx.wait_for_event("new"),
+                "step": lambda: ctx.step("new", int, "invalid"),
+                "children": lambda: (child.submit(), ctx.wait_for_children()),
+                "invoke": child.invoke,
+            }[added]()
+        ctx.step(Step("charge", undo=undone.append), str, "charge")
+        ctx.sleep("deploy", 0.001)
+
+    with taskmesh_mesh.run(app):
+        handle = order.submit()
+        while not runs[1:] or handle.info().status == "running":
+            time.sleep(0.01)
+        handle.cancel()
+        assert (handle.wait(30).status, undone) == ("cancelled", ["charge", "book"])

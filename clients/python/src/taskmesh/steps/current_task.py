@@ -324,6 +324,8 @@ def _copy_as_step_result(name: str, call: Callable[[], Any], value: Any) -> Any:
 
 
 def _event_value(step: StoredStep, default: Any, annotation: Any) -> Any:
+    if type(step) is not StoredStep:
+        return step  # A rollback has skipped the wait.
     if step.status == STEP_STATUS_TIMED_OUT:
         return default
     value = json.loads(step.value or "null")

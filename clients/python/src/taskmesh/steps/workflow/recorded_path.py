@@ -76,8 +76,11 @@ class RecordedPath:
         waits = [label for label, one in self.ahead.items() if one.is_wait]
         self._last_wait = waits[-1] if waits else None
         self._detours: list[Detour] = []
+        #: The positions at which a run has left recorded calls unreached.
+        self._departures: list[int] = []
         for _, marker in log.with_prefix(DETOUR_PREFIX):
             detour = Detour(*json.loads(marker.step.value))
+            self._departures += [marker.position] if detour.missed else []
             made = [label for label in detour.made if label in self.calls]
             if made and (detour.is_certain or marker.position > log.last_rerun):
                 self._detours.append(detour._replace(made=made))
@@ -93,6 +96,13 @@ class RecordedPath:
         if recorded := self.calls.get(label):
             self._cursor = recorded.position
         return recorded
+
+    def is_added_before(self, label: str, steps: set[str]) -> bool:
+        """Whether the call is new, or belongs to a detour that is newer than one of the steps."""
+        if (recorded := self.calls.get(label)) is None:
+            return True
+        left_at = max((one for one in self._departures if one < recorded.position), default=-1)
+        return left_at >= 0 and any(self._undos.started_at[one] < left_at for one in steps)
 
     def last_after(self, position: float) -> str | None:
         """A step that a deploy has added is out of order, so the last wait counts in any case."""

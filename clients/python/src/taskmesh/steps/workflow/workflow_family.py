@@ -7,7 +7,7 @@ import hashlib
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, cast
 
 from ...gen.task_family_pb2 import RelatedResult
 from ...gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
@@ -18,7 +18,7 @@ from ..family import Children, Family, ResultTypes, TaskResult, child_id
 from ..replay.branches import Call
 from ..run import Interrupted, Run, Scope, step_scope
 from ..step_log import FAILED_PREFIX, RESERVED_PREFIX, try_id
-from ..step_runner import step_label, stored_value
+from ..step_runner import step_label, stored_value, submission_label
 from ..suspender import OpenWait
 from .callers import Caller
 from .child_record import CHILD_PREFIX, RETRIED_PREFIX, Child, Origin
@@ -160,6 +160,8 @@ class WorkflowFamily(Family[Site]):
     def wait(self, descendants: bool) -> Children:
         steps = self._steps
         wait, tally, rank = self._next_wait(descendants)
+        if tally is None and (placeholder := steps.skipped(wait.label)) is not None:
+            return cast(Children, placeholder)
         with steps.call(wait.label) as call:
             if tally is None:
                 steps.start(call)
@@ -173,6 +175,8 @@ class WorkflowFamily(Family[Site]):
         steps = self._steps
         await steps.aload()
         wait, tally, rank = self._next_wait(descendants)
+        if tally is None and (placeholder := steps.skipped(wait.label)) is not None:
+            return cast(Children, placeholder)
         with steps.call(wait.label) as call:
             if tally is None:
                 await steps.admit(call)
@@ -187,6 +191,8 @@ class WorkflowFamily(Family[Site]):
     def result(self, type: str, id: str) -> Any:
         """Waits for one child, and stores its outcome as a step."""
         steps, name = self._steps, self._step_name(type, id)
+        if (placeholder := steps.skipped_step(name, submission_label(type, id))) is not None:
+            return placeholder
         with steps.call(step_label(name)) as call:
             if steps.must_start(outcome := steps.resume(name)):
                 steps.start(call)
@@ -200,6 +206,8 @@ class WorkflowFamily(Family[Site]):
     async def aresult(self, type: str, id: str) -> Any:
         steps, name = self._steps, self._step_name(type, id)
         await steps.aload()
+        if (placeholder := steps.skipped_step(name, submission_label(type, id))) is not None:
+            return placeholder
         with steps.call(step_label(name)) as call:
             if steps.must_start(outcome := steps.resume(name)):
                 wait = self._invocations.wait_for(id)

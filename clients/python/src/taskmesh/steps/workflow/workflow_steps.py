@@ -11,7 +11,7 @@ import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 from ...errors import NonRetryableError, ReplayDivergedError, SoftTimeoutError, message_of
 from ...gen.steps_pb2 import (
@@ -151,7 +151,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
 
     def _run_with_retries(self, step: Step, function: Callable[[], Any]) -> Any:
         step, annotation = self._named(step, function), annotation_of(function, "return")
-        if (placeholder := self._skipped_step(step.name)) is not None:
+        if (placeholder := self.skipped_step(step.name)) is not None:
             return placeholder
         with self._step_call(step.name) as call:
             outcome = self.resume(step.name)
@@ -163,7 +163,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
     async def _arun_with_retries(self, step: Step, function: Callable[[], Any]) -> Any:
         await self.aload()
         step, annotation = self._named(step, function), annotation_of(function, "return")
-        if (placeholder := self._skipped_step(step.name)) is not None:
+        if (placeholder := self.skipped_step(step.name)) is not None:
             return placeholder
         with self._step_call(step.name) as call:
             outcome = self.resume(step.name)
@@ -199,31 +199,40 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
             return step
 
     def skipped(self, label: str) -> Any:
-        """The placeholder for a call without a record, if a rollback skips it, and else None."""
-        if self.rollback is None or step_scope.get():
-            return None
+        """The placeholder for a call without an outcome, if a rollback skips it, and else None."""
         with self._run.lock:
+            if self.rollback is None or step_scope.get() or not self._is_added(label):
+                return None
             return self.rollback.skips.placeholder(label, self.scopes.top.callers.current())
 
-    def _skipped_step(self, name: str) -> Any:
-        if self.rollback is None or self.log.has(name) or self.undo_record.is_announced(name):
+    def _is_added(self, label: str) -> bool:
+        rollback = self.rollback
+        return rollback is not None and self._path.is_added_before(label, rollback.undos.missing)
+
+    def skipped_step(self, name: str, label: str = "") -> Any:
+        if self.rollback is None or self.log.has(name):
             return None
         with self._run.lock:
-            return None if self.tries.history(name).total else self.skipped(step_label(name))
+            final = self.tries.history(name).final
+            if self.undo_record.late_result(name) or (final and self.tries.is_handled(final.id)):
+                return None
+            return self.skipped(label or step_label(name))
 
-    def _skips_wait(self, kind: StepKind, name: str) -> bool:
-        if kind != STEP_KIND_SLEEP or self.log.has(name, kind) or name.startswith(RESERVED_PREFIX):
-            return False
-        return self.skipped(wait_label(kind, name)) is not None
+    def _skipped_wait(self, kind: StepKind, name: str) -> StoredStep | None:
+        if self.rollback is None or name.startswith(RESERVED_PREFIX):
+            return None
+        if (stored := self.log.find(name, kind)) and self._finished_wait(stored):
+            return None
+        return cast(StoredStep | None, self.skipped(wait_label(kind, name)))
 
     def _wait(self, kind: StepKind, name: str, duration_ms: int | None) -> StoredStep:
-        if self._skips_wait(kind, name):
-            return StoredStep()
+        if (placeholder := self._skipped_wait(kind, name)) is not None:
+            return placeholder
         return super()._wait(kind, name, duration_ms)
 
     async def _await(self, kind: StepKind, name: str, duration_ms: int | None) -> StoredStep:
-        if self._skips_wait(kind, name):
-            return StoredStep()
+        if (placeholder := self._skipped_wait(kind, name)) is not None:
+            return placeholder
         return await super()._await(kind, name, duration_ms)
 
     def must_start(self, outcome: Outcome | NextTry) -> bool:
@@ -387,7 +396,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
 
     def reach(self, label: str) -> None:
         """Advances the caller along the recorded path. Hold the run's lock."""
-        if recorded := self._path.reach(label):
+        if (recorded := self._path.reach(label)) and not self._is_added(label):
             callers = self.scopes.top.callers
             caller = callers.current()
             caller.cursor = recorded.position
