@@ -211,7 +211,7 @@ def test_only_a_withdrawn_value_is_stale(old: Any, new: Any, kept: Any, outcome:
             raise NonRetryableError("lost")
 
     context = roll_back(order)
-    for _ in range(2 * (outcome == "stale")):
+    if outcome == "stale":
         with pytest.raises(NonRetryableError, match='holds a value of step "reserve"'):
             context.run(order)
     context.run(order)
@@ -281,3 +281,28 @@ def test_a_rollback_skips_the_added_call_in_which_the_task_waits(
             time.sleep(0.01)
         handle.cancel()
         assert (handle.wait(30).status, undone) == ("cancelled", ["charge", "book"])
+
+
+@pytest.mark.parametrize("options", [{}, {"key": "a"}])
+def test_the_printed_command_repeats_a_child_with_stale_data(
+    taskmesh_mesh: TemporaryMesh, options: Any
+) -> None:
+    app, numbers, shipped, balance = App(), itertools.count(1), [], []
+    ship = app.task(name="ship")(lambda id: shipped.append(id)).with_options(**options)
+
+    @app.workflow
+    def order() -> None:
+        ctx = current_task()
+        ctx.step(Step("charge", undo=lambda _: balance.pop()), lambda: balance.append(1))
+        ship.submit(id := ctx.step(Step("reserve", undo=str), lambda: f"R{next(numbers)}"))
+        ctx.wait_for_children()
+        if id == "R1":
+            raise NonRetryableError("lost")
+
+    with taskmesh_mesh.run(app):
+        (handle := order.submit()).wait(30)
+        handle.retry()
+        assert "--from-step 'reserve'" in handle.wait(30).error
+        handle.retry(from_step="reserve")
+        handle.result(30)
+    assert (shipped, balance) == (["R1", "R3"], [1])

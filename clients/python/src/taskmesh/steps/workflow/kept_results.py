@@ -14,13 +14,13 @@ from typing import Any, NamedTuple
 
 from ...errors import StaleResultError
 from ..run import Run
-from ..step_log import RESERVED_PREFIX, StepLog, Stored, Write, try_id
+from ..step_log import RESERVED_PREFIX, StepLog, Stored, Write
 from .fingerprints import inputs_of
 from .notices import Notices
 from .undo_record import UndoRecord, first_generation
 
-#: The task has stopped because of this result, so an operator's retry accepts it.
-STALE_PREFIX = f"{RESERVED_PREFIX}stale:"
+#: The task has stopped for a stale result, so an operator's retry accepts all of them.
+STALE_MARKER = f"{RESERVED_PREFIX}stale"
 WORD, DIGIT = re.compile(r"[A-Za-z0-9]+"), re.compile(r"[0-9]")
 
 
@@ -28,6 +28,30 @@ class Undone(NamedTuple):
     step: str
     #: The positions of the records that may have used its result.
     span: range
+
+
+class IdIndex:
+    """Finds the IDs of changed results in other JSON."""
+
+    def __init__(self) -> None:
+        #: Each is under one of its words, which keeps the search linear.
+        self._ids: defaultdict[str, list[tuple[str, Undone]]] = defaultdict(list)
+
+    def add(self, undone: Undone, result: Any, other: Any) -> None:
+        """Adds the IDs that only the first result has."""
+        for value in set(_leaves(result)).difference(_leaves(other)):
+            if len(value) > 1 and DIGIT.search(value):
+                word = max(filter(DIGIT.search, WORD.findall(value)), key=len)
+                self._ids[word].append((value, undone))
+
+    def source_of(self, text: str, position: float) -> str | None:
+        for leaf in _leaves(_parsed(text), has_keys=True):
+            for word in dict.fromkeys(WORD.findall(leaf)):
+                for value, undone in self._ids.get(word, ()):
+                    bounded = rf"(?<![A-Za-z0-9]){re.escape(value)}(?![A-Za-z0-9])"
+                    if _covers(undone, position) and value in leaf and re.search(bounded, leaf):
+                        return undone.step
+        return None
 
 
 class KeptResults:
@@ -38,8 +62,7 @@ class KeptResults:
         #: By the stored name of a step that runs again: its undone generations.
         self._redone: dict[str, list[str]] = {}
         self._changed: list[Undone] = []
-        #: The withdrawn values, each under one of its words, which keeps the search linear.
-        self._withdrawn: defaultdict[str, list[tuple[str, Undone]]] = defaultdict(list)
+        self._old_ids, self._new_ids = IdIndex(), IdIndex()
         self._independent: set[str] = set()
         #: By the name of its step: the type of an invoked child, and its position.
         self._children: dict[str, tuple[str, float]] = {}
@@ -52,11 +75,16 @@ class KeptResults:
         if inputs and all(type(one) is str and one in self._task_values for one in inputs):
             self._independent.add(name)
 
-    def on_child(self, type: str, position: float, has_key: bool, step: str | None) -> None:
+    def on_child(
+        self, type: str, data: str, position: float, has_key: bool, step: str | None
+    ) -> None:
         """A child without a key was recognized by its data, so that has not changed.
 
         :param step: the name under which `invoke` stores its result
         """
+        if has_key and self._changed and (source := self._new_ids.source_of(data, position)):
+            # The existing child has received the old ID.
+            self._require_accepted(f'a child of type "{type}"', source, source)
         if step and self._changed:
             self._children[step] = type, position
             self._independent.update([] if has_key else [step])
@@ -67,8 +95,8 @@ class KeptResults:
         name, text = outcome.step.name, outcome.step.value
         if self._changed and (name in self._children or isinstance(outcome, Stored)):
             subject, position = self._children.get(name, (name, outcome.position))
-            if source := self._source_of(text, position):
-                self._require_accepted(name, outcome.step.fence, source)
+            if source := self._old_ids.source_of(text, position):
+                self._require_accepted(f'step "{name}"', source, name)
                 self._report(subject)
             elif name not in self._independent:
                 self._report_if_kept(subject, position)
@@ -76,43 +104,35 @@ class KeptResults:
             if _parsed(old.step.value) != (new := _parsed(text)):
                 undone = Undone(first_generation(name), self._record.span_of(old.step.name))
                 self._changed.append(undone)
-                for value in set(_leaves(_parsed(old.step.value))).difference(_leaves(new)):
-                    if len(value) > 1 and DIGIT.search(value):
-                        word = max(filter(DIGIT.search, WORD.findall(value)), key=len)
-                        self._withdrawn[word].append((value, undone))
+                self._old_ids.add(undone, _parsed(old.step.value), new)
+                self._new_ids.add(undone, new, _parsed(old.step.value))
 
-    def on_unmatched(self, step: str, position: float) -> None:
-        """A child without a key has other data now, so no call can receive its result."""
-        for undone in reversed(self._changed) if self._log.has(step) else ():
+    def on_unmatched(self, type: str, position: float) -> None:
+        """A child without a key has other data now, so it cannot be kept."""
+        for undone in self._changed:
             if _covers(undone, position):
-                self._stop(step, undone.step, can_keep=False)
+                self._stop(f'a child of type "{type}"', undone.step, undone.step, can_keep=False)
 
     @cached_property
     def _task_values(self) -> set[str]:
         return {self._run.assigned.task_id, *_leaves(_parsed(self._run.assigned.data))}
 
-    def _source_of(self, text: str, position: float) -> str | None:
-        for leaf in _leaves(_parsed(text), has_keys=True):
-            for word in dict.fromkeys(WORD.findall(leaf)):
-                for value, undone in self._withdrawn.get(word, ()):
-                    bounded = rf"(?<![A-Za-z0-9]){re.escape(value)}(?![A-Za-z0-9])"
-                    if _covers(undone, position) and value in leaf and re.search(bounded, leaf):
-                        return undone.step
-        return None
+    def _require_accepted(self, subject: str, source: str, start: str) -> None:
+        if not self._log.has(STALE_MARKER):
+            self._log.mark(STALE_MARKER)
+            self._stop(subject, source, start, can_keep=True)
 
-    def _require_accepted(self, name: str, fence: int, source: str) -> None:
-        if self._log.has(marker := STALE_PREFIX + try_id(name, fence)):
-            return
-        self._log.append_marker(marker)
-        self._stop(name, source, can_keep=True)
-
-    def _stop(self, name: str, source: str, can_keep: bool) -> None:
-        command, quoted = f"taskmesh retry {self._run.assigned.task_id}", name.replace("'", "'\\''")
-        message = (
-            f'step "{name}" holds a value of step "{source}", which was undone and now has another '
-            f"result. To repeat it and all later steps, run: {command} --from-step '{quoted}'"
+    def _stop(self, subject: str, source: str, start: str, can_keep: bool) -> None:
+        command, quoted = (
+            f"taskmesh retry {self._run.assigned.task_id}",
+            start.replace("'", "'\\''"),
         )
-        alternative = f". To keep its result, run: {command}" if can_keep else ""
+        message = (
+            f'{subject} holds a value of step "{source}", which was undone and now has another '
+            f'result. To repeat "{start}" and all later steps, '
+            f"run: {command} --from-step '{quoted}'"
+        )
+        alternative = f". To keep all such results, run: {command}" if can_keep else ""
         self._run.abort(StaleResultError(message + alternative))
 
     def _report_if_kept(self, subject: str, position: float) -> None:

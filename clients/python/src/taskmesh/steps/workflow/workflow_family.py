@@ -94,7 +94,9 @@ class WorkflowFamily(Family[Site]):
             confirmed = child if child and child.is_confirmed else None
             if child:
                 step = _step_of(task.type, child.id) if invoked_from.get() else None
-                self._steps.kept.on_child(task.type, child.position, key is not None, step)
+                self._steps.kept.on_child(
+                    task.type, task.data, child.position, key is not None, step
+                )
             if call:
                 self._steps.reach(call.label)
         placeholder = None if child else self._steps.skipped(f"child {task.type!r}")
@@ -321,7 +323,7 @@ class WorkflowFamily(Family[Site]):
                 with self._run.lock:
                     left = [self._record.children[one] for one in self._unclaimed[site.scope, type]]
                     for child in sorted(left, key=lambda one: one.position):
-                        self._steps.kept.on_unmatched(_step_of(type, child.id), child.position)
+                        self._steps.kept.on_unmatched(type, child.position)
                 self._run.diverge(
                     f"the workflow submitted a new child {type!r}, but not one that it had "
                     "submitted earlier with other data. Give each child a key, as in "
