@@ -4,6 +4,7 @@ import asyncio
 import itertools
 import shlex
 import sqlite3
+import threading
 import time
 from contextlib import closing, suppress
 from io import StringIO
@@ -306,3 +307,19 @@ def test_the_printed_command_repeats_a_child_with_stale_data(
         handle.retry(from_step="reserve")
         handle.result(30)
     assert (shipped, balance) == (["R1", "R3"], [1])
+
+
+def test_an_undo_that_outlasts_the_timeout_does_not_block_the_others() -> None:
+    context, undone, released = FakeContext(), [], threading.Event()
+    context._assigned.timeout_ms = 200
+
+    @App().workflow(max_attempts=1)
+    def order() -> None:
+        current_task().step(Step("book", undo=undone.append), int)
+        current_task().step(Step("charge", undo=released.wait), int, 5)
+        raise NonRetryableError("lost")
+
+    with pytest.raises(UndoFailedError, match=r"step 'charge' failed.*did not finish"):
+        context.run(order)
+    released.set()
+    assert undone == [0]

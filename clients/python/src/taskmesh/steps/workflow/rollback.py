@@ -112,7 +112,7 @@ class Rollback:
 
     def before_try(self) -> None:
         """After a stall, another run opens the handler's clients again."""
-        if self._has_stalled:
+        if self._has_stalled or self.undos.needs_new_run():
             self._run.suspend(Suspension(snooze_ms=0))
 
     async def postpone_error(self, handled_at: int) -> None:
@@ -189,7 +189,8 @@ class Rollback:
         with self._undoing:
             self._require_collected()
             try:
-                self.undos.run()
+                clients = clients_of(self.undos.functions) if self._plan is Plan.PAUSE else {}
+                self.undos.run(any(has_method(one, "rollback") for one in clients.values()))
             except Exception as error:
                 self._run.abort(error)
 

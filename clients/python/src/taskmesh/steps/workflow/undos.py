@@ -13,6 +13,7 @@ from typing import Any, NoReturn, Protocol
 
 from ...errors import UndoFailedError, message_of
 from ...gen.steps_pb2 import STEP_KIND_EVENT, STEP_STATUS_WAITING, Suspension
+from ...task_info import seconds_of
 from ..run import UNDOABLE_GRACE_SECONDS, Run
 from ..step_function import awaited
 from ..step_log import RESERVED_PREFIX, StepLog
@@ -26,8 +27,10 @@ REPORTED_PREFIX = f"{RESERVED_PREFIX}interrupted:"
 MAX_LISTED_PROBLEMS = 10
 #: The mesh limits the waits of a suspension.
 MAX_LATE_WAITS = 500
-#: Once the undos of a run have used this share of its timeout, the next one gets a new run.
+#: Once the undos of a run have used this share of its timeout, the next try gets a new run.
 TIMEOUT_SHARE_PER_RUN = 0.1
+#: In the task's last attempt, an undo times out before the task does, so that the others can run.
+LAST_ATTEMPT_SHARE = 0.85
 
 
 class StepRunner(Protocol):
@@ -47,7 +50,7 @@ class Undos:
         #: Each step with the annotation of its result, by name.
         self._collected: dict[str, tuple[Step, Any]] = {}
         self._problems: list[str] = []
-        self._used_seconds = 0.0
+        self._first_try_at = math.inf
         #: What has kept the replay from the missing steps, if that is known.
         self.obstacles: dict[str, None] = {}
         #: The step that is being undone, and since when.
@@ -88,10 +91,20 @@ class Undos:
         if events:
             self._run.suspend(Suspension(events=events[:MAX_LATE_WAITS]))
 
-    def run(self) -> NoReturn:
+    def needs_new_run(self, delay_ms: int = 0) -> bool:
+        """Call it before each try of an undo, and before the delay between two."""
+        self._first_try_at = min(self._first_try_at, now := time.monotonic())
+        used_ms = (now - self._first_try_at) * 1000 + delay_ms
+        limit_ms = self._run.assigned.timeout_ms * TIMEOUT_SHARE_PER_RUN or math.inf
+        return self._run.is_draining() or used_ms > limit_ms
+
+    def run(self, is_thread_bound: bool) -> NoReturn:
+        """:param is_thread_bound: whether to add no timeout, which would require another thread"""
         for name, step, call in self._in_order():
             with self._undoing(name):
-                self._steps.run_undo(step, blocking(call))
+                self._steps.run_undo(
+                    step if is_thread_bound else self._limited(step), blocking(call)
+                )
         self._run.run(self._log.require_markers())
         self._finish()
 
@@ -100,9 +113,21 @@ class Undos:
         for name, step, call in self._in_order():
             with self._undoing(name):
                 is_async = inspect.iscoroutinefunction(self._collected[name][0].undo)
-                await self._steps.arun_undo(step, _without_result(call, in_thread and not is_async))
+                await self._steps.arun_undo(
+                    self._limited(step), _without_result(call, in_thread and not is_async)
+                )
         await self._run.arun(self._log.require_markers())
         self._finish()
+
+    def _limited(self, step: Step) -> Step:
+        task = self._run.assigned
+        if not task.timeout_ms or task.attempt < task.max_attempts:
+            return step
+        replay_seconds = min(self._first_try_at, time.monotonic()) - self._run.started_at
+        seconds = max(
+            0.001, round((task.timeout_ms / 1000 - replay_seconds) * LAST_ATTEMPT_SHARE, 3)
+        )
+        return replace(step, timeout=min(seconds, seconds_of(step.timeout or seconds)))
 
     def _in_order(self) -> Iterator[tuple[str, Step, Callable[[], Any]]]:
         log, results = self._log, {}
@@ -122,12 +147,7 @@ class Undos:
 
     @contextmanager
     def _undoing(self, name: str) -> Iterator[None]:
-        timeout_seconds = self._run.assigned.timeout_ms / 1000 or math.inf
-        if self._run.is_draining() or self._used_seconds > timeout_seconds * TIMEOUT_SHARE_PER_RUN:
-            self._run.suspend(Suspension(snooze_ms=0))
-        # A stored failure is no progress, so it must not lead to another run.
-        is_new, started_at = not self._steps.tries.history(undo_name(name)).final, time.monotonic()
-        self.current = name, started_at
+        self.current = name, time.monotonic()
         try:
             yield
         except Exception as error:
@@ -136,7 +156,6 @@ class Undos:
             self._problems.append(f"the undo of step {name!r} failed ({message_of(error)})")
         else:
             self._log.append_marker(self._record.undone_marker(name))
-        self._used_seconds += is_new * (time.monotonic() - started_at)
 
     def _finish(self) -> NoReturn:
         run, problems = self._run, self._problems

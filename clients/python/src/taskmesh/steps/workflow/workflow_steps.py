@@ -335,7 +335,8 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
             history = self.tries.add(step.name, error, is_final=delay_ms is None)
             if delay_ms is None or self._run.skips_backoff:
                 return history.final or NextTry()
-            if delay_ms <= SHORT_BACKOFF_MS or (scope and scope.parent):
+            needs_run = self.rollback and self.rollback.undos.needs_new_run(delay_ms)
+            if (delay_ms <= SHORT_BACKOFF_MS and not needs_run) or (scope and scope.parent):
                 return NextTry(delay_ms)
             sleep = BACKOFF_PREFIX + try_id(step.name, history.total)
             self.log.append_marker(sleep, "", delay_ms, STEP_KIND_SLEEP)
