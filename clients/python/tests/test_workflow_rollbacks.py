@@ -18,6 +18,7 @@ from taskmesh import (
     App,
     Backoff,
     NonRetryableError,
+    ReplayDivergedError,
     Step,
     Submission,
     UndoFailedError,
@@ -323,3 +324,18 @@ def test_an_undo_that_outlasts_the_timeout_does_not_block_the_others() -> None:
         context.run(order)
     released.set()
     assert undone == [0]
+
+
+def test_a_command_that_discards_an_undo_has_a_warning() -> None:
+    @App().workflow
+    def order() -> None:
+        (ctx := current_task()).step(Step("charge", undo=id), int)
+        if ctx.fence == 2:
+            ctx.step("alert", int)
+            raise ConnectionError
+        ctx.sleep("pause", 60)
+
+    with pytest.raises(ConnectionError):
+        (context := FakeContext()).run(order)
+    with pytest.raises(ReplayDivergedError, match=r"--from-step.*have not run, such as 'charge'"):
+        context.run(order)

@@ -195,9 +195,10 @@ class RecordedPath:
             return "Then submit the task again"
         own = next(filter(None, (self.calls[label].name for label in made)), names[-1])
         command = f"taskmesh retry {self._run.assigned.task_id} --from-step"
-        return (
+        return self._undos.safe_remedy(
             f"To start over, run `{command} {shlex.quote(names[0])}`; "
-            f"to continue anyway, run `{command} {shlex.quote(own)}`"
+            f"to continue anyway, run `{command} {shlex.quote(own)}`",
+            names[0],
         )
 
     def _read(self, children: ChildRecord, undos: UndoRecord) -> Iterator[tuple[str, Recorded]]:

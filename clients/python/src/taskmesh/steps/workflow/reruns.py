@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import shlex
 from collections import Counter, defaultdict
+from collections.abc import Callable
 from dataclasses import astuple, dataclass, field
 from typing import Any, NamedTuple, NoReturn
 
@@ -61,10 +62,14 @@ class Place(NamedTuple):
     loops: list[object]
 
 
+#: `UndoRecord.safe_remedy`.
+Remedy = Callable[[str, str], str]
+
+
 class Reruns:
     """Sees the handler's own calls. Hold the run's lock."""
 
-    def __init__(self, run: Run, log: StepLog) -> None:
+    def __init__(self, run: Run, log: StepLog, safe_remedy: Remedy) -> None:
         self._run, self._log = run, log
         self._counts: Counter[tuple[int, str]] = Counter()
         #: The arguments of a call are only digested once there has been an error.
@@ -77,7 +82,7 @@ class Reruns:
             steps = [one.step for one in markers if since < one.position < rerun.position]
             parts = [json.loads(one.value) for one in steps if one.fence == steps[-1].fence]
             calls = [Traced(*one) for part in parts for one in part]
-            self._traces += [Trace(run, log, rerun.position, calls)] if calls else []
+            self._traces += [Trace(run, log, rerun.position, calls, safe_remedy)] if calls else []
             since = rerun.position
 
     @property
@@ -151,7 +156,10 @@ class Reruns:
 class Trace:
     """The calls of one dead run, from its first failed step on."""
 
-    def __init__(self, run: Run, log: StepLog, position: int, calls: list[Traced]) -> None:
+    def __init__(
+        self, run: Run, log: StepLog, position: int, calls: list[Traced], safe_remedy: Remedy
+    ) -> None:
+        self._safe_remedy = safe_remedy
         self._run, self._log, self._position, self._calls = run, log, position, calls
         self._loops = LaterLoops()
         #: How many calls have each name, alone and with each digest of values or of an ID.
@@ -319,8 +327,9 @@ class Trace:
             self._failed, key=lambda one: self._log.position_of(FAILED_PREFIX + try_id(one, 1))
         )
         command = f"taskmesh retry {self._run.assigned.task_id} --from-step {shlex.quote(first)}"
+        remedy = f"To repeat the first failed step and all later ones, run `{command}`"
         self._run.diverge(
             f"the retried steps have added a call of {name!r}, which may take the record of "
-            f"another item. To repeat the first failed step and all later ones, run `{command}`. "
+            f"another item. {self._safe_remedy(remedy, first)}. "
             "For new tasks, put the item's ID in the name"
         )

@@ -83,6 +83,22 @@ class UndoRecord:
         steps = (one for one in self._announced if self._log.has(one) or self.late_result(one))
         return {step for step in steps if not self.is_undone(step)}
 
+    def safe_remedy(self, remedy: str, start: str) -> str:
+        """:param remedy: has a `--from-step` command, which discards `start` and later steps"""
+        if self.is_rolling_back:
+            return "Revert any deploy, and retry the task to continue its rollback"
+        log = self._log
+        positions = map(log.position_of, (start, FAILED_PREFIX + try_id(start, 1)))
+        since = min((one for one in positions if one >= 0), default=-1)
+        lost = {one for one in self.outstanding() if not 0 <= log.position_of(one) < since}
+        lost |= self._announced.keys() - self.started_at.keys()
+        if not lost:
+            return remedy
+        return (
+            f"{remedy}. Retrying from {start!r} discards steps whose undos have not run, "
+            f"such as {min(lost)!r}, so undo their effects first"
+        )
+
     def late_result(self, step: str) -> str | None:
         outcomes = (self._late_outcome(id) or {} for id in reversed(self._announced.get(step, ())))
         return next((one["result"] for one in outcomes if "result" in one), None)

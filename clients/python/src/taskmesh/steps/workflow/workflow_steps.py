@@ -76,9 +76,9 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
             log.append(WORKFLOW_MARKER)
         replay, notices = self.replay, Notices(log)
         self._policy, self.tries = policy, Tries(run, log, replay.record.is_nested)
-        self.reruns = Reruns(run, log)
-        self.scopes, self.children = Scopes(run, replay, notices, self.reruns), ChildRecord(log)
         self.undo_record = UndoRecord(log, run.assigned.fence)
+        self.reruns = Reruns(run, log, self.undo_record.safe_remedy)
+        self.scopes, self.children = Scopes(run, replay, notices, self.reruns), ChildRecord(log)
         self.kept = KeptResults(run, log, self.undo_record, notices)
         self._slots = EventSlots(run, self.scopes.top)
         self._path = RecordedPath(run, log, replay, self.children, self.undo_record, notices)
@@ -510,7 +510,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
                 message_of(final.error),
                 command,
             )
-        for final in filter(self.tries.has_ended_before, raised):
+        for final in filter(self.tries.has_ended_before, [] if self.rollback else raised):
             first = next((one.name for one in self._path.calls.values() if one.name), final.step)
             raise NonRetryableError(
                 f"step {final.step!r} failed ({message_of(final.error)}), and later steps have "
