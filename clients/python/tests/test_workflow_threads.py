@@ -98,3 +98,14 @@ def test_a_new_job_can_overtake_the_recorded_ones() -> None:
         return drafts
 
     assert FakeContext().run(App().workflow(letters)) == list("cab")
+
+
+def test_an_observed_thread_keeps_its_arguments_and_its_method() -> None:
+    def album() -> list[int]:
+        items: list[int] = []
+        (thread := threading.Thread(target=items.append, args=iter([1]))).start()
+        thread.join()
+        assert thread.run.__self__ is thread
+        return items
+
+    assert FakeContext().run(App().workflow(album)) == [1]

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar
 from functools import cache, partial, wraps
+from types import MethodType
 from typing import Any
 
 from ...transport.connection import Connection
@@ -73,16 +74,18 @@ def observe_threads(on_job: Callable[[Any], Run | None]) -> None:
     @wraps(start)
     def observed_start(thread: Any) -> None:
         is_pooled = module_of(sys._getframe(1)).startswith(POOL_MODULES)
-        is_ignored = is_pooled or isinstance(thread, threading.Timer) or isinstance(thread.run, Job)
+        is_ignored = is_pooled or isinstance(thread, threading.Timer)
         if not is_ignored and (run := on_job(function_of(thread))):
-            thread.run = Job(thread.run, run)
+            # Other wrappers of `start` may unbind `run`, so it must stay a method.
+            original = thread.run
+            thread.run = MethodType(Job(lambda _: original(), run), thread)
         start(thread)
 
     def observed(submit: Callable[..., Any]) -> Callable[..., Any]:
         @wraps(submit)
         def observed_submit(pool: object, /, *args: Any, **kwargs: Any) -> Any:
             is_new = args and callable(args[0]) and not isinstance(args[0], Job)
-            if is_new and (run := on_job(partial(*args, **kwargs))):
+            if is_new and (run := on_job(partial(args[0], *args[1:], **kwargs))):
                 args = Job(args[0], run), *args[1:]
             return submit(pool, *args, **kwargs)
 
