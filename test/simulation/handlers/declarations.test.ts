@@ -223,7 +223,9 @@ describe("undo", () => {
         const branch = async (id: number) => {
           for (const name of ["load", "book"]) {
             const act = () =>
-              io(20 + id).then(() => (call(name + id), held.push(name + id), name + id));
+              io(20 + id).then(
+                () => (call(`${name}${id}`), held.push(`${name}${id}`), `${name}${id}`),
+              );
             await ctx.step(name, act, { undo, maxAttempts: 1 });
           }
         };

@@ -177,7 +177,7 @@ describe("a retry of the failed steps", () => {
     const task = workflowTask(async (ctx) => {
       const limit = limiter(1);
       const branch = async (id: number) => {
-        for (const part of "ab") await ctx.step("upload", () => call(id + part));
+        for (const part of "ab") await ctx.step("upload", () => call(`${id}${part}`));
       };
       const branches = range(2).map((id) => limit(() => branch(id)));
       await Promise.allSettled(branches).then(() => Promise.all(branches));
