@@ -84,7 +84,7 @@ test.for([
   ["delays branches with a deploy marker", [11342, 104412, 110067, 112665]],
   ["is held by a run that has no slot", [203276]],
   ["delays a step whose predecessor a deploy has removed", [305722]],
-  ["meets a deploy or a rollback", [400031, 401237, 404103, 406969, 500633]],
+  ["meets a deploy or a rollback", [400031, 401237, 404103, 406969, 500633, 602437, 606673]],
 ] as const)(
   "no result is wrong and no task stops needlessly if a limiter %s",
   { timeout: 600_000 },

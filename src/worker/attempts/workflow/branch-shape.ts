@@ -36,6 +36,11 @@ export class BranchShape {
     return this.#lastStart >= 0;
   }
 
+  /** Whether all branches have started with the same name. */
+  get startsAlike(): boolean {
+    return [...this.#usages.values()].filter(({ atStart }) => atStart > 0).length === 1;
+  }
+
   nameOf(id: string): string | undefined {
     const { kind, name } = this.#record.get(id);
     return kind ?? name;

@@ -48,6 +48,16 @@ export class RetriedBranches {
     return this.#resumed !== undefined;
   }
 
+  /** Whether a branch that is retried now may be queued ahead of the stored calls of the resumed one. */
+  get mayHaveRival(): boolean {
+    const { step } = this.#resumed ?? {};
+    if (step?.call.stored === undefined || !this.#shape.isLimited) return false;
+    return [...this.silent].some(
+      ({ name, call }) =>
+        name === step.name && (call.stored?.fence ?? Infinity) > (step.call.stored?.fence ?? 0),
+    );
+  }
+
   /** Called when a failed step runs again. Its outcome keeps its place only if a shared name depends on that. */
   onRerun(id: string): void {
     const record = this.#record;
@@ -139,6 +149,7 @@ export class RetriedBranches {
   #mayMove(name: string): boolean {
     const [{ count, atStart }, { width }] = [this.#shape.countOf(name), this.#branches];
     if (atStart === 0) return !this.isResuming && !this.#isDirect(name);
+    if (!this.#shape.startsAlike) return false;
     // Branches start in the order of their items, and so do the items of a pool of workers.
     return count <= width || (atStart >= width && this.#hasFreedSlot);
   }

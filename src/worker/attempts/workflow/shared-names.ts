@@ -162,7 +162,10 @@ export class SharedNames implements ResponseOrder {
   /** Returns a promise unless the call may use its name immediately. */
   admit(admitted: Call, history: CallHistory): Promise<void> | undefined {
     const call = this.branches.open.get(admitted);
-    if (call === undefined) return undefined;
+    if (call === undefined) {
+      if (this.#retried.mayHaveRival) this.#stop(admitted.name ?? admitted.label);
+      return undefined;
+    }
     const { after, previous, added } = this.#record.get(call.id);
     const claim: Claim = {
       ...history,
@@ -186,7 +189,7 @@ export class SharedNames implements ResponseOrder {
 
   /** Returns a promise while a result that the handler has received may yet prove to be another branch's. */
   admitEffect(): Promise<void> | undefined {
-    if (!this.#isUnsettled) return undefined;
+    if (!this.#isUnsettled && this.#effects.length === 0) return undefined;
     this.#turns.schedule();
     return new Promise((resolve) => this.#effects.push(resolve));
   }
@@ -434,7 +437,8 @@ export class SharedNames implements ResponseOrder {
       this.#record.update(id, {
         ...{ name: shortDigest(name), after: causeOf(call) },
         ...(HAS_ID.test(name) && { kind: shortDigest(kindOf(name)) }),
-        ...(isNew && this.#extended.has(causeOf(call)) && { added: true }),
+        ...((isNew || (hasMoved && isUnused)) &&
+          this.#extended.has(causeOf(call)) && { added: true }),
         ...(this.#retried.silent.size > 0 && { follows: this.#retried.silent.size }),
         ...(!this.order.isExact && { inexact: true }),
         ...(reaction.trigger === "io" && { io: true }),

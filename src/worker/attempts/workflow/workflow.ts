@@ -349,7 +349,10 @@ export class Workflow {
       const run = this.#run;
       if (scope !== undefined) run.functions.interrupt(scope);
       // A run that is ending no longer holds outcomes back, so its order proves nothing.
-      if (scope === undefined ? run.suspender.isEnding : run.isInterrupted) return sequence.close();
+      if (scope === undefined ? run.suspender.isEnding : run.isInterrupted) {
+        sequence.close();
+        return;
+      }
       if (this.#isStrict) run.diverge(sharedNameError(name, run, sequence));
       else {
         run.isRestarting = true;
