@@ -2,7 +2,7 @@
 import { describe, expect, test, vi } from "vitest";
 import type { HandlerContext } from "../../../src/worker/attempts/handler.js";
 import { ThreadRuns } from "../../../src/worker/attempts/steps/thread-runs.js";
-import { limiter } from "./limiter.js";
+import { type Limit, limiter, moduleLimiter } from "./limiter.js";
 import type { Process, SimulatedHandler, SimulatedTask } from "./simulated-task.js";
 import { monotonicMs, startTimer } from "./virtual-clock.js";
 import { COMPLETED, deadWith, service, workflowTask } from "./workflow-task.js";
@@ -154,6 +154,32 @@ describe("a limiter that tasks share", () => {
 
       expect(tasks.slice(1).map(({ outcome }) => outcome)).toMatchObject([COMPLETED, COMPLETED]);
       expect(monotonicMs()).toBeLessThan(10_000);
+    },
+  );
+
+  test.for(["a package", "the application"])(
+    "from %s starts branches that repeat their first step",
+    async (source) => {
+      const limiterOf = moduleLimiter(3);
+      const { first, tasks } = tasksOf(3, (task) => async (ctx, process) => {
+        const deferred: Limit = (work) =>
+          limiterOf(process)(() => Promise.resolve().then(() => work()));
+        const limit = source === "a package" ? limiterOf(process) : deferred;
+        const branch = async (id: number) => {
+          let owners = "";
+          for (const page of range(3))
+            owners += await ctx.step("fetch", () =>
+              process.io(1 + (((task + id) * 31 + page * 17) % 90)).then(() => String(id)),
+            );
+          return owners;
+        };
+        const owners = await Promise.all(range(4).map((id) => limit(() => branch(id))));
+        return ctx.sleep("day", 5_000).then(() => owners.join());
+      });
+
+      await first.finish();
+
+      for (const { outcome } of tasks) expect(outcome).toMatchObject({ json: '"000,111,222,333"' });
     },
   );
 

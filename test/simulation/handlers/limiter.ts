@@ -1,4 +1,5 @@
 // Limits concurrent steps as an application does.
+import { runInThisContext } from "node:vm";
 import type { Process } from "./simulated-task.js";
 
 export type Limit = <Value>(work: () => Promise<Value>) => Promise<Value>;
@@ -19,11 +20,16 @@ export function limiter(size: number): Limit {
   };
 }
 
+/** The same code in a package. */
+const libraryLimiter = runInThisContext(`(${limiter.toString()})`, {
+  filename: "/node_modules/limiter/index.js",
+}) as typeof limiter;
+
 /** One limiter for each process, as a module-level constant is. */
 export function moduleLimiter(size: number): (process: Process) => Limit {
   const limiters = new WeakMap<Process, Limit>();
   return (process) => {
-    if (!limiters.has(process)) limiters.set(process, limiter(size));
+    if (!limiters.has(process)) limiters.set(process, libraryLimiter(size));
     return limiters.get(process) as Limit;
   };
 }

@@ -182,19 +182,30 @@ function settlesPromise(code: () => void): boolean {
 }
 
 function isCalledByLibrary(callee: Callee): boolean {
-  const { prepareStackTrace, stackTraceLimit } = Error as { [key in keyof typeof Error]: unknown };
-  const trace: { stack?: unknown } = {};
-  Reflect.set(Error, "stackTraceLimit", CALLER_DEPTH);
-  Reflect.set(Error, "prepareStackTrace", (_: Error, sites: NodeJS.CallSite[]) => {
+  return readStack(callee, CALLER_DEPTH, (sites) => {
     for (let depth = 0; depth < CALLER_DEPTH; depth += 1) {
       const file = sites[depth]?.getFileName();
-      if (file && !TIMER_MODULE.test(file)) return file;
+      if (file && !TIMER_MODULE.test(file)) return LIBRARY_MODULE.test(file);
     }
-    return "";
+    return false;
   });
+}
+
+/** Applies a test to the current stack, from the caller of `callee` on. */
+export function readStack(
+  callee: Callee | undefined,
+  depth: number,
+  test: (sites: readonly NodeJS.CallSite[]) => boolean,
+): boolean {
+  const { prepareStackTrace, stackTraceLimit } = Error as { [key in keyof typeof Error]: unknown };
+  const trace: { stack?: unknown } = {};
+  Reflect.set(Error, "stackTraceLimit", depth);
+  Reflect.set(Error, "prepareStackTrace", (_: Error, sites: NodeJS.CallSite[]) =>
+    String(test(sites)),
+  );
   Error.captureStackTrace(trace, callee);
-  const caller = String(trace.stack);
+  const isMatch = trace.stack === "true";
   Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
   Reflect.set(Error, "prepareStackTrace", prepareStackTrace);
-  return LIBRARY_MODULE.test(caller);
+  return isMatch;
 }

@@ -69,7 +69,7 @@ export class Branches {
   readonly #combinators = new Set<{ readonly size: number; readonly names: Set<string> }>();
   #mayJoin = false;
   /** A limiter may start the members of a combinator in microtasks, which is not I/O. */
-  #isStarting = false;
+  isStarting = false;
 
   constructor(turns: Turns, listener: BranchListener) {
     this.#turns = turns;
@@ -91,6 +91,11 @@ export class Branches {
     return false;
   }
 
+  /** The calls of this name's kind since the last join. */
+  countOf(name: string): number {
+    return this.#kindCounts.get(kindOf(name)) ?? 0;
+  }
+
   /** Whether the first name first appeared after the second. */
   isDownstream(name: string, other: string): boolean {
     const names = [...this.#latest.keys()];
@@ -105,8 +110,8 @@ export class Branches {
     this.width += combinator.size;
     if (this.#latest.size > 0) this.#setParallel();
     else {
-      this.#isStarting = true;
-      afterMicrotasks(() => (this.#isStarting = false));
+      this.isStarting = true;
+      afterMicrotasks(() => (this.isStarting = false));
     }
     const onSettled = (): void => {
       this.#combinators.delete(combinator);
@@ -133,7 +138,7 @@ export class Branches {
     const previous = this.#latest.get(name);
     const added: BranchCall = { call, id, name, reaction, previous, isShared: false };
     this.#latest.set(name, added);
-    this.#kindCounts.set(kindOf(name), (this.#kindCounts.get(kindOf(name)) ?? 0) + 1);
+    this.#kindCounts.set(kindOf(name), this.countOf(name) + 1);
     this.open.set(call, added);
     if (call.trigger !== "task" && !HAS_ID.test(name)) this.#names.add(name);
     const mayBeQueued =
@@ -174,7 +179,7 @@ export class Branches {
   /** Every branch that has run the previous step may reach this name, although only one has so far. */
   #followsItem({ name, reaction: { cause } }: BranchCall): boolean {
     if (cause === undefined || this.hasFailed || HAS_ID.test(name) || !this.isFanOut) return false;
-    if (HAS_ID.test(cause.name)) return (this.#kindCounts.get(kindOf(cause.name)) ?? 0) > 1;
+    if (HAS_ID.test(cause.name)) return this.countOf(cause.name) > 1;
     const last = this.#latest.get(cause.name);
     return last !== undefined && (last.isShared || last.previous?.reaction === last.reaction);
   }
@@ -182,7 +187,7 @@ export class Branches {
   #reactionTo({ trigger }: Call): Reaction {
     if (
       trigger !== undefined &&
-      !this.#isStarting &&
+      !this.isStarting &&
       (this.isParallel || this.#current !== this.#root) &&
       this.#currentTurn !== this.#turns.number
     ) {

@@ -15,6 +15,8 @@ export interface CauseEntry {
   readonly kind?: string;
   /** The call whose outcome preceded it. "" is the start of the branches. */
   readonly after?: string;
+  /** What made the call, if a limiter made the first one of its name. See call-origins.ts. */
+  readonly origin?: "limiter" | "branch" | undefined;
   /** It followed I/O or a native timer. */
   readonly io?: true;
   /** Another order of outcomes could have given its number to another branch. The value identifies its sequence. */

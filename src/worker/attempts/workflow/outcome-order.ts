@@ -50,6 +50,10 @@ export class OutcomeOrder {
     this.#record = record;
   }
 
+  get last(): string | undefined {
+    return this.#last;
+  }
+
   /** The recorded outcome that is due, while the replay is exact. */
   get expected(): string | undefined {
     const next = this.isExact ? this.#record.successorOf(this.#last ?? "") : undefined;

@@ -142,7 +142,9 @@ export class RetriedBranches {
     const mayStartBranch = atStart > 0 && count < width && !this.#order.hasJoined;
     if (isOld && !mayStartBranch && cause.call.hasFailed !== true) return true;
     // A queued branch that calls a name twice looks like two branches.
-    return this.#retriedNames.includes(name) && atStart < width && count >= width;
+    return (
+      this.#retriedNames.includes(name) && atStart < width && this.#branches.countOf(name) > width
+    );
   }
 
   /** Whether a call keeps its number although it follows another outcome than before. */

@@ -1,7 +1,7 @@
 // Decides whether a numbered call of a parallel branch is the call that had its number in earlier runs.
 //
 // It is if the same outcome led to it, or if the replay has repeated the recorded order of outcomes exactly. A call is
-// never given another number, because the outcome that led to it may only have freed a slot of a limiter.
+// never renumbered by its cause, because the outcome that led to it may only have freed a slot of a limiter.
 // See docs/internals/decisions/0043-checked-replay.md.
 import { shortDigest } from "../mesh-requests.js";
 import { type Call, isStep, nameIn, type RecordedCall } from "../replay/calls.js";
@@ -10,6 +10,7 @@ import type { StoredStep } from "../steps/step-log.js";
 import type { ResponseOrder, Turns } from "../replay/turns.js";
 import { kindOf } from "./blame.js";
 import { type BranchCall, Branches, HAS_ID } from "./branches.js";
+import { CallOrigins } from "./call-origins.js";
 import type { CauseRecord } from "./cause-record.js";
 import { isResponse, OutcomeOrder, type PassedBy } from "./outcome-order.js";
 import { RetriedBranches } from "./retried-branches.js";
@@ -38,6 +39,7 @@ interface Claim extends CallHistory {
 export class SharedNames implements ResponseOrder {
   readonly branches: Branches;
   readonly order: OutcomeOrder;
+  readonly origins: CallOrigins;
   readonly #run: RunState;
   readonly #turns: Turns;
   readonly #record: CauseRecord;
@@ -89,6 +91,7 @@ export class SharedNames implements ResponseOrder {
       },
       onShared: (call) => this.#store(call),
     });
+    this.origins = new CallOrigins(record, this.order, this.branches);
     this.#retried = new RetriedBranches(record, this.order, this.branches);
   }
 
@@ -308,6 +311,7 @@ export class SharedNames implements ResponseOrder {
     this.#isReordered = this.#hasAssumed = false;
     for (const state of [this.#claims, this.#extended, this.#drifted]) state.clear();
     this.order.onJoin();
+    this.origins.onJoin();
   }
 
   /** Whether a new call may have taken the place of a recorded one. */
@@ -346,7 +350,9 @@ export class SharedNames implements ResponseOrder {
     const { call } = claim;
     const { after, io, shared, drifted, inexact } = this.#record.get(call.id);
     const previous = call.previous && this.#claims.get(call.previous.id);
-    if (previous !== undefined && previous.verdict === undefined) return "wait";
+    const isBehind =
+      previous !== undefined && this.origins.of(previous.call.id) === this.origins.of(call.id);
+    if (isBehind && previous.verdict === undefined) return "wait";
     if (after === undefined) return this.#verdictOnUnrecorded(claim, previous);
     if (io === true && call.reaction.trigger === "io") return "own";
     const isShared = call.isShared || shared !== undefined;
@@ -435,7 +441,7 @@ export class SharedNames implements ResponseOrder {
     const hasMoved = after !== causeOf(call) && this.order.expected === undefined;
     if (after === undefined || (isUnused && (hasMoved || this.#retried.silent.size > 0))) {
       this.#record.update(id, {
-        ...{ name: shortDigest(name), after: causeOf(call) },
+        ...{ name: shortDigest(name), after: causeOf(call), origin: this.origins.of(id) },
         ...(HAS_ID.test(name) && { kind: shortDigest(kindOf(name)) }),
         ...((isNew || (hasMoved && isUnused)) &&
           this.#extended.has(causeOf(call)) && { added: true }),

@@ -1,0 +1,101 @@
+// Numbers the first steps of branches apart from their later steps of the same name.
+//
+// A limiter that tasks share starts branches at other moments in each run, so the two kinds interleave differently,
+// although each keeps its order. The stack shows the kind, because the limiter calls only the first step.
+import { readStack } from "../steps/timer-hook.js";
+import { type Branches, HAS_ID } from "./branches.js";
+import type { CauseEntry, CauseRecord } from "./cause-record.js";
+import type { OutcomeOrder } from "./outcome-order.js";
+
+const STACK_DEPTH = 30;
+const RUNTIME_MODULE = /^(?:node|ext|bun|internal):/;
+const PACKAGE = /[\\/]node_modules[\\/]/;
+const OWN_PACKAGE = /[\\/]node_modules[\\/]@?taskmesh/;
+
+/** The code that has started a branch in a microtask. It identifies a limiter that is bundled or hand-written. */
+const starters = new Set<string>();
+
+type Origin = CauseEntry["origin"];
+
+/** A numbered name, and the ID of its call. */
+export interface Numbered {
+  readonly name: string;
+  readonly id: string;
+}
+
+export class CallOrigins {
+  readonly #record: CauseRecord;
+  readonly #order: OutcomeOrder;
+  readonly #branches: Branches;
+  /** By name: whether a limiter made its first call. */
+  readonly #isLimited = new Map<string, boolean>();
+  /** By name: the numbers that are kept for calls of the other kind. */
+  readonly #reserved = new Map<string, Numbered[]>();
+  readonly #origins = new Map<string, Origin>();
+
+  constructor(record: CauseRecord, order: OutcomeOrder, branches: Branches) {
+    this.#branches = branches;
+    this.#record = record;
+    this.#order = order;
+  }
+
+  of(id: string): Origin {
+    return this.#origins.get(id);
+  }
+
+  onJoin(): void {
+    this.#reserved.clear();
+    this.#origins.clear();
+  }
+
+  /** Call it synchronously, when the handler starts a step. */
+  take(name: string, next: () => Numbered): string {
+    const origin = this.#originOf(name);
+    if (origin === undefined) return next().name;
+    const reserved = this.#reserved.get(name) ?? [];
+    this.#reserved.set(name, reserved);
+    for (let index = 0; ; index += 1) {
+      const candidate = (reserved[index] ??= next());
+      if (!this.#fits(candidate.id, origin)) continue;
+      reserved.splice(index, 1);
+      this.#origins.set(candidate.id, origin);
+      return candidate.name;
+    }
+  }
+
+  #originOf(name: string): Origin {
+    if (HAS_ID.test(name) || this.#isLimited.get(name) === false) return undefined;
+    const isLimiter = readStack(undefined, STACK_DEPTH, (sites) =>
+      isCalledByLimiter(sites, this.#branches.isStarting),
+    );
+    if (!this.#isLimited.has(name)) this.#isLimited.set(name, isLimiter);
+    if (this.#isLimited.get(name) !== true) return undefined;
+    return isLimiter ? "limiter" : "branch";
+  }
+
+  /** A call that is due keeps its number in any case, because a deploy may have moved the limiter. */
+  #fits(id: string, origin: Origin): boolean {
+    const { origin: recorded = origin, after = "" } = this.#record.get(id);
+    if (recorded === origin) return true;
+    return recorded === "branch" ? this.#order.hasDelivered(after) : this.#order.last === after;
+  }
+}
+
+function isCalledByLimiter(stack: readonly NodeJS.CallSite[], isStarting: boolean): boolean {
+  const fileOf = (site: NodeJS.CallSite): string => site.getFileName() ?? "";
+  const isInternal = (site: NodeJS.CallSite): boolean =>
+    site.isConstructor() || RUNTIME_MODULE.test(fileOf(site));
+  const sites = stack.filter((site) => !site.isAsync() && !isInternal(site));
+  const start = sites.findIndex((site) => !PACKAGE.test(fileOf(site)));
+  if (start < 0) return false;
+  // A built-in such as `map` has no file. The frames beyond it have created the branch.
+  const outer = sites
+    .slice(start)
+    .map(fileOf)
+    .find((file) => file === "" || PACKAGE.test(file));
+  if (outer !== undefined) return outer !== "" && !OWN_PACKAGE.test(outer);
+  const starter = sites.at(-1) as NodeJS.CallSite;
+  const place = [fileOf(starter), starter.getLineNumber(), starter.getColumnNumber()].join();
+  if (isStarting) starters.add(place);
+  return starters.has(place);
+}
