@@ -9,6 +9,9 @@ import type { OutcomeOrder } from "./outcome-order.js";
 
 const STACK_DEPTH = 30;
 const RUNTIME_MODULE = /^(?:node|ext|bun|internal):/;
+const RUNTIME_FUNCTION = /^(?:Promise|processTicksAndRejections|runMicrotasks)$/;
+/** What Bun reports for a built-in function. */
+const NO_FILE = /^(?:\[unknown\]|native)$/;
 const PACKAGE = /[\\/]node_modules[\\/]/;
 const OWN_PACKAGE = /[\\/]node_modules[\\/]@?taskmesh/;
 
@@ -82,9 +85,9 @@ export class CallOrigins {
 }
 
 function isCalledByLimiter(stack: readonly NodeJS.CallSite[], isStarting: boolean): boolean {
-  const fileOf = (site: NodeJS.CallSite): string => site.getFileName() ?? "";
+  const fileOf = (site: NodeJS.CallSite): string => site.getFileName()?.replace(NO_FILE, "") ?? "";
   const isInternal = (site: NodeJS.CallSite): boolean =>
-    site.isConstructor() || RUNTIME_MODULE.test(fileOf(site));
+    RUNTIME_FUNCTION.test(site.getFunctionName() ?? "") || RUNTIME_MODULE.test(fileOf(site));
   const sites = stack.filter((site) => !site.isAsync() && !isInternal(site));
   const start = sites.findIndex((site) => !PACKAGE.test(fileOf(site)));
   if (start < 0) return false;
