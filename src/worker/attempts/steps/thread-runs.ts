@@ -68,6 +68,11 @@ export class ThreadRuns {
   #deliveries = 0;
   #isPolling = false;
 
+  /** How many runs are receiving an outcome in the current microtasks. */
+  get deliveries(): number {
+    return this.#deliveries;
+  }
+
   onAttemptStarted(): void {
     this.#started += 1;
     this.#schedulePoll();

@@ -3,7 +3,7 @@
 // A limiter that tasks share starts branches at other moments in each run, so the two kinds interleave differently,
 // although each keeps its order. The stack shows the kind, because the limiter calls only the first step.
 import { readStack } from "../steps/timer-hook.js";
-import { type Branches, HAS_ID } from "./branches.js";
+import { HAS_ID } from "./branches.js";
 import type { CauseEntry, CauseRecord } from "./cause-record.js";
 import type { OutcomeOrder } from "./outcome-order.js";
 
@@ -29,15 +29,16 @@ export interface Numbered {
 export class CallOrigins {
   readonly #record: CauseRecord;
   readonly #order: OutcomeOrder;
-  readonly #branches: Branches;
+  readonly #isStarting: () => boolean;
   /** By name: whether a limiter made its first call. */
   readonly #isLimited = new Map<string, boolean>();
   /** By name: the numbers that are kept for calls of the other kind. */
   readonly #reserved = new Map<string, Numbered[]>();
   readonly #origins = new Map<string, Origin>();
 
-  constructor(record: CauseRecord, order: OutcomeOrder, branches: Branches) {
-    this.#branches = branches;
+  /** @param isStarting whether a combinator's members are starting, without having waited for another task */
+  constructor(record: CauseRecord, order: OutcomeOrder, isStarting: () => boolean) {
+    this.#isStarting = isStarting;
     this.#record = record;
     this.#order = order;
   }
@@ -69,7 +70,7 @@ export class CallOrigins {
   #originOf(name: string): Origin {
     if (HAS_ID.test(name) || this.#isLimited.get(name) === false) return undefined;
     const isLimiter = readStack(undefined, STACK_DEPTH, (sites) =>
-      isCalledByLimiter(sites, this.#branches.isStarting),
+      isCalledByLimiter(sites, this.#isStarting()),
     );
     if (!this.#isLimited.has(name)) this.#isLimited.set(name, isLimiter);
     if (this.#isLimited.get(name) !== true) return undefined;
@@ -97,8 +98,9 @@ function isCalledByLimiter(stack: readonly NodeJS.CallSite[], isStarting: boolea
     .map(fileOf)
     .find((file) => file === "" || PACKAGE.test(file));
   if (outer !== undefined) return outer !== "" && !OWN_PACKAGE.test(outer);
-  const starter = sites.at(-1) as NodeJS.CallSite;
-  const place = [fileOf(starter), starter.getLineNumber(), starter.getColumnNumber()].join();
-  if (isStarting) starters.add(place);
-  return starters.has(place);
+  const places = sites.map((site) =>
+    [fileOf(site), site.getLineNumber(), site.getColumnNumber()].join(),
+  );
+  if (isStarting) starters.add(places.at(-1) ?? "");
+  return places.some((place) => starters.has(place));
 }

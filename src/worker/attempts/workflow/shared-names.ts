@@ -91,7 +91,13 @@ export class SharedNames implements ResponseOrder {
       },
       onShared: (call) => this.#store(call),
     });
-    this.origins = new CallOrigins(record, this.order, this.branches);
+    this.origins = new CallOrigins(
+      record,
+      this.order,
+      () =>
+        this.branches.isStarting &&
+        run.thread.deliveries <= Number(turns.isInTurn && turns.isPrompted),
+    );
     this.#retried = new RetriedBranches(record, this.order, this.branches);
   }
 
