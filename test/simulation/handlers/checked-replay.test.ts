@@ -157,14 +157,15 @@ describe("a limiter that tasks share", () => {
     },
   );
 
-  test.for(["a package", "the application"])(
+  test.for(["a package", "the application", "unknown code"])(
     "from %s starts branches that repeat their first step",
     async (source) => {
-      const limiterOf = moduleLimiter(3);
+      const [limiterOf, unknown] = [moduleLimiter(3), limiter(3)];
       const { first, tasks } = tasksOf(3, (task) => async (ctx, process) => {
         const deferred: Limit = (work) =>
           limiterOf(process)(() => Promise.resolve().then(() => work()));
-        const limit = source === "a package" ? limiterOf(process) : deferred;
+        const limit =
+          { "a package": limiterOf(process), "the application": deferred }[source] ?? unknown;
         const branch = async (id: number) => {
           let owners = "";
           for (const page of range(3))
@@ -179,7 +180,12 @@ describe("a limiter that tasks share", () => {
 
       await first.finish();
 
-      for (const { outcome } of tasks) expect(outcome).toMatchObject({ json: '"000,111,222,333"' });
+      for (const { outcome } of tasks) {
+        const hasStopped = source === "unknown code" && outcome?.kind === "failure";
+        expect(outcome).toMatchObject(
+          hasStopped ? deadWith("Put the item's ID") : { json: '"000,111,222,333"' },
+        );
+      }
     },
   );
 

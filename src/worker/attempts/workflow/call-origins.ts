@@ -2,6 +2,9 @@
 //
 // A limiter that tasks share starts branches at other moments in each run, so the two kinds interleave differently,
 // although each keeps its order. The stack shows the kind, because the limiter calls only the first step.
+// If the limiter's code is not recognized, the stack can still show that there are two kinds, and the name is *mixed*.
+import { shortDigest } from "../mesh-requests.js";
+import { nameIn } from "../replay/calls.js";
 import { readStack } from "../steps/timer-hook.js";
 import { HAS_ID } from "./branches.js";
 import type { CauseEntry, CauseRecord } from "./cause-record.js";
@@ -35,6 +38,8 @@ export class CallOrigins {
   /** By name: the numbers that are kept for calls of the other kind. */
   readonly #reserved = new Map<string, Numbered[]>();
   readonly #origins = new Map<string, Origin>();
+  /** By name: the shallowest stack of any call, and that of a call that had waited for another task. */
+  readonly #depths = new Map<string, { any: number; queued: number }>();
 
   /** @param isStarting whether a combinator's members are starting, without having waited for another task */
   constructor(record: CauseRecord, order: OutcomeOrder, isStarting: () => boolean) {
@@ -50,6 +55,7 @@ export class CallOrigins {
   onJoin(): void {
     this.#reserved.clear();
     this.#origins.clear();
+    this.#depths.clear();
   }
 
   /** Call it synchronously, when the handler starts a step. */
@@ -65,6 +71,24 @@ export class CallOrigins {
       this.#origins.set(candidate.id, origin);
       return candidate.name;
     }
+  }
+
+  /** A call with a shallower stack than a queued one has bypassed the limiter. Call it synchronously. */
+  checkMixed(label: string, isQueued: boolean): void {
+    if (HAS_ID.test(label) || this.#isLimited.get(nameIn(label)) !== false) return;
+    const depths = this.#depths.get(label) ?? { any: Infinity, queued: Infinity };
+    this.#depths.set(label, depths);
+    const isMixed = readStack(undefined, STACK_DEPTH, (stack) => {
+      const { length } = framesOf(stack);
+      depths.any = Math.min(depths.any, length);
+      if (isQueued) depths.queued = Math.min(depths.queued, length);
+      return depths.any < depths.queued && depths.queued < Infinity;
+    });
+    if (isMixed && !this.isMixed(label)) this.#record.update(shortDigest(label), { mixed: true });
+  }
+
+  isMixed(label: string): boolean {
+    return this.#record.get(shortDigest(label)).mixed === true;
   }
 
   #originOf(name: string): Origin {
@@ -86,10 +110,7 @@ export class CallOrigins {
 }
 
 function isCalledByLimiter(stack: readonly NodeJS.CallSite[], isStarting: boolean): boolean {
-  const fileOf = (site: NodeJS.CallSite): string => site.getFileName()?.replace(NO_FILE, "") ?? "";
-  const isInternal = (site: NodeJS.CallSite): boolean =>
-    RUNTIME_FUNCTION.test(site.getFunctionName() ?? "") || RUNTIME_MODULE.test(fileOf(site));
-  const sites = stack.filter((site) => !site.isAsync() && !isInternal(site));
+  const sites = framesOf(stack);
   const start = sites.findIndex((site) => !PACKAGE.test(fileOf(site)));
   if (start < 0) return false;
   // A built-in such as `map` has no file. The frames beyond it have created the branch.
@@ -103,4 +124,18 @@ function isCalledByLimiter(stack: readonly NodeJS.CallSite[], isStarting: boolea
   );
   if (isStarting) starters.add(places.at(-1) ?? "");
   return places.some((place) => starters.has(place));
+}
+
+/** Omits the runtime's own frames, and those of functions that are only waiting. */
+function framesOf(stack: readonly NodeJS.CallSite[]): NodeJS.CallSite[] {
+  return stack.filter(
+    (site) =>
+      !site.isAsync() &&
+      !RUNTIME_FUNCTION.test(site.getFunctionName() ?? "") &&
+      !RUNTIME_MODULE.test(fileOf(site)),
+  );
+}
+
+function fileOf(site: NodeJS.CallSite): string {
+  return site.getFileName()?.replace(NO_FILE, "") ?? "";
 }

@@ -17,6 +17,8 @@ export interface CauseEntry {
   readonly after?: string;
   /** What made the call, if a limiter made the first one of its name. See call-origins.ts. */
   readonly origin?: "limiter" | "branch" | undefined;
+  /** For a name: a limiter makes only some of its calls, and they cannot be told apart. */
+  readonly mixed?: true;
   /** It followed I/O or a native timer. */
   readonly io?: true;
   /** Another order of outcomes could have given its number to another branch. The value identifies its sequence. */

@@ -53,6 +53,8 @@ export class SharedNames implements ResponseOrder {
   readonly #extended = new Set<string>();
   /** See `CauseEntry.drifted`. */
   readonly #drifted = new Set<BranchCall>();
+  /** The shared names of which a call has followed another outcome than before. */
+  readonly #moved = new Set<string>();
   /** A name whose numbers are right only if the rest of the recorded order repeats too. */
   #trusted: string | undefined;
   /** A shared call that an earlier release has stored. */
@@ -134,6 +136,11 @@ export class SharedNames implements ResponseOrder {
     if (this.#isNextResumed) this.#retried.open.add(call);
     else this.branches.onCall(call);
     this.#isNextResumed = false;
+    if (this.branches.hasCombinator && call.name !== undefined)
+      this.origins.checkMixed(
+        call.name,
+        call.trigger === "task" && this.branches.open.get(call)?.reaction.trigger !== undefined,
+      );
   }
 
   onDelivered(delivered: Call): void {
@@ -211,6 +218,7 @@ export class SharedNames implements ResponseOrder {
       return false;
     }
     if (!this.#turns.hasRequests) this.#retried.dropReactions((id) => this.#claims.has(id));
+    for (const name of this.#moved) if (this.origins.isMixed(name)) this.#stop(name);
     const count = this.#waitingCount;
     let mayWait = this.#doubts.size > 0 && this.#canContinueExactly;
     for (const [claim, resolve] of this.#doubts) {
@@ -315,7 +323,7 @@ export class SharedNames implements ResponseOrder {
     this.#trusted = this.#unrecorded = undefined;
     this.#retried = new RetriedBranches(this.#record, this.order, this.branches);
     this.#isReordered = this.#hasAssumed = false;
-    for (const state of [this.#claims, this.#extended, this.#drifted]) state.clear();
+    for (const state of [this.#claims, this.#extended, this.#drifted, this.#moved]) state.clear();
     this.order.onJoin();
     this.origins.onJoin();
   }
@@ -373,6 +381,7 @@ export class SharedNames implements ResponseOrder {
     const { order } = this;
     const isRepeated = order.isExact && !claim.isDisplaced && (drifted !== true || claim.isUnused);
     if (isRepeated && order.hasDelivered(after)) {
+      if (isShared && !isMatch) this.#moved.add(call.name);
       if (isShared) this.#trusted = call.name;
       if (isShared && !this.#retried.isResuming) this.#report(call.name);
       return "own";
