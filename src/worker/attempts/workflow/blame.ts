@@ -75,6 +75,7 @@ export class Blame<Received extends Suspect> {
   /** The errors that have led the handler, or the function of that step, to throw. */
   find(thrown: unknown, step?: string): Received[] {
     const own = this.received.filter(({ outerStep }) => outerStep === step);
+    if (own.length === 0) return [];
     const causes = new Set(this.causesOf(thrown).filter(({ outerStep }) => outerStep === step));
     const recent = new Set(this.received.slice(this.#beforeWait));
     const replaced = this.#replacedKinds();
