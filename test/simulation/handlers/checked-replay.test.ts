@@ -2,7 +2,7 @@
 import { describe, expect, test, vi } from "vitest";
 import type { HandlerContext } from "../../../src/worker/attempts/handler.js";
 import { ThreadRuns } from "../../../src/worker/attempts/steps/thread-runs.js";
-import { type Limit, limiter, moduleLimiter } from "./limiter.js";
+import { limiter, moduleLimiter } from "./limiter.js";
 import type { Process, SimulatedHandler, SimulatedTask } from "./simulated-task.js";
 import { monotonicMs, startTimer } from "./virtual-clock.js";
 import { COMPLETED, deadWith, service, workflowTask } from "./workflow-task.js";
@@ -157,21 +157,29 @@ describe("a limiter that tasks share", () => {
     },
   );
 
-  test.for(["a package", "the application", "unknown code"])(
-    "from %s starts branches that repeat their first step",
+  test.for(["package", "bundle", "function", "detached function", "semaphore"])(
+    "in a %s starts branches that repeat their first step",
     async (source) => {
-      const [limiterOf, unknown] = [moduleLimiter(3), limiter(3)];
+      const [limiterOf, own] = [moduleLimiter(3), limiter(3)];
+      const acquire = () =>
+        new Promise<() => void>((grant) => void own(() => new Promise<void>(grant)));
       const { first, tasks } = tasksOf(3, (task) => async (ctx, process) => {
-        const deferred: Limit = (work) =>
-          limiterOf(process)(() => Promise.resolve().then(() => work()));
-        const limit =
-          { "a package": limiterOf(process), "the application": deferred }[source] ?? unknown;
+        // A second subscriber ends the asynchronous stack trace.
+        const hide = (result: Promise<string>) => (void result.catch(String), result);
+        const limit = (work: () => Promise<string>) => {
+          if (source === "package") return hide(limiterOf(process)(work));
+          if (source === "bundle") return hide(own(() => Promise.resolve().then(() => work())));
+          if (source === "semaphore") return work();
+          return source === "function" ? own(work) : hide(own(work));
+        };
         const branch = async (id: number) => {
+          const release = source === "semaphore" ? await acquire() : undefined;
           let owners = "";
           for (const page of range(3))
             owners += await ctx.step("fetch", () =>
               process.io(1 + (((task + id) * 31 + page * 17) % 90)).then(() => String(id)),
             );
+          release?.();
           return owners;
         };
         const owners = await Promise.all(range(4).map((id) => limit(() => branch(id))));
@@ -181,7 +189,7 @@ describe("a limiter that tasks share", () => {
       await first.finish();
 
       for (const { outcome } of tasks) {
-        const hasStopped = source === "unknown code" && outcome?.kind === "failure";
+        const hasStopped = source === "detached function" && outcome?.kind === "failure";
         expect(outcome).toMatchObject(
           hasStopped ? deadWith("Put the item's ID") : { json: '"000,111,222,333"' },
         );

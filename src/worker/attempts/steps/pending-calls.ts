@@ -33,9 +33,8 @@ export class PendingCalls {
       const remove = (): void => {
         if (this.#rejecters.delete(reject)) this.#onChange();
       };
-      const result = call();
-      result.then(remove, remove);
-      result.then(resolve, reject);
+      // An async stack trace ends at a promise with two subscribers. See call-origins.ts.
+      call().finally(remove).then(resolve, reject);
       this.#rejecters.add(reject);
       this.#onChange();
     });

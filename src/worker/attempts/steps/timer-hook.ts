@@ -32,7 +32,8 @@ export interface HandlerObserver {
 
 const TIMER_MODULE =
   /^(?:node:|ext:deno_node\/)(?:internal\/)?(?:timers|async_hooks|abort_controller)|^native$/;
-const LIBRARY_MODULE = /^(?:node|ext|bun|internal):|[\\/]node_modules[\\/]/;
+export const RUNTIME_MODULE = /^(?:node|ext|bun|internal):/;
+export const PACKAGE = /[\\/]node_modules[\\/]/;
 const CALLER_DEPTH = 10;
 
 const observers = new AsyncLocalStorage<HandlerObserver | undefined>();
@@ -182,30 +183,32 @@ function settlesPromise(code: () => void): boolean {
 }
 
 function isCalledByLibrary(callee: Callee): boolean {
-  return readStack(callee, CALLER_DEPTH, (sites) => {
-    for (let depth = 0; depth < CALLER_DEPTH; depth += 1) {
-      const file = sites[depth]?.getFileName();
-      if (file && !TIMER_MODULE.test(file)) return LIBRARY_MODULE.test(file);
-    }
-    return false;
-  });
+  const isCaller = (file: string | null): boolean => Boolean(file && !TIMER_MODULE.test(file));
+  const caller =
+    readStack(callee, CALLER_DEPTH, (sites) =>
+      sites.find((site) => isCaller(site.getFileName()))?.getFileName(),
+    ) ?? "";
+  return RUNTIME_MODULE.test(caller) || PACKAGE.test(caller);
 }
 
-/** Applies a test to the current stack, from the caller of `callee` on. */
-export function readStack(
+/** Reads the current stack, from the caller of `callee` on. Undefined if the runtime does not provide it. */
+export function readStack<Value>(
   callee: Callee | undefined,
   depth: number,
-  test: (sites: readonly NodeJS.CallSite[]) => boolean,
-): boolean {
+  read: (sites: readonly NodeJS.CallSite[]) => Value,
+): Value | undefined {
+  let value: Value | undefined;
   const { prepareStackTrace, stackTraceLimit } = Error as { [key in keyof typeof Error]: unknown };
   const trace: { stack?: unknown } = {};
   Reflect.set(Error, "stackTraceLimit", depth);
-  Reflect.set(Error, "prepareStackTrace", (_: Error, sites: NodeJS.CallSite[]) =>
-    String(test(sites)),
-  );
+  Reflect.set(Error, "prepareStackTrace", (_: Error, sites: NodeJS.CallSite[]) => {
+    value = read(sites);
+    return "";
+  });
   Error.captureStackTrace(trace, callee);
-  const isMatch = trace.stack === "true";
+  // The stack is formatted when it is first read.
+  void trace.stack;
   Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
   Reflect.set(Error, "prepareStackTrace", prepareStackTrace);
-  return isMatch;
+  return value;
 }

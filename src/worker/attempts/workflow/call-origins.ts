@@ -1,27 +1,31 @@
 // Numbers the first steps of branches apart from their later steps of the same name.
 //
 // A limiter that tasks share starts branches at other moments in each run, so the two kinds interleave differently,
-// although each keeps its order. The stack shows the kind, because the limiter calls only the first step.
-// If the limiter's code is not recognized, the stack can still show that there are two kinds, and the name is *mixed*.
+// although each keeps its order. Two stack traces can show the kind:
+// - The asynchronous one names the member of `Promise.all` that awaits a step. It needs V8, and promises that have one
+//   subscriber each. It exists only after the call has returned, so a strict replay delays the numbering.
+// - The synchronous one shows whether a limiter has made the call. If the limiter's code is not recognized, it can still
+//   show that there are two kinds, and the name is *mixed*.
+import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import { shortDigest } from "../mesh-requests.js";
-import { nameIn } from "../replay/calls.js";
-import { readStack } from "../steps/timer-hook.js";
+import { labelFor, nameIn } from "../replay/calls.js";
+import { PACKAGE, readStack, RUNTIME_MODULE } from "../steps/timer-hook.js";
 import { HAS_ID } from "./branches.js";
 import type { CauseEntry, CauseRecord } from "./cause-record.js";
 import type { OutcomeOrder } from "./outcome-order.js";
 
 const STACK_DEPTH = 30;
-const RUNTIME_MODULE = /^(?:node|ext|bun|internal):/;
+/** Each async function that returns a promise needs a microtask to subscribe to it. */
+const SUBSCRIPTION_TICKS = 4;
 const RUNTIME_FUNCTION = /^(?:Promise|processTicksAndRejections|runMicrotasks)$/;
 /** What Bun reports for a built-in function. */
 const NO_FILE = /^(?:\[unknown\]|native)$/;
-const PACKAGE = /[\\/]node_modules[\\/]/;
 const OWN_PACKAGE = /[\\/]node_modules[\\/]@?taskmesh/;
 
 /** The code that has started a branch in a microtask. It identifies a limiter that is bundled or hand-written. */
 const starters = new Set<string>();
 
-type Origin = CauseEntry["origin"];
+export type Origin = Pick<CauseEntry, "origin" | "repeats">;
 
 /** A numbered name, and the ID of its call. */
 export interface Numbered {
@@ -38,6 +42,8 @@ export class CallOrigins {
   /** By name: the numbers that are kept for calls of the other kind. */
   readonly #reserved = new Map<string, Numbered[]>();
   readonly #origins = new Map<string, Origin>();
+  /** By name, if it starts branches: the members that have called it. */
+  readonly #members = new Map<string, Set<number>>();
   /** By name: the shallowest stack of any call, and that of a call that had waited for another task. */
   readonly #depths = new Map<string, { any: number; queued: number }>();
 
@@ -49,19 +55,34 @@ export class CallOrigins {
   }
 
   of(id: string): Origin {
-    return this.#origins.get(id);
+    return this.#origins.get(id) ?? {};
   }
 
   onJoin(): void {
-    this.#reserved.clear();
-    this.#origins.clear();
-    this.#depths.clear();
+    for (const state of [this.#reserved, this.#origins, this.#members, this.#depths]) state.clear();
   }
 
-  /** Call it synchronously, when the handler starts a step. */
-  take(name: string, next: () => Numbered): string {
+  /** Call it synchronously when the handler starts a step, and await a promise directly. */
+  read(name: string): Origin | Promise<Origin> {
     const origin = this.#originOf(name);
-    if (origin === undefined) return next().name;
+    return this.#order.isStrict && this.#hasMembers(name)
+      ? this.#readLater(name, origin)
+      : { origin };
+  }
+
+  /** Call it for a step of parallel branches, in a function that its branch is awaiting. */
+  onAwaited(name: string, id: string, isAtStart: boolean): void {
+    const record = this.#record;
+    if (HAS_ID.test(name) || !(isAtStart || this.#members.has(name))) return;
+    const repeats = this.of(id).repeats ?? this.#repeats(name);
+    if (repeats === undefined || record.get(id).repeats !== undefined) return;
+    record.update(id, { repeats });
+    if (!this.#hasMembers(name)) record.update(digestOf(name), { members: true });
+  }
+
+  take(name: string, origin: Origin, next: () => Numbered): string {
+    const isKnown = !HAS_ID.test(name) && (origin.repeats ?? origin.origin) !== undefined;
+    if (!isKnown) return (this.#reserved.get(name)?.shift() ?? next()).name;
     const reserved = this.#reserved.get(name) ?? [];
     this.#reserved.set(name, reserved);
     for (let index = 0; ; index += 1) {
@@ -75,7 +96,7 @@ export class CallOrigins {
 
   /** A call with a shallower stack than a queued one has bypassed the limiter. Call it synchronously. */
   checkMixed(label: string, isQueued: boolean): void {
-    if (HAS_ID.test(label) || this.#isLimited.get(nameIn(label)) !== false) return;
+    if (this.#isLimited.get(nameIn(label)) !== false || this.#hasMembers(nameIn(label))) return;
     const depths = this.#depths.get(label) ?? { any: Infinity, queued: Infinity };
     this.#depths.set(label, depths);
     const isMixed = readStack(undefined, STACK_DEPTH, (stack) => {
@@ -84,29 +105,66 @@ export class CallOrigins {
       if (isQueued) depths.queued = Math.min(depths.queued, length);
       return depths.any < depths.queued && depths.queued < Infinity;
     });
-    if (isMixed && !this.isMixed(label)) this.#record.update(shortDigest(label), { mixed: true });
+    if (isMixed && !this.#record.get(shortDigest(label)).mixed)
+      this.#record.update(shortDigest(label), { mixed: true });
   }
 
-  isMixed(label: string): boolean {
-    return this.#record.get(shortDigest(label)).mixed === true;
+  /** Whether this run may number the calls of a name differently, although it repeats the order of outcomes. */
+  mayExchange(label: string): boolean {
+    const { members, mixed = false } = this.#record.get(shortDigest(label));
+    return members === true ? !this.#order.isStrict : mixed;
   }
 
-  #originOf(name: string): Origin {
+  #hasMembers(name: string): boolean {
+    return !HAS_ID.test(name) && this.#record.get(digestOf(name)).members === true;
+  }
+
+  async #readLater(name: string, origin: Origin["origin"]): Promise<Origin> {
+    for (let tick = 0; tick < SUBSCRIPTION_TICKS; tick += 1) await Promise.resolve();
+    return { origin, repeats: this.#repeats(name) };
+  }
+
+  /** Whether the member that awaits the caller has called this name before. */
+  #repeats(name: string): boolean | undefined {
+    const member = readStack(undefined, STACK_DEPTH, memberIn);
+    if (member === undefined) return undefined;
+    const members = this.#members.get(name) ?? new Set();
+    const repeats = members.has(member);
+    this.#members.set(name, members.add(member));
+    return repeats;
+  }
+
+  #originOf(name: string): Origin["origin"] {
     if (HAS_ID.test(name) || this.#isLimited.get(name) === false) return undefined;
     const isLimiter = readStack(undefined, STACK_DEPTH, (sites) =>
       isCalledByLimiter(sites, this.#isStarting()),
     );
-    if (!this.#isLimited.has(name)) this.#isLimited.set(name, isLimiter);
+    if (!this.#isLimited.has(name)) this.#isLimited.set(name, isLimiter === true);
     if (this.#isLimited.get(name) !== true) return undefined;
     return isLimiter ? "limiter" : "branch";
   }
 
   /** A call that is due keeps its number in any case, because a deploy may have moved the limiter. */
   #fits(id: string, origin: Origin): boolean {
-    const { origin: recorded = origin, after = "" } = this.#record.get(id);
-    if (recorded === origin) return true;
-    return recorded === "branch" ? this.#order.hasDelivered(after) : this.#order.last === after;
+    const recorded = this.#record.get(id);
+    if (isSameKind(recorded, origin)) return true;
+    const { after = "", repeats = recorded.origin === "branch" } = recorded;
+    return repeats ? this.#order.hasDelivered(after) : this.#order.last === after;
   }
+}
+
+/** True unless the two calls are known to differ. */
+export function isSameKind(a: Origin, b: Origin): boolean {
+  if (a.repeats !== undefined && b.repeats !== undefined) return a.repeats === b.repeats;
+  return a.origin === undefined || b.origin === undefined || a.origin === b.origin;
+}
+
+function digestOf(name: string): string {
+  return shortDigest(labelFor({ kind: StepKind.RUN, name }));
+}
+
+function memberIn(stack: readonly NodeJS.CallSite[]): number | undefined {
+  return stack.flatMap((site) => site.getPromiseIndex() ?? [])[0];
 }
 
 function isCalledByLimiter(stack: readonly NodeJS.CallSite[], isStarting: boolean): boolean {

@@ -17,6 +17,10 @@ export interface CauseEntry {
   readonly after?: string;
   /** What made the call, if a limiter made the first one of its name. See call-origins.ts. */
   readonly origin?: "limiter" | "branch" | undefined;
+  /** For a name that starts branches: whether its branch had called it before. */
+  readonly repeats?: boolean | undefined;
+  /** For a name: its calls record `repeats`. */
+  readonly members?: true;
   /** For a name: a limiter makes only some of its calls, and they cannot be told apart. */
   readonly mixed?: true;
   /** It followed I/O or a native timer. */

@@ -6,7 +6,7 @@ import { type Call, type CallNames, Calls, labelFor } from "../replay/calls.js";
 import { never, type RunState, type Sequencer } from "../replay/run-state.js";
 import { Turns } from "../replay/turns.js";
 import type { StepScope } from "../steps/step-function.js";
-import type { Numbered } from "./call-origins.js";
+import type { Numbered, Origin } from "./call-origins.js";
 import type { CauseRecord } from "./cause-record.js";
 import { type CallHistory, SharedNames } from "./shared-names.js";
 import { StepNames } from "./step-names.js";
@@ -52,14 +52,16 @@ export class Sequence implements Sequencer {
   }
 
   /** The name under which the next call is stored. An event keeps the name that its sender uses. */
-  nameOf(kind: StepKind, name: string): string {
+  nameOf(kind: StepKind, name: string, origin: Origin = {}): string {
     const suffix = kind === StepKind.EVENT ? "" : this.names.suffixFor(labelFor({ kind, name }));
     const next = (): Numbered => {
       const numbered = this.numbering.next(kind, name + suffix);
       const id = shortDigest(labelFor({ kind, name: numbered }));
       return this.#record.get(id).obsolete === true ? next() : { name: numbered, id };
     };
-    return kind === StepKind.RUN ? this.names.origins.take(name + suffix, next) : next().name;
+    return kind === StepKind.RUN
+      ? this.names.origins.take(name + suffix, origin, next)
+      : next().name;
   }
 
   begin(label: string, names: CallNames): Call {

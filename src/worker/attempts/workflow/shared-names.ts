@@ -10,7 +10,7 @@ import type { StoredStep } from "../steps/step-log.js";
 import type { ResponseOrder, Turns } from "../replay/turns.js";
 import { kindOf } from "./blame.js";
 import { type BranchCall, Branches, HAS_ID } from "./branches.js";
-import { CallOrigins } from "./call-origins.js";
+import { CallOrigins, isSameKind } from "./call-origins.js";
 import type { CauseRecord } from "./cause-record.js";
 import { isResponse, OutcomeOrder, type PassedBy } from "./outcome-order.js";
 import { RetriedBranches } from "./retried-branches.js";
@@ -143,6 +143,13 @@ export class SharedNames implements ResponseOrder {
       );
   }
 
+  /** Call it for an admitted step, in a function that its caller is awaiting. */
+  onAwaited(step: Call): void {
+    const call = this.branches.open.get(step);
+    if (call !== undefined && this.branches.isFanOut && !this.#isStopped)
+      this.origins.onAwaited(nameIn(call.name), call.id, call.reaction.cause === undefined);
+  }
+
   onDelivered(delivered: Call): void {
     if (this.#retried.open.delete(delivered)) return;
     const call = this.branches.onDelivered(delivered);
@@ -218,7 +225,7 @@ export class SharedNames implements ResponseOrder {
       return false;
     }
     if (!this.#turns.hasRequests) this.#retried.dropReactions((id) => this.#claims.has(id));
-    for (const name of this.#moved) if (this.origins.isMixed(name)) this.#stop(name);
+    for (const name of this.#moved) if (this.origins.mayExchange(name)) this.#stop(name);
     const count = this.#waitingCount;
     let mayWait = this.#doubts.size > 0 && this.#canContinueExactly;
     for (const [claim, resolve] of this.#doubts) {
@@ -365,7 +372,8 @@ export class SharedNames implements ResponseOrder {
     const { after, io, shared, drifted, inexact } = this.#record.get(call.id);
     const previous = call.previous && this.#claims.get(call.previous.id);
     const isBehind =
-      previous !== undefined && this.origins.of(previous.call.id) === this.origins.of(call.id);
+      previous !== undefined &&
+      isSameKind(this.origins.of(previous.call.id), this.origins.of(call.id));
     if (isBehind && previous.verdict === undefined) return "wait";
     if (after === undefined) return this.#verdictOnUnrecorded(claim, previous);
     if (io === true && call.reaction.trigger === "io") return "own";
@@ -456,7 +464,7 @@ export class SharedNames implements ResponseOrder {
     const hasMoved = after !== causeOf(call) && this.order.expected === undefined;
     if (after === undefined || (isUnused && (hasMoved || this.#retried.silent.size > 0))) {
       this.#record.update(id, {
-        ...{ name: shortDigest(name), after: causeOf(call), origin: this.origins.of(id) },
+        ...{ name: shortDigest(name), after: causeOf(call), ...this.origins.of(id) },
         ...(HAS_ID.test(name) && { kind: shortDigest(kindOf(name)) }),
         ...((isNew || (hasMoved && isUnused)) &&
           this.#extended.has(causeOf(call)) && { added: true }),

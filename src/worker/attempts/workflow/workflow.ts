@@ -144,7 +144,12 @@ export class Workflow {
         `ctx.step("${given}"): undo is not supported in a nested step; move it to step "${sequence.scope.name}"`,
       );
     if (policy.undo !== undefined) this.errors.blame.addForward(given);
-    const numbered = sequence.nameOf(StepKind.RUN, given);
+    const origin = sequence.names.origins.read(given);
+    const numbered = sequence.nameOf(
+      StepKind.RUN,
+      given,
+      origin instanceof Promise ? await origin : origin,
+    );
     const { name } = generationsOf(run.log, numbered);
     const takesSignal = (options ?? this.#defaults.timeoutMs) !== undefined;
     const step = {
@@ -270,6 +275,7 @@ export class Workflow {
       isRerun: !stored && errors.onStart(call, name),
       hasEffects: this.#outerSteps.has(name) || this.#announced.has(name),
     });
+    sequence.names.onAwaited(call);
     if (!isNested && !(onAdmitted?.() === true && stored)) {
       const startedAt =
         this.#announced.get(name)?.position ?? firstPositionOf(run.log, StepKind.RUN, name);
