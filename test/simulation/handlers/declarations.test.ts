@@ -238,6 +238,29 @@ describe("undo", () => {
     });
 
     test.for([
+      ["all", "step3"],
+      ["allSettled", "step3"],
+      ["all", "step1"],
+    ] as const)("does not pass a compensation after %s, named %s", async ([join, name]) => {
+      const { done, call, act } = service({ step2: 3 });
+      const task = workflowTask(async (ctx) => {
+        await act(ctx, "step0", { undo: () => call("undo") });
+        const steps = [act(ctx, "step1"), act(ctx, "step2")];
+        try {
+          if (join === "allSettled") await Promise.allSettled(steps);
+          await Promise.all(steps);
+        } catch (error) {
+          await ctx.step(name, () => call("revert step1"));
+          throw error;
+        }
+      });
+      await task.finish();
+
+      expect(await task.retry()).toMatchObject(deadWith("--from-step"));
+      expect(done).toEqual(["step0", "step1", "revert step1", "undo", "step0", "undo"]);
+    });
+
+    test.for([
       ["reports a step that may have used one", () => ["R-10", 12], 1, ["kept-result:label"]],
       ["reports nothing if the result is the same again", String, 0, []],
     ] as const)("%s", async ([, label, step, notices]) => {

@@ -18,13 +18,15 @@ export interface Suspect {
 export class Blame<Received extends Suspect> {
   /** In the order in which they arrived. */
   readonly received: Received[] = [];
+  /** The steps that have an undo. A rollback reverts them, even if they are compensations. */
+  readonly undoable = new Set<string>();
   /** Whether the handler has thrown directly after an outcome, rather than after I/O that may have failed. */
   isDeliberate = true;
   /** How many errors preceded the handler's last wait. */
   #beforeWait = 0;
   /** How many errors preceded the last call that may be a hand-written compensation. */
   #beforeCompensation = 0;
-  /** The names, without numbers, that have an undo or have preceded every error. */
+  /** The names, without numbers, that have preceded every error. */
   readonly #forwardNames = new Set<string>();
   /** By kind; see `kindOf`. The other fields describe the first call. */
   readonly #usages = new Map<
@@ -45,14 +47,16 @@ export class Blame<Received extends Suspect> {
     this.#usages.set(kind, usage);
     usage.count += 1;
     if (!followsError) this.#regularKinds.add(kind);
-    if (this.received.length === 0) this.addForward(nameIn(label));
-    else if (!this.#forwardNames.has(withoutNumbers(nameIn(label))))
-      this.#beforeCompensation = this.received.length;
+    const name = withoutNumbers(nameIn(label));
+    if (this.received.length === 0) this.#forwardNames.add(name);
+    const isOtherBranch =
+      !followsError && section === this.received.at(-1)?.section && this.#forwardNames.has(name);
+    if (!isOtherBranch && !this.undoable.has(nameIn(label))) this.onCompensation();
   }
 
-  /** Records that calls of this name are not compensations. */
-  addForward(name: string): void {
-    this.#forwardNames.add(withoutNumbers(name));
+  /** Called for anything that may be a hand-written compensation. */
+  onCompensation(): void {
+    this.#beforeCompensation = this.received.length;
   }
 
   /** The errors that only the ordinary calls of other branches have followed. */

@@ -130,6 +130,7 @@ export class FinalErrors implements ErrorRules {
     const branches = this.blame.received.at(-1)?.sequence.names.branches;
     const section = branches?.hasCombinator === true ? branches.section : undefined;
     if (call !== undefined) this.blame.onCall(call.label, errors.some(isNextOnBranch), section);
+    else if (errors.length > 0) this.blame.onCompensation();
     for (const error of errors) {
       const isNext = call !== undefined && isNextOnBranch(error);
       if (isNextOnBranch(error)) error.nextCall = call?.label ?? "submit";

@@ -143,7 +143,6 @@ export class Workflow {
       throw new NonRetryableError(
         `ctx.step("${given}"): undo is not supported in a nested step; move it to step "${sequence.scope.name}"`,
       );
-    if (policy.undo !== undefined) this.errors.blame.addForward(given);
     const origin = sequence.names.origins.read(given);
     const numbered = sequence.nameOf(
       StepKind.RUN,
@@ -151,6 +150,7 @@ export class Workflow {
       origin instanceof Promise ? await origin : origin,
     );
     const { name } = generationsOf(run.log, numbered);
+    if (policy.undo !== undefined) this.errors.blame.undoable.add(name);
     const takesSignal = (options ?? this.#defaults.timeoutMs) !== undefined;
     const step = {
       ...{ name, policy, sequence },
