@@ -61,8 +61,9 @@ describe("undo", () => {
     expect(done.slice(3)).toEqual(["unbook", "refund payment"]);
   });
 
-  test("reports a step whose worker was killed", async () => {
+  test("reports a step whose worker was killed, even if the first report is lost", async () => {
     const { task, done } = order();
+    task.lostError = "UndoFailedError";
     task.injectAt(150, "crash");
     task.injectAt(160, "cancel");
 
@@ -181,6 +182,7 @@ describe("undo", () => {
         await ctx.step("label", () => (call("label"), label(id)));
         await act(ctx, "charge");
       });
+      task.lostError = "StaleResultError";
       await task.finish();
       await task.retry();
       return { task, done };

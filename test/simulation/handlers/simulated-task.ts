@@ -100,6 +100,8 @@ export class SimulatedTask {
   middleware: readonly WorkerMiddleware[] = [];
   /** Whether every run goes to another worker, because the previous one has no free slot. */
   hasBusyWorkers = false;
+  /** The worker crashes once, just before it reports an error of this name. */
+  lostError: string | undefined;
   /** The task counts as stuck after this much virtual time. */
   maxMs = 300_000;
   /** Returns the error code with which the mesh rejects a write, if it does. */
@@ -140,7 +142,8 @@ export class SimulatedTask {
     this.outcome = undefined;
     this.isCancelled = false;
     this.#attempt = 1;
-    if (failed) this.#mark("rerun");
+    if (this.#afterRollback !== undefined) this.#mark("continued");
+    else if (failed) this.#mark("rerun");
     return this.finish();
   }
 
@@ -284,6 +287,10 @@ export class SimulatedTask {
     }).then(async (result) => {
       if (this.stopped.has(order)) this.stopped.set(order, result);
       await process.io(HOP_MS);
+      if (result.kind === "failure" && result.failure.error?.name === (this.lostError ?? null)) {
+        this.lostError = undefined;
+        this.#exitProcess();
+      }
       if (running !== this.#running) return;
       this.#running = undefined;
       this.#report(result);

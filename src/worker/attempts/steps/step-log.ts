@@ -122,6 +122,11 @@ export class StepLog {
     return position;
   }
 
+  /** Whether the marker exists, and one with this prefix follows it. */
+  precedes(marker: string, prefix: string): boolean {
+    return (this.findMarker(marker)?.position ?? Infinity) < this.lastPositionOf(prefix);
+  }
+
   /**
    * Resolves with the step's position once it is durable. Concurrent calls to the mesh could be reordered, so
    * only one batch of writes is in flight.

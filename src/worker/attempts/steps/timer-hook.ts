@@ -207,7 +207,7 @@ export function readStack<Value>(
   });
   Error.captureStackTrace(trace, callee);
   // The stack is formatted when it is first read.
-  void trace.stack;
+  Reflect.get(trace, "stack");
   Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
   Reflect.set(Error, "prepareStackTrace", prepareStackTrace);
   return value;

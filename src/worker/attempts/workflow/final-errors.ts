@@ -246,8 +246,8 @@ export class FinalErrors implements ErrorRules {
 export function isRetried(log: StepLog, id: string): boolean {
   const ended = log.findMarker(`ended:${id}`);
   if (ended === undefined) return false;
-  if (ended.value && ended.position < log.lastPositionOf("rolled-back:")) return true;
-  return !log.findMarker(`handled:${id}`) || ended.position < log.lastPositionOf("rerun:");
+  if (ended.value && log.precedes(`ended:${id}`, "rolled-back:")) return true;
+  return !log.findMarker(`handled:${id}`) || log.precedes(`ended:${id}`, "rerun:");
 }
 
 /** Whether the current action is certain to be on the branch that received the error. */

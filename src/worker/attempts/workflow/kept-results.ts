@@ -8,7 +8,7 @@ import type { RunState } from "../replay/run-state.js";
 import { StaleResultError } from "./final-errors.js";
 import { generationsOf } from "./undo-record.js";
 
-/** The task has stopped for a stale result, so an operator's retry accepts them. */
+/** A run has found a stale result. Once the task has rolled back, an operator's retry accepts all of them. */
 const STALE_MARKER = "stale";
 const WORD = /[\p{L}\p{N}]+/gu;
 
@@ -99,8 +99,9 @@ export class KeptResults {
 
   #keep(name: string, position: number, problem: string | undefined): boolean {
     const run = this.#run;
-    if (problem !== undefined && run.log.findMarker(STALE_MARKER) === undefined) {
-      run.beforeNextEffect(run.log.appendMarker(STALE_MARKER), "a stale result");
+    if (problem !== undefined && !run.log.precedes(STALE_MARKER, "rolled-back:")) {
+      if (run.log.findMarker(STALE_MARKER) === undefined)
+        run.beforeNextEffect(run.log.appendMarker(STALE_MARKER), "a stale result");
       run.diverge(
         new StaleResultError(
           `${problem}. To keep all such results, run: taskmesh retry ${run.options.task.id}`,

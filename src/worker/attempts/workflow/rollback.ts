@@ -168,26 +168,26 @@ export class Rollback {
     run.sequencer = undefined;
     if (this.#names.isProvisional) this.#undos.clear();
     const problems: string[] = [];
-    const acknowledgements: string[] = [];
+    const reports: string[] = [];
     for (const [name, announcement] of this.#expected) {
       let result: Result | undefined = run.log.find(StepKind.RUN, name);
       const unknown: string[] = [];
       for (const id of this.#openTries(announcement)) {
         const late = result ?? (await this.#awaitLate(name, id));
-        if (late === "unknown") unknown.push(`interrupted:${id}`);
+        if (late === "unknown") unknown.push(`reported:${id}`);
         else if (late !== "failed") result = late;
       }
       if (result !== undefined) problems.push(...(await this.#undo(name, result)));
       else if (unknown.length > 0) {
-        acknowledgements.push(...unknown);
+        reports.push(...unknown);
         problems.push(`step "${name}" was interrupted and may have taken effect, so check it`);
       }
     }
     if (problems.length === 0) return;
     await this.#errors.endUnhandled();
-    // A problem counts as acknowledged only if the task dies of it.
     if (run.suspender.isEnding) return never();
-    for (const marker of acknowledgements) await run.log.appendMarker(marker);
+    for (const marker of reports)
+      if (!run.log.findMarker(marker)) await run.log.appendMarker(marker);
     const omitted = problems.splice(MAX_NAMED_PROBLEMS).length;
     throw new UndoFailedError(
       `${problems.join("; ")}${omitted > 0 ? `; and ${omitted} more` : ""}. ` +
@@ -219,7 +219,9 @@ export class Rollback {
       const { id, position } = one;
       const hasFailed = log.findMarker(`failed:${id.slice(id.indexOf(":") + 1)}`) !== undefined;
       if (hasFailed || position < log.lastPositionOf("retried:")) break;
-      if (log.findMarker(`interrupted:${id}`) === undefined) ids.push(id);
+      // An operator accepts an unknown outcome by retrying the task after its report.
+      const isAccepted = log.precedes(`reported:${id}`, "continued:");
+      if (!isAccepted && log.findMarker(`interrupted:${id}`) === undefined) ids.push(id);
     }
     return ids;
   }

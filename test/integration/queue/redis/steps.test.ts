@@ -570,7 +570,7 @@ describe("version 7", () => {
       });
 
       await log.append(retryFailed());
-      expect((await names()).at(-1)).toBe("taskmesh:rollback:2");
+      expect((await names()).slice(-2)).toEqual(["taskmesh:rollback:2", "taskmesh:continued:4"]);
       await undo();
       expect(await taskOf(log, "a")).toMatchObject({
         status: TaskStatus.CANCELLED,

@@ -416,6 +416,7 @@ export class Model {
       if (task.runs === 0) task.runAtMs = runAtMs;
       retried.push(task);
     }
+    for (const { steps } of retried) if (steps.isRollingBack) steps.mark("continued", tasks.index);
     for (const task of retried.filter(({ steps }) => !steps.isRollingBack)) {
       if (failed !== undefined && task.steps.isWorkflow) task.steps.mark("rerun", tasks.index);
       tasks.waitFor(task, tasks.dependenciesOf(task));

@@ -213,7 +213,9 @@ local function retry(entry, command)
       if cut then discard_steps(entry, id, cut) end
       revive(entry, id, state)
       -- A rollback must replay the errors that the handler received, or it would not reach the same steps.
-      if dead_descendants and steps.is_workflow(id) and rollback_phase(state) ~= ROLLBACK_PHASE.ACTIVE then
+      if rollback_phase(state) == ROLLBACK_PHASE.ACTIVE then
+        steps.append_marker(entry, id, "continued")
+      elseif dead_descendants and steps.is_workflow(id) then
         steps.append_marker(entry, id, "rerun")
       end
       if keeps_delay then
