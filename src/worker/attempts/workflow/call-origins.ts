@@ -70,14 +70,18 @@ export class CallOrigins {
       : { origin };
   }
 
-  /** Call it for a step of parallel branches, in a function that its branch is awaiting. */
-  onAwaited(name: string, id: string, isAtStart: boolean): void {
+  /**
+   * Call it for a step of parallel branches, in a function that its branch is awaiting.
+   * @returns false if its number was recorded for the other kind
+   */
+  confirm(name: string, id: string, isAtStart: boolean): boolean {
     const record = this.#record;
-    if (HAS_ID.test(name) || !(isAtStart || this.#members.has(name))) return;
+    if (HAS_ID.test(name) || !(isAtStart || this.#members.has(name))) return true;
     const repeats = this.of(id).repeats ?? this.#repeats(name);
-    if (repeats === undefined || record.get(id).repeats !== undefined) return;
-    record.update(id, { repeats });
+    if (repeats === undefined) return true;
     if (!this.#hasMembers(name)) record.update(digestOf(name), { members: true });
+    if (record.get(id).repeats === undefined) record.update(id, { repeats });
+    return isSameKind(record.get(id), { repeats });
   }
 
   take(name: string, origin: Origin, next: () => Numbered): string {
@@ -105,14 +109,12 @@ export class CallOrigins {
       if (isQueued) depths.queued = Math.min(depths.queued, length);
       return depths.any < depths.queued && depths.queued < Infinity;
     });
-    if (isMixed && !this.#record.get(shortDigest(label)).mixed)
-      this.#record.update(shortDigest(label), { mixed: true });
+    if (isMixed && !this.isMixed(label)) this.#record.update(shortDigest(label), { mixed: true });
   }
 
-  /** Whether this run may number the calls of a name differently, although it repeats the order of outcomes. */
-  mayExchange(label: string): boolean {
+  isMixed(label: string): boolean {
     const { members, mixed = false } = this.#record.get(shortDigest(label));
-    return members === true ? !this.#order.isStrict : mixed;
+    return mixed && members !== true;
   }
 
   #hasMembers(name: string): boolean {

@@ -143,11 +143,15 @@ export class SharedNames implements ResponseOrder {
       );
   }
 
-  /** Call it for an admitted step, in a function that its caller is awaiting. */
-  onAwaited(step: Call): void {
+  /** Call it for an admitted step, in a function that its caller is awaiting. Returns whether it may continue. */
+  confirm(step: Call): boolean {
     const call = this.branches.open.get(step);
-    if (call !== undefined && this.branches.isFanOut && !this.#isStopped)
-      this.origins.onAwaited(nameIn(call.name), call.id, call.reaction.cause === undefined);
+    if (call === undefined || !this.branches.isFanOut) return true;
+    const { id, name, reaction } = call;
+    const isOwn = this.origins.confirm(nameIn(name), id, reaction.cause === undefined);
+    if (!this.#moved.has(name)) return true;
+    if (!isOwn) this.#stop(name);
+    return !this.#isStopped;
   }
 
   onDelivered(delivered: Call): void {
@@ -225,7 +229,7 @@ export class SharedNames implements ResponseOrder {
       return false;
     }
     if (!this.#turns.hasRequests) this.#retried.dropReactions((id) => this.#claims.has(id));
-    for (const name of this.#moved) if (this.origins.mayExchange(name)) this.#stop(name);
+    for (const name of this.#moved) if (this.origins.isMixed(name)) this.#stop(name);
     const count = this.#waitingCount;
     let mayWait = this.#doubts.size > 0 && this.#canContinueExactly;
     for (const [claim, resolve] of this.#doubts) {
@@ -460,8 +464,10 @@ export class SharedNames implements ResponseOrder {
     const { verdict, isUnused = false, isNew = false } = this.#claims.get(id) ?? {};
     if (verdict === "assumed" && isShared) this.#stop(name);
     if (verdict !== "own" || !this.branches.isParallel || this.#isStopped) return;
-    const { after, shared } = this.#record.get(id);
-    const hasMoved = after !== causeOf(call) && this.order.expected === undefined;
+    const { after, shared, repeats } = this.#record.get(id);
+    // Until its kind is confirmed, the call may have the number of another.
+    const isConfirmed = repeats === undefined || repeats === this.origins.of(id).repeats;
+    const hasMoved = isConfirmed && after !== causeOf(call) && this.order.expected === undefined;
     if (after === undefined || (isUnused && (hasMoved || this.#retried.silent.size > 0))) {
       this.#record.update(id, {
         ...{ name: shortDigest(name), after: causeOf(call), ...this.origins.of(id) },

@@ -275,7 +275,7 @@ export class Workflow {
       isRerun: !stored && errors.onStart(call, name),
       hasEffects: this.#outerSteps.has(name) || this.#announced.has(name),
     });
-    sequence.names.onAwaited(call);
+    if (!sequence.names.confirm(call)) return sequence.halt();
     if (!isNested && !(onAdmitted?.() === true && stored)) {
       const startedAt =
         this.#announced.get(name)?.position ?? firstPositionOf(run.log, StepKind.RUN, name);
