@@ -339,3 +339,46 @@ def test_a_command_that_discards_an_undo_has_a_warning() -> None:
         (context := FakeContext()).run(order)
     with pytest.raises(ReplayDivergedError, match=r"--from-step.*have not run, such as 'charge'"):
         context.run(order)
+
+
+@pytest.mark.parametrize("kind", ["numbered", "undo", "child", "after except", "task", "cancelled"])
+@pytest.mark.parametrize("is_parallel", [False, True])
+def test_a_retry_never_passes_a_compensation(kind: str, is_parallel: bool) -> None:
+    app, ship = App(), Mock(side_effect=[NonRetryableError("lost"), None])
+    refund = app.task(name="refund")(lambda: None)
+
+    async def compensate() -> None:
+        step = Step("refund", undo=id) if kind == "undo" else "step3"
+        await (refund.asubmit() if kind == "child" else current_task().astep(step, int))
+
+    async def watch() -> None:
+        try:
+            await asyncio.Event().wait()
+        except asyncio.CancelledError:
+            await compensate()
+
+    async def deliver() -> None:
+        watcher = kind == "cancelled" and asyncio.create_task(watch())
+        try:
+            return await current_task().astep("step2", lambda: ship())
+        except NonRetryableError as error:
+            failure = error
+            if watcher:
+                watcher.cancel()
+                await watcher
+            elif kind != "after except":
+                await (asyncio.create_task(compensate()) if kind == "task" else compensate())
+        kind == "after except" and await compensate()
+        raise failure
+
+    @app.workflow
+    async def order() -> None:
+        await (ctx := current_task()).astep(Step("book", undo=id), int)
+        await ctx.astep("step1", int)
+        work = ctx.astep("step4", deliver) if kind == "child" else deliver()
+        await (asyncio.gather(ctx.astep("log", int), work) if is_parallel else work)
+
+    context = roll_back(order)
+    with pytest.raises(NonRetryableError, match="lost"):
+        context.run(order)
+    assert ship.call_count == 1

@@ -87,6 +87,9 @@ class Caller:
     started_at: float = 0
     finished_at: float = math.inf
     started: int = 0
+    #: How many callers it has started in any way, and its own number among those of its parent.
+    children: int = 0
+    number: int = 0
 
     @property
     def owner(self) -> Caller:
@@ -229,6 +232,7 @@ class Callers:
             self._group = Group()
         caller = Caller(parent, self._group, causes=parent.causes, cursor=parent.cursor)
         caller.started_at, caller.is_replaying = next(self.clock), parent.is_replaying
+        caller.number = parent.children = parent.children + 1
         self._running.add(caller)
         self._group.is_parallel |= len(self._running) >= len(list(caller.lineage()))
         return caller

@@ -13,7 +13,6 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from ...gen.steps_pb2 import STEP_KIND_RUN
-from ..replay.branches import digest
 from ..replay.sequencer import Replay
 from ..run import Run
 from ..step_log import FAILED_PREFIX, RESERVED_PREFIX, UNUSED_PREFIX, StepLog
@@ -144,28 +143,22 @@ class RecordedPath:
     def has_only_uncompensated_errors(self) -> bool:
         """Whether calls have followed the fatal errors, and none can be a compensation.
 
-        Each must have an undo, or be of a kind that was called before the first error.
+        Each must be that of an independent branch. Branches can share state, so it must also have
+        an undo, or be of a kind that was called before the first error.
         """
         log = self._log
-        ended = (id for id, one in log.with_prefix(ENDED_PREFIX) if one.position > log.last_rerun)
-        handled = {id: one for id in ended if (one := log.find(HANDLED_PREFIX + id))}
-        if not handled:
+        handled = {
+            id: one
+            for id, one in log.with_prefix(ENDED_PREFIX)
+            if one.position > log.last_rerun and log.has(HANDLED_PREFIX + id)
+        }
+        if not (handled and all(one.step.value for one in handled.values())):
             return False
         failed_at = min(log.position_of(FAILED_PREFIX + id) for id in handled)
-        earlier = [label for label, one in self.calls.items() if one.position <= failed_at]
-        names, kinds = set(map(_without_numbers, earlier)), set(map(_kind_of, earlier))
-        reactions = tuple(json.loads(one.step.value) for one in handled.values() if one.step.value)
-
-        def is_repetition(label: str) -> bool:
-            # In sequential code, "card:refund" after "card:charge" is not another item.
-            is_parallel = self._replay.record.knows(digest(f"1 {label}"))
-            return _kind_of(label) in kinds if is_parallel else _without_numbers(label) in names
-
+        kinds = {_kind_of(label) for label, one in self.calls.items() if one.position <= failed_at}
         return all(
-            self._undos.is_announced(one.name)
-            or (is_repetition(label) and not label.startswith(reactions))
+            self._undos.is_announced(one.name) or _kind_of(label) in kinds
             for label, one in self.calls.items()
-            if one.position > failed_at
         )
 
     def _skipped(self) -> Iterator[Detour]:
@@ -217,10 +210,6 @@ class RecordedPath:
         for identity, child in children.children.items():
             if child.origin.step is None:
                 yield submission_label(child.origin.type, identity), Recorded(child.position)
-
-
-def _without_numbers(label: str) -> str:
-    return re.sub(r"[#~@]?[A-Z]*\d[A-Z\d]*", "", label)
 
 
 def _kind_of(label: str) -> str:

@@ -13,6 +13,7 @@ from ..run import Run, Scope, step_scope
 from ..step_log import FAILED_PREFIX, RERUN_PREFIX, RESERVED_PREFIX, StepLog, try_id
 from ..step_values import error_json, is_distinguishable_copy, stored_error
 from .callers import Caller
+from .error_reach import ErrorReach
 from .item_errors import ItemErrors
 
 #: The try was the step's last, whatever the policy is now.
@@ -21,7 +22,8 @@ FINAL_PREFIX = f"{RESERVED_PREFIX}final:"
 #: It names that call if the call was made in an `except` or `finally` block for the error.
 HANDLED_PREFIX = f"{RESERVED_PREFIX}handled:"
 #: The task has died since. Unless the error was handled, a retry gives the step new attempts.
-#: A retry of the failed steps does so in any case.
+#: A retry of the failed steps does so in any case. It holds `true` if only the calls of
+#: independent branches have followed the error.
 ENDED_PREFIX = f"{RESERVED_PREFIX}ended:"
 
 
@@ -61,7 +63,7 @@ class Tries:
         #: The errors of concurrent callers, since a wait last found failed children.
         self.recent: list[FinalError] = []
         self._committed: set[str] = set()
-        self.items = ItemErrors()
+        self.items, self._reach = ItemErrors(), ErrorReach(run)
 
     def history(self, step: str) -> History:
         if step not in self._histories:
@@ -86,6 +88,7 @@ class Tries:
 
     def on_received(self, final: FinalError, call: Call | None, caller: Caller) -> None:
         final.call = call
+        self._reach.on_error(final.id, caller)
         self._received.setdefault(step_scope.get(), []).append(final)
         if call and caller.is_sequential:
             self.items.on_error(final.step)
@@ -96,6 +99,7 @@ class Tries:
                 self._unanswered.setdefault(caller.owner, []).append(final)
 
     def on_call(self, label: str, caller: Caller) -> None:
+        self._reach.on_call(caller)
         for one in caller.lineage():
             for final in self._unanswered.pop(one, ()):
                 # The next call of a pool may be for its next item.
@@ -136,14 +140,17 @@ class Tries:
         ids += [try_id(step, one.total) for step, one in self._histories.items() if one.used]
         by_step = {one.step: one for one in blamed}
         for final in blamed:
-            self._log.mark(ENDED_PREFIX + final.id)
+            self._mark_ended(final.id)
         for id in ids:
             outer = self._enclosing(step := id.partition(":")[2])
             if any(name in self._committed or self._log.has(name) for name in outer):
                 continue
             thrown = (by_step[name].error for name in outer if name in by_step)
             if not self.is_handled(id) or any(self._is_source(step, one) for one in thrown):
-                self._log.mark(ENDED_PREFIX + id)
+                self._mark_ended(id)
+
+    def _mark_ended(self, id: str) -> None:
+        self._log.mark(ENDED_PREFIX + id, "true" if id in self._reach.unanswered else "")
 
     def _enclosing(self, step: str) -> list[str]:
         if not self._is_nested(step):
