@@ -382,3 +382,37 @@ def test_a_retry_never_passes_a_compensation(kind: str, is_parallel: bool) -> No
     with pytest.raises(NonRetryableError, match="lost"):
         context.run(order)
     assert ship.call_count == 1
+
+
+@pytest.mark.filterwarnings("ignore:unsafe-replay")
+def test_a_rollback_skips_a_step_before_the_shared_names_of_a_pool() -> None:
+    undone = []
+
+    async def order() -> None:
+        ctx, items = current_task(), list("abcd")
+
+        async def work() -> None:
+            while items:
+                item = items.pop(0)
+                ctx.fence > 1 and await ctx.astep("added", int)
+                step = Step("book", undo=lambda result, item=item: undone.append(item + result))
+                await ctx.astep(step, item.upper)
+
+        await asyncio.gather(work(), work())
+        raise NonRetryableError("lost")
+
+    roll_back(App().workflow(order))
+    assert sorted(undone) == ["aA", "bB", "cC", "dD"]
+
+
+def test_a_final_error_in_the_replay_does_not_prevent_the_reached_undos() -> None:
+    undone = []
+
+    def order() -> None:
+        (ctx := current_task()).step(Step("book", undo=undone.append), int)
+        ctx.fence == 1 and ctx.step(Step("charge", undo=id), int)
+        raise NonRetryableError("lost")
+
+    with pytest.raises(UndoFailedError, match="did not reach step 'charge'"):
+        FakeContext().run(App().workflow(order))
+    assert undone == [0]

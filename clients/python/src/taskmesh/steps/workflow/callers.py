@@ -83,6 +83,8 @@ class Caller:
     takes_any_item: bool = False
     #: The name of its first step or wait.
     first_name: str | None = None
+    #: Its `causes` and `first_name` before its latest call.
+    before_call: tuple[tuple[str, ...], str | None] = (), None
     #: By a counter that all callers share.
     started_at: float = 0
     finished_at: float = math.inf
@@ -116,11 +118,17 @@ class Caller:
 
     def on_call(self, name: str, stored_name: str) -> None:
         """Its next call follows the outcome of this one."""
+        self.before_call = self.causes, self.first_name
         self.first_name = self.first_name or name
         # The earlier outcomes of a pool's worker belong to another item.
         earlier = () if self.takes_any_item and name == self.first_name else self.causes
         self.causes = (f"{digest(name)[:4]}.{digest(stored_name)}", *earlier)[:MAX_CAUSES]
         self.open_batch = None
+
+    def on_skipped(self) -> None:
+        """A call that a rollback skips has no outcome, so it is not the cause of the next one."""
+        for one in {self, self.owner}:
+            one.causes, one.first_name = one.before_call
 
     def follows(self, other: Caller, called_at: float) -> bool:
         """Whether the program orders its next call after the one that `other` made then."""

@@ -35,9 +35,12 @@ class Policy:
         """The step under its stored name, with its effective timeout."""
         return replace(step, name=name, timeout=step.timeout or self._defaults.timeout)
 
+    def is_retryable(self, error: Exception) -> bool:
+        return is_retryable(error, self._retry_on)
+
     def delay_ms(self, step: Step, attempt: int, error: Exception) -> int | None:
         """Returns None if the error is final."""
-        if step.max_attempts is None and not is_retryable(error, self._retry_on):
+        if step.max_attempts is None and not self.is_retryable(error):
             return None
         count = step.max_attempts or self._defaults.max_attempts or self._task.max_attempts or 1
         backoff = step.backoff or self._defaults.backoff or self._task_backoff()

@@ -28,7 +28,6 @@ from ..suspender import GRACE_SECONDS, IO_GRACE_SECONDS
 from .held_locks import Plan, clients_of, has_method, plan_for
 from .scopes import Scopes
 from .skips import Skips
-from .tries import Tries
 from .undos import Undos
 
 POLL_SECONDS = 0.02
@@ -43,9 +42,16 @@ REASON = "the task is being rolled back"
 
 class Rollback:
     def __init__(
-        self, run: Run, log: StepLog, replay: Replay, scopes: Scopes, tries: Tries, undos: Undos
+        self,
+        run: Run,
+        log: StepLog,
+        replay: Replay,
+        scopes: Scopes,
+        undos: Undos,
+        is_retryable: Callable[[Exception], bool],
     ) -> None:
-        self._run, self._replay, self._scopes, self._tries = run, replay, scopes, tries
+        self._run, self._replay, self._scopes = run, replay, scopes
+        self._is_retryable = is_retryable
         self._log, self.undos, self.skips = log, undos, Skips(run, log, undos)
         self._plan: Plan | None = None
         #: That of a blocking handler, from before it was unwound.
@@ -55,7 +61,7 @@ class Rollback:
         self._supervisor: asyncio.Task[None] | None = None
         self._undoing = threading.Lock()
         self._is_released, self._postponed = False, 0
-        #: What the handler has raised outside its steps.
+        #: The retryable error that the handler has raised outside its steps.
         self._error: Exception | None = None
         self._calls, self._progress_at = 0, time.monotonic()
 
@@ -130,7 +136,7 @@ class Rollback:
             await self.ahold()
 
     def _on_error(self, error: BaseException) -> None:
-        if isinstance(error, Exception) and not (self._is_released or self._tries.raised_as(error)):
+        if isinstance(error, Exception) and not self._is_released and self._is_retryable(error):
             self._error = error
 
     def _require_running(self) -> None:

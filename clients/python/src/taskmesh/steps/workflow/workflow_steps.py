@@ -36,6 +36,7 @@ from .child_record import ChildRecord
 from .event_slots import EventSlots
 from .invocations import limit_child_events
 from .kept_results import KeptResults
+from .names import NOUNS
 from .notices import Notices
 from .patches import Patches
 from .policy import Policy
@@ -86,7 +87,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         self.rollback: Rollback | None = None
         if self.undo_record.is_rolling_back:
             undos = Undos(run, self, self.undo_record)
-            self.rollback = Rollback(run, log, replay, self.scopes, self.tries, undos)
+            self.rollback = Rollback(run, log, replay, self.scopes, undos, self._is_retryable)
         #: The next try of an outer step reuses these results.
         self._nested_results: dict[str, Write] = {}
         #: Set if the task dies: the final errors that it dies of.
@@ -203,7 +204,11 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         with self._run.lock:
             if self.rollback is None or step_scope.get() or not self._is_added(label):
                 return None
-            return self.rollback.skips.placeholder(label, self.scopes.top.callers.current())
+            caller = self.scopes.top.callers.current()
+            placeholder = self.rollback.skips.placeholder(label, caller)
+            if placeholder is not None and label.partition(" ")[0] in NOUNS.values():
+                caller.on_skipped()
+            return placeholder
 
     def _is_added(self, label: str) -> bool:
         rollback = self.rollback
@@ -474,6 +479,9 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
     def ends_task(self, error: BaseException) -> bool:
         with self._run.lock:
             return isinstance(error, ReplayDivergedError) or bool(self.tries.raised_as(error))
+
+    def _is_retryable(self, error: Exception) -> bool:
+        return self._policy.is_retryable(error) and not self.ends_task(error)
 
     def finish(self, error: BaseException | None, will_retry: bool) -> None:
         run = self._run
