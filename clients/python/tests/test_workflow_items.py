@@ -2,8 +2,9 @@
 
 import asyncio
 from collections import Counter
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from simulation import Simulation, io
@@ -265,3 +266,58 @@ def test_only_the_first_step_of_a_second_loop_must_show_its_item(broken: str) ->
             raise NonRetryableError("some have failed")
 
     assert Hidden(broken).run(mail, broken) == Hidden("").run(mail, "")
+
+
+#: The name and arguments of a step, given a position and an item.
+CALLS = {
+    "index": lambda at, _: ("send", at),
+    "page": lambda at, _: ("send", f"page-{at}"),
+    "slot": lambda at, _: ("send", "vwxyz"[at]),
+    "index and item": lambda at, item: ("send", at, item),
+    "page as name": lambda at, item: (f"page-{at}", item),
+    "item as name": lambda at, item: (f"send-{item}", at),
+    "item": lambda _, item: ("send", item),
+}
+
+
+@pytest.mark.filterwarnings("ignore:unsafe-replay")
+@pytest.mark.parametrize(
+    ("style", "shape", "stops"),
+    [
+        *(("second", shape, True) for shape in ("index", "page", "slot", "page as name")),
+        *(("gather", shape, True) for shape in ("index", "index and item", "page as name")),
+        ("first", "page as name", True),
+        ("batches", "page as name", True),
+        ("second", "item as name", False),
+        ("gather", "item", False),
+    ],
+)
+def test_a_position_is_not_an_item(style: str, shape: str, stops: bool) -> None:
+    sent = []
+
+    def send(at: int, item: Any) -> Any:
+        name, *args = CALLS[shape](at, item)
+        return current_task().astep(
+            name, Mock(side_effect=lambda *_: sent.append(item), spec=[]), *args
+        )
+
+    async def mail(service: Service) -> None:
+        loaded = []
+        for item in "01234":
+            with suppress(NonRetryableError):
+                loaded.append(await service.step("load", item))
+                style == "first" and await send(len(loaded), item)
+        if style == "gather":
+            await asyncio.gather(*map(send, range(5), loaded))
+        lists = {"second": loaded, "batches": [loaded[:2], loaded[2:]]}
+        for at, item in enumerate(lists.get(style, ())):
+            await send(at, item)
+        if len(loaded) < 5:
+            service._broken = {"1"}  # Both items succeed in the same retry.
+            raise NonRetryableError("some have failed")
+
+    stop = pytest.raises(ReplayDivergedError, match="--from-step 'load#2'")
+    with stop if stops else nullcontext():
+        Service("13").run(mail, "1")
+    assert all(sent.count(one) == 1 for one in sent)
+    assert stops or sorted(sent) == list("01234")

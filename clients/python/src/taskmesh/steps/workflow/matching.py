@@ -146,16 +146,16 @@ class RecordedName:
         differs = recorded.shape == call.shape and recorded.ids != call.ids
         if caller.is_pooled:
             if differs:
-                return _is_constant(call.name, caller) or not _names_an_id(call)
+                return is_constant(call.name, caller) or not _names_an_id(call)
             is_same = recorded.cause == call.cause or _has_item(call, caller) or _names_an_id(call)
-            return not is_same and _is_constant(call.name, caller)
+            return not is_same and is_constant(call.name, caller)
         if not self.is_foreign(recorded, caller):
             return differs and self._is_added_item(call, caller)
         owner, code = self._callers.by_path.get(recorded.path), caller.owner.code
         if owner and owner.code is not code and _has_literal(owner.code, call.name):
             return True
         is_sibling = owner is None or owner.code is code
-        if _is_constant(call.name, caller):
+        if is_constant(call.name, caller):
             return differs or is_sibling
         has_own_item = not set(caller.owner.ids).isdisjoint(call.ids.split())
         return is_sibling and ((differs and has_own_item) or _follows_sibling(recorded, call))
@@ -271,7 +271,7 @@ def _has_item(call: Identity, caller: Caller) -> bool:
     return not fixed.issuperset(call.ids.split())
 
 
-def _is_constant(name: str, caller: Caller) -> bool:
+def is_constant(name: str, caller: Caller) -> bool:
     # Python interns a literal that looks like an identifier, wherever it is defined.
     is_interned = len(name) > 1 and sys.intern(name[0] + name[1:]) is name
     return is_interned or name in _constants(caller)

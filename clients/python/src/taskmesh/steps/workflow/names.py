@@ -60,7 +60,7 @@ class Names:
             self._names[one.kind, one.name].add_recorded(one)
 
     def claim(self, kind: int, name: str, function: Any = None) -> str:
-        caller = self.callers.current()
+        caller, given = self.callers.current(), name
         self._wait_for_recorded_jobs(caller, self._names[kind, name])
         if is_traced := self.step is None and kind != SUBMISSION:
             is_shared = self._names[kind, name].is_shared
@@ -78,6 +78,7 @@ class Names:
         known.latest = caller, next(self.callers.clock)
         self._used.add((kind, own := numbered(name, number)))
         if is_traced:
+            self._reruns.check(kind, given, shortened(own), function, caller, name != given)
             self._reruns.on_call(kind, name, shortened(own), function)
         if kind in NOUNS:
             for one in {caller, caller.owner}:

@@ -8,21 +8,23 @@ a dying run stores the calls that have followed its errors.
 from __future__ import annotations
 
 import json
+import re
 import shlex
 from collections import Counter, defaultdict
 from collections.abc import Callable
-from dataclasses import astuple, dataclass, field
-from typing import Any, NamedTuple, NoReturn
+from dataclasses import astuple
+from typing import Any, NoReturn
 
 from ...gen.steps_pb2 import STEP_KIND_EVENT
 from ..replay.branches import digest
 from ..run import Run
 from ..step_log import FAILED_PREFIX, RERUN_PREFIX, RESERVED_PREFIX, StepLog, try_id
-from .call_sites import CallSite, call_site
+from .call_sites import call_site
 from .callers import Caller
 from .fingerprints import describe, fingerprint
 from .item_errors import stem_of
 from .later_loops import LaterLoops
+from .traced import Place, Traced
 
 TRACE_PREFIX = f"{RESERVED_PREFIX}trace:"
 #: Holds a decision that rests on the source, which a deploy may change.
@@ -31,35 +33,6 @@ ALIGNED_PREFIX = f"{RESERVED_PREFIX}aligned:"
 MAX_CALLS_PER_MARKER = 150
 #: Such an ID may be a count, as in `step("report", len(failed))`.
 SMALL_NUMBERS = frozenset(fingerprint([number]).ids[0] for number in range(100))
-
-
-@dataclass(eq=False)
-class Traced:
-    """The marker stores the fields in this order."""
-
-    kind: int
-    name: str
-    #: Among the calls of its name, in call order.
-    ordinal: int
-    stored_name: str
-    #: As in `Identity`.
-    values: str
-    ids: str
-    has_failed: bool = False
-    is_blamed: bool = False
-    #: Whether it has failed without parallel branches.
-    is_sequential: bool = False
-    #: As in `CallSite`.
-    lines: list[str] = field(default_factory=list)
-    loops: list[str] = field(default_factory=list)
-
-
-class Place(NamedTuple):
-    site: CallSite
-    caller: Caller
-    is_sequential: bool
-    #: As in `LaterLoops`.
-    loops: list[object]
 
 
 #: `UndoRecord.safe_remedy`.
@@ -98,7 +71,7 @@ class Reruns:
         """
         passed: list[Traced] = []
         if self._traces:
-            place = self._place_of(caller)
+            place = self._place_of(caller, name)
             is_shared |= caller.is_job and not place.is_sequential
             for trace in self._traces:
                 name = trace.rename(kind, name, function, place, is_shared, passed)
@@ -107,7 +80,8 @@ class Reruns:
 
     def before_new_call(self, caller: Caller) -> None:
         for trace in self._traces:
-            trace.require_proven(self._place_of(caller))
+            if name := trace.loops.unproven_step(self._place_of(caller)):
+                trace.stop(name)
 
     def on_call(self, kind: int, name: str, stored_name: str, function: Any) -> None:
         self._counts[kind, name] += 1
@@ -116,6 +90,28 @@ class Reruns:
             self._add(stored_name, *call)
         else:
             self._open[stored_name] = call
+
+    def check(
+        self,
+        kind: int,
+        name: str,
+        stored_name: str,
+        function: Any,
+        caller: Caller,
+        is_renamed: bool,
+    ) -> None:
+        """:param name: the one that the handler has given"""
+        for trace in self._traces:
+            place = self._place_of(caller, name)
+            if not trace.loops.admits(kind, name, stored_name, function, place, is_renamed):
+                trace.stop(name)
+
+    def on_unique_call(self, kind: int, name: str, inputs: Any, caller: Caller) -> None:
+        """It is never renamed, but has a place among the calls. Its inputs count if it had failed."""
+        self.rename(kind, name, None, caller, is_shared=False)
+        has_failed = any(name in trace.failed for trace in self._traces)
+        self.check(kind, name, name, [inputs] if has_failed else None, caller, is_renamed=False)
+        self.on_call(kind, name, name, None)
 
     def on_result(self, step: str, text: str) -> None:
         self._open.pop(step, None)
@@ -138,11 +134,13 @@ class Reruns:
         for start in range(0, len(calls) if calls[1:] else 0, MAX_CALLS_PER_MARKER):
             self._log.append_json(TRACE_PREFIX, calls[start : start + MAX_CALLS_PER_MARKER])
 
-    def _place_of(self, caller: Caller) -> Place:
+    def _place_of(self, caller: Caller, name: str = "") -> Place:
         site = call_site(self._run)
         if self._run.owner is None and any(one.is_job for one in caller.lineage()):
             # Whether the jobs of a pool overlap differs between runs.
-            return Place(site, caller, False, [caller.code])
+            # One function can serve several loops, which then start with different steps.
+            word = re.split(r"[\W\d_]", caller.first_name or name)[0]
+            return Place(site, caller, False, [(caller.code, word)])
         group = [] if caller.is_sequential else [caller.group]
         return Place(site, caller, caller.is_sequential, [*site.loops, *group])
 
@@ -161,18 +159,14 @@ class Trace:
     ) -> None:
         self._safe_remedy = safe_remedy
         self._run, self._log, self._position, self._calls = run, log, position, calls
-        self._loops = LaterLoops()
-        #: How many calls have each name, alone and with each digest of values or of an ID.
-        self._totals = Counter(
-            (one.name, key) for one in calls for key in {None, one.values, *one.ids.split()}
-        )
-        #: The calls of this run, including the renamed ones, and the inputs of the parallel ones.
+        self.loops = LaterLoops(calls)
+        #: The calls of this run, including the renamed ones.
         self._seen: Counter[tuple[object, ...]] = Counter()
         #: The indexes of the latest call that this run has made again, and of the latest failed one.
         self._latest = self._retried = -1
         self._indexes = {(one.kind, one.name, one.ordinal): at for at, one in enumerate(calls)}
         self._counts: Counter[tuple[int, str]] = Counter()
-        self._failed = {one.stored_name: one for one in calls if one.is_blamed}
+        self.failed = {one.stored_name: one for one in calls if one.is_blamed}
         #: The IDs in the arguments and new results of the failed steps, each with its step.
         self._retried_ids: dict[str, str] = {}
         #: By name: the IDs of the calls that this run has yet to make.
@@ -206,8 +200,6 @@ class Trace:
         passed: list[Traced],
     ) -> str:
         self._counts.update((kind, one.name) for one in passed)
-        if place.is_sequential:
-            self._loops.leave_others(place.loops)
         count, step = self._alignment(kind, name, place)
         for _ in range(count):
             self._counts[kind, name] += 1
@@ -217,11 +209,20 @@ class Trace:
         index = self._indexes.get((kind, name, self._counts[kind, name] + 1))
         if index is not None and self._item and index > self._item[1]:
             if kind == STEP_KIND_EVENT:
-                self._stop(name)
+                self.stop(name)
             return f"{name}@{self._item[0]}"
         recorded = None if index is None else self._calls[index]
-        if function and not is_shared and (step := self._added_by(name, function, recorded)):
-            self._loops.on_recognized(name, place.loops)
+        # In the retried loop itself, the order shows when another item has started.
+        is_other_item = (
+            place.is_sequential
+            and self.loops.is_retried(place.loops)
+            and self._latest >= self._indexes_after[self._calls[self._retried]]
+        )
+        if (
+            function
+            and not (is_shared or is_other_item)
+            and (step := self._added_by(name, function, recorded))
+        ):
             is_in_loop = place.site.loops and place.is_sequential
             if index is not None and is_in_loop and not self._item:
                 self._item = step, index
@@ -230,9 +231,6 @@ class Trace:
             self._latest = index
             if self._calls[index].is_blamed:
                 self._retried = index
-                self._loops.on_retried(place.loops)
-        if function and self._retried >= 0 and self._totals[name, None]:
-            self._weigh(name, function, place, recorded)
         self._counts[kind, name] += 1
         if recorded:
             self._ids_ahead[name].subtract(set(recorded.ids.split()))
@@ -243,13 +241,10 @@ class Trace:
         return name
 
     def on_result(self, step: str, text: str) -> None:
-        if failed := self._failed.get(step) or self._failed.get(step.partition("@")[2]):
+        self.loops.on_result(step, text)
+        if failed := self.failed.get(step) or self.failed.get(step.partition("@")[2]):
             for id in (*failed.ids.split(), *fingerprint([json.loads(text or "null")]).ids):
                 self._retried_ids[id] = failed.stored_name
-
-    def require_proven(self, place: Place) -> None:
-        if name := self._loops.unproven_step(place.loops):
-            self._stop(name)
 
     def _alignment(self, kind: int, name: str, place: Place) -> tuple[int, str | None]:
         """For a name with several sites, as in `log; load; log`.
@@ -278,25 +273,9 @@ class Trace:
             if index >= end or not (failed.loops and failed.loops[-1] in call.loops):
                 break
             count, overtaken = count + 1, overtaken + (index < self._latest)
-        is_in_item = self._latest < end and self._loops.is_retried(place.loops)
+        is_in_item = self._latest < end and self.loops.is_retried(place.loops)
         is_taken = (kind, name, first + overtaken) in self._indexes
         return overtaken, failed.stored_name if is_in_item and is_taken else None
-
-    def _weigh(self, name: str, function: Any, place: Place, recorded: Traced | None) -> None:
-        """Judges whether the arguments show the call's item."""
-        values, text, _ = describe(function)
-        ids, totals = set(text.split()), self._totals
-        if not place.is_sequential:
-            self._seen[key := (name, values, place.caller.owner.ids)] += 1
-            self._loops.on_recorded(name, place.loops, self._seen[key] == 1)
-        elif recorded:
-            own = {id for id in ids.intersection(recorded.ids.split()) if totals[name, id] == 1}
-            is_unique = values == recorded.values and totals[name, values] == 1
-            # A small number may be a position in the list.
-            is_proven = bool(own - SMALL_NUMBERS) or (is_unique and not own)
-            self._loops.on_recorded(name, place.loops, is_proven and totals[name, None] > 1)
-        elif any(id in self._retried_ids and not totals[name, id] for id in ids):
-            self._loops.on_recognized(name, place.loops)
 
     def _added_by(self, name: str, function: Any, recorded: Traced | None) -> str | None:
         """The failed step to whose item the arguments belong, as in a second loop over results."""
@@ -306,7 +285,7 @@ class Trace:
         if recorded and recorded.values == values:
             return None
         if taken := self._guesses.get((name, values)):
-            self._stop(taken.name)
+            self.stop(taken.name)
         if recorded is None:
             return None
         ids, ahead = text.split(), self._ids_ahead[name]
@@ -321,10 +300,10 @@ class Trace:
         self._guesses[name, recorded.values] = recorded
         return None
 
-    def _stop(self, name: str) -> NoReturn:
+    def stop(self, name: str) -> NoReturn:
         """A retry from any later step would keep the errors, and so lead here again."""
         first = min(
-            self._failed, key=lambda one: self._log.position_of(FAILED_PREFIX + try_id(one, 1))
+            self.failed, key=lambda one: self._log.position_of(FAILED_PREFIX + try_id(one, 1))
         )
         command = f"taskmesh retry {self._run.assigned.task_id} --from-step {shlex.quote(first)}"
         remedy = f"To repeat the first failed step and all later ones, run `{command}`"

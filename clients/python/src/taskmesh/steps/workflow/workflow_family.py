@@ -60,6 +60,8 @@ class WorkflowFamily(Family[Site]):
         self._invocations = Invocations(self._get, self._list)
         #: By scope and type: the recorded children without a key that it has yet to submit.
         self._unclaimed: dict[tuple[Scope, str], set[str]] = {}
+        #: After a retry of the failed steps: what shows the item of each invoked child, by its ID.
+        self._invoked_data: dict[str, Any] = {}
         #: A first child commits the task to its rules, or to the outcome of the preceding wait.
         self._must_commit = not self._log.has(WORKFLOW_MARKER)
         records = (
@@ -94,6 +96,8 @@ class WorkflowFamily(Family[Site]):
             confirmed = child if child and child.is_confirmed else None
             if child:
                 step = _step_of(task.type, child.id) if invoked_from.get() else None
+                if step and self._steps.reruns.has_any:
+                    self._invoked_data[child.id] = json.loads(task.data or "null")
                 self._steps.kept.on_child(
                     task.type, task.data, child.position, key is not None, step
                 )
@@ -227,12 +231,10 @@ class WorkflowFamily(Family[Site]):
         return HandleWait(self._run, self._steps, self._get, id, seconds)
 
     def _step_name(self, type: str, id: str) -> str:
-        """It is unique, so it is never renamed. A retry still needs its place among the calls."""
-        name, reruns = _step_of(type, id), self._steps.reruns
+        name, data = _step_of(type, id), self._invoked_data.pop(id, None)
         with self._run.lock:
             caller = self._steps.scopes.top.callers.current()
-            reruns.rename(SUBMISSION, name, None, caller, is_shared=False)
-            reruns.on_call(SUBMISSION, name, name, None)
+            self._steps.reruns.on_unique_call(SUBMISSION, name, data, caller)
         return name
 
     def _restored(self, type: str, id: str, text: str) -> Any:
