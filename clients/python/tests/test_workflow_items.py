@@ -321,3 +321,29 @@ def test_a_position_is_not_an_item(style: str, shape: str, stops: bool) -> None:
         Service("13").run(mail, "1")
     assert all(sent.count(one) == 1 for one in sent)
     assert stops or sorted(sent) == list("01234")
+
+
+@pytest.mark.parametrize("shape", ["item", "page as name"])
+def test_a_retried_child_does_not_take_the_step_of_another(shape: str) -> None:
+    app, context = App(), FakeContext(children=["a", OSError(), "c"])
+    load = app.task(name="load")(lambda item: item)
+
+    @app.workflow
+    def mail() -> None:
+        list(map(load.submit, "abc"))
+        children = current_task().wait_for_children()
+        loaded = [one.result for one in children.results() if one.status == "completed"]
+        for name, item in map(CALLS[shape], range(3), loaded):
+            assert current_task().step(name, str, item) == item
+        if children.dead:
+            raise NonRetryableError("some have failed")
+
+    with pytest.raises(NonRetryableError, match="some have failed"):
+        context.run(mail)
+    first, retried, _ = context._mesh._children.values()
+    retried.status, retried.result = first.status, '"b"'
+    retried.ClearField("error")
+    context._mesh.mark("taskmesh:rerun:", 1)
+    stop = pytest.raises(ReplayDivergedError, match="--from-step page-0")
+    with nullcontext() if shape == "item" else stop:
+        context.run(mail)

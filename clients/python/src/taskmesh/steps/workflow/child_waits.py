@@ -7,6 +7,7 @@ import math
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import asdict, dataclass, field
+from functools import cached_property
 from typing import Any
 
 from ...errors import NonRetryableError
@@ -83,6 +84,12 @@ class ChildWait:
         if tally.omits_detached:
             self._attached = self._record.ids_until(tally.until or position)
         return tally
+
+    @cached_property
+    def failed_before(self) -> set[str]:
+        """The IDs of the tasks that any stored outcome has as failed."""
+        outcomes = self._log.with_prefix(f"{WAIT_PREFIX}{self._number}:")
+        return {id for _, one in outcomes for id in _tally_of(one).failures}
 
     def mark_start(self) -> None:
         if not (self.stored or self._log.has(marker := f"{WAIT_START_PREFIX}{self._number}")):

@@ -124,11 +124,16 @@ class Reruns:
         if call := self._by_name.get(step):
             call.has_failed, call.is_sequential = True, self._place_of(caller).is_sequential
 
+    def on_failed_children(self, wait: str, caller: Caller) -> None:
+        """A retry runs them again, whatever the task dies of."""
+        self.on_error(wait, caller)
+        self._by_name[wait].is_blamed = True
+
     def store(self, blamed: set[str]) -> None:
         """The task dies of the errors of these steps."""
         calls: list[tuple[Any, ...]] = []
         for call in self._calls:
-            call.is_blamed = call.has_failed and call.stored_name in blamed
+            call.is_blamed |= call.has_failed and call.stored_name in blamed
             if calls or call.is_blamed:
                 calls.append(astuple(call))
         for start in range(0, len(calls) if calls[1:] else 0, MAX_CALLS_PER_MARKER):
@@ -302,11 +307,17 @@ class Trace:
 
     def stop(self, name: str) -> NoReturn:
         """A retry from any later step would keep the errors, and so lead here again."""
-        first = min(
-            self.failed, key=lambda one: self._log.position_of(FAILED_PREFIX + try_id(one, 1))
-        )
+        log = self._log
+        # A wait for children is not a step, so the step that follows it stands in.
+        positions = {
+            one.stored_name: log.position_of(
+                FAILED_PREFIX + try_id(one.stored_name, 1) if one.has_failed else one.stored_name
+            )
+            for one in self._calls
+        }
+        first = min(positions, key=lambda one: (positions[one] < 0, positions[one]))
         command = f"taskmesh retry {self._run.assigned.task_id} --from-step {shlex.quote(first)}"
-        remedy = f"To repeat the first failed step and all later ones, run `{command}`"
+        remedy = f"To repeat all steps since the first failure, run `{command}`"
         self._run.diverge(
             f"the retried steps have added a call of {name!r}, which may take the record of "
             f"another item. {self._safe_remedy(remedy, first)}. "

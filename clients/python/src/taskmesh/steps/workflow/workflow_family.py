@@ -251,17 +251,28 @@ class WorkflowFamily(Family[Site]):
                 self._run, self._log, self._record, self._list, self._waits, descendants
             )
             self._identify(wait.label)
+            caller = self._steps.scopes.top.callers.current()
+            self._steps.reruns.on_unique_call(SUBMISSION, wait.label, None, caller)
             tally = wait.settled(self._last_commit)
         return wait, tally, wait.stored.position if tally and wait.stored else None
 
     def _children_of(self, wait: ChildWait, tally: Tally) -> Children:
+        reruns = self._steps.reruns
+
         async def page(cursor: str) -> Page[TaskResult]:
             tasks, cursor = await wait.page(tally, cursor)
+            with self._run.lock:
+                for task in tasks if reruns.has_any else ():
+                    if task.id in wait.failed_before:
+                        reruns.on_result(wait.label, json.dumps(task.id))
+                        reruns.on_result(wait.label, task.result)
             return map(self._result_of, tasks), cursor
 
         if tally.counts.completed < tally.counts.total:
             self._must_commit = True
             self._steps.tries.recent.clear()
+            with self._run.lock:
+                reruns.on_failed_children(wait.label, self._steps.scopes.top.callers.current())
         return Children(tally.counts, Listing(self._run, page, limit=tally.counts.total))
 
     # The remaining methods run in the background loop.

@@ -508,7 +508,8 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         if will_retry:
             return
         self._blamed = [] if self._run.fatal_error else self.tries.blamed_for(error)
-        self.reruns.store({first_generation(one.step) for one in self._blamed})
+        if not self._run.fatal_error:
+            self.reruns.store({first_generation(one.step) for one in self._blamed})
         command = f"taskmesh retry {self._run.assigned.task_id}"
         for final in self._blamed[:MAX_LOGGED_STEPS]:
             logger.warning(
