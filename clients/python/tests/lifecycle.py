@@ -78,7 +78,7 @@ class Lifecycle(Simulation):
         self.before_run: Callable[[], object] = bool
         #: Receives the status and error of a failed task, and returns "retry", "failed" or "".
         self.operator: Callable[[str, Any], str] = lambda *_: ""
-        self._attempt = 1
+        self._attempt, self._fence = 1, 0
         #: The status and error that the active rollback ends with.
         self._rollback: tuple[str, Any] | None = None
 
@@ -99,7 +99,7 @@ class Lifecycle(Simulation):
 
     async def _run_once(self, task: Any) -> dict[str, Any]:
         mesh, started_at = self.mesh, self.clock.now
-        mesh.fence += 1
+        self._fence = mesh.fence = mesh.fence + 1
         mesh._now_ms = math.floor(started_at * 1000)
         assigned = TaskToRun(task_id="test", fence=mesh.fence, resumed=bool(self.runs))
         assigned.attempt, assigned.max_attempts, assigned.created_at_ms = self._attempt, 10, 1
@@ -133,6 +133,8 @@ class Lifecycle(Simulation):
 
     def _ending_of(self, outcome: dict[str, Any]) -> tuple[str, Any] | None:
         mesh, failure = self.mesh, outcome.get("failure")
+        if failure:
+            mesh.add_failure(self._fence, self._attempt)
         if "lost" in outcome or (failure and failure.retryable and self._attempt < 10):
             self._attempt += 1
         elif "suspended" not in outcome:

@@ -4,6 +4,7 @@ import asyncio
 import itertools
 import shlex
 import sqlite3
+import sys
 import threading
 import time
 from contextlib import closing, suppress
@@ -22,9 +23,11 @@ from taskmesh import (
     Step,
     Submission,
     UndoFailedError,
+    Worker,
     current_task,
 )
 from taskmesh.testing import FakeContext, TemporaryMesh
+from taskmesh.worker.attempt import failure
 
 
 def roll_back(task: Any) -> FakeContext:
@@ -416,3 +419,34 @@ def test_a_final_error_in_the_replay_does_not_prevent_the_reached_undos() -> Non
     with pytest.raises(UndoFailedError, match="did not reach step 'charge'"):
         FakeContext().run(App().workflow(order))
     assert undone == [0]
+
+
+@pytest.mark.parametrize("problem", ["holds a value", "was interrupted"])
+def test_only_a_retry_acknowledges_a_problem(
+    taskmesh_mesh: TemporaryMesh, monkeypatch: pytest.MonkeyPatch, problem: str
+) -> None:
+    app, numbers, report = App(), itertools.count(1), Worker._report_outcome
+    crashes = [{"failure": failure("ProcessExited", "")}, {"handed_back": "crash"}]
+
+    def lose_report(worker: Worker, attempt: Any, outcome: Any) -> None:
+        report(worker, attempt, crashes.pop() if crashes and problem in str(outcome) else outcome)
+
+    monkeypatch.setattr(Worker, "_report_outcome", lose_report)
+    monkeypatch.setattr("taskmesh.steps.workflow.undos.UNDOABLE_GRACE_SECONDS", 0.001)
+
+    @app.workflow(backoff=Backoff(0.001))
+    def order() -> None:
+        ctx = current_task()
+        id = ctx.step(Step("reserve", undo=str), lambda: f"R{next(numbers)}")
+        if problem == "was interrupted":
+            with suppress(SystemExit):
+                ctx.step(Step("charge", undo=str), sys.exit)
+        ctx.step("label", str, id)
+        raise NonRetryableError("lost")
+
+    with taskmesh_mesh.run(app):
+        (handle := order.submit()).wait(30)
+        problem == "holds a value" and handle.retry()
+        assert problem in handle.wait(30).error and not crashes
+        handle.retry()
+        assert handle.wait(30).error.endswith("lost")

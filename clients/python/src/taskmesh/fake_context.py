@@ -23,6 +23,7 @@ from .gen.task_family_pb2 import (
     ListTaskResultsResponse,
     RelatedResult,
 )
+from .gen.task_pb2 import ATTEMPT_OUTCOME_FAILED, AttemptRecord
 from .gen.task_service_pb2 import (
     GetTaskRequest,
     GetTaskResponse,
@@ -209,6 +210,7 @@ class FakeContext:
             if run.suspension is None:
                 raise
         except Exception as error:
+            self._mesh.add_failure(assigned.fence, assigned.attempt)
             is_final = not (current.will_retry(error) or isinstance(error, ReplayDivergedError))
             if self._rollback_cause or not is_final or not self._mesh.has_undos:
                 raise
@@ -240,6 +242,7 @@ class MemoryMesh(Connection):
         self._descendants = [
             _related(f"descendant-{number}", "", one) for number, one in enumerate(descendants, 1)
         ]
+        self._history: list[AttemptRecord] = []
         self._outcomes = iter(children)
         self._children: dict[str, RelatedResult] = {}
         self._child_data: dict[str, str] = {}
@@ -260,6 +263,12 @@ class MemoryMesh(Connection):
     def mark(self, prefix: str, index: int) -> None:
         """Adds one of the mesh's own markers."""
         self.add(pb.STEP_KIND_RUN, f"{prefix}{index}", "").fence = index
+
+    def add_failure(self, fence: int, attempt: int) -> None:
+        """Only the latest one is kept."""
+        self._history = [
+            AttemptRecord(fence=fence, attempt=attempt, outcome=ATTEMPT_OUTCOME_FAILED)
+        ]
 
     def resume(self, suspension: pb.Suspension) -> None:
         """Advances the clock to the end of the earliest wait."""
@@ -325,7 +334,9 @@ class MemoryMesh(Connection):
             return pb.ListTaskStepsResponse(steps=self.steps.values())
         if isinstance(request, GetTaskRequest):
             if request.id == TASK_ID:
-                return GetTaskResponse(task={"id": TASK_ID, "started_at_ms": self._now_ms})
+                return GetTaskResponse(
+                    task={"id": TASK_ID, "started_at_ms": self._now_ms, "history": self._history}
+                )
             if request.id not in self._children:
                 raise RefusedError("not_found", f"task {request.id} does not exist")
             child = {field.name: value for field, value in self._children[request.id].ListFields()}

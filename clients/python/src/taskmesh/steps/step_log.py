@@ -21,6 +21,7 @@ from ..gen.steps_pb2 import (
     StepKind,
     StepWrite,
 )
+from ..gen.task_pb2 import Task
 from ..gen.task_service_pb2 import GetTaskRequest
 from ..transport.mesh import UPGRADE
 from .run import Run
@@ -273,14 +274,15 @@ class StepLog:
     async def _read(self) -> None:
         steps = await self.fetch() if self._run.assigned.resumed else []
         if any(s.status == STEP_STATUS_WAITING and s.name.startswith(TIMER_PREFIX) for s in steps):
-            self.assigned_at_ms = self.newest_at_ms = await self._fetch_start()
+            self.assigned_at_ms = self.newest_at_ms = (await self.fetch_task()).started_at_ms
         self._index(steps)
 
-    async def _fetch_start(self) -> int:
+    async def fetch_task(self) -> Task:
         run = self._run
         request = GetTaskRequest(id=run.assigned.task_id, min_index=run.assigned.fence)
         read = partial(run.connection.read, lambda node: node.tasks.GetTask, request)
-        return int((await run.retrying(read)).task.started_at_ms)
+        task: Task = (await run.retrying(read)).task
+        return task
 
     def _index(self, steps: list[Step]) -> None:
         for position, step in enumerate(steps):

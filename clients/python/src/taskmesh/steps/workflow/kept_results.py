@@ -14,13 +14,12 @@ from typing import Any, NamedTuple
 
 from ...errors import StaleResultError
 from ..run import Run
-from ..step_log import RESERVED_PREFIX, StepLog, Stored, Write
+from ..step_log import StepLog, Stored, Write
 from .fingerprints import inputs_of
 from .notices import Notices
+from .reports import Reports
 from .undo_record import UndoRecord, first_generation
 
-#: The task has stopped for a stale result, so an operator's retry accepts all of them.
-STALE_MARKER = f"{RESERVED_PREFIX}stale"
 WORD, DIGIT = re.compile(r"[A-Za-z0-9]+"), re.compile(r"[0-9]")
 
 
@@ -57,8 +56,11 @@ class IdIndex:
 class KeptResults:
     """Hold the run's lock."""
 
-    def __init__(self, run: Run, log: StepLog, record: UndoRecord, notices: Notices) -> None:
+    def __init__(
+        self, run: Run, log: StepLog, record: UndoRecord, notices: Notices, reports: Reports
+    ) -> None:
         self._run, self._log, self._record, self._notices = run, log, record, notices
+        self._reports = reports
         #: By the stored name of a step that runs again: its undone generations.
         self._redone: dict[str, list[str]] = {}
         self._changed: list[Undone] = []
@@ -118,8 +120,8 @@ class KeptResults:
         return {self._run.assigned.task_id, *_leaves(_parsed(self._run.assigned.data))}
 
     def _require_accepted(self, subject: str, source: str, start: str) -> None:
-        if not self._log.has(STALE_MARKER):
-            self._log.mark(STALE_MARKER)
+        """An operator's retry accepts all stale results."""
+        if self._reports.must_report("stale"):
             self._stop(subject, source, start, can_keep=True)
 
     def _stop(self, subject: str, source: str, start: str, can_keep: bool) -> None:

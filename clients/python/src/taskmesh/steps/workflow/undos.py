@@ -16,14 +16,13 @@ from ...gen.steps_pb2 import STEP_KIND_EVENT, STEP_STATUS_WAITING, Suspension
 from ...task_info import seconds_of
 from ..run import UNDOABLE_GRACE_SECONDS, Run
 from ..step_function import awaited
-from ..step_log import RESERVED_PREFIX, StepLog
+from ..step_log import StepLog
 from ..step_options import Step
 from ..step_values import step_result
+from .reports import Reports
 from .tries import Tries
 from .undo_record import LATE_PREFIX, UndoRecord, undo_name
 
-#: The task has died because of this interrupted try, so an operator's retry acknowledges it.
-REPORTED_PREFIX = f"{RESERVED_PREFIX}interrupted:"
 MAX_LISTED_PROBLEMS = 10
 #: The mesh limits the waits of a suspension.
 MAX_LATE_WAITS = 500
@@ -36,6 +35,7 @@ LAST_ATTEMPT_SHARE = 0.85
 class StepRunner(Protocol):
     log: StepLog
     tries: Tries
+    reports: Reports
 
     def on_rolled_back(self) -> None: ...
     def run_undo(self, step: Step, function: Callable[[], Any]) -> None: ...
@@ -167,9 +167,7 @@ class Undos:
                 "or guard an added step with ctx.patched"
             )
         for name, id in self._record.interrupted().items():
-            # Only a retry starts at attempt 1 again. A worker may have died before its report.
-            if not self._log.has(REPORTED_PREFIX + id) or run.assigned.attempt > 1:
-                self._log.append_marker(REPORTED_PREFIX + id)
+            if self._steps.reports.must_report(id):
                 problems.append(
                     f"step {name!r} was interrupted and may have taken effect, so check it"
                 )
