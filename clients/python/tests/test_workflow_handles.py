@@ -1,6 +1,7 @@
 """A workflow that waits for the handle of its child keeps its slot, except in a deadlock."""
 
 import asyncio
+import threading
 from typing import Any
 
 import pytest
@@ -71,3 +72,24 @@ def test_only_a_deadlock_replays_a_parent(
         app.queues.pause("paused-children")
         parent.submit().result(30)
     assert len(runs) == expected_runs
+
+
+def test_a_step_keeps_its_slot_and_another_parent_gives_way(
+    taskmesh_mesh: TemporaryMesh, caplog: pytest.LogCaptureFixture
+) -> None:
+    app, effects, started = App(), [], threading.Barrier(2)
+    child = app.task(name="child")(lambda: 1)
+
+    def charge() -> int:
+        effects.append("charge")
+        return child.submit().result()
+
+    @app.workflow
+    def parent(is_in_step: bool) -> int:
+        current_task().step("start", started.wait, 10)
+        return current_task().step("charge", charge) if is_in_step else child.submit().result()
+
+    with taskmesh_mesh.run(app, concurrency=2):
+        assert [one.result(20) for one in (parent.submit(True), parent.submit(False))] == [1, 1]
+    assert effects == ["charge"]
+    assert caplog.text.count("cannot be suspended inside step 'charge'") == 1

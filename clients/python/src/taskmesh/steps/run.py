@@ -119,6 +119,8 @@ class Run:
         self.stray_jobs: dict[threading.Event, str] = {}
         #: The children whose handles a workflow waits for, by a future that reports a deadlock.
         self.handle_waits: dict[futures.Future[None], str] = {}
+        #: For each such wait inside a step: the outermost step.
+        self.waiting_steps: list[Scope] = []
         #: The task of an `async def` handler.
         self.owner: asyncio.Task[Any] | None = None
         #: Whether the mesh has rejected the attempt's fence, or the task is being handed back.
@@ -187,7 +189,9 @@ class Run:
     @property
     def awaited_child(self) -> str:
         """The ID of a child whose handle blocks the run. It is empty if there is none."""
-        return "" if self.is_working else next(iter(self.handle_waits.copy().values()), "")
+        steps = {one.outermost for one in self.open_steps.copy()}
+        is_busy = steps.difference(self.waiting_steps) if steps else self.is_working
+        return "" if is_busy else next(iter(self.handle_waits.copy().values()), "")
 
     def on_deadlock(self) -> None:
         with suppress(KeyError):

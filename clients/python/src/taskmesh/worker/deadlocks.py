@@ -32,13 +32,15 @@ class Deadlocks:
 
     async def parents_to_suspend(self) -> AsyncIterator[Attempt]:
         found_at = -math.inf
+        #: Parents that wait inside steps stay blocked.
+        notified: dict[Attempt, str] = {}
         while True:
             has_backlog = time.monotonic() - found_at < DEADLOCK_SECONDS
             await asyncio.sleep(BACKLOG_SECONDS if has_backlog else CHECK_SECONDS)
-            if blocked := await self._blocked():
+            if (blocked := await self._blocked()) and blocked != notified:
                 await asyncio.sleep(BACKLOG_SECONDS if has_backlog else DEADLOCK_SECONDS)
                 if blocked == await self._blocked():
-                    found_at = time.monotonic()
+                    found_at, notified = time.monotonic(), blocked
                     for attempt in blocked:
                         yield attempt
 

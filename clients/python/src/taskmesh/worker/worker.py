@@ -327,11 +327,6 @@ class Worker:
     async def _break_deadlocks(self) -> None:
         deadlocks = Deadlocks(self._app, self._slots, self._registration)
         async for attempt in deadlocks.parents_to_suspend():
-            logger.warning(
-                "every slot waits for a child, so task %s is suspended and will be replayed; "
-                "use invoke instead of result()",
-                attempt.assigned.task_id,
-            )
             if link := attempt.current._link:
                 link.run.on_deadlock()
             elif self._pool is not None:

@@ -1,13 +1,15 @@
 """A workflow's wait for the handle of its child.
 
 A replay repeats the I/O outside steps, so the wait keeps its slot and stores nothing, unless the
-worker reports a deadlock.
+worker reports a deadlock. Inside a step it always keeps the slot: a replay would repeat the effects
+of that step, although another worker may still start the child.
 """
 
 from __future__ import annotations
 
 import asyncio
 import itertools
+import logging
 import math
 import time
 from collections.abc import Awaitable, Callable, Coroutine
@@ -18,13 +20,15 @@ from typing import Any
 from ...errors import TimedOutError
 from ...gen.steps_pb2 import STEP_KIND_SLEEP, STEP_STATUS_WAITING
 from ...gen.task_pb2 import Task
-from ..run import Run
+from ..run import Run, Scope, step_scope
 from ..step_log import RESERVED_PREFIX
 from ..step_options import MAX_WAIT_MS
 from ..suspender import OpenWait, ReadSteps
 from .child_waits import FINISHED
 from .invocations import child_suspension
 from .workflow_steps import LIMIT_PREFIX, WorkflowSteps
+
+logger = logging.getLogger("taskmesh")
 
 #: The handler has received the timeout of a suspended wait, so the next wait starts a new one.
 TIMED_OUT_PREFIX = f"{RESERVED_PREFIX}timed-out:"
@@ -51,6 +55,8 @@ class HandleWait:
 
     def run(self, poll: Poll) -> Task:
         steps, background = self._steps, self._run.connection.background
+        if scope := step_scope.get():
+            return background.run(self._wait_in_step(poll, scope))
         if child := background.run(self._wait_in_slot(poll)):
             return child
         if not self._is_overdue():
@@ -61,6 +67,8 @@ class HandleWait:
 
     async def arun(self, poll: Poll) -> Task:
         steps, background = self._steps, self._run.connection.background
+        if scope := step_scope.get():
+            return await background.arun(self._wait_in_step(poll, scope))
         if child := await background.arun(self._wait_in_slot(poll)):
             return child
         await steps.aload()
@@ -92,19 +100,52 @@ class HandleWait:
         """Returns None if the wait must give up its slot."""
         if self._limit or self._steps.rollback:
             return await poll(None) if await self._has_finished() else None
-        polling, deadlock = asyncio.create_task(poll(self._seconds)), Future[Any]()
-        self._run.handle_waits[deadlock] = self._id
+        polling, task_id = asyncio.create_task(poll(self._seconds)), self._run.assigned.task_id
+        try:
+            # The end of a shared child would not wake this task.
+            if (
+                await self._is_deadlocked(polling)
+                and (await self._get(self._id)).parent == task_id
+                and not polling.done()
+            ):
+                logger.warning(
+                    "every slot waits for a child, so task %s is suspended and will be replayed; "
+                    "use invoke instead of result()",
+                    task_id,
+                )
+                return None
+            return await polling
+        finally:
+            polling.cancel()
+
+    async def _wait_in_step(self, poll: Poll, scope: Scope) -> Task:
+        polling = asyncio.create_task(poll(self._seconds))
+        self._run.waiting_steps.append(scope.outermost)
+        try:
+            if await self._is_deadlocked(polling):
+                logger.warning(
+                    "every slot waits for a child, and task %s cannot be suspended inside step %r; "
+                    "start another worker, and use invoke outside the step instead of result()",
+                    self._run.assigned.task_id,
+                    scope.step,
+                )
+            while not polling.done():
+                await self._is_deadlocked(polling)  # Other parents can still give way.
+            return polling.result()
+        finally:
+            self._run.waiting_steps.remove(scope.outermost)
+            polling.cancel()
+
+    async def _is_deadlocked(self, polling: asyncio.Task[Task]) -> bool:
+        """Shows the worker the wait, until it ends or the worker reports a deadlock."""
+        self._run.handle_waits[deadlock := Future[Any]()] = self._id
         try:
             await asyncio.wait(
                 [polling, asyncio.wrap_future(deadlock)], return_when=asyncio.FIRST_COMPLETED
             )
-            # The end of a shared child would not wake this task.
-            if polling.done() or (await self._get(self._id)).parent != self._run.assigned.task_id:
-                return await polling
-            return polling.result() if polling.done() else None
+            return not polling.done()
         finally:
             self._run.handle_waits.pop(deadlock, None)
-            polling.cancel()
 
     async def _has_finished(self) -> bool:
         return (await self._get(self._id, linearizable=True)).status in FINISHED

@@ -225,8 +225,8 @@ class WorkflowFamily(Family[Site]):
             return self._restored(type, id, await steps.adeliver(outcome, call))
 
     def handle_wait(self, id: str, seconds: float | None) -> HandleWait | None:
-        """None if the caller cannot be suspended for this task."""
-        if id not in self._record.ids or step_scope.get() or self._run.ended.is_set():
+        """None unless the task is a child of this run."""
+        if id not in self._record.ids or self._run.ended.is_set():
             return None
         return HandleWait(self._run, self._steps, self._get, id, seconds)
 
