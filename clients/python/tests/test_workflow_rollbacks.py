@@ -450,3 +450,49 @@ def test_only_a_retry_acknowledges_a_problem(
         assert problem in handle.wait(30).error and not crashes
         handle.retry()
         assert handle.wait(30).error.endswith("lost")
+
+
+@pytest.mark.parametrize("style", ["def", "async def", "blocked loop", "never released"])
+def test_an_undo_does_not_wait_forever_for_a_hidden_limiter(
+    taskmesh_mesh: TemporaryMesh, monkeypatch: pytest.MonkeyPatch, style: str
+) -> None:
+    monkeypatch.setattr("taskmesh.steps.workflow.rollback.STALL_SECONDS", 0.02)
+    monkeypatch.setattr("taskmesh.steps.workflow.time_limit.UNDO_SECONDS", 0.05)
+    app, client, free = App(), StringIO(), threading.Event()
+
+    def refund(_: int) -> None:
+        style == "never released" or client.flush()
+        free.wait(30)
+
+    async def arefund(result: int) -> None:
+        await asyncio.to_thread(refund, result)
+
+    def blocking() -> None:
+        free.clear()
+        try:
+            current_task().step(Step("charge", undo=refund), int)
+            raise NonRetryableError("lost")
+        finally:
+            style == "never released" or free.set()
+
+    async def asynchronous() -> None:
+        free.clear()
+        try:
+            undo = refund if style == "blocked loop" else arefund
+            await current_task().astep(Step("charge", undo=undo), int)
+            raise NonRetryableError("lost")
+        finally:
+            free.set()
+
+    order = app.workflow(blocking if style in ("def", "never released") else asynchronous)
+    with taskmesh_mesh.run(app):
+        try:
+            info = (handle := order.submit()).wait(10)
+        finally:
+            free.set()
+        assert info.error.startswith("UndoFailedError: the undo of step 'charge' did not finish")
+        assert info.rollback.state == "failed"
+        if style != "never released":
+            monkeypatch.setattr("taskmesh.steps.workflow.time_limit.UNDO_SECONDS", 30)
+            handle.retry()
+            assert handle.wait(10).rollback.state == "finished"

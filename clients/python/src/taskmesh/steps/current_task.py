@@ -91,7 +91,7 @@ class CurrentTask:
         self._timeout: TimeoutError | None = None
         #: Reported by the pool process that runs the task.
         self._has_process_waited = self._has_process_reset_attempts = False
-        self._child_awaited_by_process = ""
+        self._child_awaited_by_process = self._hung_rollback_of_process = ""
         self._retry_on: tuple[type[BaseException], ...] | None = None
 
     def __getstate__(self) -> dict[str, Any]:
@@ -145,6 +145,10 @@ class CurrentTask:
     @property
     def _awaited_child(self) -> str:
         return self._link.run.awaited_child if self._link else self._child_awaited_by_process
+
+    @property
+    def _hung_rollback(self) -> str:
+        return self._link.run.hung_rollback if self._link else self._hung_rollback_of_process
 
     def _take_progress(self) -> Progress | None:
         return self._unsent_progress.pop() if self._unsent_progress else None

@@ -115,6 +115,8 @@ class Run:
         self.suspension: Suspension | None = None
         #: Once set, the attempt ends with it, whatever the handler returns or raises.
         self.fatal_error: BaseException | None = None
+        #: Once set, the worker fails the rollback with this message, without awaiting the handler.
+        self.hung_rollback = ""
         #: The type of an independent task that a thread has submitted, by the event of its exit.
         self.stray_jobs: dict[threading.Event, str] = {}
         #: The children whose handles a workflow waits for, by a future that reports a deadlock.

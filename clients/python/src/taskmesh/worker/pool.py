@@ -64,6 +64,7 @@ class Child:
             attempt.current._has_process_waited = state.has_waited_for_memory
             attempt.current._has_process_reset_attempts = state.resets_attempts
             attempt.current._child_awaited_by_process = state.awaited_child
+            attempt.current._hung_rollback_of_process = state.hung_rollback
             self._is_in_undoable_step = state.is_in_undoable_step and outcome is None
             if self._kill_timer and not self._is_in_undoable_step:
                 self.kill()

@@ -50,6 +50,7 @@ class RunState(NamedTuple):
     resets_attempts: bool = False
     is_in_undoable_step: bool = False
     awaited_child: str = ""
+    hung_rollback: str = ""
 
 
 @dataclass(frozen=True)
@@ -206,6 +207,7 @@ class Updates:
             current._resets_attempts,
             is_undoable,
             current._awaited_child,
+            current._hung_rollback,
         )
         if lines or state != self._state or progress is not None or outcome is not None:
             self._state = state

@@ -340,6 +340,7 @@ class Worker:
             now = time.monotonic()
             self._check_lease()
             self._checked_at = now
+            self._fail_hung_rollbacks()
             reason = (has_coroutines and self._coroutines.check()) or self._threads.check()
             reason = reason[:MAX_STUCK_CHARACTERS]
             if reason != self._registration.stuck:
@@ -633,6 +634,15 @@ class Worker:
             else:
                 self._report(attempt.create_report(**outcome))
             self._start_waiting()
+
+    def _fail_hung_rollbacks(self) -> None:
+        for attempt in [one for one in self._attempts.values() if one.current._hung_rollback]:
+            if self._is_running(attempt) and attempt.outcome is None:
+                self._abandon(attempt)
+                name, message = "UndoFailedError", attempt.current._hung_rollback
+                outcome = failed_outside_handler(attempt.assigned, name, message, retryable=False)
+                self._report(attempt.create_report(**outcome))
+                self._start_waiting()
 
     def _stop_late_handler(self, attempt: Attempt) -> Outcome:
         if attempt.current._has_waited_for_memory:

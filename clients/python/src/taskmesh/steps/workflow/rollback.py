@@ -28,6 +28,7 @@ from ..suspender import GRACE_SECONDS, IO_GRACE_SECONDS
 from .held_locks import Plan, clients_of, has_method, plan_for
 from .scopes import Scopes
 from .skips import Skips
+from .time_limit import TimeLimit
 from .undos import Undos
 
 POLL_SECONDS = 0.02
@@ -53,6 +54,7 @@ class Rollback:
         self._run, self._replay, self._scopes = run, replay, scopes
         self._is_retryable = is_retryable
         self._log, self.undos, self.skips = log, undos, Skips(run, log, undos)
+        self._limit = TimeLimit(run, log)
         self._plan: Plan | None = None
         #: That of a blocking handler, from before it was unwound.
         self._context = Context()
@@ -68,16 +70,21 @@ class Rollback:
     def run(self, handler: Callable[[], Any]) -> NoReturn:
         self._context = copy_context()
         self.undos.wait_for_late_outcomes()
+        self._limit.on_replay()
         try:
-            if self.undos.missing:
-                handler()
-        except (Exception, asyncio.CancelledError) as error:
-            self._on_error(error)
-        self._context.copy().run(self._undo_blocking)
-        raise Interrupted(REASON)
+            try:
+                if self.undos.missing:
+                    handler()
+            except (Exception, asyncio.CancelledError) as error:
+                self._on_error(error)
+            self._context.copy().run(self._undo_blocking)
+            raise Interrupted(REASON)
+        finally:
+            self._limit.cancel()
 
     async def arun(self, handler: Callable[[], Awaitable[Any]]) -> NoReturn:
         self.undos.wait_for_late_outcomes()
+        self._limit.on_replay()
         try:
             try:
                 if self.undos.missing:
@@ -90,6 +97,7 @@ class Rollback:
             await self._supervise()
             raise Interrupted(REASON)
         finally:
+            self._limit.cancel()
             self._release()
             if self._supervisor:
                 self._supervisor.cancel()
@@ -120,6 +128,8 @@ class Rollback:
         """After a stall, another run opens the handler's clients again."""
         if self._has_stalled or self.undos.needs_new_run():
             self._run.suspend(Suspension(snooze_ms=0))
+        if current := self.undos.current:
+            self._limit.on_undo(current[0])
 
     async def postpone_error(self, handled_at: int) -> None:
         """A step's error may cancel other branches, so they first reach their earlier steps."""
@@ -152,6 +162,12 @@ class Rollback:
             self._run.abort(self._error)
         self.skips.replay_if_needed()
 
+    def _plan_for(self, clients: dict[int, Any], stack: Iterator[FrameType]) -> Plan:
+        """A hang shows that the handler may hold more than it appears to."""
+        return (
+            Plan.WATCH if clients and self._limit.has_expired_before else plan_for(clients, stack)
+        )
+
     def _pause_blocking(self) -> None:
         """Returns when the caller must unwind."""
 
@@ -163,7 +179,7 @@ class Rollback:
             if self._plan is None:
                 if threading.current_thread() is self._run.thread:
                     self._context = copy_context()
-                self._plan = plan_for(clients_of(self.undos.functions), _stacks_of(self._run))
+                self._plan = self._plan_for(clients_of(self.undos.functions), _stacks_of(self._run))
                 if self._plan is Plan.WATCH:
                     target = self._context.copy().run
                     threading.Thread(None, target, "taskmesh-undo", [undo], daemon=True).start()
@@ -176,11 +192,11 @@ class Rollback:
     def _is_stalled(self) -> bool:
         with self._run.lock:
             if not self._has_stalled and (current := self.undos.current):
-                prefix = f"{STALLED_PREFIX}{digest(current[0])}:"
+                prefix = f"{STALLED_PREFIX}{digest(current[0].name)}:"
                 seconds = STALL_SECONDS * STALL_FACTOR ** len(self._log.with_prefix(prefix))
                 if time.monotonic() >= self._run.time_limit(current[1], seconds):
                     self._has_stalled = True
-                    self._log.append_json(prefix, current[0])
+                    self._log.append_json(prefix, current[0].name)
             return self._has_stalled
 
     async def _unwind(self) -> None:
@@ -215,12 +231,13 @@ class Rollback:
             self._require_collected()
             clients = clients_of(self.undos.functions)
             frames = (one for task in self._run.branches.tasks for one in frames_of(task))
-            plan = plan_for(clients, frames)
+            plan = self._plan_for(clients, frames)
             if plan is Plan.UNWIND:
                 await self._unwind()
                 if self._run.owner is None:
                     return  # The handler closes its own loop, and `run` continues.
             needs_loop = any(has_method(one, "aclose", "__aexit__") for one in clients.values())
+            needs_loop &= not self._limit.has_expired_before
             undoing = asyncio.create_task(self.undos.arun(plan is Plan.WATCH and not needs_loop))
             while not (await asyncio.wait([undoing], timeout=POLL_SECONDS))[0]:
                 may_wait = plan is Plan.WATCH or awaits_lock(self._scopes.latest_branch)

@@ -54,7 +54,7 @@ class Undos:
         #: What has kept the replay from the missing steps, if that is known.
         self.obstacles: dict[str, None] = {}
         #: The step that is being undone, and since when.
-        self.current: tuple[str, float] | None = None
+        self.current: tuple[Step, float] | None = None
 
     def collect(self, step: Step, annotation: Any) -> None:
         has_result = step.name in self.missing or self._log.has(step.name)
@@ -147,7 +147,7 @@ class Undos:
 
     @contextmanager
     def _undoing(self, name: str) -> Iterator[None]:
-        self.current = name, time.monotonic()
+        self.current = self._collected[name][0], time.monotonic()
         try:
             yield
         except Exception as error:
