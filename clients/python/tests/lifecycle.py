@@ -78,7 +78,7 @@ class Lifecycle(Simulation):
         self.before_run: Callable[[], object] = bool
         #: Receives the status and error of a failed task, and returns "retry", "failed" or "".
         self.operator: Callable[[str, Any], str] = lambda *_: ""
-        self._attempt, self._fence = 1, 0
+        self._attempt = 1
         #: The status and error that the active rollback ends with.
         self._rollback: tuple[str, Any] | None = None
 
@@ -93,13 +93,15 @@ class Lifecycle(Simulation):
                 self._attempt = 1
                 if not (action := self.operator(*ending)):
                     return ending
-                if action == "failed" and self._rollback is None and self.mesh.steps:
+                if self._rollback:
+                    self.mesh.mark("taskmesh:continued:", self.mesh.fence)
+                elif action == "failed" and self.mesh.steps:
                     self.mesh.mark("taskmesh:rerun:", self.mesh.fence)
         raise AssertionError("the task does not finish")
 
     async def _run_once(self, task: Any) -> dict[str, Any]:
         mesh, started_at = self.mesh, self.clock.now
-        self._fence = mesh.fence = mesh.fence + 1
+        mesh.fence += 1
         mesh._now_ms = math.floor(started_at * 1000)
         assigned = TaskToRun(task_id="test", fence=mesh.fence, resumed=bool(self.runs))
         assigned.attempt, assigned.max_attempts, assigned.created_at_ms = self._attempt, 10, 1
@@ -133,8 +135,6 @@ class Lifecycle(Simulation):
 
     def _ending_of(self, outcome: dict[str, Any]) -> tuple[str, Any] | None:
         mesh, failure = self.mesh, outcome.get("failure")
-        if failure:
-            mesh.add_failure(self._fence, self._attempt)
         if "lost" in outcome or (failure and failure.retryable and self._attempt < 10):
             self._attempt += 1
         elif "suspended" not in outcome:

@@ -23,7 +23,6 @@ from .gen.task_family_pb2 import (
     ListTaskResultsResponse,
     RelatedResult,
 )
-from .gen.task_pb2 import ATTEMPT_OUTCOME_FAILED, AttemptRecord
 from .gen.task_service_pb2 import (
     GetTaskRequest,
     GetTaskResponse,
@@ -35,7 +34,12 @@ from .steps.progress import Progress
 from .steps.step_log import NOTICE_PREFIX, RESERVED_PREFIX, REVISIT_PREFIX, TIMER_PREFIX
 from .steps.step_values import step_json, step_result
 from .steps.workflow.notices import MESSAGES
-from .steps.workflow.undo_record import ROLLBACK_PREFIX, ROLLED_BACK_PREFIX, UNDOABLE_PREFIX
+from .steps.workflow.undo_record import (
+    CONTINUED_PREFIX,
+    ROLLBACK_PREFIX,
+    ROLLED_BACK_PREFIX,
+    UNDOABLE_PREFIX,
+)
 from .transport.channel import Channels
 from .transport.connection import Connection
 from .transport.forks import PerProcess
@@ -176,6 +180,8 @@ class FakeContext:
         self._assigned.queue = task.options.get("queue") or "default"
         declared = task.options.get("max_attempts") if task._step_defaults else None
         self._assigned.max_attempts = self._max_attempts or declared or DEFAULT_MAX_ATTEMPTS
+        if self._rollback_cause:
+            self._mesh.mark(CONTINUED_PREFIX, self._assigned.fence)
         known = len(self.notices)
         saved = app._connection, app._client_chain
         app._connection = PerProcess(lambda: self._mesh)
@@ -210,7 +216,6 @@ class FakeContext:
             if run.suspension is None:
                 raise
         except Exception as error:
-            self._mesh.add_failure(assigned.fence, assigned.attempt)
             is_final = not (current.will_retry(error) or isinstance(error, ReplayDivergedError))
             if self._rollback_cause or not is_final or not self._mesh.has_undos:
                 raise
@@ -242,7 +247,6 @@ class MemoryMesh(Connection):
         self._descendants = [
             _related(f"descendant-{number}", "", one) for number, one in enumerate(descendants, 1)
         ]
-        self._history: list[AttemptRecord] = []
         self._outcomes = iter(children)
         self._children: dict[str, RelatedResult] = {}
         self._child_data: dict[str, str] = {}
@@ -263,12 +267,6 @@ class MemoryMesh(Connection):
     def mark(self, prefix: str, index: int) -> None:
         """Adds one of the mesh's own markers."""
         self.add(pb.STEP_KIND_RUN, f"{prefix}{index}", "").fence = index
-
-    def add_failure(self, fence: int, attempt: int) -> None:
-        """Only the latest one is kept."""
-        self._history = [
-            AttemptRecord(fence=fence, attempt=attempt, outcome=ATTEMPT_OUTCOME_FAILED)
-        ]
 
     def resume(self, suspension: pb.Suspension) -> None:
         """Advances the clock to the end of the earliest wait."""
@@ -334,9 +332,7 @@ class MemoryMesh(Connection):
             return pb.ListTaskStepsResponse(steps=self.steps.values())
         if isinstance(request, GetTaskRequest):
             if request.id == TASK_ID:
-                return GetTaskResponse(
-                    task={"id": TASK_ID, "started_at_ms": self._now_ms, "history": self._history}
-                )
+                return GetTaskResponse(task={"id": TASK_ID, "started_at_ms": self._now_ms})
             if request.id not in self._children:
                 raise RefusedError("not_found", f"task {request.id} does not exist")
             child = {field.name: value for field, value in self._children[request.id].ListFields()}

@@ -21,7 +21,6 @@ from ..gen.steps_pb2 import (
     StepKind,
     StepWrite,
 )
-from ..gen.task_pb2 import Task
 from ..gen.task_service_pb2 import GetTaskRequest
 from ..transport.mesh import UPGRADE
 from .run import Run
@@ -125,6 +124,10 @@ class StepLog:
     def position_of(self, name: str) -> int:
         stored = self._stored.get((STEP_KIND_RUN, name))
         return stored.position if stored else -1
+
+    def precedes(self, marker: str, prefix: str) -> bool:
+        """Whether the marker exists, and one with this prefix follows it."""
+        return 0 <= self.position_of(marker) < self.last_position(prefix)
 
     def unreached_after(self, position: float) -> list[Stored]:
         """The later steps and waits that the handler has not reached, in order."""
@@ -274,15 +277,14 @@ class StepLog:
     async def _read(self) -> None:
         steps = await self.fetch() if self._run.assigned.resumed else []
         if any(s.status == STEP_STATUS_WAITING and s.name.startswith(TIMER_PREFIX) for s in steps):
-            self.assigned_at_ms = self.newest_at_ms = (await self.fetch_task()).started_at_ms
+            self.assigned_at_ms = self.newest_at_ms = await self._fetch_start()
         self._index(steps)
 
-    async def fetch_task(self) -> Task:
+    async def _fetch_start(self) -> int:
         run = self._run
         request = GetTaskRequest(id=run.assigned.task_id, min_index=run.assigned.fence)
         read = partial(run.connection.read, lambda node: node.tasks.GetTask, request)
-        task: Task = (await run.retrying(read)).task
-        return task
+        return int((await run.retrying(read)).task.started_at_ms)
 
     def _index(self, steps: list[Step]) -> None:
         for position, step in enumerate(steps):

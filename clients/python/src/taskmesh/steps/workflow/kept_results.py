@@ -14,12 +14,13 @@ from typing import Any, NamedTuple
 
 from ...errors import StaleResultError
 from ..run import Run
-from ..step_log import StepLog, Stored, Write
+from ..step_log import RESERVED_PREFIX, StepLog, Stored, Write
 from .fingerprints import inputs_of
 from .notices import Notices
-from .reports import Reports
-from .undo_record import UndoRecord, first_generation
+from .undo_record import ROLLED_BACK_PREFIX, UndoRecord, first_generation
 
+#: A run has found a stale result. Once the task has rolled back, a retry accepts all of them.
+STALE_MARKER = f"{RESERVED_PREFIX}stale"
 WORD, DIGIT = re.compile(r"[A-Za-z0-9]+"), re.compile(r"[0-9]")
 
 
@@ -56,11 +57,8 @@ class IdIndex:
 class KeptResults:
     """Hold the run's lock."""
 
-    def __init__(
-        self, run: Run, log: StepLog, record: UndoRecord, notices: Notices, reports: Reports
-    ) -> None:
+    def __init__(self, run: Run, log: StepLog, record: UndoRecord, notices: Notices) -> None:
         self._run, self._log, self._record, self._notices = run, log, record, notices
-        self._reports = reports
         #: By the stored name of a step that runs again: its undone generations.
         self._redone: dict[str, list[str]] = {}
         self._changed: list[Undone] = []
@@ -120,8 +118,8 @@ class KeptResults:
         return {self._run.assigned.task_id, *_leaves(_parsed(self._run.assigned.data))}
 
     def _require_accepted(self, subject: str, source: str, start: str) -> None:
-        """An operator's retry accepts all stale results."""
-        if self._reports.must_report("stale"):
+        if not self._log.precedes(STALE_MARKER, ROLLED_BACK_PREFIX):
+            self._log.mark(STALE_MARKER)
             self._stop(subject, source, start, can_keep=True)
 
     def _stop(self, subject: str, source: str, start: str, can_keep: bool) -> None:

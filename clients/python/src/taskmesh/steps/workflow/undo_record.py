@@ -21,6 +21,7 @@ LATE_PREFIX = f"{RESERVED_PREFIX}late:"
 #: The mesh adds these two.
 ROLLBACK_PREFIX = f"{RESERVED_PREFIX}rollback:"
 ROLLED_BACK_PREFIX = f"{RESERVED_PREFIX}rolled-back:"
+CONTINUED_PREFIX = f"{RESERVED_PREFIX}continued:"
 
 
 class UndoRecord:

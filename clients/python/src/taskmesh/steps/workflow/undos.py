@@ -16,13 +16,14 @@ from ...gen.steps_pb2 import STEP_KIND_EVENT, STEP_STATUS_WAITING, Suspension
 from ...task_info import seconds_of
 from ..run import UNDOABLE_GRACE_SECONDS, Run
 from ..step_function import awaited
-from ..step_log import StepLog
+from ..step_log import RESERVED_PREFIX, StepLog
 from ..step_options import Step
 from ..step_values import step_result
-from .reports import Reports
 from .tries import Tries
-from .undo_record import LATE_PREFIX, UndoRecord, undo_name
+from .undo_record import CONTINUED_PREFIX, LATE_PREFIX, UndoRecord, undo_name
 
+#: A run has found this interrupted try. An operator accepts it by retrying the task afterwards.
+REPORTED_PREFIX = f"{RESERVED_PREFIX}reported:"
 MAX_LISTED_PROBLEMS = 10
 #: The mesh limits the waits of a suspension.
 MAX_LATE_WAITS = 500
@@ -35,7 +36,6 @@ LAST_ATTEMPT_SHARE = 0.85
 class StepRunner(Protocol):
     log: StepLog
     tries: Tries
-    reports: Reports
 
     def on_rolled_back(self) -> None: ...
     def run_undo(self, step: Step, function: Callable[[], Any]) -> None: ...
@@ -167,7 +167,8 @@ class Undos:
                 "or guard an added step with ctx.patched"
             )
         for name, id in self._record.interrupted().items():
-            if self._steps.reports.must_report(id):
+            if not self._log.precedes(REPORTED_PREFIX + id, CONTINUED_PREFIX):
+                self._log.mark(REPORTED_PREFIX + id)
                 problems.append(
                     f"step {name!r} was interrupted and may have taken effect, so check it"
                 )

@@ -41,7 +41,6 @@ from .notices import Notices
 from .patches import Patches
 from .policy import Policy
 from .recorded_path import RecordedPath
-from .reports import Reports
 from .reruns import Reruns
 from .rollback import Rollback
 from .scopes import Scopes
@@ -81,8 +80,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         self.undo_record = UndoRecord(log, run.assigned.fence)
         self.reruns = Reruns(run, log, self.undo_record.safe_remedy)
         self.scopes, self.children = Scopes(run, replay, notices, self.reruns), ChildRecord(log)
-        self.reports = Reports(run, log)
-        self.kept = KeptResults(run, log, self.undo_record, notices, self.reports)
+        self.kept = KeptResults(run, log, self.undo_record, notices)
         self._slots = EventSlots(run, self.scopes.top)
         self._path = RecordedPath(run, log, replay, self.children, self.undo_record, notices)
         self._patches = Patches(log, self._path)
@@ -99,15 +97,11 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         log.before_append = self._store_pending
 
     def run_handler(self, handler: Callable[[], Any]) -> Any:
-        if self.reports.unconfirmed:
-            self._run.run(self.reports.confirm())
         if self.rollback:
             return self.scopes.call(partial(self.rollback.run, handler))
         return self._on_return(self.scopes.call(handler))
 
     async def arun_handler(self, handler: Callable[[], Awaitable[Any]]) -> Any:
-        if self.reports.unconfirmed:
-            await self._run.arun(self.reports.confirm())
         if self.rollback:
             return await self.scopes.acall(partial(self.rollback.arun, handler))
         return self._on_return(await self.scopes.acall(handler))
