@@ -176,7 +176,7 @@ export class HandlerRun implements WriterScope {
     return (this.#lazyChildren ??=
       workflow === undefined
         ? new Children(this.mesh, this.steps)
-        : new WorkflowChildren(this.mesh, run, workflow.children));
+        : new WorkflowChildren(this.mesh, run, workflow.children, workflow.laterLoops));
   }
 
   get writer(): Writer | undefined {

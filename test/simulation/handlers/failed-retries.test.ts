@@ -10,20 +10,85 @@ vi.mock("../../../src/worker/attempts/real-time.js", () => import("./virtual-clo
 const range = (length: number) => Array.from({ length }, (_, index) => index);
 
 describe("a retry of the failed steps", () => {
-  test("stops before a second loop gives an item the number of another", async () => {
-    const { done, call } = service({ load1: 3 });
-    const task = workflowTask(async (ctx) => {
-      const loads = await Promise.allSettled(
-        range(4).map((id) => ctx.step("load", () => call(`load${id}`))),
+  describe.for(["steps", "children"])("that were %s", (source) => {
+    /** Loads items in parallel, of which one fails until the retry. */
+    async function retried(
+      failing: number,
+      handler: (ctx: HandlerContext, load: (ids: number[]) => Promise<number[]>) => Promise<void>,
+    ) {
+      let isBroken = true;
+      const fetch = (id: number) => {
+        if (isBroken && id === failing) throw new NonRetryableError("unavailable");
+      };
+      const task = workflowTask((ctx) =>
+        handler(ctx, async (ids) => {
+          if (source === "steps") {
+            const loads = ids.map((id) => ctx.step("load", () => fetch(id)));
+            const outcomes = await Promise.allSettled(loads);
+            return ids.filter((_, index) => outcomes[index]?.status === "fulfilled");
+          }
+          for (const id of ids) await ctx.submit("load", id, { key: `item${id}` });
+          const loaded: unknown[] = [];
+          for await (const { status, result } of (await ctx.waitForChildren()).results())
+            if (status === "completed") loaded.push(result);
+          return ids.filter((id) => loaded.includes(id));
+        }),
       );
-      const loaded = range(4).filter((id) => loads[id]?.status === "fulfilled");
-      for (const id of loaded) await ctx.step("send", () => call(`send${id}`));
-      if (loaded.length < 4) throw new NonRetryableError("some loads failed");
-    });
-    await task.finish();
+      task.isChildDead = (id) => isBroken && task.childData.get(id) === String(failing);
+      expect(await task.finish()).toMatchObject(deadWith("some loads failed"));
+      isBroken = false;
+      return task.retry({ failed: true });
+    }
 
-    expect(await task.retry({ failed: true })).toMatchObject(deadWith("--from-step 'load#2'"));
-    expect(done.slice(3)).toEqual(["send0", "send2", "send3", "load1"]);
+    const NAMES = {
+      shared: () => "send",
+      index: (index: number) => `send-${index}`,
+      page: (index: number) => `page ${index + 1}`,
+      id: (_: number, id: number) => `send:${id}`,
+    };
+    test.for([
+      ["shared", 1, "stops"],
+      ["index", 1, "stops"],
+      ["page", 0, "stops"],
+      ["page", 2, "stops"],
+      ["index", 3, "completes"],
+      ["id", 0, "completes"],
+      ["id", 1, "completes"],
+      ["id", 3, "completes"],
+    ] as const)(
+      "and a second loop with %s names after item %i %s",
+      async ([names, failing, end]) => {
+        const sent: number[] = [];
+
+        const outcome = await retried(failing, async (ctx, load) => {
+          const loaded = await load(range(4));
+          for (const [index, id] of loaded.entries())
+            await ctx.step(NAMES[names](index, id), () => sent.push(id));
+          if (loaded.length < 4) throw new NonRetryableError("some loads failed");
+        });
+
+        const others = range(4).filter((id) => id !== failing);
+        expect(outcome).toMatchObject(end === "stops" ? deadWith("--from-step '") : COMPLETED);
+        expect(sent).toEqual(end === "stops" ? others : [...others, failing]);
+      },
+    );
+
+    test.for(["shared", "index"] as const)(
+      "continues with the next batches, with %s names",
+      async (names) => {
+        const saved: number[] = [];
+
+        const outcome = await retried(0, async (ctx, load) => {
+          for (const batch of range(3)) {
+            const loaded = await load([2 * batch, 2 * batch + 1]);
+            await ctx.step(NAMES[names](batch), () => saved.push(batch));
+            if (loaded.length < 2) throw new NonRetryableError("some loads failed");
+          }
+        });
+
+        expect([outcome, saved]).toMatchObject([COMPLETED, [0, 1, 2]]);
+      },
+    );
   });
 
   test("finishes the failed branches, or stops if a limiter encloses single steps", async () => {

@@ -357,12 +357,10 @@ export class SimulatedTask {
   #respond(request: MeshRequest, isCurrent: boolean): MeshResponse {
     if (!isCurrent) return rejection("already_ended");
     this.requests.push(request.kind);
-    if (request.kind === "outcomes")
-      return {
-        kind: "related",
-        results: request.ids.map((id) => this.#outcomeOf(id)),
-        nextCursor: "",
-      };
+    if (request.kind === "outcomes" || request.kind === "related") {
+      const ids = request.kind === "outcomes" ? request.ids : [...this.children.keys()];
+      return { kind: "related", results: ids.map((id) => this.#outcomeOf(id)), nextCursor: "" };
+    }
     if (request.kind === "record") {
       const isUndoable = request.step.kind === StepKind.UNDOABLE;
       const step = isUndoable ? { ...request.step, kind: StepKind.RUN } : request.step;
@@ -400,13 +398,10 @@ export class SimulatedTask {
       return { kind: "siblings", children };
     }
     if (request.kind === "childCounts") {
-      const completed = [...this.children.values()].filter(
-        (atMs) => atMs + CHILD_MS <= now(),
-      ).length;
-      return {
-        kind: "childCounts",
-        counts: { total: this.children.size, completed, dead: 0, cancelled: 0 },
-      };
+      const counts = { total: this.children.size, completed: 0, dead: 0, cancelled: 0 };
+      for (const { status } of Array.from(this.children.keys(), (id) => this.#outcomeOf(id)))
+        if (status !== "running") counts[status] += 1;
+      return { kind: "childCounts", counts };
     }
     const steps = this.records.map((_, position) => this.#stepAt(position));
     return { kind: "steps", steps, suspendedFence: this.#suspendedFence };

@@ -42,7 +42,7 @@ export class StepLog {
   readonly #store: StepStore;
   readonly #beforeAppend: () => void;
   readonly #notices = new Set<string>();
-  readonly #lastPositions = new Map<string, number>();
+  readonly #positions = new Map<string, readonly number[]>();
   #steps: readonly StoredStep[] | undefined;
   #byName: ReadonlyMap<string, StoredStep> = new Map();
   #loading: Promise<void> | undefined;
@@ -114,12 +114,17 @@ export class StepLog {
     }
   }
 
-  /** The position of the last stored marker with this prefix, or -1. The log must be loaded. */
+  /** The positions of the stored markers with this prefix. The log must be loaded. */
+  positionsOf(prefix: string): readonly number[] {
+    const positions =
+      this.#positions.get(prefix) ?? Array.from(this.markers(prefix), ([, one]) => one.position);
+    this.#positions.set(prefix, positions);
+    return positions;
+  }
+
+  /** The last of them, or -1. */
   lastPositionOf(prefix: string): number {
-    const position =
-      this.#lastPositions.get(prefix) ?? [...this.markers(prefix)].at(-1)?.[1].position ?? -1;
-    this.#lastPositions.set(prefix, position);
-    return position;
+    return this.positionsOf(prefix).at(-1) ?? -1;
   }
 
   /** Whether the marker exists, and one with this prefix follows it. */

@@ -17,6 +17,7 @@ import {
   finishedChildren,
 } from "../steps/children-wait.js";
 import type { ChildRecord } from "./child-record.js";
+import type { LaterLoops, Recount } from "./later-loops.js";
 import { unobserved } from "../steps/timer-hook.js";
 
 /** The results of further failed children show their current status. */
@@ -36,9 +37,11 @@ export class WorkflowChildren {
   readonly #mesh: MeshRequests;
   readonly #run: RunState;
   readonly #record: ChildRecord;
+  readonly #laterLoops: LaterLoops;
   #waitCount = 0;
 
-  constructor(mesh: MeshRequests, run: RunState, record: ChildRecord) {
+  constructor(mesh: MeshRequests, run: RunState, record: ChildRecord, laterLoops: LaterLoops) {
+    this.#laterLoops = laterLoops;
     this.#mesh = mesh;
     this.#run = run;
     this.#record = record;
@@ -52,8 +55,11 @@ export class WorkflowChildren {
     const [run, record] = [this.#run, this.#record];
     const number = (this.#waitCount += 1);
     const poll = { snoozeMs: POLL.minMs };
-    const valueOf = (checkpoint: Checkpoint, before: number): FinishedChildren =>
-      finishedChildren(checkpoint, () => this.#results(descendants, checkpoint, before));
+    const valueOf = (checkpoint: Checkpoint, before: number): FinishedChildren => {
+      const position = run.log.findMarker(checkpointNameOf(number))?.position;
+      this.#laterLoops.onChildren(position, [...this.#recounts(number, checkpoint)]);
+      return finishedChildren(checkpoint, () => this.#results(descendants, checkpoint, before));
+    };
     return async () => {
       await unobserved.allSettled(record.submitting);
       if (run.isInterrupted) return undefined;
@@ -86,6 +92,20 @@ export class WorkflowChildren {
       );
       return { value: valueOf(checkpoint, before), position };
     };
+  }
+
+  /** The earlier outcomes of a wait, with failed children that have completed since. */
+  *#recounts(wait: number, latest: Checkpoint): Generator<Recount> {
+    for (let revision = 0; revision < latest.revision; revision += 1) {
+      const [marker, next] = [revision, revision + 1].map((one) =>
+        this.#run.log.findMarker(checkpointNameOf(wait, one)),
+      );
+      if (marker?.value === undefined) continue;
+      const { completed, total, failed } = JSON.parse(marker.value) as Checkpoint;
+      if (completed === total || completed === latest.completed) continue;
+      const index = [...this.#record.positions.keys()].findIndex((id) => id in failed);
+      yield { position: marker.position, replacedAt: next?.position ?? Infinity, index };
+    }
   }
 
   /** Failed children may have been retried since. They count again unless the handler has acted on their failure. */

@@ -133,17 +133,15 @@ export class RecordedPath {
 
 /** The steps of finished rollbacks, and those that followed an error whose step an operator has retried. */
 function obsoletePositions({ log }: RunState): (position: number) => boolean {
-  const endsOf = (prefix: string): number[] =>
-    Array.from(log.markers(prefix), ([, { position }]) => position);
-  const [reruns, rollbacks] = [endsOf("rerun:"), endsOf("rolled-back:")];
-  const rangeFrom = (from: number, ends: number[]): [number, number] => [
+  const [reruns, rollbacks] = [log.positionsOf("rerun:"), log.positionsOf("rolled-back:")];
+  const rangeFrom = (from: number, ends: readonly number[]): [number, number] => [
     from,
     ends.find((end) => end > from) ?? -1,
   ];
-  const ranges = endsOf("rollback:").map((from) => rangeFrom(from, rollbacks));
+  const ranges = log.positionsOf("rollback:").map((from) => rangeFrom(from, rollbacks));
   const failures = [
     ...Array.from(log.markers("ended:"), ([id]) => log.findMarker(`failed:${id}`)?.position ?? 0),
-    ...endsOf("children:"),
+    ...log.positionsOf("children:"),
   ];
   if (reruns.length > 0) ranges.push(...failures.map((from) => rangeFrom(from, reruns)));
   return (position) => ranges.some(([from, to]) => from < position && position < to);

@@ -3,7 +3,8 @@ import { STEP_LIMITS } from "../../../contract/input/request-limits.js";
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import { shortDigest } from "../mesh-requests.js";
 import { keyOf, type StepLog } from "../steps/step-log.js";
-import { firstPositionOf, type Gap, RetriedIterations } from "./retried-iterations.js";
+import { RetriedIterations } from "./retried-iterations.js";
+import { firstPositionOf, type Gap } from "./retry-gaps.js";
 
 /** What remains of a numbered or nested name that is too long, before its digest. */
 const SHORTENED_LENGTH = 200;

@@ -17,9 +17,10 @@ import type { WorkflowOptions } from "./declaration.js";
 import { EventWaits } from "./event-waits.js";
 import { FinalErrors } from "./final-errors.js";
 import { KeptResults } from "./kept-results.js";
+import type { LaterLoops } from "./later-loops.js";
 import type { PassedBy } from "./outcome-order.js";
 import { type Effect, RecordedPath } from "./recorded-path.js";
-import { firstPositionOf } from "./retried-iterations.js";
+import { firstPositionOf } from "./retry-gaps.js";
 import { Rollback, type UnfinishedCall } from "./rollback.js";
 import { Sequence } from "./sequence.js";
 import { type Outcome, StepTries } from "./step-tries.js";
@@ -36,11 +37,12 @@ const STRICT_MARKER = "strict";
 /** For a strict replay that gives up its slot while it waits for another. */
 const LOCK_SNOOZE_MS = 2_000;
 
-/** The names of a step: as the handler gave it, with its number, and as it is stored. */
-interface NamesOfStep {
+/** A step and its names: as the handler gave it, with its number, and as it is stored. */
+interface NamedStep {
   readonly given: string;
   readonly numbered: string;
   readonly name: string;
+  readonly fn?: StepFunction;
 }
 
 export class Workflow {
@@ -107,6 +109,10 @@ export class Workflow {
     });
   }
 
+  get laterLoops(): LaterLoops {
+    return this.#top.numbering.retried.later;
+  }
+
   /** Returns a promise if the handler must not start yet. */
   start(): Promise<void> | undefined {
     void this.rollback?.run().then(
@@ -162,7 +168,11 @@ export class Workflow {
         run.beforeNextEffect(announceTry(run, name, tryIdOf(name, 0)), "an undo");
       return this.rollback?.collect(step) === true;
     };
-    return this.#call({ given, numbered, name }, (call) => this.#tries.run(step, call), onAdmitted);
+    return this.#call(
+      { given, numbered, name, fn },
+      (call) => this.#tries.run(step, call),
+      onAdmitted,
+    );
   }
 
   /** Stores a child's outcome as that of a step, so that a replay makes no request for it. */
@@ -254,7 +264,7 @@ export class Workflow {
    * @param onAdmitted returns whether a rollback needs the outcome
    */
   async #call(
-    { given, numbered, name }: NamesOfStep,
+    { given, numbered, name, fn }: NamedStep,
     produce: (call: Call) => Promise<Outcome | undefined>,
     onAdmitted?: () => boolean,
   ): Promise<string | undefined> {
@@ -282,12 +292,11 @@ export class Workflow {
       await this.#admit({ name }, !stored, { name, startedAt, call });
     }
     const { branches } = sequence.names;
-    const retried = sequence.numbering.retried.shiftedBy(
-      name,
-      branches.section,
-      branches.isParallel,
-    );
-    if (retried !== undefined) run.diverge(shiftedError(given, run, retried));
+    const { retried } = sequence.numbering;
+    const shifted =
+      retried.later.grownBy(name, fn, branches.section) ??
+      retried.shiftedBy(name, branches.section, branches.isParallel);
+    if (shifted !== undefined) run.diverge(shiftedError(given, run, shifted));
     if (!stored && run.isAbandoned) return sequence.halt();
     if (this.#kept.checkStep(name, name.startsWith("child:"))) return sequence.halt();
     const outcome = stored ?? (await produce(call).catch(this.#abandon));
@@ -296,15 +305,11 @@ export class Workflow {
     await sequence.deliver(call, outcome.position);
     if (!("error" in outcome)) {
       const { isParallel, section } = branches;
-      sequence.numbering.retried.onResult(
-        name,
-        errors.retriedId(name),
-        isParallel ? section : undefined,
-      );
+      retried.onResult(name, errors.retriedId(name), isParallel ? section : undefined);
       if (this.rollback === undefined) this.#kept.onResult(numbered, outcome.value);
       return outcome.value;
     }
-    sequence.numbering.retried.onError();
+    retried.onError();
     errors.onReceived(outcome, sequence);
     throw outcome.error;
   }
@@ -393,8 +398,8 @@ function sharedNameError(name: string, run: RunState, { names, numbering }: Sequ
 
 function shiftedError(name: string, run: RunState, retried: string): Error {
   return new ReplayDivergedError(
-    `step "${name}" is called more often or in another order since "${retried}" has succeeded, so an item could get another's result. ` +
-      `Put the item's ID in that name for new tasks${repeatHint(run, "This repeats all later steps", retried)}`,
+    `step "${name}" is called more often or in another order since the retry, so an item could get another's result. ` +
+      `Put the item's ID, not its position, in that name for new tasks${repeatHint(run, "This repeats all later steps", retried)}`,
   );
 }
 
