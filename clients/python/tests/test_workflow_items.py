@@ -347,3 +347,37 @@ def test_a_retried_child_does_not_take_the_step_of_another(shape: str) -> None:
     stop = pytest.raises(ReplayDivergedError, match="--from-step page-0")
     with nullcontext() if shape == "item" else stop:
         context.run(mail)
+
+
+@pytest.mark.parametrize("failing", "bc")
+@pytest.mark.parametrize("key", ["page-{index}", "item-{item}", None])
+def test_a_retried_item_does_not_take_the_child_of_another(key: str | None, failing: str) -> None:
+    app, context, broken = App(), FakeContext(), {failing}
+    send = app.task(name="send")(lambda item: item)
+
+    def load(item: str) -> str:
+        if item in broken:
+            raise NonRetryableError("unavailable")
+        return item
+
+    @app.workflow
+    def mail() -> None:
+        loaded = []
+        for item in "abc":
+            with suppress(NonRetryableError):
+                loaded.append(current_task().step(f"load:{item}", load, item))
+        for index, item in enumerate(loaded):
+            task = send.with_options(key=key.format(index=index, item=item)) if key else send
+            task.submit(item)
+        if len(loaded) < 3:
+            raise NonRetryableError("some have failed")
+
+    with pytest.raises(NonRetryableError, match="some have failed"):
+        context.run(mail)
+    broken.clear()
+    context._mesh.mark("taskmesh:rerun:", 1)
+    stops = failing == "b" and key != "item-{item}"
+    with pytest.raises(ReplayDivergedError, match="--from-step load:b") if stops else nullcontext():
+        context.run(mail)
+    sent = "".join(context._mesh._child_data.values())
+    assert [sent.count(f'"{item}"') for item in "abc"] == [1, int(not stops), 1]

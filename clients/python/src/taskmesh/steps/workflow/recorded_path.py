@@ -177,7 +177,7 @@ class RecordedPath:
         for made, missed, is_certain, _ in self._skipped():
             if is_certain:
                 self._run.diverge(
-                    f"an earlier run made {made[0]} instead of reaching {missed}, and then failed "
+                    f"an earlier run called {made[0]} instead of reaching {missed}, and then failed "
                     "outside a step. This run would continue as if that had not happened. Move "
                     f"the workflow's I/O into steps, and check the effects. {self._remedy(made)}"
                 )

@@ -62,6 +62,9 @@ class Reruns:
     def has_any(self) -> bool:
         return self._log.last_rerun >= 0
 
+    def trace_around(self, position: float) -> Trace | None:
+        return next((one for one in self._traces if one.covers(position)), None)
+
     def rename(
         self, kind: int, name: str, function: Any, caller: Caller, is_shared: bool
     ) -> tuple[str, list[str]]:
@@ -136,7 +139,7 @@ class Reruns:
             call.is_blamed |= call.has_failed and call.stored_name in blamed
             if calls or call.is_blamed:
                 calls.append(astuple(call))
-        for start in range(0, len(calls) if calls[1:] else 0, MAX_CALLS_PER_MARKER):
+        for start in range(0, len(calls), MAX_CALLS_PER_MARKER):
             self._log.append_json(TRACE_PREFIX, calls[start : start + MAX_CALLS_PER_MARKER])
 
     def _place_of(self, caller: Caller, name: str = "") -> Place:
@@ -305,7 +308,12 @@ class Trace:
         self._guesses[name, recorded.values] = recorded
         return None
 
-    def stop(self, name: str) -> NoReturn:
+    def covers(self, position: float) -> bool:
+        """Whether the task stored this record while an item was missing."""
+        failures = [self._log.position_of(FAILED_PREFIX + try_id(one, 1)) for one in self.failed]
+        return min(failures, default=-1) < position < self._position
+
+    def stop(self, name: str, identifier: str = "name") -> NoReturn:
         """A retry from any later step would keep the errors, and so lead here again."""
         log = self._log
         # A wait for children is not a step, so the step that follows it stands in.
@@ -318,8 +326,8 @@ class Trace:
         first = min(positions, key=lambda one: (positions[one] < 0, positions[one]))
         command = f"taskmesh retry {self._run.assigned.task_id} --from-step {shlex.quote(first)}"
         remedy = f"To repeat all steps since the first failure, run `{command}`"
+        remedy = f"{self._safe_remedy(remedy, first)}. " if positions[first] >= 0 else ""
         self._run.diverge(
             f"the retried steps have added a call of {name!r}, which may take the record of "
-            f"another item. {self._safe_remedy(remedy, first)}. "
-            "For new tasks, put the item's ID in the name"
+            f"another item. {remedy}For new tasks, put the item's ID in the {identifier}"
         )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import json
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, cast
@@ -62,6 +63,9 @@ class WorkflowFamily(Family[Site]):
         self._unclaimed: dict[tuple[Scope, str], set[str]] = {}
         #: After a retry of the failed steps: what shows the item of each invoked child, by its ID.
         self._invoked_data: dict[str, Any] = {}
+        #: By type and key without numbers: how many children were submitted while a retried item
+        #: was missing, the last of them, and the data that this run has given it.
+        self._series: dict[tuple[str, str], tuple[int, Child, str]] = {}
         #: A first child commits the task to its rules, or to the outcome of the preceding wait.
         self._must_commit = not self._log.has(WORKFLOW_MARKER)
         records = (
@@ -94,6 +98,9 @@ class WorkflowFamily(Family[Site]):
                 self._unclaimed[group].discard(task.id)
             child = self._record.children.get(task.id)
             confirmed = child if child and child.is_confirmed else None
+            if child and key and self._steps.reruns.trace_around(child.position):
+                count, *_ = self._series.get(series := _series_of(task.type, key), (0,))
+                self._series[series] = count + 1, child, task.data
             if child:
                 step = _step_of(task.type, child.id) if invoked_from.get() else None
                 if step and self._steps.reruns.has_any:
@@ -284,6 +291,8 @@ class WorkflowFamily(Family[Site]):
             return response
         if site.call and self._steps.rollback:
             raise Interrupted("the task is being rolled back")
+        if site.key:
+            await self._require_unshifted(task.type, site.key)
         origin = Origin(task.type, site.scope.step, site.key is not None, self._waits)
         if child := self._record.children.get(site.identity):
             task.id = child.id
@@ -323,6 +332,21 @@ class WorkflowFamily(Family[Site]):
             self._record.store()
             self._must_commit = False
 
+    async def _require_unshifted(self, type: str, key: str) -> None:
+        """Stops if a new key is the next position of a loop, and the last one has other data."""
+        count, last, data = self._series.get(_series_of(type, key), (0, None, ""))
+        if last is None or {count, count + 1}.isdisjoint(map(int, re.findall(r"\d{1,9}", key))):
+            return
+        stored = await self._run.connection.background.arun(self._get(last.id))
+        if not isinstance(stored, RelatedResult) and _data_digest(stored.data) != _data_digest(
+            data
+        ):
+            self._stop_if_retried(last)
+
+    def _stop_if_retried(self, child: Child) -> None:
+        if trace := self._steps.reruns.trace_around(child.position):
+            trace.stop(child.origin.type, "key")
+
     async def _require_all_claimed(self, site: Site, type: str) -> None:
         def count_unclaimed() -> int:
             with self._run.lock:
@@ -337,6 +361,8 @@ class WorkflowFamily(Family[Site]):
                     left = [self._record.children[one] for one in self._unclaimed[site.scope, type]]
                     for child in sorted(left, key=lambda one: one.position):
                         self._steps.kept.on_unmatched(type, child.position)
+                    for child in left:
+                        self._stop_if_retried(child)
                 self._run.diverge(
                     f"the workflow submitted a new child {type!r}, but not one that it had "
                     "submitted earlier with other data. Give each child a key, as in "
@@ -346,6 +372,10 @@ class WorkflowFamily(Family[Site]):
 
 def _step_of(type: str, id: str) -> str:
     return shortened(f"child:{type}:{id}")
+
+
+def _series_of(type: str, key: str) -> tuple[str, str]:
+    return type, re.sub(r"\d+", "", key)
 
 
 def _next_occurrence(scope: Scope, task: SubmitTaskRequest) -> str:
