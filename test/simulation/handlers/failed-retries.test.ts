@@ -73,6 +73,24 @@ describe("a retry of the failed steps", () => {
       },
     );
 
+    test.for([
+      ["index", 1, "stops"],
+      ["none", 1, "stops"],
+      ["index", 3, "completes"],
+      ["id", 1, "completes"],
+    ] as const)("and children with %s as key after item %i %s", async ([keys, failing, end]) => {
+      const outcome = await retried(failing, async (ctx, load) => {
+        const loaded = await load(range(4));
+        for (const [index, id] of loaded.entries()) {
+          const options = keys === "none" ? {} : { key: NAMES[keys](index, id) };
+          await ctx.invoke("send", { id }, options);
+        }
+        if (loaded.length < 4) throw new NonRetryableError("some loads failed");
+      });
+
+      expect(outcome).toMatchObject(end === "stops" ? deadWith("--from-step '") : COMPLETED);
+    });
+
     test.for(["shared", "index"] as const)(
       "continues with the next batches, with %s names",
       async (names) => {
@@ -89,6 +107,33 @@ describe("a retry of the failed steps", () => {
         expect([outcome, saved]).toMatchObject([COMPLETED, [0, 1, 2]]);
       },
     );
+  });
+
+  test.for([
+    ["parallel", "send-ID", COMPLETED],
+    ["sequential", "send-ID", COMPLETED],
+    ["parallel", "send", deadWith("--from-step 'load-b'")],
+  ] as const)("covers every %s item that has failed before %s", async ([mode, name, outcome]) => {
+    const { done, call } = service({ b: 1, d: 1 });
+    const task = workflowTask(async (ctx, { io }) => {
+      // The failures come last, and finish in the opposite order when they are retried.
+      const delayOf = (id: string) => ({ b: done.length > 0 ? 90 : 50, d: 70 })[id] ?? 10;
+      const load = (id: string) =>
+        ctx
+          .step(`load-${id}`, () => io(delayOf(id)).then(() => (call(id), [id])), {
+            maxAttempts: 1,
+          })
+          .catch(() => []);
+      const [ids, loaded] = [["a", "b", "c", "d", "e"], [] as string[]];
+      if (mode === "parallel") loaded.push(...(await Promise.all(ids.map(load))).flat());
+      else for (const id of ids) loaded.push(...(await load(id)));
+      for (const id of loaded) await ctx.step(name.replace("ID", id), () => id);
+      if (loaded.length < ids.length) throw new NonRetryableError("some are missing");
+    });
+    await task.finish();
+
+    expect(await task.retry({ failed: true })).toMatchObject(outcome);
+    expect(done.toSorted().join("")).toBe("abcde");
   });
 
   test("finishes the failed branches, or stops if a limiter encloses single steps", async () => {

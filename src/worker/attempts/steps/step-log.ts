@@ -127,6 +127,10 @@ export class StepLog {
     return this.positionsOf(prefix).at(-1) ?? -1;
   }
 
+  get isRollingBack(): boolean {
+    return this.lastPositionOf("rollback:") > this.lastPositionOf("rolled-back:");
+  }
+
   /** Whether the marker exists, and one with this prefix follows it. */
   precedes(marker: string, prefix: string): boolean {
     return (this.findMarker(marker)?.position ?? Infinity) < this.lastPositionOf(prefix);

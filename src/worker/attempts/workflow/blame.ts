@@ -4,6 +4,9 @@ import { failureOf } from "../outcome.js";
 import { nameIn } from "../replay/calls.js";
 import { sourcesOf } from "../steps/step-errors.js";
 
+/** Two such steps may be an attempt and its fallback, called through one helper. */
+const MIN_LOOP_STEPS = 3;
+
 export interface Suspect {
   readonly step: string;
   readonly error: unknown;
@@ -19,7 +22,7 @@ export class Blame<Received extends Suspect> {
   /** In the order in which they arrived. */
   readonly received: Received[] = [];
   /** The steps that have an undo. A rollback reverts them, even if they are compensations. */
-  readonly undoable = new Set<string>();
+  readonly #undoable = new Set<string>();
   /** Whether the handler has thrown directly after an outcome, rather than after I/O that may have failed. */
   isDeliberate = true;
   /** How many errors preceded the handler's last wait. */
@@ -36,6 +39,20 @@ export class Blame<Received extends Suspect> {
   /** The kinds that the handler also calls without an error before them. */
   readonly #regularKinds = new Set<string>();
 
+  /** By step: the steps of its loop. `kindOf` cannot group names whose IDs have no digits. */
+  readonly #loops = new Map<string, string[]>();
+  /** The same lists, by the code of their function and the first word of their name. */
+  readonly #loopsByCode = new Map<string, string[]>();
+
+  onStep(step: string, fn: unknown, hasUndo: boolean): void {
+    if (hasUndo) this.#undoable.add(step);
+    const key = `${kindOf(step).split(/[ _-]/, 1).join()} ${String(fn)}`;
+    const loop = this.#loopsByCode.get(key) ?? [];
+    loop.push(step);
+    this.#loopsByCode.set(key, loop);
+    this.#loops.set(step, loop);
+  }
+
   /** @param section that of the call's parallel branches, if any */
   onCall(label: string, followsError: boolean, section: number | undefined): void {
     const kind = kindOf(label);
@@ -51,7 +68,7 @@ export class Blame<Received extends Suspect> {
     if (this.received.length === 0) this.#forwardNames.add(name);
     const isOtherBranch =
       !followsError && section === this.received.at(-1)?.section && this.#forwardNames.has(name);
-    if (!isOtherBranch && !this.undoable.has(nameIn(label))) this.onCompensation();
+    if (!isOtherBranch && !this.#undoable.has(nameIn(label))) this.onCompensation();
   }
 
   /** Called for anything that may be a hand-written compensation. */
@@ -97,8 +114,12 @@ export class Blame<Received extends Suspect> {
       sections.has(one.section) &&
       reactions.has(this.#reactionTo(one)) &&
       (one.section !== undefined || (isCollected && this.#isItem(one)));
+    const last =
+      causes.size > 0
+        ? undefined
+        : (collected ?? own.findLast((one) => this.isDeliberate && recent.has(one)));
     return own
-      .filter((one) => leads.has(one) || isSibling(one))
+      .filter((one) => leads.has(one) || isSibling(one) || this.#isInLoopOf(last, one))
       .flatMap((one) => [one, ...this.find(one.error, one.step)]);
   }
 
@@ -143,6 +164,15 @@ export class Blame<Received extends Suspect> {
       ),
     );
     return new Set(groups.map(([kind]) => kind));
+  }
+
+  /** Whether both are items of one sequential loop, and no fallback has followed the second. */
+  #isInLoopOf(last: Received | undefined, { step, section, nextCall }: Received): boolean {
+    const loop = this.#loops.get(step);
+    if (!loop || loop !== this.#loops.get(last?.step ?? "") || loop.length < MIN_LOOP_STEPS)
+      return false;
+    const isNextItem = this.#loops.get(nameIn(nextCall ?? "")) === loop;
+    return section === undefined && (nextCall === undefined || isNextItem || step === loop.at(-1));
   }
 
   #isItem({ section, step }: Received): boolean {

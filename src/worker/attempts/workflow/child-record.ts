@@ -17,6 +17,7 @@ import type { StepScope } from "../steps/step-function.js";
 import type { StoredStep } from "../steps/step-log.js";
 import { unobserved } from "../steps/timer-hook.js";
 import type { KeptResults } from "./kept-results.js";
+import type { LaterLoops } from "./later-loops.js";
 import type { Trace } from "./patches.js";
 import type { Effect } from "./recorded-path.js";
 import { isReplacedChild } from "./undo-record.js";
@@ -78,6 +79,9 @@ export class ChildRecord {
   readonly submitting = new Set<Promise<unknown>>();
   readonly #run: RunState;
   readonly #kept: KeptResults;
+  readonly #laterLoops: LaterLoops;
+  /** By type and key without numbers: the calls whose children were submitted while an item was missing. */
+  readonly #series = new Map<string, { readonly count: number; readonly last: ChildRequest }>();
   readonly #markWorkflow: () => void;
   readonly #entries = new Map<string, Entry>();
   /** The recorded slots of each group. */
@@ -92,8 +96,9 @@ export class ChildRecord {
   /** Keeps submissions in call order, although only some wait for a write. */
   #identified: Promise<unknown> | undefined;
 
-  constructor(run: RunState, kept: KeptResults, markWorkflow: () => void) {
+  constructor(run: RunState, kept: KeptResults, laterLoops: LaterLoops, markWorkflow: () => void) {
     this.#kept = kept;
+    this.#laterLoops = laterLoops;
     this.#run = run;
     this.#markWorkflow = markWorkflow;
     const retries = Array.from(run.log.markers("retried:"), ([, marker]) => marker);
@@ -192,6 +197,10 @@ export class ChildRecord {
   async #submit(store: ChildStore, call: ChildCall): Promise<ChildTask> {
     const { request, slot, steps } = call;
     let id = this.#entries.get(slot)?.id;
+    if (call.claims === undefined && this.#laterLoops.covers(this.positionOf(slot))) {
+      const { count = 0 } = this.#series.get(seriesOf(request)) ?? {};
+      this.#series.set(seriesOf(request), { count: count + 1, last: request });
+    }
     if (id === undefined) {
       const identifying = this.#identify(store, call);
       await (this.#identified = unobserved
@@ -231,6 +240,10 @@ export class ChildRecord {
     { request, slot, claims }: ChildCall,
   ): Promise<Entry | undefined> {
     if (claims === undefined) {
+      if (this.#series.size > 0 && (await this.#hasShifted(store, request))) {
+        this.#run.diverge(this.#shiftedError(request));
+        return undefined;
+      }
       if (this.lastRetry === undefined) return undefined;
       const [detached] = await store.existing(request.type, [request.child]);
       const isChanged = detached && detached.digest !== shortDigest(request.dataJson);
@@ -242,12 +255,28 @@ export class ChildRecord {
     const [unclaimed = ""] = claims.unclaimed;
     this.#run.diverge(
       this.#kept.unmatchedError(request.type, this.positionOf(unclaimed)) ??
+        (this.#laterLoops.covers(this.positionOf(unclaimed))
+          ? this.#shiftedError(request)
+          : undefined) ??
         new ReplayDivergedError(
           `a child of type "${request.type}" has new data, while an earlier child of that type has not been submitted again, ` +
             "so it could be that child or another. Give each child a { key }, such as the ID of its row",
         ),
     );
     return undefined;
+  }
+
+  /** Whether the key of a new child is the next position of a loop, and the previous key now has other data. */
+  async #hasShifted(store: ChildStore, request: ChildRequest): Promise<boolean> {
+    const { count = 0, last } = this.#series.get(seriesOf(request)) ?? {};
+    const isNext = (number: string): boolean => [count, count + 1].includes(Number(number));
+    if (last === undefined || request.child.match(/\d+/g)?.some(isNext) !== true) return false;
+    const [stored] = await store.existing(last.type, [last.child]);
+    return Boolean(stored && stored.digest !== shortDigest(last.dataJson));
+  }
+
+  #shiftedError({ type }: ChildRequest): Error {
+    return this.#laterLoops.errorFor(this.#run, `a child of type "${type}"`, "key");
   }
 
   #isReplaced(type: string, slot: string): boolean {
@@ -291,6 +320,10 @@ export class ChildRecord {
     if (group !== undefined && this.#groups.get(group)?.push(slot) === undefined)
       this.#groups.set(group, [slot]);
   }
+}
+
+function seriesOf({ type, child }: ChildRequest): string {
+  return JSON.stringify([type, child.replaceAll(/\d+/g, "")]);
 }
 
 function digestOf(text: string): string {

@@ -26,6 +26,8 @@ export interface FinalError extends Partial<RestoredError> {
 interface Received extends FinalError, Suspect {
   readonly sequence: Sequence;
   readonly turn: number;
+  /** Whether its branch is a member of `Promise.all` or `Promise.allSettled`. */
+  readonly isMember: boolean;
 }
 
 /** A rollback has not undone every step. */
@@ -111,12 +113,13 @@ export class FinalErrors implements ErrorRules {
   }
 
   onReceived(error: FinalError, sequence: Sequence): void {
-    const { isParallel, section } = sequence.names.branches;
+    const { isParallel, section, hasCombinator } = sequence.names.branches;
     const turn = sequence.turns.number;
     const received = {
       ...error,
       sequence,
       turn,
+      isMember: hasCombinator,
       outerStep: sequence.scope?.name,
       section: isParallel ? section : undefined,
     };
@@ -129,11 +132,14 @@ export class FinalErrors implements ErrorRules {
     const errors = this.#unhandledBy(caller);
     const branches = this.blame.received.at(-1)?.sequence.names.branches;
     const section = branches?.hasCombinator === true ? branches.section : undefined;
-    if (call !== undefined) this.blame.onCall(call.label, errors.some(isNextOnBranch), section);
+    // The call that follows all branches is not a fallback of the one that happened to finish last.
+    const isReaction = (error: Received): boolean =>
+      isNextOnBranch(error) && (!error.isMember || error.section === section);
+    if (call !== undefined) this.blame.onCall(call.label, errors.some(isReaction), section);
     else if (errors.length > 0) this.blame.onCompensation();
     for (const error of errors) {
       const isNext = call !== undefined && isNextOnBranch(error);
-      if (isNextOnBranch(error)) error.nextCall = call?.label ?? "submit";
+      if (isReaction(error)) error.nextCall = call?.label ?? "submit";
       this.#markHandled(error.id, isNext ? JSON.stringify(call.key) : "");
       this.#unhandled.delete(error);
     }

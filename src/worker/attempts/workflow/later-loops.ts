@@ -3,9 +3,18 @@
 // If such a loop names its steps by position, as `send#3` or `page-2`, every record appears to match. The retried item
 // would be skipped, and the last one would run twice. So such a series of names must not grow.
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
+import { ReplayDivergedError } from "../replay/calls.js";
+import type { RunState } from "../replay/run-state.js";
 import type { StepLog } from "../steps/step-log.js";
 import { kindOf } from "./blame.js";
-import { contains, firstPositionOf, type Gap, retryAfter, stepNameOf } from "./retry-gaps.js";
+import {
+  contains,
+  firstPositionOf,
+  type Gap,
+  repeatHint,
+  retryAfter,
+  stepNameOf,
+} from "./retry-gaps.js";
 
 const NUMBER = /\d+/g;
 /** No step has this kind. */
@@ -52,8 +61,8 @@ export class LaterLoops {
     this.#onCall(CHILDREN, position);
     for (const { position: from, replacedAt, index } of recounts) {
       const to = retryAfter(this.#log, from);
-      const step = this.#log.steps.slice(from, to).flatMap((one) => stepNameOf(one) ?? [])[0];
-      if (step === undefined || replacedAt < to) continue;
+      const [step = ""] = this.#log.steps.slice(from, to).flatMap((one) => stepNameOf(one) ?? []);
+      if (to === 0 || replacedAt < to) continue;
       this.#add({ step, from, to, index, section: undefined });
       this.#batchKind = CHILDREN;
     }
@@ -63,23 +72,39 @@ export class LaterLoops {
     if (this.#gaps.length > 0) this.#predecessors.set(step, previous);
   }
 
-  /** Returns the step from which to repeat the task, if this call extends a series. */
-  grownBy(step: string, fn: unknown, section: number): string | undefined {
-    if (this.#gaps.length === 0) return undefined;
+  /** Whether this call extends a series. */
+  hasGrown(step: string, fn: unknown, section: number): boolean {
+    if (this.#gaps.length === 0) return false;
     const position = this.#positionOf(step);
     if (section !== this.#gaps.at(-1)?.section) this.#onCall(kindOf(step), position);
     this.#sinceRetry.set(step, String(fn));
-    if (position !== undefined) return undefined;
-    const [shared] = this.#gapsAround([this.#predecessors.get(step)], section);
-    if (shared !== undefined) return shared.step;
+    if (position !== undefined) return false;
+    if (this.#gapsAround([this.#predecessors.get(step)], section).length > 0) return true;
     const series = this.#seriesBefore(step, true);
     // Names such as `step1` and `step2` need not come from a loop.
-    if (this.#sinceRetry.get(series[0] ?? "") !== String(fn)) return undefined;
+    if (this.#sinceRetry.get(series[0] ?? "") !== String(fn)) return false;
     const gaps = this.#gapsAround([series[0], series.at(-1)], section);
     // If only the last items had failed, the others keep their positions.
     const hasShifted = (gap: ItemGap): boolean =>
       (gap.index ?? this.#seriesBefore(gap.step, false).length) < series.length;
-    return gaps.some(hasShifted) ? gaps[0]?.step : undefined;
+    return gaps.some(hasShifted);
+  }
+
+  /** Whether the task stored this record while an item was missing. */
+  covers(position: number | undefined): boolean {
+    return this.#gaps.some((gap) => contains(gap, position));
+  }
+
+  errorFor(run: RunState, subject: string, identifier: "name" | "key"): Error {
+    // A retry from a later step would discard the new results of earlier ones, and keep their errors.
+    const first = this.#gaps
+      .toSorted((a, b) => b.from - a.from)
+      .reduce((later, gap) => (gap.to > later.from ? gap : later));
+    return new ReplayDivergedError(
+      `the retry has changed which items reach ${subject}, so one could get another's result. ` +
+        `For new tasks, put the item's ID in its ${identifier}` +
+        repeatHint(run, "This repeats all later steps", first.step),
+    );
   }
 
   /** The gaps of other sections that hold these steps, if they were called since the latest retried one. */

@@ -4,7 +4,13 @@
 // that, and so does a `catch` block after an error outside steps. A `detour:` marker precedes the first effects.
 import { shellQuote } from "../../../contract/presentation.js";
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
-import { isStep, labelOf, type RecordedCall, ReplayDivergedError } from "../replay/calls.js";
+import {
+  isStep,
+  labelOf,
+  nameIn,
+  type RecordedCall,
+  ReplayDivergedError,
+} from "../replay/calls.js";
 import type { RunState } from "../replay/run-state.js";
 import { isUndone } from "./undo-record.js";
 
@@ -152,7 +158,7 @@ function returnError(id: string, { skipped }: Detour, { name, slot }: Effect): E
   return new ReplayDivergedError(
     `an earlier run ${slot === undefined ? "ran step" : "submitted"} "${name}" instead of reaching ${labelOf(skipped)}, and threw. ` +
       "This run would continue as if that had not happened. Move the code that can fail into a step. " +
-      `If "${name}" undid work, run "${command} STEP" with the first undone step` +
+      `If "${name}" undid work, retry from the first undone step, as in "${command} ${shellQuote(nameIn(labelOf(skipped)))}"` +
       (slot === undefined ? `. Otherwise, run: ${command} ${shellQuote(name)}` : ""),
   );
 }

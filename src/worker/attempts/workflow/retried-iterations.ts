@@ -73,24 +73,21 @@ export class RetriedIterations {
       outer && from > outer.to ? { ...outer, to } : this.#findResumption({ step, from, to });
   }
 
-  /**
-   * An item may have got the number of another if the steps of a gap are now called in another order.
-   * @returns the retried step, if this call shows that
-   */
-  shiftedBy(step: string, section: number, isParallel: boolean): string | undefined {
-    if (this.#gaps.length === 0) return undefined;
+  /** An item may have got the number of another if the steps of a gap are now called in another order. */
+  hasShifted(step: string, section: number, isParallel: boolean): boolean {
+    if (this.#gaps.length === 0) return false;
     const position = this.#positionOf(step);
     const gap = this.#gaps.find((one) => one.section !== section && contains(one, position));
-    if (gap === undefined || position === undefined) return undefined;
-    if (isParallel || this.#reactions.length === 0) return undefined;
+    if (gap === undefined || position === undefined) return false;
+    if (isParallel || this.#reactions.length === 0) return false;
     for (const one of [position, this.#log.find(StepKind.RUN, step)?.position ?? position]) {
       const retry = retryAfter(this.#log, one);
-      if (one < (this.#reached.get(retry) ?? 0)) return gap.step;
+      if (one < (this.#reached.get(retry) ?? 0)) return true;
       this.#reached.set(retry, one);
       for (const reaction of this.#reactions)
         if (reaction.retry === retry && reaction.from < one) reaction.to ??= one;
     }
-    return undefined;
+    return false;
   }
 
   #findResumption({ step, from, to }: Gap): (Gap & { readonly next: string }) | undefined {

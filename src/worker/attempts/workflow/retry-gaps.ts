@@ -1,6 +1,8 @@
 // Locates the records that a task stored between a failure and the operator's retry of it.
 import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js";
+import { shellQuote } from "../../../contract/presentation.js";
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
+import type { RunState } from "../replay/run-state.js";
 import { tryIdOf } from "../steps/step-errors.js";
 import type { StepLog, StoredStep } from "../steps/step-log.js";
 
@@ -34,4 +36,16 @@ export function firstPositionOf(log: StepLog, kind: StepKind, name: string): num
 export function stepNameOf({ kind, name }: StoredStep): string | undefined {
   const step = name.replace(FIRST_FAILURE, "");
   return kind !== StepKind.RUN || step.startsWith(RESERVED_STEP_PREFIX) ? undefined : step;
+}
+
+/** A retry from a step would abandon a rollback, and runs no undos. */
+export function repeatHint(
+  { log, options }: RunState,
+  effect: string,
+  step: string | undefined,
+): string {
+  if (!step || log.isRollingBack) return "";
+  const caveat =
+    log.lastPositionOf("undoable:") < 0 ? "" : " and runs no undos, so reverse those steps first";
+  return `. ${effect}${caveat}: taskmesh retry ${options.task.id} --from-step ${shellQuote(step)}`;
 }

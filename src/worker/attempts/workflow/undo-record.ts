@@ -65,10 +65,6 @@ export function announcementsIn(log: StepLog): Map<string, Announcement> {
   return latest;
 }
 
-export function isRollingBack(log: StepLog): boolean {
-  return log.lastPositionOf("rollback:") > log.lastPositionOf("rolled-back:");
-}
-
 /** It names the result's fence, because a retry from a step keeps the marker and may discard the result. */
 export function undoneMarkerOf({ name, fence }: Pick<StoredStep, "name" | "fence">): string {
   return `undone:${tryIdOf(name, fence)}`;
@@ -79,7 +75,7 @@ function findUndone(log: StepLog, name: string): UndoneResult | undefined {
   const result = log.find(StepKind.RUN, name);
   const marker = result && log.findMarker(undoneMarkerOf(result));
   if (result === undefined || marker === undefined) return undefined;
-  const isActive = isRollingBack(log) && marker.position > log.lastPositionOf("rollback:");
+  const isActive = log.isRollingBack && marker.position > log.lastPositionOf("rollback:");
   return isActive ? undefined : { ...result, undoneAt: marker.position };
 }
 

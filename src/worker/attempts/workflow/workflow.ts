@@ -1,5 +1,4 @@
 // One run under the rules of a workflow. Every step, wait and child passes through here before it has an effect.
-import { shellQuote } from "../../../contract/presentation.js";
 import { childStepOf } from "../../../contract/marker-names.js";
 import { StepKind, StepStatus, type Suspension } from "../../../gen/mesh/v1/steps.js";
 import { AttemptAborted, NonRetryableError, type StepOptions } from "../handler.js";
@@ -20,17 +19,11 @@ import { KeptResults } from "./kept-results.js";
 import type { LaterLoops } from "./later-loops.js";
 import type { PassedBy } from "./outcome-order.js";
 import { type Effect, RecordedPath } from "./recorded-path.js";
-import { firstPositionOf } from "./retry-gaps.js";
+import { firstPositionOf, repeatHint } from "./retry-gaps.js";
 import { Rollback, type UnfinishedCall } from "./rollback.js";
 import { Sequence } from "./sequence.js";
 import { type Outcome, StepTries } from "./step-tries.js";
-import {
-  type Announcement,
-  announcementsIn,
-  announceTry,
-  generationsOf,
-  isRollingBack,
-} from "./undo-record.js";
+import { type Announcement, announcementsIn, announceTry, generationsOf } from "./undo-record.js";
 
 /** Makes the task's later replays strict. See outcome-order.ts. */
 const STRICT_MARKER = "strict";
@@ -93,12 +86,12 @@ export class Workflow {
       (log.lastPositionOf("rolled-back:") >= 0 && !this.#causes.isEmpty) ||
       (log.lastPositionOf("rerun:") >= 0 && this.#causes.hasSharedNames());
     this.#kept = new KeptResults(run);
-    this.children = new ChildRecord(run, this.#kept, () => this.#mark());
-    this.path = new RecordedPath(run, (slot) => this.children.has(slot));
     run.sequencer = this.#top = this.#createSequence(undefined);
+    this.children = new ChildRecord(run, this.#kept, this.laterLoops, () => this.#mark());
+    this.path = new RecordedPath(run, (slot) => this.children.has(slot));
     run.errors = this.errors = new FinalErrors(run);
     this.#tries = new StepTries(run, this.errors, this.children, snooze);
-    if (isRollingBack(log))
+    if (log.isRollingBack)
       this.rollback = new Rollback(run, this.errors, this.#tries, this.#top.names, snooze);
     run.countsConsecutiveFailures = options.resetAttempts === true;
     run.races.onDecided = (members) => this.events.onRaceDecided(members);
@@ -156,7 +149,7 @@ export class Workflow {
       origin instanceof Promise ? await origin : origin,
     );
     const { name } = generationsOf(run.log, numbered);
-    if (policy.undo !== undefined) this.errors.blame.undoable.add(name);
+    this.errors.blame.onStep(name, fn, policy.undo !== undefined);
     const takesSignal = (options ?? this.#defaults.timeoutMs) !== undefined;
     const step = {
       ...{ name, policy, sequence },
@@ -293,10 +286,11 @@ export class Workflow {
     }
     const { branches } = sequence.names;
     const { retried } = sequence.numbering;
-    const shifted =
-      retried.later.grownBy(name, fn, branches.section) ??
-      retried.shiftedBy(name, branches.section, branches.isParallel);
-    if (shifted !== undefined) run.diverge(shiftedError(given, run, shifted));
+    if (
+      retried.later.hasGrown(name, fn, branches.section) ||
+      retried.hasShifted(name, branches.section, branches.isParallel)
+    )
+      run.diverge(retried.later.errorFor(run, `step "${given}"`, "name"));
     if (!stored && run.isAbandoned) return sequence.halt();
     if (this.#kept.checkStep(name, name.startsWith("child:"))) return sequence.halt();
     const outcome = stored ?? (await produce(call).catch(this.#abandon));
@@ -394,19 +388,4 @@ function sharedNameError(name: string, run: RunState, { names, numbering }: Sequ
       `Put the item's ID in that name for new tasks. If a deploy has changed the branches, revert it and run "taskmesh retry ${run.options.task.id}"` +
       repeatHint(run, "Otherwise, this repeats every branch", numbering.firstOf(names.steps)),
   );
-}
-
-function shiftedError(name: string, run: RunState, retried: string): Error {
-  return new ReplayDivergedError(
-    `step "${name}" is called more often or in another order since the retry, so an item could get another's result. ` +
-      `Put the item's ID, not its position, in that name for new tasks${repeatHint(run, "This repeats all later steps", retried)}`,
-  );
-}
-
-/** A retry from a step would abandon a rollback, and runs no undos. */
-function repeatHint({ log, options }: RunState, effect: string, step: string | undefined): string {
-  if (step === undefined || isRollingBack(log)) return "";
-  const caveat =
-    log.lastPositionOf("undoable:") < 0 ? "" : " and runs no undos, so reverse those steps first";
-  return `. ${effect}${caveat}: taskmesh retry ${options.task.id} --from-step ${shellQuote(step)}`;
 }
