@@ -17,9 +17,9 @@ const ROUND_INTERVAL_MS = 100;
  * A member that misses a round restarts the grace period, and the evidence may expire before that ends. A round
  * therefore waits for as long as a stalled member's evidence is valid.
  */
-const WORKER_INQUIRY_TIMEOUT_MS = HEALTHY_MS;
-/** A node's closed port is proof without the other members, so they must not delay the round. */
-const NODE_INQUIRY_TIMEOUT_MS = 1_000;
+const LONG_INQUIRY_TIMEOUT_MS = HEALTHY_MS;
+/** For members whose response a proof may not need, and which therefore must not delay the round. */
+const SHORT_INQUIRY_TIMEOUT_MS = 1_000;
 
 /** One way to prove that a worker no longer runs its tasks (decision 22). */
 interface Proof {
@@ -41,10 +41,14 @@ const WORKER_PROOFS: readonly Proof[] = [
   { evidence: "closed", graceMs: SHORT_GRACE.releaseMs, usesClosedPort: false },
   PROXIED_PROOF,
 ];
-const NODE_PROOFS: readonly Proof[] = [
-  { evidence: "closed", graceMs: NODE_GRACE_MS, usesClosedPort: true },
-  PROXIED_PROOF,
-];
+const CLOSED_PORT_PROOF: Proof = {
+  evidence: "closed",
+  graceMs: NODE_GRACE_MS,
+  usesClosedPort: true,
+};
+const NODE_PROOFS: readonly Proof[] = [CLOSED_PORT_PROOF, PROXIED_PROOF];
+
+const keyOf = ({ evidence }: Proof, workerId: string): string => `${evidence} ${workerId}`;
 
 export interface CrashDetectorOptions {
   readonly workers: Pick<WorkerDirectory, "get" | "silentForMs">;
@@ -97,13 +101,15 @@ export class CrashDetector {
     const { workers, members, inquire, onCrashed, monotonicMs } = this.#options;
     const startMs = monotonicMs();
     const queried = members().filter((id) => workers.silentForMs(id, startMs) < IGNORE_WITNESS_MS);
-    const timeoutMs = suspects.every(isExternalWorker)
-      ? WORKER_INQUIRY_TIMEOUT_MS
-      : NODE_INQUIRY_TIMEOUT_MS;
+    const needsEveryWitness = suspects.every((id) => this.#needsEveryWitness(id));
+    const timeoutMsOf = (member: string): number =>
+      needsEveryWitness && !suspects.includes(member)
+        ? LONG_INQUIRY_TIMEOUT_MS
+        : SHORT_INQUIRY_TIMEOUT_MS;
     this.#isQuerying = true;
     const results = new Map(
       await Promise.all(
-        queried.map(async (id) => [id, await inquire(id, suspects, timeoutMs)] as const),
+        queried.map(async (id) => [id, await inquire(id, suspects, timeoutMsOf(id))] as const),
       ),
     );
     this.#isQuerying = false;
@@ -120,7 +126,7 @@ export class CrashDetector {
       for (const proof of isExternalWorker(id) ? WORKER_PROOFS : NODE_PROOFS) {
         const absentForMs = absenceMsOf(id, proof, results);
         if (absentForMs === undefined) continue;
-        const key = `${proof.evidence} ${id}`;
+        const key = keyOf(proof, id);
         // A member that stopped responding cannot report whether the worker was connected to it since the
         // previous round.
         if (hasLostWitness && !proof.usesClosedPort) previous.delete(key);
@@ -132,6 +138,12 @@ export class CrashDetector {
       }
       if (isCrashed) onCrashed(id);
     }
+  }
+
+  /** A node's closed port is proof without the other members, but a sidecar keeps the port open. */
+  #needsEveryWitness(workerId: string): boolean {
+    const hasBegun = (proof: Proof): boolean => this.#absentSinceMs.has(keyOf(proof, workerId));
+    return isExternalWorker(workerId) || (hasBegun(PROXIED_PROOF) && !hasBegun(CLOSED_PORT_PROOF));
   }
 }
 

@@ -241,6 +241,54 @@ test.for([true, false])(
   },
 );
 
+describe("a killed node behind a sidecar is detected", () => {
+  async function killNode() {
+    const mesh = await startSimulation([1, 1, 1], "n1", (node) =>
+      Object.assign(node, { isProxied: true, hasSidecar: true }),
+    );
+    mesh.worker.stop();
+    FAULTS.kill(mesh.node("n1"));
+    return mesh;
+  }
+
+  test("although a member stalls during the grace period", async () => {
+    const mesh = await killNode();
+    await advance(4_000);
+    FAULTS.stall(mesh.node("n2"));
+    await advance(3_000);
+
+    expect(mesh.verdicts).not.toEqual([]);
+  });
+
+  test("although its sidecar never responds", async () => {
+    const mesh = await killNode();
+    mesh.node("n1").stalledUntilMs = Infinity;
+    await advance(8_000);
+
+    expect(mesh.verdicts).not.toEqual([]);
+  });
+
+  test("by a leader that is elected 2.5 s later", async () => {
+    const mesh = await killNode();
+    await advance(2_500);
+    mesh.elect();
+    await advance(5_500);
+
+    expect(mesh.verdicts).not.toEqual([]);
+  });
+});
+
+test("a frozen member delays the verdict on a node's closed port by only 1 s per round", async () => {
+  const mesh = await startSimulation([1, 1, 1], "n1");
+  mesh.worker.stop();
+  FAULTS.kill(mesh.node("n1"));
+  await advance(150);
+  mesh.node("n2").stalledUntilMs = Infinity;
+  await advance(3_500);
+
+  expect(mesh.verdicts).not.toEqual([]);
+});
+
 test("the last surviving node keeps its tasks", async () => {
   const mesh = await startSimulation([1, 1, 1], "n1");
   mesh.nodes.slice(1).forEach(FAULTS.kill);
