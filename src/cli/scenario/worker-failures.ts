@@ -22,6 +22,10 @@ const MAX_REASSIGN_MS = 5_000;
 /** Shorter than the default, so that the expiry is quick to watch. */
 const LEASE_MS = 6_000;
 const BRIEF_FREEZE_MS = 1_500;
+/** A task must have this long left to run, so that it cannot finish before the signal arrives. */
+const MIN_REMAINING_MS = 250;
+/** If a batch finishes before the fault, the next one's tasks take twice as long, within these limits. */
+const NEXT_TASK_MS = { min: 1_000, max: 20_000 };
 
 /** The announcement of the step that injects the fault. */
 interface Fault {
@@ -166,50 +170,70 @@ async function submitAndChooseVictim(
   ids: string[],
   { action, explanation }: Fault,
 ): Promise<string> {
-  const { mesh, narration, steps, sizes } = context;
-  const task = { type: "sleep", data: { ms: sizes.taskMs } } as const;
+  const { narration, steps, sizes } = context;
   await steps.next(
     `${sizes.tasks} tasks are submitted that take ${sizes.taskMs} ms each`,
     "the leader spreads them over the nodes and commits each assignment to the log",
   );
+  let { taskMs } = sizes;
+  // A task cannot finish early, so the clock decides. A response from the mesh may be outdated when it arrives.
+  const hasTimeLeft = ({ startedAt = 0 }: ObservedTask): boolean =>
+    startedAt + taskMs - Date.now() >= MIN_REMAINING_MS;
   for (;;) {
-    ids.push(...(await mesh.client.submitAll(Array.from({ length: sizes.tasks }, () => task))));
-    const started = await waitForTasks(
-      context,
-      "every task has started",
-      (tasks) =>
-        ids.length === tasks.length && tasks.every(({ startedAt }) => startedAt !== undefined),
+    const victim = await chooseVictim(context, await startBatch(context, ids, taskMs));
+    if (victim?.running.some(hasTimeLeft)) {
+      const { id, running } = victim;
+      await steps.next(`${action} ${id}, which runs ${running.length} of them`, explanation, {
+        path: "/tasks?status=running",
+        redis: "zrange '{tm:taskmesh}:running' 0 -1",
+      });
+      if (!steps.isPausing || running.some(hasTimeLeft)) return id;
+    } else if (taskMs >= NEXT_TASK_MS.max) {
+      throw new ExitError("no follower runs a task: try again with a larger --task-ms");
+    }
+    taskMs = Math.max(taskMs, NEXT_TASK_MS.min, Math.min(2 * taskMs, NEXT_TASK_MS.max));
+    narration.announce(
+      `no follower has enough work left, so another batch is submitted: ${taskMs} ms each`,
     );
-    const { id, running } = await chooseVictim(context, started);
-    await steps.next(`${action} ${id}, which runs ${running} of them`, explanation, {
-      path: "/tasks?status=running",
-      redis: "zrange '{tm:taskmesh}:running' 0 -1",
-    });
-    const currentTasks = await mesh.client.tasks();
-    if (currentTasks.some(({ status, workerId }) => status === "running" && workerId === id))
-      return id;
-    if (!steps.isPausing) return id;
-    narration.announce("those tasks have already finished, so another batch is submitted");
   }
+}
+
+/**
+ * Submits tasks, and returns them once all have started.
+ * @param ids receives the task IDs
+ */
+async function startBatch(
+  context: ScenarioContext,
+  ids: string[],
+  taskMs: number,
+): Promise<ObservedTask[]> {
+  const { mesh, sizes } = context;
+  const task = { type: "sleep", data: { ms: taskMs } } as const;
+  const batch = new Set(
+    await mesh.client.submitAll(Array.from({ length: sizes.tasks }, () => task)),
+  );
+  ids.push(...batch);
+  const started = await waitForTasks(
+    context,
+    "every task has started",
+    (tasks) =>
+      ids.length === tasks.length && tasks.every(({ startedAt }) => startedAt !== undefined),
+  );
+  return started.filter(({ id }) => batch.has(id));
 }
 
 /** Chooses the busiest follower. A leader failure would be a different experiment. */
 async function chooseVictim(
   { mesh }: ScenarioContext,
   tasks: readonly ObservedTask[],
-): Promise<{ readonly id: string; readonly running: number }> {
+): Promise<{ readonly id: string; readonly running: readonly ObservedTask[] } | undefined> {
   const followers = (await mesh.client.workers()).filter(({ role }) => role === "follower");
-  const [busiest] = followers
+  return followers
     .map(({ id }) => ({
       id,
-      running: tasks.filter(({ status, workerId }) => status === "running" && workerId === id)
-        .length,
+      running: tasks.filter(({ status, workerId }) => status === "running" && workerId === id),
     }))
-    .sort((a, b) => b.running - a.running);
-  if (busiest === undefined || busiest.running === 0) {
-    throw new ExitError("no follower runs a task: try again with a larger --task-ms");
-  }
-  return busiest;
+    .sort((a, b) => b.running.length - a.running.length)[0];
 }
 
 function reassignmentsFrom(

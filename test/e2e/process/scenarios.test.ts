@@ -36,13 +36,27 @@ function reportOf({ code, stdout, stderr }: ProcessResult): Report {
   return JSON.parse(stdout) as Report;
 }
 
+/** Presses Enter, and returns the output up to the next prompt. */
+function continueToNextPause(terminal: PseudoTerminal): Promise<string> {
+  const start = terminal.rawOutput.length;
+  terminal.type("\r");
+  return waitFor("the scenario pauses again", () => {
+    const output = terminal.rawOutput.slice(start);
+    return output.includes("Enter to continue") && output;
+  });
+}
+
 describe("taskmesh scenario", { timeout: 120_000 }, () => {
   test("kill-worker reports how quickly a killed node's tasks are reassigned", async () => {
-    const result = await cli(["scenario", "kill-worker", "--tasks", "12", "--json"], env);
+    // The first batch finishes before the kill, as longer tasks do on a busy machine.
+    const sizes = ["--tasks", "12", "--task-ms", "1"];
+    const result = await cli(["scenario", "kill-worker", ...sizes, "--json"], env);
 
     const { scenario, held, figures, promises } = reportOf(result);
     expect([scenario, held]).toEqual(["kill-worker", true]);
-    expect(figures).toMatchObject({ tasks: 12, lostTasks: expect.any(Number) as number });
+    const batches = result.stderr.split("another batch is submitted").length;
+    expect(batches).toBeGreaterThan(1);
+    expect(figures).toMatchObject({ tasks: 12 * batches, lostTasks: expect.any(Number) as number });
     expect(figures["lostTasks"]).toBeGreaterThan(0);
     expect(figures["redistributedMaxMs"]).toBeGreaterThan(0);
     expect(promises.length).toBeGreaterThan(2);
@@ -91,11 +105,12 @@ describe("taskmesh scenario", { timeout: 120_000 }, () => {
         terminal.type("\r");
         await terminal.waitForText(/next: kill -9 n\d[^]*Enter to continue/);
         // The tasks finish during the pause, so the scenario submits new ones when it continues.
-        await terminal.waitForText("4/4 tasks finished");
-        terminal.type("\r");
-        await terminal.waitForText("another batch is submitted");
-        await terminal.waitForText(/another batch is submitted[^]*next: kill -9 n\d/);
-        terminal.type("\r");
+        await terminal.waitForText(/\b([1-9]\d*)\/\1 tasks finished/);
+        expect(await continueToNextPause(terminal)).toMatch(
+          /another batch is submitted[^]*next: kill -9 n\d/,
+        );
+        // On a busy machine, that batch can finish during its pause too.
+        while ((await continueToNextPause(terminal)).includes("another batch is submitted"));
         await terminal.waitForText(/every task has finished[^]*Enter to continue/);
         terminal.type("\r");
 
