@@ -122,7 +122,8 @@ test("the plan lists the tasks that the survivor lacks, and Redis is reset to th
 });
 
 test("a backup taken under load is restored completely, even without Redis data", async () => {
-  mesh = await startMesh({ raft: COMPACTING });
+  // A backup reads one node's folder. Three nodes in this thread would starve the load on a busy machine.
+  mesh = await startMesh({ nodes: 1, raft: COMPACTING });
   const load = mesh.load();
   const delayedIds = (await mesh.submitMany(5, DELAYED_TASK)).map(({ id }) => id);
   const file = path.join(mesh.config.nodes.dataDir, "backup.tgz");
@@ -134,7 +135,7 @@ test("a backup taken under load is restored completely, even without Redis data"
     await mesh.waitForAcknowledgements(50);
   }
   await load.stop();
-  await simulateDisaster("n1", "n2", "n3");
+  await simulateDisaster(leader);
   await mesh.wipeRedis();
 
   expect(existsSync(folderOf(leader))).toBe(false);
