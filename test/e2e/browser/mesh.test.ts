@@ -1,5 +1,7 @@
 // Tests the dashboard's mesh view: watching events, injecting faults and replaying history.
+import { readFileSync, writeFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
+import type { Recording } from "../../../src/dashboard/state/history.js";
 import { waitFor } from "../../support/wait-for.js";
 import { chromiumPath, useDashboard, type DashboardWindow } from "./dashboard-page.js";
 
@@ -23,22 +25,46 @@ describe.skipIf(chromiumPath === undefined)("the mesh in a browser (needs chromi
       await page.getByRole("button", { name: "Cut", exact: true }).click();
       await page.getByRole("status").getByText("Cut: ").waitFor();
     }
-    const firstWon = page.getByRole("listitem").filter({ hasText: `${others[0]} won` });
-    const secondWon = page.getByRole("listitem").filter({ hasText: `${others[1]} won` });
-    await firstWon.or(secondWon).first().waitFor();
-    const successor = (await firstWon.count()) > 0 ? others[0] : others[1];
-    await nodeLink(window, successor ?? "", "leader").waitFor();
+    // The list can also have earlier and later elections.
+    const { id: successor, term } = await waitFor("another node leads", async () => {
+      const { leader } = await fixture.mesh.http.cluster();
+      return leader !== null && leader.id !== oldLeader && leader;
+    });
+    const victory = page
+      .getByRole("listitem")
+      .filter({ hasText: `${successor} won term ${term} ` });
+    await victory.waitFor();
+    await nodeLink(window, successor, "leader").waitFor();
     await page.getByRole("button", { name: "Heal all" }).click();
     await nodeLink(window, oldLeader, "follower").waitFor();
 
-    await firstWon.or(secondWon).first().getByRole("button").click();
+    await victory.getByRole("button").click();
     await page.getByRole("button", { name: "back to now" }).waitFor();
     await page.getByRole("button", { name: "Step back" }).click();
 
-    await nodeLink(window, successor ?? "", "candidate").waitFor();
+    await nodeLink(window, successor, "candidate").waitFor();
     expect(await page.getByRole("button", { name: "Heal all" }).count()).toBe(0);
     await page.getByRole("button", { name: "back to now" }).click();
-    await nodeLink(window, successor ?? "", "leader").waitFor();
+    await waitFor("the current leader is shown", async () =>
+      nodeLink(window, await fixture.mesh.leaderId(), "leader").isVisible(),
+    );
+    await window.close();
+  }, 120_000);
+
+  test("a candidate is shown as one although the old leader has lost it", async () => {
+    const window = await fixture.browser.open("mesh");
+    const { page } = window;
+    const download = page.waitForEvent("download");
+    await page.getByRole("button", { name: "Save recording" }).click();
+    const file = await (await download).path();
+    const recording = JSON.parse(readFileSync(file, "utf8")) as Recording;
+    for (const node of recording.frames.flatMap(({ nodes }) => nodes))
+      Object.assign(node, { role: "candidate", state: "lost" });
+    writeFileSync(file, JSON.stringify({ ...recording, happenings: [] }));
+
+    await page.getByLabel("Open recording").setInputFiles(file);
+
+    await nodeLink(window, "n1", "candidate.*lost").waitFor();
     await window.close();
   }, 120_000);
 

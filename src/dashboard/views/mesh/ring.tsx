@@ -164,6 +164,8 @@ function RingNode({ node, frame, position, isSelected }: RingNodeProps) {
   const { id, role, state, running, concurrency } = node;
   const workers = (frame.workers ?? []).filter(({ attachedBy }) => attachedBy === id);
   const isActive = state === "active";
+  // The old leader reports a node as lost for the same reason that the node starts an election.
+  const showsRole = isActive || (state === "lost" && role.endsWith("candidate"));
   const unfit = new Set(unfitPartsOf(frame, id).map(({ name }) => name));
   const hasOtherTerm = node.term !== 0 && node.term !== frame.term;
   return (
@@ -178,7 +180,8 @@ function RingNode({ node, frame, position, isSelected }: RingNodeProps) {
         {id}
       </span>
       <span class="words">
-        {isActive ? <StateMark state={role} /> : <StateMark state={state} />}
+        {showsRole ? <StateMark state={role} /> : null}
+        {isActive ? null : <StateMark state={state} />}
         {unfit.size === 0 ? null : (
           <StateMark state="failed">unfit: {[...unfit].join(", ")}</StateMark>
         )}
