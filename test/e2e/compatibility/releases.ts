@@ -6,6 +6,7 @@ import path from "node:path";
 import { promisify } from "node:util";
 import { waitForLock } from "../../../src/bootstrap/process-lock.mjs";
 import { packageRoot, plainEnvironment, REGISTRY_CERTIFICATES } from "../../support/built-cli.js";
+import { addTarballUrls } from "../../support/lock-file.js";
 
 export interface Release {
   readonly commit: string;
@@ -35,8 +36,19 @@ export function buildRelease({ commit }: Release): Promise<string> {
   return cached(commit, async (root) => {
     await run(packageRoot, "git", "archive", "--output", path.join(root, "source.tar"), commit);
     await run(root, "tar", "-xf", "source.tar");
+    addTarballUrls(root);
+    skipTypeCheck(root);
     await run(root, process.execPath, "src/bootstrap/setup.mjs");
   });
+}
+
+/** A release has passed its type check, and the compiler emits the same code without it. */
+function skipTypeCheck(root: string): void {
+  const file = path.join(root, "tsconfig.build.json");
+  writeFileSync(
+    file,
+    readFileSync(file, "utf8").replace('"compilerOptions": {', '$& "noCheck": true,'),
+  );
 }
 
 /** Returns a Python interpreter that has the release's SDK installed. */

@@ -20,6 +20,7 @@ import {
   plainEnvironment,
   REGISTRY_CERTIFICATES,
 } from "../../support/built-cli.js";
+import { addTarballUrls } from "../../support/lock-file.js";
 import { TestCertificates } from "../../support/certificates.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 import { TestTokens } from "../../support/tokens.js";
@@ -135,6 +136,7 @@ beforeAll(async () => {
   mkdirSync(application);
   writeAppFile("package.json", "{}");
   cpSync(path.join(packageRoot, "test/e2e/install/tools"), tools, { recursive: true });
+  addTarballUrls(tools);
   const flags = ["--ignore-scripts", "--no-audit", "--prefer-offline"];
   const registry = process.env["npm_config_registry"];
   if (registry !== undefined) flags.push(`--registry=${registry}`);
