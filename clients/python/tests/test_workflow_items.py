@@ -10,7 +10,7 @@ import pytest
 from simulation import Simulation, io
 
 from taskmesh import App, NonRetryableError, ReplayDivergedError, current_task
-from taskmesh.testing import FakeContext
+from taskmesh.testing import FakeContext, TemporaryMesh
 
 ITEMS = "abcde"
 
@@ -344,7 +344,7 @@ def test_a_retried_child_does_not_take_the_step_of_another(shape: str) -> None:
     retried.status, retried.result = first.status, '"b"'
     retried.ClearField("error")
     context._mesh.mark("taskmesh:rerun:", 1)
-    stop = pytest.raises(ReplayDivergedError, match="--from-step page-0")
+    stop = pytest.raises(ReplayDivergedError, match="--from-step taskmesh:counted:1:0")
     with nullcontext() if shape == "item" else stop:
         context.run(mail)
 
@@ -381,3 +381,31 @@ def test_a_retried_item_does_not_take_the_child_of_another(key: str | None, fail
         context.run(mail)
     sent = "".join(context._mesh._child_data.values())
     assert [sent.count(f'"{item}"') for item in "abc"] == [1, int(not stops), 1]
+
+
+def test_the_command_after_retried_children_finishes_the_task(taskmesh_mesh: TemporaryMesh) -> None:
+    app, broken, sent = App(), {"a"}, []
+    send = app.task(name="send")(lambda item: sent.append(item))
+
+    @app.task
+    def load(item: str) -> str:
+        if item in broken:
+            raise NonRetryableError("unavailable")
+        return item
+
+    @app.workflow
+    def mail() -> None:
+        list(map(load.submit, "ab"))
+        children = current_task().wait_for_children()
+        for one in children.results():
+            if one.status == "completed":
+                send.invoke(one.result)
+        if children.dead:
+            raise NonRetryableError("some have failed")
+
+    with taskmesh_mesh.run(app):
+        (handle := mail.submit()).wait(30)
+        broken.clear()
+        handle.retry(failed=True)
+        handle.retry(from_step=handle.wait(30).error.split("--from-step ")[1].split("`")[0])
+        assert (handle.wait(30).status, sent) == ("completed", ["b", "a"])

@@ -53,11 +53,14 @@ export function checkNameAndValue(name: string, value: string): void {
   throw invalidValue(name, fault.isSyntax ? "is not valid JSON" : path + fault.problem);
 }
 
+/** A wait for children has no name, so errors name the marker in which TypeScript or Python stores its outcome. */
+const CHILDREN_WAIT = new RegExp(`^${RESERVED_STEP_PREFIX}(children|counted)(:\\d+)+$`);
+
 /** @throws QueueError "invalid_field" */
 export function checkFromStep(name: string, dependents = false): void {
   requireThat(isStepName(name), "fromStep", NAME_RULE);
   requireThat(
-    !name.startsWith(RESERVED_STEP_PREFIX),
+    !name.startsWith(RESERVED_STEP_PREFIX) || CHILDREN_WAIT.test(name),
     "fromStep",
     `must not start with "${RESERVED_STEP_PREFIX}"`,
   );

@@ -104,7 +104,12 @@ export class WorkflowChildren {
       const { completed, total, failed } = JSON.parse(marker.value) as Checkpoint;
       if (completed === total || completed === latest.completed) continue;
       const index = [...this.#record.positions.keys()].findIndex((id) => id in failed);
-      yield { position: marker.position, replacedAt: next?.position ?? Infinity, index };
+      yield {
+        name: marker.name,
+        position: marker.position,
+        replacedAt: next?.position ?? Infinity,
+        index,
+      };
     }
   }
 

@@ -7,14 +7,7 @@ import { ReplayDivergedError } from "../replay/calls.js";
 import type { RunState } from "../replay/run-state.js";
 import type { StepLog } from "../steps/step-log.js";
 import { kindOf } from "./blame.js";
-import {
-  contains,
-  firstPositionOf,
-  type Gap,
-  repeatHint,
-  retryAfter,
-  stepNameOf,
-} from "./retry-gaps.js";
+import { contains, firstPositionOf, type Gap, repeatHint, retryAfter } from "./retry-gaps.js";
 
 const NUMBER = /\d+/g;
 /** No step has this kind. */
@@ -29,6 +22,7 @@ interface ItemGap extends Gap {
 
 /** An outcome of a wait for children that a retry has replaced. */
 export interface Recount {
+  readonly name: string;
   readonly position: number;
   /** The position of the outcome that has replaced it. */
   readonly replacedAt: number;
@@ -59,9 +53,8 @@ export class LaterLoops {
   /** Called for the outcome of each wait for children. */
   onChildren(position: number | undefined, recounts: readonly Recount[]): void {
     this.#onCall(CHILDREN, position);
-    for (const { position: from, replacedAt, index } of recounts) {
+    for (const { name: step, position: from, replacedAt, index } of recounts) {
       const to = retryAfter(this.#log, from);
-      const [step = ""] = this.#log.steps.slice(from, to).flatMap((one) => stepNameOf(one) ?? []);
       if (to === 0 || replacedAt < to) continue;
       this.#add({ step, from, to, index, section: undefined });
       this.#batchKind = CHILDREN;

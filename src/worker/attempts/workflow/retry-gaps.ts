@@ -44,7 +44,7 @@ export function repeatHint(
   effect: string,
   step: string | undefined,
 ): string {
-  if (!step || log.isRollingBack) return "";
+  if (step === undefined || log.isRollingBack) return "";
   const caveat =
     log.lastPositionOf("undoable:") < 0 ? "" : " and runs no undos, so reverse those steps first";
   return `. ${effect}${caveat}: taskmesh retry ${options.task.id} --from-step ${shellQuote(step)}`;

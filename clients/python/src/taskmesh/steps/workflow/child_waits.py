@@ -182,6 +182,13 @@ class ChildWait:
                 return
 
 
+def first_marker_of(label: str) -> str | None:
+    """The record of a wait's first outcome. None for the label of any other call."""
+    number = label.rpartition(" ")[2]
+    is_wait = number.isdecimal() and label == child_wait_label(int(number))
+    return f"{WAIT_PREFIX}{number}:0" if is_wait else None
+
+
 def child_wait_label(number: int) -> str:
     return f"wait_for_children {number}"
 

@@ -13,6 +13,7 @@ import shlex
 from collections import Counter, defaultdict
 from collections.abc import Callable
 from dataclasses import astuple
+from functools import cached_property
 from typing import Any, NoReturn
 
 from ...gen.steps_pb2 import STEP_KIND_EVENT
@@ -21,6 +22,7 @@ from ..run import Run
 from ..step_log import FAILED_PREFIX, RERUN_PREFIX, RESERVED_PREFIX, StepLog, try_id
 from .call_sites import call_site
 from .callers import Caller
+from .child_waits import first_marker_of
 from .fingerprints import describe, fingerprint
 from .item_errors import stem_of
 from .later_loops import LaterLoops
@@ -310,24 +312,25 @@ class Trace:
 
     def covers(self, position: float) -> bool:
         """Whether the task stored this record while an item was missing."""
-        failures = [self._log.position_of(FAILED_PREFIX + try_id(one, 1)) for one in self.failed]
-        return min(failures, default=-1) < position < self._position
+        return self._first_failure[0] < position < self._position
+
+    @cached_property
+    def _first_failure(self) -> tuple[int, str]:
+        """The position and name of the earliest failed step or wait for children."""
+
+        def locate(name: str) -> tuple[int, str]:
+            marker = first_marker_of(name)
+            return self._log.position_of(marker or FAILED_PREFIX + try_id(name, 1)), marker or name
+
+        return min(map(locate, self.failed), key=lambda one: (one[0] < 0, one))
 
     def stop(self, name: str, identifier: str = "name") -> NoReturn:
         """A retry from any later step would keep the errors, and so lead here again."""
-        log = self._log
-        # A wait for children is not a step, so the step that follows it stands in.
-        positions = {
-            one.stored_name: log.position_of(
-                FAILED_PREFIX + try_id(one.stored_name, 1) if one.has_failed else one.stored_name
-            )
-            for one in self._calls
-        }
-        first = min(positions, key=lambda one: (positions[one] < 0, positions[one]))
+        _, first = self._first_failure
         command = f"taskmesh retry {self._run.assigned.task_id} --from-step {shlex.quote(first)}"
         remedy = f"To repeat all steps since the first failure, run `{command}`"
-        remedy = f"{self._safe_remedy(remedy, first)}. " if positions[first] >= 0 else ""
         self._run.diverge(
             f"the retried steps have added a call of {name!r}, which may take the record of "
-            f"another item. {remedy}For new tasks, put the item's ID in the {identifier}"
+            f"another item. {self._safe_remedy(remedy, first)}. "
+            f"For new tasks, put the item's ID in the {identifier}"
         )
