@@ -74,16 +74,17 @@ describe("a retry of the failed steps", () => {
     );
 
     test.for([
-      ["index", 1, "stops"],
-      ["none", 1, "stops"],
-      ["index", 3, "completes"],
-      ["id", 1, "completes"],
-    ] as const)("and children with %s as key after item %i %s", async ([keys, failing, end]) => {
+      ["invoke", "index", 1, "stops"],
+      ["submit", "index", 1, "stops"],
+      ["invoke", "none", 1, "stops"],
+      ["invoke", "index", 3, "completes"],
+      ["invoke", "id", 1, "completes"],
+    ] as const)("and %s with %s as key after item %i %s", async ([method, keys, failing, end]) => {
       const outcome = await retried(failing, async (ctx, load) => {
         const loaded = await load(range(4));
         for (const [index, id] of loaded.entries()) {
           const options = keys === "none" ? {} : { key: NAMES[keys](index, id) };
-          await ctx.invoke("send", { id }, options);
+          await ctx[method]("send", { id }, options);
         }
         if (loaded.length < 4) throw new NonRetryableError("some loads failed");
       });
@@ -134,6 +135,25 @@ describe("a retry of the failed steps", () => {
 
     expect(await task.retry({ failed: true })).toMatchObject(outcome);
     expect(done.toSorted().join("")).toBe("abcde");
+  });
+
+  test("continues with the next batch if IDs have no digits", async () => {
+    const { done, act } = service({ "load-a": 3 });
+    const task = workflowTask(async (ctx) => {
+      for (const batch of [
+        ["a", "b"],
+        ["c", "d"],
+      ]) {
+        const loads = batch.map((id) => act(ctx, `load-${id}`));
+        await Promise.allSettled(loads);
+        await act(ctx, "save");
+        await Promise.all(loads);
+      }
+    });
+    await task.finish();
+
+    expect(await task.retry({ failed: true })).toMatchObject(COMPLETED);
+    expect(done).toEqual(["load-b", "save", "load-a", "load-c", "load-d", "save"]);
   });
 
   test("finishes the failed branches, or stops if a limiter encloses single steps", async () => {

@@ -46,7 +46,7 @@ export class Blame<Received extends Suspect> {
 
   onStep(step: string, fn: unknown, hasUndo: boolean): void {
     if (hasUndo) this.#undoable.add(step);
-    const key = `${kindOf(step).split(/[ _-]/, 1).join()} ${String(fn)}`;
+    const key = `${firstWordOf(step)} ${String(fn)}`;
     const loop = this.#loopsByCode.get(key) ?? [];
     loop.push(step);
     this.#loopsByCode.set(key, loop);
@@ -119,7 +119,10 @@ export class Blame<Received extends Suspect> {
         ? undefined
         : (collected ?? own.findLast((one) => this.isDeliberate && recent.has(one)));
     return own
-      .filter((one) => leads.has(one) || isSibling(one) || this.#isInLoopOf(last, one))
+      .filter(
+        (one) =>
+          leads.has(one) || isSibling(one) || (!this.#isItem(one) && this.#isInLoopOf(last, one)),
+      )
       .flatMap((one) => [one, ...this.find(one.error, one.step)]);
   }
 
@@ -167,12 +170,12 @@ export class Blame<Received extends Suspect> {
   }
 
   /** Whether both are items of one sequential loop, and no fallback has followed the second. */
-  #isInLoopOf(last: Received | undefined, { step, section, nextCall }: Received): boolean {
+  #isInLoopOf(last: Received | undefined, { step, nextCall }: Received): boolean {
     const loop = this.#loops.get(step);
     if (!loop || loop !== this.#loops.get(last?.step ?? "") || loop.length < MIN_LOOP_STEPS)
       return false;
     const isNextItem = this.#loops.get(nameIn(nextCall ?? "")) === loop;
-    return section === undefined && (nextCall === undefined || isNextItem || step === loop.at(-1));
+    return nextCall === undefined || isNextItem || step === loop.at(-1);
   }
 
   #isItem({ section, step }: Received): boolean {
@@ -189,6 +192,11 @@ export class Blame<Received extends Suspect> {
 /** What the steps of different items have in common, such as `send` in `send#2` or in the label `step "send:17"`. */
 export function kindOf(name: string): string {
   return /^(?:\w+ ")?(?:.*\/(?=\p{L}))?([\p{L} _-]*)/u.exec(name)?.[1] ?? "";
+}
+
+/** Unlike the kind, it omits an ID that starts with a letter, as in `send-ada`. */
+export function firstWordOf(name: string): string {
+  return kindOf(name).split(/[ _-]/, 1).join();
 }
 
 function withoutNumbers(name: string): string {

@@ -53,11 +53,19 @@ interface Claims {
   readonly counts: Map<string, number>;
 }
 
+/** The calls since a retried item whose keys differ only in their numbers. */
+interface Series {
+  readonly count: number;
+  readonly last: ChildRequest;
+}
+
 interface ChildCall {
   readonly request: ChildRequest;
   readonly slot: string;
   readonly steps: readonly string[];
   readonly claims: Claims | undefined;
+  /** The calls that precede it. */
+  readonly series: Series | undefined;
 }
 
 export interface Submission extends Required<Effect> {
@@ -80,8 +88,8 @@ export class ChildRecord {
   readonly #run: RunState;
   readonly #kept: KeptResults;
   readonly #laterLoops: LaterLoops;
-  /** By type and key without numbers: the calls whose children were submitted while an item was missing. */
-  readonly #series = new Map<string, { readonly count: number; readonly last: ChildRequest }>();
+  /** By type and key without numbers. */
+  readonly #series = new Map<string, Series>();
   readonly #markWorkflow: () => void;
   readonly #entries = new Map<string, Entry>();
   /** The recorded slots of each group. */
@@ -176,8 +184,9 @@ export class ChildRecord {
     }
     claims?.unclaimed.delete(slot);
     this.#reached.add(slot);
+    const series = key === undefined ? undefined : this.#joinSeries(request);
     const send = (): Promise<ChildTask> => {
-      const submission = this.#submit(store, { request, slot, steps, claims });
+      const submission = this.#submit(store, { request, slot, steps, claims, series });
       this.submitting.add(submission);
       return submission.finally(() => this.submitting.delete(submission));
     };
@@ -197,10 +206,6 @@ export class ChildRecord {
   async #submit(store: ChildStore, call: ChildCall): Promise<ChildTask> {
     const { request, slot, steps } = call;
     let id = this.#entries.get(slot)?.id;
-    if (call.claims === undefined && this.#laterLoops.covers(this.positionOf(slot))) {
-      const { count = 0 } = this.#series.get(seriesOf(request)) ?? {};
-      this.#series.set(seriesOf(request), { count: count + 1, last: request });
-    }
     if (id === undefined) {
       const identifying = this.#identify(store, call);
       await (this.#identified = unobserved
@@ -237,10 +242,10 @@ export class ChildRecord {
   /** The entry that must precede the submission of a new child, if it needs one. */
   async #identityOf(
     store: ChildStore,
-    { request, slot, claims }: ChildCall,
+    { request, slot, claims, series }: ChildCall,
   ): Promise<Entry | undefined> {
     if (claims === undefined) {
-      if (this.#series.size > 0 && (await this.#hasShifted(store, request))) {
+      if (series !== undefined && (await this.#hasShifted(store, request, series))) {
         this.#run.diverge(this.#shiftedError(request));
         return undefined;
       }
@@ -266,13 +271,26 @@ export class ChildRecord {
     return undefined;
   }
 
-  /** Whether the key of a new child is the next position of a loop, and the previous key now has other data. */
-  async #hasShifted(store: ChildStore, request: ChildRequest): Promise<boolean> {
-    const { count = 0, last } = this.#series.get(seriesOf(request)) ?? {};
+  #joinSeries(request: ChildRequest): Series | undefined {
+    if (this.#laterLoops.retriedAtMs === undefined) return undefined;
+    const key = JSON.stringify([request.type, request.child.replaceAll(/\d+/g, "")]);
+    const series = this.#series.get(key);
+    this.#series.set(key, { count: (series?.count ?? 0) + 1, last: request });
+    return series;
+  }
+
+  /** Whether this key is the next position of a loop, and the previous one had other data before the retry. */
+  async #hasShifted(
+    store: ChildStore,
+    { child }: ChildRequest,
+    { count, last }: Series,
+  ): Promise<boolean> {
     const isNext = (number: string): boolean => [count, count + 1].includes(Number(number));
-    if (last === undefined || request.child.match(/\d+/g)?.some(isNext) !== true) return false;
+    if (child.match(/\d+/g)?.some(isNext) !== true) return false;
+    // The task may have died before it recorded that child.
     const [stored] = await store.existing(last.type, [last.child]);
-    return Boolean(stored && stored.digest !== shortDigest(last.dataJson));
+    if (!stored || stored.createdAtMs > (this.#laterLoops.retriedAtMs ?? 0)) return false;
+    return stored.digest !== shortDigest(last.dataJson);
   }
 
   #shiftedError({ type }: ChildRequest): Error {
@@ -320,10 +338,6 @@ export class ChildRecord {
     if (group !== undefined && this.#groups.get(group)?.push(slot) === undefined)
       this.#groups.set(group, [slot]);
   }
-}
-
-function seriesOf({ type, child }: ChildRequest): string {
-  return JSON.stringify([type, child.replaceAll(/\d+/g, "")]);
 }
 
 function digestOf(text: string): string {

@@ -6,7 +6,7 @@ import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import { ReplayDivergedError } from "../replay/calls.js";
 import type { RunState } from "../replay/run-state.js";
 import type { StepLog } from "../steps/step-log.js";
-import { kindOf } from "./blame.js";
+import { firstWordOf } from "./blame.js";
 import { contains, firstPositionOf, type Gap, repeatHint, retryAfter } from "./retry-gaps.js";
 
 const NUMBER = /\d+/g;
@@ -44,10 +44,15 @@ export class LaterLoops {
     this.#log = log;
   }
 
+  /** When the operator retried the latest item that this run has reached. */
+  get retriedAtMs(): number | undefined {
+    return this.#log.steps[this.#gaps.at(-1)?.to ?? -1]?.startedAtMs;
+  }
+
   onRetried(gap: Gap, section: number | undefined): void {
     this.#add({ ...gap, section });
     this.#sinceRetry.set(gap.step, "");
-    this.#batchKind = section === undefined ? undefined : kindOf(gap.step);
+    this.#batchKind = section === undefined ? undefined : firstWordOf(gap.step);
   }
 
   /** Called for the outcome of each wait for children. */
@@ -69,7 +74,7 @@ export class LaterLoops {
   hasGrown(step: string, fn: unknown, section: number): boolean {
     if (this.#gaps.length === 0) return false;
     const position = this.#positionOf(step);
-    if (section !== this.#gaps.at(-1)?.section) this.#onCall(kindOf(step), position);
+    if (section !== this.#gaps.at(-1)?.section) this.#onCall(firstWordOf(step), position);
     this.#sinceRetry.set(step, String(fn));
     if (position !== undefined) return false;
     if (this.#gapsAround([this.#predecessors.get(step)], section).length > 0) return true;
