@@ -474,6 +474,8 @@ def test_redis_options_are_honoured_or_reported(caplog):
         queue = broker.SimpleQueue("steps")
         for priority in (9, 4, 5, 1):
             queue.put(priority, priority=priority)
+        # A publish returns once it is committed. Counting waits until it is in the queue too.
+        assert queue.qsize() == 4
         assert [take(queue) for _ in range(4)] == [4, 1, 9, 5]
     assert "queue_order_strategy has no effect" in caplog.text
 
