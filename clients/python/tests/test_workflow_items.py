@@ -349,16 +349,21 @@ def test_a_retried_child_does_not_take_the_step_of_another(shape: str) -> None:
         context.run(mail)
 
 
+def loader(broken: set[str]):
+    def load(item: str) -> str:
+        if item in broken:
+            raise NonRetryableError("unavailable")
+        return item
+
+    return load
+
+
 @pytest.mark.parametrize("failing", "bc")
 @pytest.mark.parametrize("key", ["page-{index}", "item-{item}", None])
 def test_a_retried_item_does_not_take_the_child_of_another(key: str | None, failing: str) -> None:
     app, context, broken = App(), FakeContext(), {failing}
     send = app.task(name="send")(lambda item: item)
-
-    def load(item: str) -> str:
-        if item in broken:
-            raise NonRetryableError("unavailable")
-        return item
+    load = loader(broken)
 
     @app.workflow
     def mail() -> None:
@@ -386,12 +391,7 @@ def test_a_retried_item_does_not_take_the_child_of_another(key: str | None, fail
 def test_the_command_after_retried_children_finishes_the_task(taskmesh_mesh: TemporaryMesh) -> None:
     app, broken, sent = App(), {"a"}, []
     send = app.task(name="send")(lambda item: sent.append(item))
-
-    @app.task
-    def load(item: str) -> str:
-        if item in broken:
-            raise NonRetryableError("unavailable")
-        return item
+    load = app.task(loader(broken))
 
     @app.workflow
     def mail() -> None:

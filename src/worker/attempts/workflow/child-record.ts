@@ -258,17 +258,19 @@ export class ChildRecord {
     await endOfMicrotasks();
     if (claims.unclaimed.size === 0) return { slot, group: claims.group };
     const [unclaimed = ""] = claims.unclaimed;
-    this.#run.diverge(
-      this.#kept.unmatchedError(request.type, this.positionOf(unclaimed)) ??
-        (this.#laterLoops.covers(this.positionOf(unclaimed))
-          ? this.#shiftedError(request)
-          : undefined) ??
-        new ReplayDivergedError(
-          `a child of type "${request.type}" has new data, while an earlier child of that type has not been submitted again, ` +
-            "so it could be that child or another. Give each child a { key }, such as the ID of its row",
-        ),
-    );
+    this.#run.diverge(this.#unmatchedError(request, this.positionOf(unclaimed)));
     return undefined;
+  }
+
+  /** @param position that of an earlier child which no call has claimed */
+  #unmatchedError(request: ChildRequest, position: number | undefined): Error {
+    const stale = this.#kept.unmatchedError(request.type, position);
+    if (stale !== undefined) return stale;
+    if (this.#laterLoops.covers(position)) return this.#shiftedError(request);
+    return new ReplayDivergedError(
+      `a child of type "${request.type}" has new data, while an earlier child of that type has not been submitted again, ` +
+        "so it could be that child or another. Give each child a { key }, such as the ID of its row",
+    );
   }
 
   #joinSeries(request: ChildRequest): Series | undefined {

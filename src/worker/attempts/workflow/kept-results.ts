@@ -6,6 +6,7 @@ import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import { shellQuote } from "../../../contract/presentation.js";
 import type { RunState } from "../replay/run-state.js";
 import { StaleResultError } from "./final-errors.js";
+import { contains } from "./retry-gaps.js";
 import { generationsOf } from "./undo-record.js";
 
 /** A run has found a stale result. Once the task has rolled back, an operator's retry accepts all of them. */
@@ -40,7 +41,7 @@ class IdIndex {
     for (const leaf of leavesOf(json)) {
       const source = (leaf.match(WORD) ?? [])
         .flatMap((word) => this.#ids.get(word) ?? [])
-        .find((one) => covers(one, position) && leaf.includes(one.text));
+        .find((one) => contains(one, position) && leaf.includes(one.text));
       if (source !== undefined) return source.step;
     }
     return undefined;
@@ -93,7 +94,7 @@ export class KeptResults {
 
   /** For a child without a key whose data has changed. No call could receive it, so it cannot be kept. */
   unmatchedError(type: string, position = -1): Error | undefined {
-    const change = this.#changes.find((one) => covers(one, position));
+    const change = this.#changes.find((one) => contains(one, position));
     return change && new StaleResultError(this.#problem(`a child of type "${type}"`, change.step));
   }
 
@@ -109,7 +110,7 @@ export class KeptResults {
       );
       return true;
     }
-    if (!this.#hasReported && this.#changes.some((change) => covers(change, position))) {
+    if (!this.#hasReported && this.#changes.some((change) => contains(change, position))) {
       this.#hasReported = true;
       run.log.addNotice("kept-result", name);
     }
@@ -123,10 +124,6 @@ export class KeptResults {
       `To repeat "${from}" and all later steps, run: taskmesh retry ${this.#run.options.task.id} --from-step ${shellQuote(from)}`
     );
   }
-}
-
-function covers({ from, to }: Change, position: number): boolean {
-  return from < position && position < to;
 }
 
 /** The strings and numbers in a result. */

@@ -12,6 +12,7 @@ import {
   ReplayDivergedError,
 } from "../replay/calls.js";
 import type { RunState } from "../replay/run-state.js";
+import { contains } from "./retry-gaps.js";
 import { isUndone } from "./undo-record.js";
 
 const MAX_EFFECTS = 5;
@@ -150,7 +151,7 @@ function obsoletePositions({ log }: RunState): (position: number) => boolean {
     ...log.positionsOf("children:"),
   ];
   if (reruns.length > 0) ranges.push(...failures.map((from) => rangeFrom(from, reruns)));
-  return (position) => ranges.some(([from, to]) => from < position && position < to);
+  return (position) => ranges.some(([from, to]) => contains({ from, to }, position));
 }
 
 function returnError(id: string, { skipped }: Detour, { name, slot }: Effect): Error {

@@ -75,11 +75,10 @@ export class RetriedIterations {
 
   /** An item may have got the number of another if the steps of a gap are now called in another order. */
   hasShifted(step: string, section: number, isParallel: boolean): boolean {
-    if (this.#gaps.length === 0) return false;
-    const position = this.#positionOf(step);
-    const gap = this.#gaps.find((one) => one.section !== section && contains(one, position));
-    if (gap === undefined || position === undefined) return false;
     if (isParallel || this.#reactions.length === 0) return false;
+    const position = this.#positionOf(step);
+    const isInGap = this.#gaps.some((one) => one.section !== section && contains(one, position));
+    if (!isInGap || position === undefined) return false;
     for (const one of [position, this.#log.find(StepKind.RUN, step)?.position ?? position]) {
       const retry = retryAfter(this.#log, one);
       if (one < (this.#reached.get(retry) ?? 0)) return true;

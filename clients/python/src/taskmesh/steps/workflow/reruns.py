@@ -106,8 +106,10 @@ class Reruns:
         is_renamed: bool,
     ) -> None:
         """:param name: the one that the handler has given"""
+        if not self._traces:
+            return
+        place = self._place_of(caller, name)
         for trace in self._traces:
-            place = self._place_of(caller, name)
             if not trace.loops.admits(kind, name, stored_name, function, place, is_renamed):
                 trace.stop(name)
 
