@@ -129,6 +129,8 @@ export class FitnessMonitor implements NodeFitness {
   findings(): FitnessFinding[] {
     const mesh = this.#mesh(this.#parts.raft.status());
     const findings = this.#findingsIn(mesh);
+    // A finding can begin or end between two checks, and the caller's next call must agree with it.
+    this.#updateRouting(findings, this.#sidelinedBy);
     const nowMs = this.#parts.monotonicMs();
     const recent = this.#recentFaults.findings(mesh, findings, this.#report.uptimeMs, nowMs);
     return [...findings, ...recent];
@@ -159,12 +161,7 @@ export class FitnessMonitor implements NodeFitness {
     const findings = this.#findingsIn(mesh);
     this.#logChanges(findings);
     this.#recentFaults.record(findings, unreachable, monotonicMs());
-    const sidelinedBy = self && this.#compare(self, mesh, status);
-    const isCommitStalled = findings.some(({ part, lasting }) => part === "commit" && lasting);
-    if (sidelinedBy === this.#sidelinedBy && isCommitStalled === this.#isCommitStalled) return;
-    this.#sidelinedBy = sidelinedBy;
-    this.#isCommitStalled = isCommitStalled;
-    for (const listener of [...this.#listeners]) listener();
+    this.#updateRouting(findings, self && this.#compare(self, mesh, status));
   }
 
   /** Sends a new report. */
@@ -172,6 +169,14 @@ export class FitnessMonitor implements NodeFitness {
     const status = this.#parts.raft.status();
     this.#readReport(status);
     this.#parts.send(peersOf(status));
+  }
+
+  #updateRouting(findings: readonly FitnessFinding[], sidelinedBy: Impairment | undefined): void {
+    const isCommitStalled = findings.some(({ part, lasting }) => part === "commit" && lasting);
+    if (sidelinedBy === this.#sidelinedBy && isCommitStalled === this.#isCommitStalled) return;
+    this.#sidelinedBy = sidelinedBy;
+    this.#isCommitStalled = isCommitStalled;
+    for (const listener of [...this.#listeners]) listener();
   }
 
   #readReport(status: RaftStatus): void {

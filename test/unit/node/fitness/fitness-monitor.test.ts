@@ -458,4 +458,21 @@ describe("the leader names", () => {
 
     expect([mesh.findings()[0], mesh.at("n1").isCommitStalled]).toEqual(["commit", true]);
   });
+
+  test("that nothing commits for exactly as long as calls are rejected", () => {
+    const mesh = new Mesh();
+    const leader = mesh.at("n1");
+    const changes: boolean[] = [];
+    leader.onChange(() => changes.push(leader.isCommitStalled));
+
+    for (const facts of [HUNG, {}]) {
+      Object.assign(mesh.facts, { n2: facts, n3: facts });
+      for (let ms = 0; ms < 8_000; ms += STEP_MS) {
+        mesh.run(STEP_MS);
+        expect(mesh.findings().includes("commit")).toBe(leader.isCommitStalled);
+      }
+    }
+
+    expect(changes).toEqual([true, false]);
+  });
 });
