@@ -280,6 +280,17 @@ describe("an error outside steps", () => {
     expect(done).toEqual(["charge", "refund"]);
   });
 
+  test("gives a command that charges again before it ships", async () => {
+    const { task, done } = order(3);
+    const [, step] =
+      /undid work.*?--from-step '(.+?)'/.exec(JSON.stringify(await task.finish())) ?? [];
+
+    task.records.length = task.records.findIndex(({ name }) => name === step);
+
+    expect(await task.retry()).toMatchObject(COMPLETED);
+    expect(done).toEqual(["charge", "refund", "charge", "ship"]);
+  });
+
   test.for([
     [2, "throw"],
     [3, "sleep"],

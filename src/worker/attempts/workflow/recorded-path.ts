@@ -4,15 +4,9 @@
 // that, and so does a `catch` block after an error outside steps. A `detour:` marker precedes the first effects.
 import { shellQuote } from "../../../contract/presentation.js";
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
-import {
-  isStep,
-  labelOf,
-  nameIn,
-  type RecordedCall,
-  ReplayDivergedError,
-} from "../replay/calls.js";
+import { isStep, labelOf, type RecordedCall, ReplayDivergedError } from "../replay/calls.js";
 import type { RunState } from "../replay/run-state.js";
-import { contains } from "./retry-gaps.js";
+import { contains, repeatHint, stepNameOf } from "./retry-gaps.js";
 import { isUndone } from "./undo-record.js";
 
 const MAX_EFFECTS = 5;
@@ -120,7 +114,7 @@ export class RecordedPath {
       const missed = run.calls.wasCalled(detour.skipped) ? this.#missedIn(detour) : undefined;
       if (missed === undefined) continue;
       if (detour.hasThrown === true && (isSettled || !detour.isParallel)) {
-        run.diverge(returnError(run.options.task.id, detour, missed));
+        run.diverge(returnError(run, detour, missed));
         return true;
       }
       if (isSettled) run.log.addNotice("path-changed", missed.name);
@@ -154,12 +148,15 @@ function obsoletePositions({ log }: RunState): (position: number) => boolean {
   return (position) => ranges.some(([from, to]) => contains({ from, to }, position));
 }
 
-function returnError(id: string, { skipped }: Detour, { name, slot }: Effect): Error {
-  const command = `taskmesh retry ${id} --from-step`;
+/** Only the operator knows which steps were undone. A retry from any later one would pass the compensation. */
+function returnError(run: RunState, { skipped }: Detour, { name, slot }: Effect): Error {
+  const first = run.log.steps.map(stepNameOf).find((step) => step !== undefined);
+  const command = `taskmesh retry ${run.options.task.id} --from-step ${shellQuote(name)}`;
   return new ReplayDivergedError(
     `an earlier run ${slot === undefined ? "ran step" : "submitted"} "${name}" instead of reaching ${labelOf(skipped)}, and threw. ` +
       "This run would continue as if that had not happened. Move the code that can fail into a step. " +
-      `If "${name}" undid work, retry from the first undone step, as in "${command} ${shellQuote(nameIn(labelOf(skipped)))}"` +
-      (slot === undefined ? `. Otherwise, run: ${command} ${shellQuote(name)}` : ""),
+      (slot === undefined ? `If "${name}" undid nothing, run "${command}". ` : "") +
+      `If "${name}" undid work, retry with --from-step and the first undone step` +
+      repeatHint(run, "This command repeats all steps", first === name ? undefined : first),
   );
 }
