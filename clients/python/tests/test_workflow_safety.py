@@ -207,6 +207,33 @@ def test_a_run_does_not_return_to_the_path_after_a_compensation() -> None:
     assert list(context.steps) == ["charge", "refund"]
 
 
+@pytest.mark.parametrize("reads", [[1, OSError, 1], [1, 1, 1]])
+def test_only_a_new_task_repeats_the_charge_of_a_child(reads: list[Any]) -> None:
+    app, context, read = App(), FakeContext(), Mock(side_effect=reads)
+    charge = app.task(name="charge")(lambda: None)
+
+    def ship() -> None:
+        raise NonRetryableError("lost")
+
+    @app.workflow
+    def task() -> None:
+        ctx = current_task()
+        try:
+            read()
+            charge.submit()
+            ctx.step("pack", int)
+            ctx.sleep("pause", 60)
+            ctx.step("ship", ship)
+        except (OSError, NonRetryableError):
+            ctx.step("refund", int)
+            raise
+
+    with pytest.raises((OSError, NonRetryableError)):
+        context.run(task)
+    with pytest.raises(Exception, match="undid a child's work, submit a new task"):
+        context.run(task)
+
+
 def test_a_possible_compensation_is_reported() -> None:
     context, task = FakeContext(), order(Mock(), Mock(side_effect=[OSError, 1]))
     with pytest.raises(OSError):

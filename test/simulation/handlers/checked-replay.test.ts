@@ -283,13 +283,38 @@ describe("an error outside steps", () => {
   test("gives a command that charges again before it ships", async () => {
     const { task, done } = order(3);
     const [, step] =
-      /undid work.*?--from-step '(.+?)'/.exec(JSON.stringify(await task.finish())) ?? [];
+      /undid steps.*?--from-step '(.+?)'/.exec(JSON.stringify(await task.finish())) ?? [];
 
     task.records.length = task.records.findIndex(({ name }) => name === step);
 
     expect(await task.retry()).toMatchObject(COMPLETED);
     expect(done).toEqual(["charge", "refund", "charge", "ship"]);
   });
+
+  test.for(["read", "step"])(
+    "asks for a new task if a failed %s led to the refund of a child's charge",
+    async (failing) => {
+      let runs = 0;
+      const task = workflowTask(async (ctx) => {
+        try {
+          if ((runs += 1) === 2 && failing === "read") throw new Error("unavailable");
+          await ctx.submit("charge", null);
+          await ctx.step("pack", () => null);
+          await ctx.sleep("cooling-off", 10_000);
+          await ctx.step("ship", () => Promise.reject(new Error("lost")));
+        } catch (error) {
+          await ctx.step("refund", () => null);
+          throw error;
+        }
+      });
+      await task.finish();
+
+      const outcome = await task.retry();
+
+      expect(outcome).toMatchObject(deadWith("undid a child's work, submit a new task"));
+      expect(outcome).not.toMatchObject(deadWith("--from-step 'pack'"));
+    },
+  );
 
   test.for([
     [2, "throw"],

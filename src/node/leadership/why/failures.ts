@@ -16,7 +16,7 @@ const DEATH_MESSAGES: Readonly<Record<DeathReason, string>> = {
 
 /** The mesh cannot tell an alert from a compensation that has no `undo`. */
 const HANDLED_MESSAGE =
-  "other steps ran after the error: if a catch block reversed an earlier step, retry with --from-step and that step instead";
+  "other steps ran after the error: if a catch block reversed an earlier step, retry with --from-step and that step instead; if it reversed a child's work, submit a new task";
 
 const ROLLED_BACK_MESSAGE =
   "its undos have run, and a retry runs the undone steps again: if other steps or children used their results, add --from-step and the first undone step";

@@ -13,6 +13,7 @@ import { type RestoredError, restoreError, serializeError, tryIdOf } from "../st
 import type { StepLog } from "../steps/step-log.js";
 import { unobserved } from "../steps/timer-hook.js";
 import { Blame, type Suspect } from "./blame.js";
+import { childrenHint } from "./retry-gaps.js";
 import type { Sequence } from "./sequence.js";
 
 export interface FinalError extends Partial<RestoredError> {
@@ -189,6 +190,7 @@ export class FinalErrors implements ErrorRules {
     const command = `taskmesh retry ${run.options.task.id}`;
     return new NonRetryableError(
       `step "${repeated.step}" was not run again, because its error (${error.message}) was followed by ${next ? labelOf(JSON.parse(next) as string) : "other calls"}. ` +
+        childrenHint(run.log) +
         `If that undid earlier steps, run "${command} --from-step STEP" with the first undone step. ` +
         `Otherwise, run only the failed steps again: ${command} --failed`,
       { cause: thrown },

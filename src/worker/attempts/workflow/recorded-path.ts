@@ -6,7 +6,7 @@ import { shellQuote } from "../../../contract/presentation.js";
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import { isStep, labelOf, type RecordedCall, ReplayDivergedError } from "../replay/calls.js";
 import type { RunState } from "../replay/run-state.js";
-import { contains, repeatHint, stepNameOf } from "./retry-gaps.js";
+import { childrenHint, contains, repeatHint, stepNameOf } from "./retry-gaps.js";
 import { isUndone } from "./undo-record.js";
 
 const MAX_EFFECTS = 5;
@@ -152,11 +152,13 @@ function obsoletePositions({ log }: RunState): (position: number) => boolean {
 function returnError(run: RunState, { skipped }: Detour, { name, slot }: Effect): Error {
   const first = run.log.steps.map(stepNameOf).find((step) => step !== undefined);
   const command = `taskmesh retry ${run.options.task.id} --from-step ${shellQuote(name)}`;
+  const children = childrenHint(run.log);
   return new ReplayDivergedError(
     `an earlier run ${slot === undefined ? "ran step" : "submitted"} "${name}" instead of reaching ${labelOf(skipped)}, and threw. ` +
       "This run would continue as if that had not happened. Move the code that can fail into a step. " +
-      (slot === undefined ? `If "${name}" undid nothing, run "${command}". ` : "") +
-      `If "${name}" undid work, retry with --from-step and the first undone step` +
-      repeatHint(run, "This command repeats all steps", first === name ? undefined : first),
+      `Check the effect of "${name}". ${children}` +
+      (slot === undefined ? `If it undid nothing, run "${command}". ` : "") +
+      "If it undid steps, retry with --from-step and the first undone step" +
+      (children === "" ? repeatHint(run, "This command repeats all steps", first) : ""),
   );
 }

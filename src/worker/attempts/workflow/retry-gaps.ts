@@ -49,3 +49,10 @@ export function repeatHint(
     log.lastPositionOf("undoable:") < 0 ? "" : " and runs no undos, so reverse those steps first";
   return `. ${effect}${caveat}: taskmesh retry ${options.task.id} --from-step ${shellQuote(step)}`;
 }
+
+/** No retry runs a completed child again. Empty if the task has no children. */
+export function childrenHint(log: StepLog): string {
+  return log.lastPositionOf("submitted:") < 0
+    ? ""
+    : "If that undid a child's work, submit a new task, because a retry keeps the child's result. ";
+}

@@ -60,7 +60,7 @@ class RecordedPath:
         notices: Notices,
     ) -> None:
         self._run, self._log, self._replay, self._notices = run, log, replay, notices
-        self._undos = undos
+        self._children, self._undos = children, undos
         calls = dict(self._read(children, undos))
         self.calls = dict(sorted(calls.items(), key=lambda one: one[1].position))
         markers = log.with_prefix(UNUSED_PREFIX)
@@ -161,6 +161,15 @@ class RecordedPath:
             for label, one in self.calls.items()
         )
 
+    def children_hint(self) -> str:
+        """No retry runs a completed child again."""
+        if not self._children.children:
+            return ""
+        return (
+            "If a compensation undid a child's work, submit a new task, because a retry keeps the "
+            "child's result. "
+        )
+
     def _skipped(self) -> Iterator[Detour]:
         counts = self._replay.counts
         for detour in self._detours:
@@ -189,7 +198,7 @@ class RecordedPath:
         own = next(filter(None, (self.calls[label].name for label in made)), names[-1])
         command = f"taskmesh retry {self._run.assigned.task_id} --from-step"
         return self._undos.safe_remedy(
-            f"To start over, run `{command} {shlex.quote(names[0])}`; "
+            f"{self.children_hint()}To repeat all steps, run `{command} {shlex.quote(names[0])}`; "
             f"to continue anyway, run `{command} {shlex.quote(own)}`",
             names[0],
         )

@@ -524,6 +524,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
             raise NonRetryableError(
                 f"step {final.step!r} failed ({message_of(final.error)}), and later steps have "
                 f"acted on the error. To run only the failed steps again, run `{command} --failed`. "
+                f"{self._path.children_hint()}"
                 "If those later steps undid earlier work, name the first step that must run again, "
                 f"as in `{command} --from-step {shlex.quote(first)}`"
             ) from error
