@@ -50,7 +50,7 @@ export function repeatHint(
   return `. ${effect}${caveat}: taskmesh retry ${options.task.id} --from-step ${shellQuote(step)}`;
 }
 
-/** No retry runs a completed child again. Empty if the task has no children. */
+/** A retry keeps a completed child whose data is unchanged. Empty if the task has no children. */
 export function childrenHint(log: StepLog): string {
   return log.lastPositionOf("submitted:") < 0
     ? ""

@@ -162,7 +162,7 @@ class RecordedPath:
         )
 
     def children_hint(self) -> str:
-        """No retry runs a completed child again."""
+        """A retry keeps a completed child whose data is unchanged."""
         if not self._children.children:
             return ""
         return (
