@@ -4,6 +4,8 @@ import { createRequire } from "node:module";
 import path from "node:path";
 import { getEnvironmentData, setEnvironmentData } from "node:worker_threads";
 import type { BackendFactory, WorkerOptions } from "bullmq";
+import { isPath, normalizePem, type PemSource } from "../../security/tls/pem-text.js";
+import { resolveConnection } from "../client/connection-options.js";
 import type { BackendOptions } from "./session.js";
 
 export const FACTORY_OPTIONS = new WeakMap<BackendFactory, BackendOptions>();
@@ -92,7 +94,7 @@ export function passToSandboxes(worker: WorkerOptions, factory: BackendFactory):
   if (options === undefined) return;
   const settings = (): string =>
     JSON.stringify({
-      options: withAbsolutePaths(options),
+      options: portableOptions(options),
       mapsPriority: options.priority !== undefined,
       origins,
     } satisfies Settings);
@@ -154,19 +156,26 @@ function withPreload(execArgv: readonly string[] | undefined): string[] {
   return [PRELOAD_FLAG, ...flags];
 }
 
-/** A sandbox can have another working directory. */
-function withAbsolutePaths(options: BackendOptions): BackendOptions {
-  const { tls, token } = options;
+/** Returns options that survive JSON, and mean the same in another working directory and environment. */
+function portableOptions(options: BackendOptions): BackendOptions {
+  const { tls, token, ...location } = resolveConnection(options);
   return {
-    ...options,
+    ...location,
+    timeoutMs: options.timeoutMs,
     token: typeof token === "object" ? { file: path.resolve(token.file) } : token,
     tls:
-      typeof tls === "object"
+      typeof tls === "object" && !(tls instanceof Uint8Array)
         ? {
-            ca: path.resolve(tls.ca),
-            certificate: path.resolve(tls.certificate),
-            key: path.resolve(tls.key),
+            ca: portablePem(tls.ca),
+            certificate: portablePem(tls.certificate),
+            key: portablePem(tls.key),
+            mesh: tls.mesh,
           }
-        : tls && path.resolve(tls),
+        : portablePem(tls),
   };
+}
+
+function portablePem(source: PemSource | undefined): string | undefined {
+  if (source === undefined) return undefined;
+  return isPath(source) ? path.resolve(source) : normalizePem(source).toString();
 }

@@ -16,37 +16,37 @@ import { monotonicMs } from "../../worker/attempts/real-time.js";
 import type { Connection } from "../client/client.js";
 import { lazyConnection, prepareConnection, type PreparedConnection } from "../client/connect.js";
 import { MAX_TIMEOUT_MS } from "../client/fixed-limits.js";
-import { checkLocation, type MeshAddress } from "../client/mesh-location.js";
+import type { MeshAddress } from "../client/mesh-location.js";
 import { CALL_RULES } from "../client/open-calls.js";
-import { CREDENTIAL_RULES, type Credentials } from "../client/credentials.js";
+import {
+  CONNECTION_RULES,
+  type ConnectionOptions,
+  resolveConnection,
+} from "../client/connection-options.js";
+import type { Credentials } from "../client/credentials.js";
 import { connectionClosed } from "./errors.js";
 
 /** Connection options, as for a client. */
-export type BackendOptions = MeshAddress &
-  Credentials & {
-    /** Maps a job's priority to the one that orders it. Default: it is unchanged. */
-    readonly priority?: ((priority: number) => number) | undefined;
-    /**
-     * How long a call is retried while the mesh is unavailable, in milliseconds. The calls of an active job are
-     * retried for ten minutes. Default: 10,000.
-     */
-    readonly timeoutMs?: number | undefined;
-  };
+export type BackendOptions = ConnectionOptions & {
+  /** Maps a job's priority to the one that orders it. Default: it is unchanged. */
+  readonly priority?: ((priority: number) => number) | undefined;
+  /**
+   * How long a call is retried while the mesh is unavailable, in milliseconds. The calls of an active job are
+   * retried for ten minutes. Default: 10,000.
+   */
+  readonly timeoutMs?: number | undefined;
+};
 
-const ANY: Rule = [() => true, ""];
 const RULES = {
-  nodes: ANY,
-  gateway: ANY,
-  registry: ANY,
+  ...CONNECTION_RULES,
   priority: [(value) => typeof value === "function", "must be a function that returns a priority"],
   timeoutMs: CALL_RULES.timeoutMs,
-  ...CREDENTIAL_RULES,
 } satisfies Record<string, Rule>;
 
 /** @throws RefusedError "invalid_field" */
 export function checkOptions(options: BackendOptions): void {
   validateOptions(RULES, options);
-  checkLocation(options);
+  resolveConnection(options);
 }
 
 export function hasCode(error: unknown, ...codes: readonly string[]): error is TaskmeshError {
@@ -61,8 +61,11 @@ export const RETRY = { retries: Infinity, minTimeout: 100, maxTimeout: 500 };
 type CallName = Exclude<UnaryName, "submitTask" | "submitTasks">;
 
 export class Session {
-  readonly options: BackendOptions;
+  readonly timeoutMs: number;
   readonly clock = new MeshClock();
+  /** Private, so that inspecting a queue or a job does not print the credentials. */
+  readonly #target: MeshAddress & Credentials;
+  readonly #priority: BackendOptions["priority"];
   readonly #connection: Connection;
   readonly #callSlots = new WeightedSemaphore(MAX_CALLS);
   readonly #sender: TransactionSender;
@@ -73,8 +76,10 @@ export class Session {
   #prepared: Promise<PreparedConnection> | undefined;
 
   constructor(options: BackendOptions) {
-    this.options = options;
-    this.#connection = lazyConnection(options);
+    this.timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS;
+    this.#target = resolveConnection(options);
+    this.#priority = options.priority;
+    this.#connection = lazyConnection(this.#target, options.timeoutMs);
     this.#sender = new TransactionSender((request) =>
       this.#observingClock(
         this.#run(() => this.#connection.mesh.call("transact", request, { retryForMs: 0 })),
@@ -82,13 +87,9 @@ export class Session {
     );
   }
 
-  get timeoutMs(): number {
-    return this.options.timeoutMs ?? DEFAULT_TIMEOUT_MS;
-  }
-
   /** The rank of a task for a job's priority. A job without a priority starts first. */
   rankOf(priority: number | null | undefined): number {
-    const rank = priority ? (this.options.priority?.(priority) ?? priority) : 0;
+    const rank = priority ? (this.#priority?.(priority) ?? priority) : 0;
     if (Number.isInteger(rank) && rank >= 0 && rank <= TRANSACTION_LIMITS.rank) return rank;
     throw new TypeError(`priority must be an integer from 0 to 2097151, but is ${rank}`);
   }
@@ -131,7 +132,7 @@ export class Session {
 
   /** The nodes and credentials for the streams of workers. */
   prepareConnection(): Promise<PreparedConnection> {
-    return (this.#prepared ??= prepareConnection(this.options));
+    return (this.#prepared ??= prepareConnection(this.#target));
   }
 
   async call<Name extends CallName>(

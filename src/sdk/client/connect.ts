@@ -7,35 +7,31 @@ import { Client, type ClientMiddleware, type Connection } from "./client.js";
 import { UnavailableError } from "../../rpc/calls/client-errors.js";
 import { DEFAULT_TIMEOUT_MS } from "./fixed-limits.js";
 import { DiscoveredNodes } from "./discovered-nodes.js";
-import { checkLocation, directoryOf, type MeshAddress } from "./mesh-location.js";
+import { directoryOf, type MeshAddress } from "./mesh-location.js";
 import { type CallOptions, OpenCalls, retryTimeOf, type OpenCall } from "./open-calls.js";
 import { FUNCTIONS, validateOptions, ANY } from "../../rpc/calls/option-rules.js";
 import {
-  CREDENTIAL_RULES,
-  type Credentials,
-  type LoadedCredentials,
-  loadCredentials,
-} from "./credentials.js";
+  CONNECTION_RULES,
+  type ConnectionOptions,
+  resolveConnection,
+} from "./connection-options.js";
+import { type Credentials, type LoadedCredentials, loadCredentials } from "./credentials.js";
 
-/** Pass one of `nodes`, `gateway` or `registry` ({@link MeshAddress}), and `token` or `tls` if required ({@link Credentials}). */
-export type ConnectOptions<Types extends TaskTypes = TaskTypes> = MeshAddress &
-  Credentials & {
-    /** Task types from `defineTasks`. Default: any type, with any data. */
-    readonly tasks?: Types | undefined;
-    /** Functions that wrap each submission, outermost first. */
-    readonly middleware?: readonly ClientMiddleware[] | undefined;
-    /** Timeout for calls that do not set their own, in milliseconds. Default 10,000. */
-    readonly timeoutMs?: number | undefined;
-  };
+/** The {@link ConnectionOptions}, and the client's settings. */
+export type ConnectOptions<Types extends TaskTypes = TaskTypes> = ConnectionOptions & {
+  /** Task types from `defineTasks`. Default: any type, with any data. */
+  readonly tasks?: Types | undefined;
+  /** Functions that wrap each submission, outermost first. */
+  readonly middleware?: readonly ClientMiddleware[] | undefined;
+  /** Timeout for calls that do not set their own, in milliseconds. Default 10,000. */
+  readonly timeoutMs?: number | undefined;
+};
 
 const RULES = {
-  nodes: ANY,
-  gateway: ANY,
-  registry: ANY,
+  ...CONNECTION_RULES,
   tasks: ANY,
   middleware: FUNCTIONS,
   timeoutMs: ANY,
-  ...CREDENTIAL_RULES,
 };
 
 /**
@@ -44,13 +40,14 @@ const RULES = {
  * @throws RefusedError "invalid_field"; UnavailableError "no_node" if no node is reached in time
  */
 export async function connect<const Types extends TaskTypes = TaskTypes>(
-  options: ConnectOptions<Types>,
+  options: ConnectOptions<Types> = {},
   call: CallOptions = {},
 ): Promise<Client<Types>> {
   validateOptions(RULES, options);
-  const { tasks, middleware, timeoutMs = DEFAULT_TIMEOUT_MS, tls } = options;
+  const { tasks, middleware, timeoutMs = DEFAULT_TIMEOUT_MS } = options;
+  const connection = resolveConnection(options);
   const calls = new OpenCalls(timeoutMs);
-  const { credentials, directory } = await prepareConnection(options);
+  const { credentials, directory } = await prepareConnection(connection);
   const { channel } = credentials;
   const mesh = new MeshClient({ directory, retryForMs: retryTimeOf(timeoutMs), channel });
   const stop = (): void => {
@@ -65,7 +62,7 @@ export async function connect<const Types extends TaskTypes = TaskTypes>(
     await calls.run(call, discover, "no node responded");
   } catch (error) {
     stop();
-    throw connectErrorOf(error, directory, tls !== undefined);
+    throw connectErrorOf(error, directory, connection.tls !== undefined);
   }
   mesh.start();
   return new Client({ mesh, calls, stop }, tasks, middleware);
@@ -78,18 +75,18 @@ export async function connect<const Types extends TaskTypes = TaskTypes>(
  * @throws RefusedError "invalid_field" for any other invalid option
  */
 export function createClient<const Types extends TaskTypes = TaskTypes>(
-  options: ConnectOptions<Types>,
+  options: ConnectOptions<Types> = {},
 ): Client<Types> {
   validateOptions(RULES, options);
-  checkLocation(options);
-  return new Client(lazyConnection(options), options.tasks, options.middleware);
+  const connection = lazyConnection(resolveConnection(options), options.timeoutMs);
+  return new Client(connection, options.tasks, options.middleware);
 }
 
 /** @internal */
 export function lazyConnection(
-  options: MeshAddress & Credentials & Pick<ConnectOptions, "timeoutMs">,
+  options: MeshAddress & Credentials,
+  timeoutMs = DEFAULT_TIMEOUT_MS,
 ): Connection {
-  const { timeoutMs = DEFAULT_TIMEOUT_MS } = options;
   const calls = new OpenCalls(timeoutMs);
   let prepared: PreparedConnection | undefined;
   let isStopped = false;

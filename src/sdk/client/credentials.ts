@@ -1,16 +1,17 @@
 // Builds an application's credentials from a certificate, a token or both. The required modules are loaded on
 // demand.
+import { existsSync } from "node:fs";
 import type { ChannelCredentials } from "@grpc/grpc-js";
-import type { CertificateSource, CertificateWatch } from "../../security/tls/certificate-watch.js";
+import { mayBeSecret } from "../../contract/input/secret-text.js";
+import type { CertificateSource, ClientTls } from "../../security/tls/application-tls.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
 import {
-  FLAG,
+  type Rule,
   validateOptions,
   isString,
   requireOptions,
   STRING,
-  ANY,
 } from "../../rpc/calls/option-rules.js";
 
 /** A token, or a token file that is reloaded when it changes. */
@@ -19,8 +20,8 @@ export type TokenOption = string | { readonly file: string };
 /** Credentials for authenticating to the mesh. */
 export interface Credentials {
   /**
-   * The TLS certificate directory, or the PEM files `{ca, certificate, key}`. Files are reloaded
-   * when they change.
+   * The TLS certificate directory, or `{ca, certificate, key, mesh}` with paths or PEM text. With a
+   * token, `ca` is enough. Files are reloaded when they change.
    */
   readonly tls?: CertificateSource | undefined;
   /** A token created by `taskmesh tokens add`, or the `{file}` that contains it. */
@@ -29,8 +30,8 @@ export interface Credentials {
   readonly insecure?: boolean | undefined;
 }
 
-export const CREDENTIAL_RULES = { tls: ANY, token: ANY, insecure: FLAG };
-
+const PEM: Rule = [isPem, "must be a path, or PEM text as a string or Buffer"];
+const TLS_RULES = { ca: PEM, certificate: PEM, key: PEM, mesh: STRING };
 const TOKEN = /^[\x21-\x7e]{1,8192}$/;
 
 export interface LoadedCredentials {
@@ -67,7 +68,7 @@ export async function loadCredentials({
 }
 
 async function channelOf(
-  certificates: CertificateWatch | undefined,
+  certificates: ClientTls | undefined,
   token: (() => string) | undefined,
   insecure: boolean | undefined,
 ): Promise<ChannelCredentials | undefined> {
@@ -79,20 +80,20 @@ async function channelOf(
   return withToken(channel, { token, insecure });
 }
 
-async function tlsFetchOf(certificates: CertificateWatch): Promise<Fetch> {
+async function tlsFetchOf(certificates: ClientTls): Promise<Fetch> {
   const { gatewayFetch } = await import("../../security/tls/gateway-fetch.js");
   return gatewayFetch(() => certificates.current, certificates.mesh);
 }
 
-async function loadCertificates(tls: CertificateSource): Promise<CertificateWatch> {
-  if (!isString(tls)) {
-    const files = { ca: STRING, certificate: STRING, key: STRING };
-    validateOptions(files, tls, "tls.");
-    requireOptions(files, tls, "ca", "certificate", "key");
-  }
-  const { watchApplicationCertificate } = await import("../../security/tls/certificate-watch.js");
+function isPem(value: unknown): boolean {
+  return isString(value) || value instanceof Uint8Array;
+}
+
+async function loadCertificates(tls: CertificateSource): Promise<ClientTls> {
+  if (!isPem(tls)) validateOptions(TLS_RULES, tls, "tls.");
+  const { loadApplicationTls } = await import("../../security/tls/application-tls.js");
   try {
-    return watchApplicationCertificate(tls);
+    return loadApplicationTls(tls);
   } catch (error) {
     throw invalidField("tls", error instanceof Error ? error.message : String(error), error);
   }
@@ -112,6 +113,12 @@ async function loadToken(source: TokenOption): Promise<TokenSource> {
   const rules = { file: STRING };
   validateOptions(rules, source, "token.");
   requireOptions(rules, source, "file");
+  // Later messages quote the path.
+  if (mayBeSecret(source.file) && !existsSync(source.file))
+    throw invalidField(
+      "token",
+      "names a file that does not exist: pass a token itself as a string",
+    );
   const { readToken } = await import("../../security/access/token-file.js");
   const { WatchedFile } = await import("../../security/access/secret-files.js");
   try {

@@ -13,6 +13,7 @@ import {
 shareErrorIdentity({ RefusedError, TaskFailedError, TaskmeshError, UnavailableError });
 
 export { connect, createClient, type ConnectOptions } from "./connect.js";
+export type { ConnectionOptions } from "./connection-options.js";
 export type { MeshAddress } from "./mesh-location.js";
 export type { Credentials } from "./credentials.js";
 export type {

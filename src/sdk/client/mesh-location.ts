@@ -1,8 +1,11 @@
 // Locates a mesh from a list of nodes, a gateway or the registry.
 import type { NodeDirectory } from "../../rpc/calls/peers.js";
+import { isConnectionString } from "../../contract/input/connection-string.js";
 import { parseHostPort } from "../../contract/input/host-port.js";
+import { mayBeSecret } from "../../contract/input/secret-text.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
+import { isObject, isString } from "../../rpc/calls/option-rules.js";
 import { DiscoveredNodes } from "./discovered-nodes.js";
 import type { RegistryAddress } from "./registry-lookup.js";
 
@@ -66,10 +69,16 @@ function addressesOf(nodes: unknown): readonly string[] {
   const addresses: readonly unknown[] = Array.isArray(nodes) ? nodes : [nodes];
   const validAddresses = addresses.filter(
     (address): address is string =>
-      typeof address === "string" && parseHostPort(address) !== undefined,
+      typeof address === "string" && parseHostPort(address) !== undefined && !/[@?]/.test(address),
   );
   if (addresses.length > 0 && validAddresses.length === addresses.length) return validAddresses;
-  const provided = JSON.stringify(nodes) as string | undefined;
-  const rule = `must be host:port of a node, such as "127.0.0.1:50051", or a list of them; it is ${provided ?? "missing"}`;
-  throw invalidField("nodes", rule);
+  if (addresses.some(isConnectionString))
+    throw invalidField("nodes", "is a connection string: pass it as connectionString");
+  // Any other object could hold a password.
+  const isShown = addresses.every((one) => (isString(one) ? !mayBeSecret(one) : !isObject(one)));
+  const provided = isShown
+    ? `; it is ${(JSON.stringify(nodes) as string | undefined) ?? "missing"}`
+    : "";
+  const rule = 'must be host:port of a node, such as "127.0.0.1:50051", or a list of them';
+  throw invalidField("nodes", rule + provided);
 }

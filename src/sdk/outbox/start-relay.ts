@@ -3,25 +3,27 @@ import type { ChannelCredentials } from "@grpc/grpc-js";
 import { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { FLAG, validateOptions, isUint32, type Rules, ANY } from "../../rpc/calls/option-rules.js";
 import type { NodeDirectory } from "../../rpc/calls/peers.js";
-import type { MeshAddress } from "../client/mesh-location.js";
-import { CREDENTIAL_RULES, type Credentials } from "../client/credentials.js";
+import {
+  CONNECTION_RULES,
+  type ConnectionOptions,
+  resolveConnection,
+} from "../client/connection-options.js";
 import type { WorkerLog } from "../worker/worker-options.js";
 import { Database } from "./database.js";
 import { MESH_RETRY_MS, POLL_MS, RunningRelay } from "./relay.js";
 import { prepareConnection } from "../client/connect.js";
 
 /** Connection options, as for a client, plus the relay's settings. */
-export type RelayOptions = MeshAddress &
-  Credentials & {
-    /** `postgresql://user:password@host:5432/database`. Add `?sslmode=verify-full` for TLS. */
-    readonly databaseUrl: string;
-    /** The longest time between two reads of the table, 1 to 60,000 milliseconds. Default: 250. */
-    readonly pollMs?: number | undefined;
-    /** Whether to use LISTEN in addition to polling. Turn it off behind a transaction pooler. Default: true. */
-    readonly listen?: boolean | undefined;
-    /** Receives log lines. Default: they are written to stderr. */
-    readonly log?: WorkerLog | undefined;
-  };
+export type RelayOptions = ConnectionOptions & {
+  /** `postgresql://user:password@host:5432/database`. Add `?sslmode=verify-full` for TLS. */
+  readonly databaseUrl: string;
+  /** The longest time between two reads of the table, 1 to 60,000 milliseconds. Default: 250. */
+  readonly pollMs?: number | undefined;
+  /** Whether to use LISTEN in addition to polling. Turn it off behind a transaction pooler. Default: true. */
+  readonly listen?: boolean | undefined;
+  /** Receives log lines. Default: they are written to stderr. */
+  readonly log?: WorkerLog | undefined;
+};
 
 /** A running relay, created by `startRelay`. */
 export interface Relay {
@@ -32,10 +34,7 @@ export interface Relay {
 }
 
 const RULES: Rules<RelayOptions> = {
-  nodes: ANY,
-  gateway: ANY,
-  registry: ANY,
-  ...CREDENTIAL_RULES,
+  ...CONNECTION_RULES,
   databaseUrl: ANY,
   pollMs: [
     (value) => isUint32(value) && Number(value) >= POLL_MS.min && Number(value) <= POLL_MS.max,
@@ -55,7 +54,7 @@ export async function startRelay(options: RelayOptions): Promise<Relay> {
   validateOptions(RULES, options);
   const { databaseUrl, pollMs = POLL_MS.default, listen = true, log = writeLine } = options;
   const database = await Database.fromUrl(databaseUrl);
-  const { credentials, directory } = await prepareConnection(options);
+  const { credentials, directory } = await prepareConnection(resolveConnection(options));
   const mesh = relayClient(directory, credentials.channel);
   const closeMesh = (): void => {
     mesh.stop();

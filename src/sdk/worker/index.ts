@@ -14,6 +14,7 @@ export {
 } from "./fake-context.js";
 export type { ContextOf, Handler, HandlersOf, TaskOf } from "./handlers.js";
 export type { Concurrency } from "./worker-options.js";
+export type { ConnectionOptions } from "../client/connection-options.js";
 export type { MeshAddress } from "../client/mesh-location.js";
 export type { RegistryAddress } from "../client/registry-lookup.js";
 export type { Credentials } from "../client/credentials.js";

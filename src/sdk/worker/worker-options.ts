@@ -1,14 +1,13 @@
 // The options of a worker: validation, defaults and concurrency limits.
-import { parseHostPort } from "../../contract/input/host-port.js";
 import { isWorkerName, WORKER_NAME_RULE } from "../../contract/input/identifiers.js";
 import { LEASE_LIMITS } from "../../contract/input/request-limits.js";
 import type { TaskTypes } from "../../contract/task-types/index.js";
 import { warnAboutUnknownOptions } from "../../contract/task-types/warnings.js";
 import { FALLBACK_TYPE, MAX_WORKER_SLOTS } from "../../contract/worker-protocol.js";
+import { RefusedError } from "../../rpc/calls/client-errors.js";
 import { FUNCTIONS } from "../../rpc/calls/option-rules.js";
 import type { WorkerMiddleware } from "../../worker/attempts/handler.js";
-import type { MeshAddress } from "../client/mesh-location.js";
-import type { Credentials } from "../client/credentials.js";
+import { type ConnectionOptions, resolveConnection } from "../client/connection-options.js";
 import type { FallbackHandler, HandlersOf } from "./handlers.js";
 import type { Lane, LogLine, WorkerSettings } from "./messages.js";
 
@@ -17,51 +16,47 @@ const DEFAULT_STOP_GRACE_MS = 10_000;
 /** Receives the worker's log lines, for example to forward them to Pino or `console`. */
 export type WorkerLog = (line: LogLine) => void;
 
-/**
- * The worker's settings, and the same connection options as a client: one of `nodes`, `gateway` or `registry`
- * ({@link MeshAddress}), and `token` or `tls` if required ({@link Credentials}).
- */
-export type WorkerOptions<Types extends TaskTypes = TaskTypes> = MeshAddress &
-  Credentials & {
-    /** A handler for each task type that this process runs. The one named "*" handles all other types. */
-    readonly handlers: HandlersOf<Types> & FallbackHandler<NoInfer<Types>>;
-    /** Task types from `defineTasks`, used to type the handlers and validate data and results. */
-    readonly tasks?: Types | undefined;
-    /** Functions that wrap each run of a handler, outermost first. */
-    readonly middleware?: readonly WorkerMiddleware[] | undefined;
-    /** Maximum number of concurrent tasks: in total, by type or by queue. Default: 10. */
-    readonly concurrency?: Concurrency | undefined;
-    /** Display name in `GET /workers` and task history. Default: "worker". */
-    readonly name?: string | undefined;
-    /** Queues to serve. Default: all. */
-    readonly queues?: readonly string[] | undefined;
-    /** Labels that tasks may require. Default: none. */
-    readonly labels?: readonly string[] | undefined;
-    /**
-     * How long the worker keeps its tasks while it is frozen or cannot reach the leader, 100 to 3,600,000
-     * milliseconds. Default: `worker.leaseMs` of the mesh, 30,000 unless set.
-     */
-    readonly leaseMs?: number | undefined;
-    /**
-     * Whether the mesh releases the worker's tasks about a second after all its connections close. If
-     * false, they wait until its lease expires. Default: true.
-     */
-    readonly fastTakeover?: boolean | undefined;
-    /**
-     * Whether the worker receives short tasks just before a slot is free, which multiplies throughput. A task
-     * that has not started within 100 ms returns to its queue. Default: true.
-     */
-    readonly prefetch?: boolean | undefined;
-    /** Grace period for running handlers at shutdown, in milliseconds. Default: 10,000. */
-    readonly stopGraceMs?: number | undefined;
-    /**
-     * Whether SIGTERM and SIGINT stop the worker. The process then exits unless the signal has
-     * another listener. Default: true.
-     */
-    readonly stopOnSignals?: boolean | undefined;
-    /** Receives log lines. Default: warnings and errors are written to stderr. */
-    readonly log?: WorkerLog | undefined;
-  };
+/** The worker's settings, and the same {@link ConnectionOptions} as a client. */
+export type WorkerOptions<Types extends TaskTypes = TaskTypes> = ConnectionOptions & {
+  /** A handler for each task type that this process runs. The one named "*" handles all other types. */
+  readonly handlers: HandlersOf<Types> & FallbackHandler<NoInfer<Types>>;
+  /** Task types from `defineTasks`, used to type the handlers and validate data and results. */
+  readonly tasks?: Types | undefined;
+  /** Functions that wrap each run of a handler, outermost first. */
+  readonly middleware?: readonly WorkerMiddleware[] | undefined;
+  /** Maximum number of concurrent tasks: in total, by type or by queue. Default: 10. */
+  readonly concurrency?: Concurrency | undefined;
+  /** Display name in `GET /workers` and task history. Default: "worker". */
+  readonly name?: string | undefined;
+  /** Queues to serve. Default: all. */
+  readonly queues?: readonly string[] | undefined;
+  /** Labels that tasks may require. Default: none. */
+  readonly labels?: readonly string[] | undefined;
+  /**
+   * How long the worker keeps its tasks while it is frozen or cannot reach the leader, 100 to 3,600,000
+   * milliseconds. Default: `worker.leaseMs` of the mesh, 30,000 unless set.
+   */
+  readonly leaseMs?: number | undefined;
+  /**
+   * Whether the mesh releases the worker's tasks about a second after all its connections close. If
+   * false, they wait until its lease expires. Default: true.
+   */
+  readonly fastTakeover?: boolean | undefined;
+  /**
+   * Whether the worker receives short tasks just before a slot is free, which multiplies throughput. A task
+   * that has not started within 100 ms returns to its queue. Default: true.
+   */
+  readonly prefetch?: boolean | undefined;
+  /** Grace period for running handlers at shutdown, in milliseconds. Default: 10,000. */
+  readonly stopGraceMs?: number | undefined;
+  /**
+   * Whether SIGTERM and SIGINT stop the worker. The process then exits unless the signal has
+   * another listener. Default: true.
+   */
+  readonly stopOnSignals?: boolean | undefined;
+  /** Receives log lines. Default: warnings and errors are written to stderr. */
+  readonly log?: WorkerLog | undefined;
+};
 
 export interface ResolvedOptions extends WorkerSettings {
   readonly middleware: readonly WorkerMiddleware[];
@@ -72,6 +67,7 @@ export interface ResolvedOptions extends WorkerSettings {
 }
 
 const OPTION_NAMES = Object.keys({
+  connectionString: true,
   nodes: true,
   gateway: true,
   registry: true,
@@ -109,9 +105,6 @@ export function resolveOptions<Types extends TaskTypes>(
     stopGraceMs = DEFAULT_STOP_GRACE_MS,
     stopOnSignals = true,
     log = writeWarning,
-    tls,
-    token,
-    insecure,
   } = options;
   requireOption(isWorkerName(name), `name ${WORKER_NAME_RULE}`);
   requireOption(stopGraceMs >= 0, "stopGraceMs must be a number of milliseconds");
@@ -125,8 +118,7 @@ export function resolveOptions<Types extends TaskTypes>(
   const [areFunctions, rule] = FUNCTIONS;
   requireOption(areFunctions(middleware), `middleware ${rule}`);
   return {
-    place: locationOf(options),
-    proofs: { tls, token, insecure },
+    ...connectionOf(options),
     middleware,
     name,
     labels: listOf(labels),
@@ -140,22 +132,14 @@ export function resolveOptions<Types extends TaskTypes>(
   };
 }
 
-/** Other errors are found during node lookup, and `start` rejects with them. */
-function locationOf({ nodes, gateway, registry }: MeshAddress): MeshAddress {
-  const provided = [nodes, gateway, registry].filter((option) => option !== undefined);
-  requireOption(provided.length < 2, "only one of nodes, gateway or registry is allowed");
-  requireOption(provided.length === 1, "nodes, gateway or registry is required");
-  if (gateway !== undefined) return { gateway };
-  if (registry !== undefined) return { registry };
-  const addresses: readonly unknown[] = Array.isArray(nodes) ? nodes : [nodes];
-  const isAddress = (node: unknown): node is string =>
-    typeof node === "string" && parseHostPort(node) !== undefined;
-  const validAddresses = addresses.filter(isAddress);
-  requireOption(
-    validAddresses.length > 0 && validAddresses.length === addresses.length,
-    'nodes must be addresses of nodes, such as ["localhost:50051"]',
-  );
-  return { nodes: validAddresses };
+/** Other errors are found while the worker connects, and `start` rejects with them. */
+function connectionOf(options: ConnectionOptions): Pick<WorkerSettings, "place" | "proofs"> {
+  try {
+    const { tls, token, insecure, ...place } = resolveConnection(options);
+    return { place, proofs: { tls, token, insecure } };
+  } catch (error) {
+    throw error instanceof RefusedError ? new TypeError(error.message) : error;
+  }
 }
 
 /** A string from an environment variable must not be split into its characters. */

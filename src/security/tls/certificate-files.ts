@@ -44,6 +44,9 @@ export type CertificateOwner =
   | { readonly role: "gateway" }
   | { readonly role: "client" };
 
+/** Returns the PEM content for a path or another name. */
+export type ReadPem = (name: string) => Buffer;
+
 const PEM_CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 /** Far larger than any CA bundle. */
 const MAX_FILE_BYTES = 4 * 1_048_576;
@@ -69,10 +72,13 @@ export function certificateFiles(
  * Reads a certificate and its key, and checks that they match.
  * @throws CertificateError
  */
-export function readKeyPair({ certificate: file, key: keyFile }: KeyPairFiles): KeyPair {
-  const certificate = readPem(file);
+export function readKeyPair(
+  { certificate: file, key: keyFile }: KeyPairFiles,
+  read: ReadPem = readPem,
+): KeyPair {
+  const certificate = read(file);
   const [leaf, ...intermediates] = parseCertificates(certificate, file);
-  const key = readPem(keyFile);
+  const key = read(keyFile);
   if (!isKeyOf(key, keyFile, leaf)) {
     throw new CertificateError(`${keyFile} is not the key of ${file}: renew both together`);
   }
@@ -84,9 +90,9 @@ export function readKeyPair({ certificate: file, key: keyFile }: KeyPairFiles): 
  * Reads all files and checks that they match. Does not check the validity period.
  * @throws CertificateError
  */
-export function readCertificates(files: CertificateFiles): Certificates {
-  const pair = readKeyPair(files);
-  const ca = readPem(files.ca);
+export function readCertificates(files: CertificateFiles, read: ReadPem = readPem): Certificates {
+  const pair = readKeyPair(files, read);
+  const ca = read(files.ca);
   const trusted = parseCertificates(ca, files.ca);
   const authority = authorityOf(pair.chain, trusted);
   if (authority === undefined) {
@@ -134,7 +140,8 @@ export function isIssuedBy(certificate: X509Certificate, authority: X509Certific
   return certificate.checkIssued(authority) && certificate.verify(authority.publicKey);
 }
 
-function readPem(file: string): Buffer {
+/** @throws CertificateError */
+export function readPem(file: string): Buffer {
   let bytes: Buffer;
   try {
     bytes = readFileSync(file);

@@ -15,11 +15,10 @@ import {
   CertificateError,
   isIssuedBy,
   quotedName,
-  readKeyPair,
+  type ReadPem,
 } from "./certificate-files.js";
 import { identityOf, describeIdentity, creationHint } from "./identity.js";
 import { POLL_INTERVAL_MS } from "../access/secret-files.js";
-import path from "node:path";
 
 /** Interval at which a persistent problem is logged again. */
 const REMINDER_INTERVAL_MS = 86_400_000;
@@ -154,6 +153,8 @@ export interface CertificateWatchOptions extends Omit<WatchOptions<Certificates>
   /** The identity that the certificate must have. */
   readonly owner: CertificateOwner;
   readonly files: CertificateFiles;
+  /** Default: reads the file. */
+  readonly readPem?: ReadPem;
   /** Whether the process also accepts connections with this certificate. Default: false. */
   readonly isServer?: boolean;
 }
@@ -188,13 +189,14 @@ function checkedReader({
   mesh,
   owner,
   files,
+  readPem,
   isServer = false,
   log,
 }: CertificateWatchOptions): () => Certificates {
   const usages: readonly KeyUsage[] = isServer ? ["serverAuth", "clientAuth"] : ["clientAuth"];
   let checkedFingerprint: string | undefined;
   return () => {
-    const certificates = readOwnCertificates(mesh, owner, files);
+    const certificates = readOwnCertificates(mesh, owner, files, readPem);
     if (certificates.fingerprint === checkedFingerprint) return certificates;
     const problem = handshakeProblem(certificates, files.ca, usages);
     if (problem !== undefined) {
@@ -211,8 +213,9 @@ function readOwnCertificates(
   mesh: string,
   owner: CertificateOwner,
   files: CertificateFiles,
+  readPem: ReadPem | undefined,
 ): Certificates {
-  const certificates = readCertificates(files);
+  const certificates = readCertificates(files, readPem);
   const identity = identityOf(certificates.chain[0]);
   const matchesOwner =
     identity?.mesh === mesh &&
@@ -307,33 +310,4 @@ function allows(
   // Deno returns the basic key usage instead.
   if ("deno" in process.versions) return true;
   return keyUsage?.includes(oid) ?? true;
-}
-
-// Loads an application's certificate, and takes the mesh name from it.
-
-/** A directory created by `taskmesh certs`, whose client certificate is used, or the individual files. */
-export type CertificateSource = string | CertificateFiles;
-
-/**
- * Loads the certificate and reloads it when its files change, until the watch is closed.
- * @throws CertificateError if the files cannot be used
- */
-export function watchApplicationCertificate(location: CertificateSource): CertificateWatch {
-  const files = typeof location === "string" ? filesIn(location) : location;
-  const identity = identityOf(readKeyPair(files).chain[0]);
-  if (identity === undefined) {
-    throw new CertificateError(
-      `${files.certificate} has no mesh identity: create a certificate with "taskmesh certs client"`,
-    );
-  }
-  return new CertificateWatch({ mesh: identity.mesh, owner: { role: "client" }, files });
-}
-
-function filesIn(folder: string): CertificateFiles {
-  const location = (file: string): string => path.resolve(folder, file);
-  return {
-    ca: location("ca.crt"),
-    certificate: location("client.crt"),
-    key: location("client.key"),
-  };
 }

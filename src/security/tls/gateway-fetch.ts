@@ -1,9 +1,9 @@
-// A `fetch` for a TLS gateway. It presents the client certificate, and verifies the gateway by its mesh
+// A `fetch` for a TLS gateway. It presents any client certificate, and verifies the gateway by its mesh
 // identity or, like a browser, by its host name.
 import { X509Certificate } from "node:crypto";
 import { checkServerIdentity, createSecureContext, type PeerCertificate } from "node:tls";
 import { lookUpRemembered } from "../../platform/network/host-addresses.js";
-import type { Certificates } from "./certificate-files.js";
+import type { ClientCertificates } from "./application-tls.js";
 import { identityOf } from "./identity.js";
 
 export type Fetch = typeof fetch;
@@ -12,7 +12,10 @@ export type Fetch = typeof fetch;
  * @param current returns the current certificates. Connections are reopened when they change.
  * @param mesh the gateway's mesh name
  */
-export async function gatewayFetch(current: () => Certificates, mesh: string): Promise<Fetch> {
+export async function gatewayFetch(
+  current: () => ClientCertificates,
+  mesh: string,
+): Promise<Fetch> {
   // The built-in fetch accepts no certificates, so use undici, its standalone version.
   const { Agent, fetch: send } = await import("undici");
   const check = (host: string, peerCertificate: PeerCertificate): Error | undefined => {
@@ -20,7 +23,7 @@ export async function gatewayFetch(current: () => Certificates, mesh: string): P
     const isGateway = identity?.role === "gateway" && identity.mesh === mesh;
     return isGateway ? undefined : checkServerIdentity(host, peerCertificate);
   };
-  const createAgent = (certificates: Certificates) => {
+  const createAgent = (certificates: ClientCertificates) => {
     const connect = {
       secureContext: contextOf(certificates),
       checkServerIdentity: check,
@@ -42,7 +45,7 @@ export async function gatewayFetch(current: () => Certificates, mesh: string): P
 }
 
 /** Adds the mesh CA to the default CAs of Node.js. Passing all of them as the `ca` option would take 200 ms. */
-function contextOf({ ca, certificate: cert, key }: Certificates) {
+function contextOf({ ca, certificate: cert, key }: ClientCertificates) {
   const secureContext = createSecureContext({ cert, key });
   const { context } = secureContext as { readonly context: { addCACert(pem: Buffer): void } };
   context.addCACert(ca);

@@ -3,6 +3,7 @@
 import { ChannelCredentials, credentials, ServerCredentials } from "@grpc/grpc-js";
 import { X509Certificate } from "node:crypto";
 import type { PeerCertificate } from "node:tls";
+import type { ClientTls } from "./application-tls.js";
 import { secureContextOptions } from "./certificate-files.js";
 import type { CertificateWatch } from "./certificate-watch.js";
 import { identityOf, describeIdentity, creationHint } from "./identity.js";
@@ -34,7 +35,7 @@ export class ConnectorCredentials extends ChannelCredentials {
 
 /** Credentials that accept only nodes of the same mesh, regardless of their address. Undefined without TLS. */
 export function nodeChannelCredentials(
-  certificates: CertificateWatch | undefined,
+  certificates: ClientTls | undefined,
 ): ChannelCredentials | undefined {
   if (certificates === undefined) return undefined;
   return new ConnectorCredentials(true, (target, options, calls) => {

@@ -55,6 +55,11 @@ export function identityOf(
   return { mesh, role: knownRole, name };
 }
 
+/** The mesh that a built-in CA was created for. Undefined for any other CA. */
+export function meshOfAuthority({ subject }: Pick<X509Certificate, "subject">): string | undefined {
+  return /^CN=taskmesh ([a-z0-9][a-z0-9-]*) CA [0-9a-f]{8}$/.exec(subject)?.[1];
+}
+
 interface AltName {
   readonly kind: string;
   readonly value: string;

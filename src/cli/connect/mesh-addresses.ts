@@ -1,0 +1,70 @@
+// Finds the addresses at which applications reach the nodes, from the config of an admin folder, a machine or `up`.
+import { existsSync, readdirSync, readFileSync } from "node:fs";
+import path from "node:path";
+import { joinHostPort } from "../../contract/input/host-port.js";
+import { CONFIG_FILE, type LoadedConfig, loadConfig } from "../../platform/config/load.js";
+import type { Config } from "../../platform/config/schema.js";
+import { toHostPort } from "../../platform/redis/endpoint.js";
+import { parseCertificates, readPem } from "../../security/tls/certificate-files.js";
+import { parseAltNames } from "../../security/tls/identity.js";
+import { advertisedPort, localNodes, reachableHost } from "./local-addresses.js";
+
+/** The file in an admin folder in which `init` lists the nodes, one on each line. */
+export const NODES_FILE = "nodes.txt";
+
+/** `host:port` of at least one node, and of all that the config knows. */
+export function meshAddresses({ config, file }: LoadedConfig): readonly string[] {
+  if (config.nodes.id !== undefined || config.redis.supervised) return machineAddresses(config);
+  const listed = file === undefined ? [] : adminAddresses(config, path.dirname(file));
+  if (listed.length > 0) return listed;
+  return localNodes(config).map((node) =>
+    joinHostPort(advertisedHost(config), advertisedPort(config, node) ?? node.port),
+  );
+}
+
+/** The address of the node on a machine. */
+export function advertisedAddress(config: Config): string {
+  return joinHostPort(advertisedHost(config), advertisedNodePort(config));
+}
+
+function advertisedHost({ nodes }: Config): string {
+  return nodes.advertise.host ?? reachableHost(nodes.host);
+}
+
+function advertisedNodePort({ nodes }: Config): number {
+  return nodes.advertise.port ?? nodes.grpcPort;
+}
+
+/** Each machine that runs one of the mesh's own Sentinels also runs a node. */
+function machineAddresses(config: Config): readonly string[] {
+  const { supervised, sentinels } = config.redis;
+  const peers = (supervised ? sentinels : []).map((sentinel) =>
+    joinHostPort(toHostPort(sentinel).host, advertisedNodePort(config)),
+  );
+  return [...new Set([advertisedAddress(config), ...peers])];
+}
+
+/** Empty if the folder is not an admin folder. */
+function adminAddresses(config: Config, folder: string): readonly string[] {
+  const nodesFile = path.join(folder, NODES_FILE);
+  if (existsSync(nodesFile)) return readFileSync(nodesFile, "utf8").match(/\S+/g) ?? [];
+  // An admin folder of an earlier release has no list, but it has a gateway certificate for each machine.
+  const certs = config.tls.folder;
+  if (certs === undefined || !existsSync(certs)) return [];
+  return readdirSync(certs)
+    .sort()
+    .flatMap((name) => {
+      const id = /^gateway-(n\d+)\.crt$/.exec(name)?.[1];
+      if (id === undefined) return [];
+      const machineFile = path.join(folder, "..", id, CONFIG_FILE);
+      if (existsSync(machineFile))
+        return advertisedAddress(loadConfig({ file: machineFile, env: {} }).config);
+      const host = firstHostOf(path.join(certs, name));
+      return host === undefined ? [] : joinHostPort(host, config.nodes.grpcPort);
+    });
+}
+
+function firstHostOf(file: string): string | undefined {
+  const [certificate] = parseCertificates(readPem(file), file);
+  return parseAltNames(certificate.subjectAltName ?? "").find(({ kind }) => kind !== "URI")?.value;
+}
