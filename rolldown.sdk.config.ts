@@ -16,8 +16,8 @@ const PUBLIC_ENTRIES = [
   "bullmq/index",
   "testing/index",
 ];
-/** It has no exports, so it needs no ES module wrapper. */
-const REGISTER_ENTRY = "bullmq/register";
+/** They have no exports, so they need no ES module wrappers. */
+const PRELOAD_ENTRIES = ["bullmq/register", "bullmq/compat"];
 const THREAD_ENTRY = "worker/thread/thread";
 /** Valid from every entry point and chunk. */
 const THREAD_MODULES = "../worker/thread-modules.cjs";
@@ -165,13 +165,13 @@ const collectLicenses: Plugin = {
 
 export default defineConfig({
   input: Object.fromEntries(
-    [...PUBLIC_ENTRIES, REGISTER_ENTRY, THREAD_ENTRY].map((entry) => [
+    [...PUBLIC_ENTRIES, ...PRELOAD_ENTRIES, THREAD_ENTRY].map((entry) => [
       entry,
       path.join(src, `sdk/${entry}.ts`),
     ]),
   ),
   platform: "node",
-  // The outbox relay loads the application's own `pg`, and the register entry its `bullmq`.
+  // The outbox relay loads the application's own `pg`, and the BullMQ entries its `bullmq`.
   external: [THREAD_MODULES, "pg", "bullmq"],
   makeAbsoluteExternalsRelative: false,
   transform: { inject: Object.fromEntries(TIMERS.map((name) => [name, [REAL_TIMERS, name]])) },

@@ -9,7 +9,7 @@ const PACKAGE_NAME = "taskmesh-sdk";
 const ENTRIES = ["client", "worker", "outbox", "bullmq", "testing"];
 const BUILD_DIR = join(packageRoot, "dist/sdk");
 
-const { version, license, engines } = JSON.parse(
+const { version, license, engines, peerDependencies } = JSON.parse(
   readFileSync(join(packageRoot, "package.json"), "utf8"),
 );
 
@@ -21,7 +21,7 @@ const manifest = {
   type: "module",
   private: true,
   engines,
-  peerDependencies: { bullmq: "^6.2.0", pg: "^8.11.0" },
+  peerDependencies: { ...peerDependencies, pg: "^8.11.0" },
   peerDependenciesMeta: { bullmq: { optional: true }, pg: { optional: true } },
   exports: {
     ...Object.fromEntries(
@@ -31,6 +31,7 @@ const manifest = {
       ]),
     ),
     "./bullmq/register": "./bullmq/register.cjs",
+    "./bullmq/compat": "./bullmq/compat.cjs",
     "./package.json": "./package.json",
   },
 };
@@ -59,6 +60,7 @@ async function writeTypes(folder) {
   });
   await bundle.close();
   writeFileSync(join(folder, "bullmq/register.d.cts"), "export {};\n");
+  cpSync(join(BUILD_DIR, "bullmq/compat.d.ts"), join(folder, "bullmq/compat.d.cts"));
   for (const entry of ENTRIES) {
     writeFileSync(join(folder, entry, "index.d.ts"), 'export * from "./index.cjs";\n');
   }

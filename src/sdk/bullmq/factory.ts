@@ -1,11 +1,15 @@
 // Creates a backend for each BullMQ object. Those of one factory share a connection while any is open.
 import type { BackendFactory } from "bullmq";
+import { type Rule, validateOptions } from "../../rpc/calls/option-rules.js";
 import { Adoption } from "./adoption.js";
 import { TaskmeshBackend } from "./backend.js";
+import { createRedisBackend } from "./copies.js";
 import { MeshQueue } from "./mesh-queue.js";
 import { DEFAULT_PREFIX } from "./names.js";
+import { withRedisQueues } from "./redis-queues.js";
 import { FACTORY_OPTIONS, passToSandboxes } from "./sandbox.js";
-import { type BackendOptions, checkOptions, Session } from "./session.js";
+import { type BackendOptions as SessionOptions, checkOptions, Session } from "./session.js";
+import { restoredVersion, restoreVersion5 } from "./version5/layer.js";
 
 const QUEUES = new WeakMap<Session, Map<string, MeshQueue>>();
 
@@ -26,26 +30,60 @@ export function openQueue(session: Session, name: string, prefix = DEFAULT_PREFI
   return queue;
 }
 
+/** Connection options, as for a client, and those for an application that moves to the mesh. */
+export type BackendOptions = SessionOptions & {
+  /** `5` restores what BullMQ 6 removed from BullMQ 5, for every queue in the process. */
+  readonly compat?: 5 | undefined;
+  /** The names of the queues that stay on the Redis of their `connection` option. */
+  readonly redisQueues?: readonly string[] | undefined;
+};
+
+const RULES = {
+  compat: [(value) => value === 5, "must be 5, or be left out"],
+  redisQueues: [
+    (value) => Array.isArray(value) && value.every((name) => typeof name === "string" && name),
+    "must be an array of queue names",
+  ],
+} satisfies Record<string, Rule>;
+
 /**
  * Returns a factory for BullMQ's `setDefaultBackendFactory`. The `connection` option of queues and workers
  * is then ignored.
  *
  * @throws RefusedError "invalid_field"
  */
-export function taskmeshBackend(options: BackendOptions): BackendFactory {
-  checkOptions(options);
+export function taskmeshBackend(options: BackendOptions = {}): BackendFactory {
+  return createFactories(options)(createRedisBackend);
+}
+
+/** Returns a function that creates the factory for one copy of BullMQ, given the Redis backend of that copy. */
+export function createFactories(
+  options: BackendOptions,
+): (onRedis: BackendFactory) => BackendFactory {
+  const { compat, redisQueues, ...sessionOptions } = options;
+  checkOptions(sessionOptions);
+  validateOptions(RULES, { compat, redisQueues });
+  if (compat !== undefined) restoreVersion5();
   let session: Session | undefined;
-  const factory: BackendFactory = (
-    name,
-    queueOptions,
-    { blocking = false, withBlockingConnection = false } = {},
-  ) => {
-    if (session === undefined || session.isClosed) session = new Session(options);
+  const onMesh: BackendFactory = (name, queueOptions, flags = {}) => {
+    if (session === undefined || session.isClosed) session = new Session(sessionOptions);
+    const { blocking = false, withBlockingConnection = false } = flags;
     const role = withBlockingConnection ? "worker" : blocking ? "events" : "queue";
-    if (role === "worker") passToSandboxes(queueOptions, factory);
     const { prefix } = queueOptions as { readonly prefix?: string };
     return new TaskmeshBackend(openQueue(session, name, prefix), queueOptions, role);
   };
-  FACTORY_OPTIONS.set(factory, options);
-  return factory;
+  return (onRedis) => {
+    const create = withRedisQueues(redisQueues ?? [], onMesh, onRedis);
+    const factory: BackendFactory = (name, queueOptions, flags) => {
+      if (flags?.withBlockingConnection === true) {
+        // The application may have imported the layer instead of passing the option.
+        const inherited: BackendOptions = { ...options, compat: restoredVersion() };
+        FACTORY_OPTIONS.set(factory, inherited);
+        passToSandboxes(queueOptions, factory);
+      }
+      return create(name, queueOptions, flags);
+    };
+    FACTORY_OPTIONS.set(factory, options);
+    return factory;
+  };
 }

@@ -3,6 +3,5 @@
  *
  * @module bullmq
  */
-export { taskmeshBackend } from "./factory.js";
+export { type BackendOptions, taskmeshBackend } from "./factory.js";
 export { meshQueueName } from "./names.js";
-export type { BackendOptions } from "./session.js";
