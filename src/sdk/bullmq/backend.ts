@@ -24,6 +24,7 @@ import { TaskState } from "../../gen/mesh/v1/task.js";
 import type { TaskRef } from "../../gen/mesh/v1/transaction.js";
 import { writerTracker } from "../../rpc/calls/writer-tracker.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
+import { Additions, type Entry, type FlowEntry, type OnJobAdded } from "./additions.js";
 import { type Call, CallOrder } from "./call-order.js";
 import { CallBatches } from "./call-batches.js";
 import { MAX_APPENDED_LENGTH } from "../../contract/jobs.js";
@@ -50,7 +51,6 @@ import { countByPriority, countJobs, listJobs } from "./listing.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { numberOf } from "./options.js";
 import { readMetrics } from "./metrics.js";
-import { addJobs, type NewJob, outsideParentsOf } from "./producer.js";
 import { isShared, readMeta, setPaused, writeMeta } from "./queue-settings.js";
 import * as schedulers from "./schedulers.js";
 import { type FailureFields, type KeepOption, Transitions } from "./transitions.js";
@@ -95,6 +95,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
       ),
     MAX_PROGRESS_BATCH,
   );
+  readonly #additions: Additions;
   readonly #release: (() => Promise<void>) | undefined;
   #consumer: Consumer | undefined;
   #events: EventReader | undefined;
@@ -106,6 +107,10 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     this.#options = options;
     this.#role = role;
     this.#order = new CallOrder(role !== "worker");
+    this.#additions = new Additions(queue, {
+      isClosing: () => this.closing !== undefined,
+      run: (call, work, ready) => this.#run(call, work, ready),
+    });
     this.#release = role === "sibling" ? undefined : queue.session.acquire();
   }
 
@@ -166,25 +171,16 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   // Adding
 
-  async addJob(job: JobJson, jobId: string, parentKeyOpts?: ParentKeyOpts): Promise<string> {
-    const [id = ""] = await this.#add([{ queue: this.#queue, job, jobId, parentKeyOpts }]);
-    if (id instanceof Error) throw id;
-    return id;
+  addJob(job: JobJson, jobId: string, parentKeyOpts?: ParentKeyOpts): Promise<string> {
+    return this.#additions.addJob({ job, jobId, parentKeyOpts });
   }
 
-  /** As on Redis, a job that was not added has its error code as its ID. */
-  async addJobs(entries: Omit<NewJob, "queue">[]): Promise<string[]> {
-    const ids = await this.#add(entries.map((entry) => ({ queue: this.#queue, ...entry })));
-    return ids.map((id) => (id instanceof Error ? codeOf(id) : id) as string);
+  addJobs(entries: Entry[], onJobAdded?: OnJobAdded): Promise<string[]> {
+    return this.#additions.addBulk(entries, onJobAdded);
   }
 
-  async addFlow(entries: Parameters<IQueueBackend["addFlow"]>[0]): Result<"addFlow"> {
-    const jobs = entries.map(({ jobData: job, prefix, queueName, ...node }) => ({
-      job,
-      queue: this.#queue.sibling(queueName, prefix),
-      ...node,
-    }));
-    return (await this.#add(jobs, true)).map((id) => [null, id instanceof Error ? codeOf(id) : id]);
+  addFlow(entries: FlowEntry[]): Result<"addFlow"> {
+    return this.#additions.addFlow(entries);
   }
 
   // Working
@@ -762,32 +758,6 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     });
   }
 
-  #add(jobs: readonly NewJob[], isFlow = false): Promise<(string | Error)[]> {
-    if (this.closing !== undefined) return Promise.reject(connectionClosed());
-    const [first] = jobs;
-    // What an earlier release has stored must be converted before a transaction can rely on it.
-    const conversions: unknown[] = outsideParentsOf(jobs).map(([queue, id]) => queue.findJob(id));
-    for (const { queue, job } of jobs) {
-      const claims = job.opts.deduplication && queue.adoption.claimsReady();
-      if (claims !== undefined) conversions.push(claims);
-    }
-    const isAlone =
-      jobs.length === 1 &&
-      first?.job.parent === undefined &&
-      first?.job.opts.deduplication === undefined;
-    const call = { mode: "send", jobId: (isAlone && first?.jobId) || undefined } as const;
-    let added: Promise<(string | Error)[]>;
-    // Jobs that wait for memory must not hold up later calls, which may be those that free it.
-    const add: Work<unknown> = (queue) =>
-      new Promise<void>((resolve) => {
-        const letOthersPass = (): void => resolve();
-        added = addJobs(isFlow && first ? first.queue : queue, jobs, isFlow, letOthersPass);
-        added.then(letOthersPass, letOthersPass);
-      });
-    const ready = conversions.length > 0 ? Promise.all(conversions) : undefined;
-    return this.#run(call, add, ready).then(() => added);
-  }
-
   /** @param command BullMQ's name for the call */
   #end<T>(
     jobId: string,
@@ -844,8 +814,4 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     await this.#release?.();
     this.emit("close");
   }
-}
-
-function codeOf(error: Error): number {
-  return (error as Error & { code: number }).code;
 }

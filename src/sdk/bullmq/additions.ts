@@ -1,0 +1,99 @@
+// BullMQ's three calls that add jobs: their place in the order of calls, and the form of their results.
+import type { IQueueBackend } from "bullmq";
+import type { Call } from "./call-order.js";
+import { connectionClosed } from "./errors.js";
+import type { MeshQueue } from "./mesh-queue.js";
+import { addJobs, type NewJob, outsideParentsOf } from "./producer.js";
+
+export type Entry = Omit<NewJob, "queue">;
+export type FlowEntry = Parameters<IQueueBackend["addFlow"]>[0][number];
+/** BullMQ 6.9 and later count the jobs of `addBulk` with it. */
+export type OnJobAdded = (index: number, id: string) => void;
+
+/** The backend's order of calls. */
+interface Calls {
+  isClosing(): boolean;
+  run(
+    call: Call,
+    work: (queue: MeshQueue) => Promise<void>,
+    ready?: Promise<unknown>,
+  ): Promise<void>;
+}
+
+export class Additions {
+  readonly #queue: MeshQueue;
+  readonly #calls: Calls;
+
+  constructor(queue: MeshQueue, calls: Calls) {
+    this.#queue = queue;
+    this.#calls = calls;
+  }
+
+  async addJob(entry: Entry): Promise<string> {
+    reportIgnoredRepeat(this.#queue, entry);
+    const [id = ""] = await this.#add([{ queue: this.#queue, ...entry }]);
+    if (id instanceof Error) throw id;
+    return id;
+  }
+
+  /** As on Redis, a job that was not added has its error code as its ID. */
+  async addBulk(entries: readonly Entry[], onJobAdded?: OnJobAdded): Promise<string[]> {
+    const ids = await this.#add(entries.map((entry) => ({ queue: this.#queue, ...entry })));
+    for (const [index, id] of ids.entries()) if (!(id instanceof Error)) onJobAdded?.(index, id);
+    return ids.map((id) => (id instanceof Error ? codeOf(id) : id) as string);
+  }
+
+  async addFlow(entries: readonly FlowEntry[]): Promise<[null, string | number][]> {
+    const jobs = entries.map(({ jobData: job, prefix, queueName, ...node }) => ({
+      job,
+      queue: this.#queue.sibling(queueName, prefix),
+      ...node,
+    }));
+    return (await this.#add(jobs, true)).map((id) => [null, id instanceof Error ? codeOf(id) : id]);
+  }
+
+  #add(jobs: readonly NewJob[], isFlow = false): Promise<(string | Error)[]> {
+    if (this.#calls.isClosing()) return Promise.reject(connectionClosed());
+    const [first] = jobs;
+    // What an earlier release has stored must be converted before a transaction can rely on it.
+    const conversions: unknown[] = outsideParentsOf(jobs).map(([queue, id]) => queue.findJob(id));
+    for (const { queue, job } of jobs) {
+      const claims = job.opts.deduplication && queue.adoption.claimsReady();
+      if (claims !== undefined) conversions.push(claims);
+    }
+    const isAlone =
+      jobs.length === 1 &&
+      first?.job.parent === undefined &&
+      first?.job.opts.deduplication === undefined;
+    const call = { mode: "send", jobId: (isAlone && first?.jobId) || undefined } as const;
+    let added: Promise<(string | Error)[]>;
+    // Jobs that wait for memory must not hold up later calls, which may be those that free it.
+    const add = (queue: MeshQueue): Promise<void> =>
+      new Promise<void>((resolve) => {
+        const letOthersPass = (): void => resolve();
+        added = addJobs(isFlow && first ? first.queue : queue, jobs, isFlow, letOthersPass);
+        added.then(letOthersPass, letOthersPass);
+      });
+    const ready = conversions.length > 0 ? Promise.all(conversions) : undefined;
+    return this.#calls.run(call, add, ready).then(() => added);
+  }
+}
+
+function codeOf(error: Error): number {
+  return (error as Error & { code: number }).code;
+}
+
+const REPORTED_QUEUES = new Set<string>();
+
+/** BullMQ 6 runs such a job once, so an error would stop programs that work on Redis. */
+function reportIgnoredRepeat({ qualifiedName, name }: MeshQueue, { job }: Entry): void {
+  const { repeat } = job.opts;
+  // Options with a count were copied from a scheduler's job, in order to run that job again.
+  if (!repeat || repeat.count !== undefined || REPORTED_QUEUES.has(qualifiedName)) return;
+  REPORTED_QUEUES.add(qualifiedName);
+  process.emitWarning(
+    `The job "${job.name}" of the queue "${name}" runs only once, because BullMQ 6 ignores the option repeat. ` +
+      'Use upsertJobScheduler, import "taskmesh/bullmq/compat", or set TASKMESH_BULLMQ_COMPAT=5 for the preload.',
+    { code: "TASKMESH_BULLMQ_REPEAT_IGNORED" },
+  );
+}
