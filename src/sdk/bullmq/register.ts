@@ -1,84 +1,84 @@
 // `node --import taskmesh/bullmq/register` makes the mesh that the environment names BullMQ's default backend.
-import { EventEmitter } from "node:events";
-import {
-  type BackendFactory,
-  type QueueBaseOptions,
-  RedisQueueBackend,
-  setDefaultBackendFactory,
-} from "bullmq";
-import { parseHostPort } from "../../contract/input/host-port.js";
+import type { BackendFactory, IQueueBackend, RedisQueueBackend } from "bullmq";
+import { CONNECTION_STRING_VARIABLE } from "../../contract/input/connection-string.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
-import { taskmeshBackend } from "./factory.js";
+import { optionsFromEnvironment } from "../client/environment.js";
+import { type BullmqObject, installedBullmq, interceptField, isRedisBackend } from "./copies.js";
+import { type BackendOptions, createFactories } from "./factory.js";
+import { reportOldCopies } from "./old-copies.js";
 import { inheritedOptions } from "./sandbox.js";
-import type { BackendOptions } from "./session.js";
 
 /** An empty variable counts as not set. */
 function variable(name: string): string | undefined {
   return process.env[name]?.trim() || undefined;
 }
 
-function readOptions(): BackendOptions {
-  const text = variable("TASKMESH_NODES");
-  // A sandbox inherits the flag, even if it has an environment of its own.
-  const inherited = text === undefined ? inheritedOptions() : undefined;
-  if (inherited !== undefined) return inherited;
-  const nodes = text?.match(/[^\s,]+/g) ?? [];
-  if (nodes.length === 0 || nodes.some((node) => parseHostPort(node) === undefined)) {
-    const rule = 'must be host:port of one or more nodes, such as "10.0.0.1:50051,10.0.0.2:50051"';
-    throw invalidField("TASKMESH_NODES", `${rule}; it is ${text ?? "not set"}`);
+function readCompat(): 5 | undefined {
+  const text = variable("TASKMESH_BULLMQ_COMPAT");
+  if (text === undefined) return undefined;
+  if (text === "5") return 5;
+  throw invalidField("TASKMESH_BULLMQ_COMPAT", "must be 5, or not be set");
+}
+
+function readRedisQueues(): string[] | undefined {
+  const text = variable("TASKMESH_BULLMQ_REDIS_QUEUES");
+  if (text?.includes(":") === true) {
+    const rule = 'must be queue names without their prefix, such as "video,reports"';
+    throw invalidField("TASKMESH_BULLMQ_REDIS_QUEUES", rule);
   }
-  const file = variable("TASKMESH_TOKEN_FILE");
-  const token = variable("TASKMESH_TOKEN") ?? (file === undefined ? undefined : { file });
-  const insecure = /^(true|1|yes|on)$/i.test(variable("TASKMESH_TLS_INSECURE") ?? "");
-  return { nodes, token, insecure, tls: variable("TASKMESH_TLS_FOLDER") };
+  return text?.split(",").flatMap((name) => name.trim() || []);
 }
 
-/** A queue, worker, listener or flow producer, during its constructor. */
-interface BullmqObject {
-  readonly name?: string;
-  readonly opts: QueueBaseOptions;
-  readonly hasBlockingConnection?: boolean;
+function readOptions(): BackendOptions {
+  // A sandbox inherits the flag, even if it has an environment of its own.
+  const inherited: BackendOptions | undefined = inheritedOptions();
+  const connection = optionsFromEnvironment() ?? inherited;
+  if (connection === undefined) {
+    const rule = `must be host:port of one or more nodes, unless ${CONNECTION_STRING_VARIABLE} is set`;
+    throw invalidField("TASKMESH_NODES", `${rule}; neither is set`);
+  }
+  return {
+    ...connection,
+    compat: readCompat() ?? inherited?.compat,
+    redisQueues: readRedisQueues() ?? inherited?.redisQueues,
+  };
 }
 
-/**
- * A bundle or a second installation has its own copy of BullMQ, with a default that no import reaches. The copies share
- * only their base class, so this replaces a Redis backend at the moment that an object of such a copy stores it.
- */
-function switchOtherCopies(factory: BackendFactory): void {
-  Object.defineProperty(EventEmitter.prototype, "backend", {
-    configurable: true,
-    set(this: BullmqObject, backend: unknown) {
-      let value = backend;
-      if (isRedisOfOtherCopy(backend)) {
-        backend.on("error", () => undefined);
-        backend.close(true).catch(() => undefined);
-        value = factory(this.name ?? "", this.opts, {
-          blocking: this.hasBlockingConnection === true,
-          withBlockingConnection: "getNextJob" in this,
-        });
-      }
-      Object.defineProperty(this, "backend", {
-        value,
-        writable: true,
-        enumerable: true,
-        configurable: true,
-      });
-    },
-  });
-}
-
-/** This copy creates a Redis backend only if the application asks for one. */
-function isRedisOfOtherCopy(backend: unknown): backend is RedisQueueBackend {
-  return (
-    backend instanceof EventEmitter &&
-    "moveToFinishedArgs" in backend &&
-    !(backend instanceof RedisQueueBackend)
-  );
-}
-
-let created: BackendFactory | undefined;
+let factories: ReturnType<typeof createFactories> | undefined;
 /** A framework's build step loads the application without its environment, so that is read on first use. */
-const lazyFactory: BackendFactory = (...args) =>
-  (created ??= taskmeshBackend(readOptions()))(...args);
-setDefaultBackendFactory(lazyFactory);
-switchOtherCopies(lazyFactory);
+function factoryFor(onRedis: BackendFactory): BackendFactory {
+  return (factories ??= createFactories(readOptions()))(onRedis);
+}
+
+/** No import reaches the default of another copy, so its objects have already created a Redis backend. */
+function switchBackend(object: BullmqObject, redis: RedisQueueBackend): IQueueBackend {
+  let unused = redis as RedisQueueBackend | undefined;
+  const keepRedis = (): IQueueBackend => {
+    unused = undefined;
+    return redis;
+  };
+  try {
+    return factoryFor(keepRedis)(object.name ?? "", object.opts, {
+      blocking: object.hasBlockingConnection === true,
+      withBlockingConnection: "getNextJob" in object,
+    });
+  } finally {
+    unused?.on("error", () => undefined);
+    unused?.close(true).catch(() => undefined);
+  }
+}
+
+const installed = installedBullmq();
+installed?.setDefaultBackendFactory((...args) => factoryFor(installed.createRedisBackend)(...args));
+
+/** An object shares its backend with its job scheduler. */
+const switched = new WeakSet<IQueueBackend>();
+interceptField("backend", "switch", (object, backend) => {
+  if (!isRedisBackend(backend) || switched.has(backend)) return backend;
+  // The installed copy creates a Redis backend only if the application asks for one.
+  if (installed !== undefined && (backend as object) instanceof installed.RedisQueueBackend)
+    return backend;
+  switched.add(backend);
+  return switchBackend(object, backend);
+});
+reportOldCopies((queue) => readRedisQueues()?.includes(queue) === true);
