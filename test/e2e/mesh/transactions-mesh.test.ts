@@ -334,6 +334,21 @@ test("a scoped token cannot name another queue in any reference", async () => {
   }
 });
 
+test("a caller with other queues cannot read or disturb a session by reusing its name", async () => {
+  const session = randomUUID();
+  const node = nodeAs(operatorToken);
+  const own = [transaction("pay", [change.set("card", SECRET), change.reportVariable("card", 1)])];
+  const [first] = await send(own, { session });
+  const [foreign] = await send([transaction("mail", [change.increment("reused")])], {
+    session,
+    node,
+  });
+
+  expect(first?.reports).toMatchObject([{ value: SECRET }]);
+  expect(foreign).toMatchObject({ applied: true, number: 1, reports: [] });
+  expect(await send(own, { session })).toEqual([first]);
+});
+
 test("a stream of transactions applies its caller's role and scope", async () => {
   const transactions = [transaction("mail", []), transaction("other", [])];
   const request = { transactions, session: "", sequence: 0, settledThrough: 0 };

@@ -1,6 +1,7 @@
 // Handles calls of Transact. It validates their transactions, admits each session's calls in order, and responds
 // with their predicted results or Redis's verdicts. Redis also detects a call that was sent before; see
 // transaction-commands.lua.
+import { createHash } from "node:crypto";
 import { QueueError, requireThat } from "../../../contract/errors.js";
 import type { SubmissionDefaults } from "../../../contract/input/define-task.js";
 import { isOperationId, OPERATION_ID_RULE } from "../../../contract/input/identifiers.js";
@@ -32,7 +33,7 @@ import type { SpeculativeState } from "../scheduler/speculative-state.js";
 import type { TransactionCall } from "../scheduler/transaction-queue.js";
 import type { VariableQuota } from "./variable-quota.js";
 import type { Verdicts } from "../redis-pipeline/verdicts.js";
-import { requireVersion5 } from "../../../contract/input/mesh-versions.js";
+import { requireVersion5, VERSION_7 } from "../../../contract/input/mesh-versions.js";
 
 const RETRY = { retryAfterMs: 100 };
 /** How long a call waits for the one before it, which may never arrive. */
@@ -82,9 +83,10 @@ export class Transactions {
     request: TransactRequest,
     toProblem: (error: QueueError) => Problem,
   ): Promise<TransactResponse> {
-    const { flowControl, proposer, verdicts, now, keyring = EMPTY_KEYRING } = this.#parts;
-    const { session: sessionId, sequence, settledThrough } = request;
+    const { flowControl, proposer, verdicts, now, version, keyring = EMPTY_KEYRING } = this.#parts;
+    const { sequence, settledThrough } = request;
     this.#checkCall(request);
+    const sessionId = storedSessionOf(request, version());
     const footprint = new Footprint();
     const defined = this.#defineAll(request, footprint);
     const transactions = defined.map((one) => (one instanceof QueueError ? REJECTED : one));
@@ -202,6 +204,16 @@ export class Transactions {
       this.#sessions.delete(this.#sessions.keys().next().value ?? "");
     return session;
   }
+}
+
+/**
+ * Qualifies a session's name with its caller's queues. Otherwise, a caller who reused the name would get another
+ * caller's results, or make its calls count as repeats. A name cannot contain the separator.
+ */
+function storedSessionOf({ session, within }: TransactRequest, version: number): string {
+  const scope = within && createHash("sha256").update(within.queues.toSorted().join());
+  const qualified = `${session}\t${scope?.digest("base64url") ?? ""}`;
+  return session === "" || version < VERSION_7 ? session : qualified;
 }
 
 /** Resolves once the previous call of the session is queued. @throws QueueError "overloaded" */

@@ -196,6 +196,17 @@ describe("a session", () => {
     expect(await numbers(call(4, 3))).toEqual([4]);
   });
 
+  it("is separate for each scope, but continues one from before the upgrade", async () => {
+    const numberIn = async (session: string) => {
+      const transactions = [transaction(QUEUE, [change.increment("n")])];
+      return (await mesh.apply(transact(transactions, { session, sequence: 1 })))[0]?.number;
+    };
+
+    expect([await numberIn("old"), await numberIn("old\tmail")]).toEqual([1, 1]);
+    expect([await numberIn("new\tmail"), await numberIn("new\tpay")]).toEqual([2, 3]);
+    expect([await numberIn("new\t"), await numberIn("new\tmail")]).toEqual([4, 2]);
+  });
+
   it("repeats a rejection by the leader, although the resend is valid", async () => {
     const transactions = [{ queue: "", conditions: [], ending: undefined, changes: [] }];
     await mesh.apply(transact([], { session: "s", sequence: 1, transactions }));

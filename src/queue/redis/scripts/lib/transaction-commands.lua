@@ -495,12 +495,19 @@ local function is_predictable(counter_key, count)
   return redis.call("EXISTS", unpack(keys)) == 0
 end
 
--- A session is stored like an idempotency key: a SESSION record that ends with SESSION_CALL groups.
+-- A session is stored like an idempotency key: a SESSION record that ends with SESSION_CALL groups. Since mesh
+-- version 7, a tab and the caller's scope follow its name. A session that began earlier is found without them, so
+-- that a call which is resent across the upgrade applies once.
+local function find_session(key, at_ms)
+  local session, unscoped_key = task_of_key(key, at_ms), string.match(key, "^(.*)\t")
+  return session or unscoped_key and task_of_key(unscoped_key, at_ms)
+end
+
 transitions[COMMAND_KIND.TRANSACT] = function(current_entry, command)
   local key, sequence, settled =
     SESSION_PREFIX .. command[TRANSACT.SESSION], command[TRANSACT.SEQUENCE], command[TRANSACT.SETTLED_THROUGH]
   entry, counters, counter_keys, copied_bytes = current_entry, {}, {}, 0
-  local session = command[TRANSACT.SESSION] ~= "" and task_of_key(key, entry[ENTRY.AT_MS])
+  local session = command[TRANSACT.SESSION] ~= "" and find_session(key, entry[ENTRY.AT_MS])
     or SESSION { SETTLED_THROUGH = 0 }
   local kept, packed = SESSION { SETTLED_THROUGH = math.max(settled, session[SESSION.SETTLED_THROUGH]) }, nil
   for i = SESSION.FIRST_CALL, #session, SESSION_CALL.LENGTH do
