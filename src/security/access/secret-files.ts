@@ -1,5 +1,19 @@
 // Watches token and key files for changes, and replaces them atomically.
-import { statSync, closeSync, fsyncSync, openSync, renameSync, rmSync, writeSync } from "node:fs";
+import {
+  statSync,
+  closeSync,
+  existsSync,
+  fchmodSync,
+  fchownSync,
+  fstatSync,
+  fsyncSync,
+  openSync,
+  realpathSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
+import { dirname } from "node:path";
 
 // WatchedFile reloads a file whenever it changes. Invalid content is reported and the previous version stays in
 // use, so no caller is rejected while the file is being replaced.
@@ -105,12 +119,13 @@ function fingerprintOf(file: string): string {
 }
 
 /**
- * Replaces a file atomically with one that only its owner can read. A concurrent command is rejected, because
- * one of the two changes would be lost.
+ * Replaces a file atomically, and keeps its owner and permissions. Only the owner can read a new file. A concurrent
+ * command is rejected, because one of the two changes would be lost.
  * @param content returns the new content, and is called while the lock is held
  * @throws AccessError, or whatever `content` throws
  */
-export function replaceFile(file: string, content: () => string): void {
+export function replaceFile(path: string, content: () => string): void {
+  const file = existsSync(path) ? realpathSync(path) : path;
   const tempFile = `${file}.new`;
   let fd: number;
   try {
@@ -124,15 +139,56 @@ export function replaceFile(file: string, content: () => string): void {
     );
   }
   try {
-    writeSync(fd, content());
+    writeFileSync(fd, content());
+    inheritAccess(fd, file);
     fsyncSync(fd);
+    renameSync(tempFile, file);
   } catch (error) {
     rmSync(tempFile);
-    throw error;
+    const isSystemError = error instanceof Error && "syscall" in error;
+    throw isSystemError ? new AccessError(`${file} cannot be written (${codeOf(error)})`) : error;
   } finally {
     closeSync(fd);
   }
-  renameSync(tempFile, file);
+}
+
+/** Creates a file that only its owner can read. @throws the system's error, also if the file exists */
+export function createSecretFile(file: string, content: string): void {
+  const fd = openSync(file, "wx", 0o600);
+  try {
+    inheritDirectoryOwner(fd, file);
+    writeFileSync(fd, content);
+  } finally {
+    closeSync(fd);
+  }
+}
+
+/** Keeps the file readable for a service that runs as another user than the command. */
+function inheritAccess(fd: number, file: string): void {
+  const previous = statSync(file, { throwIfNoEntry: false });
+  if (previous === undefined) {
+    inheritDirectoryOwner(fd, file);
+    return;
+  }
+  const { uid, gid, mode } = previous;
+  const own = fstatSync(fd);
+  fchmodSync(fd, mode & 0o777);
+  if (own.uid === uid && own.gid === gid) return;
+  try {
+    // Only root can give a file away, but a member of its group can keep the group.
+    fchownSync(fd, own.uid === 0 ? uid : own.uid, gid);
+  } catch {
+    const losesReaders = (mode & 0o004) === 0 && (own.uid !== uid || (mode & 0o040) !== 0);
+    if (losesReaders)
+      throw new AccessError(
+        `${file} would become unreadable: run the command as its owner or as root`,
+      );
+  }
+}
+
+function inheritDirectoryOwner(fd: number, file: string): void {
+  const { uid, gid } = statSync(dirname(file));
+  if (uid !== 0 && fstatSync(fd).uid === 0) fchownSync(fd, uid, gid);
 }
 
 /** @param remedy advice to include if the file is missing */
