@@ -95,6 +95,8 @@ type CheckedRow<Name extends RpcName> = RpcRow & {
 
 /** For calls that wait for Redis to catch up, or for an election. */
 const SLOW_ATTEMPT_TIMEOUT_MS = 4_000;
+/** For calls that wait for every node and gateway. */
+const TOKEN_CHANGE_TIMEOUT_MS = 8_000;
 /** For calls that read every task. */
 const FULL_READ_TIMEOUT_MS = 600_000;
 
@@ -389,6 +391,22 @@ export const RPCS = {
     tryMs: FULL_READ_TIMEOUT_MS,
   },
   compactNode: { right: "admin", scope: "none", runsOn: "any", tryMs: FULL_READ_TIMEOUT_MS },
+  addToken: {
+    right: "admin",
+    scope: "none",
+    runsOn: "leader",
+    idempotentWrite: true,
+    tryMs: TOKEN_CHANGE_TIMEOUT_MS,
+  },
+  revokeToken: {
+    right: "admin",
+    scope: "none",
+    runsOn: "leader",
+    idempotentWrite: true,
+    tryMs: TOKEN_CHANGE_TIMEOUT_MS,
+  },
+  listTokens: { right: "admin", scope: "none", runsOn: "leader", tryMs: SLOW_ATTEMPT_TIMEOUT_MS },
+  followTokens: { right: "admin", scope: "none", runsOn: "leader", tryMs: SLOW_ATTEMPT_TIMEOUT_MS },
   watchCluster: { right: "read", scope: "none", runsOn: "any" },
   watchNode: { right: "read", scope: "none", runsOn: "any" },
 

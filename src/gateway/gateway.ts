@@ -1,8 +1,11 @@
 // Assembles the gateway. It starts and stops the registry watch, the mesh client and the HTTP server together.
 import { setMaxListeners } from "node:events";
 import type { AddressInfo } from "node:net";
+import { hostname } from "node:os";
 import type { FastifyInstance } from "fastify";
+import { isWildcard } from "../contract/input/host-port.js";
 import { openAccess } from "../security/access/process-access.js";
+import type { TokenFollowerOptions } from "../security/access/token-follower.js";
 import { BindFailed, PortTaken } from "../rpc/transport/errors.js";
 import { LinkControl } from "../rpc/links/link-control.js";
 import type { Config } from "../platform/config/schema.js";
@@ -18,6 +21,7 @@ import type { Tracing } from "../platform/tracing/tracing.js";
 import { STOP_GRACE_MS } from "./http/fixed-limits.js";
 import { GatewayCertificates } from "./gateway-certificates.js";
 import { MeshClient } from "../rpc/calls/mesh-client.js";
+import { MeshRejection } from "../rpc/calls/mesh-rejection.js";
 import { Overview } from "./overview/overview.js";
 import type { ProcessControl } from "./process-control.js";
 import { buildServer } from "./server.js";
@@ -127,6 +131,7 @@ export async function startGateway(options: GatewayOptions): Promise<RunningGate
   try {
     await registry.start();
     mesh.start();
+    access.tokens?.follow(tokenFollowerOptions(mesh, host));
     overview.start();
     await listen(app, host, port);
   } catch (error) {
@@ -136,6 +141,20 @@ export async function startGateway(options: GatewayOptions): Promise<RunningGate
   const bound = app.server.address() as AddressInfo;
   logger.info({ [logField.address]: bound.address, [logField.port]: bound.port }, "listening");
   return { host: bound.address, port: bound.port, stop: close };
+}
+
+function tokenFollowerOptions(mesh: MeshClient, host: string): TokenFollowerOptions {
+  return {
+    name: `the gateway on ${isWildcard(host) ? hostname() : host} (process ${process.pid})`,
+    prunesFile: false,
+    call: (request, signal) =>
+      // The follower retries, and a new attempt must not get a longer timeout.
+      mesh.call("followTokens", request, { signal, retryForMs: 0 }).catch((error: unknown) => {
+        if (error instanceof MeshRejection && error.problem.code === "not_upgraded")
+          return undefined;
+        throw error;
+      }),
+  };
 }
 
 /** Loads OpenTelemetry only if tracing is enabled. */

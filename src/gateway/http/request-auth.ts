@@ -1,10 +1,12 @@
 // Authenticates and authorizes every request before any other handling. Routes added later are covered too: a
 // route without a declared right prevents the gateway from starting.
+import { isDeepStrictEqual } from "node:util";
 import type { FastifyInstance, FastifyRequest } from "fastify";
 import { type AuditLog, isAudited } from "../../security/access/audit-log.js";
 import type { CallRateLimiter } from "../../security/access/rate-limits.js";
 import { bearerTokenOf, authenticate } from "../../security/access/callers.js";
 import {
+  type AccessRejection,
   principalOfSocket,
   ANYBODY,
   nameOf,
@@ -17,7 +19,12 @@ import { HttpProblem } from "./problem.js";
 import { pathPrefix } from "./public-address.js";
 import { parseCookie, stringifySetCookie } from "cookie";
 
-const STATUS_BY_CODE = { unauthenticated: 401, forbidden: 403, rate_limited: 429 } as const;
+const STATUS_BY_CODE = {
+  unauthenticated: 401,
+  forbidden: 403,
+  rate_limited: 429,
+  no_leader: 503,
+} as const;
 const MISSING_TOKEN: Principal = {
   kind: "stranger",
   reason: "this call requires a token, but none was sent",
@@ -49,6 +56,13 @@ export function setCaller(request: FastifyRequest, caller: Principal): void {
   callers.set(request, caller);
 }
 
+const itemStatuses = new WeakMap<FastifyRequest, ReadonlySet<number>>();
+
+/** Audits a batch with the HTTP statuses of its items, in place of that of its response. */
+export function auditItems(request: FastifyRequest, statuses: ReadonlySet<number>): void {
+  if (statuses.size > 0) itemStatuses.set(request, statuses);
+}
+
 /** Rejects unauthorized calls. Call it before adding any route. */
 export function authorizeRequests(app: FastifyInstance, options: RequestAuthOptions): void {
   const { tokens, rateLimiter, audit } = options;
@@ -74,8 +88,7 @@ export function authorizeRequests(app: FastifyInstance, options: RequestAuthOpti
         if (tokens !== undefined) reply.header("www-authenticate", 'Bearer realm="taskmesh"');
         // The client's CA may become trusted soon, which takes effect only on a new connection.
         else if (principal.kind === "stranger") reply.header("connection", "close");
-        const { code, message, retryAfterMs } = rejection;
-        done(new HttpProblem(STATUS_BY_CODE[code], code, message, { retryAfterMs }));
+        done(rejectionProblem(rejection));
         return;
       }
       const retryAfterMs = right === "public" ? 0 : (rateLimiter?.tryAcquire(principal) ?? 0);
@@ -85,7 +98,13 @@ export function authorizeRequests(app: FastifyInstance, options: RequestAuthOpti
         return;
       }
       if (openCalls !== undefined && principal.kind === "granted") {
-        const isAuthorized = (): boolean => rejectionOf(identify(request), right) === undefined;
+        const isAuthorized = (): boolean => {
+          const current = identify(request);
+          // A stream or a long poll keeps the scope that it was opened with. Its client reconnects.
+          return request.method === "GET"
+            ? isDeepStrictEqual(current, principal)
+            : rejectionOf(current, right) === undefined;
+        };
         const unregister = openCalls.add(isAuthorized, () => reply.raw.destroy());
         reply.raw.once("close", unregister);
       }
@@ -93,10 +112,14 @@ export function authorizeRequests(app: FastifyInstance, options: RequestAuthOpti
     };
     const credential =
       bearerTokenOf(request.headers.authorization) ?? options.cookie.sessionOf(request);
-    const verification = tokens?.verifyJwt(credential);
+    const verification = tokens?.prepare(credential);
     if (verification === undefined) authorize();
     else void verification.then(authorize);
   });
+}
+
+export function rejectionProblem({ code, message, retryAfterMs }: AccessRejection): HttpProblem {
+  return new HttpProblem(STATUS_BY_CODE[code], code, message, { retryAfterMs });
 }
 
 /** Audits every mutating call, including rejected ones, after its response. */
@@ -106,7 +129,7 @@ function auditCalls(app: FastifyInstance, audit: AuditLog): void {
     const isLogin = route === "/session" && request.method !== "GET";
     if (isLogin || (route !== "" && isAudited(httpRight(request.method, route)))) {
       const location = reply.getHeader("location");
-      audit.write({
+      const entry = {
         who: nameOf(callerOf(request)),
         call: `${request.method} ${route}`,
         // Omit the query, which may contain data that should not be logged.
@@ -115,8 +138,9 @@ function auditCalls(app: FastifyInstance, audit: AuditLog): void {
             ? location.slice(pathPrefix(request).length)
             : (request.url.split("?", 1)[0] ?? ""),
         from: request.ip,
-        outcome: String(reply.statusCode),
-      });
+      };
+      for (const status of itemStatuses.get(request) ?? [reply.statusCode])
+        audit.write({ ...entry, outcome: String(status) });
     }
     done();
   });

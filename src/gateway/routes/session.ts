@@ -3,8 +3,19 @@ import type { FastifyInstance } from "fastify";
 import { z } from "zod";
 import type { Right } from "../../security/access/grants.js";
 import type { KnownTokens } from "../../security/access/known-tokens.js";
-import { nameOf, type Principal, scopeOfPrincipal } from "../../security/access/principal.js";
-import { callerOf, setCaller, classifyOrigin, type SessionCookie } from "../http/request-auth.js";
+import {
+  nameOf,
+  type Principal,
+  rejectionOf,
+  scopeOfPrincipal,
+} from "../../security/access/principal.js";
+import {
+  callerOf,
+  setCaller,
+  classifyOrigin,
+  rejectionProblem,
+  type SessionCookie,
+} from "../http/request-auth.js";
 import { requireNoQuery, requireNoInput, validated } from "../http/validated.js";
 import { HttpProblem } from "../http/problem.js";
 import { requireBody } from "../http/request-body.js";
@@ -78,12 +89,10 @@ export function sessionRoutes(app: FastifyInstance, options: SessionOptions): vo
     }
     // Authentication is disabled.
     if (tokens === undefined) return sessionResponseOf(callerOf(request), false);
-    await tokens.verifyJwt(token.trim());
+    await tokens.prepare(token.trim());
     const principal = tokens.authenticateToken(() => request.ip, token.trim());
-    if (principal.kind === "stranger" && principal.retryAfterMs !== undefined) {
-      const { reason, retryAfterMs } = principal;
-      throw new HttpProblem(429, "rate_limited", reason, { retryAfterMs });
-    }
+    const rejection = rejectionOf(principal, "find");
+    if (rejection?.retryAfterMs !== undefined) throw rejectionProblem(rejection);
     const session = tokens.startSession(token.trim(), lifetimeMs);
     if (session === undefined) {
       throw new HttpProblem(401, "unauthenticated", "this token is unknown or has expired");

@@ -13,6 +13,7 @@ import { type BatchBody, type BatchItem, batchItems } from "../http/batch-body.j
 import { rejectWait, validated } from "../http/validated.js";
 import type { CallerMesh } from "../mesh.js";
 import { HttpProblem, problemBody, invalidField } from "../http/problem.js";
+import { auditItems } from "../http/request-auth.js";
 import { requireBody, addBodyParser } from "../http/request-body.js";
 import { batchQuery } from "../schemas/query-schema.js";
 import { isUnavailable, type RouteContext, sendJson } from "./context.js";
@@ -34,6 +35,7 @@ interface Rejected {
 /** Kept as text: an Error's stack trace can keep the whole parsed item alive. */
 interface Invalid {
   readonly kind: "invalid";
+  readonly status: number;
   readonly json: string;
 }
 
@@ -78,6 +80,7 @@ export function taskBatchRoutes(app: FastifyInstance, context: RouteContext): vo
         const submit = isAtomic ? submitAtomically : submitItems;
         const results = await submit(items, sharedContext, mesh, isSmall);
         rejectIfNothingAccepted(results);
+        auditItems(request, new Set(results.map(statusOf)));
         return sendJson(reply, resultsJson(results));
       },
     );
@@ -174,12 +177,16 @@ async function mapWithYields<From, To>(
 }
 
 function parseItem(item: BatchItem, sharedContext: SubmissionContext): ParsedItem {
-  if (item.kind === "problem") return { kind: "invalid", json: errorJson(item.problem) };
+  if (item.kind === "problem") return invalidItem(item.problem);
   try {
     return { kind: "asked", submission: submissionFrom(item.value, sharedContext) };
   } catch (error) {
-    return { kind: "invalid", json: errorJson(error) };
+    return invalidItem(error);
   }
+}
+
+function invalidItem(error: unknown): Invalid {
+  return { kind: "invalid", status: toProblem(error).status, json: errorJson(error) };
 }
 
 /** If no item was accepted and the mesh was unavailable, fail the whole call so that the client retries it. */
@@ -196,6 +203,11 @@ function resultsJson(results: readonly ItemResult[]): string {
   let text = "";
   for (const result of results) text += `${text === "" ? "" : ","}${resultJson(result)}`;
   return `{"results":[${text}]}`;
+}
+
+function statusOf(result: ItemResult): number {
+  if (result.kind === "task") return 200;
+  return result.kind === "invalid" ? result.status : toProblem(result.error).status;
 }
 
 function resultJson(result: ItemResult): string {

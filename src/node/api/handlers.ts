@@ -165,6 +165,14 @@ export interface Compaction {
   compactNode(request: RequestOf<"compactNode">): Promise<ResponseOf<"compactNode">>;
 }
 
+/** Leader-only operations on access tokens. */
+export interface TokenOperations {
+  add(request: RequestOf<"addToken">): Promise<ResponseOf<"addToken">>;
+  revoke(request: RequestOf<"revokeToken">): Promise<ResponseOf<"revokeToken">>;
+  list(): Promise<ResponseOf<"listTokens">>;
+  follow(request: RequestOf<"followTokens">): Promise<ResponseOf<"followTokens">>;
+}
+
 export type SubmitOne = UnaryMethod<RequestOf<"submitTask">, ResponseOf<"submitTask">>;
 export type SubmitMany = UnaryMethod<SubmitTasksRequest, ResponseOf<"submitTasks">>;
 
@@ -219,6 +227,7 @@ export function clusterHandlers(
   reads: ClusterReads,
   self: LocalNodeReads,
   compaction: Compaction,
+  tokens: TokenOperations,
 ): Handlers<"cluster"> {
   return {
     getCluster: (request) => reads.cluster(request),
@@ -230,6 +239,10 @@ export function clusterHandlers(
     verify: (_, { signal }) => leader.verify(signal),
     compact: (_, { signal }) => compaction.compact(signal),
     compactNode: (request) => compaction.compactNode(request),
+    addToken: (request) => tokens.add(request),
+    revokeToken: (request) => tokens.revoke(request),
+    listTokens: () => tokens.list(),
+    followTokens: (request) => tokens.follow(request),
     watchCluster: (_, signal) => reads.watchCluster(signal),
     watchNode: (request, signal) => self.watch(request, signal),
   };

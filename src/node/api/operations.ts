@@ -29,7 +29,7 @@ import { MESH_RULES } from "./scoping/mesh-rules.js";
 import { type FindTask, ScopedCaller, type ScopeRules } from "./scoping/caller.js";
 import { TASK_RULES } from "./scoping/task-rules.js";
 import { serializedOnce, streamHandler } from "./server/stream-call.js";
-import { callerScopeOf } from "./server/call-gate.js";
+import { callerScopeOf } from "./server/caller-scope.js";
 import { carrierHandler } from "./server/carried-calls.js";
 import {
   type CallContext,
@@ -158,9 +158,11 @@ export function serveOperations<Service extends ServiceName>(
         fitness === undefined
           ? handler(request, signal)
           : whileRedisIsReachable(fitness, (either) => handler(request, either), signal);
-      const scope = callerScopeOf(metadata);
-      if (rule === undefined || scope === undefined) return messages;
-      return scopedStream(messages, rule, new ScopedCaller(scope, findTask));
+      if (rule === undefined) return messages;
+      return scopedStream(messages, (message) => {
+        const scope = callerScopeOf(metadata);
+        return scope === undefined ? message : rule(message, new ScopedCaller(scope, findTask));
+      });
     }, log);
   }
 
@@ -284,11 +286,10 @@ function scopeRule(name: UnaryName, method: Method): UnaryRule | undefined {
 
 async function* scopedStream(
   messages: AsyncIterable<unknown>,
-  rule: StreamRule,
-  caller: ScopedCaller,
+  visiblePart: (message: unknown) => unknown,
 ): AsyncIterable<unknown> {
   for await (const message of messages) {
-    const visible = rule(message, caller);
+    const visible = visiblePart(message);
     // A long run of hidden messages must not block the event loop.
     if (visible === undefined) await nextTurn();
     else yield visible;

@@ -55,6 +55,7 @@ import type { Consensus } from "./node-consensus.js";
 import type { NodeParts } from "./node-parts.js";
 import { createPresenceService } from "./node-presence.js";
 import type { NodeStatistics } from "./node-statistics.js";
+import { replicateTokens } from "./node-tokens.js";
 
 interface ServedParts {
   readonly reads: NodeTaskReads;
@@ -117,12 +118,17 @@ export async function serveNode(
     leadership: workingLeadership(leadership, fitness),
   });
   const submissions = new SubmissionForwarder(tasks, forwarder);
+  const tokens = replicateTokens(parts, node, forwarder);
   const routing = { forwarder, reads, log };
   // Monitoring calls must report an outage instead of avoiding it.
   const waiting = { ...routing, failover, fitness };
   const services = [
     serveOperations("tasks", taskHandlers(tasks, reads, submissions, spans?.calls), waiting),
-    serveOperations("cluster", clusterHandlers(operations, cluster, selfWatch, erasure), routing),
+    serveOperations(
+      "cluster",
+      clusterHandlers(operations, cluster, selfWatch, erasure, tokens),
+      routing,
+    ),
     serveOperations("schedules", scheduleHandlers(node), waiting),
     serveOperations("queues", createQueueHandlers(node, reads), waiting),
     serveOperations("chaos", chaosHandlers(chaos, id), routing),
@@ -152,6 +158,7 @@ export async function serveNode(
     close: (graceMs) => {
       chaos?.close();
       presence.stop();
+      tokens.stop();
       return server.close(graceMs);
     },
   };

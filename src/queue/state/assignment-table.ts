@@ -128,6 +128,7 @@ export class AssignmentTable {
         case "configureQueue":
         case "recordWorkers":
         case "declareTypes":
+        case "changeTokens":
         case "activateVersion":
         case "transfer":
           break;

@@ -26,6 +26,7 @@ import { OperationTable } from "./operation-table.js";
 import { replicatedTables } from "./replicated-tables.js";
 import { ResumableSuspensions } from "./resumable-suspensions.js";
 import { readTables, RECOVERED_FORMAT, tableFrames } from "./snapshot-format.js";
+import { TokenTable } from "./token-table.js";
 import { TypeTable } from "./type-table.js";
 import { WorkerStatistics } from "./worker-stats.js";
 import { WorkerTable } from "./worker-table.js";
@@ -74,6 +75,7 @@ export class QueueMachine implements StateMachine {
   readonly queues = new QueueTable();
   readonly aborted = new AbortedAttempts(this.queues);
   readonly types = new TypeTable();
+  readonly tokens = new TokenTable();
   readonly version = new MeshVersion();
   readonly operations = new OperationTable();
   readonly definitions = new DefinitionCache(MAX_DEFINITION_BYTES);
@@ -264,6 +266,7 @@ export class QueueMachine implements StateMachine {
     this.queues.apply(batch);
     this.types.apply(batch);
     this.workers.apply(batch);
+    this.tokens.apply(index, batch);
     if (operationId !== undefined && buildResponse !== undefined) {
       this.operations.recordResponse(operationId, buildResponse());
     }
@@ -343,6 +346,7 @@ function isSetting({ kind }: Command): boolean {
     case "resolveOccurrences":
     case "drainNode":
     case "declareTypes":
+    case "changeTokens":
     case "activateVersion":
       return true;
     default:

@@ -14,6 +14,7 @@ import { WorkerRecord } from "../../gen/mesh/v1/attention.js";
 import { DeclaredType } from "../../gen/mesh/v1/command.js";
 import { QueueRecord } from "../../gen/mesh/v1/queue.js";
 import { ScheduleRuns, ScheduleState } from "../../gen/mesh/v1/schedule.js";
+import { TokenChanges } from "../../gen/mesh/v1/token.js";
 import type { AbortedAttempt, AbortedAttempts } from "./aborted-attempts.js";
 import type { AssignmentTable } from "./assignment-table.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
@@ -24,6 +25,7 @@ import { type MeshVersion, requireSupported } from "./mesh-version.js";
 import type { ResumableSuspensions } from "./resumable-suspensions.js";
 import type { ScheduleRunTable } from "./schedule-runs.js";
 import type { ScheduleTable } from "./schedule-table.js";
+import type { TokenTable } from "./token-table.js";
 import type { TypeTable } from "./type-table.js";
 import type { WorkerStatistics } from "./worker-stats.js";
 import type { WorkerTable } from "./worker-table.js";
@@ -73,6 +75,7 @@ interface Tables {
   readonly drains: DrainTable;
   readonly queues: QueueTable;
   readonly types: TypeTable;
+  readonly tokens: TokenTable;
   readonly operations: OperationTable;
   readonly statistics: WorkerStatistics;
   readonly version: MeshVersion;
@@ -106,6 +109,7 @@ export function replicatedTables(tables: Tables): readonly ReplicatedTable[] {
     { name: "drains", isSetting: true, ...storedAs(DrainedNode, drains) },
     { name: "queues", isSetting: true, ...storedAs(QueueRecord, queues) },
     { name: "types", isSetting: true, ...storedAs(DeclaredType, types) },
+    { name: "tokens", isSetting: true, ...storedAs(TokenChanges, tables.tokens) },
     { name: "key-rates", isSetting: false, ...storedAs(KeyRatesRecord, queues.keyRates) },
     {
       name: "suspensions",

@@ -9,8 +9,9 @@ import {
 } from "./access-token.js";
 import type { GrantedPrincipal, Principal } from "./principal.js";
 import type { JwtVerifier } from "./jwt-verifier.js";
-import { type StoredToken, readTokenFile } from "./token-file.js";
-import { WatchedFile, type WatchedFileOptions } from "./secret-files.js";
+import { isMeshToken } from "./token-file.js";
+import { TokenFollower, type TokenFollowerOptions } from "./token-follower.js";
+import { type KnownToken, TokenSet, type TokenSetOptions } from "./token-set.js";
 import { InvalidTokenLimiter } from "./rate-limits.js";
 
 /**
@@ -22,12 +23,11 @@ const MAX_VERIFIED = 10_000;
 /** Matches a JWT: three base64url parts, the first of which is JSON (RFC 7515). */
 const JWT_PATTERN = /^eyJ[\w-]+\.[\w-]+\.[\w-]+$/;
 
-interface KnownToken {
-  readonly stored: StoredToken;
-  readonly principal: GrantedPrincipal;
-  /** Milliseconds since the epoch. */
-  readonly expiresAtMs: number;
-}
+const UNDECIDED: Principal = {
+  kind: "stranger",
+  reason: "the token is unknown here, and the leader cannot be reached to check it",
+  isUndecided: true,
+};
 
 export interface NewSession {
   readonly text: string;
@@ -36,44 +36,56 @@ export interface NewSession {
   readonly untilMs: number;
 }
 
-export interface KnownTokensOptions extends Omit<WatchedFileOptions<unknown>, "read"> {
+export interface KnownTokensOptions extends TokenSetOptions {
   /** Set if an identity provider's tokens are also accepted. */
   readonly jwtVerifier?: JwtVerifier | undefined;
 }
 
 export class KnownTokens {
-  readonly #file: WatchedFile<ReadonlyMap<string, KnownToken>>;
+  readonly set: TokenSet;
   /** Verified tokens and sessions, each with the hash of the token that verified it. */
   readonly #verified = new OldestFirstMap<string, string>();
   readonly #invalidTokenLimiter = new InvalidTokenLimiter();
   readonly #jwtVerifier: JwtVerifier | undefined;
+  #follower: TokenFollower | undefined;
 
   /** @throws AccessError if the file cannot be used */
   constructor({ jwtVerifier, ...options }: KnownTokensOptions) {
-    this.#file = new WatchedFile({ ...options, read: loadKnownTokens });
+    this.set = new TokenSet(options);
     this.#jwtVerifier = jwtVerifier;
   }
 
   /** The current problem with the file, if any. */
   get problem(): string | undefined {
-    return this.#file.problem;
+    return this.set.problem;
+  }
+
+  /** Starts following the changes of the log. */
+  follow(options: TokenFollowerOptions): void {
+    this.#follower = new TokenFollower(this.set, options);
   }
 
   /**
-   * Verifies a JWT, which may require fetching the identity provider's keys. Call it, and await any result,
-   * before resolving a token or session.
+   * Fetches what a credential's check needs: the identity provider's keys, or the log's changes if this process has
+   * just started. Call it, and await any result, before resolving a token or session.
    */
-  verifyJwt(credential: string | undefined): Promise<void> | undefined {
-    return credential === undefined
-      ? undefined
-      : this.#jwtVerifierFor(credential)?.verify(credential);
+  prepare(credential: string | undefined): Promise<void> | undefined {
+    if (credential === undefined) return undefined;
+    const jwtVerifier = this.#jwtVerifierFor(credential);
+    if (jwtVerifier !== undefined) return jwtVerifier.verify(credential);
+    const starting = this.#follower?.starting;
+    const known = starting && this.set.get(tokenIdOf(credential));
+    // The nodes need their token to elect the leader.
+    return known !== undefined && isMeshToken(known.stored) ? undefined : starting;
   }
 
   /** Returns the token's principal, or an unauthenticated one. */
   principalOfToken(token: string, nowMs = Date.now()): Principal {
     const jwtVerifier = this.#jwtVerifierFor(token);
     if (jwtVerifier !== undefined) return jwtVerifier.principalOfToken(token, nowMs);
-    const known = this.#file.current.get(tokenIdOf(token) ?? "");
+    const id = tokenIdOf(token);
+    const known = this.set.get(id);
+    if (known === undefined && this.#mayBeNew(id)) return UNDECIDED;
     if (known === undefined || !this.#verify(token, known, verifyToken)) {
       return unauthenticated("is invalid or has been revoked");
     }
@@ -84,7 +96,8 @@ export class KnownTokens {
   principalOfSession(text: string, nowMs = Date.now()): Principal {
     if (this.#jwtVerifierFor(text) !== undefined) return this.principalOfToken(text, nowMs);
     const session = parseSession(text);
-    const known = this.#file.current.get(session?.id ?? "");
+    const known = this.set.get(session?.id);
+    if (known === undefined && this.#mayBeNew(session?.id)) return UNDECIDED;
     if (session === undefined || known === undefined)
       return unauthenticated("has expired: log in again");
     if (!this.#verify(text, known, verifySession))
@@ -100,13 +113,15 @@ export class KnownTokens {
    */
   authenticateToken(address: () => string, token: string): Principal {
     if (this.#jwtVerifierFor(token) !== undefined) return this.principalOfToken(token);
-    const known = this.#file.current.get(tokenIdOf(token) ?? "");
+    const id = tokenIdOf(token);
+    const known = this.set.get(id);
+    if (known === undefined && this.#mayBeNew(id)) return UNDECIDED;
     return this.#withRateLimit(address, token, known, () => this.principalOfToken(token));
   }
 
   /** Like `principalOfSession`, with the rate limit of `authenticateToken`. */
   authenticateSession(address: () => string, text: string): Principal {
-    const known = this.#file.current.get(parseSession(text)?.id ?? "");
+    const known = this.set.get(parseSession(text)?.id);
     // The session's token no longer exists. Always report that to the dashboard, however often it polls.
     if (known === undefined) return this.principalOfSession(text);
     return this.#withRateLimit(address, text, known, () => this.principalOfSession(text));
@@ -122,24 +137,30 @@ export class KnownTokens {
       const untilMs = Math.min(nowMs + durationMs, jwtVerifier.expiryOf(token));
       return { text: token, principal, untilMs };
     }
-    const { expiresAtMs = 0 } = this.#file.current.get(tokenIdOf(token) ?? "") ?? {};
+    const { expiresAtMs = 0 } = this.set.get(tokenIdOf(token)) ?? {};
     const untilMs = Math.min(nowMs + durationMs, expiresAtMs);
     return { text: createSession(token, untilMs), principal, untilMs };
   }
 
   /** Checks the file immediately. */
   check(): void {
-    this.#file.poll();
+    this.set.check();
   }
 
   /** Calls `listener` periodically, because tokens may have been revoked or have expired. */
   onPoll(listener: () => void): void {
-    this.#file.onPoll(listener);
+    this.set.onPoll(listener);
   }
 
   close(): void {
-    this.#file.close();
+    this.#follower?.stop();
+    this.set.close();
     this.#jwtVerifier?.close();
+  }
+
+  /** Whether the log may have added the token without this process knowing. A rejection would be final. */
+  #mayBeNew(id: string | undefined): boolean {
+    return id !== undefined && this.#follower?.isCurrent === false && !this.set.isRevoked(id);
   }
 
   #withRateLimit(
@@ -174,16 +195,6 @@ export class KnownTokens {
   #isVerified(text: string, known: KnownToken | undefined): boolean {
     return known !== undefined && this.#verified.get(text) === known.stored.hash;
   }
-}
-
-function loadKnownTokens(file: string): ReadonlyMap<string, KnownToken> {
-  return new Map(
-    readTokenFile(file).map((stored) => {
-      const { id, name, grants, expiresAt } = stored;
-      const expiresAtMs = expiresAt === undefined ? Infinity : Date.parse(expiresAt);
-      return [id, { stored, principal: { kind: "granted", name, grants }, expiresAtMs }];
-    }),
-  );
 }
 
 function unauthenticated(reason: string): Principal {

@@ -29,10 +29,12 @@ export type Principal =
       readonly reason: string;
       /** Milliseconds to wait. Set after too many invalid tokens. */
       readonly retryAfterMs?: number;
+      /** The token may be valid, so the caller should try again. */
+      readonly isUndecided?: true;
     };
 
 export interface AccessRejection {
-  readonly code: "unauthenticated" | "forbidden" | "rate_limited";
+  readonly code: "unauthenticated" | "forbidden" | "rate_limited" | "no_leader";
   readonly message: string;
   readonly retryAfterMs?: number | undefined;
 }
@@ -106,6 +108,7 @@ export function rejectionOf(principal: Principal, right: Right): AccessRejection
   switch (principal.kind) {
     case "stranger": {
       const { reason: message, retryAfterMs } = principal;
+      if (principal.isUndecided) return { code: "no_leader", message, retryAfterMs: 1_000 };
       if (retryAfterMs === undefined) return { code: "unauthenticated", message };
       return { code: "rate_limited", message, retryAfterMs };
     }

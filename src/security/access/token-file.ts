@@ -9,10 +9,11 @@ import { AccessError, isMissing, replaceFile, readFailure } from "./secret-files
 import { grantsErrorOf, ROLES } from "./grants.js";
 
 /** Each token takes about 400 bytes. */
-const MAX_TOKENS = 10_000;
+export const MAX_TOKENS = 10_000;
 const MAX_TOKEN_BYTES = 8_192;
 /** Matches any kind of token: printable characters without spaces. */
 const TOKEN = /^[\x21-\x7e]+$/;
+export const TOKEN_ID = /^[0-9a-f]{12}$/;
 const MAX_FILE_BYTES = 16 * 1_048_576;
 
 const base64urlBytes = (count: number) =>
@@ -46,7 +47,7 @@ const grant = z.strictObject({
 
 const storedToken = z.strictObject({
   name: z.string().refine(isName, NAME_RULE),
-  id: z.string().regex(/^[0-9a-f]{12}$/, "must be 12 hexadecimal digits"),
+  id: z.string().regex(TOKEN_ID, "must be 12 hexadecimal digits"),
   salt: base64urlBytes(16),
   hash: base64urlBytes(32),
   sessionKey: base64urlBytes(32),
@@ -65,6 +66,16 @@ const tokenFile = z.strictObject({ tokens: z.array(storedToken).max(MAX_TOKENS) 
 
 /** A stored token, with its name and grants. */
 export type StoredToken = Readonly<z.infer<typeof storedToken>>;
+
+/** Whether the token is that of nodes and gateways, which only token files can add or remove. */
+export function isMeshToken({ grants }: Pick<StoredToken, "grants">): boolean {
+  return grants.some(({ role }) => role === "mesh");
+}
+
+/** @throws AccessError that names the first invalid field */
+export function parseStoredToken(content: unknown): StoredToken {
+  return validate("token", content, storedToken);
+}
 
 /** @throws AccessError if the file is missing, unreadable or not in the format of `taskmesh tokens` */
 export function readTokenFile(file: string): readonly StoredToken[] {
@@ -89,10 +100,14 @@ export function parseFile<T>(file: string, text: string, schema: z.ZodType<T>): 
   } catch {
     throw new AccessError(`${file} is not valid JSON`);
   }
+  return validate(file, content, schema);
+}
+
+function validate<T>(source: string, content: unknown, schema: z.ZodType<T>): T {
   const { success, data, error } = schema.safeParse(content);
   if (!success) {
     const [issue] = error.issues;
-    throw new AccessError(`${file}: ${issue?.path.join(".") ?? ""} ${issue?.message ?? ""}`);
+    throw new AccessError(`${source}: ${issue?.path.join(".") ?? ""} ${issue?.message ?? ""}`);
   }
   return data;
 }
@@ -128,14 +143,16 @@ export function readSmallFile(file: string, maxBytes: number, remedy: string): s
 
 /**
  * Updates the file atomically.
+ * @param target "existing" rejects a missing file instead of creating it
  * @throws AccessError, or whatever `change` throws
  */
 export function updateTokenFile(
   file: string,
   change: (tokens: readonly StoredToken[]) => readonly StoredToken[],
+  target?: "existing",
 ): void {
   replaceFile(file, () => {
-    const tokens = change(isMissing(file) ? [] : readTokenFile(file));
+    const tokens = change(target === undefined && isMissing(file) ? [] : readTokenFile(file));
     if (tokens.length > MAX_TOKENS)
       throw new AccessError(`at most ${MAX_TOKENS} tokens are allowed`);
     return `${JSON.stringify({ tokens }, null, 2)}\n`;

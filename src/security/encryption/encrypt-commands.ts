@@ -108,6 +108,7 @@ function encryptCommand(kind: Command["kind"], keyring: Keyring): Command["kind"
     case "resolveOccurrences":
     case "recordWorkers":
     case "declareTypes":
+    case "changeTokens":
     case "activateVersion":
     case "transfer":
     case undefined:

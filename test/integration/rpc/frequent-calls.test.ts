@@ -4,7 +4,8 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { QueueError } from "../../../src/contract/errors.js";
 import type { AppendTaskLogRequest } from "../../../src/gen/mesh/v1/task_log.js";
 import { TaskServiceService } from "../../../src/gen/mesh/v1/task_service.js";
-import { type CallGateOptions, callerScopeOf } from "../../../src/node/api/server/call-gate.js";
+import type { CallGateOptions } from "../../../src/node/api/server/call-gate.js";
+import { callerScopeOf } from "../../../src/node/api/server/caller-scope.js";
 import { carrierHandler } from "../../../src/node/api/server/carried-calls.js";
 import { createGrpcServer } from "../../../src/node/api/server/server.js";
 import { unaryHandler, type UnaryMethod } from "../../../src/node/api/server/unary-call.js";
@@ -143,7 +144,7 @@ test("each streamed call is audited with its target, and a rejected one is not r
   expect(opened()).toEqual({ unary: 1, streams: 1 });
 });
 
-test("a stream ends when its token's scope changes", async () => {
+test("calls on an open stream get their token's current scope", async () => {
   const file = new TestTokens();
   const token = file.add("app", "operate");
   file.add("scoped", "operate:mail");
@@ -161,12 +162,11 @@ test("a stream ends when its token's scope changes", async () => {
   await append("a");
   expect(await append("b")).toEqual({ count: 0 });
 
-  const stream = streams.mock.results[0]?.value as NodeJS.EventEmitter;
-  const ended = new Promise((resolve) => stream.once("error", resolve));
   updateTokenFile(file.file, (all) =>
     all.map((one) => ({ ...one, grants: all.at(-1)?.grants ?? [] })),
   );
-  await ended;
+  tokens.check();
 
   expect(await append("c")).toEqual({ count: 1 });
+  expect(streams).toHaveBeenCalledOnce();
 });

@@ -9,8 +9,8 @@ import { POINTS } from "./mesh.js";
 import { COVERED_FILES, OUT_OF_REACH, RARE_BRANCHES } from "./rare-branches.js";
 import { ACTIONS, formatTrace, generateTrace, parseTrace, shrink } from "./trace.js";
 
-/** Only logs of mesh version 3 have it. No current leader proposes it. */
-const LEGACY_COMMAND = "Command keep";
+/** The first does not concern the queue, and only logs of mesh version 3 have the second. */
+const UNSIMULATED_COMMANDS = ["Command changeTokens", "Command keep"];
 
 interface Report {
   readonly digests: string[];
@@ -86,7 +86,7 @@ test("the fixed runs cover every command, transaction change, action and fault",
     ].map((decision) => `full Redis: ${decision}`),
   ];
 
-  expect(features.filter((feature) => !fixed.features[feature])).toEqual([LEGACY_COMMAND]);
+  expect(features.filter((feature) => !fixed.features[feature])).toEqual(UNSIMULATED_COMMANDS);
 });
 
 test("the fixed runs reach the leader's rare branches", () => {

@@ -8,7 +8,7 @@ import { TaskFilter } from "../../../gen/mesh/v1/task_selection.js";
 import type { Writer } from "../../../gen/mesh/v1/writer.js";
 import { DEFAULT_QUEUE, isOperationId } from "../../../contract/input/identifiers.js";
 import { QueueError } from "../../../contract/errors.js";
-import type { CallerScope } from "../server/call-gate.js";
+import type { CallerScope } from "../server/caller-scope.js";
 import type {
   NamesWith,
   RequestOf,

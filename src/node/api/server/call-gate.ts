@@ -2,7 +2,6 @@
 // or by the connection's certificate. The check also covers services that are added later.
 import { X509Certificate } from "node:crypto";
 import type { ServerHttp2Session } from "node:http2";
-import { isDeepStrictEqual } from "node:util";
 import { type Metadata, ServerInterceptingCall, type ServerInterceptor } from "@grpc/grpc-js";
 import { QueueError } from "../../../contract/errors.js";
 import { CALLER_KEY, claimedSender, isMeshCaller } from "../../../rpc/transport/caller-identity.js";
@@ -21,21 +20,19 @@ import {
   type GrantedPrincipal,
   nameOf,
   type Principal,
-  scopeOfPrincipal,
   rejectionOf,
   principalOf,
 } from "../../../security/access/principal.js";
-import type { QueueScope, Right } from "../../../security/access/grants.js";
+import type { Right } from "../../../security/access/grants.js";
 import { GRPC_RIGHTS } from "../../../security/access/grpc-calls.js";
 import { type KnownTokens, LongRunningCalls } from "../../../security/access/known-tokens.js";
 import type { CallRateLimiter } from "../../../security/access/rate-limits.js";
 import { CallAudit } from "./call-audit.js";
+import { scopeOfCall, setCallerScope, updateCallerScope } from "./caller-scope.js";
 import { CARRIED_PATHS } from "./carried-calls.js";
 
 /** The node named in the caller's certificate. Set here, and never accepted from the caller. */
 const CERTIFIED_NODE_KEY = "taskmesh-certified-node";
-
-const NO_QUEUES: QueueScope = new Set();
 
 export interface CallGateOptions {
   /** The name of this node's mesh. */
@@ -72,7 +69,7 @@ export function createCallGate(options: CallGateOptions): ServerInterceptor {
         authenticate(certificatePrincipalOf(call), credential, tokens, address);
       const sender = identify(() => addressOf(call));
       // A gateway audits the calls that it forwards, with its own caller's address.
-      if (shouldAudit && !isFromGateway(metadata, sender))
+      if (shouldAudit && !isFromGateway(metadata, sender, right))
         callAudit = new CallAudit(audit, path, { who: nameOf(sender), from: call.getPeer() });
       const forwardedCaller = forwardedCallerOf(metadata, sender);
       if (forwardedCaller !== undefined && "code" in forwardedCaller)
@@ -91,17 +88,16 @@ export function createCallGate(options: CallGateOptions): ServerInterceptor {
       // No handler needs the token.
       metadata.remove("authorization");
       markCertified(metadata, sender);
-      const scope = scopeOf(caller, right, hidesPayloads);
-      setCallerScope(metadata, scope);
+      setCallerScope(metadata, scopeOfCall(caller, right, hidesPayloads));
       if (openCalls !== undefined && sender.kind === "granted") {
         const isStillAuthorized = (): boolean => {
           const current = identify();
           if (rejectionOf(current, right) !== undefined) return false;
-          // Later calls on the stream would keep the scope that it was opened with.
-          return (
-            carriedPath === undefined ||
-            isDeepStrictEqual(scopeOf(forwardedCaller ?? current, right, hidesPayloads), scope)
+          updateCallerScope(
+            metadata,
+            scopeOfCall(forwardedCaller ?? current, right, hidesPayloads),
           );
+          return true;
         };
         untrack = openCalls.add(isStillAuthorized, () => rejectCall(gate, invalidTokenError()));
       }
@@ -119,7 +115,7 @@ export function createCallGate(options: CallGateOptions): ServerInterceptor {
               else rejectCall(gate, rejection);
             };
             const credential = metadataText(metadata, "authorization");
-            const verification = tokens?.verifyJwt(bearerTokenOf(credential));
+            const verification = tokens?.prepare(bearerTokenOf(credential));
             if (verification === undefined) decide();
             else void verification.then(decide);
           },
@@ -144,15 +140,6 @@ export function createCallGate(options: CallGateOptions): ServerInterceptor {
     });
     return gate;
   };
-}
-
-function scopeOf(caller: Principal, right: Right, hidesPayloads: boolean): CallerScope {
-  const queues = scopeOfPrincipal(caller, right) ?? NO_QUEUES;
-  // A submission's key may match another caller's task, which is then returned.
-  const payloadRight = hidesPayloads ? "operate" : right === "submit" ? "read" : undefined;
-  const payloads =
-    payloadRight === undefined ? "all" : (scopeOfPrincipal(caller, payloadRight) ?? NO_QUEUES);
-  return { queues, payloads };
 }
 
 function rejectCall(call: Pick<InterceptedCall, "sendStatus">, rejection: QueueError): void {
@@ -207,9 +194,13 @@ function forwardedCallerOf(
   return parseCaller(forwardedCaller) ?? { code: "forbidden", message: malformedMessage };
 }
 
-/** Without authentication, a gateway is recognized by its metadata. */
-function isFromGateway(metadata: Metadata, sender: Principal): boolean {
-  return sender.kind === "anybody" ? isMeshCaller(metadata) : mayForwardCalls(sender);
+/**
+ * Without authentication, a gateway is recognized by its metadata. That also distinguishes it from an administrator's
+ * command that uses its credentials.
+ */
+function isFromGateway(metadata: Metadata, sender: Principal, right: Right): boolean {
+  if (sender.kind === "anybody") return isMeshCaller(metadata);
+  return mayForwardCalls(sender) && (right !== "admin" || isMeshCaller(metadata));
 }
 
 function metadataText(metadata: Metadata, key: string): string | undefined {
@@ -272,35 +263,4 @@ function principalFromAuthContext(
 ): Principal {
   const credential = sslPeerCertificate && new X509Certificate(sslPeerCertificate.raw);
   return principalOf(credential, mesh);
-}
-
-// Passes the caller's allowed queues from the access check to the handlers, in the call's metadata.
-
-/** Set by the access check, and never accepted from the caller. */
-const QUEUES_KEY = "taskmesh-queues";
-const PAYLOADS_KEY = "taskmesh-payloads";
-
-/** The caller's scope. */
-export interface CallerScope {
-  readonly queues: QueueScope;
-  /** Queues whose task data and results the caller may read. */
-  readonly payloads: QueueScope;
-}
-
-/** Must be called for every admitted call. */
-function setCallerScope(metadata: Metadata, { queues, payloads }: CallerScope): void {
-  metadata.remove(QUEUES_KEY);
-  metadata.remove(PAYLOADS_KEY);
-  if (queues !== "all") metadata.set(QUEUES_KEY, [...queues].join(","));
-  if (payloads !== "all") metadata.set(PAYLOADS_KEY, [...payloads].join(","));
-}
-
-/** Undefined if the caller is unrestricted. */
-export function callerScopeOf(metadata: Metadata): CallerScope | undefined {
-  const [queues, payloads] = [QUEUES_KEY, PAYLOADS_KEY].map((key): QueueScope => {
-    const [names] = metadata.get(key);
-    return typeof names === "string" ? new Set(names.split(",")) : "all";
-  });
-  if (queues === undefined || payloads === undefined) return undefined;
-  return queues === "all" && payloads === "all" ? undefined : { queues, payloads };
 }

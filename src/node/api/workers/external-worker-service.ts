@@ -1,6 +1,6 @@
 // Implements mesh.v1.ExternalWorkerService. Each worker's stream becomes a connection, which a relay links to
 // the leader.
-import type { ServerDuplexStream } from "@grpc/grpc-js";
+import type { Metadata, ServerDuplexStream } from "@grpc/grpc-js";
 import { QueueError, requireThat } from "../../../contract/errors.js";
 import {
   isWorkerName,
@@ -32,7 +32,7 @@ import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
 import { MAX_WORK_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
 import type { TransportLogger } from "../../../rpc/transport/status.js";
 import type { QueueScope } from "../../../security/access/grants.js";
-import { callerScopeOf } from "../server/call-gate.js";
+import { callerScopeOf, onCallerScopeChange } from "../server/caller-scope.js";
 import { limitRequestSize } from "../server/strict-decoding.js";
 import { BidiStream } from "../server/bidi-stream.js";
 
@@ -83,25 +83,39 @@ function serveWorker(
   { workers, log }: ExternalWorkerServiceOptions,
 ): void {
   const stream = new BidiStream(call, log);
-  const allowed = callerScopeOf(call.metadata)?.queues ?? "all";
+  const withinScope = (hello: ExternalWorkerHello): ExternalWorkerHello => ({
+    ...hello,
+    queues: queuesFor(hello.queues, callerScopeOf(call.metadata)?.queues ?? "all"),
+  });
   const connection: WorkerConnection = {
     get isSending() {
       return stream.isSending;
     },
-    canServe: (queue) => allowed === "all" || allowed.has(queue),
+    canServe: servableQueues(call.metadata),
     send: (kind) => stream.send({ kind }),
     pause: () => call.pause(),
     resume: () => call.resume(),
     close: (reason) => stream.reject(reason),
   };
   let relay: WorkerRelay | undefined;
+  let lastHello: ExternalWorkerHello | undefined;
+  onCallerScopeChange(call.metadata, () => {
+    if (lastHello === undefined || stream.isClosed) return;
+    try {
+      relay?.onMessage({ $case: "hello", value: withinScope(lastHello) });
+    } catch (error) {
+      if (!(error instanceof QueueError)) throw error;
+      stream.reject(error);
+    }
+  });
   stream.listen("an external worker's", {
     onMessage: ({ kind }) => {
       // Ignore message kinds from a later version.
       if (kind === undefined) return;
       if (kind.$case === "hello") {
         checkWorkerHello(kind.value);
-        kind.value.queues = queuesFor(kind.value.queues, allowed);
+        lastHello = { ...kind.value, held: [] };
+        kind.value = withinScope(kind.value);
       }
       if (relay !== undefined) {
         relay.onMessage(kind);
@@ -119,6 +133,22 @@ function serveWorker(
     onWritten: () => relay?.onWritten(),
     onClose: () => relay?.onStreamEnd(),
   });
+}
+
+/**
+ * Whether a worker's stream may hold attempts of a queue. A queue that leaves the token's scope gets no new
+ * assignments, but the attempts that have started must still report their outcomes.
+ */
+export function servableQueues(metadata: Metadata): (queue: string) => boolean {
+  const initial = callerScopeOf(metadata)?.queues ?? "all";
+  if (initial === "all") return () => true;
+  const allowed = new Set(initial);
+  return (queue) => {
+    if (allowed.has(queue)) return true;
+    const current = callerScopeOf(metadata)?.queues ?? "all";
+    if (current === "all" || current.has(queue)) allowed.add(queue);
+    return allowed.has(queue);
+  };
 }
 
 /** The requested queues. A worker that requests all of them gets those in its scope. */

@@ -11,14 +11,15 @@ import {
 import { isExternalWorker } from "../../../contract/input/identifiers.js";
 import { QueueError, requireThat } from "../../../contract/errors.js";
 import { limitRequestSize } from "../server/strict-decoding.js";
-import { requireCertifiedName, callerScopeOf } from "../server/call-gate.js";
+import { requireCertifiedName } from "../server/call-gate.js";
+import { callerScopeOf } from "../server/caller-scope.js";
 import type { PeerClients } from "../../../rpc/transport/client-pool.js";
 import type { TransportLogger } from "../../../rpc/transport/status.js";
 import { MAX_WORK_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
 import { BidiStream } from "../server/bidi-stream.js";
 import { unaryHandler } from "../server/unary-call.js";
 import { callUnary } from "../../../rpc/transport/unary-client.js";
-import { foreignSessionError } from "./external-worker-service.js";
+import { foreignSessionError, servableQueues } from "./external-worker-service.js";
 import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
 
 const MAX_WORKER_ID_LENGTH = 128;
@@ -79,7 +80,7 @@ export class PresenceService {
   #servePresence(call: ServerDuplexStream<HoldRequest, HoldResponse>): void {
     const { witness, vouches, directAddresses, maxSilenceMs, queuesOf, log } = this.#options;
     const stream = new BidiStream(call, log);
-    const scope = callerScopeOf(call.metadata)?.queues ?? "all";
+    const canServe = servableQueues(call.metadata);
     const isForwarded = PROXY_HEADERS.some((name) => call.metadata.get(name).length > 0);
     let isProxied: boolean | undefined;
     let lastPing: HoldRequest | undefined;
@@ -107,9 +108,8 @@ export class PresenceService {
         requireThat(isValid, "worker_id", "must be the worker_id of the welcome");
         requireThat(isSameSlot, "slot", "must be the same in every ping of a stream");
         if (!isExternalWorker(workerId)) requireCertifiedName(call.metadata, workerId);
-        if (scope !== "all" && !queuesOf(workerId).every((queue) => scope.has(queue))) {
-          throw foreignSessionError();
-        }
+        const isScoped = callerScopeOf(call.metadata) !== undefined;
+        if (isScoped && !queuesOf(workerId).every(canServe)) throw foreignSessionError();
         if (stream.isFull)
           throw new QueueError("overloaded", "read each response before the next ping");
         isProxied ??= address !== undefined && (isForwarded || !directAddresses.includes(address));

@@ -42,6 +42,7 @@ const SKIPPED_KINDS = [
   "configureQueue",
   "recordWorkers",
   "declareTypes",
+  "changeTokens",
   "activateVersion",
   "transfer",
   "edit",

@@ -78,6 +78,7 @@ export class TaskModel {
       case "edit":
       case "recordWorkers":
       case "declareTypes":
+      case "changeTokens":
       case "activateVersion":
       case "transfer":
         return;

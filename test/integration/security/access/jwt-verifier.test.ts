@@ -47,7 +47,7 @@ async function authenticate(token: string, settings: object = {}): Promise<unkno
   });
   const verifier = access.jwt && new JwtVerifier(access.jwt, undefined);
   const knownTokens = new KnownTokens({ file: tokens.file, jwtVerifier: verifier });
-  await knownTokens.verifyJwt(token);
+  await knownTokens.prepare(token);
   const principal = knownTokens.principalOfToken(token);
   knownTokens.close();
   return principal;

@@ -201,6 +201,7 @@ export async function startNode(
     verify: () => Promise.reject(new Error("the fake does not support verify")),
   };
   const rejectCompaction = () => Promise.reject(new Error("the fake has no disk"));
+  const rejectToken = () => Promise.reject(new Error("the fake has no tokens"));
   const parts = { forwarder, reads: queue, log };
   const health = new HealthService();
   const server = await createGrpcServer({
@@ -221,6 +222,7 @@ export async function startNode(
             watch: (known, signal) => queue.watchNode(known, signal),
           },
           { compact: rejectCompaction, compactNode: rejectCompaction },
+          { add: rejectToken, revoke: rejectToken, list: rejectToken, follow: rejectToken },
         ),
         parts,
       ),

@@ -1,0 +1,63 @@
+// Wires up a node's access tokens: it serves their changes while it leads, and always follows them.
+import { Metadata } from "@grpc/grpc-js";
+import { QueueError } from "../../contract/errors.js";
+import { RPCS } from "../../contract/operations.js";
+import { stubOf } from "../../rpc/transport/unary-client.js";
+import type { Forwarder } from "../api/forwarding/forwarding.js";
+import { LeaderTokens } from "../leadership/leader-tokens.js";
+import { members } from "./node-addresses.js";
+import type { Consensus } from "./node-consensus.js";
+import type { NodeParts } from "./node-parts.js";
+
+export function replicateTokens(
+  { id, access: { tokens }, logger }: NodeParts,
+  { raft, machine, leadership, version, startIndex }: Consensus,
+  forwarder: Forwarder,
+): LeaderTokens {
+  const table = machine.tokens;
+  const leader = new LeaderTokens({
+    ...{ table, leadership, version, logger },
+    isEnabled: tokens !== undefined,
+    confirmLeadership: () => raft.readIndex(),
+    memberIds: () => members(raft).map((member) => member.id),
+  });
+  let appliedIndex = 0;
+  const onLogChange = (): void => {
+    // A replay passes through states in which a revoked token was valid.
+    if (table.index === appliedIndex || machine.appliedIndex < startIndex.index) return;
+    appliedIndex = table.index;
+    if (tokens !== undefined && table.index > tokens.set.index) tokens.set.apply(table.changes());
+    leader.wake();
+  };
+  machine.onApplied(onLogChange);
+  machine.onRestored(onLogChange);
+  leadership.onChange(() => leader.wake());
+  tokens?.follow({
+    name: id,
+    prunesFile: true,
+    call: async (request, signal) => {
+      const context = {
+        signal,
+        deadlineMs: Date.now() + RPCS.followTokens.tryMs,
+        metadata: new Metadata(),
+      };
+      try {
+        const { changes } = await forwarder.run(
+          {
+            request,
+            repeat: "none",
+            stub: stubOf("followTokens"),
+            local: (one) => leader.follow(one),
+          },
+          context,
+        );
+        // This node's own log may have overtaken the response.
+        return { changes: changes && changes.index >= tokens.set.index ? changes : undefined };
+      } catch (error) {
+        if (error instanceof QueueError && error.code === "not_upgraded") return undefined;
+        throw error;
+      }
+    },
+  });
+  return leader;
+}

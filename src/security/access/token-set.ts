@@ -1,0 +1,121 @@
+// The tokens that a process accepts: those of its token file and those that the log has added, except those that the
+// log has revoked.
+import type { TokenChanges } from "../../gen/mesh/v1/token.js";
+import { AccessError, WatchedFile, type WatchedFileOptions } from "./secret-files.js";
+import type { GrantedPrincipal } from "./principal.js";
+import { isMeshToken, readTokenFile, type StoredToken, updateTokenFile } from "./token-file.js";
+import { storedToken } from "./token-messages.js";
+
+export interface KnownToken {
+  readonly stored: StoredToken;
+  readonly principal: GrantedPrincipal;
+  /** Milliseconds since the epoch. */
+  readonly expiresAtMs: number;
+}
+
+export type TokenSetOptions = Omit<WatchedFileOptions<unknown>, "read">;
+
+export class TokenSet {
+  readonly #path: string;
+  readonly #file: WatchedFile<readonly StoredToken[]>;
+  #added: readonly StoredToken[] = [];
+  #revokedIds: ReadonlySet<string> = new Set();
+  #index = 0;
+  #merged: Merged | undefined;
+
+  /** @throws AccessError if the file cannot be used */
+  constructor(options: TokenSetOptions) {
+    this.#path = options.file;
+    this.#file = new WatchedFile({ ...options, read: readTokenFile });
+  }
+
+  /** The log index of the changes that the set includes. */
+  get index(): number {
+    return this.#index;
+  }
+
+  /** The contents of the token file. */
+  get fileTokens(): readonly StoredToken[] {
+    return this.#file.current;
+  }
+
+  /** The current problem with the file, if any. */
+  get problem(): string | undefined {
+    return this.#file.problem;
+  }
+
+  get(id: string | undefined): KnownToken | undefined {
+    if (this.#merged?.file !== this.#file.current) this.#merged = this.#merge();
+    return this.#merged.byId.get(id ?? "");
+  }
+
+  isRevoked(id: string): boolean {
+    return this.#revokedIds.has(id);
+  }
+
+  /** Replaces the log's changes. The file is checked too, because the same command may have changed it. */
+  apply({ index, added, revokedIds }: TokenChanges): void {
+    this.#added = added.map(storedToken);
+    this.#revokedIds = new Set(revokedIds);
+    this.#index = index;
+    this.#merged = undefined;
+    this.check();
+  }
+
+  /**
+   * Deletes the revoked tokens from the file if it is writable, so that restoring an older log cannot make them valid
+   * again.
+   */
+  pruneFile(): void {
+    if (this.#file.current.every((token) => this.#isKept(token))) return;
+    try {
+      updateTokenFile(
+        this.#path,
+        (tokens) => tokens.filter((token) => this.#isKept(token)),
+        "existing",
+      );
+    } catch (error) {
+      if (!(error instanceof AccessError)) throw error;
+    }
+  }
+
+  /** Checks the file immediately. */
+  check(): void {
+    this.#file.poll();
+  }
+
+  /** Calls `listener` after each change, and periodically, because tokens expire. */
+  onPoll(listener: () => void): void {
+    this.#file.onPoll(listener);
+  }
+
+  close(): void {
+    this.#file.close();
+  }
+
+  /** Nodes need their token to replicate the log, so only the file decides about it. */
+  #isKept(token: StoredToken): boolean {
+    return isMeshToken(token) || !this.#revokedIds.has(token.id);
+  }
+
+  /** An entry of the file replaces an added token with its ID or name, so that editing the file takes effect. */
+  #merge(): Merged {
+    const file = this.#file.current;
+    const kept = file.filter((token) => this.#isKept(token));
+    const names = new Set(kept.map(({ name }) => name));
+    const added = this.#added.filter((token) => !names.has(token.name) && !isMeshToken(token));
+    return { file, byId: new Map([...added, ...kept].map((one) => [one.id, knownToken(one)])) };
+  }
+}
+
+interface Merged {
+  /** The version of the file that it includes. */
+  readonly file: readonly StoredToken[];
+  readonly byId: ReadonlyMap<string, KnownToken>;
+}
+
+function knownToken(stored: StoredToken): KnownToken {
+  const { name, grants, expiresAt } = stored;
+  const expiresAtMs = expiresAt === undefined ? Infinity : Date.parse(expiresAt);
+  return { stored, principal: { kind: "granted", name, grants }, expiresAtMs };
+}
