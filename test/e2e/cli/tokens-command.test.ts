@@ -1,5 +1,14 @@
 // Tests `taskmesh tokens` as a child process.
-import { existsSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import {
+  chmodSync,
+  chownSync,
+  existsSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeAll, beforeEach, expect, test } from "vitest";
@@ -42,6 +51,34 @@ test("writes a token to a file readable only by its owner, and prints nothing", 
   expect(statSync(tokenFile).mode & 0o777).toBe(0o600);
   expect(known.principalOfToken(readFileSync(tokenFile, "utf8").trim()).kind).toBe("granted");
   known.close();
+});
+
+test.skipIf(process.getuid?.() !== 0)(
+  "as root, leaves the files readable for the service",
+  async () => {
+    const tokenFile = path.join(folder, "mesh.token");
+    const accessOf = (name: string) => {
+      const { uid, gid, mode } = statSync(name);
+      return [uid, gid, mode & 0o777];
+    };
+    chownSync(folder, 1_234, 1_235);
+    await tokens("add", "mesh", "--role", "mesh", "--to", tokenFile);
+    expect([accessOf(file), accessOf(tokenFile)]).toEqual([
+      [1_234, 1_235, 0o600],
+      [1_234, 1_235, 0o600],
+    ]);
+
+    chownSync(file, 0, 1_236);
+    chmodSync(file, 0o640);
+    await tokens("remove", "mesh");
+    expect(accessOf(file)).toEqual([0, 1_236, 0o640]);
+  },
+);
+
+test("prints a connection string instead of the token on request", async () => {
+  const { stdout } = await tokens("add", "shop", "--role", "read", "--connection-string");
+
+  expect(stdout).toMatch(/^taskmesh:\/\/:taskmesh_[\w-]{56}@127\.0\.0\.1:50051\S*\n$/);
 });
 
 test.for([

@@ -1,0 +1,273 @@
+// Adds, lists and revokes access tokens. A change goes to the token file first, and then through the mesh's log to
+// the other machines. Whatever the mesh does not confirm is reported as not yet in effect.
+import { existsSync } from "node:fs";
+import path from "node:path";
+import { isName, NAME_RULE } from "../../../contract/input/identifiers.js";
+import type { ListTokensResponse, Token } from "../../../gen/mesh/v1/token.js";
+import { CONFIG_FILE, type LoadedConfig } from "../../../platform/config/load.js";
+import { newToken } from "../../../security/access/access-token.js";
+import { type Grant, grantsErrorOf, parseGrant, ROLES } from "../../../security/access/grants.js";
+import { createSecretFile } from "../../../security/access/secret-files.js";
+import {
+  isMeshToken,
+  readTokenFile,
+  type StoredToken,
+  updateTokenFile,
+} from "../../../security/access/token-file.js";
+import { tokenMessage } from "../../../security/access/token-messages.js";
+import { connectionStringOf } from "../../connect/connection-string.js";
+import { type TokenCallFailure, TokenClient } from "../../connect/token-client.js";
+import { type CommonOptions, incompleteConfigOf } from "../../context.js";
+import { ExitError, usageError, errorCodeOf, exitLineOf } from "../../exit.js";
+import { paint, print, printError, printOutput } from "../../terminal/output.js";
+import { table } from "../../terminal/table.js";
+
+const DAY_MS = 86_400_000;
+const DEFAULT_FILE = "tokens.json";
+
+export interface TokensOptions extends CommonOptions {
+  readonly file?: string;
+  readonly role: readonly string[];
+  readonly days?: number;
+  readonly to?: string;
+  readonly connectionString?: boolean;
+  readonly json?: boolean;
+}
+
+/** A token file, and the mesh that reads it. */
+interface Target {
+  readonly file: string;
+  readonly loaded: LoadedConfig;
+  /** Undefined if no configuration names the file. */
+  readonly mesh: TokenClient | undefined;
+}
+
+const NO_MESH: TokenCallFailure = {
+  failure: { code: "no_config", message: "no configuration names this file" },
+};
+const MESH_ROLE: TokenCallFailure = {
+  failure: { code: "mesh_role", message: "only token files can change the role mesh" },
+};
+
+export async function add(name: string, options: TokensOptions): Promise<void> {
+  if (!isName(name)) throw usageError(`${name}: a name ${NAME_RULE}`);
+  const { token, entry } = createToken(name, options);
+  await withTarget(options, async ({ file, loaded, mesh }) => {
+    const secret = options.connectionString === true ? connectionStringOf(loaded, token) : token;
+    const listed = isMeshToken(entry) ? MESH_ROLE : await listFrom(mesh);
+    const nameTaken = (where: string): ExitError =>
+      new ExitError(
+        `${where} already has a token for ${name}: remove it first, or choose another name`,
+      );
+    updateTokenFile(file, (stored) => {
+      const tokens = withoutRevoked(stored, listed);
+      if (tokens.some((one) => one.name === name)) throw nameTaken(file);
+      if (tokensOf(listed).some((one) => one.name === name)) throw nameTaken("the mesh");
+      // Write the token first, so that it is not registered if it cannot be delivered.
+      if (options.to !== undefined) writeSecret(options.to, secret);
+      return [...tokens, entry];
+    });
+    if (options.to === undefined) print(secret);
+    if (mesh === undefined) {
+      printError(`now set access.tokensFile, or TASKMESH_ACCESS_TOKENS_FILE=${file}`);
+      return;
+    }
+    if (options.to === undefined && secret === token && process.stdout.isTTY && !isMeshToken(entry))
+      offerConnectionString(loaded, token);
+    const result =
+      "failure" in listed ? listed : await mesh.call("addToken", { token: tokenMessage(entry) });
+    if ("unconfirmed" in result) reportUnconfirmed(result.unconfirmed, "reject");
+    else if (!mesh.sharesFile) {
+      printError(
+        `the token is not yet in effect (${result.failure.message}): it is stored only in ${file}. ` +
+          "Copy that file to every machine, or remove the token and add it again once the mesh is reachable",
+      );
+    } else if (result.failure.code !== "no_node")
+      printError("a running mesh accepts the token within 10 s");
+  });
+}
+
+export async function remove(name: string, options: TokensOptions): Promise<void> {
+  await withTarget(options, async ({ file, mesh }) => {
+    const filed = existsSync(file) ? readTokenFile(file).filter((one) => one.name === name) : [];
+    // The file changes first, because the mesh may be slow to respond.
+    if (filed.length > 0)
+      updateTokenFile(file, (tokens) => tokens.filter((one) => one.name !== name));
+    const listed = await listFrom(mesh);
+    const named = [
+      ...filed.map(tokenMessage),
+      ...tokensOf(listed).filter((one) => one.name === name),
+    ];
+    if (named.length === 0) throw unknownName(name, file, mesh, listed);
+    const ids = [...new Set(named.map(({ id }) => id))];
+    const blocked = named.some(hasMeshRole) ? MESH_ROLE : "failure" in listed ? listed : undefined;
+    const result = blocked ?? (await mesh?.call("revokeToken", { name, ids })) ?? NO_MESH;
+    if ("unconfirmed" in result) {
+      print(`${paint("green", "removed")} the token of ${name}`);
+      reportUnconfirmed(result.unconfirmed, "accept");
+      return;
+    }
+    const { code, message } = result.failure;
+    // In these cases, changing the file is the whole job, as in earlier releases.
+    const isFileOnly = ["no_config", "mesh_role", "not_upgraded"].includes(code);
+    if (filed.length === 0 || !(isFileOnly || options.file !== undefined || mesh?.sharesFile)) {
+      throw new ExitError(
+        `the revocation of ${name} is not yet in effect (${message}): the token is gone from ${file}, ` +
+          "but the mesh may still accept it. Run this command again once the mesh is reachable",
+      );
+    }
+    print(`removed the token of ${name} from ${file}`);
+    const remedy = mesh?.sharesFile
+      ? "a running mesh reloads the file within 10 s"
+      : "it is not in effect on a machine until that has this file";
+    printError(`no mesh has confirmed the revocation (${message}): ${remedy}`);
+  });
+}
+
+export async function list(options: TokensOptions): Promise<void> {
+  await withTarget(options, async ({ file, mesh }) => {
+    const stored = readTokenFile(file);
+    const listed = await listFrom(mesh);
+    const filed = withoutRevoked(stored, listed).map(tokenMessage);
+    // The mesh's version of an entry is the one in effect.
+    const tokens = [
+      ...new Map([...filed, ...tokensOf(listed)].map((one) => [one.id, one])).values(),
+    ];
+    const entries = tokens.map(({ name, id, roles, createdAt, expiresAt }) => {
+      return { name, id, roles, createdAt, expiresAt: expiresAt || null };
+    });
+    printOutput(options, { tokens: entries }, () =>
+      table(["NAME", "ROLES", "CREATED", "EXPIRES"], tokens.map(rowOf)),
+    );
+    if (mesh === undefined || mesh.sharesFile) return;
+    if ("failure" in listed) {
+      printError(
+        `this is the content of ${file}; the mesh's tokens may differ (${listed.failure.message})`,
+      );
+      return;
+    }
+    const inEffect = new Set(listed.tokens.map(({ id }) => id));
+    const pending = filed.filter(({ id }) => !inEffect.has(id)).map(({ name }) => name);
+    if (pending.length > 0)
+      printError(`not yet in effect, and only in ${file}: ${pending.join(", ")}`);
+  });
+}
+
+function rowOf({ name, roles, createdAt, expiresAt }: Token): string[] {
+  const expiry =
+    Date.parse(expiresAt) > Date.now() ? expiresAt.slice(0, 10) : paint("red", "expired");
+  return [name, roles.join(" "), createdAt.slice(0, 10), expiresAt === "" ? "never" : expiry];
+}
+
+async function withTarget(
+  options: TokensOptions,
+  action: (target: Target) => Promise<void>,
+): Promise<void> {
+  const configured = incompleteConfigOf(options);
+  const file = path.resolve(options.file ?? configured.config.access.tokensFile ?? DEFAULT_FILE);
+  const namesFile = ({ config }: LoadedConfig): boolean => config.access.tokensFile === file;
+  const owner = namesFile(configured)
+    ? configured
+    : [configAlongside(file)].find((one) => one && namesFile(one));
+  const mesh = owner && new TokenClient(owner);
+  try {
+    await action({ file, loaded: owner ?? configured, mesh });
+  } finally {
+    await mesh?.close();
+  }
+}
+
+/** The configuration in the file's folder, as in the folders of `init`. */
+function configAlongside(file: string): LoadedConfig | undefined {
+  const config = path.join(path.dirname(file), CONFIG_FILE);
+  try {
+    return existsSync(config) ? incompleteConfigOf({ config }) : undefined;
+  } catch (error) {
+    if (exitLineOf(error) === undefined) throw error;
+    return undefined;
+  }
+}
+
+type Listed = ListTokensResponse | TokenCallFailure;
+
+async function listFrom(mesh: TokenClient | undefined): Promise<Listed> {
+  return (await mesh?.call("listTokens", {})) ?? NO_MESH;
+}
+
+function tokensOf(listed: Listed): readonly Token[] {
+  return "failure" in listed ? [] : listed.tokens;
+}
+
+/** Drops the tokens that were revoked from another machine. */
+function withoutRevoked(tokens: readonly StoredToken[], listed: Listed): readonly StoredToken[] {
+  const revokedIds = new Set("failure" in listed ? [] : listed.revokedIds);
+  return tokens.filter((token) => isMeshToken(token) || !revokedIds.has(token.id));
+}
+
+function hasMeshRole({ roles }: Token): boolean {
+  return roles.includes("mesh");
+}
+
+function unknownName(
+  name: string,
+  file: string,
+  mesh: TokenClient | undefined,
+  listed: Listed,
+): ExitError {
+  const remedy =
+    "failure" in listed && mesh?.sharesFile === false
+      ? `, but the mesh may still accept one (${listed.failure.message}): run this command again once it is reachable`
+      : ': see "taskmesh tokens list"';
+  return new ExitError(`${file} has no token for ${name}${remedy}`);
+}
+
+function reportUnconfirmed(followers: readonly string[], verb: "accept" | "reject"): void {
+  for (const follower of followers)
+    printError(
+      `not yet in effect on ${follower}, which did not respond: it may ${verb} the token until it reaches the leader`,
+    );
+}
+
+function createToken(
+  name: string,
+  { role, days }: TokensOptions,
+): { token: string; entry: StoredToken } {
+  const grants = grantsOf(role);
+  const { token, record } = newToken();
+  const nowMs = Date.now();
+  const expiry =
+    days === undefined ? {} : { expiresAt: new Date(nowMs + days * DAY_MS).toISOString() };
+  return {
+    token,
+    entry: { name, ...record, grants, createdAt: new Date(nowMs).toISOString(), ...expiry },
+  };
+}
+
+function grantsOf(texts: readonly string[]): readonly Grant[] {
+  const grants = texts.map((text) => {
+    const grant = parseGrant(text);
+    if (grant !== undefined) return grant;
+    throw usageError(`--role ${text}: expected one of ${ROLES.join(", ")}`);
+  });
+  const problem = grantsErrorOf(grants);
+  if (problem === undefined) return grants;
+  throw usageError(`--role ${texts.join(" --role ") || "is missing: it"} ${problem}`);
+}
+
+function writeSecret(to: string, secret: string): void {
+  try {
+    createSecretFile(to, `${secret}\n`);
+  } catch (error) {
+    throw new ExitError(`${to} cannot be written (${errorCodeOf(error)}): choose another file`);
+  }
+}
+
+/** Only for a terminal: a script that captures the token would write this to its log. */
+function offerConnectionString(loaded: LoadedConfig, token: string): void {
+  try {
+    printError(`TASKMESH_CONNECTION_STRING='${connectionStringOf(loaded, token)}'`);
+  } catch (error) {
+    // The certificates may not have been created yet.
+    if (exitLineOf(error) === undefined) throw error;
+  }
+}

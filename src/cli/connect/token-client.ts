@@ -1,0 +1,114 @@
+// Calls the mesh that reads a token file, with the credentials that are stored alongside that file.
+import { existsSync, readdirSync, statSync } from "node:fs";
+import path from "node:path";
+import type { ChannelCredentials } from "@grpc/grpc-js";
+import { isLoopback } from "../../contract/input/host-port.js";
+import type { RequestOf, ResponseOf } from "../../contract/operations.js";
+import type { LoadedConfig } from "../../platform/config/load.js";
+import type { Config } from "../../platform/config/schema.js";
+import { MeshClient } from "../../rpc/calls/mesh-client.js";
+import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
+import { readToken } from "../../security/access/token-file.js";
+import { certificateFiles } from "../../security/tls/certificate-files.js";
+import { watchCertificates } from "../../security/tls/certificate-watch.js";
+import { nodeChannelCredentials } from "../../security/tls/grpc-credentials.js";
+import { exitLineOf } from "../exit.js";
+import { withProgress } from "../terminal/progress.js";
+import { channelOf } from "./credentials.js";
+import { meshAddresses } from "./mesh-addresses.js";
+
+/** Short, because tokens are also created before a mesh first starts. */
+const FIND_NODE_MS = 1_500;
+/** Covers an election. */
+const FIND_LEADER_MS = 10_000;
+/** How an admin folder names the certificate of each machine's gateway. */
+const MACHINE_GATEWAY_FILE = /^(gateway-n\d+)\.crt$/;
+
+type TokenCall = "listTokens" | "addToken" | "revokeToken";
+
+/** `code` is that of the mesh's error, such as "no_node". */
+export interface TokenCallFailure {
+  readonly failure: { readonly code: string; readonly message: string };
+}
+
+export class TokenClient {
+  readonly #loaded: LoadedConfig;
+  #mesh: Promise<MeshClient> | undefined;
+
+  constructor(loaded: LoadedConfig) {
+    this.#loaded = loaded;
+  }
+
+  /** Whether every process of the mesh reads this same token file, as with `taskmesh up`. */
+  get sharesFile(): boolean {
+    const { nodes, gateway, redis, tls } = this.#loaded.config;
+    const isAdminFolder = newestMachineGateway(tls) !== undefined;
+    const isLocal = isLoopback(nodes.host) && isLoopback(gateway.host);
+    return isLocal && nodes.id === undefined && !redis.supervised && !isAdminFolder;
+  }
+
+  async call<Name extends TokenCall>(
+    name: Name,
+    request: RequestOf<Name>,
+  ): Promise<ResponseOf<Name> | TokenCallFailure> {
+    try {
+      return await withProgress("waiting for the mesh", async () =>
+        (await (this.#mesh ??= this.#connect())).call(name, request),
+      );
+    } catch (error) {
+      if (error instanceof MeshRejection) return { failure: error.problem };
+      const message = exitLineOf(error);
+      if (message === undefined) throw error;
+      return { failure: { code: "no_credentials", message } };
+    }
+  }
+
+  async close(): Promise<void> {
+    (await this.#mesh?.catch(() => undefined))?.stop();
+  }
+
+  async #connect(): Promise<MeshClient> {
+    const records = meshAddresses(this.#loaded).map((address) => ({ id: address, address }));
+    const mesh = new MeshClient({
+      directory: { records: () => records, formation: undefined },
+      channel: await administratorChannel(this.#loaded.config),
+      retryForMs: FIND_LEADER_MS,
+    });
+    try {
+      const retryForMs = this.sharesFile ? 0 : FIND_NODE_MS;
+      await mesh.call("getCluster", { withoutCounts: true }, { retryForMs });
+    } catch (error) {
+      const isLeaderless = error instanceof MeshRejection && error.problem.code === "no_leader";
+      if (isLeaderless) return mesh;
+      mesh.stop();
+      throw error;
+    }
+    return mesh;
+  }
+}
+
+/**
+ * Prefers the credentials of the mesh's own processes to a token, so that the admin token itself can be replaced.
+ */
+async function administratorChannel(config: Config): Promise<ChannelCredentials | undefined> {
+  const { tls, nodes, access } = config;
+  const name = newestMachineGateway(tls);
+  const own = {
+    ...config,
+    tls: { ...tls, ...(name && { certificate: `${name}.crt`, key: `${name}.key` }) },
+  };
+  const owners = [{ role: "gateway" }, { role: "node", id: nodes.id ?? "n1" }] as const;
+  const owner = owners.find((one) => existsSync(certificateFiles(own, one)?.key ?? ""));
+  if (owner !== undefined) return nodeChannelCredentials(watchCertificates(own, owner));
+  const { meshTokenFile = "" } = access;
+  return channelOf(config, existsSync(meshTokenFile) ? readToken(meshTokenFile) : undefined);
+}
+
+/** Undefined outside an admin folder. */
+function newestMachineGateway({ folder }: Config["tls"]): string | undefined {
+  if (folder === undefined || !existsSync(folder)) return undefined;
+  const modifiedMs = (name: string): number => statSync(path.join(folder, `${name}.crt`)).mtimeMs;
+  return readdirSync(folder)
+    .flatMap((file) => MACHINE_GATEWAY_FILE.exec(file)?.[1] ?? [])
+    .toSorted((one, other) => modifiedMs(other) - modifiedMs(one))[0];
+}
