@@ -5,6 +5,7 @@ import { type BullmqObject, interceptField, isBackend } from "../copies.js";
 import { DEFAULT_PREFIX } from "../names.js";
 import { restoreDebounce, restoreDebouncedEvent, restoreDeduplicatedFlows } from "./debounce.js";
 import { restoreDiscard, restoreManualFetch } from "./failures.js";
+import { restoreColonsInIds } from "./job-ids.js";
 import { restorePausedState } from "./paused-state.js";
 import { extendOnce } from "./prototypes.js";
 import { restoreRedisClient } from "./redis-client.js";
@@ -28,7 +29,7 @@ export function restoredVersion(): 5 | undefined {
 function extendClassesOf(object: BullmqObject & { readonly Job: unknown }): void {
   (object.opts as { prefix?: string }).prefix ??= DEFAULT_PREFIX;
   const job = (object.Job as typeof Job).prototype;
-  extendOnce(job, "asJSON", restoreDebounce, restoreDiscard);
+  extendOnce(job, "asJSON", restoreDebounce, restoreDiscard, restoreColonsInIds);
   extendOnce(object, "getBackend", restoreRedisClient);
   extendOnce(object, "drain", restoreRepeat, restoreRepeatableJobs, restorePausedState);
   extendOnce(object, "getNextJob", restoreRepeat, restoreManualFetch);

@@ -40,18 +40,6 @@ function place(job: Job, key: string, atMs: number): void {
   Object.assign(job.opts, { jobId: id, delay, timestamp: job.timestamp, prevMillis: atMs });
 }
 
-/** Text that is equal for the options of a schedule and the fields that were stored for them. */
-function timingOf({ every, pattern, tz, endDate }: Schedule | Record<string, string>): string {
-  return [every, pattern, tz, endDate].map((field) => String(field || "")).join("\n");
-}
-
-interface NextJob {
-  readonly atMs: number;
-  /** It waits for a worker. */
-  readonly isDue: boolean;
-  readonly timing: string;
-}
-
 /** What `queue.repeat` resolves to. */
 export class Repeat {
   readonly #owner: Queue | Worker;
@@ -87,22 +75,21 @@ export class Repeat {
     const key = await this.#keyOf(name, schedule);
     place(job, key, firstAtMs);
 
-    const next = await this.#nextJobOf(key);
-    // As in BullMQ 5, the job that exists keeps its data, options and count.
-    if (next?.atMs === firstAtMs && next.timing === timingOf(repeat)) return job;
-    if (next?.isDue === true) {
+    const [, nextAtMs] = await this.#backend.getJobScheduler(key);
+    const state = nextAtMs && (await this.#backend.getState(jobIdOf(key, Number(nextAtMs))));
+    if (state === "waiting" || state === "prioritized") {
       // BullMQ 5 replaces only a delayed job. One that waits for a worker still runs, before the first of this call.
       const due = this.#createJob(name, data, {
         ...template,
         repeat: { ...repeat, count: count - 1 },
       });
-      await this.#store(due, key, next.atMs, template);
+      await this.#store(due, key, Number(nextAtMs), template);
       return job;
     }
     // BullMQ 5 runs the current slot unless that has a job, whereas an upsert would keep the delayed one.
-    if (next !== undefined && repeat.every && immediately) {
-      if ((await this.#backend.getState(job.id ?? "")) !== "unknown") return job;
-      await this.#backend.removeJobScheduler(key);
+    if (state === "delayed" && repeat.every && immediately) {
+      const hasJob = (await this.#backend.getState(jobIdOf(key, firstAtMs))) !== "unknown";
+      if (!hasJob) await this.#backend.removeJobScheduler(key);
     }
     await this.#store(job, key, firstAtMs, template);
     return job;
@@ -161,19 +148,6 @@ export class Repeat {
     const scheduler: unknown = await this.#owner.jobScheduler;
     const { repeatStrategy } = scheduler as { readonly repeatStrategy: RepeatStrategy };
     return repeatStrategy(nowMs, withZone(schedule), name);
-  }
-
-  /** The job that an earlier `add` or a worker has left, unless it has started. */
-  async #nextJobOf(key: string): Promise<NextJob | undefined> {
-    const [, next] = await this.#backend.getJobScheduler(key);
-    if (!next) return undefined;
-    const [state, fields] = await Promise.all([
-      this.#backend.getState(jobIdOf(key, Number(next))),
-      this.#backend.getJobSchedulerData(key),
-    ]);
-    const isDue = state === "waiting" || state === "prioritized";
-    if (!isDue && state !== "delayed") return undefined;
-    return { atMs: Number(next), isDue, timing: timingOf(fields) };
   }
 
   /** Writes the scheduler together with its next job, and updates the job with the time that it got. */
