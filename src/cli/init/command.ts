@@ -3,13 +3,16 @@ import { isIP } from "node:net";
 import path from "node:path";
 import { Command } from "commander";
 import { shellQuote } from "../../contract/presentation.js";
+import { CONNECTION_STRING_VARIABLE } from "../../contract/input/connection-string.js";
 import { isLoopback, isWildcard, joinHostPort } from "../../contract/input/host-port.js";
+import { shownValue } from "../../contract/input/secret-text.js";
 import { CONFIG_FILE } from "../../platform/config/load.js";
 import { incompleteConfigSchema } from "../../platform/config/schema.js";
 import { toHostPort } from "../../platform/redis/endpoint.js";
 import { ExitError, usageError } from "../exit.js";
 import { formatPairs, paint, print } from "../terminal/output.js";
 import type { Deployment } from "./deployment.js";
+import { CONNECTION_STRING_FILE } from "./machine-config.js";
 
 /** The limit of `redis.sentinels`. */
 const MAX_MACHINES = 32;
@@ -72,11 +75,11 @@ function printRotation({ machines, application }: Deployment, directory: string)
   const refresh = `taskmesh init ${hosts} --out ${shellQuote(directory)} --refresh`;
   section("Replace the lost CA, in this order, with TASKMESH_CONFIG set as above", [
     "1. Copy each machine's folder to it. That revokes the lost admin token. Wait 10 s, then start any new machine.",
-    `2. Give every application the files in ${application}. Its current token stays valid.`,
+    `2. Give every application the new connection string or files in ${application}. Its current token stays valid.`,
     `3. taskmesh certs renew && ${refresh}`,
     "   Copy the machines' folders again, and wait 10 s.",
     `4. taskmesh certs renew --drop-old-ca && ${refresh}`,
-    "   Copy the machines' and the applications' folders again.",
+    "   Copy the machines' folders, and update the applications again.",
   ]);
 }
 
@@ -89,7 +92,7 @@ function parseHosts(names: readonly string[]): string[] {
         : name.toLowerCase();
     if ((isIP(host) !== 0 || HOST_NAME.test(host)) && !isWildcard(host)) return host;
     throw usageError(
-      `${name} is not a machine's name or IP address: separate the hosts with spaces, and omit ports`,
+      `${shownValue(name)} is not a machine's name or IP address: separate the hosts with spaces, and omit ports`,
     );
   });
   const repeated = hosts.find((host, at) => hosts.indexOf(host) !== at);
@@ -128,7 +131,7 @@ function printInstructions(deployment: Deployment, isRefreshed: boolean): void {
         folder,
         `unused: keep ${host} stopped`,
       ]),
-      [application, "copy it to your applications"],
+      [application, "the connection string, and the same credentials as files"],
       [admin, "keep it off the servers: it has the CA key and the admin token"],
     ]),
   );
@@ -150,21 +153,18 @@ function printInstructions(deployment: Deployment, isRefreshed: boolean): void {
     `export TASKMESH_TOKEN_FILE=${shellQuote(path.resolve(admin, "admin.token"))}`,
     `taskmesh status    # or log in at ${url} with that token`,
   ]);
-  const addresses = machines.map(({ host, config }) => joinHostPort(host, config.nodes.grpcPort));
-  const list = `[${addresses.map((address) => `"${address}"`).join(", ")}]`;
-  const [certs, token] = [
-    path.join(application, "certs"),
-    path.join(application, "application.token"),
-  ];
-  section("Connect from Node.js: pass these to connect, createWorker or taskmeshBackend", [
-    `{ nodes: ${list},`,
-    `  tls: "${certs}", token: { file: "${token}" } }`,
-  ]);
-  section("Connect from Python, Celery or curl", [
-    `export TASKMESH_NODES=${addresses.join(",")}`,
-    `export TASKMESH_TOKEN=$(cat ${shellQuote(token)})`,
-    `App(tls="${certs}")`,
-    `Celery(broker="taskmesh://?tls=${certs}")    # after import taskmesh.celery`,
-    `curl --cacert ${shellQuote(`${certs}/ca.crt`)} -H "authorization: Bearer $TASKMESH_TOKEN" ${url}/tasks`,
+  printConnection(deployment);
+}
+
+function printConnection({ application, hasToken }: Deployment): void {
+  const file = shellQuote(path.resolve(application, CONNECTION_STRING_FILE));
+  if (hasToken) {
+    section("Connect an application: Node.js, Python, BullMQ and Celery all read this secret", [
+      `export ${CONNECTION_STRING_VARIABLE}="$(cat ${file})"`,
+    ]);
+    return;
+  }
+  section(`${application} has no valid token: it was revoked or has expired. To create one`, [
+    `(umask 077 && taskmesh tokens add application --role operate --connection-string > ${file})`,
   ]);
 }

@@ -16,8 +16,10 @@ import type { Config } from "../../platform/config/schema.js";
 import { toHostPort } from "../../platform/redis/endpoint.js";
 import { CertificateFolder } from "../../security/tls/certificate-folder.js";
 import { DEFAULT_DAYS, LOCAL_HOSTS } from "../commands/security/certs.js";
+import { advertisedAddress, NODES_FILE } from "../connect/mesh-addresses.js";
 import { usageError } from "../exit.js";
 import { replaceAdmin, writeAdmin } from "./admin-folder.js";
+import { updateApplicationSecrets } from "./application-folder.js";
 import {
   CERTS_FOLDER,
   groupSettings,
@@ -26,6 +28,7 @@ import {
   ownSettings,
   sharedConfig,
   TOKENS_FILE,
+  updateSecretFile,
   withSettings,
 } from "./machine-config.js";
 
@@ -47,6 +50,8 @@ export interface DeploymentRequest {
 export interface Deployment {
   readonly admin: string;
   readonly application: string;
+  /** Whether the application folder has a valid token and connection string. */
+  readonly hasToken: boolean;
   readonly machines: readonly (MachineFolder & { readonly isNew: boolean })[];
   /** Machines that have a folder, but are no longer listed. */
   readonly retired: readonly MachineFolder[];
@@ -103,11 +108,14 @@ export async function writeDeployment(request: DeploymentRequest): Promise<Deplo
     "gateway.host": contact?.host,
     "gateway.port": contact?.config.gateway.port,
   });
+  const nodes = machines.map(({ config }) => advertisedAddress(config));
+  updateSecretFile(path.join(admin, NODES_FILE), `${nodes.join("\n")}\n`);
 
   const application = path.join(directory, "application");
-  await createFolder(application, (folder) => copyApplicationCredentials(admin, folder));
-  if (refresh) copyApplicationCredentials(admin, application);
-  return { admin, application, machines, retired };
+  await createFolder(application, (folder) => copyCertificate(admin, folder, "client"));
+  if (refresh) copyCertificate(admin, application, "client");
+  const hasToken = updateApplicationSecrets(admin, application, refresh);
+  return { admin, application, hasToken, machines, retired };
 }
 
 function readMachines(directory: string): MachineFolder[] {
@@ -179,11 +187,6 @@ function copyMachineCredentials(admin: string, folder: string, id: string): void
   copyFileSync(path.join(admin, TOKENS_FILE), path.join(folder, TOKENS_FILE));
 }
 
-function copyApplicationCredentials(admin: string, folder: string): void {
-  copyCertificate(admin, folder, "client");
-  copyFileSync(path.join(admin, "application.token"), path.join(folder, "application.token"));
-}
-
 /** Copies a certificate with its key and the CA's certificate. */
 function copyCertificate(admin: string, folder: string, name: string, newName = name): void {
   mkdirSync(path.join(folder, CERTS_FOLDER), { recursive: true });
@@ -220,9 +223,5 @@ function configIn(folder: string): Config {
 
 function updateConfig(folder: string, settings: Readonly<Record<string, unknown>>): void {
   const file = path.join(folder, CONFIG_FILE);
-  const text = readFileSync(file, "utf8");
-  const updated = withSettings(text, settings);
-  if (updated === text) return;
-  writeFileSync(`${file}.new`, updated, OWNER_ONLY);
-  renameSync(`${file}.new`, file);
+  updateSecretFile(file, withSettings(readFileSync(file, "utf8"), settings));
 }

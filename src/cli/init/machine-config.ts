@@ -1,5 +1,6 @@
 // The configuration that `taskmesh init` writes for a machine.
 import { randomBytes } from "node:crypto";
+import { existsSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { isIP } from "node:net";
 import { applyEdits, modify } from "jsonc-parser";
 import { isLoopback, joinHostPort } from "../../contract/input/host-port.js";
@@ -13,6 +14,7 @@ const HOUR_MS = 3_600_000;
 
 export const CERTS_FOLDER = "certs";
 export const TOKENS_FILE = "tokens.json";
+export const CONNECTION_STRING_FILE = "connection-string.txt";
 export const OWNER_ONLY = { mode: 0o600 };
 
 export interface Machine {
@@ -91,4 +93,11 @@ export function withSettings(text: string, settings: Settings): string {
       applyEdits(result, modify(result, name.split("."), value, { formattingOptions })),
     text.replace(/^\uFEFF/, ""),
   );
+}
+
+/** Replaces a file atomically, unless it has this text already. */
+export function updateSecretFile(file: string, text: string): void {
+  if (existsSync(file) && readFileSync(file, "utf8") === text) return;
+  writeFileSync(`${file}.new`, text, OWNER_ONLY);
+  renameSync(`${file}.new`, file);
 }

@@ -1,13 +1,16 @@
-// Tests the connection strings that the CLI builds from a configuration.
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+// Tests the connection strings that the CLI builds from a configuration, and the one that `init` writes.
+import { existsSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { beforeEach, expect, test } from "vitest";
+import { beforeEach, describe, expect, test } from "vitest";
 import { connectionStringOf } from "../../../src/cli/connect/connection-string.js";
 import { NODES_FILE } from "../../../src/cli/connect/mesh-addresses.js";
 import { writeDeployment } from "../../../src/cli/init/deployment.js";
 import { parseConnectionString } from "../../../src/contract/input/connection-string.js";
 import { loadConfig } from "../../../src/platform/config/load.js";
+import { newToken } from "../../../src/security/access/access-token.js";
+import { updateTokenFile } from "../../../src/security/access/token-file.js";
+import { CertificateFolder } from "../../../src/security/tls/certificate-folder.js";
 
 const HOSTS = ["10.0.0.1", "b.example", "10.0.0.3"];
 const NODES = HOSTS.map((host) => `${host}:50051`);
@@ -50,4 +53,93 @@ test.each([
 ])("the config of up %j names its nodes", (config, rest) => {
   writeFileSync(at("cluster.config.json"), JSON.stringify(config));
   expect(stringIn(".")).toBe(`taskmesh://:secret@${rest}`);
+});
+
+describe("the application folder", () => {
+  const TOKEN_FILE = "application/application.token";
+  const STRING_FILE = "application/connection-string.txt";
+  const read = (file: string): string => readFileSync(at(file), "utf8").trim();
+  const written = () => parseConnectionString(read(STRING_FILE));
+  const handedOut = () => [read(TOKEN_FILE), written().token];
+
+  function revoke(): void {
+    updateTokenFile(at("admin/tokens.json"), (tokens) =>
+      tokens.filter(({ name }) => name !== "application"),
+    );
+  }
+
+  function addToken(name: string, expiresAt?: string): string {
+    const { token, record } = newToken();
+    const createdAt = new Date(Date.now() + 1).toISOString();
+    const stored = {
+      name,
+      ...record,
+      grants: [{ role: "operate" } as const],
+      createdAt,
+      expiresAt,
+    };
+    updateTokenFile(at("admin/tokens.json"), (tokens) => [...tokens, stored]);
+    return token;
+  }
+
+  beforeEach(async () => {
+    await init();
+  });
+
+  test("has a private string that follows the machines and the CAs", async () => {
+    const token = read(TOKEN_FILE);
+    expect(written()).toMatchObject({ nodes: NODES, token, mesh: "shop" });
+    expect(statSync(at(STRING_FILE)).mode & 0o077).toBe(0);
+
+    const hosts = ["fd00::4", ...HOSTS.slice(1)];
+    await init(hosts);
+    const nodes = ["[fd00::4]:50051", ...NODES.slice(1)];
+    expect(written()).toMatchObject({ nodes, token });
+    expect(parseConnectionString(stringIn("admin")).nodes).toEqual(nodes);
+
+    await new CertificateFolder(at("admin/certs"), "shop").addAuthority();
+    await init(hosts, true);
+    expect(written().authorities).toHaveLength(2);
+    expect(written().authorities.join("")).toBe(readFileSync(at("n4/certs/ca.crt"), "utf8"));
+  });
+
+  test.each([TOKEN_FILE, STRING_FILE, "admin/application.token"])(
+    "gets the replacement of a revoked token from %s",
+    async (file) => {
+      revoke();
+      const token = addToken("application");
+      writeFileSync(at(file), file === STRING_FILE ? `taskmesh://:${token}@old` : token);
+
+      await init(HOSTS, true);
+
+      expect(handedOut()).toEqual([token, token]);
+      expect(written().nodes).toEqual(NODES);
+    },
+  );
+
+  test("keeps a replacement while the original is still valid", async () => {
+    const original = read(TOKEN_FILE);
+    const token = addToken("shop");
+    writeFileSync(at(TOKEN_FILE), token);
+    await init(HOSTS, true);
+    expect(handedOut()).toEqual([token, original]);
+  });
+
+  test("loses a revoked token that has no replacement, and does not get it back", async () => {
+    revoke();
+    expect(await init(HOSTS, true)).toMatchObject({ hasToken: false });
+    expect([TOKEN_FILE, STRING_FILE].map(at).filter(existsSync)).toEqual([]);
+
+    rmSync(at("application"), { recursive: true });
+    await init();
+    expect([TOKEN_FILE, STRING_FILE].map(at).filter(existsSync)).toEqual([]);
+  });
+
+  test("does not spread or delete the operator's expired token", async () => {
+    revoke();
+    const token = addToken("shop", "2020-01-01T00:00:00Z");
+    writeFileSync(at(TOKEN_FILE), token);
+    expect(await init(HOSTS, true)).toMatchObject({ hasToken: false });
+    expect([read(TOKEN_FILE), existsSync(at(STRING_FILE))]).toEqual([token, false]);
+  });
 });
