@@ -2,6 +2,7 @@
 // the same format. No error quotes the text, because any part of a malformed string can be the token.
 import { X509Certificate } from "node:crypto";
 import { joinHostPort, parseHostPort } from "./host-port.js";
+import { containsSecret } from "./secret-text.js";
 
 export const CONNECTION_STRING_VARIABLE = "TASKMESH_CONNECTION_STRING";
 
@@ -28,7 +29,7 @@ const STRUCTURE =
   /^taskmesh:\/\/(?:(?<user>[^:@/?]*)(?::(?<password>[^@/?]*))?@)?(?<host>[^@/?]*)\/?(?:\?(?<query>.*))?$/i;
 const ADDRESS = /^(?<host>[\w.-]+|\[[^\]]+\])(?::(?<port>\d+))?$/;
 const TOKEN = /^[\x21-\x7e]{1,8192}$/;
-const MESH_NAME = /^[a-z0-9][a-z0-9-]{0,62}$/;
+export const MESH_NAME = /^[a-z0-9][a-z0-9-]{0,62}$/;
 const FLAGS = new Map([
   ["true", true],
   ["1", true],
@@ -115,7 +116,7 @@ function parseAddress(text: string): string {
   const { host = "", port = DEFAULT_PORT } = ADDRESS.exec(text)?.groups ?? {};
   const address = parseHostPort(`${host}:${port}`);
   // A string that was cut off before its "@" has the token in place of the host.
-  if (address !== undefined && address.port > 0 && !/^taskmesh_[0-9a-f]{12}_/.test(host))
+  if (address !== undefined && address.port > 0 && !containsSecret(host))
     return joinHostPort(address.host, address.port);
   throw new ConnectionStringError(
     "has a missing or invalid node address: write HOST or HOST:PORT, with an IPv6 address in brackets",

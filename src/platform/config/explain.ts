@@ -1,5 +1,6 @@
 // Converts schema errors to faults that name the source, the value and the remedy.
 import type { z } from "zod";
+import { hideSecrets } from "../../contract/input/secret-text.js";
 import type { ConfigFault } from "./errors.js";
 import { keysOf, leafAt } from "./leaves.js";
 import { nearest } from "../../contract/input/nearest.js";
@@ -89,13 +90,19 @@ function isSecret(path: readonly string[]): boolean {
   return path.some((key) => SECRET.test(key));
 }
 
-/** Masks secrets and URL passwords, so that the value is safe to print or log. */
+/** Masks secrets and URL passwords, also in a setting that is not meant for them, so that the value is safe to print. */
 export function maskedValue(path: readonly string[], value: unknown): unknown {
   if (value === undefined) return undefined;
-  if (isSecret(path) && typeof value !== "boolean") {
-    return Array.isArray(value) ? value.map(() => "***") : "***";
+  if (Array.isArray(value)) return value.map((item) => maskedValue(path, item));
+  if (isSecret(path) && typeof value !== "boolean") return "***";
+  if (typeof value === "string") {
+    const isUrl = /url$/i.test(path.at(-1) ?? "") && !/^taskmesh/.test(value);
+    return isUrl ? maskPassword(value) : hideSecrets(value);
   }
-  return path.at(-1) === "url" && typeof value === "string" ? maskPassword(value) : value;
+  if (typeof value !== "object" || value === null) return value;
+  return Object.fromEntries(
+    Object.entries(value).map(([key, inner]) => [key, maskedValue([...path, key], inner)]),
+  );
 }
 
 function formatValue(path: readonly string[], value: unknown): string {
@@ -104,7 +111,12 @@ function formatValue(path: readonly string[], value: unknown): string {
   return masked.length > MAX_SHOWN_LENGTH ? `${masked.slice(0, MAX_SHOWN_LENGTH)}…` : masked;
 }
 
-/** Hides the password of a URL: `redis://user:***@host`. */
+/** Hides the password of a URL: `redis://user:***@host`. The URL may be malformed, or the password not encoded. */
 export function maskPassword(url: string): string {
-  return url.replace(/(\/\/[^:@/]*):[^@]*@/, "$1:***@");
+  const hasScheme = /^\w+:\/\//.test(url);
+  // Without a colon, the text before the @ is more likely a password than a user.
+  const masked = url
+    .replace(/^(\w+:\/\/)?([^:@/]*:)?.*@/s, "$1$2***@")
+    .replaceAll(/(?<=[?&]\w*(?:password|token)=)[^&]*/gi, "***");
+  return hasScheme ? masked : hideSecrets(masked);
 }

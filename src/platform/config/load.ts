@@ -4,10 +4,11 @@ import { existsSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { shellQuote } from "../../contract/presentation.js";
+import { containsSecret, hideSecrets } from "../../contract/input/secret-text.js";
 import { decodeUserFile } from "../../contract/input/text-rule.js";
 import { type Environment, type Override, readEnvironment } from "./environment.js";
-import { ConfigError, faultLine } from "./errors.js";
-import { explainIssue, valueAt } from "./explain.js";
+import { ConfigError, type ConfigFault, faultLine } from "./errors.js";
+import { explainIssue, type SourceOf, valueAt } from "./explain.js";
 import { JsonSyntaxError, parseJson, type Position } from "./json-source.js";
 import { type Config, configSchema, incompleteConfigSchema } from "./schema.js";
 
@@ -101,7 +102,8 @@ export function loadConfig(options: LoadOptions = {}): LoadedConfig {
   const schemaFaults = parsed.success
     ? []
     : parsed.error.issues.flatMap((issue) => explainIssue(issue, merged, sourceOf));
-  if (!parsed.success || faults.length > 0) throw new ConfigError([...schemaFaults, ...faults]);
+  const allFaults = [...schemaFaults, ...misplacedSecrets(merged, sourceOf), ...faults];
+  if (!parsed.success || allFaults.length > 0) throw new ConfigError(allFaults);
   const config = withAbsolutePaths(parsed.data, content, overrides, cwd);
   const isDefaultDataDirectory =
     userFile === undefined && overrideOf(["nodes", "dataDir"], overrides) === undefined;
@@ -115,6 +117,17 @@ export function loadConfig(options: LoadOptions = {}): LoadedConfig {
     file: content.file,
     sourceOf: valueSourceResolver(content, overrides, cwd),
   };
+}
+
+/** Errors, logs and health reports quote paths, so a secret in place of one is rejected here. */
+function misplacedSecrets(settings: unknown, sourceOf: SourceOf): ConfigFault[] {
+  const tlsFiles = ["ca", "certificate", "key"].map((name) => ["tls", name]);
+  return [...PATH_SETTINGS, ...tlsFiles].flatMap((keys) => {
+    const value = valueAt(settings, keys);
+    if (typeof value !== "string" || !containsSecret(value)) return [];
+    const remedy = "write it to a file, and set the path of that file";
+    return { source: sourceOf(keys), problem: "holds a key, token or password", remedy };
+  });
 }
 
 function findUserFile(options: LoadOptions, env: Environment, cwd: string): string | undefined {
@@ -131,7 +144,7 @@ function configFileIn(directory: string): string | undefined {
 function readFile(file: string | undefined): FileContent {
   if (file === undefined) return { file, value: {}, positions: new Map() };
   const fault = (problem: string, remedy: string, position?: Position): ConfigError =>
-    new ConfigError([{ source: formatLocation(file, position), problem, remedy }]);
+    new ConfigError([{ source: formatLocation(hideSecrets(file), position), problem, remedy }]);
   let bytes: Buffer;
   try {
     bytes = readFileSync(file);

@@ -5,7 +5,7 @@ import { isIP } from "node:net";
 import { checkServerIdentity, type ConnectionOptions } from "node:tls";
 import type { HostPort } from "../../contract/input/host-port.js";
 import type { Credentials, RedisEndpoint, RedisTlsFiles, SentinelGroup } from "./endpoint.js";
-import { selectFailureOf } from "./error-reply.js";
+import { hideLogin, selectFailureOf } from "./error-reply.js";
 import { ServerConnector } from "./server-connector.js";
 
 // ioredis subclasses String, which leaves String.prototype in V8's dictionary mode. Optimized code then
@@ -40,6 +40,7 @@ export function createClient(
   // ioredis would continue in database 0, which may hold another mesh. The error is emitted before the client
   // is ready.
   redis.on("error", (error: Error) => {
+    hideLogin(error);
     if (selectFailureOf(error) !== undefined) redis.disconnect(true);
   });
   return redis;

@@ -1,6 +1,8 @@
 // Describes a Redis endpoint: a single server by URL, or the primary of a Sentinel group.
 import { isIP } from "node:net";
+import { unescape } from "node:querystring";
 import { type HostPort, joinHostPort, parseHostPort } from "../../contract/input/host-port.js";
+import type { Secrets } from "../../contract/input/secret-text.js";
 import { maskPassword } from "../config/explain.js";
 import type { Config } from "../config/schema.js";
 
@@ -70,6 +72,12 @@ function machineNamesOf({ redis, mesh }: RedisConfig): readonly string[] {
   const hosts = redis.sentinels.map((sentinel) => toHostPort(sentinel).host);
   const names = hosts.filter((host) => isIP(host) === 0);
   return mesh === undefined || redis.ca === undefined ? names : [...names, `node.${mesh}`];
+}
+
+/** Every configured password, for removing them from messages. */
+export function redisPasswordsOf({ redis }: RedisConfig): Secrets {
+  const inUrl = redis.url === undefined ? undefined : new URL(redis.url).password;
+  return [redis.password, redis.sentinelPassword, inUrl, inUrl && unescape(inUrl)];
 }
 
 /** Formats the endpoint for display, without its password. */

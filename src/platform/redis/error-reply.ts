@@ -18,6 +18,12 @@ export function selectFailureOf(error: unknown): string | undefined {
   return `database ${String(args?.[0])} cannot be selected: ${error.message}`;
 }
 
+/** ioredis attaches the failed command to an error, and a logger would print the password in it. */
+export function hideLogin(error: Error): void {
+  const { command } = error as { command?: { readonly name?: string; args?: unknown[] } };
+  if (command !== undefined && /^(auth|hello)$/i.test(command.name ?? "")) command.args = [];
+}
+
 /** Matches the error of a command called by a script: "ERR user_script:7: OOM command not allowed …". */
 const IN_SCRIPT = /^ERR .*?\buser_script:\d+: -?([A-Z]+) /;
 

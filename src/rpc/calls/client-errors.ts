@@ -1,5 +1,6 @@
 // The errors that client calls can fail with.
 import { itemField, itemMessage } from "../../contract/input/atomic-batch.js";
+import { withMismatch } from "../transport/tls-mismatch.js";
 import { MeshRejection } from "./mesh-rejection.js";
 import type { Task } from "../../contract/task-types/task.js";
 
@@ -118,7 +119,8 @@ const isErrorCode = (code: string): code is ErrorCode => Object.hasOwn(REMEDIES,
 /** Converts a MeshRejection to a client error. Returns any other error unchanged. */
 export function toClientError(error: unknown): unknown {
   if (!(error instanceof MeshRejection)) return error;
-  const { code, message, field, httpStatus, retryAfterMs } = error.problem;
+  const { code, field, httpStatus, retryAfterMs } = error.problem;
+  const message = withMismatch(error.problem.message, error.cause);
   const knownCode = isErrorCode(code) ? code : "internal";
   const details = {
     field: field === "" ? undefined : field,

@@ -8,6 +8,7 @@ import { Http2SubchannelConnector } from "@grpc/grpc-js/build/src/transport.js";
 import { joinHostPort } from "../../contract/input/host-port.js";
 import { dial, dialPath } from "../../platform/network/dial.js";
 import { closeIfSilent } from "./keepalive.js";
+import { explainPlaintextFailure, explainTlsFailure, recordAttempt } from "./tls-mismatch.js";
 
 /** The channel option that selects this behavior. Other channels of the process are not affected. */
 export const NODE_CONNECTION = "taskmesh.node_connection";
@@ -73,11 +74,19 @@ async function connectToNode(
     const tunnelTarget: unknown = options["grpc.http_connect_target"];
     if (typeof tunnelTarget === "string")
       await openTunnel(socket, tunnelTarget, options["grpc.http_connect_creds"]);
-    const secured = await secureConnector.connect(socket);
+    const peer = { host: socket.remoteAddress ?? "", port: socket.remotePort ?? 0 };
+    const secured = await secureConnector.connect(socket).catch((error: unknown) => {
+      throw explainTlsFailure(error);
+    });
+    const isDirect = tunnelTarget === undefined && !("path" in address);
     // A connector holds the session of one attempt.
     const connector = new Http2SubchannelConnector(target) as unknown as ConnectorInternals;
     const startMs = performance.now();
-    const transport = await connector.createSession(secured, address, options);
+    const transport = await connector
+      .createSession(secured, address, options)
+      .catch(async (error: unknown) => {
+        throw isDirect && !secured.secure ? await explainPlaintextFailure(error, peer) : error;
+      });
     const { session } = transport as unknown as { readonly session: Http2Session };
     closeIfSilent(session, secured.socket, performance.now() - startMs);
     return transport;
@@ -85,7 +94,19 @@ async function connectToNode(
   const signal = closingSignalOf(secureConnector);
   await secureConnector.waitForReady();
   if ("path" in address) return handshake(await dialPath(address.path));
-  return dial(address, { handshake, timeoutMs: DIAL_TIMEOUT_MS, signal, ref: false });
+  try {
+    const transport = await dial(address, {
+      handshake,
+      timeoutMs: DIAL_TIMEOUT_MS,
+      signal,
+      ref: false,
+    });
+    recordAttempt(target.path);
+    return transport;
+  } catch (error) {
+    if (!signal.aborted) recordAttempt(target.path, error);
+    throw error;
+  }
 }
 
 const closingSignals = new WeakMap<SecureConnector, AbortSignal>();

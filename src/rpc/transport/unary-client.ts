@@ -4,6 +4,7 @@ import { Metadata, type ServiceError } from "@grpc/grpc-js";
 import { type CallOutcome, failureOf } from "./call-outcome.js";
 import type { UnaryStub } from "./call-stream.js";
 import { waitForConnection, type PeerClients } from "./client-pool.js";
+import { tlsMismatchAt } from "./tls-mismatch.js";
 import {
   type RequestOf,
   type ResponseOf,
@@ -84,7 +85,7 @@ export async function tryPeer<Request, Response>(
   const connected = await waitForConnection(peer, Date.now() + Math.min(connectMs, timeoutMs));
   signal?.throwIfAborted();
   if (!connected) {
-    const error = new Error(`no connection to ${address}`);
+    const error = tlsMismatchAt(address) ?? new Error(`no connection to ${address}`);
     return { kind: "not-done", problem: undefined, error };
   }
   const options = { deadlineMs: Date.now() + timeoutMs, signal };

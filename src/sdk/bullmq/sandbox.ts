@@ -117,6 +117,8 @@ export function passToSandboxes(worker: WorkerOptions, factory: BackendFactory):
       return withPreload(thread?.execArgv);
     },
   };
+  // The pool of sandboxes holds this object in an ordinary property, where a logger would find it.
+  Object.defineProperty(workerForkOptions, "toJSON", { value: () => undefined });
   // Not enumerable, because BullMQ's telemetry serializes the options, and these contain secrets.
   for (const [name, value] of Object.entries({ workerForkOptions, workerThreadsOptions }))
     Object.defineProperty(worker, name, {

@@ -1,5 +1,6 @@
 // Finds a mesh from the address of any of its nodes.
 import { TLS_HINT } from "../../rpc/transport/call-outcome.js";
+import { type TlsMismatch, tlsMismatchAt } from "../../rpc/transport/tls-mismatch.js";
 import { MeshClient } from "../../rpc/calls/mesh-client.js";
 import type { NodeDirectory } from "../../rpc/calls/peers.js";
 import type { TaskTypes } from "../../contract/task-types/index.js";
@@ -87,7 +88,7 @@ export function lazyConnection(
   options: MeshAddress & Credentials,
   timeoutMs = DEFAULT_TIMEOUT_MS,
 ): Connection {
-  const calls = new OpenCalls(timeoutMs);
+  const calls = new OpenCalls(timeoutMs, () => prepared && mismatchIn(prepared.directory));
   let prepared: PreparedConnection | undefined;
   let isStopped = false;
   // The client's first call triggers node discovery, which runs this function. Lookups never overlap.
@@ -141,15 +142,20 @@ function connectErrorOf(error: unknown, directory: NodeDirectory, hasTls: boolea
   if (!(error instanceof UnavailableError)) return error;
   const { failure } = directory;
   if (failure === undefined && error.code !== "timed_out" && error.code !== "no_node") return error;
-  const addresses = directory
-    .records()
-    .map(({ address }) => address)
-    .join(", ");
+  const addresses = directory.records().map(({ address }) => address);
   // The cause of a no_node error has the message without its remedy.
   const { message: detail } =
     error.code === "no_node" && error.cause instanceof Error ? error.cause : error;
-  const tried = addresses === "" ? "" : ` (tried ${addresses})`;
+  const tried = addresses.length === 0 ? "" : ` (tried ${addresses.join(", ")})`;
   const reason = failure === undefined ? detail + tried : `no node was found: ${failure}`;
-  const message = hasTls ? reason : `${reason}; ${TLS_HINT}`;
+  const hint = mismatchIn(directory)?.message ?? (hasTls ? undefined : TLS_HINT);
+  const message = hint === undefined ? reason : `${reason}; ${hint}`;
   return new UnavailableError("no_node", message, { cause: error });
+}
+
+function mismatchIn(directory: NodeDirectory): TlsMismatch | undefined {
+  return directory
+    .records()
+    .map(({ address }) => tlsMismatchAt(address))
+    .find(Boolean);
 }

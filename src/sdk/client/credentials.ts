@@ -2,6 +2,7 @@
 // demand.
 import { existsSync } from "node:fs";
 import type { ChannelCredentials } from "@grpc/grpc-js";
+import { isConnectionString, MESH_NAME } from "../../contract/input/connection-string.js";
 import { mayBeSecret } from "../../contract/input/secret-text.js";
 import type { CertificateSource, ClientTls } from "../../security/tls/application-tls.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
@@ -31,7 +32,11 @@ export interface Credentials {
 }
 
 const PEM: Rule = [isPem, "must be a path, or PEM text as a string or Buffer"];
-const TLS_RULES = { ca: PEM, certificate: PEM, key: PEM, mesh: STRING };
+const MESH: Rule = [
+  (value) => isString(value) && MESH_NAME.test(value),
+  "must be the name of a mesh",
+];
+const TLS_RULES = { ca: PEM, certificate: PEM, key: PEM, mesh: MESH };
 const TOKEN = /^[\x21-\x7e]{1,8192}$/;
 
 export interface LoadedCredentials {
@@ -95,7 +100,8 @@ async function loadCertificates(tls: CertificateSource): Promise<ClientTls> {
   try {
     return loadApplicationTls(tls);
   } catch (error) {
-    throw invalidField("tls", error instanceof Error ? error.message : String(error), error);
+    const reason = error instanceof Error ? error.message : String(error);
+    throw invalidField("tls", `cannot be used: ${reason}`, error);
   }
 }
 
@@ -106,6 +112,8 @@ interface TokenSource {
 
 async function loadToken(source: TokenOption): Promise<TokenSource> {
   if (isString(source)) {
+    if (isConnectionString(source))
+      throw invalidField("token", "is a connection string: pass it as connectionString");
     if (!TOKEN.test(source))
       throw invalidField("token", "is not a valid token: pass it exactly as it was printed");
     return { current: () => source, close: () => undefined };

@@ -24,7 +24,7 @@ export function gatewayLookup(url: unknown, send: Fetch): FindNodes {
     const response = await send(clusterUrl.href, {
       signal: AbortSignal.timeout(LOOKUP_TIMEOUT_MS),
     }).catch((error: unknown) => {
-      throw new Error(`${clusterUrl.origin} cannot be reached`, { cause: error });
+      throw new Error(`${clusterUrl.origin} cannot be reached${reasonOf(error)}`, { cause: error });
     });
     if (!response.ok) {
       await response.body?.cancel();
@@ -34,4 +34,10 @@ export function gatewayLookup(url: unknown, send: Fetch): FindNodes {
     if (parsed.success) return parsed.data.members;
     throw new Error(`${clusterUrl.href} is not a taskmesh gateway`);
   };
+}
+
+/** The code of a network or TLS error. The message of `fetch` could quote a password in the URL. */
+function reasonOf(error: unknown): string {
+  const cause = error instanceof Error ? error.cause : undefined;
+  return cause instanceof Error && "code" in cause ? ` (${String(cause.code)})` : "";
 }

@@ -2,7 +2,7 @@
 import type { NodeDirectory } from "../../rpc/calls/peers.js";
 import { isConnectionString } from "../../contract/input/connection-string.js";
 import { parseHostPort } from "../../contract/input/host-port.js";
-import { mayBeSecret } from "../../contract/input/secret-text.js";
+import { containsSecret, mayBeSecret } from "../../contract/input/secret-text.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
 import { isObject, isString } from "../../rpc/calls/option-rules.js";
@@ -69,7 +69,9 @@ function addressesOf(nodes: unknown): readonly string[] {
   const addresses: readonly unknown[] = Array.isArray(nodes) ? nodes : [nodes];
   const validAddresses = addresses.filter(
     (address): address is string =>
-      typeof address === "string" && parseHostPort(address) !== undefined && !/[@?]/.test(address),
+      typeof address === "string" &&
+      parseHostPort(address) !== undefined &&
+      !containsSecret(address),
   );
   if (addresses.length > 0 && validAddresses.length === addresses.length) return validAddresses;
   if (addresses.some(isConnectionString))

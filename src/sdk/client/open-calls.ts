@@ -7,6 +7,7 @@ import { LAST_ATTEMPT_MS, MAX_OPEN_CALLS, MAX_TIMEOUT_MS } from "./fixed-limits.
 import { validateOptions, type Rules } from "../../rpc/calls/option-rules.js";
 import { writerTracker } from "../../rpc/calls/writer-tracker.js";
 import { writeIn } from "../../rpc/calls/writer-scope.js";
+import { type TlsMismatch, withMismatch } from "../../rpc/transport/tls-mismatch.js";
 import type { Writer } from "../../gen/mesh/v1/writer.js";
 import type { DeliveryStage, CallerSignal } from "../../platform/tracing/send-spans.js";
 
@@ -28,6 +29,7 @@ export const CALL_RULES: Rules<CallOptions> = {
 
 export class OpenCalls {
   readonly #defaultTimeoutMs: number;
+  readonly #findMismatch: (() => TlsMismatch | undefined) | undefined;
   /** Calls that always have a timeout. */
   readonly #timedCalls = new Set<OpenCall>();
   /** Calls that may wait indefinitely. */
@@ -36,10 +38,14 @@ export class OpenCalls {
   readonly #signals = new SharedSignals();
   #onIdle: (() => void) | undefined;
 
-  /** @throws RefusedError "invalid_field" */
-  constructor(defaultTimeoutMs: number) {
+  /**
+   * @param findMismatch returns why TLS keeps the client from a node, which then explains a timeout
+   * @throws RefusedError "invalid_field"
+   */
+  constructor(defaultTimeoutMs: number, findMismatch?: () => TlsMismatch | undefined) {
     validateOptions(CALL_RULES, { timeoutMs: defaultTimeoutMs });
     this.#defaultTimeoutMs = defaultTimeoutMs;
+    this.#findMismatch = findMismatch;
   }
 
   /**
@@ -110,7 +116,10 @@ export class OpenCalls {
         const expire = (): void => {
           if (openCall.isWaitingForMemory) return;
           const message = `no response within ${timeoutMs} ms: ${timeoutDetail ?? openCall.effectDescription}`;
-          openCall.abort(new UnavailableError("timed_out", message));
+          const cause = this.#findMismatch?.();
+          openCall.abort(
+            new UnavailableError("timed_out", withMismatch(message, cause), { cause }),
+          );
         };
         const timer = timeoutMs === undefined ? undefined : setTimeout(expire, timeoutMs);
         cleanUp = () => {
@@ -273,9 +282,13 @@ export class Delivery implements CallerSignal {
     const isTimeout = error instanceof UnavailableError && error.code === "timed_out";
     if (!isTimeout || this.#deliveries > 0) return undefined;
     const [code, detail] = UNSENT_ERRORS[this.#stage];
-    return new UnavailableError(code, `not accepted: the call timed out ${detail}`, {
-      retryAfterMs: DEFAULT_RETRY_AFTER_MS,
-    });
+    return new UnavailableError(
+      code,
+      withMismatch(`not accepted: the call timed out ${detail}`, error.cause),
+      {
+        retryAfterMs: DEFAULT_RETRY_AFTER_MS,
+      },
+    );
   }
 }
 

@@ -1,6 +1,7 @@
 // Discovers node addresses from the registry in Redis. It disconnects after each read, so an application keeps
 // no Redis connection.
 import { setTimeout as sleep } from "node:timers/promises";
+import { shownValue } from "../../contract/input/secret-text.js";
 import { redis as redisSection } from "../../platform/config/redis-schema.js";
 import { Registry } from "../../platform/discovery/registry.js";
 import { endpointOf, formatEndpoint } from "../../platform/redis/endpoint.js";
@@ -55,7 +56,7 @@ export function registryLookup(location: string | RegistryAddress): FindNodes {
       const registryName = `the registry at ${formatEndpoint(endpoint)}`;
       throw new Error(
         watch.redisReachable
-          ? `${registryName} has no nodes of a mesh called ${mesh}`
+          ? `${registryName} has no nodes of a mesh called ${shownValue(mesh)}`
           : `${registryName} cannot be read: ${watch.redisError ?? "no response"}`,
       );
     } finally {

@@ -1,6 +1,7 @@
 // Connections to PostgreSQL through the optional `pg` package. No message here contains the URL.
 import type { Client } from "pg";
 import { invalidField } from "../../rpc/calls/client-errors.js";
+import { withMismatch } from "../../rpc/transport/tls-mismatch.js";
 import {
   type ConnectionSettings,
   parseConnectionString,
@@ -144,7 +145,9 @@ export function reasonOf(error: unknown): string {
   if (error instanceof AggregateError) return error.errors.map(reasonOf).join("; ");
   if (!(error instanceof Error)) return String(error);
   const isTableMissing = "code" in error && error.code === UNDEFINED_TABLE;
-  return isTableMissing ? `${error.message}; run taskmesh outbox init` : error.message;
+  return isTableMissing
+    ? `${error.message}; run taskmesh outbox init`
+    : withMismatch(error.message, error.cause);
 }
 
 async function loadDriver(): Promise<typeof Client> {

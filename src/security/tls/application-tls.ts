@@ -55,7 +55,7 @@ export interface ClientCertificates {
  */
 export function loadApplicationTls(source: CertificateSource): ClientTls {
   const { ca, certificate, key, mesh } = fieldsOf(source);
-  if (ca === undefined) throw new CertificateError("has no ca: pass the mesh's ca.crt");
+  if (ca === undefined) throw new CertificateError("ca is missing: pass the mesh's ca.crt");
   const texts = new Map<string, Buffer>();
   // Messages name a file by its path, and text by its option.
   const nameOf = (option: string, part: PemSource): string => {
@@ -67,7 +67,7 @@ export function loadApplicationTls(source: CertificateSource): ClientTls {
   const caName = nameOf("tls.ca", ca);
   if (certificate === undefined && key === undefined) return watchAuthorities(caName, read, mesh);
   if (certificate === undefined || key === undefined)
-    throw new CertificateError("needs both certificate and key, or neither");
+    throw new CertificateError("set both certificate and key, or neither");
   const files = {
     ca: caName,
     certificate: nameOf("tls.certificate", certificate),
@@ -79,7 +79,7 @@ export function loadApplicationTls(source: CertificateSource): ClientTls {
 function fieldsOf(source: CertificateSource): TlsFields {
   if (typeof source !== "string" && !(source instanceof Uint8Array)) return source;
   if (!isPath(source)) return { ca: source };
-  const folder = checkedPath(source, "the value");
+  const folder = checkedPath(source, "it");
   const inFolder = (file: string): string => path.resolve(folder, file);
   const pair = { certificate: inFolder("client.crt"), key: inFolder("client.key") };
   return { ca: inFolder("ca.crt"), ...(Object.values(pair).some(existsSync) && pair) };
@@ -137,6 +137,6 @@ function meshOf(authorities: readonly X509Certificate[]): string {
   const [mesh, ...others] = new Set(authorities.flatMap((ca) => meshOfAuthority(ca) ?? []));
   if (mesh !== undefined && others.length === 0) return mesh;
   throw new CertificateError(
-    "needs the mesh name, which the CA does not determine: set tls.mesh, or mesh in the connection string",
+    "the CA does not determine the mesh name: set mesh in the connection string, or tls.mesh",
   );
 }

@@ -4,7 +4,7 @@ import { X509Certificate } from "node:crypto";
 import { checkServerIdentity, createSecureContext, type PeerCertificate } from "node:tls";
 import { lookUpRemembered } from "../../platform/network/host-addresses.js";
 import type { ClientCertificates } from "./application-tls.js";
-import { identityOf } from "./identity.js";
+import { describeIdentity, identityOf, WRONG_IDENTITY } from "./identity.js";
 
 export type Fetch = typeof fetch;
 
@@ -21,7 +21,13 @@ export async function gatewayFetch(
   const check = (host: string, peerCertificate: PeerCertificate): Error | undefined => {
     const identity = identityOf(new X509Certificate(peerCertificate.raw));
     const isGateway = identity?.role === "gateway" && identity.mesh === mesh;
-    return isGateway ? undefined : checkServerIdentity(host, peerCertificate);
+    if (isGateway) return undefined;
+    // Meshes can share a CA and a host. A gateway checks a client certificate's mesh, but would keep a token.
+    if (identity !== undefined && identity.mesh !== mesh && current().certificate === undefined) {
+      const message = `the certificate belongs to ${describeIdentity(identity)}, not to mesh ${mesh}`;
+      return Object.assign(new Error(message), { code: WRONG_IDENTITY });
+    }
+    return checkServerIdentity(host, peerCertificate);
   };
   const createAgent = (certificates: ClientCertificates) => {
     const connect = {

@@ -6,7 +6,7 @@ import type { PeerCertificate } from "node:tls";
 import type { ClientTls } from "./application-tls.js";
 import { secureContextOptions } from "./certificate-files.js";
 import type { CertificateWatch } from "./certificate-watch.js";
-import { identityOf, describeIdentity, creationHint } from "./identity.js";
+import { identityOf, describeIdentity, creationHint, WRONG_IDENTITY } from "./identity.js";
 
 /** Channel option: the ID of the only node accepted as the peer. Default: any node of the mesh. */
 export const EXPECTED_NODE = "taskmesh.expected_node";
@@ -71,9 +71,10 @@ function peerIdentityError(raw: Buffer, mesh: string, expected: unknown): Error 
   const expectedDescription = typeof expected === "string" ? `node ${expected}` : "a node";
   const name = typeof expected === "string" ? expected : (identity?.name ?? "<id>");
   const remedy = creationHint({ mesh, role: "node", name });
-  return new Error(
-    `the peer's certificate belongs to ${found}, not to ${expectedDescription} of mesh ${mesh}: ${remedy}`,
-  );
+  const problem = `the peer's certificate belongs to ${found}, not to ${expectedDescription} of mesh ${mesh}`;
+  const isOtherMesh = expected === undefined && identity !== undefined && identity.mesh !== mesh;
+  const advice = isOtherMesh ? `check the address and the mesh name, or ${remedy}` : remedy;
+  return Object.assign(new Error(`${problem}: ${advice}`), { code: WRONG_IDENTITY });
 }
 
 /**

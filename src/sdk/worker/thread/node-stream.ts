@@ -377,7 +377,7 @@ export class NodeStream {
       this.#options.channel?._isSecure() !== true &&
       this.#advertisedNodes.length === 0 &&
       problemOf(error) === undefined &&
-      !/ECONNREFUSED|HTTP status code/.test(error.details);
+      !/ECONNREFUSED|HTTP status code|TLS/.test(error.details);
     const reason = reasonOf(error).replace(/\.$/, "");
     this.#failOver(connection, mayNeedTls ? `${reason}; ${TLS_HINT}` : reason, isReset);
   }

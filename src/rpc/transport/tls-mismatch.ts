@@ -1,0 +1,77 @@
+// Explains a handshake that fails because the client and the node disagree about TLS. gRPC reports only that the
+// channel is down, so the explanations are kept here, by address.
+import { connect } from "node:tls";
+import type { HostPort } from "../../contract/input/host-port.js";
+import { WRONG_IDENTITY } from "../../security/tls/identity.js";
+
+/** Above this, the oldest explanation is dropped. */
+const MAX_ADDRESSES = 64;
+const PROBE_TIMEOUT_MS = 2_000;
+
+const NEEDS_TLS = "the mesh needs TLS: use its connection string, or set the tls option";
+const LACKS_TLS =
+  "the server does not use TLS: check the address, or connect without a CA and the tls option";
+const UNTRUSTED = "use the current connection string or CA of this mesh";
+
+/** OpenSSL's errors for a response that is not TLS. */
+const NOT_TLS = /^ERR_SSL_(WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG|RECORD_LAYER_FAILURE)$/;
+/** The errors of certificate verification. */
+const NOT_VERIFIED = /CERT|^UNABLE_TO_|^INVALID_(CA|PURPOSE)$/;
+
+/** A failure that retrying does not fix. The message has the remedy. */
+export class TlsMismatch extends Error {
+  override readonly name = "TlsMismatch";
+}
+
+const mismatches = new Map<string, TlsMismatch>();
+
+/** Why the latest connection to the node at `host:port` failed, if TLS was the cause. */
+export function tlsMismatchAt(address: string): TlsMismatch | undefined {
+  return mismatches.get(address);
+}
+
+/** Appends the cause of a failure to its message, if that is a mismatch. */
+export function withMismatch(message: string, cause: unknown): string {
+  return cause instanceof TlsMismatch ? `${message}; ${cause.message}` : message;
+}
+
+/** Records the outcome of a connection attempt. */
+export function recordAttempt(address: string, error?: unknown): void {
+  mismatches.delete(address);
+  if (error instanceof TlsMismatch) mismatches.set(address, error);
+  const [oldest = ""] = mismatches.keys();
+  if (mismatches.size > MAX_ADDRESSES) mismatches.delete(oldest);
+}
+
+/** Returns the error of a TLS handshake as a mismatch, or else unchanged. */
+export function explainTlsFailure(error: unknown): unknown {
+  if (!(error instanceof Error) || !("code" in error)) return error;
+  const code = String(error.code);
+  if (NOT_TLS.test(code)) return new TlsMismatch(LACKS_TLS, { cause: error });
+  if (code === WRONG_IDENTITY) return new TlsMismatch(error.message);
+  if (!NOT_VERIFIED.test(code)) return error;
+  const remedy = /EXPIRED|NOT_YET/.test(code) ? "renew it, or correct the clock" : UNTRUSTED;
+  const message = `the node's certificate is not trusted (${error.message}): ${remedy}`;
+  return new TlsMismatch(message, { cause: error });
+}
+
+/**
+ * Returns the error of a plaintext handshake as a mismatch, or else unchanged. A TLS server closes such a connection
+ * without a response, as a proxy without a backend does, so only a TLS handshake can tell them apart.
+ */
+export async function explainPlaintextFailure(error: unknown, server: HostPort): Promise<unknown> {
+  return (await speaksTls(server)) ? new TlsMismatch(NEEDS_TLS, { cause: error }) : error;
+}
+
+/** Sends no data, so the server need not be verified. */
+function speaksTls({ host, port }: HostPort): Promise<boolean> {
+  return new Promise((resolve) => {
+    const socket = connect({ host, port, rejectUnauthorized: false, ALPNProtocols: ["h2"] });
+    const finish = (result: boolean) => (): void => {
+      socket.destroy();
+      resolve(result);
+    };
+    socket.once("secureConnect", finish(true)).on("error", finish(false));
+    socket.setTimeout(PROBE_TIMEOUT_MS, finish(false)).unref();
+  });
+}
