@@ -4,6 +4,7 @@ import path from "node:path";
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import type { SupervisorProblem } from "../../contract/fitness.js";
 import { parseHostPort } from "../../contract/input/host-port.js";
+import { hideSecrets } from "../../contract/input/secret-text.js";
 import { isAddressList } from "../../platform/config/environment.js";
 import type { Config } from "../../platform/config/schema.js";
 import {
@@ -11,6 +12,7 @@ import {
   endpointOf,
   type RedisEndpoint,
   formatEndpoint,
+  redisPasswordsOf,
 } from "../../platform/redis/endpoint.js";
 import { isPretty, type Logger } from "../../platform/telemetry/logger.js";
 import { childArguments, type ProcessRequest } from "./child-message.js";
@@ -36,6 +38,7 @@ import type { Placement } from "./redis/group-config.js";
 import { GroupMaintenance } from "./redis/group-maintenance.js";
 import { GroupMember } from "./redis/group-member.js";
 import { DATA_DIRECTIVES, redisSpec } from "./redis/redis-process.js";
+import { chooseRedisPassword, localRedisUrl } from "./redis/redis-password.js";
 import { pingRedis, requireRedis } from "./redis/redis-ping.js";
 import { chooseRedisPort } from "./ports.js";
 import { ensureRedisServer } from "./redis/redis-server.js";
@@ -209,11 +212,14 @@ export class MeshLauncher {
   /** Sends the latest results of the checks, which run separately so that none can delay the report. */
   #reportMachine(gateway: SupervisedChild): void {
     const monitor = new GatewayMonitor(gateway, gatewayUrl(this.#options.config));
+    const secrets = redisPasswordsOf(this.#options.config);
     void monitor.run(this.#stopAbort.signal);
     this.#reportTimer = setInterval(() => {
-      const problems: readonly SupervisorProblem[] = this.#stopAbort.signal.aborted
+      const found: readonly SupervisorProblem[] = this.#stopAbort.signal.aborted
         ? [{ part: "gateway", message: "its service is stopping" }]
         : [...(this.#maintenance?.problems() ?? []), ...monitor.problems()];
+      // They quote the errors of other processes, and the mesh publishes them.
+      const problems = found.map((one) => ({ ...one, message: hideSecrets(one.message, secrets) }));
       for (const node of this.#nodes)
         node.send({ kind: "machine", problems: [...problems, ...crashProblems(node)] });
     }, REPORT_EVERY_MS).unref();
@@ -257,11 +263,14 @@ export class MeshLauncher {
     const program = await ensureRedisServer(report, this.#environment(), this.#stopAbort.signal);
     const folder = path.join(config.nodes.dataDir, "redis");
     const port = await chooseRedisPort(folder, config.redis.port, report);
-    const url = `redis://127.0.0.1:${port}`;
+    const password = chooseRedisPassword(folder, config.access.tokensFile !== undefined, report);
+    const url = localRedisUrl(port, password);
+    const login = password === undefined ? [] : [["requirepass", password]];
     this.#redisSpec = redisSpec({
       ...{ name: "redis", program, folder, url, restart, report },
+      secrets: [password],
       env: this.#environment(),
-      directives: () => [["bind", "127.0.0.1"], ["port", port], ...DATA_DIRECTIVES],
+      directives: () => [["bind", "127.0.0.1"], ["port", port], ...login, ...DATA_DIRECTIVES],
       checkReadiness: () => pingRedis(url, REDIS_PING_TIMEOUT_MS, prefix),
     });
     await this.restartRedis();

@@ -7,12 +7,13 @@ import { describeHolder, type Lock, tryLock } from "../../bootstrap/process-lock
 import { isAlive, startTimeOf } from "../../lock/holder.mjs";
 import { ignoreInGit } from "../../platform/config/data-directory.js";
 import type { Config } from "../../platform/config/schema.js";
-import type { RedisEndpoint } from "../../platform/redis/endpoint.js";
+import { endpointOf, type RedisEndpoint } from "../../platform/redis/endpoint.js";
 import { createLogger, logField, type Logger } from "../../platform/telemetry/logger.js";
 import { type LocalNode, metricsPort } from "../connect/local-addresses.js";
 import { ExitError, errorCodeOf } from "../exit.js";
 import { printError } from "../terminal/output.js";
 import { Progress, withProgress } from "../terminal/progress.js";
+import { protectFolders } from "./data-protection.js";
 import type { MeshLauncher } from "./mesh-launcher.js";
 import { checkPorts, type PortClaim } from "./ports.js";
 import { processesOfMesh, describeProcess } from "./processes.js";
@@ -35,7 +36,7 @@ export function launcherLogger({ log }: Config, component: ForegroundOptions["co
 export interface ForegroundOptions {
   readonly command: "up" | "server";
   readonly launcher: MeshLauncher;
-  readonly dataDir: string;
+  readonly config: Config;
   readonly ports: readonly PortClaim[];
   /** The launcher stops once a stop is requested and this has finished. */
   readonly onReady: (redis: RedisEndpoint, stopRequested: Promise<void>) => Promise<void> | void;
@@ -44,13 +45,18 @@ export interface ForegroundOptions {
 export async function runUntilStopped({
   command,
   launcher,
-  dataDir,
+  config,
   ports,
   onReady,
 }: ForegroundOptions): Promise<void> {
+  const { dataDir } = config.nodes;
   const lock = await lockDataFolder(dataDir, command);
   // The lock leaves a file behind, even if no node starts.
   ignoreInGit(dataDir);
+  if (config.access.tokensFile !== undefined) {
+    const warning = protectFolders(dataDir, dataFoldersOf(config));
+    if (warning !== undefined) report(`WARNING: ${warning}`);
+  }
   await waitForLeftovers(dataDir, report);
   for (const folder of ["redis", "sentinel"]) await stopLeftoverRedis(path.join(dataDir, folder));
   await checkPorts(ports, report);
@@ -87,6 +93,11 @@ export async function runUntilStopped({
     // Every child has exited. A probe or installer that is still pending must not delay the exit.
     setTimeout(() => process.exit(), EXIT_GRACE_MS).unref();
   }
+}
+
+function dataFoldersOf(config: Config): readonly string[] {
+  if (config.redis.supervised) return ["nodes", "redis", "sentinel"];
+  return endpointOf(config) === undefined ? ["nodes", "redis"] : ["nodes"];
 }
 
 async function lockDataFolder(folder: string, command: string): Promise<Lock> {

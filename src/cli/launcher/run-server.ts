@@ -31,7 +31,7 @@ export async function server(options: ServerOptions): Promise<void> {
   await runUntilStopped({
     command: "server",
     launcher: new MeshLauncher({ config, file, restart: true, logger, report, machine }),
-    dataDir: config.nodes.dataDir,
+    config,
     ports: [
       ...portClaims(config, [node]),
       ...(placement === undefined ? [] : redisPorts(placement)),

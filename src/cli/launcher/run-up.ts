@@ -41,7 +41,7 @@ export async function up(options: UpOptions): Promise<void> {
   await runUntilStopped({
     command: "up",
     launcher,
-    dataDir: config.nodes.dataDir,
+    config,
     ports: portClaims(config, localNodes(config)),
     onReady: async (redis, stopRequested) => {
       printReady(config, redis, options.json === true);

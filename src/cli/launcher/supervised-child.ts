@@ -3,6 +3,7 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { SupervisorAdvice } from "../../contract/fitness.js";
+import { hideSecrets } from "../../contract/input/secret-text.js";
 import { logField, type Logger } from "../../platform/telemetry/logger.js";
 import type { ParentMessage, ProcessRequest, ChildMessage } from "./child-message.js";
 import { ExitError, messageOf } from "../exit.js";
@@ -299,7 +300,7 @@ export class SupervisedChild {
         this.#onReloaded(message.fault);
         return;
       case "failed":
-        this.#exitLine = message.exitLine;
+        this.#exitLine = hideSecrets(message.exitLine);
         return;
       case "voters":
         this.#spec.onVoters?.(message.addresses);

@@ -35,6 +35,7 @@ export class LocalServer {
     const spec = redisSpec({
       ...server,
       url: serverEndpoint(group, placement[server.name]).url,
+      secrets: [group.password, group.sentinelPassword],
       directives: async () => {
         const directives = await server.directives();
         // The files are read before the server reads them, so a change in between causes a reload.

@@ -10,6 +10,7 @@ export interface RedisInfo {
   readonly pid: number;
   /** The start time reported by the OS, needed because PIDs are reused. */
   readonly startedAt: string;
+  /** With the password, if `up` has set one. */
   readonly url: string;
 }
 
@@ -27,7 +28,10 @@ export function readRedisInfo(folder: string): RedisInfo | undefined {
 /** Writes the file atomically. */
 export async function writeRedisInfo(folder: string, info: RedisInfo): Promise<void> {
   const file = path.join(folder, INFO_FILE);
-  await writeFile(`${file}.new`, `${JSON.stringify(info)}\n`);
+  const hasPassword = info.url.includes("@");
+  await writeFile(`${file}.new`, `${JSON.stringify(info)}\n`, {
+    mode: hasPassword ? 0o600 : 0o666,
+  });
   await rename(`${file}.new`, file);
 }
 

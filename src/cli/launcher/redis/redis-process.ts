@@ -2,6 +2,7 @@
 import { mkdir, rename, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import type { Secrets } from "../../../contract/input/secret-text.js";
 import { isAlive, startTimeOf } from "../../../lock/holder.mjs";
 import { errorCodeOf, messageOf } from "../../exit.js";
 import { killQuietly } from "../processes.js";
@@ -33,6 +34,8 @@ export interface RedisProcess extends Pick<ChildSpec, "env" | "restart" | "check
   readonly program: string;
   readonly folder: string;
   readonly url: string;
+  /** The passwords in the directives. */
+  readonly secrets?: Secrets;
   /** Called before every start. */
   readonly directives: () => Promise<readonly Directive[]> | readonly Directive[];
   readonly report: (line: string) => void;
@@ -45,7 +48,7 @@ export function configFileOf({ name, folder }: Pick<RedisProcess, "name" | "fold
 export function redisSpec(server: RedisProcess): ChildSpec & { readonly log: ServerLog } {
   const { name, folder, url, env, restart, checkReadiness } = server;
   const configFile = configFileOf(server);
-  const log = new ServerLog(path.join(folder, `${name}.log`));
+  const log = new ServerLog(path.join(folder, `${name}.log`), server.secrets);
   let logTimer: NodeJS.Timeout | undefined;
   const warned = new Set<string>();
   const warnOnce = (action: string) => (error: unknown) => {

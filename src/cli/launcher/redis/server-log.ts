@@ -1,6 +1,7 @@
 // Follows the log of a redis-server process and limits its size. The log has facts that no command reports, such as
 // why a start or a full sync failed.
 import { copyFile, type FileHandle, open, rename, rm } from "node:fs/promises";
+import { hideSecrets, type Secrets } from "../../../contract/input/secret-text.js";
 import { SingleFlight } from "../../../platform/collections/single-flight.js";
 import { errorCodeOf } from "../../exit.js";
 
@@ -41,6 +42,12 @@ export class LogFacts {
   #lacksTls = false;
   #lastLine: string | undefined;
   #lastWarning: string | undefined;
+  readonly #secrets: Secrets;
+
+  /** @param secrets are removed from the lines that the facts quote */
+  constructor(secrets: Secrets = []) {
+    this.#secrets = secrets;
+  }
 
   /** Whether it could not load its data files. */
   get hasDamagedFiles(): boolean {
@@ -56,7 +63,8 @@ export class LogFacts {
 
   add(line: string): void {
     if (line.trim() === "") return;
-    this.#lastLine = line;
+    // The server quotes a directive that it rejects, in which a password may be escaped.
+    if (!line.startsWith(">>> ")) this.#lastLine = hideSecrets(line, this.#secrets);
     this.#hasLoadFailure ||= LOAD_FAILURE.test(line);
     this.#hasOtherCause ||= OTHER_CAUSE.test(line);
     this.#isConfigError ||= line.includes("FATAL CONFIG FILE ERROR");
@@ -71,7 +79,8 @@ export class LogFacts {
       this.syncFailure = undefined;
       this.#awaitsSyncWarning = false;
     } else if (line.includes(WARNING_MARK)) {
-      this.#lastWarning = line.slice(line.indexOf(WARNING_MARK) + WARNING_MARK.length);
+      const warning = line.slice(line.indexOf(WARNING_MARK) + WARNING_MARK.length);
+      this.#lastWarning = hideSecrets(warning, this.#secrets);
       if (this.#awaitsSyncWarning) this.syncFailure = this.#lastWarning;
       this.#awaitsSyncWarning = false;
     }
@@ -80,19 +89,22 @@ export class LogFacts {
 
 export class ServerLog {
   readonly file: string;
-  facts = new LogFacts();
+  facts: LogFacts;
+  readonly #secrets: Secrets;
   #offset = 0;
   readonly #reading = new SingleFlight(() => this.#read());
 
-  constructor(file: string) {
+  constructor(file: string, secrets: Secrets = []) {
     this.file = file;
+    this.facts = new LogFacts(secrets);
+    this.#secrets = secrets;
   }
 
   /** Call this before each start, so that the log and the facts describe one process. */
   async reset(): Promise<void> {
     await this.update();
     await rename(this.file, `${this.file}.1`).catch(ignoreMissing);
-    this.facts = new LogFacts();
+    this.facts = new LogFacts(this.#secrets);
     this.#offset = 0;
   }
 
