@@ -13,12 +13,17 @@ import {
 } from "./connect/gateway-client.js";
 import { print, printError, printJson, printNextCursor, printLines } from "./terminal/output.js";
 import { fetchOf } from "./connect/credentials.js";
+import { searchingGateway } from "./connect/gateway-search.js";
 import { gatewayUrl } from "./connect/local-addresses.js";
+import { type ClientConfig, connectionOf, withConnectionString } from "./connect/named-mesh.js";
+import { withLocalRedisPassword } from "./launcher/redis/redis-password.js";
 import { withProgress } from "./terminal/progress.js";
 import { DURATION_RULE, isBareNumber, parseDurationMs } from "../contract/input/duration.js";
 
 /** Options that every command has. */
 export interface CommonOptions {
+  /** Only on the commands that call a mesh. */
+  readonly connectionString?: string | undefined;
   readonly config?: string;
   readonly verbose?: boolean;
 }
@@ -66,20 +71,21 @@ export function baseCommand(name: string, description: string): CliCommand {
 
 /** Creates a command that talks to a gateway. */
 export function clientCommand(name: string, description: string): CliCommand {
-  return baseCommand(name, description)
+  return withConnectionString(baseCommand(name, description))
     .option("--url <url>", "gateway URL (default: from the config)")
     .option("--token <token>", TOKEN_HELP)
     .option("--json", "print the response as JSON");
 }
 
 /** Loads the configuration of a client command. Unknown TASKMESH_ variables are not errors here. */
-export function configOf(options: CommonOptions, flags: readonly Override[] = []): LoadedConfig {
-  return loadConfig({
-    file: options.config,
-    flags,
-    allowsUnknownVariables: true,
-    onWarning: warnOnce,
-  });
+export function configOf(
+  options: CommonOptions,
+  flags: readonly Override[] = [],
+): LoadedConfig & { readonly config: ClientConfig } {
+  const { config: file, connectionString: text } = options;
+  const loaded = loadConfig({ file, flags, allowsUnknownVariables: true, onWarning: warnOnce });
+  const connection = typeof text === "string" ? connectionOf(text) : undefined;
+  return { ...loaded, config: { ...withLocalRedisPassword(loaded.config), connection } };
 }
 
 /**
@@ -92,7 +98,8 @@ export function serverConfigOf(
 ): LoadedConfig {
   // A child of `up` would repeat the warnings of its parent.
   const onWarning = process.send === undefined ? warnOnce : undefined;
-  return loadConfig({ file: options.config, flags, onWarning });
+  const loaded = loadConfig({ file: options.config, flags, onWarning });
+  return { ...loaded, config: withLocalRedisPassword(loaded.config) };
 }
 
 /** The override of a setting such as "nodes.id" by a flag. Empty if the flag was not given. */
@@ -120,9 +127,11 @@ export function incompleteConfigOf(options: CommonOptions): LoadedConfig {
   });
 }
 
-/** Returns a client for the gateway in `--url`, or else the configured one. */
+/** Returns a client for the gateway in `--url`, or else that of the connection string or the configuration. */
 export function gatewayOf(options: ClientOptions): GatewayClient {
   const { config } = configOf(options);
+  if (options.url === undefined && config.connection !== undefined)
+    return searchingGateway(config, config.connection, options.token);
   return gatewayClient(options.url ?? gatewayUrl(config), fetchOf(config, options.token));
 }
 

@@ -1,8 +1,11 @@
 // The HTTP gateway client for CLI commands. It turns every failure into a one-line error.
 import { type EventSourceMessage, EventSourceParserStream } from "eventsource-parser/stream";
+import { isConnectionString } from "../../contract/input/connection-string.js";
 import { isLoopback } from "../../contract/input/host-port.js";
+import { containsSecret, shownValue } from "../../contract/input/secret-text.js";
 import type { ProblemJson } from "../../contract/resources/responses.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
+import { WRONG_IDENTITY } from "../../security/tls/identity.js";
 import { ExitError, exitLineOf, usageError } from "../exit.js";
 import { tryParse } from "../../contract/jobs.js";
 
@@ -37,8 +40,11 @@ export interface GatewayClient {
  * @param send defaults to `fetch`, which presents no certificate
  */
 export function gatewayClient(url: string, send: Fetch = fetch): GatewayClient {
-  if (!URL.canParse(url) || !/^https?:/.test(url)) {
-    throw usageError(`${url} is not a valid http:// or https:// gateway URL (--url)`);
+  if (isConnectionString(url))
+    throw usageError("--url is a connection string: pass it as --connection-string");
+  // Messages quote the URL, and fetch rejects credentials in it.
+  if (!URL.canParse(url) || !/^https?:/.test(url) || containsSecret(url)) {
+    throw usageError(`${shownValue(url)} is not a valid http:// or https:// gateway URL (--url)`);
   }
   const gateway = { url: url.replace(/\/+$/, ""), fetch: send };
   return { ...gateway, call: (path, options = {}) => call(gateway, path, options) };
@@ -88,22 +94,36 @@ async function send(
   }
 }
 
-/** The error for an unreachable gateway. */
-export function unreachableError(base: string, error: unknown): ExitError {
+/**
+ * The error for an unreachable gateway.
+ * @param addressRemedy applies unless TLS is the cause
+ */
+export function unreachableError(
+  base: string,
+  error: unknown,
+  addressRemedy = addressRemedyFor(base),
+): ExitError {
   const reason = reasonOf(error);
-  return new ExitError(`cannot reach a gateway at ${base} (${reason}); ${remedyFor(base, reason)}`);
+  const remedy = tlsRemedyFor(base, reason) ?? addressRemedy;
+  return new ExitError(`cannot reach a gateway at ${base} (${reason}); ${remedy}`);
 }
 
-function remedyFor(base: string, reason: string): string {
-  const { protocol, hostname } = new URL(base);
+function tlsRemedyFor(base: string, reason: string): string | undefined {
   // A TLS server closes a plain-text connection without a response.
-  if (reason === "UND_ERR_SOCKET" && protocol === "http:") {
-    return "if it uses TLS, set TASKMESH_TLS_FOLDER";
+  if (reason === "UND_ERR_SOCKET" && base.startsWith("http:")) {
+    return "if it uses TLS, set TASKMESH_TLS_FOLDER, or use its connection string";
   }
   if (reason === "CERT_HAS_EXPIRED") {
     return 'its certificate has expired: run "taskmesh certs renew", and copy the new files to the machines';
   }
-  return isLoopback(hostname)
+  if (/^ERR_SSL_(WRONG_VERSION|PACKET_LENGTH)/.test(reason)) return "it does not use TLS";
+  return reason === WRONG_IDENTITY || /CERT|^UNABLE_TO_/.test(reason)
+    ? "its certificate is not trusted: use the current connection string or CA of this mesh"
+    : undefined;
+}
+
+function addressRemedyFor(base: string): string {
+  return isLoopback(new URL(base).hostname)
     ? 'start one with "taskmesh up" or "taskmesh server", or specify another with --url'
     : "if that machine is down, specify another machine's gateway with --url";
 }

@@ -10,8 +10,10 @@ import {
 } from "@grpc/grpc-js";
 import { loadSync, type MethodDefinition, type PackageDefinition } from "@grpc/proto-loader";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
+import { hideSecrets } from "../../contract/input/secret-text.js";
 import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
 import { PROBLEM_METADATA_KEY } from "../../rpc/transport/status.js";
+import { tlsMismatchAt } from "../../rpc/transport/tls-mismatch.js";
 import { callUnary, type UnaryStub } from "../../rpc/transport/unary-client.js";
 import { ExitError, usageError, messageOf } from "../exit.js";
 
@@ -74,9 +76,9 @@ function connect({ address, channel = credentials.createInsecure() }: TargetNode
 
 function callError({ address }: TargetNode, error: ServiceError): ExitError {
   if (error.code === status.UNAVAILABLE && error.metadata.get(PROBLEM_METADATA_KEY).length === 0) {
-    return new ExitError(
-      `cannot reach a node at ${address}: start the mesh, or specify another with --node`,
-    );
+    const remedy =
+      tlsMismatchAt(address)?.message ?? "start the mesh, or specify another with --node";
+    return new ExitError(`cannot reach a node at ${hideSecrets(address)}: ${remedy}`);
   }
   return new ExitError(`${address} returned ${statusLine(error)}`);
 }

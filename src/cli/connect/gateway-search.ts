@@ -1,0 +1,93 @@
+// Finds the gateway of the mesh that a connection string names. The string lists only nodes, so this tries
+// `gateway.port` on each of their hosts.
+import { joinHostPort } from "../../contract/input/host-port.js";
+import type { ClusterJson } from "../../contract/resources/cluster.js";
+import type { StringOptions } from "../../sdk/client/connection-string.js";
+import type { Fetch } from "../../security/tls/gateway-fetch.js";
+import { ExitError, exitLineOf, messageOf } from "../exit.js";
+import { channelOf, fetchOf } from "./credentials.js";
+import { type GatewayClient, gatewayClient, unreachableError } from "./gateway-client.js";
+import { type ClientConfig, gatewayHostsOf } from "./named-mesh.js";
+
+const PROBE_TIMEOUT_MS = 5_000;
+const PORT_REMEDY =
+  "if the gateway has another port, set TASKMESH_GATEWAY_PORT; otherwise pass --url with --connection-string";
+
+/** Searches on the first request, and again after a request has failed. No request is sent twice. */
+export function searchingGateway(
+  config: ClientConfig,
+  connection: StringOptions,
+  token: string | undefined,
+): GatewayClient {
+  const scheme = connection.tls === undefined ? "http" : "https";
+  const urls = gatewayHostsOf(connection).map(
+    (host) => `${scheme}://${joinHostPort(host, config.gateway.port)}`,
+  );
+  const [first = ""] = urls;
+  const send = fetchOf(config, token);
+  const search = async (): Promise<string> => {
+    const url = await firstResponding(urls, send);
+    // With TLS, the handshake has already identified the mesh.
+    if (connection.tls === undefined) await requireSameMesh(url, send, config, token);
+    return url;
+  };
+  let found: Promise<string> | undefined;
+  return gatewayClient(first, async (target, init) => {
+    const url = target instanceof Request ? target.url : String(target);
+    if (!url.startsWith(`${first}/`)) return send(url, init);
+    try {
+      return await send((await (found ??= search())) + url.slice(first.length), init);
+    } catch (error) {
+      found = undefined;
+      throw error;
+    }
+  });
+}
+
+async function firstResponding(urls: readonly string[], send: Fetch): Promise<string> {
+  const others = new AbortController();
+  const signal = AbortSignal.any([others.signal, AbortSignal.timeout(PROBE_TIMEOUT_MS)]);
+  const probe = async (url: string): Promise<string> => {
+    await (await send(`${url}/health/live`, { signal })).arrayBuffer();
+    return url;
+  };
+  try {
+    return await Promise.any(urls.map(probe));
+  } catch (failure) {
+    const [error] = (failure as AggregateError).errors as unknown[];
+    throw exitLineOf(error) === undefined
+      ? unreachableError(urls[0] ?? "", error, PORT_REMEDY)
+      : error;
+  } finally {
+    others.abort();
+  }
+}
+
+/** A machine can run several meshes, so the gateway on the configured port may be another's. */
+async function requireSameMesh(
+  url: string,
+  send: Fetch,
+  config: ClientConfig,
+  token: string | undefined,
+): Promise<void> {
+  const response = await send(`${url}/cluster`, { signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) });
+  const cluster = (await response.json().catch(() => ({}))) as Partial<ClusterJson>;
+  // The command's own request fails in the same way.
+  if (!response.ok || cluster.meshId === (await meshIdOfNodes(config, token))) return;
+  throw new ExitError(`the gateway at ${url} belongs to another mesh; ${PORT_REMEDY}`);
+}
+
+async function meshIdOfNodes(config: ClientConfig, token: string | undefined): Promise<unknown> {
+  const { callOnce, methodNamed } = await import("./grpc-call.js");
+  const method = methodNamed("mesh.v1.ClusterService/GetCluster");
+  const channel = await channelOf(config, token);
+  const calls = (config.connection?.nodes ?? []).map((address) =>
+    callOnce({ address, channel }, method, { withoutCounts: true }, PROBE_TIMEOUT_MS),
+  );
+  try {
+    return Reflect.get(await Promise.any(calls), "meshId");
+  } catch (failure) {
+    const [error] = (failure as AggregateError).errors as unknown[];
+    throw new ExitError(`no node of the connection string responds: ${messageOf(error)}`);
+  }
+}

@@ -1,0 +1,40 @@
+// Lets a command call the mesh that a connection string names, instead of the one in the configuration.
+import type { Command } from "commander";
+import { CONNECTION_STRING_VARIABLE } from "../../contract/input/connection-string.js";
+import { parseHostPort } from "../../contract/input/host-port.js";
+import type { Config } from "../../platform/config/schema.js";
+import { optionsOfString, type StringOptions } from "../../sdk/client/connection-string.js";
+import { messageOf, usageError } from "../exit.js";
+
+/** A command's configuration. With `connection`, its addresses and credentials do not apply. */
+export type ClientConfig = Config & { readonly connection?: StringOptions | undefined };
+
+const FLAG = "--connection-string";
+/** The options with which a command names a mesh itself. */
+const LOCATION_OPTIONS = ["config", "url", "node", "nodes"];
+
+/** Adds the flag. It defaults to the variable, unless another flag names a mesh, which must not get its token. */
+export function withConnectionString<T extends Command>(command: T): T {
+  const help = `taskmesh:// URL with the nodes, token and CA (default: ${CONNECTION_STRING_VARIABLE})`;
+  return command.option(`${FLAG} <url>`, help).hook("preAction", () => {
+    const given = ["connectionString", ...LOCATION_OPTIONS];
+    if (given.some((name) => command.getOptionValue(name) !== undefined)) return;
+    const text = process.env[CONNECTION_STRING_VARIABLE]?.trim() || undefined;
+    command.setOptionValueWithSource("connectionString", text, "env");
+  });
+}
+
+/** @throws ExitError if the string is invalid */
+export function connectionOf(text: string): StringOptions {
+  const isVariable = text === process.env[CONNECTION_STRING_VARIABLE]?.trim();
+  try {
+    return optionsOfString(text, isVariable ? CONNECTION_STRING_VARIABLE : FLAG);
+  } catch (error) {
+    throw usageError(messageOf(error));
+  }
+}
+
+/** The string names no gateways, but every machine runs one next to its node. */
+export function gatewayHostsOf({ nodes }: StringOptions): readonly string[] {
+  return [...new Set(nodes.flatMap((node) => parseHostPort(node)?.host ?? []))];
+}
