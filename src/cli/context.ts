@@ -22,14 +22,13 @@ import { DURATION_RULE, isBareNumber, parseDurationMs } from "../contract/input/
 
 /** Options that every command has. */
 export interface CommonOptions {
-  /** Only on the commands that call a mesh. */
-  readonly connectionString?: string | undefined;
   readonly config?: string;
   readonly verbose?: boolean;
 }
 
 /** Options of the commands that talk to a gateway. */
 export interface ClientOptions extends CommonOptions {
+  readonly connectionString?: string | undefined;
   readonly url?: string;
   readonly token?: string;
   readonly json?: boolean;
@@ -79,7 +78,7 @@ export function clientCommand(name: string, description: string): CliCommand {
 
 /** Loads the configuration of a client command. Unknown TASKMESH_ variables are not errors here. */
 export function configOf(
-  options: CommonOptions,
+  options: CommonOptions & { readonly connectionString?: unknown },
   flags: readonly Override[] = [],
 ): LoadedConfig & { readonly config: ClientConfig } {
   const { config: file, connectionString: text } = options;

@@ -165,6 +165,6 @@ function printConnection({ application, hasToken }: Deployment): void {
     return;
   }
   section(`${application} has no valid token: it was revoked or has expired. To create one`, [
-    `(umask 077 && taskmesh tokens add application --role operate --connection-string > ${file})`,
+    `taskmesh tokens add application --role operate --connection-string --to ${file}`,
   ]);
 }

@@ -160,10 +160,11 @@ function withPreload(execArgv: readonly string[] | undefined): string[] {
 
 /** Returns options that survive JSON, and mean the same in another working directory and environment. */
 function portableOptions(options: BackendOptions): BackendOptions {
-  const { tls, token, ...location } = resolveConnection(options);
+  const connection = resolveConnection(options);
+  const { tls, token } = connection;
   return {
-    ...location,
-    timeoutMs: options.timeoutMs,
+    ...({ ...options, ...connection } as BackendOptions),
+    connectionString: undefined,
     token: typeof token === "object" ? { file: path.resolve(token.file) } : token,
     tls:
       typeof tls === "object" && !(tls instanceof Uint8Array)

@@ -68,7 +68,7 @@ describe("an application", () => {
     ["a key as text", () => ({ token, tls: { ...mesh.clientFiles, key: Buffer.from(pem.key) } })],
   ])("connects with %s", async (_title, credentialsOf) => {
     const client = await connect({ nodes: nodes(), ...credentialsOf() });
-    expect(await client.queues.list().next()).toHaveProperty("done");
+    await expect(client.queues.pause("mail")).resolves.toMatchObject({ name: "mail" });
     await client.close();
   });
 });
