@@ -224,7 +224,7 @@ def test_the_mesh_shows_each_outcome(site):
     eventually(lambda: [task.status for task in mesh.list(text=retried.id)] == statuses)
 
 
-@pytest.mark.parametrize("pool", ["prefork", "threads", "solo", "gevent"])
+@pytest.mark.parametrize("pool", ["prefork", "threads", "solo", "gevent", "eventlet"])
 def test_a_warm_shutdown_finishes_running_tasks_and_returns_the_others(site, pool):
     worker = site.worker(f"--pool={pool}", "-c1", "--without-mingle")
     assert outcome_of(site.send("add", 1, "")) == ("shop.add", "dead", "TypeError")

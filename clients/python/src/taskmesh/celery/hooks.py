@@ -215,7 +215,7 @@ def _observed(base: Any) -> type:
         def on_success(self, failed__retval__runtime: Any, **kwargs: Any) -> Any:
             has_failed, result, runtime = failed__retval__runtime
             with self.message.awaiting_outcome():
-                # The gevent pool reports a killed task as a success without a run time.
+                # A green pool reports a killed task as a success without a run time.
                 if not has_failed and not (self._is_interrupted and runtime is None):
                     text = None if result is None else str(result)[:MAX_RESULT_CHARACTERS]
                     text = text and text.encode(errors="replace").decode()

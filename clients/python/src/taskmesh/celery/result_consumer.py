@@ -21,8 +21,8 @@ from celery.states import READY_STATES
 
 from ..client.store import Store, Subscription
 from ..errors import UnavailableError
-from ..transport.background import uses_gevent
 from ..transport.forks import PerProcess
+from ..transport.green_threads import Alarm
 
 if TYPE_CHECKING:
     from .backend import Backend
@@ -197,20 +197,6 @@ class Inbox:
         for reference in self._alarms.copy():
             if alarm := reference():
                 alarm.ring()
-
-
-class Alarm:
-    """An event that the connection's thread can set, also under gevent."""
-
-    def __init__(self) -> None:
-        self.event: Any = threading.Event()
-        self.ring = self.event.set
-        if uses_gevent():
-            from gevent import get_hub
-            from gevent.event import Event
-
-            self.event = Event()
-            self.ring = functools.partial(get_hub().loop.run_callback_threadsafe, self.event.set)
 
 
 class Feed:

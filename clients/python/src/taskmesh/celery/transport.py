@@ -40,7 +40,7 @@ from ..gen.transaction_pb2 import (
     VariableRef,
 )
 from ..steps.current_task import current_task
-from ..transport.background import wait_for
+from ..transport.green_threads import wait_for
 from ..validation import CONTROL_CHARACTER, DEFAULT_DATA_LIMIT_BYTES, MAX_TYPE_LENGTH, NAME
 from ..worker import MAX_LEASE_SECONDS, MIN_LEASE_SECONDS
 from ..worker.attempt import now_ms

@@ -7,32 +7,54 @@ application's loop does not delay the lease.
 from __future__ import annotations
 
 import asyncio
+import logging
 import sys
 import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
 from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
+from functools import partial
 from typing import Any, TypeVar
+from weakref import WeakSet
+
+from .green_threads import (
+    forward_logs,
+    is_green,
+    post_to_caller,
+    start_native_thread,
+    uses_eventlet,
+    uses_gevent,
+    wait_for,
+)
 
 T = TypeVar("T")
+
+_loops: WeakSet[asyncio.AbstractEventLoop] = WeakSet()
+
+# At the debug level, hpack logs the headers of each call, which include the token.
+for _name in ("hpack.hpack", "hpack.table"):
+    logging.getLogger(_name).addFilter(lambda _: asyncio._get_running_loop() not in _loops)
 
 
 class BackgroundLoop:
     def __init__(self) -> None:
         created: Future[asyncio.AbstractEventLoop] = Future()
-        self._closed: Future[None] = Future()
+        self._on_closed: Callable[[], object] = lambda: None
+        post = post_to_caller()
 
         def serve() -> None:
-            # gevent binds the loop's selector to the thread that creates it.
+            if uses_eventlet():
+                forward_logs(post)
+            # A green selector belongs to the thread that creates it.
             try:
                 loop = asyncio.new_event_loop()
             except Exception as error:
-                created.set_exception(error)
+                post(created.set_exception, error)
                 return
-            created.set_result(loop)
+            post(created.set_result, loop)
             loop.run_forever()
             loop.close()
-            self._closed.set_result(None)
+            self._on_closed()
 
         if uses_gevent():
             from gevent import get_hub
@@ -40,11 +62,13 @@ class BackgroundLoop:
             # The first hub imports modules, and waiting for a patched import lock needs a hub.
             # Two threads that created theirs together could deadlock.
             get_hub()
+        if is_green():
             # In a greenlet, the loop would appear to be running in every other greenlet too.
-            unpatched("_thread", "start_new_thread")(serve, ())
+            start_native_thread(serve)
         else:
             threading.Thread(target=serve, name="taskmesh", daemon=True).start()
         self.loop = wait_for(created)
+        _loops.add(self.loop)
 
     def close(self, release: Callable[[], object]) -> None:
         """Cancels all work, calls `release` in the loop and stops the thread."""
@@ -60,11 +84,15 @@ class BackgroundLoop:
         self._close_loop()
 
     def _close_loop(self) -> None:
+        closed: Future[None] = Future()
+        self._on_closed = partial(post_to_caller(), closed.set_result, None)
         self.loop.call_soon_threadsafe(self.loop.stop)
-        wait_for(self._closed)
+        wait_for(closed)
 
     def start(self, work: Coroutine[Any, Any, T]) -> Future[T]:
         self._begin_call()
+        if uses_eventlet():
+            return start_from_hub(self.loop, work)
         return asyncio.run_coroutine_threadsafe(work, self.loop)
 
     def _begin_call(self) -> None:
@@ -72,7 +100,7 @@ class BackgroundLoop:
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Blocks until the work is done. Ctrl+C cancels it."""
-        if not uses_gevent():
+        if not is_green():
             self._begin_call()
             return run_from_thread(self.loop, work)
         future = self.start(work)
@@ -95,6 +123,7 @@ class OnDemandLoop(BackgroundLoop):
 
     def __init__(self) -> None:
         self.loop = asyncio.new_event_loop()
+        _loops.add(self.loop)
         self._lock = threading.Lock()
         self._thread: threading.Thread | None = None
         self._calls = 0
@@ -167,9 +196,40 @@ def run_from_thread(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T
     return task.result()
 
 
+def start_from_hub(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T]) -> Future[T]:
+    """Like `run_coroutine_threadsafe`, but only the caller's eventlet hub touches the future."""
+    future: Future[T] = Future()
+    task: asyncio.Task[T] | None = None
+    post = post_to_caller()
+
+    def start() -> None:
+        nonlocal task
+        task = loop.create_task(work)
+        task.add_done_callback(partial(post, settle))
+
+    def settle(finished: asyncio.Task[T]) -> None:
+        if finished.cancelled():
+            future.cancel()
+        error = None if finished.cancelled() else finished.exception()
+        if not future.set_running_or_notify_cancel():
+            return
+        if error is None:
+            future.set_result(finished.result())
+        else:
+            future.set_exception(error)
+
+    def cancel(_: object) -> None:
+        if future.cancelled() and not loop.is_closed():
+            loop.call_soon_threadsafe(lambda: task and task.cancel())
+
+    future.add_done_callback(cancel)
+    loop.call_soon_threadsafe(start)
+    return future
+
+
 def create_loop() -> BackgroundLoop:
-    # Under gevent, a loop cannot move to another thread.
-    return OnDemandLoop() if is_uwsgi_parent() and not uses_gevent() else BackgroundLoop()
+    # With a green selector, a loop cannot move to another thread.
+    return OnDemandLoop() if is_uwsgi_parent() and not is_green() else BackgroundLoop()
 
 
 def is_uwsgi_parent() -> bool:
@@ -200,27 +260,3 @@ class Mailbox:
         for _ in range(len(self._calls)):
             callback, argument = self._calls.popleft()
             self._loop.call_soon(callback, argument)
-
-
-def uses_gevent() -> bool:
-    monkey = sys.modules.get("gevent.monkey")
-    return monkey is not None and bool(monkey.is_anything_patched())
-
-
-def unpatched(module: str, name: str) -> Any:
-    """Requires `uses_gevent`."""
-    return sys.modules["gevent.monkey"].get_original(module, name)
-
-
-def wait_for(future: Future[T]) -> T:
-    """Blocks the calling thread or, under gevent, only the calling greenlet."""
-    if uses_gevent():
-        from gevent import get_hub
-        from gevent.event import Event
-
-        hub, done = get_hub(), Event()
-        future.add_done_callback(lambda _: hub.loop.run_callback_threadsafe(done.set))
-        # Without a timer, an otherwise idle hub would report a deadlock.
-        while not done.wait(timeout=60):
-            pass
-    return future.result()

@@ -12,13 +12,12 @@ import math
 import socket
 import time
 from _socket import getaddrinfo as native_getaddrinfo
-from _thread import start_new_thread
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from .background import unpatched, uses_gevent
 from .forks import PerProcess
+from .green_threads import is_green, start_native_thread
 
 #: A working resolver responds within this time, so a name that has moved is followed immediately.
 FRESH_RESULT_SECONDS = 0.1
@@ -116,7 +115,7 @@ def _look_up(target: Target) -> Lookup:
             new.finish()
 
     try:
-        (unpatched("_thread", "start_new_thread") if uses_gevent() else start_new_thread)(run, ())
+        start_native_thread(run)
     except RuntimeError:
         # Threads cannot start once the main thread has finished, as in an atexit handler.
         run()
@@ -125,7 +124,7 @@ def _look_up(target: Target) -> Lookup:
 
 def _getaddrinfo(target: Target) -> Addresses:
     host, port = target
-    if not uses_gevent():
+    if not is_green():
         return list(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
     name = encodings.idna.Codec().encode(host)[0]
     return list(native_getaddrinfo(name, port, 0, socket.SOCK_STREAM))

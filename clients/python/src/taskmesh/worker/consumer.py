@@ -112,7 +112,8 @@ class Consumer:
                     lambda: worker.unsettled.issuperset(worker._attempts.values()), seconds
                 )
             else:
-                await asyncio.wait([asyncio.wrap_future(self._served)], timeout=seconds)
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(worker.has_closed.wait(), seconds)
 
         self._background.run(wait())
 
@@ -226,6 +227,7 @@ class _Relay(Worker):
         self._connection = app.connection
         self._reporter.has_progress_and_logs = False
         self.unsettled: set[Attempt] = set()
+        self.has_closed = asyncio.Event()
         self._resuming = asyncio.Semaphore(MAX_CONCURRENT_RESUMES)
         #: The unfinished attempts that were passed to `record_final_soon`.
         self._acknowledged: set[Attempt] = set()
@@ -243,6 +245,8 @@ class _Relay(Worker):
             await self._serve()
         except Exception as error:
             on_error(error)
+        finally:
+            self.has_closed.set()
 
     def spawn(self, work: Coroutine[Any, Any, object]) -> None:
         call = asyncio.create_task(work)
