@@ -22,7 +22,8 @@ from kombu.exceptions import EncodeError
 from taskmesh import RefusedError, Store, Tls, UnavailableError
 from taskmesh.celery import backend as backend_module
 from taskmesh.celery import result_consumer
-from taskmesh.celery.connection import _tls_of, client_for, settings_of
+from taskmesh.celery.connection import client_for, settings_of
+from taskmesh.transport.target import target_of
 
 URL = ";".join(f"taskmesh://{node}" for node in os.environ["TASKMESH_NODES"].split(","))
 TIMEOUT = 60
@@ -254,9 +255,9 @@ def test_a_token_needs_only_the_backends_queue() -> None:
 def test_urls_and_options_merge() -> None:
     url = "taskmesh://:s%2Fcret@a;taskmesh://[::1]:2//?tls=certs&tls_key=k"
     settings = settings_of(url, {"nodes": ["c:3"], "token": "other"})
-    assert (settings["nodes"], settings["token"]) == (("[::1]:2", "a:50051", "c:3"), "s/cret")
+    assert (settings["nodes"], settings["token"]) == (["[::1]:2", "a:50051", "c:3"], "s/cret")
     files = Tls.of("certs")
-    assert _tls_of(settings) == Tls(files.ca, files.certificate, "k")
+    assert target_of(settings).tls == Tls(files.ca, files.certificate, "k")
     backend = pickle.loads(pickle.dumps(backend_module.Backend(app=new_app(), url=url)))
     assert backend.as_uri() == url.replace("s%2Fcret", "**")
 
@@ -270,7 +271,8 @@ def test_urls_and_options_merge() -> None:
         ("a?tsl=certs", "tsl"),
         ("a?timeout=soon", "timeout"),
         ("a?insecure=maybe", "insecure"),
-        ("a?tls_ca=ca.crt", "tls_certificate"),
+        ("a?tls_ca=ca.crt&tls_key=k", "tls"),
+        ("a?tls_certificate=c&tls_key=k", "tls_ca"),
     ],
 )
 def test_an_invalid_url_names_the_field(rest: str, field: str) -> None:

@@ -1,4 +1,4 @@
-"""The package alongside the Node.js package, and behind a proxy."""
+"""The package's variables, and its use alongside the Node.js package and behind a proxy."""
 
 import shutil
 import signal
@@ -10,8 +10,10 @@ from pathlib import Path
 import pytest
 from conftest import HERE, WorkerProcess, eventually
 from handlers import hold
+from test_tls import issue
 
-from taskmesh import App
+from taskmesh import App, UnavailableError
+from taskmesh.transport.target import target_of
 
 SCRIPTS = Path(sys.executable).parent
 
@@ -78,3 +80,30 @@ def test_a_later_signal_terminates_a_stopping_worker(tmp_path: Path) -> None:
 
         assert eventually("the worker exits", terminate) == -signal.SIGTERM
     handle.cancel()
+
+
+@pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl is missing")
+def test_a_client_with_tls_is_told_that_the_mesh_has_none(tmp_path: Path) -> None:
+    issue(tmp_path, "ca", None, "basicConstraints=CA:true")
+    app = App(App().nodes, tls=tmp_path, timeout=1)
+
+    def is_explained() -> bool:
+        with pytest.raises(UnavailableError) as raised:
+            app.submit("process")
+        return "does not use TLS" in str(raised.value)
+
+    eventually("the error names TLS", is_explained)
+
+
+def test_a_connection_string_has_several_nodes_and_a_default_port() -> None:
+    app = App(connection_string="taskmesh://[::1]?nodes=%5B::2%5D:7,b,c:8&timeout=3")
+
+    assert (app.nodes, app.timeout) == (("[::1]:50051", "[::2]:7", "b:50051", "c:8"), 3)
+
+
+def test_a_variable_allows_a_token_without_tls(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TASKMESH_TLS_INSECURE", "true")
+
+    assert target_of({}).insecure
+    assert not target_of({"insecure": False}).insecure
+    assert not target_of({"nodes": ["a:1"]}).insecure

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
+from .redaction import redact
 from .task_info import Duration, TaskInfo, seconds_of
 
 PROXY_LIMIT_HINT = (
@@ -189,7 +190,7 @@ def warn_once(message: str) -> None:
 
 
 def invalid(field: str, rule: str) -> RefusedError:
-    return RefusedError("invalid_field", f"{field} {rule}", field=field)
+    return RefusedError("invalid_field", redact(f"{field} {rule}"), field=field)
 
 
 @contextmanager
@@ -198,7 +199,9 @@ def converting(field: str, value: object, expected: str) -> Iterator[None]:
     try:
         yield
     except (AttributeError, OverflowError, TypeError, ValueError) as error:
-        raise invalid(field, f"cannot be {value!r:.200}; use {expected}") from error
+        shown = redact(repr(value))
+        cause = error if shown == repr(value) else None
+        raise invalid(field, f"cannot be {shown:.200}; use {expected}") from cause
 
 
 def require_readable(message: Any, subject: str) -> None:

@@ -21,7 +21,8 @@ from kombu.utils.functional import retry_over_time
 from ..client.store import Store
 from ..errors import UnavailableError
 from ..gen import transaction_pb2 as pb
-from .connection import client_for, settings_of, without_token
+from ..redaction import redact_url
+from .connection import client_for, settings_of
 from .result_consumer import ResultConsumer, notice_of
 
 T = TypeVar("T")
@@ -67,7 +68,7 @@ class Backend(BaseKeyValueStoreBackend, AsyncBackendMixin):
 
     def as_uri(self, include_password: bool = False) -> str:
         url = self.url or "taskmesh://"
-        return url if include_password else without_token(url)
+        return url if include_password else redact_url(url)
 
     def exception_safe_to_retry(self, exc: Exception) -> bool:
         return isinstance(exc, UnavailableError)

@@ -28,7 +28,7 @@ from ..client.search import Selection
 from ..client.store import Store
 from ..errors import RefusedError, TaskmeshError, UnavailableError, converting, invalid, warn_once
 from ..gen.query_pb2 import Query, TaskRange
-from ..gen.task_pb2 import ATTEMPT_OUTCOME_CANCELLED, ATTEMPT_OUTCOME_FAILED
+from ..gen.task_pb2 import ATTEMPT_OUTCOME_CANCELLED, ATTEMPT_OUTCOME_FAILED, Task
 from ..gen.task_service_pb2 import SubmitTaskRequest
 from ..gen.transaction_pb2 import (
     Change,
@@ -39,14 +39,16 @@ from ..gen.transaction_pb2 import (
     Transaction,
     VariableRef,
 )
+from ..redaction import redact_url
 from ..steps.current_task import current_task
+from ..transport.connection_string import DEFAULT_PORT, SCHEME
 from ..transport.green_threads import wait_for
 from ..validation import CONTROL_CHARACTER, DEFAULT_DATA_LIMIT_BYTES, MAX_TYPE_LENGTH, NAME
 from ..worker import MAX_LEASE_SECONDS, MIN_LEASE_SECONDS
 from ..worker.attempt import now_ms
 from ..worker.consumer import Consumer, HeldTask
 from ..worker.runners import MAX_CONCURRENCY
-from .connection import DEFAULT_PORT, client_for, settings_of, without_token
+from .connection import client_for, settings_of
 from .decoding import Decoding
 from .exchanges import FANOUT, Binding, Exchanges, exchanges_of
 from .large_messages import PARTS, PARTS_LABEL, download, upload
@@ -179,9 +181,17 @@ class Channel(virtual.Channel):
         self._inherited.add(bare)
         return [bare, name]
 
-    def _is_foreign(self, task: HeldTask) -> bool:
+    def _is_foreign(self, task: HeldTask | Task) -> bool:
         is_bare = task.queue in self._inherited or task.queue in self._shared
         return is_bare and f'"{UNPREFIXED}":' in task.data
+
+    @property
+    def _labels(self) -> list[str]:
+        return [LABEL, PARTS_LABEL, self._transport.prefix_label]
+
+    def would_take(self, task: Task) -> bool:
+        """Whether a task of one of the `_sources_of` a queue is for this application's workers."""
+        return set(task.requires).issubset(self._labels) and not self._is_foreign(task)
 
     def _may_use(self, name: str) -> bool:
         if (key := (self._app, name)) not in _permissions:
@@ -301,6 +311,12 @@ class Channel(virtual.Channel):
     def basic_publish(self, message: Any, exchange: str, routing_key: str, **kwargs: Any) -> None:
         try:
             self._route(message, exchange, routing_key)
+        finally:
+            self._publish_store = None
+
+    def _put(self, queue: str, message: Any, **kwargs: Any) -> None:
+        try:
+            self._submit([queue], message)
         finally:
             self._publish_store = None
 
@@ -572,7 +588,7 @@ class Channel(virtual.Channel):
             receive,
             limit=limit,
             name=_readable(celery_worker.name),
-            labels=[LABEL, PARTS_LABEL, self._transport.prefix_label],
+            labels=self._labels,
             records_starts=True,
             types=celery_worker.types,
             lease=self._transport.lease,
@@ -637,7 +653,7 @@ class Transport(virtual.Transport):
         self.app = client_for(settings)
         # The client fails over between nodes. kombu would fail on a URL with options.
         client.cycle = None
-        if client.ssl and not any(name.startswith("tls") for name in settings):
+        if client.ssl and not self.app.channels.has_tls:
             raise invalid("broker_use_ssl", "is not supported: set the transport option tls")
         control_queue = mesh_name(str(settings.get("control_queue", "celery")))
         self.key_prefix: str = bytes_to_str(settings.get("global_keyprefix") or "")
@@ -647,7 +663,7 @@ class Transport(virtual.Transport):
         self.foreign_queues: set[str] = set()
         self.exchanges = exchanges_of(self.app, control_queue, self.key_prefix)
         self.publish_seconds = (
-            self.app.connection.timeout if settings.get("timeout") else PUBLISH_SECONDS
+            PUBLISH_SECONDS if self.app._has_default_timeout else self.app.timeout
         )
         # kombu would retry the first connection of a publisher for 6 s, whatever its retry policy.
         if not celery_worker.pid and "connect_retries_timeout" not in settings:
@@ -676,7 +692,7 @@ class Transport(virtual.Transport):
         return version("taskmesh")
 
     def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> str:
-        return uri if include_password else without_token(uri)
+        return uri if include_password else redact_url(uri or SCHEME)
 
     def require_listener(self) -> None:
         """Fails if every node refuses connections. A worker waits for them to restart instead."""

@@ -25,6 +25,7 @@ from pathlib import Path
 from types import GenericAlias
 from typing import Any, Generic, Literal, ParamSpec, TypeVar, Unpack, cast, overload
 
+from ..django_debug import protect_error_reports
 from ..errors import NonRetryableError, converting, invalid
 from ..gen.task_service_pb2 import WatchTasksRequest
 from ..listing import Listing
@@ -37,6 +38,7 @@ from ..task_info import Backoff, Duration, Key, Status, TaskInfo, WaitReason, se
 from ..transport.channel import Channels
 from ..transport.connection import Connection
 from ..transport.forks import PerProcess
+from ..transport.target import Target, target_of_arguments
 from ..transport.tls import Tls
 from ..values import MismatchError, annotation_of, json_of, native_json, restore
 from .handle import Handle
@@ -59,13 +61,6 @@ ClientMiddleware = Callable[[Submission], Iterator[None]]
 ErrorTypes = type[BaseException] | Sequence[type[BaseException]]
 
 
-def nodes_from_environment() -> list[str]:
-    """The addresses in `TASKMESH_NODES`. A plain number there is the node count of `taskmesh up`."""
-    text = os.environ.get("TASKMESH_NODES", "").strip()
-    addresses = [] if text.isdigit() else text.replace(",", " ").split()
-    return addresses or ["localhost:50051"]
-
-
 DEFAULT_TIMEOUT_SECONDS = 10.0
 #: The name of the task that runs every type that has no task of its own.
 FALLBACK = "*"
@@ -77,12 +72,15 @@ class App:
     """A connection to a mesh and a registry of tasks.
 
     :param nodes: gRPC addresses (host:port) of one or more nodes; the rest are discovered.
-        Default: the comma-separated `TASKMESH_NODES`, or localhost:50051
+        Default: `TASKMESH_CONNECTION_STRING`, the comma-separated `TASKMESH_NODES`, or
+        localhost:50051
+    :param connection_string: the nodes, token and CA in one value, as `taskmesh init` writes it.
+        The other arguments override its parts
     :param token: the access token, if the mesh requires one. Default: `TASKMESH_TOKEN`
     :param insecure: allow sending the token to other machines without TLS
     :param timeout: time limit for each call, in seconds; `Handle.result` has its own. The default
         is 10, not counting the time in which large values are in transit
-    :param tls: the directory created by `taskmesh certs`, or a `Tls` with the file paths
+    :param tls: the directory created by `taskmesh certs`, the CA as PEM text, or a `Tls`
 
     It connects on first use, and again in each forked child.
     """
@@ -91,12 +89,16 @@ class App:
         self,
         nodes: str | Sequence[str] = (),
         *,
+        connection_string: str | None = None,
         token: str | None = None,
-        insecure: bool = False,
+        insecure: bool | None = None,
         timeout: Duration | None = None,
         tls: Tls | str | Path | None = None,
     ) -> None:
-        self._configure(nodes, token, insecure, timeout, tls)
+        protect_error_reports()
+        self._configure(
+            target_of_arguments(nodes, connection_string, token, insecure, timeout, tls)
+        )
         self.tasks: dict[str, Task[..., Any]] = {}
         self._worker_chain: Chain[CurrentTask] = Chain()
         self._client_chain: Chain[Submission] = Chain()
@@ -110,23 +112,13 @@ class App:
         self._test_nodes: tuple[str, ...] = ()
         self._test_connections: dict[tuple[str, ...], PerProcess[Connection]] = {}
 
-    def _configure(
-        self,
-        nodes: str | Sequence[str],
-        token: str | None,
-        insecure: bool,
-        timeout: Duration | None,
-        tls: Tls | str | Path | None,
-    ) -> None:
-        if not nodes:
-            nodes = nodes_from_environment()
-        if isinstance(nodes, str) and not nodes.startswith(("ipv4:", "ipv6:", "unix")):
-            nodes = nodes.replace(",", " ").split()
-        self.nodes = (nodes,) if isinstance(nodes, str) else tuple(nodes)
-        token = token or os.environ.get("TASKMESH_TOKEN") or None
-        self.channels = Channels(None if tls is None else Tls.of(tls), token, insecure)
-        self.timeout = DEFAULT_TIMEOUT_SECONDS if timeout is None else seconds_of(timeout)
-        self._has_default_timeout = timeout is None
+    def _configure(self, target: Target) -> None:
+        self.nodes = target.nodes
+        self.channels = Channels(target.tls, target.token, target.insecure)
+        self._has_default_timeout = target.timeout is None
+        self.timeout = (
+            DEFAULT_TIMEOUT_SECONDS if self._has_default_timeout else seconds_of(target.timeout)
+        )
 
     @overload
     def task(self, function: Callable[P, R], /) -> Task[P, R]: ...

@@ -10,6 +10,7 @@ from django.conf import settings
 from django.core import checks
 from django.core.signals import setting_changed
 
+from ..errors import RefusedError
 from .conf import setting_problems
 from .registry import app
 from .schedules import declared_schedules
@@ -34,6 +35,11 @@ def _reload_settings(setting: str, **_: Any) -> None:
 
 def check_settings(**_: Any) -> list[Any]:
     messages = [checks.Error(problem, id="taskmesh.E001") for problem in setting_problems()]
+    if not messages:
+        try:
+            app.config.target()
+        except RefusedError as error:
+            messages.append(checks.Error(str(error), id="taskmesh.E001"))
     if not messages and app.config.schedules:
         app.autodiscover()
         messages += [checks.Error(one, id="taskmesh.E002") for one in declared_schedules()[1]]

@@ -6,7 +6,7 @@ import difflib
 import os
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import timedelta
 from pathlib import Path
 from typing import Any, Literal
@@ -15,6 +15,7 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 
 from ..task_info import Duration, seconds_of
+from ..transport.target import Target, target_of_arguments
 from ..transport.tls import Tls
 
 Mode = Literal["mesh", "eager", "capture"]
@@ -24,11 +25,12 @@ Mode = Literal["mesh", "eager", "capture"]
 class Config:
     """The keys of TASKMESH, in lower case."""
 
-    nodes: str | Sequence[str] = ()
-    token: str | None = None
-    insecure: bool = False
+    nodes: str | Sequence[str] = field(default=(), repr=False)
+    connection_string: str | None = field(default=None, repr=False)
+    token: str | None = field(default=None, repr=False)
+    insecure: bool | None = None
     timeout: Duration | None = None
-    tls: Tls | str | Path | None = None
+    tls: Tls | str | Path | None = field(default=None, repr=False)
     mode: Mode = "mesh"
     test_mode: Mode = "capture"
     eager_propagates: bool = True
@@ -37,6 +39,12 @@ class Config:
     imports: Sequence[str] = ()
     schedules: Mapping[str, Any] | None = None
     schedule_owner: str | None = None
+
+    def target(self) -> Target:
+        """:raises RefusedError: for an invalid connection string"""
+        return target_of_arguments(
+            self.nodes, self.connection_string, self.token, self.insecure, self.timeout, self.tls
+        )
 
 
 def is_strings(value: Any) -> bool:
@@ -68,10 +76,14 @@ RULES: dict[str, Rule] = {
         lambda value: isinstance(value, str) or is_strings(value),
         'an address such as "localhost:50051", or a list of them',
     ),
+    "CONNECTION_STRING": STRING,
     "TOKEN": STRING,
     "INSECURE": BOOLEAN,
     "TIMEOUT": (is_duration, "a positive number of seconds, or a timedelta"),
-    "TLS": (lambda value: isinstance(value, Tls | str | Path), "a directory or a taskmesh.Tls"),
+    "TLS": (
+        lambda value: isinstance(value, Tls | str | Path),
+        "a directory, PEM text or a taskmesh.Tls",
+    ),
     "MODE": MODE,
     "TEST_MODE": MODE,
     "EAGER_PROPAGATES": BOOLEAN,

@@ -27,6 +27,7 @@ from ..local_mesh import LocalMesh
 from ..task_info import Duration, TaskInfo
 from ..transport.connection import Connection
 from ..transport.forks import PerProcess
+from ..transport.target import nodes_from_environment
 from ..validation import MAX_TYPE_LENGTH, TASK_ID
 from . import databases
 from .conf import Config, Mode, is_testing, read_config
@@ -59,7 +60,8 @@ class DjangoApp(App):
     """An App that follows the TASKMESH setting and the caller's transactions."""
 
     def __init__(self) -> None:
-        super().__init__()
+        # The settings decide whether the other variables apply, and cannot be read yet.
+        super().__init__(nodes_from_environment())
         self._config: Config | None = None
         #: Test helpers replace `_connection`, and take precedence over the settings.
         self._default_connection = self._connection
@@ -89,7 +91,7 @@ class DjangoApp(App):
     def _connect_in(self, mode: Mode, config: Config) -> Connection:
         if mode != "mesh":
             return LocalMesh(self, is_eager=mode == "eager", propagate=config.eager_propagates)
-        self._configure(config.nodes, config.token, config.insecure, config.timeout, config.tls)
+        self._configure(config.target())
         return self._connect()
 
     def _reload_settings(self) -> None:

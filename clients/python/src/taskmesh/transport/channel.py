@@ -11,6 +11,7 @@ import ipaddress
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from http import HTTPStatus
 from typing import Any
 from weakref import WeakSet
@@ -26,7 +27,10 @@ from h2.exceptions import H2Error
 
 from ..errors import RefusedError, invalid
 from ..gen.task_service_pb2 import Problem
+from .access_token import Authorization, Token
 from .dial import host_and_port, open_socket, with_redial
+from .forks import PerProcess
+from .handshakes import Handshakes
 from .http2 import Http2Protocol
 from .tls import Tls, TlsLoader
 from .transfer_clock import SLOW_LINK_BYTES_PER_SECOND, TransferClock
@@ -77,7 +81,8 @@ class Channel(client.Channel):
         self,
         address: str,
         tls: TlsLoader | None,
-        token: str | None,
+        authorization: Authorization | None,
+        handshakes: Handshakes,
         ping_after: float | None,
         clock: TransferClock,
         window_bytes: int,
@@ -94,7 +99,7 @@ class Channel(client.Channel):
         host, port = host_and_port(address)
         self._tls_loader = tls
         self._tls = tls.load() if tls else None
-        self._headers = {} if token is None else {"authorization": f"Bearer {token}"}
+        self._authorization, self._handshakes = authorization, handshakes
         self._connecting: asyncio.Task[bool] | None = None
         name = self._verified_name or host
         # grpclib builds the :authority header from this, without adding IPv6 brackets.
@@ -151,7 +156,7 @@ class Channel(client.Channel):
             cardinality,
             GetMessageClass(method.input_type),
             GetMessageClass(method.output_type),
-            metadata=self._headers,
+            metadata=self._authorization.headers() if self._authorization else {},
         )
         try:
             async with stream:
@@ -261,7 +266,16 @@ class Channel(client.Channel):
         return True
 
     def _protocol_factory(self) -> Http2Protocol:
-        return Http2Protocol(self._config, self._h2_config, self.clock, self._ping_after)
+        # A reference to the channel would keep it from being dropped.
+        address, handshakes, has_tls = self._address, self._handshakes, self._tls is not None
+        return Http2Protocol(
+            self._config,
+            self._h2_config,
+            self.clock,
+            self._ping_after,
+            on_accepted=partial(handshakes.record_success, address),
+            on_rejected=partial(handshakes.record_rejection, address, has_tls),
+        )
 
     @property
     def _verified_name(self) -> str | None:
@@ -282,8 +296,12 @@ class Channel(client.Channel):
         if self._tls_loader is not None:
             with suppress(RefusedError):
                 self._tls = self._tls_loader.load(self._tls)
-        async with asyncio.timeout(CONNECT_SECONDS):
-            protocol = await with_redial(self._attempt_connection, Http2Protocol.abort)
+        try:
+            async with asyncio.timeout(CONNECT_SECONDS):
+                protocol = await with_redial(self._attempt_connection, Http2Protocol.abort)
+        except OSError as error:
+            self._handshakes.record_failure(self._address, error)
+            raise
         # A dying node or a proxy can accept a connection and then reset it. grpclib would raise
         # AttributeError for a call on it.
         if protocol.connection.is_closing():
@@ -322,10 +340,20 @@ class Channels:
     """
 
     def __init__(
-        self, tls: Tls | None = None, token: str | None = None, insecure: bool = False
+        self, tls: Tls | None = None, token: Token | None = None, insecure: bool = False
     ) -> None:
         self._tls = TlsLoader(tls) if tls else None
         self._token, self._insecure = token, insecure
+        self._authorization: Authorization | None = None
+        self._handshakes = PerProcess(Handshakes)
+
+    @property
+    def has_tls(self) -> bool:
+        return self._tls is not None
+
+    @property
+    def handshakes(self) -> Handshakes:
+        return self._handshakes.get()
 
     def open(
         self,
@@ -344,11 +372,21 @@ class Channels:
         if self._token is not None and not is_protected:
             message = (
                 f"is not sent to {address} without TLS, because it could be intercepted: "
-                "pass tls, or insecure=True to allow it"
+                "use the mesh's connection string, or pass tls, or insecure=True to allow it"
             )
             raise invalid("token", message)
+        if self._token is not None and self._authorization is None:
+            self._authorization = Authorization(self._token)
         clock = clock or TransferClock()
-        return Channel(address, self._tls, self._token, ping_after, clock, window_bytes)
+        return Channel(
+            address,
+            self._tls,
+            self._authorization,
+            self.handshakes,
+            ping_after,
+            clock,
+            window_bytes,
+        )
 
 
 def is_loopback(address: str) -> bool:

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 from urllib.parse import SplitResult, unquote, urlsplit
 
 from ..errors import RefusedError, invalid
+from ..redaction import redact
 from .forks import close_on_fork
 from .host_addresses import addresses_of
 
@@ -33,6 +34,10 @@ def seeds_of(nodes: Sequence[str]) -> list[str]:
     """Expands gRPC address lists and skips malformed addresses, unless all are malformed."""
     seeds, errors = [], []
     for node in nodes:
+        # Addresses appear in errors and logs, and are sent to DNS.
+        if node.startswith("taskmesh://") or redact(node) != node:
+            remedy = "pass a connection string as connection_string or TASKMESH_CONNECTION_STRING"
+            raise invalid("nodes", f"must be host:port addresses, without a token: {remedy}")
         for address in node.split(",") if node.startswith(("ipv4:", "ipv6:")) else [node]:
             try:
                 host_and_port(address)

@@ -32,6 +32,8 @@ MAX_FRAME_BYTES = 16_384
 MAX_FRAME_SECONDS = 1.0
 #: A gRPC message starts with a flag and its length.
 PREFIX_BYTES = 5
+#: How a TLS server begins its response to a client without TLS.
+TLS_ALERT = b"\x15\x03"
 
 
 class Http2Protocol(H2Protocol):
@@ -39,6 +41,8 @@ class Http2Protocol(H2Protocol):
 
     :param ping_after: the seconds of silence after which the peer is pinged. None turns off pings
         and upload acknowledgements.
+    :param on_accepted: called when the peer begins to speak HTTP/2
+    :param on_rejected: called with the error, if any, when the peer disconnects before that
     """
 
     processor: Processor
@@ -49,8 +53,12 @@ class Http2Protocol(H2Protocol):
         h2_config: H2Configuration,
         clock: TransferClock,
         ping_after: float | None,
+        on_accepted: Callable[[], None],
+        on_rejected: Callable[[BaseException | None], None],
     ) -> None:
         super().__init__(Handler(), config, h2_config)
+        self._on_accepted, self._on_rejected = on_accepted, on_rejected
+        self._is_accepted = False
         self._clock, self._ping_after = clock, ping_after
         self._silent_ticks = 0
         #: The value of `_silent_ticks` when the unanswered ping was sent.
@@ -71,12 +79,21 @@ class Http2Protocol(H2Protocol):
             self._schedule_tick(self._ping_after)
 
     def data_received(self, data: bytes) -> None:
+        if not self._is_accepted and not data.startswith(TLS_ALERT):
+            self._is_accepted = True
+            self._on_accepted()
         self._silent_ticks, self._pinged_at = 0, None
         self._streams_at_last_receive = self.connection.streams_started
         if not self.connection.is_closing():
             super().data_received(data)
 
+    def eof_received(self) -> None:
+        if not self._is_accepted:
+            self._on_rejected(None)
+
     def connection_lost(self, exc: BaseException | None) -> None:
+        if exc is not None and not self._is_accepted:
+            self._on_rejected(exc)
         if self._ticker is not None:
             self._ticker.cancel()
         self.processor.close(

@@ -175,6 +175,9 @@ class Mesh:
             if self._clock.now() + backoff >= deadline:
                 if may_be_applied:
                     raise outcome_unknown()
+                problem = self._channels.handshakes.problem_of(self._nodes)
+                if problem is not None and error.code == "no_node":
+                    error = no_node(problem)
                 raise not_accepted(error) if is_write else error
             await asyncio.sleep(backoff * random.uniform(1, 2))
             backoff = min(2 * backoff, MAX_BACKOFF_SECONDS)

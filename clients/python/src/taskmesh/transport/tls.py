@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import base64
-import binascii
 import logging
+import os
 import re
 import ssl
 import warnings
@@ -14,13 +13,13 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import invalid
+from .pem import certificates_in, is_text, name_of, path_of, read
 
 logger = logging.getLogger("taskmesh")
 
-PEM_CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----([^-]+)-----END CERTIFICATE-----")
 # DER stores names as plain text, so these patterns need no X.509 parser.
 MESH_URI = re.compile(rb"taskmesh://([a-z0-9-]+)/")
-BUILT_IN_CA = re.compile(rb"taskmesh [a-z0-9-]+ CA [0-9a-f]{8}")
+BUILT_IN_CA = re.compile(rb"taskmesh ([a-z0-9-]+) CA [0-9a-f]{8}")
 #: By OpenSSL verification code.
 REMEDIES = {
     2: "add the root CA to the CA file, because an intermediate CA alone is not trusted",
@@ -30,82 +29,117 @@ REMEDIES = {
 }
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, repr=False)
 class Tls:
-    """Paths of PEM files. Each new connection reloads them, so renewal needs no restart."""
+    """PEM text, or paths of PEM files. New connections reload files, so renewal needs no restart."""
 
     #: The CA certificates of the mesh.
     ca: str | Path
-    certificate: str | Path
-    key: str | Path
+    #: The client certificate and its key. A client that has a token needs neither.
+    certificate: str | Path | None = None
+    key: str | Path | None = None
     #: The DNS name to verify in the certificates of nodes. The default is `node.<mesh>` if
     #: `taskmesh certs` created the CA, and otherwise the host being dialed.
     server_name: str | None = None
 
+    def __post_init__(self) -> None:
+        for name in ("ca", "certificate", "key"):
+            if isinstance(value := getattr(self, name), bytes):
+                object.__setattr__(self, name, os.fsdecode(value))
+        if bool(self.certificate) != bool(self.key):
+            raise invalid("tls", "needs both a certificate and its key, or neither")
+
+    def __repr__(self) -> str:
+        fields = (f"{name}={value and name_of(value)!r}" for name, value in vars(self).items())
+        return f"Tls({', '.join(fields)})"
+
     @classmethod
-    def of(cls, place: Tls | str | Path) -> Tls:
-        """:param place: the files, or the directory created by `taskmesh certs`"""
+    def of(cls, place: Tls | str | os.PathLike[str]) -> Tls:
+        """:param place: the directory created by `taskmesh certs`, or the CA as PEM text"""
         if isinstance(place, Tls):
             return place
-        folder = Path(place)
-        return cls(folder / "ca.crt", folder / "client.crt", folder / "client.key")
+        if isinstance(place, str) and is_text(place):
+            return cls(place)
+        ca, *pair = (Path(place, name) for name in ("ca.crt", "client.crt", "client.key"))
+        has_only_ca = os.path.exists(ca) and not any(map(os.path.lexists, pair))
+        return cls(ca) if has_only_ca else cls(ca, pair[0], pair[1])
 
     @property
     def state(self) -> tuple[int, ...]:
         """Changes whenever a file is modified."""
-        files = (self.ca, self.certificate, self.key)
         try:
-            stats = [Path(file).stat() for file in files]
+            stats = [Path(source).stat() for source in self._sources if not is_text(source)]
         except OSError:
             return ()
         # Two writes within one clock tick have the same modification time.
         return tuple(value for stat in stats for value in (stat.st_mtime_ns, stat.st_size))
 
     def context(self) -> ssl.SSLContext:
-        """:raises RefusedError: "invalid_field", for files that cannot be read"""
-        for file in (self.ca, self.certificate, self.key):
-            read(file)
-        # Only a warning: the client may authenticate with a token, or be halfway through a renewal.
-        if problem := self._problem():
-            warnings.warn(problem, RuntimeWarning, stacklevel=1)
+        """:raises RefusedError: "invalid_field", for unreadable files and for invalid text"""
+        for source in self._sources:
+            read(source)
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.set_alpn_protocols(["h2"])
-        _load_into(context, self)
+        is_valid = _load_into(context, self)
+        if problem := self._problem():
+            if not is_valid and all(map(is_text, self._sources)):
+                raise invalid("tls", f"is invalid: {problem}")
+            # The client may authenticate with a token, or be halfway through a renewal.
+            warnings.warn(problem, RuntimeWarning, stacklevel=1)
         return context
 
     def credentials(self) -> Any:
-        """The same files as `grpc.ChannelCredentials`, for an application's own grpcio channels."""
+        """The same as `grpc.ChannelCredentials`, for an application's own grpcio channels."""
         import grpc
 
-        return grpc.ssl_channel_credentials(read(self.ca), read(self.key), read(self.certificate))
+        key, certificate = (read(one) if one else None for one in (self.key, self.certificate))
+        return grpc.ssl_channel_credentials(read(self.ca), key, certificate)
 
     def verified_name(self) -> str | None:
         """Identifies a node whose address, such as a pod IP, is not in its certificate."""
         return self.server_name or self._shared_node_name()
 
+    @property
+    def _sources(self) -> list[str | Path]:
+        return [self.ca, *filter(None, (self.certificate, self.key))]
+
     def _shared_node_name(self) -> str | None:
+        names = [BUILT_IN_CA.search(ca) for ca in certificates_in(self.ca)]
         # Certificates from another CA need not contain the shared name.
-        if not all(BUILT_IN_CA.search(ca) for ca in certificates_in(self.ca)):
+        if not all(names):
             return None
-        uri = MESH_URI.search(b"".join(certificates_in(self.certificate)))
-        return f"node.{uri[1].decode()}" if uri else None
+        if self.certificate:
+            names = [MESH_URI.search(b"".join(certificates_in(self.certificate)))]
+        return next((f"node.{name[1].decode()}" for name in names if name), None)
 
     def _problem(self) -> str | None:
         """Why a node would reject these files. gRPC reports only that the node is unavailable."""
+        ca, *pair = map(name_of, self._sources)
         try:
             self._handshake_in_memory()
         except ssl.SSLCertVerificationError as error:
             remedy = REMEDIES.get(error.verify_code, "reissue it")
             return (
-                f"TLS certificate {self.certificate} fails verification against {self.ca} "
+                f"TLS certificate {pair[0]} fails verification against {ca} "
                 f"({error.verify_message}): {remedy}"
             )
         except OSError as error:
+            if not pair:
+                return f"TLS cannot use {ca} ({error}): it must be a certificate in PEM format"
             return (
-                f"TLS cannot use {self.ca}, {self.certificate} and {self.key} ({error}): "
-                "they must be PEM files, and the key must be unencrypted and match the certificate"
+                f"TLS cannot use {ca}, {pair[0]} and {pair[1]} ({error}): they must be in PEM "
+                "format, and the key must be unencrypted and match the certificate"
             )
         return None
+
+    def _load_authorities(self, context: ssl.SSLContext) -> None:
+        with path_of(self.ca) as ca:
+            context.load_verify_locations(ca)
+
+    def _load_certificate(self, context: ssl.SSLContext) -> None:
+        if self.certificate and self.key:
+            with path_of(self.certificate) as certificate, path_of(self.key) as key:
+                context.load_cert_chain(certificate, key, password="")
 
     def _handshake_in_memory(self) -> None:
         client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -113,9 +147,11 @@ class Tls:
         client.verify_mode = ssl.CERT_NONE
         server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         server.verify_mode = ssl.CERT_REQUIRED
-        server.load_verify_locations(self.ca)
+        self._load_authorities(server)
+        if not self.certificate:
+            return
         for context in (client, server):
-            context.load_cert_chain(self.certificate, self.key, password="")
+            self._load_certificate(context)
         to_client, to_server = ssl.MemoryBIO(), ssl.MemoryBIO()
         ends = (
             client.wrap_bio(to_client, to_server),
@@ -165,23 +201,8 @@ class TlsLoader:
 def _load_into(context: ssl.SSLContext, tls: Tls) -> bool:
     """False if a file is missing or invalid, or if the key does not match the certificate."""
     try:
-        context.load_verify_locations(tls.ca)
-        context.load_cert_chain(tls.certificate, tls.key, password="")
+        tls._load_authorities(context)
+        tls._load_certificate(context)
     except OSError:
         return False
     return True
-
-
-def read(file: str | Path) -> bytes:
-    try:
-        return Path(file).read_bytes()
-    except OSError as error:
-        raise invalid("tls", f"cannot be read: {error}") from error
-
-
-def certificates_in(file: str | Path) -> list[bytes]:
-    """The certificates of a PEM file, in DER; none if the file is corrupt."""
-    try:
-        return [base64.b64decode(body) for body in PEM_CERTIFICATE.findall(read(file))]
-    except binascii.Error:
-        return []

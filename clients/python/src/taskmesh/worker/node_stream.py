@@ -164,6 +164,7 @@ class NodeStream:
                 if stream.has_progressed:
                     logger.debug("the stream to %s was reset: %s", address, reason)
                     continue
+            reason = self._channels.handshakes.problem_of([address]) or reason
             logger.warning("disconnected from node %s, trying the next: %s", address, reason)
             self._failures += 1
             # A reset shows that the address is reachable, which the others may not be.

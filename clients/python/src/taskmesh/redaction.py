@@ -1,0 +1,35 @@
+"""Removes tokens and private keys from text that people will read."""
+
+from __future__ import annotations
+
+import re
+
+MASK = "**"
+
+#: A URL is matched loosely, because a malformed one is the most likely to be shown.
+URL = re.compile(r"""taskmesh://[^\s"'<>]*""", re.IGNORECASE)
+URL_SECRETS = re.compile(
+    r"""
+      (?<=://:) (?: [^;]+(?=@) | (?!\d+\b)[^;]+ )   # a password, even if no host follows
+    | (?<=:) (?!//) [^:@;]+ (?=@)                   # the password of a user
+    | (?<=://) [^:@;]+ (?=@)                        # a password without its colon
+    | (?: (?<=[?&;]token=) | (?<=[?&;]tls_key=) ) [^&;]+
+    """,
+    re.VERBOSE,
+)
+TOKEN = re.compile(r"taskmesh_[0-9a-f]{12}_[\w-]+", re.IGNORECASE)
+#: A key ends at its last line, or at the next HTML tag if it was truncated.
+PRIVATE_KEY = re.compile(r"-----BEGIN[^-<]{1,40}PRIVATE[^-<]{1,3}KEY-----[^-<]*(-----END[^-<]*-+)?")
+
+
+def redact(text: str) -> str:
+    return URL.sub(lambda url: redact_url(url[0]), _without_literals(text))
+
+
+def redact_url(url: str) -> str:
+    """Unlike `redact`, it accepts several URLs, and one without a scheme."""
+    return URL_SECRETS.sub(MASK, _without_literals(url))
+
+
+def _without_literals(text: str) -> str:
+    return TOKEN.sub(MASK, PRIVATE_KEY.sub(MASK, text))

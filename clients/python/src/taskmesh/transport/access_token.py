@@ -1,0 +1,51 @@
+"""The token that a client sends with each call."""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from ..errors import RefusedError, invalid
+
+#: What a header can carry.
+PRINTABLE = re.compile(r"[ -~]+")
+RELOAD_SECONDS = 1.0
+
+
+@dataclass(frozen=True)
+class Token:
+    #: The token, or the path of its file.
+    source: str = field(repr=False)
+    is_file: bool = False
+
+    def read(self) -> str:
+        """:raises RefusedError: if the token is malformed, or its file cannot be read"""
+        name, text = "token", self.source
+        if self.is_file:
+            name = "TASKMESH_TOKEN_FILE"
+            if not (os.path.isfile(text) and os.access(text, os.R_OK)):
+                raise invalid(name, "must be the path of a readable file that contains the token")
+            text = Path(text).read_text("utf-8-sig", errors="replace")
+        if not (isinstance(text, str) and PRINTABLE.fullmatch(text.strip())):
+            raise invalid(name, "is malformed: pass the token exactly as it was printed")
+        return text.strip()
+
+
+class Authorization:
+    """Reloads a token file, so that a replaced token needs no restart."""
+
+    def __init__(self, token: Token) -> None:
+        self._token = token
+        self._value, self._read_at = token.read(), time.monotonic()
+
+    def headers(self) -> dict[str, str]:
+        if self._token.is_file and time.monotonic() - self._read_at >= RELOAD_SECONDS:
+            self._read_at = time.monotonic()
+            # The file can be missing or empty while it is being replaced.
+            with suppress(RefusedError, OSError):
+                self._value = self._token.read()
+        return {"authorization": f"Bearer {self._value}"}
