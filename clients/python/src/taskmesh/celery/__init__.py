@@ -3,8 +3,12 @@
 from celery.app.backends import BACKEND_ALIASES
 from kombu.transport import TRANSPORT_ALIASES
 
-from . import hooks
+from ..django_debug import protect_error_reports
+from . import hooks, migration, status_output
 
 TRANSPORT_ALIASES["taskmesh"] = "taskmesh.celery.transport:Transport"
 BACKEND_ALIASES["taskmesh"] = "taskmesh.celery.backend:Backend"
 hooks.install()
+migration.install()
+status_output.install()
+protect_error_reports()

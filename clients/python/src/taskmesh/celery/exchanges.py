@@ -92,6 +92,11 @@ class Exchanges:
                 return [tuple(json.loads(key.removeprefix(prefix))) for key in keys]
         return []
 
+    def bound_queues(self) -> set[str]:
+        """Also those of applications with another key prefix."""
+        keys = self._store.scan(self._queue, f'{PREFIX}"')
+        return {json.loads(key[key.rindex('":[') + 2 :])[2] for key in keys} - {""}
+
     def listen(self, queue: str, exchange: str, pattern: str) -> None:
         self.local.setdefault(queue, LocalQueue()).routes |= {(exchange, pattern)}
         self.subscribe()

@@ -11,6 +11,7 @@ from ..client.store import Store
 from ..errors import invalid
 from ..gen import transaction_pb2 as pb
 from ..gen.query_pb2 import Query, VariableRange
+from ..gen.task_pb2 import Task
 from ..transport.writer import active_writer
 from ..worker.attempt import now_ms
 from ..worker.consumer import HeldTask
@@ -52,7 +53,7 @@ def upload(store: Store, submission: pb.Change, message: dict[str, Any]) -> pb.C
     return pb.Change(edit=pb.EditChange(task=owner, placement=place))
 
 
-def download(store: Store, task: HeldTask, count: int) -> str | None:
+def download(store: Store, task: HeldTask | Task, count: int) -> str | None:
     """Returns None if a part is missing."""
     owner = pb.TaskRef(id=task.id)
     queries = [Query(variables=VariableRange(owner=owner, key=_key(n))) for n in range(count)]

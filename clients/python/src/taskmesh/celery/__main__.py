@@ -1,0 +1,5 @@
+"""`python -m taskmesh.celery`: the `celery` command, for an app that does not import this package."""
+
+from celery.__main__ import main
+
+main()

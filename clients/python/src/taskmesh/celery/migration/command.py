@@ -1,0 +1,72 @@
+"""Replaces Celery's `migrate_tasks`, and gives the command its summary and exit code."""
+
+from __future__ import annotations
+
+import functools
+import logging
+import signal
+import sys
+from collections.abc import Callable
+from typing import Any
+
+import click
+from celery.contrib import migrate as library
+from kombu.exceptions import OperationalError
+
+from ...errors import TaskmeshError
+from .migration import Migration, is_mesh
+
+logger = logging.getLogger("taskmesh")
+
+#: Other arguments of `migrate_tasks` customize Celery's implementation, so they select it.
+ARGUMENTS = {"app", "queues", "tasks", "limit", "timeout", "forever", "ack_messages", "callback"}
+
+
+@functools.cache
+def install() -> None:
+    original = library.migrate_tasks
+
+    def replacing(run: Callable[..., Any]) -> Callable[..., Any]:
+        @functools.wraps(original)
+        def migrate_tasks(source: Any, dest: Any, *args: Any, **options: Any) -> Any:
+            if args or options.keys() - ARGUMENTS or not (is_mesh(source) or is_mesh(dest)):
+                return original(source, dest, *args, **options)
+            return run(source, dest, **options)
+
+        return migrate_tasks
+
+    library.migrate_tasks = replacing(_run_in_program)
+    # The command line is imported before the application.
+    if command := sys.modules.get("celery.bin.migrate"):
+        vars(command)["migrate_tasks"] = replacing(_run_as_command)
+
+
+def _run_in_program(source: Any, dest: Any, **options: Any) -> Any:
+    migration = Migration(source, dest, **options)
+    for leftover in migration.run():
+        logger.warning("the source of the migration is not empty: %s", leftover)
+    return migration.state
+
+
+def _run_as_command(source: Any, dest: Any, **options: Any) -> None:
+    migration = Migration(source, dest, app=click.get_current_context().obj.app, **options)
+
+    def stop(number: int, _frame: object) -> None:
+        """An interruption between a copy and its removal would duplicate the message."""
+        migration.stop()
+        signal.signal(number, signal.SIG_DFL)
+
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, stop)
+    try:
+        leftovers = migration.run()
+    except (TaskmeshError, OperationalError) as error:
+        raise click.ClickException(f"{error} (after {migration.state.count} messages)") from None
+    count, queues = migration.state.count, ", ".join(migration.queue_names)
+    if migration.removes:
+        click.echo(f"Moved {count} messages from {queues}.", err=True)
+    else:
+        kept = "The source keeps them; --ack-messages moves them instead."
+        click.echo(f"Copied {count} messages from {queues}. {kept}", err=True)
+    if leftovers:
+        raise click.ClickException("\n  ".join(["messages remain in the source:", *leftovers]))
