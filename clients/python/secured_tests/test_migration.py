@@ -21,6 +21,7 @@ from kombu import Connection
 from taskmesh import App
 from taskmesh.celery.migration.destination import Destination
 from taskmesh.celery.migration.mesh_source import MeshSource
+from taskmesh.celery.migration.redis_source import RedisSource
 
 MESH = "taskmesh://"
 QUEUES = ("celery", "mail:bulk", "audit", "billing")
@@ -108,31 +109,42 @@ def test_a_copy_a_limit_and_a_filter_leave_the_rest(apps):
         assert migrate(source, destination) == 0
 
 
-def test_an_interrupted_migration_loses_nothing(apps, prefix, monkeypatch):
+def fail(*_):
+    raise OSError
+
+
+def test_a_message_keeps_its_eta_if_the_destination_fails(apps, prefix, monkeypatch):
     on_redis, on_mesh = apps
-    delayed = on_mesh.send_task("note", eta=TOMORROW).id
-
-    def fail(*_):
-        raise OSError
-
+    on_mesh.send_task("note", eta=TOMORROW)
     monkeypatch.setattr(Destination, "put", fail)
+
     with pytest.raises(OSError):
         migrate(on_mesh, on_redis)
+
     [task] = mesh.list(queue=f"{prefix}celery")
     assert abs(task.run_at - TOMORROW) < timedelta(milliseconds=1)
 
-    # A killed process settles nothing.
-    monkeypatch.setattr(MeshSource, "_settle", fail)
-    with pytest.raises(OSError):
-        migrate(on_mesh, on_redis)
-    monkeypatch.undo()
 
-    assert migrate(on_mesh, on_redis) == 1
-    assert [headers["id"] for headers, *_ in take_all(on_redis)["celery"]] == [delayed]
+def test_a_killed_migration_resumes(apps, monkeypatch):
+    on_redis, _ = apps
+    ids = [on_redis.send_task("note", eta=eta).id for eta in (None, TOMORROW)]
+
+    for kind, direction in ((RedisSource, apps), (MeshSource, apps[::-1])):
+        # It has taken a message, and neither copies nor returns it.
+        for owner, method in ((Destination, "put"), (kind, "_settle"), (kind, "close")):
+            monkeypatch.setattr(owner, method, fail)
+        with pytest.raises(OSError):
+            migrate(*direction)
+        monkeypatch.undo()
+        assert migrate(*direction) == 2
+
+    assert [headers["id"] for headers, *_ in take_all(on_redis)["celery"]] == ids
 
 
-@pytest.mark.parametrize("is_back", [False, True])
-def test_the_command_fails_if_messages_remain(apps, prefix, shell, is_back):
+@pytest.mark.parametrize(
+    ("is_back", "command"), [(False, "celery"), (True, "python -m taskmesh.celery")]
+)
+def test_the_command_fails_if_messages_remain(apps, prefix, shell, is_back, command):
     source, destination = apps[::-1] if is_back else apps
     for queue in ("celery", "celery", "undeclared"):
         source.send_task("note", queue=queue)
@@ -141,7 +153,7 @@ def test_the_command_fails_if_messages_remain(apps, prefix, shell, is_back):
     with source.connection_for_read() as connection:
         held = connection.default_channel.basic_get("celery")
         options = json.dumps({"global_keyprefix": prefix})
-        output = shell.run(f"celery -A store migrate {urls} -a -t 0", 1, OPTIONS=options)
+        output = shell.run(f"{command} -A store migrate {urls} -a -t 0", 1, OPTIONS=options)
         held.ack()
 
     assert "Moved 1 messages" in output

@@ -190,7 +190,7 @@ def warn_once(message: str) -> None:
 
 
 def invalid(field: str, rule: str) -> RefusedError:
-    return RefusedError("invalid_field", redact(f"{field} {rule}"), field=field)
+    return RefusedError("invalid_field", f"{field} {rule}", field=field)
 
 
 @contextmanager

@@ -2,4 +2,7 @@
 
 from celery.__main__ import main
 
+from .migration import install_command
+
+install_command()
 main()

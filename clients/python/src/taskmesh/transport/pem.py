@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from ..errors import invalid
+from ..redaction import redact
 
 Source = str | Path
 
@@ -31,7 +32,8 @@ def name_of(source: Source) -> str:
     name = str(source)
     if is_text(name):
         return "<PEM text>"
-    return "<hidden value>" if ENCODED_LINE.search(name) and not os.path.exists(name) else name
+    is_suspect = ENCODED_LINE.search(name) and not os.path.exists(name)
+    return "<hidden value>" if is_suspect else redact(name)
 
 
 def read(source: Source) -> bytes:

@@ -5,6 +5,6 @@ for an ETA or a paused queue. It also ignores the application's transport option
 message again, which duplicates one that matches several bindings.
 """
 
-from .command import install
+from .command import install, install_command
 
-__all__ = ["install"]
+__all__ = ["install", "install_command"]

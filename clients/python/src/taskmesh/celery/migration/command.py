@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import importlib
 import logging
 import signal
 import sys
@@ -22,23 +23,29 @@ logger = logging.getLogger("taskmesh")
 ARGUMENTS = {"app", "queues", "tasks", "limit", "timeout", "forever", "ack_messages", "callback"}
 
 
-@functools.cache
+_original = library.migrate_tasks
+
+
 def install() -> None:
-    original = library.migrate_tasks
+    library.migrate_tasks = _replacement(_run_in_program)
+    # The `celery` command imports the application, and other programs need no command line.
+    if "celery.bin.migrate" in sys.modules:
+        install_command()
 
-    def replacing(run: Callable[..., Any]) -> Callable[..., Any]:
-        @functools.wraps(original)
-        def migrate_tasks(source: Any, dest: Any, *args: Any, **options: Any) -> Any:
-            if args or options.keys() - ARGUMENTS or not (is_mesh(source) or is_mesh(dest)):
-                return original(source, dest, *args, **options)
-            return run(source, dest, **options)
 
-        return migrate_tasks
+def install_command() -> None:
+    command = importlib.import_module("celery.bin.migrate")
+    vars(command)["migrate_tasks"] = _replacement(_run_as_command)
 
-    library.migrate_tasks = replacing(_run_in_program)
-    # The command line is imported before the application.
-    if command := sys.modules.get("celery.bin.migrate"):
-        vars(command)["migrate_tasks"] = replacing(_run_as_command)
+
+def _replacement(run: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(_original)
+    def migrate_tasks(source: Any, dest: Any, *args: Any, **options: Any) -> Any:
+        if args or options.keys() - ARGUMENTS or not (is_mesh(source) or is_mesh(dest)):
+            return _original(source, dest, *args, **options)
+        return run(source, dest, **options)
+
+    return migrate_tasks
 
 
 def _run_in_program(source: Any, dest: Any, **options: Any) -> Any:

@@ -18,9 +18,10 @@ from kombu.serialization import prepare_accept_content
 from ...errors import RefusedError, invalid
 from ...transport.connection_string import OPTIONS as CLIENT_OPTIONS
 from ..transport import OPTIONS, Transport
-from .broker_source import BrokerSource, RedisSource
+from .broker_source import BrokerSource
 from .destination import Destination
 from .mesh_source import MeshSource
+from .redis_source import RedisSource
 from .source import Source
 
 POLL_SECONDS = 0.2
