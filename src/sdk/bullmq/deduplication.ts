@@ -41,6 +41,9 @@ interface Rule {
   readonly reschedule: boolean;
 }
 
+export const CLAIM_PREFIX = "claim/";
+export const FOLLOWER_PREFIX = "follower/";
+
 const UNFINISHED = [
   TaskState.DELAYED,
   TaskState.PENDING,
@@ -52,19 +55,19 @@ const UNFINISHED = [
 export class Claim {
   readonly variable: VariableRef;
   readonly owner: TaskRef;
+  readonly follower: TaskRef;
   readonly #queue: MeshQueue;
   readonly #followerVariable: VariableRef;
-  readonly #follower: TaskRef;
 
   /** @param isKey `id` is already in the form of `keyOf` */
   constructor(queue: MeshQueue, id: string | number, isKey = false) {
     const { meshName } = queue;
     const key = isKey ? textOf(id) : keyOf(id);
     this.#queue = queue;
-    this.variable = variableRef(meshName, `claim/${key}`);
+    this.variable = variableRef(meshName, CLAIM_PREFIX + key);
     this.owner = taskRef(meshName, { link: this.variable.key });
-    this.#followerVariable = variableRef(meshName, `follower/${key}`);
-    this.#follower = taskRef(meshName, {
+    this.#followerVariable = variableRef(meshName, FOLLOWER_PREFIX + key);
+    this.follower = taskRef(meshName, {
       link: this.#followerVariable.key,
       states: [TaskState.PARKED],
     });
@@ -74,10 +77,25 @@ export class Claim {
     return write(this.variable, { $case: "link", value: task }, { ttlMs, keepsTtl });
   }
 
+  /** Replaces the job that is added when the owner finishes. */
+  parkFollower({
+    envelope: { name, opts },
+    ref,
+    submit,
+  }: Pick<Draft, "envelope" | "ref" | "submit">): Change[] {
+    const notice = JSON.stringify([{ event: "added", jobId: FROM_MESH.subjectId, name }]);
+    const delayMs = checkedDelay(opts.delay ?? 0);
+    return [
+      deleteTask(this.follower),
+      submit(parked({ delayMs, front: isEnabled(opts.lifo), notice })),
+      write(this.#followerVariable, { $case: "link", value: ref }),
+    ];
+  }
+
   /** Exits if the ID is held, unless the job may replace the owner. */
   dropDuplicate(draft: Draft, rule: Rule, tag: number): Change[] {
     const queue = this.#queue.meshName;
-    const { opts, name } = draft.envelope;
+    const { opts } = draft.envelope;
     const delayedOwner = inState(this.owner, TaskState.DELAYED);
     const dropped = [
       publish(queue, [deduplicated(rule, FROM_MESH.subjectId, draft.eventId)], this.owner),
@@ -85,15 +103,10 @@ export class Claim {
     ];
     const changes = [this.#freeIfFinished()];
     if (rule.keepLastIfActive) {
-      const notice = JSON.stringify([{ event: "added", jobId: FROM_MESH.subjectId, name }]);
-      const delayMs = checkedDelay(opts.delay ?? 0);
-      const placement = parked({ delayMs, front: isEnabled(opts.lifo), notice });
       changes.push(
         stopWhen(
           [exists(inState(this.owner, TaskState.RUNNING))],
-          deleteTask(this.#follower),
-          draft.submit(placement),
-          write(this.#followerVariable, { $case: "link", value: draft.ref }),
+          ...this.parkFollower(draft),
           this.link(this.owner),
           ...dropped,
         ),
@@ -139,10 +152,10 @@ export class Claim {
     return [
       when([isSet(this.variable, { permanent: true, linksTo: jobId })], write(this.variable)),
       when(
-        [exists(this.#follower)],
+        [exists(this.follower)],
         increment(this.#queue.variable(COUNTER_KEY)),
-        this.link(this.#follower),
-        edit(this.#follower, { placement: RELEASED }),
+        this.link(this.follower),
+        edit(this.follower, { placement: RELEASED }),
         write(this.#followerVariable),
       ),
     ];
@@ -160,7 +173,7 @@ export class Claim {
   }
 
   #delete(): Change[] {
-    return [write(this.variable), deleteTask(this.#follower), write(this.#followerVariable)];
+    return [write(this.variable), deleteTask(this.follower), write(this.#followerVariable)];
   }
 }
 
@@ -193,7 +206,7 @@ function formsOf(id: string | number): (string | number)[] {
   return String(twin) === String(id) ? [id, twin] : [id];
 }
 
-function claimsOf(queue: MeshQueue, id: string | number | undefined): Claim[] {
+export function claimsOf(queue: MeshQueue, id: string | number | undefined): Claim[] {
   return id ? formsOf(id).map((form) => new Claim(queue, form)) : [];
 }
 

@@ -11,6 +11,9 @@ import { numberOf } from "./options.js";
 export const OUTCOMES = ["processed", "unprocessed", "ignored", "failed"] as const;
 export type Outcome = (typeof OUTCOMES)[number];
 
+/** The outcome of an imported child that failed. If its parent has yet to fail for it, the parent says so itself. */
+export const HANDLED_FAILURE = "null";
+
 const DEFAULT_PAGE_SIZE = 20;
 
 export function parentRef(queue: MeshQueue, { queueKey, id }: Parent): TaskRef {
@@ -104,10 +107,11 @@ export async function failedChildOf(
   job: TaskRef,
 ): Promise<{ readonly jobKey: string; readonly revision: number } | undefined> {
   const prefix = "failed/";
-  const [last] = (await queue.list(variableRef(job, prefix))).sort(
-    (a, b) => b.revision - a.revision,
-  );
-  return last && { jobKey: memberOf(prefix, last.key), revision: last.revision };
+  const children = (await queue.list(variableRef(job, prefix))).map(({ key, value, revision }) => ({
+    jobKey: memberOf(prefix, key),
+    revision: value === HANDLED_FAILURE ? 0 : revision,
+  }));
+  return children.sort((a, b) => b.revision - a.revision)[0];
 }
 
 type Dependencies = Awaited<ReturnType<IQueueBackend["getDependencies"]>>;

@@ -58,6 +58,14 @@ export interface Attempts {
   readonly failedForChild?: number | undefined;
   /** The fence of the attempt after which the finished job was last retried. */
   readonly retriedAfter?: number | undefined;
+  /** What the task's history lacks about the attempts before an import. */
+  readonly imported?: ImportedAttempts | undefined;
+}
+
+interface ImportedAttempts {
+  readonly processedOn?: number | undefined;
+  readonly processedBy?: string | undefined;
+  readonly stalls?: number | undefined;
 }
 
 export interface Envelope {
@@ -119,7 +127,7 @@ export interface Draft {
   /** Submits it as its options ask, and publishes its events. */
   readonly changes: readonly Change[];
   /** Only submits it. */
-  readonly submit: (placement: Placement) => Change;
+  readonly submit: (placement: Placement | undefined) => Change;
 }
 
 /**
@@ -284,7 +292,15 @@ export function attemptsOf(job: Job): Attempts {
 export function jobJsonOf(job: Job): JobJson {
   const { task, state, envelope, changes } = job;
   const { opts } = envelope;
-  const { made, started, failedReason, stacktrace, trace, retriedAfter = -1 } = attemptsOf(job);
+  const {
+    made,
+    started,
+    failedReason,
+    stacktrace,
+    trace,
+    retriedAfter = -1,
+    imported,
+  } = attemptsOf(job);
   const workers = [...task.history, task].map(({ workerId }) => workerId.split("~")[0]);
   const stored = parentOf(job);
   const { taskId: _, childQueueKey: __, ...parent } = stored ?? { id: undefined, queueKey: "" };
@@ -295,6 +311,8 @@ export function jobJsonOf(job: Job): JobJson {
     (task.error === undefined && task.history.at(-1)?.outcome !== AttemptOutcome.SUSPENDED);
   const hasStart =
     state === TaskState.RUNNING || isFinished(job) || !wasRetried || countStalls(job) > 0;
+  let processedOn = hasStart ? task.startedAtMs : undefined;
+  if (task.fence === 0) processedOn = retriedAfter < 0 ? imported?.processedOn : undefined;
   const deduplicationId = opts.deduplication?.id && textOf(opts.deduplication.id);
   // BullMQ's type does not allow the undefined values that its own backends return.
   return {
@@ -310,9 +328,10 @@ export function jobJsonOf(job: Job): JobJson {
     progress: changes.progress ?? 0,
     attemptsMade: made,
     attemptsStarted: started,
-    stalledCounter: countStalls(job),
-    processedOn: hasStart ? task.startedAtMs : undefined,
-    processedBy: workers.findLast((name) => name && name !== UNNAMED_WORKER),
+    stalledCounter: countStalls(job) + (imported?.stalls ?? 0),
+    processedOn,
+    processedBy:
+      workers.findLast((name) => name && name !== UNNAMED_WORKER) ?? imported?.processedBy,
     finishedOn: isFinished(job) ? task.finishedAtMs : undefined,
     returnvalue: task.result && decodeResult(task.result),
     failedReason,

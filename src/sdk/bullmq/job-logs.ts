@@ -5,7 +5,7 @@ import type { MeshQueue } from "./mesh-queue.js";
 import { numberOf } from "./options.js";
 import { hasCode } from "./session.js";
 
-const MAX_KEPT_LINES = 2 ** 32 - 1;
+export const MAX_KEPT_LINES = 2 ** 32 - 1;
 
 /**
  * Returns the length of the log after each line. The first line is sent alone, because the length of a trimmed log
@@ -51,9 +51,12 @@ export async function appendLog(
 
 export async function readLog(queue: MeshQueue, jobId: string): Promise<string[]> {
   const job = await queue.findJob(jobId);
-  if (job === undefined) return [];
+  return job === undefined ? [] : readTaskLog(queue, job.task.id);
+}
+
+export async function readTaskLog(queue: MeshQueue, taskId: string): Promise<string[]> {
   const messages: string[] = [];
-  const request = { id: job.task.id, attempt: 0, limit: 0, cursor: "" };
+  const request = { id: taskId, attempt: 0, limit: 0, cursor: "" };
   do {
     const { lines, nextCursor } = await queue.session.call("listTaskLogs", request);
     messages.push(...lines.map(({ message }) => message));

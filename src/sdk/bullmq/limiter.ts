@@ -4,10 +4,12 @@ import type { WriterScope } from "../../rpc/calls/writer-tracker.js";
 import { increment, isSet, report, stopWhen, write } from "./changes.js";
 import type { MeshQueue } from "./mesh-queue.js";
 
-const KEY = "limiter";
+export const WINDOW_KEY = "limiter";
 
 export function isWindowFull(queue: MeshQueue, max: number): Condition {
-  return isSet(queue.variable(KEY), { atLeast: Math.min(Math.ceil(max), Number.MAX_SAFE_INTEGER) });
+  return isSet(queue.variable(WINDOW_KEY), {
+    atLeast: Math.min(Math.ceil(max), Number.MAX_SAFE_INTEGER),
+  });
 }
 
 export class Limiter {
@@ -32,12 +34,12 @@ export class Limiter {
   async tryAcquire(isCounted: boolean, scope: WriterScope): Promise<number> {
     const queue = this.#queue;
     const { max, duration } = this.#limit;
-    const window = queue.variable(KEY);
+    const window = queue.variable(WINDOW_KEY);
     const all = [
       stopWhen([isWindowFull(queue, max)], report(0, undefined, window)),
       ...(isCounted ? [increment(window, Math.max(1, Math.floor(Math.abs(duration))))] : []),
     ];
-    const { reports, number } = await queue.withCounter(KEY, () =>
+    const { reports, number } = await queue.withCounter(WINDOW_KEY, () =>
       queue.transact(all, {}, { isPatient: true, scope }),
     );
     this.mayBeFull = reports.length > 0 || number >= max;
@@ -49,7 +51,7 @@ export async function fillWindow(queue: MeshQueue, ttlMs: number): Promise<void>
   const value =
     ttlMs > 0 ? ({ $case: "counter", value: Number.MAX_SAFE_INTEGER } as const) : undefined;
   await queue.transact(
-    [write(queue.variable(KEY), value, { ttlMs: value && Math.ceil(ttlMs) })],
+    [write(queue.variable(WINDOW_KEY), value, { ttlMs: value && Math.ceil(ttlMs) })],
     {},
     { scope: queue.callerScope },
   );
@@ -57,7 +59,7 @@ export async function fillWindow(queue: MeshQueue, ttlMs: number): Promise<void>
 
 /** Returns whether there was a window. */
 export async function removeWindow(queue: MeshQueue): Promise<boolean> {
-  const window = queue.variable(KEY);
+  const window = queue.variable(WINDOW_KEY);
   return (await queue.transact([write(window)], { conditions: [isSet(window)] })).applied;
 }
 
@@ -72,7 +74,7 @@ export async function limitTtlMs(queue: MeshQueue, maxJobs: number | undefined):
 
 /** The remaining time of the window, if at least `maxJobs` have started in it. Without `maxJobs`, -2 means no window. */
 export async function windowTtlMs(queue: MeshQueue, maxJobs: number | undefined): Promise<number> {
-  const window = await queue.read<number>(queue.variable(KEY));
+  const window = await queue.read<number>(queue.variable(WINDOW_KEY));
   if (!maxJobs) return window?.ttlMs ?? -2;
   return window !== undefined && window.value >= maxJobs ? (window.ttlMs ?? 0) : 0;
 }

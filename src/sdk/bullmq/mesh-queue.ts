@@ -16,10 +16,18 @@ import type { Variable } from "../../gen/mesh/v1/variable.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
 import { writeIn } from "../../rpc/calls/writer-scope.js";
 import type { WriterScope } from "../../rpc/calls/writer-tracker.js";
-import { hasRevision, type JobEvent, publish, taskRef, variableRef, write } from "./changes.js";
+import {
+  hasRevision,
+  type JobEvent,
+  publish,
+  taskRef,
+  variableRef,
+  write,
+  writeJson,
+} from "./changes.js";
 import type { HeldJob } from "./held-job.js";
 import { CHANGES_PREFIX, type Job, jobKeyOf, jobOf, VISIBLE_STATES } from "./job-format.js";
-import { meshQueueName, NumberedTaskIds, taskTypeOf } from "./names.js";
+import { mayBeDerived, meshQueueName, NAME_KEY, NumberedTaskIds, taskTypeOf } from "./names.js";
 import { hasCode, type Session } from "./session.js";
 import { currentScope } from "./writer-scopes.js";
 
@@ -104,6 +112,8 @@ export class MeshQueue {
   /** The fields that every `Queue` writes when it is created. They have no meaning for the mesh. */
   readonly localMeta: Record<string, string> = {};
   #waitingQueries: WaitingQuery[] = [];
+  /** Whether an export can tell BullMQ's name for the queue. */
+  #isNameKnown: boolean;
 
   /** @param sibling returns another queue on the same connection */
   constructor(
@@ -115,6 +125,7 @@ export class MeshQueue {
   ) {
     this.qualifiedName = `${prefix}:${name}`;
     this.meshName = meshQueueName(name, prefix);
+    this.#isNameKnown = !mayBeDerived(this.meshName);
     this.taskType = taskTypeOf(this.meshName);
     this.taskIds = new NumberedTaskIds(this.meshName);
     this.adoption = adopterOf(this);
@@ -161,6 +172,15 @@ export class MeshQueue {
 
   publish(...events: JobEvent[]): Change {
     return publish(this.meshName, events);
+  }
+
+  /** Stores BullMQ's name for the queue, once, in the call that adds its first job. The next job repeats a failure. */
+  recordName(): void {
+    if (this.#isNameKnown) return;
+    this.#isNameKnown = true;
+    this.transact([writeJson(this.variable(NAME_KEY), this.qualifiedName)]).catch(
+      () => (this.#isNameKnown = false),
+    );
   }
 
   /** The scope of the calling code. Undefined for a producer. */

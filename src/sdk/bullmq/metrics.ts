@@ -10,7 +10,7 @@ type Outcome = "completed" | "failed";
 
 const MINUTE_MS = 60_000;
 
-interface Series {
+export interface Series {
   readonly count: number;
   /** The time and the total count when counting of the current minute started. */
   readonly sinceMs: number;
@@ -19,7 +19,8 @@ interface Series {
   readonly minutes: readonly number[];
 }
 
-const keyOf = (outcome: Outcome): string => `metrics/${outcome}`;
+export const METRICS_PREFIX = "metrics/";
+const keyOf = (outcome: Outcome): string => METRICS_PREFIX + outcome;
 const counterKeyOf = (outcome: Outcome): string => `${keyOf(outcome)}/new`;
 
 export function countJob(queue: MeshQueue, outcome: Outcome): Change {
@@ -121,16 +122,23 @@ export class MetricsRecorder {
   }
 }
 
+export async function readSeries(queue: MeshQueue, outcome: Outcome): Promise<Series | undefined> {
+  const { series, newJobs } = await readStored(queue, outcome);
+  // With no minutes to keep, none is started.
+  return series === undefined && newJobs === 0
+    ? undefined
+    : withJobs(series, newJobs, Date.now(), 0);
+}
+
 export async function readMetrics(
   queue: MeshQueue,
   outcome: Outcome,
   start: number,
   end: number,
 ): Promise<[string[], string[], number]> {
-  const { series, newJobs } = await readStored(queue, outcome);
-  if (series === undefined && newJobs === 0) return [[], [], 0];
-  // With no minutes to keep, none is started.
-  const { count, sinceMs, countBefore, minutes } = withJobs(series, newJobs, Date.now(), 0);
+  const series = await readSeries(queue, outcome);
+  if (series === undefined) return [[], [], 0];
+  const { count, sinceMs, countBefore, minutes } = series;
   const range = minutes.slice(start, end === -1 ? undefined : end + 1);
   return [[count, sinceMs, countBefore].map(String), range.map(String), minutes.length];
 }

@@ -9,6 +9,9 @@ export const DEFAULT_PREFIX = "bull";
 /** The variable that holds the last job number of a queue. */
 export const COUNTER_KEY = "last-id";
 
+/** The variable that holds BullMQ's prefix and name for a queue, which the mesh's name may not show. */
+export const NAME_KEY = "bullmq-name";
+
 const MAX_READABLE_LENGTH = 50;
 const MAX_KEY_LENGTH = 200;
 
@@ -26,6 +29,11 @@ export function meshQueueName(name: string, prefix: string = DEFAULT_PREFIX): st
   return `${readable ?? "queue"}-${digestOf(`${prefix}:${name}`).toString("hex", 0, 4)}`;
 }
 
+/** Whether `meshQueueName` may have added a digest to the name. */
+export function mayBeDerived(meshQueue: string): boolean {
+  return /-[\da-f]{8}$/.test(meshQueue);
+}
+
 /** The closest valid name of a queue or worker, if the text has any letter or digit. */
 export function readableName(text: string): string | undefined {
   const name = text.replace(/[^\w.-]+/g, "-").replace(/^[_.-]+|-+$/g, "");
@@ -40,8 +48,13 @@ export function taskTypeOf(meshQueue: string): string {
 /** Converts an application's ID to a form that is valid in any mesh key. */
 export function keyOf(id: string | number): string {
   const fits =
-    typeof id === "string" && id.length <= MAX_KEY_LENGTH && isPlain(id) && !id.startsWith("#");
+    typeof id === "string" && id.length <= MAX_KEY_LENGTH && isPlain(id) && !isDigest(id);
   return fits ? id : `#${digestOf(id).toString("base64url")}`;
+}
+
+/** Whether `keyOf` has replaced the ID. */
+export function isDigest(key: string): boolean {
+  return key.startsWith("#");
 }
 
 /**

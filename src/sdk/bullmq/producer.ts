@@ -48,7 +48,7 @@ const OUTCOME = { deduplicated: 0, missingParent: 1, otherParent: 2, count: 3 } 
 /** Marks a parent to which one of its flow's children could not be attached. */
 const UNATTACHED_KEY = "unattached";
 /** A worker of release 0.2 cannot finish a child whose parent has no task ID. It ignores one that does not exist. */
-const NO_TASK_ID = "0".repeat(26);
+export const NO_TASK_ID = "0".repeat(26);
 /** Text can take more bytes than characters. */
 const MAX_TRANSACTION_WEIGHT = TRANSACTION_LIMITS.bytes / 2;
 
@@ -105,6 +105,7 @@ function additionOf(
   flowKeys: ReadonlySet<string>,
 ): Change[] {
   checkOptions(job.opts);
+  queue.recordName();
   const id = customIdOf(jobId);
   const parent = job.parent && {
     ...job.parent,

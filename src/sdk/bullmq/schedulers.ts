@@ -41,7 +41,7 @@ export interface Scheduler {
   readonly lastAtMs?: number | undefined;
 }
 
-const iterationId = (id: string, atMs: number): string => `repeat:${id}:${atMs}`;
+export const iterationId = (id: string, atMs: number): string => `repeat:${id}:${atMs}`;
 
 export function schedulerVariable(queue: MeshQueue, id: string): VariableRef {
   return queue.variable(memberKey(SCHEDULER_PREFIX, keyOf(id)));
@@ -109,6 +109,7 @@ export async function upsertScheduler(
   jobOptions: JobsOptions,
 ): Promise<[string, number]> {
   checkOptions(jobOptions);
+  queue.recordName();
   const { id } = definition;
   const repeat = { ...definition.repeat };
   for (const field of ["every", "offset"] as const)
