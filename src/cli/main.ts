@@ -37,7 +37,7 @@ import {
   upCommand,
 } from "./commands/cluster/servers.js";
 import { historyCommand } from "./commands/tasks/history.js";
-import { importCommand } from "./import/command.js";
+import { exportCommand, importCommand } from "./import/command.js";
 import { initCommand } from "./init/command.js";
 import { keysCommand } from "./commands/security/keys.js";
 import { outboxCommand } from "./outbox/command.js";
@@ -130,6 +130,7 @@ export function program(): Command {
     keysCommand(),
     redisCommand(),
     importCommand(),
+    exportCommand(),
     outboxCommand(),
     callCommand(),
     chaosCommand(),

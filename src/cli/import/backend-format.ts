@@ -1,8 +1,8 @@
 // Translates what BullMQ stores in Redis into what the BullMQ backend stores in the mesh.
-import type { JobProgress, JobsOptions, RepeatableOptions } from "bullmq";
+import type { JobProgress, RepeatableOptions } from "bullmq";
 import type { Envelope, JobChanges } from "../../sdk/bullmq/job-format.js";
 import type { Scheduler } from "../../sdk/bullmq/schedulers.js";
-import type { JsonObject } from "../connect/gateway-client.js";
+import { optionsOf } from "../transfer/redis-format.js";
 import {
   attemptsMadeOf,
   type LeftBehind,
@@ -12,15 +12,6 @@ import {
 } from "./bullmq-job.js";
 import type { BullJob, BullScheduler } from "./bullmq-source.js";
 
-/** BullMQ abbreviates these options in Redis. */
-const OPTION_NAMES = new Map([
-  ["cpof", "continueParentOnFailure"],
-  ["de", "deduplication"],
-  ["fpof", "failParentOnFailure"],
-  ["idof", "ignoreDependencyOnFailure"],
-  ["kl", "keepLogs"],
-  ["rdof", "removeDependencyOnFailure"],
-]);
 const NUMERIC_REPEAT_FIELDS = ["every", "limit", "offset", "startDate", "endDate"];
 const SECOND_MS = 1_000;
 const RECREATE_HINT = "recreate it with upsertJobScheduler";
@@ -102,15 +93,4 @@ export function backendSchedulerOf(scheduler: BullScheduler): BackendScheduler |
   } as RepeatableOptions;
   const value = { id, repeat, data, template: optionsOf(template), iteration: Number(ic) };
   return { kind: "scheduler", value: { ...value, nextAtMs: nextMs }, nextJob };
-}
-
-function optionsOf({ tm, omc, ...stored }: JsonObject): JobsOptions {
-  const options = Object.entries(stored).map(
-    ([name, value]) => [OPTION_NAMES.get(name) ?? name, value] as const,
-  );
-  const telemetry = {
-    ...(typeof tm === "string" && { metadata: tm }),
-    ...(typeof omc === "boolean" && { omitContext: omc }),
-  };
-  return { ...Object.fromEntries(options), ...((tm ?? omc) !== undefined && { telemetry }) };
 }

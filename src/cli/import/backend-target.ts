@@ -48,26 +48,33 @@ interface CheckedJob extends BackendJob {
   readonly rank: number;
 }
 
-interface QueueOptions {
-  readonly queue: string;
-  readonly prefix: string;
+interface SessionOptions {
   readonly token?: string;
   readonly priorityLevels?: readonly number[];
+  readonly timeoutMs?: number;
 }
 
 /** The backend talks to the nodes, so the gateway only supplies their addresses. */
-export async function backendQueue(
+export async function backendSession(
   gateway: GatewayClient,
   config: Config,
-  { queue, prefix, token, priorityLevels: levels }: QueueOptions,
-): Promise<MeshQueue> {
+  { token, priorityLevels: levels, timeoutMs }: SessionOptions,
+): Promise<Session> {
   const members = objectsOf((await gateway.call<ClusterJson>("/cluster")).members);
-  const session = new Session({
+  return new Session({
     nodes: members.map(({ address }) => textOf(address)),
     ...(await sdkCredentialsOf(config, token)),
     priority: levels && ((priority) => levels.filter((limit) => limit < priority).length + 1),
+    timeoutMs,
   });
-  return openQueue(session, queue, prefix);
+}
+
+export async function backendQueue(
+  gateway: GatewayClient,
+  config: Config,
+  options: SessionOptions & { readonly queue: string; readonly prefix: string },
+): Promise<MeshQueue> {
+  return openQueue(await backendSession(gateway, config, options), options.queue, options.prefix);
 }
 
 export class BackendTarget implements Target {
@@ -94,6 +101,7 @@ export class BackendTarget implements Target {
     for (const id of jobIds) if (this.#isNumericId(id)) last = Math.max(last, Number(id));
     this.#reservedRanges = await reserveNumbers(queue, last, isDryRun);
     if (isDryRun) return;
+    queue.recordName();
 
     const [sourceMeta, current] = await Promise.all([source.meta(), readMeta(queue)]);
     const limits = LIMIT_FIELDS.filter(
@@ -291,7 +299,7 @@ function differenceOf(job: CheckedJob, task: Task): LeftBehind | undefined {
 // Reserves the numbers of imported jobs, so that the BullMQ backend never gives one of them to a new job.
 
 /** Lets a later import distinguish numbers reserved by earlier imports from the application's. */
-const RESERVED_KEY = "imported-ids";
+export const RESERVED_KEY = "imported-ids";
 
 export interface NumberRange {
   readonly first: number;

@@ -2,9 +2,25 @@
 import type { Redis } from "ioredis";
 import { createClient, setAddress } from "../../platform/redis/client.js";
 import { clusterNodes, connectToShard } from "../../platform/redis/cluster.js";
+import { describeEndpoint } from "../../platform/redis/endpoint.js";
 import { errorCode, isErrorReply } from "../../platform/redis/error-reply.js";
+import { inspectRedis } from "../../platform/redis/inspection.js";
+import { ExitError, usageError } from "../exit.js";
+import { withProgress } from "../terminal/progress.js";
 
-export const REDIS_TIMEOUT_MS = 10_000;
+const REDIS_TIMEOUT_MS = 10_000;
+
+/** @throws ExitError unless the URL is that of a Redis that responds */
+export async function requireRedis(url: string): Promise<void> {
+  if (!URL.canParse(url) || !/^rediss?:/.test(url))
+    throw usageError("<redis> must be a URL such as redis://host:6379");
+  const endpoint = describeEndpoint({ url });
+  const inspection = await withProgress(`waiting for ${endpoint}`, () =>
+    inspectRedis({ url }, REDIS_TIMEOUT_MS, undefined),
+  );
+  if (inspection.kind === "away")
+    throw new ExitError(`cannot reach ${endpoint} (${inspection.reason})`);
+}
 
 export class BullRedis {
   readonly #url: string;
@@ -34,6 +50,20 @@ export class BullRedis {
       return clientList(client).finally(() => client.disconnect());
     });
     return Promise.all([clientList(this.client), ...nodeLists]);
+  }
+
+  /** Returns a new client for each primary of a cluster. The caller disconnects them. */
+  async primaries(): Promise<readonly Redis[]> {
+    const clients = (await clusterNodes(this.client)).map(async (node) => {
+      const client = this.#createClient();
+      setAddress(client, node);
+      // A replica may be down. A primary that is down makes the whole cluster unavailable.
+      const info = await client.info("replication").catch(() => "");
+      if (info.includes("role:master")) return [client];
+      client.disconnect();
+      return [];
+    });
+    return (await Promise.all(clients)).flat();
   }
 
   /** The client connects on its first command. */

@@ -1,6 +1,7 @@
 // Reads and drains a BullMQ 5 or 6 queue through its Redis keys.
 import { createHash } from "node:crypto";
 import type { ChainableCommander, Redis } from "ioredis";
+import { SCORE_UNITS_PER_MS } from "../transfer/redis-format.js";
 
 /** The key that holds the job IDs of each state. */
 const STATE_KEYS = {
@@ -12,8 +13,6 @@ const STATE_KEYS = {
 } as const;
 /** Suffixes of the keys in which a flow's parent tracks its children and their results. */
 const CHILD_KEYS = ["dependencies", "processed", "failed", "unsuccessful"];
-/** A delayed job's score is its due time multiplied by this, plus a sequence number. */
-const SCORE_UNITS_PER_MS = 4_096;
 const NO_TTL = -1;
 const PAGE_IDS = 10_000;
 const BATCH_JOBS = 200;
@@ -135,14 +134,6 @@ export class BullQueue {
 
   async isPaused(): Promise<boolean> {
     return (await this.#redis.hexists(this.#key("meta"), "paused")) === 1;
-  }
-
-  /** Counts the queue's workers in the output of CLIENT LIST. */
-  countWorkers(clients: string): number {
-    const clientName = `${this.#prefix}:${Buffer.from(this.#name).toString("base64")}`;
-    const names = Array.from(clients.matchAll(/ name=(\S+)/g), ([, name = ""]) => name);
-    return names.filter((name) => name === clientName || name.startsWith(`${clientName}:w:`))
-      .length;
   }
 
   /** Counts the jobs in the states that are never imported. */
@@ -307,6 +298,13 @@ export class BullQueue {
   }
 }
 
+/** Counts a queue's workers in the output of CLIENT LIST. */
+export function countWorkers(clients: string, prefix: string, queue: string): number {
+  const clientName = `${prefix}:${Buffer.from(queue).toString("base64")}`;
+  const names = Array.from(clients.matchAll(/ name=(\S+)/g), ([, name = ""]) => name);
+  return names.filter((name) => name === clientName || name.startsWith(`${clientName}:w:`)).length;
+}
+
 async function readAllPages(
   read: (from: number, to: number) => Promise<string[]>,
 ): Promise<string[]> {
@@ -318,7 +316,7 @@ async function readAllPages(
   }
 }
 
-async function repliesOf(pipeline: ChainableCommander): Promise<readonly unknown[]> {
+export async function repliesOf(pipeline: ChainableCommander): Promise<readonly unknown[]> {
   return ((await pipeline.exec()) ?? []).map(([error, reply]) => {
     if (error) throw error;
     return reply;

@@ -1,17 +1,38 @@
-// The `taskmesh import` command and its options.
+// The `taskmesh import` and `taskmesh export` commands and their options.
 import { Command, Option } from "commander";
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { clientCommand } from "../context.js";
 import { usageError } from "../exit.js";
+import type { TransferOptions } from "../transfer/endpoints.js";
 import type { ImportOptions } from "./import-bullmq.js";
 
 /** The `import` command, with one subcommand per source system. */
 export function importCommand(): Command {
   return new Command("import").description("import jobs from another queue system").addCommand(
-    clientCommand("bullmq", "import the jobs and schedulers of a BullMQ queue")
+    clientCommand(
+      "bullmq",
+      "import the jobs and schedulers of one BullMQ queue, or move those of all",
+    )
       .argument("<redis>", "URL of BullMQ's Redis: redis://host:port")
-      .requiredOption("--queue <name>", "BullMQ queue to import")
-      .option("--prefix <prefix>", "BullMQ key prefix", "bull")
+      .option("--queue <name>", "BullMQ queue to import")
+      .addOption(
+        new Option(
+          "--all",
+          "move every job of every queue, in its state, for BullMQ workers that use taskmesh/bullmq",
+        ).conflicts(["queue", "into", "type", "timezone", "failed", "allowLossy"]),
+      )
+      .addOption(
+        new Option(
+          "--follow",
+          "with --all: keep moving new jobs during a rolling deploy, until Ctrl-C",
+        ).conflicts("dryRun"),
+      )
+      .option(
+        "--except <queues>",
+        "with --all: comma-separated queues to leave in Redis",
+        parseNames,
+      )
+      .option("--prefix <prefix>", "BullMQ key prefix (default: bull, or with --all every prefix)")
       .addOption(
         new Option(
           "--backend",
@@ -30,11 +51,43 @@ export function importCommand(): Command {
       .option("--drain", "delete fully imported jobs and schedulers from BullMQ")
       .option("--allow-lossy", "let --drain move jobs that lose logs, progress or retry settings")
       .option("--dry-run", "report what would be imported without changing anything")
-      .action(async (redis: string, options: ImportOptions) => {
-        const { importBullmq } = await import("./import-bullmq.js");
-        await importBullmq(redis, options);
+      .action(runImport),
+  );
+}
+
+/** The `export` command, with one subcommand per destination system. */
+export function exportCommand(): Command {
+  return new Command("export").description("move jobs to another queue system").addCommand(
+    clientCommand("bullmq", "move every BullMQ job to Redis, with the application stopped")
+      .argument("<redis>", "URL of BullMQ's Redis: redis://host:port")
+      .option("--except <queues>", "comma-separated queues to leave in the mesh", parseNames)
+      .option("--prefix <prefix>", "BullMQ key prefix (default: every prefix)")
+      .option("--dry-run", "count the jobs on both sides without changing anything")
+      .action(async (redis: string, options: TransferOptions) => {
+        const { exportAll } = await import("../transfer/run.js");
+        await exportAll(redis, options);
       }),
   );
+}
+
+type Flags = Partial<ImportOptions> &
+  TransferOptions & { readonly all?: boolean; readonly follow?: boolean };
+
+async function runImport(redis: string, options: Flags): Promise<void> {
+  if (options.all === true) {
+    const { importAll } = await import("../transfer/run.js");
+    return importAll(redis, options);
+  }
+  const { queue, prefix = "bull", follow, except } = options;
+  if ((follow ?? except) !== undefined) throw usageError("--follow and --except require --all");
+  if (queue === undefined)
+    throw usageError("required option '--queue <name>' not specified; name a queue, or pass --all");
+  const { importBullmq } = await import("./import-bullmq.js");
+  return importBullmq(redis, { ...options, queue, prefix });
+}
+
+function parseNames(text: string, earlier: readonly string[] = []): readonly string[] {
+  return [...earlier, ...text.split(",").map((name) => name.trim())];
 }
 
 function parsePriorityLevels(text: string): readonly number[] {

@@ -1,18 +1,19 @@
 // Runs `taskmesh import bullmq` and reports what was imported and what stays in BullMQ.
 import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
 import { describeEndpoint } from "../../platform/redis/endpoint.js";
-import { inspectRedis } from "../../platform/redis/inspection.js";
 import { type ClientOptions, configOf, gatewayOf } from "../context.js";
 import { ExitError, exitLineOf, usageError } from "../exit.js";
 import { textOf } from "../connect/gateway-client.js";
 import { formatPairs, printJson, printLines } from "../terminal/output.js";
 import { type ProgressState, withProgress } from "../terminal/progress.js";
+import { pluralize } from "../transfer/report.js";
 import { FLOW_REASON } from "./bullmq-job.js";
-import { BullRedis, clusterErrorHint, REDIS_TIMEOUT_MS } from "./bullmq-redis.js";
+import { BullRedis, clusterErrorHint, requireRedis } from "./bullmq-redis.js";
 import {
   type BullJob,
   BullQueue,
   type BullScheduler,
+  countWorkers,
   type JobRef,
   type JobState,
   type Removal,
@@ -50,9 +51,6 @@ export interface ImportReport {
 
 /** @param url the URL of BullMQ's Redis */
 export async function importBullmq(url: string, options: ImportOptions): Promise<void> {
-  if (!URL.canParse(url) || !/^rediss?:/.test(url)) {
-    throw usageError("<redis> must be a URL such as redis://host:6379");
-  }
   const { queue, prefix } = options;
   const into = destinationOf(options);
   if (options.priorityLevels !== undefined && options.backend !== true)
@@ -60,12 +58,8 @@ export async function importBullmq(url: string, options: ImportOptions): Promise
   if (options.backend !== true && !isName(into)) {
     throw usageError(`the destination queue "${into}" ${NAME_RULE}; set it with --into`);
   }
+  await requireRedis(url);
   const endpoint = describeEndpoint({ url });
-  const inspection = await withProgress(`waiting for ${endpoint}`, () =>
-    inspectRedis({ url }, REDIS_TIMEOUT_MS, undefined),
-  );
-  if (inspection.kind === "away")
-    throw new ExitError(`cannot reach ${endpoint} (${inspection.reason})`);
   const redis = new BullRedis(url);
   let target: Target | undefined;
   let importer: Importer | undefined;
@@ -138,7 +132,9 @@ async function requireIdleQueue(
     );
   }
   if (dryRun === true || (await source.isPaused())) return;
-  const workers = Math.max(...(await redis.clientLists()).map((list) => source.countWorkers(list)));
+  const workers = Math.max(
+    ...(await redis.clientLists()).map((list) => countWorkers(list, prefix, queue)),
+  );
   if (workers === 0) return;
   throw new ExitError(
     `queue ${queue} has ${pluralize(workers, "connected BullMQ worker")}; stop all workers or call queue.pause() so that no job runs twice`,
@@ -261,10 +257,6 @@ class Importer {
 
 function addCount(counts: Record<string, number>, key: string, count = 1): void {
   if (count > 0) counts[key] = (counts[key] ?? 0) + count;
-}
-
-function pluralize(count: number, noun: string): string {
-  return `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`;
 }
 
 function printReport(report: ImportReport, { dryRun, backend }: ImportOptions): void {

@@ -1,0 +1,90 @@
+// The two sides of an import or an export, and the queues that the command selects.
+import { describeEndpoint } from "../../platform/redis/endpoint.js";
+import { openQueue } from "../../sdk/bullmq/factory.js";
+import type { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
+import type { Session } from "../../sdk/bullmq/session.js";
+import { type ClientOptions, configOf, gatewayOf } from "../context.js";
+import { ExitError, exitLineOf, messageOf } from "../exit.js";
+import { backendSession } from "../import/backend-target.js";
+import { clusterErrorHint, requireRedis } from "../import/bullmq-redis.js";
+import type { QueuePair } from "./batch-mover.js";
+import { countsOf } from "./mesh-reader.js";
+import { RedisCatalog } from "./redis-catalog.js";
+import type { QueueCounts } from "./report.js";
+
+/** Outlasts an election on a busy mesh. */
+const MESH_TIMEOUT_MS = 60_000;
+
+export interface Selection {
+  /** Undefined selects every prefix. */
+  readonly prefix?: string | undefined;
+  /** Names of queues to leave. */
+  readonly except?: readonly string[] | undefined;
+}
+
+export interface TransferOptions extends ClientOptions, Selection {
+  readonly priorityLevels?: readonly number[];
+  readonly dryRun?: boolean;
+}
+
+export class Endpoints {
+  constructor(
+    readonly catalog: RedisCatalog,
+    readonly session: Session,
+    readonly selection: Selection,
+  ) {}
+
+  /** @param key the prefix and the name */
+  isSelected(key: string): boolean {
+    const { prefix, name } = this.meshQueue(key);
+    const { selection } = this;
+    return (selection.prefix ?? prefix) === prefix && selection.except?.includes(name) !== true;
+  }
+
+  meshQueue(key: string): MeshQueue {
+    const colon = key.lastIndexOf(":");
+    return openQueue(this.session, key.slice(colon + 1), key.slice(0, colon));
+  }
+
+  async open(key: string): Promise<QueuePair> {
+    const mesh = this.meshQueue(key);
+    await this.session.clockReady(mesh.meshName);
+    return { redis: await this.catalog.open(key), mesh };
+  }
+}
+
+export function countBothSides(pairs: readonly QueuePair[]): Promise<QueueCounts[]> {
+  return Promise.all(
+    pairs.map(async ({ redis, mesh }) => ({
+      queue: redis.key,
+      redis: await redis.counts(),
+      mesh: await countsOf(mesh),
+    })),
+  );
+}
+
+/** @param url the URL of BullMQ's Redis */
+export async function withEndpoints<T>(
+  url: string,
+  options: TransferOptions,
+  use: (endpoints: Endpoints) => Promise<T>,
+): Promise<T> {
+  await requireRedis(url);
+  const session = await backendSession(gatewayOf(options), configOf(options).config, {
+    ...options,
+    timeoutMs: MESH_TIMEOUT_MS,
+  });
+  const release = session.acquire();
+  const catalog = new RedisCatalog(url);
+  try {
+    return await use(new Endpoints(catalog, session, options));
+  } catch (error) {
+    if (exitLineOf(error) !== undefined) throw error;
+    const reason = clusterErrorHint(error) ?? messageOf(error);
+    throw new ExitError(
+      `moving jobs between ${describeEndpoint({ url })} and the mesh failed: ${reason}; no job is lost, but some may not run until you run the command again`,
+    );
+  } finally {
+    await Promise.all([catalog.close(), release()]);
+  }
+}

@@ -1,0 +1,201 @@
+// Moves every BullMQ job from the mesh to Redis. Both sides are paused until it has finished, so an export that is
+// interrupted leaves no job runnable twice. It copies all queues before it deletes anything, because deleting a job
+// changes the rest of its flow.
+import { SCHEDULER_PREFIX } from "../../contract/jobs.js";
+import { WorkerState } from "../../gen/mesh/v1/cluster_service.js";
+import { TaskState } from "../../gen/mesh/v1/task.js";
+import { deleteTask } from "../../sdk/bullmq/changes.js";
+import { CLAIM_PREFIX } from "../../sdk/bullmq/deduplication.js";
+import type { Job } from "../../sdk/bullmq/job-format.js";
+import { isDigest } from "../../sdk/bullmq/names.js";
+import type { Scheduler } from "../../sdk/bullmq/schedulers.js";
+import { ExitError } from "../exit.js";
+import { countWorkers } from "../import/bullmq-source.js";
+import type { ProgressState } from "../terminal/progress.js";
+import { BatchMover, bySlot, type QueuePair } from "./batch-mover.js";
+import { countBothSides, type Endpoints } from "./endpoints.js";
+import { JobNumbers } from "./job-numbers.js";
+import { findMeshQueues } from "./mesh-catalog.js";
+import { countsOf, recordOf } from "./mesh-reader.js";
+import { beginExport, deleteVariables, finishExport, variablePages } from "./mesh-settings.js";
+import { type QueueRecord, totalOf } from "./records.js";
+import type { Dialect } from "./redis-format.js";
+import { pluralize, Tally, type TransferReport } from "./report.js";
+
+const { WAITING_FOR_CHILDREN, DELAYED, PENDING, DEAD, COMPLETED, PARKED } = TaskState;
+/** A job that changes its state meanwhile moves to a later list. A parked job was copied with the one it follows. */
+const STATES = [WAITING_FOR_CHILDREN, DELAYED, PENDING, DEAD, COMPLETED];
+/** Limits the memory for logs and results, which are read with the jobs. */
+const WRITE_JOBS = 250;
+const ID_TAKEN =
+  "Redis has another job with this ID; remove one of them. Until then, the queues are paused";
+const UNNAMED_CLAIM =
+  "the mesh has only a digest of this deduplication ID, so Redis accepts one more job with it";
+const UNNAMED_QUEUE =
+  "the mesh does not know BullMQ's name for this queue; create the queue in Redis, such as with new Queue()";
+
+interface ExportedQueue extends QueuePair {
+  readonly record: QueueRecord;
+  readonly dialect: Dialect;
+}
+
+export class Exporter {
+  readonly #endpoints: Endpoints;
+  readonly #tally = new Tally();
+  #total = 0;
+  #copied = 0;
+
+  constructor(endpoints: Endpoints) {
+    this.#endpoints = endpoints;
+  }
+
+  get progress(): ProgressState {
+    const { jobs } = this.#tally;
+    if (this.#total === 0) return { text: "finding queues" };
+    return {
+      text: jobs > 0 ? "jobs deleted from the mesh" : "jobs copied",
+      done: jobs || this.#copied,
+      total: this.#total,
+    };
+  }
+
+  /** @param isDryRun only counts */
+  async run(isDryRun: boolean): Promise<TransferReport> {
+    const { keys, unnamed } = await findMeshQueues(this.#endpoints);
+    for (const name of unnamed) this.#tally.stay(UNNAMED_QUEUE, name);
+    const pairs: QueuePair[] = [];
+    for (const key of keys) pairs.push(await this.#endpoints.open(key));
+    if (!isDryRun) await this.#move(pairs);
+    return this.#tally.report(await countBothSides(pairs));
+  }
+
+  async #move(pairs: readonly QueuePair[]): Promise<void> {
+    await this.#requireStopped(pairs);
+    const queues: ExportedQueue[] = [];
+    for (const { redis, mesh } of pairs) {
+      const record = await beginExport(mesh);
+      queues.push({ redis, mesh, record, dialect: await redis.beginExport(record) });
+    }
+    await this.#requireIdle(pairs);
+    for (const queue of queues) await this.#copy(queue);
+    const mover = new BatchMover(new JobNumbers(0), new Tally(), true);
+    for (const group of bySlot(queues)) await mover.moveFrozen(group);
+    for (const queue of queues) await this.#delete(queue);
+
+    for (const { mesh } of queues) if (totalOf(await countsOf(mesh)) > 0) return;
+    for (const { redis, mesh, record } of queues) {
+      await redis.finishExport(record);
+      await finishExport(mesh);
+    }
+  }
+
+  /** The application could not be stopped for only some of its queues, so this checks all before it changes any. */
+  async #requireStopped(pairs: readonly QueuePair[]): Promise<void> {
+    const { session, catalog } = this.#endpoints;
+    const [{ workers }, clientLists] = await Promise.all([
+      session.call("listWorkers", {}),
+      catalog.clientLists(),
+    ]);
+    for (const { mesh } of pairs) {
+      const counts = {
+        "the mesh": workers.filter(
+          (one) => one.types.includes(mesh.taskType) && one.state !== WorkerState.LOST,
+        ).length,
+        Redis: Math.max(...clientLists.map((list) => countWorkers(list, mesh.prefix, mesh.name))),
+      };
+      for (const [side, count] of Object.entries(counts))
+        if (count > 0)
+          throw new ExitError(
+            `queue ${mesh.qualifiedName} has ${pluralize(count, "worker")} on ${side}; stop the application first`,
+          );
+    }
+    await this.#requireIdle(pairs);
+  }
+
+  async #requireIdle(pairs: readonly QueuePair[]): Promise<void> {
+    this.#total = 0;
+    for (const { mesh } of pairs) {
+      const counts = await countsOf(mesh);
+      if (counts.active > 0)
+        throw new ExitError(
+          `queue ${mesh.qualifiedName} has ${pluralize(counts.active, "active job")}; stop the application, and run the command again once their locks have expired`,
+        );
+      this.#total += totalOf(counts) - counts.schedulers;
+    }
+  }
+
+  async #copy(queue: ExportedQueue): Promise<void> {
+    for await (const jobs of pagesOf(queue, STATES)) {
+      await this.#copyJobs(queue, jobs);
+      this.#copied += jobs.length;
+    }
+    await this.#copyLooseClaims(queue);
+  }
+
+  /** A job that still exists has been copied with its deduplication ID. */
+  async #copyLooseClaims({ redis, mesh }: ExportedQueue): Promise<void> {
+    for await (const page of variablePages(mesh, CLAIM_PREFIX)) {
+      const claims = page.map(async ({ key, value: jobId, ttlMs }) => {
+        const id = key.slice(CLAIM_PREFIX.length);
+        if (!ttlMs) return [];
+        if (!isDigest(id)) return [{ id, jobId, ttlMs }];
+        if ((await mesh.findJob(jobId)) === undefined)
+          this.#tally.stay(UNNAMED_CLAIM, mesh.jobKey(jobId));
+        return [];
+      });
+      await redis.writeClaims((await Promise.all(claims)).flat());
+    }
+  }
+
+  /** Copies the jobs that Redis lacks, and returns those whose ID belongs to another job there. */
+  async #copyJobs(
+    { redis, mesh, dialect }: ExportedQueue,
+    jobs: readonly Job[],
+  ): Promise<ReadonlySet<Job>> {
+    const timestamps = await redis.timestamps(jobs.map(({ id }) => id));
+    const missing = jobs.filter((_, at) => timestamps[at] === undefined);
+    while (missing.length > 0) {
+      const records = await Promise.all(
+        missing.splice(0, WRITE_JOBS).map((job) => recordOf(mesh, job)),
+      );
+      await redis.write(
+        records.map((record) => ({ queueKey: redis.key, record })),
+        dialect,
+      );
+    }
+    return new Set(
+      jobs.filter(({ envelope: { timestamp } }, at) => (timestamps[at] ?? timestamp) !== timestamp),
+    );
+  }
+
+  async #delete(queue: ExportedQueue): Promise<void> {
+    const { redis, mesh, dialect } = queue;
+    const remove = async (jobs: readonly Job[]): Promise<unknown> =>
+      jobs.length > 0 && mesh.transact(jobs.map(({ task }) => deleteTask(mesh.taskRef(task.id))));
+    for await (const jobs of pagesOf(queue, STATES)) {
+      // Deletes only what Redis is known to have, even if a job was added after the copy.
+      const conflicts = await this.#copyJobs(queue, jobs);
+      for (const { id } of conflicts) this.#tally.stay(ID_TAKEN, mesh.jobKey(id));
+      await remove(jobs.filter((job) => !conflicts.has(job)));
+      this.#tally.jobs += jobs.length - conflicts.size;
+    }
+    for await (const jobs of pagesOf(queue, [PARKED])) await remove(jobs);
+    for await (const page of variablePages(mesh, SCHEDULER_PREFIX)) {
+      await redis.write(
+        page.map(({ value }) => ({
+          queueKey: redis.key,
+          scheduler: JSON.parse(value) as Scheduler,
+        })),
+        dialect,
+      );
+      await deleteVariables(mesh, page);
+      this.#tally.schedulers += page.length;
+    }
+  }
+}
+
+async function* pagesOf({ mesh }: QueuePair, states: readonly TaskState[]): AsyncGenerator<Job[]> {
+  for (const state of states)
+    for await (const page of mesh.pages({ state }))
+      yield page.filter(({ task }) => task?.type === mesh.taskType).map(mesh.jobOf);
+}

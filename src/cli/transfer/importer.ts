@@ -1,0 +1,133 @@
+// Moves every job of every BullMQ queue from Redis to the mesh, once or for as long as Redis gets new ones.
+import { setTimeout as sleep } from "node:timers/promises";
+import type { ProgressState } from "../terminal/progress.js";
+import { BatchMover, bySlot, type QueuePair } from "./batch-mover.js";
+import { countBothSides, type Endpoints } from "./endpoints.js";
+import { JobNumbers } from "./job-numbers.js";
+import { beginImport, importClaims, importSettings } from "./mesh-settings.js";
+import { type Settings, totalOf } from "./records.js";
+import { type Freeze, MAX_RUNNING_FLOW_JOBS } from "./redis-scripts.js";
+import { Tally, type TransferReport } from "./report.js";
+
+/** While both releases run, Redis may number this many more jobs in each queue. */
+const ID_GAP = 100_000_000;
+const POLL_MS = 250;
+/** Each round tries again to move a job that stayed. */
+const RETRY_MS = 5_000;
+/** A scheduler stays until the worker of its job has added the next, which never happens for its last job. */
+const SCHEDULER_ROUNDS = 20;
+/** A scan for new queues takes at most a tenth of the time. */
+const SCAN_PAUSE = { minMs: 1_000, factor: 10 };
+const ACTIVE =
+  "active, or in a flow with an active job; stop the workers, and wait until their locks expire";
+const LARGE_FLOW = `running flows have over ${MAX_RUNNING_FLOW_JOBS.toLocaleString("en")} jobs; stop the workers`;
+
+interface ImportedQueue extends QueuePair {
+  /** What Redis had when it was last read. */
+  settings: Settings | undefined;
+}
+
+export class Importer {
+  readonly #endpoints: Endpoints;
+  readonly #numbers: JobNumbers;
+  readonly #tally = new Tally();
+  readonly #mover: BatchMover;
+  readonly #queues = new Map<string, ImportedQueue>();
+  #total = 0;
+  #nextScanMs = 0;
+
+  /** @param isFollowing leaves a gap in the IDs for the jobs that Redis has yet to number */
+  constructor(endpoints: Endpoints, isFollowing: boolean) {
+    this.#endpoints = endpoints;
+    this.#numbers = new JobNumbers(isFollowing ? ID_GAP : 0);
+    this.#mover = new BatchMover(this.#numbers, this.#tally);
+  }
+
+  get progress(): ProgressState {
+    const done = this.#tally.jobs + this.#tally.duplicates;
+    if (done < this.#total) return { text: "jobs", done, total: this.#total };
+    return {
+      text: this.#queues.size === 0 ? "finding queues" : `moved ${done.toLocaleString("en")} jobs`,
+    };
+  }
+
+  /**
+   * Moves jobs until the signal aborts.
+   * @param onCaughtUp called once the IDs are reserved, and the backlog and the schedulers have moved
+   */
+  async follow(signal: AbortSignal, onCaughtUp: () => void): Promise<void> {
+    let isCaughtUp = false;
+    for (let round = 0; !signal.aborted; round += 1) {
+      const freezes = await this.#round(performance.now() >= this.#nextScanMs);
+      const awaitsScheduler = freezes.includes("some schedulers") && round < SCHEDULER_ROUNDS;
+      if (!isCaughtUp && !awaitsScheduler && !freezes.includes("none")) {
+        isCaughtUp = true;
+        onCaughtUp();
+      }
+      const pauseMs = this.#tally.stayed.size === 0 ? POLL_MS : RETRY_MS;
+      await sleep(pauseMs, undefined, { signal }).catch(() => undefined);
+    }
+  }
+
+  /** Moves what Redis has now, and counts both sides. */
+  async finish(): Promise<TransferReport> {
+    await this.#round(true);
+    const queues = await countBothSides([...this.#queues.values()]);
+    for (const { queue, redis } of queues)
+      if (redis.active > 0) this.#tally.stay(ACTIVE, queue, redis.active);
+    return this.#tally.report(queues);
+  }
+
+  /** @param scans also looks for new queues, and for deduplication IDs without a job */
+  async #round(scans: boolean): Promise<readonly Freeze[]> {
+    const scanStartMs = performance.now();
+    if (scans) await this.#addNewQueues();
+    const scanMs = performance.now() - scanStartMs;
+    const queues = [...this.#queues.values()];
+    await Promise.all(queues.map((queue) => this.#importSettings(queue)));
+    // An interrupted import may have left frozen jobs. Those that return to BullMQ are tried again below.
+    if (scans) for (const group of bySlot(queues)) await this.#mover.moveFrozen(group);
+    this.#tally.stayed.clear();
+    const freezes: Freeze[] = [];
+    for (const group of bySlot(queues)) {
+      const [{ redis }] = group as [ImportedQueue];
+      const freeze = await redis.freeze(group.map((queue) => queue.redis.key));
+      freezes.push(freeze);
+      if (freeze === "none") this.#tally.stay(LARGE_FLOW, redis.key);
+      await this.#mover.moveFrozen(group);
+    }
+    if (!scans) return freezes;
+    await this.#moveLooseClaims();
+    this.#nextScanMs = performance.now() + Math.max(SCAN_PAUSE.minMs, SCAN_PAUSE.factor * scanMs);
+    return freezes;
+  }
+
+  async #addNewQueues(): Promise<void> {
+    const endpoints = this.#endpoints;
+    for (const key of await endpoints.catalog.findQueues()) {
+      if (this.#queues.has(key) || !endpoints.isSelected(key)) continue;
+      const { redis, mesh } = await endpoints.open(key);
+      const settings = await beginImport(mesh, await redis.readRecord());
+      const counts = await redis.counts();
+      this.#total += totalOf(counts) - counts.schedulers - counts.active;
+      this.#queues.set(key, { redis, mesh, settings });
+    }
+  }
+
+  /** The numbers of removed jobs are reserved too, because the application may have stored them. */
+  async #importSettings(queue: ImportedQueue): Promise<void> {
+    const { settings, lastJobNumber } = await queue.redis.readSettings();
+    await this.#numbers.reserve(queue.mesh, lastJobNumber);
+    await importSettings(queue.mesh, settings, queue.settings);
+    queue.settings = settings;
+  }
+
+  async #moveLooseClaims(): Promise<void> {
+    const queues = Array.from(this.#queues.values(), ({ redis }) => redis);
+    for await (const [redis, ids] of this.#endpoints.catalog.deduplicationIds(queues)) {
+      const claims = await redis.looseClaims(ids);
+      await importClaims(this.#endpoints.meshQueue(redis.key), claims);
+      await redis.deleteClaims(claims);
+    }
+  }
+}

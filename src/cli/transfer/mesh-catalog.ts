@@ -1,0 +1,63 @@
+// Finds the BullMQ queues in the mesh, and BullMQ's name for each.
+import { TaskStatus } from "../../gen/mesh/v1/task.js";
+import { TaskFilter } from "../../gen/mesh/v1/task_selection.js";
+import { ListTasksRequest } from "../../gen/mesh/v1/task_service.js";
+import { requirePresent } from "../../rpc/calls/responses.js";
+import type { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
+import { COUNTER_KEY, DEFAULT_PREFIX, mayBeDerived, NAME_KEY } from "../../sdk/bullmq/names.js";
+import type { Endpoints } from "./endpoints.js";
+
+const PAGE_SIZE = 1_000;
+
+interface MeshQueues {
+  /** The prefix and name of each selected queue. */
+  readonly keys: readonly string[];
+  /** The mesh's names of the queues that an earlier release has named with a digest, and that Redis lacks. */
+  readonly unnamed: readonly string[];
+}
+
+export async function findMeshQueues(endpoints: Endpoints): Promise<MeshQueues> {
+  const redisKeys = await endpoints.catalog.findQueues();
+  const inRedis = new Map(redisKeys.map((key) => [endpoints.meshQueue(key).meshName, key]));
+  const [keys, unnamed] = [[] as string[], [] as string[]];
+  // A queue that has only variables is not listed.
+  for (const name of new Set([...(await listNames(endpoints)), ...inRedis.keys()])) {
+    const queue = endpoints.meshQueue(`${DEFAULT_PREFIX}:${name}`);
+    const recorded = (await queue.read<string>(queue.variable(NAME_KEY)))?.value;
+    if (recorded === undefined && !(await hasJobs(queue))) continue;
+    const key =
+      recorded ?? inRedis.get(name) ?? (mayBeDerived(name) ? undefined : queue.qualifiedName);
+    if (key === undefined) unnamed.push(name);
+    else if (endpoints.isSelected(key)) keys.push(key);
+  }
+  return { keys: keys.sort(), unnamed };
+}
+
+async function listNames({ session }: Endpoints): Promise<string[]> {
+  const names: string[] = [];
+  let after = "";
+  do {
+    const page = await session.call("listQueues", { limit: PAGE_SIZE, after });
+    names.push(...page.queues.map(({ controls }) => requirePresent(controls).name));
+    after = page.nextAfter;
+  } while (after !== "");
+  return names;
+}
+
+/** Whether BullMQ has numbered a job in the queue, or another client has submitted one. */
+async function hasJobs(queue: MeshQueue): Promise<boolean> {
+  if ((await queue.readText(queue.variable(COUNTER_KEY))) !== undefined) return true;
+  const filter = {
+    ...TaskFilter.decode(new Uint8Array()),
+    queues: [queue.meshName],
+    types: [queue.taskType],
+  };
+  const request = {
+    ...ListTasksRequest.decode(new Uint8Array()),
+    filter,
+    limit: 1,
+    linearizable: true,
+  };
+  const { tasks } = await queue.session.call("listTasks", request);
+  return tasks.some(({ status }) => status !== TaskStatus.CANCELLED);
+}

@@ -1,0 +1,109 @@
+// What an import or an export has moved, what stayed, and the counts on both sides afterwards.
+import { textOf } from "../connect/gateway-client.js";
+import { ExitError } from "../exit.js";
+import { formatPairs, printJson, printLines } from "../terminal/output.js";
+import { table } from "../terminal/table.js";
+import { type Counts, STATES, totalOf } from "./records.js";
+
+const MAX_EXAMPLES = 3;
+const COLUMNS = [...STATES, "schedulers"] as const;
+
+export interface QueueCounts {
+  /** The prefix and the name. */
+  readonly queue: string;
+  readonly redis: Counts;
+  readonly mesh: Counts;
+}
+
+/** The output of `--json`. */
+export interface TransferReport {
+  readonly jobs: number;
+  readonly schedulers: number;
+  /** Dropped, because the destination has a job or scheduler with the same ID. */
+  readonly duplicates: number;
+  /** Moved under a new ID, because the mesh has another job with their number. */
+  readonly renamed: number;
+  readonly stayed: readonly {
+    readonly reason: string;
+    readonly count: number;
+    readonly examples: readonly string[];
+  }[];
+  readonly queues: readonly QueueCounts[];
+}
+
+export class Tally {
+  jobs = 0;
+  schedulers = 0;
+  duplicates = 0;
+  renamed = 0;
+  readonly stayed = new Map<string, { count: number; examples: string[] }>();
+
+  /** @param example names what stayed, such as a job's key */
+  stay(reason: string, example: string, count = 1): void {
+    const entry = this.stayed.get(reason) ?? { count: 0, examples: [] };
+    entry.count += count;
+    if (entry.examples.length < MAX_EXAMPLES) entry.examples.push(example);
+    this.stayed.set(reason, entry);
+  }
+
+  report(queues: readonly QueueCounts[]): TransferReport {
+    const { jobs, schedulers, duplicates, renamed } = this;
+    const stayed = Array.from(this.stayed, ([reason, entry]) => ({ reason, ...entry }));
+    return { jobs, schedulers, duplicates, renamed, stayed, queues };
+  }
+}
+
+export function pluralize(count: number, noun: string): string {
+  return `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`;
+}
+
+export function printReport(
+  report: TransferReport,
+  { json, dryRun }: { json?: boolean; dryRun?: boolean },
+): void {
+  if (json === true) {
+    printJson(report);
+    return;
+  }
+  const { jobs, schedulers, duplicates, renamed, stayed, queues } = report;
+  const cellsOf = (counts: Counts): string[] =>
+    COLUMNS.map((column) => counts[column].toLocaleString("en"));
+  const rows = queues.flatMap(({ queue, redis, mesh }) => [
+    [textOf(queue), "Redis", ...cellsOf(redis)],
+    ["", "mesh", ...cellsOf(mesh)],
+  ]);
+  printLines(table(["QUEUE", "IN", ...COLUMNS.map((column) => column.toUpperCase())], rows));
+  if (dryRun === true) return;
+  const pairs: [string, string][] = [
+    ["moved", `${pluralize(jobs, "job")}, ${pluralize(schedulers, "scheduler")}`],
+  ];
+  if (renamed > 0)
+    pairs.push([
+      "renamed",
+      `${pluralize(renamed, "job")} to ID-TIMESTAMP, because the mesh had used the ID`,
+    ]);
+  if (duplicates > 0)
+    pairs.push([
+      "dropped",
+      `${pluralize(duplicates, "duplicate")} of a job or scheduler in the mesh`,
+    ]);
+  for (const { reason, count, examples } of stayed)
+    pairs.push([
+      "stayed",
+      textOf(`${count.toLocaleString("en")} (${examples.join(", ")}): ${reason}`),
+    ]);
+  printLines(["", ...formatPairs(pairs)]);
+}
+
+/** @throws ExitError if anything is still in the source */
+export function requireComplete(
+  { stayed, queues }: TransferReport,
+  source: "redis" | "mesh",
+): void {
+  const left = queues.reduce((sum, queue) => sum + totalOf(queue[source]), 0);
+  if (left === 0 && stayed.length === 0) return;
+  const place = source === "redis" ? "Redis" : "the mesh";
+  throw new ExitError(
+    `not everything has left ${place}; see the report, and run the command again`,
+  );
+}
