@@ -5,7 +5,7 @@ import { isLoopback } from "../../contract/input/host-port.js";
 import { containsSecret, shownValue } from "../../contract/input/secret-text.js";
 import type { ProblemJson } from "../../contract/resources/responses.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
-import { WRONG_IDENTITY } from "../../security/tls/identity.js";
+import { WRONG_IDENTITY } from "../../security/tls/error-codes.js";
 import { ExitError, exitLineOf, usageError } from "../exit.js";
 import { tryParse } from "../../contract/jobs.js";
 

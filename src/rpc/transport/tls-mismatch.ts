@@ -2,7 +2,7 @@
 // channel is down, so the explanations are kept here, by address.
 import { connect } from "node:tls";
 import type { HostPort } from "../../contract/input/host-port.js";
-import { WRONG_IDENTITY } from "../../security/tls/identity.js";
+import { TOKEN_WITHOUT_TLS, WRONG_IDENTITY } from "../../security/tls/error-codes.js";
 
 /** Above this, the oldest explanation is dropped. */
 const MAX_ADDRESSES = 64;
@@ -11,6 +11,8 @@ const PROBE_TIMEOUT_MS = 2_000;
 const NEEDS_TLS = "the mesh needs TLS: use its connection string, or set the tls option";
 const LACKS_TLS =
   "the server does not use TLS: check the address, or connect without a CA and the tls option";
+const ALLOW_TOKEN =
+  "if the mesh uses TLS, pass its whole connection string or set the tls option; otherwise set insecure";
 const UNTRUSTED = "use the current connection string or CA of this mesh";
 
 /** OpenSSL's errors for a response that is not TLS. */
@@ -43,11 +45,12 @@ export function recordAttempt(address: string, error?: unknown): void {
   if (mismatches.size > MAX_ADDRESSES) mismatches.delete(oldest);
 }
 
-/** Returns the error of a TLS handshake as a mismatch, or else unchanged. */
+/** Returns an error in securing a connection as a mismatch, or else unchanged. */
 export function explainTlsFailure(error: unknown): unknown {
   if (!(error instanceof Error) || !("code" in error)) return error;
   const code = String(error.code);
   if (NOT_TLS.test(code)) return new TlsMismatch(LACKS_TLS, { cause: error });
+  if (code === TOKEN_WITHOUT_TLS) return new TlsMismatch(`${error.message}: ${ALLOW_TOKEN}`);
   if (code === WRONG_IDENTITY) return new TlsMismatch(error.message);
   if (!NOT_VERIFIED.test(code)) return error;
   const remedy = /EXPIRED|NOT_YET/.test(code) ? "renew it, or correct the clock" : UNTRUSTED;

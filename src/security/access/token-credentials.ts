@@ -1,6 +1,7 @@
 // Attaches a token to outgoing gRPC calls, over TLS or a plaintext loopback connection.
 import { CallCredentials, type ChannelCredentials, credentials, Metadata } from "@grpc/grpc-js";
 import { isLoopback } from "../../contract/input/host-port.js";
+import { TOKEN_WITHOUT_TLS } from "../tls/error-codes.js";
 import { ConnectorCredentials } from "../tls/grpc-credentials.js";
 
 export interface TokenOptions {
@@ -34,7 +35,8 @@ export function withToken(
         const { remoteAddress = "" } = socket;
         if (maySendToRemote || isLoopback(remoteAddress)) return connector.connect(socket);
         socket.destroy();
-        return Promise.reject(new Error(`cannot send a token to ${remoteAddress} without TLS`));
+        const error = new Error(`cannot send a token to ${remoteAddress} without TLS`);
+        return Promise.reject(Object.assign(error, { code: TOKEN_WITHOUT_TLS }));
       },
     };
   });

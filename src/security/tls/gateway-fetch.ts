@@ -4,7 +4,8 @@ import { X509Certificate } from "node:crypto";
 import { checkServerIdentity, createSecureContext, type PeerCertificate } from "node:tls";
 import { lookUpRemembered } from "../../platform/network/host-addresses.js";
 import type { ClientCertificates } from "./application-tls.js";
-import { describeIdentity, identityOf, WRONG_IDENTITY } from "./identity.js";
+import { describeIdentity, identityOf } from "./identity.js";
+import { WRONG_IDENTITY } from "./error-codes.js";
 
 export type Fetch = typeof fetch;
 

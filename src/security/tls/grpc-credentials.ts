@@ -6,7 +6,8 @@ import type { PeerCertificate } from "node:tls";
 import type { ClientTls } from "./application-tls.js";
 import { secureContextOptions } from "./certificate-files.js";
 import type { CertificateWatch } from "./certificate-watch.js";
-import { identityOf, describeIdentity, creationHint, WRONG_IDENTITY } from "./identity.js";
+import { identityOf, describeIdentity, creationHint } from "./identity.js";
+import { WRONG_IDENTITY } from "./error-codes.js";
 
 /** Channel option: the ID of the only node accepted as the peer. Default: any node of the mesh. */
 export const EXPECTED_NODE = "taskmesh.expected_node";
@@ -73,7 +74,7 @@ function peerIdentityError(raw: Buffer, mesh: string, expected: unknown): Error 
   const remedy = creationHint({ mesh, role: "node", name });
   const problem = `the peer's certificate belongs to ${found}, not to ${expectedDescription} of mesh ${mesh}`;
   const isOtherMesh = expected === undefined && identity !== undefined && identity.mesh !== mesh;
-  const advice = isOtherMesh ? `check the address and the mesh name, or ${remedy}` : remedy;
+  const advice = isOtherMesh ? "check the address and the mesh name" : remedy;
   return Object.assign(new Error(`${problem}: ${advice}`), { code: WRONG_IDENTITY });
 }
 

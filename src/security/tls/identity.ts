@@ -16,9 +16,6 @@ export interface CertifiedIdentity {
 /** The name format for nodes, gateways and clients. */
 export const CERTIFIED_NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/;
 
-/** The code of the error for a trusted certificate of another mesh, role or node. */
-export const WRONG_IDENTITY = "TASKMESH_WRONG_IDENTITY";
-
 const SCHEME = "taskmesh://";
 const IDENTITY =
   /^taskmesh:\/\/([a-z0-9][a-z0-9-]{0,62})\/(node|gateway|client)\/([A-Za-z0-9][A-Za-z0-9._-]{0,62})$/;

@@ -1,10 +1,13 @@
 // A client verifies a server before it sends its token, and explains why it could not.
 import { Server, ServerCredentials, type ServerUnaryCall, status } from "@grpc/grpc-js";
 import { readFileSync } from "node:fs";
+import type { Socket } from "node:net";
 import { promisify } from "node:util";
 import { afterAll, expect, onTestFinished, test } from "vitest";
 import { ClusterServiceService } from "../../../../src/gen/mesh/v1/cluster_service.js";
+import { explainTlsFailure } from "../../../../src/rpc/transport/tls-mismatch.js";
 import { connect, createClient } from "../../../../src/sdk/client/index.js";
+import { withToken } from "../../../../src/security/access/token-credentials.js";
 import type { CertificateOwner } from "../../../../src/security/tls/certificate-files.js";
 import { TestCertificates } from "../../../support/certificates.js";
 
@@ -68,4 +71,15 @@ test.each([
     await expect.poll(() => call().catch(String)).toContain(explanation);
 
   expect(tokens).toEqual([]);
+});
+
+test("another machine gets no token without TLS", async () => {
+  const channel = withToken(undefined, { token: () => "secret" });
+  const socket = { remoteAddress: "192.0.2.1", destroy: () => undefined } as unknown as Socket;
+
+  const attempt = channel._createSecureConnector({ path: "node" }, {}).connect(socket);
+
+  expect(String(await attempt.catch(explainTlsFailure))).toMatch(
+    /^TlsMismatch: cannot send a token to 192.0.2.1 without TLS: .*connection string/,
+  );
 });
