@@ -1,4 +1,5 @@
 // Maps errors to one-line messages and exit codes.
+import { hideSecrets } from "../contract/input/secret-text.js";
 import { PortTaken } from "../rpc/transport/errors.js";
 import { describePortOwner } from "./launcher/processes.js";
 
@@ -49,10 +50,10 @@ export function reasonLineOf(error: unknown): string {
   return exitLineOf(error) ?? `unexpected error: ${message.split("\n")[0] ?? message}`;
 }
 
-/** Formats any error for printing. `verbose` adds the stack trace. */
+/** Formats any error for printing, without a secret that it may quote from an argument. `verbose` adds the stack trace. */
 export function describeError(error: unknown, verbose: boolean): string {
-  const line = reasonLineOf(error);
-  const stack = verbose && error instanceof Error ? `\n${error.stack ?? ""}` : "";
+  const line = hideSecrets(reasonLineOf(error));
+  const stack = verbose && error instanceof Error ? `\n${hideSecrets(error.stack ?? "")}` : "";
   const lines = line.split("\n").map((part) => `taskmesh: ${part}`);
   return lines.join("\n") + stack;
 }

@@ -28,6 +28,7 @@ import { certsCommand } from "./commands/security/certs.js";
 import { chaosCommand } from "./commands/cluster/chaos.js";
 import { completionCommand } from "./completion/command.js";
 import { describeError, exitCode, exitCodeOf, usageError } from "./exit.js";
+import { hideSecrets } from "../contract/input/secret-text.js";
 import { mayBeGarbled } from "../contract/input/text-rule.js";
 import { eventsCommand } from "./commands/tasks/events.js";
 import {
@@ -153,7 +154,9 @@ function handleParseError(error: CommanderError): number {
   if (error.exitCode === 0) return exitCode.ok;
   // "commander.help" means that no command was given, and the help is already printed.
   if (error.code !== "commander.help") {
-    const message = error.message.replace(/^error: /, "").replaceAll("\n", " ");
+    const message = hideSecrets(error.message)
+      .replace(/^error: /, "")
+      .replaceAll("\n", " ");
     printError(`taskmesh: ${message}; see --help for usage`);
   }
   return exitCode.usage;

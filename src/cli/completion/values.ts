@@ -5,6 +5,7 @@ import type { QueuePage, SchedulePage, TaskPage } from "../../contract/resources
 import type { ScheduleJson } from "../../contract/resources/schedule.js";
 import { type TaskJson, WAIT_REASONS } from "../../contract/resources/task.js";
 import { gatewayOf } from "../context.js";
+import { connectionStringFor } from "../connect/named-mesh.js";
 import { exitLineOf } from "../exit.js";
 import { type GatewayClient, objectsOf, textOf } from "../connect/gateway-client.js";
 import { truncate } from "../terminal/output.js";
@@ -124,7 +125,8 @@ export async function valuesOf(
   const timeout = new Promise<readonly Candidate[]>((resolve) => {
     setTimeout(() => resolve([]), TIMEOUT_MS).unref();
   });
-  return Promise.race([source(() => gatewayOf(typedOptions)).catch(ignoreExpectedError), timeout]);
+  const options = { ...typedOptions, connectionString: connectionStringFor(typedOptions) };
+  return Promise.race([source(() => gatewayOf(options)).catch(ignoreExpectedError), timeout]);
 }
 
 /** Completion stays silent about an unavailable gateway or an unreadable config. */

@@ -13,15 +13,23 @@ const FLAG = "--connection-string";
 /** The options with which a command names a mesh itself. */
 const LOCATION_OPTIONS = ["config", "url", "node", "nodes"];
 
-/** Adds the flag. It defaults to the variable, unless another flag names a mesh, which must not get its token. */
+/** Adds the flag, which defaults to the variable. */
 export function withConnectionString<T extends Command>(command: T): T {
   const help = `taskmesh:// URL with the nodes, token and CA (default: ${CONNECTION_STRING_VARIABLE})`;
   return command.option(`${FLAG} <url>`, help).hook("preAction", () => {
-    const given = ["connectionString", ...LOCATION_OPTIONS];
-    if (given.some((name) => command.getOptionValue(name) !== undefined)) return;
-    const text = process.env[CONNECTION_STRING_VARIABLE]?.trim() || undefined;
-    command.setOptionValueWithSource("connectionString", text, "env");
+    command.setOptionValue("connectionString", connectionStringFor(command.opts()));
   });
+}
+
+/** The flag's value, or else the variable's, unless another flag names a mesh, which must not get its token. */
+export function connectionStringFor(
+  options: Readonly<Record<string, string | undefined>>,
+): string | undefined {
+  const namesMesh = LOCATION_OPTIONS.some((name) => options[name] !== undefined);
+  const variable = namesMesh
+    ? undefined
+    : process.env[CONNECTION_STRING_VARIABLE]?.trim() || undefined;
+  return options["connectionString"] ?? variable;
 }
 
 /** @throws ExitError if the string is invalid */

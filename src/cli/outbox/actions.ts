@@ -1,5 +1,4 @@
 // Implements `taskmesh outbox init` and `taskmesh outbox relay`.
-import type { Config } from "../../platform/config/schema.js";
 import { captureGrpcLog, createLogger, logField } from "../../platform/telemetry/logger.js";
 import { serveMetrics } from "../../platform/telemetry/metrics-server.js";
 import type { NodeDirectory } from "../../rpc/calls/peers.js";
@@ -10,6 +9,7 @@ import { OUTBOX_SQL } from "../../sdk/outbox/schema.js";
 import { relayClient } from "../../sdk/outbox/start-relay.js";
 import { channelOf, fetchOf } from "../connect/credentials.js";
 import { nodeAddress, localNodes } from "../connect/local-addresses.js";
+import type { ClientConfig } from "../connect/named-mesh.js";
 import { type CommonOptions, configOf } from "../context.js";
 import { ExitError, usageError } from "../exit.js";
 import { hostComponent } from "../launcher/hosted.js";
@@ -91,10 +91,11 @@ async function databaseOf(urlOption: string | undefined): Promise<Database> {
 
 async function nodeDirectoryOf(
   { nodes, url, token }: RelayOptions,
-  config: Config,
+  config: ClientConfig,
 ): Promise<NodeDirectory> {
   if (nodes !== undefined && url !== undefined) throw usageError("pass either --nodes or --url");
-  const configured = localNodes(config).map(({ port }) => nodeAddress(config, port));
+  const configured =
+    config.connection?.nodes ?? localNodes(config).map(({ port }) => nodeAddress(config, port));
   const location =
     url === undefined ? { nodes: nodes?.split(",") ?? configured } : { gateway: url };
   return directoryOf(location, () => Promise.resolve(fetchOf(config, token))).catch(

@@ -1,5 +1,6 @@
 // The `taskmesh outbox` command and its options.
 import { Command } from "commander";
+import { withConnectionString } from "../connect/named-mesh.js";
 import { baseCommand, TOKEN_HELP } from "../context.js";
 import type { InitOptions, RelayOptions } from "./actions.js";
 
@@ -16,7 +17,9 @@ export function outboxCommand(): Command {
     .action(async (options: InitOptions) => {
       await (await import("./actions.js")).init(options);
     });
-  const relay = baseCommand("relay", "turn each committed row of taskmesh_outbox into a task")
+  const relay = withConnectionString(
+    baseCommand("relay", "turn each committed row of taskmesh_outbox into a task"),
+  )
     .option(...DATABASE_URL_OPTION)
     .option("--nodes <addresses>", "host:port of nodes, comma-separated (default: from the config)")
     .option("--url <url>", "URL of a gateway to discover the nodes from")

@@ -4,6 +4,7 @@ import { baseCommand, type CommonOptions, configOf, TOKEN_HELP } from "../../con
 import { print, printJson } from "../../terminal/output.js";
 import { channelOf } from "../../connect/credentials.js";
 import { nodeAddress } from "../../connect/local-addresses.js";
+import { withConnectionString } from "../../connect/named-mesh.js";
 import { withProgress } from "../../terminal/progress.js";
 
 const TIMEOUT_MS = 10_000;
@@ -16,7 +17,9 @@ interface CallOptions extends CommonOptions {
 }
 
 export function callCommand(): Command {
-  return baseCommand("call", "call a gRPC method on a node, or list the methods")
+  return withConnectionString(
+    baseCommand("call", "call a gRPC method on a node, or list the methods"),
+  )
     .argument("[method]", "method name, such as mesh.v1.TaskService/GetTask")
     .argument("[request]", "JSON object (default: {})")
     .option("--node <address>", "host:port of the node (default: the first configured node)")
@@ -41,7 +44,8 @@ async function call(name: string, text: string, options: CallOptions): Promise<v
   const method = methodNamed(name);
   const request = requestFrom(method, text);
   const { config } = configOf(options);
-  const address = options.node ?? nodeAddress(config, config.nodes.grpcPort);
+  const address =
+    options.node ?? config.connection?.nodes[0] ?? nodeAddress(config, config.nodes.grpcPort);
   const node = { address, channel: await channelOf(config, options.token) };
   if (method.responseStream) {
     for await (const response of callForStream(node, method, request)) {

@@ -96,6 +96,22 @@ describe("a command", () => {
     expect(stderr).toContain("(401)");
   });
 
+  test("calls a node of the string", async () => {
+    const { stdout } = await cli(["call", "mesh.v1.ClusterService/GetCluster"], env());
+    expect(JSON.parse(stdout)).toMatchObject({ nodeId: "n1" });
+  });
+
+  test("does not quote a secret in the wrong argument", async () => {
+    const results = await Promise.all([
+      cli([connectionString]),
+      cli(["tasks", "--limit", token, "--verbose"]),
+      cli(["redis", `--redis=${pem.key}`]),
+    ]);
+    for (const { stderr } of results) expect(stderr).toContain("[hidden]");
+    const output = JSON.stringify(results);
+    expect([token, keyLine()].filter((secret) => output.includes(secret))).toEqual([]);
+  });
+
   test("reports that the mesh needs TLS", async () => {
     const plain = connectionString.replace(/\?.*/, "");
     const { stderr } = await cli(["queues", "--connection-string", plain], env());
