@@ -1,6 +1,8 @@
 // `import "taskmesh/bullmq/compat"` restores what BullMQ 6 removed from BullMQ 5, and declares its types.
-import type { DeduplicationOptions, RedisClient } from "bullmq";
+import type { DeduplicationOptions, JobType, RedisClient } from "bullmq";
 import { restoreVersion5 } from "./version5/layer.js";
+
+type Version5JobType = JobType | "paused";
 
 declare module "bullmq" {
   interface RepeatableJob {
@@ -32,6 +34,17 @@ declare module "bullmq" {
     getRepeatableJobs(start?: number, end?: number, asc?: boolean): Promise<RepeatableJob[]>;
     removeRepeatable(name: string, repeat: RepeatOptions, jobId?: string): Promise<boolean>;
     removeRepeatableByKey(key: string): Promise<boolean>;
+  }
+
+  interface QueueGetters<JobBase extends Job = Job> {
+    getJobCounts(...types: Version5JobType[]): Promise<Record<string, number>>;
+    getJobCountByTypes(...types: Version5JobType[]): Promise<number>;
+    getJobs(
+      types?: Version5JobType[] | Version5JobType,
+      start?: number,
+      end?: number,
+      asc?: boolean,
+    ): Promise<JobBase[]>;
   }
 
   interface QueueBase {
