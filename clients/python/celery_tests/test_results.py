@@ -259,7 +259,7 @@ def test_urls_and_options_merge() -> None:
     files = Tls.of("certs")
     assert target_of(settings).tls == Tls(files.ca, files.certificate, "k")
     backend = pickle.loads(pickle.dumps(backend_module.Backend(app=new_app(), url=url)))
-    assert backend.as_uri() == url.replace("s%2Fcret", "**")
+    assert backend.as_uri() == url.replace("s%2Fcret", "**").replace("key=k", "key=**")
 
 
 @pytest.mark.parametrize(
