@@ -3,8 +3,9 @@
 // This folder assembles and shuts down a node. Each stateful component is a class. Wiring is grouped by what it
 // serves: the log and leadership (node-consensus.ts), the worker (node-worker.ts) and callers (node-calls.ts,
 // and node-server.ts for gRPC). node-runtime.ts starts and stops all of them.
+import { mkdir } from "node:fs/promises";
 import { hostname } from "node:os";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { shareWakeUps } from "../../platform/timers/repeat.js";
 import { openAccess, type ProcessAccess } from "../../security/access/process-access.js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
@@ -105,6 +106,9 @@ async function assemble(
   if (host !== undefined) cleanups.push(() => host.close());
   const handlers = createRegistry(config, host);
   const dir = join(config.nodes.dataDir, "nodes", id);
+  // Reading the log must not be a way around the tokens.
+  if (access.tokens !== undefined)
+    await mkdir(dirname(dir), { recursive: true, mode: 0o700 }).catch(() => undefined);
   const instruments = config.metrics.enabled ? new Instruments() : undefined;
   const disk = new DiskWatch(dir);
   const storage = await openRaftStorage({

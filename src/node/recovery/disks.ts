@@ -76,7 +76,7 @@ export class StagedFolder {
   /** Like `begin`, for a caller that empties the directory before `commit`. */
   static async nextTo(folder: string): Promise<StagedFolder> {
     try {
-      await mkdir(path.dirname(folder), { recursive: true });
+      await mkdir(path.dirname(folder), { recursive: true, mode: 0o700 });
       // A unique name, because another recovery may be in progress.
       return new StagedFolder(folder, await mkdtemp(stagingPrefixOf(folder)));
     } catch (error) {
