@@ -24,7 +24,7 @@ import {
 export async function writeAdmin(folder: string, mesh: string): Promise<void> {
   const authority = new CertificateFolder(path.join(folder, CERTS_FOLDER), mesh);
   await authority.init();
-  await writeCredentials(folder, authority, []);
+  await writeCredentials(folder, authority, [], []);
 }
 
 /**
@@ -61,7 +61,8 @@ export async function replaceAdmin(
   }
   const authority = new CertificateFolder(certs, mesh);
   await authority.addAuthority();
-  await writeCredentials(folder, authority, tokens);
+  // The log may hold a token of this name, which an entry in the files would replace.
+  await writeCredentials(folder, authority, tokens, ["application"]);
 }
 
 /** The folder is copied to its machine again, where an outdated log would replace the current one. */
@@ -100,6 +101,7 @@ async function writeCredentials(
   folder: string,
   authority: CertificateFolder,
   kept: readonly StoredToken[],
+  reservedNames: readonly string[],
 ): Promise<void> {
   const { mesh } = authority;
   await authority.issue({ mesh, role: "client", name: "client" }, [], DEFAULT_DAYS);
@@ -111,7 +113,7 @@ async function writeCredentials(
   ).map(([purpose, role]) => {
     const { token, record } = newToken();
     writeFileSync(path.join(folder, `${purpose}.token`), `${token}\n`, OWNER_ONLY);
-    const name = unusedName(purpose, kept);
+    const name = unusedName(purpose, [...reservedNames, ...kept.map((one) => one.name)]);
     return { name, ...record, grants: [{ role }], createdAt: new Date().toISOString() };
   });
   updateTokenFile(path.join(folder, TOKENS_FILE), () => [...kept, ...added]);
@@ -119,9 +121,9 @@ async function writeCredentials(
   writeFileSync(path.join(folder, CONFIG_FILE), withSettings("{}\n", settings), OWNER_ONLY);
 }
 
-function unusedName(base: string, tokens: readonly StoredToken[]): string {
+function unusedName(base: string, usedNames: readonly string[]): string {
   for (let number = 1; ; number++) {
     const name = number === 1 ? base : `${base}-${number}`;
-    if (!tokens.some((token) => token.name === name)) return name;
+    if (!usedNames.includes(name)) return name;
   }
 }

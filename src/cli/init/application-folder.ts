@@ -1,13 +1,14 @@
-// Writes the token and the connection string in the applications' folder. It hands out only a token that the admin
-// folder accepts, and never replaces one with an older one.
-import { existsSync, readFileSync, rmSync } from "node:fs";
+// Writes the token and the connection string in the applications' folder. It hands out only a valid token, and never
+// replaces one with an older one.
+import { existsSync, readFileSync, rmSync, statSync } from "node:fs";
 import path from "node:path";
 import {
   ConnectionStringError,
   parseConnectionString,
 } from "../../contract/input/connection-string.js";
+import type { ListTokensResponse, Token } from "../../gen/mesh/v1/token.js";
 import { CONFIG_FILE, loadConfig } from "../../platform/config/load.js";
-import { verifyToken } from "../../security/access/access-token.js";
+import { tokenIdOf, verifyToken } from "../../security/access/access-token.js";
 import { readTokenFile, type StoredToken } from "../../security/access/token-file.js";
 import { connectionStringOf } from "../connect/connection-string.js";
 import { CONNECTION_STRING_FILE, TOKENS_FILE, updateSecretFile } from "./machine-config.js";
@@ -16,11 +17,23 @@ const TOKEN_FILE = "application.token";
 
 /**
  * @param refresh whether the admin folder's copy of the token may replace an older one
+ * @param mesh the running mesh's tokens, which include the changes that were made on its machines
  * @returns whether there is a valid token. Without one, no file is written.
  */
-export function updateApplicationSecrets(admin: string, folder: string, refresh: boolean): boolean {
+export function updateApplicationSecrets(
+  admin: string,
+  folder: string,
+  refresh: boolean,
+  mesh: ListTokensResponse | undefined,
+): boolean {
   const config = loadConfig({ file: path.join(admin, CONFIG_FILE), env: {} });
-  const accepted = readTokenFile(path.join(admin, TOKENS_FILE));
+  const filed = readTokenFile(path.join(admin, TOKENS_FILE)).filter(
+    ({ id }) => !mesh?.revokedIds.includes(id),
+  );
+  const accepted = [
+    ...filed,
+    ...(mesh?.tokens ?? []).filter(({ id }) => filed.every((one) => one.id !== id)),
+  ];
   const original = readText(path.join(admin, TOKEN_FILE));
   const tokenFile = path.join(folder, TOKEN_FILE);
   const stringFile = path.join(folder, CONNECTION_STRING_FILE);
@@ -36,6 +49,14 @@ export function updateApplicationSecrets(admin: string, folder: string, refresh:
   const fallback = newestValid([original, ...copies.map(({ token }) => token)], accepted);
   for (const { file, token, format } of copies) {
     const isValid = newestValid([token], accepted) !== undefined;
+    // Only the mesh knows whether a token that the operator put here was added on a machine.
+    const mayBeNewer =
+      mesh === undefined &&
+      !isValid &&
+      token !== undefined &&
+      token !== original &&
+      modifiedMs(file) > modifiedMs(path.join(admin, TOKENS_FILE));
+    if (mayBeNewer) continue;
     const chosen = isValid ? newestValid([token, refresh ? original : token], accepted) : fallback;
     if (chosen !== undefined) updateSecretFile(file, `${format(chosen)}\n`);
     // Any other token is the operator's, and this may be its only copy.
@@ -46,14 +67,23 @@ export function updateApplicationSecrets(admin: string, folder: string, refresh:
 
 function newestValid(
   tokens: readonly (string | undefined)[],
-  accepted: readonly StoredToken[],
+  accepted: readonly (StoredToken | Token)[],
 ): string | undefined {
   const nowMs = Date.now();
   return accepted
-    .filter(({ expiresAt }) => expiresAt === undefined || Date.parse(expiresAt) > nowMs)
+    .filter(({ expiresAt }) => !expiresAt || Date.parse(expiresAt) > nowMs)
     .toSorted((a, b) => Date.parse(a.createdAt) - Date.parse(b.createdAt))
-    .map((record) => tokens.find((token) => token !== undefined && verifyToken(token, record)))
+    .map((record) => tokens.find((token) => token !== undefined && matches(token, record)))
     .findLast((token) => token !== undefined);
+}
+
+/** The mesh lists its tokens without their hashes. */
+function matches(token: string, record: StoredToken | Token): boolean {
+  return record.hash === "" ? tokenIdOf(token) === record.id : verifyToken(token, record);
+}
+
+function modifiedMs(file: string): number {
+  return statSync(file).mtimeMs;
 }
 
 function readText(file: string): string | undefined {

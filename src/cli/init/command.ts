@@ -1,4 +1,5 @@
 // `taskmesh init`: validates the machines, writes their folders and prints what to do with them.
+import { existsSync } from "node:fs";
 import { isIP } from "node:net";
 import path from "node:path";
 import { Command } from "commander";
@@ -6,7 +7,8 @@ import { shellQuote } from "../../contract/presentation.js";
 import { CONNECTION_STRING_VARIABLE } from "../../contract/input/connection-string.js";
 import { isLoopback, isWildcard, joinHostPort } from "../../contract/input/host-port.js";
 import { shownValue } from "../../contract/input/secret-text.js";
-import { CONFIG_FILE } from "../../platform/config/load.js";
+import type { ListTokensResponse } from "../../gen/mesh/v1/token.js";
+import { CONFIG_FILE, loadConfig } from "../../platform/config/load.js";
 import { incompleteConfigSchema } from "../../platform/config/schema.js";
 import { toHostPort } from "../../platform/redis/endpoint.js";
 import { ExitError, usageError } from "../exit.js";
@@ -56,12 +58,23 @@ async function init(names: readonly string[], options: InitOptions): Promise<voi
     redisUrl,
     refresh,
     newAdmin,
+    meshTokens: refresh ? await runningMeshTokens(directory) : undefined,
   }).catch((error: unknown) => {
     if (!(error instanceof Error && "syscall" in error)) throw error;
     throw new ExitError(`${error.message}; correct that, or choose another --out`);
   });
   printInstructions(deployment, refresh || newAdmin);
   if (newAdmin) printRotation(deployment, directory);
+}
+
+/** Undefined for a new mesh, or one that cannot be reached. */
+async function runningMeshTokens(directory: string): Promise<ListTokensResponse | undefined> {
+  const file = path.join(directory, "admin", CONFIG_FILE);
+  if (!existsSync(file)) return undefined;
+  const { TokenClient } = await import("../connect/token-client.js");
+  const mesh = new TokenClient(loadConfig({ file, env: {} }));
+  const listed = await mesh.call("listTokens", {}).finally(() => mesh.close());
+  return "failure" in listed ? undefined : listed;
 }
 
 function section(title: string, lines: readonly string[]): void {

@@ -11,6 +11,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import path from "node:path";
+import type { ListTokensResponse } from "../../gen/mesh/v1/token.js";
 import { CONFIG_FILE, loadConfig } from "../../platform/config/load.js";
 import type { Config } from "../../platform/config/schema.js";
 import { toHostPort } from "../../platform/redis/endpoint.js";
@@ -45,6 +46,8 @@ export interface DeploymentRequest {
   readonly refresh: boolean;
   /** Whether to replace a lost admin folder, which implies `refresh`. */
   readonly newAdmin?: boolean;
+  /** Set if the mesh is running and has responded. */
+  readonly meshTokens?: ListTokensResponse | undefined;
 }
 
 export interface Deployment {
@@ -114,7 +117,7 @@ export async function writeDeployment(request: DeploymentRequest): Promise<Deplo
   const application = path.join(directory, "application");
   await createFolder(application, (folder) => copyCertificate(admin, folder, "client"));
   if (refresh) copyCertificate(admin, application, "client");
-  const hasToken = updateApplicationSecrets(admin, application, refresh);
+  const hasToken = updateApplicationSecrets(admin, application, refresh, request.meshTokens);
   return { admin, application, hasToken, machines, retired };
 }
 

@@ -1,5 +1,13 @@
 // Tests the connection strings that the CLI builds from a configuration, and the one that `init` writes.
-import { existsSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  utimesSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { beforeEach, describe, expect, test } from "vitest";
@@ -8,7 +16,8 @@ import { NODES_FILE } from "../../../src/cli/connect/mesh-addresses.js";
 import { writeDeployment } from "../../../src/cli/init/deployment.js";
 import { parseConnectionString } from "../../../src/contract/input/connection-string.js";
 import { loadConfig } from "../../../src/platform/config/load.js";
-import { newToken } from "../../../src/security/access/access-token.js";
+import { type ListTokensResponse, Token } from "../../../src/gen/mesh/v1/token.js";
+import { newToken, tokenIdOf } from "../../../src/security/access/access-token.js";
 import { updateTokenFile } from "../../../src/security/access/token-file.js";
 import { CertificateFolder } from "../../../src/security/tls/certificate-folder.js";
 
@@ -22,8 +31,8 @@ beforeEach(() => {
 });
 
 const at = (file: string): string => path.join(directory, file);
-const init = (hosts = HOSTS, refresh = false) =>
-  writeDeployment({ directory, hosts, mesh: "shop", redisUrl: undefined, refresh });
+const init = (hosts = HOSTS, refresh = false, meshTokens?: ListTokensResponse) =>
+  writeDeployment({ directory, hosts, mesh: "shop", redisUrl: undefined, refresh, meshTokens });
 const stringIn = (folder: string): string =>
   connectionStringOf(loadConfig({ file: at(`${folder}/cluster.config.json`), env: {} }), "secret");
 
@@ -116,6 +125,19 @@ describe("the application folder", () => {
       expect(written().nodes).toEqual(NODES);
     },
   );
+
+  test("keeps a replacement that was added on a machine, and uses it once the mesh confirms it", async () => {
+    const revokedIds = [tokenIdOf(read(TOKEN_FILE)) ?? ""];
+    const { token, record } = newToken();
+    writeFileSync(at(TOKEN_FILE), token);
+    utimesSync(at("admin/tokens.json"), 0, 0);
+    await init(HOSTS, true);
+    expect(read(TOKEN_FILE)).toBe(token);
+
+    const listed = { ...Token.decode(new Uint8Array()), id: record.id, createdAt: "2030-01-01" };
+    await init(HOSTS, true, { tokens: [listed], revokedIds });
+    expect(handedOut()).toEqual([token, token]);
+  });
 
   test("keeps a replacement while the original is still valid", async () => {
     const original = read(TOKEN_FILE);
