@@ -48,7 +48,7 @@ export function isRedisBackend(value: unknown): value is Bullmq.RedisQueueBacken
 /** The copy that is installed next to this package. Undefined if there is none, or if it is older than 6. */
 export function installedBullmq(): typeof Bullmq | undefined {
   try {
-    // oxlint-disable-next-line typescript/no-require-imports -- bundlers treat this form as optional
+    // Bundlers treat only this form as optional.
     const bullmq = require("bullmq") as typeof Bullmq;
     return Object.hasOwn(bullmq, "setDefaultBackendFactory") ? bullmq : undefined;
   } catch (error) {

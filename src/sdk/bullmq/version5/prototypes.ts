@@ -25,12 +25,11 @@ export function define<Instance extends object>(
     Object.defineProperty(prototype, name, { ...member, enumerable: false });
 }
 
-/** The current implementation of a method, which may be private, as a function that takes its object first. */
-// oxlint-disable-next-line typescript/no-unnecessary-type-parameters -- a private method has no type to infer
-export function original<Result>(
-  prototype: object,
-  method: string,
-): (object: object, ...args: unknown[]) => Result {
+/** A method as a function that takes its object first. */
+type UnboundMethod<Result> = (object: object, ...args: unknown[]) => Result;
+
+/** The current implementation of a method, which may be private. */
+export function original<Result>(prototype: object, method: string): UnboundMethod<Result> {
   const implementation = Reflect.get(prototype, method) as (...args: unknown[]) => Result;
   return (object, ...args) => implementation.apply(object, args);
 }
