@@ -89,6 +89,9 @@ export const placements = {
   release: { kind: { $case: "release", value: true } } as Placement,
   sorted: (value: string): Placement => ({ kind: { $case: "sortKey", value } }),
   at: (value: number): Placement => ({ kind: { $case: "runAtMs", value } }),
+  finished: (atMs: number, $case: "completed" | "dead", value: string): Placement => ({
+    kind: { $case: "finished", value: { atMs, outcome: { $case, value } } },
+  }),
   park: (fields: Partial<Park> = {}): Placement => ({
     kind: { $case: "park", value: withDefaults(Park, fields) },
   }),

@@ -9,6 +9,7 @@ import {
 } from "../../contract/input/define-task.js";
 import { isName, isUlid, NAME_RULE } from "../../contract/input/identifiers.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
+import { notUpgraded, VERSION_7 } from "../../contract/input/mesh-versions.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import {
   NUMBERED_PREFIX_LENGTH,
@@ -22,6 +23,7 @@ import {
   type Change,
   type Condition,
   type EditChange,
+  type Finished,
   OnChildFailure,
   type Parentage,
   type Placement,
@@ -36,6 +38,7 @@ const NUMBER_PADDING = "0000000000";
 
 export interface TransactionContext {
   readonly nowMs: number;
+  readonly version: number;
   readonly defaults: SubmissionDefaults;
   /** The queues that the caller may access. Undefined for all. */
   readonly within: readonly string[] | undefined;
@@ -258,6 +261,8 @@ class Definer {
       "cannot have a concurrency or debounce key",
     );
     requireThat(placement?.kind?.$case !== "release", "submit.placement", "cannot be a release");
+    const isFinished = placement?.kind?.$case === "finished";
+    requireThat(!numbered || !isFinished, "submit.placement", "cannot finish a numbered task");
     this.#checkListing(submit, "submit");
 
     const { nowMs, defaults, completeTask } = this.#context;
@@ -278,6 +283,8 @@ class Definer {
     const movesTask = (data ?? priority ?? externalId ?? rank ?? placement) !== undefined;
     if (movesTask) this.#checkChangedTask(task, "edit.task");
     else this.#checkTask(task, "edit.task");
+    const isFinished = placement?.kind?.$case === "finished";
+    requireThat(!isFinished, "edit.placement", "cannot finish a task: end its attempt");
     this.#checkListing(edit, "edit");
     if (data === undefined && priority === undefined) return edit;
     const isNamed = data === undefined || (task !== undefined && isById(task));
@@ -314,7 +321,16 @@ class Definer {
     } else if (kind.$case === "sortKey") {
       requireThat(kind.value.length <= LIMITS.externalIdLength, `${field}.sortKey`, SORT_KEY_RULE);
       this.#footprint.bytes += kind.value.length;
-    }
+    } else if (kind.$case === "finished") this.#checkFinished(kind.value, `${field}.finished`);
+  }
+
+  #checkFinished({ atMs, outcome }: Finished, field: string): void {
+    if (this.#context.version < VERSION_7) throw notUpgraded(field, VERSION_7);
+    if (outcome === undefined) throw missing(`${field}.outcome`);
+    requireThat(atMs > 0, `${field}.atMs`, "must be positive");
+    this.#checkText(`${field}.${outcome.$case}`, outcome.value);
+    const isValid = outcome.$case === "dead" || jsonFaultOf(outcome.value) === undefined;
+    requireThat(isValid, `${field}.completed`, "must be valid JSON text");
   }
 
   #checkParentage({ parent, resultKey, errorKey, onFailure }: Parentage, field: string): void {

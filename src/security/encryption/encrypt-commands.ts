@@ -26,7 +26,13 @@ import {
 import type { Keyring } from "./keyring.js";
 import { payloadText } from "../../wire/payload.js";
 import { NUMBERED_PREFIX_LENGTH } from "../../contract/input/transaction-limits.js";
-import type { Change, Placement, SetChange, SubmitChange } from "../../gen/mesh/v1/transaction.js";
+import type {
+  Change,
+  Finished,
+  Placement,
+  SetChange,
+  SubmitChange,
+} from "../../gen/mesh/v1/transaction.js";
 
 export function encryptBatch(
   { atMs, commands, version }: CommandBatch,
@@ -231,6 +237,17 @@ function encryptChanges(changes: readonly Change[], queue: string, keyring: Keyr
     };
   };
 
+  const encryptFinished = ({ atMs, outcome }: Finished, taskId: string): Placement => {
+    const encrypted = outcome && {
+      ...outcome,
+      value:
+        outcome.$case === "completed"
+          ? keyring.encrypt(outcome.value, taskContext(taskId, FIELD.result))
+          : keyring.encryptFreeText(outcome.value, taskContext(taskId, FIELD.message)),
+    };
+    return { kind: { $case: "finished", value: { atMs, outcome: encrypted } } };
+  };
+
   const encryptSubmit = (submit: SubmitChange): SubmitChange => {
     if (submit.task?.$case !== "definition") return submit;
     const { id, queue: target } = submit.task.value;
@@ -240,7 +257,10 @@ function encryptChanges(changes: readonly Change[], queue: string, keyring: Keyr
     return {
       ...submit,
       task: { $case: "definition", value },
-      placement: encryptPlacement(submit.placement, target),
+      placement:
+        submit.placement?.kind?.$case === "finished"
+          ? encryptFinished(submit.placement.kind.value, id)
+          : encryptPlacement(submit.placement, target),
     };
   };
 

@@ -155,6 +155,7 @@ export class Transactions {
     const { now, defaults, quota, reserve } = this.#parts;
     const context: TransactionContext = {
       nowMs: now(),
+      version: this.#parts.version(),
       defaults,
       within: within?.queues,
       completeTask: this.#completeTask,

@@ -1,10 +1,11 @@
 // Encodes the conditions and changes of transactions as transaction-commands.lua reads them. Absent values are false.
-import type { LoggedTransaction, TransactCommand } from "../../../gen/mesh/v1/command.js";
+import type { Finish, LoggedTransaction, TransactCommand } from "../../../gen/mesh/v1/command.js";
 import type { TaskDefinition, TaskState } from "../../../gen/mesh/v1/task.js";
 import type {
   Change,
   Condition,
   EditChange,
+  Finished,
   Parentage,
   Placement,
   SetChange,
@@ -250,6 +251,7 @@ export class TransactionEncoder {
       w.array(PLACEMENT.LENGTH).number(PLACEMENT_KIND.AT_TIME).number(kind.value);
     else if (kind.$case === "sortKey")
       w.array(PLACEMENT.LENGTH).number(PLACEMENT_KIND.AT_END).text(kind.value);
+    else if (kind.$case === "finished") this.#finished(kind.value);
     else if (kind.$case !== "park")
       w.array(PLACEMENT.LENGTH)
         .number(kind.$case === "front" ? PLACEMENT_KIND.AT_END : PLACEMENT_KIND.RELEASE)
@@ -264,6 +266,22 @@ export class TransactionEncoder {
         .boolean(front)
         .text(notice);
     }
+  }
+
+  /** The placement's value is a Finish command of one item. */
+  #finished({ atMs, outcome }: Finished): void {
+    if (outcome === undefined) throw new Error("cannot encode an outcome without a kind");
+    const error = { name: "Error", message: outcome.value, stack: "" };
+    const value: Finish = {
+      taskId: "",
+      fence: 0,
+      startedAtMs: 0,
+      finishedAtMs: Math.min(atMs, this.#atMs),
+      outcome:
+        outcome.$case === "dead" ? { $case: "dead", value: { error, timedOut: false } } : outcome,
+    };
+    this.#w.array(PLACEMENT.LENGTH).number(PLACEMENT_KIND.FINISH);
+    this.#shared.ending({ $case: "finish", value });
   }
 
   #parentage(parentage: Parentage | undefined): void {

@@ -113,7 +113,7 @@ export const TASK_TEST = record("KIND IS_NEGATED REF REVISION IS_BLOCKED OTHER_T
 export const VARIABLE_TEST = record("KIND IS_NEGATED REF REVISION AT_LEAST IS_PERMANENT LINKS_TO");
 export const ANY_TASK_TEST = record("KIND IS_NEGATED STATES");
 
-export const PLACEMENT_KIND = { AT_END: 1, AT_TIME: 2, PARK: 3, RELEASE: 4 } as const;
+export const PLACEMENT_KIND = { AT_END: 1, AT_TIME: 2, PARK: 3, RELEASE: 4, FINISH: 5 } as const;
 export const PLACEMENT = record("KIND VALUE");
 /** Ends with the fields of a PARK. */
 export const PARK_PLACEMENT = record("KIND FOR_CHILDREN HELD DELAY FRONT NOTICE");

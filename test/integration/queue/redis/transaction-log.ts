@@ -12,6 +12,7 @@ import type {
 import { QueryReader } from "../../../../src/queue/redis/query-reader.js";
 import { decodeResults } from "../../../../src/queue/redis/records/transaction-results.js";
 import { defineTransaction, Footprint } from "../../../../src/queue/task/define-transaction.js";
+import { SUPPORTED_VERSION } from "../../../../src/queue/state/mesh-version.js";
 import { problemFrom } from "../../../../src/rpc/transport/status.js";
 import { EMPTY_KEYRING } from "../../../../src/security/encryption/keyring.js";
 import { ending, idOf, queries, taskRef, transaction } from "../../../support/transactions.js";
@@ -31,7 +32,13 @@ export function transact(
   fields: Partial<TransactCommand> = {},
   nowMs = AT_MS,
 ): CommandKind {
-  const context = { nowMs, defaults: DEFAULTS, within: undefined, completeTask: <T>(t: T) => t };
+  const context = {
+    nowMs,
+    version: SUPPORTED_VERSION,
+    defaults: DEFAULTS,
+    within: undefined,
+    completeTask: <T>(t: T) => t,
+  };
   const transactions = list.map((one) => defineTransaction(one, context, new Footprint()));
   for (const { ending: end } of transactions) {
     if (end?.$case !== "finish") continue;

@@ -145,7 +145,14 @@ class LogGenerator {
     const parentage = this.#maybe(childOf(this.#ref(), { onFailure: this.below(4) }));
     const listing = { rank: this.below(3), placement, parentage };
     const keyed = this.#maybe({ uniqueKey: "u", keyScope: KeyScope.QUEUE });
-    const submit = () => change.list(this.below(TASKS), listing, { data: this.#json(), ...keyed });
+    const finished = placements.finished(
+      this.atMs - 5,
+      this.#pick("completed", "dead"),
+      this.#json(),
+    );
+    const submitted = this.below(6) === 0 ? { ...listing, placement: finished } : listing;
+    const submit = () =>
+      change.list(this.below(TASKS), submitted, { data: this.#json(), ...keyed });
     const fields = { data: this.#maybe(this.#json()), priority: this.#maybe(this.below(2)) };
     const value = this.#pick<Parameters<typeof change.set>[1]>("text", 1, this.#ref(), undefined);
     return this.#pick(

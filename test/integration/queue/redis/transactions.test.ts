@@ -528,3 +528,41 @@ describe("an invalid transaction", () => {
     expect(() => transact([invalid])).toThrow(expect.objectContaining({ field }));
   });
 });
+
+describe("a task that is submitted as finished", () => {
+  const dead = placements.finished(AT_MS - 5, "dead", "boom");
+
+  it("keeps its time and outcome, frees its unique key, and can run again", async () => {
+    const large = JSON.stringify("x".repeat(100_000));
+    await mesh.run([
+      change.list(1, { placement: placements.finished(AT_MS + 9, "completed", "1") }),
+      change.list(2, { placement: placements.finished(AT_MS - 9, "completed", large) }),
+      change.list(3, { placement: dead }, { uniqueKey: "k" }),
+      change.list(4, {}, { uniqueKey: "k" }),
+    ]);
+    expect([await mesh.listed(COMPLETED), await mesh.listed(PENDING)]).toEqual([[2, 1], [4]]);
+    expect((await mesh.task(1))?.task).toMatchObject({ finishedAtMs: AT_MS, result: "1" });
+    expect((await mesh.task(2))?.task).toMatchObject({ finishedAtMs: AT_MS - 9, result: large });
+    expect((await mesh.task(3))?.task).toMatchObject({ attempts: 0, error: { message: "boom" } });
+
+    await mesh.run([change.edit(idOf(2), { placement: placements.back })]);
+    expect(await mesh.listed(PENDING)).toEqual([4, 2]);
+  });
+
+  it("blocks its parent only if it is dead and has no policy for that", async () => {
+    const wakes = childOf(idOf(1), { onFailure: OnChildFailure.WAKE });
+    await mesh.run([
+      change.list(1, { placement: WAITS }),
+      change.list(2, { placement: dead, parentage: childOf(idOf(1)) }),
+      change.list(3, { placement: dead, parentage: wakes }),
+    ]);
+    expect(await mesh.task(1)).toMatchObject({ state: WAITING_FOR_CHILDREN, blockers: 1 });
+  });
+
+  it("cannot be numbered, and an edit cannot finish a task", async () => {
+    const numbered = change.submit({ id: PREFIX }, { numbered: true, placement: dead });
+    await expect(mesh.run([numbered])).rejects.toThrow("cannot finish a numbered task");
+    const edit = change.edit(idOf(1), { placement: dead });
+    await expect(mesh.run([edit])).rejects.toThrow("cannot finish a task");
+  });
+});

@@ -199,6 +199,19 @@ local function place(state, placement)
   end
 end
 
+-- Gives a new task the outcome in a Finish command of one item.
+local function place_finished(id, state, command)
+  local item = command[COMMAND.ITEMS]
+  local value, is_large = item[1 + FINISH_ITEM.VALUE], item[1 + FINISH_ITEM.DETAIL]
+  state[STATUS], state[FINISHED_AT] = item[1 + FINISH_ITEM.STATUS], item[1 + FINISH_ITEM.FINISHED_AT]
+  if state[STATUS] == DEAD then
+    state[ERROR] = value
+  else
+    state[RESULT] = is_large and STORED_SEPARATELY or value
+    if is_large then redis.call("SET", KEY.RESULT_OF .. id, value) end
+  end
+end
+
 --- @unpacks PARENT_REF
 local function adopt(id, ref, result_key, error_key, policy)
   local parent_id, parent = find(ref)
@@ -276,7 +289,9 @@ changes[CHANGE_KIND.SUBMIT] = function(item, keys_until_ms, is_numbered, externa
             PARENTAGE = 0,
           }
         end
-        if placement then
+        if placement and placement[PLACEMENT.KIND] == PLACEMENT_KIND.FINISH then
+          place_finished(id, state, placement[PLACEMENT.VALUE])
+        elseif placement then
           place(state, placement)
         elseif state[STATUS] == SCHEDULED then
           report(entry, OUTCOME.WAKE_TIMES, state[RUN_AT])
@@ -286,7 +301,11 @@ changes[CHANGE_KIND.SUBMIT] = function(item, keys_until_ms, is_numbered, externa
   )
   if is_numbered then numbered_id = id end
   if is_created and not predicted then report(entry, OUTCOME.PROMOTED, id) end
-  if is_created and parent then adopt(id, unpack(parent)) end
+  if not (is_created and parent) then return end
+  adopt(id, unpack(parent))
+  if tasks[id][STATUS] == DEAD and parent[PARENT_REF.POLICY] ~= ON_CHILD_FAILURE.UNSPECIFIED then
+    parentage.set_blocking(entry, id, false)
+  end
 end
 
 --- @unpacks EDIT_CHANGE
