@@ -1,5 +1,6 @@
 // The changes that store an item in the mesh, as the BullMQ backend would have stored it.
 import type { JobJson } from "bullmq";
+import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
 import { MAX_APPENDED_LENGTH } from "../../contract/jobs.js";
 import type {
   Change,
@@ -237,8 +238,25 @@ function placementOf(
       return awaitingChildren(checkedDelay(job.delay ?? 0), (children?.unprocessed ?? 0) > 0);
     case "completed":
     case "failed":
-      throw new Error("the mesh cannot store a job that has already finished");
+      return finishedPlacementOf(queue, state, job);
   }
+}
+
+function finishedPlacementOf(
+  queue: MeshQueue,
+  state: "completed" | "failed",
+  job: JobJson,
+): Placement {
+  const { failedReason = "" }: Partial<JobJson> = job;
+  const atMs = queue.session.clock.meshTimeOf(job.finishedOn ?? job.timestamp);
+  const outcome =
+    state === "completed"
+      ? ({ $case: "completed", value: encodeResult(job.returnvalue || "null") } as const)
+      : ({
+          $case: "dead",
+          value: failedReason.slice(0, TRANSACTION_LIMITS.errorLength).toWellFormed(),
+        } as const);
+  return { kind: { $case: "finished", value: { atMs, outcome } } };
 }
 
 /** BullMQ changes these in the job's hash, and leaves its options as they were. */

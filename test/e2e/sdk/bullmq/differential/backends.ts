@@ -102,6 +102,10 @@ export class Backend {
     return new Backend(redis, await MeshProcess.start({ nodes, config }));
   }
 
+  get nodes(): string[] {
+    return this.#meshOptions?.nodes ?? [];
+  }
+
   /** From now on, these roles use the SDK of the release that is built in `root`. */
   async useRelease(root: string, roles: readonly Role[]): Promise<void> {
     await this.kill();

@@ -107,6 +107,33 @@ export class Interpreter {
     return this.#observe(await this.#perform(step, this.#sites[step.queue]));
   }
 
+  /** Stops as an application does before a restart: it returns its active jobs, and closes everything. */
+  async stop(): Promise<void> {
+    for (const { held } of Object.values(this.#sites))
+      for (const job of held) await settle(() => job.moveToWait(job.token));
+    this.backend.remote("listener").resume();
+    for (const role of ["peer", "listener"]) await this.backend.remote(role).request("close");
+    await this.close();
+  }
+
+  /** What the states after each step omit. */
+  async details(): Promise<unknown> {
+    const details = [];
+    for (const { queue, lists } of Object.values(this.#sites)) {
+      for (const id of Object.values(lists).flat()) {
+        const job = await queue.getJob(id);
+        const { deduplicationId } = job ?? {};
+        details.push({
+          id,
+          logs: await queue.getJobLogs(id),
+          dependencies: await job?.getDependencies(),
+          owner: deduplicationId && (await queue.getDeduplicationJobId(deduplicationId)),
+        });
+      }
+    }
+    return this.normalizer.normalize(details);
+  }
+
   /** Checks the listeners that have fallen behind, and then deletes the queues. */
   async finish(): Promise<unknown> {
     const { queue, listener, lists } = this.#sites.a;

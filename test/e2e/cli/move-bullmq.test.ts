@@ -1,0 +1,493 @@
+// Moves applications between BullMQ's Redis and a mesh with `import bullmq --all` and `export bullmq`.
+import { createHash } from "node:crypto";
+import { once } from "node:events";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { FlowProducer, type Job, type Processor, Queue, Worker, type WorkerOptions } from "bullmq";
+import * as bullmq5 from "bullmq5";
+import { Cluster, Redis } from "ioredis";
+import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test } from "vitest";
+import type { TransferReport } from "../../../src/cli/transfer/report.js";
+import { taskmeshBackend } from "../../../src/sdk/bullmq/index.js";
+import { newKey, updateKeyFile } from "../../../src/security/encryption/key-file.js";
+import {
+  buildCli,
+  cli,
+  type ProcessResult,
+  startCli,
+  waitForExit,
+} from "../../support/built-cli.js";
+import { RedisCluster } from "../../support/redis-cluster.js";
+import { RedisServer } from "../../support/redis-server.js";
+import { startMesh, type TestMesh } from "../../support/start-mesh.js";
+import { waitFor } from "../../support/wait-for.js";
+
+const HOUR_MS = 3_600_000;
+const SLOW = { timeout: 240_000 };
+const WAIT_MS = 120_000;
+/** Half a day from now, so that it never fires during a test. */
+const DAILY = { pattern: `0 ${(new Date().getUTCHours() + 12) % 24} * * *`, tz: "UTC" };
+
+const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-move-"));
+let mesh: TestMesh;
+let server: RedisServer;
+let redis: Redis;
+/** Each test has a prefix of its own. */
+let prefix = "";
+let testCount = 0;
+
+beforeAll(async () => {
+  buildCli();
+  const keysFile = path.join(folder, "keys.json");
+  updateKeyFile(keysFile, () => [newKey(Date.now())]);
+  [mesh, server] = await Promise.all([
+    startMesh({ nodes: 1, encryption: { keysFile } }),
+    RedisServer.start(),
+  ]);
+  redis = new Redis(server.url);
+}, 120_000);
+afterAll(async () => {
+  redis.disconnect();
+  await Promise.all([mesh.close(), server.stop()]);
+  rmSync(folder, { recursive: true });
+}, 60_000);
+beforeEach(async () => {
+  prefix = `app${++testCount}`;
+  await redis.flushall();
+});
+
+function closeAfterTest<T extends { close(): Promise<void> }>(resource: T): T {
+  onTestFinished(() => resource.close());
+  return resource;
+}
+
+const options = () => ({ connection: { url: server.url }, prefix });
+const backend = () => taskmeshBackend({ gateway: mesh.http.url, timeoutMs: 60_000 });
+const oldQueue = (name: string) => closeAfterTest(new bullmq5.Queue(name, options()));
+const newQueue = (name: string) => closeAfterTest(new Queue(name, options(), backend()));
+const oldWorker = (name: string, processor: bullmq5.Processor | null, extra = {}) =>
+  closeAfterTest(
+    new bullmq5.Worker(name, processor, { ...options(), lockDuration: HOUR_MS, ...extra }),
+  );
+const newWorker = (name: string, processor: Processor, extra: Partial<WorkerOptions> = {}) =>
+  closeAfterTest(new Worker(name, processor, { ...options(), ...extra }, backend()));
+
+const importArgs = (...extra: string[]) => [
+  "import",
+  "bullmq",
+  server.url,
+  "--all",
+  "--url",
+  mesh.http.url,
+  ...extra,
+];
+const exportArgs = (...extra: string[]) => [
+  "export",
+  "bullmq",
+  server.url,
+  "--prefix",
+  prefix,
+  "--url",
+  mesh.http.url,
+  ...extra,
+];
+
+function reportOf({ code, stdout, stderr }: ProcessResult, expectedCode = 0): TransferReport {
+  expect(code, stdout + stderr).toBe(expectedCode);
+  return JSON.parse(stdout) as TransferReport;
+}
+
+const runImport = async (code = 0) => reportOf(await cli(importArgs("--json")), code);
+
+function startImport(...extra: string[]) {
+  const child = startCli(importArgs("--json", ...extra));
+  onTestFinished(() => void child.kill("SIGKILL"));
+  return { child, exit: waitForExit(child) };
+}
+
+/** What an application can read of a queue, in a form that both versions of BullMQ share. */
+async function contentsOf(source: Queue | bullmq5.Queue): Promise<unknown> {
+  const queue = source as Queue;
+  const states = [
+    "waiting",
+    "prioritized",
+    "delayed",
+    "waiting-children",
+    "completed",
+    "failed",
+  ] as const;
+  const describe = async (job: Job) => {
+    const {
+      id,
+      name,
+      opts,
+      timestamp,
+      priority,
+      progress,
+      attemptsMade,
+      failedReason,
+      stacktrace,
+    } = job;
+    const { processedOn, finishedOn, parentKey, repeatJobKey } = job;
+    return {
+      ...{ id, name, opts, timestamp, priority, progress, attemptsMade, failedReason, stacktrace },
+      ...{ processedOn, finishedOn, parentKey, repeatJobKey },
+      values: [job.data as unknown, job.returnvalue as unknown, await job.getChildrenValues()],
+      logs: (await queue.getJobLogs(id ?? "")).logs,
+    };
+  };
+  const lists = states.map(async (state) =>
+    Promise.all((await queue.getJobs(state)).map(describe)),
+  );
+  return {
+    lists: await Promise.all(lists),
+    isPaused: await queue.isPaused(),
+    limits: [await queue.getGlobalConcurrency(), await queue.getGlobalRateLimit()],
+    owners: await Promise.all(["once", "throttled"].map((id) => queue.getDeduplicationJobId(id))),
+    schedulers: (await queue.getJobSchedulers()).map(({ key, name, next }) => ({
+      key,
+      name,
+      next,
+    })),
+  };
+}
+
+test("BullMQ 5's queues look the same on the mesh, and again after an export", SLOW, async () => {
+  const [mail, pay, python] = [oldQueue("mail"), oldQueue("pay"), oldQueue("python")];
+  const flows = closeAfterTest(new bullmq5.FlowProducer(options()));
+  const worker = oldWorker("mail", null);
+  const finishNext = async (error?: Error) => {
+    const job = await worker.getNextJob("token");
+    await Promise.all([job.log("one"), job.log("two"), job.updateProgress({ row: 7 })]);
+    await (error
+      ? job.moveToFailed(error, "token")
+      : job.moveToCompleted({ sent: 2 ** 60 }, "token", false));
+  };
+  await mail.add("done", {}, { jobId: "welcome" });
+  await finishNext();
+  await mail.add("failed", { text: "é😀\n" });
+  await finishNext(new Error("no such user"));
+  await mail.add(
+    "removed",
+    {},
+    { removeOnComplete: true, deduplication: { id: "throttled", ttl: HOUR_MS } },
+  );
+  await finishNext();
+  const children = ["first", "second"].map((name) => ({ name, queueName: "mail" }));
+  await flows.add({ name: "parent", queueName: "pay", children });
+  await finishNext();
+  await worker.close();
+  await mail.add("unique", null, { deduplication: { id: "once" } });
+  await mail.add("urgent", [], { priority: 2 });
+  await mail.add("later", {}, { delay: HOUR_MS });
+  await mail.upsertJobScheduler("daily", DAILY, { data: { a: 1 } });
+  await pay.add("report", { b: 2 }, { repeat: DAILY, attempts: 3 });
+  await Promise.all([
+    mail.setGlobalConcurrency(3),
+    mail.setGlobalRateLimit(100, 1_000),
+    mail.pause(),
+  ]);
+  await python.add("stays", {});
+  const before = [await contentsOf(mail), await contentsOf(pay)];
+
+  const preview = await cli(importArgs("--dry-run"));
+  expect(preview.stdout).toMatch(/app1:mail +Redis +2 +1 +2 +0 +0 +2 +1 +1\n +mesh( +0){8}\n/);
+  const imported = await cli(importArgs("--except", "python"));
+  expect(imported).toMatchObject({
+    code: 0,
+    stdout: expect.stringContaining("moved  10 jobs, 2 schedulers") as string,
+  });
+  expect(await python.getWaitingCount()).toBe(1);
+  const left = (await redis.keys(`${prefix}:[mp]a*`)).filter(
+    (key) => !/:(meta|id|events|marker|pc|stalled-check)$/.test(key),
+  );
+  expect(left).toEqual([]);
+  const [newMail, newPay] = [newQueue("mail"), newQueue("pay")];
+  expect([await contentsOf(newMail), await contentsOf(newPay)]).toEqual(before);
+  await newMail.add("again", {}, { jobId: "welcome" });
+  expect((await newPay.getJobSchedulers())[0]?.template).toEqual({
+    data: { b: 2 },
+    opts: { attempts: 3 },
+  });
+
+  expect(reportOf(await cli(exportArgs("--json")))).toMatchObject({ jobs: 10, schedulers: 2 });
+  expect([await contentsOf(mail), await contentsOf(pay)]).toEqual(before);
+  expect(Object.values(await newMail.getJobCounts()).filter(Boolean)).toEqual([]);
+  await pay.add("report", { b: 2 }, { repeat: DAILY, attempts: 3 });
+  await mail.add("added while paused", {});
+  await mail.resume();
+  const names: string[] = [];
+  oldWorker("mail", ({ name }) => Promise.resolve(names.push(name)));
+  const [parent] = (await once(
+    oldWorker("pay", (job) => job.getChildrenValues()),
+    "completed",
+  )) as [Job];
+  expect(Object.keys(parent.returnvalue as object)).toHaveLength(2);
+  await waitFor("the backlog has run", () => names.length === 4, WAIT_MS);
+  expect([names, await pay.getDelayedCount()]).toEqual([
+    ["second", "unique", "added while paused", "urgent"],
+    1,
+  ]);
+});
+
+test(
+  "a repeatable job with an early key continues on the mesh, and after an export",
+  SLOW,
+  async () => {
+    const queue = oldQueue("cron");
+    const key = `tick:::UTC:${DAILY.pattern}`;
+    await redis.zadd(`${prefix}:cron:repeat`, 0, key);
+    const { id } = await queue.add("tick", { id: 5 }, { repeat: DAILY });
+    await redis.del(`${prefix}:cron:repeat:${key}`);
+    const md5 = (text: string) => createHash("md5").update(text).digest("hex");
+    expect(id).toContain(md5(`tick5${md5(key)}`));
+
+    await runImport();
+    reportOf(await cli(exportArgs("--json")));
+    await queue.add("tick", { id: 5 }, { repeat: DAILY });
+    expect((await queue.getDelayed()).map((job) => job.id)).toEqual([id]);
+
+    await runImport();
+    const moved = newQueue("cron");
+    await moved.promoteJobs();
+    await once(
+      newWorker("cron", () => Promise.resolve()),
+      "completed",
+    );
+    expect(await moved.getDelayed()).toMatchObject([
+      { name: "tick", data: { id: 5 }, repeatJobKey: key },
+    ]);
+  },
+);
+
+test(
+  "only what cannot move stays, where BullMQ can still run it, and the command fails",
+  SLOW,
+  async () => {
+    const [queue, moved] = [oldQueue("mail"), newQueue("mail")];
+    const flows = closeAfterTest(new bullmq5.FlowProducer(options()));
+    const worker = oldWorker("mail", null, { skipStalledCheck: true });
+    const deduplication = { id: "sync", keepLastIfActive: true };
+    await moved.addBulk([
+      { name: "new", data: {} },
+      { name: "new", data: {}, opts: { jobId: "both" } },
+    ]);
+    await queue.add("stalled", {}, { jobId: "stalled", deduplication });
+    await worker.getNextJob("token");
+    await queue.add("follower", {}, { deduplication });
+    await redis.del(`${prefix}:mail:stalled:lock`);
+    const children = ["running", "sibling"].map((name) => ({ name, queueName: "mail" }));
+    await flows.add({ name: "parent", queueName: "mail", children });
+    const running = await worker.getNextJob("token");
+    await queue.add("large", "x".repeat(1_100_000), { jobId: "large" });
+    await queue.add("duplicate", {}, { jobId: "both" });
+    await queue.add("plain", {});
+    await oldQueue("other").add("collides", {});
+    await newQueue("other").add("new", {});
+
+    expect(await runImport(1)).toMatchObject({
+      jobs: 3,
+      duplicates: 1,
+      renamed: 1,
+      stayed: [
+        {
+          count: 1,
+          examples: [`${prefix}:mail:large`],
+          reason: expect.stringContaining("data") as string,
+        },
+        { count: 1, reason: expect.stringContaining("active") as string },
+      ],
+      queues: [
+        { redis: { active: 1, waiting: 2, "waiting-children": 1 } },
+        { mesh: { waiting: 2 } },
+      ],
+    });
+    await running.moveToCompleted(1, "token", false);
+    await (await queue.getJob("large"))?.updateData("small");
+    expect(await runImport()).toMatchObject({ jobs: 4, stayed: [] });
+
+    const names: string[] = [];
+    newWorker("mail", ({ name, stalledCounter }) =>
+      Promise.resolve(names.push(name + "!".repeat(stalledCounter))),
+    );
+    await waitFor("every job has run", () => names.length === 8, WAIT_MS);
+    expect(names).toEqual([
+      "new",
+      "new",
+      "stalled!",
+      "plain",
+      "sibling",
+      "parent",
+      "large",
+      "follower",
+    ]);
+    const refused = await cli(exportArgs());
+    expect([refused.code, refused.stderr]).toEqual([
+      1,
+      expect.stringContaining("1 worker on the mesh"),
+    ]);
+  },
+);
+
+test("the queues of a Redis Cluster are found on every shard", SLOW, async () => {
+  const cluster = await RedisCluster.start();
+  onTestFinished(() => cluster.stop());
+  const [{ url, port }] = cluster.servers as [RedisServer];
+  const connection = new Cluster([{ host: "127.0.0.1", port }]);
+  onTestFinished(() => connection.disconnect());
+  // These hash tags are on different shards.
+  const queues = ["{a}", "{b}", "{c}"].map((name) =>
+    closeAfterTest(new Queue(name, { connection, prefix })),
+  );
+  await Promise.all(queues.map((queue) => queue.add("n", {})));
+
+  const common = ["bullmq", url, "--url", mesh.http.url, "--prefix", prefix, "--json"];
+  expect(reportOf(await cli(["import", ...common, "--all"])).jobs).toBe(3);
+  await newQueue("{d}").add("only the mesh knows this queue", {});
+  expect(reportOf(await cli(["export", ...common])).jobs).toBe(4);
+  queues.push(closeAfterTest(new Queue("{d}", { connection, prefix })));
+  expect(await Promise.all(queues.map((queue) => queue.getWaitingCount()))).toEqual([1, 1, 1, 1]);
+});
+
+test(
+  "an import that is killed resumes, and an export returns what it had frozen",
+  SLOW,
+  async () => {
+    const size = 2_200;
+    const [queue, moved] = [oldQueue("bulk"), newQueue("bulk")];
+    await queue.addBulk(Array.from({ length: size }, (_, n) => ({ name: "n", data: n })));
+    /** Redis stops accepting writes as soon as a batch is taken, so the mesh stores it and the journal keeps it. */
+    const killMidway = async () => {
+      const before = await moved.count();
+      const { child, exit } = startImport();
+      const journal = `${prefix}:bulk:taskmesh-import:journal`;
+      await waitFor(
+        "a batch is taken",
+        async () => (await redis.exists(journal)) === 1 || child.exitCode !== null,
+        WAIT_MS,
+      );
+      await redis.call("CLIENT", "PAUSE", WAIT_MS, "WRITE");
+      await waitFor(
+        "the mesh has stored a batch",
+        async () => (await moved.count()) > before,
+        WAIT_MS,
+      );
+      child.kill("SIGKILL");
+      await exit;
+      await redis.call("CLIENT", "UNPAUSE");
+    };
+
+    await killMidway();
+    reportOf(await cli(exportArgs("--json")));
+    const numbers = Array.from({ length: size }, (_, n) => n);
+    expect((await queue.getJobs("wait")).map(({ data }) => data as number).reverse()).toEqual(
+      numbers,
+    );
+
+    await killMidway();
+    // The mesh forgets these jobs, as it does those that have run.
+    const removed = (await moved.getWaiting()).map(({ data }) => data as number);
+    await moved.drain();
+    await runImport();
+    const rest = (await moved.getJobs("waiting")).map(({ data }) => data as number).reverse();
+    expect([...removed.sort((a, b) => a - b), ...rest]).toEqual(numbers);
+  },
+);
+
+test(
+  "in a rolling deploy under load, as the guide describes it, every job runs once",
+  SLOW,
+  async () => {
+    const everyMs = 200;
+    const added: string[] = [];
+    const runs = { old: [] as string[], new: [] as string[] };
+    const ticks: number[] = [];
+    const results: number[] = [];
+    type AnyJob = Pick<Job, "id" | "name" | "getChildrenValues">;
+    const processor = (release: keyof typeof runs) => async (job: AnyJob) => {
+      if (job.name === "tick") return ticks.push(Number(job.id?.split(":").at(-1)));
+      if (job.name.startsWith("parent"))
+        results.push(Object.keys(await job.getChildrenValues()).length);
+      return runs[release].push(job.name);
+    };
+    /** Adds jobs until the returned function is called. Each round waits for the previous one. */
+    const produce = (queue: Pick<Queue, "add">, flows: Pick<FlowProducer, "add">) => {
+      const stop = new AbortController();
+      const done = (async () => {
+        while (!stop.signal.aborted) {
+          const name = (kind: string) => `${kind} ${added.push(`${kind} ${added.length + 1}`)}`;
+          const children = [name("child"), name("child")].map((one) => ({
+            name: one,
+            queueName: "mail",
+          }));
+          await Promise.all([
+            queue.add(name("plain"), {}, { removeOnComplete: true }),
+            queue.add(name("delayed"), {}, { delay: 400 }),
+            flows.add({ name: name("parent"), queueName: "pay", children }),
+          ]);
+          await waitFor(
+            "the workers keep up",
+            () => stop.signal.aborted || added.length - total() < 200,
+            WAIT_MS,
+          );
+        }
+      })();
+      onTestFinished(() => stop.abort());
+      return () => (stop.abort(), done);
+    };
+    const total = () => runs.old.length + runs.new.length;
+    const afterMore = async (release: keyof typeof runs) => {
+      const count = runs[release].length;
+      await waitFor(
+        `the ${release} release has run more jobs`,
+        () => runs[release].length > count + 60,
+        WAIT_MS,
+      );
+    };
+
+    const mail = oldQueue("mail");
+    await mail.upsertJobScheduler("tick", { every: everyMs });
+    const oldWorkers = ["mail", "pay"].map((name) =>
+      oldWorker(name, processor("old"), { concurrency: 4 }),
+    );
+    const oldFlows = closeAfterTest(new bullmq5.FlowProducer(options()));
+    const stopOld = produce(mail as unknown as Queue, oldFlows as unknown as FlowProducer);
+    await afterMore("old");
+
+    const { child, exit } = startImport("--follow");
+    let stderr = "";
+    child.stderr?.on("data", (chunk: Buffer) => (stderr += chunk.toString()));
+    await waitFor(
+      "the import follows Redis",
+      () => stderr.includes("deploy the new release now"),
+      WAIT_MS,
+    );
+
+    const newMail = newQueue("mail");
+    await newMail.upsertJobScheduler("tick", { every: everyMs });
+    for (const name of ["mail", "pay"]) newWorker(name, processor("new"), { concurrency: 4 });
+    const stopNew = produce(newMail, closeAfterTest(new FlowProducer(options(), backend())));
+    await Promise.all([afterMore("old"), afterMore("new")]);
+    await Promise.all(oldWorkers.map((worker) => worker.close()));
+    await afterMore("new");
+    await Promise.all([stopOld(), stopNew()]);
+
+    child.kill("SIGINT");
+    expect(reportOf(await exit)).toMatchObject({ renamed: 0, duplicates: 0, stayed: [] });
+    const ticksBefore = ticks.length;
+    await waitFor(
+      "every job has run",
+      () => total() >= added.length && ticks.length > ticksBefore,
+      WAIT_MS,
+    );
+    expect([...runs.old, ...runs.new].sort()).toEqual(added.sort());
+    expect(new Set(results)).toEqual(new Set([2]));
+    // A second series would have other times within the interval.
+    expect([new Set(ticks).size, new Set(ticks.map((atMs) => atMs % everyMs)).size]).toEqual([
+      ticks.length,
+      1,
+    ]);
+    expect(await newMail.getJobSchedulersCount()).toBe(1);
+  },
+);
