@@ -76,13 +76,17 @@ export async function withEndpoints<T>(
   });
   const release = session.acquire();
   const catalog = new RedisCatalog(url);
+  const endpoint = describeEndpoint({ url });
   try {
+    await catalog.connect().catch((error: unknown) => {
+      throw new ExitError(`cannot use ${endpoint}: ${messageOf(error)}`);
+    });
     return await use(new Endpoints(catalog, session, options));
   } catch (error) {
     if (exitLineOf(error) !== undefined) throw error;
     const reason = clusterErrorHint(error) ?? messageOf(error);
     throw new ExitError(
-      `moving jobs between ${describeEndpoint({ url })} and the mesh failed: ${reason}; no job is lost, but some may not run until you run the command again`,
+      `moving jobs between ${endpoint} and the mesh failed: ${reason}; no job is lost, but some may not run until you run the command again`,
     );
   } finally {
     await Promise.all([catalog.close(), release()]);

@@ -22,6 +22,10 @@ export class RedisCatalog {
     this.#seed = new BullRedis(url);
   }
 
+  async connect(): Promise<void> {
+    await this.#usesCluster();
+  }
+
   /** Returns the prefix and name of each queue, sorted. */
   async findQueues(): Promise<string[]> {
     const found = new Set<string>();
