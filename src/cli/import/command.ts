@@ -59,6 +59,11 @@ export function importCommand(): Command {
 export function exportCommand(): Command {
   return new Command("export").description("move jobs to another queue system").addCommand(
     clientCommand("bullmq", "move every BullMQ job to Redis, with the application stopped")
+      .choice(
+        "--bullmq-version <major>",
+        "BullMQ version that will read the jobs (default: the last to use each queue in Redis, or 5)",
+        ["5", "6"],
+      )
       .argument("<redis>", "URL of BullMQ's Redis: redis://host:port")
       .option("--except <queues>", "comma-separated queues to leave in the mesh", parseNames)
       .option("--prefix <prefix>", "BullMQ key prefix (default: every prefix)")

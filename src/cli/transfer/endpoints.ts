@@ -24,6 +24,7 @@ export interface Selection {
 
 export interface TransferOptions extends ClientOptions, Selection {
   readonly priorityLevels?: readonly number[];
+  readonly bullmqVersion?: string;
   readonly dryRun?: boolean;
 }
 

@@ -41,11 +41,14 @@ interface ExportedQueue extends QueuePair {
 
 export class Exporter {
   readonly #endpoints: Endpoints;
+  readonly #version: string | undefined;
   readonly #tally = new Tally();
   #total = 0;
   #copied = 0;
 
-  constructor(endpoints: Endpoints) {
+  /** @param version the major version of BullMQ that will read the queues, if it is known */
+  constructor(endpoints: Endpoints, version: string | undefined) {
+    this.#version = version;
     this.#endpoints = endpoints;
   }
 
@@ -74,7 +77,7 @@ export class Exporter {
     const queues: ExportedQueue[] = [];
     for (const { redis, mesh } of pairs) {
       const record = await beginExport(mesh);
-      queues.push({ redis, mesh, record, dialect: await redis.beginExport(record) });
+      queues.push({ redis, mesh, record, dialect: await redis.beginExport(record, this.#version) });
     }
     await this.#requireIdle(pairs);
     for (const queue of queues) await this.#copy(queue);

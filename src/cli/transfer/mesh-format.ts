@@ -12,6 +12,7 @@ import type {
 import { TaskState } from "../../gen/mesh/v1/task.js";
 import { createTaskIdGenerator } from "../../rpc/transport/task-ids.js";
 import {
+  atEnd,
   atTime,
   awaitingChildren,
   edit,
@@ -69,10 +70,12 @@ export interface Exits {
  */
 export function changesOf(
   queue: MeshQueue,
-  { record, scheduler }: Item,
+  { record, scheduler, turnOf }: Item,
   mayExist: boolean,
   { duplicateTag, onMissingParent }: Exits,
 ): Change[] {
+  if (turnOf !== undefined)
+    return [edit(inState(queue.jobRef(turnOf), TaskState.PENDING), { placement: atEnd(false) })];
   const duplicate = report(duplicateTag);
   const steps: Change[] = [];
   const parent = record?.blocksParent === true ? parentOf(queue, record.job) : undefined;

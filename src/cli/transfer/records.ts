@@ -47,6 +47,8 @@ export interface Item {
   readonly queueKey: string;
   readonly record?: JobRecord | undefined;
   readonly scheduler?: Scheduler | undefined;
+  /** Instead: the ID of a waiting job that has moved ahead of its children, and now takes its place in the queue. */
+  readonly turnOf?: string | undefined;
 }
 
 /** A deduplication ID whose TTL outlasts its job. */

@@ -15,6 +15,7 @@ export interface StoredItem {
   readonly queueKey: string;
   readonly job?: StoredJob | undefined;
   readonly scheduler?: StoredScheduler | undefined;
+  readonly turnOf?: string | undefined;
 }
 
 interface StoredJob {
@@ -92,9 +93,9 @@ function storedOptionsOf({ telemetry, ...options }: JobsOptions): string {
 // From Redis
 
 /** @throws Error if a field is not valid JSON */
-export function itemOf({ queueKey, job, scheduler: storedScheduler }: StoredItem): Item {
+export function itemOf({ queueKey, job, scheduler: storedScheduler, turnOf }: StoredItem): Item {
   const record = job && recordOf(queueKey, job);
-  if (storedScheduler === undefined) return { queueKey, record };
+  if (storedScheduler === undefined) return { queueKey, record, turnOf };
   const scheduler = schedulerOf(storedScheduler, record);
   if (record === undefined || hasFinished(record)) return { queueKey, record, scheduler };
   // A scheduler advances when the job with this ID starts. Early repeatable jobs have a checksum in their IDs.
@@ -228,7 +229,7 @@ function hashOf(flat: Flat | undefined): Hash {
 
 /** Who reads an exported queue. */
 export interface Dialect {
-  /** False only if BullMQ 6 or later has used the queue in this Redis. */
+  /** False if it is known to be BullMQ 6 or later. */
   readonly mayBeVersion5: boolean;
   readonly isPaused: boolean;
 }

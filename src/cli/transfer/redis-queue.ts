@@ -175,8 +175,11 @@ export class RedisQueue {
     return (await repliesOf(pipeline)).map((text) => (text === null ? undefined : Number(text)));
   }
 
-  /** Pauses the queue, and raises its counter. */
-  async beginExport({ settings, lastJobNumber }: QueueRecord): Promise<Dialect> {
+  /**
+   * Pauses the queue, and raises its counter.
+   * @param version the major version of BullMQ that will read it. Default: the last that has opened it.
+   */
+  async beginExport({ settings, lastJobNumber }: QueueRecord, version?: string): Promise<Dialect> {
     const meta = this.#key("meta");
     await this.#redis.hsetnx(meta, "opts.maxLenEvents", MAX_EVENTS);
     await this.#redis.hset(meta, "paused", 1);
@@ -184,7 +187,7 @@ export class RedisQueue {
     if (missing > 0) await this.#redis.incrby(this.#key("id"), missing);
     const [, major = "5"] =
       /^bullmq:(\d+)/.exec((await this.#redis.hget(meta, "version")) ?? "") ?? [];
-    return { mayBeVersion5: Number(major) < 6, isPaused: settings.paused !== undefined };
+    return { mayBeVersion5: Number(version ?? major) < 6, isPaused: settings.paused !== undefined };
   }
 
   /** Skips the jobs and schedulers that exist. */

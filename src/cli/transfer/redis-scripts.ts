@@ -83,6 +83,7 @@ while kept[at] do
 end
 
 for _, queue in ipairs(queues) do
+  call("DEL", frozen(queue, "early"))
   for _, name in ipairs(LISTS) do
     if call("EXISTS", live(queue, name)) == 1 then call("RENAME", live(queue, name), frozen(queue, name)) end
   end
@@ -206,22 +207,31 @@ local function take_claim(job, queue, id)
   call("DEL", live(queue, "de:" .. id), live(queue, "dn:" .. id))
 end
 
--- Without a list, the job is a parent that moves ahead of its turn. A frozen list skips the jobs that are gone.
+-- Without a list, the job is a parent that moves ahead of its turn. A time keeps it in order, but a job that waits
+-- stays in its list, and gets its place when its turn comes.
 local function take_job(queue, id, list, score)
   local key = live(queue, id)
+  if list and call("SREM", frozen(queue, "early"), id) == 1 then
+    items[#items + 1] = { queueKey = queue, turnOf = id }
+    return
+  end
   if is_live(queue, id) then return end
   local hash = collection("HGETALL", key)
   if not hash then return end
   call("DEL", key)
-  for _, name in ipairs(list and {} or JOB_SETS) do
-    score = call("ZSCORE", frozen(queue, name), id) or nil
-    if score then
-      list = name
-      call("ZREM", frozen(queue, name), id)
-      break
+  if not list then
+    list = "wait"
+    for _, name in ipairs(JOB_SETS) do
+      local found = call("ZSCORE", frozen(queue, name), id)
+      if found then list, score = name, found end
+    end
+    if list == "wait" or list == "prioritized" then
+      call("SADD", frozen(queue, "early"), id)
+    else
+      call("ZREM", frozen(queue, list), id)
     end
   end
-  local job, item, fields = { id = id, list = list or "wait", score = score, hash = hash }, { queueKey = queue }, {}
+  local job, item, fields = { id = id, list = list, score = score, hash = hash }, { queueKey = queue }, {}
   for i = 1, #hash, 2 do fields[hash[i]] = hash[i + 1] end
   local parent = fields.parentKey
   if parent then

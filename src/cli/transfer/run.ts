@@ -44,7 +44,7 @@ export async function importAll(
 export async function exportAll(url: string, options: TransferOptions): Promise<void> {
   const isDryRun = options.dryRun === true;
   const report = await withEndpoints(url, options, (endpoints) => {
-    const exporter = new Exporter(endpoints);
+    const exporter = new Exporter(endpoints, options.bullmqVersion);
     return showingProgress(exporter, () => exporter.run(isDryRun));
   });
   printReport(report, options);

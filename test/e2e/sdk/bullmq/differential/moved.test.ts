@@ -14,10 +14,13 @@ import { generateProgram, type Program } from "./generator.js";
 import { Interpreter } from "./interpreter.js";
 import { firstDifference, Normalizer } from "./observations.js";
 
-const QUICK_SEEDS = 3;
+/** In the last, a waiting parent moves ahead of its turn. */
+const QUICK_SEEDS = [0, 1, 29];
 const { DIFF_SEED, DIFF_SEEDS } = process.env;
-const seedCount = Number(DIFF_SEEDS ?? (DIFF_SEED === undefined ? QUICK_SEEDS : 1));
-const seeds = Array.from({ length: seedCount }, (_, index) => Number(DIFF_SEED ?? 0) + index);
+const seeds =
+  (DIFF_SEED ?? DIFF_SEEDS) === undefined
+    ? QUICK_SEEDS
+    : Array.from({ length: Number(DIFF_SEEDS ?? 1) }, (_, index) => Number(DIFF_SEED ?? 0) + index);
 /** An episode ends within its step. The mesh cannot be told how many jobs a global rate limit has already counted. */
 const WITHOUT = new Set(["episode", "setGlobalRateLimit"]);
 
@@ -39,7 +42,7 @@ async function moveTo(backend: Backend): Promise<void> {
     else {
       // A worker that has closed is listed for a moment longer.
       const report = await waitFor("the export finds no worker", () =>
-        new Exporter(endpoints).run(false).catch((error: unknown) => {
+        new Exporter(endpoints, "6").run(false).catch((error: unknown) => {
           if (!String(error).includes("stop the application")) throw error;
         }),
       );
