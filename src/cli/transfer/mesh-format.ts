@@ -250,7 +250,7 @@ function finishedPlacementOf(
   state: "completed" | "failed",
   job: JobJson,
 ): Placement {
-  const { failedReason = "" }: Partial<JobJson> = job;
+  const { failedReason = "" } = job as Partial<JobJson>;
   const atMs = queue.session.clock.meshTimeOf(job.finishedOn ?? job.timestamp);
   const outcome =
     state === "completed"

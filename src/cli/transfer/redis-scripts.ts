@@ -8,7 +8,7 @@ import { SCORE_UNITS_PER_MS } from "./redis-format.js";
 /** The prefix of a queue's frozen lists and journal. */
 export const TRANSIT = "taskmesh-import:";
 /** In the order in which they move. Runnable jobs come first, so the mesh can start them early. */
-export const JOB_LISTS = [
+const JOB_LISTS = [
   "paused",
   "wait",
   "prioritized",
