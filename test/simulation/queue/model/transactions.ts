@@ -1,16 +1,17 @@
 // The reference model of one transaction's conditions and changes.
 import { TaskState } from "../../../../src/gen/mesh/v1/task.js";
-import type {
-  Change,
-  Condition,
-  EditChange,
-  Parentage,
-  Placement,
-  SetChange,
-  SubmitChange,
-  TaskRef,
-  TrimChange,
-  VariableRef,
+import {
+  type Change,
+  type Condition,
+  type EditChange,
+  type Parentage,
+  type Placement,
+  type SetChange,
+  type SubmitChange,
+  type TaskRef,
+  type TrimChange,
+  type VariableRef,
+  OnChildFailure,
 } from "../../../../src/gen/mesh/v1/transaction.js";
 import { type Task, type Tasks, type Variable, variableName } from "./tasks.js";
 
@@ -134,6 +135,8 @@ export class ModelTransaction {
     this.tasks.byExternalId.set(`${task.definition.queue} ${task.externalId}`, task);
     if (placement) this.#place(task, placement);
     if (parentage) this.#attach(task, parentage);
+    if (task.status === "dead" && task.link !== undefined)
+      task.link.blocks = task.link.onFailure === OnChildFailure.UNSPECIFIED;
   }
 
   #edit({
@@ -171,6 +174,13 @@ export class ModelTransaction {
     const { tasks } = this;
     if (kind?.$case === "runAtMs") {
       tasks.move(task, "scheduled", kind.value);
+      return;
+    }
+    if (kind?.$case === "finished") {
+      const { atMs, outcome } = kind.value;
+      const status = outcome?.$case ?? "dead";
+      task[status === "dead" ? "error" : "result"] = outcome?.value ?? "";
+      tasks.finishNow(task, status, Math.min(atMs, tasks.nowMs));
       return;
     }
     if (kind?.$case !== "park") {

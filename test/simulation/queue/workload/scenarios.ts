@@ -1,6 +1,10 @@
 // Races that random actions rarely produce. Only written traces name them, so a new one changes no seed.
 import { ulid } from "ulid";
-import type { Change } from "../../../../src/gen/mesh/v1/transaction.js";
+import {
+  type Change,
+  OnChildFailure,
+  type SubmitChange,
+} from "../../../../src/gen/mesh/v1/transaction.js";
 import { changes, childOf, placements, transaction } from "../../../support/transactions.js";
 import { arm } from "../faults.js";
 import { action, type Actions, oneOf } from "./action.js";
@@ -81,6 +85,29 @@ export const SCENARIOS: Actions = {
       { externalId: "child", parentage: childOf(id) },
     );
     return client.transact(transaction("celery", [parent, child]));
+  }),
+  // The parent may start only once no child blocks it.
+  importFinishedChildren: action(0, async (world, random) => {
+    const id = ulid();
+    const submitAs = (externalId: string, listing: Partial<SubmitChange>, taskId = ulid()) =>
+      changes.submit({ id: taskId, type: "plain" }, { externalId, ...listing });
+    const children = (["completed", "dead"] as const).map((outcome) =>
+      submitAs(`${id} ${outcome}`, {
+        placement: placements.finished(Date.now() - random.below(50), outcome, "1"),
+        parentage: childOf(id, {
+          onFailure: oneOf(random, OnChildFailure.UNSPECIFIED, OnChildFailure.WAKE),
+        }),
+      }),
+    );
+    const parent = submitAs(
+      id,
+      { placement: placements.park({ forChildren: true, held: true }) },
+      id,
+    );
+    const waiting = submitAs(`${id} waiting`, { parentage: childOf(id) });
+    arm(world, random, oneOf(random, "snapshot", "loseReply", "changeLeader"), 0, "written");
+    const release = changes.edit(id, { placement: placements.release });
+    await world.client.transact(transaction("celery", [parent, ...children, waiting, release]));
   }),
   rankRunningTask: action(0, async (world, random) => {
     const { client, model, time, workers, mesh } = world;
