@@ -1,5 +1,4 @@
 // Runs programs on BullMQ 5 on Redis, and on BullMQ 6 with the layer that restores its API, and compares the results.
-/* oxlint-disable typescript/no-deprecated -- the deprecated API is the subject */
 import { EventEmitter } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { createRequire } from "node:module";

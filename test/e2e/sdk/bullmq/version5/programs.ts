@@ -1,5 +1,4 @@
 // Programs written for BullMQ 5 that use what BullMQ 6 removed. Each returns what it observed.
-/* oxlint-disable typescript/no-deprecated -- the deprecated API is the subject */
 import { createHash } from "node:crypto";
 import { once } from "node:events";
 import type * as Bullmq5 from "bullmq5";
