@@ -44,10 +44,10 @@ export function isConnectionString(value: unknown): boolean {
 
 /** @throws ConnectionStringError */
 export function parseConnectionString(text: string): ConnectionParts {
-  const groups = STRUCTURE.exec(unquoted(text))?.groups;
+  const groups = STRUCTURE.exec(unquoted(text).replace(/\s*\n\s*/g, ""))?.groups;
   if (groups === undefined) {
     throw new ConnectionStringError(
-      'must have the form taskmesh://:TOKEN@HOST:PORT on one line: create one with "taskmesh tokens add NAME --connection-string"',
+      'must have the form taskmesh://:TOKEN@HOST:PORT: create one with "taskmesh tokens add NAME --connection-string"',
     );
   }
   const { user = "", password = "", host = "", query = "" } = groups;

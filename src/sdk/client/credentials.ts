@@ -114,9 +114,10 @@ async function loadToken(source: TokenOption): Promise<TokenSource> {
   if (isString(source)) {
     if (isConnectionString(source))
       throw invalidField("token", "is a connection string: pass it as connectionString");
-    if (!TOKEN.test(source))
+    const token = source.trim();
+    if (!TOKEN.test(token))
       throw invalidField("token", "is not a valid token: pass it exactly as it was printed");
-    return { current: () => source, close: () => undefined };
+    return { current: () => token, close: () => undefined };
   }
   const rules = { file: STRING };
   validateOptions(rules, source, "token.");
