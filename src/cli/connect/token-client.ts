@@ -24,6 +24,8 @@ const FIND_LEADER_MS = 10_000;
 /** How an admin folder names the certificate of each machine's gateway. */
 const MACHINE_GATEWAY_FILE = /^(gateway-n\d+)\.crt$/;
 
+const ACCESS_FAILURES = ["unauthenticated", "forbidden", "rate_limited", "no_credentials"];
+
 type TokenCall = "listTokens" | "addToken" | "revokeToken";
 
 /** `code` is that of the mesh's error, such as "no_node". */
@@ -34,6 +36,7 @@ export interface TokenCallFailure {
 export class TokenClient {
   readonly #loaded: LoadedConfig;
   #mesh: Promise<MeshClient> | undefined;
+  #usesProcessCredentials = false;
 
   constructor(loaded: LoadedConfig) {
     this.#loaded = loaded;
@@ -47,7 +50,24 @@ export class TokenClient {
     return isLocal && nodes.id === undefined && !redis.supervised && !isAdminFolder;
   }
 
+  /**
+   * Tries the administrator's token first, so that the audit log names it. The credentials of the mesh's own processes
+   * work even after that token is revoked.
+   */
   async call<Name extends TokenCall>(
+    name: Name,
+    request: RequestOf<Name>,
+  ): Promise<ResponseOf<Name> | TokenCallFailure> {
+    const result = await this.#callOnce(name, request);
+    const isRejected = "failure" in result && ACCESS_FAILURES.includes(result.failure.code);
+    if (!isRejected || this.#usesProcessCredentials) return result;
+    await this.close();
+    this.#mesh = undefined;
+    this.#usesProcessCredentials = true;
+    return this.#callOnce(name, request);
+  }
+
+  async #callOnce<Name extends TokenCall>(
     name: Name,
     request: RequestOf<Name>,
   ): Promise<ResponseOf<Name> | TokenCallFailure> {
@@ -71,7 +91,9 @@ export class TokenClient {
     const records = meshAddresses(this.#loaded).map((address) => ({ id: address, address }));
     const mesh = new MeshClient({
       directory: { records: () => records, formation: undefined },
-      channel: await administratorChannel(this.#loaded.config),
+      channel: await (this.#usesProcessCredentials ? processChannel : administratorChannel)(
+        this.#loaded,
+      ),
       retryForMs: FIND_LEADER_MS,
     });
     try {
@@ -87,10 +109,18 @@ export class TokenClient {
   }
 }
 
-/**
- * Prefers the credentials of the mesh's own processes to a token, so that the admin token itself can be replaced.
- */
-async function administratorChannel(config: Config): Promise<ChannelCredentials | undefined> {
+/** The token of the environment, or else that of an admin folder. */
+function administratorChannel({
+  config,
+  file = "",
+}: LoadedConfig): Promise<ChannelCredentials | undefined> {
+  const { TASKMESH_TOKEN, TASKMESH_TOKEN_FILE } = process.env;
+  const tokenFile = path.join(path.dirname(file), "admin.token");
+  const usesFile = !TASKMESH_TOKEN && !TASKMESH_TOKEN_FILE && existsSync(tokenFile);
+  return channelOf(config, usesFile ? readToken(tokenFile) : undefined);
+}
+
+async function processChannel({ config }: LoadedConfig): Promise<ChannelCredentials | undefined> {
   const { tls, nodes, access } = config;
   const name = newestMachineGateway(tls);
   const own = {

@@ -6,9 +6,8 @@ import {
   ConnectionStringError,
   parseConnectionString,
 } from "../../contract/input/connection-string.js";
-import type { ListTokensResponse, Token } from "../../gen/mesh/v1/token.js";
 import { CONFIG_FILE, loadConfig } from "../../platform/config/load.js";
-import { tokenIdOf, verifyToken } from "../../security/access/access-token.js";
+import { verifyToken } from "../../security/access/access-token.js";
 import { readTokenFile, type StoredToken } from "../../security/access/token-file.js";
 import { connectionStringOf } from "../connect/connection-string.js";
 import { CONNECTION_STRING_FILE, TOKENS_FILE, updateSecretFile } from "./machine-config.js";
@@ -17,23 +16,17 @@ const TOKEN_FILE = "application.token";
 
 /**
  * @param refresh whether the admin folder's copy of the token may replace an older one
- * @param mesh the running mesh's tokens, which include the changes that were made on its machines
+ * @param isMerged whether the admin folder has the changes that were made on the machines
  * @returns whether there is a valid token. Without one, no file is written.
  */
 export function updateApplicationSecrets(
   admin: string,
   folder: string,
   refresh: boolean,
-  mesh: ListTokensResponse | undefined,
+  isMerged: boolean,
 ): boolean {
   const config = loadConfig({ file: path.join(admin, CONFIG_FILE), env: {} });
-  const filed = readTokenFile(path.join(admin, TOKENS_FILE)).filter(
-    ({ id }) => !mesh?.revokedIds.includes(id),
-  );
-  const accepted = [
-    ...filed,
-    ...(mesh?.tokens ?? []).filter(({ id }) => filed.every((one) => one.id !== id)),
-  ];
+  const accepted = readTokenFile(path.join(admin, TOKENS_FILE));
   const original = readText(path.join(admin, TOKEN_FILE));
   const tokenFile = path.join(folder, TOKEN_FILE);
   const stringFile = path.join(folder, CONNECTION_STRING_FILE);
@@ -51,7 +44,7 @@ export function updateApplicationSecrets(
     const isValid = newestValid([token], accepted) !== undefined;
     // Only the mesh knows whether a token that the operator put here was added on a machine.
     const mayBeNewer =
-      mesh === undefined &&
+      !isMerged &&
       !isValid &&
       token !== undefined &&
       token !== original &&
@@ -67,19 +60,14 @@ export function updateApplicationSecrets(
 
 function newestValid(
   tokens: readonly (string | undefined)[],
-  accepted: readonly (StoredToken | Token)[],
+  accepted: readonly StoredToken[],
 ): string | undefined {
   const nowMs = Date.now();
   return accepted
-    .filter(({ expiresAt }) => !expiresAt || Date.parse(expiresAt) > nowMs)
+    .filter(({ expiresAt }) => expiresAt === undefined || Date.parse(expiresAt) > nowMs)
     .toSorted((a, b) => Date.parse(a.createdAt) - Date.parse(b.createdAt))
-    .map((record) => tokens.find((token) => token !== undefined && matches(token, record)))
+    .map((record) => tokens.find((token) => token !== undefined && verifyToken(token, record)))
     .findLast((token) => token !== undefined);
-}
-
-/** The mesh lists its tokens without their hashes. */
-function matches(token: string, record: StoredToken | Token): boolean {
-  return record.hash === "" ? tokenIdOf(token) === record.id : verifyToken(token, record);
 }
 
 function modifiedMs(file: string): number {

@@ -12,7 +12,7 @@ import { CONFIG_FILE, loadConfig } from "../../platform/config/load.js";
 import { incompleteConfigSchema } from "../../platform/config/schema.js";
 import { toHostPort } from "../../platform/redis/endpoint.js";
 import { ExitError, usageError } from "../exit.js";
-import { formatPairs, paint, print } from "../terminal/output.js";
+import { formatPairs, paint, print, printError } from "../terminal/output.js";
 import type { Deployment } from "./deployment.js";
 import { CONNECTION_STRING_FILE } from "./machine-config.js";
 
@@ -49,6 +49,7 @@ async function init(names: readonly string[], options: InitOptions): Promise<voi
   const [issue] =
     incompleteConfigSchema.safeParse({ mesh, redis: { url: redisUrl } }).error?.issues ?? [];
   if (issue !== undefined) throw usageError(`--${String(issue.path[0])}: ${issue.message}`);
+  const meshTokens = refresh ? await runningMeshTokens(directory) : undefined;
   // Imported lazily because the certificate library is slow to load.
   const { writeDeployment } = await import("./deployment.js");
   const deployment = await writeDeployment({
@@ -58,7 +59,7 @@ async function init(names: readonly string[], options: InitOptions): Promise<voi
     redisUrl,
     refresh,
     newAdmin,
-    meshTokens: refresh ? await runningMeshTokens(directory) : undefined,
+    meshTokens,
   }).catch((error: unknown) => {
     if (!(error instanceof Error && "syscall" in error)) throw error;
     throw new ExitError(`${error.message}; correct that, or choose another --out`);
@@ -74,7 +75,11 @@ async function runningMeshTokens(directory: string): Promise<ListTokensResponse 
   const { TokenClient } = await import("../connect/token-client.js");
   const mesh = new TokenClient(loadConfig({ file, env: {} }));
   const listed = await mesh.call("listTokens", {}).finally(() => mesh.close());
-  return "failure" in listed ? undefined : listed;
+  if (!("failure" in listed)) return listed;
+  printError(
+    `the mesh's tokens were not checked (${listed.failure.message}): copying the folders replaces any that were added or edited on a machine`,
+  );
+  return undefined;
 }
 
 function section(title: string, lines: readonly string[]): void {

@@ -32,6 +32,7 @@ import {
   updateSecretFile,
   withSettings,
 } from "./machine-config.js";
+import { mergeTokens } from "./token-merge.js";
 
 const UNIT_FILE = "taskmesh.service";
 const MACHINE_FOLDER = /^n\d+$/;
@@ -75,6 +76,7 @@ export async function writeDeployment(request: DeploymentRequest): Promise<Deplo
     const survivors = existing.filter((machine) => !retired.includes(machine));
     return replaceAdmin(folder, model.config.mesh, survivors, retired);
   });
+  mergeTokens(admin, request.meshTokens, model && path.join(model.folder, TOKENS_FILE));
   const { mesh } = configIn(admin);
   const authority = new CertificateFolder(path.join(admin, CERTS_FOLDER), mesh);
   const hasOwnRedis = model?.config.redis.supervised ?? request.redisUrl === undefined;
@@ -117,7 +119,12 @@ export async function writeDeployment(request: DeploymentRequest): Promise<Deplo
   const application = path.join(directory, "application");
   await createFolder(application, (folder) => copyCertificate(admin, folder, "client"));
   if (refresh) copyCertificate(admin, application, "client");
-  const hasToken = updateApplicationSecrets(admin, application, refresh, request.meshTokens);
+  const hasToken = updateApplicationSecrets(
+    admin,
+    application,
+    refresh,
+    request.meshTokens !== undefined,
+  );
   return { admin, application, hasToken, machines, retired };
 }
 

@@ -20,7 +20,7 @@ import type { TokenTable } from "../../queue/state/token-table.js";
 import { AccessError } from "../../security/access/secret-files.js";
 import { isMeshToken, MAX_TOKENS, TOKEN_ID } from "../../security/access/token-file.js";
 import { FOLLOW_WAIT_MS } from "../../security/access/token-follower.js";
-import { listedToken, storedToken } from "../../security/access/token-messages.js";
+import { storedToken, tokenVersion } from "../../security/access/token-messages.js";
 import type { TokenOperations } from "../api/handlers.js";
 
 /** Each takes 14 bytes in every snapshot, permanently. */
@@ -115,8 +115,17 @@ export class LeaderTokens implements TokenOperations {
   async list(): Promise<ListTokensResponse> {
     await this.#prepareChange();
     await this.#confirmLeadership();
-    const tokens = this.#acceptedTokens().map(listedToken);
-    return { tokens, revokedIds: [...this.#parts.table.revokedIds] };
+    const { added, revokedIds } = this.#parts.table;
+    const tokens = this.#acceptedTokens();
+    const followers = [...this.#followers.values()];
+    const differing = tokens.filter((token) =>
+      followers.some(({ file }) => {
+        const own = file.get(token.id) ?? added.get(token.id);
+        return own === undefined || tokenVersion(own) !== tokenVersion(token);
+      }),
+    );
+    const differingIds = [...new Set(differing.map(({ id }) => id))];
+    return { tokens, revokedIds: [...revokedIds], differingIds };
   }
 
   async follow(request: FollowTokensRequest): Promise<FollowTokensResponse> {
@@ -156,11 +165,12 @@ export class LeaderTokens implements TokenOperations {
     return [...new Set([...this.#parts.memberIds(), ...this.#liveFollowers().keys()])];
   }
 
-  /** The tokens that any follower accepts. */
+  /** Each version of a token that any follower accepts. */
   #acceptedTokens(): Token[] {
     const { added, revokedIds } = this.#parts.table;
-    const filed = [...this.#liveFollowers().values()].flatMap(({ file }) => [...file]);
-    return [...new Map([...added, ...filed]).values()].filter(
+    const filed = [...this.#liveFollowers().values()].flatMap(({ file }) => [...file.values()]);
+    const versions = new Map([...added.values(), ...filed].map((one) => [tokenVersion(one), one]));
+    return [...versions.values()].filter(
       ({ id, roles }) => !revokedIds.has(id) || roles.includes("mesh"),
     );
   }

@@ -2,7 +2,7 @@
 // change. A node does this too, because its own log can be far behind after a restart.
 import { setTimeout as sleep } from "node:timers/promises";
 import type { FollowTokensRequest, FollowTokensResponse } from "../../gen/mesh/v1/token.js";
-import { listedToken, tokenMessage } from "./token-messages.js";
+import { tokenMessage } from "./token-messages.js";
 import type { TokenSet } from "./token-set.js";
 
 /** How long the leader holds a call while nothing changes. */
@@ -60,7 +60,7 @@ export class TokenFollower {
   async #follow(signal: AbortSignal): Promise<void> {
     const { name: follower, call, prunesFile } = this.#options;
     while (!signal.aborted) {
-      const fileTokens = this.#tokens.fileTokens.map((one) => listedToken(tokenMessage(one)));
+      const fileTokens = this.#tokens.fileTokens.map(tokenMessage);
       const knownIndex = this.isCurrent ? this.#tokens.index : undefined;
       try {
         const response = await call({ follower, knownIndex, fileTokens }, signal);

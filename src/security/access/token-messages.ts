@@ -7,9 +7,9 @@ export function tokenMessage({ grants, expiresAt = "", ...rest }: StoredToken): 
   return { ...rest, expiresAt, roles: grants.map(grantText) };
 }
 
-/** The token without what verifies it. */
-export function listedToken(token: Token): Token {
-  return { ...token, salt: "", hash: "", sessionKey: "" };
+/** Differs between two entries of a token if one of them was edited. */
+export function tokenVersion({ id, name, roles, expiresAt }: Token): string {
+  return [id, name, ...roles, expiresAt].join(" ").trimEnd();
 }
 
 /** @throws AccessError that names the first invalid field */

@@ -94,6 +94,22 @@ test("a new token works everywhere when the command exits, and a removed one now
   await expectEverywhere(token, "unauthenticated", removed.stderr);
 });
 
+test("the admin token can be replaced in its file, and the audit log names its calls", async () => {
+  const tokenFile = path.join(admin, "admin.token");
+  onTestFinished(() => rmSync(tokenFile));
+  const addAdmin = (name: string) => tokens("add", name, "--role", "admin", "--to", tokenFile);
+  await addAdmin("ada");
+  expect((await addAdmin("eve")).code).toBe(1);
+
+  expect((await tokens("remove", "ada")).code).toBe(0);
+  const { code, stderr } = await addAdmin("ada");
+  expect(code).toBe(0);
+  await expectEverywhere(readFileSync(tokenFile, "utf8").trim(), "accepted", stderr);
+  await tokens("remove", "ada");
+  const audited = NODES.map((id) => readFileSync(path.join(admin, `node-${id}.jsonl`), "utf8"));
+  expect(audited.join("")).toContain('"who":"ada"');
+});
+
 test("a revocation outlasts a token file that lists the token again", async () => {
   // An earlier command changed only this file.
   updateTokenFile(adminFile, (all) => all.filter(({ name }) => name !== "filed"));
@@ -123,6 +139,12 @@ test("a node that was stopped during a change knows it from its first call", asy
   await mesh.startNode("n3", { access: { ...mesh.config.access, tokensFile: own } });
   const first = await Promise.all([nodeVerdict(missed, "n3"), nodeVerdict(token, "n3")]);
   expect(first).toEqual(["unauthenticated", "accepted"]);
+
+  updateTokenFile(own, (all) => all.filter(({ name }) => name !== "narrowed"));
+  const listed = async () => (await tokens("list")).stderr;
+  await expect
+    .poll(listed, { interval: 2_000, timeout: 40_000 })
+    .toContain("disagree about narrowed");
 });
 
 test("the command says what is not in effect, and the changes survive a restart", async () => {

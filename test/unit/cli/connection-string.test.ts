@@ -16,9 +16,10 @@ import { NODES_FILE } from "../../../src/cli/connect/mesh-addresses.js";
 import { writeDeployment } from "../../../src/cli/init/deployment.js";
 import { parseConnectionString } from "../../../src/contract/input/connection-string.js";
 import { loadConfig } from "../../../src/platform/config/load.js";
-import { type ListTokensResponse, Token } from "../../../src/gen/mesh/v1/token.js";
+import type { ListTokensResponse, Token } from "../../../src/gen/mesh/v1/token.js";
 import { newToken, tokenIdOf } from "../../../src/security/access/access-token.js";
-import { updateTokenFile } from "../../../src/security/access/token-file.js";
+import { readTokenFile, updateTokenFile } from "../../../src/security/access/token-file.js";
+import { tokenMessage } from "../../../src/security/access/token-messages.js";
 import { CertificateFolder } from "../../../src/security/tls/certificate-folder.js";
 
 const HOSTS = ["10.0.0.1", "b.example", "10.0.0.3"];
@@ -134,8 +135,14 @@ describe("the application folder", () => {
     await init(HOSTS, true);
     expect(read(TOKEN_FILE)).toBe(token);
 
-    const listed = { ...Token.decode(new Uint8Array()), id: record.id, createdAt: "2030-01-01" };
-    await init(HOSTS, true, { tokens: [listed], revokedIds });
+    const listed = {
+      ...record,
+      name: "application",
+      roles: ["operate"],
+      createdAt: new Date().toISOString(),
+      expiresAt: "",
+    };
+    await init(HOSTS, true, { tokens: [listed], revokedIds, differingIds: [] });
     expect(handedOut()).toEqual([token, token]);
   });
 
@@ -163,5 +170,56 @@ describe("the application folder", () => {
     writeFileSync(at(TOKEN_FILE), token);
     expect(await init(HOSTS, true)).toMatchObject({ hasToken: false });
     expect([read(TOKEN_FILE), existsSync(at(STRING_FILE))]).toEqual([token, false]);
+  });
+});
+
+describe("a refresh", () => {
+  const tokensIn = (folder: string) => readTokenFile(at(`${folder}/tokens.json`)).map(tokenMessage);
+  const handedOut = () => tokensIn("n2").map(({ name, roles }) => `${name} ${roles.join()}`);
+  const refresh = (tokens: Token[]) =>
+    init(HOSTS, true, { tokens, revokedIds: [], differingIds: [] });
+  const withRole = (tokens: Token[], role: string) =>
+    tokens.map((one) => (one.name === "application" ? { ...one, roles: [role] } : one));
+  const added = (name: string, role: string): Token => {
+    return {
+      ...newToken().record,
+      name,
+      roles: [role],
+      createdAt: new Date().toISOString(),
+      expiresAt: "",
+    };
+  };
+
+  beforeEach(async () => {
+    await init();
+  });
+
+  test.each([true, false])(
+    "keeps what was added or edited on any machine (base: %s)",
+    async (hasBase) => {
+      const original = tokensIn("admin");
+      if (!hasBase) rmSync(at("admin/tokens.base.json"));
+      const edited = withRole(original, "operate:mail").slice(1);
+
+      await refresh([...edited, ...original, added("shop", "read"), added("intruder", "mesh")]);
+
+      expect(handedOut()).toEqual(["admin admin", "application operate:mail", "shop read"]);
+    },
+  );
+
+  test("keeps the admin folder's edits and deletions until the machines have them", async () => {
+    const original = [...tokensIn("admin"), added("shop", "read")];
+    await refresh(original);
+    const grants = [{ role: "read" } as const];
+    updateTokenFile(at("admin/tokens.json"), (tokens) =>
+      tokens.slice(0, 2).map((one) => (one.name === "application" ? { ...one, grants } : one)),
+    );
+    for (const inMesh of [original, original, withRole(original, "read").slice(0, 2)]) {
+      await refresh(inMesh);
+      expect(handedOut()).toEqual(["admin admin", "application read"]);
+    }
+
+    await refresh(withRole(original, "read:mail").slice(0, 2));
+    expect(handedOut()).toEqual(["admin admin", "application read:mail"]);
   });
 });

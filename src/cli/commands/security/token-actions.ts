@@ -1,13 +1,13 @@
 // Adds, lists and revokes access tokens. A change goes to the token file first, and then through the mesh's log to
 // the other machines. Whatever the mesh does not confirm is reported as not yet in effect.
-import { existsSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { isName, NAME_RULE } from "../../../contract/input/identifiers.js";
 import type { ListTokensResponse, Token } from "../../../gen/mesh/v1/token.js";
 import { CONFIG_FILE, type LoadedConfig } from "../../../platform/config/load.js";
-import { newToken } from "../../../security/access/access-token.js";
+import { newToken, tokenIdOf } from "../../../security/access/access-token.js";
 import { type Grant, grantsErrorOf, parseGrant, ROLES } from "../../../security/access/grants.js";
-import { createSecretFile } from "../../../security/access/secret-files.js";
+import { createSecretFile, replaceFile } from "../../../security/access/secret-files.js";
 import {
   isMeshToken,
   readTokenFile,
@@ -64,7 +64,7 @@ export async function add(name: string, options: TokensOptions): Promise<void> {
       if (tokens.some((one) => one.name === name)) throw nameTaken(file);
       if (tokensOf(listed).some((one) => one.name === name)) throw nameTaken("the mesh");
       // Write the token first, so that it is not registered if it cannot be delivered.
-      if (options.to !== undefined) writeSecret(options.to, secret);
+      if (options.to !== undefined) writeSecret(options.to, secret, listed);
       return [...tokens, entry];
     });
     if (options.to === undefined) print(secret);
@@ -112,7 +112,7 @@ export async function remove(name: string, options: TokensOptions): Promise<void
     const isFileOnly = ["no_config", "mesh_role", "not_upgraded"].includes(code);
     if (filed.length === 0 || !(isFileOnly || options.file !== undefined || mesh?.sharesFile)) {
       throw new ExitError(
-        `the revocation of ${name} is not yet in effect (${message}): the token is gone from ${file}, ` +
+        `the revocation of ${name} is not yet in effect (${message}): the token was deleted from ${file}, ` +
           "but the mesh may still accept it. Run this command again once the mesh is reachable",
       );
     }
@@ -146,6 +146,13 @@ export async function list(options: TokensOptions): Promise<void> {
       );
       return;
     }
+    const differing = tokens
+      .filter(({ id }) => listed.differingIds.includes(id))
+      .map(({ name }) => name);
+    if (differing.length > 0)
+      printError(
+        `the machines' token files disagree about ${differing.join(", ")}: copy one file to all of them`,
+      );
     const inEffect = new Set(listed.tokens.map(({ id }) => id));
     const pending = filed.filter(({ id }) => !inEffect.has(id)).map(({ name }) => name);
     if (pending.length > 0)
@@ -254,12 +261,29 @@ function grantsOf(texts: readonly string[]): readonly Grant[] {
   throw usageError(`--role ${texts.join(" --role ") || "is missing: it"} ${problem}`);
 }
 
-function writeSecret(to: string, secret: string): void {
+/** Replaces an existing file only if it holds a token that the mesh has revoked. */
+function writeSecret(to: string, secret: string, listed: Listed): void {
   try {
+    const previousId = existsSync(to) ? tokenIdIn(readFileSync(to, "utf8")) : undefined;
+    if (
+      previousId !== undefined &&
+      !("failure" in listed) &&
+      listed.revokedIds.includes(previousId)
+    ) {
+      replaceFile(to, () => `${secret}\n`);
+      return;
+    }
     createSecretFile(to, `${secret}\n`);
   } catch (error) {
-    throw new ExitError(`${to} cannot be written (${errorCodeOf(error)}): choose another file`);
+    throw new ExitError(
+      `${to} cannot be written (${errorCodeOf(error)}): delete it, or choose another file`,
+    );
   }
+}
+
+/** Undefined unless the text is exactly one token or connection string. */
+function tokenIdIn(text: string): string | undefined {
+  return tokenIdOf(/^taskmesh:\/\/:([^@]+)@\S+\s*$/.exec(text)?.[1] ?? text.trim());
 }
 
 /** Only for a terminal: a script that captures the token would write this to its log. */
