@@ -11,8 +11,8 @@ const SECRETS: readonly RegExp[] = [
   /-----BEGIN [A-Z ]*PRIVATE KEY-----(?:.*?-----END [A-Z ]*PRIVATE KEY-----|[\w+/=\\\s]*)/gs,
   // A key without its PEM header, or PEM that is encoded again.
   /\b(?:MI[\w+/=]{100}|(?:MHcCAQ|MC4CAQ|LS0tLS1CRUdJTi)[\w+/=]{40})[\w+/=]*/g,
-  // The credentials of a URL. Resolving it as a path removes one of the slashes.
-  /(?<=\b(?:taskmesh|rediss?|valkeys?|postgres(?:ql)?):\/\/?)[^\s/]\S*(?=@)/gi,
+  // The credentials of a URL, unless its password is already masked. Resolving it as a path removes one of the slashes.
+  /(?<=\b(?:taskmesh|rediss?|valkeys?|postgres(?:ql)?):\/\/?)(?![^\s:@]*:\*\*\*@[^\s@]*(?:\s|$))[^\s/]\S*(?=@)/gi,
   /(?<=\bhttps?:\/\/)[^\s/]+(?=@)/gi,
   /(?<=[?&](?:token|password)=)[^\s&"']+/gi,
   /taskmesh_[0-9a-f]{12}_[\w-]+/g,
