@@ -3,6 +3,7 @@ import type { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
 import { messageOf } from "../exit.js";
 import type { JobNumbers } from "./job-numbers.js";
 import { BatchWriter, type Entry, type Outcome } from "./mesh-writer.js";
+import type { Item } from "./records.js";
 import { itemOf, type StoredItem } from "./redis-format.js";
 import type { Batch, RedisQueue } from "./redis-queue.js";
 import { LISTS } from "./redis-scripts.js";
@@ -61,6 +62,9 @@ export class BatchMover {
       new Set(batch.items.filter((_, at) => outcomes[at]?.kind === "stays")),
     );
     for (const [at, item] of batch.items.entries()) this.#count(item, outcomes[at]);
+    for (const [at, entry] of entries.entries())
+      if (outcomes[at]?.kind === "duplicate" && "queueKey" in entry && hasFired(entry))
+        this.#tally.firedInRedis.add(`${entry.queueKey}:${entry.scheduler?.id}`);
     await writer.release(outcomes);
   }
 
@@ -81,6 +85,11 @@ export class BatchMover {
 export function bySlot<Pair extends QueuePair>(pairs: readonly Pair[]): Pair[][] {
   const slots = new Set(pairs.map(({ redis }) => redis.slot));
   return Array.from(slots, (slot) => pairs.filter(({ redis }) => redis.slot === slot));
+}
+
+/** A scheduler that has moved and is upserted again counts its jobs from 1. */
+function hasFired({ scheduler, record }: Item): boolean {
+  return scheduler !== undefined && (scheduler.iteration > 1 || Boolean(record?.job.processedOn));
 }
 
 function entryOf(stored: StoredItem): Entry {

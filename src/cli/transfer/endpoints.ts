@@ -1,4 +1,5 @@
 // The two sides of an import or an export, and the queues that the command selects.
+import { WorkerState } from "../../gen/mesh/v1/cluster_service.js";
 import { describeEndpoint } from "../../platform/redis/endpoint.js";
 import { openQueue } from "../../sdk/bullmq/factory.js";
 import type { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
@@ -45,6 +46,13 @@ export class Endpoints {
   meshQueue(key: string): MeshQueue {
     const colon = key.lastIndexOf(":");
     return openQueue(this.session, key.slice(colon + 1), key.slice(0, colon));
+  }
+
+  /** Returns a function that counts the workers that a queue has in the mesh now. */
+  async meshWorkers(): Promise<(queue: MeshQueue) => number> {
+    const { workers } = await this.session.call("listWorkers", {});
+    const live = workers.filter(({ state }) => state !== WorkerState.LOST);
+    return ({ taskType }) => live.filter(({ types }) => types.includes(taskType)).length;
   }
 
   async open(key: string): Promise<QueuePair> {

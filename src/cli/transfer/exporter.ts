@@ -2,7 +2,6 @@
 // interrupted leaves no job runnable twice. It copies all queues before it deletes anything, because deleting a job
 // changes the rest of its flow.
 import { SCHEDULER_PREFIX } from "../../contract/jobs.js";
-import { WorkerState } from "../../gen/mesh/v1/cluster_service.js";
 import { TaskState } from "../../gen/mesh/v1/task.js";
 import { deleteTask } from "../../sdk/bullmq/changes.js";
 import { CLAIM_PREFIX } from "../../sdk/bullmq/deduplication.js";
@@ -94,16 +93,13 @@ export class Exporter {
 
   /** The application could not be stopped for only some of its queues, so this checks all before it changes any. */
   async #requireStopped(pairs: readonly QueuePair[]): Promise<void> {
-    const { session, catalog } = this.#endpoints;
-    const [{ workers }, clientLists] = await Promise.all([
-      session.call("listWorkers", {}),
-      catalog.clientLists(),
+    const [countMeshWorkers, clientLists] = await Promise.all([
+      this.#endpoints.meshWorkers(),
+      this.#endpoints.catalog.clientLists(),
     ]);
     for (const { mesh } of pairs) {
       const counts = {
-        "the mesh": workers.filter(
-          (one) => one.types.includes(mesh.taskType) && one.state !== WorkerState.LOST,
-        ).length,
+        "the mesh": countMeshWorkers(mesh),
         Redis: Math.max(...clientLists.map((list) => countWorkers(list, mesh.prefix, mesh.name))),
       };
       for (const [side, count] of Object.entries(counts))

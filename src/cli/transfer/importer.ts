@@ -8,6 +8,7 @@ import { beginImport, importClaims, importSettings } from "./mesh-settings.js";
 import { type Settings, totalOf } from "./records.js";
 import { type Freeze, MAX_RUNNING_FLOW_JOBS } from "./redis-scripts.js";
 import { Tally, type TransferReport } from "./report.js";
+import { SchedulerGuard } from "./scheduler-guard.js";
 
 /** While both releases run, Redis may number this many more jobs in each queue. */
 const ID_GAP = 100_000_000;
@@ -32,6 +33,7 @@ export class Importer {
   readonly #numbers: JobNumbers;
   readonly #tally = new Tally();
   readonly #mover: BatchMover;
+  readonly #guard: SchedulerGuard | undefined;
   readonly #queues = new Map<string, ImportedQueue>();
   #total = 0;
   #nextScanMs = 0;
@@ -41,6 +43,7 @@ export class Importer {
     this.#endpoints = endpoints;
     this.#numbers = new JobNumbers(isFollowing ? ID_GAP : 0);
     this.#mover = new BatchMover(this.#numbers, this.#tally);
+    this.#guard = isFollowing ? new SchedulerGuard(endpoints) : undefined;
   }
 
   get progress(): ProgressState {
@@ -75,6 +78,8 @@ export class Importer {
     const queues = await countBothSides([...this.#queues.values()]);
     for (const { queue, redis } of queues)
       if (redis.active > 0) this.#tally.stay(ACTIVE, queue, redis.active);
+    for (const { redis } of this.#queues.values())
+      if (await redis.isHeld()) this.#tally.paused.add(redis.key);
     return this.#tally.report(queues);
   }
 
@@ -85,6 +90,7 @@ export class Importer {
     const scanMs = performance.now() - scanStartMs;
     const queues = [...this.#queues.values()];
     await Promise.all(queues.map((queue) => this.#importSettings(queue)));
+    await this.#guard?.apply(queues);
     // An interrupted import may have left frozen jobs. Those that return to BullMQ are tried again below.
     if (scans) for (const group of bySlot(queues)) await this.#mover.moveFrozen(group);
     this.#tally.stayed.clear();

@@ -17,6 +17,8 @@ import {
   DELETE_IF_EQUAL,
   FREEZE,
   type Freeze,
+  HELD,
+  HOLD,
   LISTS,
   RESUME,
   SETTLE,
@@ -85,7 +87,17 @@ export class RedisQueue {
       this.#redis.hgetall(this.#key("meta")),
       this.#redis.get(this.#key("id")),
     ]);
+    if (meta["paused"] === HELD) delete meta["paused"];
     return { settings: settingsOf(meta), lastJobNumber: Number(number) };
+  }
+
+  /** Keeps BullMQ's workers from fetching jobs, without pausing the queue in the mesh. An export undoes it. */
+  async hold(): Promise<void> {
+    await this.#run(HOLD, this.key);
+  }
+
+  async isHeld(): Promise<boolean> {
+    return (await this.#redis.hget(this.#key("meta"), "paused")) === HELD;
   }
 
   async readRecord(): Promise<QueueRecord> {

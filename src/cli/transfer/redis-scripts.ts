@@ -7,6 +7,8 @@ import { SCORE_UNITS_PER_MS } from "./redis-format.js";
 
 /** The prefix of a queue's frozen lists and journal. */
 export const TRANSIT = "taskmesh-import:";
+/** The value of `paused` in a queue that an import has paused. BullMQ writes 1, and checks only that it exists. */
+export const HELD = "taskmesh-import";
 /** In the order in which they move. Runnable jobs come first, so the mesh can start them early. */
 const JOB_LISTS = [
   "paused",
@@ -305,7 +307,8 @@ local function write_job(queue, job)
     call_in_chunks("HSET", live(queue, "dn:" .. fields.deid), job.follower)
   end
   if is_list(job.list) then
-    call("LPUSH", live(queue, job.list), job.id)
+    local is_held = call("HGET", live(queue, "meta"), "paused") == "${HELD}"
+    call("LPUSH", live(queue, is_held and "paused" or job.list), job.id)
   else
     call("ZADD", live(queue, job.list), job.score or score_of(queue, job, fields), job.id)
   end
@@ -347,6 +350,15 @@ call("LTRIM", journal, 1, -1)
 /** Deletes KEYS[1] if its value is ARGV[1]. */
 export const DELETE_IF_EQUAL = `
 if redis.call("GET", KEYS[1]) == ARGV[1] then redis.call("DEL", KEYS[1]) end
+`;
+
+/** Pauses the queue ARGV[1], unless it is paused. BullMQ 5 would overwrite the jobs in "wait" when it resumes. */
+export const HOLD = `${SHARED}
+local wait, paused = live(ARGV[1], "wait"), live(ARGV[1], "paused")
+if call("HSETNX", live(ARGV[1], "meta"), "paused", "${HELD}") == 0 or call("EXISTS", wait) == 0 then return end
+if call("RENAMENX", wait, paused) == 0 then
+  while call("RPOPLPUSH", wait, paused) do end
+end
 `;
 
 /** Resumes the queue ARGV[1]. BullMQ 5 has a list of its own for the jobs that are added during a pause. */

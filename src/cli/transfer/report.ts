@@ -23,6 +23,10 @@ export interface TransferReport {
   readonly duplicates: number;
   /** Moved under a new ID, because the mesh has another job with their number. */
   readonly renamed: number;
+  /** Schedulers of the mesh whose copy in Redis has run a job. */
+  readonly firedInRedis: readonly string[];
+  /** Queues that an import has paused in Redis, so that their schedulers fire only in the mesh. */
+  readonly paused: readonly string[];
   readonly stayed: readonly {
     readonly reason: string;
     readonly count: number;
@@ -36,6 +40,8 @@ export class Tally {
   schedulers = 0;
   duplicates = 0;
   renamed = 0;
+  readonly firedInRedis = new Set<string>();
+  readonly paused = new Set<string>();
   readonly stayed = new Map<string, { count: number; examples: string[] }>();
 
   /** @param example names what stayed, such as a job's key */
@@ -49,7 +55,8 @@ export class Tally {
   report(queues: readonly QueueCounts[]): TransferReport {
     const { jobs, schedulers, duplicates, renamed } = this;
     const stayed = Array.from(this.stayed, ([reason, entry]) => ({ reason, ...entry }));
-    return { jobs, schedulers, duplicates, renamed, stayed, queues };
+    const [firedInRedis, paused] = [[...this.firedInRedis].sort(), [...this.paused].sort()];
+    return { jobs, schedulers, duplicates, renamed, firedInRedis, paused, stayed, queues };
   }
 }
 
@@ -65,7 +72,7 @@ export function printReport(
     printJson(report);
     return;
   }
-  const { jobs, schedulers, duplicates, renamed, stayed, queues } = report;
+  const { jobs, schedulers, duplicates, renamed, firedInRedis, paused, stayed, queues } = report;
   const cellsOf = (counts: Counts): string[] =>
     COLUMNS.map((column) => counts[column].toLocaleString("en"));
   const rows = queues.flatMap(({ queue, redis, mesh }) => [
@@ -87,6 +94,10 @@ export function printReport(
       "dropped",
       `${pluralize(duplicates, "duplicate")} of a job or scheduler in the mesh`,
     ]);
+  if (firedInRedis.length > 0)
+    pairs.push(["also ran", textOf(`in Redis: the schedulers ${firedInRedis.join(", ")}`)]);
+  if (paused.length > 0)
+    pairs.push(["paused", textOf(`in Redis, until an export or resume(): ${paused.join(", ")}`)]);
   for (const { reason, count, examples } of stayed)
     pairs.push([
       "stayed",

@@ -106,6 +106,17 @@ function startImport(...extra: string[]) {
   return { child, exit: waitForExit(child) };
 }
 
+/** Resolves once the new release may be deployed. */
+async function startFollowing(...extra: string[]) {
+  const { child, exit } = startImport("--follow", ...extra);
+  let stderr = "";
+  child.stderr?.on("data", (chunk: Buffer) => (stderr += chunk.toString()));
+  const logs = (text: string) =>
+    waitFor(`the import logs "${text}"`, () => stderr.includes(text), WAIT_MS);
+  await logs("deploy the new release now");
+  return { child, exit, logs };
+}
+
 /** What an application can read of a queue, in a form that both versions of BullMQ share. */
 async function contentsOf(source: Queue | bullmq5.Queue): Promise<unknown> {
   const queue = source as Queue;
@@ -455,20 +466,19 @@ test(
     const stopOld = produce(mail as unknown as Queue, oldFlows as unknown as FlowProducer);
     await afterMore("old");
 
-    const { child, exit } = startImport("--follow");
-    let stderr = "";
-    child.stderr?.on("data", (chunk: Buffer) => (stderr += chunk.toString()));
-    await waitFor(
-      "the import follows Redis",
-      () => stderr.includes("deploy the new release now"),
-      WAIT_MS,
-    );
+    const { child, exit } = await startFollowing();
 
+    await afterMore("old");
     const newMail = newQueue("mail");
     await newMail.upsertJobScheduler("tick", { every: everyMs });
     for (const name of ["mail", "pay"]) newWorker(name, processor("new"), { concurrency: 4 });
     const stopNew = produce(newMail, closeAfterTest(new FlowProducer(options(), backend())));
-    await Promise.all([afterMore("old"), afterMore("new")]);
+    await waitFor(
+      "the queue with the scheduler is paused in Redis",
+      () => mail.isPaused(),
+      WAIT_MS,
+    );
+    await afterMore("new");
     await Promise.all(oldWorkers.map((worker) => worker.close()));
     await afterMore("new");
     await Promise.all([stopOld(), stopNew()]);
@@ -491,3 +501,62 @@ test(
     expect(await newMail.getJobSchedulersCount()).toBe(1);
   },
 );
+
+test(
+  "an old process that restarts cannot fire a scheduler, even without an import",
+  SLOW,
+  async () => {
+    const [cron, mail, moved] = [oldQueue("cron"), oldQueue("mail"), newQueue("cron")];
+    const startOld = async () => {
+      await cron.upsertJobScheduler("every", { every: HOUR_MS });
+      await cron.upsertJobScheduler("pattern", { ...DAILY, immediately: true });
+      await cron.add("repeatable", {}, { repeat: { ...DAILY, immediately: true } });
+    };
+    await startOld();
+    const first = await startFollowing();
+    expect(await cron.isPaused(), "the old workers are the only ones").toBe(false);
+    const names: string[] = [];
+    const workers = ["cron", "mail"].map((queue) =>
+      newWorker(queue, ({ name }) => Promise.resolve(names.push(name))),
+    );
+    await waitFor(
+      "Redis is paused",
+      async () => names.length === 3 && (await cron.isPaused()),
+      WAIT_MS,
+    );
+    first.child.kill("SIGKILL");
+    await first.exit;
+
+    await startOld();
+    await cron.add("plain", {});
+    const old = oldWorker("cron", null);
+    expect(await old.getNextJob("token", { block: false })).toBeUndefined();
+    expect(await runImport()).toMatchObject({
+      jobs: 1,
+      firedInRedis: [],
+      paused: [`${prefix}:cron`],
+    });
+    await waitFor("the plain job has run", () => names.includes("plain"), WAIT_MS);
+    expect(names.sort()).toEqual(["every", "pattern", "plain", "repeatable"]);
+    expect([await moved.isPaused(), await mail.isPaused()]).toEqual([false, false]);
+
+    await Promise.all([old, ...workers].map((worker) => worker.close()));
+    reportOf(await cli(exportArgs("--json")));
+    expect([await cron.isPaused(), await cron.getDelayedCount()]).toEqual([false, 3]);
+  },
+);
+
+test("the report names a scheduler that has also fired in Redis", SLOW, async () => {
+  const cron = oldQueue("cron");
+  for (const queue of [cron, newQueue("cron")]) {
+    await queue.upsertJobScheduler("fired", { every: HOUR_MS });
+    await queue.upsertJobScheduler("idle", DAILY);
+  }
+  await once(
+    oldWorker("cron", () => Promise.resolve()),
+    "completed",
+  );
+  expect((await cli(importArgs())).stdout).toContain(
+    `in Redis: the schedulers ${prefix}:cron:fired\n`,
+  );
+});
