@@ -21,6 +21,8 @@ export class BatchMover {
   readonly #numbers: JobNumbers;
   readonly #tally: Tally;
   readonly #isReturning: boolean;
+  /** The batches that the tally includes, and that a lost connection may have left in their journal. */
+  readonly #counted = new Set<string>();
 
   /** @param isReturning gives BullMQ every job that the mesh has not stored yet */
   constructor(numbers: JobNumbers, tally: Tally, isReturning = false) {
@@ -41,11 +43,12 @@ export class BatchMover {
     for (const list of LISTS) {
       for (const pair of pairs.filter((_, at) => hasFrozen[at])) {
         // The mesh stores one batch at a time, which keeps the jobs in order. Redis reads the next meanwhile.
-        for (let batch = await pair.redis.take(list, keys); batch !== undefined;)
-          [batch] = await Promise.all([
-            pair.redis.take(list, keys),
-            this.#move(pair, batch, false),
-          ]);
+        for (let batch = await pair.redis.take(list, keys); batch !== undefined;) {
+          const steps = [pair.redis.take(list, keys), this.#move(pair, batch, false)] as const;
+          // After a failure, the batch must not be in flight when it is resumed.
+          await Promise.allSettled(steps);
+          [batch] = await Promise.all(steps);
+        }
       }
     }
   }
@@ -57,14 +60,17 @@ export class BatchMover {
     if (earlier === undefined && this.#isReturning)
       return redis.settle(batch, new Set(batch.items));
     const outcomes = earlier ?? (await writer.store(entries));
+    if (!this.#counted.has(batch.id))
+      for (const [at, item] of batch.items.entries()) this.#count(item, outcomes[at]);
+    this.#counted.add(batch.id);
+    for (const [at, entry] of entries.entries())
+      if (outcomes[at]?.kind === "duplicate" && "queueKey" in entry && hasFired(entry))
+        this.#tally.firedInRedis.add(`${entry.queueKey}:${entry.scheduler?.id}`);
     await redis.settle(
       batch,
       new Set(batch.items.filter((_, at) => outcomes[at]?.kind === "stays")),
     );
-    for (const [at, item] of batch.items.entries()) this.#count(item, outcomes[at]);
-    for (const [at, entry] of entries.entries())
-      if (outcomes[at]?.kind === "duplicate" && "queueKey" in entry && hasFired(entry))
-        this.#tally.firedInRedis.add(`${entry.queueKey}:${entry.scheduler?.id}`);
+    this.#counted.delete(batch.id);
     await writer.release(outcomes);
   }
 

@@ -30,6 +30,8 @@ export interface TransferOptions extends ClientOptions, Selection {
 }
 
 export class Endpoints {
+  #lastOpened: MeshQueue | undefined;
+
   constructor(
     readonly catalog: RedisCatalog,
     readonly session: Session,
@@ -41,6 +43,29 @@ export class Endpoints {
     const { prefix, name } = this.meshQueue(key);
     const { selection } = this;
     return (selection.prefix ?? prefix) === prefix && selection.except?.includes(name) !== true;
+  }
+
+  /** Describes the names in `--except` that none of these queues has. Undefined if there are none. */
+  unknownExceptions(keys: readonly string[]): string | undefined {
+    const { prefix, except = [] } = this.selection;
+    const queues = keys.map((key) => this.meshQueue(key));
+    const unknown = except.filter(
+      (name) => !queues.some((one) => one.name === name && (prefix ?? one.prefix) === one.prefix),
+    );
+    if (unknown.length === 0) return undefined;
+    return `--except: no queue is named ${unknown.map((name) => JSON.stringify(name)).join(" or ")}`;
+  }
+
+  /** @throws ExitError if a name in `--except` is misspelled, since its queue would move */
+  requireExceptions(keys: readonly string[]): void {
+    const problem = this.unknownExceptions(keys);
+    if (problem !== undefined)
+      throw new ExitError(`${problem}; check the spelling, and omit the prefix`);
+  }
+
+  /** Resolves once the mesh has served a read. */
+  async probeMesh(): Promise<void> {
+    await this.#lastOpened?.status();
   }
 
   meshQueue(key: string): MeshQueue {
@@ -57,6 +82,7 @@ export class Endpoints {
 
   async open(key: string): Promise<QueuePair> {
     const mesh = this.meshQueue(key);
+    this.#lastOpened = mesh;
     await this.session.clockReady(mesh.meshName);
     return { redis: await this.catalog.open(key), mesh };
   }

@@ -1,10 +1,12 @@
 // Moves every job of every BullMQ queue from Redis to the mesh, once or for as long as Redis gets new ones.
 import { setTimeout as sleep } from "node:timers/promises";
+import { messageOf } from "../exit.js";
 import type { ProgressState } from "../terminal/progress.js";
 import { BatchMover, bySlot, type QueuePair } from "./batch-mover.js";
 import { countBothSides, type Endpoints } from "./endpoints.js";
 import { JobNumbers } from "./job-numbers.js";
 import { beginImport, importClaims, importSettings } from "./mesh-settings.js";
+import { unavailableSide } from "./outages.js";
 import { type Settings, totalOf } from "./records.js";
 import { type Freeze, MAX_RUNNING_FLOW_JOBS } from "./redis-scripts.js";
 import { Tally, type TransferReport } from "./report.js";
@@ -13,6 +15,9 @@ import { SchedulerGuard } from "./scheduler-guard.js";
 /** While both releases run, Redis may number this many more jobs in each queue. */
 const ID_GAP = 100_000_000;
 const POLL_MS = 250;
+const RECONNECT_MS = 1_000;
+const FOLLOWING =
+  "following Redis: deploy the new release now, and press Ctrl-C once the old one has stopped";
 /** Each round tries again to move a job that stayed. */
 const RETRY_MS = 5_000;
 /** A scheduler stays until the worker of its job has added the next, which never happens for its last job. */
@@ -55,17 +60,18 @@ export class Importer {
   }
 
   /**
-   * Moves jobs until the signal aborts.
-   * @param onCaughtUp called once the IDs are reserved, and the backlog and the schedulers have moved
+   * Moves jobs until the signal aborts, and waits out an outage of either side.
+   * @param log reports an outage, and that the IDs are reserved and the backlog and schedulers have moved
    */
-  async follow(signal: AbortSignal, onCaughtUp: () => void): Promise<void> {
+  async follow(signal: AbortSignal, log: (line: string) => void): Promise<void> {
     let isCaughtUp = false;
     for (let round = 0; !signal.aborted; round += 1) {
-      const freezes = await this.#round(performance.now() >= this.#nextScanMs);
+      const freezes = await this.#patientRound(signal, log);
+      if (freezes === undefined) return;
       const awaitsScheduler = freezes.includes("some schedulers") && round < SCHEDULER_ROUNDS;
       if (!isCaughtUp && !awaitsScheduler && !freezes.includes("none")) {
         isCaughtUp = true;
-        onCaughtUp();
+        log(FOLLOWING);
       }
       const pauseMs = this.#tally.stayed.size === 0 ? POLL_MS : RETRY_MS;
       await sleep(pauseMs, undefined, { signal }).catch(() => undefined);
@@ -74,13 +80,49 @@ export class Importer {
 
   /** Moves what Redis has now, and counts both sides. */
   async finish(): Promise<TransferReport> {
-    await this.#round(true);
+    await this.#round(true).catch(async (error: unknown) => {
+      // The connection may have been lost since the previous round.
+      if (unavailableSide(error) !== "Redis") throw error;
+      await this.#restart();
+      await this.#round(true);
+    });
     const queues = await countBothSides([...this.#queues.values()]);
     for (const { queue, redis } of queues)
       if (redis.active > 0) this.#tally.stay(ACTIVE, queue, redis.active);
     for (const { redis } of this.#queues.values())
       if (await redis.isHeld()) this.#tally.paused.add(redis.key);
     return this.#tally.report(queues);
+  }
+
+  /** Repeats a round until it succeeds. Undefined if the signal aborts first. */
+  async #patientRound(
+    signal: AbortSignal,
+    log: (line: string) => void,
+  ): Promise<readonly Freeze[] | undefined> {
+    let awaited: string | undefined;
+    while (!signal.aborted) {
+      try {
+        const freezes = await this.#round(performance.now() >= this.#nextScanMs);
+        if (awaited === "Redis") log("Redis is responding again");
+        return freezes;
+      } catch (error) {
+        const side = unavailableSide(error);
+        if (side === undefined) throw error;
+        if (side !== awaited) log(`waiting for ${side}: ${messageOf(error)}`);
+        awaited = side;
+        await this.#restart();
+        await sleep(RECONNECT_MS, undefined, { signal }).catch(() => undefined);
+      }
+    }
+    return undefined;
+  }
+
+  /** The next round resumes like a new import, from the journals and the receipts. */
+  async #restart(): Promise<void> {
+    await this.#endpoints.catalog.reset();
+    this.#queues.clear();
+    this.#total = this.#tally.jobs + this.#tally.duplicates;
+    this.#nextScanMs = 0;
   }
 
   /** @param scans also looks for new queues, and for deduplication IDs without a job */

@@ -22,7 +22,7 @@ export class JobNumbers {
 
   /** Raises the mesh's counter to at least `number`. */
   reserve(queue: MeshQueue, number: number): Promise<Reservation> {
-    const previous = this.#reservations.get(queue) ?? Promise.resolve(undefined);
+    const previous = Promise.resolve(this.#reservations.get(queue)).catch(() => undefined);
     const next = previous.then((known) =>
       known !== undefined && number <= known.last ? known : raiseCounter(queue, number + this.#gap),
     );

@@ -5,6 +5,7 @@ import { ListTasksRequest } from "../../gen/mesh/v1/task_service.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
 import type { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
 import { COUNTER_KEY, DEFAULT_PREFIX, mayBeDerived, NAME_KEY } from "../../sdk/bullmq/names.js";
+import { ExitError } from "../exit.js";
 import type { Endpoints } from "./endpoints.js";
 
 const PAGE_SIZE = 1_000;
@@ -16,10 +17,11 @@ interface MeshQueues {
   readonly unnamed: readonly string[];
 }
 
+/** @throws ExitError if the selection matches nothing */
 export async function findMeshQueues(endpoints: Endpoints): Promise<MeshQueues> {
   const redisKeys = await endpoints.catalog.findQueues();
   const inRedis = new Map(redisKeys.map((key) => [endpoints.meshQueue(key).meshName, key]));
-  const [keys, unnamed] = [[] as string[], [] as string[]];
+  const [found, unnamed] = [[] as string[], [] as string[]];
   // A queue that has only variables is not listed.
   for (const name of new Set([...(await listNames(endpoints)), ...inRedis.keys()])) {
     const queue = endpoints.meshQueue(`${DEFAULT_PREFIX}:${name}`);
@@ -28,8 +30,15 @@ export async function findMeshQueues(endpoints: Endpoints): Promise<MeshQueues> 
     const key =
       recorded ?? inRedis.get(name) ?? (mayBeDerived(name) ? undefined : queue.qualifiedName);
     if (key === undefined) unnamed.push(name);
-    else if (endpoints.isSelected(key)) keys.push(key);
+    else found.push(key);
   }
+  // The import may have left the same queues in Redis.
+  endpoints.requireExceptions([...found, ...redisKeys]);
+  const keys = found.filter((key) => endpoints.isSelected(key));
+  if (keys.length + unnamed.length === 0)
+    throw new ExitError(
+      "found no BullMQ queue in the mesh; unless an earlier export has finished, check the mesh's address, --prefix and --except",
+    );
   return { keys: keys.sort(), unnamed };
 }
 

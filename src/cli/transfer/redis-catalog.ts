@@ -11,7 +11,7 @@ const META_FIELDS = ["opts.maxLenEvents", "version", "paused"];
 
 export class RedisCatalog {
   readonly #url: string;
-  readonly #seed: BullRedis;
+  #seed: BullRedis;
   readonly #shards = new Map<string, BullRedis>();
   readonly #queues = new Map<string, RedisQueue>();
   #primaries: Promise<readonly Redis[]> | undefined;
@@ -79,6 +79,15 @@ export class RedisCatalog {
     const primaries = (await this.#primaries?.catch(() => undefined)) ?? [];
     for (const { client } of [this.#seed, ...this.#shards.values()]) client.disconnect();
     for (const client of primaries) client.disconnect();
+  }
+
+  /** Starts again with new connections, because a shard may have another primary. Open the queues again. */
+  async reset(): Promise<void> {
+    await this.close();
+    this.#seed = new BullRedis(this.#url);
+    this.#shards.clear();
+    this.#queues.clear();
+    this.#primaries = this.#isCluster = undefined;
   }
 
   #usesCluster(): Promise<boolean> {

@@ -14,12 +14,11 @@ import {
 } from "./endpoints.js";
 import { Exporter } from "./exporter.js";
 import { Importer } from "./importer.js";
+import { watchingMesh } from "./outages.js";
 import { printReport, type QueueCounts, requireComplete, Tally } from "./report.js";
 
 const LOG_INTERVAL_MS = 5_000;
 const STOP_SIGNALS = ["SIGINT", "SIGTERM"] as const;
-const FOLLOWING =
-  "following Redis: deploy the new release now, and press Ctrl-C once the old one has stopped";
 
 export async function importAll(
   url: string,
@@ -27,13 +26,12 @@ export async function importAll(
 ): Promise<void> {
   const { follow = false, dryRun } = options;
   const report = await withEndpoints(url, options, async (endpoints) => {
-    const queues = await withProgress("finding queues", () => survey(endpoints));
+    const queues = await withProgress("finding queues", () => survey(endpoints, follow));
     await requireCapacity(endpoints, queues, configOf(options).config);
     if (dryRun === true) return new Tally().report(queues);
     const importer = new Importer(endpoints, follow);
-    return showingProgress(importer, async () => {
-      if (follow)
-        await untilSignal((signal) => importer.follow(signal, () => printError(FOLLOWING)));
+    return showingProgress(endpoints, importer, async () => {
+      if (follow) await untilSignal((signal) => importer.follow(signal, printError));
       return importer.finish();
     });
   });
@@ -45,16 +43,19 @@ export async function exportAll(url: string, options: TransferOptions): Promise<
   const isDryRun = options.dryRun === true;
   const report = await withEndpoints(url, options, (endpoints) => {
     const exporter = new Exporter(endpoints, options.bullmqVersion);
-    return showingProgress(exporter, () => exporter.run(isDryRun));
+    return showingProgress(endpoints, exporter, () => exporter.run(isDryRun));
   });
   printReport(report, options);
   if (!isDryRun) requireComplete(report, "mesh");
 }
 
-async function survey(endpoints: Endpoints): Promise<QueueCounts[]> {
+async function survey(endpoints: Endpoints, isFollowing: boolean): Promise<QueueCounts[]> {
+  const keys = await endpoints.catalog.findQueues();
+  if (!isFollowing) endpoints.requireExceptions(keys);
+  const problem = endpoints.unknownExceptions(keys);
+  if (problem !== undefined) printError(`${problem} yet; one that appears will stay in Redis`);
   const pairs: QueuePair[] = [];
-  for (const key of await endpoints.catalog.findQueues())
-    if (endpoints.isSelected(key)) pairs.push(await endpoints.open(key));
+  for (const key of keys) if (endpoints.isSelected(key)) pairs.push(await endpoints.open(key));
   if (pairs.length === 0)
     throw new ExitError(
       "found no BullMQ queue in this Redis; check the URL's database number, --prefix and --except",
@@ -86,6 +87,7 @@ async function requireCapacity(
 
 /** Without a terminal, logs a line every few seconds if anything has changed. */
 async function showingProgress<T>(
+  endpoints: Endpoints,
   source: { readonly progress: ProgressState },
   work: () => Promise<T>,
 ): Promise<T> {
@@ -95,7 +97,8 @@ async function showingProgress<T>(
     if (line !== logged) printError((logged = line));
   };
   const timer = isScreen(process.stderr) ? undefined : setInterval(log, LOG_INTERVAL_MS);
-  return withProgress(() => source.progress, work).finally(() => clearInterval(timer));
+  const watched = (): Promise<T> => watchingMesh(() => endpoints.probeMesh(), printError, work);
+  return withProgress(() => source.progress, watched).finally(() => clearInterval(timer));
 }
 
 /** Aborts the signal of `work` on Ctrl-C or SIGTERM. */

@@ -45,7 +45,7 @@ beforeAll(async () => {
     startMesh({ nodes: 1, encryption: { keysFile } }),
     RedisServer.start(),
   ]);
-  redis = new Redis(server.url);
+  redis = new Redis(server.url).on("error", () => undefined);
 }, 120_000);
 afterAll(async () => {
   redis.disconnect();
@@ -559,4 +559,46 @@ test("the report names a scheduler that has also fired in Redis", SLOW, async ()
   expect((await cli(importArgs())).stdout).toContain(
     `in Redis: the schedulers ${prefix}:cron:fired\n`,
   );
+});
+
+test("a selection that matches no queue is rejected before anything moves", SLOW, async () => {
+  const [queue, moved] = [oldQueue("mail"), newQueue("mail")];
+  await Promise.all([queue.add("old", {}), moved.add("new", {})]);
+  for (const [args, message] of [
+    [importArgs("--except", "mial"), 'no queue is named "mial"'],
+    [exportArgs("--except", "mial"), 'no queue is named "mial"'],
+    [exportArgs("--prefix", "nope"), "found no BullMQ queue in the mesh"],
+  ] as const)
+    expect(await cli(args)).toMatchObject({
+      code: 1,
+      stderr: expect.stringContaining(message) as string,
+    });
+  expect([await queue.count(), await moved.count()]).toEqual([1, 1]);
+});
+
+test("an import that follows Redis waits out an outage of either side", SLOW, async () => {
+  const [queue, moved] = [oldQueue("mail").on("error", () => undefined), newQueue("mail")];
+  let added = 0;
+  const add = () => queue.add("n", {}, { jobId: `job${(added += 1)}` });
+  const hasMoved = () =>
+    waitFor("every job has moved", async () => (await moved.count()) === added, WAIT_MS);
+  await add();
+  const { child, exit, logs } = await startFollowing("--except", "later");
+  await logs('no queue is named "later" yet');
+
+  await redis.call("CLIENT", "KILL", "TYPE", "normal");
+  await logs("waiting for Redis");
+  await logs("Redis is responding again");
+  await server.restart();
+  await add();
+  await hasMoved();
+
+  await mesh.stopNode("n1");
+  await add();
+  await logs("waiting for the mesh");
+  await mesh.startNode("n1");
+  await logs("the mesh is responding again");
+  await hasMoved();
+  child.kill("SIGINT");
+  expect(reportOf(await exit)).toMatchObject({ jobs: 3, duplicates: 0, stayed: [] });
 });
