@@ -1,5 +1,6 @@
 """Tasks for a worker with a green pool."""
 
+import asyncio
 import os
 from ctypes import CDLL
 
@@ -14,6 +15,12 @@ settings.configure(
 )
 django.setup()
 mesh = App()
+
+
+async def keep_waking():
+    """The connection's thread must be due to wake while the interpreter finalizes."""
+    while True:  # noqa: ASYNC110
+        await asyncio.sleep(0.005)
 
 
 @app.task(name="query")
@@ -31,6 +38,7 @@ def await_query(number):
 @app.task(name="block")
 def block():
     """Like a native database driver, it never yields to the hub."""
+    mesh.connection.background.start(keep_waking())
     open("blocked", "w").close()
     while not os.path.exists("released"):
         CDLL(None).usleep(20_000)

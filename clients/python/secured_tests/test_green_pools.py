@@ -31,3 +31,19 @@ def test_tasks_can_query_django_wait_for_results_and_block_the_hub(shell, pool):
     assert [blocked.get(WAIT_SECONDS), reserved.get(WAIT_SECONDS)] == [None, 1]
     worker.terminate()
     assert worker.wait(WAIT_SECONDS) == 0
+
+
+EXIT_PROGRAM = """
+import atexit
+atexit.register(lambda: print(app.store.get("green", "missing")))
+from taskmesh import App
+app = App()
+app.store.get("green", "missing")
+"""
+
+
+@pytest.mark.parametrize("module", ["gevent.monkey", "eventlet"])
+def test_the_last_exit_handler_can_use_the_connection(shell, module):
+    patch = "patch_all" if module == "gevent.monkey" else "monkey_patch"
+    program = f"import {module}; {module}.{patch}(){EXIT_PROGRAM}"
+    assert shell.run('python -W ignore -c "$PROGRAM"', PROGRAM=program).endswith("None\n")

@@ -26,6 +26,7 @@ from .green_threads import (
     uses_gevent,
     wait_for,
 )
+from .parking import park_at_exit
 
 T = TypeVar("T")
 
@@ -69,6 +70,8 @@ class BackgroundLoop:
             threading.Thread(target=serve, name="taskmesh", daemon=True).start()
         self.loop = wait_for(created)
         _loops.add(self.loop)
+        if is_green():
+            park_at_exit(self.loop)
 
     def close(self, release: Callable[[], object]) -> None:
         """Cancels all work, calls `release` in the loop and stops the thread."""

@@ -40,11 +40,19 @@ def is_green() -> bool:
 
 
 def start_native_thread(function: Callable[[], object]) -> None:
+    _unpatched("start_new_thread")(function, ())
+
+
+def native_lock() -> _thread.LockType:
+    """Waiting for it blocks the whole thread, and never switches to a hub."""
+    lock: _thread.LockType = _unpatched("allocate_lock")()
+    return lock
+
+
+def _unpatched(name: str) -> Any:
     if uses_gevent():
-        start = sys.modules["gevent.monkey"].get_original("_thread", "start_new_thread")
-    else:
-        start = (_original("_thread") if uses_eventlet() else _thread).start_new_thread
-    start(function, ())
+        return sys.modules["gevent.monkey"].get_original("_thread", name)
+    return getattr(_original("_thread") if uses_eventlet() else _thread, name)
 
 
 def post_to_caller() -> Post:
