@@ -16,6 +16,7 @@ from conftest import CA, CERTIFICATE, FOLDER, KEY, NODE, STRING, TOKEN, WAIT_SEC
 
 from taskmesh import App, RefusedError, Tls, UnavailableError, Worker
 from taskmesh.transport import access_token
+from taskmesh.transport.connection_string import parse
 
 
 def assert_works(app):
@@ -34,6 +35,12 @@ def problem_of(app):
         return ("TLS" in str(raised.value) or "certificate" in str(raised.value)) and raised.value
 
     return str(eventually(explained))
+
+
+@pytest.mark.parametrize("text", [rf"{STRING}\n", rf'"{STRING}\r\n"'], ids=["plain", "quoted"])
+def test_a_string_with_an_escaped_line_end(text):
+    assert parse(text, "url") == parse(STRING, "url")
+    assert_works(App(connection_string=text))
 
 
 @pytest.fixture

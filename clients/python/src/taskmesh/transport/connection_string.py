@@ -19,6 +19,8 @@ OPTIONS = ("nodes", "token", "insecure", "timeout", *TLS_OPTIONS)
 RULE = "must be taskmesh://[:token@]host[:port][?option=value]"
 #: What surrounds a pasted value.
 PADDING = " \t\r\n\"'"
+#: A tool that escapes a file's content also escapes its final line break.
+ESCAPED_LINE_END = re.compile(r"(?:\\[rn])+$")
 WITHOUT_PORT = re.compile(r"[\w.-]+|\[.+\]")
 
 
@@ -32,7 +34,7 @@ def parse(text: str, field: str, extra: Collection[str] = ()) -> dict[str, Any]:
     :param extra: the caller's own options that the URL may set
     """
     try:
-        url = urlsplit(text.strip(PADDING))
+        url = urlsplit(ESCAPED_LINE_END.sub("", text.strip(PADDING)))
         host, port = url.hostname or "", url.port or DEFAULT_PORT
     except ValueError:
         url = None
