@@ -125,6 +125,24 @@ def test_a_workers_log_and_its_replies_to_flower(shell):
     assert_no_secret(replies + worker.log.read_text())
 
 
+@pytest.mark.parametrize(
+    ("command", "code"),
+    [
+        ('taskmesh worker -A store --conection-string "$STRING" --key="$PEM"', 2),
+        ('taskmesh worker -A "$STRING"', 1),
+        ('taskmesh worker -A store -l "$TOKEN"', 1),
+        ('taskmesh.celery -A "$STRING" worker', 2),
+        ('taskmesh.celery -A store worker -c "$STRING"', 2),
+        ('django taskmesh_worker --settings project "$STRING"', 2),
+    ],
+)
+def test_a_commands_errors(shell, command, code):
+    (shell.folder / "project.py").write_text('INSTALLED_APPS = ["taskmesh.django"]')
+    output = shell.run(f"python -m {command}", code, STRING=STRING, TOKEN=TOKEN, PEM=KEY)
+    assert "**" in output
+    assert_no_secret(output.lower() + output)
+
+
 DJANGO_PROGRAM = """
 import os, sys, django
 from django.conf import settings

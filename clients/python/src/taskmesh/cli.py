@@ -12,6 +12,7 @@ import signal
 import sys
 import time
 
+from .argument_secrets import mask_in_stderr
 from .client.app import App
 from .errors import TaskmeshError
 from .transport.writer import Writer
@@ -24,6 +25,7 @@ SAME_SIGNAL_SECONDS = 0.5
 
 
 def main() -> None:
+    mask_in_stderr()
     forward_node_command(sys.argv[1:])
     options = parser().parse_args()
     logging.basicConfig(level=options.loglevel.upper(), format=LOG_FORMAT)

@@ -20,6 +20,7 @@ URL_SECRETS = re.compile(
 TOKEN = re.compile(r"taskmesh_[0-9a-f]{12}_[\w-]+", re.IGNORECASE)
 #: A key ends at its last line, or at the next HTML tag if it was truncated.
 PRIVATE_KEY = re.compile(r"-----BEGIN[^-<]{1,40}PRIVATE[^-<]{1,3}KEY-----[^-<]*(-----END[^-<]*-+)?")
+KEY_LINE = re.compile(r"[A-Za-z0-9+/=]{16,}")
 
 
 def redact(text: str) -> str:
@@ -29,6 +30,13 @@ def redact(text: str) -> str:
 def redact_url(url: str) -> str:
     """Unlike `redact`, it accepts several URLs, and one without a scheme."""
     return URL_SECRETS.sub(MASK, _without_literals(url))
+
+
+def secrets_in(text: str) -> list[str]:
+    """Returns what `redact` would mask. A key is split into lines, which quoting leaves intact."""
+    passwords = [one for url in URL.findall(text) for one in URL_SECRETS.findall(url)]
+    lines = [one for key in PRIVATE_KEY.finditer(text) for one in KEY_LINE.findall(key[0])]
+    return [*TOKEN.findall(text), *passwords, *lines]
 
 
 def _without_literals(text: str) -> str:

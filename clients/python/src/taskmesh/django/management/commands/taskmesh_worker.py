@@ -15,6 +15,7 @@ from django.db import connections
 from django.utils import autoreload
 
 from taskmesh import TaskmeshError, Worker
+from taskmesh.argument_secrets import mask_in_stderr
 from taskmesh.cli import add_worker_arguments, exit_if_stuck, run_until_signal, worker_of
 from taskmesh.django.registry import app
 from taskmesh.django.schedules import sync_schedules
@@ -30,6 +31,11 @@ class Command(BaseCommand):
     help = "Runs the tasks of the installed apps, and syncs the schedules in the settings."
     # The checks run later, so that the reloader survives an error in the code that they import.
     requires_system_checks = ()
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        # The base class keeps a reference to the stream.
+        mask_in_stderr()
+        super().__init__(*args, **kwargs)
 
     def add_arguments(self, parser: argparse.ArgumentParser) -> None:
         add_worker_arguments(parser)
