@@ -4,6 +4,7 @@ import type { Call } from "./call-order.js";
 import { connectionClosed } from "./errors.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { addJobs, type NewJob, outsideParentsOf } from "./producer.js";
+import { restoredVersion } from "./version5/layer.js";
 
 export type Entry = Omit<NewJob, "queue">;
 export type FlowEntry = Parameters<IQueueBackend["addFlow"]>[0][number];
@@ -90,6 +91,8 @@ function reportIgnoredRepeat({ qualifiedName, name }: MeshQueue, { job }: Entry)
   const { repeat } = job.opts;
   // Options with a count were copied from a scheduler's job, in order to run that job again.
   if (!repeat || repeat.count !== undefined || REPORTED_QUEUES.has(qualifiedName)) return;
+  // The option is one of the queue's defaults, which BullMQ 5 ignores too.
+  if (restoredVersion() === 5) return;
   REPORTED_QUEUES.add(qualifiedName);
   process.emitWarning(
     `The job "${job.name}" of the queue "${name}" runs only once, because BullMQ 6 ignores the option repeat. ` +

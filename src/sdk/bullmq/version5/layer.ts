@@ -8,7 +8,7 @@ import { restoreDiscard, restoreManualFetch } from "./failures.js";
 import { restoreColonsInIds } from "./job-ids.js";
 import { restorePausedState } from "./paused-state.js";
 import { extendOnce } from "./prototypes.js";
-import { restoreRedisClient } from "./redis-client.js";
+import { restoreKeys, restoreRedisClient } from "./redis-client.js";
 import { restoreRepeat, restoreRepeatableJobs, restoreUtc } from "./repeatable-jobs.js";
 
 let version: 5 | undefined;
@@ -16,7 +16,9 @@ let version: 5 | undefined;
 export function restoreVersion5(): void {
   version = 5;
   interceptField("backend", "version5", (object, backend) => {
-    if (isBackend(backend) && "Job" in object) extendClassesOf(object);
+    if (!isBackend(backend) || !("Job" in object)) return backend;
+    extendClassesOf(object);
+    restoreKeys(backend);
     return backend;
   });
 }

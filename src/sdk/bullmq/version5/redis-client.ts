@@ -6,6 +6,37 @@ import { define } from "./prototypes.js";
 
 const CONNECTED = new WeakMap<IQueueBackend, RedisQueueBackend>();
 
+const KEY_NAMES = [
+  ...[
+    "",
+    "meta",
+    "id",
+    "events",
+    "marker",
+    "limiter",
+    "repeat",
+    "pc",
+    "de",
+    "stalled",
+    "stalled-check",
+  ],
+  ...[
+    "wait",
+    "paused",
+    "prioritized",
+    "delayed",
+    "waiting-children",
+    "active",
+    "completed",
+    "failed",
+  ],
+];
+
+/** Fills `keys`, which only the Redis backend does. */
+export function restoreKeys({ keys, qualifiedName }: IQueueBackend): void {
+  for (const name of KEY_NAMES) keys[name] ??= `${qualifiedName}:${name}`;
+}
+
 function redisOf(object: QueueBase): RedisQueueBackend | undefined {
   const backend = object.getBackend();
   return isRedisBackend(backend) ? backend : CONNECTED.get(backend);

@@ -26,7 +26,7 @@ export function withZone<Options extends RepeatOptions | undefined>(repeat: Opti
 }
 
 /** The repeat key of early releases. Later ones use its hash. */
-function plainKeyOf(name: string, { jobId, endDate, tz, pattern, every }: Schedule): string {
+export function plainKeyOf(name: string, { jobId, endDate, tz, pattern, every }: Schedule): string {
   const endMs = endDate ? new Date(endDate).getTime() : "";
   return [name, jobId || "", endMs, tz, pattern || String(every)].join(":");
 }
@@ -68,9 +68,6 @@ export class Repeat {
     if (!firstAtMs) return undefined;
 
     const { immediately = false, ...repeat } = schedule;
-    // Redis cannot store a Date.
-    for (const field of ["startDate", "endDate"] as const)
-      if (repeat[field]) repeat[field] = new Date(repeat[field]).getTime();
     const job = this.#createJob(name, data, { ...template, repeat: { ...repeat, count } });
     const key = await this.#keyOf(name, schedule);
     place(job, key, firstAtMs);
@@ -143,8 +140,14 @@ export class Repeat {
     const { every, pattern, immediately } = schedule;
     if (every && pattern)
       throw new Error("Both .pattern and .every options are defined for this repeatable job");
-    if (every && this.#settings.repeatStrategy === undefined)
-      return (Math.floor(nowMs / every) + (immediately ? 0 : 1)) * every;
+    if (this.#settings.repeatStrategy === undefined) {
+      if (every) return (Math.floor(nowMs / every) + (immediately ? 0 : 1)) * every;
+      // BullMQ 6's cron parser would run it every minute.
+      if (pattern === undefined)
+        throw new Error(
+          "Either .pattern or .every options must be defined for this repeatable job",
+        );
+    }
     const scheduler: unknown = await this.#owner.jobScheduler;
     const { repeatStrategy } = scheduler as { readonly repeatStrategy: RepeatStrategy };
     return repeatStrategy(nowMs, withZone(schedule), name);
@@ -154,18 +157,24 @@ export class Repeat {
   async #store(job: Job, key: string, atMs: number, template: JobsOptions): Promise<void> {
     place(job, key, atMs);
     const { tz, pattern, every, limit, startDate, endDate } = job.opts.repeat ?? {};
+    const msOf = (date: RepeatOptions["endDate"]): number | undefined =>
+      date ? new Date(date).getTime() : undefined;
     const repeat = {
       name: job.name,
       tz,
       pattern,
       every,
       limit,
-      endDate,
-      startDate: every ? atMs : startDate,
+      endDate: msOf(endDate),
+      startDate: every ? atMs : msOf(startDate),
     };
     // An interval starts at the later of its start date and the timestamp.
     const timestamp = every ? Math.min(atMs, job.timestamp) : Date.now();
-    const opts = { ...job.opts, timestamp, repeatJobKey: key };
+    // Redis cannot store a Date.
+    const storable = { ...job.opts.repeat };
+    for (const field of ["startDate", "endDate"] as const)
+      if (storable[field] instanceof Date) storable[field] = storable[field].getTime();
+    const opts = { ...job.opts, repeat: storable, timestamp, repeatJobKey: key };
     const { data } = job.asJSON();
     const [id] = await this.#backend.addJobScheduler(
       key,

@@ -184,6 +184,52 @@ export const PROGRAMS: readonly Program[] = [
     },
   },
   {
+    title: "a repeat without a rule is rejected",
+    expected: { isRejected: true, repeatables: [], jobs: [] },
+    async run({ queue }) {
+      const isRejected = await queue.add("bad", {}, { repeat: {} }).then(
+        () => false,
+        () => true,
+      );
+      return { isRejected, ...(await schedulesOf(queue)) };
+    },
+  },
+  {
+    title: "add returns a repeatable job's Date, and stores its time",
+    expected: { returned: new Date(END_MS), stored: END_MS },
+    async run({ queue }) {
+      const { opts } = await queue.add(
+        "n",
+        {},
+        { repeat: { pattern: YEARLY, endDate: new Date(END_MS) } },
+      );
+      const [stored] = await queue.getDelayed();
+      return { returned: opts.repeat?.endDate, stored: stored?.opts.repeat?.endDate };
+    },
+  },
+  {
+    title: "repeat in a queue's default options is ignored without a warning",
+    expected: { waiting: 1, warnings: [] },
+    async run({ bullmq, queue: { name }, options, track }) {
+      const defaultJobOptions = { repeat: { every: EVERY } } as Bullmq5.DefaultJobOptions;
+      const queue = track(new bullmq.Queue(name, { ...options, defaultJobOptions }));
+      const warnings: string[] = [];
+      const onWarning = ({ message }: Error) =>
+        message.includes("repeat") && warnings.push(message);
+      process.on("warning", onWarning);
+      await queue.add("once", {}).finally(() => process.off("warning", onWarning));
+      return { waiting: await queue.getWaitingCount(), warnings };
+    },
+  },
+  {
+    title: "keys names the queue's keys",
+    expected: { wait: "bull:NAME:wait" },
+    async run({ queue }) {
+      await queue.waitUntilReady();
+      return JSON.parse(JSON.stringify(queue.keys).replaceAll(queue.name, "NAME")) as object;
+    },
+  },
+  {
     title: "debounce deduplicates, and has its event",
     expected: { ids: ["1", "1", "1"], debounceId: "d", event: { jobId: "1", debounceId: "d" } },
     async run({ bullmq, queue, options, track }) {
