@@ -59,10 +59,10 @@ export function importCommand(): Command {
 export function exportCommand(): Command {
   return new Command("export").description("move jobs to another queue system").addCommand(
     clientCommand("bullmq", "move every BullMQ job to Redis, with the application stopped")
-      .choice(
-        "--bullmq-version <major>",
-        "BullMQ version that will read the jobs (default: the last to use each queue in Redis, or 5)",
-        ["5", "6"],
+      .option(
+        "--bullmq-version <version>",
+        "BullMQ version that will read the jobs, such as 6 or 5.1 (default: the last to use each queue in Redis, or 5)",
+        parseVersion,
       )
       .argument("<redis>", "URL of BullMQ's Redis: redis://host:port")
       .option("--except <queues>", "comma-separated queues to leave in the mesh", parseNames)
@@ -93,6 +93,13 @@ async function runImport(redis: string, options: Flags): Promise<void> {
 
 function parseNames(text: string, earlier: readonly string[] = []): readonly string[] {
   return [...earlier, ...text.split(",").map((name) => name.trim())];
+}
+
+function parseVersion(text: string): string {
+  if (/^[56](\.\d+){0,2}$/.test(text)) return text;
+  throw usageError(
+    `--bullmq-version ${text}: expected a version of BullMQ 5 or 6, such as 6 or 5.1`,
+  );
 }
 
 function parsePriorityLevels(text: string): readonly number[] {

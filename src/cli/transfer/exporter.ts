@@ -7,7 +7,7 @@ import { deleteTask } from "../../sdk/bullmq/changes.js";
 import { CLAIM_PREFIX } from "../../sdk/bullmq/deduplication.js";
 import type { Job } from "../../sdk/bullmq/job-format.js";
 import { isDigest } from "../../sdk/bullmq/names.js";
-import type { Scheduler } from "../../sdk/bullmq/schedulers.js";
+import { iterationId, type Scheduler } from "../../sdk/bullmq/schedulers.js";
 import { ExitError } from "../exit.js";
 import { countWorkers } from "../import/bullmq-source.js";
 import type { ProgressState } from "../terminal/progress.js";
@@ -45,7 +45,7 @@ export class Exporter {
   #total = 0;
   #copied = 0;
 
-  /** @param version the major version of BullMQ that will read the queues, if it is known */
+  /** @param version the version of BullMQ that will read the queues, if it is known */
   constructor(endpoints: Endpoints, version: string | undefined) {
     this.#version = version;
     this.#endpoints = endpoints;
@@ -73,15 +73,19 @@ export class Exporter {
 
   async #move(pairs: readonly QueuePair[]): Promise<void> {
     await this.#requireStopped(pairs);
+    const hadEarly = await Promise.all(pairs.map(({ redis }) => redis.hadEarlyRepeatables()));
+    const unrecordedVersion = hadEarly.includes(true) ? "5.0" : "5";
     const queues: ExportedQueue[] = [];
     for (const { redis, mesh } of pairs) {
       const record = await beginExport(mesh);
-      queues.push({ redis, mesh, record, dialect: await redis.beginExport(record, this.#version) });
+      const version = this.#version ?? (await redis.version()) ?? unrecordedVersion;
+      queues.push({ redis, mesh, record, dialect: await redis.beginExport(record, version) });
     }
     await this.#requireIdle(pairs);
     for (const queue of queues) await this.#copy(queue);
     const mover = new BatchMover(new JobNumbers(0), new Tally(), true);
     for (const group of bySlot(queues)) await mover.moveFrozen(group);
+    for (const queue of queues) await this.#moveSchedulers(queue);
     for (const queue of queues) await this.#delete(queue);
 
     for (const { mesh } of queues) if (totalOf(await countsOf(mesh)) > 0) return;
@@ -168,7 +172,7 @@ export class Exporter {
   }
 
   async #delete(queue: ExportedQueue): Promise<void> {
-    const { redis, mesh, dialect } = queue;
+    const { mesh } = queue;
     const remove = async (jobs: readonly Job[]): Promise<unknown> =>
       jobs.length > 0 && mesh.transact(jobs.map(({ task }) => deleteTask(mesh.taskRef(task.id))));
     for await (const jobs of pagesOf(queue, STATES)) {
@@ -179,14 +183,18 @@ export class Exporter {
       this.#tally.jobs += jobs.length - conflicts.size;
     }
     for await (const jobs of pagesOf(queue, [PARKED])) await remove(jobs);
+  }
+
+  /** Reads their next jobs, so it runs before those are deleted. */
+  async #moveSchedulers({ redis, mesh, dialect }: ExportedQueue): Promise<void> {
     for await (const page of variablePages(mesh, SCHEDULER_PREFIX)) {
-      await redis.write(
-        page.map(({ value }) => ({
-          queueKey: redis.key,
-          scheduler: JSON.parse(value) as Scheduler,
-        })),
-        dialect,
-      );
+      const items = page.map(async ({ value }) => {
+        const scheduler = JSON.parse(value) as Scheduler;
+        const nextId = iterationId(scheduler.id, scheduler.nextAtMs);
+        const next = dialect.isEarly ? await mesh.findJob(nextId) : undefined;
+        return { queueKey: redis.key, scheduler, record: next && (await recordOf(mesh, next)) };
+      });
+      await redis.write(await Promise.all(items), dialect);
       await deleteVariables(mesh, page);
       this.#tally.schedulers += page.length;
     }

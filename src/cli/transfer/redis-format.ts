@@ -1,9 +1,9 @@
 // Converts between records and what BullMQ 5 and 6 store in Redis.
-import { createHash } from "node:crypto";
 import type { JobJson, JobsOptions, RepeatableOptions } from "bullmq";
 import { tryParse } from "../../contract/jobs.js";
 import { fieldsOf, iterationId, type Scheduler } from "../../sdk/bullmq/schedulers.js";
 import { objectOf } from "../connect/gateway-client.js";
+import { isEarlyKey, withEarlyId } from "./early-repeatables.js";
 import { hasFinished, type Item, type JobRecord, type MovableState } from "./records.js";
 
 type Hash = Readonly<Record<string, string | undefined>>;
@@ -231,44 +231,24 @@ function hashOf(flat: Flat | undefined): Hash {
 export interface Dialect {
   /** False if it is known to be BullMQ 6 or later. */
   readonly mayBeVersion5: boolean;
+  /** Whether it is older than 5.10. */
+  readonly isEarly: boolean;
   readonly isPaused: boolean;
 }
 
+/** For an early release, a scheduler needs its next job, from which its key is derived. */
 export function storedItemOf(
   { queueKey, record, scheduler }: Item,
-  { mayBeVersion5, isPaused }: Dialect,
+  { mayBeVersion5, isEarly, isPaused }: Dialect,
 ): StoredItem {
   // BullMQ 5 can lose the jobs in "wait" when it resumes. BullMQ 6 resumes from both lists, but counts only that one.
   const waitList = mayBeVersion5 && isPaused ? "paused" : "wait";
-  return {
-    queueKey,
-    job: record && storedJobOf(mayBeVersion5 ? withEarlyId(record) : record, waitList),
-    scheduler: scheduler && storedSchedulerOf(scheduler, mayBeVersion5),
-  };
-}
-
-/** Whether this is the key of a repeatable job from before BullMQ 5 hashed them: name:jobId:endDate:tz:rule. */
-function isEarlyKey(
-  key: string,
-  name: string,
-  { tz, pattern, every }: Readonly<Record<string, unknown>>,
-): boolean {
-  return (
-    key.startsWith(`${name}:`) &&
-    key.endsWith(`:${[tz, pattern ?? every].join(":")}`) &&
-    key.split(":").length >= 5
-  );
-}
-
-/** BullMQ 5 recognizes the next job of such a key only by this ID, and would otherwise add a second one. */
-function withEarlyId(record: JobRecord): JobRecord {
-  const { id, name, data, opts, repeatJobKey: key = "" } = record.job;
-  if (hasFinished(record) || !id.startsWith(`repeat:${key}:`)) return record;
-  if (!isEarlyKey(key, name, objectOf(objectOf(opts)["repeat"]))) return record;
-  const md5 = (text: string): string => createHash("md5").update(text).digest("hex");
-  const dataId = objectOf(tryParse(data))["id"] as string | undefined;
-  const jobId = `repeat:${md5(`${name}${dataId || ""}${md5(key)}`)}${id.slice(id.lastIndexOf(":"))}`;
-  return { ...record, job: { ...record.job, id: jobId, opts: { ...opts, jobId } } };
+  const adapted = record && mayBeVersion5 ? withEarlyId(record, isEarly) : record;
+  const job = adapted && storedJobOf(adapted, waitList);
+  if (scheduler === undefined) return { queueKey, job };
+  const stored = storedSchedulerOf(scheduler, mayBeVersion5);
+  const earlyKey = isEarly ? adapted?.job.repeatJobKey : undefined;
+  return { queueKey, job, scheduler: earlyKey ? { id: earlyKey, nextMs: stored.nextMs } : stored };
 }
 
 function storedSchedulerOf(scheduler: Scheduler, mayBeVersion5: boolean): StoredScheduler {

@@ -15,6 +15,7 @@ import {
 import { type Dialect, type StoredItem, storedItemOf } from "./redis-format.js";
 import {
   DELETE_IF_EQUAL,
+  EARLY_FIELD,
   FREEZE,
   type Freeze,
   HELD,
@@ -187,19 +188,34 @@ export class RedisQueue {
     return (await repliesOf(pipeline)).map((text) => (text === null ? undefined : Number(text)));
   }
 
+  /** The version of BullMQ that last opened the queue. Only later releases of 5 record it. */
+  async version(): Promise<string | undefined> {
+    return /^bullmq:(\d+\.\d+)/.exec(
+      (await this.#redis.hget(this.#key("meta"), "version")) ?? "",
+    )?.[1];
+  }
+
+  /** Whether an import has taken a repeatable job that a release before 5.10 had added. */
+  async hadEarlyRepeatables(): Promise<boolean> {
+    return (await this.#redis.hexists(this.#key("meta"), EARLY_FIELD)) === 1;
+  }
+
   /**
    * Pauses the queue, and raises its counter.
-   * @param version the major version of BullMQ that will read it. Default: the last that has opened it.
+   * @param version the version of BullMQ that will read it, such as "6" or "5.1"
    */
-  async beginExport({ settings, lastJobNumber }: QueueRecord, version?: string): Promise<Dialect> {
+  async beginExport({ settings, lastJobNumber }: QueueRecord, version: string): Promise<Dialect> {
     const meta = this.#key("meta");
     await this.#redis.hsetnx(meta, "opts.maxLenEvents", MAX_EVENTS);
     await this.#redis.hset(meta, "paused", 1);
     const missing = lastJobNumber - Number(await this.#redis.get(this.#key("id")));
     if (missing > 0) await this.#redis.incrby(this.#key("id"), missing);
-    const [, major = "5"] =
-      /^bullmq:(\d+)/.exec((await this.#redis.hget(meta, "version")) ?? "") ?? [];
-    return { mayBeVersion5: Number(version ?? major) < 6, isPaused: settings.paused !== undefined };
+    const [major = 5, minor = Infinity] = version.split(".").map(Number);
+    return {
+      mayBeVersion5: major < 6,
+      isEarly: major < 6 && minor < 10,
+      isPaused: settings.paused !== undefined,
+    };
   }
 
   /** Skips the jobs and schedulers that exist. */
@@ -224,7 +240,7 @@ export class RedisQueue {
     const transaction = this.#redis.multi();
     const { paused, ...limits }: Settings = settings;
     const meta = this.#key("meta");
-    transaction.hdel(meta, ...SETTING_FIELDS.filter((field) => field !== "paused"));
+    transaction.hdel(meta, EARLY_FIELD, ...SETTING_FIELDS.filter((field) => field !== "paused"));
     if (Object.keys(limits).length > 0) transaction.hset(meta, limits);
     if (window === undefined) transaction.del(this.#key("limiter"));
     else transaction.set(this.#key("limiter"), window.count, "PX", window.ttlMs);

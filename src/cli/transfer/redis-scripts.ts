@@ -9,6 +9,8 @@ import { SCORE_UNITS_PER_MS } from "./redis-format.js";
 export const TRANSIT = "taskmesh-import:";
 /** The value of `paused` in a queue that an import has paused. BullMQ writes 1, and checks only that it exists. */
 export const HELD = "taskmesh-import";
+/** A field of `meta`, which records that the queue had a repeatable job as BullMQ stored it before 5.10. */
+export const EARLY_FIELD = `${TRANSIT}early-repeatables`;
 /** In the order in which they move. Runnable jobs come first, so the mesh can start them early. */
 const JOB_LISTS = [
   "paused",
@@ -184,6 +186,7 @@ end
 local function take_scheduler(queue, id, next_ms)
   local key = live(queue, "repeat:" .. id)
   local hash = collection("HGETALL", key)
+  if not hash then call("HSET", live(queue, "meta"), "${EARLY_FIELD}", 1) end
   call("ZREM", frozen(queue, "repeat"), id)
   if not call("ZSCORE", live(queue, "repeat"), id) then call("DEL", key) end
   return { id = id, nextMs = next_ms, hash = hash }

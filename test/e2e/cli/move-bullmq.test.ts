@@ -29,6 +29,8 @@ const WAIT_MS = 120_000;
 /** Half a day from now, so that it never fires during a test. */
 const DAILY = { pattern: `0 ${(new Date().getUTCHours() + 12) % 24} * * *`, tz: "UTC" };
 
+const md5 = (text: string) => createHash("md5").update(text).digest("hex");
+
 const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-move-"));
 let mesh: TestMesh;
 let server: RedisServer;
@@ -251,7 +253,6 @@ test(
     await redis.zadd(`${prefix}:cron:repeat`, 0, key);
     const { id } = await queue.add("tick", { id: 5 }, { repeat: DAILY });
     await redis.del(`${prefix}:cron:repeat:${key}`);
-    const md5 = (text: string) => createHash("md5").update(text).digest("hex");
     expect(id).toContain(md5(`tick5${md5(key)}`));
 
     await runImport();
@@ -602,3 +603,38 @@ test("an import that follows Redis waits out an outage of either side", SLOW, as
   child.kill("SIGINT");
   expect(reportOf(await exit)).toMatchObject({ jobs: 3, duplicates: 0, stayed: [] });
 });
+
+test(
+  "an export writes repeatable jobs as BullMQ did before 5.10, if it added them",
+  SLOW,
+  async () => {
+    const every = 10_000_000_000;
+    const atMs = (Math.floor(Date.now() / every) + 1) * every;
+    const [queue, key, addedKey] = [
+      `${prefix}:cron`,
+      `tick:own:::${every}`,
+      `new:::UTC:${DAILY.pattern}`,
+    ];
+    const id = `repeat:${md5(`tickown${md5(key)}`)}:${atMs}`;
+    const opts = { jobId: id, prevMillis: atMs, repeat: { every, jobId: "own", count: 1 } };
+    await redis.hset(`${queue}:meta`, "opts.maxLenEvents", 10_000);
+    await redis.hset(`${queue}:${id}`, {
+      name: "tick",
+      opts: JSON.stringify(opts),
+      timestamp: 1,
+      rjk: key,
+    });
+    await redis.zadd(`${queue}:delayed`, String(BigInt(atMs) * 4_096n), id);
+    await redis.zadd(`${queue}:repeat`, atMs, key);
+
+    await runImport();
+    const added = await newQueue("cron").upsertJobScheduler(md5(addedKey), DAILY, { name: "new" });
+    const newId = `repeat:${md5(`new${md5(addedKey)}`)}:${added.id?.split(":").at(-1)}`;
+    reportOf(await cli(exportArgs("--json")));
+    expect((await redis.zrange(`${queue}:repeat`, "0", "-1")).sort()).toEqual([addedKey, key]);
+    expect((await redis.keys(`${queue}:repeat:*`)).sort()).toEqual(
+      [id, newId].map((one) => `${queue}:${one}`).sort(),
+    );
+    expect(await redis.hget(`${queue}:${newId}`, "rjk")).toBe(addedKey);
+  },
+);
