@@ -469,7 +469,6 @@ test(
 
     const { child, exit } = await startFollowing();
 
-    await afterMore("old");
     const newMail = newQueue("mail");
     await newMail.upsertJobScheduler("tick", { every: everyMs });
     for (const name of ["mail", "pay"]) newWorker(name, processor("new"), { concurrency: 4 });
