@@ -18,6 +18,7 @@ from ..redaction import redact
 Source = str | Path
 
 BLOCK = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----([^-]+)-----END \1-----")
+MFD_CLOEXEC = 1
 CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----([^-]+)-----END CERTIFICATE-----")
 #: A line of a key that has lost its header, or of PEM text that was encoded again.
 ENCODED_LINE = re.compile(r"(?=[^.]*[A-Z])[A-Za-z0-9+/]{64}")
@@ -53,14 +54,27 @@ def path_of(source: Source) -> Iterator[Source]:
     """The ssl module loads keys only from paths. On Linux, text stays in memory."""
     if not is_text(source):
         yield source
-    elif hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd"):
-        with open(os.memfd_create("taskmesh-pem"), "wb", buffering=0) as file:
+    elif (descriptor := _open_memory_file()) >= 0:
+        with open(descriptor, "wb", buffering=0) as file:
             file.write(read(source))
             yield f"/proc/self/fd/{file.fileno()}"
     else:
         with tempfile.TemporaryDirectory() as private_folder:
             (path := Path(private_folder, "pem")).write_bytes(read(source))
             yield path
+
+
+def _open_memory_file() -> int:
+    """A file descriptor, or -1 if the system has no files in memory."""
+    if not os.path.isdir("/proc/self/fd"):
+        return -1
+    if hasattr(os, "memfd_create"):
+        return os.memfd_create("taskmesh-pem")
+    # Builds that target an old C library, such as conda's, lack the wrapper.
+    import ctypes
+
+    create = getattr(ctypes.CDLL(None), "memfd_create", None)
+    return -1 if create is None else int(create(b"taskmesh-pem", MFD_CLOEXEC))
 
 
 def certificates_in(source: Source) -> list[bytes]:
