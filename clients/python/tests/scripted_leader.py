@@ -19,6 +19,7 @@ from taskmesh.gen.cluster_service_pb2 import GetClusterResponse
 class Stream:
     size_bytes: int = 0
     is_half_closed: bool = False
+    has_ended: threading.Event = field(default_factory=threading.Event)
     #: Responses. A status code ends the stream with that status.
     outbox: SimpleQueue = field(default_factory=SimpleQueue)
 
@@ -44,6 +45,8 @@ class Leader(task_grpc.TaskServiceServicer, cluster_grpc.ClusterServiceServicer)
         #: While this is true, streamed calls get no response until `respond` or `release`.
         self.is_holding = False
         self.held: list[Call] = []
+        #: While this is true, a stream's headers wait for its first response or its status.
+        self.delays_headers = False
         self._lock = threading.RLock()
         self.server = grpc.server(ThreadPoolExecutor(32))
         task_grpc.add_TaskServiceServicer_to_server(self, self.server)
@@ -64,6 +67,11 @@ class Leader(task_grpc.TaskServiceServicer, cluster_grpc.ClusterServiceServicer)
         outcome = outcome or {"response": self._response_to(call.request)}
         call.stream.outbox.put(envelope(id=call.id, **outcome))
         self._end_if_finished(call.stream)
+
+    def stop_holding(self) -> None:
+        """Later calls get a response. Those that are held stay so."""
+        with self._lock:
+            self.is_holding = False
 
     def release(self) -> None:
         with self._lock:
@@ -86,8 +94,11 @@ class Leader(task_grpc.TaskServiceServicer, cluster_grpc.ClusterServiceServicer)
 
     def StreamSubmissions(self, requests, context):
         self.streams.append(stream := Stream())
-        context.send_initial_metadata(())
+        context.add_callback(stream.has_ended.set)
         threading.Thread(target=self._read, args=(requests, stream), daemon=True).start()
+        if self.delays_headers:
+            stream.outbox.put(stream.outbox.get())
+        context.send_initial_metadata(())
         for response in iter(stream.outbox.get, None):
             if isinstance(response, grpc.StatusCode):
                 context.abort(response, "scripted")

@@ -120,12 +120,30 @@ def test_a_call_is_resent_if_its_stream_ends(
     outcomes = write(connect(), item := task())
     eventually("the call arrives", lambda: leader.held)
 
-    leader.is_holding = False
+    leader.stop_holding()
     leader.streams[0].outbox.put(status)
 
     assert outcomes.result(WAIT_SECONDS)[0].task.id == item.id
     assert leader.items == [item, item]
     assert leader.calls[1].request.resend
+
+
+def test_a_call_is_resent_if_a_stalled_client_reads_headers_and_status_together(
+    leader: Leader, connect: Connect
+) -> None:
+    leader.is_holding = leader.delays_headers = True
+    outcomes = write(connection := connect(), item := task())
+    eventually("the call arrives", lambda: leader.held)
+    leader.stop_holding()
+
+    async def stall_until_the_stream_has_ended() -> None:
+        leader.streams[0].outbox.put(grpc.StatusCode.UNAUTHENTICATED)
+        assert leader.streams[0].has_ended.wait(WAIT_SECONDS)
+
+    connection.background.run(stall_until_the_stream_has_ended())
+
+    assert outcomes.result(WAIT_SECONDS)[0].task.id == item.id
+    assert leader.items == [item, item]
 
 
 def test_a_rejected_call_fails_with_its_problem(leader: Leader, connect: Connect) -> None:

@@ -220,7 +220,7 @@ class Channel(client.Channel):
         """Streams in both directions until the node ends the call.
 
         :param outbox: messages to send. None half-closes the stream.
-        :param on_headers: called when the node has accepted the call
+        :param on_headers: called at least once if the node has accepted the call
         """
 
         async def write(stream: Stream) -> None:
@@ -240,6 +240,9 @@ class Channel(client.Channel):
                     async for message in stream:
                         receive(message)
                 except StreamTerminatedError:
+                    # grpclib reports a reset ahead of the headers that were read together with it.
+                    if stream._stream.trailers is not None:
+                        on_headers()
                     # A node that shuts down closes the connection right after the status.
                     if ("grpc-status", "0") not in trailers_of(stream):
                         raise
