@@ -62,17 +62,19 @@ export class TokenFollower {
     while (!signal.aborted) {
       const fileTokens = this.#tokens.fileTokens.map(tokenMessage);
       const knownIndex = this.isCurrent ? this.#tokens.index : undefined;
+      let response: FollowTokensResponse | undefined;
       try {
-        const response = await call({ follower, knownIndex, fileTokens }, signal);
-        if (response?.changes !== undefined) this.#tokens.apply(response.changes);
-        if (prunesFile) this.#tokens.pruneFile();
-        this.#respondedAtMs = performance.now();
-        this.#responded.abort();
-        if (response === undefined) await pause(FOLLOW_WAIT_MS, signal);
+        response = await call({ follower, knownIndex, fileTokens }, signal);
       } catch {
         // Health already reports a leader that cannot be reached.
         await pause(RETRY_MS, signal);
+        continue;
       }
+      if (response?.changes !== undefined) this.#tokens.apply(response.changes);
+      if (prunesFile) this.#tokens.pruneFile();
+      this.#respondedAtMs = performance.now();
+      this.#responded.abort();
+      if (response === undefined) await pause(FOLLOW_WAIT_MS, signal);
     }
   }
 }
