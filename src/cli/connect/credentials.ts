@@ -1,7 +1,7 @@
 // The certificate and token that commands authenticate with.
 import { existsSync } from "node:fs";
 import type { ChannelCredentials } from "@grpc/grpc-js";
-import { isConnectionString } from "../../contract/input/connection-string.js";
+import { isConnectionString, TOKEN_PATTERN } from "../../contract/input/connection-string.js";
 import { mayBeSecret } from "../../contract/input/secret-text.js";
 import type { Credentials } from "../../sdk/client/credentials.js";
 import { withTokenHeader } from "../../security/access/token-header.js";
@@ -105,9 +105,6 @@ async function ownCertificate(config: TlsConfig): Promise<ClientTls | undefined>
 
 // Commands use the token from the command line, the connection string or the environment. They fall back to the mesh's own token if
 // this machine has it.
-
-/** Printable ASCII without spaces, so that the token is valid in a header. */
-const TOKEN_PATTERN = /^[\x21-\x7e]{1,8192}$/;
 
 /**
  * @param fromOption the value of `--token`

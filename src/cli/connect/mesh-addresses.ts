@@ -12,6 +12,11 @@ import { advertisedPort, localNodes, reachableHost } from "./local-addresses.js"
 /** The file in an admin folder in which `init` lists the nodes, one on each line. */
 export const NODES_FILE = "nodes.txt";
 
+interface MachineGateway {
+  readonly id: string;
+  readonly certificate: string;
+}
+
 /** `host:port` of at least one node, and of all that the config knows. */
 export function meshAddresses({ config, file }: LoadedConfig): readonly string[] {
   if (config.nodes.id !== undefined || config.redis.supervised) return machineAddresses(config);
@@ -49,18 +54,23 @@ function adminAddresses(config: Config, folder: string): readonly string[] {
   const nodesFile = path.join(folder, NODES_FILE);
   if (existsSync(nodesFile)) return readFileSync(nodesFile, "utf8").match(/\S+/g) ?? [];
   // An admin folder of an earlier release has no list, but it has a gateway certificate for each machine.
-  const certs = config.tls.folder;
-  if (certs === undefined || !existsSync(certs)) return [];
-  return readdirSync(certs)
+  return machineGateways(config).flatMap(({ id, certificate }) => {
+    const machineFile = path.join(folder, "..", id, CONFIG_FILE);
+    if (existsSync(machineFile))
+      return advertisedAddress(loadConfig({ file: machineFile, env: {} }).config);
+    const host = firstHostOf(certificate);
+    return host === undefined ? [] : joinHostPort(host, config.nodes.grpcPort);
+  });
+}
+
+/** The certificate file of each machine's gateway. Only an admin folder has any. */
+export function machineGateways({ tls: { folder } }: Config): MachineGateway[] {
+  if (folder === undefined || !existsSync(folder)) return [];
+  return readdirSync(folder)
     .sort()
     .flatMap((name) => {
       const id = /^gateway-(n\d+)\.crt$/.exec(name)?.[1];
-      if (id === undefined) return [];
-      const machineFile = path.join(folder, "..", id, CONFIG_FILE);
-      if (existsSync(machineFile))
-        return advertisedAddress(loadConfig({ file: machineFile, env: {} }).config);
-      const host = firstHostOf(path.join(certs, name));
-      return host === undefined ? [] : joinHostPort(host, config.nodes.grpcPort);
+      return id === undefined ? [] : { id, certificate: path.join(folder, name) };
     });
 }
 

@@ -1,5 +1,5 @@
 // Calls the mesh that reads a token file, with the credentials that are stored alongside that file.
-import { existsSync, readdirSync, statSync } from "node:fs";
+import { existsSync, statSync } from "node:fs";
 import path from "node:path";
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import { isLoopback } from "../../contract/input/host-port.js";
@@ -15,14 +15,12 @@ import { nodeChannelCredentials } from "../../security/tls/grpc-credentials.js";
 import { exitLineOf } from "../exit.js";
 import { withProgress } from "../terminal/progress.js";
 import { channelOf } from "./credentials.js";
-import { meshAddresses } from "./mesh-addresses.js";
+import { machineGateways, meshAddresses } from "./mesh-addresses.js";
 
 /** Short, because tokens are also created before a mesh first starts. */
 const FIND_NODE_MS = 1_500;
 /** Covers an election. */
 const FIND_LEADER_MS = 10_000;
-/** How an admin folder names the certificate of each machine's gateway. */
-const MACHINE_GATEWAY_FILE = /^(gateway-n\d+)\.crt$/;
 
 const ACCESS_FAILURES = ["unauthenticated", "forbidden", "rate_limited", "no_credentials"];
 
@@ -44,8 +42,9 @@ export class TokenClient {
 
   /** Whether every process of the mesh reads this same token file, as with `taskmesh up`. */
   get sharesFile(): boolean {
-    const { nodes, gateway, redis, tls } = this.#loaded.config;
-    const isAdminFolder = newestMachineGateway(tls) !== undefined;
+    const { config } = this.#loaded;
+    const { nodes, gateway, redis } = config;
+    const isAdminFolder = machineGateways(config).length > 0;
     const isLocal = isLoopback(nodes.host) && isLoopback(gateway.host);
     return isLocal && nodes.id === undefined && !redis.supervised && !isAdminFolder;
   }
@@ -122,7 +121,7 @@ function administratorChannel({
 
 async function processChannel({ config }: LoadedConfig): Promise<ChannelCredentials | undefined> {
   const { tls, nodes, access } = config;
-  const name = newestMachineGateway(tls);
+  const name = newestMachineGateway(config);
   const own = {
     ...config,
     tls: { ...tls, ...(name && { certificate: `${name}.crt`, key: `${name}.key` }) },
@@ -135,10 +134,9 @@ async function processChannel({ config }: LoadedConfig): Promise<ChannelCredenti
 }
 
 /** Undefined outside an admin folder. */
-function newestMachineGateway({ folder }: Config["tls"]): string | undefined {
-  if (folder === undefined || !existsSync(folder)) return undefined;
-  const modifiedMs = (name: string): number => statSync(path.join(folder, `${name}.crt`)).mtimeMs;
-  return readdirSync(folder)
-    .flatMap((file) => MACHINE_GATEWAY_FILE.exec(file)?.[1] ?? [])
-    .toSorted((one, other) => modifiedMs(other) - modifiedMs(one))[0];
+function newestMachineGateway(config: Config): string | undefined {
+  const [newest] = machineGateways(config).toSorted(
+    (one, other) => statSync(other.certificate).mtimeMs - statSync(one.certificate).mtimeMs,
+  );
+  return newest && path.basename(newest.certificate, ".crt");
 }

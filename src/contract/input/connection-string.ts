@@ -28,7 +28,8 @@ const PARAMETERS = ["nodes", "mesh", "ca", "insecure"];
 const STRUCTURE =
   /^taskmesh:\/\/(?:(?<user>[^:@/?]*)(?::(?<password>[^@/?]*))?@)?(?<host>[^@/?]*)\/?(?:\?(?<query>.*))?$/i;
 const ADDRESS = /^(?<host>[\w.-]+|\[[^\]]+\])(?::(?<port>\d+))?$/;
-const TOKEN = /^[\x21-\x7e]{1,8192}$/;
+/** Printable ASCII without spaces, so that the token is valid in a header. */
+export const TOKEN_PATTERN = /^[\x21-\x7e]{1,8192}$/;
 export const MESH_NAME = /^[a-z0-9][a-z0-9-]{0,62}$/;
 const FLAGS = new Map([
   ["true", true],
@@ -126,7 +127,7 @@ function parseAddress(text: string): string {
 function parseToken(encoded: string): string {
   try {
     const token = decodeURIComponent(encoded);
-    if (TOKEN.test(token)) return token;
+    if (TOKEN_PATTERN.test(token)) return token;
   } catch {
     // Reported below.
   }

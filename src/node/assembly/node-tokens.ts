@@ -1,9 +1,8 @@
 // Wires up a node's access tokens: it serves their changes while it leads, and always follows them.
-import { Metadata } from "@grpc/grpc-js";
 import { QueueError } from "../../contract/errors.js";
 import { RPCS } from "../../contract/operations.js";
 import { stubOf } from "../../rpc/transport/unary-client.js";
-import type { Forwarder } from "../api/forwarding/forwarding.js";
+import { detachedContext, type Forwarder } from "../api/forwarding/forwarding.js";
 import { LeaderTokens } from "../leadership/leader-tokens.js";
 import { members } from "./node-addresses.js";
 import type { Consensus } from "./node-consensus.js";
@@ -36,11 +35,7 @@ export function replicateTokens(
     name: id,
     prunesFile: true,
     call: async (request, signal) => {
-      const context = {
-        signal,
-        deadlineMs: Date.now() + RPCS.followTokens.tryMs,
-        metadata: new Metadata(),
-      };
+      const context = { ...detachedContext(Date.now() + RPCS.followTokens.tryMs), signal };
       try {
         const { changes } = await forwarder.run(
           {

@@ -2,7 +2,11 @@
 // demand.
 import { existsSync } from "node:fs";
 import type { ChannelCredentials } from "@grpc/grpc-js";
-import { isConnectionString, MESH_NAME } from "../../contract/input/connection-string.js";
+import {
+  isConnectionString,
+  MESH_NAME,
+  TOKEN_PATTERN,
+} from "../../contract/input/connection-string.js";
 import { mayBeSecret } from "../../contract/input/secret-text.js";
 import type { CertificateSource, ClientTls } from "../../security/tls/application-tls.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
@@ -37,7 +41,6 @@ const MESH: Rule = [
   "must be the name of a mesh",
 ];
 const TLS_RULES = { ca: PEM, certificate: PEM, key: PEM, mesh: MESH };
-const TOKEN = /^[\x21-\x7e]{1,8192}$/;
 
 export interface LoadedCredentials {
   /** Default: no TLS. */
@@ -115,7 +118,7 @@ async function loadToken(source: TokenOption): Promise<TokenSource> {
     if (isConnectionString(source))
       throw invalidField("token", "is a connection string: pass it as connectionString");
     const token = source.trim();
-    if (!TOKEN.test(token))
+    if (!TOKEN_PATTERN.test(token))
       throw invalidField("token", "is not a valid token: pass it exactly as it was printed");
     return { current: () => token, close: () => undefined };
   }

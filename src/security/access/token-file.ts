@@ -2,6 +2,7 @@
 // it.
 import { readFileSync } from "node:fs";
 import { z } from "zod";
+import { TOKEN_PATTERN } from "../../contract/input/connection-string.js";
 import { decodeUserFile } from "../../contract/input/text-rule.js";
 import { parseDateTime } from "../../contract/input/date-time.js";
 import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
@@ -11,8 +12,6 @@ import { grantsErrorOf, ROLES } from "./grants.js";
 /** Each token takes about 400 bytes. */
 export const MAX_TOKENS = 10_000;
 const MAX_TOKEN_BYTES = 8_192;
-/** Matches any kind of token: printable characters without spaces. */
-const TOKEN = /^[\x21-\x7e]+$/;
 export const TOKEN_ID = /^[0-9a-f]{12}$/;
 const MAX_FILE_BYTES = 16 * 1_048_576;
 
@@ -119,7 +118,7 @@ function validate<T>(source: string, content: unknown, schema: z.ZodType<T>): T 
 export function readToken(file: string): string {
   const remedy = 'create one with "taskmesh tokens add --to"';
   const token = readSmallFile(file, MAX_TOKEN_BYTES, remedy).trim();
-  if (TOKEN.test(token)) return token;
+  if (TOKEN_PATTERN.test(token)) return token;
   throw new AccessError(`${file} must contain exactly one token`);
 }
 
