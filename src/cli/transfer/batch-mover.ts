@@ -78,7 +78,7 @@ export class BatchMover {
     const tally = this.#tally;
     if (outcome?.kind === "stays")
       tally.stay(outcome.reason, `${queueKey}:${job?.id ?? `repeat:${scheduler?.id}`}`);
-    else if (outcome?.kind === "duplicate") tally.duplicates += 1;
+    else if (outcome?.kind === "duplicate" || outcome?.kind === "removed") tally.duplicates += 1;
     else {
       if (job !== undefined) tally.jobs += 1;
       if (scheduler !== undefined) tally.schedulers += 1;

@@ -20,6 +20,7 @@ import { beginExport, deleteVariables, finishExport, variablePages } from "./mes
 import { type QueueRecord, totalOf } from "./records.js";
 import type { Dialect } from "./redis-format.js";
 import { pluralize, Tally, type TransferReport } from "./report.js";
+import { discardCopies } from "./standby-copies.js";
 
 const { WAITING_FOR_CHILDREN, DELAYED, PENDING, DEAD, COMPLETED, PARKED } = TaskState;
 /** A job that changes its state meanwhile moves to a later list. A parked job was copied with the one it follows. */
@@ -85,6 +86,7 @@ export class Exporter {
     for (const queue of queues) await this.#copy(queue);
     const mover = new BatchMover(new JobNumbers(0), new Tally(), true);
     for (const group of bySlot(queues)) await mover.moveFrozen(group);
+    for (const { mesh } of queues) await discardCopies(mesh);
     for (const queue of queues) await this.#moveSchedulers(queue);
     for (const queue of queues) await this.#delete(queue);
 

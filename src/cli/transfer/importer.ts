@@ -10,7 +10,8 @@ import { unavailableSide } from "./outages.js";
 import { type Settings, totalOf } from "./records.js";
 import { type Freeze, MAX_RUNNING_FLOW_JOBS } from "./redis-scripts.js";
 import { Tally, type TransferReport } from "./report.js";
-import { SchedulerGuard } from "./scheduler-guard.js";
+import { SchedulerHandover } from "./scheduler-handover.js";
+import { resolveCopies } from "./standby-copies.js";
 
 /** While both releases run, Redis may number this many more jobs in each queue. */
 const ID_GAP = 100_000_000;
@@ -31,6 +32,8 @@ const LARGE_FLOW = `running flows have over ${MAX_RUNNING_FLOW_JOBS.toLocaleStri
 interface ImportedQueue extends QueuePair {
   /** What Redis had when it was last read. */
   settings: Settings | undefined;
+  /** False once the mesh is known to have no standby copy of its schedulers. */
+  mayHaveCopies: boolean;
 }
 
 export class Importer {
@@ -38,7 +41,7 @@ export class Importer {
   readonly #numbers: JobNumbers;
   readonly #tally = new Tally();
   readonly #mover: BatchMover;
-  readonly #guard: SchedulerGuard | undefined;
+  readonly #handover: SchedulerHandover;
   readonly #queues = new Map<string, ImportedQueue>();
   #total = 0;
   #nextScanMs = 0;
@@ -48,7 +51,7 @@ export class Importer {
     this.#endpoints = endpoints;
     this.#numbers = new JobNumbers(isFollowing ? ID_GAP : 0);
     this.#mover = new BatchMover(this.#numbers, this.#tally);
-    this.#guard = isFollowing ? new SchedulerGuard(endpoints) : undefined;
+    this.#handover = new SchedulerHandover(endpoints);
   }
 
   get progress(): ProgressState {
@@ -61,7 +64,7 @@ export class Importer {
 
   /**
    * Moves jobs until the signal aborts, and waits out an outage of either side.
-   * @param log reports an outage, and that the IDs are reserved and the backlog and schedulers have moved
+   * @param log reports an outage, and that the IDs are reserved and the backlog has moved
    */
   async follow(signal: AbortSignal, log: (line: string) => void): Promise<void> {
     let isCaughtUp = false;
@@ -80,11 +83,11 @@ export class Importer {
 
   /** Moves what Redis has now, and counts both sides. */
   async finish(): Promise<TransferReport> {
-    await this.#round(true).catch(async (error: unknown) => {
+    await this.#round("last").catch(async (error: unknown) => {
       // The connection may have been lost since the previous round.
       if (unavailableSide(error) !== "Redis") throw error;
       await this.#restart();
-      await this.#round(true);
+      await this.#round("last");
     });
     const queues = await countBothSides([...this.#queues.values()]);
     for (const { queue, redis } of queues)
@@ -102,7 +105,7 @@ export class Importer {
     let awaited: string | undefined;
     while (!signal.aborted) {
       try {
-        const freezes = await this.#round(performance.now() >= this.#nextScanMs);
+        const freezes = await this.#round("following");
         if (awaited === "Redis") log("Redis is responding again");
         return freezes;
       } catch (error) {
@@ -125,25 +128,34 @@ export class Importer {
     this.#nextScanMs = 0;
   }
 
-  /** @param scans also looks for new queues, and for deduplication IDs without a job */
-  async #round(scans: boolean): Promise<readonly Freeze[]> {
+  /** @param pass the last one moves every scheduler, because the old release has stopped */
+  async #round(pass: "following" | "last"): Promise<readonly Freeze[]> {
     const scanStartMs = performance.now();
+    // A scan looks for new queues, and for deduplication IDs without a job.
+    const scans = pass === "last" || scanStartMs >= this.#nextScanMs;
     if (scans) await this.#addNewQueues();
     const scanMs = performance.now() - scanStartMs;
     const queues = [...this.#queues.values()];
     await Promise.all(queues.map((queue) => this.#importSettings(queue)));
-    await this.#guard?.apply(queues);
     // An interrupted import may have left frozen jobs. Those that return to BullMQ are tried again below.
     if (scans) for (const group of bySlot(queues)) await this.#mover.moveFrozen(group);
+    const keeping = new Set(pass === "last" ? [] : await this.#handover.advance(queues));
     this.#tally.stayed.clear();
     const freezes: Freeze[] = [];
     for (const group of bySlot(queues)) {
       const [{ redis }] = group as [ImportedQueue];
-      const freeze = await redis.freeze(group.map((queue) => queue.redis.key));
+      const keys = group.map((queue) => queue.redis.key);
+      const freeze = await redis.freeze(
+        keys,
+        keys.filter((key) => keeping.has(key)),
+      );
       freezes.push(freeze);
       if (freeze === "none") this.#tally.stay(LARGE_FLOW, redis.key);
       await this.#mover.moveFrozen(group);
     }
+    for (const queue of queues)
+      if (queue.mayHaveCopies && !keeping.has(queue.redis.key))
+        queue.mayHaveCopies = !(await resolveCopies(queue));
     if (!scans) return freezes;
     await this.#moveLooseClaims();
     this.#nextScanMs = performance.now() + Math.max(SCAN_PAUSE.minMs, SCAN_PAUSE.factor * scanMs);
@@ -158,7 +170,7 @@ export class Importer {
       const settings = await beginImport(mesh, await redis.readRecord());
       const counts = await redis.counts();
       this.#total += totalOf(counts) - counts.schedulers - counts.active;
-      this.#queues.set(key, { redis, mesh, settings });
+      this.#queues.set(key, { redis, mesh, settings, mayHaveCopies: true });
     }
   }
 

@@ -49,10 +49,8 @@ import { keyOf } from "../../sdk/bullmq/names.js";
 import { checkOptions, numberOf } from "../../sdk/bullmq/options.js";
 import { NO_TASK_ID } from "../../sdk/bullmq/producer.js";
 import { schedulerVariable } from "../../sdk/bullmq/schedulers.js";
+import { IMPORT_PREFIX, standbyVariable } from "../../sdk/bullmq/standby.js";
 import { type Children, hasFinished, type Item, type JobRecord } from "./records.js";
-
-/** The prefix of the variables that an import keeps in a queue. */
-export const IMPORT_PREFIX = "import/";
 
 const newTaskId = createTaskIdGenerator();
 
@@ -60,6 +58,8 @@ const newTaskId = createTaskIdGenerator();
 export interface Exits {
   /** The mesh already has the job or the scheduler. */
   readonly duplicateTag: number;
+  /** The application has removed the scheduler's standby copy. */
+  readonly removedTag: number;
   /** The job's parent waits for it, and is not in the mesh. */
   readonly onMissingParent: readonly Change[];
 }
@@ -72,7 +72,7 @@ export function changesOf(
   queue: MeshQueue,
   { record, scheduler, turnOf }: Item,
   mayExist: boolean,
-  { duplicateTag, onMissingParent }: Exits,
+  { duplicateTag, removedTag, onMissingParent }: Exits,
 ): Change[] {
   if (turnOf !== undefined)
     return [edit(inState(queue.jobRef(turnOf), TaskState.PENDING), { placement: atEnd(false) })];
@@ -87,10 +87,21 @@ export function changesOf(
     );
   if (scheduler !== undefined) {
     const variable = schedulerVariable(queue, scheduler.id);
-    // The mesh's scheduler has a next job of its own.
+    const standby = standbyVariable(queue, scheduler.id);
+    const [hasScheduler, isStandby] = [isSet(variable), isSet(standby)];
+    // The mesh's own scheduler has a next job of its own, and a removed one needs none.
     if (record === undefined || !hasFinished(record))
-      steps.push(stopWhen([isSet(variable)], duplicate, ...arrival));
-    steps.push(when([not(isSet(variable))], writeJson(variable, scheduler)));
+      steps.push(
+        stopWhen([hasScheduler, not(isStandby)], duplicate, ...arrival),
+        stopWhen([not(hasScheduler), isStandby], write(standby), report(removedTag), ...arrival),
+        writeJson(variable, scheduler),
+      );
+    else
+      steps.push(
+        when([hasScheduler, isStandby], writeJson(variable, scheduler)),
+        when([not(hasScheduler), not(isStandby)], writeJson(variable, scheduler)),
+      );
+    steps.push(write(standby));
   }
   if (record === undefined) return [when([], ...steps)];
 

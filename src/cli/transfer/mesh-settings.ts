@@ -9,11 +9,11 @@ import { type MeshQueue, prefixQuery } from "../../sdk/bullmq/mesh-queue.js";
 import { METRICS_PREFIX, readSeries } from "../../sdk/bullmq/metrics.js";
 import { COUNTER_KEY, NAME_KEY } from "../../sdk/bullmq/names.js";
 import { readMeta, setPaused, writeMeta } from "../../sdk/bullmq/queue-settings.js";
+import { IMPORT_PREFIX } from "../../sdk/bullmq/standby.js";
 import type { QueryResult } from "../../gen/mesh/v1/query.js";
 import type { Variable } from "../../gen/mesh/v1/variable.js";
 import { ExitError } from "../exit.js";
 import { RESERVED_KEY } from "../import/backend-target.js";
-import { IMPORT_PREFIX } from "./mesh-format.js";
 import {
   type LooseClaim,
   METRIC_OUTCOMES,

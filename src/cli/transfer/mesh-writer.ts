@@ -8,8 +8,9 @@ import { isSet, not, report, write, writeJson } from "../../sdk/bullmq/changes.j
 import { MAX_KEPT_LINES } from "../../sdk/bullmq/job-logs.js";
 import type { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
 import { hasCode } from "../../sdk/bullmq/session.js";
+import { IMPORT_PREFIX } from "../../sdk/bullmq/standby.js";
 import { messageOf } from "../exit.js";
-import { changesOf, IMPORT_PREFIX } from "./mesh-format.js";
+import { changesOf } from "./mesh-format.js";
 import type { JobNumbers } from "./job-numbers.js";
 import type { Item, JobRecord } from "./records.js";
 
@@ -25,8 +26,18 @@ const NUMBER_TAKEN =
 export type Entry = Item | { readonly refusal: string };
 
 export type Outcome =
-  | { readonly kind: "stored" | "renamed" | "duplicate" }
+  | { readonly kind: "stored" | "renamed" | "duplicate" | "removed" }
   | { readonly kind: "stays"; readonly reason: string };
+
+/** What the mesh reports about an item that it does not store. Each position in a batch has a tag for each. */
+const EXITS = [
+  { kind: "duplicate" },
+  { kind: "removed" },
+  { kind: "stays", reason: MISSING_PARENT },
+] as const satisfies Outcome[];
+
+const tagOf = (position: number, exit: (typeof EXITS)[number]["kind"]): number =>
+  position * EXITS.length + EXITS.findIndex(({ kind }) => kind === exit);
 
 interface Plan {
   /** Undefined if the item stays. */
@@ -58,8 +69,7 @@ export class BatchWriter {
     if (!result.applied) return (await this.recall(entries)) ?? this.store(entries);
     const outcomes = plans.map(({ outcome }) => outcome);
     for (const { tag } of result.reports)
-      outcomes[Math.floor(tag / 2)] =
-        tag % 2 === 0 ? { kind: "duplicate" } : { kind: "stays", reason: MISSING_PARENT };
+      outcomes[Math.floor(tag / EXITS.length)] = EXITS[tag % EXITS.length] as Outcome;
     await Promise.all(
       plans.flatMap(({ item }, position) => {
         const { kind } = outcomes[position] ?? {};
@@ -122,9 +132,10 @@ export class BatchWriter {
     const item = { ...entry, record };
     try {
       const changes = changesOf(queue, item, use !== "free", {
-        duplicateTag: 2 * position,
+        duplicateTag: tagOf(position, "duplicate"),
+        removedTag: tagOf(position, "removed"),
         onMissingParent: [
-          report(2 * position + 1),
+          report(tagOf(position, "stays")),
           writeJson(this.#refusal(position), MISSING_PARENT),
         ],
       });
@@ -176,6 +187,6 @@ function renamed(record: JobRecord): JobRecord {
   return { ...record, job: { ...record.job, id: `${record.job.id}-${record.job.timestamp}` } };
 }
 
-function isInvalid(error: unknown): boolean {
+export function isInvalid(error: unknown): boolean {
   return hasCode(error, "invalid_field", "too_large");
 }

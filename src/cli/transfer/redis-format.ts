@@ -196,14 +196,17 @@ function schedulerOf(stored: StoredScheduler, next: JobRecord | undefined): Sche
   const { offset = 0 } = repeat;
   const lateMs = (next?.dueAtMs ?? 0) - Number(stored.nextMs);
   const lacksOffset = lateMs >= SECOND_MS && Math.abs(lateMs - offset) < SECOND_MS;
+  const iteration = Number(hash["ic"] ?? objectOf(nextRepeat)["count"] ?? 1);
   return {
     id: stored.id,
     repeat,
     // If the scheduler stores no data, BullMQ 5 copies it from job to job.
     data: hash["data"] ?? next?.job.data ?? "{}",
     template,
-    iteration: Number(hash["ic"] ?? objectOf(nextRepeat)["count"] ?? 1),
+    iteration,
     nextAtMs: Number(stored.nextMs) + (lacksOffset ? offset : 0),
+    // A worker adds the next job when it starts an occurrence.
+    lastAtMs: iteration > 1 ? next?.job.timestamp : undefined,
   };
 }
 

@@ -21,6 +21,7 @@ import {
   HELD,
   HOLD,
   LISTS,
+  READ_SCHEDULERS,
   RESUME,
   SETTLE,
   TAKE,
@@ -35,6 +36,7 @@ const BATCH_BYTES = 1_048_576;
 const MAX_EVENTS = 10_000;
 
 type List = (typeof LISTS)[number];
+type StoredSchedulerItem = StoredItem & { readonly scheduler: { readonly id: string } };
 
 /** Items that have left BullMQ's keys, and that a journal holds until they are settled. */
 export interface Batch {
@@ -125,9 +127,27 @@ export class RedisQueue {
     return { ...(await this.readSettings()), window, metrics };
   }
 
-  /** @param queueKeys all queues of this slot */
-  freeze(queueKeys: readonly string[]): Promise<Freeze> {
-    return this.#run(FREEZE, JSON.stringify(queueKeys)) as Promise<Freeze>;
+  schedulerIds(limit: number): Promise<string[]> {
+    return this.#redis.zrange(this.#key("repeat"), "0", String(limit - 1));
+  }
+
+  async hasScheduler(id: string): Promise<boolean> {
+    return (await this.#redis.zscore(this.#key("repeat"), id)) !== null;
+  }
+
+  /** Reads each scheduler, with the fields of its next job. */
+  async schedulers(): Promise<StoredSchedulerItem[]> {
+    const items = (await this.#run(READ_SCHEDULERS, this.key)) as string[];
+    return items.map((json) => JSON.parse(json) as StoredSchedulerItem);
+  }
+
+  /**
+   * @param queueKeys all queues of this slot
+   * @param keepingSchedulers the queues whose schedulers stay
+   */
+  freeze(queueKeys: readonly string[], keepingSchedulers: readonly string[]): Promise<Freeze> {
+    const args = [queueKeys, keepingSchedulers].map((keys) => JSON.stringify(keys));
+    return this.#run(FREEZE, ...args) as Promise<Freeze>;
   }
 
   async hasFrozen(): Promise<boolean> {

@@ -48,11 +48,57 @@ local function split_key(queues, key)
 end
 `;
 
+const SCHEDULERS = `
+-- Returns the jobs of repeatable jobs that have yet to finish, by their time and repeat key.
+local function unfinished_repeats(queue)
+  local jobs = {}
+  for _, name in ipairs({ "paused", "wait", "active", "prioritized", "delayed" }) do
+    local command = (is_list(name) or name == "active") and "LRANGE" or "ZRANGE"
+    for _, id in ipairs(call(command, live(queue, name), 0, -1)) do
+      local at_ms = string.match(id, "^repeat:.*:(%d+)$")
+      local key = at_ms and call("HGET", live(queue, id), "rjk")
+      if key then jobs[at_ms .. ":" .. key] = id end
+    end
+  end
+  return jobs
+end
+
+-- An early repeatable job has a checksum in the ID of its next job, so only a search finds that.
+local function live_schedulers(queue)
+  local schedulers, members, searched = {}, call("ZRANGE", live(queue, "repeat"), 0, -1, "WITHSCORES"), nil
+  for i = 1, #members, 2 do
+    local id, next_ms = members[i], members[i + 1]
+    local job_id = "repeat:" .. id .. ":" .. next_ms
+    if call("EXISTS", live(queue, job_id)) == 0 then
+      searched = searched or unfinished_repeats(queue)
+      job_id = searched[next_ms .. ":" .. id]
+    end
+    schedulers[#schedulers + 1] = { id = id, next_ms = next_ms, job_id = job_id }
+  end
+  return schedulers
+end
+`;
+
+/** Returns an item for each scheduler of the queue ARGV[1], and changes nothing. */
+export const READ_SCHEDULERS = `${SHARED}${SCHEDULERS}
+local queue, items = ARGV[1], {}
+local function hash_of(name)
+  local hash = call("HGETALL", live(queue, name))
+  return #hash > 0 and hash or nil
+end
+for i, one in ipairs(live_schedulers(queue)) do
+  local scheduler = { id = one.id, nextMs = one.next_ms, hash = hash_of("repeat:" .. one.id) }
+  local job = one.job_id and { id = one.job_id, list = "wait", hash = hash_of(one.job_id) }
+  items[i] = cjson.encode({ queueKey = queue, scheduler = scheduler, job = job })
+end
+return items
+`;
+
 /**
  * Freezes all jobs, except those that a worker is running, the rest of their flows, and schedulers that such a worker
- * has yet to advance. ARGV[1] has the queues. Returns a `Freeze`.
+ * has yet to advance. ARGV[1] has the queues, and ARGV[2] those that keep their schedulers. Returns a `Freeze`.
  */
-export const FREEZE = `${SHARED}
+export const FREEZE = `${SHARED}${SCHEDULERS}
 local queues = cjson.decode(ARGV[1])
 for _, queue in ipairs(queues) do
   for _, name in ipairs(LISTS) do
@@ -73,6 +119,16 @@ for _, queue in ipairs(queues) do
     if call("EXISTS", key .. ":lock") == 1 then keep(key) else stalled[#stalled + 1] = { queue, id } end
   end
 end
+local keeps_schedulers = {}
+for _, queue in ipairs(cjson.decode(ARGV[2])) do
+  keeps_schedulers[queue] = true
+  for _, one in ipairs(live_schedulers(queue)) do
+    keep(one.job_id and live(queue, one.job_id))
+    -- Adding a repeatable job again would repeat the current interval if its job were missing.
+    local every = tonumber(call("HGET", live(queue, "repeat:" .. one.id), "every") or "")
+    if every then keep(live(queue, "repeat:" .. one.id .. string.format(":%.0f", one.next_ms - every))) end
+  end
+end
 local limit, at = #kept + ${MAX_RUNNING_FLOW_JOBS}, 1
 while kept[at] do
   local key = kept[at]
@@ -89,7 +145,8 @@ end
 for _, queue in ipairs(queues) do
   call("DEL", frozen(queue, "early"))
   for _, name in ipairs(LISTS) do
-    if call("EXISTS", live(queue, name)) == 1 then call("RENAME", live(queue, name), frozen(queue, name)) end
+    local stays = name == "repeat" and keeps_schedulers[queue]
+    if not stays and call("EXISTS", live(queue, name)) == 1 then call("RENAME", live(queue, name), frozen(queue, name)) end
   end
 end
 

@@ -455,7 +455,11 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     jobOptions: JobsOptions,
   ): Promise<[string, number]> {
     return this.#plan(`repeat:${id}`, "upsert", (queue) =>
-      schedulers.upsertScheduler(queue, { id, data, template, repeat }, nextMillis, jobOptions),
+      schedulers.upsertScheduler(queue, {
+        definition: { id, data, template, repeat },
+        patternAtMs: nextMillis,
+        jobOptions,
+      }),
     );
   }
 

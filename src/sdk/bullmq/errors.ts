@@ -54,6 +54,12 @@ export const slotsBusy = (): Error =>
     "Cannot create job scheduler iteration - current and next time slots already have jobs. addJobScheduler",
   );
 
+/** Whether a scheduler's next job could not be added, because its ID is taken. */
+export function isCollision(error: unknown): boolean {
+  const { code } = error as { code?: unknown };
+  return code === -10 || code === -11;
+}
+
 export const connectionClosed = (): Error => new Error("Connection is closed.");
 
 export function unsupported(feature: string, remedy: string): Error {

@@ -11,16 +11,19 @@ import {
   hasRevision,
   increment,
   inState,
+  isSet,
   memberKey,
   not,
   when,
+  write,
   writeJson,
 } from "./changes.js";
-import { iterationExists, slotsBusy } from "./errors.js";
+import { isCollision, iterationExists, slotsBusy } from "./errors.js";
 import { isFinished, type Job } from "./job-format.js";
 import { type MeshQueue, prefixQuery, type Stored } from "./mesh-queue.js";
 import { COUNTER_KEY, keyOf } from "./names.js";
 import { checkOptions, numberOf } from "./options.js";
+import { deferredVariable, standbyVariable } from "./standby.js";
 import { startingJobScope } from "./writer-scopes.js";
 import { draftOf } from "./producer.js";
 
@@ -40,6 +43,24 @@ export interface Scheduler {
   /** The time of the latest occurrence that has started. */
   readonly lastAtMs?: number | undefined;
 }
+
+/** The arguments of `upsertJobScheduler`. */
+export interface Upsert {
+  readonly definition: Pick<Scheduler, "id" | "repeat" | "data" | "template">;
+  /** The next time of a pattern, which BullMQ computes. */
+  readonly patternAtMs: number;
+  readonly jobOptions: JobsOptions;
+}
+
+/** A scheduler as a write has read it. */
+interface Current {
+  readonly stored: Stored<Scheduler> | undefined;
+  /** Set if Redis owns the scheduler. */
+  readonly standby: Stored<string> | undefined;
+}
+
+/** The ID and the delay of a scheduler's next job. */
+type NextJob = [string, number];
 
 export const iterationId = (id: string, atMs: number): string => `repeat:${id}:${atMs}`;
 
@@ -98,19 +119,13 @@ export async function isNextIteration(queue: MeshQueue, job: Job): Promise<boole
   return scheduler !== undefined && job.id === iterationId(scheduler.id, scheduler.nextAtMs);
 }
 
-/**
- * Creates or replaces a scheduler, and returns the ID and the delay of its next job.
- * @param patternAtMs the next time of a pattern, which BullMQ computes
- */
+/** Creates or replaces a scheduler. */
 export async function upsertScheduler(
   queue: MeshQueue,
-  definition: Pick<Scheduler, "id" | "repeat" | "data" | "template">,
-  patternAtMs: number,
-  jobOptions: JobsOptions,
-): Promise<[string, number]> {
+  { definition, patternAtMs, jobOptions }: Upsert,
+): Promise<NextJob> {
   checkOptions(jobOptions);
   queue.recordName();
-  const { id } = definition;
   const repeat = { ...definition.repeat };
   for (const field of ["every", "offset"] as const)
     if (repeat[field]) repeat[field] = numberOf(repeat[field]) ?? 0;
@@ -118,76 +133,165 @@ export async function upsertScheduler(
     throw new TypeError(
       `every must be a number of milliseconds, but is ${definition.repeat.every}`,
     );
+  const timestamp = jobOptions.timestamp ?? Date.now();
+  const upsert = {
+    definition: { ...definition, repeat },
+    patternAtMs,
+    jobOptions: { ...jobOptions, timestamp },
+  };
   const deadlineMs = monotonicMs() + queue.session.timeoutMs;
-  const { every } = repeat;
-  const nowMs = jobOptions.timestamp ?? Date.now();
   for (;;) {
-    const stored = await findScheduler(queue, id);
-    const old = stored?.value;
-    const previous = old && (await queue.findJob(iterationId(id, old.nextAtMs)));
-    const isUnstarted =
-      previous?.state === TaskState.DELAYED || previous?.state === TaskState.PENDING;
-    const unstartedAtMs = isUnstarted ? old?.nextAtMs : undefined;
-    let nextAtMs = patternAtMs;
-    if (every) {
-      const isSameInterval = old?.repeat.every === every;
-      nextAtMs = Math.floor(
-        isSameInterval ? (unstartedAtMs ?? nextInterval(old, nowMs)) : firstInterval(repeat, nowMs),
-      );
-    } else if (old !== undefined && old.nextAtMs >= patternAtMs) {
-      // The occurrence can start during this call. Only BullMQ can compute the next, which the worker is about to add.
-      const isDue = patternAtMs <= Date.now();
-      if (
-        previous?.state === TaskState.RUNNING &&
-        !isLast(previous) &&
-        monotonicMs() < deadlineMs
-      ) {
-        await new Promise<void>((resolve) => startTimer(ADVANCE_POLL_MS, resolve));
-        continue;
-      }
-      // It must not run again, even if its job has been removed since.
-      const isSamePattern = old.repeat.pattern === repeat.pattern && old.repeat.tz === repeat.tz;
-      // BullMQ takes the timestamp after it has computed the occurrence, which may then look like `immediately`.
-      const { lastAtMs = 0 } = old;
-      const isOccurrence =
-        nowMs < patternAtMs || (patternAtMs <= lastAtMs && lastAtMs <= Date.now());
-      if (isSamePattern && isDue && isOccurrence) nextAtMs = old.nextAtMs;
-    }
-    // BullMQ keeps the stored offset when it replaces a job.
-    const keptOffset = isUnstarted ? old?.repeat.offset : undefined;
-    const offset = every ? repeat.offset || (keptOffset ?? nextAtMs % every) : 0;
-    for (
-      let slots = 0;
-      nextAtMs !== unstartedAtMs && (await queue.findJob(iterationId(id, nextAtMs)));
-      slots += 1
-    ) {
-      // Another process may have just added that job together with the scheduler, and the write will fail.
-      if ((await findScheduler(queue, id))?.revision !== stored?.revision) break;
-      if (every && slots < MAX_SLOTS) nextAtMs += every;
-      else if (every) throw slotsBusy();
-      // That occurrence was promoted and has started, so keep the one after it.
-      else if (unstartedAtMs !== undefined) nextAtMs = unstartedAtMs;
-      else throw iterationExists();
-    }
-    const scheduler = {
-      ...definition,
-      repeat: { ...repeat, offset },
-      iteration: old?.iteration ?? 1,
-      nextAtMs,
-      // If the previous job has started, this write takes the place of its worker's.
-      lastAtMs: isUnstarted ? old?.lastAtMs : old?.nextAtMs,
-    };
-    const replaced = isUnstarted
-      ? inState(queue.taskRef(previous.task.id), TaskState.DELAYED, TaskState.PENDING)
-      : undefined;
-    const conditions = replaced === undefined ? [] : [exists(replaced)];
-    if (nextAtMs !== unstartedAtMs)
-      conditions.push(not(exists(queue.jobRef(iterationId(id, nextAtMs)))));
-    const changes = replaced === undefined ? [] : [deleteTask(replaced)];
-    const options = every ? jobOptions : { ...jobOptions, prevMillis: nextAtMs };
-    if (await storeWithJob(queue, scheduler, stored, options, conditions, changes))
-      return [iterationId(id, nextAtMs), Math.max(0, nextAtMs - nowMs)];
+    const current = await readCurrent(queue, definition.id);
+    const next = await (current.standby === undefined
+      ? tryUpsert(queue, upsert, current, deadlineMs)
+      : tryDefer(queue, upsert, current));
+    if (next !== undefined) return next;
   }
+}
+
+/** Applies the last upsert of a standby copy, once Redis no longer has the scheduler. */
+export async function applyDeferredUpsert(queue: MeshQueue, id: string): Promise<void> {
+  const variable = deferredVariable(queue, id);
+  const deadlineMs = monotonicMs() + queue.session.timeoutMs;
+  for (;;) {
+    // The application changes both together, so a write fails unless the upsert that is read second is the last.
+    const current = await readCurrent(queue, id);
+    const upsert = await queue.read<Upsert>(variable);
+    if (upsert === undefined) return;
+    try {
+      if ((await tryUpsert(queue, upsert.value, current, deadlineMs)) !== undefined) return;
+    } catch (error) {
+      if (!isCollision(error)) throw error;
+      // BullMQ would have rejected the upsert.
+      await queue.transact([write(variable)], {
+        conditions: [hasRevision(variable, upsert.revision)],
+      });
+    }
+  }
+}
+
+async function readCurrent(queue: MeshQueue, id: string): Promise<Current> {
+  const [stored, standby] = await Promise.all([
+    findScheduler(queue, id),
+    queue.read<string>(standbyVariable(queue, id)),
+  ]);
+  return { stored, standby };
+}
+
+/** Updates a standby copy, and predicts the next job. Undefined if the copy has changed. */
+async function tryDefer(
+  queue: MeshQueue,
+  upsert: Upsert,
+  { stored, standby }: Current,
+): Promise<NextJob | undefined> {
+  const { definition, patternAtMs, jobOptions } = upsert;
+  const { id, repeat } = definition;
+  const { timestamp: nowMs = 0 } = jobOptions;
+  const old = stored?.value;
+  let nextAtMs = repeat.every ? Math.floor(firstInterval(repeat, nowMs)) : patternAtMs;
+  if (repeat.every && old?.repeat.every === repeat.every)
+    nextAtMs = old.nextAtMs > nowMs ? old.nextAtMs : nextInterval(old, nowMs);
+  const offset = repeat.every ? repeat.offset || nextAtMs % repeat.every : 0;
+  const copy = {
+    ...definition,
+    repeat: { ...repeat, offset },
+    iteration: old?.iteration ?? 1,
+    nextAtMs,
+  };
+  // A job that the mesh rejects must fail this call, and not the import. The transaction validates it, and skips it.
+  const skipped = when(
+    [not(isSet(standbyVariable(queue, id)))],
+    ...nextJobOf(queue, copy, jobOptions),
+  );
+  const variable = schedulerVariable(queue, id);
+  const conditions = [
+    hasRevision(variable, stored?.revision),
+    hasRevision(standbyVariable(queue, id), standby?.revision),
+  ];
+  const changes = [
+    writeJson(variable, copy),
+    writeJson(deferredVariable(queue, id), upsert),
+    skipped,
+  ];
+  const { applied } = await queue.transact(changes, { conditions }, { scope: queue.callerScope });
+  return applied ? [iterationId(id, nextAtMs), Math.max(0, nextAtMs - nowMs)] : undefined;
+}
+
+/**
+ * Replaces the scheduler and its next job. Undefined if either has changed, or is about to.
+ * @param deadlineMs how long to wait for a worker that is adding the next job
+ */
+async function tryUpsert(
+  queue: MeshQueue,
+  { definition, patternAtMs, jobOptions }: Upsert,
+  { stored, standby }: Current,
+  deadlineMs: number,
+): Promise<NextJob | undefined> {
+  const { id, repeat } = definition;
+  const { every } = repeat;
+  const { timestamp: nowMs = 0 } = jobOptions;
+  // A copy has no job to continue from.
+  const old = standby === undefined ? stored?.value : undefined;
+  const previous = old && (await queue.findJob(iterationId(id, old.nextAtMs)));
+  const isUnstarted =
+    previous?.state === TaskState.DELAYED || previous?.state === TaskState.PENDING;
+  const unstartedAtMs = isUnstarted ? old?.nextAtMs : undefined;
+  let nextAtMs = patternAtMs;
+  if (every) {
+    const isSameInterval = old?.repeat.every === every;
+    nextAtMs = Math.floor(
+      isSameInterval ? (unstartedAtMs ?? nextInterval(old, nowMs)) : firstInterval(repeat, nowMs),
+    );
+  } else if (old !== undefined && old.nextAtMs >= patternAtMs) {
+    // The occurrence can start during this call. Only BullMQ can compute the next, which the worker is about to add.
+    const isDue = patternAtMs <= Date.now();
+    if (previous?.state === TaskState.RUNNING && !isLast(previous) && monotonicMs() < deadlineMs) {
+      await new Promise<void>((resolve) => startTimer(ADVANCE_POLL_MS, resolve));
+      return undefined;
+    }
+    // It must not run again, even if its job has been removed since.
+    const isSamePattern = old.repeat.pattern === repeat.pattern && old.repeat.tz === repeat.tz;
+    // BullMQ takes the timestamp after it has computed the occurrence, which may then look like `immediately`.
+    const { lastAtMs = 0 } = old;
+    const isOccurrence = nowMs < patternAtMs || (patternAtMs <= lastAtMs && lastAtMs <= Date.now());
+    if (isSamePattern && isDue && isOccurrence) nextAtMs = old.nextAtMs;
+  }
+  // BullMQ keeps the stored offset when it replaces a job.
+  const keptOffset = isUnstarted ? old?.repeat.offset : undefined;
+  const offset = every ? repeat.offset || (keptOffset ?? nextAtMs % every) : 0;
+  for (
+    let slots = 0;
+    nextAtMs !== unstartedAtMs && (await queue.findJob(iterationId(id, nextAtMs)));
+    slots += 1
+  ) {
+    // Another process may have just added that job together with the scheduler, and the write will fail.
+    if ((await findScheduler(queue, id))?.revision !== stored?.revision) break;
+    if (every && slots < MAX_SLOTS) nextAtMs += every;
+    else if (every) throw slotsBusy();
+    // That occurrence was promoted and has started, so keep the one after it.
+    else if (unstartedAtMs !== undefined) nextAtMs = unstartedAtMs;
+    else throw iterationExists();
+  }
+  const scheduler = {
+    ...definition,
+    repeat: { ...repeat, offset },
+    iteration: old?.iteration ?? 1,
+    nextAtMs,
+    // If the previous job has started, this write takes the place of its worker's.
+    lastAtMs: isUnstarted ? old?.lastAtMs : old?.nextAtMs,
+  };
+  const replaced = isUnstarted
+    ? inState(queue.taskRef(previous.task.id), TaskState.DELAYED, TaskState.PENDING)
+    : undefined;
+  const conditions = [hasRevision(standbyVariable(queue, id), standby?.revision)];
+  if (replaced !== undefined) conditions.push(exists(replaced));
+  if (nextAtMs !== unstartedAtMs)
+    conditions.push(not(exists(queue.jobRef(iterationId(id, nextAtMs)))));
+  const changes = [write(standbyVariable(queue, id)), write(deferredVariable(queue, id))];
+  if (replaced !== undefined) changes.push(deleteTask(replaced));
+  const options = every ? jobOptions : { ...jobOptions, prevMillis: nextAtMs };
+  const isStored = await storeWithJob(queue, scheduler, stored, options, conditions, changes);
+  return isStored ? [iterationId(id, nextAtMs), Math.max(0, nextAtMs - nowMs)] : undefined;
 }
 
 /** Adds the job after `producerId`, which has just started. Returns its ID, or null if none is due. */
@@ -199,7 +303,9 @@ export async function advanceScheduler(
   producerId: string | undefined,
 ): Promise<string | null> {
   for (;;) {
-    const stored = await findScheduler(queue, id);
+    const { stored, standby } = await readCurrent(queue, id);
+    // The job is a retry of an occurrence that has started in Redis.
+    if (standby !== undefined) return null;
     if (stored === undefined || producerId !== iterationId(id, stored.value.nextAtMs)) return null;
     const old = stored.value;
     const nextAtMs = old.repeat.every ? nextInterval(old, Date.now()) : patternAtMs;
@@ -228,15 +334,23 @@ async function storeWithJob(
   scope = queue.callerScope,
 ): Promise<boolean> {
   const variable = schedulerVariable(queue, scheduler.id);
+  const all = [...changes, writeJson(variable, scheduler), increment(queue.variable(COUNTER_KEY))];
+  all.push(...nextJobOf(queue, scheduler, options));
+  const fields = { conditions: [hasRevision(variable, stored?.revision), ...conditions] };
+  return (await queue.withCounter(COUNTER_KEY, () => queue.transact(all, fields, { scope })))
+    .applied;
+}
+
+function nextJobOf(
+  queue: MeshQueue,
+  scheduler: Scheduler,
+  options: JobsOptions,
+): readonly Change[] {
   const id = iterationId(scheduler.id, scheduler.nextAtMs);
   const timestamp = Date.now();
   const opts = { ...options, jobId: id, delay: Math.max(0, scheduler.nextAtMs - timestamp) };
   const envelope = { id, name: scheduler.repeat.name, opts, timestamp, scheduler: scheduler.id };
-  const all = [...changes, writeJson(variable, scheduler), increment(queue.variable(COUNTER_KEY))];
-  all.push(...draftOf(queue, envelope, scheduler.data).changes);
-  const fields = { conditions: [hasRevision(variable, stored?.revision), ...conditions] };
-  return (await queue.withCounter(COUNTER_KEY, () => queue.transact(all, fields, { scope })))
-    .applied;
+  return draftOf(queue, envelope, scheduler.data).changes;
 }
 
 /** Returns whether the scheduler existed. */
@@ -248,7 +362,11 @@ export async function removeScheduler(queue: MeshQueue, id: string): Promise<boo
     const jobId = iterationId(id, stored.value.nextAtMs);
     const job = inState(queue.jobRef(jobId), TaskState.DELAYED);
     const removed = queue.publish({ event: "removed", jobId, prev: "delayed" });
-    const changes = [when([exists(job)], deleteTask(job), removed), writeJson(variable, undefined)];
+    const changes = [
+      when([exists(job)], deleteTask(job), removed),
+      write(variable),
+      write(deferredVariable(queue, id)),
+    ];
     const conditions = [hasRevision(variable, stored.revision)];
     if ((await queue.transact(changes, { conditions })).applied) return true;
   }

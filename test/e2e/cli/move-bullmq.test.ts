@@ -546,6 +546,106 @@ test(
   },
 );
 
+test(
+  "a scheduler fires in Redis until its queue is paused there, and then in the mesh",
+  SLOW,
+  async () => {
+    const [cron, moved] = [oldQueue("cron"), newQueue("cron")];
+    const runs = { old: [] as string[], new: [] as string[] };
+    const processor = (release: keyof typeof runs) => (job: Pick<Job, "id">) =>
+      Promise.resolve(runs[release].push(job.id ?? ""));
+    const afterTwoMore = async (release: keyof typeof runs) => {
+      const count = runs[release].length + 2;
+      await waitFor(
+        `the ${release} release has run two more jobs`,
+        () => runs[release].length >= count,
+        WAIT_MS,
+      );
+    };
+    const start = async (queue: Pick<Queue, "upsertJobScheduler">, data: string) => {
+      const template = { data, opts: { removeOnComplete: true } };
+      await queue.upsertJobScheduler("hourly", { every: HOUR_MS }, template);
+      await queue.upsertJobScheduler("often", { every: 300 }, template);
+      await queue.upsertJobScheduler("secondly", { pattern: "* * * * * *" }, template);
+    };
+    await start(cron as unknown as Queue, "old");
+    for (const id of ["kept", "removed by old", "removed by new", "revived"])
+      await cron.upsertJobScheduler(id, DAILY);
+    let old = oldWorker("cron", processor("old"));
+    await afterTwoMore("old");
+    const hourlyAtMs = (await cron.getJobScheduler("hourly"))?.next;
+
+    const first = await startFollowing();
+    await old.close();
+    await start(cron as unknown as Queue, "old");
+    old = oldWorker("cron", processor("old"));
+    await afterTwoMore("old");
+    // Without an import, both releases run for as long as the test needs.
+    first.child.kill("SIGKILL");
+    await first.exit;
+    await start(moved, "new");
+    await moved.upsertJobScheduler("revived", DAILY, { data: "new" });
+    const oversized = moved.upsertJobScheduler("kept", DAILY, { data: "x".repeat(1_100_000) });
+    await expect(oversized).rejects.toThrow("1048576 bytes");
+    expect(await moved.removeJobScheduler("removed by new")).toBe(true);
+    for (const id of ["removed by old", "revived"]) await cron.removeJobScheduler(id);
+    await moved.add("plain", {}, { jobId: "plain" });
+    await once(newWorker("cron", processor("new")), "completed");
+    const seconds = () => runs.old.filter((id) => id.includes("secondly")).length;
+    const secondsBefore = seconds();
+    await waitFor("the pattern has fired again", () => seconds() > secondsBefore + 1, WAIT_MS);
+    expect(runs.new).toEqual(["plain"]);
+
+    const { child, exit } = await startFollowing();
+    await waitFor(
+      "both frequent schedulers have fired in the mesh",
+      () => ["often", "secondly"].every((name) => runs.new.some((id) => id.includes(name))),
+      WAIT_MS,
+    );
+    await old.close();
+    child.kill("SIGINT");
+    expect(reportOf(await exit)).toMatchObject({ schedulers: 4, firedInRedis: [], stayed: [] });
+    const all = [...runs.old, ...runs.new];
+    expect(all).toEqual([...new Set(all)]);
+    expect(all.filter((id) => id.includes("hourly"))).toHaveLength(1);
+    expect((await moved.getJobSchedulers()).map(({ key }) => key).sort()).toEqual([
+      "hourly",
+      "kept",
+      "often",
+      "revived",
+      "secondly",
+    ]);
+    expect(await moved.getJob(`repeat:hourly:${hourlyAtMs}`)).toMatchObject({ data: "new" });
+    const daily = (await moved.getDelayed()).filter(({ name }) => /kept|re/.test(name));
+    expect(Object.fromEntries(daily.map(({ name, data }) => [name, data as unknown]))).toEqual({
+      kept: {},
+      revived: "new",
+    });
+  },
+);
+
+test("after a deploy that was abandoned, an export leaves Redis its schedulers", SLOW, async () => {
+  const [cron, moved] = [oldQueue("cron"), newQueue("cron")];
+  const earlyKey = `tick:::UTC:${DAILY.pattern}`;
+  await redis.zadd(`${prefix}:cron:repeat`, 0, earlyKey);
+  const early = await cron.add("tick", {}, { repeat: DAILY });
+  await redis.del(`${prefix}:cron:repeat:${earlyKey}`);
+  const due = await cron.upsertJobScheduler("due", { every: HOUR_MS });
+  await cron.upsertJobScheduler("removed", DAILY);
+  await cron.add("plain", {}, { jobId: "plain" });
+  const jobIds = async () => (await cron.getJobs()).map(({ id }) => id).sort();
+
+  const { child, exit } = await startFollowing();
+  child.kill("SIGKILL");
+  await exit;
+  await cron.removeJobScheduler("removed");
+  expect(await jobIds()).toEqual([early.id, due.id].sort());
+  expect(await moved.getJobScheduler(earlyKey)).toMatchObject({ name: "tick", ...DAILY });
+  expect(reportOf(await cli(exportArgs("--json")))).toMatchObject({ jobs: 1, schedulers: 0 });
+  expect(await jobIds()).toEqual([early.id, due.id, "plain"].sort());
+  expect([await cron.getJobSchedulersCount(), await moved.getJobSchedulersCount()]).toEqual([2, 0]);
+});
+
 test("the report names a scheduler that has also fired in Redis", SLOW, async () => {
   const cron = oldQueue("cron");
   for (const queue of [cron, newQueue("cron")]) {

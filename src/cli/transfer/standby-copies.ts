@@ -1,0 +1,106 @@
+// Creates and resolves the mesh's standby copies of the schedulers that Redis still owns.
+import { SCHEDULER_PREFIX } from "../../contract/jobs.js";
+import type { Condition } from "../../gen/mesh/v1/transaction.js";
+import { isSet, not, report, stopWhen, write, writeJson } from "../../sdk/bullmq/changes.js";
+import type { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
+import {
+  applyDeferredUpsert,
+  type Scheduler,
+  schedulerVariable,
+  type Upsert,
+} from "../../sdk/bullmq/schedulers.js";
+import {
+  DEFERRED_PREFIX,
+  deferredVariable,
+  STANDBY_PREFIX,
+  standbyVariable,
+} from "../../sdk/bullmq/standby.js";
+import type { QueuePair } from "./batch-mover.js";
+import { variablePages } from "./mesh-settings.js";
+import { isInvalid } from "./mesh-writer.js";
+import { itemOf, type StoredItem } from "./redis-format.js";
+
+/** Whether the mesh has a scheduler that is not a standby copy. */
+export async function ownsSchedulers(queue: MeshQueue): Promise<boolean> {
+  for await (const page of variablePages(queue, SCHEDULER_PREFIX)) {
+    const marks = page.map(({ value }) =>
+      queue.readText(standbyVariable(queue, (JSON.parse(value) as Scheduler).id)),
+    );
+    if ((await Promise.all(marks)).includes(undefined)) return true;
+  }
+  return false;
+}
+
+/** Keeps an earlier copy, or its removal. An invalid scheduler is reported when its turn to move comes. */
+export async function copyToStandby(
+  queue: MeshQueue,
+  stored: StoredItem,
+): Promise<"copied" | "invalid" | "the mesh has its own"> {
+  const scheduler = schedulerIfValid(stored);
+  if (scheduler === undefined) return "invalid";
+  const variable = schedulerVariable(queue, scheduler.id);
+  const standby = standbyVariable(queue, scheduler.id);
+  try {
+    const { reports } = await queue.transact(
+      [
+        stopWhen([isSet(variable)], report(0)),
+        writeJson(variable, scheduler),
+        writeJson(standby, scheduler.id),
+      ],
+      { conditions: [not(isSet(standby))] },
+    );
+    return reports.length === 0 ? "copied" : "the mesh has its own";
+  } catch (error) {
+    if (isInvalid(error)) return "invalid";
+    throw error;
+  }
+}
+
+function schedulerIfValid(stored: StoredItem): Scheduler | undefined {
+  try {
+    return itemOf(stored).scheduler;
+  } catch {
+    return undefined;
+  }
+}
+
+/**
+ * Deletes the copies of schedulers that the old release has removed, and applies the new release's upserts to those
+ * that have moved. Call it when nothing is frozen, and the queue's schedulers have had their turn.
+ * @returns false if a scheduler has yet to move
+ */
+export async function resolveCopies({ redis, mesh }: QueuePair): Promise<boolean> {
+  const inRedis = new Set<string>();
+  for await (const ids of standbyIds(mesh)) {
+    const deletions = ids.map(async (id) => {
+      if (await redis.hasScheduler(id)) inRedis.add(id);
+      else await deleteCopy(mesh, id, [not(isSet(deferredVariable(mesh, id)))]);
+    });
+    await Promise.all(deletions);
+  }
+  for await (const page of variablePages(mesh, DEFERRED_PREFIX)) {
+    const ids = page.map(({ value }) => (JSON.parse(value) as Upsert).definition.id);
+    await Promise.all(
+      ids.filter((id) => !inRedis.has(id)).map((id) => applyDeferredUpsert(mesh, id)),
+    );
+  }
+  return inRedis.size === 0;
+}
+
+/** Leaves the schedulers to Redis, as they are there. */
+export async function discardCopies(queue: MeshQueue): Promise<void> {
+  for await (const ids of standbyIds(queue))
+    await Promise.all(ids.map((id) => deleteCopy(queue, id, [])));
+}
+
+async function* standbyIds(queue: MeshQueue): AsyncGenerator<string[]> {
+  for await (const page of variablePages(queue, STANDBY_PREFIX))
+    yield page.map(({ value }) => JSON.parse(value) as string);
+}
+
+async function deleteCopy(queue: MeshQueue, id: string, conditions: Condition[]): Promise<void> {
+  const standby = standbyVariable(queue, id);
+  await queue.transact([write(schedulerVariable(queue, id)), write(standby)], {
+    conditions: [isSet(standby), ...conditions],
+  });
+}
