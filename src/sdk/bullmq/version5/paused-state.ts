@@ -1,5 +1,6 @@
 // In BullMQ 5, the waiting jobs of a paused queue have the type "paused". In BullMQ 6 they keep the type "wait".
 import type { Job, Queue } from "bullmq";
+import { pausedTabRestorer } from "./bull-board.js";
 import { define, original } from "./prototypes.js";
 
 const DEFAULT_TYPES = [
@@ -38,6 +39,7 @@ export function restorePausedState(prototype: Queue): void {
   const getJobs = original<Promise<Job[]>>(prototype, "getJobs");
   const clean = original<Promise<string[]>>(prototype, "clean");
   const asWait = (type: string): string => (WAITING_TYPES.has(type) ? "wait" : type);
+  const restorePausedTab = pausedTabRestorer(prototype);
   define(prototype, {
     async getJobCounts(...given: string[]) {
       const types = requestedTypes(given);
@@ -45,6 +47,8 @@ export function restorePausedState(prototype: Queue): void {
         storedTypes(this, types),
         getJobCounts(this, ...types.map(asWait)),
       ]);
+      // bull-board reads the counts of all types, and then its tabs.
+      if (given.length === 0 && stored[types.indexOf("paused")] !== undefined) restorePausedTab();
       return Object.fromEntries(types.map((type, n) => [type, counts[stored[n] ?? ""] ?? 0]));
     },
     async getJobs(given?: string | string[], ...range: unknown[]) {

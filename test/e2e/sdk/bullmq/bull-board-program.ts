@@ -19,7 +19,7 @@ interface Request {
 }
 
 /** Returns a function that takes a route, such as `get /api/queues`, and returns the response. */
-function createBoardClient(
+export function createBoardClient(
   queue: TestQueue,
 ): (route: string, request?: Request) => Promise<unknown> {
   let queues: BullBoardQueues;

@@ -3,7 +3,8 @@ import { createHash } from "node:crypto";
 import { once } from "node:events";
 import type * as Bullmq5 from "bullmq5";
 import { waitFor } from "../../../../support/wait-for.js";
-import { outcomeOf, waitForCounts } from "../application.js";
+import { outcomeOf, type TestQueue, waitForCounts } from "../application.js";
+import { createBoardClient } from "../bull-board-program.js";
 
 /** So long that the runs of one program see the same slots. */
 const EVERY = 10_000_000_000;
@@ -289,6 +290,19 @@ export const PROGRAMS: readonly Program[] = [
       await (await worker.getNextJob("a"))?.moveToFailed(new Error("no"), "a");
       const next = await worker.getNextJob("b", { block: false });
       return { next: next?.name, state: await job.getState() };
+    },
+  },
+  {
+    title: "bull-board has a tab with the count of a paused queue's jobs",
+    expected: { paused: 2, waiting: 0 },
+    async run({ queue }) {
+      await queue.addBulk([1, 2].map((data) => ({ name: "job", data })));
+      await queue.pause();
+      const response = await createBoardClient(queue as unknown as TestQueue)("get /api/queues");
+      const [{ statuses, counts }] = (
+        response as { queues: [{ statuses: string[]; counts: Record<string, number> }] }
+      ).queues;
+      return Object.fromEntries(statuses.map((status) => [status, counts[status]]));
     },
   },
   {
