@@ -3,13 +3,11 @@ import type { IQueueBackend } from "bullmq";
 import type { Call } from "./call-order.js";
 import { connectionClosed } from "./errors.js";
 import type { MeshQueue } from "./mesh-queue.js";
-import { addJobs, type NewJob, outsideParentsOf } from "./producer.js";
+import { addJobs, type NewJob, type OnJobAdded, outsideParentsOf } from "./producer.js";
 import { restoredVersion } from "./version5/layer.js";
 
 export type Entry = Omit<NewJob, "queue">;
 export type FlowEntry = Parameters<IQueueBackend["addFlow"]>[0][number];
-/** BullMQ 6.9 and later count the jobs of `addBulk` with it. */
-export type OnJobAdded = (index: number, id: string) => void;
 
 /** The backend's order of calls. */
 interface Calls {
@@ -39,8 +37,11 @@ export class Additions {
 
   /** As on Redis, a job that was not added has its error code as its ID. */
   async addBulk(entries: readonly Entry[], onJobAdded?: OnJobAdded): Promise<string[]> {
-    const ids = await this.#add(entries.map((entry) => ({ queue: this.#queue, ...entry })));
-    for (const [index, id] of ids.entries()) if (!(id instanceof Error)) onJobAdded?.(index, id);
+    const ids = await this.#add(
+      entries.map((entry) => ({ queue: this.#queue, ...entry })),
+      false,
+      onJobAdded,
+    );
     return ids.map((id) => (id instanceof Error ? codeOf(id) : id) as string);
   }
 
@@ -53,7 +54,11 @@ export class Additions {
     return (await this.#add(jobs, true)).map((id) => [null, id instanceof Error ? codeOf(id) : id]);
   }
 
-  #add(jobs: readonly NewJob[], isFlow = false): Promise<(string | Error)[]> {
+  #add(
+    jobs: readonly NewJob[],
+    isFlow = false,
+    onJobAdded?: OnJobAdded,
+  ): Promise<(string | Error)[]> {
     if (this.#calls.isClosing()) return Promise.reject(connectionClosed());
     const [first] = jobs;
     // What an earlier release has stored must be converted before a transaction can rely on it.
@@ -72,7 +77,11 @@ export class Additions {
     const add = (queue: MeshQueue): Promise<void> =>
       new Promise<void>((resolve) => {
         const letOthersPass = (): void => resolve();
-        added = addJobs(isFlow && first ? first.queue : queue, jobs, isFlow, letOthersPass);
+        added = addJobs(isFlow && first ? first.queue : queue, jobs, {
+          isFlow,
+          onPause: letOthersPass,
+          onJobAdded,
+        });
         added.then(letOthersPass, letOthersPass);
       });
     const ready = conversions.length > 0 ? Promise.all(conversions) : undefined;

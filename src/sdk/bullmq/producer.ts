@@ -178,16 +178,25 @@ function releasesOf(jobs: readonly NewJob[]): Change[] {
   });
 }
 
+/** BullMQ 6.9 and later count the jobs of `addBulk` with it. */
+export type OnJobAdded = (index: number, id: string) => void;
+
+interface AddOptions {
+  readonly isFlow?: boolean;
+  /** Called if a processor's jobs have to wait for memory. */
+  readonly onPause?: () => void;
+  /** Called for each job that the mesh has, even if the call fails for others. */
+  readonly onJobAdded?: OnJobAdded | undefined;
+}
+
 /**
  * Adds jobs in one transaction. A call beyond the limits of a transaction becomes several, in order.
- * @param onPause called if a processor's jobs have to wait for memory
  * @returns the ID of each job, which for a duplicate is that of the existing job, or why it was not added
  */
 export async function addJobs(
   queue: MeshQueue,
   jobs: readonly NewJob[],
-  isFlow = false,
-  onPause?: () => void,
+  { isFlow = false, onPause, onJobAdded }: AddOptions = {},
 ): Promise<(string | Error)[]> {
   const flowKeys = new Set(isFlow ? jobs.map((one) => one.queue.jobKey(one.jobId ?? "")) : []);
   const parts = [{ jobs: [] as NewJob[], changes: [] as Change[], weight: 0, submissions: 0 }];
@@ -214,6 +223,15 @@ export async function addJobs(
       await queue.withCounter(COUNTER_KEY, () => queue.transact(changes, {}, options), queues),
     );
   });
+  if (onJobAdded !== undefined) {
+    const results = await Promise.allSettled(sent);
+    const ids = results.flatMap((result, index): (string | Error | undefined)[] =>
+      result.status === "fulfilled"
+        ? result.value
+        : (parts[index]?.jobs ?? []).map(() => undefined),
+    );
+    for (const [index, id] of ids.entries()) if (typeof id === "string") onJobAdded(index, id);
+  }
   try {
     return (await Promise.all(sent)).flat();
   } catch (error) {

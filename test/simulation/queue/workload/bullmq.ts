@@ -217,7 +217,7 @@ export const BULLMQ_ACTIONS: Actions = {
           queue,
         ),
     );
-    return addJobs(queue, [parent, ...children], true);
+    return addJobs(queue, [parent, ...children], { isFlow: true });
   }),
   // Each replica of an application upserts its schedulers when it starts.
   upsertScheduler: action(4, (world, random) =>

@@ -122,7 +122,7 @@ test("BullMQ 5 and the layer share one repeatable job on Redis", async () => {
 });
 
 test("the newest BullMQ's telemetry counts the same added jobs as on Redis", async () => {
-  const count = async (factory?: Bullmq6.BackendFactory): Promise<number> => {
+  const count = async (factory?: Bullmq6.BackendFactory): Promise<number[]> => {
     const {
       bullmq,
       queue: { name },
@@ -131,7 +131,14 @@ test("the newest BullMQ's telemetry counts the same added jobs as on Redis", asy
     } = contextOf(newest, factory);
     let added = 0;
     const telemetry = {
-      tracer: { startSpan: () => ({ setAttributes() {}, setSpanOnContext() {}, end() {} }) },
+      tracer: {
+        startSpan: () => ({
+          setAttributes() {},
+          setSpanOnContext() {},
+          recordException() {},
+          end() {},
+        }),
+      },
       contextManager: {
         active() {},
         with: (_: unknown, run: () => unknown) => run(),
@@ -150,7 +157,15 @@ test("the newest BullMQ's telemetry counts the same added jobs as on Redis", asy
       ...Array.from({ length: 10 }, () => ({ name: "bulk", data: {} })),
       orphan,
     ]);
-    return added;
+    const beforeFailure = added;
+    // The first nine fill a transaction. The mesh rejects the last job's size, and Redis the type of its key.
+    const large = { name: "large", data: "x".repeat(1_000_000) };
+    const rejected = { name: "rejected", data: "x".repeat(1_100_000), opts: { delay: 60_000 } };
+    if (factory === undefined) await (await queue.client).set(queue.toKey("delayed"), "");
+    const failing = queue.addBulk([...Array.from({ length: 9 }, () => large), rejected]);
+    await expect(failing).rejects.toThrow(/WRONGTYPE|bytes/);
+    return [beforeFailure, added, await queue.getWaitingCount()];
   };
-  expect([await count(), await count(onMesh)]).toEqual([11, 11]);
+  expect(await count()).toEqual([11, 20, 20]);
+  expect(await count(onMesh)).toEqual([11, 20, 20]);
 });
