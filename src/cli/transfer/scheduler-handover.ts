@@ -44,7 +44,7 @@ export class SchedulerHandover {
     else if (ids.some((id) => !state.has(id))) {
       const items = (await redis.schedulers()).filter(({ scheduler }) => !state.has(scheduler.id));
       const copied = await Promise.all(items.map((item) => copyToStandby(mesh, item)));
-      if (copied.includes("the mesh has its own")) this.#queues.set(redis.key, "paused");
+      if (copied.includes(false)) this.#queues.set(redis.key, "paused");
       for (const { scheduler } of items) state.add(scheduler.id);
     }
   }

@@ -31,13 +31,13 @@ export async function ownsSchedulers(queue: MeshQueue): Promise<boolean> {
   return false;
 }
 
-/** Keeps an earlier copy, or its removal. An invalid scheduler is reported when its turn to move comes. */
-export async function copyToStandby(
-  queue: MeshQueue,
-  stored: StoredItem,
-): Promise<"copied" | "invalid" | "the mesh has its own"> {
+/**
+ * Keeps an earlier copy, or its removal.
+ * @returns false if the mesh has its own scheduler with that ID, or cannot store this one
+ */
+export async function copyToStandby(queue: MeshQueue, stored: StoredItem): Promise<boolean> {
   const scheduler = schedulerIfValid(stored);
-  if (scheduler === undefined) return "invalid";
+  if (scheduler === undefined) return false;
   const variable = schedulerVariable(queue, scheduler.id);
   const standby = standbyVariable(queue, scheduler.id);
   try {
@@ -49,9 +49,9 @@ export async function copyToStandby(
       ],
       { conditions: [not(isSet(standby))] },
     );
-    return reports.length === 0 ? "copied" : "the mesh has its own";
+    return reports.length === 0;
   } catch (error) {
-    if (isInvalid(error)) return "invalid";
+    if (isInvalid(error)) return false;
     throw error;
   }
 }
