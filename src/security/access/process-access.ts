@@ -6,6 +6,7 @@ import { nodeChannelCredentials } from "../tls/grpc-credentials.js";
 import { AuditLog } from "./audit-log.js";
 import { CallRateLimiter } from "./rate-limits.js";
 import { KnownTokens } from "./known-tokens.js";
+import { readRevocations } from "./revocation-file.js";
 import { withToken } from "./token-credentials.js";
 import type { JwtVerifier } from "./jwt-verifier.js";
 import { readToken } from "./token-file.js";
@@ -14,7 +15,7 @@ import { type FileLog, WatchedFile } from "./secret-files.js";
 export interface AccessOptions {
   /** The process name, such as "gateway" or "node-n1". */
   readonly name: string;
-  readonly config: Pick<Config, "access" | "tls">;
+  readonly config: Pick<Config, "access" | "nodes" | "tls">;
   /** Undefined without TLS. */
   readonly certificates: CertificateWatch | undefined;
   readonly log: FileLog;
@@ -55,7 +56,15 @@ export class ProcessAccess {
     if (meshTokenFile !== undefined && certificates === undefined) {
       this.#meshToken = new WatchedFile({ file: meshTokenFile, read: readToken, log });
     }
-    this.tokens = file === undefined ? undefined : new KnownTokens({ file, jwtVerifier, log });
+    this.tokens =
+      file === undefined
+        ? undefined
+        : new KnownTokens({
+            file,
+            jwtVerifier,
+            log,
+            revokedIds: readRevocations(config.nodes.dataDir),
+          });
     this.rateLimiter = new CallRateLimiter(callsPerSecond);
     this.audit =
       folder === undefined ? undefined : new AuditLog({ folder, name, maxBytes, files, log });

@@ -13,18 +13,25 @@ export interface KnownToken {
   readonly expiresAtMs: number;
 }
 
-export type TokenSetOptions = Omit<WatchedFileOptions<unknown>, "read">;
+export interface TokenSetOptions extends Omit<WatchedFileOptions<unknown>, "read"> {
+  /** The revocations that this machine has stored. */
+  readonly revokedIds?: readonly string[];
+}
 
 export class TokenSet {
   readonly #path: string;
   readonly #file: WatchedFile<readonly StoredToken[]>;
   #added: readonly StoredToken[] = [];
-  #revokedIds: ReadonlySet<string> = new Set();
+  /** Never shrinks, because a restored log can lack revocations. */
+  readonly #revokedIds: Set<string>;
+  #unloggedIds: readonly string[];
   #index = 0;
   #merged: Merged | undefined;
 
   /** @throws AccessError if the file cannot be used */
-  constructor(options: TokenSetOptions) {
+  constructor({ revokedIds = [], ...options }: TokenSetOptions) {
+    this.#revokedIds = new Set(revokedIds);
+    this.#unloggedIds = revokedIds;
     this.#path = options.file;
     this.#file = new WatchedFile({ ...options, read: readTokenFile });
   }
@@ -37,6 +44,15 @@ export class TokenSet {
   /** The contents of the token file. */
   get fileTokens(): readonly StoredToken[] {
     return this.#file.current;
+  }
+
+  get revokedIds(): ReadonlySet<string> {
+    return this.#revokedIds;
+  }
+
+  /** The revocations that the log is not known to have. */
+  get unloggedIds(): readonly string[] {
+    return this.#unloggedIds;
   }
 
   /** The current problem with the file, if any. */
@@ -56,16 +72,15 @@ export class TokenSet {
   /** Replaces the log's changes. The file is checked too, because the same command may have changed it. */
   apply({ index, added, revokedIds }: TokenChanges): void {
     this.#added = added.map(storedToken);
-    this.#revokedIds = new Set(revokedIds);
+    const loggedIds = new Set(revokedIds);
+    this.#unloggedIds = [...this.#revokedIds].filter((id) => !loggedIds.has(id));
+    for (const id of revokedIds) this.#revokedIds.add(id);
     this.#index = index;
     this.#merged = undefined;
     this.check();
   }
 
-  /**
-   * Deletes the revoked tokens from the file if it is writable, so that restoring an older log cannot make them valid
-   * again.
-   */
+  /** Deletes the revoked tokens from the file if it is writable. */
   pruneFile(): void {
     if (this.#file.current.every((token) => this.#isKept(token))) return;
     try {
@@ -103,7 +118,9 @@ export class TokenSet {
     const file = this.#file.current;
     const kept = file.filter((token) => this.#isKept(token));
     const names = new Set(kept.map(({ name }) => name));
-    const added = this.#added.filter((token) => !names.has(token.name) && !isMeshToken(token));
+    const added = this.#added.filter(
+      (token) => !names.has(token.name) && !isMeshToken(token) && this.#isKept(token),
+    );
     return { file, byId: new Map([...added, ...kept].map((one) => [one.id, knownToken(one)])) };
   }
 }

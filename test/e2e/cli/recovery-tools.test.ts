@@ -1,12 +1,16 @@
 // Tests `backup`, `restore`, `recover` and a misdirected `up` against a real mesh.
 import { existsSync, rmSync } from "node:fs";
 import path from "node:path";
-import { afterEach, beforeAll, expect, test } from "vitest";
+import { afterEach, beforeAll, expect, onTestFinished, test } from "vitest";
 import { RegistryKeys } from "../../../src/platform/discovery/keys.js";
 import { peekIdentity } from "../../../src/raft/index.js";
+import { readRevocations } from "../../../src/security/access/revocation-file.js";
+import { newToken } from "../../../src/security/access/access-token.js";
 import { freePorts } from "../../support/free-ports.js";
+import { callMesh } from "../../support/mesh-calls.js";
 import { killAllNodes } from "../../support/recovery.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
+import { TestTokens } from "../../support/tokens.js";
 import { waitFor } from "../../support/wait-for.js";
 import { buildCli, cli } from "../../support/built-cli.js";
 
@@ -61,6 +65,29 @@ test("a backup is restored twice, as other nodes, while Redis is down with newer
     const identities = await Promise.all(IDS.map((one) => peekIdentity(pathOf(`nodes/${one}`))));
     expect(new Set(identities.map((identity) => identity?.supersedes.join())).size).toBe(1);
   }
+});
+
+test("a token stays revoked after an older backup is restored", async () => {
+  const tokens = new TestTokens();
+  onTestFinished(() => tokens.remove());
+  mesh = await startMesh({ nodes: 1, tokens });
+  const { record } = newToken();
+  const createdAt = new Date().toISOString();
+  const token = { ...record, name: "leaked", roles: ["read"], createdAt, expiresAt: "" };
+  await callMesh(mesh, "addToken", { token });
+  expect(await run(["backup", pathOf("backup.tgz"), "--id", "n1"])).toMatchObject({ code: 0 });
+  await callMesh(mesh, "revokeToken", { name: token.name, ids: [token.id] });
+  await expect.poll(() => readRevocations(pathOf())).toEqual([token.id]);
+  await killAllNodes(mesh, ["n1"]);
+
+  const env = { TASKMESH_NODE_ID: "n1", TASKMESH_GRPC_PORT: mesh.addressOf("n1").split(":")[1] };
+  expect(await run(["restore", pathOf("backup.tgz"), "--yes"], env)).toMatchObject({ code: 0 });
+  await mesh.restart("n1");
+  await mesh.ready(1);
+
+  const listed = () => callMesh(mesh, "listTokens", {});
+  await expect.poll(listed).toMatchObject({ revokedIds: [token.id] });
+  expect((await listed()).tokens.map(({ name }) => name)).not.toContain(token.name);
 });
 
 test("up leaves another mesh's Redis alone, from which a node of any name can recover it", async () => {

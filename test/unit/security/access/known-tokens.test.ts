@@ -2,7 +2,8 @@ import { readFileSync, statSync, writeFileSync } from "node:fs";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { createSession } from "../../../../src/security/access/access-token.js";
 import { KnownTokens } from "../../../../src/security/access/known-tokens.js";
-import { updateTokenFile } from "../../../../src/security/access/token-file.js";
+import { readTokenFile, updateTokenFile } from "../../../../src/security/access/token-file.js";
+import { tokenMessage } from "../../../../src/security/access/token-messages.js";
 import { TestTokens } from "../../../support/tokens.js";
 
 const DAY_MS = 86_400_000;
@@ -38,6 +39,19 @@ describe("known tokens", () => {
     for (const other of [forged, "", "taskmesh_", "a".repeat(100_000), `${tokens.admin}\n`]) {
       expect(knownTokens.principalOfToken(other).kind).toBe("stranger");
     }
+  });
+
+  test("stay revoked if an older log lists them as added", () => {
+    const token = tokens.add("leaked", "read");
+    const added = readTokenFile(tokens.file).slice(-1).map(tokenMessage);
+    const revokedIds = added.map(({ id }) => id);
+    tokens.drop("leaked");
+    knownTokens.set.apply({ index: 9, added: [], revokedIds });
+
+    knownTokens.set.apply({ index: 5, added, revokedIds: [] });
+
+    expect(knownTokens.principalOfToken(token).kind).toBe("stranger");
+    expect(knownTokens.set.unloggedIds).toEqual(revokedIds);
   });
 
   test("are stored as hashes in a file that only its owner can read", () => {
