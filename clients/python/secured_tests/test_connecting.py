@@ -1,6 +1,7 @@
 """The ways to name a mesh, its token and its certificates."""
 
 import asyncio
+import re
 import shutil
 import socket
 import ssl
@@ -54,6 +55,10 @@ def without_string(monkeypatch):
         {"connection_string": f' "{STRING}"\n'},
         {"connection_string": f"{STRING}&insecure=false&nodes={NODE}"},
         {"connection_string": STRING.replace(TOKEN, "wrong"), "token": TOKEN},
+        *(
+            {"connection_string": "".join(line + end for line in re.findall(".{1,31}", STRING))}
+            for end in ("\n", "\r\n  ", " \\\n\t", "\\r\\n")
+        ),
         {"nodes": STRING},
         {"nodes": NODE, "token": f"{TOKEN}\n", "tls": CA},
         {"nodes": NODE, "token": TOKEN, "tls": Tls(FOLDER / "ca.crt")},

@@ -27,6 +27,8 @@ const DEFAULT_PORT = 50_051;
 const PARAMETERS = ["nodes", "mesh", "ca", "insecure"];
 const STRUCTURE =
   /^taskmesh:\/\/(?:(?<user>[^:@/?]*)(?::(?<password>[^@/?]*))?@)?(?<host>[^@/?]*)\/?(?:\?(?<query>.*))?$/i;
+/** With its indentation. A shell continues a line with a backslash, and other tools write `\n`. */
+const LINE_BREAK = /\s*(?:\\?\r?\n|\\[rn])\s*/g;
 const ADDRESS = /^(?<host>[\w.-]+|\[[^\]]+\])(?::(?<port>\d+))?$/;
 /** Printable ASCII without spaces, so that the token is valid in a header. */
 export const TOKEN_PATTERN = /^[\x21-\x7e]{1,8192}$/;
@@ -45,7 +47,7 @@ export function isConnectionString(value: unknown): boolean {
 
 /** @throws ConnectionStringError */
 export function parseConnectionString(text: string): ConnectionParts {
-  const groups = STRUCTURE.exec(unquoted(text).replace(/\s*\n\s*/g, ""))?.groups;
+  const groups = STRUCTURE.exec(unquoted(text.replace(LINE_BREAK, "")))?.groups;
   if (groups === undefined) {
     throw new ConnectionStringError(
       'must have the form taskmesh://:TOKEN@HOST:PORT: create one with "taskmesh tokens add NAME --connection-string"',

@@ -42,6 +42,14 @@ describe("a connection string", () => {
     expect(parseConnectionString(text)).toMatchObject(parts);
   });
 
+  test.each(["\n", "\r\n  ", "\\\n", " \\\r\n\t", "\\n", "\\r\\n"])(
+    "ignores the line break %j",
+    (lineBreak) => {
+      const wrapped = STRING.replaceAll(/.{1,31}/g, (line) => line + lineBreak);
+      expect(parseConnectionString(wrapped)).toEqual(parseConnectionString(STRING));
+    },
+  );
+
   test.each([
     ["is empty", "", "must have the form"],
     ["is only a token", token, "must have the form"],

@@ -19,8 +19,12 @@ OPTIONS = ("nodes", "token", "insecure", "timeout", *TLS_OPTIONS)
 RULE = "must be taskmesh://[:token@]host[:port][?option=value]"
 #: What surrounds a pasted value.
 PADDING = " \t\r\n\"'"
-#: A tool that escapes a file's content also escapes its final line break.
-ESCAPED_LINE_END = re.compile(r"(?:\\[rn])+$")
+#: With its indentation. A shell continues a line with a backslash.
+LINE_BREAK = re.compile(r"\s*\\?\r?\n\s*")
+#: What a tool that escapes a file's content makes of a line break.
+ESCAPED_LINE_BREAK = re.compile(r"\\[rn]\s*")
+#: These options take paths, in which a backslash is ordinary text.
+PATH_OPTION = re.compile(r"[?&]tls\w*=")
 WITHOUT_PORT = re.compile(r"[\w.-]+|\[.+\]")
 
 
@@ -33,8 +37,11 @@ def parse(text: str, field: str, extra: Collection[str] = ()) -> dict[str, Any]:
 
     :param extra: the caller's own options that the URL may set
     """
+    text = LINE_BREAK.sub("", text).strip(PADDING)
+    if not PATH_OPTION.search(text):
+        text = ESCAPED_LINE_BREAK.sub("", text)
     try:
-        url = urlsplit(ESCAPED_LINE_END.sub("", text.strip(PADDING)))
+        url = urlsplit(text)
         host, port = url.hostname or "", url.port or DEFAULT_PORT
     except ValueError:
         url = None
