@@ -11,10 +11,11 @@ import type { ListTokensResponse } from "../../gen/mesh/v1/token.js";
 import { CONFIG_FILE, loadConfig } from "../../platform/config/load.js";
 import { incompleteConfigSchema } from "../../platform/config/schema.js";
 import { toHostPort } from "../../platform/redis/endpoint.js";
+import { readTokenFile } from "../../security/access/token-file.js";
 import { ExitError, usageError } from "../exit.js";
 import { formatPairs, paint, print, printError } from "../terminal/output.js";
 import type { Deployment } from "./deployment.js";
-import { CONNECTION_STRING_FILE } from "./machine-config.js";
+import { CONNECTION_STRING_FILE, TOKENS_FILE } from "./machine-config.js";
 
 /** The limit of `redis.sentinels`. */
 const MAX_MACHINES = 32;
@@ -174,7 +175,7 @@ function printInstructions(deployment: Deployment, isRefreshed: boolean): void {
   printConnection(deployment);
 }
 
-function printConnection({ application, hasToken }: Deployment): void {
+function printConnection({ admin, application, hasToken }: Deployment): void {
   const file = shellQuote(path.resolve(application, CONNECTION_STRING_FILE));
   if (hasToken) {
     section("Connect an application: Node.js, Python, BullMQ and Celery all read this secret", [
@@ -182,7 +183,11 @@ function printConnection({ application, hasToken }: Deployment): void {
     ]);
     return;
   }
+  // The name stays taken if the token has expired, or was replaced on a machine.
+  const takenNames = new Set(readTokenFile(path.join(admin, TOKENS_FILE)).map(({ name }) => name));
+  let name = "application";
+  for (let number = 2; takenNames.has(name); number += 1) name = `application-${number}`;
   section(`${application} has no valid token: it was revoked or has expired. To create one`, [
-    `taskmesh tokens add application --role operate --connection-string --to ${file}`,
+    `taskmesh tokens add ${name} --role operate --connection-string --to ${file}`,
   ]);
 }
