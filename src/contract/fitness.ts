@@ -26,6 +26,8 @@ export interface SupervisorAdvice {
   readonly machines: readonly MachineAddresses[];
   /** If one of these has the Redis primary, this machine's Sentinel should replace it. */
   readonly lossyHosts: readonly string[];
+  /** The leader is loading a snapshot into Redis, and a failover would make it start over. */
+  readonly isLoadingSnapshot: boolean;
 }
 
 /** What `taskmesh server` finds on its machine, and passes to its node. */

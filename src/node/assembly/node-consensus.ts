@@ -82,9 +82,8 @@ export function createConsensus(
 ): Consensus {
   const { config, meshId, registry, logger, storage, redis, links: localLinks } = parts;
   const channel = parts.access.channel();
-  const { appliedWatch } = redis;
   const machine = new QueueMachine(
-    new QueueSnapshots({ dump: redis.dump, storage, appliedWatch }),
+    new QueueSnapshots({ dump: redis.dump, storage, appliedWatch: redis.appliedWatch }),
     (reason) => logger.error({ reason }, "the log is inconsistent"),
   );
   machine.cacheDefinitionsFrom(recentEntriesStart(storage));
@@ -113,7 +112,8 @@ export function createConsensus(
     onQuorumOverdue: () => sessions.quorumOverdue(),
     onFatal: (error) => fitness.fail(error),
   });
-  const fitness: Fitness = createFitness(parts, { raft, links, addressOf });
+  const restore = createRestore(parts, raft, () => writeSettings());
+  const fitness: Fitness = createFitness(parts, { raft, links, addressOf }, restore);
   takeRequestedSnapshots(machine, raft);
   incarnations.update(raft.status().membership);
   raft.onMembership((membership) => incarnations.update(membership));
@@ -132,7 +132,7 @@ export function createConsensus(
     emptyCommand: () => CommandBatch.encode({ atMs: now(), commands: [] }).finish(),
     openLeader: (startIndex, onLost) => {
       logTime.clock.startLeading();
-      return openLeader(parts, consensus, writeSettings, startIndex, onLost);
+      return openLeader(parts, consensus, restore, startIndex, onLost);
     },
   });
   leadership.onChange(() => {
@@ -165,6 +165,15 @@ export function createConsensus(
     knownNodes: () => addresses.all(),
   };
   return consensus;
+}
+
+function createRestore(
+  { storage, redis: { restorer, applier }, logger }: NodeParts,
+  raft: RaftNode,
+  onRestored: () => void,
+): RedisRestore {
+  const leaderTerm = (): number => raft.softState.term;
+  return new RedisRestore({ storage, restorer, applier, leaderTerm, onRestored, logger });
 }
 
 type LinkDependencies = Pick<Consensus, "caller" | "incarnations" | "addressOf" | "logTime"> & {
@@ -223,7 +232,7 @@ export function createProbes(
 function openLeader(
   { config, clocks, storage, redis, instruments, logger, keyring, spans }: NodeParts,
   { raft, machine, sessions, notices, now, termAt }: Consensus,
-  onRestored: () => void,
+  restore: RedisRestore,
   startIndex: number,
   onLost: (reason: string) => void,
 ): QueueLeader {
@@ -268,14 +277,7 @@ function openLeader(
     },
     committedLog: committedLog(storage, machine),
     applier: { ...redisApplier, apply, scrubber: redis.applier.scrubber },
-    snapshots: new RedisRestore({
-      storage,
-      restorer: redis.restorer,
-      applier: redis.applier,
-      leaderTerm: () => raft.softState.term,
-      onRestored,
-      logger,
-    }),
+    snapshots: restore,
     reader: redis.reader,
     storeProgress: (all) => redis.progress.enqueue(all),
     storeLogLines: (all) => redis.logWriter.enqueue(all),

@@ -6,6 +6,7 @@ import type { NodeContext } from "../context/node-context.js";
 import { CHECK_INTERVAL_MS, FitnessMonitor } from "../fitness/fitness-monitor.js";
 import { OwnReport } from "../fitness/own-report.js";
 import { PacketLoss } from "../fitness/packet-loss.js";
+import type { RedisRestore } from "../snapshots/queue-snapshots.js";
 import { exitProcess } from "./errors.js";
 import type { NodeParts } from "./node-parts.js";
 
@@ -23,8 +24,9 @@ export interface Fitness {
 export function createFitness(
   { id, config, storage, redis, logger, disk, isSupervised }: NodeParts,
   { raft, links, addressOf }: Pick<NodeContext, "raft" | "links" | "addressOf">,
+  restore: RedisRestore,
 ): Fitness {
-  const own = new OwnReport({ config, raft, storage, redis }, disk, isSupervised);
+  const own = new OwnReport({ config, raft, storage, redis, restore }, disk, isSupervised);
   const monotonicMs = (): number => performance.now();
   const monitor = new FitnessMonitor({
     ...{ id, raft, addressOf, logger, own },
@@ -36,7 +38,8 @@ export function createFitness(
     monitor,
     recordMachine: (problems) => {
       own.recordMachine(problems);
-      return { machines: monitor.machines, lossyHosts: monitor.lossyHosts };
+      const { machines, lossyHosts, isLoadingSnapshot } = monitor;
+      return { machines, lossyHosts, isLoadingSnapshot };
     },
     start: (unreachableMembers) => {
       monitor.check();

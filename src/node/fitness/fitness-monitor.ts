@@ -82,9 +82,12 @@ export class FitnessMonitor implements NodeFitness {
 
   /** As the leader last reported them. */
   get machines(): MachineAddresses[] {
-    const { id, raft } = this.#parts;
-    const { leader = "" } = raft.status();
-    return (leader === id ? this.#report : this.#received.get(leader)?.report)?.machines ?? [];
+    return this.#leaderReport?.machines ?? [];
+  }
+
+  /** Whether the leader is loading a snapshot into Redis. */
+  get isLoadingSnapshot(): boolean {
+    return this.#leaderReport?.loadsSnapshot ?? false;
   }
 
   /** The machines for which this one should request a Redis failover. */
@@ -169,6 +172,12 @@ export class FitnessMonitor implements NodeFitness {
     const status = this.#parts.raft.status();
     this.#readReport(status);
     this.#parts.send(peersOf(status));
+  }
+
+  get #leaderReport(): FitnessReport | undefined {
+    const { id, raft } = this.#parts;
+    const { leader = "" } = raft.status();
+    return leader === id ? this.#report : this.#received.get(leader)?.report;
   }
 
   #updateRouting(findings: readonly FitnessFinding[], sidelinedBy: Impairment | undefined): void {

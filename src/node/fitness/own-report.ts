@@ -12,7 +12,9 @@ const SUPERVISOR_SILENCE_MS = 5_000;
 /** A node is behind if it has not applied what was committed this many reports ago. */
 const BEHIND_AFTER_REPORTS = 5;
 
-type ReportSources = Pick<NodeContext, "config" | "raft" | "storage" | "redis">;
+type ReportSources = Pick<NodeContext, "config" | "raft" | "storage" | "redis"> & {
+  readonly restore: { readonly isLoading: boolean };
+};
 
 export class OwnReport {
   readonly #node: ReportSources;
@@ -66,7 +68,7 @@ export class OwnReport {
   }
 
   read(silentPeers: string[]): FitnessReport {
-    const { raft, redis } = this.#node;
+    const { raft, redis, restore } = this.#node;
     const { commit, persistedIndex, applied } = raft.status();
     return {
       ...this.#disk.facts(raft.pendingWriteMs, raft.loopDelayMs),
@@ -81,6 +83,7 @@ export class OwnReport {
       machines: [],
       lossyPeers: [],
       recurringProblems: [],
+      loadsSnapshot: restore.isLoading,
       createdAtMs: Math.floor(performance.timeOrigin + performance.now()),
       uptimeMs: Math.floor(performance.now() - this.#startedAtMs),
     };

@@ -223,8 +223,15 @@ export interface RedisRestoreOptions {
 
 export class RedisRestore implements SnapshotRestorer {
   readonly #options: RedisRestoreOptions;
+  /** A load can outlast its term, and overlap with that of the next. */
+  #loadCount = 0;
+
   constructor(options: RedisRestoreOptions) {
     this.#options = options;
+  }
+
+  get isLoading(): boolean {
+    return this.#loadCount > 0;
   }
 
   newest(): SnapshotExtent {
@@ -247,6 +254,7 @@ export class RedisRestore implements SnapshotRestorer {
     const index = meta?.index ?? 0;
     logger.warn({ snapshotIndex: index, redisIndex }, "rebuilding Redis from the log");
     const options = { foundIndex: redisIndex, leaderTerm: leaderTerm(), signal };
+    this.#loadCount += 1;
     try {
       // Without a snapshot the log is complete, so Redis starts empty.
       if (meta === undefined) await restorer.restore({ index, term: 0, content: [] }, options);
@@ -255,6 +263,8 @@ export class RedisRestore implements SnapshotRestorer {
       const isInterrupted =
         error instanceof SnapshotReplaced || error instanceof AppliedIndexMismatch;
       throw isInterrupted ? new RestoreInterrupted(error.message, { cause: error }) : error;
+    } finally {
+      this.#loadCount -= 1;
     }
     onRestored();
     if (meta === undefined) return;

@@ -267,4 +267,17 @@ describe("a machine's Sentinel", () => {
 
     expect(limitsMs).toEqual([1_500, 1_500, 1_500, 6_000, 24_000, 24_000, 1_500]);
   });
+
+  test("waits longer after a failover that interrupts a snapshot's load, until that is over", () => {
+    const damping = new FailoverDamping();
+    const limitWhileLoadingMs = (epoch: number, seconds: number) => {
+      damping.recordSnapshotLoad((seconds - 4) * 1_000);
+      return damping.downAfterMs(epoch, seconds * 1_000);
+    };
+
+    expect(limitWhileLoadingMs(3, 10)).toBe(1_500);
+    expect(limitWhileLoadingMs(4, 40)).toBe(6_000);
+    expect(limitWhileLoadingMs(4, 400)).toBe(6_000);
+    expect(damping.downAfterMs(4, 500_000)).toBe(1_500);
+  });
 });

@@ -33,13 +33,19 @@ const DAMPING_ENDS_AFTER_MS = 60_000;
  */
 export class FailoverDamping {
   #epoch: number | undefined;
-  #failoverAtMs = -Infinity;
+  /** The latest failover, or the latest time at which a snapshot was being loaded. */
+  #unsettledAtMs = -Infinity;
   #downAfterMs = DOWN_AFTER_MS;
 
+  /** A load starts over on the new primary, so it can take minutes to reach the same script again. */
+  recordSnapshotLoad(nowMs: number): void {
+    this.#unsettledAtMs = nowMs;
+  }
+
   downAfterMs(epoch: number, nowMs: number): number {
-    const quietMs = nowMs - this.#failoverAtMs - this.#downAfterMs;
+    const quietMs = nowMs - this.#unsettledAtMs - this.#downAfterMs;
     if (epoch > (this.#epoch ?? epoch)) {
-      this.#failoverAtMs = nowMs;
+      this.#unsettledAtMs = nowMs;
       if (quietMs < REPEATED_WITHIN_MS) {
         this.#downAfterMs = Math.min(MAX_DOWN_AFTER_MS, this.#downAfterMs * DAMPING_FACTOR);
       }
@@ -97,9 +103,10 @@ export class GroupMaintenance {
   }
 
   /** Sentinel keeps a primary whose machine loses many packets, because some pings still get through. */
-  follow({ machines, lossyHosts }: SupervisorAdvice): void {
+  follow({ machines, lossyHosts, isLoadingSnapshot }: SupervisorAdvice): void {
     const { member, logger } = this.#options;
     member.book.update(machines);
+    if (isLoadingSnapshot) this.#damping.recordSnapshotLoad(performance.now());
     const view = this.#monitor.sentinel.value;
     if (view === undefined || view.isFailingOver || !lossyHosts.includes(view.primary.host)) return;
     const { epoch, primary } = view;

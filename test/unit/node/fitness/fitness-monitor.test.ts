@@ -98,6 +98,18 @@ class Mesh {
   }
 }
 
+test("every node knows while the leader loads a snapshot into Redis", () => {
+  const mesh = new Mesh();
+  const knows = () => IDS.map((id) => mesh.at(id).isLoadingSnapshot);
+  mesh.facts["n1"] = { loadsSnapshot: true };
+  mesh.run(1_500);
+  expect(knows()).toEqual([true, true, true]);
+
+  mesh.facts["n1"] = {};
+  mesh.run(1_500);
+  expect(knows()).toEqual([false, false, false]);
+});
+
 test("a report that arrives late is ignored, but a sender whose clock went back is heard again", () => {
   const mesh = new Mesh();
   mesh.facts["n2"] = { createdAtMs: 50_000 };
