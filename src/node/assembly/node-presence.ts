@@ -51,13 +51,15 @@ export function startCrashDetection(
       monotonicMs,
       onUncovered: () => agent.disconnected(),
     });
-  const clients = new ClientPool({
-    credentials: peerCredentials,
-    caller,
-    maxPeers: MAX_CONNECTIONS,
-  });
-  const createDetector = (leader: QueueLeader): CrashDetector =>
-    new CrashDetector({
+  const startDetector = (leader: QueueLeader): (() => void) => {
+    // Each term has its own pool. A closed one drops its connections every few seconds, and an inquiry that fails
+    // restarts the grace period.
+    const clients = new ClientPool({
+      credentials: peerCredentials,
+      caller,
+      maxPeers: MAX_CONNECTIONS,
+    });
+    const detector = new CrashDetector({
       workers: leader.workers,
       owners: () => machine.table.nodes(),
       members: memberIds,
@@ -72,19 +74,22 @@ export function startCrashDetection(
       },
       monotonicMs,
     });
+    return () => {
+      detector.stop();
+      clients.close();
+    };
+  };
   let streams: PresenceStreams | undefined;
-  let detector: CrashDetector | undefined;
+  let stopDetector: (() => void) | undefined;
   const unsubscribe = leadership.onChange(() => {
     // Before there is a leader this node has no tasks, and its peers may not be listening.
     if (leadership.leadership().kind !== "unknown") streams ??= openStreams();
-    detector?.stop();
-    clients.close();
-    detector = leadership.leader && createDetector(leadership.leader);
+    stopDetector?.();
+    stopDetector = leadership.leader && startDetector(leadership.leader);
   });
   return () => {
     unsubscribe();
     streams?.stop();
-    detector?.stop();
-    clients.close();
+    stopDetector?.();
   };
 }
