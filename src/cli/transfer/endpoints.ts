@@ -8,6 +8,7 @@ import { type ClientOptions, configOf, gatewayOf } from "../context.js";
 import { ExitError, exitLineOf, messageOf } from "../exit.js";
 import { backendSession } from "../import/backend-target.js";
 import { clusterErrorHint, requireRedis } from "../import/bullmq-redis.js";
+import { countWorkers } from "../import/bullmq-source.js";
 import type { QueuePair } from "./batch-mover.js";
 import { countsOf } from "./mesh-reader.js";
 import { RedisCatalog } from "./redis-catalog.js";
@@ -78,6 +79,13 @@ export class Endpoints {
     const { workers } = await this.session.call("listWorkers", {});
     const live = workers.filter(({ state }) => state !== WorkerState.LOST);
     return ({ taskType }) => live.filter(({ types }) => types.includes(taskType)).length;
+  }
+
+  /** Like `meshWorkers`, for the workers that are connected to Redis. */
+  async redisWorkers(): Promise<(queue: MeshQueue) => number> {
+    const lists = await this.catalog.clientLists();
+    return ({ prefix, name }) =>
+      Math.max(0, ...lists.map((list) => countWorkers(list, prefix, name)));
   }
 
   async open(key: string): Promise<QueuePair> {

@@ -9,7 +9,6 @@ import type { Job } from "../../sdk/bullmq/job-format.js";
 import { isDigest } from "../../sdk/bullmq/names.js";
 import { iterationId, type Scheduler } from "../../sdk/bullmq/schedulers.js";
 import { ExitError } from "../exit.js";
-import { countWorkers } from "../import/bullmq-source.js";
 import type { ProgressState } from "../terminal/progress.js";
 import { BatchMover, bySlot, type QueuePair } from "./batch-mover.js";
 import { countBothSides, type Endpoints } from "./endpoints.js";
@@ -99,15 +98,12 @@ export class Exporter {
 
   /** The application could not be stopped for only some of its queues, so this checks all before it changes any. */
   async #requireStopped(pairs: readonly QueuePair[]): Promise<void> {
-    const [countMeshWorkers, clientLists] = await Promise.all([
+    const [countMeshWorkers, countRedisWorkers] = await Promise.all([
       this.#endpoints.meshWorkers(),
-      this.#endpoints.catalog.clientLists(),
+      this.#endpoints.redisWorkers(),
     ]);
     for (const { mesh } of pairs) {
-      const counts = {
-        "the mesh": countMeshWorkers(mesh),
-        Redis: Math.max(...clientLists.map((list) => countWorkers(list, mesh.prefix, mesh.name))),
-      };
+      const counts = { "the mesh": countMeshWorkers(mesh), Redis: countRedisWorkers(mesh) };
       for (const [side, count] of Object.entries(counts))
         if (count > 0)
           throw new ExitError(

@@ -27,6 +27,8 @@ const SCHEDULER_ROUNDS = 20;
 const SCAN_PAUSE = { minMs: 1_000, factor: 10 };
 const ACTIVE =
   "active, or in a flow with an active job; stop the workers, and wait until their locks expire";
+const OLD_WORKERS =
+  "the queue's schedulers, because it has workers only on Redis; deploy the new release, or stop them";
 const LARGE_FLOW = `running flows have over ${MAX_RUNNING_FLOW_JOBS.toLocaleString("en")} jobs; stop the workers`;
 
 interface ImportedQueue extends QueuePair {
@@ -128,7 +130,7 @@ export class Importer {
     this.#nextScanMs = 0;
   }
 
-  /** @param pass the last one moves every scheduler, because the old release has stopped */
+  /** @param pass the last one moves the schedulers without a pause, unless the old release still runs them */
   async #round(pass: "following" | "last"): Promise<readonly Freeze[]> {
     const scanStartMs = performance.now();
     // A scan looks for new queues, and for deduplication IDs without a job.
@@ -139,8 +141,11 @@ export class Importer {
     await Promise.all(queues.map((queue) => this.#importSettings(queue)));
     // An interrupted import may have left frozen jobs. Those that return to BullMQ are tried again below.
     if (scans) for (const group of bySlot(queues)) await this.#mover.moveFrozen(group);
-    const keeping = new Set(pass === "last" ? [] : await this.#handover.advance(queues));
+    const keeping = new Set(
+      await (pass === "last" ? this.#handover.abandoned(queues) : this.#handover.advance(queues)),
+    );
     this.#tally.stayed.clear();
+    if (pass === "last") for (const key of keeping) this.#tally.stay(OLD_WORKERS, key);
     const freezes: Freeze[] = [];
     for (const group of bySlot(queues)) {
       const [{ redis }] = group as [ImportedQueue];

@@ -5,7 +5,7 @@
 import { countSchedulers } from "../../sdk/bullmq/schedulers.js";
 import type { QueuePair } from "./batch-mover.js";
 import type { Endpoints } from "./endpoints.js";
-import { copyToStandby, ownsSchedulers } from "./standby-copies.js";
+import { copyToStandby, mayHaveMovedSchedulers } from "./standby-copies.js";
 
 const WORKER_CHECK_INTERVAL_MS = 1_000;
 /** Each freeze visits the schedulers that stay, and blocks Redis meanwhile. A queue with more is paused immediately. */
@@ -33,10 +33,28 @@ export class SchedulerHandover {
     return pairs.filter((pair) => !isPaused(pair)).map(({ redis }) => redis.key);
   }
 
+  /** @returns the queues whose schedulers must stay after all, because only the old release has workers for them */
+  async abandoned(pairs: readonly QueuePair[]): Promise<string[]> {
+    const waiting = pairs.filter(({ redis }) => {
+      const state = this.#queues.get(redis.key);
+      return state instanceof Set && state.size > 0;
+    });
+    if (waiting.length === 0) return [];
+    const [inMesh, inRedis] = await Promise.all([
+      this.#endpoints.meshWorkers(),
+      this.#endpoints.redisWorkers(),
+    ]);
+    return waiting
+      .filter(({ mesh }) => inMesh(mesh) === 0 && inRedis(mesh) > 0)
+      .map(({ redis }) => redis.key);
+  }
+
   async #copySchedulers({ redis, mesh }: QueuePair): Promise<void> {
     const state =
       this.#queues.get(redis.key) ??
-      ((await redis.isHeld()) || (await ownsSchedulers(mesh)) ? "paused" : new Set<string>());
+      ((await redis.isHeld()) || (await mayHaveMovedSchedulers(mesh))
+        ? "paused"
+        : new Set<string>());
     this.#queues.set(redis.key, state);
     if (state === "paused") return;
     const ids = await redis.schedulerIds(MAX_STANDBY_SCHEDULERS + 1);

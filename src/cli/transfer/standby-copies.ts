@@ -1,10 +1,12 @@
 // Creates and resolves the mesh's standby copies of the schedulers that Redis still owns.
-import { SCHEDULER_PREFIX } from "../../contract/jobs.js";
+import { QueueError } from "../../contract/errors.js";
 import type { Condition } from "../../gen/mesh/v1/transaction.js";
+import { nextOccurrence } from "../../queue/schedules/cron.js";
 import { isSet, not, report, stopWhen, write, writeJson } from "../../sdk/bullmq/changes.js";
-import type { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
+import { type MeshQueue, prefixQuery } from "../../sdk/bullmq/mesh-queue.js";
 import {
   applyDeferredUpsert,
+  countSchedulers,
   type Scheduler,
   schedulerVariable,
   type Upsert,
@@ -20,15 +22,13 @@ import { variablePages } from "./mesh-settings.js";
 import { isInvalid } from "./mesh-writer.js";
 import { itemOf, type StoredItem } from "./redis-format.js";
 
-/** Whether the mesh has a scheduler that is not a standby copy. */
-export async function ownsSchedulers(queue: MeshQueue): Promise<boolean> {
-  for await (const page of variablePages(queue, SCHEDULER_PREFIX)) {
-    const marks = page.map(({ value }) =>
-      queue.readText(standbyVariable(queue, (JSON.parse(value) as Scheduler).id)),
-    );
-    if ((await Promise.all(marks)).includes(undefined)) return true;
-  }
-  return false;
+/**
+ * Whether an earlier import may have moved a scheduler to the mesh. If it has left standby copies, it has not, and any
+ * other scheduler is the new release's own.
+ */
+export async function mayHaveMovedSchedulers(queue: MeshQueue): Promise<boolean> {
+  const { count: copyCount } = await queue.query(prefixQuery(queue.variable(STANDBY_PREFIX)));
+  return copyCount === 0 && (await countSchedulers(queue)) > 0;
 }
 
 /**
@@ -81,10 +81,25 @@ export async function resolveCopies({ redis, mesh }: QueuePair): Promise<boolean
   for await (const page of variablePages(mesh, DEFERRED_PREFIX)) {
     const ids = page.map(({ value }) => (JSON.parse(value) as Upsert).definition.id);
     await Promise.all(
-      ids.filter((id) => !inRedis.has(id)).map((id) => applyDeferredUpsert(mesh, id)),
+      ids
+        .filter((id) => !inRedis.has(id))
+        .map((id) => applyDeferredUpsert(mesh, id, occurrenceAfter)),
     );
   }
   return inRedis.size === 0;
+}
+
+/** The application can have another time zone or repeat strategy, so this must first agree with its own result. */
+function occurrenceAfter({ definition, patternAtMs }: Upsert, afterMs: number): number | undefined {
+  const { pattern = "", tz } = definition.repeat;
+  const zones = tz ? [tz] : [Intl.DateTimeFormat().resolvedOptions().timeZone, "UTC"];
+  try {
+    const zone = zones.find((one) => nextOccurrence(pattern, one, patternAtMs - 1) === patternAtMs);
+    return zone === undefined ? undefined : nextOccurrence(pattern, zone, afterMs);
+  } catch (error) {
+    if (error instanceof QueueError) return undefined;
+    throw error;
+  }
 }
 
 /** Leaves the schedulers to Redis, as they are there. */

@@ -149,8 +149,15 @@ export async function upsertScheduler(
   }
 }
 
-/** Applies the last upsert of a standby copy, once Redis no longer has the scheduler. */
-export async function applyDeferredUpsert(queue: MeshQueue, id: string): Promise<void> {
+/**
+ * Applies the last upsert of a standby copy as if it were made now, once Redis no longer has the scheduler.
+ * @param occurrenceAfter evaluates the upsert's pattern, or returns undefined if only the application can
+ */
+export async function applyDeferredUpsert(
+  queue: MeshQueue,
+  id: string,
+  occurrenceAfter: (upsert: Upsert, afterMs: number) => number | undefined,
+): Promise<void> {
   const variable = deferredVariable(queue, id);
   const deadlineMs = monotonicMs() + queue.session.timeoutMs;
   for (;;) {
@@ -158,8 +165,19 @@ export async function applyDeferredUpsert(queue: MeshQueue, id: string): Promise
     const current = await readCurrent(queue, id);
     const upsert = await queue.read<Upsert>(variable);
     if (upsert === undefined) return;
+    const { lastAtMs, unstartedAtMs } = await progressOf(queue, current);
+    const { definition, jobOptions } = upsert.value;
+    let { patternAtMs } = upsert.value;
+    // Redis has covered that time since.
+    if (definition.repeat.pattern && patternAtMs <= lastAtMs)
+      patternAtMs = occurrenceAfter(upsert.value, lastAtMs) ?? unstartedAtMs ?? Date.now();
+    const renewed = {
+      definition,
+      patternAtMs,
+      jobOptions: { ...jobOptions, timestamp: Date.now() },
+    };
     try {
-      if ((await tryUpsert(queue, upsert.value, current, deadlineMs)) !== undefined) return;
+      if ((await tryUpsert(queue, renewed, current, deadlineMs)) !== undefined) return;
     } catch (error) {
       if (!isCollision(error)) throw error;
       // BullMQ would have rejected the upsert.
@@ -168,6 +186,23 @@ export async function applyDeferredUpsert(queue: MeshQueue, id: string): Promise
       });
     }
   }
+}
+
+/** The time through which a scheduler's occurrences may have started, and the time of its job if that has not. */
+async function progressOf(
+  queue: MeshQueue,
+  { stored, standby }: Current,
+): Promise<{ lastAtMs: number; unstartedAtMs?: number }> {
+  // The old release has removed the scheduler, at an unknown time.
+  if (stored === undefined || standby !== undefined) return { lastAtMs: Date.now() };
+  const { id, nextAtMs, lastAtMs = 0 } = stored.value;
+  return isUnstarted(await queue.findJob(iterationId(id, nextAtMs)))
+    ? { lastAtMs, unstartedAtMs: nextAtMs }
+    : { lastAtMs: Math.max(lastAtMs, Math.min(nextAtMs, Date.now())) };
+}
+
+function isUnstarted(job: Job | undefined): boolean {
+  return job?.state === TaskState.DELAYED || job?.state === TaskState.PENDING;
 }
 
 async function readCurrent(queue: MeshQueue, id: string): Promise<Current> {
@@ -233,9 +268,8 @@ async function tryUpsert(
   // A copy has no job to continue from.
   const old = standby === undefined ? stored?.value : undefined;
   const previous = old && (await queue.findJob(iterationId(id, old.nextAtMs)));
-  const isUnstarted =
-    previous?.state === TaskState.DELAYED || previous?.state === TaskState.PENDING;
-  const unstartedAtMs = isUnstarted ? old?.nextAtMs : undefined;
+  const isReplaced = previous !== undefined && isUnstarted(previous);
+  const unstartedAtMs = isReplaced ? old?.nextAtMs : undefined;
   let nextAtMs = patternAtMs;
   if (every) {
     const isSameInterval = old?.repeat.every === every;
@@ -257,7 +291,7 @@ async function tryUpsert(
     if (isSamePattern && isDue && isOccurrence) nextAtMs = old.nextAtMs;
   }
   // BullMQ keeps the stored offset when it replaces a job.
-  const keptOffset = isUnstarted ? old?.repeat.offset : undefined;
+  const keptOffset = isReplaced ? old?.repeat.offset : undefined;
   const offset = every ? repeat.offset || (keptOffset ?? nextAtMs % every) : 0;
   for (
     let slots = 0;
@@ -278,9 +312,9 @@ async function tryUpsert(
     iteration: old?.iteration ?? 1,
     nextAtMs,
     // If the previous job has started, this write takes the place of its worker's.
-    lastAtMs: isUnstarted ? old?.lastAtMs : old?.nextAtMs,
+    lastAtMs: isReplaced ? old?.lastAtMs : old?.nextAtMs,
   };
-  const replaced = isUnstarted
+  const replaced = isReplaced
     ? inState(queue.taskRef(previous.task.id), TaskState.DELAYED, TaskState.PENDING)
     : undefined;
   const conditions = [hasRevision(standbyVariable(queue, id), standby?.revision)];
@@ -289,7 +323,9 @@ async function tryUpsert(
     conditions.push(not(exists(queue.jobRef(iterationId(id, nextAtMs)))));
   const changes = [write(standbyVariable(queue, id)), write(deferredVariable(queue, id))];
   if (replaced !== undefined) changes.push(deleteTask(replaced));
-  const options = every ? jobOptions : { ...jobOptions, prevMillis: nextAtMs };
+  // BullMQ 6 sets it only for a pattern, and BullMQ 5 for every repeatable job.
+  const options =
+    every && !jobOptions.prevMillis ? jobOptions : { ...jobOptions, prevMillis: nextAtMs };
   const isStored = await storeWithJob(queue, scheduler, stored, options, conditions, changes);
   return isStored ? [iterationId(id, nextAtMs), Math.max(0, nextAtMs - nowMs)] : undefined;
 }

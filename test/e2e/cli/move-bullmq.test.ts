@@ -624,6 +624,48 @@ test(
   },
 );
 
+test("a change to a standby copy repeats nothing that Redis has run since", SLOW, async () => {
+  const [cron, moved] = [oldQueue("cron"), newQueue("cron")];
+  const template = { opts: { removeOnComplete: true } };
+  const everySecond = { pattern: "* * * * * *" };
+  const ranMs: Record<string, number[]> = { pattern: [], limited: [], every: [] };
+  const record = ({ name, id = "" }: Pick<Job, "name" | "id">) =>
+    Promise.resolve(ranMs[name]?.push(Number(id.split(":").at(-1))));
+  const hasRunMore = (count: number) => {
+    const targets = Object.values(ranMs).map(({ length }) => length + count);
+    const isReached = () => Object.values(ranMs).every((all, n) => all.length >= (targets[n] ?? 0));
+    return waitFor("each scheduler has fired again", isReached, WAIT_MS);
+  };
+  await cron.upsertJobScheduler("pattern", everySecond, template);
+  await cron.upsertJobScheduler("every", { every: 500 }, template);
+  await cron.upsertJobScheduler("limited", DAILY, template);
+  const first = await startFollowing();
+  await moved.upsertJobScheduler("pattern", { pattern: "*/2 * * * * *" }, template);
+  await moved.upsertJobScheduler("every", { every: 700 }, template);
+  await moved.upsertJobScheduler("limited", { ...everySecond, limit: 1_000 }, template);
+  await moved.upsertJobScheduler("added", DAILY);
+  await cron.upsertJobScheduler("limited", { ...everySecond, limit: 3 }, template);
+  const old = oldWorker("cron", record);
+  await hasRunMore(3);
+
+  // Neither Ctrl-C nor another import takes the schedulers from the only workers.
+  first.child.kill("SIGINT");
+  expect(reportOf(await first.exit, 1)).toMatchObject({
+    schedulers: 0,
+    stayed: [{ examples: [`${prefix}:cron`] }],
+  });
+  const { child, exit } = await startFollowing();
+  expect(await cron.isPaused()).toBe(false);
+
+  await old.close();
+  newWorker("cron", record);
+  await hasRunMore(2);
+  child.kill("SIGINT");
+  expect(reportOf(await exit)).toMatchObject({ stayed: [] });
+  for (const all of Object.values(ranMs))
+    expect(all).toEqual([...new Set(all)].sort((a, b) => a - b));
+});
+
 test("after a deploy that was abandoned, an export leaves Redis its schedulers", SLOW, async () => {
   const [cron, moved] = [oldQueue("cron"), newQueue("cron")];
   const earlyKey = `tick:::UTC:${DAILY.pattern}`;
