@@ -173,7 +173,11 @@ async function upsert(world: World, random: Prng): Promise<void> {
     data: payload(random),
     template: {},
   };
-  const [jobId] = await upsertScheduler(openQueue(world, random, "jobs"), definition, 0, {});
+  const [jobId] = await upsertScheduler(openQueue(world, random, "jobs"), {
+    definition,
+    patternAtMs: 0,
+    jobOptions: {},
+  });
   checkAdded(world, jobId);
 }
 
