@@ -69,7 +69,7 @@ class Leader(task_grpc.TaskServiceServicer, cluster_grpc.ClusterServiceServicer)
         self._end_if_finished(call.stream)
 
     def stop_holding(self) -> None:
-        """Later calls get a response. Those that are held stay so."""
+        """Responds to later calls, but not to those that are already held."""
         with self._lock:
             self.is_holding = False
 

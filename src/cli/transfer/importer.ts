@@ -28,7 +28,7 @@ const SCAN_PAUSE = { minMs: 1_000, factor: 10 };
 const ACTIVE =
   "active, or in a flow with an active job; stop the workers, and wait until their locks expire";
 const OLD_WORKERS =
-  "the queue's schedulers, because it has workers only on Redis; deploy the new release, or stop them";
+  "the queue has schedulers, and workers only on Redis; deploy the new release, or stop the old workers";
 const LARGE_FLOW = `running flows have over ${MAX_RUNNING_FLOW_JOBS.toLocaleString("en")} jobs; stop the workers`;
 
 interface ImportedQueue extends QueuePair {

@@ -168,7 +168,7 @@ export async function applyDeferredUpsert(
     const { lastAtMs, unstartedAtMs } = await progressOf(queue, current);
     const { definition, jobOptions } = upsert.value;
     let { patternAtMs } = upsert.value;
-    // Redis has covered that time since.
+    // Redis has run an occurrence at or after that time.
     if (definition.repeat.pattern && patternAtMs <= lastAtMs)
       patternAtMs = occurrenceAfter(upsert.value, lastAtMs) ?? unstartedAtMs ?? Date.now();
     const renewed = {
