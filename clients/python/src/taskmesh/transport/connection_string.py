@@ -19,6 +19,8 @@ OPTIONS = ("nodes", "token", "insecure", "timeout", *TLS_OPTIONS)
 RULE = "must be taskmesh://[:token@]host[:port][?option=value]"
 #: What surrounds a pasted value.
 PADDING = " \t\r\n\"'"
+#: In `nodes`, a line break between two whole addresses separates them.
+BETWEEN_NODES = re.compile(r"(:\d+)\s*\n\s*(?=(?:[\w.-]+|\[[^\]]+\]):\d)")
 #: With its indentation. A shell continues a line with a backslash.
 LINE_BREAK = re.compile(r"\s*\\?\r?\n\s*")
 #: What a tool that escapes a file's content makes of a line break.
@@ -37,7 +39,8 @@ def parse(text: str, field: str, extra: Collection[str] = ()) -> dict[str, Any]:
 
     :param extra: the caller's own options that the URL may set
     """
-    text = LINE_BREAK.sub("", text).strip(PADDING)
+    start, mark, query = text.partition("?")
+    text = LINE_BREAK.sub("", start + mark + BETWEEN_NODES.sub(r"\1,", query)).strip(PADDING)
     if not PATH_OPTION.search(text):
         text = ESCAPED_LINE_BREAK.sub("", text)
     try:
