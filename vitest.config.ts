@@ -38,8 +38,13 @@ const ISOLATED = [
   ...filesWithFakeClock(),
 ];
 
-/** Three whole machines need both cores, and would starve the mesh of another file. */
-const ALONE = ["test/e2e/deploy/servers/*.test.ts"];
+/** These run last, one at a time. */
+const ALONE = [
+  // It limits its mesh to a share of the CPU time, which other files would reduce further.
+  "test/e2e/process/overload.test.ts",
+  // Three whole machines need both cores, and would starve the mesh of another file.
+  "test/e2e/deploy/servers/*.test.ts",
+];
 
 export default defineConfig({
   test: {
@@ -67,7 +72,10 @@ export default defineConfig({
         },
       },
       { extends: true, test: { name: "apart", include: ISOLATED } },
-      { extends: true, test: { name: "alone", include: ALONE, sequence: { groupOrder: 1 } } },
+      ...ALONE.map((files, index) => ({
+        extends: true as const,
+        test: { name: `alone ${index + 1}`, include: [files], sequence: { groupOrder: index + 1 } },
+      })),
     ],
   },
 });

@@ -11,8 +11,8 @@ interface BatchResponse {
 const BATCH_SIZE = 1_000;
 
 /**
- * Lets processes run for a quarter of each period, as a container's CPU limit does. Competing busy loops would
- * also starve the other tests. Returns a function that lifts the limit.
+ * Lets processes run for a quarter of each period, as a container's CPU limit does. Returns a function that
+ * lifts the limit.
  */
 function throttle(pids: number[]) {
   const stopped = new AbortController();
