@@ -1,4 +1,5 @@
 // Completion values, either fixed or fetched from the gateway.
+import { setTimeout as sleep } from "node:timers/promises";
 import type { WorkerJson, WorkersJson } from "../../contract/resources/cluster.js";
 import type { QueueJson } from "../../contract/resources/queue.js";
 import type { QueuePage, SchedulePage, TaskPage } from "../../contract/resources/responses.js";
@@ -122,11 +123,19 @@ export async function valuesOf(
   const kind = kinds.find((name) => Object.hasOwn(SOURCES, name));
   const source = kind === undefined ? undefined : SOURCES[kind];
   if (source === undefined) return [];
-  const timeout = new Promise<readonly Candidate[]>((resolve) => {
-    setTimeout(() => resolve([]), TIMEOUT_MS).unref();
-  });
+  const timeout = waitWhileIdle(TIMEOUT_MS).then(() => []);
   const options = { ...typedOptions, connectionString: connectionStringFor(typedOptions) };
   return Promise.race([source(() => gatewayOf(options)).catch(ignoreExpectedError), timeout]);
+}
+
+/**
+ * Counts only the time in which this process waits. On a busy machine, loading the HTTP client would otherwise use up
+ * the timeout before the request is sent.
+ */
+async function waitWhileIdle(durationMs: number): Promise<void> {
+  const idleMs = (): number => performance.eventLoopUtilization().idle;
+  const endMs = idleMs() + durationMs;
+  while (idleMs() < endMs) await sleep(Math.max(1, endMs - idleMs()), undefined, { ref: false });
 }
 
 /** Completion stays silent about an unavailable gateway or an unreadable config. */

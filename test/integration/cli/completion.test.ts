@@ -1,10 +1,13 @@
 // Tests completion candidates against the real commands, and tab completion in each shell.
 import { spawnSync } from "node:child_process";
+import { once } from "node:events";
 import { chmodSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import type { Command } from "commander";
-import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { candidatesFor } from "../../../src/cli/completion/candidates.js";
 import { program } from "../../../src/cli/main.js";
 import { hasPseudoTerminals, PseudoTerminal } from "../../support/pseudo-terminal.js";
@@ -92,6 +95,23 @@ describe("completion candidates", () => {
     expect(await valuesFor("tasks", ...urlArgs, "--unique-key", "")).toEqual(["u"]);
   });
 
+  test("include gateway values although this process stalls for longer than the timeout", async () => {
+    const values = valuesFor("queue", "pause", "--url", gateway.url, "");
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1_000);
+
+    expect(await values).toEqual(QUEUES);
+  });
+
+  test("omit gateway values if the gateway does not respond", async () => {
+    const silent = createServer().listen(0, "127.0.0.1");
+    onTestFinished(() => silent.close().closeAllConnections());
+    await once(silent, "listening");
+    const url = `http://127.0.0.1:${(silent.address() as AddressInfo).port}`;
+
+    // If the request itself had timed out, the fixed values would remain.
+    expect(await valuesFor("chaos", "cut", "--url", url, "")).toEqual([]);
+  });
+
   test("omit gateway values if the gateway is unreachable", async () => {
     const urlArgs = ["--url", "http://127.0.0.1:1"];
 
@@ -116,7 +136,7 @@ describe.each(SHELLS)("$shell", ({ shell, start }) => {
     writeFileSync(program, `#!/bin/sh\nexec '${process.execPath}' '${cliEntry}' "$@"\n`);
     chmodSync(program, 0o755);
     writeFileSync(path.join(folder, "my mesh.json"), "{}");
-  }, 120_000);
+  });
   afterEach(() => terminal?.close());
   afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
@@ -154,6 +174,5 @@ describe.each(SHELLS)("$shell", ({ shell, start }) => {
 
       expect(spawnSync("ls", [folder], { encoding: "utf8" }).stdout).not.toMatch(/^ran$/m);
     },
-    60_000,
   );
 });
