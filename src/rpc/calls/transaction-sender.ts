@@ -116,6 +116,7 @@ export class TransactionSender {
           this.#call({
             transactions,
             session: this.#session,
+            secretSession: true,
             sequence,
             settledThrough: this.#settledThrough,
           }),

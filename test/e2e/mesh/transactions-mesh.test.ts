@@ -15,6 +15,7 @@ import {
 } from "../../../src/gen/mesh/v1/task_service.js";
 import type { Change, Transaction } from "../../../src/gen/mesh/v1/transaction.js";
 import { PENDING_LIMITS } from "../../../src/queue/pending/pending-set.js";
+import { TransactionSender } from "../../../src/rpc/calls/transaction-sender.js";
 import { seededRandom } from "../../../src/rpc/links/link-table.js";
 import { ClientPool, type PeerClients } from "../../../src/rpc/transport/client-pool.js";
 import { withToken } from "../../../src/security/access/token-credentials.js";
@@ -347,6 +348,37 @@ test("a caller with other queues cannot read or disturb a session by reusing its
   expect(first?.reports).toMatchObject([{ value: SECRET }]);
   expect(foreign).toMatchObject({ applied: true, number: 1, reports: [] });
   expect(await send(own, { session })).toEqual([first]);
+});
+
+test("the SDK's resend applies once although its token has other queues by then", async () => {
+  const narrowed = nodeAs(operatorToken);
+  const sender = new TransactionSender(async (request) => {
+    await waitFor("the first try succeeds", () => callMesh(mesh, "transact", request));
+    return waitFor("the resend succeeds", () => callMesh(mesh, "transact", request, narrowed));
+  });
+  const increment = (queue: string) =>
+    sender.send(transaction(queue, [change.increment("resent")]), Infinity);
+
+  expect(await Promise.all([increment("mail"), increment("pay")])).toMatchObject([
+    { applied: true, number: 1 },
+    { applied: true, number: 1 },
+  ]);
+});
+
+test("secretSession needs a long name, and gives no access to an ordinary session", async () => {
+  const [session, node] = [randomUUID(), nodeAs(operatorToken)];
+  const transactions = [transaction("pay", [change.reportVariable("card", 1)])];
+  await send(transactions, { session });
+  const request = { transactions, session, secretSession: true, sequence: 1, settledThrough: 0 };
+
+  const { results } = await waitFor("the call succeeds", () =>
+    callMesh(mesh, "transact", request, node),
+  );
+
+  expect(results).toMatchObject([{ rejected: { code: "forbidden" }, reports: [] }]);
+  await expect(callMesh(mesh, "transact", { ...request, session: "s1" })).rejects.toThrow(
+    "at least 32 characters",
+  );
 });
 
 test("a stream of transactions applies its caller's role and scope", async () => {

@@ -66,7 +66,7 @@ export class VerdictChecker {
   }
 
   checkResponse(request: TransactRequest, results: Results): void {
-    const session = this.#sessions.get(`${request.session}\t`);
+    const session = this.#sessions.get(`${request.session}\t${request.secretSession ? "*" : ""}`);
     if (request.sequence <= (session?.settledThrough ?? 0)) return;
     const first = session?.calls[request.sequence - 1];
     check(first !== undefined, "response", `${nameOf(request)} returned, but is not committed`);

@@ -86,7 +86,7 @@ export class VirtualTime {
       replace(performance, { now: () => this.elapsedMs }),
       replace(Math, { random: () => this.random.float() }),
       replace(crypto, {
-        randomUUID: () => `${this.random.uint32()}-${this.random.uint32()}`,
+        randomUUID: () => `${this.random.uint32()}-${this.random.uint32()}`.padEnd(36, "-"),
         randomInt: (bound: number) => this.random.below(bound),
       }),
       replace(globalThis.crypto, {

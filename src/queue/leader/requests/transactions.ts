@@ -40,6 +40,7 @@ const RETRY = { retryAfterMs: 100 };
 const TURN_TIMEOUT_MS = 1_000;
 /** A session that is forgotten only has to send its calls again. */
 const MAX_SESSIONS = 10_000;
+const MIN_SECRET_LENGTH = 32;
 const REJECTED: LoggedTransaction = { queue: "", conditions: [], ending: undefined, changes: [] };
 
 export interface TransactionsParts {
@@ -127,11 +128,16 @@ export class Transactions {
     return { results, nowMs: Math.floor(now()) };
   }
 
-  #checkCall({ session, sequence, settledThrough }: TransactRequest): void {
+  #checkCall({ session, secretSession, sequence, settledThrough }: TransactRequest): void {
     const { version, progress, admission } = this.#parts;
     requireVersion5(version(), "transact");
     if (session !== "") {
       requireThat(isOperationId(session), "session", OPERATION_ID_RULE);
+      requireThat(
+        secretSession !== true || session.length >= MIN_SECRET_LENGTH,
+        "session",
+        `must have at least ${MIN_SECRET_LENGTH} characters if secretSession is set: use a random UUID`,
+      );
       const isInWindow =
         sequence > settledThrough && sequence <= settledThrough + LIMITS.callsInFlight;
       requireThat(
@@ -208,13 +214,17 @@ export class Transactions {
 }
 
 /**
- * Qualifies a session's name with its caller's queues. Otherwise, a caller who reused the name would get another
- * caller's results, or make its calls count as repeats. A name cannot contain the separator.
+ * Qualifies a session's name with its caller's queues, unless the name is a secret. Otherwise, a caller who reused the
+ * name would get another caller's results, or make its calls count as repeats. A name cannot contain the separator.
  */
-function storedSessionOf({ session, within }: TransactRequest, version: number): string {
+function storedSessionOf(
+  { session, secretSession, within }: TransactRequest,
+  version: number,
+): string {
+  if (session === "" || version < VERSION_7) return session;
+  if (secretSession === true) return `${session}\t*`;
   const scope = within && createHash("sha256").update(within.queues.toSorted().join());
-  const qualified = `${session}\t${scope?.digest("base64url") ?? ""}`;
-  return session === "" || version < VERSION_7 ? session : qualified;
+  return `${session}\t${scope?.digest("base64url") ?? ""}`;
 }
 
 /** Resolves once the previous call of the session is queued. @throws QueueError "overloaded" */

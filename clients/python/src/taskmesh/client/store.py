@@ -229,6 +229,7 @@ class Session:
         request = TransactRequest(
             transactions=batch.items,
             session=self._id,
+            secret_session=True,
             sequence=self._sequence,
             settled_through=self._sequence - 1,
         )
