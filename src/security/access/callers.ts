@@ -34,7 +34,11 @@ export function authenticate(
         ? tokens.principalOfToken(token)
         : tokens.authenticateToken(address, token);
     }
-    return { kind: "stranger", reason: 'authorization must be "Bearer" and a token' };
+    return {
+      kind: "stranger",
+      reason:
+        'authorization must be "Bearer" and a token without spaces: pass the token exactly as it was printed',
+    };
   }
   // A client certificate only permits the connection. The client's token determines its rights.
   const isMeshProcess =
