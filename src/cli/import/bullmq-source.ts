@@ -299,10 +299,19 @@ export class BullQueue {
 }
 
 /** Counts a queue's workers in the output of CLIENT LIST. */
-export function countWorkers(clients: string, prefix: string, queue: string): number {
+export function countWorkers(
+  clientLists: readonly string[],
+  prefix: string,
+  queue: string,
+): number {
   const clientName = `${prefix}:${Buffer.from(queue).toString("base64")}`;
-  const names = Array.from(clients.matchAll(/ name=(\S+)/g), ([, name = ""]) => name);
-  return names.filter((name) => name === clientName || name.startsWith(`${clientName}:w:`)).length;
+  const counts = clientLists.map((clients) => {
+    const names = Array.from(clients.matchAll(/ name=(\S+)/g), ([, name = ""]) => name);
+    return names.filter((name) => name === clientName || name.startsWith(`${clientName}:w:`))
+      .length;
+  });
+  // On a Redis Cluster, a worker can be connected to several shards.
+  return Math.max(0, ...counts);
 }
 
 async function readAllPages(

@@ -132,9 +132,7 @@ async function requireIdleQueue(
     );
   }
   if (dryRun === true || (await source.isPaused())) return;
-  const workers = Math.max(
-    ...(await redis.clientLists()).map((list) => countWorkers(list, prefix, queue)),
-  );
+  const workers = countWorkers(await redis.clientLists(), prefix, queue);
   if (workers === 0) return;
   throw new ExitError(
     `queue ${queue} has ${pluralize(workers, "connected BullMQ worker")}; stop all workers or call queue.pause() so that no job runs twice`,

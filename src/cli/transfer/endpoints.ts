@@ -84,8 +84,7 @@ export class Endpoints {
   /** Like `meshWorkers`, for the workers that are connected to Redis. */
   async redisWorkers(): Promise<(queue: MeshQueue) => number> {
     const lists = await this.catalog.clientLists();
-    return ({ prefix, name }) =>
-      Math.max(0, ...lists.map((list) => countWorkers(list, prefix, name)));
+    return ({ prefix, name }) => countWorkers(lists, prefix, name);
   }
 
   async open(key: string): Promise<QueuePair> {
