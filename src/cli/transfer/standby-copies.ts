@@ -4,13 +4,8 @@ import type { Condition } from "../../gen/mesh/v1/transaction.js";
 import { nextOccurrence } from "../../queue/schedules/cron.js";
 import { isSet, not, report, stopWhen, write, writeJson } from "../../sdk/bullmq/changes.js";
 import { type MeshQueue, prefixQuery } from "../../sdk/bullmq/mesh-queue.js";
-import {
-  applyDeferredUpsert,
-  countSchedulers,
-  type Scheduler,
-  schedulerVariable,
-  type Upsert,
-} from "../../sdk/bullmq/schedulers.js";
+import { applyDeferredUpsert, type Upsert } from "../../sdk/bullmq/scheduler-upserts.js";
+import { countSchedulers, type Scheduler, schedulerVariable } from "../../sdk/bullmq/schedulers.js";
 import {
   DEFERRED_PREFIX,
   deferredVariable,

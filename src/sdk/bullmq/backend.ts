@@ -53,6 +53,7 @@ import { numberOf } from "./options.js";
 import { readMetrics } from "./metrics.js";
 import type { OnJobAdded } from "./producer.js";
 import { isShared, readMeta, setPaused, writeMeta } from "./queue-settings.js";
+import { upsertScheduler } from "./scheduler-upserts.js";
 import * as schedulers from "./schedulers.js";
 import { type FailureFields, type KeepOption, Transitions } from "./transitions.js";
 
@@ -456,7 +457,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     jobOptions: JobsOptions,
   ): Promise<[string, number]> {
     return this.#plan(`repeat:${id}`, "upsert", (queue) =>
-      schedulers.upsertScheduler(queue, {
+      upsertScheduler(queue, {
         definition: { id, data, template, repeat },
         patternAtMs: nextMillis,
         jobOptions,

@@ -14,11 +14,8 @@ import {
 import * as updates from "../../../../src/sdk/bullmq/job-updates.js";
 import { type Adopter, MeshQueue } from "../../../../src/sdk/bullmq/mesh-queue.js";
 import { addJobs, type NewJob } from "../../../../src/sdk/bullmq/producer.js";
-import {
-  advanceScheduler,
-  removeScheduler,
-  upsertScheduler,
-} from "../../../../src/sdk/bullmq/schedulers.js";
+import { upsertScheduler } from "../../../../src/sdk/bullmq/scheduler-upserts.js";
+import { advanceScheduler, removeScheduler } from "../../../../src/sdk/bullmq/schedulers.js";
 import type { Session } from "../../../../src/sdk/bullmq/session.js";
 import { Transitions } from "../../../../src/sdk/bullmq/transitions.js";
 import type { Prng } from "../../raft/prng.js";
