@@ -16,7 +16,6 @@ import store
 from conftest import CA, CERTIFICATE, FOLDER, KEY, NODE, STRING, TOKEN, WAIT_SECONDS, eventually
 
 from taskmesh import App, RefusedError, Tls, UnavailableError, Worker
-from taskmesh.transport import access_token
 from taskmesh.transport.connection_string import parse
 
 
@@ -110,7 +109,6 @@ def test_the_variable_wins_over_the_others_but_not_over_named_nodes(monkeypatch)
 def test_the_variables_of_node_js(without_string, monkeypatch, tmp_path):
     shutil.copy(FOLDER / "ca.crt", tmp_path)
     (tmp_path / "token").write_text("wrong\n")
-    monkeypatch.setattr(access_token, "RELOAD_SECONDS", 0)
     monkeypatch.setenv("TASKMESH_NODES", NODE)
     monkeypatch.setenv("TASKMESH_TOKEN_FILE", str(tmp_path / "token"))
     monkeypatch.setenv("TASKMESH_TLS_FOLDER", str(tmp_path))

@@ -135,7 +135,12 @@ async function loadToken(source: TokenOption): Promise<TokenSource> {
   const { WatchedFile } = await import("../../security/access/secret-files.js");
   try {
     const watched = new WatchedFile({ file: source.file, read: readToken });
-    return { current: () => watched.current, close: () => watched.close() };
+    // The previous token can be revoked before the next periodic check.
+    const current = (): string => {
+      watched.poll();
+      return watched.current;
+    };
+    return { current, close: () => watched.close() };
   } catch (error) {
     throw invalidField("token", error instanceof Error ? error.message : String(error), error);
   }

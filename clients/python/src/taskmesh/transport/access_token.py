@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import time
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -13,7 +12,6 @@ from ..errors import RefusedError, invalid
 
 #: What a header can carry.
 PRINTABLE = re.compile(r"[ -~]+")
-RELOAD_SECONDS = 1.0
 
 
 @dataclass(frozen=True)
@@ -36,15 +34,14 @@ class Token:
 
 
 class Authorization:
-    """Reloads a token file, so that a replaced token needs no restart."""
+    """Reads a token file for each call, because a replaced token can be revoked immediately."""
 
     def __init__(self, token: Token) -> None:
         self._token = token
-        self._value, self._read_at = token.read(), time.monotonic()
+        self._value = token.read()
 
     def headers(self) -> dict[str, str]:
-        if self._token.is_file and time.monotonic() - self._read_at >= RELOAD_SECONDS:
-            self._read_at = time.monotonic()
+        if self._token.is_file:
             # The file can be missing or empty while it is being replaced.
             with suppress(RefusedError, OSError):
                 self._value = self._token.read()
