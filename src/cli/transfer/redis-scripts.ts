@@ -38,6 +38,7 @@ local LISTS, JOB_SETS = ${luaList(LISTS)}, ${luaList(JOB_LISTS.slice(2))}
 local function is_list(name) return name == "wait" or name == "paused" end
 local function live(queue, name) return queue .. ":" .. name end
 local function frozen(queue, name) return queue .. ":${TRANSIT}" .. name end
+local function hidden(queue, id) return frozen(queue, "job:" .. id) end
 local function ends_with(text, suffix) return string.sub(text, -#suffix) == suffix end
 
 -- Returns the queue and the ID of a job, unless its queue is not among those given.
@@ -186,6 +187,16 @@ for _, key in ipairs(kept) do
   end
 end
 
+-- BullMQ rejects an upsert if the scheduler's next job exists and is in none of its lists.
+for _, queue in ipairs(queues) do
+  local members = call("ZRANGE", frozen(queue, "repeat"), 0, -1, "WITHSCORES")
+  for i = 1, #members, 2 do
+    local id = "repeat:" .. members[i] .. ":" .. members[i + 1]
+    local key = live(queue, id)
+    if not is_kept[key] and call("EXISTS", key) == 1 then call("RENAME", key, hidden(queue, id)) end
+  end
+end
+
 -- The jobs of a running flow are usually near the tail, where workers fetch.
 for queue, count in pairs(waiting) do
   for _, name in ipairs({ "paused", "wait" }) do
@@ -277,10 +288,12 @@ local function take_job(queue, id, list, score)
     items[#items + 1] = { queueKey = queue, turnOf = id }
     return
   end
-  if is_live(queue, id) then return end
-  local hash = collection("HGETALL", key)
+  local is_hidden = string.match(id, "^repeat:") and call("EXISTS", hidden(queue, id)) == 1
+  if not is_hidden and is_live(queue, id) then return end
+  local hash_key = is_hidden and hidden(queue, id) or key
+  local hash = collection("HGETALL", hash_key)
   if not hash then return end
-  call("DEL", key)
+  call("DEL", hash_key)
   if not list then
     list = "wait"
     for _, name in ipairs(JOB_SETS) do
