@@ -1,6 +1,7 @@
 // Moves every BullMQ job from the mesh to Redis. Both sides are paused until it has finished, so an export that is
 // interrupted leaves no job runnable twice. It copies all queues before it deletes anything, because deleting a job
 // changes the rest of its flow.
+import pRetry from "p-retry";
 import { SCHEDULER_PREFIX } from "../../contract/jobs.js";
 import { TaskState } from "../../gen/mesh/v1/task.js";
 import { deleteTask } from "../../sdk/bullmq/changes.js";
@@ -26,6 +27,8 @@ const { WAITING_FOR_CHILDREN, DELAYED, PENDING, DEAD, COMPLETED, PARKED } = Task
 const STATES = [WAITING_FOR_CHILDREN, DELAYED, PENDING, DEAD, COMPLETED];
 /** Limits the memory for logs and results, which are read with the jobs. */
 const WRITE_JOBS = 250;
+/** A busy mesh can list a worker for some seconds after it has closed. */
+const STOP_WAIT = { retries: Infinity, minTimeout: 500, factor: 1, maxRetryTime: 15_000 };
 const ID_TAKEN =
   "Redis has another job with this ID; remove one of them. Until then, the queues are paused";
 const UNNAMED_CLAIM =
@@ -72,7 +75,10 @@ export class Exporter {
   }
 
   async #move(pairs: readonly QueuePair[]): Promise<void> {
-    await this.#requireStopped(pairs);
+    await pRetry(() => this.#requireStopped(pairs), {
+      ...STOP_WAIT,
+      shouldRetry: ({ error }) => error instanceof ExitError,
+    });
     const hadEarly = await Promise.all(pairs.map(({ redis }) => redis.hadEarlyRepeatables()));
     const unrecordedVersion = hadEarly.includes(true) ? "5.0" : "5";
     const queues: ExportedQueue[] = [];

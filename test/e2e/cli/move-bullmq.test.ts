@@ -8,6 +8,7 @@ import { FlowProducer, type Job, type Processor, Queue, Worker, type WorkerOptio
 import * as bullmq5 from "bullmq5";
 import { Cluster, Redis } from "ioredis";
 import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test } from "vitest";
+import { RedisQueue } from "../../../src/cli/transfer/redis-queue.js";
 import type { TransferReport } from "../../../src/cli/transfer/report.js";
 import { taskmeshBackend } from "../../../src/sdk/bullmq/index.js";
 import { newKey, updateKeyFile } from "../../../src/security/encryption/key-file.js";
@@ -623,6 +624,50 @@ test(
     });
   },
 );
+
+test(
+  "an old process can upsert a scheduler whose job is frozen, and the job moves once",
+  SLOW,
+  async () => {
+    const [cron, moved] = [oldQueue("cron"), newQueue("cron")];
+    const startOld = () =>
+      Promise.all([
+        cron.upsertJobScheduler("pattern", DAILY),
+        cron.upsertJobScheduler("every", { every: HOUR_MS }),
+        cron.add("repeatable", {}, { repeat: DAILY }),
+      ]);
+    await startOld();
+    const idsIn = async (queue: typeof cron | typeof moved) =>
+      (await queue.getJobs()).map(({ id = "" }) => id).sort();
+    const ids = await idsIn(cron);
+    const source = new RedisQueue(redis, `${prefix}:cron`, "");
+    await source.hold();
+    await source.freeze([source.key], []);
+
+    await startOld();
+
+    expect(await runImport()).toMatchObject({ jobs: 3, firedInRedis: [] });
+    expect([await idsIn(moved), await moved.getJobSchedulersCount()]).toEqual([ids, 3]);
+    expect(await redis.keys("*repeat*")).toEqual([]);
+  },
+);
+
+test("an export waits for a worker that is leaving", SLOW, async () => {
+  const moved = newQueue("mail");
+  await moved.add("later", {}, { delay: HOUR_MS });
+  const worker = newWorker("mail", () => Promise.resolve());
+  await waitFor("the worker has connected", async () => (await moved.getWorkersCount()) === 1);
+
+  await redis.config("RESETSTAT");
+  const exported = cli(exportArgs("--json"));
+  await waitFor("the export has checked the workers twice", async () => {
+    const [, calls] = /client\|list:calls=(\d+)/.exec(await redis.info("commandstats")) ?? [];
+    return Number(calls) >= 2;
+  });
+  await worker.close();
+
+  expect(reportOf(await exported)).toMatchObject({ jobs: 1 });
+});
 
 test("a change to a standby copy repeats nothing that Redis has run since", SLOW, async () => {
   const [cron, moved] = [oldQueue("cron"), newQueue("cron")];

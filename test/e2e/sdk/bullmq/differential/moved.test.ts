@@ -8,7 +8,6 @@ import { RedisCatalog } from "../../../../../src/cli/transfer/redis-catalog.js";
 import { requireComplete } from "../../../../../src/cli/transfer/report.js";
 import { seededRandom } from "../../../../../src/rpc/links/link-table.js";
 import { Session } from "../../../../../src/sdk/bullmq/session.js";
-import { waitFor } from "../../../../support/wait-for.js";
 import { Backend } from "./backends.js";
 import { generateProgram, type Program } from "./generator.js";
 import { Interpreter } from "./interpreter.js";
@@ -39,15 +38,7 @@ async function moveTo(backend: Backend): Promise<void> {
   const endpoints = new Endpoints(new RedisCatalog(redis.redis.url), session, {});
   try {
     if (backend === mesh) requireComplete(await new Importer(endpoints, false).finish(), "redis");
-    else {
-      // A worker that has closed is listed for a moment longer.
-      const report = await waitFor("the export finds no worker", () =>
-        new Exporter(endpoints, "6").run(false).catch((error: unknown) => {
-          if (!String(error).includes("stop the application")) throw error;
-        }),
-      );
-      requireComplete(report, "mesh");
-    }
+    else requireComplete(await new Exporter(endpoints, "6").run(false), "mesh");
   } finally {
     await Promise.all([endpoints.catalog.close(), release()]);
   }
