@@ -1,7 +1,7 @@
 // The cases of the cost benchmark. The rates leave room for two builds on two cores.
 
 export interface Load {
-  /** What the producer calls, and awaits before its next call. See application.mjs. */
+  /** What the producer calls. With one queue, it awaits each call before the next. */
   readonly call: "add" | "addBulk" | "submit" | "submitMany" | "drain" | "steps" | "outbox";
   /** Tasks per second. */
   readonly rate: number;
@@ -10,6 +10,10 @@ export interface Load {
   /** Default: that of BullMQ or of the SDK. */
   readonly concurrency?: number;
   readonly payloadBytes?: number;
+  /** Runs many-queues.mjs instead of one-queue.mjs. Each of three processes has a worker for every queue. */
+  readonly queues?: number;
+  /** With `queues`: the jobs per second that another process adds in bulk, to a queue of its own. */
+  readonly bulkRate?: number;
 }
 
 export interface Case {
@@ -17,7 +21,17 @@ export interface Case {
   readonly load?: Load;
 }
 
+export const APPLICATION: Load = {
+  call: "add",
+  rate: 30,
+  queues: 40,
+  concurrency: 5,
+  payloadBytes: 1_024,
+};
+
 export const CASES = {
+  application: { label: "40 BullMQ queues", load: APPLICATION },
+  neighbor: { label: "40 BullMQ queues and an addBulk", load: { ...APPLICATION, bulkRate: 500 } },
   bullmq: { label: "awaited BullMQ jobs", load: { call: "add", rate: 25 } },
   bursts: {
     label: "BullMQ jobs in bursts of 100, 100 slots",

@@ -5,12 +5,19 @@ const { syncBuiltinESMExports } = require("node:module");
 const { Duplex } = require("node:stream");
 const { getEnvironmentData, isMainThread, setEnvironmentData } = require("node:worker_threads");
 
+/** The messages that this process sends as a client of these RPCs are also counted separately. */
+const RPCS = {
+  "work and presence messages": /\/(Work|Hold)$/,
+  "queue reads": /\/(GetQueue|StreamQueueReads)$/,
+};
+const NAMES = ["syncs", "messages", ...Object.keys(RPCS)];
 const [SYNCS, MESSAGES] = [0, 1];
 
-if (isMainThread) setEnvironmentData(__filename, new Int32Array(new SharedArrayBuffer(8)));
+if (isMainThread)
+  setEnvironmentData(__filename, new Int32Array(new SharedArrayBuffer(4 * NAMES.length)));
 const counts = /** @type {Int32Array} */ (getEnvironmentData(__filename));
 
-/** @param {any} owner @param {string} method @param {number} slot @param {(receiver: object) => boolean} isCounted */
+/** @param {any} owner @param {string} method @param {number} slot @param {(receiver: any) => boolean} isCounted */
 function countCalls(owner, method, slot, isCounted = () => true) {
   const original = owner[method];
   owner[method] = function (/** @type {unknown[]} */ ...args) {
@@ -21,6 +28,10 @@ function countCalls(owner, method, slot, isCounted = () => true) {
 
 // Node.js exports neither Http2Stream nor FileHandle.
 countCalls(Duplex.prototype, "write", MESSAGES, (stream) => "rstCode" in stream);
+for (const [name, pattern] of Object.entries(RPCS))
+  countCalls(Duplex.prototype, "write", NAMES.indexOf(name), (stream) =>
+    pattern.test(stream.sentHeaders?.[":path"] ?? ""),
+  );
 void fs.promises.open(__filename).then((handle) => {
   for (const method of ["sync", "datasync"])
     countCalls(Object.getPrototypeOf(handle), method, SYNCS);
@@ -35,7 +46,7 @@ if (isMainThread) {
     const file = `${process.env["BENCH_COUNTS"]}${process.pid}`;
     fs.writeFileSync(
       `${file}.draft`,
-      JSON.stringify({ syncs: counts[SYNCS], messages: counts[MESSAGES] }),
+      JSON.stringify(Object.fromEntries(NAMES.map((name, slot) => [name, counts[slot]]))),
     );
     fs.renameSync(`${file}.draft`, file);
   });

@@ -16,18 +16,15 @@ export function countingEnv(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
 }
 
 /** Sums the counts of processes that were started with `countingEnv`. */
-export async function processCounts(
-  pids: readonly number[],
-): Promise<{ syncs: number; messages: number }> {
-  const total = { syncs: 0, messages: 0 };
+export async function processCounts(pids: readonly number[]): Promise<Record<string, number>> {
+  const total: Record<string, number> = {};
   for (const pid of pids) process.kill(pid, "SIGURG");
   for (const pid of pids) {
     const file = `${FILE_PREFIX}${pid}`;
     await waitFor(`process ${pid} has written its counts`, () => existsSync(file));
     const counts = JSON.parse(readFileSync(file, "utf8")) as typeof total;
     rmSync(file);
-    total.syncs += counts.syncs;
-    total.messages += counts.messages;
+    for (const [name, count] of Object.entries(counts)) total[name] = (total[name] ?? 0) + count;
   }
   return total;
 }

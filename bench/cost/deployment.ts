@@ -8,25 +8,21 @@ import type { Part } from "../measuring/cpu-time.js";
 import { Program } from "../measuring/program.js";
 import { type Postgres, startPostgres } from "../systems/postgres.js";
 import { Taskmesh } from "../systems/taskmesh.js";
+import { Application, type Timings } from "./application.js";
 import type { Load } from "./cases.js";
 import { countingEnv, processCounts, redisCounts } from "./counts.js";
 
 export const CLI_ENTRY = "dist/cli/child.js";
 const NODES = { leader: "n1", "first follower": "n2", "second follower": "n3" };
+export const SERVER_PARTS = [...Object.keys(NODES), "gateway", "Redis"];
 const MESH_SETTINGS = { redisSync: "everysec", concurrency: 20, workers: 3 } as const;
-
-export interface Timings {
-  readonly callsMs: readonly number[];
-  /** From the start of the last call until the worker has run every task. */
-  readonly finishMs: number;
-}
 
 export class Deployment {
   readonly #checkout: string;
-  readonly #programs = new Map<"relay" | "worker" | "producer", Program>();
+  readonly #programs: Program[] = [];
+  #application: Application | undefined;
   #startedSystem: Taskmesh | undefined;
   #postgres: Postgres | undefined;
-  #submittedTasks = 0;
 
   /** @param checkout a built clone, whose servers and SDK are used */
   constructor(
@@ -54,16 +50,6 @@ export class Deployment {
     });
     if (this.load === undefined) return;
 
-    const launch = async (role: "relay" | "worker" | "producer", ...args: readonly string[]) => {
-      const program = new Program(role, {
-        folder: new URL(".", import.meta.url),
-        env,
-        detached: false,
-      });
-      this.#programs.set(role, program);
-      await program.run(process.execPath, ...args);
-      return program;
-    };
     // A worker picks one of its addresses at random, which is usually a follower. It learns the others from there.
     const { members } = await mesh.http.cluster();
     const node = members.find(({ id }) => id === NODES["first follower"])?.address ?? "";
@@ -72,30 +58,23 @@ export class Deployment {
     if (databaseUrl !== undefined) {
       const database = ["--database-url", databaseUrl];
       await promisify(execFile)(process.execPath, [entry, "outbox", "init", ...database]);
-      await launch("relay", entry, "outbox", "relay", ...database, "--nodes", node);
+      const relay = new Program("relay", {
+        folder: new URL(".", import.meta.url),
+        env,
+        detached: false,
+      });
+      this.#programs.push(relay);
+      await relay.run(process.execPath, entry, "outbox", "relay", ...database, "--nodes", node);
     }
-    const settings = { ...this.load, checkout: this.#checkout, nodes: [node], databaseUrl };
-    await Promise.all(
-      (["worker", "producer"] as const).map(async (role) => {
-        const program = await launch(role, "application.mjs", role, JSON.stringify(settings));
-        await program.request({ tasks: 0 });
-      }),
-    );
+    this.#application = new Application(this.load, env);
+    this.#programs.push(...this.#application.programs);
+    const connection = { nodes: [node] };
+    await this.#application.start({ checkout: this.#checkout, connection, databaseUrl });
   }
 
-  /** Submits the tasks of one second, and waits until they have run. Undefined if there is no load. */
+  /** Undefined if there is no load. */
   async runSecond(): Promise<Timings | undefined> {
-    const tasks = this.load?.rate ?? 0;
-    this.#submittedTasks += tasks;
-    const [sent, finished] = await Promise.all([
-      this.#programs
-        .get("producer")
-        ?.request<{ callsMs: number[]; lastCallAtMs: number }>({ tasks }),
-      this.#programs.get("worker")?.request<{ atMs: number }>({ tasks: this.#submittedTasks }),
-    ]);
-    return (
-      sent && finished && { callsMs: sent.callsMs, finishMs: finished.atMs - sent.lastCallAtMs }
-    );
+    return this.#application?.runSecond();
   }
 
   parts(): readonly Part[] {
@@ -104,10 +83,13 @@ export class Deployment {
       Redis: redis,
       ...(this.#postgres && { PostgreSQL: this.#postgres }),
     });
+    const processes = this.#nodeJsProcesses();
     return [
-      ...this.#nodeJsProcesses().map(([name, pid]) => ({
+      ...Array.from(new Set(processes.map(([name]) => name)), (name) => ({
         name,
-        processes: [[pid, ...descendantsOf(pid).map((child) => child.pid)]],
+        processes: processes
+          .filter(([role]) => role === name)
+          .map(([, pid]) => [pid, ...descendantsOf(pid).map((child) => child.pid)]),
       })),
       ...servers.map(([name, { pid }]) => ({
         name,
@@ -135,7 +117,7 @@ export class Deployment {
   }
 
   async stop(): Promise<void> {
-    await Promise.all([...this.#programs.values()].map((program) => program.stop()));
+    await Promise.all(this.#programs.map((program) => program.stop()));
     await Promise.all([this.#startedSystem?.stop(), this.#postgres?.stop()]);
   }
 
@@ -144,7 +126,7 @@ export class Deployment {
     return [
       ...Object.entries(NODES).map(([name, id]) => [name, mesh.nodePid(id)] as const),
       ["gateway", mesh.gatewayPid()],
-      ...[...this.#programs].flatMap(([name, { pid }]) =>
+      ...this.#programs.flatMap(({ name, pid }) =>
         pid === undefined ? [] : [[name, pid] as const],
       ),
     ];

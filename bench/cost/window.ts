@@ -1,8 +1,9 @@
 // Loads several builds in lockstep, and measures what each uses.
 import { setTimeout as sleep } from "node:timers/promises";
 import { cpuTimeOf } from "../measuring/cpu-time.js";
-import { spreadOf } from "../measuring/statistics.js";
-import type { Deployment, Timings } from "./deployment.js";
+import { percentile, spreadOf } from "../measuring/statistics.js";
+import type { Timings } from "./application.js";
+import { type Deployment, SERVER_PARTS } from "./deployment.js";
 
 /**
  * Each second of load starts once every build has finished the previous one. If one build falls behind, the
@@ -10,7 +11,7 @@ import type { Deployment, Timings } from "./deployment.js";
  * @returns the timings of each second, in the order of `deployments`
  */
 export async function runLoad(
-  deployments: readonly Deployment[],
+  deployments: readonly Pick<Deployment, "runSecond">[],
   seconds: number,
 ): Promise<readonly (readonly (Timings | undefined)[])[]> {
   const timings = [];
@@ -43,16 +44,26 @@ export async function measureWindow(
       load === undefined ? ["s", "% of a core", 0.1] : ["task", "CPU µs per task", 1_000];
     const { totalMs = Number.NaN, parts: used = [] } = cpuTimes[at] ?? {};
     const metrics = new Map<string, number>();
-    for (const { name, ms } of [{ name: "total", ms: totalMs }, ...used])
+    const servers = used.filter(({ name }) => SERVER_PARTS.includes(name));
+    const serversMs = servers.reduce((sum, { ms }) => sum + ms, 0);
+    for (const { name, ms } of [
+      { name: "total", ms: totalMs },
+      { name: "servers", ms: serversMs },
+      ...used,
+    ])
       metrics.set(`${cpuMetric}, ${name}`, (cpuScale * ms) / units);
     for (const [name, count] of Object.entries(countsAfter[at] ?? {}))
       metrics.set(`${name} per ${unit}`, (count - (countsBefore[at]?.[name] ?? 0)) / units);
     if (load === undefined) return metrics;
     const own = timings.flatMap((second) => second[at] ?? []);
-    return metrics
-      .set("call, p50 ms", spreadOf(own.flatMap(({ callsMs }) => callsMs)).median)
-      .set("call to last task, p50 ms", spreadOf(own.map(({ finishMs }) => finishMs)).median)
-      .set("tasks per s", units / elapsedSeconds);
+    const waitsMs = own.flatMap((second) => second.waitsMs ?? []);
+    const finishesMs = own.flatMap((second) => second.finishMs ?? []);
+    metrics.set("call, p50 ms", spreadOf(own.flatMap(({ callsMs }) => callsMs)).median);
+    if (finishesMs.length > 0)
+      metrics.set("call to last task, p50 ms", spreadOf(finishesMs).median);
+    for (const rank of waitsMs.length > 0 ? [50, 99] : [])
+      metrics.set(`call to start, p${rank} ms`, percentile(waitsMs, rank / 100));
+    return metrics.set("tasks per s", units / elapsedSeconds);
   };
   return new Map(deployments.map((one, at) => [one.name, metricsOf(one, at)]));
 }

@@ -31,7 +31,7 @@ test("syncs and messages are counted in a thread that is started as the SDK's is
   await program.run(process.execPath, "--eval", main);
   await program.request();
 
-  expect(await processCounts([program.pid ?? Number.NaN])).toEqual({ syncs: 2, messages: 3 });
+  expect(await processCounts([program.pid ?? Number.NaN])).toMatchObject({ syncs: 2, messages: 3 });
 });
 
 test("script calls exclude other commands, also those inside a script", async () => {

@@ -17,10 +17,10 @@ const STEPS = 10;
 const TIMEOUT_MS = 120_000;
 
 const [role, settings = ""] = process.argv.slice(2);
-/** @type {import("./cases.js").Load & { checkout: string, nodes: string[], databaseUrl?: string }} */
+/** @type {import("./cases.js").Load & { checkout: string, connection: { nodes: string[] }, databaseUrl?: string }} */
 const {
   checkout,
-  nodes,
+  connection: { nodes },
   databaseUrl,
   call,
   batch = 1,
