@@ -3,9 +3,14 @@ import type { Assignment, Finish, Release } from "../gen/mesh/v1/command.js";
 import type { WorkRequest, WorkResponse } from "../gen/mesh/v1/external_worker_service.js";
 import type { TaskDefinition } from "../gen/mesh/v1/task.js";
 
-export type ToWorker = NonNullable<WorkResponse["kind"]>;
-export type FromWorker = NonNullable<WorkRequest["kind"]>;
+/** These concern a shared stream, and not one of its workers. */
+type Framing = { $case: "batch" | "close" | "closed" } | undefined;
+export type ToWorker = Exclude<WorkResponse["kind"], Framing>;
+export type FromWorker = Exclude<WorkRequest["kind"], Framing>;
 
+/** Maximum external workers that share a stream, and that are attached to one node. */
+export const MAX_STREAM_WORKERS = 1_000;
+export const MAX_NODE_WORKERS = 10_000;
 /** Maximum concurrent tasks of an external worker. */
 export const MAX_WORKER_SLOTS = 1_024;
 /** Maximum task types that a worker can handle. */

@@ -32,6 +32,7 @@ import { createStatistics, type NodeStatistics } from "./node-statistics.js";
 import { takeoverFailure } from "./name-conflict.js";
 import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
 import { LeaderLink } from "../relay/leader-link.js";
+import { SharedAttachStream } from "../relay/shared-attach-stream.js";
 import { members } from "./node-addresses.js";
 
 /** Grace period for calls in flight when the node stops. */
@@ -275,6 +276,7 @@ function createExternalWorkers(
   { machine, raft, leadership, sessions, addressOf, peerCredentials, caller }: Consensus,
 ): ExternalWorkers {
   const address = advertisedAddress(config, port);
+  const sharedStream = new SharedAttachStream();
   return new ExternalWorkers({
     ...{ nodeId: id, address, meshId, machine, keyring, logger },
     leaseMs: shortLeaseMs(config.worker),
@@ -289,12 +291,13 @@ function createExternalWorkers(
       spans?.trackTasks(found.values());
       return found;
     },
-    link: (agent, hello) =>
+    link: (agent, hello, isShared) =>
       new LeaderLink({
         ...{ agent, hello, caller, sessions },
         leadership: () => leadership.leadership(),
         credentials: peerCredentials,
         sharesConnection: true,
+        sharedStream: () => (isShared() ? sharedStream : undefined),
       }),
   });
 }

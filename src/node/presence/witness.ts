@@ -82,7 +82,7 @@ export class Witness implements PresenceWitness {
     this.#workers.set(workerId, records);
   }
 
-  onStreamClosed({ workerId }: HoldRequest, stream: object): void {
+  onStreamClosed({ workerId }: Pick<HoldRequest, "workerId">, stream: object): void {
     const record = this.#workers.get(workerId)?.find((other) => other.stream === stream);
     const nowMs = this.#monotonicMs();
     if (record !== undefined && nowMs - record.pingedAtMs <= HEALTHY_MS) record.closedAtMs = nowMs;

@@ -63,7 +63,13 @@ export interface ExternalWorkerOptions extends Omit<
   readonly table: Pick<AssignmentTable, "get" | "ofNode">;
   /** Newest entry that the table knows. */
   readonly appliedIndex: () => number;
-  readonly link: (agent: LinkedAgent, hello: () => WorkerHello) => WorkerLink;
+  readonly link: (
+    agent: LinkedAgent,
+    hello: () => WorkerHello,
+    isShared: () => boolean,
+  ) => WorkerLink;
+  /** Whether the mesh version lets workers share streams. */
+  readonly supportsSharing: () => boolean;
   /** Converts the worker's hello for the leader. */
   readonly toLeaderHello: (hello: ExternalWorkerHello) => WorkerHello;
   readonly welcome: () => WorkerWelcome;
@@ -124,7 +130,25 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
       handBack: (runningAttempt) =>
         this.#unsentReports.add(handBackReport(runningAttempt, UNSTARTED)),
     });
-    this.#link = options.link(this, () => options.toLeaderHello(this.#hello));
+    this.#link = options.link(
+      this,
+      () => options.toLeaderHello(this.#hello),
+      () => this.#isShared,
+    );
+  }
+
+  /** Identifies its stream, which other workers may share. */
+  get stream(): object {
+    return this.#options.connection.sharedStream ?? this;
+  }
+
+  get #isShared(): boolean {
+    return this.#options.connection.sharedStream !== undefined && this.#options.supportsSharing();
+  }
+
+  /** Call once the mesh supports shared streams. */
+  announceSharing(): void {
+    if (this.#isShared && this.#channel !== undefined) this.#sendWelcome();
   }
 
   /** The queues that it serves. Empty means all. */
@@ -242,8 +266,8 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
    */
   attached(channel: LinkChannel): void {
     this.#channel = channel;
-    const { connection, welcome, appliedIndex } = this.#options;
-    connection.send({ $case: "welcome", value: welcome() });
+    const { connection, appliedIndex } = this.#options;
+    this.#sendWelcome();
     connection.resume();
     this.#unsentReports.resend();
     if (this.#isWelcomed) return;
@@ -266,6 +290,12 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
     const { connection } = this.#options;
     if (connection.isSending) this.#pendingLease = lease;
     else connection.send({ $case: "lease", value: lease });
+  }
+
+  #sendWelcome(): void {
+    const { connection, welcome } = this.#options;
+    const shared = this.#isShared || undefined;
+    connection.send({ $case: "welcome", value: { ...welcome(), shared } });
   }
 
   #sendChanges(): void {

@@ -12,13 +12,15 @@ import type {
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import { externalWorkerId } from "../../contract/input/identifiers.js";
 import { QueueError } from "../../contract/errors.js";
+import { VERSION_7 } from "../../contract/input/mesh-versions.js";
+import { MAX_NODE_WORKERS } from "../../contract/worker-protocol.js";
 import { sidelinedError } from "../api/forwarding/detour.js";
 import type { NodeFitness } from "../api/handlers.js";
 import type { AppliedEntry, QueueMachine } from "../../queue/state/queue-machine.js";
 import { ExternalWorker, type ExternalWorkerOptions } from "./external-worker.js";
 
 /** Maximum streams per node. A rejected worker tries the next node. */
-const MAX_EXTERNAL_WORKERS = 1_000;
+const MAX_STREAMS = 1_000;
 /** Retry delay for a rejected worker. */
 const RETRY_AFTER_MS = 1_000;
 
@@ -35,7 +37,7 @@ export interface ExternalWorkersOptions extends Pick<
   /** For workers that request the default long lease. */
   readonly longLeaseMs: number;
   readonly fastTakeover: boolean;
-  readonly machine: Pick<QueueMachine, "table" | "definitions" | "appliedIndex">;
+  readonly machine: Pick<QueueMachine, "table" | "definitions" | "appliedIndex" | "version">;
   /** host:port of every member. */
   readonly addresses: () => readonly string[];
 }
@@ -45,6 +47,9 @@ export class ExternalWorkers implements ExternalWorkerBackend {
   readonly #workers = new Map<string, ExternalWorker>();
   /** Workers that have seen more of the log than this node has applied. */
   readonly #workersAhead = new Set<ExternalWorker>();
+  /** How many workers each stream has. */
+  readonly #streams = new Map<object | undefined, number>();
+  #hasAnnouncedSharing = false;
   #isStopped = false;
   #sidelinedBy: NodeFitness["sidelinedBy"];
   /** The workers that were sent to other nodes since this one was sidelined. */
@@ -58,22 +63,25 @@ export class ExternalWorkers implements ExternalWorkerBackend {
   connect(hello: ExternalWorkerHello, connection: WorkerConnection): ExternalWorker {
     if (this.#isStopped) throw stoppingError();
     const id = externalWorkerId(hello.name, hello.session);
-    if (this.#sendsAway(id)) throw sidelinedError();
+    // The workers of a stream move together, so only the first is sent away.
+    const isNewStream = !this.#streams.has(connection.sharedStream);
+    if (isNewStream && this.#sendsAway(id)) throw sidelinedError();
     const previous = this.#workers.get(id);
     if (previous !== undefined) checkTakeover(hello, previous.queues);
     const running = [...this.#options.machine.table.ofNode(id)];
     if (!running.every(({ assignment }) => connection.canServe(assignment.queue)))
       throw foreignSessionError();
     if (previous !== undefined && previous.attachment >= hello.attachment) throw supersededError();
-    if (previous === undefined && this.#workers.size >= MAX_EXTERNAL_WORKERS) {
-      const message = `this node has reached its limit of ${MAX_EXTERNAL_WORKERS} external workers: try another one`;
-      throw new QueueError("overloaded", message, { retryAfterMs: RETRY_AFTER_MS });
+    if (previous === undefined) {
+      if (isNewStream && this.#streams.size >= MAX_STREAMS) throw limitError(MAX_STREAMS);
+      if (this.#workers.size >= MAX_NODE_WORKERS) throw limitError(MAX_NODE_WORKERS);
     }
     previous?.close(supersededError());
     const { machine, fetchDefinitions, keyring, link, logger } = this.#options;
     const leaseMs = hello.longLeaseMs === 0 ? this.#options.longLeaseMs : hello.longLeaseMs;
     const worker = new ExternalWorker({
       ...{ id, connection, fetchDefinitions, keyring, link, logger },
+      supportsSharing: this.#supportsSharing,
       isOrdered: this.#options.isOrdered,
       hello: this.#withoutForeignIndex(hello),
       table: machine.table,
@@ -87,10 +95,12 @@ export class ExternalWorkers implements ExternalWorkerBackend {
       onClose: () => {
         if (this.#workers.get(id) === worker) this.#workers.delete(id);
         this.#workersAhead.delete(worker);
+        this.#countOnStream(worker, -1);
         logger.info({ worker: id }, "external worker detached");
       },
     });
     this.#workers.set(id, worker);
+    this.#countOnStream(worker, 1);
     logger.info({ worker: id, concurrency: hello.slots }, "external worker attached");
     if (!worker.startIfCaughtUp(machine.appliedIndex)) this.#workersAhead.add(worker);
     return worker;
@@ -98,6 +108,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
 
   /** Passes an applied entry's changes to the affected workers. */
   entryApplied({ index, changes }: AppliedEntry): void {
+    this.#announceSharing();
     if (this.#workers.size === 0) return;
     const affected = new Set<ExternalWorker>();
     for (const change of changes) {
@@ -113,6 +124,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
 
   /** Call after a snapshot has replaced the tables, as of `index`. */
   onRestored(index: number): void {
+    this.#announceSharing();
     for (const worker of this.#workers.values()) worker.reconcile(index);
     this.#startCaughtUpWorkers(index);
   }
@@ -142,9 +154,23 @@ export class ExternalWorkers implements ExternalWorkerBackend {
     if (this.#sidelinedBy === undefined) return false;
     if (this.#sidelinedBy === "stalled") return true;
     if (this.#sentAway.delete(id)) return false;
-    if (this.#sentAway.size >= MAX_EXTERNAL_WORKERS) this.#sentAway.clear();
+    if (this.#sentAway.size >= MAX_NODE_WORKERS) this.#sentAway.clear();
     this.#sentAway.add(id);
     return true;
+  }
+
+  readonly #supportsSharing = (): boolean => this.#options.machine.version.active >= VERSION_7;
+
+  #announceSharing(): void {
+    if (this.#hasAnnouncedSharing || !this.#supportsSharing()) return;
+    this.#hasAnnouncedSharing = true;
+    for (const worker of this.#workers.values()) worker.announceSharing();
+  }
+
+  #countOnStream({ stream }: ExternalWorker, change: 1 | -1): void {
+    const count = (this.#streams.get(stream) ?? 0) + change;
+    if (count > 0) this.#streams.set(stream, count);
+    else this.#streams.delete(stream);
   }
 
   #startCaughtUpWorkers(index: number): void {
@@ -203,6 +229,11 @@ export class ExternalWorkers implements ExternalWorkerBackend {
       speaks: 0,
     };
   }
+}
+
+function limitError(limit: number): QueueError {
+  const message = `this node has reached its limit of ${limit} external workers: try another one`;
+  return new QueueError("overloaded", message, { retryAfterMs: RETRY_AFTER_MS });
 }
 
 function stoppingError(): QueueError {

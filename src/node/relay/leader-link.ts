@@ -4,7 +4,6 @@
 import { type ChannelCredentials, credentials } from "@grpc/grpc-js";
 import { QueueError } from "../../contract/errors.js";
 import {
-  type AttachRequest,
   type AttachResponse,
   type LeaseGrant,
   type WorkerHello,
@@ -20,6 +19,12 @@ import {
 } from "../api/workers/worker-attach-service.js";
 import { reportMessages } from "../../worker/agent/outboxes.js";
 import type { LeaderChannel } from "../../worker/agent/worker-agent.js";
+import type {
+  Connection,
+  ConnectionListener,
+  LinkMessage,
+  SharedAttachStream,
+} from "./shared-attach-stream.js";
 
 const RECONNECT_DELAY_MS = 100;
 
@@ -50,20 +55,8 @@ export interface LeaderLinkOptions {
   readonly credentials?: ChannelCredentials | undefined;
   /** Whether to share a connection with this process's other links that set this. Default: false. */
   readonly sharesConnection?: boolean;
-}
-
-type LinkMessage = NonNullable<AttachRequest["kind"]>;
-
-interface Connection {
-  isFull(): boolean;
-  send(message: LinkMessage): void;
-  close(): void;
-}
-
-interface ConnectionListener {
-  leaseGranted(lease: LeaseGrant): void;
-  onDrain(): void;
-  onClose(): void;
+  /** Default, or if it returns undefined: the link opens its own stream. */
+  readonly sharedStream?: () => SharedAttachStream | undefined;
 }
 
 interface Attachment {
@@ -163,14 +156,18 @@ function connectByStream(
   listener: ConnectionListener,
 ): Connection {
   const channelCredentials = options.credentials ?? credentials.createInsecure();
-  const client = new WorkerServiceClient(address, channelCredentials, {
-    ...NODE_CHANNEL_OPTIONS,
-    "grpc.use_local_subchannel_pool": options.sharesConnection === true ? 0 : 1,
-    interceptors: identityInterceptors(options.caller, id),
-  });
+  const dial = (): WorkerServiceClient =>
+    new WorkerServiceClient(address, channelCredentials, {
+      ...NODE_CHANNEL_OPTIONS,
+      "grpc.use_local_subchannel_pool": options.sharesConnection === true ? 0 : 1,
+      interceptors: identityInterceptors(options.caller, id),
+    });
+  const shared = options.sharedStream?.();
+  if (shared !== undefined) return shared.connect(`${id}@${address}`, dial, listener);
+  const client = dial();
   const stream = client.attach();
   stream.on("data", ({ kind }: AttachResponse) => {
-    if (kind !== undefined) listener.leaseGranted(kind.value);
+    if (kind?.$case === "lease") listener.leaseGranted(kind.value);
   });
   stream.on("drain", () => listener.onDrain());
   stream.on("error", () => listener.onClose());

@@ -45,3 +45,23 @@ function runDueJobs(): void {
     job.run();
   }
 }
+
+const commonTimers = new Map<
+  number,
+  { readonly timer: NodeJS.Timeout; readonly jobs: Set<{ run(): void }> }
+>();
+
+/** Like `setInterval`, but all jobs with the same interval run in one callback. The first run may be early. */
+export function repeatTogether(run: () => void, intervalMs: number): StopRepeating {
+  const job = { run };
+  const { timer, jobs } = commonTimers.get(intervalMs) ?? {
+    jobs: new Set<typeof job>(),
+    timer: setInterval((): void => jobs.forEach((one) => one.run()), intervalMs),
+  };
+  commonTimers.set(intervalMs, { timer, jobs: jobs.add(job) });
+  return () => {
+    if (!jobs.delete(job) || jobs.size > 0) return;
+    clearInterval(timer);
+    commonTimers.delete(intervalMs);
+  };
+}

@@ -14,13 +14,15 @@ import { SharedCell } from "../../worker/protocol/shared-cell.js";
 import type { Capacity, ToApplication } from "../worker/messages.js";
 import { WatchedAttempts } from "../../worker/protocol/watched-attempts.js";
 import { MeshWorker } from "../worker/thread/mesh-worker.js";
+import { WorkerGroup } from "../worker/thread/worker-group.js";
 import type { Session } from "./session.js";
 
 /** Shorter waits for a rate limit are not worth a message. */
 const THROTTLE_MS = { min: 1_000, max: 2 ** 31 };
-/** Above this many workers in a process, their keepalives cost more than a slower start after an idle period. */
+/** If more workers than this cannot share their streams, keepalives cost more than a slower start after idling. */
 const MAX_ALWAYS_ACTIVE = 8;
 const openLanes = new Set<Lane>();
+const groups = new WeakMap<Session, WorkerGroup>();
 
 export interface LaneOptions {
   readonly name: string;
@@ -146,8 +148,12 @@ export class Lane {
   async #open(session: Session): Promise<void> {
     const { credentials, directory } = await session.prepareConnection();
     if (this.#isClosed) return;
+    const mesh = { directory, channel: credentials.channel };
+    const group = groups.get(session) ?? new WorkerGroup(mesh);
+    groups.set(session, group);
     this.#worker = new MeshWorker({
-      mesh: { directory, channel: credentials.channel },
+      mesh,
+      group,
       setting: {
         ...this.#capacity,
         name: this.#options.name,

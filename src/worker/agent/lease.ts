@@ -84,6 +84,8 @@ export interface TimedLeaseOptions {
   readonly leaseMs: number;
   /** Monotonic, milliseconds. */
   readonly monotonicMs: () => number;
+  /** Schedules the keepalives. */
+  readonly repeat?: typeof repeat | undefined;
   /** Called when a keepalive is due. */
   readonly onKeepaliveDue: () => void;
   readonly onExpired: () => void;
@@ -175,7 +177,10 @@ export class TimedLease {
     if (intervalMs === this.#keepaliveIntervalMs) return;
     this.#keepaliveIntervalMs = intervalMs;
     this.#stopKeepalives?.();
-    this.#stopKeepalives = repeat(this.#options.onKeepaliveDue, intervalMs);
+    this.#stopKeepalives = (this.#options.repeat ?? repeat)(
+      this.#options.onKeepaliveDue,
+      intervalMs,
+    );
   }
 
   #notifyIfChanged(): boolean {

@@ -11,6 +11,8 @@ const CHECKS_PER_STALL = 6;
 export interface StallWatchOptions {
   /** Monotonic, milliseconds. */
   readonly monotonicMs: () => number;
+  /** Schedules the checks. */
+  readonly repeat?: typeof repeat | undefined;
   /** Stalls longer than this are counted and reported. */
   readonly thresholdMs: number;
   /** Called for a counted stall, after the listeners. */
@@ -54,7 +56,10 @@ export class StallWatch {
   /** Starts checking for stalls, several times within the shortest threshold. */
   start(): void {
     this.#checkedAtMs = this.#options.monotonicMs();
-    this.#stopChecking = repeat(() => this.check(), this.#shortestMs / CHECKS_PER_STALL);
+    this.#stopChecking = (this.#options.repeat ?? repeat)(
+      () => this.check(),
+      this.#shortestMs / CHECKS_PER_STALL,
+    );
   }
 
   /** Stops checking and keeps the counts. */

@@ -29,7 +29,7 @@ import { DecryptionError, EMPTY_KEYRING, type Keyring } from "../../security/enc
 import { Executor, type ExecutorOptions } from "../attempts/executor/executor.js";
 import { Waiters } from "../attempts/executor/waiters.js";
 import { HandlerCalls, type MeshAccess, WakeSender } from "./handler-calls.js";
-import { TimedLease } from "./lease.js";
+import { TimedLease, type TimedLeaseOptions } from "./lease.js";
 import {
   LogOutbox,
   ProgressOutbox,
@@ -462,7 +462,7 @@ export interface LeaderChannel {
   sendLogs(logs: readonly TaskLog[]): void;
 }
 
-export interface WorkerAgentOptions extends DefinitionSources {
+export interface WorkerAgentOptions extends DefinitionSources, Pick<TimedLeaseOptions, "repeat"> {
   readonly nodeId: string;
   readonly leaseMs: number;
   readonly table: {

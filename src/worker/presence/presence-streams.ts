@@ -1,4 +1,4 @@
-// Keeps a worker's presence streams open, each to a different node.
+// Keeps the presence streams of a worker, or of several that share them, open, each to a different node.
 import {
   type ChannelCredentials,
   credentials,
@@ -53,12 +53,14 @@ export type DialWitness = (address: string, listener: PresenceListener) => Prese
 
 export interface PresenceStreamsOptions {
   readonly workerId: string;
+  /** Whether other workers may be added. Default: no. */
+  readonly mayShare?: boolean;
   /** Possible witnesses, the preferred ones first. */
   readonly addresses: () => readonly string[];
   readonly dial: DialWitness;
   readonly monotonicMs: () => number;
-  /** Called when a stream is established. From then on, a crash is detected. */
-  readonly onEstablished?: () => void;
+  /** Called when a stream is established for workers. From then on, their crash is detected. */
+  readonly onEstablished?: (workerIds: readonly string[]) => void;
   /** Called repeatedly while the leader may declare the worker dead. */
   readonly onUncovered: () => void;
 }
@@ -68,6 +70,8 @@ interface Slot {
   address: string | undefined;
   connection: PresenceConnection | undefined;
   timer: NodeJS.Timeout | undefined;
+  /** Sends the next ping early. Undefined while a response is due. */
+  pingNow?: (() => void) | undefined;
   /** Consecutive streams that were never established, and those of them that timed out. */
   failures: number;
   timeouts: number;
@@ -90,9 +94,12 @@ export class PresenceStreams {
   /** Addresses at which a stream has been established, and whether a proxy was in between. */
   readonly #isProxiedByAddress = new Map<string, boolean>();
   #coverCheckTimer: NodeJS.Timeout | undefined;
+  /** Each change replaces the array. */
+  #workerIds: string[];
 
   constructor(options: PresenceStreamsOptions) {
     this.#options = options;
+    this.#workerIds = [options.workerId];
     for (const slot of this.#slots) this.#open(slot);
   }
 
@@ -102,19 +109,40 @@ export class PresenceStreams {
     for (const slot of this.#slots) close(slot);
   }
 
-  /** Like `stop`, but first notifies the witnesses that this is not a crash. */
-  leave(): void {
-    for (const slot of this.#slots) {
-      const { connection, number, address } = slot;
+  add(workerId: string): void {
+    this.#setWorkerIds([...this.#workerIds, workerId]);
+  }
+
+  /**
+   * Removing the last worker stops the streams.
+   * @param isLeaving notifies the witnesses that this is not a crash
+   */
+  remove(workerId: string, isLeaving: boolean): void {
+    const others = this.#workerIds.filter((id) => id !== workerId);
+    for (const slot of isLeaving ? this.#slots : []) {
+      const { connection } = slot;
+      connection?.ping({ ...this.#pingOf(slot, [workerId]), leaving: true });
+      if (others.length > 0) continue;
       slot.connection = undefined;
-      connection?.ping({ workerId: this.#options.workerId, slot: number, address, leaving: true });
       setTimeout(() => connection?.close(), LAST_PING_MS);
     }
-    this.stop();
+    if (others.length > 0) this.#setWorkerIds(others);
+    else this.stop();
+  }
+
+  #setWorkerIds(workerIds: string[]): void {
+    this.#workerIds = workerIds;
+    for (const slot of this.#slots) slot.pingNow?.();
+  }
+
+  /** An older node ignores `sharedBy`, and its workers do not share. */
+  #pingOf({ number, address }: Slot, ids: string[]): HoldRequest {
+    const sharedBy = this.#options.mayShare === true ? { ids } : undefined;
+    return { workerId: ids[0] ?? "", slot: number, address, sharedBy };
   }
 
   #open(slot: Slot): void {
-    const { workerId, dial, monotonicMs, onEstablished } = this.#options;
+    const { dial, monotonicMs, onEstablished } = this.#options;
     const address = (slot.address = this.#nextAddress(slot));
     if (address === undefined) {
       schedule(slot, MAX_RETRY_MS, () => this.#open(slot));
@@ -122,6 +150,8 @@ export class PresenceStreams {
     }
     let isEstablished = false;
     let sentAtMs = 0;
+    let sentIds = this.#workerIds;
+    let establishedIds: readonly string[] = [];
     const endStream = (endReason: StreamEnd): void => {
       close(slot);
       this.#recordEnd(slot.number, address, isEstablished, endReason);
@@ -135,7 +165,9 @@ export class PresenceStreams {
     };
     const ping = (): void => {
       sentAtMs = monotonicMs();
-      connection.ping({ workerId, slot: slot.number, address });
+      sentIds = this.#workerIds;
+      slot.pingNow = undefined;
+      connection.ping(this.#pingOf(slot, sentIds));
       // A close is not evidence of a crash before the second ping, or after a silence as long as `ATTESTATION_MS`.
       const timeoutMs = isEstablished
         ? ATTESTATION_MS
@@ -149,16 +181,19 @@ export class PresenceStreams {
       onResponse: ({ vouches: isAttested, proxied = false }) => {
         if (slot.connection !== connection) return;
         if (isAttested) this.#cover.recordAttestation(slot.number, sentAtMs);
-        if (isEstablished) {
+        // A worker that was added needs two pings, as the first one did.
+        if (establishedIds === this.#workerIds) {
+          slot.pingNow = ping;
           schedule(slot, PING_INTERVAL_MS, ping);
           return;
         }
         isEstablished = true;
+        establishedIds = sentIds;
         this.#isProxiedByAddress.set(address, proxied);
         slot.failures = slot.timeouts = 0;
         slot.tried.clear();
         ping();
-        onEstablished?.();
+        onEstablished?.(establishedIds);
       },
       onEnd: (endReason) => {
         if (slot.connection === connection) endStream(endReason);
@@ -220,7 +255,7 @@ function schedule(slot: Slot, delayMs: number, action: () => void): void {
 function close(slot: Slot): void {
   const { connection } = slot;
   clearTimeout(slot.timer);
-  slot.connection = undefined;
+  slot.connection = slot.pingNow = undefined;
   connection?.close();
 }
 

@@ -66,6 +66,15 @@ export class BidiStream<Request, Response> {
     if (!this.#isClosed) this.#call.write(response, this.#onWritten);
   }
 
+  /** The method's serializer must pass encoded messages through. */
+  sendEncoded(message: Buffer, onWritten: () => void): void {
+    if (this.#isClosed) return;
+    this.#call.write(message as Response, (error: unknown) => {
+      this.#onWritten(error);
+      onWritten();
+    });
+  }
+
   /** Ends the stream with status OK, unless it has already ended. */
   finish(): void {
     if (this.#markClosed()) this.#call.end();

@@ -16,6 +16,7 @@ import {
   type ToWorker,
   type FromWorker,
   FALLBACK_TYPE,
+  MAX_STREAM_WORKERS,
   MAX_WORKER_SLOTS,
   MAX_WORKER_TYPES,
   MAX_HELD_ATTEMPTS,
@@ -34,10 +35,13 @@ import type { TransportLogger } from "../../../rpc/transport/status.js";
 import type { QueueScope } from "../../../security/access/grants.js";
 import { callerScopeOf, onCallerScopeChange } from "../server/caller-scope.js";
 import { limitRequestSize } from "../server/strict-decoding.js";
-import { BidiStream } from "../server/bidi-stream.js";
+import { BidiStream, type StreamListener } from "../server/bidi-stream.js";
+import { serveChannels, withChannels, type WorkerChannel } from "./worker-channels.js";
 
 /** The node's end of a worker's stream. */
 export interface WorkerConnection {
+  /** Identifies the stream, if the worker has a numbered channel on it. */
+  readonly sharedStream?: object | undefined;
   /** Whether writes are pending. Every message except a welcome must wait for the relay's `written`. */
   readonly isSending: boolean;
   /** Whether the worker may serve the queue. It learns nothing about tasks in other queues. */
@@ -72,22 +76,48 @@ export interface ExternalWorkerServiceOptions {
 
 export function createExternalWorkerService(options: ExternalWorkerServiceOptions): ServiceBinding {
   const implementation: ExternalWorkerServiceServer = {
-    work: (call) => serveWorker(call, options),
+    work: (call) => serveStream(call, options),
   };
-  const definition = limitRequestSize(ExternalWorkerServiceService, MAX_WORK_MESSAGE_BYTES);
+  const work = withChannels(ExternalWorkerServiceService.work);
+  const definition = limitRequestSize({ work }, MAX_WORK_MESSAGE_BYTES);
   return { definition, implementation };
 }
 
-function serveWorker(
+function serveStream(
   call: ServerDuplexStream<WorkRequest, WorkResponse>,
   { workers, log }: ExternalWorkerServiceOptions,
 ): void {
-  const stream = new BidiStream(call, log);
+  const scopeListeners = new Set<() => void>();
+  onCallerScopeChange(call.metadata, () => {
+    for (const listener of scopeListeners) listener();
+  });
+  serveChannels(new BidiStream(call, log), {
+    peerLabel: "an external worker's",
+    maxChannels: MAX_STREAM_WORKERS,
+    encode: ExternalWorkerServiceService.work.responseSerialize,
+    isChannelError: ({ code }) => code === "invalid_field" || code === "forbidden",
+    open: (channel, isNumbered) =>
+      serveWorker(channel, { call, workers, scopeListeners, isNumbered }),
+  });
+}
+
+interface ChannelContext {
+  readonly call: ServerDuplexStream<WorkRequest, WorkResponse>;
+  readonly workers: ExternalWorkerBackend;
+  readonly scopeListeners: Set<() => void>;
+  readonly isNumbered: boolean;
+}
+
+function serveWorker(
+  stream: WorkerChannel<WorkResponse>,
+  { call, workers, scopeListeners, isNumbered }: ChannelContext,
+): StreamListener<WorkRequest> {
   const withinScope = (hello: ExternalWorkerHello): ExternalWorkerHello => ({
     ...hello,
     queues: queuesFor(hello.queues, callerScopeOf(call.metadata)?.queues ?? "all"),
   });
   const connection: WorkerConnection = {
+    sharedStream: isNumbered ? call : undefined,
     get isSending() {
       return stream.isSending;
     },
@@ -99,7 +129,7 @@ function serveWorker(
   };
   let relay: WorkerRelay | undefined;
   let lastHello: ExternalWorkerHello | undefined;
-  onCallerScopeChange(call.metadata, () => {
+  const onScopeChange = (): void => {
     if (lastHello === undefined || stream.isClosed) return;
     try {
       relay?.onMessage({ $case: "hello", value: withinScope(lastHello) });
@@ -107,11 +137,12 @@ function serveWorker(
       if (!(error instanceof QueueError)) throw error;
       stream.reject(error);
     }
-  });
-  stream.listen("an external worker's", {
+  };
+  scopeListeners.add(onScopeChange);
+  return {
     onMessage: ({ kind }) => {
       // Ignore message kinds from a later version.
-      if (kind === undefined) return;
+      if (kind === undefined || kind.$case === "batch" || kind.$case === "close") return;
       if (kind.$case === "hello") {
         checkWorkerHello(kind.value);
         lastHello = { ...kind.value, held: [] };
@@ -131,8 +162,11 @@ function serveWorker(
       else relay = newRelay;
     },
     onWritten: () => relay?.onWritten(),
-    onClose: () => relay?.onStreamEnd(),
-  });
+    onClose: () => {
+      scopeListeners.delete(onScopeChange);
+      relay?.onStreamEnd();
+    },
+  };
 }
 
 /**

@@ -10,6 +10,7 @@ import {
 } from "../../../gen/mesh/v1/presence_service.js";
 import { isExternalWorker } from "../../../contract/input/identifiers.js";
 import { QueueError, requireThat } from "../../../contract/errors.js";
+import { MAX_STREAM_WORKERS } from "../../../contract/worker-protocol.js";
 import { limitRequestSize } from "../server/strict-decoding.js";
 import { requireCertifiedName } from "../server/call-gate.js";
 import { callerScopeOf } from "../server/caller-scope.js";
@@ -30,7 +31,7 @@ export interface PresenceWitness {
   /** @throws QueueError to reject the stream */
   onPing(ping: HoldRequest, stream: object, isProxied: boolean): void;
   /** Called when the stream was closed other than by this node. */
-  onStreamClosed(lastPing: HoldRequest, stream: object): void;
+  onStreamClosed(worker: Pick<HoldRequest, "workerId">, stream: object): void;
   testify(workerId: string): Testimony | undefined;
 }
 
@@ -84,8 +85,10 @@ export class PresenceService {
     const isForwarded = PROXY_HEADERS.some((name) => call.metadata.get(name).length > 0);
     let isProxied: boolean | undefined;
     let lastPing: HoldRequest | undefined;
+    /** The workers for which a close of the stream is evidence of a crash. */
+    let held = new Set<string>();
     const closeCleanly = (): void => {
-      lastPing = undefined;
+      held.clear();
       stream.finish();
     };
     const silenceTimer = setTimeout(closeCleanly, maxSilenceMs);
@@ -99,33 +102,60 @@ export class PresenceService {
     });
     stream.listen("a presence", {
       onMessage: (ping) => {
-        const { workerId, slot, address } = ping;
-        const isSameWorker = workerId === (lastPing?.workerId ?? workerId);
-        const isSameSlot = slot === (lastPing?.slot ?? slot);
+        const { slot, address, leaving, sharedBy } = ping;
+        const previous = held;
         // A rejected ping ends the stream from this side, which is no evidence of a crash.
-        lastPing = undefined;
-        const isValid = isSameWorker && workerId !== "" && workerId.length <= MAX_WORKER_ID_LENGTH;
-        requireThat(isValid, "worker_id", "must be the worker_id of the welcome");
-        requireThat(isSameSlot, "slot", "must be the same in every ping of a stream");
-        if (!isExternalWorker(workerId)) requireCertifiedName(call.metadata, workerId);
+        held = new Set();
+        const workerIds = checkPing(ping, lastPing);
         const isScoped = callerScopeOf(call.metadata) !== undefined;
-        if (isScoped && !queuesOf(workerId).every(canServe)) throw foreignSessionError();
+        for (const workerId of workerIds) {
+          if (!isExternalWorker(workerId)) requireCertifiedName(call.metadata, workerId);
+          if (isScoped && !queuesOf(workerId).every(canServe)) throw foreignSessionError();
+        }
         if (stream.isFull)
           throw new QueueError("overloaded", "read each response before the next ping");
         isProxied ??= address !== undefined && (isForwarded || !directAddresses.includes(address));
-        witness.onPing(ping, stream, isProxied);
+        for (const workerId of workerIds) {
+          witness.onPing({ workerId, slot, address, leaving }, stream, isProxied);
+          previous.delete(workerId);
+        }
         lastPing = ping;
+        if (leaving === true && sharedBy !== undefined) {
+          held = previous;
+          return;
+        }
+        held = new Set(workerIds);
+        for (const workerId of previous) witness.onStreamClosed({ workerId }, stream);
         silenceTimer.refresh();
         stream.send({ vouches: vouches(), proxied: isProxied });
       },
       onClose: () => {
         clearTimeout(silenceTimer);
         this.#streamClosers.delete(closeCleanly);
-        if (lastPing !== undefined) witness.onStreamClosed(lastPing, stream);
+        for (const workerId of held) witness.onStreamClosed({ workerId }, stream);
       },
     });
     if (this.#isStopped) closeCleanly();
   }
+}
+
+/**
+ * Returns the workers that a ping is for.
+ * @throws QueueError "invalid_field"
+ */
+function checkPing(ping: HoldRequest, previous = ping): readonly string[] {
+  const { workerId, slot, sharedBy } = ping;
+  const isValid = (id: string): boolean => id !== "" && id.length <= MAX_WORKER_ID_LENGTH;
+  if (sharedBy === undefined) {
+    const isSame = workerId === previous.workerId;
+    requireThat(isSame && isValid(workerId), "worker_id", "must be the worker_id of the welcome");
+  } else {
+    const { ids } = sharedBy;
+    const rule = `must list the worker_id of at most ${MAX_STREAM_WORKERS} welcomes`;
+    requireThat(ids.length <= MAX_STREAM_WORKERS && ids.every(isValid), "shared_by", rule);
+  }
+  requireThat(slot === previous.slot, "slot", "must be the same in every ping of a stream");
+  return sharedBy?.ids ?? [workerId];
 }
 
 export type InquiryResult =

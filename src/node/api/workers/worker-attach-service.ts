@@ -1,5 +1,5 @@
 // Implements mesh.v1.WorkerService. Each node's stream to the leader becomes a worker session.
-import type { ServerDuplexStream } from "@grpc/grpc-js";
+import type { Metadata, ServerDuplexStream } from "@grpc/grpc-js";
 import {
   type AttachRequest,
   type AttachResponse,
@@ -19,7 +19,9 @@ import { requireCertifiedName } from "../server/call-gate.js";
 import type { TransportLogger } from "../../../rpc/transport/status.js";
 import { MAX_ATTACH_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
 import type { LeadershipView } from "../handlers.js";
-import { BidiStream } from "../server/bidi-stream.js";
+import { BidiStream, type StreamListener } from "../server/bidi-stream.js";
+import { MAX_NODE_WORKERS } from "../../../contract/worker-protocol.js";
+import { serveChannels, withChannels, type WorkerChannel } from "./worker-channels.js";
 import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
 
 /** One attached worker, from its first hello to the end of its stream. */
@@ -67,7 +69,8 @@ export interface WorkerAttachOptions {
 export function createWorkerAttachService(options: WorkerAttachOptions): ServiceBinding {
   const implementation: WorkerServiceServer = { attach: (call) => serveAttach(call, options) };
   const maxBytes = options.maxMessageBytes ?? MAX_ATTACH_MESSAGE_BYTES;
-  return { definition: limitRequestSize(WorkerServiceService, maxBytes), implementation };
+  const attach = withChannels(WorkerServiceService.attach);
+  return { definition: limitRequestSize({ attach }, maxBytes), implementation };
 }
 
 /** Dispatches a message that follows a worker's first hello. */
@@ -92,22 +95,40 @@ export function deliverToSession(
     case "logs":
       sessions.logs(session, message.value.tasks);
       return;
+    case "batch":
+    case "close":
+      return;
   }
 }
 
 function serveAttach(
   call: ServerDuplexStream<AttachRequest, AttachResponse>,
-  { leadership, sessions, minimumVersion, log }: WorkerAttachOptions,
+  options: WorkerAttachOptions,
 ): void {
+  const { leadership, minimumVersion, log } = options;
   const stream = new BidiStream(call, log);
-  const close = (reason: string): void => stream.reject(new QueueError("not_leader", reason));
   const closeUnlessLeader = (): void => {
-    if (leadership.leadership().kind !== "self") close("this node is not the leader");
+    if (leadership.leadership().kind !== "self")
+      stream.reject(new QueueError("not_leader", "this node is not the leader"));
   };
   if (minimumVersion?.isReached !== false) closeUnlessLeader();
   if (stream.isClosed) return;
-  const unsubscribe = leadership.onChange(closeUnlessLeader);
+  serveChannels(stream, {
+    peerLabel: "a worker's",
+    maxChannels: MAX_NODE_WORKERS,
+    encode: WorkerServiceService.attach.responseSerialize,
+    isChannelError: () => true,
+    open: (channel) => serveSession(channel, call.metadata, options),
+    onClose: leadership.onChange(closeUnlessLeader),
+  });
+}
 
+function serveSession(
+  stream: WorkerChannel<AttachResponse>,
+  metadata: Metadata,
+  { leadership, sessions, minimumVersion }: WorkerAttachOptions,
+): StreamListener<AttachRequest> {
+  const close = (reason: string): void => stream.reject(new QueueError("not_leader", reason));
   let session: WorkerSession | undefined;
   const sendLease: WorkerSession["sendLease"] = (sequence, lease) => {
     if (!stream.isFull) stream.send({ kind: { $case: "lease", value: { sequence, ...lease } } });
@@ -115,7 +136,7 @@ function serveAttach(
   const attach = (hello: WorkerHello): void => {
     const { nodeId, attachedBy } = hello;
     // An external worker is represented by the node that relays it.
-    requireCertifiedName(call.metadata, isExternalWorker(nodeId) ? attachedBy : nodeId);
+    requireCertifiedName(metadata, isExternalWorker(nodeId) ? attachedBy : nodeId);
     if (minimumVersion?.isReached === false) minimumVersion.record(hello);
     if (leadership.leadership().kind !== "self") throw notLeaderError();
     const newSession = { nodeId, hello, sendLease, close };
@@ -124,7 +145,7 @@ function serveAttach(
     if (stream.isClosed) sessions.detached(newSession);
     else session = newSession;
   };
-  stream.listen("a worker's", {
+  return {
     onMessage: ({ kind }) => {
       // Ignore message kinds from a later version.
       if (kind === undefined) return;
@@ -139,10 +160,9 @@ function serveAttach(
       deliverToSession(sessions, session, kind);
     },
     onClose: () => {
-      unsubscribe();
       if (session !== undefined) sessions.detached(session);
     },
-  });
+  };
 }
 
 function nodeIdError(message: string): QueueError {

@@ -21,7 +21,7 @@ import type { TaskAssignment } from "../../../worker/attempts/executor/attempt.j
 import type { FailedResult } from "../../../worker/attempts/executor/executor.js";
 import { machineMs } from "../../../worker/attempts/builtins.js";
 import { SharedCell } from "../../../worker/protocol/shared-cell.js";
-import { grpcDialer, PresenceStreams } from "../../../worker/presence/presence-streams.js";
+import { repeatTogether } from "../../../platform/timers/repeat.js";
 import {
   BLOCKED_LOOP_REASON,
   type WatchedAttempts,
@@ -29,7 +29,8 @@ import {
 import { DiscoveredNodes } from "../../client/discovered-nodes.js";
 import type { Capacity, LogLine, ThreadSettings, ToApplication } from "../messages.js";
 import { AssignedTasks } from "./assigned-tasks.js";
-import { NodeStream, type MeshConnectionOptions } from "./node-stream.js";
+import type { MeshConnectionOptions, StreamMember } from "./node-stream.js";
+import { WorkerGroup } from "./worker-group.js";
 import { FALLBACK_TYPE, MAX_PREFETCH } from "../../../contract/worker-protocol.js";
 import { describeFailure } from "../../../worker/attempts/outcome.js";
 
@@ -48,6 +49,8 @@ const RETRY_FOR_MS = 5_000;
 
 export interface MeshWorkerOptions {
   readonly mesh: MeshConnectionOptions;
+  /** The workers with which it shares its streams. Default: none. */
+  readonly group?: WorkerGroup;
   readonly setting: Omit<ThreadSettings, "place" | "proofs">;
   readonly application: WatchedAttempts<ToApplication>;
   /** Called when the log has ended attempts, which makes their reports durable. */
@@ -62,7 +65,7 @@ export interface MeshWorkerOptions {
   readonly outlivesWitnesses?: boolean;
   /**
    * Whether to close the presence streams and send fewer keepalives while there are no tasks. The next task then
-   * waits for a new witness and a permit. Default: no.
+   * waits for a new witness and a permit. It applies only while the streams are not shared. Default: no.
    */
   readonly mayIdle?: () => boolean;
 }
@@ -75,17 +78,19 @@ type Availability = Pick<
 export class MeshWorker {
   readonly #options: MeshWorkerOptions;
   readonly #tasks: AssignedTasks;
-  readonly #stream: NodeStream;
+  readonly #group: WorkerGroup;
+  readonly #member: StreamMember;
+  #attachment = 0;
   /** Identifies this process. See `session` in the protocol. */
   readonly #session = randomBytes(SESSION_BYTES).toString("hex");
   readonly #startedAtMs = Date.now();
   #client: MeshClient | undefined;
   #agent: WorkerAgent | undefined;
   #stalls: StallWatch | undefined;
-  #presence: PresenceStreams | undefined;
   /** The worker's ID, if it uses crash detection. */
   #witnessedId: string | undefined;
   #witnessReady = Promise.resolve();
+  #hasLeftWitnesses = false;
   #isIdle = false;
   /** When its tasks or its capacity last changed. */
   #activeAtMs = performance.now();
@@ -110,11 +115,11 @@ export class MeshWorker {
     const { setting, mesh } = options;
     this.#capacity = setting;
     this.#tasks = new AssignedTasks(setting.slots);
-    this.#stream = new NodeStream({
-      ...mesh,
-      random: Math.random,
-      mayMove: () => !this.#draining && !this.#capacity.isPaused,
-      hello: (attachment) => this.#hello(attachment),
+    this.#group = options.group ?? new WorkerGroup(mesh, { mayShare: false });
+    this.#member = {
+      // A paused worker must not keep the others of its group on a follower.
+      mayMove: () => !this.#draining && (!this.#capacity.isPaused || options.group !== undefined),
+      hello: (isFirst) => this.#hello((this.#attachment += Number(isFirst))),
       onWelcome: (welcome, channel) => this.#handleWelcome(welcome, channel),
       onMessage: (message) => {
         switch (message.$case) {
@@ -143,11 +148,15 @@ export class MeshWorker {
         this.#agent?.detached(channel);
       },
       onReset: (node) => this.#agent?.streamReset(node),
-      onRejected: (message) => this.#options.application.send({ kind: "refused", message }),
+      onRejected: (message) => {
+        // Its tasks may still run, and the witnesses would reject a stream that names it.
+        if (options.group !== undefined) this.#leaveWitnesses();
+        this.#options.application.send({ kind: "refused", message });
+      },
       onNoNodes: () => this.#log("warn", `no node was found: ${lookupFailureOf(mesh.directory)}`),
       onStreamFailed: (node, reason) =>
         this.#log("warn", `connection to node ${node} failed, retrying: ${reason}`),
-    });
+    };
   }
 
   start(): void {
@@ -155,7 +164,7 @@ export class MeshWorker {
       this.#announceAvailability();
       this.#logStuck();
     });
-    this.#stream.start();
+    this.#group.add(this.#member);
   }
 
   /** The application's thread has already applied the new capacity. */
@@ -174,16 +183,15 @@ export class MeshWorker {
   async stop(graceMs: number, abandoned: readonly HeldAttempt[] = []): Promise<void> {
     // The attempts of a worker that has announced its shutdown would not count as lost.
     if (abandoned.length === 0) this.#draining = true;
-    else this.#presence?.leave();
-    this.#stream.resendHello();
+    else this.#leaveWitnesses();
+    this.#resendHello();
     this.#options.application.returnPrefetched();
     const index = this.#tasks.seenIndex;
     const endings = abandoned.map((one) => ({ ...one, cause: AttemptEndingCause.RELEASED }));
     this.#agent?.entryApplied({ index, changes: this.#tasks.recordEnded(index, endings) });
     await this.#agent?.stop(graceMs, { awaitsAssignments: this.#draining });
     this.#stalls?.stop();
-    this.#stream.stop();
-    this.#presence?.stop();
+    this.#group.remove(this.#member);
     this.#client?.stop();
     await new Promise((resolve) => setTimeout(resolve, CLOSE_GRACE_MS));
     this.#options.application.send({ kind: "stopped" });
@@ -201,9 +209,13 @@ export class MeshWorker {
     return { stuck, draining, paused: isPaused && !draining, slots, throttledMs };
   }
 
+  #resendHello(): void {
+    this.#group.streamOf(this.#member)?.resendHello(this.#member);
+  }
+
   #announceAvailability(): void {
     if (isDeepStrictEqual(this.#availability, this.#announced)) return;
-    this.#stream.resendHello();
+    this.#resendHello();
     this.#agent?.renewLease();
   }
 
@@ -271,6 +283,7 @@ export class MeshWorker {
   }
 
   get #wantsToIdle(): boolean {
+    if (this.#group.isShared(this.#member)) return false;
     const isUnused = this.#tasks.size === 0 && performance.now() - this.#activeAtMs > IDLE_AFTER_MS;
     return isUnused && this.#options.mayIdle?.() === true;
   }
@@ -281,8 +294,7 @@ export class MeshWorker {
     if (idleMs !== undefined) {
       this.#isIdle = true;
       this.#stalls?.stop();
-      this.#presence?.stop();
-      this.#presence = undefined;
+      this.#group.stopWitnessing(this.#member);
     } else if (this.#isIdle) this.#markActive();
     this.#agent?.leaseGranted({ ...grant, idleMs });
   }
@@ -297,21 +309,24 @@ export class MeshWorker {
   }
 
   #findWitnesses(waitMs: number): void {
-    const workerId = this.#witnessedId;
-    if (workerId === undefined || this.#presence !== undefined || this.#isIdle) return;
+    const workerId = this.#hasLeftWitnesses ? undefined : this.#witnessedId;
+    if (workerId === undefined || this.#group.isWitnessed(this.#member) || this.#isIdle) return;
     this.#witnessReady = new Promise((resolve) => {
       setTimeout(resolve, waitMs);
-      this.#presence = new PresenceStreams({
+      this.#group.startWitnessing(this.#member, {
         workerId,
-        addresses: () => this.#stream.nodes,
-        dial: grpcDialer(this.#options.mesh.channel),
-        monotonicMs: () => performance.now(),
         onEstablished: resolve,
         onUncovered: () => {
           if (this.#options.outlivesWitnesses !== true) this.#agent?.disconnected();
         },
       });
     });
+  }
+
+  /** From now on, the tasks last until the lease expires. */
+  #leaveWitnesses(): void {
+    this.#hasLeftWitnesses = true;
+    this.#group.stopWitnessing(this.#member, { isLeaving: true });
   }
 
   #reportAttached(): void {
@@ -322,7 +337,9 @@ export class MeshWorker {
 
   #createAgent(leaseMs: number): WorkerAgent {
     const { setting, application } = this.#options;
+    const repeat = this.#options.group && repeatTogether;
     const stalls = new StallWatch({
+      repeat,
       monotonicMs: () => performance.now(),
       thresholdMs: Math.min(REPORTED_STALL_MS, this.#longLeaseMs ?? leaseMs),
       onThresholdExceeded: (stallMs) => {
@@ -335,6 +352,7 @@ export class MeshWorker {
     const cell = new SharedCell(setting.cell);
     const types = new Set(setting.types);
     const agent: WorkerAgent = new WorkerAgent({
+      repeat,
       nodeId: this.#name,
       leaseMs,
       table: this.#tasks,
@@ -386,7 +404,8 @@ export class MeshWorker {
   /** Handlers call the mesh outside the worker's stream. It connects lazily, because most make no calls. */
   #openClient(): MeshClient {
     if (this.#client === undefined) {
-      const records = () => this.#stream.nodes.map((address) => ({ id: address, address }));
+      const stream = this.#group.streamOf(this.#member);
+      const records = () => (stream?.nodes ?? []).map((address) => ({ id: address, address }));
       const directory = { records, formation: undefined };
       this.#client = new MeshClient({ ...this.#options.mesh, directory, retryForMs: RETRY_FOR_MS });
       this.#client.start();

@@ -1,9 +1,8 @@
-// Maintains the worker's stream to one node at a time. If that node disconnects or stalls, the worker moves to
-// another well within its lease.
+// Maintains a stream to one node at a time, for one worker or for several that share it. If that node disconnects or
+// stalls, they move to another well within their leases.
 import {
   type ChannelCredentials,
   Client,
-  type ClientDuplexStream,
   credentials,
   type ServiceError,
   status,
@@ -11,21 +10,21 @@ import {
 import { resolveAllInAdvance } from "../../../platform/network/host-addresses.js";
 import { reasonOf, TLS_HINT } from "../../../rpc/transport/call-outcome.js";
 import { NODE_CHANNEL_OPTIONS } from "../../../rpc/transport/channel-options.js";
-import type { FromWorker, ToWorker } from "../../../contract/worker-protocol.js";
+import type { ToWorker } from "../../../contract/worker-protocol.js";
 import { problemOf } from "../../../rpc/transport/status.js";
 import { MAX_PEERS } from "../../../rpc/calls/fixed-limits.js";
 import type { NodeDirectory } from "../../../rpc/calls/peers.js";
-import {
-  type ExternalWorkerHello,
-  ExternalWorkerServiceService,
-  type WorkerWelcome,
-  type WorkResponse,
+import type {
+  ExternalWorkerHello,
+  WorkerWelcome,
+  WorkResponse,
 } from "../../../gen/mesh/v1/external_worker_service.js";
-import { reportMessages } from "../../../worker/agent/outboxes.js";
+import { messagesOf } from "../../../rpc/transport/batch-writer.js";
 import type { LeaderChannel } from "../../../worker/agent/worker-agent.js";
 import { findOtherLeader } from "./leader-lookup.js";
 import { NodeRotation } from "./node-rotation.js";
 import { isConnected, StandbyClients } from "./standby-clients.js";
+import { type Channel, WorkStream } from "./work-stream.js";
 
 /** Response timeout until a node has reported the lease duration. */
 const INITIAL_TIMEOUT_MS = 1_000;
@@ -54,8 +53,6 @@ const TIMEOUT_RESET_MS = 30_000;
 const SLOW_LINK_BYTES_PER_MS = 64;
 /** A stream that has lasted this long counts as progress, even if it carried no task. */
 const PROGRESS_AFTER_MS = 1_000;
-/** Reports travel in small messages, so that a stream that a proxy cuts short delivers some. */
-const REPORTS_MESSAGE_BYTES = 192 * 1_024;
 /** Streams that may be reset without progress before another node is tried. */
 const MAX_RESETS_AT_NODE = 6;
 /** Initial backoff after every node has failed. It also doubles. */
@@ -77,8 +74,10 @@ export interface MeshConnectionOptions {
   readonly channel: ChannelCredentials | undefined;
 }
 
-export interface NodeStreamOptions extends MeshConnectionOptions {
-  readonly hello: (attachment: number) => ExternalWorkerHello;
+/** A worker on the stream. */
+export interface StreamMember {
+  /** @param isFirst whether it is the worker's first message on a stream */
+  readonly hello: (isFirst: boolean) => ExternalWorkerHello;
   readonly onWelcome: (welcome: WorkerWelcome, channel: LeaderChannel) => void;
   readonly onMessage: (message: Exclude<ToWorker, { $case: "welcome" | "incomingBytes" }>) => void;
   readonly onDisconnected: (channel: LeaderChannel) => void;
@@ -90,23 +89,28 @@ export interface NodeStreamOptions extends MeshConnectionOptions {
   readonly onNoNodes: () => void;
   /** A stream failed. A reset of a working stream is not reported: proxies do that routinely. */
   readonly onStreamFailed: (node: string, reason: string) => void;
-  /** Whether the worker may leave a node that works. Default: yes. */
-  readonly mayMove?: () => boolean;
+  /** Whether the worker may leave a node that works. */
+  readonly mayMove: () => boolean;
+}
+
+export interface NodeStreamOptions extends MeshConnectionOptions {
+  /**
+   * Called when a node reports whether workers can share its stream. If they cannot, this must remove all members but
+   * the first. Default: there is only one member.
+   */
+  readonly onSharing?: ((isSupported: boolean) => void) | undefined;
   /** In [0, 1). */
   readonly random: () => number;
 }
 
 interface Connection {
   readonly node: string;
-  readonly stream: ClientDuplexStream<Buffer, WorkResponse>;
+  readonly stream: WorkStream<StreamMember>;
   readonly client: Client;
-  channel: LeaderChannel | undefined;
+  isWelcomed: boolean;
   readonly sinceMs: number;
-  /** Unacknowledged keepalives by sequence number: when each was sent, and `sentBytes` at that time. */
-  readonly pendingKeepalives: Map<number, { readonly atMs: number; readonly sentBytes: number }>;
-  sentBytes: number;
-  /** Bytes sent before the latest acknowledged keepalive. */
-  deliveredBytes: number;
+  /** The members that have had no lease in this round. Only theirs restart the timeout, so that none can starve. */
+  awaited: Set<StreamMember>;
   /** The size of the message that the node is sending, if it announced one. */
   incomingBytes: number;
   /** How long the worker may wait before its next keepalive, if it is idle. */
@@ -124,7 +128,7 @@ export class NodeStream {
   #advertisedNodes: readonly string[] = [];
   readonly #rotation: NodeRotation;
   readonly #standbys = new StandbyClients((node) => this.#switchTo(node));
-  #attachment = 0;
+  readonly #members = new Set<StreamMember>();
   #connection: Connection | undefined;
   /** Streams that have failed since one last made progress. */
   #failures = 0;
@@ -137,7 +141,6 @@ export class NodeStream {
   #leaseMs = 0;
   #timer: NodeJS.Timeout | undefined;
   #lookupCount = 0;
-  #stopped = false;
 
   constructor(options: NodeStreamOptions) {
     this.#options = options;
@@ -151,26 +154,47 @@ export class NodeStream {
     return [...new Set([...this.#advertisedNodes, ...found])].slice(0, MAX_PEERS);
   }
 
-  start(): void {
-    this.#connect();
+  get members(): ReadonlySet<StreamMember> {
+    return this.#members;
+  }
+
+  /** The first member starts the stream. */
+  add(member: StreamMember): void {
+    this.#members.add(member);
+    if (this.#members.size === 1) this.#connect();
+    else if (this.#connection?.stream.isShared === true) openChannel(this.#connection, member);
+  }
+
+  /** Removing the last member closes the stream. */
+  remove(member: StreamMember): void {
+    if (!this.#members.delete(member)) return;
+    if (this.#members.size === 0) {
+      clearTimeout(this.#timer);
+      this.#disconnect()?.stream.end();
+      this.#standbys.close();
+    }
+    const connection = this.#connection;
+    const channel = connection?.stream.channels.get(member);
+    if (connection === undefined || channel === undefined) return;
+    if (connection.stream.isShared) {
+      connection.awaited.delete(member);
+      connection.stream.close(channel);
+      member.onDisconnected(channel);
+    } else {
+      this.#disconnect()?.stream.end();
+      this.#connect(connection.node);
+    }
   }
 
   /** Resends the hello after the worker's settings change. */
-  resendHello(): void {
-    const connection = this.#connection;
-    if (connection?.channel === undefined) return;
-    send(connection, { $case: "hello", value: this.#options.hello(this.#attachment) });
-  }
-
-  /** Closes the stream permanently. */
-  stop(): void {
-    this.#stopped = true;
-    clearTimeout(this.#timer);
-    this.#disconnect()?.stream.end();
-    this.#standbys.close();
+  resendHello(member: StreamMember): void {
+    const channel = this.#connection?.stream.channels.get(member);
+    if (channel?.isWelcomed === true) channel.send({ $case: "hello", value: member.hello(false) });
   }
 
   #connect(node = this.#rotation.next(this.nodes)): void {
+    const [first] = this.#members;
+    if (first === undefined) return;
     if (node === undefined) {
       this.#lookUpNodes();
       return;
@@ -178,17 +202,13 @@ export class NodeStream {
     const { channel = credentials.createInsecure() } = this.#options;
     const client =
       this.#standbys.takeIfConnected(node) ?? new Client(node, channel, NODE_CHANNEL_OPTIONS);
-    const { path, responseDeserialize } = ExternalWorkerServiceService.work;
-    const passThrough = (message: Buffer): Buffer => message;
     const connection: Connection = {
       node,
       client,
-      stream: client.makeBidiStreamRequest(path, passThrough, responseDeserialize),
-      channel: undefined,
+      stream: new WorkStream(client, this.#options.onSharing !== undefined),
+      isWelcomed: false,
       sinceMs: performance.now(),
-      pendingKeepalives: new Map(),
-      sentBytes: 0,
-      deliveredBytes: 0,
+      awaited: new Set(),
       incomingBytes: 0,
       idleMs: 0,
       extensionMs: 0,
@@ -196,100 +216,130 @@ export class NodeStream {
       smallAssignments: 0,
     };
     this.#connection = connection;
-    this.#attachment += 1;
-    connection.stream.on("data", ({ kind }: WorkResponse) => {
-      if (this.#connection === connection && kind !== undefined)
-        this.#handleMessage(connection, kind);
-    });
-    connection.stream.on("error", (error: ServiceError) => this.#handleError(connection, error));
+    const { call } = connection.stream;
+    call.on("data", (response: WorkResponse) => this.#handleResponse(connection, response));
+    call.on("error", (error: ServiceError) => this.#handleError(connection, error));
     // An error that ends the stream is emitted in the same turn, and takes precedence.
-    connection.stream.on("end", () =>
-      setImmediate(() => this.#failOver(connection, "it ended the stream")),
-    );
+    call.on("end", () => setImmediate(() => this.#failOver(connection, "it ended the stream")));
     this.#startTimeout(connection);
-    send(connection, { $case: "hello", value: this.#options.hello(this.#attachment) });
+    // The others wait for its welcome, because an older node would take their hellos for its own.
+    openChannel(connection, first);
   }
 
   /** A node has accepted a connection that had timed out. */
   #switchTo(node: string): void {
     if (this.#connection !== undefined && isConnected(this.#connection.client)) return;
-    this.#disconnect()?.stream.cancel();
+    this.#disconnect()?.stream.call.cancel();
     this.#connect(node);
   }
 
   #lookUpNodes(): void {
     this.#options.directory.refresh?.();
-    if (this.#lookupCount % LOOKUPS_PER_WARNING === 1) this.#options.onNoNodes();
+    if (this.#lookupCount % LOOKUPS_PER_WARNING === 1)
+      for (const member of this.#members) member.onNoNodes();
     this.#lookupCount += 1;
     this.#timer = setTimeout(() => this.#connect(), LOOKUP_INTERVAL_MS);
   }
 
-  #handleMessage(connection: Connection, message: ToWorker): void {
+  #handleResponse(connection: Connection, response: WorkResponse): void {
+    let restartsTimeout = false;
+    for (const message of messagesOf(response)) {
+      const [{ kind }, channel] = [message, connection.stream.channelOf(message)];
+      if (this.#connection !== connection) return;
+      if (channel === undefined || kind === undefined || kind.$case === "batch") continue;
+      if (kind.$case === "closed") this.#reject(channel.worker, kind.value);
+      else if (this.#handleMessage(connection, channel, kind)) restartsTimeout = true;
+    }
+    if (restartsTimeout && this.#connection === connection) this.#startTimeout(connection);
+  }
+
+  /** Returns whether the message restarts the timeout. */
+  #handleMessage(
+    connection: Connection,
+    channel: Channel<StreamMember>,
+    message: ToWorker,
+  ): boolean {
     if (message.$case === "welcome") {
-      const { leaseMs, longLeaseMs = leaseMs, nodes } = message.value;
-      // With a long lease, the worker can afford to wait for a busy leader, which delays every node equally.
-      const spareMs = Math.min(INITIAL_TIMEOUT_MS, longLeaseMs * LONG_LEASE_SHARE);
-      this.#timeoutMs = Math.max(Math.min(leaseMs, longLeaseMs) * TIMEOUT_LEASE_SHARE, spareMs);
-      // The node lists itself first, perhaps under another address. Move it last, so that it is not tried next.
-      const [selfAddress = connection.node, ...others] = nodes;
-      this.#advertisedNodes = [...new Set([connection.node, ...others, selfAddress])];
-      this.#rotation.markReached(connection.node);
-      this.#standbys.close();
-      resolveAllInAdvance(this.nodes);
-      if (connection.channel === undefined) {
-        this.#recordResponseTime(connection.sinceMs);
-        connection.channel = channelOf(connection);
-      }
-      connection.smallAssignments = 0;
-      this.#leaseMs ||= longLeaseMs;
-      this.#startTimeout(connection);
-      this.#options.onWelcome(message.value, connection.channel);
-      return;
+      this.#handleWelcome(connection, channel, message.value);
+      return true;
     }
     if (message.$case === "incomingBytes") {
       connection.incomingBytes = message.value;
-      return;
+      return false;
     }
+    let restartsTimeout = false;
     const ageMs = performance.now() - connection.sinceMs;
     if (message.$case !== "lease" || ageMs > PROGRESS_AFTER_MS) {
       connection.hasProgressed = true;
       this.#failures = 0;
     }
     if (message.$case === "lease") {
-      this.#acknowledgeKeepalive(connection, message.value.sequence);
-      this.#leaseMs = message.value.leaseMs;
-      connection.idleMs = message.value.idleMs ?? 0;
+      const { sequence, leaseMs, idleMs = 0 } = message.value;
+      const sentAtMs = channel.acknowledge(sequence);
+      const startsRound = connection.awaited.size === 0;
+      if (startsRound) connection.awaited = new Set(this.#members);
+      if (startsRound && sentAtMs !== undefined) this.#recordResponseTime(sentAtMs);
+      this.#leaseMs = startsRound ? leaseMs : Math.min(this.#leaseMs, leaseMs);
+      connection.idleMs = idleMs;
       if (ageMs > TIMEOUT_RESET_MS) this.#timeoutCount = 0;
-      this.#startTimeout(connection);
+      restartsTimeout = connection.awaited.delete(channel.worker);
     } else if (message.$case === "assignments" && connection.incomingBytes > 0) {
       connection.incomingBytes = 0;
       connection.smallAssignments = 0;
-      this.#startTimeout(connection);
+      restartsTimeout = true;
     } else if (message.$case === "assignments") {
       connection.smallAssignments += 1;
       if (connection.smallAssignments === MOVE_AFTER_ASSIGNMENTS)
         void this.#moveToLeader(connection);
     }
-    this.#options.onMessage(message);
+    channel.worker.onMessage(message);
+    return restartsTimeout;
+  }
+
+  #handleWelcome(
+    connection: Connection,
+    channel: Channel<StreamMember>,
+    welcome: WorkerWelcome,
+  ): void {
+    const { leaseMs, longLeaseMs = leaseMs, nodes, shared = false } = welcome;
+    const { stream } = connection;
+    // With a long lease, the worker can afford to wait for a busy leader, which delays every node equally.
+    const spareMs = Math.min(INITIAL_TIMEOUT_MS, longLeaseMs * LONG_LEASE_SHARE);
+    const timeoutMs = Math.max(Math.min(leaseMs, longLeaseMs) * TIMEOUT_LEASE_SHARE, spareMs);
+    this.#timeoutMs = stream.isShared
+      ? Math.min(this.#timeoutMs ?? timeoutMs, timeoutMs)
+      : timeoutMs;
+    // The node lists itself first, perhaps under another address. Move it last, so that it is not tried next.
+    const [selfAddress = connection.node, ...others] = nodes;
+    this.#advertisedNodes = [...new Set([connection.node, ...others, selfAddress])];
+    this.#rotation.markReached(connection.node);
+    this.#standbys.close();
+    resolveAllInAdvance(this.nodes);
+    if (!connection.isWelcomed) this.#recordResponseTime(connection.sinceMs);
+    connection.isWelcomed = channel.isWelcomed = true;
+    connection.smallAssignments = 0;
+    this.#leaseMs ||= longLeaseMs;
+    if (!stream.isShared) {
+      stream.isShared = shared;
+      this.#options.onSharing?.(shared);
+      for (const member of this.#members)
+        if (!stream.channels.has(member)) openChannel(connection, member);
+    }
+    if (this.#members.has(channel.worker)) channel.worker.onWelcome(welcome, channel);
   }
 
   async #moveToLeader(connection: Connection): Promise<void> {
-    const { channel = credentials.createInsecure(), mayMove } = this.#options;
+    const { channel = credentials.createInsecure() } = this.#options;
     const leader = await findOtherLeader(connection.node, channel).catch(() => undefined);
-    if (leader === undefined || this.#connection !== connection || mayMove?.() === false) return;
+    const mayMove = [...this.#members].every((member) => member.mayMove());
+    if (leader === undefined || this.#connection !== connection || !mayMove) return;
     this.#disconnect()?.stream.end();
     this.#connect(leader);
   }
 
-  #acknowledgeKeepalive(connection: Connection, sequence: number): void {
-    const keepalive = connection.pendingKeepalives.get(sequence);
-    if (keepalive !== undefined) {
-      this.#recordResponseTime(keepalive.atMs);
-      connection.deliveredBytes = keepalive.sentBytes;
-    }
-    // The response also acknowledges earlier keepalives.
-    for (const pendingSequence of connection.pendingKeepalives.keys())
-      if (pendingSequence <= sequence) connection.pendingKeepalives.delete(pendingSequence);
+  #reject(member: StreamMember, message: string): void {
+    this.remove(member);
+    member.onRejected(message);
   }
 
   #recordResponseTime(sentMs: number): void {
@@ -307,7 +357,7 @@ export class NodeStream {
     const leaseMs = this.#rotation.isUnconfirmed(connection.node)
       ? connectMs
       : Math.min(MAX_TIMEOUT_MS, ms * 2 ** this.#timeoutCount);
-    const firstMs = connection.channel === undefined ? Math.min(connectMs, leaseMs) : leaseMs;
+    const firstMs = connection.isWelcomed ? leaseMs : Math.min(connectMs, leaseMs);
     connection.extensionMs = leaseMs - firstMs;
     this.#scheduleTimeoutStep(connection, (connection.idleMs + firstMs) / TIMEOUT_STEPS, 0);
   }
@@ -349,8 +399,8 @@ export class NodeStream {
    * The time allowed for the messages ahead of the next lease. Until a node has timed out, half of the lease is
    * reserved for reconnecting.
    */
-  #transferMs({ sentBytes, deliveredBytes, incomingBytes }: Connection): number {
-    const ms = (sentBytes - deliveredBytes + incomingBytes) / SLOW_LINK_BYTES_PER_MS;
+  #transferMs({ stream, incomingBytes }: Connection): number {
+    const ms = (stream.unconfirmedBytes + incomingBytes) / SLOW_LINK_BYTES_PER_MS;
     return this.#timeoutCount === 0
       ? Math.min(ms, this.#leaseMs / 2)
       : Math.min(2 * ms, this.#leaseMs);
@@ -361,12 +411,11 @@ export class NodeStream {
     const isFinal =
       error.code === status.INVALID_ARGUMENT || error.code === status.PERMISSION_DENIED;
     if (isFinal && problemOf(error) !== undefined) {
-      this.stop();
-      this.#options.onRejected(error.details);
+      for (const member of connection.stream.channels.keys()) this.#reject(member, error.details);
       return;
     }
-    const isReset = connection.channel !== undefined && problemOf(error) === undefined;
-    if (isReset) this.#options.onReset(connection.node);
+    const isReset = connection.isWelcomed && problemOf(error) === undefined;
+    if (isReset) for (const member of this.#members) member.onReset(connection.node);
     if (isReset && connection.hasProgressed) {
       this.#disconnect();
       this.#connect(connection.node);
@@ -383,9 +432,9 @@ export class NodeStream {
   }
 
   #failOver(connection: Connection, reason: string, isReset = false): void {
-    if (this.#connection !== connection || this.#stopped) return;
-    this.#disconnect()?.stream.cancel();
-    this.#options.onStreamFailed(connection.node, reason);
+    if (this.#connection !== connection) return;
+    this.#disconnect()?.stream.call.cancel();
+    for (const member of this.#members) member.onStreamFailed(connection.node, reason);
     this.#failures += 1;
     const rounds = Math.floor(this.#failures / Math.max(1, this.nodes.length));
     if (rounds > 0) this.#options.directory.refresh?.();
@@ -402,34 +451,13 @@ export class NodeStream {
   #disconnect(): Connection | undefined {
     const connection = this.#connection;
     this.#connection = undefined;
-    if (connection?.channel !== undefined) this.#options.onDisconnected(connection.channel);
+    for (const [member, channel] of connection?.stream.channels ?? [])
+      if (channel.isWelcomed) member.onDisconnected(channel);
     if (connection !== undefined) this.#standbys.release(connection.node, connection.client);
     return connection;
   }
 }
 
-function channelOf(connection: Connection): LeaderChannel {
-  return {
-    sendKeepalive: (value) => {
-      connection.pendingKeepalives.set(value.sequence, {
-        atMs: performance.now(),
-        sentBytes: connection.sentBytes,
-      });
-      send(connection, { $case: "keepalive", value });
-    },
-    sendProgress: (tasks) => send(connection, { $case: "progress", value: { tasks: [...tasks] } }),
-    sendLogs: (tasks) => send(connection, { $case: "logs", value: { tasks: [...tasks] } }),
-    sendReports: (reports) => {
-      for (const part of reportMessages(reports, REPORTS_MESSAGE_BYTES)) {
-        send(connection, { $case: "reports", value: { reports: [...part] } });
-      }
-    },
-  };
-}
-
-function send(connection: Connection, kind: FromWorker): void {
-  if (!connection.stream.writable) return;
-  const message = ExternalWorkerServiceService.work.requestSerialize({ kind });
-  connection.sentBytes += message.length;
-  connection.stream.write(message);
+function openChannel({ stream }: Connection, member: StreamMember): void {
+  stream.open(member).send({ $case: "hello", value: member.hello(true) });
 }

@@ -5,7 +5,7 @@ import type { AddressInfo } from "node:net";
 import { createServer } from "node:tls";
 import { Server, ServerCredentials, type ServerDuplexStream } from "@grpc/grpc-js";
 import { afterEach, expect, test } from "vitest";
-import { NodeStream } from "../../../../src/sdk/worker/thread/node-stream.js";
+import { NodeStream, type StreamMember } from "../../../../src/sdk/worker/thread/node-stream.js";
 import {
   ExternalWorkerHello,
   ExternalWorkerServiceService,
@@ -90,7 +90,10 @@ function startStream(
     directory: { records, formation: undefined },
     channel: undefined,
     random: () => 0,
-    hello: (attachment) => ({ ...ExternalWorkerHello.decode(new Uint8Array()), attachment }),
+  });
+  const member: StreamMember = {
+    hello: () => ExternalWorkerHello.decode(new Uint8Array()),
+    mayMove: () => true,
     onWelcome: (_, opened) => {
       channel = opened;
       streak = 0;
@@ -109,9 +112,9 @@ function startStream(
       abandonedNodes.push(node);
       reasons.push(reason);
     },
-  });
-  cleanups.push(() => stream.stop());
-  stream.start();
+  };
+  cleanups.push(() => stream.remove(member));
+  stream.add(member);
   return abandonedNodes;
 }
 
