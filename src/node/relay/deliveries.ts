@@ -2,7 +2,7 @@
 // missing or the stream is busy. One message is sent at a time, so that leases get through.
 import { approximateTaskBytes } from "../../contract/input/request-limits.js";
 import { withHandlerFields } from "../../contract/resources/submission.js";
-import type { TaskToRun } from "../../gen/mesh/v1/external_worker_service.js";
+import type { TaskAssignments, TaskToRun } from "../../gen/mesh/v1/external_worker_service.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { hasOrderedKey, type RunningTask } from "../../contract/worker-protocol.js";
 import { decryptDefinition } from "../../security/encryption/decrypt.js";
@@ -20,7 +20,7 @@ const MAX_TASKS_PER_MESSAGE = 200;
 export interface DeliveriesOptions extends DefinitionSources {
   /** Whether a write is pending. `flush` is called when it finishes. */
   readonly isSending: () => boolean;
-  readonly send: (tasks: TaskToRun[]) => void;
+  readonly send: (message: TaskAssignments) => void;
   /** Called for an attempt that cannot be decrypted, and so is not sent. */
   readonly reject: (running: RunningTask, reason: DecryptionError) => void;
   /** Called for a prefetched task that could not be sent in time. */
@@ -46,10 +46,12 @@ export class Deliveries extends DefinitionQueue {
     if (this.size === 0 || this.#options.isSending()) return;
     const batch: TaskToRun[] = [];
     let length = 0;
+    let drained: boolean | undefined;
     this.drain((running, stored) => {
       length += approximateTaskBytes(stored);
       if (batch.length > 0 && (length > this.#maxLength || batch.length >= MAX_TASKS_PER_MESSAGE))
         return false;
+      ({ drained } = running.assignment);
       const definition = this.#decrypt(running, stored);
       if (definition !== undefined)
         batch.push(
@@ -62,7 +64,8 @@ export class Deliveries extends DefinitionQueue {
       return true;
     });
     this.#maxLength = Math.min(MAX_MESSAGE_LENGTH, 2 * this.#maxLength);
-    if (batch.length > 0) this.#options.send(batch);
+    if (batch.length > 0)
+      this.#options.send({ tasks: batch, drained, hasMore: this.size > 0 || undefined });
   }
 
   override stop(): void {

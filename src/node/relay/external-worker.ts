@@ -116,14 +116,15 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
     this.#deliveries = new Deliveries({
       ...options,
       isSending: () => connection.isSending,
-      send: (tasks) => {
+      send: (message) => {
+        const { tasks } = message;
         // The new tasks may include another attempt of a task that has just ended.
         this.#sendEndings();
         for (const { taskId, fence } of tasks) this.#heldFences.set(taskId, fence);
         const bytes = tasks.reduce((sum, task) => sum + approximateTaskBytes(task), 0);
         if (bytes >= ANNOUNCE_THRESHOLD_BYTES)
           connection.send({ $case: "incomingBytes", value: bytes });
-        connection.send({ $case: "assignments", value: { tasks } });
+        connection.send({ $case: "assignments", value: message });
       },
       reject: (runningAttempt, reason) =>
         this.#unsentReports.add(decryptionFailureReport(runningAttempt, reason)),

@@ -96,6 +96,19 @@ export class PendingSet {
     return false;
   }
 
+  /**
+   * Whether the queue is known to have no task that could start now, because it is empty or at its concurrency limit.
+   * False while it waits for its rate limit, whose end a worker has to read.
+   */
+  isDrained(queue: string, nowMs: number): boolean {
+    const { gate } = this.#context;
+    const { running, concurrency, nextStartMs } = gate.usageOf(queue);
+    if (nextStartMs > nowMs) return false;
+    if (concurrency > 0 && running >= concurrency) return true;
+    if (gate.closedQueues.has(queue) || gate.unreadQueues.has(queue)) return false;
+    return this.hasAllLines && !this.needsListing && this.#levels.linesOf(queue).length === 0;
+  }
+
   isOrdered(queue: string): boolean {
     return this.#context.gate.isOrdered(queue);
   }

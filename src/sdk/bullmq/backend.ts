@@ -56,6 +56,7 @@ import { isShared, readMeta, setPaused, writeMeta } from "./queue-settings.js";
 import { upsertScheduler } from "./scheduler-upserts.js";
 import * as schedulers from "./schedulers.js";
 import { type FailureFields, type KeepOption, Transitions } from "./transitions.js";
+import { recordWorker } from "./worker-loop.js";
 
 /** A "sibling" backend serves one queue of a flow. It shares the connection of the backend that created it. */
 export type Role = "queue" | "worker" | "events" | "sibling";
@@ -784,7 +785,10 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     finish: (attempt: Transitions) => Promise<void>,
   ): Result<"moveToCompleted"> {
     const consumer = this.#consumer;
-    const { concurrency } = (job as { queue?: { concurrency?: unknown } }).queue ?? {};
+    const { queue: worker } = job as { queue?: { concurrency?: unknown } };
+    const { concurrency } = worker ?? {};
+    // An application's own factory may have hidden the worker.
+    recordWorker(this.#options, worker);
     if (consumer !== undefined && typeof concurrency === "number")
       consumer.concurrency = concurrency;
     const finishedOn = Date.now();

@@ -5,6 +5,7 @@ import { UNSTARTED } from "../../contract/worker-protocol.js";
 import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
 import { assignedJob, hasStoredState, readStoredState } from "./assigned-job.js";
+import { Backlog } from "./backlog.js";
 import { HeldJob, type Holder, type StoredState } from "./held-job.js";
 import { Intake } from "./intake.js";
 import { jobJsonOf, UNNAMED_WORKER } from "./job-format.js";
@@ -14,6 +15,7 @@ import type { MeshQueue } from "./mesh-queue.js";
 import { MetricsRecorder } from "./metrics.js";
 import { readableName } from "./names.js";
 import { numberOf, textOf } from "./options.js";
+import { WorkerLoop } from "./worker-loop.js";
 import { attemptScope, WorkerScope } from "./writer-scopes.js";
 
 /**
@@ -22,11 +24,6 @@ import { attemptScope, WorkerScope } from "./writer-scopes.js";
  */
 export const AUTOMATIC_TOKEN = /^[\da-f-]{36}:\d+$/;
 const MIN_LEASE_MS = 5_000;
-/** How long BullMQ's loop waits for a pending task to arrive, and how often it checks that the queue still has one. */
-const FETCH_TIMEOUT_MS = 2_000;
-const RECHECK_MS = 50;
-/** How long a job that has finished waits for the task that takes its slot, before it checks that one is coming. */
-const SUCCESSOR_WAIT_MS = 20;
 const MAX_STALLED_IDS = 1_000;
 
 /** The job, its ID, how long the limiter blocks, and when the next delayed job is due. */
@@ -45,6 +42,8 @@ export class Consumer implements Holder {
   readonly scope: WorkerScope;
   readonly #queue: MeshQueue;
   readonly #intake: Intake;
+  readonly #backlog: Backlog;
+  readonly #loop: WorkerLoop;
   readonly #limiter: Limiter | undefined;
   readonly #metrics: Partial<Record<"completed" | "failed", MetricsRecorder>> = {};
   readonly #held = new Set<HeldJob>();
@@ -54,9 +53,8 @@ export class Consumer implements Holder {
   #stalledIds: string[] = [];
   #onStalled: (() => void) | undefined;
   #isAutomatic = false;
-  #hasBacklog = false;
-  /** The end of the last job showed that the queue is empty, so the fetch that follows it need not ask. */
-  #wasJustEmpty = false;
+  /** The calls of `fetchNext` that are waiting for a task. */
+  #awaitedSuccessors = 0;
   /** Counts the interruptions, so that a fetch notices one. */
   #interruptions = 0;
   #shouldSkipFetch = false;
@@ -83,6 +81,10 @@ export class Consumer implements Holder {
       leaseMs: Math.min(Math.max(MIN_LEASE_MS, lockMs), LEASE_LIMITS.maxMs),
       onError,
     });
+    const countActive = (): number =>
+      [...this.#held].filter((held) => held.isHeld() && !held.isEnding).length;
+    this.#backlog = new Backlog(queue, this.#intake, countActive);
+    this.#loop = new WorkerLoop(options);
     this.ready = this.#intake.attached;
     // Jobs that an earlier release stored are ordered and counted only once they are adopted.
     this.ready
@@ -105,25 +107,30 @@ export class Consumer implements Holder {
   }
 
   async #fetch(token: string, isInterrupted: () => boolean): Promise<Fetched> {
-    // The intake pauses unless BullMQ fetches immediately.
-    const isEmpty = this.#wasJustEmpty && !this.#intake.isPaused && AUTOMATIC_TOKEN.test(token);
-    this.#wasJustEmpty = false;
     if (this.#shouldSkipFetch) {
       this.#shouldSkipFetch = false;
+      // Another slot may have started a job during the wait, which makes BullMQ expect "drained" again.
+      if (!this.#intake.isPaused && this.#intake.next !== "drained") this.#loop.moveToBackground();
       return NO_JOB;
     }
     this.#isAutomatic = AUTOMATIC_TOKEN.test(token);
     const limiter = this.#limiter;
     const mayBeLimited = (): boolean => limiter?.mayBeFull === true && !this.#intake.hasTask;
+    const isManual = !this.#isAutomatic;
+    if (!isManual && this.#wouldDelayJobs() && this.#loop.moveToBackground()) return NO_JOB;
+    // Another slot has taken the task that ended the wait.
+    const isSpurious = !isManual && this.#loop.isInBackground && !this.#loop.owesDrained;
+    this.#loop.restoreDrained();
     let attempt: Attempt | undefined;
     let waitMs = 0;
     try {
       waitMs = mayBeLimited() ? await (limiter?.waitMs() ?? 0) : 0;
       if (waitMs > 0) return [null, "", waitMs, 0];
       if (!isInterrupted()) this.#openSlots();
-      if (!this.#intake.hasTask && !isEmpty)
-        waitMs = await this.#intake.whilePulling(() => this.#awaitTask(isInterrupted));
-      attempt = this.#intake.start();
+      ({ attempt, waitMs } = await this.#backlog.startNext({
+        isOver: () => isSpurious || isInterrupted(),
+        isManual,
+      }));
     } finally {
       if (!this.#isAutomatic || mayBeLimited()) this.#intake.pause(waitMs);
     }
@@ -139,18 +146,17 @@ export class Consumer implements Holder {
         fetched[0] === null && fetched[2] === 0 ? undefined : fetched,
       );
     const intake = this.#intake;
-    let attempt = intake.start();
-    // With more slots, a job could be on its way to another one.
-    this.#wasJustEmpty = !attempt && ended.leftBacklog === false && this.concurrency === 1;
-    if (this.#wasJustEmpty) this.#hasBacklog = false;
-    if (attempt === undefined && (ended.leftBacklog === true || this.#hasBacklog))
-      attempt = await intake.whilePulling(() => this.#startSuccessor());
+    this.#backlog.recordEnd(ended, this.concurrency);
+    const attempt =
+      intake.start() ?? (this.#backlog.isExpected ? await this.#startSuccessor() : undefined);
     if (attempt === undefined) intake.pauseUnlessPulled();
     return attempt && this.#begin(attempt, token);
   }
 
   /** Resolves with whether a job has arrived. */
   async waitForJob(timeoutMs: number): Promise<boolean> {
+    // The fetch that has moved to the background continues there.
+    if (this.#loop.owesDrained) return true;
     const interruptions = this.#interruptions;
     this.#openSlots();
     await this.#intake.whilePulling(() => this.#intake.waitForTask(timeoutMs));
@@ -195,6 +201,7 @@ export class Consumer implements Holder {
 
   forget(held: HeldJob): void {
     this.#held.delete(held);
+    held.attempt.lane.outlook.invalidate();
     this.scope.delete(held);
     if (this.#queue.held.get(held.job.id) === held) this.#queue.held.delete(held.job.id);
   }
@@ -216,67 +223,24 @@ export class Consumer implements Holder {
     );
   }
 
-  /**
-   * A fetch that returns nothing makes BullMQ emit "drained", so this first confirms that no job is waiting
-   * or on its way to this worker.
-   * @returns how long the global rate limit stays reached
-   */
-  async #awaitTask(isInterrupted: () => boolean): Promise<number> {
+  /** Whether a fetch would wait for the mesh while BullMQ's loop may have jobs to start. */
+  #wouldDelayJobs(): boolean {
+    if (this.#held.size + this.#awaitedSuccessors === 0) return false;
     const intake = this.#intake;
-    const isDone = (): boolean => intake.hasTask || isInterrupted();
-    while (intake.workerIds.length === 0 && !isDone())
-      await intake.waitForTask(FETCH_TIMEOUT_MS, intake.attached);
-    const timeoutMs = this.#isAutomatic ? FETCH_TIMEOUT_MS : this.#queue.session.timeoutMs;
-    const deadlineMs = monotonicMs() + timeoutMs;
-    while (!isDone() && monotonicMs() < deadlineMs) {
-      if (this.#hasBacklog) await intake.waitForTask(RECHECK_MS);
-      if (isDone()) break;
-      let limitedForMs = 0;
-      // BullMQ's loop starts the jobs that it has fetched only after this returns.
-      const mayWait = (): boolean => !this.#isAutomatic || this.#held.size === 0;
-      const check = this.#checkBacklog(mayWait).then((ms) => (limitedForMs = ms));
-      await intake.waitForTask(timeoutMs, check);
-      if (!this.#isAutomatic && !isDone()) await check;
-      if (!isDone() && !this.#hasBacklog) return limitedForMs;
-    }
-    return 0;
+    const next = intake.nextAssignment;
+    return next === undefined ? intake.next !== "drained" : this.#isUnprepared(next);
   }
 
   /** On Redis, a job's successor is active before the worker emits "completed", whose listeners may change the worker. */
   async #startSuccessor(): Promise<Attempt | undefined> {
-    const intake = this.#intake;
-    const deadlineMs = monotonicMs() + FETCH_TIMEOUT_MS;
-    const isWaiting = (): boolean =>
-      this.#hasBacklog && !intake.hasTask && !intake.isPaused && monotonicMs() < deadlineMs;
-    this.#hasBacklog = true;
-    while (isWaiting()) {
-      await intake.waitForTask(SUCCESSOR_WAIT_MS);
-      if (!isWaiting()) break;
-      const check = this.#checkBacklog(() => true);
-      await intake.waitForTask(FETCH_TIMEOUT_MS, check);
-    }
-    return intake.start();
+    this.#awaitedSuccessors += 1;
+    const { attempt } = await this.#backlog.startNext({ isOver: () => this.#intake.isPaused });
+    this.#awaitedSuccessors -= 1;
+    return attempt;
   }
 
-  /**
-   * Reads whether the queue has a job that may start.
-   * @param countsAssigned whether a task that is on its way to this worker counts
-   * @returns how long the global rate limit stays reached
-   */
-  async #checkBacklog(countsAssigned: () => boolean): Promise<number> {
-    const [firstId, ...otherIds] = this.#intake.workerIds;
-    const statuses = await Promise.all([
-      this.#queue.status(firstId),
-      ...otherIds.map((id) => this.#queue.status(id)),
-    ]);
-    const [{ pending, paused, isMaxed, limitedForMs }] = statuses;
-    const workerTasks = statuses.reduce((sum, status) => sum + status.workerTasks, 0);
-    const active = [...this.#held].filter((held) => held.isHeld() && !held.isEnding);
-    this.#hasBacklog =
-      (countsAssigned() && workerTasks > active.length) ||
-      (pending !== 0 && !paused && !isMaxed && limitedForMs === 0);
-    return limitedForMs;
-  }
+  readonly #isUnprepared = (assignment: TaskAssignment): boolean =>
+    (this.#limiter !== undefined || hasStoredState(assignment)) && !this.#prepared.has(assignment);
 
   /** Makes an assigned task an active job. Returns undefined if it had to be handed back. */
   async #begin(attempt: Attempt, token: string): Promise<Fetched | undefined> {
@@ -316,10 +280,8 @@ export class Consumer implements Holder {
    */
   #prepare(assignment: TaskAssignment): Promise<Prepared> | undefined {
     const limiter = this.#limiter;
-    const isUnprepared = (one: TaskAssignment): boolean =>
-      (limiter !== undefined || hasStoredState(one)) && !this.#prepared.has(one);
-    if (!isUnprepared(assignment)) return this.#prepared.get(assignment);
-    const batch = [assignment, ...this.#intake.assignments.filter(isUnprepared)];
+    if (!this.#isUnprepared(assignment)) return this.#prepared.get(assignment);
+    const batch = [assignment, ...this.#intake.assignments.filter(this.#isUnprepared)];
     const reads = batch.map(async (one) =>
       hasStoredState(one) ? readStoredState(this.#queue, one, this) : undefined,
     );

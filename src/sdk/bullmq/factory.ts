@@ -10,6 +10,7 @@ import { withRedisQueues } from "./redis-queues.js";
 import { FACTORY_OPTIONS, passToSandboxes } from "./sandbox.js";
 import { type BackendOptions as SessionOptions, checkOptions, Session } from "./session.js";
 import { restoredVersion, restoreVersion5 } from "./version5/layer.js";
+import { recordWorker } from "./worker-loop.js";
 
 const QUEUES = new WeakMap<Session, Map<string, MeshQueue>>();
 
@@ -74,8 +75,9 @@ export function createFactories(
   };
   return (onRedis) => {
     const create = withRedisQueues(redisQueues ?? [], onMesh, onRedis);
-    const factory: BackendFactory = (name, queueOptions, flags) => {
+    const factory: BackendFactory = function (this: unknown, name, queueOptions, flags) {
       if (flags?.withBlockingConnection === true) {
+        recordWorker(queueOptions, this);
         // The application may have imported the layer instead of passing the option.
         const inherited: BackendOptions = { ...options, compat: restoredVersion() };
         FACTORY_OPTIONS.set(factory, inherited);

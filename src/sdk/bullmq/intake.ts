@@ -5,6 +5,7 @@ import { MAX_WORKER_SLOTS } from "../../contract/worker-protocol.js";
 import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
 import { startTimer } from "../../worker/attempts/real-time.js";
 import { type Attempt, Lane, type LaneOptions } from "./lane.js";
+import type { NextTask } from "./outlook.js";
 import type { Session } from "./session.js";
 
 /** Marks every lane but the first, so that BullMQ lists a worker once. */
@@ -45,6 +46,15 @@ export class Intake {
 
   get hasTask(): boolean {
     return this.#lanes.some(({ nextFence }) => nextFence < Infinity);
+  }
+
+  /** The task that `start` would start. */
+  get nextAssignment(): TaskAssignment | undefined {
+    return this.#nextLane.nextAssignment;
+  }
+
+  get next(): NextTask {
+    return this.#lanes.length === 1 ? this.#lanes[0].outlook.next : "unknown";
   }
 
   /** The tasks that have not started, in order. */
@@ -110,7 +120,7 @@ export class Intake {
 
   /** Starts the oldest task, if one may start. */
   start(): Attempt | undefined {
-    const attempt = this.#lanes.reduce((a, b) => (b.nextFence < a.nextFence ? b : a)).start();
+    const attempt = this.#nextLane.start();
     if (attempt !== undefined) this.#startCount += 1;
     return attempt;
   }
@@ -124,6 +134,10 @@ export class Intake {
       lane.close(abandoned.filter((one) => one.lane === lane).map((one) => one.assignment)),
     );
     await Promise.all(closings);
+  }
+
+  get #nextLane(): Lane {
+    return this.#lanes.reduce((a, b) => (b.nextFence < a.nextFence ? b : a));
   }
 
   get #hasUnstarted(): boolean {

@@ -4,6 +4,7 @@
 // with BullMQ's locks, a processor that blocks the event loop for longer than the lease loses its job.
 import { UNSTARTED } from "../../contract/worker-protocol.js";
 import type { AttemptEnding, HeldAttempt } from "../../gen/mesh/v1/external_worker_service.js";
+import type { WorkerOutlook } from "../../gen/mesh/v1/transaction.js";
 import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
 import { machineMs } from "../../worker/attempts/builtins.js";
 import { type AttemptResult, handedBack } from "../../worker/attempts/outcome.js";
@@ -15,6 +16,7 @@ import type { Capacity, ToApplication } from "../worker/messages.js";
 import { WatchedAttempts } from "../../worker/protocol/watched-attempts.js";
 import { MeshWorker } from "../worker/thread/mesh-worker.js";
 import { WorkerGroup } from "../worker/thread/worker-group.js";
+import { Outlook } from "./outlook.js";
 import type { Session } from "./session.js";
 
 /** Shorter waits for a rate limit are not worth a message. */
@@ -40,6 +42,8 @@ export interface Attempt {
   readonly assignment: TaskAssignment;
   /** Whether other tasks were pending when the attempt ended, if the mesh was asked. */
   leftBacklog?: boolean;
+  /** Set when it ends, unless the leader has omitted it. */
+  outlook?: WorkerOutlook | undefined;
   /** False once the attempt has ended or the mesh has revoked it. */
   readonly isHeld: () => boolean;
   /** Returns the task to its queue, and resolves once the attempt has ended. Transactions end it in any other way. */
@@ -52,6 +56,7 @@ export class Lane {
   readonly attached: Promise<void>;
   /** Undefined until the worker has attached. */
   workerId: string | undefined;
+  readonly outlook = new Outlook();
   readonly #options: LaneOptions;
   readonly #cell = new SharedCell();
   readonly #application = new WatchedAttempts<ToApplication>(
@@ -91,7 +96,11 @@ export class Lane {
 
   /** The fence of the task that can start next, or Infinity if none can. */
   get nextFence(): number {
-    return this.#nextStartable()?.assignment.fence ?? Infinity;
+    return this.nextAssignment?.fence ?? Infinity;
+  }
+
+  get nextAssignment(): TaskAssignment | undefined {
+    return this.#nextStartable()?.assignment;
   }
 
   get hasUnstarted(): boolean {
@@ -167,6 +176,7 @@ export class Lane {
         cell: this.#cell.buffer,
       },
       application: this.#application,
+      onAssignments: (message) => this.outlook.recordAssignments(message),
       onAttemptsEnded: (attempts) => this.#handleFinishedAttempts(attempts),
       isReportAwaited: () => true,
       isUnstarted: (attempt) => !this.#started.has(keyOf(attempt)),
@@ -182,6 +192,7 @@ export class Lane {
     const hasSameSlots = capacity.slots === slots && capacity.isPaused === isPaused;
     if (hasSameSlots && capacity.throttledMs === throttledMs) return;
     this.#capacity = capacity;
+    this.outlook.invalidate();
     this.#worker?.setCapacity(capacity);
   }
 
@@ -193,6 +204,7 @@ export class Lane {
           break;
         case "attached":
           this.workerId = message.workerId;
+          this.outlook.reset();
           this.#onAttached();
           break;
         case "said":
@@ -224,6 +236,7 @@ export class Lane {
 
   #attemptOf({ number, assignment }: Assign, settle: (result: AttemptResult) => void): Attempt {
     this.#started.set(keyOf(assignment), undefined);
+    this.outlook.settle(assignment.taskId);
     let isHeld = true;
     this.#runner.running.get(number)?.onRequested((reason) => {
       isHeld = false;
@@ -244,7 +257,11 @@ export class Lane {
   }
 
   #handleFinishedAttempts(attempts: readonly AttemptEnding[]): void {
-    for (const key of attempts.map(keyOf)) {
+    for (const attempt of attempts) {
+      const key = keyOf(attempt);
+      // A task that was returned is pending again.
+      if (!this.#started.has(key)) this.outlook.invalidate();
+      this.outlook.settle(attempt.taskId);
       this.#started.get(key)?.();
       this.#started.delete(key);
     }

@@ -58,7 +58,7 @@ function switchBackend(object: BullmqObject, redis: RedisQueueBackend): IQueueBa
     return redis;
   };
   try {
-    return factoryFor(keepRedis)(object.name ?? "", object.opts, {
+    return factoryFor(keepRedis).call(object, object.name ?? "", object.opts, {
       blocking: object.hasBlockingConnection === true,
       withBlockingConnection: "getNextJob" in object,
     });
@@ -69,7 +69,9 @@ function switchBackend(object: BullmqObject, redis: RedisQueueBackend): IQueueBa
 }
 
 const installed = installedBullmq();
-installed?.setDefaultBackendFactory((...args) => factoryFor(installed.createRedisBackend)(...args));
+installed?.setDefaultBackendFactory(function (this: unknown, ...args) {
+  return factoryFor(installed.createRedisBackend).apply(this, args);
+});
 
 /** An object shares its backend with its job scheduler. */
 const switched = new WeakSet<IQueueBackend>();

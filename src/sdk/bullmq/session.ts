@@ -63,6 +63,8 @@ type CallName = Exclude<UnaryName, "submitTask" | "submitTasks">;
 export class Session {
   readonly timeoutMs: number;
   readonly clock = new MeshClock();
+  /** Whether the last verdict on an attempt's end had an outlook. */
+  hasOutlook = false;
   /** Private, so that inspecting a queue or a job does not print the credentials. */
   readonly #target: MeshAddress & Credentials;
   readonly #priority: BackendOptions["priority"];

@@ -128,7 +128,11 @@ export class Transitions {
       { event: "completed", jobId: job.id, returnvalue: FROM_MESH.result, prev: "active" },
     ];
     const changes = this.#finish(TaskState.COMPLETED, events, keep, fetchNext);
-    await this.#end({ $case: "completed", value: stored }, changes, this.#startsOtherJob);
+    await this.#end(
+      { $case: "completed", value: stored },
+      changes,
+      this.#isOrdered(TaskState.COMPLETED, changes),
+    );
   }
 
   async fail(fields: FailureFields, keep: KeepOption, fetchNext: boolean): Promise<void> {
@@ -147,8 +151,7 @@ export class Transitions {
       ...writeChanges(this.#ref, { attempts, failure: undefined }),
       ...this.#finish(TaskState.DEAD, events, keep, fetchNext),
     ];
-    // Trimming a failed child wakes its parent.
-    const ordered = this.#startsOtherJob || changes.some(({ kind }) => kind?.$case === "trim");
+    const ordered = this.#isOrdered(TaskState.DEAD, changes);
     await this.#end({ $case: "dead", value: errorOf(attempts) }, changes, ordered);
   }
 
@@ -208,7 +211,9 @@ export class Transitions {
   }
 
   /** Whether finishing may put a parent or a deduplicated job ahead of the jobs that are waiting. */
-  get #startsOtherJob(): boolean {
+  #isOrdered(state: TaskState, changes: readonly Change[]): boolean {
+    // Trimming a failed child wakes its parent.
+    if (state === TaskState.DEAD && changes.some(({ kind }) => kind?.$case === "trim")) return true;
     const { job } = this.held;
     return (
       parentOf(job) !== undefined || isEnabled(job.envelope.opts.deduplication?.keepLastIfActive)
@@ -239,8 +244,11 @@ export class Transitions {
     if (state === TaskState.DEAD) changes.push(queue.publish(...events));
     if (numberOf(consumer.options.metrics?.maxDataPoints))
       changes.push(countJob(queue, state === TaskState.DEAD ? "failed" : "completed"));
-    this.#asksForBacklog = fetchNext;
-    if (fetchNext) changes.push(when([hasTaskIn(TaskState.PENDING)], report(BACKLOG_TAG)));
+    // The report waits for Redis. The leader's outlook does not, but it knows nothing about a queue that is closed.
+    this.#asksForBacklog =
+      fetchNext && (!queue.session.hasOutlook || this.#isOrdered(state, changes));
+    if (this.#asksForBacklog)
+      changes.push(when([hasTaskIn(TaskState.PENDING)], report(BACKLOG_TAG)));
     // The queue cannot be drained while this worker runs another job.
     if (consumer.runsOtherJob(this.held)) return changes;
     const isBusy = [hasTaskIn(TaskState.PENDING, TaskState.RUNNING)];
@@ -287,12 +295,14 @@ export class Transitions {
     const { id, task } = this.held.job;
     const { fence, startedAtMs = 0 } = task;
     const attempt = { taskId: task.id, fence, startedAtMs, outcome };
-    const { applied, reports } = await this.held.end(
+    const { applied, reports, outlook } = await this.held.end(
       this.#queue.transact(changes, { attempt, ordered }, { isPatient: true }),
     );
     if (!applied) throw missingLock(id, this.#command);
-    if (this.#asksForBacklog)
-      this.held.attempt.leftBacklog = reports.some(({ tag }) => tag === BACKLOG_TAG);
+    const ended = this.held.attempt;
+    if (this.#asksForBacklog) ended.leftBacklog = reports.some(({ tag }) => tag === BACKLOG_TAG);
+    ended.outlook = outlook;
+    this.#queue.session.hasOutlook = outlook !== undefined;
   }
 }
 

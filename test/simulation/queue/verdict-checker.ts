@@ -14,10 +14,11 @@ interface FirstTry {
   wasPredicted: boolean;
 }
 
-/** Only the leader knows why it rejected a transaction, and a prediction omits the optional fields of a report. */
+/** Only the leader knows the outlook and the reason for a rejection. A prediction omits a report's optional fields. */
 const comparable = (results: Results) =>
   results.map(({ rejected, reports, ...rest }) => ({
     ...rest,
+    outlook: undefined,
     reports: reports.map((report) => ({ omitsValue: undefined, ...report })),
     isRejected: rejected !== undefined,
   }));

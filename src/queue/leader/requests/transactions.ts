@@ -13,6 +13,7 @@ import type { TaskDefinition } from "../../../gen/mesh/v1/task.js";
 import type { Problem } from "../../../gen/mesh/v1/task_service.js";
 import {
   Transaction,
+  type TransactionResult,
   type TransactRequest,
   type TransactResponse,
 } from "../../../gen/mesh/v1/transaction.js";
@@ -23,6 +24,10 @@ import {
   Footprint,
   type TransactionContext,
 } from "../../task/define-transaction.js";
+import type { PendingSet } from "../../pending/pending-set.js";
+import { endedByReport } from "../../state/assignment-rules.js";
+import type { AssignmentTable } from "../../state/assignment-table.js";
+import type { WorkerDirectory } from "../scheduler/worker-directory.js";
 import type { Admission } from "./admission.js";
 import type { EntryProposer } from "../scheduler/entry-proposer.js";
 import type { FlowController } from "./flow-controller.js";
@@ -49,6 +54,9 @@ export interface TransactionsParts {
   readonly proposer: Pick<EntryProposer, "transact">;
   readonly progress: Pick<RedisProgress, "state">;
   readonly speculativeState: Pick<SpeculativeState, "withPlacement">;
+  readonly table: Pick<AssignmentTable, "get">;
+  readonly workers: Pick<WorkerDirectory, "get">;
+  readonly pending: Pick<PendingSet, "isDrained">;
   readonly types: Pick<KnownTypes, "accepts" | "rejectionMessage">;
   readonly quota: Pick<VariableQuota, "check">;
   /** Default: Redis is never full. */
@@ -84,7 +92,7 @@ export class Transactions {
     request: TransactRequest,
     toProblem: (error: QueueError) => Problem,
   ): Promise<TransactResponse> {
-    const { flowControl, proposer, verdicts, now, version, keyring = EMPTY_KEYRING } = this.#parts;
+    const { flowControl, proposer, verdicts, version, keyring = EMPTY_KEYRING } = this.#parts;
     const { sequence, settledThrough } = request;
     this.#checkCall(request);
     const sessionId = storedSessionOf(request, version());
@@ -109,8 +117,9 @@ export class Transactions {
       session.waiters.get(sequence + 1)?.();
     }
 
+    const respond = this.#responderFor(transactions);
     const { outcome } = await verdict;
-    if (call.results !== undefined) return { results: call.results, nowMs: Math.floor(now()) };
+    if (call.results !== undefined) return respond(call.results);
     const packed = outcome?.transactions?.[call.position ?? -1];
     if (packed === undefined)
       throw new QueueError("outcome_unknown", "Redis did not confirm the transactions", RETRY);
@@ -125,7 +134,28 @@ export class Transactions {
         ? rejectedResult({ ...rejected, field: WRITER_FIELD })
         : result;
     });
-    return { results, nowMs: Math.floor(now()) };
+    return respond(results);
+  }
+
+  /** Call it before the attempts end, while the table still names their workers. */
+  #responderFor(
+    transactions: readonly LoggedTransaction[],
+  ): (results: TransactionResult[]) => TransactResponse {
+    const { table, workers, pending, now } = this.#parts;
+    const attempts = transactions.map(({ ending }) => ending && endedByReport(table, ending.value));
+    return (verdicts) => {
+      const nowMs = Math.floor(now());
+      const results = verdicts.map((result, position) => {
+        const attempt = result.applied ? attempts[position] : undefined;
+        const lastFence = attempt && workers.get(attempt.nodeId)?.lastFence;
+        if (attempt === undefined || lastFence === undefined) return result;
+        return {
+          ...result,
+          outlook: { lastFence, drained: pending.isDrained(attempt.assignment.queue, nowMs) },
+        };
+      });
+      return { results, nowMs };
+    };
   }
 
   #checkCall({ session, secretSession, sequence, settledThrough }: TransactRequest): void {

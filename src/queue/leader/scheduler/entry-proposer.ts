@@ -1,6 +1,7 @@
 // Builds and proposes log entries for one leader term. It batches submissions, reports and losses, and assigns
 // pending tasks to free slots as it builds each entry.
 import type {
+  AssignCommand,
   Command,
   CommandBatch,
   ExpireCommand,
@@ -40,7 +41,7 @@ import { isDeferrable } from "../../state/deferral.js";
 import { encodeBatch } from "../../state/entry-codec.js";
 import { SUPPORTED_VERSION } from "../../state/mesh-version.js";
 import type { StepWrite } from "../../../gen/mesh/v1/steps.js";
-import { VERSION_5 } from "../../../contract/input/mesh-versions.js";
+import { VERSION_5, VERSION_7 } from "../../../contract/input/mesh-versions.js";
 
 /** Maximum uncommitted entries. Work that arrives in the meantime joins the next entry. */
 const MAX_ENTRIES_IN_FLIGHT = 4;
@@ -360,12 +361,22 @@ export class EntryProposer {
     this.#rateLimitAlarm.set(match.opensAtMs, now());
     if (assigns.length > 0) placements.record(index, atMs, policy.name, match);
     speculativeState.recordAssignments(assigns, overdue, index);
+    for (const assign of assigns) this.#recordOutlook(assign, index, atMs);
     const commands: Command[] = assigns.map((value) => ({ kind: { $case: "assign", value } }));
     if (overdue.length > 0) {
       commands.push({ kind: { $case: "overdue", value: { taskIds: [...overdue] } } });
       proposalTrigger.request();
     }
     return commands;
+  }
+
+  /** Lets a worker of listed tasks know whether to expect more, without a read. See `WorkerOutlook`. */
+  #recordOutlook({ nodeId, assignments }: AssignCommand, index: number, atMs: number): void {
+    const { workers, pending } = this.#parts;
+    const [worker, last] = [workers.get(nodeId), assignments.at(-1)];
+    if (worker !== undefined) worker.lastFence = index;
+    if (last?.place !== undefined && this.#version >= VERSION_7)
+      last.drained = pending.isDrained(last.queue, atMs) || undefined;
   }
 
   #append(index: number, plaintext: CommandBatch, { waiting, submits }: Outgoing): void {

@@ -157,5 +157,6 @@ function assignmentOf(task: PendingTask): Assignment {
     concurrencyKey: task.concurrencyKey,
     debounceKey: task.debounceKey,
     behindSlots: undefined,
+    drained: undefined,
   };
 }

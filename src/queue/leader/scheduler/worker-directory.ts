@@ -61,6 +61,8 @@ export interface AttachedWorker extends Candidate {
   needsPermit?: boolean;
   /** When all its permits have certainly expired, on the same clock. */
   permitExpiresAtMs?: number;
+  /** The index of its newest assignment in this term, committed or not. */
+  lastFence?: number;
   running: number;
   draining: boolean;
   /** The number of assignments in about the last two seconds. */

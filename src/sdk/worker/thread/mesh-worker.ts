@@ -9,6 +9,7 @@ import {
   AttemptEndingCause,
   type ExternalWorkerHello,
   type HeldAttempt,
+  type TaskAssignments,
   type WorkerWelcome,
 } from "../../../gen/mesh/v1/external_worker_service.js";
 import type { LeaseGrant } from "../../../gen/mesh/v1/worker_service.js";
@@ -53,6 +54,8 @@ export interface MeshWorkerOptions {
   readonly group?: WorkerGroup;
   readonly setting: Omit<ThreadSettings, "place" | "proofs">;
   readonly application: WatchedAttempts<ToApplication>;
+  /** Called before the tasks reach the application. */
+  readonly onAssignments?: (message: TaskAssignments) => void;
   /** Called when the log has ended attempts, which makes their reports durable. */
   readonly onAttemptsEnded?: (attempts: readonly AttemptEnding[]) => void;
   /** See `WorkerAgentOptions`. */
@@ -129,6 +132,7 @@ export class MeshWorker {
             break;
           case "assignments": {
             this.#markActive();
+            options.onAssignments?.(message.value);
             const { tasks } = message.value;
             const changes = this.#tasks.recordAssigned(this.#name, tasks, Date.now());
             this.#agent?.entryApplied({ index: this.#tasks.seenIndex, changes });

@@ -1,0 +1,107 @@
+// Waits for a worker's next task for as long as one can be expected. A fetch that returns nothing makes BullMQ emit
+// "drained", so it must be known that no job is waiting or on its way to this worker. The mesh usually reports that
+// (outlook.ts), and otherwise the queue is read.
+import { monotonicMs } from "../../worker/attempts/real-time.js";
+import type { Intake } from "./intake.js";
+import type { Attempt } from "./lane.js";
+import type { MeshQueue } from "./mesh-queue.js";
+
+/** How long BullMQ's loop waits for a pending task to arrive. */
+const FETCH_TIMEOUT_MS = 2_000;
+/** The first wait for an expected task before the queue is read. It doubles after each read. */
+const RECHECK_MS = 20;
+/** An assigned task almost always arrives, so the queue is read only after this long. */
+const ARRIVAL_MS = 1_000;
+
+interface Wait {
+  /** Whether to stop waiting, although no task has arrived. */
+  readonly isOver: () => boolean;
+  /** A fetch by the application reflects its earlier calls, so it always reads. */
+  readonly isManual?: boolean;
+}
+
+export class Backlog {
+  /** Whether the last read or verdict found a job for this worker. */
+  isExpected = false;
+  readonly #queue: MeshQueue;
+  readonly #intake: Intake;
+  readonly #countActive: () => number;
+  /** All slots of BullMQ's loop share one read. */
+  #reading: Promise<number> | undefined;
+
+  /** @param countActive counts the worker's jobs whose end has not been sent */
+  constructor(queue: MeshQueue, intake: Intake, countActive: () => number) {
+    this.#queue = queue;
+    this.#intake = intake;
+    this.#countActive = countActive;
+  }
+
+  /** Records what the verdict on an attempt's end has reported. */
+  recordEnd({ lane, assignment, outlook, leftBacklog }: Attempt, slots: number): void {
+    // An older leader reports no outlook. With one slot, no other job can be on its way.
+    const lastFence =
+      outlook?.lastFence ?? (slots === 1 && leftBacklog === false ? assignment.fence : undefined);
+    if (lastFence !== undefined)
+      lane.outlook.recordVerdict({
+        lastFence,
+        drained: outlook?.drained === true || leftBacklog === false,
+      });
+    this.isExpected = leftBacklog ?? (outlook ? lane.outlook.next !== "drained" : this.isExpected);
+  }
+
+  /** Starts the next task. Without one, `waitMs` is how long the global rate limit stays reached. */
+  async startNext({
+    isOver,
+    isManual = false,
+  }: Wait): Promise<{ attempt: Attempt | undefined; waitMs: number }> {
+    const intake = this.#intake;
+    let attempt: Attempt | undefined;
+    // Several slots wake for one task, so checking for it must also take it.
+    const isDone = (): boolean =>
+      (attempt ??= intake.start()) !== undefined ||
+      isOver() ||
+      (!isManual && intake.next === "drained");
+    const waitMs = isDone() ? 0 : await intake.whilePulling(() => this.#wait(isDone, isManual));
+    return { attempt, waitMs };
+  }
+
+  async #wait(isDone: () => boolean, isManual: boolean): Promise<number> {
+    const intake = this.#intake;
+    while (intake.workerIds.length === 0 && !isDone())
+      await intake.waitForTask(FETCH_TIMEOUT_MS, intake.attached);
+    const timeoutMs = isManual ? this.#queue.session.timeoutMs : FETCH_TIMEOUT_MS;
+    const startMs = monotonicMs();
+    const waitedMs = (): number => monotonicMs() - startMs;
+    const isArriving = (): boolean => intake.next === "arriving" && waitedMs() < ARRIVAL_MS;
+    for (let pauseMs = RECHECK_MS; !isDone() && waitedMs() < timeoutMs; pauseMs *= 2) {
+      const readAtMs = waitedMs() + (this.isExpected ? Math.min(pauseMs, ARRIVAL_MS) : 0);
+      while (!isDone() && (isArriving() || waitedMs() < readAtMs))
+        await intake.waitForTask(RECHECK_MS);
+      if (isDone()) break;
+      let limitedForMs = 0;
+      const read = (isManual ? this.#read() : this.#readOnce()).then((ms) => (limitedForMs = ms));
+      await intake.waitForTask(timeoutMs, read);
+      if (isManual && !isDone()) await read;
+      if (!isDone() && !this.isExpected && this.#reading === undefined) return limitedForMs;
+    }
+    return 0;
+  }
+
+  #readOnce(): Promise<number> {
+    return (this.#reading ??= this.#read().finally(() => (this.#reading = undefined)));
+  }
+
+  async #read(): Promise<number> {
+    const [firstId, ...otherIds] = this.#intake.workerIds;
+    const statuses = await Promise.all([
+      this.#queue.status(firstId),
+      ...otherIds.map((id) => this.#queue.status(id)),
+    ]);
+    const [{ pending, paused, isMaxed, limitedForMs }] = statuses;
+    const workerTasks = statuses.reduce((sum, status) => sum + status.workerTasks, 0);
+    this.isExpected =
+      workerTasks > this.#countActive() ||
+      (pending !== 0 && !paused && !isMaxed && limitedForMs === 0);
+    return limitedForMs;
+  }
+}
