@@ -61,6 +61,7 @@ export interface LeaderReader
     DependencyReader,
     RetentionReader,
     QuotaReader,
+    Partial<Pick<TaskReader, "probeKeys">>,
     Pick<TaskReader, "deadlines" | "memory"> {}
 
 export interface LeaderLogger {

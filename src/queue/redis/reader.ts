@@ -3,6 +3,7 @@ import type { TaskCounts } from "../../gen/mesh/v1/cluster_service.js";
 import { type Task, type TaskDefinition, TaskStatus } from "../../gen/mesh/v1/task.js";
 import { uniqueKeyOf } from "../state/definition-rules.js";
 import { isTerminal } from "../../contract/resources/task.js";
+import { parseApplied } from "./apply/applied-value.js";
 import { readAppliedEntry } from "./apply/applier.js";
 import type { KeyHead, LinePage, LineQuery, QueueKey } from "../task/backlog-query.js";
 import { type StoredPendingTask, adjacentPlace } from "../task/pending-task.js";
@@ -57,6 +58,23 @@ const lineSizesScript = new RedisScript("backlog-sizes.lua");
 const readLineScript = new RedisScript("backlog-read.lua");
 const fullQueuesScript = new RedisScript("variables-full.lua");
 const keyHeadsScript = new RedisScript("backlog-heads.lua");
+const probeScript = new RedisScript("keys-probe.lua");
+
+/** A task that is added under a unique key of its queue, and counted. */
+export interface KeyQuery {
+  readonly queue: string;
+  readonly uniqueKey: string;
+  readonly id: string;
+  /** Another task ID that must be free. It may be empty. */
+  readonly otherId: string;
+  readonly counterKey: string;
+}
+
+/** As of the entry at `index`, the task's key and IDs were free, and its counter had this value and no expiry. */
+export interface KeyProbe {
+  readonly index: number;
+  readonly counter: number;
+}
 
 /** The number of pending tasks for a queue and priority. */
 export interface PendingLane {
@@ -98,6 +116,23 @@ export class TaskReader extends TaskSearch {
   /** @throws RedisBehind unless Redis has applied the log up to `index` throughout `read` */
   readAtIndex<T>(index: number, read: () => Promise<T>): Promise<T> {
     return readAtIndex(this, index, read);
+  }
+
+  /** An item is undefined unless its task is certainly new. */
+  async probeKeys(queries: readonly KeyQuery[]): Promise<(KeyProbe | undefined)[]> {
+    const args = queries.flatMap((one) => [
+      one.queue,
+      one.uniqueKey,
+      one.id,
+      one.otherId,
+      one.counterKey,
+    ]);
+    const [position, ...counters] = await probeScript.call<[Buffer | null, ...number[]]>(
+      this,
+      args,
+    );
+    const { index } = parseApplied(position && String(position));
+    return counters.map((counter) => (counter > 0 ? { index, counter } : undefined));
   }
 
   async getTask(id: string): Promise<Task | undefined> {

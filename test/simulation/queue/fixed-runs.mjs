@@ -5,6 +5,8 @@ export const SEEDS = [
   ...Array.from({ length: 48 }, (_, offset) => 1 + offset),
   // Every sixth seed exercises the predictor.
   ...Array.from({ length: 8 }, (_, offset) => 52 + 6 * offset),
+  // These add under keys.
+  ...Array.from({ length: 4 }, (_, offset) => 100 + 6 * offset),
   // These have sagas.
   ...Array.from({ length: 5 }, (_, offset) => 54 + 6 * offset),
 ];

@@ -4,6 +4,7 @@ const SPECULATION = "leader/scheduler/speculative-state.ts";
 const TRANSACTIONS = "leader/scheduler/transaction-queue.ts";
 const PREDICTOR = "leader/scheduler/transaction-predictor.ts";
 const NUMBERS = "leader/scheduler/job-numbers.ts";
+const KEYED = "leader/scheduler/keyed-additions.ts";
 const RESERVE = "leader/requests/reserve.ts";
 const LEDGER = `${SCRIPTS}/ledger.lua`;
 const PROGRESS = "leader/redis-pipeline/redis-progress.ts";
@@ -105,7 +106,19 @@ export const MUTATIONS = {
   ],
   "a predicted task overtakes one that only Redis knows": [
     PREDICTOR,
-    "if (mayMakePending(transaction)) this.#uncertainIndex = index;",
+    "if (mayMakePending(transaction)) this.#recordUnpredicted(transaction);",
+    "",
+  ],
+  "a probe outlives a write of its key": [
+    KEYED,
+    "if (names.some(isWritten)) return undefined;",
+    "",
+  ],
+  "a probe outlives a write of its counter": [KEYED, "isWritten(counter) ?", "false ?"],
+  "a probe outlives a native submission": [KEYED, "probe.index < this.#unknownIndex", "false"],
+  "a probe ignores a key that is taken": [
+    "redis/scripts/keys-probe.lua",
+    "refs.with_unique_key(queue, key) or ",
     "",
   ],
   "a report after an exit is predicted": [PREDICTOR, "mayHaveExited ? undefined : ", ""],

@@ -7,6 +7,7 @@ import { CELERY_ACTIONS } from "./workload/celery.js";
 import { COUNTER_ACTIONS } from "./workload/counters.js";
 import { DAMAGE_ACTIONS } from "./workload/damage.js";
 import { FULL_REDIS_ACTIONS } from "./workload/full-redis.js";
+import { KEYED_ACTIONS } from "./workload/keyed.js";
 import { RACE_ACTIONS } from "./workload/races.js";
 import { READ_ACTIONS } from "./workload/reads.js";
 import { SETTING_ACTIONS } from "./workload/settings.js";
@@ -32,7 +33,7 @@ const MIXED: Actions = {
   ...COUNTER_ACTIONS,
   ...SHARED,
 };
-export const ACTIONS: Actions = { ...MIXED, ...SAGA_ACTIONS };
+export const ACTIONS: Actions = { ...MIXED, ...SAGA_ACTIONS, ...KEYED_ACTIONS };
 const WORKLOADS = [
   TASK_ACTIONS,
   { ...BULLMQ_ACTIONS, ...CELERY_ACTIONS },
@@ -58,9 +59,9 @@ function draw(random: Prng, actions: Actions, count: number): string[] {
 
 function drawNames(random: Prng, workload: Actions): string[] {
   // Most other calls stop the leader from predicting, so there are few of them.
-  if (workload === COUNTER_ACTIONS)
+  if (workload === COUNTER_ACTIONS || workload === KEYED_ACTIONS)
     return draw(random, { ...workload, ...SHARED }, oneOf(random, 2, 4, 6)).flatMap((name) => [
-      "addNumbered",
+      workload === KEYED_ACTIONS ? "addKeyed" : "addNumbered",
       name,
     ]);
   if (workload === FULL_REDIS_ACTIONS)
@@ -87,7 +88,9 @@ export function generateTrace(seed: number): Trace {
   const workload = WORKLOADS[seed % WORKLOADS.length] ?? {};
   // Half of the seeds with only native tasks also have sagas.
   const hasSagas = workload === TASK_ACTIONS && seed % 100 >= 50;
-  const names = drawNames(random, hasSagas ? SAGA_ACTIONS : workload);
+  // Half of the seeds for the predictor add under keys.
+  const hasKeys = workload === COUNTER_ACTIONS && seed % 200 >= 100;
+  const names = drawNames(random, hasSagas ? SAGA_ACTIONS : hasKeys ? KEYED_ACTIONS : workload);
   // The position keeps the seeds distinct, and with them the IDs that the steps generate.
   return {
     seed,

@@ -24,13 +24,13 @@ import {
   Footprint,
   type TransactionContext,
 } from "../../task/define-transaction.js";
-import type { PendingSet } from "../../pending/pending-set.js";
 import { endedByReport } from "../../state/assignment-rules.js";
 import type { AssignmentTable } from "../../state/assignment-table.js";
 import type { WorkerDirectory } from "../scheduler/worker-directory.js";
 import type { Admission } from "./admission.js";
 import type { EntryProposer } from "../scheduler/entry-proposer.js";
 import type { FlowController } from "./flow-controller.js";
+import { type KeyProberParts, probeKeys } from "./key-prober.js";
 import type { Reserve } from "./reserve.js";
 import type { KnownTypes } from "./known-types.js";
 import type { RedisProgress } from "../redis-pipeline/redis-progress.js";
@@ -48,7 +48,7 @@ const MAX_SESSIONS = 10_000;
 const MIN_SECRET_LENGTH = 32;
 const REJECTED: LoggedTransaction = { queue: "", conditions: [], ending: undefined, changes: [] };
 
-export interface TransactionsParts {
+export interface TransactionsParts extends KeyProberParts {
   readonly admission: Pick<Admission, "admitWrite">;
   readonly flowControl: Pick<FlowController, "enqueue">;
   readonly proposer: Pick<EntryProposer, "transact">;
@@ -56,7 +56,6 @@ export interface TransactionsParts {
   readonly speculativeState: Pick<SpeculativeState, "withPlacement">;
   readonly table: Pick<AssignmentTable, "get">;
   readonly workers: Pick<WorkerDirectory, "get">;
-  readonly pending: Pick<PendingSet, "isDrained">;
   readonly types: Pick<KnownTypes, "accepts" | "rejectionMessage">;
   readonly quota: Pick<VariableQuota, "check">;
   /** Default: Redis is never full. */
@@ -64,8 +63,6 @@ export interface TransactionsParts {
   readonly verdicts: Verdicts;
   readonly defaults: SubmissionDefaults;
   readonly keyring?: Keyring | undefined;
-  readonly now: () => number;
-  readonly version: () => number;
 }
 
 /** The calls of one session in this term. */
@@ -105,6 +102,8 @@ export class Transactions {
       mayWait: request.transactions.every(({ mayWait }) => mayWait === true),
     };
 
+    const probing = probeKeys(this.#parts, transactions);
+    if (probing !== undefined) call.keyedAdditions = await probing;
     const session = sessionId === "" ? undefined : this.#sessionOf(sessionId);
     if (session !== undefined && sequence - 1 > Math.max(settledThrough, session.queuedThrough))
       await waitForTurn(session, sequence);

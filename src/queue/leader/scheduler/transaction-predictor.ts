@@ -1,6 +1,6 @@
-// Determines the results of the common transactions as they enter the log: plain additions, the ends of attempts, and
-// notices. Their callers need not wait for Redis, and an added task can be assigned in its own entry. Any transaction
-// whose result is not certain waits for Redis's verdict.
+// Determines the results of the common transactions as they enter the log: plain and keyed additions, the ends of
+// attempts, and notices. Their callers need not wait for Redis, and an added task can be assigned in its own entry. Any
+// transaction whose result is not certain waits for Redis's verdict.
 import { numberedTaskId } from "../../../contract/input/identifiers.js";
 import { VERSION_6 } from "../../../contract/input/mesh-versions.js";
 import type { Command, LoggedTransaction, TransactCommand } from "../../../gen/mesh/v1/command.js";
@@ -9,10 +9,11 @@ import type { Change, Condition, TransactionResult } from "../../../gen/mesh/v1/
 import type { QueueGates } from "../../controls/queue-gates.js";
 import type { PendingSet } from "../../pending/pending-set.js";
 import type { ApplyOutcome } from "../../redis/apply/apply-outcome.js";
-import { mayMatchExisting } from "../../state/definition-rules.js";
+import { mayMatchExisting, submissionsOf } from "../../state/definition-rules.js";
 import { taskSequence } from "../../state/committed-entry.js";
 import { pendingFromDefinition, placeOfSubmission } from "../../task/pending-task.js";
 import { JobNumbers, type PlainAddition, plainAdditionOf } from "./job-numbers.js";
+import { type KeyedAddition, RecentWrites } from "./keyed-additions.js";
 
 const APPLIED: TransactionResult = {
   applied: true,
@@ -52,15 +53,18 @@ export interface TransactionPredictorParts {
 
 export class TransactionPredictor {
   readonly #numbers = new JobNumbers();
+  readonly #writes = new RecentWrites();
   readonly #sessions = new Map<string, Session>();
   /** The session of each call that Redis has not reported yet, by entry, in log order. */
   readonly #unreported = new Map<number, Session[]>();
   readonly #parts: TransactionPredictorParts;
   /** The last entry that may make tasks pending without the leader's knowledge. A new task must not overtake them. */
   #uncertainIndex = 0;
+  /** The same for entries that only submit, which concerns only the queues of their tasks. */
+  readonly #uncertainQueues = new Map<string, number>();
   /** The pending tasks in memory reflect Redis up to this entry. */
   #loadedIndex = 0;
-  #entry = { index: 0, atMs: 0, submissions: 0 };
+  #entry = { index: 0, atMs: 0, submissions: 0, isUncertain: false };
 
   constructor(parts: TransactionPredictorParts) {
     this.#parts = parts;
@@ -68,11 +72,12 @@ export class TransactionPredictor {
 
   /** Whether the leader needs Redis's outcome of the entry that is being built. */
   get needsOutcome(): boolean {
-    return this.#uncertainIndex === this.#entry.index;
+    return this.#entry.isUncertain;
   }
 
   beginEntry(index: number, atMs: number): void {
-    this.#entry = { index, atMs, submissions: 0 };
+    if (this.#entry.index === 0) this.#writes.recordUnknown(index - 1);
+    this.#entry = { index, atMs, submissions: 0, isUncertain: false };
   }
 
   /** Records commands of the entry other than transactions and assignments. */
@@ -81,8 +86,9 @@ export class TransactionPredictor {
       if (kind?.$case === "submit") {
         this.#entry.submissions += kind.value.tasks.length;
         for (const { id } of kind.value.tasks) this.#numbers.forgetId(id);
+        this.#writes.recordUnknown(this.#entry.index);
       } else if (!NEUTRAL_COMMANDS.has(kind?.$case)) {
-        this.#uncertainIndex = this.#entry.index;
+        this.#markUncertain();
         if (kind?.$case !== "promote") this.#numbers.forgetAll();
       }
     }
@@ -92,7 +98,11 @@ export class TransactionPredictor {
    * Records the entry's next call, after its stale fences are cleared and its queues are closed.
    * @returns its results, if all of them are certain
    */
-  predict(command: TransactCommand, closesQueues: boolean): TransactionResult[] | undefined {
+  predict(
+    command: TransactCommand,
+    closesQueues: boolean,
+    keyedAdditions: readonly (KeyedAddition | undefined)[] = [],
+  ): TransactionResult[] | undefined {
     const { index, atMs } = this.#entry;
     const isSupported = this.#parts.version() >= VERSION_6;
     const additions = command.transactions.map((one) =>
@@ -100,16 +110,20 @@ export class TransactionPredictor {
     );
     const isNew = this.#recordCall(command);
     const values = this.#numbers.take(command, additions, index, isNew);
-    if (closesQueues) this.#uncertainIndex = index;
+    if (closesQueues) this.#markUncertain();
     const results = command.transactions.map((transaction, position) => {
-      const [addition, value] = [additions[position], values[position]];
+      const [addition, keyed] = [additions[position], keyedAdditions[position]];
+      const value = keyed && isNew ? this.#writes.counterBefore(keyed) : values[position];
+      this.#writes.record(transaction.changes, transaction.queue, index);
+      const tasks = keyed ? [keyed] : (addition?.tasks ?? []);
       if (
-        addition !== undefined &&
         value !== undefined &&
-        this.#uncertainIndex <= this.#loadedIndex
-      )
-        return this.#add(transaction, addition, value);
-      if (mayMakePending(transaction)) this.#uncertainIndex = index;
+        tasks.every(({ definition }) => this.#knowsOrderOf(definition.queue))
+      ) {
+        if (keyed) this.#writes.recordCounter(keyed, value + 1, index);
+        return this.#add(transaction, tasks, addition?.prefix, value);
+      }
+      if (mayMakePending(transaction)) this.#recordUnpredicted(transaction);
       return isNew && onlySubmits(transaction) ? APPLIED : this.#resultOf(transaction);
     });
     return results.every((result) => result !== undefined) ? results : undefined;
@@ -132,6 +146,31 @@ export class TransactionPredictor {
   /** Call once the outcomes up to `redisIndex` are handled and the backlog is read. */
   backlogLoaded(redisIndex: number): void {
     this.#loadedIndex = redisIndex;
+    for (const [queue, index] of this.#uncertainQueues)
+      if (index <= redisIndex) this.#uncertainQueues.delete(queue);
+  }
+
+  #knowsOrderOf(queue: string): boolean {
+    return this.#uncertainIndex <= this.#loadedIndex && !this.#uncertainQueues.has(queue);
+  }
+
+  #markUncertain(): void {
+    this.#uncertainIndex = this.#entry.index;
+    this.#entry.isUncertain = true;
+    this.#writes.recordUnknown(this.#entry.index);
+  }
+
+  #recordUnpredicted({ ending, changes }: LoggedTransaction): void {
+    const submissions = submissionsOf(changes);
+    const affectsOthers =
+      ending !== undefined ||
+      submissions.some(({ parentage }) => parentage !== undefined) ||
+      changes.some((change) => contains(change, "edit", "cancel", "delete", "trim"));
+    if (affectsOthers) return this.#markUncertain();
+    this.#entry.isUncertain = true;
+    this.#entry.submissions += submissions.length;
+    for (const { task } of submissions)
+      this.#uncertainQueues.set(task?.value.queue ?? "", this.#entry.index);
   }
 
   /** Returns whether the call is certainly new. Redis skips a resend, even if its first try was rejected. */
@@ -147,10 +186,14 @@ export class TransactionPredictor {
     return isNew;
   }
 
-  /** Every earlier submission of the entry was counted, because any other would have made the order uncertain. */
+  /**
+   * Every earlier submission of the entry was counted, because any other would have made the order uncertain.
+   * @param prefix undefined if the tasks have their own IDs
+   */
   #add(
     transaction: LoggedTransaction,
-    { prefix, tasks }: PlainAddition,
+    tasks: PlainAddition["tasks"],
+    prefix: string | undefined,
     value: number,
   ): TransactionResult {
     const { index } = this.#entry;
@@ -158,10 +201,9 @@ export class TransactionPredictor {
     for (const { definition, rank } of tasks) {
       const position = this.#entry.submissions++;
       const task = pendingFromDefinition(definition, taskSequence(index, position));
-      const [id, place] = [
-        numberedTaskId(prefix, ++number),
-        placeOfSubmission(rank, index, position),
-      ];
+      number += 1;
+      const id = prefix === undefined ? definition.id : numberedTaskId(prefix, number);
+      const place = placeOfSubmission(rank, index, position);
       this.#parts.pending.add({ ...task, id, place }, index);
     }
     transaction.predictedNumber = number;

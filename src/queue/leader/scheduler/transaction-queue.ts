@@ -14,6 +14,7 @@ import { MAX_TASKS_PER_ENTRY } from "../../state/committed-entry.js";
 import type { Footprint } from "../../task/define-transaction.js";
 import type { Affinity } from "./affinity.js";
 import type { CoalescingTrigger } from "./coalescing-trigger.js";
+import type { KeyedAddition } from "./keyed-additions.js";
 import { enqueueAndWait, type Resolvers, type Waiter } from "./outgoing-commands.js";
 import type { SpeculativeState } from "./speculative-state.js";
 import type { TransactionPredictor } from "./transaction-predictor.js";
@@ -29,6 +30,8 @@ export interface TransactionCall {
   readonly footprint: Footprint;
   /** Whether it may wait for an entry that something else needs. */
   readonly mayWait: boolean;
+  /** By the position of their transactions, if Redis was probed. */
+  keyedAdditions?: readonly (KeyedAddition | undefined)[];
   /** Its position among the Transact commands of its entry, once it is in one. */
   position?: number;
   /** Its results, if they are certain once it commits. */
@@ -108,7 +111,11 @@ export class TransactionQueue {
       this.#close(closedQueues, entry.index);
       for (const transaction of call.command.transactions)
         this.#endAttempt(transaction, entry.atMs);
-      call.results = this.#parts.predictor.predict(call.command, closedQueues.size > 0);
+      call.results = this.#parts.predictor.predict(
+        call.command,
+        closedQueues.size > 0,
+        call.keyedAdditions,
+      );
       commands.push({ kind: { $case: "transact", value: call.command } });
     }
     this.#waiting.splice(0, commands.length);

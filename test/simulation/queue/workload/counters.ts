@@ -29,7 +29,7 @@ import { sendOnce, type Session } from "./session.js";
 import { cancel, change, submission } from "./tasks.js";
 
 export const COUNTER_QUEUES = ["n1", "n2"] as const;
-const KEY = "counter";
+export const KEY = "counter";
 const INVALID = changes.set("x", "1", { ttlMs: 0 });
 const HAS_BACKLOG = conditions.anyTask(TaskState.PENDING);
 
@@ -39,7 +39,7 @@ const report = (tag: number): Change => ({
 });
 
 /** Builds and sends the transactions of one queue. */
-class Producer {
+export class Producer {
   session: Session;
   readonly otherQueue: string;
   /** The labels that its tasks require. */
@@ -173,7 +173,7 @@ const interfereWith =
 const predictable = (producer: Producer, random: Prng): Change[] =>
   oneOf(random, producer.addition(), [producer.submit()], [changes.publish("notice")]).slice();
 
-const DISTURBANCES: Step[] = [
+export const DISTURBANCES: Step[] = [
   ...OPTIONS.map(addWith),
   ...INTERFERENCES.map(interfereWith),
   (producer, random) =>

@@ -94,7 +94,9 @@ local function submit(entry, command)
         begin_waiting(entry, id)
       else
         mark_changed(entry, id)
-        local is_unknown_to_leader = unique ~= "" or is_late or (unpacked and unpacked[OPTION.DEBOUNCE])
+        -- A transaction reports its own tasks, unless the leader has predicted them.
+        local is_unknown_to_leader = not command[INNER_SUBMIT.ON_CREATED]
+          and (unique ~= "" or is_late or (unpacked and unpacked[OPTION.DEBOUNCE]))
         if is_unknown_to_leader and tasks[id][STATUS] == PENDING then report(entry, OUTCOME.PROMOTED, id) end
       end
       if data > 0 then redis.call("SET", KEY.DATA .. id, ARGV[6 + data]) end

@@ -24,7 +24,7 @@ function refs.variable_key(queue, id, key)
   return VARIABLE_MARK .. queue .. VARIABLE_MARK .. id .. VARIABLE_MARK .. key
 end
 
-local function with_unique_key(queue, key)
+function refs.with_unique_key(queue, key)
   local scoped = "\3" .. queue .. "\3" .. key
   local holder = redis.call("GET", KEY.UNIQUE .. scoped)
   if holder then
@@ -44,7 +44,7 @@ function refs.find(ref, at_ms, number)
     link = variable_of(refs.variable_key(queue, "", ref[TASK_REF.LINK]), at_ms)
     id = link and link[VARIABLE.KIND] == VARIABLE_KIND.LINK and link[VARIABLE.TASK]
   end
-  if not id and ref[TASK_REF.UNIQUE_KEY] ~= "" then id = with_unique_key(queue, ref[TASK_REF.UNIQUE_KEY]) end
+  if not id and ref[TASK_REF.UNIQUE_KEY] ~= "" then id = refs.with_unique_key(queue, ref[TASK_REF.UNIQUE_KEY]) end
   if not id and ref[TASK_REF.ID] ~= "" then
     id = ref[TASK_REF.IS_NUMBERED] and refs.numbered_id(ref[TASK_REF.ID], number) or ref[TASK_REF.ID]
   end
