@@ -66,12 +66,17 @@ export class TransactionSender {
 
   /**
    * @param timeoutMs how long the transaction waits while no call succeeds, up to `MAX_RETRY_MS`
+   * @param sinceMs when that wait began
    * @throws UnavailableError "outcome_unknown" if the transaction may have been applied
    */
-  send(transaction: Transaction, timeoutMs: number): Promise<TransactionResult> {
+  send(
+    transaction: Transaction,
+    timeoutMs: number,
+    sinceMs = performance.now(),
+  ): Promise<TransactionResult> {
     this.#scheduleFlush();
     return new Promise((resolve, reject) => {
-      this.#waiting.push({ transaction, sinceMs: performance.now(), timeoutMs, resolve, reject });
+      this.#waiting.push({ transaction, sinceMs, timeoutMs, resolve, reject });
     });
   }
 

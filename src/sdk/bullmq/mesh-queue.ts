@@ -79,6 +79,8 @@ interface TransactOptions {
   readonly isPatient?: boolean;
   /** The job that makes a write which adds data. Without one, a full Redis can reject it. */
   readonly scope?: WriterScope | undefined;
+  /** See `Session.transact`. Default: the queue. */
+  readonly orderKey?: string | undefined;
   /** Called if the write has to wait for memory. */
   readonly onPause?: (() => void) | undefined;
 }
@@ -196,7 +198,7 @@ export class MeshQueue {
   transact(
     changes: Change[],
     fields?: Partial<Transaction>,
-    { isPatient = false, scope, onPause }: TransactOptions = {},
+    { isPatient = false, scope, onPause, orderKey }: TransactOptions = {},
   ): Promise<TransactionResult> {
     const transaction = {
       queue: this.meshName,
@@ -209,7 +211,11 @@ export class MeshQueue {
     return writeIn(
       scope,
       (writer) =>
-        this.session.transact(writer ? { ...transaction, writer } : transaction, isPatient),
+        this.session.transact(
+          writer ? { ...transaction, writer } : transaction,
+          isPatient,
+          orderKey,
+        ),
       (pause) => {
         onPause?.();
         return pause;

@@ -51,6 +51,8 @@ const UNATTACHED_KEY = "unattached";
 export const NO_TASK_ID = "0".repeat(26);
 /** Text can take more bytes than characters. */
 const MAX_TRANSACTION_WEIGHT = TRANSACTION_LIMITS.bytes / 2;
+/** Flows span queues, so they all keep one order. No queue has this name. */
+const FLOW_ORDER_KEY = "";
 
 const newTaskId = createTaskIdGenerator();
 
@@ -213,7 +215,11 @@ export async function addJobs(
     part.weight += weightOf(changes);
     part.submissions += submissions;
   }
-  const options = { scope: queue.callerScope, onPause };
+  const options = {
+    scope: queue.callerScope,
+    onPause,
+    orderKey: isFlow ? FLOW_ORDER_KEY : undefined,
+  };
   const sent = parts.map(async (part, index) => {
     const isLast = index === parts.length - 1;
     const changes = isFlow && isLast ? part.changes.concat(releasesOf(jobs)) : part.changes;

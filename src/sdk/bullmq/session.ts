@@ -25,6 +25,7 @@ import {
 } from "../client/connection-options.js";
 import type { Credentials } from "../client/credentials.js";
 import { connectionClosed } from "./errors.js";
+import { SenderPool } from "./sender-pool.js";
 
 /** Connection options, as for a client. */
 export type BackendOptions = ConnectionOptions & {
@@ -70,7 +71,7 @@ export class Session {
   readonly #priority: BackendOptions["priority"];
   readonly #connection: Connection;
   readonly #callSlots = new WeightedSemaphore(MAX_CALLS);
-  readonly #sender: TransactionSender;
+  readonly #senders: SenderPool;
   #refCount = 0;
   #isClosed = false;
   #ready: Promise<void> | undefined;
@@ -82,10 +83,13 @@ export class Session {
     this.#target = resolveConnection(options);
     this.#priority = options.priority;
     this.#connection = lazyConnection(this.#target, options.timeoutMs);
-    this.#sender = new TransactionSender((request) =>
-      this.#observingClock(
-        this.#run(() => this.#connection.mesh.call("transact", request, { retryForMs: 0 })),
-      ),
+    this.#senders = new SenderPool(
+      () =>
+        new TransactionSender((request) =>
+          this.#observingClock(
+            this.#run(() => this.#connection.mesh.call("transact", request, { retryForMs: 0 })),
+          ),
+        ),
     );
   }
 
@@ -162,9 +166,18 @@ export class Session {
   /**
    * Queues a transaction synchronously, and rejects if it is invalid.
    * @param isPatient retries for as long as the mesh can detect a repeat, instead of `timeoutMs`
+   * @param orderKey it applies after the earlier transactions with this key
    */
-  async transact(transaction: Transaction, isPatient: boolean): Promise<TransactionResult> {
-    const result = await this.#sender.send(transaction, isPatient ? MAX_RETRY_MS : this.timeoutMs);
+  async transact(
+    transaction: Transaction,
+    isPatient: boolean,
+    orderKey = transaction.queue,
+  ): Promise<TransactionResult> {
+    const result = await this.#senders.send(
+      orderKey,
+      transaction,
+      isPatient ? MAX_RETRY_MS : this.timeoutMs,
+    );
     if (result.rejected !== undefined) throw toClientError(new MeshRejection(result.rejected));
     return result;
   }

@@ -15,7 +15,7 @@ export const OUT_OF_REACH = [
   "job-numbers.ts: Math.max(this.#byQueue.size, this.#byPrefix.size) >= MAX_TRACKED",
   "transaction-predictor.ts: this.#sessions.size >= MAX_SESSIONS",
   "transaction-queue.ts: entry.submissions + footprint.submissions > MAX_TASKS_PER_ENTRY",
-  "transaction-queue.ts: isFull && entry.waiting.length > 0",
+  "transaction-queue.ts: !fits(call, entry)",
   "transactions.ts: this.#sessions.size > MAX_SESSIONS",
   "unnamed-writes.ts: !this.#smallKeys.has(queue) && this.#smallKeys.size >= SMALL_VARIABLES.queues",
   // The simulated mesh accepts every type.

@@ -10,6 +10,8 @@ const MIN_WINDOW_BYTES = 128 * KIB;
 /** Maximum bytes started in one iteration of the event loop, which is a few milliseconds of CPU time. */
 const MAX_SLICE_BYTES = 512 * KIB;
 const MAX_WINDOW_BYTES = 8 * KIB * KIB;
+/** Slices up to this size may overtake, while they total less than the smallest window. */
+export const SMALL_SLICE_BYTES = 32 * KIB;
 const MIN_CREDIT_BYTES = 32 * KIB;
 /** Calls are rejected while this many bytes are waiting for the window. */
 const MAX_WAITING_BYTES = 64 * KIB * KIB;
@@ -30,6 +32,8 @@ export interface FlowControlCall {
   readonly sender?: string | undefined;
   /** The call is rejected if it has not started within this time. Default: no limit. */
   readonly timeoutMs?: number | undefined;
+  /** A transaction cannot be split, so one can fill the window many times over. Small ones need not wait for it. */
+  readonly mayOvertake?: boolean;
 }
 
 /** Returns a slice's share of the window. Call it exactly once. */
@@ -74,6 +78,8 @@ export class FlowController {
     [];
   #windowBytes = MIN_WINDOW_BYTES;
   #inFlightBytes = 0;
+  /** The part of `#inFlightBytes` that small slices hold. */
+  #smallBytes = 0;
   #waitingBytes = 0;
   /** Bytes started since the last yield to the event loop. */
   #iterationBytes = 0;
@@ -101,7 +107,7 @@ export class FlowController {
    * @throws QueueError "overloaded" if too much is already waiting
    */
   enqueue(
-    { sender: id = "", timeoutMs = Infinity }: FlowControlCall,
+    { sender: id = "", timeoutMs = Infinity, mayOvertake = false }: FlowControlCall,
     sliceBytes: readonly number[],
   ): Promise<ReleaseSlice>[] {
     if (this.#isClosed) throw notLeaderError();
@@ -124,6 +130,7 @@ export class FlowController {
       });
     });
     this.#startWaiting();
+    if (mayOvertake) this.#startIfSmall(sender);
     return starts;
   }
 
@@ -164,6 +171,7 @@ export class FlowController {
     )) {
       sender.inFlightBytes -= bytes;
       this.#inFlightBytes -= bytes;
+      if (bytes <= SMALL_SLICE_BYTES) this.#smallBytes -= bytes;
       this.#removeIfIdle(sender);
     }
     this.#startWaiting();
@@ -201,6 +209,19 @@ export class FlowController {
     }
   }
 
+  #startIfSmall(sender: Sender): void {
+    const [slice] = sender.waiting;
+    if (
+      slice === undefined ||
+      slice.bytes > SMALL_SLICE_BYTES ||
+      this.#smallBytes >= MIN_WINDOW_BYTES
+    )
+      return;
+    sender.waiting.shift();
+    if (sender.waiting.length === 0) this.#roundRobin.delete(sender);
+    this.#startSlice(sender, slice);
+  }
+
   #startSlice(sender: Sender, { bytes, call, resolve, reject }: Slice): void {
     const startedAtMs = this.#parts.monotonicMs();
     this.#waitingBytes -= bytes;
@@ -213,6 +234,7 @@ export class FlowController {
     const isAlone = this.#inFlightBytes === 0;
     sender.inFlightBytes += bytes;
     this.#inFlightBytes += bytes;
+    if (bytes <= SMALL_SLICE_BYTES) this.#smallBytes += bytes;
     this.#iterationBytes += bytes;
     // One slice of a call per iteration, so that no later call can overtake the next slice.
     if (this.#iterationBytes >= this.sliceBytes || sender.waiting[0]?.call === call) {

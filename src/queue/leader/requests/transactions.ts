@@ -29,7 +29,7 @@ import type { AssignmentTable } from "../../state/assignment-table.js";
 import type { WorkerDirectory } from "../scheduler/worker-directory.js";
 import type { Admission } from "./admission.js";
 import type { EntryProposer } from "../scheduler/entry-proposer.js";
-import type { FlowController } from "./flow-controller.js";
+import { type FlowController, SMALL_SLICE_BYTES } from "./flow-controller.js";
 import { type KeyProberParts, probeKeys } from "./key-prober.js";
 import type { Reserve } from "./reserve.js";
 import type { KnownTypes } from "./known-types.js";
@@ -108,7 +108,15 @@ export class Transactions {
     if (session !== undefined && sequence - 1 > Math.max(settledThrough, session.queuedThrough))
       await waitForTurn(session, sequence);
     const creditBytes = ITEM_CREDIT_BYTES * Math.max(1, footprint.submissions) + footprint.bytes;
-    const release = await flowControl.enqueue({ sender: sessionId }, [creditBytes])[0];
+    // Like reports, the calls with which workers start and end attempts bypass the window.
+    const isProgress =
+      footprint.submissions === 0 &&
+      creditBytes <= SMALL_SLICE_BYTES &&
+      request.transactions.every(
+        ({ attempt, mayWait }) => attempt !== undefined || mayWait === true,
+      );
+    const slices = isProgress ? [] : [creditBytes];
+    const release = await flowControl.enqueue({ sender: sessionId, mayOvertake: true }, slices)[0];
     const isNeeded = (): boolean => call.results === undefined;
     const verdict = verdicts.of(proposer.transact(call).finally(release), isNeeded);
     if (session !== undefined) {

@@ -3,7 +3,7 @@
 // Only Redis knows which tasks a transaction changes. If it may change a pending one, its queue is _closed_: no task
 // of that queue is assigned until Redis has reported the changes. Such a transaction follows the assignments of its
 // entry, and waits while an earlier entry has the queue closed. Assignments and transactions therefore take turns,
-// and neither starves the other.
+// and neither starves the other. The calls of other sessions pass a call that waits.
 import type { Command, LoggedTransaction, TransactCommand } from "../../../gen/mesh/v1/command.js";
 import type { TransactionResult } from "../../../gen/mesh/v1/transaction.js";
 import type { QueueGates } from "../../controls/queue-gates.js";
@@ -32,6 +32,8 @@ export interface TransactionCall {
   readonly mayWait: boolean;
   /** By the position of their transactions, if Redis was probed. */
   keyedAdditions?: readonly (KeyedAddition | undefined)[];
+  /** Whether other calls may have passed it. They then must not crowd it out of an entry. */
+  wasBlocked?: boolean;
   /** Its position among the Transact commands of its entry, once it is in one. */
   position?: number;
   /** Its results, if they are certain once it commits. */
@@ -66,7 +68,7 @@ export class EntryTransactions {
 export class TransactionQueue {
   readonly #parts: TransactionQueueParts;
   /** Limited by `FlowController`. */
-  readonly #waiting: Waiter<TransactionCall>[] = [];
+  #waiting: Waiter<TransactionCall>[] = [];
   /** The entries whose transactions Redis has not reported yet, in log order, with the queues that they close. */
   readonly #closing = new Map<number, Set<string>>();
   /** Queues whose changes were not reported, and the index at which they can be read from Redis again. */
@@ -82,7 +84,7 @@ export class TransactionQueue {
     return this.#waiting.length > 0 && this.#holdTimer === undefined;
   }
 
-  /** Resolves with the index at which the call commits. Calls enter the log in this order. */
+  /** Resolves with the index at which the call commits. A session's calls enter the log in this order. */
   add(call: TransactionCall): Promise<number> {
     if (!call.mayWait || this.#waiting.length >= HOLD.maxCalls) this.#endHold();
     else if (this.#waiting.length === 0) {
@@ -101,8 +103,15 @@ export class TransactionQueue {
   take(entry: EntryTransactions, isAfterAssignments: boolean): Command[] {
     this.#endHold();
     const commands: Command[] = [];
+    const blockedSessions = new Set<string>();
     for (const { value: call, waiting } of this.#waiting) {
-      if (!this.#fits(call, entry, isAfterAssignments)) break;
+      if (blockedSessions.has(call.command.session)) continue;
+      if (!this.#mayEnter(call, entry, isAfterAssignments)) {
+        call.wasBlocked = true;
+        blockedSessions.add(call.command.session);
+        continue;
+      }
+      if (!fits(call, entry)) break;
       const { submissions, items, bytes, closedQueues } = call.footprint;
       entry.submissions += submissions;
       entry.items += items;
@@ -118,7 +127,7 @@ export class TransactionQueue {
       );
       commands.push({ kind: { $case: "transact", value: call.command } });
     }
-    this.#waiting.splice(0, commands.length);
+    this.#waiting = this.#waiting.filter(({ value }) => value.position === undefined);
     return commands;
   }
 
@@ -189,15 +198,11 @@ export class TransactionQueue {
     this.#holdTimer = undefined;
   }
 
-  #fits(
+  #mayEnter(
     { footprint, command }: TransactionCall,
     entry: EntryTransactions,
     isAfterAssignments: boolean,
   ): boolean {
-    if (entry.submissions + footprint.submissions > MAX_TASKS_PER_ENTRY) return false;
-    const isFull =
-      entry.bytes + footprint.bytes > MAX_BYTES || entry.items + footprint.items > MAX_ITEMS;
-    if (isFull && entry.waiting.length > 0) return false;
     for (const queue of footprint.closedQueues) {
       const isClosedEarlier =
         this.#parts.gates.closedQueues.has(queue) &&
@@ -238,4 +243,11 @@ export class TransactionQueue {
       if (finish.outcome?.$case === "retry") finish.outcome.value.runAtMs = atMs;
     }
   }
+}
+
+function fits({ footprint, wasBlocked }: TransactionCall, entry: EntryTransactions): boolean {
+  if (entry.submissions + footprint.submissions > MAX_TASKS_PER_ENTRY) return false;
+  const { bytes, items } =
+    wasBlocked === true || entry.waiting.length === 0 ? { bytes: 0, items: 0 } : footprint;
+  return entry.bytes + bytes <= MAX_BYTES && entry.items + items <= MAX_ITEMS;
 }
