@@ -11,14 +11,26 @@ import time
 import warnings
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache
+from typing import NoReturn
 
 import taskmesh.celery  # noqa: F401
 from celery import Celery
+from celery.worker.consumer import Consumer
+
+STEADY_INTERVAL_SECONDS = 0.05
+PUBLISH_OPTIONS: dict[str, float] = json.loads(os.environ["BENCH_PUBLISH_OPTIONS"])
 
 # Otherwise every worker in a container prints it.
 warnings.filterwarnings("ignore", ".*superuser privileges")
 
+# With quorum queues, this step declares 28 more on every node before a worker consumes, and retries
+# a frozen node. That would slow RabbitMQ's failover, and no task here has an ETA.
+Consumer.Blueprint.default_steps = [
+    step for step in Consumer.Blueprint.default_steps if not step.endswith(":DelayedDelivery")
+]
+
 app = Celery(broker=os.environ["CELERY_BROKER_URL"])
+app.conf.update(json.loads(os.environ["BENCH_CONFIG"]))
 app.conf.task_acks_late = os.environ.get("BENCH_ACKS_LATE") == "true"
 
 
@@ -55,13 +67,27 @@ def submit(type: str, queue: str, tasks: int, threads: int) -> list[float]:
     def call(_: int) -> float:
         started_at = time.perf_counter()
         # This is delay() with a queue.
-        task.apply_async(queue=queue)
+        task.apply_async(queue=queue, **PUBLISH_OPTIONS)
         return (time.perf_counter() - started_at) * 1000
 
     with ThreadPoolExecutor(threads) as pool:
         return list((map if threads == 1 else pool.map)(call, range(tasks)))
 
 
+def submit_steadily(queue: str) -> NoReturn:
+    """Makes one call at a time, and logs the time of each failure."""
+    while True:
+        next_at = time.monotonic() + STEADY_INTERVAL_SECONDS
+        try:
+            noop.apply_async(queue=queue, **PUBLISH_OPTIONS)
+        except Exception as error:  # noqa: BLE001
+            print(f"a call failed: {error!r}", file=sys.stderr)
+            log_time()
+        time.sleep(max(0, next_at - time.monotonic()))
+
+
 if __name__ == "__main__":
+    if len(sys.argv) > 1:
+        submit_steadily(sys.argv[1])
     for line in sys.stdin:
         print(json.dumps(submit(**json.loads(line))), flush=True)

@@ -13,6 +13,11 @@ const WARM_UP_SHARE = 0.1;
 /** Tasks log their own times, so polling can be rare. */
 const POLL_MS = 100;
 const TIMEOUT_MS = 120_000;
+/** One second of a steady load shows that its producer and worker are ready. */
+const READY_TASKS = 20;
+
+/** Shared, because two deployments can use the same broker. */
+let queueCount = 0;
 
 export type TaskType = "noop" | "sleep_10ms" | "hold";
 
@@ -20,6 +25,21 @@ export interface Settings {
   readonly python: string;
   readonly concurrency: number;
   readonly acksLate?: true;
+}
+
+export interface Broker {
+  readonly url: string;
+  /** Celery settings. */
+  readonly config?: object;
+  /** Arguments of `apply_async`, for the timeouts that have no setting. */
+  readonly publishOptions?: object;
+}
+
+export interface SteadyLoad {
+  readonly queue: string;
+  finishTimesMs(): readonly number[];
+  failedCalls(): number;
+  stop(): Promise<void>;
 }
 
 export interface Takeover {
@@ -33,17 +53,21 @@ export class Deployment {
   readonly #settings: Settings;
   readonly #env: NodeJS.ProcessEnv;
   readonly #producer: Program;
-  readonly #workers: Program[] = [];
+  readonly #programs: Program[] = [];
   readonly #logs: string;
-  #queueCount = 0;
 
   constructor(
     readonly name: string,
-    brokerUrl: string,
+    broker: Broker,
     settings: Settings,
   ) {
     this.#settings = settings;
-    this.#env = { CELERY_BROKER_URL: brokerUrl, BENCH_ACKS_LATE: String(settings.acksLate) };
+    this.#env = {
+      CELERY_BROKER_URL: broker.url,
+      BENCH_CONFIG: JSON.stringify(broker.config ?? {}),
+      BENCH_PUBLISH_OPTIONS: JSON.stringify(broker.publishOptions ?? {}),
+      BENCH_ACKS_LATE: String(settings.acksLate),
+    };
     this.#producer = new Program("producer", { folder, env: this.#env });
     mkdirSync(CACHE_FOLDER, { recursive: true });
     this.#logs = mkdtempSync(path.join(CACHE_FOLDER, "celery-"));
@@ -91,15 +115,35 @@ export class Deployment {
     };
   }
 
+  /** Starts a worker, and a separate producer, whose calls may block for as long as it runs. */
+  async startSteadyLoad(): Promise<SteadyLoad> {
+    const queue = this.#newQueue();
+    const failures = `${queue}-failures`;
+    writeFileSync(path.join(this.#logs, failures), "");
+    const producer = this.#newProgram("producer", failures);
+    await producer.run(this.#settings.python, "application.py", queue);
+    const worker = await this.#startWorker(queue, this.#settings.concurrency);
+    await this.#waitForTasks(queue, 1);
+    await this.#waitForTasks(queue, this.#timesMs(queue).length + READY_TASKS);
+    return {
+      queue,
+      finishTimesMs: () => this.#timesMs(queue),
+      failedCalls: () => this.#timesMs(failures).length,
+      stop: async () => {
+        await Promise.all([producer.stop(), worker.stop()]);
+      },
+    };
+  }
+
   async stop(): Promise<void> {
-    await Promise.all([this.#producer, ...this.#workers].map((program) => program.stop()));
+    await Promise.all([this.#producer, ...this.#programs].map((program) => program.stop()));
     rmSync(this.#logs, { recursive: true });
   }
 
   /** Each measurement has its own queue, so that it inherits no unacknowledged tasks. */
   #newQueue(): string {
-    this.#queueCount += 1;
-    const queue = `bench-${this.#queueCount}`;
+    queueCount += 1;
+    const queue = `bench-${queueCount}`;
     writeFileSync(path.join(this.#logs, queue), "");
     return queue;
   }
@@ -120,13 +164,18 @@ export class Deployment {
     concurrency: number,
     ...otherQueues: readonly string[]
   ): Promise<Program> {
-    const env = { ...this.#env, BENCH_LOG: path.join(this.#logs, queue) };
-    const worker = new Program("worker", { folder, env });
-    this.#workers.push(worker);
+    const worker = this.#newProgram("worker", queue);
     const command = ["-m", "celery", "-A", "application", "worker", "--without-mingle"];
     const options = ["-n", queue, "-c", String(concurrency), "-Q", [queue, ...otherQueues].join()];
     await worker.run(this.#settings.python, ...command, ...options);
     return worker;
+  }
+
+  #newProgram(name: string, log: string): Program {
+    const env = { ...this.#env, BENCH_LOG: path.join(this.#logs, log) };
+    const program = new Program(name, { folder, env });
+    this.#programs.push(program);
+    return program;
   }
 
   #timesMs(queue: string): readonly number[] {

@@ -5,6 +5,7 @@ import { closeSync, openSync, readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { promisify } from "node:util";
 import type { Redis } from "ioredis";
+import type { HealthReport } from "../../src/contract/resources/overview.js";
 import { loadConfig } from "../../src/platform/config/load.js";
 import type { Config } from "../../src/platform/config/schema.js";
 import { RedisConnection } from "../../src/platform/redis/connection.js";
@@ -53,6 +54,13 @@ export class Machines {
       tls: path.join(folder, "certs"),
       token: readFileSync(path.join(folder, "application.token"), "utf8").trim(),
     };
+  }
+
+  get connectionString(): string {
+    return readFileSync(
+      path.join(this.#folder, "application/connection-string.txt"),
+      "utf8",
+    ).trim();
   }
 
   /** Starts all machines with empty log files. */
@@ -116,6 +124,30 @@ export class Machines {
         TIMEOUT_MS,
       ),
     );
+  }
+
+  /** Waits until every machine is fully back, and returns the mesh's health. */
+  async waitUntilReady(): Promise<HealthReport> {
+    const env = plainEnvironment({
+      TASKMESH_CONFIG: path.join(this.#folder, "admin/cluster.config.json"),
+      TASKMESH_TOKEN_FILE: path.join(this.#folder, "admin/admin.token"),
+    });
+    const args = [this.#cli, "status", "--wait-ready", "--timeout", "2m", "--json"];
+    const { stdout } = await promisify(execFile)(process.execPath, args, { env });
+    return (JSON.parse(stdout) as { health: HealthReport }).health;
+  }
+
+  /** The Raft leader's machine. Its name mentions the Redis primary, whose loss is a second failover. */
+  async leader(): Promise<{ name: string; pids: number[] }> {
+    const { leader } = await this.waitUntilReady();
+    const at = IDS.findIndex((id) => id === leader?.id);
+    const pid = this.#servers[at]?.pid;
+    if (pid === undefined) throw new Error("the mesh has no leader");
+    const primary = await this.withRedis((redis) => Promise.resolve(redis.stream.remoteAddress));
+    return {
+      name: `${IDS[at]} (Redis ${primary === Object.values(HOSTS)[at] ? "primary" : "replica"})`,
+      pids: [pid, ...descendantsOf(pid).map((one) => one.pid)],
+    };
   }
 
   /** Empties Redis, and returns the time until it has all its entries again. */
