@@ -21,6 +21,7 @@ type CaseName = keyof typeof CASES;
 interface Options extends OutputOptions {
   readonly baseline?: string;
   readonly cases: readonly CaseName[];
+  readonly alternate?: true;
   readonly rate?: number;
   readonly warmUp: number;
   readonly window: number;
@@ -29,6 +30,8 @@ interface Options extends OutputOptions {
 }
 
 const BUILDS = ["this build", "baseline"] as const;
+/** The first seconds of a turn are not measured, because a build's workers may have become idle. */
+const LEAD_IN_SECONDS = 5;
 const PROFILED_PARTS = ["leader", "first follower", "second follower", "worker", "producer"];
 
 const command = benchmark("cost", "The cost of a task at a fixed rate.")
@@ -44,6 +47,7 @@ const command = benchmark("cost", "The cost of a task at a fixed rate.")
     "tasks per second; each case has its own default",
     integerParser("--rate", 1, 20_000),
   )
+  .option("--alternate", "load the builds in turn, if the machine cannot run both at the full rate")
   .option("--warm-up <seconds>", "load before measuring", integerParser("--warm-up", 1, 600), 40)
   .option("--window <seconds>", "length of a measurement", integerParser("--window", 1, 600), 10)
   .option("--windows <count>", "measurements per case", integerParser("--windows", 1, 100), 3)
@@ -73,11 +77,15 @@ async function measureCase(name: CaseName, results: Results, options: Options): 
   try {
     await Promise.all(starts);
     print(`${label}: warming up`);
-    await runLoad(deployments, options.warmUp);
+    const turns = options.alternate ? deployments.map((one) => [one]) : [deployments];
+    for (const turn of turns) await runLoad(turn, options.warmUp);
     for (let window = 1; window <= options.windows; window += 1) {
       print(`${label}: window ${window} of ${options.windows}`);
-      for (const [build, metrics] of await measureWindow(deployments, options.window))
-        for (const [metric, value] of metrics) results.add(build, label, metric, value);
+      for (const turn of turns) {
+        if (turns.length > 1) await runLoad(turn, LEAD_IN_SECONDS);
+        for (const [build, metrics] of await measureWindow(turn, options.window))
+          for (const [metric, value] of metrics) results.add(build, label, metric, value);
+      }
     }
     if (options.profile === undefined) return;
     const parts = current.parts().filter((part) => PROFILED_PARTS.includes(part.name));

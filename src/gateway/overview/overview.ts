@@ -173,7 +173,8 @@ export class Overview {
       if (this.#followers.has(id)) continue;
       const onUpdate = (events: readonly ReceivedEvent[]): void => {
         for (const event of events) this.#reorderBuffer.addNodeEvent(event);
-        this.#scheduleRefresh();
+        // The history needs no more frames than the poll makes, unless something has happened.
+        if (events.length > 0 || this.timeline.isWatched) this.#scheduleRefresh();
       };
       this.#followers.set(id, new NodeFollower({ id, address, pool: this.#pool, onUpdate }));
     }

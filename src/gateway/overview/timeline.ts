@@ -14,6 +14,8 @@ const RETENTION_MS = 600_000;
 const MAX_EVENTS = 2_000;
 /** Frames that differ only in counters are retained this far apart. Live clients get all of them. */
 const RETAINED_FRAME_INTERVAL_MS = 2_000;
+/** A client that polls or streams reads at least this often. */
+const WATCHED_FOR_MS = 10_000;
 const MAX_FRAMES = 1_000;
 /** Maximum text per write, because unread text is buffered separately for each reader. */
 const MAX_WRITE_LENGTH = 65_536;
@@ -39,9 +41,16 @@ export class Timeline {
   #sequence = 0;
   #eventCount = 0;
   #frame: Frame | undefined;
+  #readAtMs = performance.now();
+
+  /** Whether a client is waiting for frames, or has read one recently. */
+  get isWatched(): boolean {
+    return this.#readers.size > 0 || performance.now() - this.#readAtMs < WATCHED_FOR_MS;
+  }
 
   /** The latest frame. Undefined before the first. */
   get frame(): Frame | undefined {
+    this.#readAtMs = performance.now();
     return this.#frame;
   }
 

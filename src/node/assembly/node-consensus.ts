@@ -11,7 +11,7 @@ import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.j
 import { MeshMismatch } from "../../platform/discovery/errors.js";
 import { QueueLeader } from "../../queue/leader/leader.js";
 import type { Applier } from "../../queue/leader/redis-pipeline/redis-sync.js";
-import { deferralMsOf, mayAnnounceLate } from "../../queue/state/deferral.js";
+import { noticeDelayMsOf, mayAnnounceLate } from "../../queue/state/deferral.js";
 import { QueueMachine } from "../../queue/state/queue-machine.js";
 import { logIndex, nodeId, RaftNode, type RaftNodeOptions } from "../../raft/index.js";
 import type { Caller } from "../../rpc/transport/caller-identity.js";
@@ -270,7 +270,7 @@ function openLeader(
           machine.recordProposed({ index, term, batch });
           spans?.entries.proposed({ index, term, batch });
           if (mayAnnounceLate(batch))
-            notices.markDeferrable(index, assigneesOf(batch), deferralMsOf(batch.commands));
+            notices.markDeferrable(index, assigneesOf(batch), noticeDelayMsOf(batch.commands));
         }
         return proposal;
       },

@@ -129,7 +129,10 @@ export class LeaderSessions implements WorkerSessions {
   #send(session: WorkerSession, { keepalive, lease, permitMs }: Grant): void {
     const { sequence, recalledIndex = 0 } = keepalive;
     const terms = this.#leader?.recall.permitTerms(session.nodeId, permitMs, recalledIndex);
-    session.sendLease(sequence, { ...lease, ...terms });
+    // Spreading two objects takes longer than the rest of a grant.
+    const { leaseMs, idleMs, hasTasks, term, index } = lease;
+    const { recallIndex, permit } = terms ?? {};
+    session.sendLease(sequence, { leaseMs, idleMs, hasTasks, term, index, recallIndex, permit });
   }
 
   /**

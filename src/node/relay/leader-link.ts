@@ -190,7 +190,7 @@ function connectLocally(sessions: WorkerSessions, listener: ConnectionListener):
   let session: WorkerSession | undefined;
   let isOpen = true;
   const defer = (action: () => void): void =>
-    queueMicrotask(() => {
+    void Promise.resolve().then(() => {
       if (isOpen) action();
     });
   const disconnect = (): void => {

@@ -1,5 +1,5 @@
-// Delays messages that only announce a commit, if the follower does not need it yet. The next append carries
-// the same commit index, which saves two messages per follower. Raft tolerates any delay.
+// Delays messages that only announce a commit, if the follower does not need it yet. The next append or heartbeat
+// carries the same commit index, which saves two messages per follower. Raft tolerates any delay.
 import { DEFER_MS, DeferralTimer } from "../../queue/state/deferral.js";
 import type { Message, RaftTransport } from "../../raft/index.js";
 
@@ -40,6 +40,7 @@ export class CommitNotices implements RaftTransport {
   }
 
   #tryDefer(message: Message): boolean {
+    if (message.kind === "heartbeat") this.#dropAnnounced(message.to, message.commit);
     if (message.kind !== "append-request") return false;
     const { to, entries, leaderCommit } = message;
     const delayMs = entries.length === 0 ? this.#delayMsOf(to, leaderCommit) : 0;
@@ -51,6 +52,13 @@ export class CommitNotices implements RaftTransport {
     this.#deferred.delete(to);
     this.#announced.set(to, leaderCommit);
     return false;
+  }
+
+  #dropAnnounced(peer: string, commit: number): void {
+    const notice = this.#deferred.get(peer);
+    if (notice?.kind !== "append-request" || notice.leaderCommit > commit) return;
+    this.#deferred.delete(peer);
+    this.#announced.set(peer, notice.leaderCommit);
   }
 
   /** 0 if the peer must be notified now. */

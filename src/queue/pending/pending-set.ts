@@ -109,6 +109,12 @@ export class PendingSet {
     return this.hasAllLines && !this.needsListing && this.#levels.linesOf(queue).length === 0;
   }
 
+  /** Returns a test of whether a queue has lines. It is invalid once a task is added. */
+  queuesWithLines(): (queue: string) => boolean {
+    const levels = this.#levels.nonEmptyLevels();
+    return (queue) => levels.some(({ byQueue }) => byQueue.has(queue));
+  }
+
   isOrdered(queue: string): boolean {
     return this.#context.gate.isOrdered(queue);
   }

@@ -9,12 +9,20 @@ import { dependsOnOthers } from "./definition-rules.js";
 export const DEFER_MS = 5;
 /** The callers of transactions read through the leader, which ends the delay. Only their events wait. */
 const TRANSACTION_DEFER_MS = 20;
+/** Their events come from Redis, so a follower can learn of their commit from the next heartbeat. */
+const TRANSACTION_NOTICE_MS = 100;
 
 export function deferralMsOf(commands: readonly Command[]): number {
-  const isListed = commands.every(
-    ({ kind }) => kind?.$case === "transact" || kind?.$case === "assign",
-  );
-  return isListed ? TRANSACTION_DEFER_MS : DEFER_MS;
+  return isListed(commands) ? TRANSACTION_DEFER_MS : DEFER_MS;
+}
+
+/** How long the commit notices of an entry may wait, if `mayAnnounceLate`. */
+export function noticeDelayMsOf(commands: readonly Command[]): number {
+  return isListed(commands) ? TRANSACTION_NOTICE_MS : DEFER_MS;
+}
+
+function isListed(commands: readonly Command[]): boolean {
+  return commands.every(({ kind }) => kind?.$case === "transact" || kind?.$case === "assign");
 }
 
 /** Fires once, at the earliest time that was requested. */

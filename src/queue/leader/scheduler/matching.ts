@@ -82,11 +82,16 @@ export function matchTasks(
     opensAtMs = Math.min(opensAtMs, round.opensAtMs);
   };
 
-  const slotOffers = workers.offers(policy);
+  const hasTasks = pending.queuesWithLines();
+  const slotOffers = workers.offers(policy, undefined, hasTasks);
   fillSlots(slotOffers);
   // A round that finds overdue tasks may stop before every free slot is filled.
   if (credit?.isEnabled === true && pending.size > 0 && overdue.length === 0) {
-    const prefetchOffers = workers.offers(policy, (worker) => credit.creditOf(worker, atMs));
+    const prefetchOffers = workers.offers(
+      policy,
+      (worker) => credit.creditOf(worker, atMs),
+      hasTasks,
+    );
     fillSlots(prefetchOffers, creditLimiter(prefetchOffers, credit, atMs));
   }
   for (const nodeId of byNode.keys()) {

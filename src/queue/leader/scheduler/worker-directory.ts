@@ -241,15 +241,18 @@ export class WorkerDirectory {
 
   /**
    * The nodes that accept work now, each with the slots that it may fill, plus its prefetch credit if given.
+   * @param hasTasks omits the workers that serve no such queue, which in an application with many queues is most
    */
   offers(
     policy: Pick<BalancerPolicy, "shareOf">,
     creditOf?: (worker: AttachedWorker) => number,
+    hasTasks: (queue: string) => boolean = () => true,
   ): SlotOffer[] {
     const recentPerShare = this.#recentPerShare(policy);
     const offers: SlotOffer[] = [];
     for (const worker of this.#workers.values()) {
-      if (!this.acceptsWork(worker)) continue;
+      const { queues } = worker.hello;
+      if ((queues.length > 0 && !queues.some(hasTasks)) || !this.acceptsWork(worker)) continue;
       const credit = creditOf?.(worker);
       if (credit === 0) continue;
       const capacity = worker.hello.concurrency + (credit ?? 0);
