@@ -89,6 +89,13 @@ export class Machines {
     await Promise.all(running.map((server) => once(server, "exit")));
   }
 
+  /** The processes of each machine, starting with its server. */
+  pids(): number[][] {
+    return this.#servers.map(({ pid }) =>
+      pid === undefined ? [] : [pid, ...descendantsOf(pid).map((one) => one.pid)],
+    );
+  }
+
   /** The processes of all machines. */
   parts(): Part[] {
     const all = this.#servers.flatMap(({ pid }) => (pid === undefined ? [] : descendantsOf(pid)));
