@@ -22,7 +22,7 @@ interface Wait {
 
 export class Backlog {
   /** Whether the last read or verdict found a job for this worker. */
-  isExpected = false;
+  #isExpected = false;
   readonly #queue: MeshQueue;
   readonly #intake: Intake;
   readonly #countActive: () => number;
@@ -36,8 +36,8 @@ export class Backlog {
     this.#countActive = countActive;
   }
 
-  /** Records what the verdict on an attempt's end has reported. */
-  recordEnd({ lane, assignment, outlook, leftBacklog }: Attempt, slots: number): void {
+  /** Records what the verdict on an attempt's end has reported, and returns whether a successor is expected. */
+  recordEnd({ lane, assignment, outlook, leftBacklog }: Attempt, slots: number): boolean {
     // An older leader reports no outlook. With one slot, no other job can be on its way.
     const lastFence =
       outlook?.lastFence ?? (slots === 1 && leftBacklog === false ? assignment.fence : undefined);
@@ -46,7 +46,9 @@ export class Backlog {
         lastFence,
         drained: outlook?.drained === true || leftBacklog === false,
       });
-    this.isExpected = leftBacklog ?? (outlook ? lane.outlook.next !== "drained" : this.isExpected);
+    this.#isExpected =
+      leftBacklog ?? (outlook ? lane.outlook.next !== "drained" : this.#isExpected);
+    return this.#isExpected;
   }
 
   /** Starts the next task. Without one, `waitMs` is how long the global rate limit stays reached. */
@@ -74,7 +76,7 @@ export class Backlog {
     const waitedMs = (): number => monotonicMs() - startMs;
     const isArriving = (): boolean => intake.next === "arriving" && waitedMs() < ARRIVAL_MS;
     for (let pauseMs = RECHECK_MS; !isDone() && waitedMs() < timeoutMs; pauseMs *= 2) {
-      const readAtMs = waitedMs() + (this.isExpected ? Math.min(pauseMs, ARRIVAL_MS) : 0);
+      const readAtMs = waitedMs() + (this.#isExpected ? Math.min(pauseMs, ARRIVAL_MS) : 0);
       while (!isDone() && (isArriving() || waitedMs() < readAtMs))
         await intake.waitForTask(RECHECK_MS);
       if (isDone()) break;
@@ -82,7 +84,7 @@ export class Backlog {
       const read = (isManual ? this.#read() : this.#readOnce()).then((ms) => (limitedForMs = ms));
       await intake.waitForTask(timeoutMs, read);
       if (isManual && !isDone()) await read;
-      if (!isDone() && !this.isExpected && this.#reading === undefined) return limitedForMs;
+      if (!isDone() && !this.#isExpected && this.#reading === undefined) return limitedForMs;
     }
     return 0;
   }
@@ -99,7 +101,7 @@ export class Backlog {
     ]);
     const [{ pending, paused, isMaxed, limitedForMs }] = statuses;
     const workerTasks = statuses.reduce((sum, status) => sum + status.workerTasks, 0);
-    this.isExpected =
+    this.#isExpected =
       workerTasks > this.#countActive() ||
       (pending !== 0 && !paused && !isMaxed && limitedForMs === 0);
     return limitedForMs;

@@ -146,9 +146,8 @@ export class Consumer implements Holder {
         fetched[0] === null && fetched[2] === 0 ? undefined : fetched,
       );
     const intake = this.#intake;
-    this.#backlog.recordEnd(ended, this.concurrency);
-    const attempt =
-      intake.start() ?? (this.#backlog.isExpected ? await this.#startSuccessor() : undefined);
+    const hasSuccessor = this.#backlog.recordEnd(ended, this.concurrency);
+    const attempt = intake.start() ?? (hasSuccessor ? await this.#startSuccessor() : undefined);
     if (attempt === undefined) intake.pauseUnlessPulled();
     return attempt && this.#begin(attempt, token);
   }

@@ -1,7 +1,10 @@
-// Counts the log entries of a default BullMQ program. The margins cover the mesh's own occasional entries.
+// Counts the log entries and messages of BullMQ programs. The margins cover the mesh's own occasional entries.
+import { randomUUID } from "node:crypto";
 import { once } from "node:events";
+import { Duplex } from "node:stream";
+import { setTimeout as sleep } from "node:timers/promises";
 import { setDefaultBackendFactory } from "bullmq";
-import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { taskmeshBackend } from "../../../../src/sdk/bullmq/index.js";
 import { startMesh, type TestMesh } from "../../../support/start-mesh.js";
 import { waitFor } from "../../../support/wait-for.js";
@@ -28,10 +31,10 @@ async function openAtFollower(name: string): Promise<Application> {
   return app;
 }
 
-async function entriesPerJob(work: () => Promise<void>): Promise<number> {
+async function entriesPerJob(work: () => Promise<void>, jobs = JOBS): Promise<number> {
   const before = await mesh.http.cluster();
   await work();
-  return ((await mesh.http.cluster()).commitIndex - before.commitIndex) / JOBS;
+  return ((await mesh.http.cluster()).commitIndex - before.commitIndex) / jobs;
 }
 
 const completion = (worker: TestWorker) => once(worker, "completed");
@@ -68,4 +71,38 @@ test("a job on an idle queue takes two entries", async () => {
   });
 
   expect(Math.abs(entries - 2)).toBeLessThan(0.15);
+});
+
+test("with 40 queues, a lone job with an ID takes three entries, no read and no proof of liveness", async () => {
+  const app = await openAtFollower("many");
+  const names = Array.from({ length: 40 }, (_, index) => `many-${index}`);
+  const queues = names.map((name) => app.queue({}, name));
+  const workers = names.map((name) => app.worker(() => sleep(100), { concurrency: 5 }, name));
+  const runJob = (index: number) =>
+    Promise.all([
+      completion(workers[index]),
+      queues[index].add("job", {}, { jobId: randomUUID(), removeOnComplete: 1_000 }),
+    ]);
+  await Promise.all(names.map((_, index) => runJob(index)));
+  // The nodes run in this process too, so the presence streams are told apart by their worker IDs.
+  const writes = vi.spyOn(Duplex.prototype, "write");
+  onTestFinished(() => writes.mockRestore());
+  const countSent = (rpc: RegExp, text = "") =>
+    writes.mock.contexts.filter(
+      (stream, call) =>
+        rpc.test(stream.sentHeaders?.[":path"] ?? "") && writes.mock.calls[call][0].includes(text),
+    ).length;
+  const startMs = performance.now();
+
+  const entries = await entriesPerJob(async () => {
+    for (const index of names.keys()) await runJob(index);
+  }, names.length);
+
+  expect(entries).toBeLessThan(3.3);
+  expect(countSent(/\/(GetQueue|StreamQueueReads)$/) / names.length).toBeLessThan(0.1);
+  // Four keepalives and three pings. The limit is 1.5 per job for a process that runs ten jobs a second.
+  const perSecond =
+    (countSent(/\/Work$/) + countSent(/\/Hold$/, "~")) / ((performance.now() - startMs) / 1_000);
+  expect(perSecond).toBeGreaterThan(0);
+  expect(perSecond).toBeLessThan(15);
 });

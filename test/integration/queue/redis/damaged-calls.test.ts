@@ -104,6 +104,10 @@ function reads(): Record<string, () => Promise<unknown>> {
     deadlines: () => reader.deadlines(LATER_MS, 10),
     retention: () => reader.finishedSets([QUEUE]),
     quota: () => reader.queuesOverQuota({ perQueue: 1, bytesPerQueue: 1 }),
+    probe: () =>
+      reader.probeKeys([
+        { queue: QUEUE, uniqueKey: "job", id: idOf(2), otherId: "", counterKey: "id" },
+      ]),
     "queue names": () => queues.names("", 10),
     "queue counts": () => queues.counts([QUEUE]),
     "tasks ahead": () => queues.tasksAhead(idOf(2), QUEUE, 5),

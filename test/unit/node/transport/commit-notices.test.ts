@@ -64,3 +64,16 @@ test("a notice waits for the shortest delay of its entries", () => {
   vi.advanceTimersByTime(5);
   expect(sent).toEqual(["b:3", "c:3"]);
 });
+
+test("a heartbeat replaces a deferred notice if it carries the same commit index", () => {
+  const { notices, append, sent } = setUp();
+  notices.markDeferrable(2, []);
+  append(2);
+  notices.send([
+    { kind: "heartbeat", to: "b", commit: 2 },
+    { kind: "heartbeat", to: "c", commit: 1 },
+  ]);
+  sent.length = 0;
+  vi.runAllTimers();
+  expect(sent).toEqual(["c:2"]);
+});

@@ -164,3 +164,17 @@ test("waiting calls fail when the term ends", async () => {
   flowControl.close();
   await expect.poll(() => errors).toEqual(["b0 not_leader"]);
 });
+
+test("small transactions overtake a bulk one, up to the smallest window", async () => {
+  const { flowControl, enqueue, started } = setUp();
+  enqueue("bulk", [4_000 * KIB]);
+  enqueue("next bulk", [4_000 * KIB]);
+
+  for (const sender of "abcdef")
+    void flowControl
+      .enqueue({ sender, mayOvertake: true }, [32 * KIB])[0]
+      .then(() => started.push(sender));
+  await nextTurn();
+
+  expect(started).toEqual(["bulk0", ..."abcd"]);
+});

@@ -1,0 +1,120 @@
+// The workers of one process share their streams, but each keeps its own fate.
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { setDefaultBackendFactory } from "bullmq";
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { taskmeshBackend } from "../../../../src/sdk/bullmq/index.js";
+import { MeshQueue } from "../../../../src/sdk/bullmq/mesh-queue.js";
+import { buildCli, packageRoot, plainEnvironment } from "../../../support/built-cli.js";
+import { startMesh, type TestMesh } from "../../../support/start-mesh.js";
+import { TestTokens } from "../../../support/tokens.js";
+import { waitFor } from "../../../support/wait-for.js";
+import { Application, gate, HOUR_MS, waitForCounts } from "./application.js";
+
+const tokens = new TestTokens();
+const scopedToken = tokens.add("scoped", "operate:allowed");
+let mesh: TestMesh;
+
+beforeAll(async () => {
+  buildCli();
+  mesh = await startMesh({ tokens });
+}, 300_000);
+afterAll(async () => {
+  setDefaultBackendFactory(undefined);
+  await mesh.close();
+  tokens.remove();
+});
+
+async function open(name: string, token = tokens.admin) {
+  const options = { nodes: [mesh.addressOf(await mesh.follower())], token, timeoutMs: 60_000 };
+  setDefaultBackendFactory(taskmeshBackend(options));
+  const app = new Application(name, { host: "127.0.0.1", port: 0 });
+  onTestFinished(() => app.close());
+  return { app, options };
+}
+
+test("a worker that the mesh rejects does not affect the others, even if it is the first", async () => {
+  const { app } = await open("allowed", scopedToken);
+  const [, worker] = ["first", "allowed", "last"].map((name) =>
+    app.worker(async () => "done", {}, name),
+  );
+
+  await Promise.all([once(worker, "completed"), app.queue().add("job", {})]);
+
+  const rejections = () =>
+    app.errors.filter((one) => one.startsWith("the mesh rejected the worker"));
+  await waitFor("both rejections are reported", () => rejections().length >= 2);
+  expect(rejections().map((one) => one.split(" ").at(-1))).toEqual(["first", "last"]);
+});
+
+test("a crash frees the jobs of every open worker, but not of one that was closed by force", async () => {
+  const { app, options } = await open("crash");
+  const names = ["forced", "second", "third"];
+  const queues = names.map((name) => app.queue({}, name));
+  await Promise.all(queues.map((queue) => queue.add("job", {})));
+  const program = `
+    const { Worker, setDefaultBackendFactory } = await import("bullmq");
+    const { taskmeshBackend } = await import("taskmesh/bullmq");
+    setDefaultBackendFactory(taskmeshBackend(${JSON.stringify(options)}));
+    const workers = [];
+    for (const name of ${JSON.stringify(names)})
+      await new Promise((started) => workers.push(
+        new Worker(name, () => new Promise(started), { connection: {}, lockDuration: ${HOUR_MS} }).on("error", () => {})));
+    await workers[0].close(true);
+    // A round trip to each witness.
+    setTimeout(() => console.log("running"), 2_000);`;
+  const child = spawn(process.execPath, ["--input-type=module", "-e", program], {
+    cwd: packageRoot,
+    env: plainEnvironment(),
+  });
+  onTestFinished(() => void child.kill("SIGKILL"));
+  await once(child.stdout, "data");
+
+  child.kill("SIGKILL");
+
+  for (const queue of queues.slice(1)) await waitForCounts(queue, { waiting: 1 });
+  expect(await queues[0].getActiveCount()).toBe(1);
+});
+
+test("a fetched job starts while the worker still asks whether another is coming", async () => {
+  const { app } = await open("unblocked");
+  const queue = app.queue();
+  // The mesh cannot report such a queue as drained.
+  await queue.setGlobalRateLimit(1, HOUR_MS);
+  await queue.addBulk(["first", "second"].map((name) => ({ name, data: {} })));
+  const [reads, finish] = [gate(), gate()];
+  const { status } = MeshQueue.prototype;
+  const spy = vi.spyOn(MeshQueue.prototype, "status").mockImplementation(async function (id) {
+    if (this.held.size > 0) await reads.opened;
+    return status.call(this, id);
+  });
+  onTestFinished(() => spy.mockRestore());
+  const events: string[] = [];
+
+  app
+    .worker(() => (events.push("started"), reads.open(), finish.opened), { concurrency: 5 })
+    .on("active", () => events.splice(0))
+    .on("drained", () => events.push("drained"));
+
+  await waitFor("the job has started and the worker is drained", () => events.length >= 2);
+  expect(events).toEqual(["started", "drained"]);
+});
+
+test("all workers keep their jobs when their node stops", async () => {
+  const { app } = await open("moved");
+  const names = ["moved-1", "moved-2", "moved-3"];
+  const [finish, starts] = [gate(), [] as string[]];
+  for (const name of names)
+    app.worker(() => (starts.push(name), finish.opened), { name: "mover" }, name);
+  const queues = names.map((name) => app.queue({}, name));
+  await Promise.all(queues.map((queue) => queue.add("job", {})));
+  await waitFor("every job has started", () => starts.length === names.length);
+  const worker = (await mesh.http.workers()).find(({ id }) => id.startsWith("mover~"));
+
+  await mesh.stopNode(worker.attachedBy);
+  finish.open();
+  await Promise.all(queues.map((queue) => queue.add("job", {})));
+
+  for (const queue of queues) await waitForCounts(queue, { completed: 2 });
+  expect(starts).toHaveLength(2 * names.length);
+});
