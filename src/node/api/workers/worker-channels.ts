@@ -101,14 +101,17 @@ export function serveChannels<Request extends ChannelMessage, Response extends C
   };
   const receive = (request: Request): void => {
     const { channel, kind } = request;
-    if (kind?.$case === "close" && channel !== undefined) return close(channel);
+    if (kind?.$case === "close" && channel !== undefined) {
+      close(channel);
+      return;
+    }
     if (!listeners.has(channel)) {
       // The channel was closed while this message was in flight.
       if (channel !== undefined && kind?.$case !== "hello") return;
-      if (writer.pendingBytes > MAX_UNREAD_BYTES)
-        return stream.reject(
-          new QueueError("overloaded", "read the stream before opening channels"),
-        );
+      if (writer.pendingBytes > MAX_UNREAD_BYTES) {
+        stream.reject(new QueueError("overloaded", "read the stream before opening channels"));
+        return;
+      }
       listeners.set(channel, channel === undefined ? options.open(stream, false) : open(channel));
     }
     listeners.get(channel)?.onMessage(request);

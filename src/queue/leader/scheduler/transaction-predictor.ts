@@ -166,7 +166,10 @@ export class TransactionPredictor {
       ending !== undefined ||
       submissions.some(({ parentage }) => parentage !== undefined) ||
       changes.some((change) => contains(change, "edit", "cancel", "delete", "trim"));
-    if (affectsOthers) return this.#markUncertain();
+    if (affectsOthers) {
+      this.#markUncertain();
+      return;
+    }
     this.#entry.isUncertain = true;
     this.#entry.submissions += submissions.length;
     for (const { task } of submissions)

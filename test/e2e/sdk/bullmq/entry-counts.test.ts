@@ -90,7 +90,9 @@ test("with 40 queues, a lone job with an ID takes three entries, no read and no 
   const countSent = (rpc: RegExp, text = "") =>
     writes.mock.contexts.filter(
       (stream, call) =>
-        rpc.test(stream.sentHeaders?.[":path"] ?? "") && writes.mock.calls[call][0].includes(text),
+        rpc.test(
+          (stream as { sentHeaders?: Record<string, string> }).sentHeaders?.[":path"] ?? "",
+        ) && (writes.mock.calls[call][0] as Buffer).includes(text),
     ).length;
   const startMs = performance.now();
 

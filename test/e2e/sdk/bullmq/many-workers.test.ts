@@ -36,7 +36,7 @@ async function open(name: string, token = tokens.admin) {
 test("a worker that the mesh rejects does not affect the others, even if it is the first", async () => {
   const { app } = await open("allowed", scopedToken);
   const [, worker] = ["first", "allowed", "last"].map((name) =>
-    app.worker(async () => "done", {}, name),
+    app.worker(() => Promise.resolve(), {}, name),
   );
 
   await Promise.all([once(worker, "completed"), app.queue().add("job", {})]);
@@ -83,8 +83,11 @@ test("a fetched job starts while the worker still asks whether another is coming
   await queue.setGlobalRateLimit(1, HOUR_MS);
   await queue.addBulk(["first", "second"].map((name) => ({ name, data: {} })));
   const [reads, finish] = [gate(), gate()];
-  const { status } = MeshQueue.prototype;
-  const spy = vi.spyOn(MeshQueue.prototype, "status").mockImplementation(async function (id) {
+  const status = Reflect.get(MeshQueue.prototype, "status");
+  const spy = vi.spyOn(MeshQueue.prototype, "status").mockImplementation(async function (
+    this: MeshQueue,
+    id,
+  ) {
     if (this.held.size > 0) await reads.opened;
     return status.call(this, id);
   });
@@ -92,7 +95,14 @@ test("a fetched job starts while the worker still asks whether another is coming
   const events: string[] = [];
 
   app
-    .worker(() => (events.push("started"), reads.open(), finish.opened), { concurrency: 5 })
+    .worker(
+      () => {
+        events.push("started");
+        reads.open();
+        return finish.opened;
+      },
+      { concurrency: 5 },
+    )
     .on("active", () => events.splice(0))
     .on("drained", () => events.push("drained"));
 

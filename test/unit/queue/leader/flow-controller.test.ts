@@ -176,5 +176,5 @@ test("small transactions overtake a bulk one, up to the smallest window", async 
       .then(() => started.push(sender));
   await nextTurn();
 
-  expect(started).toEqual(["bulk0", ..."abcd"]);
+  expect(started).toEqual(["bulk0", "a", "b", "c", "d"]);
 });
