@@ -20,20 +20,32 @@ interface Wait {
   readonly isManual?: boolean;
 }
 
+interface Finding {
+  /** Whether a job is waiting and may start, or is on its way to this worker. */
+  readonly hasJob: boolean;
+  readonly limitedForMs: number;
+}
+
 export class Backlog {
   /** Whether the last read or verdict found a job for this worker. */
   #isExpected = false;
   readonly #queue: MeshQueue;
   readonly #intake: Intake;
   readonly #countActive: () => number;
-  /** All slots of BullMQ's loop share one read. */
-  #reading: Promise<number> | undefined;
+  /** All slots of BullMQ's loop share one read, unless a job has ended since it began. That job may have added another. */
+  #reading: Promise<Finding> | undefined;
 
   /** @param countActive counts the worker's jobs whose end has not been sent */
   constructor(queue: MeshQueue, intake: Intake, countActive: () => number) {
     this.#queue = queue;
     this.#intake = intake;
     this.#countActive = countActive;
+  }
+
+  /** Call when the worker stops holding a job, which outdates what is known. */
+  invalidate({ lane }: Attempt): void {
+    this.#reading = undefined;
+    lane.outlook.invalidate();
   }
 
   /** Records what the verdict on an attempt's end has reported, and returns whether a successor is expected. */
@@ -75,25 +87,42 @@ export class Backlog {
     const startMs = monotonicMs();
     const waitedMs = (): number => monotonicMs() - startMs;
     const isArriving = (): boolean => intake.next === "arriving" && waitedMs() < ARRIVAL_MS;
-    for (let pauseMs = RECHECK_MS; !isDone() && waitedMs() < timeoutMs; pauseMs *= 2) {
+    // Giving up would report a queue as drained whose job is known to be assigned. A read ends this if it is not.
+    const isLate = (): boolean =>
+      !isManual && intake.next === "arriving" && waitedMs() < this.#queue.session.timeoutMs;
+    for (
+      let pauseMs = RECHECK_MS;
+      !isDone() && (waitedMs() < timeoutMs || isLate());
+      pauseMs *= 2
+    ) {
       const readAtMs = waitedMs() + (this.#isExpected ? Math.min(pauseMs, ARRIVAL_MS) : 0);
       while (!isDone() && (isArriving() || waitedMs() < readAtMs))
         await intake.waitForTask(RECHECK_MS);
       if (isDone()) break;
-      let limitedForMs = 0;
-      const read = (isManual ? this.#read() : this.#readOnce()).then((ms) => (limitedForMs = ms));
+      if (isManual) this.#reading = undefined;
+      let found: Finding | undefined;
+      const read = (this.#reading ??= this.#startRead()).then((finding) => (found = finding));
       await intake.waitForTask(timeoutMs, read);
       if (isManual && !isDone()) await read;
-      if (!isDone() && !this.#isExpected && this.#reading === undefined) return limitedForMs;
+      if (!isDone() && found?.hasJob === false) return found.limitedForMs;
     }
     return 0;
   }
 
-  #readOnce(): Promise<number> {
-    return (this.#reading ??= this.#read().finally(() => (this.#reading = undefined)));
+  #startRead(): Promise<Finding> {
+    const settle = (hasJob: boolean): void => {
+      if (this.#reading === reading) [this.#reading, this.#isExpected] = [undefined, hasJob];
+    };
+    const reading = this.#read();
+    // After a failure, the next read waits as it would for an expected task.
+    reading.then(
+      ({ hasJob }) => settle(hasJob),
+      () => settle(true),
+    );
+    return reading;
   }
 
-  async #read(): Promise<number> {
+  async #read(): Promise<Finding> {
     const [firstId, ...otherIds] = this.#intake.workerIds;
     const statuses = await Promise.all([
       this.#queue.status(firstId),
@@ -101,9 +130,9 @@ export class Backlog {
     ]);
     const [{ pending, paused, isMaxed, limitedForMs }] = statuses;
     const workerTasks = statuses.reduce((sum, status) => sum + status.workerTasks, 0);
-    this.#isExpected =
+    const hasJob =
       workerTasks > this.#countActive() ||
       (pending !== 0 && !paused && !isMaxed && limitedForMs === 0);
-    return limitedForMs;
+    return { hasJob, limitedForMs };
   }
 }

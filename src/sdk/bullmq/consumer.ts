@@ -1,4 +1,5 @@
 // Fetches jobs for a BullMQ worker and maintains their locks.
+import { setImmediate as nextTurn } from "node:timers/promises";
 import type { JobJson, WorkerOptions } from "bullmq";
 import { LEASE_LIMITS } from "../../contract/input/request-limits.js";
 import { UNSTARTED } from "../../contract/worker-protocol.js";
@@ -55,6 +56,8 @@ export class Consumer implements Holder {
   #isAutomatic = false;
   /** The calls of `fetchNext` that are waiting for a task. */
   #awaitedSuccessors = 0;
+  /** Resolves once the jobs that `fetchNext` has just returned have reached BullMQ's loop. */
+  #successorsDelivered: Promise<void> | undefined;
   /** Counts the interruptions, so that a fetch notices one. */
   #interruptions = 0;
   #shouldSkipFetch = false;
@@ -113,6 +116,12 @@ export class Consumer implements Holder {
       if (!this.#intake.isPaused && this.#intake.next !== "drained") this.#loop.moveToBackground();
       return NO_JOB;
     }
+    // A fetched job takes a shorter path through BullMQ than a successor, and would start first.
+    if (
+      this.#intake.hasTask &&
+      (this.#successorsDelivered !== undefined || this.#awaitedSuccessors > 0)
+    )
+      await this.#intake.whilePulling(() => this.#awaitDelivery());
     this.#isAutomatic = AUTOMATIC_TOKEN.test(token);
     const limiter = this.#limiter;
     const mayBeLimited = (): boolean => limiter?.mayBeFull === true && !this.#intake.hasTask;
@@ -149,6 +158,7 @@ export class Consumer implements Holder {
     const hasSuccessor = this.#backlog.recordEnd(ended, this.concurrency);
     const attempt = intake.start() ?? (hasSuccessor ? await this.#startSuccessor() : undefined);
     if (attempt === undefined) intake.pauseUnlessPulled();
+    else if (this.concurrency > 1) void this.#awaitDelivery();
     return attempt && this.#begin(attempt, token);
   }
 
@@ -200,7 +210,7 @@ export class Consumer implements Holder {
 
   forget(held: HeldJob): void {
     this.#held.delete(held);
-    held.attempt.lane.outlook.invalidate();
+    this.#backlog.invalidate(held.attempt);
     this.scope.delete(held);
     if (this.#queue.held.get(held.job.id) === held) this.#queue.held.delete(held.job.id);
   }
@@ -236,6 +246,12 @@ export class Consumer implements Holder {
     const { attempt } = await this.#backlog.startNext({ isOver: () => this.#intake.isPaused });
     this.#awaitedSuccessors -= 1;
     return attempt;
+  }
+
+  #awaitDelivery(): Promise<void> {
+    return (this.#successorsDelivered ??= nextTurn().then(
+      () => (this.#successorsDelivered = undefined),
+    ));
   }
 
   readonly #isUnprepared = (assignment: TaskAssignment): boolean =>
