@@ -16,6 +16,8 @@ const ARRIVAL_MS = 1_000;
 interface Wait {
   /** Whether to stop waiting, although no task has arrived. */
   readonly isOver: () => boolean;
+  /** Whether to stop waiting, and leave the task that has arrived to others. Default: no. */
+  readonly yields?: () => boolean;
   /** A fetch by the application reflects its earlier calls, so it always reads. */
   readonly isManual?: boolean;
 }
@@ -66,17 +68,20 @@ export class Backlog {
   /** Starts the next task. Without one, `waitMs` is how long the global rate limit stays reached. */
   async startNext({
     isOver,
+    yields,
     isManual = false,
-  }: Wait): Promise<{ attempt: Attempt | undefined; waitMs: number }> {
+  }: Wait): Promise<{ attempt: Attempt | undefined; waitMs: number; hasYielded: boolean }> {
     const intake = this.#intake;
     let attempt: Attempt | undefined;
+    let hasYielded = false;
     // Several slots wake for one task, so checking for it must also take it.
     const isDone = (): boolean =>
+      (hasYielded ||= attempt === undefined && intake.hasTask && yields?.() === true) ||
       (attempt ??= intake.start()) !== undefined ||
       isOver() ||
       (!isManual && intake.next === "drained");
     const waitMs = isDone() ? 0 : await intake.whilePulling(() => this.#wait(isDone, isManual));
-    return { attempt, waitMs };
+    return { attempt, waitMs, hasYielded };
   }
 
   async #wait(isDone: () => boolean, isManual: boolean): Promise<number> {

@@ -116,12 +116,6 @@ export class Consumer implements Holder {
       if (!this.#intake.isPaused && this.#intake.next !== "drained") this.#loop.moveToBackground();
       return NO_JOB;
     }
-    // A fetched job takes a shorter path through BullMQ than a successor, and would start first.
-    if (
-      this.#intake.hasTask &&
-      (this.#successorsDelivered !== undefined || this.#awaitedSuccessors > 0)
-    )
-      await this.#intake.whilePulling(() => this.#awaitDelivery());
     this.#isAutomatic = AUTOMATIC_TOKEN.test(token);
     const limiter = this.#limiter;
     const mayBeLimited = (): boolean => limiter?.mayBeFull === true && !this.#intake.hasTask;
@@ -131,17 +125,24 @@ export class Consumer implements Holder {
     const isSpurious = !isManual && this.#loop.isInBackground && !this.#loop.owesDrained;
     this.#loop.restoreDrained();
     let attempt: Attempt | undefined;
-    let waitMs = 0;
+    let [waitMs, hasYielded] = [0, false];
     try {
       waitMs = mayBeLimited() ? await (limiter?.waitMs() ?? 0) : 0;
       if (waitMs > 0) return [null, "", waitMs, 0];
       if (!isInterrupted()) this.#openSlots();
-      ({ attempt, waitMs } = await this.#backlog.startNext({
+      ({ attempt, waitMs, hasYielded } = await this.#backlog.startNext({
+        // A fetched job takes a shorter path through BullMQ than a successor, and would start first.
+        yields: () =>
+          !isManual && (this.#awaitedSuccessors > 0 || this.#successorsDelivered !== undefined),
         isOver: () => isSpurious || isInterrupted(),
         isManual,
       }));
     } finally {
       if (!this.#isAutomatic || mayBeLimited()) this.#intake.pause(waitMs);
+    }
+    if (hasYielded) {
+      await this.#intake.whilePulling(() => this.#awaitDelivery());
+      return this.#fetch(token, isInterrupted);
     }
     return attempt === undefined
       ? [null, "", waitMs, 0]
@@ -156,9 +157,8 @@ export class Consumer implements Holder {
       );
     const intake = this.#intake;
     const hasSuccessor = this.#backlog.recordEnd(ended, this.concurrency);
-    const attempt = intake.start() ?? (hasSuccessor ? await this.#startSuccessor() : undefined);
+    const attempt = hasSuccessor || intake.hasTask ? await this.#startSuccessor() : undefined;
     if (attempt === undefined) intake.pauseUnlessPulled();
-    else if (this.concurrency > 1) void this.#awaitDelivery();
     return attempt && this.#begin(attempt, token);
   }
 
@@ -245,6 +245,7 @@ export class Consumer implements Holder {
     this.#awaitedSuccessors += 1;
     const { attempt } = await this.#backlog.startNext({ isOver: () => this.#intake.isPaused });
     this.#awaitedSuccessors -= 1;
+    if (attempt !== undefined && this.concurrency > 1) void this.#awaitDelivery();
     return attempt;
   }
 
