@@ -21,6 +21,8 @@ interface Entry {
 }
 
 export class ListedDefinitions {
+  /** For the worker's side, which does not know the layout of a sequence. */
+  readonly submissionIndex = submissionIndex;
   readonly #entries = new OldestFirstMap<number, Entry>();
   #bytes = 0;
 

@@ -16,7 +16,10 @@ const FETCH_RETRY_MS = 250;
 export interface DefinitionSources {
   readonly definitions: {
     get(taskId: string): TaskDefinition | undefined;
-    readonly listed?: { get(taskId: string, sequence: number): TaskDefinition | undefined };
+    readonly listed?: {
+      get(taskId: string, sequence: number): TaskDefinition | undefined;
+      submissionIndex(sequence: number): number;
+    };
   };
   /**
    * Reads from Redis, as of at least the log index `minIndex`. May return only the first definitions, to limit
@@ -105,7 +108,7 @@ export class DefinitionQueue {
       const definition = fetched ?? this.#cachedDefinitionOf(running);
       if (definition === undefined) {
         missing.push(taskId);
-        minIndex = Math.max(minIndex, requiredIndex(running));
+        minIndex = Math.max(minIndex, this.#requiredIndex(running));
       } else if (!isBlocked) {
         if (!consume(running, definition)) return;
         this.#tasks.delete(taskId);
@@ -139,7 +142,7 @@ export class DefinitionQueue {
     for (const [taskId, definition] of found) {
       const queued = this.#tasks.get(taskId);
       // The task may have been assigned again during the read.
-      if (queued !== undefined && requiredIndex(queued.running) <= minIndex)
+      if (queued !== undefined && this.#requiredIndex(queued.running) <= minIndex)
         queued.fetched = definition;
     }
     const resume = (): void => {
@@ -154,9 +157,15 @@ export class DefinitionQueue {
     for (const running of this.remove(isPrefetched)) this.#options.handBack(running);
     this.#options.onReady();
   }
-}
 
-/** The log index as of which the definition must be read; 0 if it never changes. A listed task's ID can be reused. */
-function requiredIndex({ assignment, fence }: RunningTask): number {
-  return assignment.mutable === true || assignment.place !== undefined ? fence : 0;
+  /**
+   * The log index as of which the definition must be read; 0 if it never changes. A listed task's ID can be reused, so
+   * Redis must have its submission. Waiting for its assignment would stall it behind the writes of every other queue.
+   */
+  #requiredIndex({ assignment: { mutable, place, sequence }, fence }: RunningTask): number {
+    if (mutable === true) return fence;
+    return place === undefined
+      ? 0
+      : (this.#options.definitions.listed?.submissionIndex(sequence) ?? fence);
+  }
 }
