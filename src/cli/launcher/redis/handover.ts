@@ -57,6 +57,14 @@ export function wouldPromote(
   );
 }
 
+/** Sentinel meets a new machine's Sentinel within 2 s, but takes up to 10 s to discover its Redis. */
+function candidateHosts({ replicas, peers }: SentinelFacts): string[] {
+  const undiscovered = peers.filter(
+    ({ host, downForMs }) => downForMs === 0 && !replicas.some((one) => one.host === host),
+  );
+  return [...replicas.filter(({ isUp }) => isUp), ...undiscovered].map(({ host }) => host);
+}
+
 class Handover {
   readonly #machine: Machine;
   readonly #topology: TopologyReader;
@@ -81,7 +89,7 @@ class Handover {
       const isLastTry = performance.now() > deadlineMs;
       const view = await this.#readSentinel();
       if (view.primary.host !== ownHost) return false;
-      const hosts = view.replicas.filter(({ isUp }) => isUp).map(({ host }) => host);
+      const hosts = candidateHosts(view);
       // A machine that is stopping too has given up its priority.
       const staying = (await this.#readReplicas(hosts)).filter(({ priority }) => priority !== 0);
       const isReconnecting = view.replicas.some(({ isUp, downForMs }) => !isUp && downForMs === 0);

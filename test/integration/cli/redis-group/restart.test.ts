@@ -94,6 +94,21 @@ test("clean restarts copy nothing and lose no write, and a crashed replica loads
   expect(Number(await replica.redis("GET", "count"))).toBeGreaterThanOrEqual(acknowledged);
 });
 
+test("a primary is handed to a replica that its Sentinel has yet to discover", async (context) => {
+  const { machines } = await createMachines(context, 2);
+  const [primary, replica] = machines;
+  // Sentinel lists the primary's replicas when it connects, and then every 10 s.
+  await primary.start();
+  const view = () => primary.member.sentinel.call((one) => one.call("SENTINEL", "MASTERS"));
+  await expect.poll(() => view().then(String), POLL).toContain(await primary.info("run_id"));
+  await replica.start();
+  await expectWorking(machines);
+
+  await primary.stop();
+
+  expect(await replica.info("role")).toBe("master");
+});
+
 test("a start never depends on the dump, and never loads a stale one", async (context) => {
   const { machines } = await createMachines(context, 3);
   const [primary, replica] = machines;
