@@ -32,7 +32,7 @@ export function replicateTokens(
   };
   machine.onApplied(onLogChange);
   machine.onRestored(onLogChange);
-  leadership.onChange(() => leader.wake());
+  leadership.onChange(() => leader.onLeadershipChange());
   if (tokens === undefined) return leader;
   const writer = new RevocationWriter(config.nodes.dataDir, logger);
   tokens.onPoll(() => void writer.save(tokens.set.revokedIds));

@@ -31,7 +31,7 @@ const MAX_FOLLOWER_NAME_LENGTH = 300;
 const FOLLOWER_EXPIRY_MS = 10_000;
 /** How long a change waits for the followers' confirmations. */
 const CONFIRM_WAIT_MS = 3_000;
-/** How long a new leader waits to learn the members' token files. */
+/** How long a new leader waits to learn the members' token files, and a new gateway to be logged. */
 const REPORT_WAIT_MS = 1_000;
 
 export interface LeaderTokensParts {
@@ -47,6 +47,16 @@ export interface LeaderTokensParts {
   readonly logger: Pick<Logger, "info">;
 }
 
+type Change = Partial<ChangeTokensCommand>;
+
+const NO_CHANGE: ChangeTokensCommand = {
+  added: [],
+  revokedIds: [],
+  filedIds: [],
+  startedGateways: [],
+  stoppedGateways: [],
+};
+
 interface Follower {
   readonly knownIndex: number;
   /** Its token file, by ID. */
@@ -60,13 +70,19 @@ export class LeaderTokens implements TokenOperations {
   readonly #events = new EventEmitter().setMaxListeners(0);
   /** Changes run one at a time, so that each is checked against the result of the previous one. */
   #lastChange: Promise<unknown> = Promise.resolve();
+  #leadershipChangedAtMs = performance.now();
   #isStopped = false;
 
   constructor(parts: LeaderTokensParts) {
     this.#parts = parts;
   }
 
-  /** Call when the table or the leadership has changed. */
+  onLeadershipChange(): void {
+    this.#leadershipChangedAtMs = performance.now();
+    this.wake();
+  }
+
+  /** Call when the table has changed. */
   wake(): void {
     this.#events.emit("change");
   }
@@ -132,7 +148,11 @@ export class LeaderTokens implements TokenOperations {
     const { table } = this.#parts;
     this.#requireLeader();
     this.#record(request);
-    this.#forgetFiledTokens();
+    this.#changeInBackground(() => this.#gatewayChanges() ?? this.#filedTokens());
+    // A gateway that has a response trusts its tokens, so the next leader must know of it by then.
+    const isLogged = (): boolean =>
+      !this.#gatewayChanges()?.startedGateways?.includes(request.follower);
+    await this.#waitUntil(isLogged, REPORT_WAIT_MS);
     const hasChanged = (): boolean => request.knownIndex !== table.index;
     await this.#waitUntil(hasChanged, FOLLOW_WAIT_MS);
     this.#requireLeader();
@@ -162,7 +182,32 @@ export class LeaderTokens implements TokenOperations {
 
   /** Every member, and the gateways that are running. */
   #expectedFollowers(): readonly string[] {
-    return [...new Set([...this.#parts.memberIds(), ...this.#liveFollowers().keys()])];
+    return [...new Set([...this.#parts.memberIds(), ...this.#runningGateways()])];
+  }
+
+  /** Those of an earlier leader count until they have had the time to call this one. */
+  #runningGateways(): ReadonlySet<string> {
+    const { table, memberIds } = this.#parts;
+    const isNewLeader = performance.now() - this.#leadershipChangedAtMs <= FOLLOWER_EXPIRY_MS;
+    const names = new Set([
+      ...this.#liveFollowers().keys(),
+      ...(isNewLeader ? table.gateways : []),
+    ]);
+    for (const id of memberIds()) names.delete(id);
+    return names;
+  }
+
+  #gatewayChanges(): Change | undefined {
+    const { table, version } = this.#parts;
+    if (version() < VERSION_7) return undefined;
+    const running = this.#runningGateways();
+    const startedGateways = [...running]
+      .filter((name) => !table.gateways.has(name))
+      .slice(0, Math.max(0, MAX_FOLLOWERS - table.gateways.size));
+    const stoppedGateways = [...table.gateways].filter((name) => !running.has(name));
+    return startedGateways.length + stoppedGateways.length > 0
+      ? { startedGateways, stoppedGateways }
+      : undefined;
   }
 
   /** Each version of a token that any follower accepts. */
@@ -176,19 +221,21 @@ export class LeaderTokens implements TokenOperations {
   }
 
   /** Once every file lists an added token, the files decide about it, so that deleting it from them revokes it. */
-  #forgetFiledTokens(): void {
-    const filedIds = (): string[] => {
-      const files = this.#expectedFollowers().map((name) => this.#followers.get(name)?.file);
-      return [...this.#parts.table.added.keys()].filter((id) =>
-        files.every((file) => file?.has(id)),
-      );
-    };
-    if (filedIds().length === 0) return;
-    const change = this.#change(() =>
-      filedIds().length > 0 ? { filedIds: filedIds() } : undefined,
+  #filedTokens(): Change | undefined {
+    const files = this.#expectedFollowers().map((name) => this.#followers.get(name)?.file);
+    const filedIds = [...this.#parts.table.added.keys()].filter((id) =>
+      files.every((file) => file?.has(id)),
     );
-    // The next call tries again.
-    change.catch(() => undefined);
+    return filedIds.length > 0 ? { filedIds } : undefined;
+  }
+
+  /** After a failure, the next call of a follower tries again. */
+  #changeInBackground(plan: () => Change | undefined): void {
+    if (plan() !== undefined)
+      this.#change(plan).then(
+        () => this.wake(),
+        () => undefined,
+      );
   }
 
   async #prepareChange(): Promise<void> {
@@ -201,12 +248,12 @@ export class LeaderTokens implements TokenOperations {
   }
 
   /** Resolves with the table's index after the change. @param plan returns undefined if nothing is left to do */
-  #change(plan: () => Partial<ChangeTokensCommand> | undefined): Promise<number> {
+  #change(plan: () => Change | undefined): Promise<number> {
     const change = this.#lastChange.then(() => {
       const leader = this.#requireLeader();
       const planned = plan();
       if (planned === undefined) return this.#parts.table.index;
-      const value = { added: [], revokedIds: [], filedIds: [], ...planned };
+      const value = { ...NO_CHANGE, ...planned };
       return leader.command({ $case: "changeTokens", value });
     });
     this.#lastChange = change.catch(() => undefined);

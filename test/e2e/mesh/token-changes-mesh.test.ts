@@ -3,14 +3,15 @@
 import { copyFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import type { TaskToRun } from "../../../src/gen/mesh/v1/external_worker_service.js";
 import {
   WatchTasksRequest,
   type WatchTasksResponse,
 } from "../../../src/gen/mesh/v1/task_service.js";
+import { GATEWAY_PEER } from "../../../src/rpc/links/link-rule.js";
 import { ClientPool, type PeerClients } from "../../../src/rpc/transport/client-pool.js";
-import { newToken } from "../../../src/security/access/access-token.js";
+import { newToken, tokenIdOf } from "../../../src/security/access/access-token.js";
 import { withToken } from "../../../src/security/access/token-credentials.js";
 import { readTokenFile, updateTokenFile } from "../../../src/security/access/token-file.js";
 import { tokenMessage } from "../../../src/security/access/token-messages.js";
@@ -92,6 +93,25 @@ test("a new token works everywhere when the command exits, and a removed one now
   const removed = await tokens("remove", "shop");
   expect(removed).toMatchObject({ code: 0, stdout: "removed the token of shop\n" });
   await expectEverywhere(token, "unauthenticated", removed.stderr);
+});
+
+test("a new leader names a gateway that has not reached it", async () => {
+  const token = await add("leaked");
+  const former = await mesh.leader();
+  onTestFinished(() => mesh.faults.heal());
+  mesh.faults.isolate(GATEWAY_PEER);
+  mesh.kill(former);
+  await mesh.leaderAmong(NODES.filter((id) => id !== former));
+  await mesh.restart(former);
+
+  const ids = [tokenIdOf(token) ?? ""];
+  const { unconfirmed } = await vi.waitFor(() =>
+    callMesh(mesh, "revokeToken", { name: "leaked", ids }),
+  );
+
+  expect(unconfirmed.join()).toContain("the gateway on");
+  mesh.faults.heal();
+  await expect.poll(() => verdicts(token)).toEqual(["unauthenticated"]);
 });
 
 test("the admin token can be replaced in its file, and the audit log names its calls", async () => {
