@@ -6,7 +6,7 @@ import type { Intake } from "./intake.js";
 import type { Attempt } from "./lane.js";
 import type { MeshQueue } from "./mesh-queue.js";
 
-/** How long BullMQ's loop waits for a pending task to arrive. */
+/** How long BullMQ's loop waits for a pending task to arrive, before it attends to its other jobs. */
 const FETCH_TIMEOUT_MS = 2_000;
 /** The first wait for an expected task before the queue is read. It doubles after each read. */
 const RECHECK_MS = 20;
@@ -22,6 +22,16 @@ interface Wait {
   readonly isManual?: boolean;
 }
 
+export type Next =
+  | { readonly kind: "task"; readonly attempt: Attempt }
+  /** `waitMs` is how long a rate limit stays reached. */
+  | { readonly kind: "none"; readonly waitMs: number }
+  | { readonly kind: "yielded" }
+  /** The wait has timed out, although a job may be waiting. */
+  | { readonly kind: "unknown" };
+
+const NONE: Next = { kind: "none", waitMs: 0 };
+
 interface Finding {
   /** Whether a job is waiting and may start, or is on its way to this worker. */
   readonly hasJob: boolean;
@@ -31,6 +41,8 @@ interface Finding {
 export class Backlog {
   /** Whether the last read or verdict found a job for this worker. */
   #isExpected = false;
+  /** Whether the last wait has timed out. The next one then reads the queue less often. */
+  #hasTimedOut = false;
   readonly #queue: MeshQueue;
   readonly #intake: Intake;
   readonly #countActive: () => number;
@@ -65,26 +77,24 @@ export class Backlog {
     return this.#isExpected;
   }
 
-  /** Starts the next task. Without one, `waitMs` is how long the global rate limit stays reached. */
-  async startNext({
-    isOver,
-    yields,
-    isManual = false,
-  }: Wait): Promise<{ attempt: Attempt | undefined; waitMs: number; hasYielded: boolean }> {
+  /** Starts the next task, if one comes. */
+  async startNext({ isOver, yields, isManual = false }: Wait): Promise<Next> {
     const intake = this.#intake;
-    let attempt: Attempt | undefined;
-    let hasYielded = false;
     // Several slots wake for one task, so checking for it must also take it.
+    const take = (): Next | undefined => {
+      if (intake.hasTask && yields?.() === true) return { kind: "yielded" };
+      const attempt = intake.start();
+      return attempt && { kind: "task", attempt };
+    };
+    let taken: Next | undefined;
     const isDone = (): boolean =>
-      (hasYielded ||= attempt === undefined && intake.hasTask && yields?.() === true) ||
-      (attempt ??= intake.start()) !== undefined ||
-      isOver() ||
-      (!isManual && intake.next === "drained");
-    const waitMs = isDone() ? 0 : await intake.whilePulling(() => this.#wait(isDone, isManual));
-    return { attempt, waitMs, hasYielded };
+      (taken ??= take()) !== undefined || isOver() || (!isManual && intake.next === "drained");
+    const waited = isDone() ? NONE : await intake.whilePulling(() => this.#wait(isDone, isManual));
+    this.#hasTimedOut = waited.kind === "unknown";
+    return taken ?? waited;
   }
 
-  async #wait(isDone: () => boolean, isManual: boolean): Promise<number> {
+  async #wait(isDone: () => boolean, isManual: boolean): Promise<Next> {
     const intake = this.#intake;
     while (intake.workerIds.length === 0 && !isDone())
       await intake.waitForTask(FETCH_TIMEOUT_MS, intake.attached);
@@ -92,14 +102,11 @@ export class Backlog {
     const startMs = monotonicMs();
     const waitedMs = (): number => monotonicMs() - startMs;
     const isArriving = (): boolean => intake.next === "arriving" && waitedMs() < ARRIVAL_MS;
-    // Giving up would report a queue as drained whose job is known to be assigned. A read ends this if it is not.
+    // A job that is known to be assigned is worth the wait. A read ends this if it is not assigned after all.
     const isLate = (): boolean =>
       !isManual && intake.next === "arriving" && waitedMs() < this.#queue.session.timeoutMs;
-    for (
-      let pauseMs = RECHECK_MS;
-      !isDone() && (waitedMs() < timeoutMs || isLate());
-      pauseMs *= 2
-    ) {
+    for (let pauseMs = this.#hasTimedOut ? ARRIVAL_MS : RECHECK_MS; !isDone(); pauseMs *= 2) {
+      if (waitedMs() >= timeoutMs && !isLate()) return { kind: "unknown" };
       const readAtMs = waitedMs() + (this.#isExpected ? Math.min(pauseMs, ARRIVAL_MS) : 0);
       while (!isDone() && (isArriving() || waitedMs() < readAtMs))
         await intake.waitForTask(RECHECK_MS);
@@ -109,9 +116,9 @@ export class Backlog {
       const read = (this.#reading ??= this.#startRead()).then((finding) => (found = finding));
       await intake.waitForTask(timeoutMs, read);
       if (isManual && !isDone()) await read;
-      if (!isDone() && found?.hasJob === false) return found.limitedForMs;
+      if (!isDone() && found?.hasJob === false) return { kind: "none", waitMs: found.limitedForMs };
     }
-    return 0;
+    return NONE;
   }
 
   #startRead(): Promise<Finding> {

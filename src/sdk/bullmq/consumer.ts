@@ -6,7 +6,7 @@ import { UNSTARTED } from "../../contract/worker-protocol.js";
 import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
 import { assignedJob, hasStoredState, readStoredState } from "./assigned-job.js";
-import { Backlog } from "./backlog.js";
+import { Backlog, type Next } from "./backlog.js";
 import { HeldJob, type Holder, type StoredState } from "./held-job.js";
 import { Intake } from "./intake.js";
 import { jobJsonOf, UNNAMED_WORKER } from "./job-format.js";
@@ -117,20 +117,45 @@ export class Consumer implements Holder {
       return NO_JOB;
     }
     this.#isAutomatic = AUTOMATIC_TOKEN.test(token);
+    let fetched: Fetched | undefined;
+    while (fetched === undefined) fetched = await this.#tryFetch(token, isInterrupted);
+    return fetched;
+  }
+
+  /** Returns undefined if the fetch must be repeated. */
+  async #tryFetch(token: string, isInterrupted: () => boolean): Promise<Fetched | undefined> {
+    if (this.#isAutomatic && this.#wouldDelayJobs() && this.#loop.moveToBackground()) return NO_JOB;
+    const next = await this.#pull(isInterrupted);
+    switch (next.kind) {
+      case "task":
+        return this.#begin(next.attempt, token);
+      case "none":
+        return [null, "", next.waitMs, 0];
+      case "yielded":
+        await this.#intake.whilePulling(() => this.#awaitDelivery());
+        return undefined;
+      case "unknown":
+        // If "drained" cannot be withheld, keep waiting, unless that keeps fetched jobs from starting.
+        return !this.#isAutomatic || this.#loop.moveToBackground() || this.#held.size > 0
+          ? NO_JOB
+          : undefined;
+    }
+  }
+
+  /** Opens the slots unless the limiter blocks, and waits for a task. */
+  async #pull(isInterrupted: () => boolean): Promise<Next> {
     const limiter = this.#limiter;
     const mayBeLimited = (): boolean => limiter?.mayBeFull === true && !this.#intake.hasTask;
     const isManual = !this.#isAutomatic;
-    if (!isManual && this.#wouldDelayJobs() && this.#loop.moveToBackground()) return NO_JOB;
     // Another slot has taken the task that ended the wait.
     const isSpurious = !isManual && this.#loop.isInBackground && !this.#loop.owesDrained;
     this.#loop.restoreDrained();
-    let attempt: Attempt | undefined;
-    let [waitMs, hasYielded] = [0, false];
+    let next: Next | undefined;
     try {
-      waitMs = mayBeLimited() ? await (limiter?.waitMs() ?? 0) : 0;
-      if (waitMs > 0) return [null, "", waitMs, 0];
+      const waitMs = mayBeLimited() ? await (limiter?.waitMs() ?? 0) : 0;
+      if (waitMs > 0) return (next = { kind: "none", waitMs });
       if (!isInterrupted()) this.#openSlots();
-      ({ attempt, waitMs, hasYielded } = await this.#backlog.startNext({
+      return (next = await this.#backlog.startNext({
         // A fetched job takes a shorter path through BullMQ than a successor, and would start first.
         yields: () =>
           !isManual && (this.#awaitedSuccessors > 0 || this.#successorsDelivered !== undefined),
@@ -138,15 +163,8 @@ export class Consumer implements Holder {
         isManual,
       }));
     } finally {
-      if (!this.#isAutomatic || mayBeLimited()) this.#intake.pause(waitMs);
+      if (isManual || mayBeLimited()) this.#intake.pause(next?.kind === "none" ? next.waitMs : 0);
     }
-    if (hasYielded) {
-      await this.#intake.whilePulling(() => this.#awaitDelivery());
-      return this.#fetch(token, isInterrupted);
-    }
-    return attempt === undefined
-      ? [null, "", waitMs, 0]
-      : ((await this.#begin(attempt, token)) ?? this.#fetch(token, isInterrupted));
   }
 
   /** Returns the job that takes the slot of one that has just ended. Otherwise BullMQ makes its own fetch. */
@@ -243,10 +261,11 @@ export class Consumer implements Holder {
   /** On Redis, a job's successor is active before the worker emits "completed", whose listeners may change the worker. */
   async #startSuccessor(): Promise<Attempt | undefined> {
     this.#awaitedSuccessors += 1;
-    const { attempt } = await this.#backlog.startNext({ isOver: () => this.#intake.isPaused });
+    const next = await this.#backlog.startNext({ isOver: () => this.#intake.isPaused });
     this.#awaitedSuccessors -= 1;
-    if (attempt !== undefined && this.concurrency > 1) void this.#awaitDelivery();
-    return attempt;
+    if (next.kind !== "task") return undefined;
+    if (this.concurrency > 1) void this.#awaitDelivery();
+    return next.attempt;
   }
 
   #awaitDelivery(): Promise<void> {

@@ -110,6 +110,41 @@ test("a fetched job starts while the worker still asks whether another is coming
   expect(events).toEqual(["started", "drained"]);
 });
 
+test.for([
+  { factory: "plain", concurrency: 1 },
+  { factory: "plain", concurrency: 5 },
+  { factory: "wrapped", concurrency: 5 },
+])(
+  "a worker is not drained while its reads fail: $factory factory, $concurrency slots",
+  async ({ factory, concurrency }) => {
+    const { app, options } = await open(`unread-${factory}-${concurrency}`);
+    const backend = taskmeshBackend(options);
+    if (factory === "wrapped") setDefaultBackendFactory((...args) => backend(...args));
+    const failedAtMs: number[] = [];
+    const spy = vi.spyOn(MeshQueue.prototype, "status").mockImplementation(() => {
+      failedAtMs.push(performance.now());
+      return Promise.reject(new Error("no leader"));
+    });
+    onTestFinished(() => spy.mockRestore());
+    const closed = app.worker(() => Promise.resolve(), { concurrency });
+    let drains = 0;
+    const worker = app
+      .worker(() => Promise.resolve(), { concurrency })
+      .on("drained", () => drains++);
+
+    await waitFor(
+      "a fetch has timed out",
+      () => drains > 0 || failedAtMs.some((atMs) => atMs > failedAtMs[0] + 3_000),
+    );
+    expect(drains).toBe(0);
+    await closed.close();
+
+    spy.mockRestore();
+    await waitFor("the worker is drained", () => drains === 1);
+    await Promise.all([once(worker, "completed"), app.queue().add("job", {})]);
+  },
+);
+
 test("all workers keep their jobs when their node stops", async () => {
   const { app } = await open("moved");
   const names = ["moved-1", "moved-2", "moved-3"];
