@@ -120,8 +120,9 @@ export class MeshCaller {
     const target = runsOn === "any" ? "any" : "leader";
     const options = { stub: this.cheapestStub(name), target, tryMs, ...overrides } as const;
     const repeat = "idempotentWrite" in RPCS[name] ? "same" : "none";
-    // This call reports the version, so it works with any mesh.
-    if (name === "getCluster") return this.#send({ ...options, request: () => request, repeat });
+    // One reports the version. The other must reach a mesh that is starting, and not mistake it for an old one.
+    if (name === "getCluster" || name === "followTokens")
+      return this.#send({ ...options, request: () => request, repeat });
     if (changes !== true) return this.call({ ...options, request: () => request, repeat });
     const { operation } = request as { readonly operation?: Operation };
     return this.inLogTime((logTimeOf) => {

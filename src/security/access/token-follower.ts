@@ -12,6 +12,8 @@ const CURRENT_FOR_MS = 3 * FOLLOW_WAIT_MS;
 /** How long a process that has just started lets callers wait for its first response. */
 const FIRST_RESPONSE_WAIT_MS = 5_000;
 const RETRY_MS = 200;
+/** Shorter than an old leader's upgrade, after which a change must know of this process. */
+const OLD_LEADER_RETRY_MS = 500;
 
 export interface TokenFollowerOptions {
   /** Identifies the process to the leader and to operators. */
@@ -74,7 +76,7 @@ export class TokenFollower {
       if (prunesFile) this.#tokens.pruneFile();
       this.#respondedAtMs = performance.now();
       this.#responded.abort();
-      if (response === undefined) await pause(FOLLOW_WAIT_MS, signal);
+      if (response === undefined) await pause(OLD_LEADER_RETRY_MS, signal);
     }
   }
 }

@@ -47,3 +47,27 @@ test("a call to a CPU-starved mesh tries a second node after a timeout", async (
 
   await Promise.all([expect(call).resolves.toBe("response"), vi.advanceTimersByTimeAsync(10_000)]);
 });
+
+test("a gateway follows the tokens of a mesh that has yet to activate its version", async () => {
+  const members = [{ id: "a", address: "a:1" }];
+  const view = { members, leaderAddress: "a:1", term: 1, version: 1 };
+  const respond =
+    (response: object) =>
+    (...args: [unknown, unknown, unknown, (error: null, response: object) => void]) =>
+      void setTimeout(args[3], 0, null, response);
+  const peer = {
+    frequent: new Map(),
+    tasks: { getChannel: () => ({ getConnectivityState: () => connectivityState.READY }) },
+    cluster: { getCluster: respond(view), followTokens: respond({ changes: { index: 0 } }) },
+  } as unknown as PeerClients;
+  const pool = { clientsFor: () => peer } as unknown as ClientPool;
+  const peers = new Peers({ records: () => members, formation: undefined });
+  const leaders = new LeaderTracker(pool, peers);
+  leaders.learn(view);
+  const caller = new MeshCaller(pool, peers, leaders, 0);
+
+  const response = await caller.invoke("followTokens", { follower: "gateway", fileTokens: [] });
+
+  expect(response).toEqual({ changes: { index: 0 } });
+  await expect(caller.invoke("listTokens", {})).rejects.toThrow("requires mesh version");
+});
