@@ -16,38 +16,28 @@ import type {
 } from "../../gen/mesh/v1/token.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 import type { QueueLeader } from "../../queue/leader/leader.js";
-import type { TokenTable } from "../../queue/state/token-table.js";
 import { AccessError } from "../../security/access/secret-files.js";
 import { isMeshToken, MAX_TOKENS, TOKEN_ID } from "../../security/access/token-file.js";
 import { FOLLOW_WAIT_MS } from "../../security/access/token-follower.js";
-import { storedToken, tokenVersion } from "../../security/access/token-messages.js";
+import { storedToken } from "../../security/access/token-messages.js";
 import type { TokenOperations } from "../api/handlers.js";
+import { type Change, TokenRoster, type TokenRosterParts } from "./token-roster.js";
 
 /** Each takes 14 bytes in every snapshot, permanently. */
 const MAX_REVOKED = 100_000;
-const MAX_FOLLOWERS = 1_000;
-const MAX_FOLLOWER_NAME_LENGTH = 300;
-/** A gateway that has not called for this long counts as stopped. */
-const FOLLOWER_EXPIRY_MS = 10_000;
 /** How long a change waits for the followers' confirmations. */
 const CONFIRM_WAIT_MS = 3_000;
 /** How long a new leader waits to learn the members' token files, and a new gateway to be logged. */
 const REPORT_WAIT_MS = 1_000;
 
-export interface LeaderTokensParts {
+export interface LeaderTokensParts extends TokenRosterParts {
   /** Whether this node has token authentication on. */
   readonly isEnabled: boolean;
-  readonly table: TokenTable;
   readonly leadership: { readonly leader: Pick<QueueLeader, "command"> | undefined };
   /** Resolves once a quorum confirms that this node leads. */
   readonly confirmLeadership: () => Promise<unknown>;
-  /** Voters and learners. */
-  readonly memberIds: () => readonly string[];
-  readonly version: () => number;
   readonly logger: Pick<Logger, "info">;
 }
-
-type Change = Partial<ChangeTokensCommand>;
 
 const NO_CHANGE: ChangeTokensCommand = {
   added: [],
@@ -57,28 +47,21 @@ const NO_CHANGE: ChangeTokensCommand = {
   stoppedGateways: [],
 };
 
-interface Follower {
-  readonly knownIndex: number;
-  /** Its token file, by ID. */
-  readonly file: ReadonlyMap<string, Token>;
-  readonly seenAtMs: number;
-}
-
 export class LeaderTokens implements TokenOperations {
   readonly #parts: LeaderTokensParts;
-  readonly #followers = new Map<string, Follower>();
+  readonly #roster: TokenRoster;
   readonly #events = new EventEmitter().setMaxListeners(0);
   /** Changes run one at a time, so that each is checked against the result of the previous one. */
   #lastChange: Promise<unknown> = Promise.resolve();
-  #leadershipChangedAtMs = performance.now();
   #isStopped = false;
 
   constructor(parts: LeaderTokensParts) {
     this.#parts = parts;
+    this.#roster = new TokenRoster(parts);
   }
 
   onLeadershipChange(): void {
-    this.#leadershipChangedAtMs = performance.now();
+    this.#roster.onLeadershipChange();
     this.wake();
   }
 
@@ -101,7 +84,7 @@ export class LeaderTokens implements TokenOperations {
     const index = await this.#change(() => {
       const { id, name } = token;
       if (table.revokedIds.has(id)) throw invalidToken(`the token of ${name} has been revoked`);
-      const known = this.#acceptedTokens();
+      const known = this.#roster.acceptedTokens();
       if (known.some((other) => other.name === name && other.id !== id))
         throw invalidToken(
           `the mesh already has a token for ${name}: remove it, or choose another name`,
@@ -131,27 +114,21 @@ export class LeaderTokens implements TokenOperations {
   async list(): Promise<ListTokensResponse> {
     await this.#prepareChange();
     await this.#confirmLeadership();
-    const { added, revokedIds } = this.#parts.table;
-    const tokens = this.#acceptedTokens();
-    const followers = [...this.#followers.values()];
-    const differing = tokens.filter((token) =>
-      followers.some(({ file }) => {
-        const own = file.get(token.id) ?? added.get(token.id);
-        return own === undefined || tokenVersion(own) !== tokenVersion(token);
-      }),
-    );
-    const differingIds = [...new Set(differing.map(({ id }) => id))];
+    const { revokedIds } = this.#parts.table;
+    const tokens = this.#roster.acceptedTokens();
+    const differingIds = this.#roster.differingIds(tokens);
     return { tokens, revokedIds: [...revokedIds], differingIds };
   }
 
   async follow(request: FollowTokensRequest): Promise<FollowTokensResponse> {
     const { table } = this.#parts;
     this.#requireLeader();
-    this.#record(request);
-    this.#changeInBackground(() => this.#gatewayChanges() ?? this.#filedTokens());
+    this.#roster.record(request);
+    this.wake();
+    this.#changeInBackground(() => this.#roster.gatewayChanges() ?? this.#roster.filedTokens());
     // A gateway that has a response trusts its tokens, so the next leader must know of it by then.
     const isLogged = (): boolean =>
-      !this.#gatewayChanges()?.startedGateways?.includes(request.follower);
+      !this.#roster.gatewayChanges()?.startedGateways?.includes(request.follower);
     await this.#waitUntil(isLogged, REPORT_WAIT_MS);
     const hasChanged = (): boolean => request.knownIndex !== table.index;
     await this.#waitUntil(hasChanged, FOLLOW_WAIT_MS);
@@ -160,73 +137,6 @@ export class LeaderTokens implements TokenOperations {
     // The table of a deposed leader could undo a revocation.
     await this.#confirmLeadership();
     return { changes: table.changes() };
-  }
-
-  #record({ follower, knownIndex = 0, fileTokens }: FollowTokensRequest): void {
-    const followers = this.#liveFollowers();
-    const lengthRule = `must have at most ${MAX_FOLLOWER_NAME_LENGTH} characters`;
-    requireThat(follower.length <= MAX_FOLLOWER_NAME_LENGTH, "follower", lengthRule);
-    requireThat(fileTokens.length <= MAX_TOKENS, "fileTokens", `must be at most ${MAX_TOKENS}`);
-    // Any further ones still get the changes, but nobody waits for them.
-    if (followers.size >= MAX_FOLLOWERS && !followers.has(follower)) return;
-    const file = new Map(fileTokens.map((token) => [token.id, token]));
-    followers.set(follower, { knownIndex, file, seenAtMs: performance.now() });
-    this.wake();
-  }
-
-  #liveFollowers(): Map<string, Follower> {
-    for (const [name, { seenAtMs }] of this.#followers)
-      if (performance.now() - seenAtMs > FOLLOWER_EXPIRY_MS) this.#followers.delete(name);
-    return this.#followers;
-  }
-
-  /** Every member, and the gateways that are running. */
-  #expectedFollowers(): readonly string[] {
-    return [...new Set([...this.#parts.memberIds(), ...this.#runningGateways()])];
-  }
-
-  /** Those of an earlier leader count until they have had the time to call this one. */
-  #runningGateways(): ReadonlySet<string> {
-    const { table, memberIds } = this.#parts;
-    const isNewLeader = performance.now() - this.#leadershipChangedAtMs <= FOLLOWER_EXPIRY_MS;
-    const names = new Set([
-      ...this.#liveFollowers().keys(),
-      ...(isNewLeader ? table.gateways : []),
-    ]);
-    for (const id of memberIds()) names.delete(id);
-    return names;
-  }
-
-  #gatewayChanges(): Change | undefined {
-    const { table, version } = this.#parts;
-    if (version() < VERSION_7) return undefined;
-    const running = this.#runningGateways();
-    const startedGateways = [...running]
-      .filter((name) => !table.gateways.has(name))
-      .slice(0, Math.max(0, MAX_FOLLOWERS - table.gateways.size));
-    const stoppedGateways = [...table.gateways].filter((name) => !running.has(name));
-    return startedGateways.length + stoppedGateways.length > 0
-      ? { startedGateways, stoppedGateways }
-      : undefined;
-  }
-
-  /** Each version of a token that any follower accepts. */
-  #acceptedTokens(): Token[] {
-    const { added, revokedIds } = this.#parts.table;
-    const filed = [...this.#liveFollowers().values()].flatMap(({ file }) => [...file.values()]);
-    const versions = new Map([...added.values(), ...filed].map((one) => [tokenVersion(one), one]));
-    return [...versions.values()].filter(
-      ({ id, roles }) => !revokedIds.has(id) || roles.includes("mesh"),
-    );
-  }
-
-  /** Once every file lists an added token, the files decide about it, so that deleting it from them revokes it. */
-  #filedTokens(): Change | undefined {
-    const files = this.#expectedFollowers().map((name) => this.#followers.get(name)?.file);
-    const filedIds = [...this.#parts.table.added.keys()].filter((id) =>
-      files.every((file) => file?.has(id)),
-    );
-    return filedIds.length > 0 ? { filedIds } : undefined;
   }
 
   /** After a failure, the next call of a follower tries again. */
@@ -244,7 +154,10 @@ export class LeaderTokens implements TokenOperations {
     if (!isEnabled)
       throw invalidToken("this mesh has no token authentication: set access.tokensFile");
     if (version() < VERSION_7) throw notUpgraded("token", VERSION_7);
-    await this.#waitUntil(() => memberIds().every((id) => this.#followers.has(id)), REPORT_WAIT_MS);
+    await this.#waitUntil(
+      () => memberIds().every((id) => this.#roster.knownIndexOf(id) !== undefined),
+      REPORT_WAIT_MS,
+    );
   }
 
   /** Resolves with the table's index after the change. @param plan returns undefined if nothing is left to do */
@@ -262,9 +175,9 @@ export class LeaderTokens implements TokenOperations {
 
   /** Resolves with the followers that have not applied the change in time. */
   async #awaitConfirmations(index: number): Promise<string[]> {
-    const expected = this.#expectedFollowers();
+    const expected = this.#roster.expectedFollowers();
     const unconfirmed = (): string[] =>
-      expected.filter((name) => (this.#followers.get(name)?.knownIndex ?? 0) < index);
+      expected.filter((name) => (this.#roster.knownIndexOf(name) ?? 0) < index);
     await this.#waitUntil(() => unconfirmed().length === 0, CONFIRM_WAIT_MS);
     return unconfirmed();
   }
