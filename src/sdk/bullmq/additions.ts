@@ -1,29 +1,19 @@
 // BullMQ's three calls that add jobs: their place in the order of calls, and the form of their results.
 import type { IQueueBackend } from "bullmq";
-import type { Call } from "./call-order.js";
 import { connectionClosed } from "./errors.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { addJobs, type NewJob, type OnJobAdded, outsideParentsOf } from "./producer.js";
+import type { QueueCalls } from "./queue-calls.js";
 import { restoredVersion } from "./version5/layer.js";
 
 export type Entry = Omit<NewJob, "queue">;
 export type FlowEntry = Parameters<IQueueBackend["addFlow"]>[0][number];
 
-/** The backend's order of calls. */
-interface Calls {
-  isClosing(): boolean;
-  run(
-    call: Call,
-    work: (queue: MeshQueue) => Promise<void>,
-    ready?: Promise<unknown>,
-  ): Promise<void>;
-}
-
 export class Additions {
   readonly #queue: MeshQueue;
-  readonly #calls: Calls;
+  readonly #calls: QueueCalls;
 
-  constructor(queue: MeshQueue, calls: Calls) {
+  constructor(queue: MeshQueue, calls: QueueCalls) {
     this.#queue = queue;
     this.#calls = calls;
   }
@@ -59,7 +49,7 @@ export class Additions {
     isFlow = false,
     onJobAdded?: OnJobAdded,
   ): Promise<(string | Error)[]> {
-    if (this.#calls.isClosing()) return Promise.reject(connectionClosed());
+    if (this.#calls.isClosed) return Promise.reject(connectionClosed());
     const [first] = jobs;
     // What an earlier release has stored must be converted before a transaction can rely on it.
     const conversions: unknown[] = outsideParentsOf(jobs).map(([queue, id]) => queue.findJob(id));

@@ -25,13 +25,11 @@ import type { TaskRef } from "../../gen/mesh/v1/transaction.js";
 import { writerTracker } from "../../rpc/calls/writer-tracker.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
 import { Additions, type Entry, type FlowEntry } from "./additions.js";
-import { type Call, CallOrder } from "./call-order.js";
-import { CallBatches } from "./call-batches.js";
 import { MAX_APPENDED_LENGTH } from "../../contract/jobs.js";
 import { AUTOMATIC_TOKEN, Consumer, type Fetched } from "./consumer.js";
 import { ownerIdOf, releaseId } from "./deduplication.js";
 import { childrenOf, countChildren, dependenciesOf, type Outcome } from "./dependencies.js";
-import { connectionClosed, unsupported } from "./errors.js";
+import { unsupported } from "./errors.js";
 import { EventReader } from "./event-reader.js";
 import { EXTRA_LANE_LABEL } from "./intake.js";
 import {
@@ -52,6 +50,7 @@ import type { MeshQueue } from "./mesh-queue.js";
 import { numberOf } from "./options.js";
 import { readMetrics } from "./metrics.js";
 import type { OnJobAdded } from "./producer.js";
+import { QueueCalls, type Work } from "./queue-calls.js";
 import { isShared, readMeta, setPaused, writeMeta } from "./queue-settings.js";
 import { upsertScheduler } from "./scheduler-upserts.js";
 import * as schedulers from "./schedulers.js";
@@ -66,12 +65,6 @@ type Result<Name extends keyof IQueueBackend> = IQueueBackend[Name] extends (
 ) => infer Returned
   ? Returned
   : never;
-type Work<T> = (queue: MeshQueue) => Promise<T>;
-
-/** A log line may overtake these kinds of call. Otherwise, a job that alternates them could not batch its lines. */
-const KEEPS_LOG_BATCH = new Set(["log", "updateProgress", "updateData"]);
-/** The events of a batch share one notice, whose size is limited. */
-const MAX_PROGRESS_BATCH = 100;
 
 function sliceRange<Item>(items: readonly Item[], start: number, end: number): Item[] {
   return items.slice(start, end === -1 ? undefined : end + 1);
@@ -85,19 +78,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   readonly #queue: MeshQueue;
   readonly #options: QueueBaseOptions;
   readonly #role: Role;
-  /** The jobs of the latest listing. BullMQ reads each of them by ID immediately after the listing. */
-  readonly #listedJobs = new Map<string, Job>();
-  readonly #order: CallOrder;
-  readonly #logs = new CallBatches<number[]>((jobId, write) => this.#plan(jobId, "log", write));
-  /** A worker's updates wait for each other, so that they can merge. */
-  readonly #progress = new CallBatches<void>(
-    (jobId, write) =>
-      this.#run(
-        { mode: this.#role === "worker" ? "plan" : "send", jobId, kind: "updateProgress" },
-        write,
-      ),
-    MAX_PROGRESS_BATCH,
-  );
+  readonly #calls: QueueCalls;
   readonly #additions: Additions;
   readonly #release: (() => Promise<void>) | undefined;
   #consumer: Consumer | undefined;
@@ -109,11 +90,8 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     this.#queue = queue;
     this.#options = options;
     this.#role = role;
-    this.#order = new CallOrder(role !== "worker");
-    this.#additions = new Additions(queue, {
-      isClosing: () => this.closing !== undefined,
-      run: (call, work, ready) => this.#run(call, work, ready),
-    });
+    this.#calls = new QueueCalls(queue, role === "worker");
+    this.#additions = new Additions(queue, this.#calls);
     this.#release = role === "sibling" ? undefined : queue.session.acquire();
   }
 
@@ -159,7 +137,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   getClientList(): Promise<string[]> {
-    return this.#read(undefined, async ({ session, taskType, listeners }) => {
+    return this.#calls.read(undefined, async ({ session, taskType, listeners }) => {
       const { workers } = await session.call("listWorkers", {});
       const lines = workers
         .filter(({ types, state }) => types.includes(taskType) && state !== WorkerState.LOST)
@@ -192,7 +170,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     // The processor runs in the context of this call.
     if (this.closing === undefined) writerTracker.enter(this.#worker.scope);
     // An earlier call of the application may put a job back or wake a parent.
-    if (!AUTOMATIC_TOKEN.test(token)) await this.#order.drain();
+    if (!AUTOMATIC_TOKEN.test(token)) await this.#calls.drain();
     return this.closing === undefined ? this.#worker.fetch(token) : [null, "", 0, 0];
   }
 
@@ -311,14 +289,14 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   updateData({ id = "" }: MinimalJob, data: unknown): Promise<void> {
     const mode = this.#queue.held.has(id) ? "send" : "plan";
-    return this.#run({ mode, jobId: id, kind: "updateData" }, (queue) =>
+    return this.#calls.run({ mode, jobId: id, kind: "updateData" }, (queue) =>
       updates.updateData(queue, id, data),
     );
   }
 
   async updateProgress(id: string | number, progress: JobProgress): Promise<void> {
     const jobId = String(id);
-    await this.#progress.add(jobId, jsonOf(progress) ?? "", (queue, values) =>
+    await this.#calls.progress.add(jobId, jsonOf(progress) ?? "", (queue, values) =>
       updates.updateProgress(queue, jobId, values),
     );
   }
@@ -326,7 +304,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   async addLog(id: string | number, logRow: unknown, keepLogs?: number): Promise<number> {
     const jobId = String(id);
     const keep = Number(keepLogs) || undefined;
-    const [counts, position] = await this.#logs.add(
+    const [counts, position] = await this.#calls.logs.add(
       jobId,
       String(logRow).slice(0, MAX_APPENDED_LENGTH),
       (queue, lines) => appendBatch(queue, jobId, lines, keep),
@@ -337,25 +315,29 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   async clearLogs(id: string | number, keepLogs = 0): Promise<void> {
     const jobId = String(id);
-    await this.#plan(jobId, "clearLogs", (queue) => appendLog(queue, jobId, [], keepLogs || 0));
+    await this.#calls.plan(jobId, "clearLogs", (queue) =>
+      appendLog(queue, jobId, [], keepLogs || 0),
+    );
   }
 
   changeDelay(jobId: string, delay: number): Promise<void> {
     const nowMs = Date.now();
-    return this.#plan(jobId, "change", (queue) => updates.changeDelay(queue, jobId, nowMs, delay));
+    return this.#calls.plan(jobId, "change", (queue) =>
+      updates.changeDelay(queue, jobId, nowMs, delay),
+    );
   }
 
   promote(jobId: string): Promise<void> {
-    return this.#plan(jobId, "change", (queue) => updates.promote(queue, jobId));
+    return this.#calls.plan(jobId, "change", (queue) => updates.promote(queue, jobId));
   }
 
   async promoteJobs(): Promise<number> {
-    await this.#planAll((queue) => updates.moveAllToWait(queue, TaskState.DELAYED));
+    await this.#calls.planAll((queue) => updates.moveAllToWait(queue, TaskState.DELAYED));
     return 0;
   }
 
   changePriority(jobId: string, priority = 0, lifo = false): Promise<void> {
-    return this.#plan(jobId, "change", (queue) =>
+    return this.#calls.plan(jobId, "change", (queue) =>
       updates.changePriority(queue, jobId, priority, lifo),
     );
   }
@@ -365,7 +347,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     state: "failed" | "completed",
     options: RetryOptions = {},
   ): Promise<void> {
-    return this.#plan(id, "change", (queue) => updates.retryJob(queue, id, state, options));
+    return this.#calls.plan(id, "change", (queue) => updates.retryJob(queue, id, state, options));
   }
 
   async retryFinishedJobs(
@@ -374,14 +356,14 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     timestamp = Date.now(),
   ): Promise<number> {
     const finished = state === "failed" ? TaskState.DEAD : TaskState.COMPLETED;
-    await this.#planAll((queue) =>
+    await this.#calls.planAll((queue) =>
       updates.moveAllToWait(queue, finished, queue.session.clock.meshTimeOf(timestamp) + 1),
     );
     return 0;
   }
 
   removeChildDependency(jobId: string, parentKey: string | undefined): Promise<boolean> {
-    return this.#plan(jobId, "detach", (queue) =>
+    return this.#calls.plan(jobId, "detach", (queue) =>
       updates.removeFromParent(queue, jobId, String(parentKey)),
     );
   }
@@ -390,7 +372,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   remove(id: string | number, removeChildren: boolean): Promise<number> {
     const jobId = String(id);
-    return this.#plan(jobId, "remove", async (queue) => {
+    return this.#calls.plan(jobId, "remove", async (queue) => {
       // BullMQ removes an active job if its lock has expired.
       if ((queue.held.get(jobId)?.lockedUntilMs ?? Infinity) < monotonicMs())
         await (await Transitions.of(queue, jobId, undefined, "removeJob")).remove();
@@ -399,18 +381,20 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   removeUnprocessedChildren(jobId: string): Promise<void> {
-    return this.#plan(jobId, "removeChildren", (queue) => removeUnprocessedChildren(queue, jobId));
+    return this.#calls.plan(jobId, "removeChildren", (queue) =>
+      removeUnprocessedChildren(queue, jobId),
+    );
   }
 
   drain(delayed: boolean): Promise<void> {
-    return this.#planAll(async (queue) => {
+    return this.#calls.planAll(async (queue) => {
       for (const type of ["wait", ...(delayed ? ["delayed"] : []), "prioritized"])
         await removeInState(queue, type);
     });
   }
 
   cleanJobsByState(state: string, timestamp: number, limit = 0): Promise<string[]> {
-    return this.#planAll(async (queue) => {
+    return this.#calls.planAll(async (queue) => {
       const ids = await removeInState(queue, state, timestamp, limit || Infinity);
       await queue.transact([queue.publish({ event: "cleaned", count: ids.length })]);
       return ids;
@@ -418,7 +402,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   async obliterate({ force }: { force: boolean }): Promise<number> {
-    await this.#planAll((queue) => obliterate(queue, force));
+    await this.#calls.planAll((queue) => obliterate(queue, force));
     return 0;
   }
 
@@ -435,12 +419,12 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   // Deduplication
 
   getDeduplicationJobId(id: string): Promise<string | null> {
-    return this.#run({ mode: "read" }, (queue) => ownerIdOf(queue, id), this.#claimsReady());
+    return this.#calls.run({ mode: "read" }, (queue) => ownerIdOf(queue, id), this.#claimsReady());
   }
 
   removeDeduplicationKey(id: string, jobId?: string): Promise<number> {
     const release: Work<boolean> = (queue) => releaseId(queue, id, jobId);
-    return this.#run({ mode: "send" }, release, this.#claimsReady()).then(Number);
+    return this.#calls.run({ mode: "send" }, release, this.#claimsReady()).then(Number);
   }
 
   deleteDeduplicationKey(id: string): Promise<number> {
@@ -457,7 +441,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     repeat: RepeatableOptions,
     jobOptions: JobsOptions,
   ): Promise<[string, number]> {
-    return this.#plan(`repeat:${id}`, "upsert", (queue) =>
+    return this.#calls.plan(`repeat:${id}`, "upsert", (queue) =>
       upsertScheduler(queue, {
         definition: { id, data, template, repeat },
         patternAtMs: nextMillis,
@@ -473,7 +457,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     jobOptions: JobsOptions,
     producerId = "",
   ): Promise<string | null> {
-    return this.#plan(`repeat:${id}`, "advance", (queue) => {
+    return this.#calls.plan(`repeat:${id}`, "advance", (queue) => {
       const advance = (): Promise<string | null> =>
         schedulers.advanceScheduler(queue, id, nextMillis, jobOptions, producerId);
       return queue.held.get(producerId)?.retry(advance) ?? advance();
@@ -483,7 +467,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   /** Returns 0 if the scheduler existed. */
   async removeJobScheduler(id: string): Promise<number> {
     const remove: Work<boolean> = (queue) => schedulers.removeScheduler(queue, id);
-    return Number(!(await this.#plan(`repeat:${id}`, "unschedule", remove)));
+    return Number(!(await this.#calls.plan(`repeat:${id}`, "unschedule", remove)));
   }
 
   async getJobScheduler(id: string): Promise<[string[] | null, string | null]> {
@@ -502,7 +486,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   async getJobSchedulersRange(start: number, end: number, asc: boolean): Promise<string[]> {
-    const all = await this.#read(undefined, schedulers.listSchedulers);
+    const all = await this.#calls.read(undefined, schedulers.listSchedulers);
     return sliceRange(asc ? all : all.reverse(), start, end).flatMap(({ id, nextAtMs }) => [
       id,
       String(nextAtMs),
@@ -510,13 +494,13 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   getJobSchedulersCount(): Promise<number> {
-    return this.#read(undefined, schedulers.countSchedulers);
+    return this.#calls.read(undefined, schedulers.countSchedulers);
   }
 
   // Reading jobs
 
   async getJobData(id: string | number): Promise<JobJson | undefined> {
-    const job = this.#listedJobs.get(String(id)) ?? (await this.#job(id));
+    const job = this.#calls.listedJobs.get(String(id)) ?? (await this.#job(id));
     return job && jobJsonOf(job);
   }
 
@@ -550,22 +534,24 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     asc: boolean,
   ): Result<"getJobLogs"> {
     const jobId = String(id);
-    const lines = await this.#read(jobId, (queue) => readLog(queue, jobId));
+    const lines = await this.#calls.read(jobId, (queue) => readLog(queue, jobId));
     return { count: lines.length, logs: sliceRange(asc ? lines : lines.reverse(), start, end) };
   }
 
   getCounts(types: JobType[], delayedBefore?: number): Promise<number[]> {
-    return this.#read(undefined, (queue) => countJobs(queue, types, delayedBefore));
+    return this.#calls.read(undefined, (queue) => countJobs(queue, types, delayedBefore));
   }
 
   getCountsPerPriority(priorities: number[]): Promise<number[]> {
-    return this.#read(undefined, (queue) => countByPriority(queue, priorities));
+    return this.#calls.read(undefined, (queue) => countByPriority(queue, priorities));
   }
 
   async getRanges(types: JobType[], start = 0, end = -1, asc = false): Result<"getRanges"> {
-    const lists = await this.#read(undefined, (queue) => listJobs(queue, types, start, end, asc));
-    for (const job of lists.flat()) this.#listedJobs.set(job.id, job);
-    setImmediate(() => this.#listedJobs.clear());
+    const lists = await this.#calls.read(undefined, (queue) =>
+      listJobs(queue, types, start, end, asc),
+    );
+    for (const job of lists.flat()) this.#calls.listedJobs.set(job.id, job);
+    setImmediate(() => this.#calls.listedJobs.clear());
     return lists.map((jobs) => jobs.map(({ id }) => id) as [string]);
   }
 
@@ -619,33 +605,35 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   getMetrics(type: "completed" | "failed", start = 0, end = -1): Result<"getMetrics"> {
-    return this.#read(undefined, (queue) => readMetrics(queue, type, start, end));
+    return this.#calls.read(undefined, (queue) => readMetrics(queue, type, start, end));
   }
 
   // The queue
 
   pause(isPaused: boolean): Promise<void> {
-    return this.#planAll((queue) => setPaused(queue, isPaused));
+    return this.#calls.planAll((queue) => setPaused(queue, isPaused));
   }
 
   async isMaxed(): Promise<boolean> {
-    return (await this.#read(undefined, (queue) => queue.status())).isMaxed;
+    return (await this.#calls.read(undefined, (queue) => queue.status())).isMaxed;
   }
 
   /** Returns how many of the fields are new. */
   async setQueueMeta(values: Record<string, string | number | undefined>): Promise<number> {
     const fields = Object.keys(values);
     const write: Work<number> = (queue) => writeMeta(queue, values);
-    return fields.length - (await (isShared(fields) ? this.#planAll(write) : write(this.#queue)));
+    return (
+      fields.length - (await (isShared(fields) ? this.#calls.planAll(write) : write(this.#queue)))
+    );
   }
 
   removeQueueMetaFields(fields: string[]): Promise<number> {
     const values = Object.fromEntries(fields.map((field) => [field, undefined]));
-    return this.#planAll((queue) => writeMeta(queue, values));
+    return this.#calls.planAll((queue) => writeMeta(queue, values));
   }
 
   getQueueMeta(): Promise<Record<string, string>> {
-    return this.#read(undefined, readMeta);
+    return this.#calls.read(undefined, readMeta);
   }
 
   async getQueueMetaFields(fields: string[]): Promise<(string | null)[]> {
@@ -662,15 +650,15 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   setRateLimit(expireTimeMs: number): Promise<void> {
-    return this.#run({ mode: "send" }, (queue) => fillWindow(queue, expireTimeMs));
+    return this.#calls.run({ mode: "send" }, (queue) => fillWindow(queue, expireTimeMs));
   }
 
   getRateLimitTtl(maxJobs?: number): Promise<number> {
-    return this.#read(undefined, (queue) => limitTtlMs(queue, maxJobs));
+    return this.#calls.read(undefined, (queue) => limitTtlMs(queue, maxJobs));
   }
 
   async removeRateLimitKey(): Promise<number> {
-    return Number(await this.#run({ mode: "send" }, removeWindow));
+    return Number(await this.#calls.run({ mode: "send" }, removeWindow));
   }
 
   // Events
@@ -683,7 +671,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     const event = Object.fromEntries(
       Object.entries(fields).map(([name, value]) => [name, String(value)]),
     );
-    await this.#run({ mode: "send" }, (queue) => queue.transact([queue.publish(event)]));
+    await this.#calls.run({ mode: "send" }, (queue) => queue.transact([queue.publish(event)]));
     return "";
   }
 
@@ -706,51 +694,16 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     if (this.listenerCount("error") > 0) this.emit("error", error);
   };
 
-  /** A `QueueEvents` that was created before the call misses none of its events. */
-  #run<T>(call: Call, work: Work<T>, ready?: Promise<unknown>): Promise<T> {
-    if (this.closing !== undefined) return Promise.reject(connectionClosed());
-    const queue = this.#queue;
-    const isWorker = this.#role === "worker";
-    const orderedJob = isWorker ? call.jobId : undefined;
-    if (!KEEPS_LOG_BATCH.has(call.kind ?? "")) this.#logs.close(orderedJob);
-    if (call.kind !== "updateProgress" || !isWorker) this.#progress.close(orderedJob);
-    let waits = ready;
-    if (call.mode !== "read") {
-      this.#listedJobs.clear();
-      const clock = queue.session.clockReady(queue.meshName);
-      if (clock !== undefined) waits = Promise.all([waits, clock]);
-      for (const { starting } of queue.listeners.keys())
-        if (starting !== undefined) waits = Promise.all([waits, starting]);
-    }
-    return this.#order.run(call, async () => work(queue), waits);
-  }
-
-  /** A job's own worker waits out an outage. */
-  #read<T>(jobId: string | undefined, work: Work<T>): Promise<T> {
-    return this.#run(
-      { mode: "read", jobId },
-      (queue) => queue.held.get(jobId ?? "")?.retry(() => work(queue)) ?? work(queue),
-    );
-  }
-
-  #plan<T>(jobId: string, kind: string, work: Work<T>): Promise<T> {
-    return this.#run({ mode: "plan", jobId, kind }, work);
-  }
-
-  #planAll<T>(work: Work<T>): Promise<T> {
-    return this.#run({ mode: "plan" }, work);
-  }
-
   #claimsReady(): Promise<void> | undefined {
     return this.closing === undefined ? this.#queue.adoption.claimsReady() : undefined;
   }
 
   #job(id: string | number): Promise<Job | undefined> {
-    return this.#read(String(id), (queue) => queue.findJob(String(id)));
+    return this.#calls.read(String(id), (queue) => queue.findJob(String(id)));
   }
 
   async #scheduler(id: string): Promise<schedulers.Scheduler | undefined> {
-    return (await this.#read(`repeat:${id}`, (queue) => schedulers.findScheduler(queue, id)))
+    return (await this.#calls.read(`repeat:${id}`, (queue) => schedulers.findScheduler(queue, id)))
       ?.value;
   }
 
@@ -759,7 +712,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     read: (queue: MeshQueue, job: TaskRef) => Promise<T>,
   ): Promise<T> {
     const jobId = String(id);
-    return this.#read(jobId, async (queue) => {
+    return this.#calls.read(jobId, async (queue) => {
       const job = queue.held.get(jobId)?.job ?? (await queue.findJob(jobId));
       return read(queue, job === undefined ? queue.jobRef(jobId) : queue.taskRef(job.task.id));
     });
@@ -772,7 +725,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     command: string,
     end: (attempt: Transitions) => Promise<T>,
   ): Promise<T> {
-    return this.#run({ mode: "send", jobId }, async (queue) =>
+    return this.#calls.run({ mode: "send", jobId }, async (queue) =>
       end(await Transitions.of(queue, jobId, token, command)),
     );
   }
@@ -809,8 +762,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   async #close(): Promise<void> {
-    this.#logs.close();
-    this.#progress.close();
+    this.#calls.close();
     if (this.#events !== undefined) this.#queue.listeners.delete(this.#events);
     this.#events?.close();
     this.#consumer?.interrupt();
@@ -818,7 +770,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     const stop = new AbortController();
     const timeout =
       this.#consumer && sleep(this.#queue.session.timeoutMs, undefined, { signal: stop.signal });
-    await Promise.race([this.#order.drain(), ...(timeout ? [timeout.catch(() => undefined)] : [])]);
+    await Promise.race([this.#calls.drain(), ...(timeout ? [timeout.catch(() => undefined)] : [])]);
     stop.abort();
     await this.#consumer?.close();
     await this.#release?.();

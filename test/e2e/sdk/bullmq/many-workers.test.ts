@@ -134,7 +134,7 @@ test.for([
 
     await waitFor(
       "a fetch has timed out",
-      () => drains > 0 || failedAtMs.some((atMs) => atMs > failedAtMs[0] + 3_000),
+      () => drains > 0 || failedAtMs.some((atMs) => atMs - failedAtMs[0] > 3_000),
     );
     expect(drains).toBe(0);
     await closed.close();

@@ -1,0 +1,86 @@
+// Admits the calls of one BullMQ object: what each waits for, and which open batches it ends.
+import { CallBatches } from "./call-batches.js";
+import { type Call, CallOrder } from "./call-order.js";
+import { connectionClosed } from "./errors.js";
+import type { Job } from "./job-format.js";
+import type { MeshQueue } from "./mesh-queue.js";
+
+export type Work<T> = (queue: MeshQueue) => Promise<T>;
+
+/** A log line may overtake these kinds of call. Otherwise, a job that alternates them could not batch its lines. */
+const KEEPS_LOG_BATCH = new Set(["log", "updateProgress", "updateData"]);
+/** The events of a batch share one notice, whose size is limited. */
+const MAX_PROGRESS_BATCH = 100;
+
+export class QueueCalls {
+  /** The jobs of the latest listing. BullMQ reads each of them by ID immediately after the listing. */
+  readonly listedJobs = new Map<string, Job>();
+  readonly logs = new CallBatches<number[]>((jobId, write) => this.plan(jobId, "log", write));
+  /** A worker's updates wait for each other, so that they can merge. */
+  readonly progress = new CallBatches<void>(
+    (jobId, write) =>
+      this.run({ mode: this.#isWorker ? "plan" : "send", jobId, kind: "updateProgress" }, write),
+    MAX_PROGRESS_BATCH,
+  );
+  readonly #queue: MeshQueue;
+  readonly #isWorker: boolean;
+  readonly #order: CallOrder;
+  #isClosed = false;
+
+  constructor(queue: MeshQueue, isWorker: boolean) {
+    this.#queue = queue;
+    this.#isWorker = isWorker;
+    this.#order = new CallOrder(!isWorker);
+  }
+
+  get isClosed(): boolean {
+    return this.#isClosed;
+  }
+
+  /** A `QueueEvents` that was created before the call misses none of its events. */
+  run<T>(call: Call, work: Work<T>, ready?: Promise<unknown>): Promise<T> {
+    if (this.#isClosed) return Promise.reject(connectionClosed());
+    const queue = this.#queue;
+    const isWorker = this.#isWorker;
+    const orderedJob = isWorker ? call.jobId : undefined;
+    if (!KEEPS_LOG_BATCH.has(call.kind ?? "")) this.logs.close(orderedJob);
+    if (call.kind !== "updateProgress" || !isWorker) this.progress.close(orderedJob);
+    let waits = ready;
+    if (call.mode !== "read") {
+      this.listedJobs.clear();
+      const clock = queue.session.clockReady(queue.meshName);
+      if (clock !== undefined) waits = Promise.all([waits, clock]);
+      for (const { starting } of queue.listeners.keys())
+        if (starting !== undefined) waits = Promise.all([waits, starting]);
+    }
+    return this.#order.run(call, async () => work(queue), waits);
+  }
+
+  /** A job's own worker waits out an outage. */
+  read<T>(jobId: string | undefined, work: Work<T>): Promise<T> {
+    return this.run(
+      { mode: "read", jobId },
+      (queue) => queue.held.get(jobId ?? "")?.retry(() => work(queue)) ?? work(queue),
+    );
+  }
+
+  plan<T>(jobId: string, kind: string, work: Work<T>): Promise<T> {
+    return this.run({ mode: "plan", jobId, kind }, work);
+  }
+
+  planAll<T>(work: Work<T>): Promise<T> {
+    return this.run({ mode: "plan" }, work);
+  }
+
+  /** Waits for the calls made so far. */
+  drain(): Promise<void> {
+    return this.#order.drain();
+  }
+
+  /** Ends the open batches, and rejects further calls. */
+  close(): void {
+    this.logs.close();
+    this.progress.close();
+    this.#isClosed = true;
+  }
+}
