@@ -148,12 +148,12 @@ export class Machines {
   async leader(): Promise<{ name: string; pids: number[] }> {
     const { leader } = await this.waitUntilReady();
     const at = IDS.findIndex((id) => id === leader?.id);
-    const pid = this.#servers[at]?.pid;
-    if (pid === undefined) throw new Error("the mesh has no leader");
+    const pids = this.pids()[at] ?? [];
+    if (pids.length === 0) throw new Error("the mesh has no leader");
     const primary = await this.withRedis((redis) => Promise.resolve(redis.stream.remoteAddress));
     return {
       name: `${IDS[at]} (Redis ${primary === Object.values(HOSTS)[at] ? "primary" : "replica"})`,
-      pids: [pid, ...descendantsOf(pid).map((one) => one.pid)],
+      pids,
     };
   }
 

@@ -73,8 +73,10 @@ export class ExternalWorkers implements ExternalWorkerBackend {
       throw foreignSessionError();
     if (previous !== undefined && previous.attachment >= hello.attachment) throw supersededError();
     if (previous === undefined) {
-      if (isNewStream && this.#streams.size >= MAX_STREAMS) throw limitError(MAX_STREAMS);
-      if (this.#workers.size >= MAX_NODE_WORKERS) throw limitError(MAX_NODE_WORKERS);
+      if (isNewStream && this.#streams.size >= MAX_STREAMS)
+        throw limitError(`${MAX_STREAMS} worker streams`);
+      if (this.#workers.size >= MAX_NODE_WORKERS)
+        throw limitError(`${MAX_NODE_WORKERS} external workers`);
     }
     previous?.close(supersededError());
     const { machine, fetchDefinitions, keyring, link, logger } = this.#options;
@@ -231,8 +233,8 @@ export class ExternalWorkers implements ExternalWorkerBackend {
   }
 }
 
-function limitError(limit: number): QueueError {
-  const message = `this node has reached its limit of ${limit} external workers: try another one`;
+function limitError(limit: string): QueueError {
+  const message = `this node has reached its limit of ${limit}: try another one`;
   return new QueueError("overloaded", message, { retryAfterMs: RETRY_AFTER_MS });
 }
 

@@ -9,7 +9,6 @@ import {
 } from "../../gen/mesh/v1/worker_service.js";
 import { BatchWriter, messagesOf, passThrough } from "../../rpc/transport/batch-writer.js";
 
-const FULL_BYTES = 1_024 * 1_024;
 const { path, requestSerialize, responseDeserialize } = WorkerServiceService.attach;
 
 export type LinkMessage = NonNullable<AttachRequest["kind"]>;
@@ -53,7 +52,7 @@ export class SharedAttachStream {
     return {
       send,
       isFull: () => {
-        if (writer.pendingBytes > FULL_BYTES) blocked.add(listener);
+        if (writer.isFull) blocked.add(listener);
         return blocked.has(listener);
       },
       close: () => {

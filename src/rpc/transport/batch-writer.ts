@@ -11,6 +11,9 @@ const MAX_BATCH_BYTES = 64 * 1_024;
 /** A serializer for messages that are already encoded. */
 export const passThrough = (message: Buffer): Buffer => message;
 
+/** Above this, a sender should wait for the stream. */
+const FULL_BYTES = 1_024 * 1_024;
+
 export class BatchWriter {
   /** The bytes that the stream has not written yet. */
   pendingBytes = 0;
@@ -23,6 +26,10 @@ export class BatchWriter {
   constructor(write: (message: Buffer, onWritten: () => void) => void, onIdle?: () => void) {
     this.#write = write;
     this.#onIdle = onIdle;
+  }
+
+  get isFull(): boolean {
+    return this.pendingBytes > FULL_BYTES;
   }
 
   add(message: Buffer): void {

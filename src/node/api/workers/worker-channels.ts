@@ -9,9 +9,8 @@ import {
 } from "../../../rpc/transport/batch-writer.js";
 import type { BidiStream, StreamListener } from "../server/bidi-stream.js";
 
-const FULL_BYTES = 1_024 * 1_024;
 /** Closing a channel does not free what it has sent, so a peer that does not read must not open more. */
-const MAX_UNREAD_BYTES = 64 * FULL_BYTES;
+const MAX_UNREAD_BYTES = 64 * 1_024 * 1_024;
 
 export type WorkerChannel<Response> = Pick<
   BidiStream<unknown, Response>,
@@ -80,7 +79,7 @@ export function serveChannels<Request extends ChannelMessage, Response extends C
         return listeners.get(number) !== listener;
       },
       get isFull() {
-        return writer.pendingBytes > FULL_BYTES;
+        return writer.isFull;
       },
       get isSending() {
         return sending.has(number);

@@ -162,6 +162,6 @@ export class JobNumbers {
   }
 }
 
-function prefixOf(taskId: string): string {
+export function prefixOf(taskId: string): string {
   return taskId.slice(0, NUMBERED_PREFIX_LENGTH);
 }

@@ -1,11 +1,11 @@
 // Predicts a transaction that adds a task unless its key is taken, so that the task can be assigned in its own entry.
 // Only Redis knows the keys, so the leader probes it before it proposes the transaction. As with Redis's WATCH, the
 // probe counts only if no later entry may have changed what it read.
-import { NUMBERED_PREFIX_LENGTH } from "../../../contract/input/transaction-limits.js";
 import type { LoggedTransaction } from "../../../gen/mesh/v1/command.js";
 import { KeyScope, type TaskDefinition } from "../../../gen/mesh/v1/task.js";
 import type { Change } from "../../../gen/mesh/v1/transaction.js";
 import type { KeyProbe, KeyQuery } from "../../redis/reader.js";
+import { prefixOf } from "./job-numbers.js";
 
 /** Beyond these limits, additions only have to wait for Redis. */
 const MAX_KEY_LENGTH = 256;
@@ -122,7 +122,6 @@ export class RecentWrites {
   }
 }
 
-const prefixOf = (taskId: string): string => taskId.slice(0, NUMBERED_PREFIX_LENGTH);
 const keyName = (queue: string, key: string): string =>
   `${queue} key ${key.slice(0, MAX_KEY_LENGTH)}`;
 const counterName = (queue: string, key: string): string =>
