@@ -1,4 +1,4 @@
-# Alerting rules. docs/operations/monitoring.md explains the metrics.
+# Alerting rules. docs/reference/metrics.md explains the metrics.
 # To test the rules, run: promtool test rules taskmesh.test.yml
 groups:
   - name: taskmesh

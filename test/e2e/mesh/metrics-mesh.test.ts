@@ -1,5 +1,5 @@
 // Tests that a real mesh's metrics sum correctly across nodes and leader changes, and match
-// docs/operations/monitoring.md.
+// docs/reference/metrics.md.
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -109,7 +109,7 @@ describe("the metrics of a mesh", () => {
     const exported = [...(await nodeMetrics()), parseMetrics(await gatewayText())].flatMap(
       (all) => [...all],
     );
-    const page = readFileSync(path.join(root, "docs/operations/monitoring.md"), "utf8");
+    const page = readFileSync(path.join(root, "docs/reference/metrics.md"), "utf8");
     const rows = Array.from(
       page.matchAll(/^\| `(\w+)` +\| (\w+) +\| (.*?) +\| (.*?) +\|$/gm),
       ([, name = "", type = "", labels = "", help = ""]) => ({ name, type, labels, help }),

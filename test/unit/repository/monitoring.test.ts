@@ -24,8 +24,8 @@ function queries(): string[] {
 }
 
 describe("the alerts and the dashboard", () => {
-  test("use only metrics listed in docs/operations/monitoring.md", () => {
-    const page = read("docs/operations/monitoring.md");
+  test("use only metrics listed in docs/reference/metrics.md", () => {
+    const page = read("docs/reference/metrics.md");
     const used = [rules, dashboard, scaling].flatMap((text) => text.match(/\btaskmesh_\w+/g) ?? []);
     const names = new Set(used.map((name) => name.replace(/_bucket$/, "")));
 
