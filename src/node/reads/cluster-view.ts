@@ -68,9 +68,15 @@ export class ClusterView implements ClusterReads {
     };
   }
 
+  /** Omits those whose first response to a new leader may be in flight, because these faults are remembered. */
   unreachableMembers(): string[] {
     const members = this.#members(this.#node.raft.status());
-    return members.filter(({ reachable }) => !reachable).map(({ id }) => id);
+    return members
+      .filter(
+        ({ id, reachable, matchIndex }) =>
+          !reachable && (matchIndex > 0 || !this.#node.links.isConnected(id)),
+      )
+      .map(({ id }) => id);
   }
 
   /** The state now and after each change, until `signal` is aborted. */
@@ -170,6 +176,7 @@ export class ClusterView implements ClusterReads {
       reachable: isReachable({
         isSelf,
         recentActive: peer?.recentActive,
+        isUnprovenVoter: voter && peer?.match === 0 && leadership.leader !== undefined,
         isConnected: links.isConnected(id),
         worker: leadership.leader?.workers.get(id),
       }),
@@ -250,20 +257,23 @@ export interface ReachabilityInputs {
    * inconclusive. Undefined unless this node leads.
    */
   readonly recentActive: boolean | undefined;
+  /** Whether it is a voter that has acknowledged no entry to this leader. */
+  readonly isUnprovenVoter: boolean;
   /** Whether the connection is up. It stays up to a frozen process. */
   readonly isConnected: boolean;
   /** Its state as a worker of the leader, if known. */
   readonly worker: { readonly connected: boolean; readonly silent: boolean } | undefined;
 }
 
-/** A member is reported unreachable only on positive evidence. */
+/** A member is reported unreachable only on evidence. A frozen former leader leaves none but its silence. */
 export function isReachable({
   isSelf,
   recentActive,
+  isUnprovenVoter,
   isConnected,
   worker,
 }: ReachabilityInputs): boolean {
   if (isSelf || recentActive === true) return true;
-  const isLost = worker !== undefined && (!worker.connected || worker.silent);
+  const isLost = worker === undefined ? isUnprovenVoter : !worker.connected || worker.silent;
   return isConnected && !isLost;
 }

@@ -5,6 +5,7 @@ import { isReachable, type ReachabilityInputs } from "../../../../src/node/reads
 const HEALTHY: ReachabilityInputs = {
   isSelf: false,
   recentActive: true,
+  isUnprovenVoter: false,
   isConnected: true,
   worker: { connected: true, silent: false },
 };
@@ -20,6 +21,11 @@ test.each<[string, Partial<ReachabilityInputs>, boolean]>([
     "a member is reachable before its worker attaches to a new leader",
     { recentActive: false, worker: undefined },
     true,
+  ],
+  [
+    "a frozen former leader that stays connected is unreachable",
+    { recentActive: false, isUnprovenVoter: true, worker: undefined },
+    false,
   ],
   ["a node that is not the leader relies on the connection", { recentActive: undefined }, true],
   [
