@@ -1,5 +1,5 @@
 // A component's metrics in the Prometheus text format. Most are read at scrape time and cost nothing until
-// then. A test checks that docs/operations/monitoring.md lists each one.
+// then. A test checks that docs/reference/metrics.md lists each one.
 import {
   Histogram,
   type HistogramConfiguration,
