@@ -457,7 +457,8 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     jobOptions: JobsOptions,
     producerId = "",
   ): Promise<string | null> {
-    return this.#calls.plan(`repeat:${id}`, "advance", (queue) => {
+    const call = { jobId: `repeat:${id}`, kind: "advance", activeJobId: producerId };
+    return this.#calls.run({ mode: "plan", ...call }, (queue) => {
       const advance = (): Promise<string | null> =>
         schedulers.advanceScheduler(queue, id, nextMillis, jobOptions, producerId);
       return queue.held.get(producerId)?.retry(advance) ?? advance();

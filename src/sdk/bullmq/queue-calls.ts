@@ -7,6 +7,11 @@ import type { MeshQueue } from "./mesh-queue.js";
 
 export type Work<T> = (queue: MeshQueue) => Promise<T>;
 
+interface QueueCall extends Call {
+  /** The active job that would fail with this call. Default: `jobId`. */
+  readonly activeJobId?: string;
+}
+
 /** A log line may overtake these kinds of call. Otherwise, a job that alternates them could not batch its lines. */
 const KEEPS_LOG_BATCH = new Set(["log", "updateProgress", "updateData"]);
 /** The events of a batch share one notice, whose size is limited. */
@@ -38,7 +43,7 @@ export class QueueCalls {
   }
 
   /** A `QueueEvents` that was created before the call misses none of its events. */
-  run<T>(call: Call, work: Work<T>, ready?: Promise<unknown>): Promise<T> {
+  run<T>(call: QueueCall, work: Work<T>, ready?: Promise<unknown>): Promise<T> {
     if (this.#isClosed) return Promise.reject(connectionClosed());
     const queue = this.#queue;
     const isWorker = this.#isWorker;
@@ -48,7 +53,7 @@ export class QueueCalls {
     let waits = ready;
     if (call.mode !== "read") {
       this.listedJobs.clear();
-      const clock = queue.session.clockReady(queue.meshName);
+      const clock = this.#clockReady(call);
       if (clock !== undefined) waits = Promise.all([waits, clock]);
       for (const { starting } of queue.listeners.keys())
         if (starting !== undefined) waits = Promise.all([waits, starting]);
@@ -82,5 +87,15 @@ export class QueueCalls {
     this.logs.close();
     this.progress.close();
     this.#isClosed = true;
+  }
+
+  /** A worker that starts during an outage can get a job before it knows the mesh's time. */
+  #clockReady({ jobId = "", activeJobId = jobId }: QueueCall): Promise<unknown> | undefined {
+    const { session, meshName, held } = this.#queue;
+    return session.clockReady(meshName)?.catch((error: unknown) => {
+      const job = held.get(activeJobId);
+      if (job === undefined) throw error;
+      return job.retry(async () => session.clockReady(meshName));
+    });
   }
 }

@@ -179,7 +179,7 @@ export class Transitions {
     const { job } = this.held;
     const [[unprocessed, failed], named] = await Promise.all([
       this.#countChildren(),
-      child && queue.qualifiedSibling(child.queue).findJob(textOf(child.id)),
+      child && this.held.retry(() => queue.qualifiedSibling(child.queue).findJob(textOf(child.id))),
     ]);
     if (failed > 0) throw failedChildren(job.id, this.#command);
     const isBlockedByChild = named?.blocks === true && parentOf(named)?.id === job.id;

@@ -3,8 +3,13 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { setDefaultBackendFactory } from "bullmq";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { QueueError } from "../../../../src/contract/errors.js";
+import { toClientError } from "../../../../src/rpc/calls/client-errors.js";
+import { MeshRejection } from "../../../../src/rpc/calls/mesh-rejection.js";
+import { problemFrom } from "../../../../src/rpc/transport/status.js";
 import { taskmeshBackend } from "../../../../src/sdk/bullmq/index.js";
 import { MeshQueue } from "../../../../src/sdk/bullmq/mesh-queue.js";
+import { Session } from "../../../../src/sdk/bullmq/session.js";
 import { buildCli, packageRoot, plainEnvironment } from "../../../support/built-cli.js";
 import { startMesh, type TestMesh } from "../../../support/start-mesh.js";
 import { TestTokens } from "../../../support/tokens.js";
@@ -142,6 +147,27 @@ test.for([
     spy.mockRestore();
     await waitFor("the worker is drained", () => drains === 1);
     await Promise.all([once(worker, "completed"), app.queue().add("job", {})]);
+  },
+);
+
+test.for(["plain", "scheduled"])(
+  "a %s job completes although the worker's first read of the mesh's time fails",
+  async (kind) => {
+    const queue = (await open(`clock-${kind}`)).app.queue();
+    if (kind === "plain") await queue.add("job", {});
+    else await queue.upsertJobScheduler("job", { every: HOUR_MS });
+    const { app } = await open(queue.name);
+    // As after a Redis outage that outlasts `timeoutMs`.
+    const outage = toClientError(
+      new MeshRejection(problemFrom(new QueueError("redis_unavailable", "no Redis"))),
+    );
+    const spy = vi.spyOn(Session.prototype, "clockReady").mockRejectedValueOnce(outage);
+    onTestFinished(() => spy.mockRestore());
+
+    const worker = app.worker(() => Promise.resolve());
+
+    const outcomes = ["completed", "failed"].map((event) => once(worker, event).then(() => event));
+    expect(await Promise.race(outcomes)).toBe("completed");
   },
 );
 
