@@ -81,6 +81,6 @@ function addressesOf(nodes: unknown): readonly string[] {
   const provided = isShown
     ? `; it is ${(JSON.stringify(nodes) as string | undefined) ?? "missing"}`
     : "";
-  const rule = 'must be host:port of a node, such as "127.0.0.1:50051", or a list of them';
+  const rule = 'must be host:port of a node, such as "127.0.0.1:50051", or an array of them';
   throw invalidField("nodes", rule + provided);
 }
