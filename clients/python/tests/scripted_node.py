@@ -36,6 +36,7 @@ class Node(PresenceServiceServicer):
         self.in_flight = None
         #: The task IDs in each message with reports.
         self.report_batches = []
+        self.may_welcome = True
 
     def Work(self, requests, _):
         outbox = self.outbox = SimpleQueue()
@@ -63,6 +64,7 @@ class Node(PresenceServiceServicer):
             outbox.put(None)
 
         threading.Thread(target=read, daemon=True).start()
+        eventually("the node may send its welcome", lambda: self.may_welcome)
         yield WorkResponse(welcome={"lease_ms": LEASE_MS, "fast_takeover": True})
         yield from iter(outbox.get, None)
 

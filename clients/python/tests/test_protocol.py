@@ -1,6 +1,7 @@
 """What a worker sends to a scripted node when it is stuck or loses its lease."""
 
 import asyncio
+import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -38,6 +39,34 @@ def test_a_blocked_loop_returns_unstarted_tasks_without_timing_them_out(node, tm
         eventually("the worker is no longer stuck", lambda: node.hello.stuck == "")
         assert node.report("blocker").result == '"finished"'
         assert worker.log.read_text().count("began") == 1
+
+
+def test_a_worker_that_stops_between_two_nodes_returns_an_assignment(node, monkeypatch):
+    monkeypatch.setattr("taskmesh.worker.worker.FINAL_REPORTS_TIMEOUT_SECONDS", 60)
+    address = os.environ["TASKMESH_NODES"]
+    monkeypatch.setenv("TASKMESH_NODES", f"{address},{address.replace('127.0.0.1', 'localhost')}")
+    app = App()
+
+    @app.task
+    def ignore(seconds):
+        pass
+
+    worker = Worker(app, stop_grace=0, fast_takeover=False)
+    with ThreadPoolExecutor(1) as thread:
+        stopped = thread.submit(asyncio.run, worker.run())
+        try:
+            worker._registered.result(60)
+            node.may_welcome, node.in_flight, first = False, "late", node.outbox
+            first.put(None)
+            eventually("the worker reconnects", lambda: node.outbox is not first)
+        finally:
+            worker.stop()
+        eventually("the worker is stopping", lambda: worker._is_stopping)
+        node.may_welcome = True
+
+        assert node.report("late").handed_back
+        node.end("late")
+        stopped.result(60)
 
 
 @pytest.mark.parametrize("cause", ["shutdown", "timeout", "blocked"])

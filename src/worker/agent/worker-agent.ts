@@ -72,6 +72,7 @@ export class WorkerAgent {
   /** Set while `stop` waits for a grant without tasks, in response to this keepalive or a later one. */
   #stopSequence: number | undefined;
   readonly #onUnassigned = new Waiters();
+  #isMeshUnreachable = false;
 
   constructor(options: WorkerAgentOptions) {
     this.#options = options;
@@ -150,8 +151,9 @@ export class WorkerAgent {
     await this.#outbox.waitUntilAcknowledged(STOP_ACK_TIMEOUT_MS);
     if (awaitsAssignments) {
       // A task that arrived after the stream had closed would stay assigned until the lease expired.
-      this.#stopSequence = this.#sendKeepalive();
-      if (this.#stopSequence !== undefined) await this.#onUnassigned.wait(remainingMs());
+      // If the stream breaks, the next node delivers it.
+      this.#stopSequence = this.#sendKeepalive() ?? 0;
+      if (!this.#isMeshUnreachable) await this.#onUnassigned.wait(remainingMs());
       await this.#outbox.waitUntilAcknowledged(remainingMs());
     }
     this.#wakes.stop();
@@ -174,6 +176,7 @@ export class WorkerAgent {
   /** Attaches to a leader. Requests the lease and resends what an earlier leader may have missed. */
   attached(channel: LeaderChannel): void {
     this.#channel = channel;
+    this.#isMeshUnreachable = false;
     this.#sendKeepalive();
     this.#logs.flush();
     this.#outbox.resend();
@@ -192,8 +195,12 @@ export class WorkerAgent {
 
   /** The stream to the leader ended. Its lease stays valid until it expires. */
   detached(channel: LeaderChannel): void {
-    if (this.#channel !== channel) return;
-    this.#channel = undefined;
+    if (this.#channel === channel) this.#channel = undefined;
+  }
+
+  /** No node serves this worker, so `stop` need not wait for assignments. */
+  meshUnreachable(): void {
+    this.#isMeshUnreachable = true;
     this.#onUnassigned.wake();
   }
 

@@ -155,11 +155,14 @@ export class MeshWorker {
       onRejected: (message) => {
         // Its tasks may still run, and the witnesses would reject a stream that names it.
         if (options.group !== undefined) this.#leaveWitnesses();
+        this.#agent?.meshUnreachable();
         this.#options.application.send({ kind: "refused", message });
       },
       onNoNodes: () => this.#log("warn", `no node was found: ${lookupFailureOf(mesh.directory)}`),
-      onStreamFailed: (node, reason) =>
-        this.#log("warn", `connection to node ${node} failed, retrying: ${reason}`),
+      onStreamFailed: (node, reason, hasTriedAll) => {
+        this.#log("warn", `connection to node ${node} failed, retrying: ${reason}`);
+        if (hasTriedAll) this.#agent?.meshUnreachable();
+      },
     };
   }
 

@@ -88,7 +88,7 @@ export interface StreamMember {
   /** No node is known yet. */
   readonly onNoNodes: () => void;
   /** A stream failed. A reset of a working stream is not reported: proxies do that routinely. */
-  readonly onStreamFailed: (node: string, reason: string) => void;
+  readonly onStreamFailed: (node: string, reason: string, hasTriedAll: boolean) => void;
   /** Whether the worker may leave a node that works. */
   readonly mayMove: () => boolean;
 }
@@ -434,9 +434,9 @@ export class NodeStream {
   #failOver(connection: Connection, reason: string, isReset = false): void {
     if (this.#connection !== connection) return;
     this.#disconnect()?.stream.call.cancel();
-    for (const member of this.#members) member.onStreamFailed(connection.node, reason);
     this.#failures += 1;
     const rounds = Math.floor(this.#failures / Math.max(1, this.nodes.length));
+    for (const member of this.#members) member.onStreamFailed(connection.node, reason, rounds > 0);
     if (rounds > 0) this.#options.directory.refresh?.();
     const backoffMs = rounds === 0 ? 0 : Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** rounds);
     // A reset shows that the address is reachable, which the others may not be.

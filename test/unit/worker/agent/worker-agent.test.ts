@@ -240,6 +240,44 @@ describe("a node's worker", () => {
     expect(vi.getTimerCount()).toBe(0);
   });
 
+  test.for(["before", "during"])(
+    "returns a task in flight if its stream breaks %s the stop",
+    async (when) => {
+      const { agent, apply, channel, grant } = workerHarness();
+      const onStopped = vi.fn<() => void>();
+      agent.attached(channel);
+      grant();
+      if (when === "before") agent.detached(channel);
+      const stopped = agent.stop(0, { awaitsAssignments: true }).then(onStopped);
+      await turns();
+      agent.detached(channel);
+      await turns();
+      expect(onStopped).not.toHaveBeenCalled();
+
+      agent.attached(channel);
+      const fence = apply(submit("a"), assign("a"));
+      await turns();
+
+      expect(channel.summaries.join()).toMatch(/^a handedBack/);
+      apply(completed("a", fence));
+      grant();
+      await stopped;
+    },
+  );
+
+  test("stops waiting for tasks in flight once no node serves it", async () => {
+    const { agent, channel } = workerHarness();
+    const onStopped = vi.fn<() => void>();
+    agent.attached(channel);
+    void agent.stop(0, { awaitsAssignments: true }).then(onStopped);
+    await turns();
+
+    agent.meshUnreachable();
+    await turns();
+
+    expect(onStopped).toHaveBeenCalledOnce();
+  });
+
   test("aborts removed tasks and starts new ones when a snapshot replaces the table", async () => {
     const { agent, machine, apply, started, contexts, redis, channel, grant } = workerHarness();
     agent.attached(channel);

@@ -148,6 +148,12 @@ class NodeStream:
     def is_open(self) -> bool:
         return self._open_stream is not None
 
+    @property
+    def is_reconnecting(self) -> bool:
+        """Whether a stream has ended, and some node has yet to be tried."""
+        was_open = self._short_lease_seconds is not None
+        return was_open and not self.is_open and self._failures < len(self.nodes)
+
     async def run(self) -> NoReturn:
         """:raises TaskmeshError: if the mesh rejects the worker"""
         with closing(self._standbys):

@@ -374,7 +374,7 @@ class Worker:
                 self._hand_back(attempt, "the worker stopped before the handler finished")
         deadline = time.monotonic() + FINAL_REPORTS_TIMEOUT_SECONDS
         await self._wait_until(lambda: not self._attempts, FINAL_REPORTS_TIMEOUT_SECONDS)
-        if self._stream.is_open:
+        if self._stream.is_open or self._stream.is_reconnecting:
             # An assignment that is still in flight would stay here until the lease expired.
             sequence = self._send_keepalive()
             await self._wait_until(
