@@ -18,7 +18,10 @@ test("slots share a read, but not one that began before a job ended", async () =
     waitForTask: (_: number, until?: Promise<unknown>) => until ?? nextTurn(),
   };
   const backlog = new Backlog({ status }, intake, () => 0);
-  const fetch = async () => (await backlog.startNext({ isOver: () => false })).attempt;
+  const fetch = async () => {
+    const next = await backlog.startNext({ isOver: () => false });
+    return next.kind === "task" ? next.attempt : undefined;
+  };
 
   const earlier = Promise.all([fetch(), fetch()]);
   backlog.invalidate({ lane: { outlook: new Outlook() } });
