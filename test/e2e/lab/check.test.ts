@@ -2,12 +2,12 @@ import { mkdtempSync, realpathSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, describe, expect, test } from "vitest";
-import { withBodies, withRealCode } from "../../lab/solution-files.js";
-import { check } from "../../lab/check/check.js";
-import type { PropertyName } from "../../lab/check/properties.js";
-import type { Failure } from "../../lab/check/verdict.js";
-import { EXERCISES } from "../../lab/exercises.js";
-import type { Solution } from "../../lab/substitute.js";
+import { withBodies, withRealCode } from "../../support/lab-solutions.js";
+import { check } from "../../../lab/check/check.js";
+import type { PropertyName } from "../../../lab/check/properties.js";
+import type { Failure } from "../../../lab/check/verdict.js";
+import { EXERCISES } from "../../../lab/exercises.js";
+import type { Solution } from "../../../lab/rules/substitute.js";
 
 const directory = realpathSync(mkdtempSync(path.join(tmpdir(), "taskmesh-lab-test-")));
 afterAll(() => rmSync(directory, { recursive: true }));

@@ -7,8 +7,8 @@ import { type ProcessResult, waitForExit, plainEnvironment } from "../../support
 import { freePorts } from "../../support/free-ports.js";
 import { MeshHttp } from "../../support/mesh-http.js";
 import { waitFor } from "../../support/wait-for.js";
-import { withBodies, withRealCode } from "../../lab/solution-files.js";
-import { PLACEHOLDER } from "../../lab/stub.js";
+import { withBodies, withRealCode } from "../../support/lab-solutions.js";
+import { PLACEHOLDER } from "../../../lab/cli/stub.js";
 
 const READY_TIMEOUT_MS = 60_000;
 
@@ -19,7 +19,7 @@ beforeEach(() => {
 afterEach(() => rmSync(directory, { recursive: true }));
 
 function start(args: readonly string[], env: NodeJS.ProcessEnv = {}): ChildProcess {
-  const entry = path.join(import.meta.dirname, "../../lab/lab.mjs");
+  const entry = path.join(import.meta.dirname, "../../../lab/lab.mjs");
   return spawn(process.execPath, [entry, "--dir", directory, ...args], {
     env: plainEnvironment(env),
   });

@@ -4,10 +4,10 @@ import path from "node:path";
 import ts from "typescript";
 import { afterAll, describe, expect, test } from "vitest";
 import { packageRoot } from "../../../src/bootstrap/setup.mjs";
-import { withBodies } from "../../lab/solution-files.js";
-import { findImplementation, parse } from "../../lab/declarations.js";
-import { EXERCISES } from "../../lab/exercises.js";
-import { stubOf } from "../../lab/stub.js";
+import { withBodies } from "../../support/lab-solutions.js";
+import { findImplementation, parse } from "../../../lab/cli/declarations.js";
+import { EXERCISES } from "../../../lab/exercises.js";
+import { stubOf } from "../../../lab/cli/stub.js";
 
 const directory = mkdtempSync(path.join(tmpdir(), "taskmesh-lab-test-"));
 afterAll(() => rmSync(directory, { recursive: true }));

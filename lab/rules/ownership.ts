@@ -1,15 +1,19 @@
 // A leader and two workers pass tasks over the simulator's network, under freezes, cuts and delays.
 // Leases and fences are above Raft, so the log is reduced to a counter.
-import { keepaliveIntervalMs } from "../../../src/worker/agent/lease.js";
-import { EventQueue, US_PER_MS, US_PER_S } from "../../simulation/raft/event-queue.js";
-import { HEALTHY_NETWORK, Network, type NetworkConditions } from "../../simulation/raft/network.js";
-import { Prng } from "../../simulation/raft/prng.js";
-import { Trace } from "../../simulation/raft/trace.js";
+import { keepaliveIntervalMs } from "../../src/worker/agent/lease.js";
+import { EventQueue, US_PER_MS, US_PER_S } from "../../test/simulation/raft/event-queue.js";
+import {
+  HEALTHY_NETWORK,
+  Network,
+  type NetworkConditions,
+} from "../../test/simulation/raft/network.js";
+import { Prng } from "../../test/simulation/raft/prng.js";
+import { Trace } from "../../test/simulation/raft/trace.js";
 import { PropertyViolation } from "../check/properties.js";
 import { SimLeader } from "./ownership-leader.js";
 import { SimWorker } from "./ownership-worker.js";
 import { LEADER, LEASE_MS, type Packet, type World } from "./ownership-world.js";
-import type { Run } from "./run.js";
+import type { Run } from "../check/run.js";
 
 const FAULT_PHASE_US = 30 * US_PER_S;
 const HEALED_PHASE_US = 20 * US_PER_S;

@@ -1,5 +1,5 @@
 // The properties that a check can report as violated, in the learner's terms.
-import type { Rule, Violation } from "../../simulation/raft/violation.js";
+import type { Rule, Violation } from "../../test/simulation/raft/violation.js";
 
 export interface Property {
   readonly name: string;

@@ -1,8 +1,8 @@
 // Formats the verdict of a check for the terminal.
 import path from "node:path";
 import { packageRoot } from "../../src/bootstrap/setup.mjs";
-import type { Verdict } from "./check/verdict.js";
-import type { Exercise } from "./exercises.js";
+import type { Verdict } from "../check/verdict.js";
+import type { Exercise } from "../exercises.js";
 
 const LEGEND = "t3 is term 3; 7@2 is entry 7 of term 2; +1 is one entry";
 

@@ -1,8 +1,8 @@
 // The Raft simulator, as `npm run simulate` runs it.
-import { RaftCore } from "../../../src/raft/core/index.js";
-import type { CoreFactory } from "../../simulation/raft/node.js";
-import { simulate } from "../../simulation/raft/simulation.js";
-import type { Observer, Run } from "./run.js";
+import { RaftCore } from "../../src/raft/core/index.js";
+import type { CoreFactory } from "../../test/simulation/raft/node.js";
+import { simulate } from "../../test/simulation/raft/simulation.js";
+import type { Observer, Run } from "../check/run.js";
 
 export function raftRun(seed: number, nodes: number): Run {
   return (observer) => {

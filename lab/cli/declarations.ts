@@ -16,7 +16,7 @@ export function findImplementation(source: ts.SourceFile, name: string): Impleme
     .filter((node) => ts.isFunctionDeclaration(node) || ts.isClassDeclaration(node))
     .find((node) => node.name?.text === name);
   if (found !== undefined) return found;
-  throw new Error(`${source.fileName} does not declare ${name}; update test/lab/exercises.ts`);
+  throw new Error(`${source.fileName} does not declare ${name}; update lab/exercises.ts`);
 }
 
 /** Follows relative imports. Returns undefined for a built-in type. */

@@ -2,9 +2,9 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { packageRoot } from "../../src/bootstrap/setup.mjs";
-import { type Exercise, findExercise } from "./exercises.js";
-import { PLACEHOLDER, stubOf } from "./stub.js";
-import type { Solution } from "./substitute.js";
+import { type Exercise, findExercise } from "../../lab/exercises.js";
+import { PLACEHOLDER, stubOf } from "../../lab/cli/stub.js";
+import type { Solution } from "../../lab/rules/substitute.js";
 
 export function exerciseNamed(name: string): Exercise {
   const exercise = findExercise(name);

@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto";
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import type { Exercise } from "./exercises.js";
+import type { Exercise } from "../exercises.js";
 import { stubOf } from "./stub.js";
 
 export type Progress = "not started" | "started" | "passed";

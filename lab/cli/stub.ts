@@ -10,7 +10,7 @@ import {
   referencedTypes,
   type TypeDeclaration,
 } from "./declarations.js";
-import type { Exercise } from "./exercises.js";
+import type { Exercise } from "../exercises.js";
 
 export const PLACEHOLDER = "// Write your code here.";
 

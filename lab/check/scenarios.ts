@@ -1,9 +1,9 @@
 // The runs of each scenario. The seeds are fixed, so the same code always gets the same verdict.
 import type { ScenarioName } from "../exercises.js";
-import { ownershipRun } from "./ownership.js";
-import { raftRun } from "./raft.js";
+import { ownershipRun } from "../rules/ownership.js";
+import { raftRun } from "../rules/raft.js";
 import type { Run } from "./run.js";
-import { scriptedRuns } from "./scripts.js";
+import { scriptedRuns } from "../rules/scripts.js";
 
 function seeds(first: number, count: number): number[] {
   return Array.from({ length: count }, (_, offset) => first + offset);

@@ -1,7 +1,7 @@
 // The situations that Raft's rules exist for. Random faults rarely produce them, and a script gives a
 // shorter trace.
 import { PropertyViolation } from "../check/properties.js";
-import type { Run } from "./run.js";
+import type { Run } from "../check/run.js";
 import { type ClusterOptions, ScriptedCluster } from "./scripted-cluster.js";
 
 const SEVERAL_ENTRIES = 5;

@@ -1,9 +1,9 @@
 // A simulated leader that assigns one task at a time, using the real WorkerDirectory and AssignmentTable.
-import { Assignment, type Command, Finish, Release } from "../../../src/gen/mesh/v1/command.js";
-import { WorkerHello } from "../../../src/gen/mesh/v1/worker_service.js";
-import { WorkerDirectory } from "../../../src/queue/leader/scheduler/worker-directory.js";
-import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
-import { US_PER_MS } from "../../simulation/raft/event-queue.js";
+import { Assignment, type Command, Finish, Release } from "../../src/gen/mesh/v1/command.js";
+import { WorkerHello } from "../../src/gen/mesh/v1/worker_service.js";
+import { WorkerDirectory } from "../../src/queue/leader/scheduler/worker-directory.js";
+import { AssignmentTable } from "../../src/queue/state/assignment-table.js";
+import { US_PER_MS } from "../../test/simulation/raft/event-queue.js";
 import { PropertyViolation } from "../check/properties.js";
 import type { SimWorker } from "./ownership-worker.js";
 import {

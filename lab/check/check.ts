@@ -5,8 +5,8 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { Worker } from "node:worker_threads";
 import { build } from "rolldown";
-import { packageRoot } from "../../../src/bootstrap/setup.mjs";
-import { CompileError, type Solution, substitute } from "../substitute.js";
+import { packageRoot } from "../../src/bootstrap/setup.mjs";
+import { CompileError, type Solution, substitute } from "../rules/substitute.js";
 import { property } from "./properties.js";
 import type { ThreadMessage } from "./thread.js";
 import { failure, type Verdict } from "./verdict.js";
@@ -32,7 +32,7 @@ export async function check(solution: Solution): Promise<Verdict> {
 async function bundleThread(solution: Solution, file: string): Promise<void> {
   try {
     await build({
-      input: path.join(packageRoot, "test/lab/check/thread.ts"),
+      input: path.join(packageRoot, "lab/check/thread.ts"),
       platform: "node",
       logLevel: "silent",
       plugins: [substitute([solution], "compare")],

@@ -1,7 +1,7 @@
 // Types and constants shared by the leader and workers of the ownership scenario.
-import type { EventQueue } from "../../simulation/raft/event-queue.js";
-import type { Prng } from "../../simulation/raft/prng.js";
-import type { Trace } from "../../simulation/raft/trace.js";
+import type { EventQueue } from "../../test/simulation/raft/event-queue.js";
+import type { Prng } from "../../test/simulation/raft/prng.js";
+import type { Trace } from "../../test/simulation/raft/trace.js";
 
 export const LEADER = "leader";
 export const LEASE_MS = 1_000;

@@ -1,15 +1,15 @@
 // A simulated cluster whose only faults are those that a script injects. The simulator's safety checks
 // still run at every step.
-import { Cluster } from "../../simulation/raft/cluster.js";
-import { EventQueue, US_PER_S } from "../../simulation/raft/event-queue.js";
-import type { SimNode } from "../../simulation/raft/node.js";
-import { Prng } from "../../simulation/raft/prng.js";
-import { encodeWrite } from "../../simulation/raft/state-machine.js";
-import { chooseSwarm, type Swarm } from "../../simulation/raft/swarm.js";
-import { Trace } from "../../simulation/raft/trace.js";
+import { Cluster } from "../../test/simulation/raft/cluster.js";
+import { EventQueue, US_PER_S } from "../../test/simulation/raft/event-queue.js";
+import type { SimNode } from "../../test/simulation/raft/node.js";
+import { Prng } from "../../test/simulation/raft/prng.js";
+import { encodeWrite } from "../../test/simulation/raft/state-machine.js";
+import { chooseSwarm, type Swarm } from "../../test/simulation/raft/swarm.js";
+import { Trace } from "../../test/simulation/raft/trace.js";
 import { PropertyViolation } from "../check/properties.js";
 import { coresFor } from "./raft.js";
-import type { Observer } from "./run.js";
+import type { Observer } from "../check/run.js";
 
 /** Several election timeouts. */
 const SETTLE_US = 4 * US_PER_S;

@@ -1,12 +1,12 @@
 // Searches an exercise's runs for a failure, then replays the failing run to record its trace.
 import { format } from "node:util";
-import { Violation } from "../../simulation/raft/violation.js";
+import { Violation } from "../../test/simulation/raft/violation.js";
 import type { Exercise } from "../exercises.js";
-import type { Observer, Run } from "../scenarios/run.js";
-import { SCENARIOS } from "../scenarios/scenarios.js";
-import { describeCall } from "./describe-call.js";
-import { excerpt, parseEvent, type TraceLine } from "./excerpt.js";
-import { LearnerError, probe } from "./probe.js";
+import type { Observer, Run } from "./run.js";
+import { SCENARIOS } from "./scenarios.js";
+import { describeCall } from "../rules/describe-call.js";
+import { excerpt, parseEvent, type TraceLine } from "../report/excerpt.js";
+import { LearnerError, probe } from "../rules/probe.js";
 import { property, propertyOf, PropertyViolation } from "./properties.js";
 import { type Failure, failure, type Verdict } from "./verdict.js";
 

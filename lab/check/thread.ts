@@ -1,6 +1,6 @@
 // The entry point of the thread that runs a check. It is bundled with the learner's code.
 import { parentPort, workerData } from "node:worker_threads";
-import type { Solution } from "../substitute.js";
+import type { Solution } from "../rules/substitute.js";
 import { runExercise } from "./run-exercise.js";
 import type { Verdict } from "./verdict.js";
 

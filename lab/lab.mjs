@@ -2,7 +2,7 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
-import { packageRoot, printSetupError, setup } from "../../src/bootstrap/setup.mjs";
+import { packageRoot, printSetupError, setup } from "../src/bootstrap/setup.mjs";
 
 try {
   await setup();
@@ -17,7 +17,7 @@ const { build } = await import("rolldown");
 const file = join(packageRoot, `node_modules/.cache/taskmesh-lab/main-${process.pid}.mjs`);
 const setupUrl = pathToFileURL(join(packageRoot, "src/bootstrap/setup.mjs")).href;
 await build({
-  input: join(packageRoot, "test/lab/main.ts"),
+  input: join(packageRoot, "lab/cli/main.ts"),
   platform: "node",
   external: [/^rolldown/, "typescript"],
   plugins: [

@@ -1,6 +1,6 @@
 // A simulated worker that runs one task at a time under the real WorkerLease, on a skewed clock.
-import { WorkerLease } from "../../../src/worker/agent/lease.js";
-import { US_PER_MS } from "../../simulation/raft/event-queue.js";
+import { WorkerLease } from "../../src/worker/agent/lease.js";
+import { US_PER_MS } from "../../test/simulation/raft/event-queue.js";
 import {
   type Attempt,
   describePacket,

@@ -3,8 +3,8 @@ import path from "node:path";
 import { stripVTControlCharacters } from "node:util";
 import type { Plugin } from "rolldown";
 import { packageRoot } from "../../src/bootstrap/setup.mjs";
-import { findImplementation, parse } from "./declarations.js";
-import type { Exercise, Target } from "./exercises.js";
+import { findImplementation, parse } from "../cli/declarations.js";
+import type { Exercise, Target } from "../exercises.js";
 
 export interface Solution {
   readonly exercise: Exercise;
@@ -22,7 +22,7 @@ export class CompileError extends Error {
   }
 }
 
-const PROBE = path.join(packageRoot, "test/lab/check/probe.ts");
+const PROBE = path.join(packageRoot, "lab/rules/probe.ts");
 
 /** In "compare" mode, the probe also runs the real code and records where the results differ. */
 export function substitute(solutions: readonly Solution[], mode: "replace" | "compare"): Plugin {

@@ -2,13 +2,13 @@
 import path from "node:path";
 import { parseArgs } from "node:util";
 import { packageRoot } from "../../src/bootstrap/setup.mjs";
-import { print, exitWithUsage } from "../support/command-flags.js";
-import { check } from "./check/check.js";
-import { type Exercise, EXERCISES, findExercise } from "./exercises.js";
-import { runMesh } from "./mesh.js";
-import { report, shortPath } from "./report.js";
+import { print, exitWithUsage } from "../../test/support/command-flags.js";
+import { check } from "../check/check.js";
+import { type Exercise, EXERCISES, findExercise } from "../exercises.js";
+import { runMesh } from "../rules/mesh.js";
+import { report, shortPath } from "../report/report.js";
 import { Scratch } from "./scratch.js";
-import { CompileError } from "./substitute.js";
+import { CompileError } from "../rules/substitute.js";
 
 const DEFAULT_DIRECTORY = "test/lab/.scratch";
 

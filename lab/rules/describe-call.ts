@@ -1,12 +1,12 @@
 // Describes a call whose result was wrong, including the values behind its callbacks.
 import { inspect } from "node:util";
-import type { checkConsistency } from "../../../src/raft/core/append-entries.js";
-import type { nextCommitIndex } from "../../../src/raft/core/commit.js";
-import type { shouldGrantPreVote, shouldGrantVote } from "../../../src/raft/core/election.js";
-import type { majorityIndex, majorityVote } from "../../../src/raft/core/quorum/majority.js";
-import type { isRoundConfirmed } from "../../../src/raft/core/read-index.js";
-import type { NodeId } from "../../../src/raft/core/types.js";
-import type { acceptsFence } from "../../../src/queue/state/assignment-rules.js";
+import type { checkConsistency } from "../../src/raft/core/append-entries.js";
+import type { nextCommitIndex } from "../../src/raft/core/commit.js";
+import type { shouldGrantPreVote, shouldGrantVote } from "../../src/raft/core/election.js";
+import type { majorityIndex, majorityVote } from "../../src/raft/core/quorum/majority.js";
+import type { isRoundConfirmed } from "../../src/raft/core/read-index.js";
+import type { NodeId } from "../../src/raft/core/types.js";
+import type { acceptsFence } from "../../src/queue/state/assignment-rules.js";
 import type { Mismatch } from "./probe.js";
 
 const MAX_ENTRIES_SHOWN = 6;
