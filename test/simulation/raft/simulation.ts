@@ -17,7 +17,11 @@ import { Violation } from "./violation.js";
 export interface SimulationOptions extends SwarmOverrides {
   readonly seed: number;
   /** Receives the trace, line by line. */
-  readonly onLine?: (line: string) => void;
+  readonly onLine?: ((line: string) => void) | undefined;
+  /** Called before the first event. */
+  readonly onStart?: (cluster: Cluster, events: EventQueue) => void;
+  /** Replaces some of the seed's choices. */
+  readonly swarm?: Partial<Swarm>;
   /** Replaces the real core. */
   readonly createCore?: CoreFactory;
 }
@@ -49,7 +53,7 @@ const HEALED_CHECK_EVERY_US = US_PER_S / 4;
 /** Runs a seed. Violations by the core are returned in the result, not thrown. */
 export const simulate = (options: SimulationOptions): SimulationResult => {
   const prng = new Prng(options.seed);
-  const swarm = chooseSwarm(prng.fork("swarm"), options);
+  const swarm = { ...chooseSwarm(prng.fork("swarm"), options), ...options.swarm };
   const events = new EventQueue();
   const trace = new Trace(events, options.onLine);
   const history = new History();
@@ -58,6 +62,7 @@ export const simulate = (options: SimulationOptions): SimulationResult => {
   try {
     const createCore = options.createCore ?? ((core) => new RaftCore(core));
     const cluster = new Cluster(events, prng.fork("cluster"), swarm, trace, createCore);
+    options.onStart?.(cluster, events);
     const clients = new Clients(events, prng.fork("clients"), cluster, history, swarm);
     const faults = new Faults(events, prng.fork("faults"), cluster, trace);
     const operator = new Operator(events, prng.fork("operator"), cluster, trace);
