@@ -1,102 +1,173 @@
-// The exercises, in order. Signatures, contracts and solutions are read from the source files named here.
+// The course: its stages and their exercises, in order. Starter files are generated from the sources named here.
+import type { Level } from "./projects/raft/cluster.js";
 
-/** An exported function or class that the learner replaces. */
+/** A function, class or interface that the learner implements. */
 export interface Target {
   /** Relative to the repository root. */
   readonly file: string;
   readonly name: string;
 }
 
-export type ScenarioName = "raft" | "ownership";
-
 export interface Exercise {
+  /** A rule replaces a piece of the product's source. A project is a whole program behind an interface. */
+  readonly kind: "rule" | "project";
   readonly name: string;
   readonly title: string;
-  /** The concept page, relative to the repository root. */
-  readonly page: string;
+  /** The name of the learner's file. Several exercises can share one. */
+  readonly fileName: string;
   readonly targets: readonly Target[];
-  readonly scenario: ScenarioName;
-  /** Selects the trace lines that help to explain a failure. */
-  readonly relevant: RegExp;
+  /** The module, relative to `lab`, that exports the check's `runs(code, name)`. Their seeds are fixed. */
+  readonly scenario: string;
+  /** Selects the messages that help to explain a failure. Default: all. */
+  readonly relevant?: RegExp;
+  readonly isOptional?: boolean;
 }
 
-const CORE = "src/raft/core";
-const VOTES = /vote-re\w+ t\d+ (?!pre)|is (leader|candidate)/;
-const APPENDS = /append-re|is leader|commits/;
+export interface Stage {
+  readonly title: string;
+  /** The lesson, relative to the repository root. */
+  readonly page: string;
+  readonly exercises: readonly Exercise[];
+}
 
-export const EXERCISES: readonly Exercise[] = [
+export interface Solution {
+  readonly exercise: Exercise;
+  /** The absolute path of the learner's file. */
+  readonly file: string;
+}
+
+function project(name: string, title: string, ...classes: string[]): Exercise {
+  const fileName = `${name}.ts`;
+  const targets = classes.map((target) => ({ file: `lab/interfaces/${fileName}`, name: target }));
+  return { kind: "project", name, title, fileName, targets, scenario: `projects/${fileName}` };
+}
+
+function raftProject(name: Level, title: string): Exercise {
+  return { ...project("raft", title, "RaftNode"), name, scenario: "projects/raft/plans.ts" };
+}
+
+function coreRule(
+  name: string,
+  title: string,
+  relevant: RegExp,
+  ...functions: [file: string, name: string][]
+): Exercise {
+  const targets = functions.map(([file, target]) => ({
+    file: `src/raft/core/${file}`,
+    name: target,
+  }));
+  return {
+    kind: "rule",
+    name,
+    title,
+    fileName: `${name}.ts`,
+    targets,
+    scenario: "rules/core-runs.ts",
+    relevant,
+  };
+}
+
+function ownershipRule(name: string, title: string, relevant: RegExp, target: Target): Exercise {
+  return {
+    kind: "rule",
+    name,
+    title,
+    fileName: `${name}.ts`,
+    targets: [target],
+    scenario: "rules/ownership.ts",
+    relevant,
+  };
+}
+
+const VOTES = /vote-re/;
+const APPENDS = /append-re|commits/;
+const READS = /read[ -]index|heartbeat-response t\d+ round=[1-9]|commits/;
+
+export const RAFT_NODE = raftProject("replication", "A Raft node: the log");
+
+export const STAGES: readonly Stage[] = [
   {
-    name: "vote",
-    title: "Granting a vote",
-    page: "docs/concepts/consensus.md",
-    targets: [{ file: `${CORE}/election.ts`, name: "shouldGrantVote" }],
-    scenario: "raft",
-    relevant: VOTES,
+    title: "Service discovery",
+    page: "lab/stages/1-service-discovery.md",
+    exercises: [project("registry", "Heartbeats and expiry", "Member", "Registry")],
   },
   {
-    name: "count",
-    title: "Counting votes",
-    page: "docs/concepts/consensus.md",
-    targets: [{ file: `${CORE}/quorum/majority.ts`, name: "majorityVote" }],
-    scenario: "raft",
-    relevant: VOTES,
+    title: "Health checks",
+    page: "lab/stages/2-health-checks.md",
+    exercises: [project("detector", "A failure detector", "Detector")],
   },
   {
-    name: "append",
-    title: "The log consistency check",
-    page: "docs/concepts/replication.md",
-    targets: [{ file: `${CORE}/append-entries.ts`, name: "checkConsistency" }],
-    scenario: "raft",
-    relevant: APPENDS,
+    title: "Load balancing",
+    page: "lab/stages/3-load-balancing.md",
+    exercises: [project("balancer", "A balancing policy", "Balancer")],
   },
   {
-    name: "commit",
-    title: "The commit rule",
-    page: "docs/concepts/replication.md",
-    targets: [
-      { file: `${CORE}/quorum/majority.ts`, name: "majorityIndex" },
-      { file: `${CORE}/commit.ts`, name: "nextCommitIndex" },
+    title: "Fault tolerance",
+    page: "lab/stages/4-fault-tolerance.md",
+    exercises: [
+      ownershipRule("lease", "Lease expiry", /keepalive|grant|lease/, {
+        file: "src/worker/agent/lease.ts",
+        name: "WorkerLease",
+      }),
+      ownershipRule("fence", "Fencing", /^(result|release|assigns|takes) /, {
+        file: "src/queue/state/assignment-rules.ts",
+        name: "acceptsFence",
+      }),
+      {
+        ...project("takeover", "Lease takeover", "Coordinator", "Store"),
+        relevant: /^(?!timer)/,
+      },
     ],
-    scenario: "raft",
-    relevant: APPENDS,
   },
   {
-    name: "pre-vote",
-    title: "Pre-vote",
-    page: "docs/concepts/pre-vote.md",
-    targets: [{ file: `${CORE}/election.ts`, name: "shouldGrantPreVote" }],
-    scenario: "raft",
-    relevant: /vote-re|is (leader|candidate|pre-candidate|follower)/,
-  },
-  {
-    name: "read",
-    title: "Linearizable reads",
-    page: "docs/concepts/reads.md",
-    targets: [
-      { file: `${CORE}/read-index.ts`, name: "isCommitCurrent" },
-      { file: `${CORE}/read-index.ts`, name: "isRoundConfirmed" },
+    title: "Consensus",
+    page: "lab/stages/5-consensus.md",
+    exercises: [
+      coreRule("vote", "Granting a vote", VOTES, ["election.ts", "shouldGrantVote"]),
+      coreRule("count", "Counting votes", VOTES, ["quorum/majority.ts", "majorityVote"]),
+      coreRule("pre-vote", "Pre-vote", VOTES, ["election.ts", "shouldGrantPreVote"]),
+      raftProject("election", "A Raft node: elections"),
     ],
-    scenario: "raft",
-    relevant: /read[ -]index|heartbeat-response t\d+ round=[1-9]|append-response|is leader|commits/,
   },
   {
-    name: "lease",
-    title: "Lease expiry",
-    page: "docs/concepts/lease.md",
-    targets: [{ file: "src/worker/agent/lease.ts", name: "WorkerLease" }],
-    scenario: "ownership",
-    relevant: /keepalive|grant|lease|freezes/,
-  },
-  {
-    name: "fence",
-    title: "Fencing",
-    page: "docs/concepts/fault-tolerance.md",
-    targets: [{ file: "src/queue/state/assignment-rules.ts", name: "acceptsFence" }],
-    scenario: "ownership",
-    relevant: /fence|freezes/,
+    title: "Replication",
+    page: "lab/stages/6-replication.md",
+    exercises: [
+      coreRule("append", "The log consistency check", APPENDS, [
+        "append-entries.ts",
+        "checkConsistency",
+      ]),
+      coreRule(
+        "commit",
+        "The commit rule",
+        APPENDS,
+        ["quorum/majority.ts", "majorityIndex"],
+        ["commit.ts", "nextCommitIndex"],
+      ),
+      coreRule(
+        "read",
+        "Linearizable reads",
+        READS,
+        ["read-index.ts", "isCommitCurrent"],
+        ["read-index.ts", "isRoundConfirmed"],
+      ),
+      RAFT_NODE,
+      { ...raftProject("snapshot", "Snapshots (optional)"), isOptional: true },
+    ],
   },
 ];
 
+export const EXERCISES = STAGES.flatMap(({ exercises }) => exercises);
+
 export function findExercise(name: string): Exercise | undefined {
   return EXERCISES.find((exercise) => exercise.name === name);
+}
+
+export function lessonOf(exercise: Exercise): string {
+  return STAGES.find(({ exercises }) => exercises.includes(exercise))?.page ?? "lab/README.md";
+}
+
+/** The exercises that use the same file, in order. The check of each includes those before it. */
+export function sharingFileWith(exercise: Exercise): Exercise[] {
+  return EXERCISES.filter(({ fileName }) => fileName === exercise.fileName);
 }

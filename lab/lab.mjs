@@ -19,7 +19,7 @@ const setupUrl = pathToFileURL(join(packageRoot, "src/bootstrap/setup.mjs")).hre
 await build({
   input: join(packageRoot, "lab/cli/main.ts"),
   platform: "node",
-  external: [/^rolldown/, "typescript"],
+  external: [/^rolldown/, /^@grpc\//, "typescript"],
   plugins: [
     {
       // setup.mjs finds the repository from its own location, so it cannot be bundled.

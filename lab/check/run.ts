@@ -1,10 +1,30 @@
-// Types shared by all scenarios.
+// A deterministic simulation, and the simpler ones that a failure can shrink to.
+import type { Recorder } from "./recorder.js";
 
-export interface Observer {
-  readonly onLine: (line: string) => void;
-  /** Calls to the learner's code belong to this node from now on. */
-  readonly onEnter: (node: string) => void;
+export interface Run {
+  /** @throws PropertyViolation */
+  play(recorder: Recorder): void;
+  /** Variants with fewer faults, the simplest first. */
+  simpler?(): Iterable<Run>;
 }
 
-/** One deterministic simulation. Throws if a property is violated. */
-export type Run = (observer?: Observer) => void;
+/** A run of a list of actions. Any subsequence of the list must be a valid run too. */
+export function planRun<Action>(
+  plan: readonly Action[],
+  play: (plan: readonly Action[], recorder: Recorder) => void,
+): Run {
+  return {
+    play: (recorder) => play(plan, recorder),
+    *simpler() {
+      for (let count = plan.length; count > 0; count = Math.floor(count / 2)) {
+        for (let end = plan.length; end >= count; end -= count) {
+          yield planRun(plan.toSpliced(end - count, count), play);
+        }
+      }
+    },
+  };
+}
+
+export function seeds(first: number, count: number): number[] {
+  return Array.from({ length: count }, (_, offset) => first + offset);
+}

@@ -3,17 +3,22 @@ import { readFileSync } from "node:fs";
 import path from "node:path";
 import ts from "typescript";
 
-export type Implementation = ts.FunctionDeclaration | ts.ClassDeclaration;
+export type Implementation = ts.FunctionDeclaration | ts.ClassDeclaration | ts.InterfaceDeclaration;
 export type TypeDeclaration = ts.InterfaceDeclaration | ts.TypeAliasDeclaration;
 
 export function parse(file: string, text: string = readFileSync(file, "utf8")): ts.SourceFile {
   return ts.createSourceFile(file, text, ts.ScriptTarget.Latest, true);
 }
 
-/** @throws if the file declares no such function or class */
+/** @throws if the file declares no such function, class or interface */
 export function findImplementation(source: ts.SourceFile, name: string): Implementation {
   const found = source.statements
-    .filter((node) => ts.isFunctionDeclaration(node) || ts.isClassDeclaration(node))
+    .filter(
+      (node) =>
+        ts.isFunctionDeclaration(node) ||
+        ts.isClassDeclaration(node) ||
+        ts.isInterfaceDeclaration(node),
+    )
     .find((node) => node.name?.text === name);
   if (found !== undefined) return found;
   throw new Error(`${source.fileName} does not declare ${name}; update lab/exercises.ts`);
@@ -38,6 +43,7 @@ export function findType(source: ts.SourceFile, name: string): TypeDeclaration |
 export function referencedTypes(node: ts.Node): string[] {
   if (ts.isBlock(node)) return [];
   const names = ts.isTypeReferenceNode(node) ? [node.typeName.getText()] : [];
+  if (ts.isExpressionWithTypeArguments(node)) names.push(node.expression.getText());
   node.forEachChild((child) => {
     names.push(...referencedTypes(child));
   });

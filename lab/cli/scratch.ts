@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto";
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import type { Exercise } from "../exercises.js";
+import { type Exercise, sharingFileWith } from "../exercises.js";
 import { stubOf } from "./stub.js";
 
 export type Progress = "not started" | "started" | "passed";
@@ -15,7 +15,11 @@ export class Scratch {
   }
 
   fileOf(exercise: Exercise): string {
-    return path.join(this.#directory, `${exercise.name}.ts`);
+    return path.join(this.#directory, exercise.fileName);
+  }
+
+  tracePageOf(exercise: Exercise): string {
+    return path.join(this.#directory, `${exercise.name}.html`);
   }
 
   /** Returns false, and changes nothing, if the file exists. */
@@ -41,8 +45,11 @@ export class Scratch {
 
   /** @param code the file's content when the check began */
   record(exercise: Exercise, code: string, hasPassed: boolean): void {
-    if (hasPassed) writeFileSync(this.#markerOf(exercise), hashOf(code));
-    else rmSync(this.#markerOf(exercise), { force: true });
+    const levels = sharingFileWith(exercise);
+    if (!hasPassed) rmSync(this.#markerOf(exercise), { force: true });
+    else
+      for (const included of levels.slice(0, levels.indexOf(exercise) + 1))
+        writeFileSync(this.#markerOf(included), hashOf(code));
   }
 
   #markerOf(exercise: Exercise): string {

@@ -1,80 +1,76 @@
-// Reduces the trace of a failed run to the few lines that explain the failure.
+// Selects the few steps of a failed run that explain the failure.
+import type { TraceStep } from "../check/verdict.js";
 
-export interface TraceLine {
-  /** "wrong" is a wrong result of the learner's code, and "log" is its console output. */
-  readonly kind: "event" | "wrong" | "log";
-  /** The virtual time, formatted. */
-  readonly time: string;
-  readonly node: string;
-  readonly text: string;
-}
-
-const LINES_BEFORE_CALL = 7;
-const LINES_AT_END = 5;
-const NODE_IDS = /\b[nw]\d+\b/g;
-const FAULTS = /^crashes|connected|^the link/;
-/** The random ID of a forwarded read. */
-const READ_ID = / #\d{6,}/;
-const TIME_COLUMN = 10;
-
-/** Parses a line of the simulator's trace. Keeps a message only when it arrives, and drops summaries. */
-export function parseEvent(line: string): TraceLine | undefined {
-  const [, time, node, text] = /^\s*(\S+) (\S+) +(.*)$/s.exec(line) ?? [];
-  if (time === undefined || node === undefined || text === undefined) return undefined;
-  return text.startsWith("→") || node === "all" ? undefined : { kind: "event", time, node, text };
-}
+const MAX_FAULTS = 8;
+const MAX_EVENTS = 14;
+const MAX_LOG_LINES = 3;
+const STEPS_BEFORE_CAUSE = 2;
+const STEPS_BEFORE_VIOLATION = 4;
+const NODE_IDS = /\b([nw]\d+|registry|store)\b/g;
+const TASK_IDS = /\btask-\d+\b/g;
+/** Without a hazard, the last two of these events are the likeliest causes. */
+const DECISIONS = /^(is leader|deletes)/;
 
 /**
- * A safety violation is shown as the last wrong result, the events before it, and the final events on
- * the nodes that `violation` names. Other failures have no final event, so they are shown up to the
- * first wrong result.
+ * Returns the last faults and events, and what led up to the cause and to the violation.
+ *
+ * @param relevant selects the messages and details that can be shown
  */
-export function excerpt(
-  lines: readonly TraceLine[],
-  relevant: RegExp,
-  violation: string | undefined,
-): string[] {
-  const relevantLines = lines.filter(
-    ({ kind, text }) => kind !== "event" || relevant.test(text) || FAULTS.test(text),
-  );
-  const isWrongResult = ({ kind }: TraceLine): boolean => kind === "wrong";
-  const callIndex =
-    violation === undefined
-      ? relevantLines.findIndex(isWrongResult)
-      : relevantLines.findLastIndex(isWrongResult);
-  const call = relevantLines[callIndex];
-  const namedNodes: readonly string[] = violation?.match(NODE_IDS) ?? [];
-  if (call === undefined)
-    return linesInvolving(relevantLines, namedNodes).slice(-LINES_BEFORE_CALL).map(format);
-  const before = linesInvolving(relevantLines.slice(0, callIndex), [call.node]).slice(
-    -LINES_BEFORE_CALL,
-  );
-  const after =
-    violation === undefined
-      ? []
-      : linesInvolving(relevantLines.slice(callIndex + 1), [call.node, ...namedNodes]);
-  return [
-    ...[...before, call].map(format),
-    ...(after.length > LINES_AT_END ? ["...".padStart(TIME_COLUMN)] : []),
-    ...after.slice(-LINES_AT_END).map(format),
-  ];
+export function excerpt(steps: readonly TraceStep[], relevant = /^/): TraceStep[] {
+  const violation = steps.at(-1);
+  if (violation === undefined) return [];
+  const ofKind = (...kinds: TraceStep["kind"][]): TraceStep[] =>
+    steps.filter(({ kind }) => kinds.includes(kind));
+  const hazard = ofKind("hazard")[0];
+  const tasks = new Set(`${violation.text} ${hazard?.text ?? ""}`.match(TASK_IDS));
+  const isOnTopic = ({ text }: TraceStep): boolean =>
+    tasks.size === 0 || (text.match(TASK_IDS)?.some((task) => tasks.has(task)) ?? true);
+  const events = withoutRepetition(ofKind("event")).filter(isOnTopic).slice(-MAX_EVENTS);
+  const causes =
+    hazard === undefined ? events.filter(({ text }) => DECISIONS.test(text)).slice(-2) : [hazard];
+
+  const before = (end: TraceStep): TraceStep[] => steps.slice(0, steps.indexOf(end));
+  const leadUpTo = (end: TraceStep, count: number): TraceStep[] =>
+    inputsOf(
+      end,
+      before(end).filter((step) => relevant.test(step.text) && isOnTopic(step)),
+    ).slice(-count);
+  const blamed = hazard ?? violation;
+  const chosen = new Set([
+    ...ofKind("fault").slice(-MAX_FAULTS),
+    ...ofKind("log").slice(-MAX_LOG_LINES),
+    ...events,
+    ...causes.flatMap((cause) => [...leadUpTo(cause, STEPS_BEFORE_CAUSE), cause]),
+    before(blamed).findLast(({ kind, node }) => kind === "call" && node === blamed.node),
+    ...leadUpTo(violation, hazard === undefined ? STEPS_BEFORE_VIOLATION : 1),
+    violation,
+  ]);
+  return steps.filter((step) => chosen.has(step));
 }
 
-/** Lines that involve one of the nodes, and all elections and crashes; every line if none is given. */
-function linesInvolving(lines: readonly TraceLine[], nodes: readonly string[]): TraceLine[] {
-  return lines.filter(({ kind, node, text }) => {
-    if (kind === "wrong") return false;
-    if (nodes.length === 0 || nodes.includes(node) || /^is leader|^crashes/.test(text)) return true;
-    return !text.startsWith("is ") && (text.match(NODE_IDS) ?? []).some((id) => nodes.includes(id));
-  });
+/** For a Raft node, its own inputs. Otherwise, the traffic of the nodes that the step names. */
+function inputsOf(end: TraceStep, earlier: readonly TraceStep[]): TraceStep[] {
+  const inputs = earlier.filter(({ kind }) => ["message", "lost", "detail"].includes(kind));
+  if (end.nodes.some(({ log }) => log !== undefined))
+    return inputs.filter(({ node, kind }) => node === end.node && kind !== "lost");
+  const named: readonly string[] = end.text.match(NODE_IDS) ?? [end.node];
+  const between = inputs.filter(
+    ({ node, from = "" }) => named.includes(node) && named.includes(from),
+  );
+  return between.length > 0
+    ? between
+    : inputs.filter(({ node, from = "" }) => named.includes(node) || named.includes(from));
 }
 
-function format({ kind, time, node, text }: TraceLine): string {
-  if (kind === "event") {
-    const subject = node === "net" ? "network:" : node;
-    const event = text.startsWith("got ") ? text.slice("got ".length) : `${subject} ${text}`;
-    return `${time.padStart(TIME_COLUMN)}  ${event.replace(READ_ID, "")}`;
-  }
-  const marker = (kind === "wrong" ? "your code" : "log").padStart(TIME_COLUMN);
-  return `${marker}  ${node} ${text.replaceAll("\n", `\n${" ".repeat(TIME_COLUMN + 2)}`)}`;
+/** Drops an event that the next one repeats, and a campaign that its node goes on to win. */
+function withoutRepetition(events: readonly TraceStep[]): TraceStep[] {
+  const lines = events.map(({ node, text }) => `${node} ${text.replace(/, leader \w+$/, "")}`);
+  const wonCampaigns = new Set(
+    lines
+      .filter((line) => line.includes("is leader"))
+      .map((line) => line.replace("leader", "candidate")),
+  );
+  return events.filter(
+    (_, at) => lines[at] !== lines[at + 1] && !wonCampaigns.has(lines[at] ?? ""),
+  );
 }

@@ -1,28 +1,34 @@
-// Formats the verdict of a check for the terminal.
-import path from "node:path";
-import { packageRoot } from "../../src/bootstrap/setup.mjs";
-import type { Verdict } from "../check/verdict.js";
+// Formats a failure for the terminal.
+import type { Failure } from "../check/verdict.js";
 import type { Exercise } from "../exercises.js";
+import { excerpt } from "./excerpt.js";
+import { stepText, timeText } from "./step-text.js";
 
-const LEGEND = "t3 is term 3; 7@2 is entry 7 of term 2; +1 is one entry";
+const TIME_COLUMN = 8;
+const LEGEND: readonly (readonly [RegExp, string])[] = [
+  [/task-\d+@/, "task-1@2 is an entry of term 2"],
+  [/ t\d/, "t3 is term 3"],
+  [/[ =]\d+@/, "7@2 is entry 7 of term 2"],
+];
 
-export function report(exercise: Exercise, verdict: Verdict): string {
-  if (verdict.kind === "passed") {
-    return `PASSED: ${verdict.calls} calls to your code in ${verdict.runs} simulated runs.`;
-  }
-  const { property, detail, trace } = verdict;
+export function report(exercise: Exercise, { property, detail, steps }: Failure): string {
   const sections = [`FAILED: ${property.name}\n${property.meaning}`, indent(detail)];
-  if (trace.length > 0) {
-    const legend = exercise.scenario === "raft" ? ` (${LEGEND})` : "";
-    sections.push(`Trace${legend}:\n${indent(trace.join("\n"))}`);
+  const shown = excerpt(steps, exercise.relevant);
+  if (shown.length > 1) {
+    const trace = shown
+      .map((step) =>
+        `${timeText(step).padStart(TIME_COLUMN)}  ${stepText(step)}`.replaceAll(
+          "\n",
+          `\n${" ".repeat(TIME_COLUMN + 2)}`,
+        ),
+      )
+      .join("\n");
+    const legend = LEGEND.filter(([pattern]) => pattern.test(trace)).map(([, text]) => text);
+    sections.push(
+      `Trace (${[`${shown.length} of ${steps.length} steps`, ...legend].join("; ")}):\n${indent(trace)}`,
+    );
   }
-  sections.push(`Read ${exercise.page}`);
   return sections.join("\n\n");
-}
-
-/** Relative to the repository root, if the file is inside it. */
-export function shortPath(file: string): string {
-  return file.startsWith(packageRoot) ? path.relative(packageRoot, file) : file;
 }
 
 function indent(text: string): string {

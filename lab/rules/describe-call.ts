@@ -1,5 +1,4 @@
-// Describes a call whose result was wrong, including the values behind its callbacks.
-import { inspect } from "node:util";
+// Describes a call to the learner's rule, including the values behind its callbacks.
 import type { checkConsistency } from "../../src/raft/core/append-entries.js";
 import type { nextCommitIndex } from "../../src/raft/core/commit.js";
 import type { shouldGrantPreVote, shouldGrantVote } from "../../src/raft/core/election.js";
@@ -7,7 +6,7 @@ import type { majorityIndex, majorityVote } from "../../src/raft/core/quorum/maj
 import type { isRoundConfirmed } from "../../src/raft/core/read-index.js";
 import type { NodeId } from "../../src/raft/core/types.js";
 import type { acceptsFence } from "../../src/queue/state/assignment-rules.js";
-import type { Mismatch } from "./probe.js";
+import { show } from "../simulator/describe.js";
 
 const MAX_ENTRIES_SHOWN = 6;
 
@@ -44,15 +43,11 @@ const FORMATS: Partial<Record<string, (...args: never[]) => string>> = {
 };
 
 /** Must run during the call: the arguments are live state. */
-export function describeCall({ name, args, actual, expected }: Mismatch): string {
+export function describeCall(name: string, args: readonly unknown[], result: unknown): string {
   const formattedArgs = FORMATS[name]?.(...(args as never[])) ?? args.map(show).join(", ");
-  return `${name}(${formattedArgs})\nreturned ${show(actual)}, expected ${show(expected)}`;
+  return `${name}(${formattedArgs}) returned ${show(result)}`;
 }
 
 function perVoter(voters: readonly NodeId[], valueOf: (id: NodeId) => unknown): string {
   return voters.map((id) => `${id}=${show(valueOf(id))}`).join(" ") || "no voters";
-}
-
-function show(value: unknown): string {
-  return typeof value === "string" ? JSON.stringify(value) : inspect(value, { depth: 0 });
 }

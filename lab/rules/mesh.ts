@@ -6,7 +6,9 @@ import { pathToFileURL } from "node:url";
 import { build, type RolldownOptions } from "rolldown";
 import { loadConfig } from "rolldown/config";
 import { packageRoot } from "../../src/bootstrap/setup.mjs";
-import { CompileError, type Solution, substitute } from "./substitute.js";
+import { CompileError } from "../bundle.js";
+import type { Solution } from "../exercises.js";
+import { substitute } from "./substitute.js";
 
 /** The files that the built product reads at run time, relative to its package. */
 const COPIED_PATHS = ["package.json", "cluster.config.json", "dist"];

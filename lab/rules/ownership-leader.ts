@@ -18,7 +18,7 @@ import {
 
 /** An empty protobuf message decodes to the default of every field. */
 const DEFAULTS = new Uint8Array(0);
-/** A shorter grant must not shorten the lease that the worker already has. */
+/** The duration of a grant can change, so the worker must not assume it. */
 const SHORT_GRANT_PROBABILITY = 0.05;
 
 export class SimLeader {
@@ -39,8 +39,15 @@ export class SimLeader {
     }
   }
 
+  get state(): string {
+    const owner = this.#owner;
+    return owner === undefined
+      ? "no task is assigned"
+      : `${owner.taskId} is on ${owner.worker} with fence ${owner.fence}`;
+  }
+
   receive(from: string, packet: Packet): void {
-    this.#trace(`got ${from} → ${LEADER} ${describePacket(packet)}`);
+    this.#world.recorder.add("message", LEADER, describePacket(packet), from);
     if (packet.kind === "result" || packet.kind === "release") this.#applyOutcome(packet);
     if (packet.kind !== "keepalive") return;
     this.#directory.recordGrant(from, this.#nowMs());
@@ -106,7 +113,7 @@ export class SimLeader {
   /** Commits a command immediately. Returns whether it changed the table. */
   #apply(kind: Command["kind"]): boolean {
     this.#index += 1;
-    this.#world.onEnter(LEADER);
+    this.#world.recorder.node = LEADER;
     return this.#table.apply(this.#index, { atMs: this.#nowMs(), commands: [{ kind }] }).length > 0;
   }
 
@@ -115,6 +122,6 @@ export class SimLeader {
   }
 
   #trace(text: string): void {
-    this.#world.trace.log(LEADER, () => text);
+    this.#world.recorder.add("detail", LEADER, text);
   }
 }

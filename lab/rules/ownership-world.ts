@@ -1,7 +1,7 @@
 // Types and constants shared by the leader and workers of the ownership scenario.
 import type { EventQueue } from "../../test/simulation/raft/event-queue.js";
 import type { Prng } from "../../test/simulation/raft/prng.js";
-import type { Trace } from "../../test/simulation/raft/trace.js";
+import type { Recorder } from "../check/recorder.js";
 
 export const LEADER = "leader";
 export const LEASE_MS = 1_000;
@@ -23,9 +23,8 @@ export type Packet =
 export interface World {
   readonly events: EventQueue;
   readonly prng: Prng;
-  readonly trace: Trace;
+  readonly recorder: Recorder;
   readonly send: (from: string, to: string, packet: Packet) => void;
-  readonly onEnter: (node: string) => void;
 }
 
 export function describePacket(packet: Packet): string {

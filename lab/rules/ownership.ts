@@ -8,12 +8,12 @@ import {
   type NetworkConditions,
 } from "../../test/simulation/raft/network.js";
 import { Prng } from "../../test/simulation/raft/prng.js";
-import { Trace } from "../../test/simulation/raft/trace.js";
 import { PropertyViolation } from "../check/properties.js";
+import { oneOf } from "../simulator/world.js";
 import { SimLeader } from "./ownership-leader.js";
 import { SimWorker } from "./ownership-worker.js";
 import { LEADER, LEASE_MS, type Packet, type World } from "./ownership-world.js";
-import type { Run } from "../check/run.js";
+import { planRun, type Run, seeds } from "../check/run.js";
 
 const FAULT_PHASE_US = 30 * US_PER_S;
 const HEALED_PHASE_US = 20 * US_PER_S;
@@ -29,8 +29,13 @@ const BAD_NETWORK: NetworkConditions = {
   meanStragglerDelayUs: 500 * US_PER_MS,
 };
 
-export function ownershipRun(seed: number): Run {
-  return (observer) => {
+export function runs(): Run[] {
+  return seeds(1, 100).map(ownershipRun);
+}
+
+function ownershipRun(seed: number): Run {
+  const faultSlots = seeds(1, FAULT_PHASE_US / FAULT_INTERVAL_US - 1);
+  return planRun(faultSlots, (slots, recorder) => {
     const prng = new Prng(seed);
     const events = new EventQueue();
     const network = new Network<Packet>(events, prng.fork("network"), (from, to, packet) => {
@@ -40,9 +45,8 @@ export function ownershipRun(seed: number): Run {
     const world: World = {
       events,
       prng,
-      trace: new Trace(events, observer?.onLine),
+      recorder,
       send: (from, to, packet) => network.send(from, to, packet),
-      onEnter: (node) => observer?.onEnter(node),
     };
     const workers = ["w1", "w2"].map((id) => new SimWorker(id, world));
     const leader = new SimLeader(workers, world);
@@ -50,10 +54,23 @@ export function ownershipRun(seed: number): Run {
     for (const worker of workers) {
       every(events, keepaliveIntervalMs(LEASE_MS) * US_PER_MS, () => worker.heartbeat());
     }
-    every(events, FAULT_INTERVAL_US, () => {
-      const worker = prng.pick(workers);
-      if (worker !== undefined && events.now < FAULT_PHASE_US) injectFault(worker, network, world);
-    });
+    for (const slot of slots) {
+      // Each fault has its own random stream, so that removing one leaves the others unchanged.
+      const faultWorld = { ...world, prng: new Prng(seed).fork(`fault ${slot}`) };
+      events.after(slot * FAULT_INTERVAL_US, () =>
+        injectFault(oneOf(faultWorld.prng, workers), network, faultWorld),
+      );
+    }
+    recorder.subject = {
+      nowMs: () => events.now / US_PER_MS,
+      views: () => [
+        { id: LEADER, condition: "up", state: leader.state },
+        ...workers.map(
+          ({ id, isFrozen, state }) =>
+            ({ id, condition: isFrozen ? "frozen" : "up", state }) as const,
+        ),
+      ],
+    };
 
     network.conditions = BAD_NETWORK;
     while (events.runNext(FAULT_PHASE_US));
@@ -63,18 +80,18 @@ export function ownershipRun(seed: number): Run {
     if (leader.completed === completedBefore) {
       throw new PropertyViolation("liveness", "no task completed on a healthy network");
     }
-  };
+  });
 }
 
 function injectFault(worker: SimWorker, network: Network<Packet>, world: World): void {
-  const { events, prng, trace } = world;
+  const { events, prng, recorder } = world;
   const durationMs = prng.between(1, MAX_FAULT_MS);
   const fault = prng.pick(["freeze", "revoke", "cut-out", "cut-in"] as const);
   if (fault === "freeze") worker.freeze(durationMs * US_PER_MS);
   else if (fault === "revoke") worker.revoke();
   else {
     const [from, to] = fault === "cut-out" ? [worker.id, LEADER] : [LEADER, worker.id];
-    trace.log("net", () => `the link from ${from} to ${to} fails for ${durationMs} ms`);
+    recorder.add("fault", "", `the link from ${from} to ${to} fails for ${durationMs} ms`);
     events.after(durationMs * US_PER_MS, network.cut(from, to));
   }
 }

@@ -1,62 +1,35 @@
-// Wraps the learner's code. The simulation always continues with the learner's result; the real code
-// runs alongside only to identify the calls that went wrong.
+// Wraps the learner's rule, to record its calls and report unsafe results. The product's own rule does not run.
+import { Recorder } from "../check/recorder.js";
+import { expectValue } from "../simulator/describe.js";
+import { describeCall } from "./describe-call.js";
+import { REQUIREMENTS } from "./requirements.js";
 
 type Callable = (...args: unknown[]) => unknown;
 type Constructor = new () => Partial<Record<string, Callable>>;
 
-export interface Mismatch {
-  readonly name: string;
-  readonly args: readonly unknown[];
-  readonly actual: unknown;
-  readonly expected: unknown;
-}
-
-/** The learner's code threw `cause`. */
-export class LearnerError extends Error {
-  override readonly name = "LearnerError";
-}
-
-export const probe: { calls: number; onMismatch: (mismatch: Mismatch) => void } = {
-  calls: 0,
-  onMismatch: () => undefined,
-};
-
-export function compareFunction(name: string, real: Callable, learner: Callable): Callable {
+export function probeFunction(name: string, learner: Callable): Callable {
+  const { returns, hazard } = REQUIREMENTS[name] ?? {};
   return (...args) => {
-    probe.calls += 1;
-    const expected = real(...args);
-    const actual = callLearnerCode(name, () => learner(...args));
-    if (actual !== expected) probe.onMismatch({ name, args, actual, expected });
-    return actual;
+    const recorder = Recorder.current;
+    const result = recorder.call(name, () => learner(...args));
+    recorder.add("call", recorder.node, () => describeCall(name, args, result));
+    if (returns !== undefined)
+      expectValue(returns.accepts(result), `the result of ${name}`, result, returns.text);
+    const found = hazard?.(result as never, ...(args as never[]));
+    if (found !== undefined) recorder.hazard(found[0], `${recorder.node} ${found[1]}`);
+    return result;
   };
 }
 
-/** Each instance holds a real and a learner's object, and calls every method on both. */
-export function compareClass(name: string, Real: Constructor, Learner: Constructor): unknown {
-  const methods = Object.getOwnPropertyNames(Real.prototype).filter((key) => key !== "constructor");
-  return function Compared(): Record<string, Callable> {
-    const real = new Real();
-    const learner = callLearnerCode(name, () => new Learner());
-    return Object.fromEntries(
-      methods.map((key) => [
-        key,
-        compareFunction(key, boundMethod(real, key), boundMethod(learner, key)),
-      ]),
-    );
+export function probeClass(name: string, Learner: Constructor): unknown {
+  return function Probed(): object {
+    const learner = Recorder.current.call(name, () => new Learner());
+    return new Proxy(learner, {
+      get: (_, method: string) =>
+        probeFunction(method, (...args) => {
+          if (learner[method] === undefined) throw new TypeError(`the method ${method} is missing`);
+          return learner[method](...args);
+        }),
+    });
   };
-}
-
-function boundMethod(instance: InstanceType<Constructor>, key: string): Callable {
-  return (...args) => {
-    if (instance[key] === undefined) throw new TypeError(`the method ${key} is missing`);
-    return instance[key](...args);
-  };
-}
-
-function callLearnerCode<Result>(name: string, call: () => Result): Result {
-  try {
-    return call();
-  } catch (cause) {
-    throw new LearnerError(name, { cause });
-  }
 }

@@ -8,8 +8,8 @@ import { encodeWrite } from "../../test/simulation/raft/state-machine.js";
 import { chooseSwarm, type Swarm } from "../../test/simulation/raft/swarm.js";
 import { Trace } from "../../test/simulation/raft/trace.js";
 import { PropertyViolation } from "../check/properties.js";
-import { coresFor } from "./raft.js";
-import type { Observer } from "../check/run.js";
+import type { Recorder } from "../check/recorder.js";
+import { coresFor, linesFor, observe } from "./raft.js";
 
 /** Several election timeouts. */
 const SETTLE_US = 4 * US_PER_S;
@@ -26,14 +26,15 @@ export class ScriptedCluster {
   readonly #trace: Trace;
   readonly #cluster: Cluster;
 
-  constructor(seed: number, options: ClusterOptions, observer?: Observer) {
+  constructor(seed: number, options: ClusterOptions, recorder: Recorder) {
     const { nodes, snapshotEvery = Infinity, ...overrides } = options;
     const prng = new Prng(seed);
     const chosen = chooseSwarm(prng.fork("swarm"), { nodes });
     const core = { ...chosen.core, preVote: true, checkQuorum: true, catchUp: false, ...overrides };
     const swarm = { ...chosen, learners: 0, snapshotEvery, keepEntries: 0, core };
-    this.#trace = new Trace(this.#events, observer?.onLine);
-    this.#cluster = new Cluster(this.#events, prng, swarm, this.#trace, coresFor(observer));
+    this.#trace = new Trace(this.#events, linesFor(recorder));
+    this.#cluster = new Cluster(this.#events, prng, swarm, this.#trace, coresFor(recorder));
+    observe(this.#cluster, this.#events, recorder);
     this.#cluster.heal();
   }
 

@@ -1,7 +1,9 @@
-// The situations that Raft's rules exist for. Random faults rarely produce them, and a script gives a
-// shorter trace.
+// The situations that the core's extensions exist for: compaction, reads and pre-vote. Random faults rarely
+// produce them, and a script gives a shorter trace.
+import { Violation } from "../../test/simulation/raft/violation.js";
 import { PropertyViolation } from "../check/properties.js";
 import type { Run } from "../check/run.js";
+import { fromViolation } from "./raft.js";
 import { type ClusterOptions, ScriptedCluster } from "./scripted-cluster.js";
 
 const SEVERAL_ENTRIES = 5;
@@ -11,29 +13,6 @@ const WIDE_WINDOW = {
   maxInflightBytes: 1 << 20,
   maxInflightMessages: 64,
 };
-
-function evenSplit(cluster: ScriptedCluster): void {
-  const half = cluster.nodes.length / 2;
-  const reconnect = cluster.cut(cluster.nodes.slice(0, half), cluster.nodes.slice(half));
-  cluster.settle();
-  reconnect();
-  cluster.elect();
-}
-
-/** A former leader returns with a log that is the longest, but lacks a committed entry. */
-function longOutdatedLog(cluster: ScriptedCluster): void {
-  const first = cluster.elect();
-  cluster.commit(first);
-  const reconnect = cluster.isolate(first);
-  cluster.propose(first, SEVERAL_ENTRIES);
-  const second = cluster.elect(cluster.others(first));
-  cluster.commit(second);
-  cluster.settle();
-  second.crash("a fault");
-  reconnect();
-  cluster.settle();
-  cluster.commit(cluster.elect());
-}
 
 /** Acknowledgements are lost, so the leader resends entries that the follower has since compacted. */
 function resendAfterCompaction(cluster: ScriptedCluster): void {
@@ -90,10 +69,8 @@ function returningFollower(cluster: ScriptedCluster): void {
   cluster.settle(expectSameLeader);
 }
 
-/** Pre-vote and check-quorum are off in the scripts where they would hide a mistake in another rule. */
+/** Check-quorum is off in the script in which it would hide a mistake. */
 const SCRIPTS: readonly (readonly [(cluster: ScriptedCluster) => void, ClusterOptions])[] = [
-  [evenSplit, { nodes: 4 }],
-  [longOutdatedLog, { nodes: 3, preVote: false }],
   [resendAfterCompaction, { nodes: 3, snapshotEvery: 2, ...WIDE_WINDOW }],
   [readFromDeposedLeader, { nodes: 3, checkQuorum: false }],
   [readFromNewLeader, { nodes: 3 }],
@@ -101,7 +78,13 @@ const SCRIPTS: readonly (readonly [(cluster: ScriptedCluster) => void, ClusterOp
 ];
 
 export function scriptedRuns(seed: number): Run[] {
-  return SCRIPTS.map(([script, options]) => (observer) => {
-    script(new ScriptedCluster(seed, options, observer));
-  });
+  return SCRIPTS.map(([script, options]) => ({
+    play(recorder) {
+      try {
+        script(new ScriptedCluster(seed, options, recorder));
+      } catch (error) {
+        throw error instanceof Violation ? fromViolation(error) : error;
+      }
+    },
+  }));
 }

@@ -45,6 +45,11 @@ const CHECKS = [
     args: ["-p", "src/dashboard"],
   },
   {
+    name: "types of the trace page",
+    script: "node_modules/@typescript/native/bin/tsc",
+    args: ["-p", "lab/report/viewer"],
+  },
+  {
     name: "import directions",
     script: "node_modules/dependency-cruiser/bin/dependency-cruise.mjs",
     args: ["--config", ".dependency-cruiser.cjs", "--output-type", "err", "src"],

@@ -1,42 +1,53 @@
 // Writes solution files for the lab's tests.
 import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { packageRoot } from "../../src/bootstrap/setup.mjs";
-import { type Exercise, findExercise } from "../../lab/exercises.js";
+import { check } from "../../lab/check/check.js";
+import type { Failure } from "../../lab/check/verdict.js";
 import { PLACEHOLDER, stubOf } from "../../lab/cli/stub.js";
-import type { Solution } from "../../lab/rules/substitute.js";
+import { type Exercise, findExercise, type Solution } from "../../lab/exercises.js";
+import { packageRoot } from "../../src/bootstrap/setup.mjs";
 
-export function exerciseNamed(name: string): Exercise {
+/** A piece of a correct solution, and its replacement. */
+export type Edit = readonly [string | RegExp, string];
+
+function exerciseNamed(name: string): Exercise {
   const exercise = findExercise(name);
   if (exercise === undefined) throw new Error(`there is no exercise "${name}"`);
   return exercise;
 }
 
-/** The stub, with its bodies filled in order. */
+/** The starter file, with its bodies filled in order. */
 export function withBodies(directory: string, name: string, ...bodies: string[]): Solution {
   const exercise = exerciseNamed(name);
   const code = bodies.reduce((text, body) => text.replace(PLACEHOLDER, body), stubOf(exercise));
   return writeSolution(directory, exercise, code);
 }
 
-/** Re-exports copies of the real source files, optionally with one piece of text replaced. */
-export function withRealCode(
-  directory: string,
-  name: string,
-  edit: readonly [string, string] = ["", ""],
-): Solution {
+/** A project's solution, or copies of the product's source for a rule, with optional edits. */
+export function withSolution(directory: string, name: string, ...edits: readonly Edit[]): Solution {
   const exercise = exerciseNamed(name);
-  const sources = exercise.targets.map(({ file }) =>
-    withAbsoluteImports(path.join(packageRoot, file)),
-  );
-  if (!sources.some((source) => source.includes(edit[0]))) {
-    throw new Error(`the source of "${name}" no longer contains: ${edit[0]}`);
+  const { kind, fileName, targets } = exercise;
+  const files =
+    kind === "project" ? [`lab/solutions/${fileName}`] : targets.map(({ file }) => file);
+  let sources = files.map((file) => withAbsoluteImports(path.join(packageRoot, file)));
+  for (const [text, replacement] of edits) {
+    const edited = sources.map((source) => source.replace(text, replacement));
+    if (edited.join() === sources.join())
+      throw new Error(`the solution of "${name}" does not contain: ${String(text)}`);
+    sources = edited;
   }
-  const exports = exercise.targets.map((target, at) => {
-    writeFileSync(path.join(directory, `${target.name}.ts`), sources[at]?.replace(...edit) ?? "");
+  if (kind === "project") return writeSolution(directory, exercise, sources.join());
+  const exports = targets.map((target, at) => {
+    writeFileSync(path.join(directory, `${target.name}.ts`), sources[at] ?? "");
     return `export { ${target.name} } from "./${target.name}.js";`;
   });
   return writeSolution(directory, exercise, exports.join("\n"));
+}
+
+export async function failureOf(solution: Solution): Promise<Failure> {
+  const verdict = await check(solution);
+  if (verdict.kind === "passed") throw new Error("the check passed");
+  return verdict;
 }
 
 /** A file's source, with its relative imports made absolute. */
@@ -47,7 +58,7 @@ function withAbsoluteImports(file: string): string {
 }
 
 function writeSolution(directory: string, exercise: Exercise, code: string): Solution {
-  const file = path.join(directory, `${exercise.name}.ts`);
+  const file = path.join(directory, exercise.fileName);
   writeFileSync(file, code);
   return { exercise, file };
 }

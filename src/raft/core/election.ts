@@ -100,8 +100,9 @@ function isUpToDate({ lastLogIndex, lastLogTerm }: Candidacy, voterLog: LogEnd):
 /**
  * Whether to grant a vote (§3.4, §3.6.1). The caller has made the two terms equal, and saves the vote.
  *
- * A voter supports one candidate per term, and that candidate may repeat its request. A voter that knows the
- * term's leader casts no new vote. No vote goes to a candidate whose log is less up to date.
+ * A voter supports one candidate per term, and that candidate may repeat its request. No vote goes to a
+ * candidate whose log is less up to date. A voter that knows the term's leader may withhold its vote, because no
+ * other candidate can win.
  */
 export function shouldGrantVote(voter: Voter, request: Candidacy): boolean {
   const hasVoteAvailable = voter.vote === undefined && voter.leader === undefined;

@@ -1,143 +1,107 @@
-import { mkdtempSync, realpathSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, realpathSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, describe, expect, test } from "vitest";
-import { withBodies, withRealCode } from "../../support/lab-solutions.js";
 import { check } from "../../../lab/check/check.js";
-import type { PropertyName } from "../../../lab/check/properties.js";
-import type { Failure } from "../../../lab/check/verdict.js";
 import { EXERCISES } from "../../../lab/exercises.js";
-import type { Solution } from "../../../lab/rules/substitute.js";
+import { report } from "../../../lab/report/report.js";
+import { type Edit, failureOf, withBodies, withSolution } from "../../support/lab-solutions.js";
+import { MISTAKES, NO_OP, SMALL_BATCHES } from "./mistakes.js";
 
 const directory = realpathSync(mkdtempSync(path.join(tmpdir(), "taskmesh-lab-test-")));
 afterAll(() => rmSync(directory, { recursive: true }));
 
-const MAX_TRACE_LINES = 14;
+const MAX_TRACE_LINES = 30;
 
-async function failureOf(solution: Solution): Promise<Failure> {
-  const verdict = await check(solution);
-  if (verdict.kind === "passed") throw new Error("the check passed");
-  return verdict;
-}
+describe.each(EXERCISES)("$name", (exercise) => {
+  const { name } = exercise;
 
-interface Mistake {
-  readonly name: string;
-  readonly mistake: string;
-  /** Text of the real code, and its replacement. */
-  readonly edit: readonly [string, string];
-  readonly breaks: PropertyName;
-}
+  test("a plain solution passes", async () => {
+    const verdict = await check(withSolution(directory, name));
 
-const MISTAKES: readonly Mistake[] = [
-  {
-    name: "vote",
-    mistake: "comparing logs by length",
-    edit: ["lastLogTerm === voterLog.lastTerm", "true"],
-    breaks: "leader completeness",
-  },
-  {
-    name: "vote",
-    mistake: "voting twice",
-    edit: ["voter.vote === undefined && ", ""],
-    breaks: "one vote per term",
-  },
-  {
-    name: "count",
-    mistake: "taking half for a majority",
-    edit: ["granted >= majorityOf(voters.length)", "granted >= voters.length / 2"],
-    breaks: "election safety",
-  },
-  {
-    name: "count",
-    mistake: "never conceding",
-    edit: ['? "lost" :', '? "pending" :'],
-    breaks: "contract",
-  },
-  {
-    name: "append",
-    mistake: "ignoring the previous entry's term",
-    edit: [
-      "!has(request.prevLogIndex, request.prevLogTerm)",
-      "request.prevLogIndex > log.commit && log.term(request.prevLogIndex) === undefined",
-    ],
-    breaks: "log matching",
-  },
-  {
-    name: "append",
-    mistake: "overlooking compacted entries",
-    edit: ["!has(index, term)", "log.term(index) !== term"],
-    breaks: "core invariant",
-  },
-  {
-    name: "commit",
-    mistake: "counting replicas of an earlier term's entry",
-    edit: [" && log.term(quorumMatchIndex) === currentTerm", ""],
-    breaks: "commit safety",
-  },
-  {
-    name: "pre-vote",
-    mistake: "ignoring a working leader",
-    edit: [" && !isLeaderActive", ""],
-    breaks: "leader stability",
-  },
-  {
-    name: "read",
-    mistake: "reading without a quorum",
-    edit: ["quorumIndex(quorum, ackedRoundOf) >= round", "true"],
-    breaks: "linearizability",
-  },
-  {
-    name: "read",
-    mistake: "reading before the term's first commit",
-    edit: ["commit >= termStart", "true"],
-    breaks: "linearizability",
-  },
-  {
-    name: "lease",
-    mistake: "counting from the latest keepalive",
-    edit: ["sentAtMs + leaseMs", "Math.max(sentAtMs, ...this.#sentAtMs.values()) + leaseMs"],
-    breaks: "lease safety",
-  },
-  {
-    name: "lease",
-    mistake: "letting a grant shorten the lease",
-    edit: ["Math.max(this.#expiresAtMs, sentAtMs + leaseMs)", "sentAtMs + leaseMs"],
-    breaks: "contract",
-  },
-  {
-    name: "fence",
-    mistake: "accepting any result for a running task",
-    edit: ["running?.fence === fence", "running !== undefined"],
-    breaks: "fencing",
-  },
-];
-
-describe.each(EXERCISES)("$name", ({ name }) => {
-  test("the real code passes", async () => {
-    const verdict = await check(withRealCode(directory, name));
-
-    expect(verdict).toMatchObject({ kind: "passed" });
+    expect(verdict.kind === "passed" || report(exercise, verdict)).toBe(true);
     expect(verdict).not.toMatchObject({ calls: 0 });
   });
 
-  test("an empty function body fails", async () => {
-    const { property, trace } = await failureOf(withBodies(directory, name));
+  test("the starter file fails, and names what to write first", async () => {
+    const { detail } = await failureOf(withBodies(directory, name));
 
-    expect(property.name).not.toBe("compilation");
-    expect(trace.join("\n")).toContain("returned undefined");
+    expect(detail).toMatch(/the result of \w+ is undefined|returned undefined|got no task/);
   });
 
-  const mistakes = MISTAKES.filter((mistake) => mistake.name === name);
-  if (mistakes.length === 0) throw new Error(`add a classic mistake for "${name}"`);
+  const mistakes = MISTAKES[name];
+  if (mistakes === undefined) throw new Error(`add a typical mistake for "${name}"`);
 
-  test.each(mistakes)("$mistake violates $breaks", async ({ edit, breaks }) => {
-    const { property, trace } = await failureOf(withRealCode(directory, name, edit));
+  test.each(mistakes)("$mistake violates $breaks", async ({ edits, breaks, shows }) => {
+    const failure = await failureOf(withSolution(directory, name, ...edits));
+    const [, trace = ""] = report(exercise, failure).split(/^Trace .*\n/m);
 
-    expect(property.name).toBe(breaks);
-    expect(trace.length).toBeLessThanOrEqual(MAX_TRACE_LINES);
-    expect(trace).toContainEqual(expect.stringContaining(" → "));
-    expect(trace).toContainEqual(expect.stringMatching(/your code.*\n.*returned .*, expected/));
+    expect(failure.property.name).toBe(breaks);
+    expect(trace).toMatch(shows);
+    expect(trace.split("\n").length).toBeLessThanOrEqual(MAX_TRACE_LINES);
   });
+});
+
+test.each<[string, string, ...Edit[]]>([
+  ["vote", "the Raft paper's rule", [" && voter.leader === undefined", ""]],
+  ["count", "waiting for a timeout instead of conceding", ['? "lost" :', '? "pending" :']],
+  ["lease", "giving up the lease early", ["sentAtMs + leaseMs", "sentAtMs + 0.9 * leaseMs"]],
+  [
+    "balancer",
+    "counting the new task",
+    ["(this.#unfinished.get(id) ?? 0) / slots", "((this.#unfinished.get(id) ?? 0) + 1) / slots"],
+  ],
+  [
+    "snapshot",
+    "no-ops, batches and the paper's timeouts",
+    NO_OP,
+    SMALL_BATCHES,
+    ["= 100;", "= 50;"],
+    ["= 400;", "= 150;"],
+  ],
+])("%s also accepts %s", async (name, _, ...edits) => {
+  const solution = withSolution(directory, name, ...edits);
+  const verdict = await check(solution);
+
+  expect(verdict.kind === "passed" || report(solution.exercise, verdict)).toBe(true);
+});
+
+test("the course shows the real report for a vote that was not saved", async () => {
+  const { edits = [] } =
+    MISTAKES["election"]?.find(({ mistake }) => mistake === "not saving the vote") ?? {};
+  const solution = withSolution(directory, "election", ...edits);
+  const course = readFileSync(new URL("../../../lab/README.md", import.meta.url), "utf8");
+
+  expect(course).toContain(report(solution.exercise, await failureOf(solution)));
+});
+
+test("a failure shrinks to the one fault that causes it", async () => {
+  const edit: Edit = ["for (const task of this.#fences.keys()) this.#extend(task);", ""];
+  const { steps } = await failureOf(withSolution(directory, "takeover", edit));
+  const faults = steps
+    .filter(({ kind }) => kind === "fault")
+    .map(({ node, text }) => `${node} ${text}`);
+
+  expect(faults).toEqual(["coordinator crashes", "coordinator restarts"]);
+});
+
+test.each([
+  ["this.startMs = Date.now();", /time is simulated; use host\.now.*\n.*registry\.ts:\d+/],
+  ["setInterval(() => {}, 1000);", /use host\.setTimer/],
+  ["return Promise.resolve();", /must not be async/],
+  [
+    'try { this.host.send("redis", {}); } catch {}',
+    /the recipient is 'redis'.*\n.*registry\.ts:\d+/,
+  ],
+  ['this.host.send("registry", { seen: new Map() });', /without a Map or Set/],
+  [
+    'if ((Member.starts = (Member.starts ?? 0) + 1) === 1) throw new Error("once");',
+    /static variables/,
+  ],
+])("%s is rejected with a remedy", async (code, remedy) => {
+  const solution = withSolution(directory, "registry", ["start(): void {", `$& ${code}`]);
+
+  expect((await failureOf(solution)).detail).toMatch(remedy);
 });
 
 describe("code that does not run", () => {
@@ -157,11 +121,11 @@ describe("code that does not run", () => {
 
   test("an exception is reported with its line and the console output before it", async () => {
     const body = 'console.log("asked by", request.from);\nthrow new Error("unfinished");';
-    const { property, detail, trace } = await failureOf(withBodies(directory, "vote", body));
+    const { property, detail, steps } = await failureOf(withBodies(directory, "vote", body));
 
     expect(property.name).toBe("exception");
     expect(detail).toMatch(/shouldGrantVote threw Error: unfinished\n.*vote\.ts:\d+/);
-    expect(trace.at(-1)).toMatch(/asked by n\d/);
+    expect(steps.at(-2)?.text).toMatch(/asked by n\d/);
   });
 
   test("an infinite loop is stopped", async () => {

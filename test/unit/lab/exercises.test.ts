@@ -6,7 +6,7 @@ import { afterAll, describe, expect, test } from "vitest";
 import { packageRoot } from "../../../src/bootstrap/setup.mjs";
 import { withBodies } from "../../support/lab-solutions.js";
 import { findImplementation, parse } from "../../../lab/cli/declarations.js";
-import { EXERCISES } from "../../../lab/exercises.js";
+import { EXERCISES, lessonOf } from "../../../lab/exercises.js";
 import { stubOf } from "../../../lab/cli/stub.js";
 
 const directory = mkdtempSync(path.join(tmpdir(), "taskmesh-lab-test-"));
@@ -24,11 +24,10 @@ describe.each(EXERCISES)("$name", (exercise) => {
     expect(stub.text).not.toMatch(/^\s*(return|const|import) |#\w/m);
   });
 
-  test("the concept page and the lab page link to each other", () => {
-    expect(read(exercise.page)).toContain(`npm run lab -- ${exercise.name}\``);
-    expect(read(exercise.page)).toContain("](lab.md)");
-    expect(read("docs/concepts/lab.md")).toMatch(
-      new RegExp(`\`${exercise.name}\`.*\\(${path.basename(exercise.page)}\\)`),
+  test("its lesson gives its command, and the course lists it with that lesson", () => {
+    expect(read(lessonOf(exercise))).toContain(`npm run lab -- ${exercise.name}`);
+    expect(read("lab/README.md")).toMatch(
+      new RegExp(`${path.basename(lessonOf(exercise))}.*\`${exercise.name}\``),
     );
   });
 });

@@ -16,9 +16,13 @@ function filesBelow(folder: string): string[] {
 
 const files = [
   ...readdirSync(root),
-  ...["src", "test", "bench", "proto", "docs"].flatMap(filesBelow),
+  ...["src", "test", "bench", "lab", "proto", "docs"].flatMap(filesBelow),
 ];
-const pages = ["CONTRIBUTING.md", ...filesBelow("docs").filter((file) => file.endsWith(".md"))];
+const pages = [
+  "CONTRIBUTING.md",
+  "lab/README.md",
+  ...["docs", "lab/stages"].flatMap(filesBelow).filter((file) => file.endsWith(".md")),
+];
 
 /** Returns the file names and partial paths in a page's code spans. `*` matches any part of a name. */
 function fileNamesOn(page: string): string[] {

@@ -16,10 +16,13 @@ function filesBelow(folder: string, extension: RegExp): SourceFile[] {
     .filter((entry) => entry.isFile() && extension.test(entry.name))
     .map((entry) => path.join(entry.parentPath, entry.name))
     .filter((file) => !file.includes(path.join("src", "gen") + path.sep))
+    .filter((file) => !file.startsWith(path.join(root, "lab", "work")))
     .map((file) => ({ name: path.relative(root, file), text: readFileSync(file, "utf8") }));
 }
 
-const code = ["src", "test", "bench"].flatMap((folder) => filesBelow(folder, /\.(tsx?|mjs|cjs)$/));
+const code = ["src", "test", "bench", "lab"].flatMap((folder) =>
+  filesBelow(folder, /\.(tsx?|mjs|cjs)$/),
+);
 const scripts = filesBelow("src", /\.lua$/);
 const lines = ({ text }: SourceFile) => text.split("\n").filter((line) => line.trim() !== "");
 const isComment = (line: string) => /^\s*(\/\/|\/\*|\*|--)/.test(line);
