@@ -16,6 +16,7 @@ import type { Logger } from "../../platform/telemetry/logger.js";
 import type { CertificateWatch } from "../../security/tls/certificate-watch.js";
 import type { HandlerRegistry } from "../../worker/attempts/executor/handler-registry.js";
 import type { HostSupervisor } from "../../worker/supervision/host-supervisor.js";
+import type { AssignmentLogLevel } from "../tracing/assignment-log.js";
 import type { NodeSpans } from "../tracing/node-spans.js";
 import type { NodeRedis } from "../context/node-redis.js";
 
@@ -50,6 +51,7 @@ export interface NodeParts {
   readonly keys: NodeKeys;
   readonly keyring: Keyring;
   readonly logger: Logger;
+  readonly assignmentLogLevel: AssignmentLogLevel;
 }
 
 /**

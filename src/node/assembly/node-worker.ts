@@ -19,6 +19,7 @@ import { createThreads, hostHello } from "./node-handlers.js";
 import type { NodeParts } from "./node-parts.js";
 import type { EventReporter } from "./event-log-wiring.js";
 import { describeFailure } from "../../worker/attempts/outcome.js";
+import { AssignmentLog } from "../tracing/assignment-log.js";
 
 export function createAgent(
   parts: NodeParts,
@@ -58,11 +59,24 @@ export function createAgent(
     monotonicMs: () => performance.now(),
     onLease: (remainingMs) => host?.setLease(remainingMs),
     onLeaseChange,
+    onAccepted: logAssignments(parts, machine),
     checkForStall: () => stalls.check(),
     logger: parts.logger,
   });
   stalls.onStall(longLeaseMs(config.worker), () => agent.stalled());
   return agent;
+}
+
+/** Returns the agent's hook. Adds no listener if the lines would be discarded. */
+function logAssignments(
+  { id, logger, assignmentLogLevel: level }: NodeParts,
+  machine: QueueMachine,
+): AssignmentLog["accepted"] | undefined {
+  if (!logger.isLevelEnabled(level)) return undefined;
+  const log = new AssignmentLog(id, (fields, message) => logger[level](fields, message));
+  machine.onApplied(({ changes }) => log.applied(changes));
+  machine.onRestored(() => log.restored());
+  return (running) => log.accepted(running);
 }
 
 export function createLeaderLink(

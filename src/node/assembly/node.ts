@@ -44,6 +44,7 @@ import { createRegistry, startHost } from "./node-handlers.js";
 import { NodeRedis } from "../context/node-redis.js";
 import { type NodeIdentity, requireNameUnused } from "./name-conflict.js";
 import { runNode, type RunningNode } from "./node-runtime.js";
+import type { AssignmentLogLevel } from "../tracing/assignment-log.js";
 import type { NodeSpans } from "../tracing/node-spans.js";
 import { VERSION } from "../../platform/config/version.js";
 
@@ -58,6 +59,8 @@ export interface StartNodeOptions {
   readonly id: string;
   readonly port: number;
   readonly logger: Logger;
+  /** The level of the lines about each task that this node runs. Default: "debug". */
+  readonly assignmentLogLevel?: AssignmentLogLevel;
   /** Injected link faults, shared with other nodes. Default: `config.chaos`. */
   readonly links?: LinkTable;
   /** Default: the process's clocks. Raft's timers do not use them. */
@@ -161,6 +164,7 @@ async function assemble(
     ...{ links, certificates, access, keys, keyring },
     ...{ description, meshId, handlers, host, storage, disk },
     isSupervised: options.isSupervised ?? false,
+    assignmentLogLevel: options.assignmentLogLevel ?? "debug",
     redis,
     registry,
     writer,

@@ -382,6 +382,7 @@ export class WorkerAgent {
       startByMs,
       hasOrderedKey: this.#options.hasOrderedKey?.(running, definition),
     });
+    this.#options.onAccepted?.(running);
     this.executor.run(taskAssignment);
   }
 
@@ -487,6 +488,8 @@ export interface WorkerAgentOptions extends DefinitionSources, Pick<TimedLeaseOp
   readonly onLease?: (remainingMs: number) => void;
   /** Called when the lease is gained or lost, with the number of running attempts. */
   readonly onLeaseChange?: (isHeld: boolean, running: number) => void;
+  /** Called before an assignment is passed to the executor. */
+  readonly onAccepted?: ((running: RunningTask) => void) | undefined;
   /** Whether a caller is waiting for a report to become durable, so that none may linger. Default: no. */
   readonly isReportAwaited?: (() => boolean) | undefined;
   /** Whether the application has never seen an attempt. It is then handed back without a trace, whatever the reason. */

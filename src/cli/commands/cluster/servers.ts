@@ -1,4 +1,5 @@
 // The commands that run servers: `taskmesh gateway`, `node`, `server` and `up`.
+import { isatty } from "node:tty";
 import { type Command, Option } from "commander";
 import { baseCommand, type CommonOptions, serverConfigOf, flagOverride } from "../../context.js";
 import { processControl } from "../../launcher/process-requests.js";
@@ -45,6 +46,7 @@ interface NodeOptions extends CommonOptions {
   readonly supervised?: boolean;
 }
 
+const STDOUT = 1;
 const NO_ID_MESSAGE = "a node requires a unique ID: set --id n4, TASKMESH_NODE_ID or nodes.id";
 
 export function nodeCommand(): Command {
@@ -75,7 +77,12 @@ export function nodeCommand(): Command {
       await hostComponent({
         start: async () => {
           const isSupervised = options.supervised === true;
-          const running = await startNode({ config, id, port, logger, isSupervised });
+          // The children of `up` and `server` share their parent's terminal.
+          const hasOwnTerminal = isatty(STDOUT) && process.send === undefined;
+          const running = await startNode({
+            ...{ config, id, port, logger, isSupervised },
+            assignmentLogLevel: hasOwnTerminal ? "info" : "debug",
+          });
           followParent(running);
           reportVoters(running);
           return running;
