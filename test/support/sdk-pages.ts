@@ -21,6 +21,9 @@ const TYPE_FORMAT =
   ts.TypeFormatFlags.InTypeAlias |
   ts.TypeFormatFlags.UseAliasDefinedOutsideCurrentScope;
 
+const LIMITS_NOTE =
+  "See also the limits of [atomic batches](http-api.md#atomic-batches), and the options that wait for a [mesh version](../operations/upgrades.md#mesh-version) during an upgrade.";
+
 /** The content of docs/reference/python-sdk.md. */
 export function pythonSdkPage(): Promise<string> {
   const script = path.join(packageRoot, "test/support/python-signatures.py");
@@ -28,6 +31,7 @@ export function pythonSdkPage(): Promise<string> {
   return page([
     "# Python SDK",
     "The signatures of everything that the Python package exports. For an introduction, see the [Python guide](../guide/python.md). A `Duration` is a number of seconds or a `timedelta`.",
+    LIMITS_NOTE,
     execFileSync("python3", [script, source], { encoding: "utf8" }),
   ]);
 }
@@ -65,6 +69,7 @@ export function typescriptSdkPage(): Promise<string> {
   return page([
     "# TypeScript SDK",
     `The signatures of everything that these entry points export: ${entries.map(({ name }) => `[\`${name}\`](#${name.replace("/", "")})`).join(", ")}. For brevity, \`| undefined\` is omitted from most optional properties.`,
+    LIMITS_NOTE,
     ...sections,
     "## Supporting types",
     "These types appear in the signatures above, but are not exported.",

@@ -93,7 +93,7 @@ export type AtomicSubmission<Types extends TaskTypes> = {
 }[NameOf<Types>];
 
 export interface SubmitManyOptions extends CallOptions {
-  /** Stores all of the tasks or none. Requires mesh version 5. */
+  /** Stores all of the tasks or none. */
   readonly atomic?: boolean | undefined;
 }
 
@@ -114,12 +114,12 @@ export interface CancelOptions extends CallOptions {
 }
 
 export interface SendEventOptions extends CallOptions {
-  /** Queues the event behind earlier ones of its name. A repeated ID is ignored. Requires mesh version 6. */
+  /** Queues the event behind earlier ones of its name. A repeated ID is ignored. */
   readonly eventId?: string | undefined;
 }
 
 export interface RetryOptions extends CallOptions {
-  /** Runs the failed steps again, even if later steps followed them, and retries the dead children. Requires mesh version 7. */
+  /** Runs the failed steps again, even if later steps followed them, and retries the dead children. */
   readonly failed?: boolean | undefined;
   /** Discards this step and all later ones. Children and events are kept. */
   readonly fromStep?: string | undefined;
@@ -227,8 +227,8 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   }
 
   /**
-   * Stores all of the tasks or none: up to 10,000, with 8 MiB of data and options. A number in `after` is the
-   * position of an earlier task in `tasks`.
+   * Stores all of the tasks or none. A number in `after` is the position of an earlier task in `tasks`. For the
+   * limits, see docs/reference/http-api.md#atomic-batches.
    *
    * @returns the outcomes, in input order. Each has a handle.
    * @throws RefusedError with a field such as `items.3.queue` if a task is rejected; "too_many_items"

@@ -280,8 +280,9 @@ class App:
 
         A workflow that never reads such an error fails instead of completing.
 
-        :param atomic: stores all of the tasks, up to 10,000, or raises an error that names the
-            rejected one. An integer in `after` is then the position of an earlier task
+        :param atomic: stores all of the tasks, or raises an error that names the rejected one. An
+            integer in `after` is then the position of an earlier task. For the limits, see
+            docs/reference/http-api.md#atomic-batches
         """
         outcomes: list[SubmissionOutcome] = []
         for group in self._groups(tasks, atomic):

@@ -68,7 +68,10 @@ class Store:
         return self._connection().background.start(self._transact(transaction))
 
     def query(self, queue: str, queries: Sequence[Query]) -> list[QueryResult]:
-        """Returns a result for each query. Up to 1,000 queries and 2 MiB are read atomically."""
+        """Returns a result for each query.
+
+        The read is atomic if it fits into one call; see docs/reference/transactions.md#limits.
+        """
         return self._connection().background.run(self._query(queue, queries))
 
     async def aquery(self, queue: str, queries: Sequence[Query]) -> list[QueryResult]:
