@@ -20,7 +20,7 @@ export type QueueErrorCode =
   | "not_deletable"
   /** The task or attempt has already finished. */
   | "already_ended"
-  /** The task existed but has been removed. */
+  /** The task or log entry existed but has been removed. */
   | "gone"
   | "invalid_cursor"
   | "too_many_items"

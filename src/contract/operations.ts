@@ -346,6 +346,13 @@ export const RPCS = {
   },
 
   getCluster: { route: "GET /cluster", right: "find", scope: "custom", runsOn: "leader-preferred" },
+  readRaftLog: {
+    route: "GET /cluster/nodes/:id/log",
+    right: "read",
+    scope: "custom",
+    runsOn: "any",
+    scans: true,
+  },
   getStatistics: {
     route: "GET /statistics",
     right: "read",

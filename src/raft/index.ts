@@ -6,6 +6,7 @@ export type { MemberChange, RaftStatus } from "./core/results.js";
 export type { Role, SoftState } from "./core/ready.js";
 export * from "./core/types.js";
 export {
+  decodeMembership,
   emptyMembership,
   MAX_LEADERSHIP_PRIORITY,
   validateMessage,

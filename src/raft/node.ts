@@ -15,6 +15,7 @@ import {
   type Ready,
   type SnapshotMeta,
   type SoftState,
+  type Term,
 } from "./core/index.js";
 import { NodeStopped, ProposalLost, ProposalRefused, TransferFailed } from "./errors.js";
 import {
@@ -281,6 +282,16 @@ export class RaftNode {
   /** Index of the last log entry, persisted or not. */
   get lastIndex(): LogIndex {
     return this.#core.lastIndex();
+  }
+
+  /** Undefined if the entry is compacted or past the end. Never reads the disk. */
+  termAt(index: LogIndex): Term | undefined {
+    return this.#core.termAt(index);
+  }
+
+  /** This server's entry, which may be uncommitted. Undefined if it is compacted or past the end. */
+  entryAt(index: LogIndex): Entry | undefined {
+    return this.#core.entryAt(index);
   }
 
   /** The last applied index. After startup, it is 0 until the state machine is restored. */

@@ -28,6 +28,11 @@ const node = z.object({
       snapshot: count,
     })
     .describe("Indexes of its log."),
+  /** Absent in older recordings. */
+  logTerms: z
+    .array(z.object({ term: count, first: count, last: count }))
+    .describe("The indexes of the last 32 terms of its log. Empty for a node of an older release.")
+    .optional(),
   running: count,
   concurrency: count,
   completed: count,

@@ -59,6 +59,7 @@ const PARAMS: Readonly<Record<string, z.ZodObject>> = {
   }),
   "/tasks/:id": z.object({ id: responses.taskIdSchema }),
   "/workers/:id": z.object({ id: responses.nodeIdSchema }),
+  "/cluster/nodes/:id": z.object({ id: responses.nodeIdSchema }),
   "/chaos/nodes/:id": z.object({ id: responses.nodeIdSchema }),
   "/queues/:name": z.object({ name: name.meta({ examples: ["mail"] }) }),
   "/schedules/:name": z.object({ name: scheduleName.meta({ examples: ["nightly"] }) }),

@@ -26,7 +26,10 @@ export const ERRORS = {
   not_running: { status: 409, when: "Only a running node can be frozen." },
   not_supervised: { status: 409, when: "The gateway was not started by `taskmesh up`." },
   not_retryable: { status: 409, when: "Only a dead or cancelled task can be retried." },
-  gone: { status: 410, when: "The key or id belongs to a task that was removed." },
+  gone: {
+    status: 410,
+    when: "The key or id belongs to a removed task, or the log entry is compacted.",
+  },
   body_too_large: {
     status: 413,
     when: "The body exceeds `limits.bodyBytes`, or `batchBodyBytes` for a batch.",

@@ -179,6 +179,7 @@ function nodeOf(
     heardLeaderMsAgo: nodeStatus?.heardLeaderMsAgo ?? null,
     leaseLeftMs: nodeStatus?.leaseLeftMs ?? null,
     log: { ...(nodeStatus?.log ?? NO_LOG) },
+    logTerms: nodeStatus?.logTerms ?? [],
     running: nodeStatus?.running ?? 0,
     concurrency: nodeStatus?.concurrency ?? worker?.concurrency ?? 0,
     completed: nodeStatus?.completed ?? 0,

@@ -8,11 +8,13 @@ import {
   WORKERS,
   WORKER,
 } from "../../contract/resources/cluster.js";
+import { RAFT_LOG, RAFT_LOG_LIMITS } from "../../contract/resources/raft-log.js";
 import { validated } from "../http/validated.js";
 import { operationOf } from "../http/idempotency.js";
 import { orUndefined } from "../../rpc/calls/mesh-rejection.js";
 import { unavailableProblem } from "../http/problem.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
+import { wholeNumber } from "../schemas/query-schema.js";
 import type { Section } from "./endpoint.js";
 import { withClientSignal } from "./context.js";
 import { readCondition } from "./mesh-condition.js";
@@ -20,6 +22,17 @@ import { readCondition } from "./mesh-condition.js";
 const MAX_PROBLEMS_PER_KIND = 50;
 
 const transferBody = z.strictObject({ to: z.string().min(1).max(256).optional() });
+
+const raftLogQuery = z.strictObject({
+  from: wholeNumber(0)
+    .refine((index) => index !== 0, "must be a log index, which starts at 1")
+    .meta({ type: "integer", minimum: 1 })
+    .describe("The first index. Default: the newest entries.")
+    .optional(),
+  limit: wholeNumber(1, RAFT_LOG_LIMITS.entries)
+    .describe(`Maximum number of entries. Default: ${RAFT_LOG_LIMITS.defaultEntries}.`)
+    .optional(),
+});
 
 export const clusterSection = {
   title: "Workers and cluster",
@@ -46,6 +59,18 @@ export const clusterSection = {
       summary: "Read a node's Raft state",
       response: ({ cluster }) => cluster,
       handle: async ({ mesh }) => CLUSTER.value(await mesh.cluster()),
+    },
+    readRaftLog: {
+      summary: "Read a node's Raft log",
+      description:
+        "The node's own entries, committed or not, without payloads. Needs neither a leader nor Redis.",
+      query: raftLogQuery,
+      response: ({ schemaOf }) => schemaOf(RAFT_LOG),
+      errors: ["not_found", "gone", "not_upgraded"],
+      handle: async ({ mesh, request, params }) => {
+        const { from = 0, limit = 0 } = validated(raftLogQuery, request.query);
+        return RAFT_LOG.value(await mesh.raftLog({ nodeId: params.id, from, limit }));
+      },
     },
     transferLeadership: {
       summary: "Transfer leadership",

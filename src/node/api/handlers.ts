@@ -146,6 +146,8 @@ export interface ClusterReads {
 export interface LocalNodeReads {
   /** Streams the node's state and events, now and on each change, until `signal` is aborted. */
   watch(request: WatchNodeRequest, signal: AbortSignal): AsyncIterable<WatchNodeResponse>;
+  /** Throws QueueError "gone" for a compacted entry, and "not_found" for one past the end. */
+  raftLog(request: RequestOf<"readRaftLog">): Promise<ResponseOf<"readRaftLog">>;
 }
 
 /** Leader-only operations. Only the leader knows every worker. */
@@ -231,6 +233,7 @@ export function clusterHandlers(
 ): Handlers<"cluster"> {
   return {
     getCluster: (request) => reads.cluster(request),
+    readRaftLog: (request) => self.raftLog(request),
     getStatistics: (request) => reads.statistics(request),
     listWorkers: (request) => leader.workers(request),
     getAttention: () => leader.attention(),

@@ -45,6 +45,7 @@ import { scheduleHandlers } from "../leadership/leader-schedules.js";
 import { variableHandlers } from "../leadership/leader-variables.js";
 import type { MembershipReconciler } from "../membership/membership-reconciler.js";
 import type { ClusterView } from "../reads/cluster-view.js";
+import { readRaftLog } from "../reads/raft-log/log-reader.js";
 import type { NodeTaskReads } from "../reads/task-reads.js";
 import { decodeAndValidateExchange } from "../transport/raft-codec.js";
 import { serveOperations } from "../api/operations.js";
@@ -61,7 +62,7 @@ interface ServedParts {
   readonly reads: NodeTaskReads;
   readonly cluster: ClusterView;
   readonly statistics: NodeStatistics;
-  readonly selfWatch: LocalNodeReads;
+  readonly selfWatch: Pick<LocalNodeReads, "watch">;
   readonly erasure: Compaction;
   readonly health: { readonly service: HealthService };
   readonly membershipReconciler: MembershipReconciler;
@@ -126,7 +127,7 @@ export async function serveNode(
     serveOperations("tasks", taskHandlers(tasks, reads, submissions, spans?.calls), waiting),
     serveOperations(
       "cluster",
-      clusterHandlers(operations, cluster, selfWatch, erasure, tokens),
+      clusterHandlers(operations, cluster, localReads(node, selfWatch), erasure, tokens),
       routing,
     ),
     serveOperations("schedules", scheduleHandlers(node), waiting),
@@ -182,6 +183,13 @@ function stepCalls(
     recordSteps: (request) =>
       onLeader("recordSteps", request, (one) => tasks.recordSteps(one, DEFAULT_CALL_TIMEOUT_MS)),
     sendEvent: (request) => onLeader("sendEvent", request, (one) => tasks.sendEvent(one)),
+  };
+}
+
+function localReads(node: Consensus, selfWatch: ServedParts["selfWatch"]): LocalNodeReads {
+  return {
+    watch: (request, signal) => selfWatch.watch(request, signal),
+    raftLog: (request) => readRaftLog(node, request),
   };
 }
 

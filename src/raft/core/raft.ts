@@ -29,7 +29,7 @@ import type {
   TransferResult,
 } from "./results.js";
 import type { RaftState } from "./state.js";
-import type { LogIndex, Membership, NodeId } from "./types.js";
+import type { Entry, LogIndex, Membership, NodeId, Term } from "./types.js";
 
 /** IDs of forwarded reads start at a random multiple of this span, chosen to fit in 53 bits. */
 const READ_ID_SPAN = 2 ** 32;
@@ -195,6 +195,17 @@ export class RaftCore {
   /** Index of the last entry, persisted or not. Cheaper than `status`. */
   lastIndex(): LogIndex {
     return this.#state.log.lastIndex;
+  }
+
+  /** Undefined if the entry is compacted or past the end. Never reads the disk. */
+  termAt(index: LogIndex): Term | undefined {
+    return this.#state.log.term(index);
+  }
+
+  /** The entry, persisted or not. Undefined if it is compacted or past the end. */
+  entryAt(index: LogIndex): Entry | undefined {
+    const { log } = this.#state;
+    return index > log.lastIndex ? undefined : log.entries(index, logIndex(index + 1), Infinity)[0];
   }
 
   status(): RaftStatus {

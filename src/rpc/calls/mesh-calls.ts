@@ -31,6 +31,7 @@ import {
 import { type CallLimits, MeshCaller } from "./mesh-caller.js";
 import { requiredVersionOf } from "./version-support.js";
 import { unavailable } from "./mesh-rejection.js";
+import { readNodeLog } from "./node-log.js";
 import { requirePresent } from "./responses.js";
 import { batchSender, SubmissionBatcher, type SubmissionTracing } from "./submission-batcher.js";
 import type { RecentSubmissions } from "./recent-submissions.js";
@@ -114,6 +115,13 @@ export class MeshCalls {
     const { right, scans }: RpcRow = RPCS[name];
     if (right !== "read") return invoke();
     return this.#withSlot(scans === true ? this.#scanSlots : this.#readSlots, limits, invoke);
+  }
+
+  /** Reads the log of the node that the request names. */
+  raftLog(request: RequestOf<"readRaftLog">): Promise<ResponseOf<"readRaftLog">> {
+    return readNodeLog(this.#deps, request, () =>
+      this.#caller.invoke("getCluster", { withoutCounts: true }),
+    );
   }
 
   /**

@@ -1,6 +1,7 @@
 // Tests that task data and results are hidden from callers without the operate role, except for what they
 // submit in the same request.
 import { afterAll, beforeAll, expect, test } from "vitest";
+import type { RaftLogJson } from "../../../src/contract/resources/raft-log.js";
 import { withTokenHeader } from "../../../src/security/access/token-header.js";
 import { connect } from "taskmesh/client";
 import { MeshHttp } from "../../support/mesh-http.js";
@@ -82,6 +83,24 @@ test("a token without the operate role cannot see or search payloads", async () 
   for (const path of ["/tasks?q=secret", `/tasks/${reported}/logs`]) {
     expect((await reader.call("GET", path)).status).toBe(403);
   }
+});
+
+test("a node's log shows a task's commands without its data or result", async () => {
+  const taskId = await runTask("reports", "secret");
+  const { entries } = await reader.expectOk<RaftLogJson>("GET", "/cluster/nodes/n1/log?limit=100");
+  const commands = entries.flatMap((entry) => entry.commands);
+  const fence = entries.findLast((entry) =>
+    entry.commands.some(({ kind }) => kind === "assign"),
+  )?.index;
+  const task = { taskId, type: "process", queue: "reports" };
+
+  expect(commands.filter((command) => command.taskId === taskId)).toEqual([
+    { kind: "submit", ...task },
+    { kind: "assign", ...task, worker: "n1", fence },
+    { kind: "complete", taskId, fence },
+  ]);
+  expect(commands).toContainEqual({ kind: "no-op" });
+  expect(JSON.stringify(entries)).not.toMatch(/secret/i);
 });
 
 test("a hidden payload is distinguishable from data that equals the placeholder", async () => {

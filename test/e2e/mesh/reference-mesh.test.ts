@@ -46,7 +46,7 @@ async function submitDelayedTask(): Promise<string> {
 
 /** Sets up the call's preconditions and returns the value for `{id}`. */
 async function prepare(call: string): Promise<string> {
-  if (call === LAST_CALL) return "n3";
+  if (call === LAST_CALL || call.includes("/cluster/nodes/")) return "n3";
   if (call.includes("/schedules/")) {
     const schedule = { cron: "@daily", task: { type: "process" } };
     await send("PUT /schedules/{name}", "/schedules/nightly", schedule);

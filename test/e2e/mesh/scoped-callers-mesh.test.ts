@@ -1,5 +1,8 @@
 // Tests queue-scoped tokens over HTTP and gRPC, in a mesh without TLS.
+import { credentials, Metadata } from "@grpc/grpc-js";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import type { RaftLogJson } from "../../../src/contract/resources/raft-log.js";
+import { ClusterServiceClient } from "../../../src/gen/mesh/v1/cluster_service.js";
 import { withTokenHeader } from "../../../src/security/access/token-header.js";
 import { connect } from "taskmesh/client";
 import { createWorker } from "taskmesh/worker";
@@ -78,6 +81,28 @@ describe("a token scoped to the mail queue", () => {
     }
     expect((await mesh.http.task(foreignTask.id)).status).toBe("scheduled");
     expect((await mailHttp.task(ownTask.id)).data).toBe("own");
+  });
+
+  test("sees only its own commands in a node's log, over HTTP and gRPC", async () => {
+    const leader = await mesh.leader();
+    const path = `/cluster/nodes/${leader}/log?from=1&limit=100`;
+    const node = new ClusterServiceClient(mesh.addressOf(leader), credentials.createInsecure());
+    const metadata = new Metadata();
+    metadata.set("authorization", `Bearer ${mailToken}`);
+    const request = { nodeId: "", from: 1, limit: 100, within: { queues: ["mail", "reports"] } };
+    const overGrpc = await new Promise((resolve) => {
+      node.readRaftLog(request, metadata, (error, page) => resolve(error ?? page));
+    });
+    node.close();
+    const unscoped = JSON.stringify(await mesh.http.expectOk("GET", path));
+
+    for (const page of [overGrpc, await mailHttp.expectOk("GET", path)]) {
+      expect(JSON.stringify(page)).toContain(ownTask.id);
+      for (const foreign of [foreignTask.id, "reports", "nightly"]) {
+        expect(unscoped).toContain(foreign);
+        expect(JSON.stringify(page)).not.toContain(foreign);
+      }
+    }
   });
 
   test("lists only its own tasks and cannot change others", async () => {
@@ -318,4 +343,28 @@ test("a mesh with tokens and without TLS loses nothing when its leader is killed
   await mesh.restart(killed);
 
   expect(await mesh.violations()).toEqual([]);
+});
+
+test("a token can read a node's log without a quorum and without Redis", async () => {
+  const { id } = await httpAs(shopToken).submit(DELAYED_TASK);
+  const survivor = await mesh.leader();
+  const others = ["n1", "n2", "n3"].filter((one) => one !== survivor);
+  await mesh.stopRedis();
+  for (const other of others) if (mesh.nodes.has(other)) mesh.kill(other);
+  await waitFor("the leader steps down", () => !mesh.claimsToLead(survivor));
+
+  const { entries } = await mesh.http.expectOk<RaftLogJson>(
+    "GET",
+    `/cluster/nodes/${survivor}/log`,
+  );
+
+  expect(entries.flatMap(({ commands }) => commands)).toContainEqual({
+    kind: "submit",
+    taskId: id,
+    type: "process",
+    queue: "default",
+  });
+  expect(codeOf(await mesh.http.call("GET", `/cluster/nodes/${others[0]}/log`))).toBe(
+    "503 no_node",
+  );
 });

@@ -44,6 +44,18 @@ describe("the cluster", () => {
     });
   });
 
+  it.for([
+    ["n2/log", 503, "not_upgraded", "n2 runs a release that cannot show its log: upgrade it"],
+    ["n9/log", 404, "not_found", "there is no node n9: choose one of n1, n2, n3"],
+    ["n1/log?from=0", 422, "invalid_field", "from: must be a log index, which starts at 1"],
+    ["n1/log?limit=101", 422, "invalid_field", "from 1 to 100"],
+  ] as const)("explains why it cannot read %s", async ([path, status, code, detail]) => {
+    const problem = (await mesh.app.inject(`/cluster/nodes/${path}`)).json<{ detail: string }>();
+
+    expect(problem).toMatchObject({ status, code });
+    expect(problem.detail).toContain(detail);
+  });
+
   it("reports log time", async () => {
     const { logTime } = (await mesh.app.inject("/workers")).json<{ logTime: unknown }>();
 

@@ -86,6 +86,9 @@ export const MESH_RULES = {
     const queues = counts.queues.filter(({ name }) => caller.canAccess(name));
     return { ...response, counts: { ...counts, queues } };
   },
+  // The reader filters before it truncates, so that other queues neither displace commands nor are counted.
+  readRaftLog: (request, caller, callOperation) =>
+    callOperation("readRaftLog", caller.restrict(request)),
   listWorkers: async (request, caller, callOperation) => {
     const response = await callOperation("listWorkers", request);
     if (caller.queues === undefined) return response;

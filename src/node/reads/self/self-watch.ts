@@ -11,11 +11,12 @@ import {
 } from "../../../gen/mesh/v1/node_watch.js";
 import { type QueueChange, attemptStartedBy } from "../../../contract/worker-protocol.js";
 import type { NodeRecord } from "../../../platform/discovery/records.js";
-import type { RaftStatus, Role } from "../../../raft/index.js";
+import { logIndex, type RaftStatus, type Role } from "../../../raft/index.js";
 import { wireActiveRule } from "../../../rpc/links/link-rule-codec.js";
 import type { StallWatch } from "../../../worker/agent/stall-watch.js";
 import type { WorkerAgent } from "../../../worker/agent/worker-agent.js";
 import type { NodeContext } from "../../context/node-context.js";
+import { termRunsOf } from "../raft-log/term-runs.js";
 import type { NodeEventLog } from "./node-event-log.js";
 
 /** Poll interval. */
@@ -136,6 +137,9 @@ export function buildNodeStatus(node: NodeContext, parts: NodeStatusParts): Node
       applied: status.applied,
       snapshot: raft.snapshotIndex,
     },
+    logTerms: termRunsOf(storage.firstIndex(), status.lastIndex, (index) =>
+      raft.termAt(logIndex(index)),
+    ),
     running: machine.table.busySlotsOf(id),
     ...machine.statistics.of(id),
     stalls: parts.stalls.counts().stalls,

@@ -220,6 +220,7 @@ export async function startNode(
           queue,
           {
             watch: (known, signal) => queue.watchNode(known, signal),
+            raftLog: () => Promise.reject(new Error("this node has no log")),
           },
           { compact: rejectCompaction, compactNode: rejectCompaction },
           { add: rejectToken, revoke: rejectToken, list: rejectToken, follow: rejectToken },
