@@ -44,6 +44,7 @@ import { keysCommand } from "./commands/security/keys.js";
 import { outboxCommand } from "./outbox/command.js";
 import { printError } from "./terminal/output.js";
 import { probeCommand } from "./commands/cluster/probe.js";
+import { raftLogCommand } from "./commands/cluster/raft-log.js";
 import { exemptLoopback } from "./connect/proxy-exemptions.js";
 import { runPythonWorker } from "./commands/cluster/python-worker.js";
 import { scenarioCommand } from "./scenario/command.js";
@@ -119,6 +120,7 @@ export function program(): Command {
     transferCommand(),
     statusCommand(),
     attentionCommand(),
+    raftLogCommand(),
     probeCommand(),
     verifyCommand(),
     compactCommand(),

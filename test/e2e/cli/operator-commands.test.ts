@@ -1,4 +1,4 @@
-// Tests `cancel`, `retry`, `dead-letters` and `transfer` as child processes.
+// Tests `cancel`, `retry`, `dead-letters`, `raft-log` and `transfer` as child processes.
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
 import { buildCli, cli, type ProcessResult } from "../../support/built-cli.js";
 import { type RecordedRequest, FakeGateway } from "../../support/cli/fake-gateway.js";
@@ -10,6 +10,21 @@ const deadLetter = {
 };
 const page = { deadLetters: [deadLetter], nextCursor: "abc" };
 const transferred = { leader: { id: "n2", term: 7 } };
+
+const assignment = {
+  kind: "assign",
+  taskId: "01TASK",
+  worker: "n1",
+  fence: 6,
+  type: "a\u001b[2J\nb",
+};
+const raftLog = {
+  ...{ nodeId: "n2", term: 3, firstIndex: 4, lastIndex: 9, commitIndex: 5, truncated: true },
+  entries: [
+    { index: 5, term: 2, committed: true, commands: [], omitted: 0, hidden: true },
+    { index: 6, term: 3, committed: false, commands: [assignment], omitted: 7, hidden: false },
+  ],
+};
 
 /** A search whose first page has a cursor but no matches. */
 function tasksPage(line: string) {
@@ -45,6 +60,7 @@ function respond(line: string, requests: readonly RecordedRequest[]): readonly [
     ];
     return [200, { done: false, index: 9, members, redisRewritten: true }];
   }
+  if (line === "GET /cluster/nodes/n2/log?from=5&limit=20") return [200, raftLog];
   if (line === "POST /cluster/transfer") return [200, transferred];
   return [409, { title: "Conflict", detail: "it has ended", code: "already_ended" }];
 }
@@ -83,6 +99,25 @@ test("taskmesh compact fails and names the members that are not done", async () 
     stdout: "n1: done\nn2: no response\nRedis: append-only file rewritten\n",
     stderr: "taskmesh: n2 may still hold deleted tasks: fix the cause and retry\n",
   });
+});
+
+test("taskmesh raft-log escapes control characters and reports what it leaves out", async () => {
+  expect((await run("raft-log", "n2", "--from", "5")).stdout).toMatchInlineSnapshot(`
+    "n2 in term 3: entries 4 to 9, committed up to 5
+    INDEX  TERM  COMMITTED  COMMAND   TASK    DETAILS
+    5      2     yes        (hidden)
+    6      3     no         assign    01TASK  worker n1, fence 6, type a\\u001b[2J b
+    6      3     no         (7 more)
+    entries up to 3 are compacted into a snapshot
+    hidden commands require the read role for all queues
+    up to 1000 commands of one entry: --from 6 --limit 1
+    the entries are large, so fewer are shown; select others with --from
+    more: --from 7
+    "
+  `);
+  expect(JSON.parse((await run("raft-log", "n2", "--from", "5", "--json")).stdout)).toEqual(
+    raftLog,
+  );
 });
 
 describe("taskmesh transfer", () => {
