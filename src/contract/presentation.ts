@@ -37,7 +37,7 @@ export function valueAt(root: unknown, path: string): unknown {
 }
 
 /** The minimum number of entries that a log bar covers, and the factor by which that grows when a node lags. */
-export const MIN_ENTRIES = 32;
+const MIN_ENTRIES = 32;
 const GROWTH_FACTOR = 4;
 
 interface LogPositions {

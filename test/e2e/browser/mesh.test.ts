@@ -1,12 +1,15 @@
 // Tests the dashboard's mesh view: watching events, injecting faults and replaying history.
 import { readFileSync, writeFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
+import type { RaftLogJson } from "../../../src/contract/resources/raft-log.js";
 import type { Recording } from "../../../src/dashboard/state/history.js";
 import { waitFor } from "../../support/wait-for.js";
 import { chromiumPath, useDashboard, type DashboardWindow } from "./dashboard-page.js";
 
 describe.skipIf(chromiumPath === undefined)("the mesh in a browser (needs chromium)", () => {
-  const fixture = useDashboard({ config: { chaos: { enabled: true } } });
+  const fixture = useDashboard({
+    config: { chaos: { enabled: true }, tasks: { acceptUnknownTypes: true } },
+  });
 
   const nodeLink = ({ page }: DashboardWindow, id: string, role: string) =>
     page.getByRole("link", { name: new RegExp(`^${id} .*${role}`) });
@@ -48,6 +51,76 @@ describe.skipIf(chromiumPath === undefined)("the mesh in a browser (needs chromi
     await waitFor("the current leader is shown", async () =>
       nodeLink(window, await fixture.mesh.leaderId(), "leader").isVisible(),
     );
+    await window.close();
+  }, 120_000);
+
+  test("an isolated leader's entry shows its commands until it is overwritten", async () => {
+    const { http } = fixture.mesh;
+    const window = await fixture.browser.open("mesh");
+    const { page } = window;
+    const type = "<b>unserved</b>";
+    // A busy machine may miss the moment before the leader steps down.
+    const { id, index, term } = await waitFor(
+      "an isolated leader has appended a task",
+      async () => {
+        await http.expectOk("DELETE", "/chaos");
+        await fixture.mesh.waitUntilHealthy();
+        const from = await fixture.mesh.leaderId();
+        const others = fixture.mesh.nodeIds.filter((to) => to !== from);
+        await Promise.all(
+          others.map((to) =>
+            http.expectOk("PUT", "/chaos/links", { from, to, both: true, cut: true }),
+          ),
+        );
+        await http.call("POST", "/tasks", { type, delayMs: 3_600_000 });
+        const { entries } = await http.expectOk<RaftLogJson>("GET", `/cluster/nodes/${from}/log`);
+        const entry = entries.find((one) => !one.committed && one.commands[0]?.type === type);
+        return entry && { id: from, ...entry };
+      },
+      60_000,
+    );
+    const name = `Entry ${index}@${term} on ${id}`;
+    const cell = page.getByRole("option", { name: `${name}, uncommitted` });
+    const panel = page.getByRole("region", { name });
+
+    expect(await cell.textContent()).toBe(String(term));
+    await cell.click();
+    await panel.getByText(`type ${type}, queue default`).waitFor();
+    expect(await window.accessibilityViolations()).toEqual([]);
+    await http.expectOk("DELETE", "/chaos");
+
+    await panel.getByText("Overwritten").waitFor();
+    expect(await panel.getByRole("listitem").count()).toBe(0);
+    await window.close();
+  }, 120_000);
+
+  test("an entry is read only once selected, and stays in place while the log grows", async () => {
+    const window = await fixture.browser.openBlank({ viewport: { width: 390, height: 844 } });
+    const { page } = window;
+    const paths: string[] = [];
+    page.on("request", (request) => paths.push(new URL(request.url()).pathname));
+    await window.goTo("mesh");
+    const grid = page.getByRole("listbox", { name: "Log entries" });
+    const selected = grid
+      .getByRole("group", { name: "n2" })
+      .getByRole("option", { selected: true });
+    await grid.getByRole("option").first().waitFor();
+    expect(paths.filter((path) => path.endsWith("/log"))).toEqual([]);
+
+    for (const key of ["End", "ArrowDown", "ArrowLeft"]) await grid.press(key);
+    await page
+      .getByRole("region", { name: /on n2$/ })
+      .getByText(/^Term \d+, /)
+      .waitFor();
+    const left = (await selected.boundingBox())?.x;
+    await waitFor("the log has grown past the cells", async () => {
+      await fixture.mesh.http.submit({ type: "process" });
+      return grid.getByText("Paused").isVisible();
+    });
+
+    expect((await selected.boundingBox())?.x).toBe(left);
+    await grid.press("Escape");
+    await grid.getByText("Index").waitFor();
     await window.close();
   }, 120_000);
 

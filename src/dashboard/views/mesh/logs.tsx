@@ -3,9 +3,10 @@
 import type { Frame, FrameNode } from "../../../contract/resources/overview.js";
 import { Figure } from "../../components/figure.js";
 import { hrefOf } from "../../state/route.js";
+import { EntryGrid } from "./entry-grid.js";
 import { shownNodes } from "./layout.js";
 import { ConceptLink } from "./event-list.js";
-import { MIN_ENTRIES, entriesShown } from "../../../contract/presentation.js";
+import { entriesShown } from "../../../contract/presentation.js";
 
 const LOG_POSITIONS = ["last", "durable", "commit", "applied", "snapshot"] as const;
 const TITLES: Readonly<Record<(typeof LOG_POSITIONS)[number], string>> = {
@@ -25,7 +26,7 @@ export function Logs({ frame }: { readonly frame: Frame }) {
   const widthOf = (index: number): string =>
     `${(Math.max(0, Math.min(entryCount, index - oldest)) / entryCount) * 100}%`;
   const barOf = (log: Partial<FrameNode["log"]>) => (
-    <div class="bar" aria-hidden="true" data-told-apart={entryCount === MIN_ENTRIES}>
+    <div class="bar" aria-hidden="true">
       {(["last", "durable", "commit", "applied"] as const).map((index) => (
         <span key={index} class={index} style={{ width: widthOf(log[index] ?? 0) }} />
       ))}
@@ -74,6 +75,7 @@ export function Logs({ frame }: { readonly frame: Frame }) {
           </tr>
         </tbody>
       </table>
+      <EntryGrid nodes={nodes} />
     </div>
   );
 }

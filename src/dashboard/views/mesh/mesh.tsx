@@ -5,6 +5,8 @@ import { externalWorkersOf } from "../workers/external.js";
 import { AttachedWorkers } from "./attached-workers.js";
 import { SelectionPanel } from "./selection.js";
 import { Concept, LEARN_PARAM } from "./concept.js";
+import { EntryPanel } from "./entry-panel.js";
+import { selectedEntry } from "./entry-selection.js";
 import { Logs } from "./logs.js";
 import "./mesh.css";
 import { Ring } from "./ring.js";
@@ -13,6 +15,7 @@ import { EventList } from "./event-list.js";
 export function MeshView({ snapshot }: { readonly snapshot: Snapshot }) {
   const { id, params } = currentRoute();
   const concept = params[LEARN_PARAM];
+  const entry = selectedEntry();
   return (
     <div class="mesh">
       <h1 class="unseen">Mesh</h1>
@@ -20,6 +23,7 @@ export function MeshView({ snapshot }: { readonly snapshot: Snapshot }) {
       <AttachedWorkers workers={externalWorkersOf(snapshot.frame)} selectedId={id} />
       <Logs frame={snapshot.frame} />
       <aside>
+        {entry === undefined ? null : <EntryPanel snapshot={snapshot} selected={entry} />}
         {id === null ? null : <SelectionPanel snapshot={snapshot} id={id} />}
         {concept === undefined ? null : <Concept name={concept} />}
         <EventList snapshot={snapshot} />
