@@ -21,9 +21,9 @@ export function nginxConfig(directives = ""): string {
     server { listen 50050 http2; ${directives} location / { grpc_pass grpc://taskmesh; } }`;
 }
 
-/** Returns the configuration from the deployment guide. */
+/** Returns the configuration from the manual. */
 export function documentedConfig(program: ProxyProgram): string {
-  const guide = readFileSync(path.join(packageRoot, "docs/operations/deployment.md"), "utf8");
+  const guide = readFileSync(path.join(packageRoot, "docs/reference/proxies.md"), "utf8");
   const blocks = [...guide.matchAll(/```(\w+)\n([^`]*)```/g)];
   const block = blocks.find(
     ([, language, text]) => language === program && text?.includes("50050"),
