@@ -11,7 +11,8 @@ import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
 import { callUnary } from "../../rpc/transport/unary-client.js";
 import { type TargetNode, statusLine } from "../connect/grpc-call.js";
 import { ExitError } from "../exit.js";
-import { QUEUE, until } from "./scenario-client.js";
+import { until } from "../connect/until.js";
+import { QUEUE } from "./scenario-client.js";
 import {
   type Outcome,
   type Scenario,

@@ -12,7 +12,7 @@ import {
 } from "./scenario.js";
 import { quantile } from "./statistics.js";
 import { SteadySubmitter } from "./steady-submitter.js";
-import { until } from "./scenario-client.js";
+import { until } from "../connect/until.js";
 
 const TASK_MS = 100;
 

@@ -1,6 +1,7 @@
 // Scenario: three nodes join two overloaded ones. Throughput rises, and no task runs twice.
 import { ExitError } from "../exit.js";
-import { isFinished, type ObservedTask, until } from "./scenario-client.js";
+import { until } from "../connect/until.js";
+import { isFinished, type ObservedTask } from "./scenario-client.js";
 import {
   type Outcome,
   type Scenario,

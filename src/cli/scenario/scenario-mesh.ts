@@ -16,7 +16,8 @@ import { nodeAddress, gatewayUrl, type LocalNode, localNodes } from "../connect/
 import { ExitError } from "../exit.js";
 import { MeshLauncher, environmentWithoutMesh } from "../launcher/mesh-launcher.js";
 import { findFreePortRange } from "../launcher/ports.js";
-import { ScenarioClient, until, type UntilOptions } from "./scenario-client.js";
+import { until, type UntilOptions } from "../connect/until.js";
+import { ScenarioClient } from "./scenario-client.js";
 import type { Addresses } from "./steps.js";
 
 const LOG_FILE = "mesh.log";
