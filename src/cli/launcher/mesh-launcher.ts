@@ -15,7 +15,12 @@ import {
   redisPasswordsOf,
 } from "../../platform/redis/endpoint.js";
 import { isPretty, type Logger } from "../../platform/telemetry/logger.js";
-import { childArguments, type ProcessRequest } from "./child-message.js";
+import {
+  childArguments,
+  type ProcessCommand,
+  type ProcessOutcome,
+  type ProcessRequest,
+} from "./child-message.js";
 import { ExitError } from "../exit.js";
 import { GatewayMonitor } from "./gateway-monitor.js";
 import { crashProblems } from "./process-problem.js";
@@ -65,6 +70,8 @@ export interface LaunchOptions {
   readonly env?: NodeJS.ProcessEnv;
   /** File descriptor for the children's output. Default: inherited from this process. */
   readonly output?: number;
+  /** The nodes that this node must not reach when it starts. Default: none. */
+  readonly cutFrom?: (id: string) => readonly string[];
   /**
    * Runs only this machine's node, and with a placement its Redis and Sentinel. Startup then does not wait for a
    * leader or a Redis primary, because they depend on other machines.
@@ -140,6 +147,16 @@ export class MeshLauncher {
   /** The PID of a running node that this launcher started. */
   nodePid(id: string): number | undefined {
     return this.#startedNode(id)?.pid;
+  }
+
+  /** Why a node has exited, unless that was deliberate. */
+  nodeExitCause(id: string): string | undefined {
+    return this.#startedNode(id)?.exitCause;
+  }
+
+  /** Freezes, kills or restarts nodes for fault injection. */
+  async controlNodes(command: ProcessCommand): Promise<ProcessOutcome> {
+    return this.#stopped === undefined ? this.#processes.execute(command) : "no-answer";
   }
 
   /** Gracefully stops a node that this launcher started. It is not restarted. */
@@ -235,8 +252,7 @@ export class MeshLauncher {
 
   /** The gateway sends these requests only if chaos is enabled. */
   async #handleProcessRequest({ request, order }: ProcessRequest): Promise<void> {
-    const isStopping = this.#stopped !== undefined;
-    const outcome = isStopping ? "no-answer" : await this.#processes.execute(order);
+    const outcome = await this.controlNodes(order);
     this.#gateway?.send({ kind: "answer", request, outcome });
   }
 
@@ -316,6 +332,8 @@ export class MeshLauncher {
         config.nodes.heapMb,
         file,
       ),
+      extraArgs: () =>
+        (this.#options.cutFrom?.(localNode.id) ?? []).flatMap((peer) => ["--cut-from", peer]),
       env: { ...env, ...portSettings(config, localNode) },
       output: this.#options.output,
       checkReadiness:

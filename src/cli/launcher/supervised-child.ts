@@ -41,6 +41,8 @@ export interface ChildSpec {
   /** Default: the current Node.js executable. */
   readonly program?: ExternalProgram;
   readonly args: readonly string[];
+  /** Called before every start. */
+  readonly extraArgs?: () => readonly string[];
   readonly env: NodeJS.ProcessEnv;
   /**
    * Returns undefined if the child is ready, or else the reason why it is not. Without it, the child is ready once
@@ -227,7 +229,8 @@ export class SupervisedChild {
   async #launch(): Promise<void> {
     const isWanted = (): boolean => !this.#isStopping && !this.#isTakenDown;
     if (!isWanted() || this.#isPreparing || this.#process !== undefined) return;
-    const { program, args, env, output = "inherit" } = this.#spec;
+    const { program, extraArgs, env, output = "inherit" } = this.#spec;
+    const args = [...this.#spec.args, ...(extraArgs?.() ?? [])];
     this.#startedAtMs = performance.now();
     this.#exitLine = undefined;
     this.#isRepaired = false;

@@ -13,7 +13,8 @@ import { ignoreInGit } from "../../platform/config/data-directory.js";
 import type { Config } from "../../platform/config/schema.js";
 import type { OwnMesh } from "../../platform/discovery/registry-writer.js";
 import { Registry } from "../../platform/discovery/registry.js";
-import { createLinkTable, type LinkTable } from "../../rpc/links/link-table.js";
+import { noImpairment } from "../../rpc/links/link-rule.js";
+import { CHAOS_DISABLED, createLinkTable, type LinkTable } from "../../rpc/links/link-table.js";
 import { LocalLinks } from "../../rpc/links/local-links.js";
 import { type Clocks, PROCESS_CLOCKS } from "../../queue/log-time/clocks.js";
 import {
@@ -63,6 +64,8 @@ export interface StartNodeOptions {
   readonly assignmentLogLevel?: AssignmentLogLevel;
   /** Injected link faults, shared with other nodes. Default: `config.chaos`. */
   readonly links?: LinkTable;
+  /** Peers whose links are cut before the first connection. A rule set later would let some traffic through. */
+  readonly cutFrom?: readonly string[] | undefined;
   /** Default: the process's clocks. Raft's timers do not use them. */
   readonly clocks?: Clocks;
   /** Whether the caller will call `reportMachine` every second. Default: false. */
@@ -281,8 +284,18 @@ async function bootstrapOrJoin(
   }
 }
 
-function createLocalLinks({ config, id, links }: StartNodeOptions): LocalLinks | undefined {
+function createLocalLinks({
+  config,
+  id,
+  links,
+  cutFrom = [],
+}: StartNodeOptions): LocalLinks | undefined {
   const table = links ?? createLinkTable(config.chaos);
+  for (const peer of cutFrom) {
+    if (table === undefined) throw new NodeFailure(CHAOS_DISABLED);
+    table.set({ ...noImpairment(id, peer), cut: true });
+    table.set({ ...noImpairment(peer, id), cut: true });
+  }
   return table === undefined ? undefined : new LocalLinks(table, id);
 }
 

@@ -1,7 +1,14 @@
 // The commands that run servers: `taskmesh gateway`, `node`, `server` and `up`.
 import { isatty } from "node:tty";
 import { type Command, Option } from "commander";
-import { baseCommand, type CommonOptions, serverConfigOf, flagOverride } from "../../context.js";
+import { MAX_TEMPORARY_NODES } from "../../../contract/temporary-mesh.js";
+import {
+  baseCommand,
+  type CommonOptions,
+  serverConfigOf,
+  flagOverride,
+  integerParser,
+} from "../../context.js";
 import { processControl } from "../../launcher/process-requests.js";
 import { GATEWAY_STOP_MS, nodeStopMs } from "../../launcher/shutdown.js";
 import type { RunningNode } from "../../../node/assembly/node.js";
@@ -44,6 +51,7 @@ interface NodeOptions extends CommonOptions {
   readonly id?: string;
   readonly port?: number;
   readonly supervised?: boolean;
+  readonly cutFrom?: readonly string[];
 }
 
 const STDOUT = 1;
@@ -59,6 +67,7 @@ export function nodeCommand(): Command {
       65_535,
     )
     .option("--supervised", "set by taskmesh server, whose checks the node then expects")
+    .option("--cut-from <ids...>", "set by taskmesh up --temporary, to restart within a partition")
     .action(async (options: NodeOptions) => {
       const { config } = serverConfigOf(options, [
         ...flagOverride("--id", "nodes.id", options.id),
@@ -81,6 +90,7 @@ export function nodeCommand(): Command {
           const hasOwnTerminal = isatty(STDOUT) && process.send === undefined;
           const running = await startNode({
             ...{ config, id, port, logger, isSupervised },
+            cutFrom: options.cutFrom,
             assignmentLogLevel: hasOwnTerminal ? "info" : "debug",
           });
           followParent(running);
@@ -146,13 +156,14 @@ export function upCommand(): Command {
     .addOption(
       new Option(
         "--temporary",
-        "run a disposable one-node mesh on free ports until standard input closes",
-      ).conflicts(["nodes", "data", "watch"]),
+        "run a disposable mesh on free ports until standard input closes (default: one node)",
+      ).conflicts(["data", "watch"]),
     )
     .action(async (options: UpOptions & { readonly temporary?: boolean }) => {
       if (options.temporary === true) {
         const { runTemporaryMesh } = await import("../../launcher/temporary-mesh.js");
-        await runTemporaryMesh(options.config);
+        const count = integerParser("--nodes", 1, MAX_TEMPORARY_NODES)(options.nodes ?? "1");
+        await runTemporaryMesh(options.config, count);
         return;
       }
       // Imported lazily because client commands do not need it.
