@@ -1,9 +1,6 @@
-// A real mesh for integration tests. The server runs as a child process, so the SDK does not include it.
-import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
-import { createRequire } from "node:module";
-import path from "node:path";
-import { createInterface } from "node:readline";
+// A real mesh for integration tests.
 import type { TaskTypes } from "../../contract/task-types/index.js";
+import { type FaultCommand, MAX_TEMPORARY_NODES } from "../../contract/temporary-mesh.js";
 import {
   FLAG,
   validateOptions,
@@ -16,14 +13,12 @@ import { connect, type ConnectOptions } from "../client/connect.js";
 import type { MeshAddress } from "../client/mesh-location.js";
 import { createWorker, type Worker } from "../worker/create-worker.js";
 import type { WorkerOptions } from "../worker/worker-options.js";
-import { RUNTIME } from "../../worker/attempts/runtime.js";
-
-const MAX_LOG_LENGTH = 65_536;
-/** Unlike `taskmesh`, this name cannot be the Python package's command. */
-const SERVER_COMMAND = "taskmesh-js";
+import { ServerProcess } from "./server-process.js";
 
 export interface TestMeshOptions {
-  /** Path of a config file. Its ports, node count and data directory are ignored. Default: none. */
+  /** Number of nodes, 1 to 7. All of them vote, so a failover needs at least 3. Default: 1. */
+  readonly nodes?: number | undefined;
+  /** Path of a config file. Its ports, node count, voters and data directory are ignored. Default: none. */
   readonly config?: string | undefined;
   /** The server's command and leading arguments. Default: the installed package, or else the one on PATH. */
   readonly command?: readonly string[] | undefined;
@@ -32,13 +27,23 @@ export interface TestMeshOptions {
 }
 
 const RULES: Rules<TestMeshOptions> = {
+  nodes: [
+    (value) =>
+      Number.isInteger(value) && Number(value) >= 1 && Number(value) <= MAX_TEMPORARY_NODES,
+    `must be a whole number from 1 to ${MAX_TEMPORARY_NODES}; use 3 to test a failover`,
+  ],
   config: STRING,
   command: STRINGS,
   acceptUnknownTypes: FLAG,
 };
 
+/**
+ * Faults combine, and last until they are undone. The calls that inject or undo them run in order. Each resolves
+ * once its effect holds, and rejects if a step takes over 60 s. Name a node by its address, or by its ID in the
+ * log, such as "n1".
+ */
 export interface TestMesh {
-  /** The node's address, for `connect` and `createWorker`. */
+  /** The nodes' addresses, for `connect`, `createWorker` and the faults. A restart does not change them. */
   readonly nodes: readonly string[];
   /** URL of the HTTP API and the dashboard. */
   readonly gateway: string;
@@ -53,45 +58,71 @@ export interface TestMesh {
     options: Omit<WorkerOptions<Types>, keyof MeshAddress>,
   ): Promise<Worker>;
   /**
-   * Stops the workers of `startWorker`, deletes all schedules and cancels all unfinished tasks. Call it after
-   * each test. Clients stay connected.
+   * The address of the leader that the majority follows, after any election in progress.
+   *
+   * @throws Error immediately if the faults leave no quorum
+   */
+  leader(): Promise<string>;
+  /**
+   * Drops all traffic between the groups until `heal`, even if a node restarts. A group is a node or an array of
+   * nodes, and the remaining nodes form one more. Links that are already cut stay cut. Clients, workers and the
+   * gateway still reach every node, and every node reaches Redis.
+   */
+  partition(...groups: readonly (string | readonly string[])[]): Promise<void>;
+  /** Kills a node with SIGKILL. It stays down until `restart` or `heal`. */
+  kill(node: string): Promise<void>;
+  /**
+   * Starts a node with its data, after killing it if it is running. Resolves once it has caught up with the
+   * leader, or, if it cannot reach a quorum, once it responds.
+   */
+  restart(node: string): Promise<void>;
+  /** Kills Redis with SIGKILL. It stays down until `restartRedis` or `heal`. */
+  killRedis(): Promise<void>;
+  /**
+   * Starts Redis with its data, after killing it if it is running. Resolves once it has caught up with the log,
+   * or, without a quorum, once it responds.
+   */
+  restartRedis(): Promise<void>;
+  /** Undoes all of these faults. Resolves once the mesh has a leader, and every node and Redis have caught up. */
+  heal(): Promise<void>;
+  /**
+   * Undoes the faults, stops the workers of `startWorker`, deletes all schedules and cancels all unfinished
+   * tasks. Call it after each test. Clients stay connected.
    */
   reset(): Promise<void>;
   /** Stops the mesh and deletes its data. This also happens if the test process exits. */
   stop(): Promise<void>;
 }
 
-interface Addresses {
-  readonly gateway: string;
-  readonly nodes: readonly { readonly address: string }[];
-}
-
 /**
- * Starts one node, a gateway and Redis on free ports, with empty data.
+ * Starts the nodes, a gateway and Redis on free ports, with empty data.
  *
  * @throws Error if the server is not installed or does not start
  */
 export async function startTestMesh(options: TestMeshOptions = {}): Promise<TestMesh> {
   validateOptions(RULES, options);
-  const [program = SERVER_COMMAND, ...args] = options.command ?? installedServer();
-  const config = options.config === undefined ? [] : ["--config", options.config];
-  const server = spawn(program, [...args, "up", "--temporary", ...config]);
-  const exited = new Promise((resolve) => server.once("close", resolve));
-  let log = "";
-  const logs = (): string => log;
-  server.stderr.setEncoding("utf8").on("data", (text: string) => {
-    log = (log + text).slice(-MAX_LOG_LENGTH);
-  });
-  const addresses = await addressesOf(server, logs);
+  const { command, config, nodes: count = 1 } = options;
+  const server = new ServerProcess(command, [
+    ...(config === undefined ? [] : ["--config", config]),
+    // Older servers reject this flag.
+    ...(count === 1 ? [] : ["--nodes", String(count)]),
+  ]);
+  const addresses = await server.started;
   const nodes = addresses.nodes.map(({ address }) => address);
   const clients: Pick<Client, "close">[] = [];
   const workers: Worker[] = [];
   const stopWorkers = () => workers.splice(0).map((worker) => worker.stop());
   let ownClient: Client | undefined;
+  let injectedFaults = 0;
+  let healedFaults = 0;
+  const inject = async (fault: FaultCommand): Promise<void> => {
+    injectedFaults += 1;
+    await server.request(fault);
+  };
   const mesh: TestMesh = {
     nodes,
     gateway: addresses.gateway,
-    logs,
+    logs: () => server.log,
     async connect(settings) {
       const client = await connect({ ...settings, nodes });
       clients.push(client);
@@ -103,8 +134,22 @@ export async function startTestMesh(options: TestMeshOptions = {}): Promise<Test
       await worker.start();
       return worker;
     },
+    leader: () => server.request({ action: "leader" }),
+    partition: (...groups) => inject({ action: "partition", groups }),
+    kill: (node) => inject({ action: "kill", node }),
+    restart: (node) => inject({ action: "restart", node }),
+    killRedis: () => inject({ action: "kill-redis" }),
+    restartRedis: () => inject({ action: "restart-redis" }),
+    async heal() {
+      const covered = injectedFaults;
+      await server.request({ action: "heal" });
+      healedFaults = covered;
+    },
     async reset() {
+      // Workers need a leader to return their tasks, and their handlers may inject faults until they stop.
+      if (healedFaults < injectedFaults) await mesh.heal();
       await Promise.all(stopWorkers());
+      if (healedFaults < injectedFaults) await mesh.heal();
       const client = (ownClient ??= await mesh.connect());
       for await (const { name } of client.schedules.list()) await client.schedules.delete(name);
       await client.cancelMany(
@@ -117,8 +162,7 @@ export async function startTestMesh(options: TestMeshOptions = {}): Promise<Test
         ...stopWorkers(),
         ...clients.splice(0).map((client) => client.close()),
       ]);
-      server.stdin.destroy();
-      await exited;
+      await server.stop();
     },
   };
   if (options.acceptUnknownTypes === true) await declareAllTypes(mesh);
@@ -135,33 +179,4 @@ async function declareAllTypes(mesh: TestMesh): Promise<void> {
     await mesh.stop();
     throw error;
   }
-}
-
-function installedServer(): readonly string[] {
-  try {
-    const manifest = createRequire(path.resolve("package.json")).resolve("taskmesh/package.json");
-    const node = RUNTIME === "node" ? process.execPath : "node";
-    return [node, path.join(path.dirname(manifest), "src/bootstrap/taskmesh.mjs")];
-  } catch {
-    return [SERVER_COMMAND];
-  }
-}
-
-function addressesOf(
-  server: ChildProcessWithoutNullStreams,
-  logs: () => string,
-): Promise<Addresses> {
-  return new Promise((resolve, reject) => {
-    createInterface({ input: server.stdout }).on("line", (line) => {
-      // A wrapper command or a preloaded module may print other lines.
-      if (line.startsWith('{"gateway":')) resolve(JSON.parse(line) as Addresses);
-    });
-    server.once("error", (cause) => {
-      const remedy = "install the server package as a development dependency, or set command";
-      reject(new Error(`cannot run the taskmesh server (${cause.message}); ${remedy}`, { cause }));
-    });
-    server.once("close", (code, signal) => {
-      reject(new Error(`the test mesh exited with ${signal ?? code} while starting:\n${logs()}`));
-    });
-  });
 }

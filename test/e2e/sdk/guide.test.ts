@@ -1,11 +1,10 @@
 // Code blocks of the guide run as printed, against a real mesh.
-import { readFileSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
-import { compileFunction } from "node:vm";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import type { Client } from "taskmesh/client";
 import { startTestMesh, type TestMesh } from "taskmesh/testing";
 import { type Handler, registerErrors, type WorkerOptions } from "taskmesh/worker";
+import { runBlock } from "./guide-blocks.js";
 
 let mesh: TestMesh;
 let client: Client;
@@ -15,19 +14,6 @@ beforeAll(async () => {
   client = await mesh.connect({ timeoutMs: 60_000 });
 }, 120_000);
 afterAll(() => mesh.stop());
-
-/** Runs the JavaScript block that contains `text`, with `scope` as its free variables. */
-function runBlock(page: string, text: string, scope: object): Promise<unknown> {
-  const markdown = readFileSync(new URL(`../../../docs/guide/${page}`, import.meta.url), "utf8");
-  const code = [...markdown.matchAll(/```js\n(.*?)```/gs)].find(([block]) =>
-    block.includes(text),
-  )?.[1];
-  expect(code).toBeDefined();
-  const run = compileFunction(`return (async () => { ${code} })()`, [], {
-    contextExtensions: [scope],
-  });
-  return (run as () => Promise<unknown>)();
-}
 
 test("the examples of a delayed task and of schedules run as printed", async () => {
   await runBlock("schedules.md", "delayMs", { client });
