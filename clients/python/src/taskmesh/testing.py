@@ -1,4 +1,4 @@
-"""A fake context and in-process modes for unit tests, and a real one-node mesh for integration tests.
+"""A fake context and in-process modes for unit tests, and a real mesh for integration tests.
 
 For the `taskmesh_mesh` fixture, add `pytest_plugins = ["taskmesh.testing"]` to conftest.py.
 """
@@ -6,69 +6,53 @@ For the `taskmesh_mesh` fixture, add `pytest_plugins = ["taskmesh.testing"]` to 
 from __future__ import annotations
 
 import asyncio
-import json
-import os
-import shutil
-import subprocess
 import sys
-import tempfile
-import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Self
 
-from .cli import NODE_COMMAND
 from .client.app import App
 from .errors import RefusedError
 from .fake_context import FakeContext, Snoozed
 from .gen.task_selection_pb2 import CountTasksRequest
 from .local_mesh import LocalMesh, capture, eager
+from .server_process import START_SECONDS, ServerProcess
 from .worker import Worker
 
 __all__ = ["FakeContext", "LocalMesh", "Snoozed", "TemporaryMesh", "capture", "eager"]
 
-START_SECONDS = 120
-STOP_SECONDS = 30
+MAX_NODES = 7
 
 
 class TemporaryMesh:
     """Starts a mesh with its own Redis on free ports. `close` or `with` deletes it.
 
+    Faults combine, and last until they are undone. The calls that inject or undo them run one at a
+    time, from any thread of the test's process. Each returns once its effect holds, and raises
+    `RuntimeError` if a step takes over 60 s. Name a node by its address, or by its ID, such as
+    "n1". An invalid argument raises `ValueError`.
+
     :param command: runs the Node.js package. Default: `taskmesh-js` from the nearest
         node_modules or PATH
     :param config: a config file with additional settings
+    :param nodes: number of nodes, 1 to 7. All of them vote, so a failover needs at least 3
     """
 
-    def __init__(self, command: Sequence[str] = (), config: str | Path | None = None) -> None:
-        options = ["--temporary", *(["--config", str(config)] if config else [])]
-        with ExitStack() as stack:
-            log = stack.enter_context(tempfile.TemporaryFile())
-            process = subprocess.Popen(
-                [*(command or find_command()), "up", *options],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=log,
-            )
-            stack.enter_context(process)
-            stack.callback(stop, process)
-            assert process.stdout is not None
-            timeout = threading.Timer(START_SECONDS, stop, [process])
-            timeout.start()
-            try:
-                line = process.stdout.readline()
-            finally:
-                timeout.cancel()
-            if not line:
-                log.seek(0)
-                output = log.read().decode(errors="replace")
-                raise RuntimeError(f"the test mesh did not start:\n{output}")
-            addresses = json.loads(line)
-            #: URL of the HTTP API and the dashboard.
-            self.url: str = addresses["gateway"]
-            self.nodes: list[str] = [node["address"] for node in addresses["nodes"]]
-            self._cleanup = stack.pop_all()
+    def __init__(
+        self, command: Sequence[str] = (), config: str | Path | None = None, *, nodes: int = 1
+    ) -> None:
+        check_node_count("nodes", nodes)
+        flags = ["--config", str(config)] if config else []
+        if nodes > 1:  # Older servers reject this flag.
+            flags += ["--nodes", str(nodes)]
+        self._server = ServerProcess(command, flags)
+        self._has_had_faults = False
+        #: URL of the HTTP API and the dashboard.
+        self.url: str = self._server.greeting["gateway"]
+        #: The nodes' addresses. A restart does not change them.
+        self.nodes: list[str] = [node["address"] for node in self._server.greeting["nodes"]]
 
     def __enter__(self) -> Self:
         return self
@@ -77,10 +61,62 @@ class TemporaryMesh:
         self.close()
 
     def close(self) -> None:
-        self._cleanup.close()
+        self._server.close()
+
+    def leader(self) -> str:
+        """The address of the leader that the majority follows, after any election in progress.
+
+        Raises `RuntimeError` immediately if the faults leave no quorum.
+        """
+        return self._server.request("leader")
+
+    def partition(self, *groups: str | Iterable[str]) -> None:
+        """Drops all traffic between the groups until `heal`, even if a node restarts.
+
+        A group is a node or a list of nodes, and the remaining nodes form one more. Links that are
+        already cut stay cut. Clients, workers and the gateway still reach every node, and every
+        node reaches Redis.
+        """
+        lists = [
+            list(group) if isinstance(group, Iterable) and not isinstance(group, str) else [group]
+            for group in groups
+        ]
+        self._inject("partition", groups=lists)
+
+    def kill(self, node: str) -> None:
+        """Kills a node with SIGKILL. It stays down until `restart` or `heal`."""
+        self._inject("kill", node=node)
+
+    def restart(self, node: str) -> None:
+        """Starts a node with its data, after killing it if it is running.
+
+        Waits until it has caught up with the leader, or, if it cannot reach a quorum, responds.
+        """
+        self._inject("restart", node=node)
+
+    def kill_redis(self) -> None:
+        """Kills Redis with SIGKILL. It stays down until `restart_redis` or `heal`."""
+        self._inject("kill-redis")
+
+    def restart_redis(self) -> None:
+        """Starts Redis with its data, after killing it if it is running.
+
+        Waits until it has caught up with the log, or, without a quorum, responds.
+        """
+        self._inject("restart-redis")
+
+    def heal(self) -> None:
+        """Undoes all of these faults, and waits for a leader, every node and Redis."""
+        self._server.request("heal")
+
+    def _inject(self, action: str, **arguments: object) -> None:
+        self._has_had_faults = True
+        self._server.request(action, **arguments)
 
     def reset(self) -> None:
-        """Deletes all schedules and cancels all unfinished tasks."""
+        """Undoes the faults, deletes all schedules and cancels all unfinished tasks."""
+        if self._has_had_faults:
+            self.heal()
         app = App(self.nodes)
         with app._redirected(self.nodes), closing(app):
             for schedule in list(app.schedules.list()):
@@ -111,23 +147,12 @@ class TemporaryMesh:
             running.result()
 
 
-def stop(process: subprocess.Popen[bytes]) -> None:
-    process.terminate()
-    try:
-        process.wait(STOP_SECONDS)
-    except subprocess.TimeoutExpired:
-        process.kill()
-
-
-def find_command() -> list[str]:
-    local = [str(folder / "node_modules/.bin") for folder in (Path.cwd(), *Path.cwd().parents)]
-    program = shutil.which(NODE_COMMAND, path=os.pathsep.join([*local, *os.get_exec_path()]))
-    if program is None:
-        raise FileNotFoundError(
-            f"{NODE_COMMAND} is not in node_modules or on PATH: install the Node.js package "
-            "(see docs/guide/installation.md), or set taskmesh_command in pytest's configuration"
+def check_node_count(field: str, count: object) -> int:
+    if type(count) is not int or not 1 <= count <= MAX_NODES:
+        raise ValueError(
+            f"{field} must be a whole number from 1 to {MAX_NODES}; use 3 to test a failover"
         )
-    return [program]
+    return count
 
 
 if "pytest" in sys.modules:
@@ -135,16 +160,19 @@ if "pytest" in sys.modules:
 
     def pytest_addoption(parser: pytest.Parser) -> None:
         parser.addini("taskmesh_command", "command that runs the Node.js package", type="args")
+        parser.addini("taskmesh_nodes", "number of nodes of the taskmesh_mesh fixture", default="1")
 
     @pytest.fixture(scope="session")
     def taskmesh_mesh(pytestconfig: pytest.Config) -> Iterator[TemporaryMesh]:
-        """A one-node mesh that all tests share. Use it as `with taskmesh_mesh.run(app):`."""
-        with TemporaryMesh(pytestconfig.getini("taskmesh_command")) as mesh:
+        """A mesh that all tests share. Use it as `with taskmesh_mesh.run(app):`."""
+        text = str(pytestconfig.getini("taskmesh_nodes"))
+        nodes = check_node_count("taskmesh_nodes", int(text) if text.isdecimal() else text)
+        with TemporaryMesh(pytestconfig.getini("taskmesh_command"), nodes=nodes) as mesh:
             yield mesh
 
     @pytest.fixture(autouse=True)
     def _taskmesh_reset(request: pytest.FixtureRequest) -> Iterator[None]:
-        """Keeps the tasks that one test leaves behind from running in the next."""
+        """Keeps the tasks and faults that one test leaves behind from affecting the next."""
         uses_mesh = "taskmesh_mesh" in request.fixturenames
         mesh = request.getfixturevalue("taskmesh_mesh") if uses_mesh else None
         yield
