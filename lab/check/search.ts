@@ -95,7 +95,10 @@ export class Search {
       return failure("determinism", `${detail}\n${NOT_REPEATABLE}`);
     }
     recorder.add("violation", recorder.node, violation.message);
-    const detail = violation.message + this.#location(violation.cause ?? violation);
+    // Any other violation surfaces far from the line that causes it.
+    const isLocal = violation.property === "exception" || violation.property === "interface";
+    const detail =
+      violation.message + (isLocal ? this.#location(violation.cause ?? violation) : "");
     return failure(violation.property, detail, recorder.steps);
   }
 

@@ -119,6 +119,14 @@ function Row({ step }: { readonly step: PageStep }): JSX.Element {
 
 function Nodes({ step }: { readonly step: PageStep }): JSX.Element {
   const views = step.views.flatMap((at) => data.views[at] ?? []);
+  // Brings the entry that the step names into view, or else the node's last entry.
+  useLayoutEffect(() => {
+    const index = /(?:index|entry) (\d+)/.exec(step.text)?.[1] ?? "";
+    const entry =
+      document.querySelector(`.active [value="${index}"]`) ??
+      document.querySelector(".active li:last-child");
+    entry?.scrollIntoView({ block: "nearest", inline: "center" });
+  }, [step]);
   const firstIndex = Math.min(...views.map(({ log }) => log?.firstIndex ?? Infinity));
   return (
     <section class="nodes" aria-label="Nodes" tabIndex={0}>
@@ -163,7 +171,7 @@ function Log({ log, from }: { readonly log: LogView; readonly from: number }): J
         const entry = log.entries[index - log.firstIndex];
         const isApplied = index <= log.appliedIndex;
         return (
-          <li key={index} class={isApplied ? "applied" : ""}>
+          <li key={index} value={index} class={isApplied ? "applied" : ""}>
             {index}
             {entry && `: term ${entry.term}`}
             <br />
