@@ -18,7 +18,7 @@ import { ServerProcess } from "./server-process.js";
 export interface TestMeshOptions {
   /** Number of nodes, 1 to 7. All of them vote, so a failover needs at least 3. Default: 1. */
   readonly nodes?: number | undefined;
-  /** Path of a config file. Its ports, node count, voters and data directory are ignored. Default: none. */
+  /** Path of a config file. The mesh overrides its HTTP, gRPC and Redis ports, node count, voters and data directory. Default: none. */
   readonly config?: string | undefined;
   /** The server's command and leading arguments. Default: the installed package, or else the one on PATH. */
   readonly command?: readonly string[] | undefined;

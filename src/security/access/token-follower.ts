@@ -12,7 +12,7 @@ const CURRENT_FOR_MS = 3 * FOLLOW_WAIT_MS;
 /** How long a process that has just started lets callers wait for its first response. */
 const FIRST_RESPONSE_WAIT_MS = 5_000;
 const RETRY_MS = 200;
-/** Shorter than an old leader's upgrade, after which a change must know of this process. */
+/** If the leader lacks the call. Short, so that an upgraded leader knows this process before a token changes. */
 const OLD_LEADER_RETRY_MS = 500;
 
 export interface TokenFollowerOptions {
