@@ -28,6 +28,8 @@ export class TakeoverWorker {
   #running: Assignment | undefined;
   #expiresAtMs = 0;
   #writes = 0;
+  /** A response to a claim from before a restart has a time of another clock. */
+  readonly #claimedAtMs = new Set<number>();
 
   constructor(
     readonly host: Host,
@@ -53,6 +55,7 @@ export class TakeoverWorker {
     this.#running = owned;
     host.setTimer("work", owned === undefined ? IDLE_INTERVAL_MS : RENEW_INTERVAL_MS);
     if (owned === undefined) {
+      this.#claimedAtMs.add(sentAt);
       host.send(COORDINATOR, { type: "claim", sentAt });
     } else if (this.#writes === WRITES_PER_TASK) {
       host.send(COORDINATOR, { type: "complete", ...owned, sentAt });
@@ -64,7 +67,7 @@ export class TakeoverWorker {
   }
 
   onMessage(_from: string, { type, sentAt, ...assignment }: Response): void {
-    if (type === "granted" && this.owned === undefined) {
+    if (type === "granted" && this.owned === undefined && this.#claimedAtMs.has(sentAt)) {
       this.#running = assignment;
       this.#expiresAtMs = sentAt + LEASE_MS;
       this.#writes = 0;

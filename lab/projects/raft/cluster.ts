@@ -186,13 +186,14 @@ export class Cluster {
     );
   }
 
-  /** Like a client, it submits again in case the leader has changed. */
+  /** Submits again if necessary, because a new leader commits nothing until it has an entry of its own term. */
   #expectApplied(group: readonly Server[]): void {
     const tasks: string[] = [];
     const hasApplied = ({ appliedIndex }: Server): boolean =>
       tasks.some((task) => this.#safety.indexOf(task) <= appliedIndex);
     for (let waitedMs = 0; waitedMs < APPLIED_WITHIN_MS; waitedMs += RESUBMIT_INTERVAL_MS) {
-      if (!group.some(hasApplied)) tasks.push(...this.submit(1, this.#expectLeader(group).id));
+      const leader = this.#expectLeader(group);
+      if (!hasApplied(leader)) tasks.push(...this.submit(1, leader.id));
       if (this.world.waitUntil(() => group.every(hasApplied), RESUBMIT_INTERVAL_MS)) return;
     }
     const behind = group.filter((server) => !hasApplied(server)).map(({ id }) => id);
