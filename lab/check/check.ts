@@ -7,11 +7,12 @@ import { Worker } from "node:worker_threads";
 import { bundle, CompileError } from "../bundle.js";
 import type { Solution } from "../exercises.js";
 import { failure } from "./properties.js";
+import { RUN_TIMEOUT_MS } from "./search.js";
 import type { ThreadMessage } from "./thread.js";
 import type { Verdict } from "./verdict.js";
 
-/** One run normally takes well under a second. */
-const RUN_TIMEOUT_MS = 10_000;
+/** The search interrupts a run itself. This catches a loop at the top level of the file. */
+const SILENCE_MS = 2 * RUN_TIMEOUT_MS;
 const MAX_HEAP_MB = 512;
 
 export async function check(solution: Solution): Promise<Verdict> {
@@ -40,8 +41,8 @@ async function runThread(solution: Solution, program: string): Promise<Verdict> 
       let isLoaded = false;
       const failTermination = (symptom: string): void =>
         resolve(failure("termination", `${symptom} Look for an infinite loop.`));
-      const timeoutMessage = `One run took more than ${RUN_TIMEOUT_MS / 1_000} s.`;
-      timer = setTimeout(() => failTermination(timeoutMessage), RUN_TIMEOUT_MS);
+      const timeoutMessage = `It made no progress for ${SILENCE_MS / 1_000} s.`;
+      timer = setTimeout(() => failTermination(timeoutMessage), SILENCE_MS);
       thread.on("message", (message: ThreadMessage) => {
         isLoaded = true;
         if (message.kind === "progress") timer?.refresh();

@@ -12,6 +12,8 @@ export interface RecorderOptions {
   /** Steps are costly, so only the final replay of a failure keeps them. */
   readonly keepsSteps: boolean;
   readonly failsOnHazard: boolean;
+  /** The number of a call that is known not to return. */
+  readonly hangingCall?: number;
 }
 
 export class Recorder {
@@ -62,6 +64,12 @@ export class Recorder {
   /** Calls the learner's code. */
   call<Result>(name: string, action: () => Result): Result {
     this.calls += 1;
+    if (this.calls === this.options.hangingCall) {
+      throw new PropertyViolation(
+        "termination",
+        `${name} did not return on ${this.node}; look for an infinite loop`,
+      );
+    }
     try {
       const result = action();
       if (!(result instanceof Promise)) return result;

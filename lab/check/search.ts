@@ -1,10 +1,13 @@
 // Searches an exercise's runs for a failure, shrinks the failing run, and replays it to record its trace.
 import path from "node:path";
+import { createContext, Script } from "node:vm";
 import { failure, PropertyViolation } from "./properties.js";
-import { Recorder } from "./recorder.js";
+import { Recorder, type RecorderOptions } from "./recorder.js";
 import type { Run } from "./run.js";
 import type { Failure, Verdict } from "./verdict.js";
 
+/** One run normally takes well under a second. */
+export const RUN_TIMEOUT_MS = 8_000;
 /** Limits the work of shrinking. Unlike a time limit, it gives the same trace on every machine. */
 const MAX_SHRINK_CALLS = 600_000;
 const MAX_SHRINK_RUNS = 500;
@@ -22,7 +25,14 @@ interface Outcome {
   readonly violation: PropertyViolation | undefined;
 }
 
+const UNTIL_HARM: RecorderOptions = { keepsSteps: false, failsOnHazard: false };
+const UNTIL_HAZARD: RecorderOptions = { keepsSteps: false, failsOnHazard: true };
+
 export class Search {
+  /** Only a script can be interrupted. */
+  readonly #script = new Script("run.play(recorder)");
+  readonly #context = createContext();
+
   /**
    * @param file the learner's file, to locate exceptions
    * @param onRun called before each run
@@ -37,7 +47,12 @@ export class Search {
     let hazardous: Run | undefined;
     let calls = 0;
     for (const [position, run] of runs.entries()) {
-      const outcome = this.#play(run, false);
+      const outcome = this.#play(run, UNTIL_HARM);
+      // A stall after an unsafe step explains less than that step does.
+      if (outcome.violation?.property === "liveness" && outcome.recorder.hasHazard) {
+        hazardous ??= run;
+        break;
+      }
       if (outcome.violation !== undefined) {
         const next = runs.slice(position + 1, position + 1 + LOOKAHEAD_RUNS);
         return this.#explain(this.#shrink(this.#preferLostTask(outcome, next)));
@@ -45,20 +60,29 @@ export class Search {
       if (outcome.recorder.hasHazard) hazardous ??= run;
       calls += outcome.recorder.calls;
     }
-    if (hazardous !== undefined) return this.#explain(this.#shrink(this.#play(hazardous, true)));
+    if (hazardous !== undefined)
+      return this.#explain(this.#shrink(this.#play(hazardous, UNTIL_HAZARD)));
     return { kind: "passed", runs: runs.length, calls };
   }
 
-  #play(run: Run, failsOnHazard: boolean, keepsSteps = false): Outcome {
+  #play(run: Run, options: RecorderOptions): Outcome {
     this.onRun();
-    const recorder = new Recorder({ keepsSteps, failsOnHazard });
+    const recorder = new Recorder(options);
     Recorder.current = recorder;
     try {
-      run.play(recorder);
+      this.#script.runInContext(Object.assign(this.#context, { run, recorder }), {
+        timeout: RUN_TIMEOUT_MS,
+        displayErrors: false,
+      });
       return { run, recorder, violation: undefined };
-    } catch (violation) {
-      if (!(violation instanceof PropertyViolation)) throw violation;
-      return { run, recorder, violation };
+    } catch (error) {
+      if (error instanceof PropertyViolation) return { run, recorder, violation: error };
+      if ((error as NodeJS.ErrnoException).code !== "ERR_SCRIPT_EXECUTION_TIMEOUT") throw error;
+      // It is not shrunk, because every attempt would wait for the timeout.
+      return this.#play(
+        { play: (next) => run.play(next) },
+        { ...options, hangingCall: recorder.calls },
+      );
     }
   }
 
@@ -66,8 +90,12 @@ export class Search {
   #preferLostTask(found: Outcome, runs: readonly Run[]): Outcome {
     if (found.violation?.property !== "state machine safety" || !found.recorder.hasHazard)
       return found;
-    const outcomes = runs.map((run) => this.#play(run, false));
-    return outcomes.find(({ violation }) => violation?.property === "no lost tasks") ?? found;
+    for (const run of runs) {
+      const outcome = this.#play(run, UNTIL_HARM);
+      if (outcome.violation?.property === "no lost tasks") return outcome;
+      if (outcome.violation?.property === "termination") break;
+    }
+    return found;
   }
 
   /** Removes faults for as long as the same property is violated, and no later. */
@@ -75,7 +103,8 @@ export class Search {
     const latestMs = best.recorder.subject.nowMs() + SHRINK_SLACK_MS;
     for (const run of best.run.simpler?.() ?? []) {
       if (budget.runs <= 0 || budget.calls <= 0) break;
-      const next = this.#play(run, best.recorder.options.failsOnHazard);
+      const next = this.#play(run, best.recorder.options);
+      if (next.violation?.property === "termination") break;
       budget.runs -= 1;
       budget.calls -= next.recorder.calls;
       const isSame = next.violation?.property === best.violation?.property;
@@ -85,11 +114,10 @@ export class Search {
   }
 
   #explain(found: Outcome): Failure {
-    const { violation, recorder } = this.#play(
-      found.run,
-      found.recorder.options.failsOnHazard,
-      true,
-    );
+    const { violation, recorder } = this.#play(found.run, {
+      ...found.recorder.options,
+      keepsSteps: true,
+    });
     if (violation === undefined) {
       const detail = found.violation?.message ?? "A property was violated";
       return failure("determinism", `${detail}\n${NOT_REPEATABLE}`);

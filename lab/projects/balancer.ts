@@ -24,7 +24,7 @@ const VIDEO_SHARE = 0.1;
 const MAX_WAIT_MS = 5_000;
 const FAULT_MS = 12_000;
 const MAX_FAILURES_PER_FAULT = 40;
-/** For this long after a worker was slow or failed a task, a policy may avoid it. */
+/** A policy may avoid a worker during its fault, and for this long afterwards. */
 const PROBATION_MS = 10_000;
 
 const MODES = {
@@ -36,17 +36,24 @@ const MODES = {
 type Mode = keyof typeof MODES;
 
 export function runs(code: BalancerCode): Run[] {
-  return seeds(1, 30).map((seed) => {
+  const random = seeds(1, 30).map((seed) => {
     const prng = new Prng(seed);
     // Failures come last, in the order of the lesson.
     const modes: Mode[] = seed <= 10 ? ["slow", "absent"] : ["slow", "absent", "failing"];
-    const plan = Array.from({ length: 3 }, (): Action<Scene> => {
+    return Array.from({ length: 3 }, (): Action<Scene> => {
       const { id } = oneOf(prng, WORKERS);
       const mode = oneOf(prng, modes);
       return (scene) => scene.injectFault(id, mode);
     });
-    return worldRun(seed, (world) => new Scene(world, code), plan);
   });
+  // The only worker for a type has just been failing.
+  const lastResort: Action<Scene>[] = [
+    (scene) => scene.injectFault("w4", "failing", 300, 0),
+    (scene) => scene.injectFault("w3", "absent"),
+  ];
+  return [...random, lastResort].map((plan, at) =>
+    worldRun(at + 1, (world) => new Scene(world, code), plan),
+  );
 }
 
 class SimWorker {
@@ -90,14 +97,15 @@ class Scene {
     world.wait(1_000);
   }
 
-  injectFault(id: string, fault: Mode): void {
+  injectFault(id: string, fault: Mode, faultMs = FAULT_MS, recoveryMs = FAULT_MS): void {
     const worker = this.#workers.find(({ spec }) => spec.id === id);
     if (worker === undefined) throw new Error(`there is no worker ${id}`);
+    worker.trustedAtMs = this.#world.nowMs + faultMs + PROBATION_MS;
     for (const mode of [fault, "normal"] as const) {
       worker.mode = mode;
       worker.failures = 0;
       this.#world.recorder.add("fault", id, MODES[mode].text);
-      this.#world.wait(FAULT_MS);
+      this.#world.wait(mode === fault ? faultMs : recoveryMs);
     }
   }
 
@@ -156,7 +164,6 @@ class Scene {
     const world = this.#world;
     const { mode, spec } = worker;
     const runMs = MODES[mode].runMs * (0.9 + 0.2 * world.prng.float());
-    if (mode !== "normal") worker.trustedAtMs = world.nowMs + runMs + PROBATION_MS;
     worker.running += 1;
     world.after(runMs, () => {
       worker.running -= 1;

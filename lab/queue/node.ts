@@ -142,7 +142,7 @@ class QueueNode {
   async #submit(text: string): Promise<Task> {
     const key = randomUUID();
     for (let waitedMs = 0; waitedMs < SUBMIT_TIMEOUT_MS; waitedMs += POLL_INTERVAL_MS) {
-      this.#propose({ kind: "submit", key, text });
+      queueMicrotask(() => this.#propose({ kind: "submit", key, text }));
       await sleep(POLL_INTERVAL_MS);
       const task = this.#tasks.find((one) => one.key === key);
       if (task !== undefined) return task;

@@ -150,7 +150,7 @@ class Shell {
     const { role, term, appliedIndex, snapshotIndex, logTerms } = await this.#inspect(id);
     const entries = logTerms.map((entryTerm, at) => `${snapshotIndex + at + 1}@${entryTerm}`);
     const log = [
-      ...(snapshotIndex > 0 ? [`snapshot ${snapshotIndex},`] : []),
+      ...(snapshotIndex > 0 ? [`[snapshot ${snapshotIndex}]`] : []),
       ...(entries.length > ENTRIES_SHOWN ? ["..."] : []),
       ...entries.slice(-ENTRIES_SHOWN),
     ];

@@ -9,7 +9,7 @@ const STEPS_BEFORE_VIOLATION = 4;
 const NODE_IDS = /\b([nw]\d+|registry|store)\b/g;
 const TASK_IDS = /\btask-\d+\b/g;
 /** Without a hazard, the last two of these events are the likeliest causes. */
-const DECISIONS = /^(is leader|deletes)/;
+const DECISIONS = /is leader|deletes/;
 
 /**
  * Returns the last faults and events, and what led up to the cause and to the violation.
@@ -24,7 +24,9 @@ export function excerpt(steps: readonly TraceStep[], relevant = /^/): TraceStep[
   const hazard = ofKind("hazard")[0];
   const tasks = new Set(`${violation.text} ${hazard?.text ?? ""}`.match(TASK_IDS));
   const isOnTopic = ({ text }: TraceStep): boolean =>
-    tasks.size === 0 || (text.match(TASK_IDS)?.some((task) => tasks.has(task)) ?? true);
+    tasks.size === 0 ||
+    DECISIONS.test(text) ||
+    (text.match(TASK_IDS)?.some((task) => tasks.has(task)) ?? true);
   const events = withoutRepetition(ofKind("event")).filter(isOnTopic).slice(-MAX_EVENTS);
   const causes =
     hazard === undefined ? events.filter(({ text }) => DECISIONS.test(text)).slice(-2) : [hazard];
@@ -33,7 +35,9 @@ export function excerpt(steps: readonly TraceStep[], relevant = /^/): TraceStep[
   const leadUpTo = (end: TraceStep, count: number): TraceStep[] =>
     inputsOf(
       end,
-      before(end).filter((step) => relevant.test(step.text) && isOnTopic(step)),
+      before(end).filter(
+        (step) => relevant.test(step.text) && (isOnTopic(step) || step.timeMs === end.timeMs),
+      ),
     ).slice(-count);
   const blamed = hazard ?? violation;
   const chosen = new Set([
@@ -48,11 +52,18 @@ export function excerpt(steps: readonly TraceStep[], relevant = /^/): TraceStep[
   return steps.filter((step) => chosen.has(step));
 }
 
-/** For a Raft node, its own inputs. Otherwise, the traffic of the nodes that the step names. */
+/** For a Raft node, its own inputs, and its responses if it is stuck. Otherwise, the traffic of the nodes that the step names. */
 function inputsOf(end: TraceStep, earlier: readonly TraceStep[]): TraceStep[] {
   const inputs = earlier.filter(({ kind }) => ["message", "lost", "detail"].includes(kind));
-  if (end.nodes.some(({ log }) => log !== undefined))
-    return inputs.filter(({ node, kind }) => node === end.node && kind !== "lost");
+  if (end.nodes.some(({ log }) => log !== undefined)) {
+    const isStuck = end.text.includes("did not apply");
+    return inputs
+      .filter(
+        ({ node, from, kind }) =>
+          kind !== "lost" && (node === end.node || (isStuck && from === end.node)),
+      )
+      .filter(({ text }, at, own) => !text.startsWith("timer") || at === own.length - 1);
+  }
   const named: readonly string[] = end.text.match(NODE_IDS) ?? [end.node];
   const between = inputs.filter(
     ({ node, from = "" }) => named.includes(node) && named.includes(from),

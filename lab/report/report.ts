@@ -9,6 +9,7 @@ const LEGEND: readonly (readonly [RegExp, string])[] = [
   [/task-\d+@/, "task-1@2 is an entry of term 2"],
   [/ t\d/, "t3 is term 3"],
   [/[ =]\d+@/, "7@2 is entry 7 of term 2"],
+  [/ no \d+, try/, '"no 5, try 3@1" rejects entry 5 and suggests 3@1'],
 ];
 
 export function report(exercise: Exercise, { property, detail, steps }: Failure): string {

@@ -59,6 +59,10 @@ export class SimProcess<Code extends object> implements Endpoint {
     return this.condition === "up";
   }
 
+  get hasTimer(): boolean {
+    return this.#timers.size > 0;
+  }
+
   /** How long it has been in its condition. */
   get ageMs(): number {
     return this.#world.nowMs - this.sinceMs;

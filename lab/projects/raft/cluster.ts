@@ -21,6 +21,7 @@ const ELECTED_WITHIN_MS = 10_000;
 const APPLIED_WITHIN_MS = 30_000;
 const RESUBMIT_INTERVAL_MS = 2_000;
 const STABLE_FOR_MS = 5_000;
+const REPLAYED_MESSAGES = 100;
 
 const NETWORKS = {
   "is reliable": RELIABLE_NETWORK,
@@ -155,6 +156,10 @@ export class Cluster {
     this.world.wait(ACTION_TIMEOUT_MS);
     const leader = this.#expectLeader(this.#servers);
     const { status } = leader;
+    if (this.world.network.recordsPackets) {
+      this.world.recorder.add("fault", "", "copies of old messages arrive");
+      for (let count = 0; count < REPLAYED_MESSAGES; count += 1) this.world.network.replay();
+    }
     if (!this.world.waitUntil(() => leader.status !== status, STABLE_FOR_MS)) return;
     throw new PropertyViolation(
       "leader stability",

@@ -58,6 +58,7 @@ const awaitCommit: Step = (cluster) => cluster.awaitCommit();
 const release: Step = (cluster) => cluster.world.release();
 const reorder: Step = (cluster) => cluster.world.release("in reverse order");
 const stable: Step = (cluster) => cluster.expectStableLeader();
+const recordMessages: Step = (cluster) => (cluster.world.network.recordsPackets = true);
 const duplicate: Step = (cluster) => cluster.setNetwork("duplicates messages");
 const reliable: Step = (cluster) => cluster.setNetwork("is reliable");
 
@@ -108,6 +109,8 @@ const ELECTION_PLANS: readonly Plan[] = [
     elect("n2"),
   ),
   plan(1, stable, restart("n1")),
+  // The messages of an earlier leader arrive again.
+  plan(3, recordMessages, stable, serve("n1", "n2"), serve("n2", "n3"), serve("n1", "n3"), stable),
 ];
 
 /** Figure 8 of the paper, on three nodes: n1 replicates entries of its old term, while n3 has a newer entry. */
@@ -156,6 +159,15 @@ const REPLICATION_PLANS: readonly Plan[] = [
   // A new leader must repair a log that has the right length but the wrong entries.
   plan(3, n1Diverges(3, 1), electBy("n3", "n1"), serve("n1", "n3")),
   plan(3, n1Diverges(3, 4), partition(), settle),
+  // A deposed leader learns the new term from a follower's rejection, and must not retry in that term.
+  ...[[], [restart("n1"), ...electBy("n1", "n3"), partition("n1")]].map((reelection) =>
+    plan(
+      3,
+      [elect("n1"), settle, partition("n1"), submit("n1", 3), ...reelection],
+      [elect("n2"), submit("n2"), awaitCommit, partition("n2"), settle],
+      serve("n1", "n3"),
+    ),
+  ),
   oldTermCommit(1),
   oldTermCommit(LONG_LOG),
   // An old, shorter request arrives after a longer one.

@@ -78,7 +78,12 @@ export class SafetyChecker {
       );
     }
     if (snapshot) this.checkSnapshot(server, snapshot);
-    for (let index = disk.firstNewIndex(before); index <= disk.lastIndex; index += 1) {
+    // A new snapshot gives the first entry a new predecessor.
+    const first =
+      disk.snapshotIndex === before.snapshotIndex
+        ? disk.firstNewIndex(before)
+        : disk.snapshotIndex + 1;
+    for (let index = first; index <= disk.lastIndex; index += 1) {
       const entry = disk.entryAt(index);
       const key = `entry ${index} of term ${entry?.term}`;
       const content = `${entry?.command ?? "a no-op"} after term ${(disk.entryAt(index - 1) ?? snapshot)?.term ?? 0}`;

@@ -33,6 +33,7 @@ export class Server {
   status: Status = { role: "follower", term: 0 };
   disk = new Disk({ currentTerm: 0, votedFor: null, log: [] });
   appliedIndex = 0;
+  #restoredIndex = 0;
   readonly #world: World;
   readonly #options: ServerOptions;
 
@@ -45,7 +46,7 @@ export class Server {
     this.#options = options;
     this.process = new SimProcess(id, world, {
       create: (host) => {
-        this.appliedIndex = 0;
+        this.appliedIndex = this.#restoredIndex = 0;
         this.status = { role: "follower", term: this.disk.state.currentTerm };
         options.onStatusChange();
         return options.create({
@@ -100,8 +101,21 @@ export class Server {
         `${this.id} sent a message in term ${term}, but has saved only term ${savedTerm}`,
       );
     }
+    if (hasSent && this.disk.lastIndex < this.#restoredIndex) {
+      recorder.hazard(
+        "durability",
+        `${this.id} restored snapshot ${this.#restoredIndex}, and sent a message without saving it`,
+      );
+    }
+    if (role !== "leader" && !this.process.hasTimer) {
+      recorder.hazard(
+        "liveness",
+        `${this.id} is a ${role} without a timer, so it cannot start an election`,
+      );
+    }
     this.#options.safety.checkDisks();
-    if (this.appliedIndex - this.disk.snapshotIndex >= this.#options.snapshotEvery) this.#compact();
+    const compactedIndex = Math.max(this.disk.snapshotIndex, this.#restoredIndex);
+    if (this.appliedIndex - compactedIndex >= this.#options.snapshotEvery) this.#compact();
   }
 
   #compact(): void {
@@ -139,7 +153,7 @@ export class Server {
       const detail = `${this.id} had applied entry ${this.appliedIndex}, and goes back to snapshot ${snapshot.index}`;
       throw new PropertyViolation("state machine safety", detail);
     }
-    this.appliedIndex = snapshot.index;
+    this.appliedIndex = this.#restoredIndex = snapshot.index;
     this.#world.recorder.add("event", this.id, `restores snapshot ${snapshot.index}`);
   }
 

@@ -129,8 +129,9 @@ describe("code that does not run", () => {
   });
 
   test("an infinite loop is stopped", async () => {
-    const { property } = await failureOf(withBodies(directory, "fence", "for (;;);"));
+    const { property, detail } = await failureOf(withBodies(directory, "fence", "for (;;);"));
 
     expect(property.name).toBe("termination");
+    expect(detail).toContain("acceptsFence did not return");
   });
 });

@@ -97,6 +97,12 @@ export const MISTAKES: Partial<Record<string, readonly Mistake[]>> = {
   ],
   balancer: [
     {
+      mistake: "having no fallback if all workers are paused",
+      edits: [["healthy.length > 0", "true"]],
+      breaks: "exception",
+      shows: /w3 stops accepting tasks.*choose threw/s,
+    },
+    {
       mistake: "round robin",
       edits: [
         [
@@ -230,6 +236,18 @@ export const MISTAKES: Partial<Record<string, readonly Mistake[]>> = {
   ],
   election: [
     {
+      mistake: "stepping down without an election timer",
+      edits: [['if (this.#role === "leader") this.#resetElectionTimer();', ""]],
+      breaks: "liveness",
+      shows: /follower without a timer/s,
+    },
+    {
+      mistake: "following a leader of an earlier term",
+      edits: [["message.term < this.#state.currentTerm", '$& && message.type !== "AppendEntries"']],
+      breaks: "leader stability",
+      shows: /old messages arrive.*AppendEntries term=1.*stopped leading/s,
+    },
+    {
       mistake: "a fixed election timeout",
       edits: [["this.host.random()", "0"]],
       breaks: "liveness",
@@ -325,6 +343,12 @@ export const MISTAKES: Partial<Record<string, readonly Mistake[]>> = {
   ],
   replication: [
     {
+      mistake: "retrying after a rejection has deposed it",
+      edits: [['this.#role !== "leader" || ', ""]],
+      breaks: "no lost tasks",
+      shows: /is acknowledged.*n1 → n3 AppendEntries.*is lost/s,
+    },
+    {
       mistake: "committing an old term's entry",
       edits: [OLD_TERM_COMMIT],
       breaks: "no lost tasks",
@@ -380,6 +404,12 @@ export const MISTAKES: Partial<Record<string, readonly Mistake[]>> = {
     },
   ],
   snapshot: [
+    {
+      mistake: "keeping entries that conflict with a snapshot",
+      edits: [["this.#hasEntry(index, term) ?", "true ?"]],
+      breaks: "log matching",
+      shows: /InstallSnapshot.*first saved as/s,
+    },
     {
       mistake: "never sending a snapshot",
       edits: [['this.host.send(peer, { type: "InstallSnapshot", term, snapshot });', ""]],
