@@ -13,7 +13,8 @@ import type { FrameContent, EventContent, Rates } from "../../contract/resources
 import { type ReceivedEvent, NodeFollower } from "./node-follower.js";
 import { describeDeparture, describeFinding } from "./event-descriptions.js";
 import { ClusterPoller, type PollResult } from "./cluster-poller.js";
-import { Timeline, ReorderBuffer } from "./timeline.js";
+import { ReorderBuffer } from "./reorder-buffer.js";
+import { Timeline } from "./timeline.js";
 
 /** Minimum interval between frames. */
 const MIN_FRAME_INTERVAL_MS = 250;
@@ -149,7 +150,13 @@ export class Overview {
     const { atMs, term } = frame;
     const departed = this.#poller.latest?.leader?.coverage?.departed ?? [];
     for (const record of departed.filter((one) => one.leftAtMs > this.#lastDepartureMs).reverse()) {
-      this.#reorderBuffer.add({ atMs, term, nodeId: null, ...describeDeparture(record) });
+      this.#reorderBuffer.add({
+        atMs,
+        term,
+        nodeId: null,
+        queues: record.queues,
+        ...describeDeparture(record),
+      });
       this.#lastDepartureMs = record.leftAtMs;
     }
     this.#lastFrame = frame;
@@ -159,7 +166,11 @@ export class Overview {
       return;
     this.#publishedFingerprint = fingerprint;
     this.#publishedAtMs = nowMs;
-    this.timeline.addFrame(frame, topologyFingerprintOf(frame));
+    const queuesById = new Map(
+      this.#poller.lastKnown.leader?.workers.map(({ id, queues }) => [id, queues]),
+    );
+    const workerQueues = frame.workers?.map(({ id }) => queuesById.get(id) ?? []);
+    this.timeline.addFrame(frame, topologyFingerprintOf(frame), workerQueues);
   }
 
   #syncFollowers(): void {

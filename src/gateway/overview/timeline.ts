@@ -1,14 +1,12 @@
 // Keeps the last ten minutes of frames and events in one sequence, with IDs from which a client can resume.
-// Each is serialized once, however many clients read it.
-import type { LinkRule } from "../../gen/mesh/v1/chaos_service.js";
+// Each is serialized once, however many clients read it, unless a client's scope hides some of its workers.
 import type {
   Frame,
   FrameContent,
   OverviewEvent,
   EventContent,
 } from "../../contract/resources/overview.js";
-import type { ReceivedEvent } from "./node-follower.js";
-import { describeLinkChange, describeNodeEvent } from "./event-descriptions.js";
+import type { QueueScope } from "../../security/access/grants.js";
 
 const RETENTION_MS = 600_000;
 const MAX_EVENTS = 2_000;
@@ -22,15 +20,25 @@ const MAX_WRITE_LENGTH = 65_536;
 /** The format of overview IDs. */
 export const OVERVIEW_ID = /^([0-9a-z]{1,12})-(\d{1,15})$/;
 
+/** The queues that a worker serves. Empty if it serves all. */
+type Queues = readonly string[];
+
+/** An event about a worker has its queues, which decide who sees it. */
+export type ScopedEvent = EventContent & { readonly queues?: Queues };
+
 type Entry = {
   readonly sequence: number;
   readonly atMs: number;
   /** The serialized server-sent event. */
   readonly text: string;
 } & (
-  | { readonly kind: "happening"; readonly event: OverviewEvent }
+  | { readonly kind: "happening"; readonly event: OverviewEvent; readonly queues: Queues }
   /** A frame is always retained if its `shape` differs from the previous one's. */
-  | { readonly kind: "frame"; readonly topologyFingerprint: string }
+  | {
+      readonly kind: "frame";
+      readonly topologyFingerprint: string;
+      readonly workerQueues: readonly Queues[];
+    }
 );
 
 export class Timeline {
@@ -41,6 +49,7 @@ export class Timeline {
   #sequence = 0;
   #eventCount = 0;
   #frame: Frame | undefined;
+  #workerQueues: readonly Queues[] = [];
   #readAtMs = performance.now();
 
   /** Whether a client is waiting for frames, or has read one recently. */
@@ -49,13 +58,20 @@ export class Timeline {
   }
 
   /** The latest frame. Undefined before the first. */
-  get frame(): Frame | undefined {
+  frameFor(scope: QueueScope): Frame | undefined {
     this.#readAtMs = performance.now();
-    return this.#frame;
+    return this.#frame && withinScope(this.#frame, this.#workerQueues, scope);
   }
 
-  /** Adds a frame and assigns its ID. */
-  addFrame(content: FrameContent, topologyFingerprint: string): void {
+  /**
+   * Adds a frame and assigns its ID.
+   * @param workerQueues the queues of each of the frame's workers, in their order
+   */
+  addFrame(
+    content: FrameContent,
+    topologyFingerprint: string,
+    workerQueues: readonly Queues[] = [],
+  ): void {
     const { sequence, id } = this.#nextId();
     const frame = { id, ...content };
     const [last, beforeLast] = this.#entries.filter((entry) => entry.kind === "frame").reverse();
@@ -68,29 +84,33 @@ export class Timeline {
       Math.abs(last.atMs - beforeLast.atMs) >= RETAINED_FRAME_INTERVAL_MS;
     if (!shouldRetainLast) this.#entries.splice(this.#entries.lastIndexOf(last), 1);
     this.#frame = frame;
+    this.#workerQueues = workerQueues;
     this.#add({
       kind: "frame",
       sequence,
       atMs: frame.atMs,
       topologyFingerprint,
+      workerQueues,
       text: eventText("frame", frame),
     });
   }
 
   /** Adds an event and assigns its ID. */
-  addEvent(content: EventContent): void {
+  addEvent({ queues = [], ...content }: ScopedEvent): void {
     const { sequence, id } = this.#nextId();
     const event = { id, ...content };
     const text = eventText("happening", event);
     this.#eventCount += 1;
-    this.#add({ kind: "happening", sequence, atMs: event.atMs, event, text });
+    this.#add({ kind: "happening", sequence, atMs: event.atMs, event, queues, text });
   }
 
   /** The retained events after `id`, or all of them. */
-  eventsAfter(id: string | undefined): readonly OverviewEvent[] {
+  eventsAfter(id: string | undefined, scope: QueueScope = "all"): readonly OverviewEvent[] {
     const afterSequence = this.#sequenceOf(id);
     return this.#entries.flatMap((entry) =>
-      entry.kind === "happening" && entry.sequence > afterSequence ? [entry.event] : [],
+      entry.kind === "happening" && entry.sequence > afterSequence && isVisible(entry.queues, scope)
+        ? [entry.event]
+        : [],
     );
   }
 
@@ -98,12 +118,16 @@ export class Timeline {
    * Yields serialized events: first those retained after `id`, or all, and then live ones. A slow reader misses
    * frames that newer ones have replaced.
    */
-  async *follow(id: string | undefined, signal: AbortSignal): AsyncIterable<string> {
+  async *follow(
+    id: string | undefined,
+    signal: AbortSignal,
+    scope: QueueScope = "all",
+  ): AsyncIterable<string> {
     let afterSequence = this.#sequenceOf(id);
     while (!signal.aborted) {
       let text = "";
       for (const entry of this.#entriesAfter(afterSequence)) {
-        text += entry.text;
+        text += textFor(entry, scope);
         afterSequence = entry.sequence;
         if (text.length >= MAX_WRITE_LENGTH) break;
       }
@@ -164,71 +188,20 @@ function eventText(kind: "frame" | "happening", content: Frame | OverviewEvent):
   return `id: ${content.id}\nevent: ${kind}\ndata: ${JSON.stringify(content)}\n\n`;
 }
 
-// Buffers events from several nodes until they can be ordered, because each node reports with a delay.
-
-/** How long events are buffered. By then, every connected node has reported its earlier events. */
-const REORDER_DELAY_MS = 600;
-
-interface BufferedEvent {
-  readonly receivedAtMs: number;
-  readonly content: EventContent;
-  /** Set if a link was impaired or healed. */
-  readonly rule: LinkRule | undefined;
+function isVisible(queues: Queues, scope: QueueScope): boolean {
+  return scope === "all" || queues.length === 0 || queues.some((queue) => scope.has(queue));
 }
 
-export class ReorderBuffer {
-  #buffered: BufferedEvent[] = [];
-
-  get isEmpty(): boolean {
-    return this.#buffered.length === 0;
-  }
-
-  /** Adds an event that a node reported. */
-  addNodeEvent({ nodeId, event, atMs }: ReceivedEvent): void {
-    const { term, kind } = event;
-    const description = describeNodeEvent(nodeId, event);
-    if (description === undefined) return;
-    const rule = kind?.$case === "linkChanged" ? kind.value.rule : undefined;
-    this.add({ atMs, nodeId: rule === undefined ? nodeId : null, term, ...description }, rule);
-  }
-
-  /** Adds an event that is already described, such as one that the gateway detected. */
-  add(content: EventContent, rule?: LinkRule): void {
-    this.#buffered.push({ receivedAtMs: performance.now(), content, rule });
-  }
-
-  /** Removes and returns, in order, the events that no earlier event can still precede. */
-  takeReady(nowMs = performance.now()): readonly EventContent[] {
-    const settled = this.#buffered.filter(
-      ({ receivedAtMs }) => receivedAtMs <= nowMs - REORDER_DELAY_MS,
-    );
-    if (settled.length === 0) return [];
-    const untilMs = Math.max(...settled.map(({ content }) => content.atMs));
-    const ready = this.#buffered.filter(({ content }) => content.atMs <= untilMs);
-    this.#buffered = this.#buffered.filter(({ content }) => content.atMs > untilMs);
-    ready.sort((a, b) => a.content.atMs - b.content.atMs);
-    return mergeLinkEvents(ready).map(({ content }) => content);
-  }
+function withinScope(frame: Frame, workerQueues: readonly Queues[], scope: QueueScope): Frame {
+  const { workers = [] } = frame;
+  return { ...frame, workers: workers.filter((_, at) => isVisible(workerQueues[at] ?? [], scope)) };
 }
 
-/** Merges identical changes to both directions of a link into one event. */
-function mergeLinkEvents(events: readonly BufferedEvent[]): readonly BufferedEvent[] {
-  const merged = new Set<BufferedEvent>();
-  return events.flatMap((event) => {
-    const { rule, content } = event;
-    if (rule === undefined) return [event];
-    if (merged.has(event)) return [];
-    const reverse = events.find((other) => !merged.has(other) && isReverseOf(rule, other.rule));
-    if (reverse === undefined) return [event];
-    merged.add(reverse);
-    return [{ ...event, content: { ...content, ...describeLinkChange(rule, true) } }];
-  });
-}
-
-function isReverseOf(rule: LinkRule, other: LinkRule | undefined): boolean {
-  if (other === undefined || other.from !== rule.to || other.to !== rule.from) return false;
-  return (
-    describeLinkChange({ ...other, from: rule.from, to: rule.to }).text ===
-    describeLinkChange(rule).text
-  );
+function textFor(entry: Entry, scope: QueueScope): string {
+  const { text } = entry;
+  if (entry.kind === "happening") return isVisible(entry.queues, scope) ? text : "";
+  if (entry.workerQueues.every((queues) => isVisible(queues, scope))) return text;
+  // Only the text of a frame is retained.
+  const frame = JSON.parse(text.slice(text.indexOf("{"))) as Frame;
+  return eventText("frame", withinScope(frame, entry.workerQueues, scope));
 }

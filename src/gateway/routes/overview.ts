@@ -1,6 +1,8 @@
 // GET /overview: a summary of the mesh, as server-sent events or as one JSON object.
 import type { FastifyInstance, FastifyRequest } from "fastify";
 import { z } from "zod";
+import { scopeOfPrincipal } from "../../security/access/principal.js";
+import { callerOf } from "../http/request-auth.js";
 import { withClientSignal, type RouteContext } from "./context.js";
 import { EventWriter } from "../http/event-stream.js";
 import { OVERVIEW_ID } from "../overview/timeline.js";
@@ -32,10 +34,12 @@ export function overviewRoutes(app: FastifyInstance, context: RouteContext): voi
     const { since } = validated(overviewQuery, request.query);
     const after = lastEventIdOf(request) ?? since;
     const { timeline } = overview;
+    const scope = scopeOfPrincipal(callerOf(request), "read") ?? new Set<string>();
     if (wantsJson(request)) {
-      if (timeline.frame === undefined)
+      const frame = timeline.frameFor(scope);
+      if (frame === undefined)
         throw unavailableProblem("not_ready", "this gateway has not collected an overview yet");
-      return { frame: timeline.frame, happenings: timeline.eventsAfter(after) };
+      return { frame, happenings: timeline.eventsAfter(after, scope) };
     }
     if (clientCount >= maxClients) {
       const detail = `this gateway has reached its limit of ${maxClients} overview clients`;
@@ -46,7 +50,7 @@ export function overviewRoutes(app: FastifyInstance, context: RouteContext): voi
     const writer = new EventWriter(reply.raw);
     try {
       await withClientSignal(reply, stopping, async (signal) => {
-        for await (const events of timeline.follow(after, signal))
+        for await (const events of timeline.follow(after, signal, scope))
           await writer.write(events, signal);
       });
     } catch {

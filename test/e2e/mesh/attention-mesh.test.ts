@@ -187,6 +187,34 @@ test("the reports survive a restart, and end when a worker returns", async () =>
   expect(await departureOf("mail")).toBeUndefined();
 });
 
+test("the overview shows a scoped token neither the running nor the departed workers of other queues", async () => {
+  const request = (accept: string) =>
+    fetch(`${mesh.http.url}/overview`, {
+      headers: { accept, authorization: `Bearer ${scopedToken}` },
+    });
+  await waitFor("the overview has the worker", async () => {
+    const { body } = await mesh.http.call<{ frame: Frame; happenings: OverviewEvent[] }>(
+      "GET",
+      "/overview",
+      undefined,
+      { accept: "application/json" },
+    );
+    return body.frame.workers?.some(({ id }) => id.startsWith("mail~"));
+  });
+
+  const json = await (await request("application/json")).text();
+  const { frame } = JSON.parse(json) as { frame: Frame };
+  let stream = "";
+  for await (const chunk of (await request("text/event-stream")).body ?? []) {
+    stream += Buffer.from(chunk as Uint8Array).toString();
+    const times = stream.match(/(?<="atMs":)\d+/g) ?? [];
+    if (stream.endsWith("\n\n") && times.some((atMs) => Number(atMs) >= frame.atMs)) break;
+  }
+
+  expect(stream).toContain("event: frame");
+  expect(json + stream).not.toContain("mail~");
+});
+
 test("a queue is marked even if its problem is beyond the listed ones", async () => {
   const items = Array.from({ length: 55 }, (_, at) => ({ queue: `many-${at}`, type: "send" }));
   await Promise.all(items.map(({ queue }) => setWait(queue, 100)));

@@ -4,7 +4,8 @@ import type { FrameContent, EventContent } from "../../../src/contract/resources
 import { leadershipOf } from "../../../src/gateway/overview/build-frame.js";
 import { differences } from "../../../src/gateway/overview/differences.js";
 import { TaskRates } from "../../../src/gateway/overview/overview.js";
-import { Timeline, ReorderBuffer } from "../../../src/gateway/overview/timeline.js";
+import { ReorderBuffer } from "../../../src/gateway/overview/reorder-buffer.js";
+import { Timeline } from "../../../src/gateway/overview/timeline.js";
 import { LinkRule } from "../../../src/gen/mesh/v1/chaos_service.js";
 import { type NodeHappening, NodeStanding } from "../../../src/gen/mesh/v1/node_watch.js";
 import { FakeMesh } from "../../support/gateway/fake-mesh.js";
