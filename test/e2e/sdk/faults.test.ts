@@ -6,10 +6,10 @@ import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { createInterface } from "node:readline";
-import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from "vitest";
+import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import type { Client } from "taskmesh/client";
 import { startTestMesh, type TestMesh } from "taskmesh/testing";
-import type { Handler } from "taskmesh/worker";
+import { type Handler, workflow } from "taskmesh/worker";
 import { checkNodeReadiness } from "../../../src/cli/launcher/readiness.js";
 import type { ClusterJson } from "../../../src/contract/resources/cluster.js";
 import type { LinkList } from "../../../src/rpc/links/link-control.js";
@@ -48,13 +48,18 @@ async function cutEnds(): Promise<number[]> {
   return (await get<LinkList>("/chaos/links")).links.map(({ at }) => at.length);
 }
 
-async function runGuideTest(keyOf: (taskId: string) => string): Promise<void> {
-  const payments = new Map<string, unknown>();
-  const charge: Handler = (task) => void payments.set(keyOf(task.id), task.data);
+async function runGuideTest(keyOf: (taskId: string) => string, kind = "handler"): Promise<void> {
+  const payments = { create: (key: string) => Promise.resolve(key) };
+  const handler: Handler = ({ id }) => payments.create(keyOf(id));
+  const charge =
+    kind === "handler"
+      ? handler
+      : workflow(({ id }, ctx) => ctx.step("charge", () => payments.create(keyOf(id))));
   const bodies: (() => Promise<void>)[] = [];
   await runBlock("testing.md", "charges once", {
-    ...{ charge, payments, expect, onTestFinished },
-    test: (_: string, body: () => Promise<void>) => bodies.push(body),
+    ...{ charge, payments, expect, vi },
+    test: (_: string, body: (context: object) => Promise<void>) =>
+      bodies.push(() => body({ onTestFinished })),
     startTestMesh: (options: object) => {
       expect(options).toEqual({ nodes: mesh.nodes.length });
       return { ...mesh, stop: () => undefined };
@@ -64,9 +69,12 @@ async function runGuideTest(keyOf: (taskId: string) => string): Promise<void> {
   await bodies[0]?.();
 }
 
-test("the guide's test fails for a handler that is not idempotent", async () => {
-  await expect(runGuideTest(() => randomUUID())).rejects.toThrow(/^expected [2-9] to be 1/);
-});
+test.each(["handler", "step"])(
+  "the guide's test fails for a %s that is not idempotent",
+  async (kind) => {
+    await expect(runGuideTest(() => randomUUID(), kind)).rejects.toThrow(/^expected [2-9] to be 1/);
+  },
+);
 
 test("the guide's test passes for an idempotent handler, and has at most 20 lines", async () => {
   await runGuideTest((taskId) => taskId);
@@ -78,7 +86,9 @@ test("a partitioned leader is replaced, and stays cut off after a restart", asyn
   const deposed = await mesh.leader();
 
   await mesh.partition(deposed);
-  expect(await mesh.leader()).not.toBe(deposed);
+  const successor = await mesh.leader();
+  expect(successor).not.toBe(deposed);
+  expect(await get("/health")).toMatchObject({ leader: { address: successor } });
   expect(await cutEnds()).toEqual([2, 2, 2, 2]);
 
   await mesh.restart(deposed);
@@ -123,6 +133,7 @@ test("a reset undoes concurrent faults that leave no quorum", async () => {
 test.for([
   ["nodes", "from 1 to 7", () => startTestMesh({ nodes: 0 })],
   ["node", "use one of 127.0.0.1:", () => mesh.kill("n4")],
+  ["node", "await", () => mesh.kill(Promise.resolve("n1") as never)],
   ["groups", "use one of 127.0.0.1:", () => mesh.partition("n1", ["n4"])],
   ["groups", "at most once", () => mesh.partition("n1", ["n1", "n2"])],
   ["groups", "separate argument", () => mesh.partition(mesh.nodes)],

@@ -57,7 +57,10 @@ function nodeNamed(field: string, name: unknown, nodes: readonly MeshNode[]): Me
   const node = nodes.find(({ id, address }) => name === address || name === id);
   if (node !== undefined) return node;
   const known = nodes.map(({ id, address }) => `${address} (${id})`).join(", ");
-  throw invalidField(field, `must name a node, not ${JSON.stringify(name)}; use one of ${known}`);
+  const text = JSON.stringify(name);
+  // A promise arrives as an empty object.
+  const remedy = text === "{}" ? "await the result of leader()" : `use one of ${known}`;
+  throw invalidField(field, `must name a node, not ${text}; ${remedy}`);
 }
 
 function groupsOf(names: readonly unknown[], nodes: readonly MeshNode[]): MeshNode[][] {

@@ -59,7 +59,17 @@ export class MeshFaults {
           "nodes must be running and connected; call heal(), or restart a killed node",
       );
     }
-    return this.#until("a leader is elected", () => this.#agreedLeader());
+    return this.#until("a leader is elected", async () => {
+      const leader = await this.#agreedLeader();
+      // The gateway reports a deposed leader until that node steps down.
+      const others = this.nodes.filter((node) => node !== leader && this.#isRunning(node));
+      for (const node of others) {
+        const { leaderId } = await this.#calls.viewOf(node);
+        check(leaderId === "" || leaderId === leader.id, `${node.id} still follows ${leaderId}`);
+      }
+      if (!this.#isRedisKilled) await this.#requireReadyGateway();
+      return leader;
+    });
   }
 
   /** The nodes in no group form one more. Links that are already cut stay cut. */
@@ -129,8 +139,7 @@ export class MeshFaults {
       }
       if (this.#isRedisKilled) return true;
       check(cluster.redisAppliedIndex >= targetIndex, "Redis is behind the log");
-      const problem = await this.#checkGateway();
-      check(problem === undefined, `the gateway is not ready: ${problem}`);
+      await this.#requireReadyGateway();
       return true;
     });
   }
@@ -152,6 +161,11 @@ export class MeshFaults {
     const isServing = members.some(({ state }) => state !== WorkerState.UNSPECIFIED);
     check(isServing, `${leader.id} is still taking over`);
     return leader;
+  }
+
+  async #requireReadyGateway(): Promise<void> {
+    const problem = await this.#checkGateway();
+    check(problem === undefined, `the gateway is not ready: ${problem}`);
   }
 
   /** The running nodes of the side that has a quorum, or none. */

@@ -67,7 +67,7 @@ function validate(
   if (from === 0 || (from >= firstIndex && from <= lastIndex)) return;
   const remedy =
     firstIndex > lastIndex
-      ? "its log is empty, so wait for a new entry or try another node"
+      ? "its log is empty, so try another node"
       : `choose an entry from ${firstIndex} to ${lastIndex}`;
   const options = { field: "from" };
   throw from < firstIndex
