@@ -20,7 +20,8 @@ export async function waitFor<T>(
   probe: () => T | NotYet | Promise<T | NotYet>,
   timeoutMs = TIMEOUT_MS,
 ): Promise<T> {
-  const deadline = Date.now() + timeoutMs;
+  // The system time jumps when a machine resumes, and tests can fake `performance.now`.
+  const deadlineS = process.uptime() + timeoutMs / 1_000;
   const firstMs = performance.now();
   let failure: unknown;
   for (;;) {
@@ -32,7 +33,7 @@ export async function waitFor<T>(
     } catch (error) {
       failure = error;
     }
-    if (Date.now() > deadline) {
+    if (process.uptime() > deadlineS) {
       throw new Error(`timed out after ${timeoutMs} ms waiting until: ${description}`, {
         cause: failure,
       });
