@@ -19,8 +19,8 @@ const DECISIONS = /is leader|deletes/;
 export function excerpt(steps: readonly TraceStep[], relevant = /^/): TraceStep[] {
   const violation = steps.at(-1);
   if (violation === undefined) return [];
-  const ofKind = (...kinds: TraceStep["kind"][]): TraceStep[] =>
-    steps.filter(({ kind }) => kinds.includes(kind));
+  const ofKind = (kind: TraceStep["kind"]): TraceStep[] =>
+    steps.filter((step) => step.kind === kind);
   const hazard = ofKind("hazard")[0];
   const tasks = new Set(`${violation.text} ${hazard?.text ?? ""}`.match(TASK_IDS));
   const isOnTopic = ({ text }: TraceStep): boolean =>

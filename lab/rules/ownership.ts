@@ -50,9 +50,9 @@ function ownershipRun(seed: number): Run {
     };
     const workers = ["w1", "w2"].map((id) => new SimWorker(id, world));
     const leader = new SimLeader(workers, world);
-    every(events, CHECK_INTERVAL_US, () => leader.checkWorkers());
+    events.every(CHECK_INTERVAL_US, () => leader.checkWorkers());
     for (const worker of workers) {
-      every(events, keepaliveIntervalMs(LEASE_MS) * US_PER_MS, () => worker.heartbeat());
+      events.every(keepaliveIntervalMs(LEASE_MS) * US_PER_MS, () => worker.heartbeat());
     }
     for (const slot of slots) {
       // Each fault has its own random stream, so that removing one leaves the others unchanged.
@@ -94,11 +94,4 @@ function injectFault(worker: SimWorker, network: Network<Packet>, world: World):
     recorder.add("fault", "", `the link from ${from} to ${to} fails for ${durationMs} ms`);
     events.after(durationMs * US_PER_MS, network.cut(from, to));
   }
-}
-
-function every(events: EventQueue, intervalUs: number, action: () => void): void {
-  events.after(intervalUs, () => {
-    action();
-    every(events, intervalUs, action);
-  });
 }

@@ -48,15 +48,13 @@ export class ScriptedCluster {
 
   /** Cuts every link between two groups, and returns a function that restores them. */
   cut(left: readonly SimNode[], right: readonly SimNode[]): () => void {
-    const { network } = this.#cluster;
-    const [leftIds, rightIds] = [left, right].map((group) => group.map(({ id }) => id).join(","));
-    this.#trace.log("net", () => `${leftIds} disconnected from ${rightIds}`);
-    const repairs = left.flatMap((a) =>
-      right.flatMap((b) => [network.cut(a.id, b.id), network.cut(b.id, a.id)]),
-    );
+    const leftIds = left.map(({ id }) => id);
+    const rightIds = right.map(({ id }) => id);
+    this.#trace.log("net", () => `${leftIds.join()} disconnected from ${rightIds.join()}`);
+    const repair = this.#cluster.network.separate(leftIds, rightIds);
     return () => {
-      this.#trace.log("net", () => `${leftIds} reconnected to ${rightIds}`);
-      for (const repair of repairs) repair();
+      this.#trace.log("net", () => `${leftIds.join()} reconnected to ${rightIds.join()}`);
+      repair();
     };
   }
 
@@ -81,14 +79,9 @@ export class ScriptedCluster {
     return this.#runUntil("no leader was elected", () => candidates.find((node) => node.isLeader));
   }
 
-  propose(leader: SimNode, count: number): void {
-    const commands = Array.from({ length: count }, (_, value) => encodeWrite(0, value, 0));
-    leader.propose(commands, () => undefined);
-  }
-
   /** Proposes an entry, and runs until the leader commits it. */
   commit(leader: SimNode): void {
-    this.propose(leader, 1);
+    leader.propose([encodeWrite(0, 0, 0)], () => undefined);
     const index = leader.call((core) => core.lastIndex()) ?? Infinity;
     const { global } = this.#cluster.invariants;
     this.#runUntil(`entry ${index} was not committed`, () => global.commit >= index || undefined);

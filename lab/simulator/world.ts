@@ -76,10 +76,7 @@ export class World {
   }
 
   every(intervalMs: number, action: () => void): void {
-    this.after(intervalMs, () => {
-      action();
-      this.every(intervalMs, action);
-    });
+    this.#events.every(intervalMs * US_PER_MS, action);
   }
 
   wait(durationMs: number): void {
@@ -100,19 +97,9 @@ export class World {
       this.recorder.add("lost", to, () => describeMessage(json), from);
   }
 
-  /** Cuts every link between two groups, and returns a function that restores them. */
-  cut(left: readonly string[], right: readonly string[]): () => void {
-    const repairs = left.flatMap((a) =>
-      right.flatMap((b) => [this.network.cut(a, b), this.network.cut(b, a)]),
-    );
-    return () => {
-      for (const repair of repairs) repair();
-    };
-  }
-
   /** Disconnects a node from others while `action` runs. */
   whileCut(node: string, others: readonly string[], action: () => void): void {
-    const repair = this.cut([node], others);
+    const repair = this.network.separate([node], others);
     this.recorder.add("fault", node, `is disconnected from ${others.join(", ")}`);
     action();
     repair();

@@ -1,5 +1,5 @@
 // A cluster of Raft nodes, and the actions that a plan performs on it. Actions steer only the timers and the
-// network, so they work with any message format. Only `serve` requires progress; the others give up silently.
+// network, so they work with any message format. An action gives up silently, unless its comment requires progress.
 import { US_PER_MS } from "../../../test/simulation/raft/event-queue.js";
 import { PropertyViolation } from "../../check/properties.js";
 import type { RaftHost, RaftNode } from "../../interfaces/raft.js";
@@ -79,7 +79,7 @@ export class Cluster {
     if (text === this.#partition?.text) return;
     this.#partition?.repair();
     this.#partition =
-      text === undefined ? undefined : { text, repair: this.world.cut(group, rest) };
+      text === undefined ? undefined : { text, repair: this.world.network.separate(group, rest) };
     this.world.recorder.add("fault", "", text ?? "the partition heals");
   }
 

@@ -49,6 +49,14 @@ export class EventQueue {
     heap[position] = event;
   }
 
+  /** Calls `run` after each interval, for the rest of the simulation. */
+  every(intervalUs: number, run: () => void): void {
+    this.after(intervalUs, () => {
+      run();
+      this.every(intervalUs, run);
+    });
+  }
+
   /** Runs the next event if it is due by `until`. Otherwise advances time to `until` and returns false. */
   runNext(until: TimeUs): boolean {
     const first = this.#heap[0];

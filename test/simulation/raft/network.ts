@@ -98,6 +98,14 @@ export class Network<Packet> {
     };
   }
 
+  /** Cuts every link between two groups, and returns a function that restores them. */
+  separate(left: readonly string[], right: readonly string[]): () => void {
+    const repairs = left.flatMap((a) => right.flatMap((b) => [this.cut(a, b), this.cut(b, a)]));
+    return () => {
+      for (const repair of repairs) repair();
+    };
+  }
+
   isCut(from: string, to: string): boolean {
     return this.#link(from, to).cuts > 0;
   }
