@@ -8,6 +8,8 @@
 const LAYERS = {
   src: [
     ["cli"],
+    ["launcher"],
+    ["tooling"],
     ["bootstrap"],
     ["node", "gateway", "dashboard"],
     ["queue", "sdk"],
@@ -43,6 +45,7 @@ const LAYERS = {
     ["attempts"],
     ["typescript"],
   ],
+  "src/launcher": [["faults"], ["mesh"], ["redis"], ["children"]],
   "src/dashboard": [["shell"], ["views"], ["components"], ["state"]],
   "src/raft": [["storage"], ["core"]],
 };

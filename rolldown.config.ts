@@ -11,7 +11,7 @@ const src = path.join(root, "src");
 const ENTRIES = [
   "cli/child",
   "cli/main",
-  "cli/launcher/redis/redis-server",
+  "launcher/redis/redis-server",
   "node/recovery/backup-process",
   "platform/config/write-schema",
   "platform/lifeline/lifeline",

@@ -5,7 +5,7 @@ import { existsSync } from "node:fs";
 import path from "node:path";
 import { Option } from "commander";
 import { integerParser } from "../src/cli/context.js";
-import { ExitError } from "../src/cli/exit.js";
+import { ExitError } from "../src/tooling/exit.js";
 import { print } from "../src/cli/terminal/output.js";
 import { packageRoot } from "../test/support/built-cli.js";
 import { type Case, CASES } from "./cost/cases.js";

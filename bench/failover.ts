@@ -2,7 +2,7 @@
 // npm run bench -- failover
 import { setTimeout as sleep } from "node:timers/promises";
 import { InvalidArgumentError } from "commander";
-import { messageOf } from "../src/cli/exit.js";
+import { messageOf } from "../src/tooling/exit.js";
 import { parseSelection, type Selection } from "../test/e2e/deploy/servers/fault-catalogue.js";
 import { waitFor } from "../test/support/wait-for.js";
 import { faultCases, type Report } from "./failover/machine-pauses.js";

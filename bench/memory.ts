@@ -2,7 +2,7 @@
 // npm run bench -- memory
 import { Option } from "commander";
 import { integerParser } from "../src/cli/context.js";
-import { ExitError } from "../src/cli/exit.js";
+import { ExitError } from "../src/tooling/exit.js";
 import { print } from "../src/cli/terminal/output.js";
 import { waitFor } from "../test/support/wait-for.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";

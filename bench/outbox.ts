@@ -4,7 +4,7 @@ import { spawn } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { Argument } from "commander";
 import { integerParser } from "../src/cli/context.js";
-import { ExitError } from "../src/cli/exit.js";
+import { ExitError } from "../src/tooling/exit.js";
 import { print } from "../src/cli/terminal/output.js";
 import { waitForExit } from "../test/support/built-cli.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";

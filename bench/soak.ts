@@ -1,7 +1,7 @@
 // Memory and disk usage under a long, steady load. Fails if either keeps growing.
 // npm run bench -- soak
 import { integerParser } from "../src/cli/context.js";
-import { ExitError } from "../src/cli/exit.js";
+import { ExitError } from "../src/tooling/exit.js";
 import { print } from "../src/cli/terminal/output.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { openLoop } from "./measuring/loops.js";

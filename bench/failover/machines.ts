@@ -1,7 +1,7 @@
 // Measures three `taskmesh server` machines with a backlog: idle memory, stability under load, the cost of a rolling
 // restart, and the pause that each fault causes.
 import { setTimeout as sleep } from "node:timers/promises";
-import { ExitError } from "../../src/cli/exit.js";
+import { ExitError } from "../../src/tooling/exit.js";
 import { isPartial } from "../../test/e2e/deploy/servers/fault-catalogue.js";
 import { Servers } from "../../test/e2e/deploy/servers/servers.js";
 import { installPython } from "../headline/environments.js";

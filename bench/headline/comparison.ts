@@ -1,7 +1,7 @@
 // The command behind the headline benchmarks: runs cases in interleaved rounds and reports them.
 import { type Command, Option } from "commander";
 import { integerParser } from "../../src/cli/context.js";
-import { ExitError } from "../../src/cli/exit.js";
+import { ExitError } from "../../src/tooling/exit.js";
 import { print, printError } from "../../src/cli/terminal/output.js";
 import { benchmark, type OutputOptions } from "../measuring/command.js";
 import { formatAmount } from "../measuring/format.js";

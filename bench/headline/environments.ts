@@ -3,7 +3,7 @@ import { spawnSync } from "node:child_process";
 import { existsSync, mkdirSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
-import { ExitError } from "../../src/cli/exit.js";
+import { ExitError } from "../../src/tooling/exit.js";
 
 const THIS_FOLDER = fileURLToPath(new URL(".", import.meta.url));
 export const CACHE_FOLDER = path.join(THIS_FOLDER, "../../node_modules/.cache/bench");

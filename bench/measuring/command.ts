@@ -1,7 +1,7 @@
 // Parses a benchmark's options and reports its errors.
 import { inspect } from "node:util";
 import { Command } from "commander";
-import { exitCodeOf, exitLineOf, reasonLineOf } from "../../src/cli/exit.js";
+import { exitCodeOf, exitLineOf, reasonLineOf } from "../../src/tooling/exit.js";
 import { printError } from "../../src/cli/terminal/output.js";
 import { isInterrupted } from "./interrupted.js";
 

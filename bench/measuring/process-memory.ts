@@ -1,7 +1,7 @@
 // Measures process memory and disk usage.
 import { readdirSync, readFileSync, readlinkSync, statSync } from "node:fs";
 import path from "node:path";
-import { ExitError } from "../../src/cli/exit.js";
+import { ExitError } from "../../src/tooling/exit.js";
 import type { Part } from "./cpu-time.js";
 
 const MB = 1_024 ** 2;

@@ -1,7 +1,7 @@
 // Defines the options of the comparison benchmarks.
 import { type Command, Option } from "commander";
 import { integerParser } from "../../src/cli/context.js";
-import { ExitError } from "../../src/cli/exit.js";
+import { ExitError } from "../../src/tooling/exit.js";
 import { printError } from "../../src/cli/terminal/output.js";
 import { benchmark, type OutputOptions } from "../measuring/command.js";
 import { buildAsynq } from "./asynq-process.js";

@@ -162,7 +162,7 @@ function readCounts(file) {
 
 // Uses the built CLI to find or install a Redis server.
 async function provideRedis() {
-  const module = new URL("../../dist/cli/launcher/redis/redis-server.js", import.meta.url);
+  const module = new URL("../../dist/launcher/redis/redis-server.js", import.meta.url);
   const { ensureRedisServer } = await import(module.href);
   try {
     /** @type {string} */

@@ -3,7 +3,7 @@ import { Command, Option } from "commander";
 import { parseInstant, parseTime } from "../contract/input/date-time.js";
 import type { Override } from "../platform/config/environment.js";
 import { type LoadedConfig, loadConfig } from "../platform/config/load.js";
-import { usageError } from "./exit.js";
+import { usageError } from "../tooling/exit.js";
 import {
   type CallOptions,
   type GatewayClient,
@@ -12,11 +12,11 @@ import {
   textOf,
 } from "./connect/gateway-client.js";
 import { print, printError, printJson, printNextCursor, printLines } from "./terminal/output.js";
-import { fetchOf } from "./connect/credentials.js";
+import { fetchOf, type ClientConfig } from "../tooling/credentials.js";
 import { searchingGateway } from "./connect/gateway-search.js";
-import { gatewayUrl } from "./connect/local-addresses.js";
-import { type ClientConfig, connectionOf, withConnectionString } from "./connect/named-mesh.js";
-import { withLocalRedisPassword } from "./launcher/redis/redis-password.js";
+import { gatewayUrl } from "../tooling/local-addresses.js";
+import { connectionOf, withConnectionString } from "./connect/named-mesh.js";
+import { withLocalRedisPassword } from "../launcher/redis/redis-password.js";
 import { withProgress } from "./terminal/progress.js";
 import { DURATION_RULE, isBareNumber, parseDurationMs } from "../contract/input/duration.js";
 

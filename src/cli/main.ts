@@ -27,7 +27,7 @@ import { benchCommand } from "./commands/tasks/bench.js";
 import { certsCommand } from "./commands/security/certs.js";
 import { chaosCommand } from "./commands/cluster/chaos.js";
 import { completionCommand } from "./completion/command.js";
-import { describeError, exitCode, exitCodeOf, usageError } from "./exit.js";
+import { describeError, exitCode, exitCodeOf, usageError } from "../tooling/exit.js";
 import { hideSecrets } from "../contract/input/secret-text.js";
 import { mayBeGarbled } from "../contract/input/text-rule.js";
 import { eventsCommand } from "./commands/tasks/events.js";

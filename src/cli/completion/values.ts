@@ -7,7 +7,7 @@ import type { ScheduleJson } from "../../contract/resources/schedule.js";
 import { type TaskJson, WAIT_REASONS } from "../../contract/resources/task.js";
 import { gatewayOf } from "../context.js";
 import { connectionStringFor } from "../connect/named-mesh.js";
-import { exitLineOf } from "../exit.js";
+import { exitLineOf } from "../../tooling/exit.js";
 import { type GatewayClient, objectsOf, textOf } from "../connect/gateway-client.js";
 import { truncate } from "../terminal/output.js";
 

@@ -6,7 +6,7 @@ import { containsSecret, shownValue } from "../../contract/input/secret-text.js"
 import type { ProblemJson } from "../../contract/resources/responses.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { WRONG_IDENTITY } from "../../security/tls/error-codes.js";
-import { ExitError, exitLineOf, usageError } from "../exit.js";
+import { ExitError, exitLineOf, usageError } from "../../tooling/exit.js";
 import { tryParse } from "../../contract/jobs.js";
 
 const TIMEOUT_MS = 15_000;

@@ -4,10 +4,10 @@ import { joinHostPort } from "../../contract/input/host-port.js";
 import type { ClusterJson } from "../../contract/resources/cluster.js";
 import type { StringOptions } from "../../sdk/client/connection-string.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
-import { ExitError, exitLineOf, messageOf } from "../exit.js";
-import { channelOf, fetchOf } from "./credentials.js";
+import { ExitError, exitLineOf, messageOf } from "../../tooling/exit.js";
+import { channelOf, fetchOf, type ClientConfig } from "../../tooling/credentials.js";
 import { type GatewayClient, gatewayClient, unreachableError } from "./gateway-client.js";
-import { type ClientConfig, gatewayHostsOf } from "./named-mesh.js";
+import { gatewayHostsOf } from "./named-mesh.js";
 
 const PROBE_TIMEOUT_MS = 5_000;
 const PORT_REMEDY =

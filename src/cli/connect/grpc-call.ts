@@ -15,7 +15,7 @@ import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
 import { PROBLEM_METADATA_KEY } from "../../rpc/transport/status.js";
 import { tlsMismatchAt } from "../../rpc/transport/tls-mismatch.js";
 import { callUnary, type UnaryStub } from "../../rpc/transport/unary-client.js";
-import { ExitError, usageError, messageOf } from "../exit.js";
+import { ExitError, usageError, messageOf } from "../../tooling/exit.js";
 
 export interface TargetNode {
   /** host:port */

@@ -7,7 +7,7 @@ import type { Config } from "../../platform/config/schema.js";
 import { toHostPort } from "../../platform/redis/endpoint.js";
 import { parseCertificates, readPem } from "../../security/tls/certificate-files.js";
 import { parseAltNames } from "../../security/tls/identity.js";
-import { advertisedPort, localNodes, reachableHost } from "./local-addresses.js";
+import { advertisedPort, localNodes, reachableHost } from "../../tooling/local-addresses.js";
 
 /** The file in an admin folder in which `init` lists the nodes, one on each line. */
 export const NODES_FILE = "nodes.txt";

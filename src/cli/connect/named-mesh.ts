@@ -2,12 +2,8 @@
 import type { Command } from "commander";
 import { CONNECTION_STRING_VARIABLE } from "../../contract/input/connection-string.js";
 import { parseHostPort } from "../../contract/input/host-port.js";
-import type { Config } from "../../platform/config/schema.js";
 import { optionsOfString, type StringOptions } from "../../sdk/client/connection-string.js";
-import { messageOf, usageError } from "../exit.js";
-
-/** A command's configuration. With `connection`, its addresses and credentials do not apply. */
-export type ClientConfig = Config & { readonly connection?: StringOptions | undefined };
+import { messageOf, usageError } from "../../tooling/exit.js";
 
 const FLAG = "--connection-string";
 /** The options with which a command names a mesh itself. */

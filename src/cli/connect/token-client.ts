@@ -12,9 +12,9 @@ import { readToken } from "../../security/access/token-file.js";
 import { certificateFiles } from "../../security/tls/certificate-files.js";
 import { watchCertificates } from "../../security/tls/certificate-watch.js";
 import { nodeChannelCredentials } from "../../security/tls/grpc-credentials.js";
-import { exitLineOf } from "../exit.js";
+import { exitLineOf } from "../../tooling/exit.js";
 import { withProgress } from "../terminal/progress.js";
-import { channelOf } from "./credentials.js";
+import { channelOf } from "../../tooling/credentials.js";
 import { machineGateways, meshAddresses } from "./mesh-addresses.js";
 
 /** Short, because tokens are also created before a mesh first starts. */

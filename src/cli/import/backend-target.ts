@@ -19,14 +19,14 @@ import { readMeta, writeMeta } from "../../sdk/bullmq/queue-settings.js";
 import { findScheduler, schedulerVariable } from "../../sdk/bullmq/schedulers.js";
 import { hasCode, Session } from "../../sdk/bullmq/session.js";
 import { payloadText } from "../../wire/payload.js";
-import { sdkCredentialsOf } from "../connect/credentials.js";
+import { sdkCredentialsOf } from "../../tooling/credentials.js";
 import { type GatewayClient, objectsOf, textOf } from "../connect/gateway-client.js";
 import { type BackendJob, backendJobOf, backendSchedulerOf } from "./backend-format.js";
 import { importKeyOf, type LeftBehind, leftBehind, rejectAsLossy } from "./bullmq-job.js";
 import type { BullJob, BullQueue, BullScheduler, Deduplication } from "./bullmq-source.js";
 import { TASK_REMOVED_REASON, PAYLOAD_HIDDEN_REASON } from "./destination.js";
 import type { ImportedScheduler, Outcome, Target } from "./target.js";
-import { messageOf } from "../exit.js";
+import { messageOf } from "../../tooling/exit.js";
 import { COUNTER_KEY } from "../../sdk/bullmq/names.js";
 
 /** The fields of BullMQ's global concurrency and of its global rate limit. */

@@ -5,7 +5,7 @@ import { clusterNodes, connectToShard } from "../../platform/redis/cluster.js";
 import { describeEndpoint } from "../../platform/redis/endpoint.js";
 import { errorCode, isErrorReply } from "../../platform/redis/error-reply.js";
 import { inspectRedis } from "../../platform/redis/inspection.js";
-import { ExitError, usageError } from "../exit.js";
+import { ExitError, usageError } from "../../tooling/exit.js";
 import { withProgress } from "../terminal/progress.js";
 
 const REDIS_TIMEOUT_MS = 10_000;

@@ -15,7 +15,7 @@ import {
   type TranslationOptions,
 } from "./bullmq-job.js";
 import type { BullScheduler } from "./bullmq-source.js";
-import { messageOf } from "../exit.js";
+import { messageOf } from "../../tooling/exit.js";
 
 /** The resolution of cron. */
 const SECOND_MS = 1_000;

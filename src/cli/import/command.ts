@@ -2,7 +2,7 @@
 import { Command, Option } from "commander";
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { clientCommand } from "../context.js";
-import { usageError } from "../exit.js";
+import { usageError } from "../../tooling/exit.js";
 import type { TransferOptions } from "../transfer/endpoints.js";
 import type { ImportOptions } from "./import-bullmq.js";
 

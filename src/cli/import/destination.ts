@@ -15,7 +15,7 @@ import {
   objectsOf,
   textOf,
 } from "../connect/gateway-client.js";
-import { exitLineOf } from "../exit.js";
+import { exitLineOf } from "../../tooling/exit.js";
 import { type LeftBehind, leftBehind } from "./bullmq-job.js";
 import type { ScheduleDraft } from "./bullmq-scheduler.js";
 

@@ -2,7 +2,7 @@
 import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
 import { describeEndpoint } from "../../platform/redis/endpoint.js";
 import { type ClientOptions, configOf, gatewayOf } from "../context.js";
-import { ExitError, exitLineOf, usageError } from "../exit.js";
+import { ExitError, exitLineOf, usageError } from "../../tooling/exit.js";
 import { textOf } from "../connect/gateway-client.js";
 import { formatPairs, printJson, printLines } from "../terminal/output.js";
 import { type ProgressState, withProgress } from "../terminal/progress.js";

@@ -12,7 +12,7 @@ import {
 import { parseCertificates } from "../../security/tls/certificate-files.js";
 import { CertificateFolder } from "../../security/tls/certificate-folder.js";
 import { DEFAULT_DAYS } from "../commands/security/certs.js";
-import { usageError } from "../exit.js";
+import { usageError } from "../../tooling/exit.js";
 import {
   CERTS_FOLDER,
   type MachineFolder,

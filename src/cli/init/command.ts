@@ -12,7 +12,7 @@ import { CONFIG_FILE, loadConfig } from "../../platform/config/load.js";
 import { incompleteConfigSchema } from "../../platform/config/schema.js";
 import { toHostPort } from "../../platform/redis/endpoint.js";
 import { readTokenFile } from "../../security/access/token-file.js";
-import { ExitError, usageError } from "../exit.js";
+import { ExitError, usageError } from "../../tooling/exit.js";
 import { formatPairs, paint, print, printError } from "../terminal/output.js";
 import type { Deployment } from "./deployment.js";
 import { CONNECTION_STRING_FILE, TOKENS_FILE } from "./machine-config.js";

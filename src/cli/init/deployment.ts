@@ -18,7 +18,7 @@ import { toHostPort } from "../../platform/redis/endpoint.js";
 import { CertificateFolder } from "../../security/tls/certificate-folder.js";
 import { DEFAULT_DAYS, LOCAL_HOSTS } from "../commands/security/certs.js";
 import { advertisedAddress, NODES_FILE } from "../connect/mesh-addresses.js";
-import { usageError } from "../exit.js";
+import { usageError } from "../../tooling/exit.js";
 import { replaceAdmin, writeAdmin } from "./admin-folder.js";
 import { updateApplicationSecrets } from "./application-folder.js";
 import {

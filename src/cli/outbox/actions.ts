@@ -7,12 +7,11 @@ import { Database, reasonOf } from "../../sdk/outbox/database.js";
 import { POLL_MS, RunningRelay } from "../../sdk/outbox/relay.js";
 import { OUTBOX_SQL } from "../../sdk/outbox/schema.js";
 import { relayClient } from "../../sdk/outbox/start-relay.js";
-import { channelOf, fetchOf } from "../connect/credentials.js";
-import { nodeAddress, localNodes } from "../connect/local-addresses.js";
-import type { ClientConfig } from "../connect/named-mesh.js";
+import { channelOf, fetchOf, type ClientConfig } from "../../tooling/credentials.js";
+import { nodeAddress, localNodes } from "../../tooling/local-addresses.js";
 import { type CommonOptions, configOf } from "../context.js";
-import { ExitError, usageError } from "../exit.js";
-import { hostComponent } from "../launcher/hosted.js";
+import { ExitError, usageError } from "../../tooling/exit.js";
+import { hostComponent } from "../../launcher/children/hosted.js";
 import { print } from "../terminal/output.js";
 
 /** Long enough for a batch that waits for an unavailable mesh. */

@@ -1,7 +1,7 @@
 // `taskmesh scenario`: runs experiments, each on its own temporary mesh.
 import { Command } from "commander";
 import { CliCommand } from "../context.js";
-import { usageError } from "../exit.js";
+import { usageError } from "../../tooling/exit.js";
 import type { Scenario, Sizes } from "./scenario.js";
 
 interface ScenarioEntry {

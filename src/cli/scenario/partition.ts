@@ -10,8 +10,8 @@ import { SubmitTaskRequest, TaskServiceClient } from "../../gen/mesh/v1/task_ser
 import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
 import { callUnary } from "../../rpc/transport/unary-client.js";
 import { type TargetNode, statusLine } from "../connect/grpc-call.js";
-import { ExitError } from "../exit.js";
-import { until } from "../connect/until.js";
+import { ExitError } from "../../tooling/exit.js";
+import { until } from "../../tooling/until.js";
 import { QUEUE } from "./scenario-client.js";
 import {
   type Outcome,

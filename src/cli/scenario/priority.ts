@@ -1,6 +1,6 @@
 // Scenario: high-priority tasks are submitted after a backlog of normal ones. They overtake all waiting tasks,
 // and tasks of equal priority start in submission order.
-import { ExitError } from "../exit.js";
+import { ExitError } from "../../tooling/exit.js";
 import { firstFence, type ObservedTask, type NewTask } from "./scenario-client.js";
 import {
   type Outcome,

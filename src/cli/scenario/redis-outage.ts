@@ -12,7 +12,7 @@ import {
 } from "./scenario.js";
 import { quantile } from "./statistics.js";
 import { SteadySubmitter } from "./steady-submitter.js";
-import { until } from "../connect/until.js";
+import { until } from "../../tooling/until.js";
 
 const TASK_MS = 100;
 

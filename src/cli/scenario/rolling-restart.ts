@@ -12,7 +12,7 @@ import {
 } from "./scenario.js";
 import { median, perSecond } from "./statistics.js";
 import { SteadySubmitter } from "./steady-submitter.js";
-import { until } from "../connect/until.js";
+import { until } from "../../tooling/until.js";
 
 const NODES = 3;
 /** Target for the median of the longest wait in each leadership transfer. */

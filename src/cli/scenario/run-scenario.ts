@@ -1,7 +1,7 @@
 // Runs a scenario on its own mesh, prints the narration and results, and cleans up, even on Ctrl+C. The exit
 // code reports whether every guarantee held.
-import { ExitError, exitCode } from "../exit.js";
-import { waitForStopSignal } from "../launcher/shutdown.js";
+import { ExitError, exitCode } from "../../tooling/exit.js";
+import { waitForStopSignal } from "../../launcher/children/shutdown.js";
 import { paint, printJson, padToWidth } from "../terminal/output.js";
 import { formatProgress } from "../terminal/progress.js";
 import { roleOrStateOf } from "../watch/mesh-lines.js";

@@ -1,6 +1,6 @@
 // Scenario: three nodes join two overloaded ones. Throughput rises, and no task runs twice.
-import { ExitError } from "../exit.js";
-import { until } from "../connect/until.js";
+import { ExitError } from "../../tooling/exit.js";
+import { until } from "../../tooling/until.js";
 import { isFinished, type ObservedTask } from "./scenario-client.js";
 import {
   type Outcome,

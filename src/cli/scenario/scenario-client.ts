@@ -9,8 +9,8 @@ import type { BatchJson, TaskPage } from "../../contract/resources/responses.js"
 import type { AttemptJson, TaskJson } from "../../contract/resources/task.js";
 import type { LinkChangeResult } from "../../rpc/links/link-control.js";
 import type { GatewayClient } from "../connect/gateway-client.js";
-import { until } from "../connect/until.js";
-import { ExitError } from "../exit.js";
+import { until } from "../../tooling/until.js";
+import { ExitError } from "../../tooling/exit.js";
 
 type Times = Pick<TaskJson, "startedAt" | "finishedAt">;
 type WithTimesInMs<Value> = Omit<Value, keyof Times> &

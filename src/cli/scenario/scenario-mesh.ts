@@ -9,14 +9,19 @@ import type { Config } from "../../platform/config/schema.js";
 import { formatEndpoint } from "../../platform/redis/endpoint.js";
 import { createLogger } from "../../platform/telemetry/logger.js";
 import { certificateFiles } from "../../security/tls/certificate-files.js";
-import { channelOf, fetchOf } from "../connect/credentials.js";
+import { channelOf, fetchOf } from "../../tooling/credentials.js";
 import { type GatewayClient, gatewayClient } from "../connect/gateway-client.js";
 import type { TargetNode } from "../connect/grpc-call.js";
-import { nodeAddress, gatewayUrl, type LocalNode, localNodes } from "../connect/local-addresses.js";
-import { ExitError } from "../exit.js";
-import { MeshLauncher, environmentWithoutMesh } from "../launcher/mesh-launcher.js";
-import { findFreePortRange } from "../launcher/ports.js";
-import { until, type UntilOptions } from "../connect/until.js";
+import {
+  nodeAddress,
+  gatewayUrl,
+  type LocalNode,
+  localNodes,
+} from "../../tooling/local-addresses.js";
+import { ExitError } from "../../tooling/exit.js";
+import { MeshLauncher, environmentWithoutMesh } from "../../launcher/mesh/mesh-launcher.js";
+import { findFreePortRange } from "../../launcher/mesh/ports.js";
+import { until, type UntilOptions } from "../../tooling/until.js";
 import { ScenarioClient } from "./scenario-client.js";
 import type { Addresses } from "./steps.js";
 

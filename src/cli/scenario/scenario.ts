@@ -2,7 +2,7 @@
 import type { Narration, Steps } from "./steps.js";
 import type { MeshSpec, ScenarioMesh } from "./scenario-mesh.js";
 import { setTimeout as sleep } from "node:timers/promises";
-import { until } from "../connect/until.js";
+import { until } from "../../tooling/until.js";
 import { completedOnce, isFinished, type ObservedTask } from "./scenario-client.js";
 
 /** Sizes that the user can set. Each scenario reads only those it offers. */

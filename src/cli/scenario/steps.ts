@@ -1,6 +1,6 @@
 // Announces and explains each step of a scenario. With --pause, it waits so that the user can inspect the mesh.
 import { once } from "node:events";
-import { usageError } from "../exit.js";
+import { usageError } from "../../tooling/exit.js";
 import { LiveLines } from "../terminal/live-lines.js";
 import { formatPairs, paint } from "../terminal/output.js";
 import { formatProgress } from "../terminal/progress.js";

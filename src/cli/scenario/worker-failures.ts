@@ -1,7 +1,7 @@
 // Scenarios in which a node fails while it runs tasks. A killed node loses them in about a second; a frozen
 // one keeps them until its lease expires.
 import { setTimeout as sleep } from "node:timers/promises";
-import { ExitError } from "../exit.js";
+import { ExitError } from "../../tooling/exit.js";
 import type { ObservedTask } from "./scenario-client.js";
 import {
   type Outcome,

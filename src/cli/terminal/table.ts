@@ -1,4 +1,5 @@
 // Formats tables. They fit the terminal's width, and are as wide as their content in a pipe.
+import { formatDuration } from "../../tooling/format.js";
 import { truncate, outputWidth, padToWidth, paint, visibleLength } from "./output.js";
 
 /** Returns the replacement text for a cell. */
@@ -122,12 +123,6 @@ function totalWidthOf(columnData: readonly ColumnData[]): number {
 
 // Compact time formats for terminal tables. The JSON output has the full values.
 
-const UNITS: readonly (readonly [number, string])[] = [
-  [86_400_000, "d"],
-  [3_600_000, "h"],
-  [60_000, "m"],
-];
-
 /** Formats an ISO 8601 time relative to now: `5s`, `3m`, `in 2h`. Empty if there is no time. */
 export function relativeTime(iso: string, nowMs = Date.now()): string {
   const ms = nowMs - Date.parse(iso);
@@ -138,12 +133,6 @@ export function relativeTime(iso: string, nowMs = Date.now()): string {
 /** The time of day of an ISO 8601 time: `12:00:00`. Empty if there is no time. */
 export function timeOfDay(iso: string): string {
   return iso.slice(11, 19);
-}
-
-/** Formats a duration in its largest unit: `59s`, `3m`, `2h`, `4d`. */
-export function formatDuration(ms: number): string {
-  const [unitMs, unit] = UNITS.find(([size]) => ms >= size) ?? [1_000, "s"];
-  return `${Math.floor(ms / unitMs)}${unit}`;
 }
 
 /** The local time of day: `12:00:00`. */

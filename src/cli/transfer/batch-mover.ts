@@ -1,6 +1,6 @@
 // Moves the jobs that an import has frozen in Redis: to the mesh, or back to BullMQ if they cannot go there.
 import type { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
-import { messageOf } from "../exit.js";
+import { messageOf } from "../../tooling/exit.js";
 import type { JobNumbers } from "./job-numbers.js";
 import { BatchWriter, type Entry, type Outcome } from "./mesh-writer.js";
 import type { Item } from "./records.js";

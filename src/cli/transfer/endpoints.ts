@@ -5,7 +5,7 @@ import { openQueue } from "../../sdk/bullmq/factory.js";
 import type { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
 import type { Session } from "../../sdk/bullmq/session.js";
 import { type ClientOptions, configOf, gatewayOf } from "../context.js";
-import { ExitError, exitLineOf, messageOf } from "../exit.js";
+import { ExitError, exitLineOf, messageOf } from "../../tooling/exit.js";
 import { backendSession } from "../import/backend-target.js";
 import { clusterErrorHint, requireRedis } from "../import/bullmq-redis.js";
 import { countWorkers } from "../import/bullmq-source.js";

@@ -9,7 +9,7 @@ import { CLAIM_PREFIX } from "../../sdk/bullmq/deduplication.js";
 import type { Job } from "../../sdk/bullmq/job-format.js";
 import { isDigest } from "../../sdk/bullmq/names.js";
 import { iterationId, type Scheduler } from "../../sdk/bullmq/schedulers.js";
-import { ExitError } from "../exit.js";
+import { ExitError } from "../../tooling/exit.js";
 import type { ProgressState } from "../terminal/progress.js";
 import { BatchMover, bySlot, type QueuePair } from "./batch-mover.js";
 import { countBothSides, type Endpoints } from "./endpoints.js";

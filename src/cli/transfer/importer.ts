@@ -1,6 +1,6 @@
 // Moves every job of every BullMQ queue from Redis to the mesh, once or for as long as Redis gets new ones.
 import { setTimeout as sleep } from "node:timers/promises";
-import { messageOf } from "../exit.js";
+import { messageOf } from "../../tooling/exit.js";
 import type { ProgressState } from "../terminal/progress.js";
 import { BatchMover, bySlot, type QueuePair } from "./batch-mover.js";
 import { countBothSides, type Endpoints } from "./endpoints.js";

@@ -5,7 +5,7 @@ import { ListTasksRequest } from "../../gen/mesh/v1/task_service.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
 import type { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
 import { COUNTER_KEY, DEFAULT_PREFIX, mayBeDerived, NAME_KEY } from "../../sdk/bullmq/names.js";
-import { ExitError } from "../exit.js";
+import { ExitError } from "../../tooling/exit.js";
 import type { Endpoints } from "./endpoints.js";
 
 const PAGE_SIZE = 1_000;

@@ -12,7 +12,7 @@ import { readMeta, setPaused, writeMeta } from "../../sdk/bullmq/queue-settings.
 import { IMPORT_PREFIX } from "../../sdk/bullmq/standby.js";
 import type { QueryResult } from "../../gen/mesh/v1/query.js";
 import type { Variable } from "../../gen/mesh/v1/variable.js";
-import { ExitError } from "../exit.js";
+import { ExitError } from "../../tooling/exit.js";
 import { RESERVED_KEY } from "../import/backend-target.js";
 import {
   type LooseClaim,

@@ -9,7 +9,7 @@ import { MAX_KEPT_LINES } from "../../sdk/bullmq/job-logs.js";
 import type { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
 import { hasCode } from "../../sdk/bullmq/session.js";
 import { IMPORT_PREFIX } from "../../sdk/bullmq/standby.js";
-import { messageOf } from "../exit.js";
+import { messageOf } from "../../tooling/exit.js";
 import { changesOf } from "./mesh-format.js";
 import type { JobNumbers } from "./job-numbers.js";
 import type { Item, JobRecord } from "./records.js";

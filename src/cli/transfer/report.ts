@@ -1,6 +1,6 @@
 // What an import or an export has moved, what stayed, and the counts on both sides afterwards.
 import { textOf } from "../connect/gateway-client.js";
-import { ExitError } from "../exit.js";
+import { ExitError } from "../../tooling/exit.js";
 import { formatPairs, printJson, printLines } from "../terminal/output.js";
 import { table } from "../terminal/table.js";
 import { type Counts, STATES, totalOf } from "./records.js";

@@ -2,7 +2,7 @@
 import { VERSION_7 } from "../../contract/input/mesh-versions.js";
 import type { Config } from "../../platform/config/schema.js";
 import { configOf } from "../context.js";
-import { ExitError } from "../exit.js";
+import { ExitError } from "../../tooling/exit.js";
 import { isScreen, printError } from "../terminal/output.js";
 import { formatProgress, type ProgressState, withProgress } from "../terminal/progress.js";
 import type { QueuePair } from "./batch-mover.js";

@@ -1,6 +1,6 @@
 // Parses the fields of `GET /overview` (docs/reference/http-api.md) that the terminal view shows.
 import { z } from "zod";
-import { ExitError } from "../exit.js";
+import { ExitError } from "../../tooling/exit.js";
 import { textOf } from "../connect/gateway-client.js";
 import { truncate } from "../terminal/output.js";
 

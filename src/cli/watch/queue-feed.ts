@@ -1,7 +1,7 @@
 // Polls the queues' counts and recent throughput.
 import { setTimeout as sleep } from "node:timers/promises";
 import { z } from "zod";
-import { reasonLineOf } from "../exit.js";
+import { reasonLineOf } from "../../tooling/exit.js";
 import type { GatewayClient } from "../connect/gateway-client.js";
 import { displayText } from "./overview-schema.js";
 

@@ -1,6 +1,7 @@
 // Renders the full-screen view of the mesh: nodes, logs, queues and recent events. It is pure.
 import { paint, paintStatus, visibleLength, wrapText } from "../terminal/output.js";
-import { table, appendGraphics, clockTime, formatDuration } from "../terminal/table.js";
+import { table, appendGraphics, clockTime } from "../terminal/table.js";
+import { formatDuration } from "../../tooling/format.js";
 import { sparkline } from "../terminal/progress.js";
 import { LEGEND, meshLines } from "./mesh-lines.js";
 import type { MeshFrame, MeshEvent } from "./overview-schema.js";

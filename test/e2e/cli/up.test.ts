@@ -4,8 +4,8 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
-import { START_CONCURRENCY } from "../../../src/cli/launcher/mesh-launcher.js";
-import { findRedisServer } from "../../../src/cli/launcher/redis/redis-server.js";
+import { START_CONCURRENCY } from "../../../src/launcher/mesh/mesh-launcher.js";
+import { findRedisServer } from "../../../src/launcher/redis/redis-server.js";
 import { freePorts } from "../../support/free-ports.js";
 import { descendantsOf } from "../../support/process-tree.js";
 import {

@@ -3,7 +3,7 @@ import { execFileSync } from "node:child_process";
 import { cpSync, existsSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
-import { findRedisServer } from "../../../src/cli/launcher/redis/redis-server.js";
+import { findRedisServer } from "../../../src/launcher/redis/redis-server.js";
 import { type ProcessResult, packageRoot } from "../../support/built-cli.js";
 import { freePorts } from "../../support/free-ports.js";
 import { packInto } from "../../support/packed-package.js";

@@ -19,8 +19,8 @@ import { exemptLoopback } from "../../../src/cli/connect/proxy-exemptions.js";
 import {
   installRedisServer,
   userRedisDirectory,
-} from "../../../src/cli/launcher/redis/redis-install.js";
-import { findRedisServer } from "../../../src/cli/launcher/redis/redis-server.js";
+} from "../../../src/launcher/redis/redis-install.js";
+import { findRedisServer } from "../../../src/launcher/redis/redis-server.js";
 import {
   buildCli,
   cli,

@@ -10,7 +10,7 @@ import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from
 import type { Client } from "taskmesh/client";
 import { startTestMesh, type TestMesh } from "taskmesh/testing";
 import { type Handler, workflow } from "taskmesh/worker";
-import { checkNodeReadiness } from "../../../src/cli/launcher/readiness.js";
+import { checkNodeReadiness } from "../../../src/launcher/mesh/readiness.js";
 import type { ClusterJson } from "../../../src/contract/resources/cluster.js";
 import type { LinkList } from "../../../src/rpc/links/link-control.js";
 import { cliEntry } from "../../support/built-cli.js";

@@ -1,7 +1,7 @@
 // Puts each kind of secret in each option and setting, and checks that no error quotes it.
 import { inspect } from "node:util";
 import { assert, describe, expect, onTestFinished, test, vi } from "vitest";
-import { LogFacts } from "../../../src/cli/launcher/redis/server-log.js";
+import { LogFacts } from "../../../src/launcher/redis/server-log.js";
 import { maskedValue, valueAt } from "../../../src/platform/config/explain.js";
 import { variableOf } from "../../../src/platform/config/environment.js";
 import { configLeaves } from "../../../src/platform/config/leaves.js";

@@ -21,8 +21,8 @@ import {
   placementOf,
   savedState,
   sentinelDirectives,
-} from "../../../src/cli/launcher/redis/group-config.js";
-import { FailoverDamping } from "../../../src/cli/launcher/redis/group-maintenance.js";
+} from "../../../src/launcher/redis/group-config.js";
+import { FailoverDamping } from "../../../src/launcher/redis/group-maintenance.js";
 import { KnownTokens } from "../../../src/security/access/known-tokens.js";
 import { parseCertificates } from "../../../src/security/tls/certificate-files.js";
 import { CertificateFolder } from "../../../src/security/tls/certificate-folder.js";

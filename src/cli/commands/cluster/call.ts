@@ -2,8 +2,8 @@
 import type { Command } from "commander";
 import { baseCommand, type CommonOptions, configOf, TOKEN_HELP } from "../../context.js";
 import { print, printJson } from "../../terminal/output.js";
-import { channelOf } from "../../connect/credentials.js";
-import { nodeAddress } from "../../connect/local-addresses.js";
+import { channelOf } from "../../../tooling/credentials.js";
+import { nodeAddress } from "../../../tooling/local-addresses.js";
 import { withConnectionString } from "../../connect/named-mesh.js";
 import { withProgress } from "../../terminal/progress.js";
 

@@ -10,7 +10,7 @@ import {
   gatewayOf,
   type CliCommand,
 } from "../../context.js";
-import { usageError } from "../../exit.js";
+import { usageError } from "../../../tooling/exit.js";
 import { objectsOf, textOf } from "../../connect/gateway-client.js";
 import { paint, print, printError, printJson, printLines } from "../../terminal/output.js";
 import { table } from "../../terminal/table.js";

@@ -10,7 +10,7 @@ import type {
 } from "../../../contract/resources/cluster.js";
 import { type GatewayClient, objectsOf, textOf } from "../../connect/gateway-client.js";
 import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
-import { ExitError } from "../../exit.js";
+import { ExitError } from "../../../tooling/exit.js";
 import { print, printJson, paint, printOutput } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
 import { workerTable } from "./status.js";

@@ -3,10 +3,10 @@
 import type { Command } from "commander";
 import type { Config } from "../../../platform/config/schema.js";
 import { baseCommand, type CommonOptions, configOf } from "../../context.js";
-import { ExitError } from "../../exit.js";
+import { ExitError } from "../../../tooling/exit.js";
 import { gatewayClient } from "../../connect/gateway-client.js";
-import { channelOf, fetchOf } from "../../connect/credentials.js";
-import { gatewayUrl, nodeAddress } from "../../connect/local-addresses.js";
+import { channelOf, fetchOf } from "../../../tooling/credentials.js";
+import { gatewayUrl, nodeAddress } from "../../../tooling/local-addresses.js";
 import { withProgress } from "../../terminal/progress.js";
 
 /** By default, Docker allows a health check 30 s and the kubelet allows 1 s. */

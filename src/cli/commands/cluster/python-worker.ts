@@ -2,7 +2,7 @@
 // Each command forwards the other's subcommands, so their order on PATH does not matter.
 import { spawn } from "node:child_process";
 import { constants } from "node:os";
-import { exitCode, usageError } from "../../exit.js";
+import { exitCode, usageError } from "../../../tooling/exit.js";
 
 const PYTHON_COMMAND = "taskmesh-py";
 

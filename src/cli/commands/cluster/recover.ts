@@ -7,10 +7,10 @@ import type { BackupManifest } from "../../../node/recovery/backup-file.js";
 import type { RecoveryResult, SurvivorPlan } from "../../../node/recovery/recovery.js";
 import type { RedisTarget } from "../../../node/recovery/redis-evidence.js";
 import type { Config } from "../../../platform/config/schema.js";
-import { channelOf } from "../../connect/credentials.js";
-import { advertisedPort, localNodes } from "../../connect/local-addresses.js";
+import { channelOf } from "../../../tooling/credentials.js";
+import { advertisedPort, localNodes } from "../../../tooling/local-addresses.js";
 import { baseCommand, type CommonOptions, serverConfigOf, flagOverride } from "../../context.js";
-import { ExitError, usageError } from "../../exit.js";
+import { ExitError, usageError } from "../../../tooling/exit.js";
 import { print, printOutput } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
 

@@ -13,16 +13,16 @@ import {
 } from "../../../node/recovery/redis-evidence.js";
 import { endpointOf } from "../../../platform/redis/endpoint.js";
 import { createLogger } from "../../../platform/telemetry/logger.js";
-import { reasonLineOf } from "../../exit.js";
-import { MeshLauncher } from "../../launcher/mesh-launcher.js";
+import { reasonLineOf } from "../../../tooling/exit.js";
+import { MeshLauncher } from "../../../launcher/mesh/mesh-launcher.js";
 import {
   AOF_FILE,
   AOF_FOLDER,
   DUMP_FILE,
   hasCurrentDump,
-} from "../../launcher/redis/data-files.js";
-import { claimPrimary, dropClaim } from "../../launcher/redis/recovery-claim.js";
-import { readRedisInfo } from "../../launcher/redis/redis-info.js";
+} from "../../../launcher/redis/data-files.js";
+import { claimPrimary, dropClaim } from "../../../launcher/redis/recovery-claim.js";
+import { readRedisInfo } from "../../../launcher/redis/redis-info.js";
 import { printError } from "../../terminal/output.js";
 
 const redisDirOf = ({ nodes }: Config): string => path.join(nodes.dataDir, "redis");

@@ -9,13 +9,13 @@ import {
   flagOverride,
   integerParser,
 } from "../../context.js";
-import { processControl } from "../../launcher/process-requests.js";
-import { GATEWAY_STOP_MS, nodeStopMs } from "../../launcher/shutdown.js";
+import { processControl } from "../../../launcher/children/process-requests.js";
+import { GATEWAY_STOP_MS, nodeStopMs } from "../../../launcher/children/shutdown.js";
 import type { RunningNode } from "../../../node/assembly/node.js";
-import type { ChildMessage, ParentMessage } from "../../launcher/child-message.js";
-import { reasonLineOf, usageError } from "../../exit.js";
-import type { ServerOptions } from "../../launcher/run-server.js";
-import type { UpOptions } from "../../launcher/run-up.js";
+import type { ChildMessage, ParentMessage } from "../../../launcher/children/child-message.js";
+import { reasonLineOf, usageError } from "../../../tooling/exit.js";
+import type { ServerOptions } from "../../foreground/run-server.js";
+import type { UpOptions } from "../../foreground/run-up.js";
 
 interface GatewayOptions extends CommonOptions {
   readonly port?: number;
@@ -31,7 +31,7 @@ export function gatewayCommand(): Command {
       const { captureGrpcLog, createLogger, logField } =
         await import("../../../platform/telemetry/logger.js");
       const { startGateway } = await import("../../../gateway/gateway.js");
-      const { hostComponent } = await import("../../launcher/hosted.js");
+      const { hostComponent } = await import("../../../launcher/children/hosted.js");
       const logger = createLogger({
         log: config.log,
         fields: { [logField.component]: "gateway" },
@@ -79,7 +79,7 @@ export function nodeCommand(): Command {
       const { captureGrpcLog, createLogger, logField } =
         await import("../../../platform/telemetry/logger.js");
       const { startNode } = await import("../../../node/assembly/node.js");
-      const { hostComponent } = await import("../../launcher/hosted.js");
+      const { hostComponent } = await import("../../../launcher/children/hosted.js");
       const fields = { [logField.component]: "node", [logField.nodeId]: id };
       const logger = createLogger({ log: config.log, fields });
       captureGrpcLog(logger);
@@ -139,7 +139,7 @@ export function serverCommand(): Command {
     .option("--data <folder>", "directory for the Raft log and Redis data")
     .action(async (options: ServerOptions) => {
       // Imported lazily because client commands do not need it.
-      const { server } = await import("../../launcher/run-server.js");
+      const { server } = await import("../../foreground/run-server.js");
       await server(options);
     });
 }
@@ -161,13 +161,13 @@ export function upCommand(): Command {
     )
     .action(async (options: UpOptions & { readonly temporary?: boolean }) => {
       if (options.temporary === true) {
-        const { runTemporaryMesh } = await import("../../launcher/temporary-mesh.js");
+        const { runTemporaryMesh } = await import("../../foreground/temporary-mesh.js");
         const count = integerParser("--nodes", 1, MAX_TEMPORARY_NODES)(options.nodes ?? "1");
         await runTemporaryMesh(options.config, count);
         return;
       }
       // Imported lazily because client commands do not need it.
-      const { up } = await import("../../launcher/run-up.js");
+      const { up } = await import("../../foreground/run-up.js");
       await up(options);
     });
 }

@@ -20,7 +20,7 @@ import {
   durationParser,
   gatewayOf,
 } from "../../context.js";
-import { ExitError, exitLineOf, usageError } from "../../exit.js";
+import { ExitError, exitLineOf, usageError } from "../../../tooling/exit.js";
 import {
   printOutput,
   formatPairs,
@@ -29,7 +29,8 @@ import {
   paintStatus,
   truncate,
 } from "../../terminal/output.js";
-import { formatDuration, relativeTime, table, type Column } from "../../terminal/table.js";
+import { relativeTime, table, type Column } from "../../terminal/table.js";
+import { formatDuration } from "../../../tooling/format.js";
 import { waitUntilReady } from "./wait-ready.js";
 import { limitPerKind } from "../../../contract/presentation.js";
 

@@ -5,7 +5,7 @@ import { parseHostPort } from "../../../contract/input/host-port.js";
 import type { ClusterJson } from "../../../contract/resources/cluster.js";
 import type { HealthReport } from "../../../contract/resources/overview.js";
 import { type GatewayClient, gatewayClient, objectsOf } from "../../connect/gateway-client.js";
-import { ExitError, exitLineOf } from "../../exit.js";
+import { ExitError, exitLineOf } from "../../../tooling/exit.js";
 import { printError } from "../../terminal/output.js";
 
 const POLL_MS = 500;

@@ -12,11 +12,11 @@ import {
   type RedisEndpoint,
 } from "../../../platform/redis/endpoint.js";
 import { type CommonOptions, configOf } from "../../context.js";
-import { ExitError, usageError } from "../../exit.js";
+import { ExitError, usageError } from "../../../tooling/exit.js";
 import { printError } from "../../terminal/output.js";
 import { isAlive } from "../../../lock/holder.mjs";
-import { readRedisInfo } from "../../launcher/redis/redis-info.js";
-import { requireRedis } from "../../launcher/redis/redis-ping.js";
+import { readRedisInfo } from "../../../launcher/redis/redis-info.js";
+import { requireRedis } from "../../../launcher/redis/redis-ping.js";
 import { withProgress } from "../../terminal/progress.js";
 
 const TIMEOUT_MS = 3_000;

@@ -4,7 +4,7 @@ import type { Redis } from "ioredis";
 import { registryKeyKinds } from "../../../platform/discovery/keys.js";
 import { type DescribedKey, queueKeyKinds } from "../../../queue/redis/key-kinds.js";
 import { baseCommand } from "../../context.js";
-import { ExitError } from "../../exit.js";
+import { ExitError } from "../../../tooling/exit.js";
 import {
   paint,
   formatPairs,

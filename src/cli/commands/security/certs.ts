@@ -4,9 +4,9 @@ import { Command } from "commander";
 import type { Config } from "../../../platform/config/schema.js";
 import { isHost, isWildcard } from "../../../contract/input/host-port.js";
 import { baseCommand, type CommonOptions, incompleteConfigOf } from "../../context.js";
-import { usageError } from "../../exit.js";
+import { usageError } from "../../../tooling/exit.js";
 import { paint, print, printOutput } from "../../terminal/output.js";
-import { localNodes } from "../../connect/local-addresses.js";
+import { localNodes } from "../../../tooling/local-addresses.js";
 import { table } from "../../terminal/table.js";
 import { withProgress } from "../../terminal/progress.js";
 

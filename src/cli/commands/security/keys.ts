@@ -2,7 +2,7 @@
 import path from "node:path";
 import { Command } from "commander";
 import { baseCommand, type CommonOptions, incompleteConfigOf } from "../../context.js";
-import { ExitError } from "../../exit.js";
+import { ExitError } from "../../../tooling/exit.js";
 import { paint, print, printError, printOutput } from "../../terminal/output.js";
 import { table } from "../../terminal/table.js";
 

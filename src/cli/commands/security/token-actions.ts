@@ -18,7 +18,7 @@ import { tokenMessage } from "../../../security/access/token-messages.js";
 import { connectionStringOf } from "../../connect/connection-string.js";
 import { type TokenCallFailure, TokenClient } from "../../connect/token-client.js";
 import { type CommonOptions, incompleteConfigOf } from "../../context.js";
-import { ExitError, usageError, errorCodeOf, exitLineOf } from "../../exit.js";
+import { ExitError, usageError, errorCodeOf, exitLineOf } from "../../../tooling/exit.js";
 import { paint, print, printError, printOutput } from "../../terminal/output.js";
 import { table } from "../../terminal/table.js";
 

@@ -6,7 +6,7 @@ import type { QueueJson } from "../../../contract/resources/queue.js";
 import type { BatchJson, BatchResult } from "../../../contract/resources/responses.js";
 import type { SubmittedTaskJson } from "../../../contract/resources/schemas.js";
 import { clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
-import { ExitError, reasonLineOf, usageError } from "../../exit.js";
+import { ExitError, reasonLineOf, usageError } from "../../../tooling/exit.js";
 import { type GatewayClient, objectsOf, textOf } from "../../connect/gateway-client.js";
 import { formatPairs, printOutput } from "../../terminal/output.js";
 import { perSecond, quantile } from "../../scenario/statistics.js";

@@ -25,7 +25,7 @@ import {
   printPage,
   type PageOptions,
 } from "../../context.js";
-import { usageError } from "../../exit.js";
+import { usageError } from "../../../tooling/exit.js";
 import { truncate, print, printJson, printLines, printOutput } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
 import { type Column, table, relativeTime } from "../../terminal/table.js";

@@ -13,7 +13,7 @@ import {
   textOf,
   queryStringOf,
 } from "../../connect/gateway-client.js";
-import { exitLineOf } from "../../exit.js";
+import { exitLineOf } from "../../../tooling/exit.js";
 import { paint, print, printError, paintStatus } from "../../terminal/output.js";
 
 const RETRY_DELAY_MS = 1_000;

@@ -6,7 +6,8 @@ import { queryStringOf } from "../../connect/gateway-client.js";
 import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import { paint, printOutput } from "../../terminal/output.js";
 import { sparkline } from "../../terminal/progress.js";
-import { formatDuration, table } from "../../terminal/table.js";
+import { table } from "../../terminal/table.js";
+import { formatDuration } from "../../../tooling/format.js";
 
 const ROWS = 24;
 const COLUMNS = ["SUBMITTED", "COMPLETED", "FAILED", "DIED", "BACKLOG", "WAIT", "RUN"];

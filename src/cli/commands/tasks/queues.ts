@@ -13,7 +13,7 @@ import {
   printPage,
   type PageOptions,
 } from "../../context.js";
-import { usageError } from "../../exit.js";
+import { usageError } from "../../../tooling/exit.js";
 import { type GatewayClient, queryStringOf, textOf } from "../../connect/gateway-client.js";
 import { printLines, printOutput } from "../../terminal/output.js";
 import { type Column, table } from "../../terminal/table.js";

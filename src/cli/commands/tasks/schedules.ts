@@ -17,7 +17,7 @@ import {
   type PageOptions,
 } from "../../context.js";
 import { jsonFaultOf } from "../../../contract/input/json-text.js";
-import { usageError, messageOf } from "../../exit.js";
+import { usageError, messageOf } from "../../../tooling/exit.js";
 import {
   type GatewayClient,
   objectsOf,

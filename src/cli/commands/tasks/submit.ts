@@ -6,7 +6,7 @@ import type { TaskJson } from "../../../contract/resources/task.js";
 import { callGateway, clientCommand, type ClientOptions, gatewayOf, warn } from "../../context.js";
 import { submissionWarnings } from "../../../contract/option-text.js";
 import { jsonFaultOf } from "../../../contract/input/json-text.js";
-import { ExitError, usageError } from "../../exit.js";
+import { ExitError, usageError } from "../../../tooling/exit.js";
 import { type GatewayClient, textOf } from "../../connect/gateway-client.js";
 import { paint, print, printOutput } from "../../terminal/output.js";
 import { taskDetails } from "./task-view.js";

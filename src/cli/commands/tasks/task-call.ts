@@ -2,7 +2,7 @@
 import { isUlid } from "../../../contract/input/identifiers.js";
 import { type CallOptions, NotFoundError } from "../../connect/gateway-client.js";
 import { callGateway, type ClientOptions, gatewayOf } from "../../context.js";
-import { exitCode, ExitError } from "../../exit.js";
+import { exitCode, ExitError } from "../../../tooling/exit.js";
 import { taskTable } from "./task-view.js";
 import { findTasks } from "./tasks.js";
 

@@ -25,7 +25,7 @@ import {
 import { commandLines, showRemedy, showStepProblems } from "./steps.js";
 import { callTask, ID_HELP } from "./task-call.js";
 import { taskDetails, treeLines } from "./task-view.js";
-import { usageError } from "../../exit.js";
+import { usageError } from "../../../tooling/exit.js";
 import { parseData, parsePriority } from "./submit.js";
 
 // `taskmesh task`: shows the details of one task.

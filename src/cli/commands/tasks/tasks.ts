@@ -20,7 +20,7 @@ import {
   printPage,
   type PageOptions,
 } from "../../context.js";
-import { ExitError, usageError } from "../../exit.js";
+import { ExitError, usageError } from "../../../tooling/exit.js";
 import { formatPairs, print, printJson, printOutput } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
 import { taskTable } from "./task-view.js";

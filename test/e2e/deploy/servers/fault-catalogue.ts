@@ -1,6 +1,6 @@
 // The faults of machines that the torture and the failover benchmark inject, and what health must report for each.
 import { setTimeout as sleep } from "node:timers/promises";
-import { killQuietly } from "../../../../src/cli/launcher/processes.js";
+import { killQuietly } from "../../../../src/tooling/processes.js";
 import type { MachinePart } from "../../../../src/contract/fitness.js";
 import type { Packets } from "../network.js";
 import { MACHINE_TARGETS, PAIR_TARGETS } from "./roles.js";

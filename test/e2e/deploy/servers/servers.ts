@@ -3,7 +3,7 @@
 import { cpSync, existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { withSettings } from "../../../../src/cli/init/machine-config.js";
-import { killQuietly } from "../../../../src/cli/launcher/processes.js";
+import { killQuietly } from "../../../../src/tooling/processes.js";
 import type { MachinePart } from "../../../../src/contract/fitness.js";
 import { loadConfig } from "../../../../src/platform/config/load.js";
 import { descendantsOf } from "../../../support/process-tree.js";

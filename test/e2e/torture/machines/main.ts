@@ -3,7 +3,7 @@ import { cpSync, mkdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { installPython } from "../../../../bench/headline/environments.js";
 import { cancelStopOnInterrupt, stopOnInterrupt } from "../../../../bench/measuring/interrupted.js";
-import { ExitError, messageOf } from "../../../../src/cli/exit.js";
+import { ExitError, messageOf } from "../../../../src/tooling/exit.js";
 import { exitWithUsage, numberReader, print, readFlags } from "../../../support/command-flags.js";
 import { runProgram } from "../../../support/run-program.js";
 import { waitFor } from "../../../support/wait-for.js";

@@ -1,7 +1,7 @@
 // Tests the checks and warnings for a Redis server at startup.
 import { createServer } from "node:net";
 import { afterEach, expect, it } from "vitest";
-import { requireRedis } from "../../../../src/cli/launcher/redis/redis-ping.js";
+import { requireRedis } from "../../../../src/launcher/redis/redis-ping.js";
 import { configSchema } from "../../../../src/platform/config/schema.js";
 import { NodeRedis } from "../../../../src/node/context/node-redis.js";
 import { keyPrefix } from "../../../../src/platform/redis/endpoint.js";

@@ -5,7 +5,7 @@ import {
   gatewayUrl,
   nodeAddress,
   localNodes,
-} from "../../../../src/cli/connect/local-addresses.js";
+} from "../../../../src/tooling/local-addresses.js";
 import { loadConfig } from "../../../../src/platform/config/load.js";
 import { configSchema } from "../../../../src/platform/config/schema.js";
 import { advertisedAddress } from "../../../../src/node/assembly/node-parts.js";

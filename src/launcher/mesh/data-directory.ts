@@ -1,0 +1,110 @@
+// Prepares the data directory for a launcher: locks it, keeps other users out and waits for the previous run to exit.
+import { mkdirSync, realpathSync, statSync } from "node:fs";
+import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { describeHolder, type Lock, tryLock } from "../../bootstrap/process-lock.mjs";
+import { shellQuote } from "../../contract/presentation.js";
+import { isAlive, startTimeOf } from "../../lock/holder.mjs";
+import { ignoreInGit } from "../../platform/config/data-directory.js";
+import type { Config } from "../../platform/config/schema.js";
+import { endpointOf } from "../../platform/redis/endpoint.js";
+import { ExitError, errorCodeOf } from "../../tooling/exit.js";
+import { describeProcess, processesOfMesh } from "../../tooling/processes.js";
+import { stopLeftoverRedis } from "../redis/redis-process.js";
+
+const OWNER_ONLY = 0o700;
+const OTHERS_MAY_ENTER = 0o001;
+
+export async function claimDataDirectory(
+  config: Config,
+  command: string,
+  report: (line: string) => void,
+): Promise<Lock> {
+  const { dataDir } = config.nodes;
+  const lock = await lockDataFolder(dataDir, command);
+  // The lock leaves a file behind, even if no node starts.
+  ignoreInGit(dataDir);
+  if (config.access.tokensFile !== undefined) {
+    const warning = protectFolders(dataDir, dataFoldersOf(config));
+    if (warning !== undefined) report(`WARNING: ${warning}`);
+  }
+  await waitForLeftovers(dataDir, report);
+  for (const folder of ["redis", "sentinel"]) await stopLeftoverRedis(path.join(dataDir, folder));
+  return lock;
+}
+
+/**
+ * Creates the missing folders so that only their owner can enter them. An existing one may be shared on purpose, so it
+ * is only reported. The data directory itself is left alone, because it can be one with other uses, such as `.`.
+ * @returns a warning if other users can enter any folder
+ */
+function protectFolders(dataDir: string, names: readonly string[]): string | undefined {
+  const folders = names.map((name) => path.join(dataDir, name));
+  for (const folder of folders) mkdirSync(folder, { recursive: true, mode: OWNER_ONLY });
+  const exposed = folders.filter((folder) => isOpenToOthers(realpathSync(folder)));
+  if (exposed.length === 0) return undefined;
+  return `every user of this machine can read the tasks in ${dataDir} without a token; run: chmod 700 ${exposed.map(shellQuote).join(" ")}`;
+}
+
+function isOpenToOthers(folder: string): boolean {
+  const parent = path.dirname(folder);
+  const isOpen = (statSync(folder).mode & OTHERS_MAY_ENTER) !== 0;
+  return isOpen && (parent === folder || isOpenToOthers(parent));
+}
+
+function dataFoldersOf(config: Config): readonly string[] {
+  if (config.redis.supervised) return ["nodes", "redis", "sentinel"];
+  return endpointOf(config) === undefined ? ["nodes", "redis"] : ["nodes"];
+}
+
+async function lockDataFolder(folder: string, command: string): Promise<Lock> {
+  let lockResult: Awaited<ReturnType<typeof tryLock>>;
+  try {
+    lockResult = await tryLock(folder, "up");
+  } catch (error) {
+    const reason = errorCodeOf(error);
+    throw new ExitError(
+      `the data directory ${folder} cannot be written (${reason}); choose another with --data or TASKMESH_DATA`,
+    );
+  }
+  if (lockResult.kind === "taken") return lockResult.lock;
+  throw new ExitError(
+    `the data directory ${folder} is in use by another "taskmesh ${command}" ` +
+      `(${describeHolder(lockResult.by)}); stop it, or choose another with --data or ` +
+      "TASKMESH_DATA",
+  );
+}
+
+// The children of a killed `up` soon exit on their own. Until then, they hold the ports and folders that the
+// next `up` needs.
+
+const LEFTOVER_TIMEOUT_MS = 10_000;
+const POLL_MS = 50;
+
+/**
+ * Waits for the nodes and gateways of the previous run in this data folder to exit. The caller must hold the
+ * folder's lock, so that every such process is a leftover.
+ * @param report reports each wait
+ * @throws ExitError if a process does not exit in time
+ */
+export async function waitForLeftovers(
+  dataDir: string,
+  report: (line: string) => void,
+  waitMs = LEFTOVER_TIMEOUT_MS,
+): Promise<void> {
+  const deadlineMs = performance.now() + waitMs;
+  for (const leftover of processesOfMesh(dataDir)) {
+    const { pid } = leftover;
+    const startedAt = startTimeOf(pid);
+    if (startedAt === undefined) continue;
+    report(`waiting for ${describeProcess(leftover)} from the previous run to exit`);
+    while (isAlive({ pid, startedAt })) {
+      if (performance.now() > deadlineMs) {
+        throw new ExitError(
+          `${describeProcess(leftover)} from the previous run in ${dataDir} has not exited; stop it with "kill -9 ${pid}"`,
+        );
+      }
+      await sleep(POLL_MS);
+    }
+  }
+}

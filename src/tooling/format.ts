@@ -1,0 +1,13 @@
+// Formats quantities for messages.
+
+const UNITS: readonly (readonly [number, string])[] = [
+  [86_400_000, "d"],
+  [3_600_000, "h"],
+  [60_000, "m"],
+];
+
+/** Formats a duration in its largest unit: `59s`, `3m`, `2h`, `4d`. */
+export function formatDuration(ms: number): string {
+  const [unitMs, unit] = UNITS.find(([size]) => ms >= size) ?? [1_000, "s"];
+  return `${Math.floor(ms / unitMs)}${unit}`;
+}
