@@ -8,7 +8,7 @@
 const LAYERS = {
   src: [
     ["cli"],
-    ["launcher"],
+    ["launcher", "migration"],
     ["tooling"],
     ["bootstrap"],
     ["node", "gateway", "dashboard"],
@@ -46,6 +46,7 @@ const LAYERS = {
     ["typescript"],
   ],
   "src/launcher": [["faults"], ["mesh"], ["redis"], ["children"]],
+  "src/migration": [["all-queues", "one-queue"], ["mesh", "redis"], ["model"]],
   "src/dashboard": [["shell"], ["views"], ["components"], ["state"]],
   "src/raft": [["storage"], ["core"]],
 };

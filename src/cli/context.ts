@@ -10,7 +10,7 @@ import {
   gatewayClient,
   objectsOf,
   textOf,
-} from "./connect/gateway-client.js";
+} from "../tooling/gateway-client.js";
 import { print, printError, printJson, printNextCursor, printLines } from "./terminal/output.js";
 import { fetchOf, type ClientConfig } from "../tooling/credentials.js";
 import { searchingGateway } from "./connect/gateway-search.js";

@@ -38,7 +38,7 @@ import {
   upCommand,
 } from "./commands/cluster/servers.js";
 import { historyCommand } from "./commands/tasks/history.js";
-import { exportCommand, importCommand } from "./import/command.js";
+import { exportCommand, importCommand } from "./migration/command.js";
 import { initCommand } from "./init/command.js";
 import { keysCommand } from "./commands/security/keys.js";
 import { outboxCommand } from "./outbox/command.js";

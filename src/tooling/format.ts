@@ -1,4 +1,4 @@
-// Formats quantities for messages.
+// Durations, counts and progress, as an operator sees them.
 
 const UNITS: readonly (readonly [number, string])[] = [
   [86_400_000, "d"],
@@ -10,4 +10,15 @@ const UNITS: readonly (readonly [number, string])[] = [
 export function formatDuration(ms: number): string {
   const [unitMs, unit] = UNITS.find(([size]) => ms >= size) ?? [1_000, "s"];
   return `${Math.floor(ms / unitMs)}${unit}`;
+}
+
+export function pluralize(count: number, noun: string): string {
+  return `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`;
+}
+
+export interface ProgressState {
+  readonly text: string;
+  /** Set if the total is known. */
+  readonly done?: number;
+  readonly total?: number;
 }

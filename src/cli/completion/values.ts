@@ -8,7 +8,7 @@ import { type TaskJson, WAIT_REASONS } from "../../contract/resources/task.js";
 import { gatewayOf } from "../context.js";
 import { connectionStringFor } from "../connect/named-mesh.js";
 import { exitLineOf } from "../../tooling/exit.js";
-import { type GatewayClient, objectsOf, textOf } from "../connect/gateway-client.js";
+import { type GatewayClient, objectsOf, textOf } from "../../tooling/gateway-client.js";
 import { truncate } from "../terminal/output.js";
 
 export interface Candidate {

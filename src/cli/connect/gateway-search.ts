@@ -6,7 +6,11 @@ import type { StringOptions } from "../../sdk/client/connection-string.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { ExitError, exitLineOf, messageOf } from "../../tooling/exit.js";
 import { channelOf, fetchOf, type ClientConfig } from "../../tooling/credentials.js";
-import { type GatewayClient, gatewayClient, unreachableError } from "./gateway-client.js";
+import {
+  type GatewayClient,
+  gatewayClient,
+  unreachableError,
+} from "../../tooling/gateway-client.js";
 import { gatewayHostsOf } from "./named-mesh.js";
 
 const PROBE_TIMEOUT_MS = 5_000;

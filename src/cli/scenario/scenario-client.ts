@@ -8,7 +8,7 @@ import type {
 import type { BatchJson, TaskPage } from "../../contract/resources/responses.js";
 import type { AttemptJson, TaskJson } from "../../contract/resources/task.js";
 import type { LinkChangeResult } from "../../rpc/links/link-control.js";
-import type { GatewayClient } from "../connect/gateway-client.js";
+import type { GatewayClient } from "../../tooling/gateway-client.js";
 import { until } from "../../tooling/until.js";
 import { ExitError } from "../../tooling/exit.js";
 

@@ -10,7 +10,7 @@ import { formatEndpoint } from "../../platform/redis/endpoint.js";
 import { createLogger } from "../../platform/telemetry/logger.js";
 import { certificateFiles } from "../../security/tls/certificate-files.js";
 import { channelOf, fetchOf } from "../../tooling/credentials.js";
-import { type GatewayClient, gatewayClient } from "../connect/gateway-client.js";
+import { type GatewayClient, gatewayClient } from "../../tooling/gateway-client.js";
 import type { TargetNode } from "../connect/grpc-call.js";
 import {
   nodeAddress,

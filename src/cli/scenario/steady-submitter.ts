@@ -1,6 +1,6 @@
 // Submits tasks at a steady rate regardless of the mesh's state, and records each response.
 import { setTimeout as sleep } from "node:timers/promises";
-import { UnknownOutcomeError } from "../connect/gateway-client.js";
+import { UnknownOutcomeError } from "../../tooling/gateway-client.js";
 import { exitLineOf } from "../../tooling/exit.js";
 import type { NewTask } from "./scenario-client.js";
 import type { ScenarioContext, GuaranteeCheck } from "./scenario.js";

@@ -1,4 +1,5 @@
 // A one-line progress indicator for slow operations. It appears only on a terminal.
+import type { ProgressState } from "../../tooling/format.js";
 import { LiveLines } from "./live-lines.js";
 import { paint } from "./output.js";
 
@@ -6,13 +7,6 @@ import { paint } from "./output.js";
 const SHOW_AFTER_MS = 700;
 const REDRAW_MS = 200;
 const BAR_CELLS = 24;
-
-export interface ProgressState {
-  readonly text: string;
-  /** Set if the total is known. */
-  readonly done?: number;
-  readonly total?: number;
-}
 
 /** Formats the text, with a bar if the total is known. */
 export function formatProgress(

@@ -1,6 +1,6 @@
 // Follows a gateway's `GET /overview` stream and reports when the data is stale.
 import { setTimeout as sleep } from "node:timers/promises";
-import { eventsOf, type GatewayClient } from "../connect/gateway-client.js";
+import { eventsOf, type GatewayClient } from "../../tooling/gateway-client.js";
 import { reasonLineOf } from "../../tooling/exit.js";
 import { type MeshFrame, type MeshEvent, parseWith } from "./overview-schema.js";
 import * as schemas from "./overview-schema.js";

@@ -1,7 +1,7 @@
 // Parses the fields of `GET /overview` (docs/reference/http-api.md) that the terminal view shows.
 import { z } from "zod";
 import { ExitError } from "../../tooling/exit.js";
-import { textOf } from "../connect/gateway-client.js";
+import { textOf } from "../../tooling/gateway-client.js";
 import { truncate } from "../terminal/output.js";
 
 const MAX_TEXT_LENGTH = 1_000;

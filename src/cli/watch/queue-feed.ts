@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { z } from "zod";
 import { reasonLineOf } from "../../tooling/exit.js";
-import type { GatewayClient } from "../connect/gateway-client.js";
+import type { GatewayClient } from "../../tooling/gateway-client.js";
 import { displayText } from "./overview-schema.js";
 
 const POLL_MS = 2_000;

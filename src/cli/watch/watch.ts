@@ -1,7 +1,7 @@
 // `taskmesh status --watch`: shows the live state of the mesh. A terminal gets a full-screen view. Other
 // outputs get a block of text for each change, suitable for a log.
 import { setTimeout as sleep } from "node:timers/promises";
-import type { GatewayClient } from "../connect/gateway-client.js";
+import type { GatewayClient } from "../../tooling/gateway-client.js";
 import { isScreen, outputWidth, printLines } from "../terminal/output.js";
 import { FullScreen } from "../terminal/full-screen.js";
 import { nodeTable } from "./mesh-lines.js";

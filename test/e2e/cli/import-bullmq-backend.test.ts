@@ -3,7 +3,7 @@ import { type Job, type Processor, Queue, Worker } from "bullmq";
 import * as bullmq6 from "bullmq";
 import * as bullmq5 from "bullmq5";
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
-import type { ImportReport } from "../../../src/cli/import/import-bullmq.js";
+import type { ImportReport } from "../../../src/migration/one-queue/importer.js";
 import { taskmeshBackend } from "../../../src/sdk/bullmq/index.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 import { buildCli, cli } from "../../support/built-cli.js";

@@ -14,9 +14,9 @@ import {
   onTestFinished,
   test,
 } from "vitest";
-import { type JsonObject, objectOf } from "../../../src/cli/connect/gateway-client.js";
-import { priorityOf } from "../../../src/cli/import/bullmq-job.js";
-import type { ImportReport } from "../../../src/cli/import/import-bullmq.js";
+import { type JsonObject, objectOf } from "../../../src/tooling/gateway-client.js";
+import { priorityOf } from "../../../src/migration/one-queue/bullmq-job.js";
+import type { ImportReport } from "../../../src/migration/one-queue/importer.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 import { buildCli, cli, waitForExit, startCli } from "../../support/built-cli.js";
 

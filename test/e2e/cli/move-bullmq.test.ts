@@ -8,8 +8,8 @@ import { FlowProducer, type Job, type Processor, Queue, Worker, type WorkerOptio
 import * as bullmq5 from "bullmq5";
 import { Cluster, Redis } from "ioredis";
 import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test } from "vitest";
-import { RedisQueue } from "../../../src/cli/transfer/redis-queue.js";
-import type { TransferReport } from "../../../src/cli/transfer/report.js";
+import { RedisQueue } from "../../../src/migration/redis/redis-queue.js";
+import type { TransferReport } from "../../../src/migration/all-queues/report.js";
 import { taskmeshBackend } from "../../../src/sdk/bullmq/index.js";
 import { newKey, updateKeyFile } from "../../../src/security/encryption/key-file.js";
 import {

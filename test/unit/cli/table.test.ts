@@ -1,6 +1,6 @@
 // Tests tables and key-value pairs at a given terminal width and in a pipe.
 import { describe, expect, test } from "vitest";
-import { textOf } from "../../../src/cli/connect/gateway-client.js";
+import { textOf } from "../../../src/tooling/gateway-client.js";
 import { clipLine, truncate, formatPairs } from "../../../src/cli/terminal/output.js";
 import { type Column, table, relativeTime } from "../../../src/cli/terminal/table.js";
 

@@ -1,7 +1,7 @@
 // Tests `status --wait-ready` against scripted gateways.
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { waitUntilReady } from "../../../src/cli/commands/cluster/wait-ready.js";
-import { gatewayClient } from "../../../src/cli/connect/gateway-client.js";
+import { gatewayClient } from "../../../src/tooling/gateway-client.js";
 
 const READY = { readiness: { ready: true, reasons: [] } };
 const waiting = (reason: string) => ({ readiness: { ready: false, reasons: [reason] } });

@@ -11,7 +11,7 @@ import {
   type CliCommand,
 } from "../../context.js";
 import { usageError } from "../../../tooling/exit.js";
-import { objectsOf, textOf } from "../../connect/gateway-client.js";
+import { objectsOf, textOf } from "../../../tooling/gateway-client.js";
 import { paint, print, printError, printJson, printLines } from "../../terminal/output.js";
 import { table } from "../../terminal/table.js";
 

@@ -8,7 +8,7 @@ import type {
   WorkerJson,
   WorkersJson,
 } from "../../../contract/resources/cluster.js";
-import { type GatewayClient, objectsOf, textOf } from "../../connect/gateway-client.js";
+import { type GatewayClient, objectsOf, textOf } from "../../../tooling/gateway-client.js";
 import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import { ExitError } from "../../../tooling/exit.js";
 import { print, printJson, paint, printOutput } from "../../terminal/output.js";

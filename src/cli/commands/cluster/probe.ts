@@ -4,7 +4,7 @@ import type { Command } from "commander";
 import type { Config } from "../../../platform/config/schema.js";
 import { baseCommand, type CommonOptions, configOf } from "../../context.js";
 import { ExitError } from "../../../tooling/exit.js";
-import { gatewayClient } from "../../connect/gateway-client.js";
+import { gatewayClient } from "../../../tooling/gateway-client.js";
 import { channelOf, fetchOf } from "../../../tooling/credentials.js";
 import { gatewayUrl, nodeAddress } from "../../../tooling/local-addresses.js";
 import { withProgress } from "../../terminal/progress.js";

@@ -6,7 +6,7 @@ import {
   type RaftEntryJson,
   type RaftLogJson,
 } from "../../../contract/resources/raft-log.js";
-import { objectsOf, queryStringOf, textOf } from "../../connect/gateway-client.js";
+import { objectsOf, queryStringOf, textOf } from "../../../tooling/gateway-client.js";
 import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import { paint, printOutput } from "../../terminal/output.js";
 import { table } from "../../terminal/table.js";

@@ -12,7 +12,12 @@ import type {
   WorkersJson,
 } from "../../../contract/resources/cluster.js";
 import { DEPARTURE_TEXTS, type HealthReport } from "../../../contract/resources/overview.js";
-import { type GatewayClient, objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
+import {
+  type GatewayClient,
+  objectOf,
+  objectsOf,
+  textOf,
+} from "../../../tooling/gateway-client.js";
 import {
   callGateway,
   clientCommand,

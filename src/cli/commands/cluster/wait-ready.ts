@@ -4,7 +4,7 @@ import { formatExactDuration } from "../../../contract/input/duration.js";
 import { parseHostPort } from "../../../contract/input/host-port.js";
 import type { ClusterJson } from "../../../contract/resources/cluster.js";
 import type { HealthReport } from "../../../contract/resources/overview.js";
-import { type GatewayClient, gatewayClient, objectsOf } from "../../connect/gateway-client.js";
+import { type GatewayClient, gatewayClient, objectsOf } from "../../../tooling/gateway-client.js";
 import { ExitError, exitLineOf } from "../../../tooling/exit.js";
 import { printError } from "../../terminal/output.js";
 

@@ -15,7 +15,7 @@ import {
   type RunState,
 } from "../../../queue/redis/records/run-state.js";
 import { isEncrypted, keyIdOf } from "../../../security/encryption/cipher.js";
-import { textOf } from "../../connect/gateway-client.js";
+import { textOf } from "../../../tooling/gateway-client.js";
 import { truncate, paint, formatPairs, paintStatus } from "../../terminal/output.js";
 import { table, timeOfDay } from "../../terminal/table.js";
 import type { RedisSession } from "./redis-access.js";

@@ -7,7 +7,7 @@ import type { BatchJson, BatchResult } from "../../../contract/resources/respons
 import type { SubmittedTaskJson } from "../../../contract/resources/schemas.js";
 import { clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import { ExitError, reasonLineOf, usageError } from "../../../tooling/exit.js";
-import { type GatewayClient, objectsOf, textOf } from "../../connect/gateway-client.js";
+import { type GatewayClient, objectsOf, textOf } from "../../../tooling/gateway-client.js";
 import { formatPairs, printOutput } from "../../terminal/output.js";
 import { perSecond, quantile } from "../../scenario/statistics.js";
 import { parseData } from "./submit.js";

@@ -17,7 +17,7 @@ import {
   objectsOf,
   queryStringOf,
   textOf,
-} from "../../connect/gateway-client.js";
+} from "../../../tooling/gateway-client.js";
 import {
   callGateway,
   clientCommand,

@@ -12,7 +12,7 @@ import {
   objectsOf,
   textOf,
   queryStringOf,
-} from "../../connect/gateway-client.js";
+} from "../../../tooling/gateway-client.js";
 import { exitLineOf } from "../../../tooling/exit.js";
 import { paint, print, printError, paintStatus } from "../../terminal/output.js";
 

@@ -2,7 +2,7 @@
 import { type Command, Option } from "commander";
 import { formatExactDuration } from "../../../contract/input/duration.js";
 import type { SeriesJson, StatisticsJson } from "../../../contract/resources/statistics.js";
-import { queryStringOf } from "../../connect/gateway-client.js";
+import { queryStringOf } from "../../../tooling/gateway-client.js";
 import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import { paint, printOutput } from "../../terminal/output.js";
 import { sparkline } from "../../terminal/progress.js";

@@ -2,7 +2,7 @@
 import type { Command } from "commander";
 import { formatExactDuration } from "../../../contract/input/duration.js";
 import type { JobSchedulerJson, JobSchedulerPage } from "../../../contract/resources/task.js";
-import { objectsOf, queryStringOf, textOf } from "../../connect/gateway-client.js";
+import { objectsOf, queryStringOf, textOf } from "../../../tooling/gateway-client.js";
 import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import { print, printJson } from "../../terminal/output.js";
 import { table } from "../../terminal/table.js";

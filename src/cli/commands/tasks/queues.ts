@@ -14,7 +14,7 @@ import {
   type PageOptions,
 } from "../../context.js";
 import { usageError } from "../../../tooling/exit.js";
-import { type GatewayClient, queryStringOf, textOf } from "../../connect/gateway-client.js";
+import { type GatewayClient, queryStringOf, textOf } from "../../../tooling/gateway-client.js";
 import { printLines, printOutput } from "../../terminal/output.js";
 import { type Column, table } from "../../terminal/table.js";
 import { formatExactDuration } from "../../../contract/input/duration.js";

@@ -23,7 +23,7 @@ import {
   objectsOf,
   queryStringOf,
   textOf,
-} from "../../connect/gateway-client.js";
+} from "../../../tooling/gateway-client.js";
 import {
   formatPairs,
   paint,

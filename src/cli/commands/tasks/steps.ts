@@ -1,7 +1,7 @@
 // `taskmesh steps` and `taskmesh send-event`: inspect and wake a multi-step task.
 import type { Command } from "commander";
 import type { StepFailureJson, StepJson, StepPageJson } from "../../../contract/resources/step.js";
-import { objectsOf, queryStringOf, textOf } from "../../connect/gateway-client.js";
+import { objectsOf, queryStringOf, textOf } from "../../../tooling/gateway-client.js";
 import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import {
   printLines,

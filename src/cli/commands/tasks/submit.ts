@@ -7,7 +7,7 @@ import { callGateway, clientCommand, type ClientOptions, gatewayOf, warn } from 
 import { submissionWarnings } from "../../../contract/option-text.js";
 import { jsonFaultOf } from "../../../contract/input/json-text.js";
 import { ExitError, usageError } from "../../../tooling/exit.js";
-import { type GatewayClient, textOf } from "../../connect/gateway-client.js";
+import { type GatewayClient, textOf } from "../../../tooling/gateway-client.js";
 import { paint, print, printOutput } from "../../terminal/output.js";
 import { taskDetails } from "./task-view.js";
 import { withProgress } from "../../terminal/progress.js";

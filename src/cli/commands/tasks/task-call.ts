@@ -1,6 +1,6 @@
 // Calls the route of one task, which a command names by its task ID or its job ID.
 import { isUlid } from "../../../contract/input/identifiers.js";
-import { type CallOptions, NotFoundError } from "../../connect/gateway-client.js";
+import { type CallOptions, NotFoundError } from "../../../tooling/gateway-client.js";
 import { callGateway, type ClientOptions, gatewayOf } from "../../context.js";
 import { exitCode, ExitError } from "../../../tooling/exit.js";
 import { taskTable } from "./task-view.js";

@@ -4,7 +4,7 @@ import { errorLines, errorSummary } from "../../../contract/error-text.js";
 import { bullmqOptionsOf } from "../../../contract/jobs.js";
 import { debounceText, retentionText } from "../../../contract/option-text.js";
 import { attemptErrorText } from "../../../contract/worker-protocol.js";
-import { objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
+import { objectOf, objectsOf, textOf } from "../../../tooling/gateway-client.js";
 import { truncate, formatPairs, paintStatus } from "../../terminal/output.js";
 import { type Column, table, relativeTime, timeOfDay } from "../../terminal/table.js";
 import { shownOutcome } from "../../../contract/presentation.js";

@@ -8,7 +8,7 @@ import type {
 } from "../../../contract/resources/task.js";
 import type { ReasonJson, WhyJson } from "../../../contract/resources/why.js";
 import { COMPENSATION_WARNING, discardedSteps } from "../../../contract/retry-preview.js";
-import { queryStringOf, textOf, objectsOf } from "../../connect/gateway-client.js";
+import { queryStringOf, textOf, objectsOf } from "../../../tooling/gateway-client.js";
 import {
   clientCommand,
   type ClientOptions,

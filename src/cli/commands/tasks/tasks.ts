@@ -11,7 +11,7 @@ import {
   queryStringOf,
   textOf,
   type GatewayClient,
-} from "../../connect/gateway-client.js";
+} from "../../../tooling/gateway-client.js";
 import {
   clientCommand,
   type ClientOptions,

@@ -1,11 +1,11 @@
 // Moves generated BullMQ programs from Redis to a mesh and back, each at a random step, and compares them after each
 // step with the same program that is only restarted on Redis. DIFF_SEED and DIFF_SEEDS select other programs.
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { Endpoints } from "../../../../../src/cli/transfer/endpoints.js";
-import { Exporter } from "../../../../../src/cli/transfer/exporter.js";
-import { Importer } from "../../../../../src/cli/transfer/importer.js";
-import { RedisCatalog } from "../../../../../src/cli/transfer/redis-catalog.js";
-import { requireComplete } from "../../../../../src/cli/transfer/report.js";
+import { Endpoints } from "../../../../../src/migration/all-queues/endpoints.js";
+import { Exporter } from "../../../../../src/migration/all-queues/exporter.js";
+import { Importer } from "../../../../../src/migration/all-queues/importer.js";
+import { RedisCatalog } from "../../../../../src/migration/redis/redis-catalog.js";
+import { requireComplete } from "../../../../../src/migration/all-queues/report.js";
 import { seededRandom } from "../../../../../src/rpc/links/link-table.js";
 import { Session } from "../../../../../src/sdk/bullmq/session.js";
 import { Backend } from "./backends.js";

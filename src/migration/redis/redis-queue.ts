@@ -1,0 +1,287 @@
+// One BullMQ queue in Redis: its counts, its settings, and the calls of the scripts that move its jobs.
+import { randomUUID } from "node:crypto";
+import type { Redis } from "ioredis";
+import { repliesOf } from "./bullmq-source.js";
+import {
+  type Counts,
+  type Item,
+  type LooseClaim,
+  METRIC_OUTCOMES,
+  type QueueRecord,
+  SETTING_FIELDS,
+  type Settings,
+  settingsOf,
+} from "../model/records.js";
+import { type Dialect, type StoredItem, storedItemOf } from "./redis-format.js";
+import {
+  DELETE_IF_EQUAL,
+  EARLY_FIELD,
+  FREEZE,
+  type Freeze,
+  HELD,
+  HOLD,
+  LISTS,
+  READ_SCHEDULERS,
+  RESUME,
+  SETTLE,
+  TAKE,
+  TRANSIT,
+  WRITE,
+} from "./redis-scripts.js";
+
+const BATCH_ITEMS = 1_000;
+/** A batch ends with the job that exceeds it. */
+const BATCH_BYTES = 1_048_576;
+/** BullMQ's default. */
+const MAX_EVENTS = 10_000;
+
+type List = (typeof LISTS)[number];
+type StoredSchedulerItem = StoredItem & { readonly scheduler: { readonly id: string } };
+
+/** Items that have left BullMQ's keys, and that a journal holds until they are settled. */
+export interface Batch {
+  readonly id: string;
+  readonly items: readonly StoredItem[];
+}
+
+export class RedisQueue {
+  readonly #redis: Redis;
+
+  /**
+   * @param key the prefix and the name
+   * @param slot equal for queues that one script can access
+   */
+  constructor(
+    redis: Redis,
+    readonly key: string,
+    readonly slot: string,
+  ) {
+    this.#redis = redis;
+  }
+
+  /** Includes the jobs that an interrupted import has frozen. */
+  async counts(): Promise<Counts> {
+    const size = async (list: List): Promise<number> => {
+      const command = list === "wait" || list === "paused" ? "llen" : "zcard";
+      const keys = [list, TRANSIT + list].map((name) => this.#redis[command](this.#key(name)));
+      return (await Promise.all(keys)).reduce((sum, count) => sum + count);
+    };
+    const [active, ...sizes] = await Promise.all([
+      this.#redis.llen(this.#key("active")),
+      ...LISTS.map(size),
+    ]);
+    const of = (list: List): number => sizes[LISTS.indexOf(list)] ?? 0;
+    return {
+      waiting: of("wait") + of("paused"),
+      prioritized: of("prioritized"),
+      delayed: of("delayed"),
+      "waiting-children": of("waiting-children"),
+      active,
+      completed: of("completed"),
+      failed: of("failed"),
+      schedulers: of("repeat"),
+    };
+  }
+
+  // Import
+
+  async readSettings(): Promise<Pick<QueueRecord, "settings" | "lastJobNumber">> {
+    const [meta, number] = await Promise.all([
+      this.#redis.hgetall(this.#key("meta")),
+      this.#redis.get(this.#key("id")),
+    ]);
+    if (meta["paused"] === HELD) delete meta["paused"];
+    return { settings: settingsOf(meta), lastJobNumber: Number(number) };
+  }
+
+  /** Keeps BullMQ's workers from fetching jobs, without pausing the queue in the mesh. An export undoes it. */
+  async hold(): Promise<void> {
+    await this.#run(HOLD, this.key);
+  }
+
+  async isHeld(): Promise<boolean> {
+    return (await this.#redis.hget(this.#key("meta"), "paused")) === HELD;
+  }
+
+  async readRecord(): Promise<QueueRecord> {
+    const redis = this.#redis;
+    const limiter = this.#key("limiter");
+    const [count, ttlMs] = await Promise.all([redis.get(limiter), redis.pttl(limiter)]);
+    const metrics: QueueRecord["metrics"] = {};
+    for (const outcome of METRIC_OUTCOMES) {
+      const key = this.#key(`metrics:${outcome}`);
+      const [hash, minutes] = await Promise.all([
+        redis.hgetall(key),
+        redis.lrange(`${key}:data`, 0, -1),
+      ]);
+      if (!("count" in hash)) continue;
+      metrics[outcome] = {
+        count: Number(hash["count"]),
+        sinceMs: Number(hash["prevTS"]),
+        countBefore: Number(hash["prevCount"]),
+        minutes: minutes.map(Number),
+      };
+    }
+    const window =
+      ttlMs > 0 ? { count: Math.min(Number(count), Number.MAX_SAFE_INTEGER), ttlMs } : undefined;
+    return { ...(await this.readSettings()), window, metrics };
+  }
+
+  schedulerIds(limit: number): Promise<string[]> {
+    return this.#redis.zrange(this.#key("repeat"), "0", String(limit - 1));
+  }
+
+  async hasScheduler(id: string): Promise<boolean> {
+    return (await this.#redis.zscore(this.#key("repeat"), id)) !== null;
+  }
+
+  /** Reads each scheduler, with the fields of its next job. */
+  async schedulers(): Promise<StoredSchedulerItem[]> {
+    const items = (await this.#run(READ_SCHEDULERS, this.key)) as string[];
+    return items.map((json) => JSON.parse(json) as StoredSchedulerItem);
+  }
+
+  /**
+   * @param queueKeys all queues of this slot
+   * @param keepingSchedulers the queues whose schedulers stay
+   */
+  freeze(queueKeys: readonly string[], keepingSchedulers: readonly string[]): Promise<Freeze> {
+    const args = [queueKeys, keepingSchedulers].map((keys) => JSON.stringify(keys));
+    return this.#run(FREEZE, ...args) as Promise<Freeze>;
+  }
+
+  async hasFrozen(): Promise<boolean> {
+    return (await this.#redis.exists(LISTS.map((list) => this.#key(TRANSIT + list)))) > 0;
+  }
+
+  /** @param queueKeys the queues whose jobs may move along as parents */
+  async take(list: List, queueKeys: readonly string[]): Promise<Batch | undefined> {
+    const limits = [BATCH_ITEMS, BATCH_BYTES].map(String);
+    return batchOf(
+      await this.#run(TAKE, JSON.stringify(queueKeys), this.key, list, randomUUID(), ...limits),
+    );
+  }
+
+  /** The oldest batch that was taken and not settled. */
+  async unsettled(): Promise<Batch | undefined> {
+    return batchOf(await this.#redis.lindex(this.#key(`${TRANSIT}journal`), 0));
+  }
+
+  /** Forgets a batch, and returns the items that stay to BullMQ. */
+  async settle({ id, items }: Batch, staying: ReadonlySet<StoredItem>): Promise<void> {
+    const links = items.flatMap((item) =>
+      item.job?.blocks === undefined || staying.has(item)
+        ? []
+        : [[item.job.blocks, `${item.queueKey}:${item.job.id}`]],
+    );
+    await this.#run(SETTLE, this.key, id, JSON.stringify([...staying]), JSON.stringify(links));
+  }
+
+  /** Returns those of the deduplication IDs that have a TTL and no job, since a job moves with its own. */
+  async looseClaims(ids: readonly string[]): Promise<LooseClaim[]> {
+    const claims = ids.map(async (id) => {
+      const key = this.#key(`de:${id}`);
+      // Unlike GET, MGET does not fail on the hash of a job whose ID starts with "de:".
+      const [[jobId], ttlMs] = await Promise.all([this.#redis.mget(key), this.#redis.pttl(key)]);
+      if (!jobId || ttlMs <= 0) return [];
+      return (await this.#redis.hget(this.#key(jobId), "deid")) === id
+        ? []
+        : [{ id, jobId, ttlMs }];
+    });
+    return (await Promise.all(claims)).flat();
+  }
+
+  async deleteClaims(claims: readonly LooseClaim[]): Promise<void> {
+    await Promise.all(
+      claims.map(({ id, jobId }) =>
+        this.#redis.eval(DELETE_IF_EQUAL, 1, this.#key(`de:${id}`), jobId),
+      ),
+    );
+  }
+
+  // Export
+
+  /** For each ID, the time at which Redis's job was added, or undefined if there is none. */
+  async timestamps(ids: readonly string[]): Promise<(number | undefined)[]> {
+    const pipeline = this.#redis.pipeline();
+    for (const id of ids) pipeline.hget(this.#key(id), "timestamp");
+    return (await repliesOf(pipeline)).map((text) => (text === null ? undefined : Number(text)));
+  }
+
+  /** The version of BullMQ that last opened the queue. Only later releases of 5 record it. */
+  async version(): Promise<string | undefined> {
+    return /^bullmq:(\d+\.\d+)/.exec(
+      (await this.#redis.hget(this.#key("meta"), "version")) ?? "",
+    )?.[1];
+  }
+
+  /** Whether an import has taken a repeatable job that a release before 5.10 had added. */
+  async hadEarlyRepeatables(): Promise<boolean> {
+    return (await this.#redis.hexists(this.#key("meta"), EARLY_FIELD)) === 1;
+  }
+
+  /**
+   * Pauses the queue, and raises its counter.
+   * @param version the version of BullMQ that will read it, such as "6" or "5.1"
+   */
+  async beginExport({ settings, lastJobNumber }: QueueRecord, version: string): Promise<Dialect> {
+    const meta = this.#key("meta");
+    await this.#redis.hsetnx(meta, "opts.maxLenEvents", MAX_EVENTS);
+    await this.#redis.hset(meta, "paused", 1);
+    const missing = lastJobNumber - Number(await this.#redis.get(this.#key("id")));
+    if (missing > 0) await this.#redis.incrby(this.#key("id"), missing);
+    const [major = 5, minor = Infinity] = version.split(".").map(Number);
+    return {
+      mayBeVersion5: major < 6,
+      isEarly: major < 6 && minor < 10,
+      isPaused: settings.paused !== undefined,
+    };
+  }
+
+  /** Skips the jobs and schedulers that exist. */
+  async write(items: readonly Item[], dialect: Dialect): Promise<void> {
+    if (items.length === 0) return;
+    const stored = items.map((item) => storedItemOf(item, dialect));
+    // Redis cannot decode the escape of an unpaired surrogate.
+    const wellFormed = (_: string, value: unknown): unknown =>
+      typeof value === "string" ? value.toWellFormed() : value;
+    await this.#run(WRITE, JSON.stringify(stored, wellFormed));
+  }
+
+  async writeClaims(claims: readonly LooseClaim[]): Promise<void> {
+    await Promise.all(
+      claims.map(({ id, jobId, ttlMs }) =>
+        this.#redis.set(this.#key(`de:${id}`), jobId, "PX", ttlMs, "NX"),
+      ),
+    );
+  }
+
+  async finishExport({ settings, window, metrics }: QueueRecord): Promise<void> {
+    const transaction = this.#redis.multi();
+    const { paused, ...limits }: Settings = settings;
+    const meta = this.#key("meta");
+    transaction.hdel(meta, EARLY_FIELD, ...SETTING_FIELDS.filter((field) => field !== "paused"));
+    if (Object.keys(limits).length > 0) transaction.hset(meta, limits);
+    if (window === undefined) transaction.del(this.#key("limiter"));
+    else transaction.set(this.#key("limiter"), window.count, "PX", window.ttlMs);
+    for (const [outcome, { count, sinceMs, countBefore, minutes }] of Object.entries(metrics)) {
+      const key = this.#key(`metrics:${outcome}`);
+      transaction.hset(key, { count, prevTS: sinceMs, prevCount: countBefore }).del(`${key}:data`);
+      for (const minute of minutes) transaction.rpush(`${key}:data`, minute);
+    }
+    await repliesOf(transaction);
+    if (paused === undefined) await this.#run(RESUME, this.key);
+  }
+
+  #run(script: string, ...args: string[]): Promise<unknown> {
+    return this.#redis.eval(script, 1, this.#key("meta"), ...args);
+  }
+
+  #key(name: string): string {
+    return `${this.key}:${name}`;
+  }
+}
+
+function batchOf(json: unknown): Batch | undefined {
+  return typeof json === "string" ? (JSON.parse(json) as Batch) : undefined;
+}
