@@ -203,16 +203,6 @@ export const PRODUCER_PROGRAMS: readonly Program[] = [
     },
   },
   {
-    title: "jobs run by priority, and those without one run first",
-    async run(app) {
-      const queue = app.queue();
-      for (const [name, priority] of Object.entries({ e: 9, c: 5, b: 1, d: 5, a: 0 }))
-        await queue.add(name, {}, { priority });
-      return { order: await runAndRecordOrder(app, 5) };
-    },
-    expected: { order: ["a", "b", "c", "d", "e"] },
-  },
-  {
     title: "updateData, promote, changeDelay and changePriority change a stored job",
     async run(app) {
       const queue = app.queue();

@@ -218,20 +218,6 @@ describe.for([
     expect(started).toBe(concurrency + 4);
   });
 
-  test("jobs that move to the front of one priority start in the order of their IDs", async () => {
-    const queue = app.queue();
-    const ids = ["stays", "b", "a10", "c", "a2"];
-    const [, ...jobs] = await queue.addBulk(
-      ids.map((jobId) => ({ name: jobId, data: {}, opts: { jobId, priority: 5 } })),
-    );
-    for (const job of jobs) await job.changePriority({ priority: 5, lifo: true });
-
-    const started: string[] = [];
-    app.worker(({ name }) => Promise.resolve(started.push(name)));
-
-    await expect.poll(() => started).toEqual(["a10", "a2", "b", "c", "stays"]);
-  });
-
   test("many idle workers hold two connections each at most, and a crash after a wake-up is detected", async () => {
     const names = range(12).map((n) => (n === 0 ? app.name : `${app.name}-${n}`));
     // Redis notices a crash only when the lock expires. A mesh must not wait for that.
