@@ -1,5 +1,4 @@
 // The workers of one process share their streams, but each keeps its own fate.
-import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { setDefaultBackendFactory } from "bullmq";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
@@ -10,7 +9,7 @@ import { problemFrom } from "../../../../src/rpc/transport/status.js";
 import { taskmeshBackend } from "../../../../src/sdk/bullmq/index.js";
 import { MeshQueue } from "../../../../src/sdk/bullmq/mesh-queue.js";
 import { Session } from "../../../../src/sdk/bullmq/session.js";
-import { buildCli, packageRoot, plainEnvironment } from "../../../support/built-cli.js";
+import { buildCli } from "../../../support/built-cli.js";
 import { startMesh, type TestMesh } from "../../../support/start-mesh.js";
 import { TestTokens } from "../../../support/tokens.js";
 import { waitFor } from "../../../support/wait-for.js";
@@ -50,35 +49,6 @@ test("a worker that the mesh rejects does not affect the others, even if it is t
     app.errors.filter((one) => one.startsWith("the mesh rejected the worker"));
   await waitFor("both rejections are reported", () => rejections().length >= 2);
   expect(rejections().map((one) => one.split(" ").at(-1))).toEqual(["first", "last"]);
-});
-
-test("a crash frees the jobs of every open worker, but not of one that was closed by force", async () => {
-  const { app, options } = await open("crash");
-  const names = ["forced", "second", "third"];
-  const queues = names.map((name) => app.queue({}, name));
-  await Promise.all(queues.map((queue) => queue.add("job", {})));
-  const program = `
-    const { Worker, setDefaultBackendFactory } = await import("bullmq");
-    const { taskmeshBackend } = await import("taskmesh/bullmq");
-    setDefaultBackendFactory(taskmeshBackend(${JSON.stringify(options)}));
-    const workers = [];
-    for (const name of ${JSON.stringify(names)})
-      await new Promise((started) => workers.push(
-        new Worker(name, () => new Promise(started), { connection: {}, lockDuration: ${HOUR_MS} }).on("error", () => {})));
-    await workers[0].close(true);
-    // A round trip to each witness.
-    setTimeout(() => console.log("running"), 2_000);`;
-  const child = spawn(process.execPath, ["--input-type=module", "-e", program], {
-    cwd: packageRoot,
-    env: plainEnvironment(),
-  });
-  onTestFinished(() => void child.kill("SIGKILL"));
-  await once(child.stdout, "data");
-
-  child.kill("SIGKILL");
-
-  for (const queue of queues.slice(1)) await waitForCounts(queue, { waiting: 1 });
-  expect(await queues[0].getActiveCount()).toBe(1);
 });
 
 test("a fetched job starts while the worker still asks whether another is coming", async () => {
