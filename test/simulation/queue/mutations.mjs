@@ -104,6 +104,17 @@ export const MUTATIONS = {
     "newCalls[position] === true",
     "newCalls[position] !== undefined",
   ],
+  "a resend counts as new at a new leader": [PREDICTOR, "session.isConfirmed && ", ""],
+  "a resend of the latest call counts as new": [
+    PREDICTOR,
+    "sequence > session.lastSequence",
+    "sequence >= session.lastSequence",
+  ],
+  "a resend lowers its session's sequence": [
+    PREDICTOR,
+    "Math.max(session.lastSequence, sequence)",
+    "sequence",
+  ],
   "a predicted task overtakes one that only Redis knows": [
     PREDICTOR,
     "if (mayMakePending(transaction)) this.#recordUnpredicted(transaction);",

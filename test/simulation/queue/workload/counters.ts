@@ -310,7 +310,8 @@ export async function resendInTurn(world: World, random: Prng): Promise<void> {
   for (const changesLeader of [false, true]) {
     if (changesLeader) arm(world, random, "changeLeader", 0, "committed");
     for (const call of calls) {
-      await add(producer, random);
+      // A new leader predicts only after Redis has confirmed the other session and the counter.
+      for (let count = 0; count < 3; count += 1) await producer.send(producer.addition());
       await sendOnce(world, call);
     }
   }
