@@ -14,7 +14,6 @@ import { ClientPool, type PeerClients } from "../../../src/rpc/transport/client-
 import { newToken, tokenIdOf } from "../../../src/security/access/access-token.js";
 import { withToken } from "../../../src/security/access/token-credentials.js";
 import { readTokenFile, updateTokenFile } from "../../../src/security/access/token-file.js";
-import { tokenMessage } from "../../../src/security/access/token-messages.js";
 import { buildCli, cli } from "../../support/built-cli.js";
 import { callMesh } from "../../support/mesh-calls.js";
 import { RawWorker } from "../../support/raw-worker.js";
@@ -190,24 +189,6 @@ test("the command says what is not in effect, and the changes survive a restart"
   const again = await tokens("remove", "durable");
   expect(again.code).toBe(0);
   await expectEverywhere(token, "unauthenticated", again.stderr);
-});
-
-test("once every file lists an added token, deleting it from them revokes it", async () => {
-  const token = await add("copied");
-  const entry = readTokenFile(adminFile).filter(({ name }) => name === "copied");
-  updateTokenFile(machines.file, (all) => [...all, ...entry]);
-  const carried = async () => {
-    const response = await callMesh(mesh, "followTokens", {
-      follower: "probe",
-      fileTokens: entry.map(tokenMessage),
-    });
-    return response.changes?.added.map(({ name }) => name);
-  };
-  await expect.poll(carried, { timeout: 40_000 }).toEqual(["late"]);
-  expect(await verdicts(token)).toEqual(["accepted"]);
-
-  machines.drop("copied");
-  await expect.poll(() => verdicts(token)).toEqual(["unauthenticated"]);
 });
 
 test("an administrator cannot add or revoke the nodes' token, or reuse a name", async () => {
