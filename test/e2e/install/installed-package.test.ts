@@ -123,32 +123,26 @@ async function publishWorkingTree(): Promise<string> {
 }
 
 describe("an unprivileged user behind a proxy", { timeout: TIMEOUT_MS }, () => {
-  test("installs from git, runs their own worker, reinstalls, and still has every task", async () => {
+  test("installs from git, and runs their own worker", async () => {
     const project = await Project.create("from-git");
     await project.run(`npm init -y && npm install ${await publishWorkingTree()}`);
     const hadRedis = findRedisServer(user.env) !== undefined;
-    let stop = await project.up();
+    const stop = await project.up();
     writeFileSync(path.join(project.directory, "worker.mjs"), WORKER);
     const worker = user.start(project.directory, "exec node worker.mjs", project.env);
     await worker.waitForOutput("started");
-    const tasks = await project.submitTasks();
+    await project.submitTasks();
     await project.run(`${LOCAL_COMMAND} status`);
     await pressCtrlC(worker);
-    const first = await stop();
+    const { code, stderr } = await stop();
 
-    // A second install from git would build the package again, which takes minutes.
-    await project.run(`rm -r node_modules package*.json && npm init -y && npm install ${tarball}`);
-    stop = await project.up();
-
-    await project.expectTasks(tasks);
-    const second = await stop();
-    expect([first.code, second.code]).toEqual([0, 0]);
-    expect(first.stderr.includes("apt-get download, without root")).toBe(!hadRedis);
-    expect(second.stderr).not.toContain("installing");
+    expect(code).toBe(0);
+    expect(stderr.includes("apt-get download, without root")).toBe(!hadRedis);
+    expect(existsSync(path.join(project.directory, ".taskmesh/nodes/n3"))).toBe(true);
     expect(user.proxiedRequests).toEqual([]);
   });
 
-  test("installs a tarball, and moves data out of the package with the printed command", async () => {
+  test("installs a tarball, moves data out of the package as advised, and keeps it after a reinstall", async () => {
     const project = await Project.create("user's project");
     await project.run(`echo {} > package.json && npm install ${tarball}`);
     // An optional peer, which npm must not install.
@@ -167,7 +161,10 @@ describe("an unprivileged user behind a proxy", { timeout: TIMEOUT_MS }, () => {
     stop = await project.up("--nodes 1");
 
     await project.expectTasks(tasks);
-    expect((await stop()).stderr).not.toContain("node_modules");
+    const { code, stderr } = await stop();
+    expect(code).toBe(0);
+    expect(stderr).not.toMatch(/node_modules|installing/);
+    expect(user.proxiedRequests).toEqual([]);
   });
 
   test("installs globally", async () => {
