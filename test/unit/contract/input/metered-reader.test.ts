@@ -3,7 +3,7 @@
 import { expect, test } from "vitest";
 import { SnapshotFrame } from "../../../../src/gen/mesh/v1/snapshot.js";
 import { SubmitTasksRequest } from "../../../../src/gen/mesh/v1/task_service.js";
-import { EntryKind, ExchangeRequest } from "../../../../src/gen/raft/v1/raft.js";
+import { Entry, EntryKind, ExchangeRequest } from "../../../../src/gen/raft/v1/raft.js";
 import { SUBMISSION_LIMITS } from "../../../../src/contract/input/request-limits.js";
 import { MeteredReader, TooManyRecords } from "../../../../src/contract/input/metered-reader.js";
 import { submissionOf } from "../../../../src/rpc/calls/submission.js";
@@ -24,10 +24,31 @@ function field(number: number, body: Uint8Array): Buffer {
   return Buffer.concat([Buffer.from(header), body]);
 }
 
-/** Repeats a tiny field until the message is almost at the size limit. */
-function repeatField(number: number, text = ""): Buffer {
-  return Buffer.alloc(MAX_WIRE_BYTES - 1_024, field(number, Buffer.from(text)));
+/** Decoding up to the limit takes seconds, so most cases get this share of the message size and of the memory. */
+const SHARE = 1 / 64;
+/** This many empty records use all of the memory. */
+const MAX_RECORDS = 1_048_576;
+
+/** Repeats a tiny field until the message is almost at its share of the size limit. */
+function repeatField(number: number, text = "", share = SHARE): Buffer {
+  const one = field(number, Buffer.from(text));
+  return Buffer.alloc(one.length * Math.floor((share * MAX_WIRE_BYTES - 1_024) / one.length), one);
 }
+
+function readerWithShare(bytes: Buffer): MeteredReader {
+  const reader = new MeteredReader(bytes);
+  for (let count = 0; count < (1 - SHARE) * MAX_RECORDS; count += 1) {
+    reader.__tsProtoDecodeDepth = 1;
+    reader.__tsProtoDecodeDepth = 0;
+  }
+  return reader;
+}
+
+test("a message of tiny records at the size limit is rejected", () => {
+  const reader = new MeteredReader(repeatField(2, "", 1));
+
+  expect(() => ExchangeRequest.decode(reader)).toThrow(new TooManyRecords(ERROR_MESSAGE));
+});
 
 test.each([
   ["Raft messages", ExchangeRequest, () => repeatField(2)],
@@ -40,9 +61,9 @@ test.each([
 ])(
   "a message full of tiny %s is rejected with an error that states the limit",
   (_label, type, bytes) => {
-    const read = () => type.decode(new MeteredReader(bytes()));
+    const reader = readerWithShare(bytes());
 
-    expect(read).toThrow(new TooManyRecords(ERROR_MESSAGE));
+    expect(() => type.decode(reader)).toThrow(new TooManyRecords(ERROR_MESSAGE));
   },
 );
 
@@ -59,25 +80,20 @@ test.each([
     requires: names(labels),
     metadata: Object.fromEntries(names(metadata).map((name) => [name, name])),
   };
-  const items = Array.from({ length }, () => item);
-  const bytes = SubmitTasksRequest.encode({ ...EMPTY_REQUEST, items }).finish();
+  const one = SubmitTasksRequest.encode({ ...EMPTY_REQUEST, items: [item] }).finish();
+  const bytes = Buffer.alloc(length * one.length, one);
 
-  expect(SubmitTasksRequest.decode(new MeteredReader(bytes)).items).toHaveLength(items.length);
+  expect(SubmitTasksRequest.decode(new MeteredReader(bytes)).items).toHaveLength(length);
 });
 
 test("the largest configurable append is read, even with entries as small as a task completion", () => {
   const data = Buffer.alloc(32);
-  const entries = Array.from({ length: 16_777_216 / data.length }, () => ({
-    ...{ term: 1, kind: EntryKind.COMMAND, data },
-  }));
-  const value = { prevLogIndex: 0, prevLogTerm: 0, leaderCommit: 0, entries };
-  const envelope = { from: "n1", to: "n2", term: 1, admittedAt: 0 };
-  const messages = [{ ...envelope, kind: { $case: "appendRequest", value } as const }];
-  const request = { meshId: "mesh", messages, introduction: undefined, clock: undefined };
-  const bytes = ExchangeRequest.encode(request).finish();
+  const length = 16_777_216 / data.length;
+  const entry = field(3, Entry.encode({ term: 1, kind: EntryKind.COMMAND, data }).finish());
+  const bytes = field(2, field(6, Buffer.alloc(length * entry.length, entry)));
 
   const [read] = ExchangeRequest.decode(new MeteredReader(bytes)).messages;
-  expect(read?.kind?.value).toMatchObject({ entries: { length: entries.length } });
+  expect(read?.kind?.value).toMatchObject({ entries: { length } });
 });
 
 const EMPTY_REQUEST = SubmitTasksRequest.decode(new Uint8Array());
