@@ -1,6 +1,7 @@
 // Probes whether a node accepts or rejects a caller for any gRPC method.
 import { type ChannelCredentials, Client, credentials, Metadata, status } from "@grpc/grpc-js";
 import { readFileSync } from "node:fs";
+import { onTestFinished } from "vitest";
 import type { CertificateOwner } from "../../src/security/tls/certificate-files.js";
 import type { TestCertificates } from "./certificates.js";
 
@@ -28,17 +29,18 @@ export function channelCredentialsFor(
   );
 }
 
+/** The connection lasts until the test finishes. Reuse it, because a handshake costs far more than a probe. */
+export function connectProbe(address: string, channel: ChannelCredentials): Client {
+  const client = new Client(address, channel, { "grpc.ssl_target_name_override": "localhost" });
+  onTestFinished(() => client.close());
+  return client;
+}
+
 /**
  * Returns the name of the rejecting status, or "let in". The request is malformed on purpose, so that the call
  * has no effect.
  */
-export async function probeAccess(
-  address: string,
-  path: string,
-  channel: ChannelCredentials,
-  metadata = new Metadata(),
-) {
-  const client = new Client(address, channel, { "grpc.ssl_target_name_override": "localhost" });
+export async function probeAccess(client: Client, path: string, metadata = new Metadata()) {
   const malformed = (): Buffer => Buffer.from([0xff]);
   const call = client.makeBidiStreamRequest(`/${path}`, malformed, malformed, metadata, {
     deadline: Date.now() + 10_000,
@@ -55,7 +57,6 @@ export async function probeAccess(
   call.end();
   const code = await Promise.race([accepted, failed]);
   call.cancel();
-  client.close();
   if (code === status.DEADLINE_EXCEEDED || code === status.UNAVAILABLE) return status[code];
   return REJECTED.has(code) ? status[code] : "let in";
 }

@@ -10,7 +10,7 @@ import {
   readCertificates,
 } from "../../../src/security/tls/certificate-files.js";
 import { type Fetch, gatewayFetch } from "../../../src/security/tls/gateway-fetch.js";
-import { probeAccess, channelCredentialsFor } from "../../support/access-probe.js";
+import { channelCredentialsFor, connectProbe, probeAccess } from "../../support/access-probe.js";
 import { TestCertificates } from "../../support/certificates.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 import { TestTokens } from "../../support/tokens.js";
@@ -75,14 +75,15 @@ describe("a mesh with certificates and tokens", () => {
     const actual: Record<string, unknown> = {};
     const expected: Record<string, unknown> = {};
     const callers = Object.entries(credentialsByCaller).map(([caller, { holder, token }]) => {
-      return { caller, token, channel: channelCredentialsFor(holder && certificates, holder) };
+      const channel = channelCredentialsFor(holder && certificates, holder);
+      return { caller, token, client: connectProbe(mesh.addressOf("n1"), channel) };
     });
     for (const path of paths) {
       const right = GRPC_RIGHTS.get(`/${path}`) ?? "mesh";
-      const outcomes = callers.map(async ({ caller, token, channel }) => {
+      const outcomes = callers.map(async ({ caller, token, client }) => {
         const metadata = new Metadata();
         if (token !== undefined) metadata.set("authorization", `Bearer ${token}`);
-        const response = await probeAccess(mesh.addressOf("n1"), path, channel, metadata);
+        const response = await probeAccess(client, path, metadata);
         return [caller, response === "RESOURCE_EXHAUSTED" ? "UNAUTHENTICATED" : response] as const;
       });
       actual[path] = Object.fromEntries(await Promise.all(outcomes));
@@ -162,7 +163,7 @@ describe("a mesh with certificates and tokens", () => {
       if (token !== undefined) metadata.set("authorization", `Bearer ${token}`);
       for (const [key, value] of Object.entries(headers)) metadata.set(key, value);
       const channel = channelCredentialsFor(certificateOwner && certificates, certificateOwner);
-      return probeAccess(mesh.addressOf("n1"), path, channel, metadata);
+      return probeAccess(connectProbe(mesh.addressOf("n1"), channel), path, metadata);
     };
     const forwardedCaller = (role: string) => ({
       "taskmesh-caller": encodeURIComponent(JSON.stringify({ name: "eve", grants: [{ role }] })),
@@ -196,7 +197,11 @@ describe("a mesh with certificates and tokens", () => {
       const metadata = new Metadata();
       metadata.set("authorization", `Bearer ${token}`);
       const path = "mesh.v1.TaskService/GetTask";
-      return probeAccess(mesh.addressOf("n1"), path, channelCredentialsFor(undefined), metadata);
+      return probeAccess(
+        connectProbe(mesh.addressOf("n1"), channelCredentialsFor(undefined)),
+        path,
+        metadata,
+      );
     };
     const invalidToken = `taskmesh_000000000000_${"A".repeat(43)}`;
 

@@ -12,7 +12,7 @@ import {
   readCertificates,
 } from "../../../src/security/tls/certificate-files.js";
 import { gatewayFetch } from "../../../src/security/tls/gateway-fetch.js";
-import { probeAccess, channelCredentialsFor } from "../../support/access-probe.js";
+import { channelCredentialsFor, connectProbe, probeAccess } from "../../support/access-probe.js";
 import { BackgroundLoad } from "../../support/background-load.js";
 import { TestCertificates } from "../../support/certificates.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
@@ -60,11 +60,14 @@ describe("a mesh with TLS", () => {
       node: channelCredentialsFor(certificates, NODES[0]),
     };
     const address = mesh.addressOf("n1");
+    const clients = Object.entries(callers).map(
+      ([caller, channel]) => [caller, connectProbe(address, channel)] as const,
+    );
     const paths = [...grpcMethods().keys()];
     const actual: Record<string, Record<string, string>> = {};
     for (const path of paths) {
-      const outcomes = Object.entries(callers).map(async ([caller, channel]) => {
-        return [caller, await probeAccess(address, path, channel)] as const;
+      const outcomes = clients.map(async ([caller, client]) => {
+        return [caller, await probeAccess(client, path)] as const;
       });
       actual[path] = Object.fromEntries(await Promise.all(outcomes));
     }
@@ -153,7 +156,7 @@ describe("a mesh with TLS", () => {
     const isNewCaTrusted = async (): Promise<boolean> => {
       const channel = channelCredentialsFor(certificates, first);
       const calls = NODES.map(({ id }) =>
-        probeAccess(mesh.addressOf(id), "mesh.v1.QueueService/ListQueues", channel),
+        probeAccess(connectProbe(mesh.addressOf(id), channel), "mesh.v1.QueueService/ListQueues"),
       );
       const { status: code } = await send(`${mesh.http.url}/queues`);
       return code === 200 && (await Promise.all(calls)).every((response) => response === "let in");
