@@ -25,14 +25,15 @@ const BLOCKED_MS = 6_000;
 
 const range = (length: number) => Array.from({ length }, (_, index) => index);
 
-describe.for([
-  { name: "Redis", start: () => Backend.onRedis({ appendOnly: true }) },
-  { name: "a mesh", start: () => Backend.onMesh(3) },
-])("on $name", { timeout: 180_000 }, ({ start }) => {
-  let backend: Backend;
-  let app: Application;
-  let queues = 0;
+const REDIS = { name: "Redis", start: () => Backend.onRedis({ appendOnly: true }) };
+const ONE_NODE = { name: "one node", start: () => Backend.onMesh(1) };
+const THREE_NODES = { name: "three nodes", start: () => Backend.onMesh(3) };
 
+let backend: Backend;
+let app: Application;
+let queues = 0;
+
+function useBackend(start: () => Promise<Backend>): void {
   beforeAll(async () => {
     backend = await start();
   }, 300_000);
@@ -46,6 +47,10 @@ describe.for([
       await Promise.all([backend.kill(), current.close()]);
     });
   });
+}
+
+describe.for([REDIS, THREE_NODES])("on $name", { timeout: 180_000 }, ({ start }) => {
+  useBackend(start);
 
   test("a job that is added while its namesake is being removed survives", async () => {
     const queue = app.queue();
@@ -54,21 +59,6 @@ describe.for([
     await Promise.all([queue.remove("a"), queue.add("new", {}, { jobId: "a" })]);
 
     expect(namesOf(await queue.getJobs())).toEqual(["new"]);
-  });
-
-  test("a job stalls as often as maxStalledCount allows", async () => {
-    const queue = app.queue();
-    const { id = "" } = await queue.add("a", {});
-    const options = { maxStalledCount: 21, concurrency: 30, stalledInterval: 50, lockDuration: 50 };
-    const worker = app.worker(() => gate().opened, { ...options, skipLockRenewal: true });
-    const hasStalled = async () => ((await queue.getJob(id))?.stalledCounter ?? 0) > 21;
-    await waitFor("the job has used up its stalls", hasStalled, 120_000);
-    // On a busy machine, such a short lock can expire before the failure is stored.
-    await worker.close(true);
-    app.worker(() => gate().opened, { ...options, lockDuration: 30_000 });
-
-    await waitForCounts(queue, { failed: 1 });
-    expect((await queue.getJob(id))?.failedReason).toBe("job stalled more than allowable limit");
   });
 
   test("the next job is active before a listener lowers the concurrency", async () => {
@@ -203,21 +193,6 @@ describe.for([
     expect((await queue.getJobScheduler("s"))?.offset).toBe(1_234);
   });
 
-  test("a concurrency above the slots of a mesh's worker is reached", async () => {
-    const [queue, finish] = [app.queue(), gate()];
-    const concurrency = MAX_WORKER_SLOTS + 6;
-    await queue.addBulk(range(concurrency + 4).map((data) => ({ name: "a", data })));
-    let started = 0;
-    app.worker(() => finish.opened, { concurrency }).on("active", () => (started += 1));
-
-    await waitFor("every slot is taken", () => started === concurrency, 120_000);
-    await waitForCounts(queue, { active: concurrency, waiting: 4 });
-    expect(await queue.getWorkersCount()).toBe(1);
-    finish.open();
-    await waitForCounts(queue, { completed: concurrency + 4 });
-    expect(started).toBe(concurrency + 4);
-  });
-
   test("many idle workers hold two connections each at most, and a crash after a wake-up is detected", async () => {
     const names = range(12).map((n) => (n === 0 ? app.name : `${app.name}-${n}`));
     // Redis notices a crash only when the lock expires. A mesh must not wait for that.
@@ -300,6 +275,177 @@ describe.for([
       expect((await queue.getJobs()).map(({ data }) => data)).toEqual([0]);
     },
   );
+
+  test("deduplication.reschedule moves the delayed job", async () => {
+    const queue = app.queue();
+    const deduplication = { id: "d", reschedule: true };
+    const { id = "" } = await queue.add("first", {}, { delay: HOUR_MS, deduplication });
+
+    await queue.add("second", {}, { delay: 2 * HOUR_MS, deduplication });
+
+    expect(await queue.getJob(id)).toMatchObject({ name: "first", delay: 2 * HOUR_MS });
+  });
+
+  test("a job fails if its processor throws an object with a numeric message", async () => {
+    const queue = app.queue();
+    const { id = "" } = await queue.add("a", {});
+
+    const error = { message: 404 } as unknown as Error;
+    app.worker(() => Promise.reject(error));
+
+    await expect.poll(() => queue.getJobState(id)).toBe("failed");
+    expect((await queue.getJob(id))?.failedReason).toBe("404");
+  });
+
+  test("a processor's calls wait while Redis restarts", async () => {
+    const queue = app.queue();
+    const calls: Record<string, (job: TestJob) => Promise<unknown>> = {
+      updateProgress: (job) => job.updateProgress(50),
+      updateData: (job) => job.updateData("new"),
+      log: (job) => job.log("line"),
+      getState: (job) => job.getState(),
+      add: () => queue.add("later", {}, { delay: HOUR_MS, jobId: "later" }),
+    };
+    const names = Object.keys(calls);
+    let [started, isRestarted] = [0, false];
+    const run = async (job: TestJob) => {
+      started += 1;
+      while (!isRestarted) await Promise.all([calls[job.name]?.(job), sleep(20)]);
+    };
+    app.worker(run, { concurrency: names.length });
+    await queue.addBulk(names.map((name) => ({ name, data: {} })));
+    await waitFor("the jobs have started", () => started === names.length);
+
+    await backend.restartRedis(OUTAGE_MS).finally(() => (isRestarted = true));
+
+    await waitForCounts(queue, { active: 0, waiting: 0 });
+    const failures = (await queue.getFailed()).map((job) => `${job.name}: ${job.failedReason}`);
+    expect(failures).toEqual([]);
+    expect(started).toBe(names.length);
+  });
+
+  test("getNextJob waits out an outage instead of reporting an empty queue", async () => {
+    const queue = app.queue();
+    const worker = app.worker(null);
+    await worker.waitUntilReady();
+    await queue.add("waiting", {});
+
+    const restart = backend.restartRedis(2 * OUTAGE_MS);
+    await sleep(200);
+    const [job] = await Promise.all([worker.getNextJob("token", { block: false }), restart]);
+
+    expect(job).toMatchObject({ name: "waiting" });
+  });
+
+  test("getNextJob does not take a mesh's wiped Redis for an empty queue", async () => {
+    const worker = app.worker(null);
+    await worker.waitUntilReady();
+    for (const name of ["a", "b", "c"]) {
+      await app.queue().add(name, {});
+      if (backend.mesh !== undefined) await backend.redis.flush();
+
+      expect((await worker.getNextJob(name, { block: false })).name).toBe(name);
+    }
+  });
+
+  test("getNextJob waits for a job that is slow to reach the worker", async ({
+    onTestFinished,
+  }) => {
+    const deliver = Reflect.get(WorkerAgent.prototype, "entryApplied");
+    const slowLink = vi.spyOn(WorkerAgent.prototype, "entryApplied").mockImplementation(function (
+      this: WorkerAgent,
+      entry,
+    ) {
+      setTimeout(() => deliver.call(this, entry), SLOW_LINK_MS);
+    });
+    onTestFinished(() => slowLink.mockRestore());
+    await app.queue().add("waiting", {});
+
+    const job = await app.worker(null).getNextJob("token", { block: false });
+
+    expect(job.name).toBe("waiting");
+  });
+
+  test("getNextJob sees an earlier moveToWait that was not awaited", async () => {
+    await app.queue().addBulk(["a", "b"].map((name) => ({ name, data: {} })));
+    const worker = app.worker(null);
+    const first = await worker.getNextJob("first");
+
+    const [, next] = await Promise.all([
+      first.moveToWait("first"),
+      worker.getNextJob("second", { block: false }),
+    ]);
+
+    expect(next.name).toBe("a");
+  });
+
+  test("concurrent calls of getNextJob each get a job, in order", async () => {
+    await app.queue().addBulk(["a", "b", "c"].map((name) => ({ name, data: {} })));
+    const worker = app.worker(null);
+
+    const jobs = await Promise.all(
+      range(4).map((n) => worker.getNextJob(`token-${n}`, { block: false })),
+    );
+
+    expect(jobs.map((job: TestJob | undefined) => job?.name)).toEqual(["a", "b", "c", undefined]);
+  });
+
+  test("a job keeps its lock while all servers restart", async () => {
+    const queue = app.queue();
+    const finish = gate();
+    const runs: string[] = [];
+    const run = async ({ name }: { name: string }) => {
+      runs.push(name);
+      if (name === "long") await finish.opened;
+    };
+    app.worker(run, { concurrency: 3 });
+    await queue.add("long", {});
+    await waitFor("the job has started", () => runs.length > 0);
+
+    await backend.restartServers();
+    // A job that has lost its lock would start before this one.
+    await queue.add("probe", {}, { delay: OUTAGE_MS });
+    await waitFor("the worker has reconnected", () => runs.includes("probe"));
+    finish.open();
+
+    await waitForCounts(queue, { completed: 2 });
+    expect(runs).toEqual(["long", "probe"]);
+  });
+});
+
+// These do not depend on replication, which would multiply their CPU time.
+describe.for([REDIS, ONE_NODE])("long runs on $name", { timeout: 180_000 }, ({ start }) => {
+  useBackend(start);
+
+  test("a job stalls as often as maxStalledCount allows", async () => {
+    const queue = app.queue();
+    const { id = "" } = await queue.add("a", {});
+    const options = { maxStalledCount: 21, concurrency: 30, stalledInterval: 50, lockDuration: 50 };
+    const worker = app.worker(() => gate().opened, { ...options, skipLockRenewal: true });
+    const hasStalled = async () => ((await queue.getJob(id))?.stalledCounter ?? 0) > 21;
+    await waitFor("the job has used up its stalls", hasStalled, 120_000);
+    // On a busy machine, such a short lock can expire before the failure is stored.
+    await worker.close(true);
+    app.worker(() => gate().opened, { ...options, lockDuration: 30_000 });
+
+    await waitForCounts(queue, { failed: 1 });
+    expect((await queue.getJob(id))?.failedReason).toBe("job stalled more than allowable limit");
+  });
+
+  test("a concurrency above the slots of a mesh's worker is reached", async () => {
+    const [queue, finish] = [app.queue(), gate()];
+    const concurrency = MAX_WORKER_SLOTS + 6;
+    await queue.addBulk(range(concurrency + 4).map((data) => ({ name: "a", data })));
+    let started = 0;
+    app.worker(() => finish.opened, { concurrency }).on("active", () => (started += 1));
+
+    await waitFor("every slot is taken", () => started === concurrency, 120_000);
+    await waitForCounts(queue, { active: concurrency, waiting: 4 });
+    expect(await queue.getWorkersCount()).toBe(1);
+    finish.open();
+    await waitForCounts(queue, { completed: concurrency + 4 });
+    expect(started).toBe(concurrency + 4);
+  });
 
   test("blocked and resumed listeners receive the results of removed jobs", async () => {
     const [queue, events, blocked] = [app.queue(), await app.events(), backend.remote("listener")];
@@ -409,27 +555,6 @@ describe.for([
     }
   });
 
-  test("deduplication.reschedule moves the delayed job", async () => {
-    const queue = app.queue();
-    const deduplication = { id: "d", reschedule: true };
-    const { id = "" } = await queue.add("first", {}, { delay: HOUR_MS, deduplication });
-
-    await queue.add("second", {}, { delay: 2 * HOUR_MS, deduplication });
-
-    expect(await queue.getJob(id)).toMatchObject({ name: "first", delay: 2 * HOUR_MS });
-  });
-
-  test("a job fails if its processor throws an object with a numeric message", async () => {
-    const queue = app.queue();
-    const { id = "" } = await queue.add("a", {});
-
-    const error = { message: 404 } as unknown as Error;
-    app.worker(() => Promise.reject(error));
-
-    await expect.poll(() => queue.getJobState(id)).toBe("failed");
-    expect((await queue.getJob(id))?.failedReason).toBe("404");
-  });
-
   test("200 queues with workers and listeners start without an error event", async () => {
     const { connection } = app;
     const errors: string[] = [];
@@ -451,88 +576,6 @@ describe.for([
     }
   });
 
-  test("a processor's calls wait while Redis restarts", async () => {
-    const queue = app.queue();
-    const calls: Record<string, (job: TestJob) => Promise<unknown>> = {
-      updateProgress: (job) => job.updateProgress(50),
-      updateData: (job) => job.updateData("new"),
-      log: (job) => job.log("line"),
-      getState: (job) => job.getState(),
-      add: () => queue.add("later", {}, { delay: HOUR_MS, jobId: "later" }),
-    };
-    const names = Object.keys(calls);
-    let [started, isRestarted] = [0, false];
-    const run = async (job: TestJob) => {
-      started += 1;
-      while (!isRestarted) await Promise.all([calls[job.name]?.(job), sleep(20)]);
-    };
-    app.worker(run, { concurrency: names.length });
-    await queue.addBulk(names.map((name) => ({ name, data: {} })));
-    await waitFor("the jobs have started", () => started === names.length);
-
-    await backend.restartRedis(OUTAGE_MS).finally(() => (isRestarted = true));
-
-    await waitForCounts(queue, { active: 0, waiting: 0 });
-    const failures = (await queue.getFailed()).map((job) => `${job.name}: ${job.failedReason}`);
-    expect(failures).toEqual([]);
-    expect(started).toBe(names.length);
-  });
-
-  test("getNextJob waits out an outage instead of reporting an empty queue", async () => {
-    const queue = app.queue();
-    const worker = app.worker(null);
-    await worker.waitUntilReady();
-    await queue.add("waiting", {});
-
-    const restart = backend.restartRedis(2 * OUTAGE_MS);
-    await sleep(200);
-    const [job] = await Promise.all([worker.getNextJob("token", { block: false }), restart]);
-
-    expect(job).toMatchObject({ name: "waiting" });
-  });
-
-  test("getNextJob does not take a mesh's wiped Redis for an empty queue", async () => {
-    const worker = app.worker(null);
-    await worker.waitUntilReady();
-    for (const name of ["a", "b", "c"]) {
-      await app.queue().add(name, {});
-      if (backend.mesh !== undefined) await backend.redis.flush();
-
-      expect((await worker.getNextJob(name, { block: false })).name).toBe(name);
-    }
-  });
-
-  test("getNextJob waits for a job that is slow to reach the worker", async ({
-    onTestFinished,
-  }) => {
-    const deliver = Reflect.get(WorkerAgent.prototype, "entryApplied");
-    const slowLink = vi.spyOn(WorkerAgent.prototype, "entryApplied").mockImplementation(function (
-      this: WorkerAgent,
-      entry,
-    ) {
-      setTimeout(() => deliver.call(this, entry), SLOW_LINK_MS);
-    });
-    onTestFinished(() => slowLink.mockRestore());
-    await app.queue().add("waiting", {});
-
-    const job = await app.worker(null).getNextJob("token", { block: false });
-
-    expect(job.name).toBe("waiting");
-  });
-
-  test("getNextJob sees an earlier moveToWait that was not awaited", async () => {
-    await app.queue().addBulk(["a", "b"].map((name) => ({ name, data: {} })));
-    const worker = app.worker(null);
-    const first = await worker.getNextJob("first");
-
-    const [, next] = await Promise.all([
-      first.moveToWait("first"),
-      worker.getNextJob("second", { block: false }),
-    ]);
-
-    expect(next.name).toBe("a");
-  });
-
   test("the job of a worker that is closed by force stays active until its lock expires", async () => {
     const [queue, started] = [app.queue(), gate()];
     await queue.add("abandoned", {});
@@ -547,38 +590,5 @@ describe.for([
 
     expect(rerun.stalledCounter).toBe(1);
     expect(Date.now()).toBeGreaterThanOrEqual(rerun.timestamp + options.lockDuration);
-  });
-
-  test("concurrent calls of getNextJob each get a job, in order", async () => {
-    await app.queue().addBulk(["a", "b", "c"].map((name) => ({ name, data: {} })));
-    const worker = app.worker(null);
-
-    const jobs = await Promise.all(
-      range(4).map((n) => worker.getNextJob(`token-${n}`, { block: false })),
-    );
-
-    expect(jobs.map((job: TestJob | undefined) => job?.name)).toEqual(["a", "b", "c", undefined]);
-  });
-
-  test("a job keeps its lock while all servers restart", async () => {
-    const queue = app.queue();
-    const finish = gate();
-    const runs: string[] = [];
-    const run = async ({ name }: { name: string }) => {
-      runs.push(name);
-      if (name === "long") await finish.opened;
-    };
-    app.worker(run, { concurrency: 3 });
-    await queue.add("long", {});
-    await waitFor("the job has started", () => runs.length > 0);
-
-    await backend.restartServers();
-    // A job that has lost its lock would start before this one.
-    await queue.add("probe", {}, { delay: OUTAGE_MS });
-    await waitFor("the worker has reconnected", () => runs.includes("probe"));
-    finish.open();
-
-    await waitForCounts(queue, { completed: 2 });
-    expect(runs).toEqual(["long", "probe"]);
   });
 });
