@@ -113,7 +113,7 @@ describe("the Redis that `up` starts", () => {
     });
   });
 
-  test("can lose its data folder with a large backlog, and every task still runs", async () => {
+  test("is rebuilt with a large backlog after losing its data folder, and with the finished tasks after a wipe", async () => {
     await mesh.http.expectOk("POST", "/queues/deleted/pause");
     const ids = await submitLoad(mesh.http, {
       count: PENDING_COUNT,
@@ -144,11 +144,7 @@ describe("the Redis that `up` starts", () => {
     await mesh.http.expectOk("POST", "/queues/deleted/resume");
     await expectCompletedOnce(mesh.http, "deleted", ids);
     expect(await findContradictions(mesh)).toEqual([]);
-  });
 
-  test("is restored after a wipe, including finished tasks", async () => {
-    const ids = await submitLoad(mesh.http, { count: 1_000, queue: "kept", type: "process" });
-    await expectCompletedOnce(mesh.http, "kept", ids);
     const counts = await mesh.http.counts();
 
     const redis = new Redis(mesh.redis().url);
@@ -159,7 +155,7 @@ describe("the Redis that `up` starts", () => {
       const current = await mesh.http.counts();
       return current.completed === counts.completed && current;
     });
-    await expectCompletedOnce(mesh.http, "kept", ids);
+    await expectCompletedOnce(mesh.http, "deleted", ids);
   });
 });
 
@@ -168,7 +164,7 @@ describe("an external Redis at REDIS_URL", () => {
   let redis: RedisServer;
   beforeAll(async () => {
     redis = await RedisServer.start({ appendOnly: true });
-    mesh = await MeshProcess.start({ env: { REDIS_URL: redis.url } });
+    mesh = await MeshProcess.start({ nodes: 1, env: { REDIS_URL: redis.url } });
   }, 120_000);
   afterAll(async () => {
     await mesh.close();

@@ -13,7 +13,7 @@ const journal = new Journal();
 const workers: ExternalWorkerProcess[] = [];
 
 beforeAll(async () => {
-  mesh = await MeshProcess.start({});
+  mesh = await MeshProcess.start({ nodes: 1 });
 }, 120_000);
 afterEach(() => Promise.all(workers.splice(0).map((worker) => worker.close())));
 afterAll(async () => {
