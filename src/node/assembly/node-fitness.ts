@@ -4,8 +4,8 @@ import { repeat, type StopRepeating } from "../../platform/timers/repeat.js";
 import { StorageFailure } from "../../raft/index.js";
 import type { NodeContext } from "../context/node-context.js";
 import { CHECK_INTERVAL_MS, FitnessMonitor } from "../fitness/fitness-monitor.js";
+import { LossyLinks } from "../fitness/lossy-links.js";
 import { OwnReport } from "../fitness/own-report.js";
-import { PacketLoss } from "../fitness/packet-loss.js";
 import type { RedisRestore } from "../snapshots/queue-snapshots.js";
 import { exitProcess } from "./errors.js";
 import type { NodeParts } from "./node-parts.js";
@@ -30,7 +30,7 @@ export function createFitness(
   const monotonicMs = (): number => performance.now();
   const monitor = new FitnessMonitor({
     ...{ id, raft, addressOf, logger, own },
-    loss: isSupervised ? new PacketLoss(monotonicMs) : undefined,
+    loss: isSupervised ? new LossyLinks(monotonicMs) : undefined,
     send: (peers) => links.sendFitness(peers),
     monotonicMs,
   });

@@ -17,15 +17,13 @@ import {
   type MeshReports,
   rankOf,
 } from "./findings.js";
+import type { LossyLinks } from "./lossy-links.js";
 import { agreedAddresses } from "./machine-addresses.js";
 import type { OwnReport } from "./own-report.js";
-import type { PacketLoss } from "./packet-loss.js";
 
 const REPORT_INTERVAL_MS = 1_000;
 /** Shorter than the reports' interval, which would otherwise add to each of the waits before work moves. */
 export const CHECK_INTERVAL_MS = 250;
-/** A report that follows the previous one after this time was delayed. */
-const LATE_AFTER_MS = 1_400;
 /** A peer is silent after it has missed about three reports. */
 const SILENT_AFTER_MS = 3_500;
 /**
@@ -39,9 +37,9 @@ const LASTING_AFTER_MS = 4_000;
 export interface FitnessMonitorParts extends Pick<NodeContext, "id" | "addressOf"> {
   readonly raft: Pick<NodeContext["raft"], "status" | "slackMs" | "setLeadershipPriority">;
   readonly logger: Pick<NodeContext["logger"], "info" | "warn">;
-  readonly own: Pick<OwnReport, "probe" | "expectIndex" | "read" | "isRedisLate">;
+  readonly own: Pick<OwnReport, "probe" | "expectIndex" | "read">;
   /** Default: links are not measured. */
-  readonly loss?: Pick<PacketLoss, "check" | "lossyPeers"> | undefined;
+  readonly loss?: Pick<LossyLinks, "check" | "lossyPeers"> | undefined;
   /** Sends `report` to these peers. */
   readonly send: (peers: readonly string[]) => void;
   readonly monotonicMs: () => number;
@@ -160,7 +158,8 @@ export class FitnessMonitor implements NodeFitness {
       const addresses = mesh.members.map(({ address }) => address);
       own.probe(Math.max(status.commit, ...reported), addresses);
     }
-    this.#probeLinks(mesh);
+    const voters = mesh.members.filter((member) => member.isVoter && member !== self);
+    void this.#parts.loss?.check(new Map(voters.map((voter) => [voter.id, voter.address])));
     const findings = this.#findingsIn(mesh);
     this.#logChanges(findings);
     this.#recentFaults.record(findings, unreachable, monotonicMs());
@@ -204,20 +203,6 @@ export class FitnessMonitor implements NodeFitness {
       const hasOlderMember = peers.some((id) => this.#olderPeers.has(id));
       this.#report.machines = agreedAddresses(mesh.members, hasOlderMember);
     }
-  }
-
-  #probeLinks(mesh: MeshReports): void {
-    const { id: ownId, loss, own, monotonicMs } = this.#parts;
-    if (loss === undefined) return;
-    const isLate = [...this.#received.values()].some(({ report, atMs }) => {
-      const ageMs = monotonicMs() - atMs;
-      return ageMs < SILENT_AFTER_MS && (ageMs > LATE_AFTER_MS || report.lossyPeers.length > 0);
-    });
-    const peers = mesh.members.filter(({ id, isVoter }) => isVoter && id !== ownId);
-    void loss.check(
-      new Map(peers.map(({ id, address }) => [id, address])),
-      isLate || own.isRedisLate,
-    );
   }
 
   #isSilent(id: string): boolean {

@@ -7,7 +7,6 @@ import type { DiskWatch } from "./disk-watch.js";
 import { ResolvedHosts } from "./machine-addresses.js";
 
 const REDIS_SILENCE_MS = 1_000;
-const REDIS_LATE_MS = 180;
 const SUPERVISOR_SILENCE_MS = 5_000;
 /** A node is behind if it has not applied what was committed this many reports ago. */
 const BEHIND_AFTER_REPORTS = 5;
@@ -38,11 +37,6 @@ export class OwnReport {
       announce: redis.announce,
     };
     this.#hosts = isSupervised && redis.supervised ? new ResolvedHosts(own) : undefined;
-  }
-
-  /** Whether a ping has been in flight for as long as a retransmission takes. */
-  get isRedisLate(): boolean {
-    return this.#node.redis.silentForMs > REDIS_LATE_MS;
   }
 
   recordMachine(problems: readonly SupervisorProblem[]): void {
